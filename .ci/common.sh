@@ -18,10 +18,10 @@ export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0
 linted=(--config "build.rustc-workspace-wrapper='$PWD/.ci/lint'")
 
 begin=$SECONDS
-engine=theirs background=
+engine=theirs background=()
 clean_up() {
-  local code=$? ids
-  [ -z "$background" ] || kill -- "-$background" 2>/dev/null || true
+  local code=$? ids job
+  for job in "${background[@]}"; do kill -- "-$job" 2>/dev/null || true; done
   .ci/servers down || true
   rm -rf "$FENCE_CI_SERVERS"
   ids=$(timeout 20 docker ps -aq --filter "label=fence-tests=$FENCE_TEST_LABEL" 2>/dev/null) || true
@@ -44,15 +44,17 @@ step() {
 # before it looks at the niceness of a process, so the script gets a session with a low priority.
 in_background() {
   setsid nice -n 19 bash -ec "{ echo 19 >/proc/self/autogroup; } 2>/dev/null || true; $1" \
-    >"$FENCE_CI_SERVERS/background.log" 2>&1 &
-  background=$!
+    >"$FENCE_CI_SERVERS/background-${#background[@]}.log" 2>&1 &
+  background+=($!)
 }
 
 wait_for_background() {
-  local code=0
-  wait "$background" || code=$?
-  background=
-  cat "$FENCE_CI_SERVERS/background.log"
+  local code=0 n
+  for n in "${!background[@]}"; do
+    wait "${background[n]}" || code=$?
+    unset 'background[n]'
+    cat "$FENCE_CI_SERVERS/background-$n.log"
+  done
   return $code
 }
 
