@@ -150,7 +150,7 @@ pub trait TestDb: Sized + Send + Sync + 'static {
 
     /// A fence over this test's pool, with the tables in place.
     fn fence(&self) -> impl Future<Output = Fence<Self::Db>> + Send {
-        build(self.builder(self.pool().clone()).keeper_options(self.options("keeper")))
+        build(self.builder(self.pool().clone()))
     }
 
     /// A fence over a pool of its own: another worker of the same service. The server's views show
@@ -308,6 +308,10 @@ async fn rounds_on<'t, D: TestDb>(
 ///
 /// `conformance! { on postgres, sqlite: name, … }` runs them only on the databases that it names.
 /// Use the macro once per module: it creates modules itself.
+///
+/// A test costs several times as much on PostgreSQL or MySQL as on SQLite. Run logic that is the
+/// same for every database `on sqlite`, and what differs only by driver `on postgres, sqlite,
+/// mariadb`. Add `mysql` for SQL and locks, and `sqlite_rollback` where a reader meets a writer.
 #[macro_export]
 macro_rules! conformance {
     (on $($database:ident),+ : $($(#[$meta:meta])* $test:ident),+ $(,)?) => {

@@ -6,7 +6,7 @@ mod admin;
 use std::{
     collections::HashSet,
     sync::{
-        Mutex, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicU32, Ordering},
         mpsc,
     },
@@ -59,6 +59,16 @@ pub struct InnoDb {
     pool: MySqlPool,
     view: View,
     server: &'static Server,
+    private: Option<Arc<PrivateServer>>,
+}
+
+/// Stops a server when its last database is dropped.
+struct PrivateServer(&'static Server);
+
+impl Drop for PrivateServer {
+    fn drop(&mut self) {
+        _ = self.0.order(AdminCommand::Stop);
+    }
 }
 
 /// What differs between MySQL and MariaDB.
@@ -96,6 +106,16 @@ static MYSQL: Product = Product {
         "--performance-schema-instrument=wait/io/%=OFF",
         "--performance-schema-consumer-statements-digest=OFF",
         "--performance-schema-error-size=0",
+        "--performance-schema-digests-size=0",
+        "--performance-schema-events-statements-history-long-size=0",
+        "--performance-schema-events-statements-history-size=0",
+        "--max-digest-length=0",
+        // Few cores, little data, short-lived connections.
+        "--innodb-sync-spin-loops=0",
+        "--loose-innodb-log-writer-threads=OFF",
+        "--innodb-log-buffer-size=4M",
+        "--loose-innodb-redo-log-capacity=32M",
+        "--thread-cache-size=100",
     ],
     server: OnceLock::new(),
 };
@@ -121,7 +141,7 @@ static MARIADB: Product = Product {
 impl InnoDb {
     async fn open(product: &'static Product) -> Option<Self> {
         match server(product) {
-            Ok(server) => Some(Self::on(server).await),
+            Ok(server) => Some(Self::on(server, None).await),
             Err(why) => {
                 skip(product.name, why, product.what_to_do);
                 None
@@ -130,12 +150,14 @@ impl InnoDb {
     }
 
     /// A database on a server of its own, started with these options besides the usual ones: always
-    /// in a container, removed with the test binary. `None` if there is no server, and then a line
+    /// in a container, removed with the database. `None` if there is no server, and then a line
     /// `FENCE-SKIP` has been written.
     pub async fn started_with(&self, options: &'static [&'static str]) -> Option<Self> {
         match start(self.server.product, String::new(), options) {
-            // Leaked, because the server runs as long as the process.
-            Ok(server) => Some(Self::on(Box::leak(Box::new(server))).await),
+            Ok(server) => {
+                let server = &*Box::leak(Box::new(server));
+                Some(Self::on(server, Some(Arc::new(PrivateServer(server)))).await)
+            }
             Err(why) => {
                 skip(self.product(), &why, "start Docker");
                 None
@@ -143,7 +165,7 @@ impl InnoDb {
         }
     }
 
-    async fn on(server: &'static Server) -> Self {
+    async fn on(server: &'static Server, private: Option<Arc<PrivateServer>>) -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(1);
         let name = format!("fence_test_{:08x}_{}", run_id(), NEXT.fetch_add(1, Ordering::Relaxed));
         server.order(AdminCommand::Create(name.clone())).unwrap_or_else(|error| {
@@ -156,7 +178,7 @@ impl InnoDb {
             server.product.mariadb,
             &server.refreshed,
         );
-        Self { url: with_database(&server.url, &name), name, options, pool, view, server }
+        Self { url: with_database(&server.url, &name), name, options, pool, view, server, private }
     }
 
     /// The server's version, such as `[8, 4, 2]`.
@@ -182,7 +204,7 @@ impl TestDb for InnoDb {
     const COMMIT: &'static str = "; COMMIT; SELECT '";
 
     async fn another(&self) -> Self {
-        Self::on(self.server).await
+        Self::on(self.server, self.private.clone()).await
     }
 
     fn is_mariadb(&self) -> bool {
@@ -281,6 +303,7 @@ enum AdminCommand {
     Create(String),
     Drop(String),
     User(String, String),
+    Stop,
 }
 
 impl Server {
@@ -371,7 +394,7 @@ async fn serve(
             opened.map_err(|error| NoServer::Broken(format!("{}: {error}", product.url)))?;
         Ok((url, options, admin, running))
     };
-    // `_running` lives as long as this thread, that is, as long as the process.
+    // `_running` lives as long as this thread: until `Stop`, or the end of the process.
     let (url, options, connection, _running) = match start.await {
         Ok(up) => up,
         Err(none) => {

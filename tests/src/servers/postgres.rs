@@ -213,7 +213,8 @@ async fn serve(ready: mpsc::Sender<Result<Server, NoServer>>) {
             // The server hashes the password for each connection, 4,096 times by default. Before
             // PostgreSQL 16 the setting does not exist, and this fails without harm.
             let cheap = format!(
-                "SET scram_iterations = 1; ALTER ROLE postgres PASSWORD '{:08x}'",
+                "SET scram_iterations = 1; ALTER ROLE postgres PASSWORD '{:08x}'; \
+                 ALTER ROLE postgres SET scram_iterations = 1",
                 run_id()
             );
             _ = stepper::run_postgres(&mut admin, &cheap).await;

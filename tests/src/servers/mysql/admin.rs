@@ -118,6 +118,10 @@ impl Admin {
             self.connection = open_admin(&self.options).await?;
         }
         match order {
+            AdminCommand::Stop => {
+                self.orders.close();
+                Ok(())
+            }
             AdminCommand::Create(name) => {
                 execute(
                     &mut self.connection,
