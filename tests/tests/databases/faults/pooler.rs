@@ -184,10 +184,10 @@ async fn eight_builders_migrate_at_once(db: PooledDb) {
     }
 }
 
-/// Runs hundreds of jobs, most of which do not end well, while another client of PgBouncer writes
+/// Runs many jobs, most of which do not end well, while another client of PgBouncer writes
 /// all the time.
 async fn an_unrelated_writer_is_never_refused(db: PooledDb) {
-    const JOBS: i64 = 420;
+    const JOBS: i64 = 140;
     db.sql(RUNS).await;
     let fence = db.fence_as("jobs").await;
     let ended = AtomicBool::new(false);

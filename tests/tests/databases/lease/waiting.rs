@@ -29,10 +29,17 @@ conformance! { on postgres, mysql, sqlite:
     a_holder_that_is_gone_is_followed_when_its_lease_has_expired,
     each_of_many_has_its_turn,
     no_connection_is_held_between_two_looks,
-    a_pool_that_is_closed_ends_it,
     a_table_that_is_restored_meanwhile_gives_out_no_token_twice,
-    dropped_it_holds_nothing,
     time_to_wait_is_no_time_to_live,
+}
+
+mod on_one_database {
+    use super::*;
+
+    conformance! { on sqlite:
+        a_pool_that_is_closed_ends_it,
+        dropped_it_holds_nothing,
+    }
 }
 
 mod servers {

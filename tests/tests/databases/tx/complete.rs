@@ -16,12 +16,17 @@ use fence_tests::{
 };
 use sqlx::AssertSqlSafe;
 
-conformance! {
+conformance! { on postgres, sqlite, sqlite_rollback, mysql, mariadb:
     the_next_run_may_begin_with_the_last_write,
     what_comes_after_it_is_refused,
     where_it_comes_to_nothing_the_lease_is_kept,
     a_job_that_goes_on_after_it_loses_nothing,
-    a_job_that_goes_on_after_it_has_no_limit,
+}
+
+mod on_one_database {
+    use super::*;
+
+    conformance! { on sqlite: a_job_that_goes_on_after_it_has_no_limit }
 }
 
 mod with_deferred_constraints {

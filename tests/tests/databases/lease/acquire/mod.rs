@@ -25,12 +25,14 @@ use tokio::{sync::Barrier, task::JoinSet};
 
 const CONTENDERS: usize = 32;
 
-/// Makes a test for each default isolation level that a server may have: fence sets the level that
-/// it needs.
+/// Runs each test on every database, with the given default isolation level. fence sets the level
+/// that it needs, so one test for each default is enough.
 macro_rules! whatever_the_default {
-    ($($test:ident),+ $(,)?) => {
+    ($($test:ident: postgres $postgres:ident, innodb $innodb:ident;)+) => {
         $(
-            whatever_the_default! { @levels $test [read_committed, repeatable_read, serializable] }
+            whatever_the_default! { @one $test $postgres postgres PostgresDb }
+            whatever_the_default! { @one $test $innodb mysql MySqlDb }
+            whatever_the_default! { @one $test $innodb mariadb MariaDb }
             pastey::paste! {
                 #[test]
                 fn [<sqlite_wal_ $test>]() {
@@ -42,13 +44,6 @@ macro_rules! whatever_the_default {
                     on(SqliteRollbackDb::open, async |db| $test(db, None).await);
                 }
             }
-        )+
-    };
-    (@levels $test:ident [$($level:ident),+]) => {
-        $(
-            whatever_the_default! { @one $test $level postgres PostgresDb }
-            whatever_the_default! { @one $test $level mysql MySqlDb }
-            whatever_the_default! { @one $test $level mariadb MariaDb }
         )+
     };
     (@one $test:ident $level:ident $name:ident $db:ident) => {
@@ -71,9 +66,9 @@ fn by_default<D: TestDb>(level: &str) -> String {
 }
 
 whatever_the_default! {
-    a_fresh_lease_has_one_winner_of_32,
-    an_expired_lease_has_one_winner_of_32,
-    cycles_raise_the_token,
+    a_fresh_lease_has_one_winner_of_32: postgres serializable, innodb repeatable_read;
+    an_expired_lease_has_one_winner_of_32: postgres repeatable_read, innodb serializable;
+    cycles_raise_the_token: postgres read_committed, innodb read_committed;
 }
 
 async fn a_fresh_lease_has_one_winner_of_32<D: TestDb>(db: D, default: Option<&str>) {

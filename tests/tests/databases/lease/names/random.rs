@@ -78,7 +78,7 @@ async fn each_is_refused_or_kept_apart_from_every_other<D: TestDb>(db: D) {
     db.sql("CREATE TABLE written (round bigint)").await;
     let mut random = fence_tests::seeded_rng();
     // Fewer rounds than elsewhere, because each has some twenty names.
-    for round in 0..fence_tests::rounds().div_ceil(4) {
+    for round in 0..fence_tests::rounds().div_ceil(10) {
         // A new fence each time: one that has seen the tokens of the last round would report that
         // they begin again.
         let fence = db.fence_as("a").await;

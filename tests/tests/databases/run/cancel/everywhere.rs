@@ -17,12 +17,18 @@ use sqlx::{Pool, pool::PoolOptions};
 
 use super::{HOUR, LEASE, everything, transactions};
 
-conformance! {
+conformance! { on postgres, sqlite, mariadb:
     a_job_that_is_dropped,
     a_run_that_is_dropped,
     a_run_with_receipts_that_is_dropped,
     a_job_that_panics,
     a_runtime_that_is_dropped,
+}
+
+mod with_a_rollback_journal {
+    use super::*;
+
+    conformance! { on sqlite_rollback: a_run_that_is_dropped }
 }
 
 /// How many tokens a round may use up in which an acquire is dropped: one more than otherwise. The

@@ -21,7 +21,7 @@ use fence_tests::{
 };
 use sqlx::{AssertSqlSafe, Sqlite, sqlite::SqlitePoolOptions};
 
-conformance! {
+conformance! { on postgres, sqlite, mysql, mariadb:
     leases_are_listed_with_who_holds_them,
     a_lease_that_was_never_acquired_is_not_there,
     revoking_ends_the_holders_term,
@@ -29,6 +29,15 @@ conformance! {
     revoking_an_unknown_lease_is_an_error,
     a_revocation_waits_for_an_open_fenced_transaction,
     nobody_starts_while_a_lease_is_paused,
+}
+
+mod with_a_rollback_journal {
+    use super::*;
+
+    conformance! { on sqlite_rollback:
+        a_revocation_waits_for_an_open_fenced_transaction,
+        revoking_ends_the_holders_term,
+    }
 }
 
 mod draining {

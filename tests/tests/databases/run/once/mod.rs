@@ -26,17 +26,33 @@ use fence_tests::{
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-conformance! {
+conformance! { on postgres, sqlite, mysql, mariadb:
     work_is_done_once,
     who_asks_for_work_that_is_done_waits_for_nobody,
-    work_that_has_failed_is_not_done,
     work_is_done_with_its_last_transaction,
     a_period_is_done_once,
     who_has_lost_the_lease_has_done_no_work,
     many_replicas_do_each_piece_once,
     old_work_is_forgotten,
     a_clock_that_was_ahead_forgets_no_period,
-    the_attribute_names_it,
+}
+
+mod on_one_database {
+    use super::*;
+
+    conformance! { on sqlite:
+        work_that_has_failed_is_not_done,
+        the_attribute_names_it,
+    }
+}
+
+mod with_a_rollback_journal {
+    use super::*;
+
+    conformance! { on sqlite_rollback:
+        who_asks_for_work_that_is_done_waits_for_nobody,
+        work_is_done_with_its_last_transaction,
+    }
 }
 
 const LEASE: &str = "admin:billing";

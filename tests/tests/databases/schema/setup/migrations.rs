@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 
 use crate::schema::setup::{builder, nothing_is_left, works};
 
-conformance! {
+conformance! { on postgres, sqlite, mysql, mariadb:
     sixteen_builders_migrate_at_once,
     a_fence_is_built_twice,
     prefixes_are_kept_apart,
@@ -19,6 +19,12 @@ conformance! {
     a_table_with_more_columns_is_fine,
     the_application_may_migrate_too,
     what_was_dropped_is_said_to_be_missing_and_comes_back_by_the_printed_migrations,
+}
+
+mod with_a_rollback_journal {
+    use super::*;
+
+    conformance! { on sqlite_rollback: sixteen_builders_migrate_at_once }
 }
 
 mod half_done {

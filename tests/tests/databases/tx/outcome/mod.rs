@@ -6,6 +6,7 @@ mod failover;
 mod in_doubt;
 mod pool;
 mod refused;
+mod runtimes;
 mod text;
 mod unanswered;
 mod unknown;

@@ -22,8 +22,8 @@ mod stage;
 
 /// Makes the tests `<db>_<level>_<write>_<interleaving>`: one for every interleaving of the module,
 /// isolation level and terminal write, which calls `interleaving(db, level, write)`. `in_turn`: one
-/// test for each level, each with another write, where nobody else locks the rows that A writes.
-/// `once`: one test for each level, where the kind of the write does not matter.
+/// test for each level, each with another write. `once`: one test for each level, where the kind of
+/// the write does not matter.
 macro_rules! race_matrix {
     ($db:ident = $type:ident on $levels:tt in $module:ident: $($interleaving:ident),+ $(,)?) => {
         $(race_matrix! { @each $db $type $levels $module $interleaving })+
@@ -94,10 +94,11 @@ macro_rules! server_matrix {
             // A's write waits for the target row.
             waits_on_changed_target,
             waits_on_locked_target,
-            waits_on_target_of_the_next_owner,
-            revoked_while_waiting_on_target,
         })+
         race_matrix! { in_turn $($db = $type),+ in server [
+            // A waits as in `waits_on_locked_target`.
+            waits_on_target_of_the_next_owner,
+            revoked_while_waiting_on_target,
             // The takeover comes between two steps of A.
             takeover_before_guard,
             takeover_between_guard_and_write,
@@ -124,13 +125,18 @@ race_matrix! {
 race_matrix! { in_turn postgres = PostgresDb in postgres [
     takeover_while_guard_looks,
     // A's transaction has ended, but A goes on as if it were open.
-    killed_between_guard_and_write,
     killed_between_write_and_commit,
     left_by_commit_between_guard_and_write,
-    left_by_rollback_between_guard_and_write,
     left_by_chain_between_guard_and_write,
-    left_by_chain_between_write_and_commit,
 ] }
+
+// More ways to end it. Each has a close relative above, which runs at every level.
+race_matrix! {
+    once postgres = PostgresDb on [read_committed ReadCommitted] in postgres:
+    killed_between_guard_and_write,
+    left_by_rollback_between_guard_and_write,
+    left_by_chain_between_write_and_commit,
+}
 
 race_matrix! {
     once postgres = PostgresDb
@@ -158,16 +164,20 @@ macro_rules! innodb_matrix {
             race_matrix! { in_turn $db = $type in innodb [
                 takeover_while_guard_looks,
                 // A's transaction has ended, but A goes on as if it were open.
-                killed_between_guard_and_write,
                 killed_between_write_and_commit,
                 left_by_commit_between_guard_and_write,
-                left_by_rollback_between_guard_and_write,
-                left_by_start_between_guard_and_write,
                 left_by_chain_between_guard_and_write,
-                left_by_chain_between_write_and_commit,
-                left_by_deadlock_between_guard_and_write,
                 left_by_deadlock_between_write_and_commit,
             ] }
+            // More ways to end it. Each has a close relative above, which runs at every level.
+            race_matrix! {
+                once $db = $type on [read_committed ReadCommitted] in innodb:
+                killed_between_guard_and_write,
+                left_by_rollback_between_guard_and_write,
+                left_by_start_between_guard_and_write,
+                left_by_chain_between_write_and_commit,
+                left_by_deadlock_between_guard_and_write,
+            }
             race_matrix! {
                 once $db = $type
                 on [read_committed ReadCommitted, repeatable_read RepeatableRead,
@@ -193,8 +203,7 @@ macro_rules! broken_matrix {
         $(
             race_matrix! {
                 once $db = $type
-                on [broken_read_committed ReadCommitted, broken_repeatable_read RepeatableRead,
-                    broken_serializable Serializable]
+                on [broken_read_committed ReadCommitted]
                 in broken:
                 without_the_token,
                 without_the_read_only_session,

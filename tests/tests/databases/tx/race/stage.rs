@@ -106,9 +106,11 @@ pub struct Stage<D: TestDb> {
 
 impl<D: TestDb> Stage<D> {
     pub async fn set(db: D, level: Isolation, write: Write) -> Self {
-        Self::set_with(db, level, write, FOR_GOOD).await
+        let a = db.builder(db.pool_as("a", 10)).holder("a").fenced_connections(10);
+        Self::set_on(db, &a.build().await.unwrap(), level, write, FOR_GOOD).await
     }
 
+    /// For a lease that is renewed: the server shows A's renewal connection as `a keeper`.
     pub async fn set_with(db: D, level: Isolation, write: Write, options: LeaseOptions) -> Self {
         let a = db.fence_as("a").await;
         Self::set_on(db, &a, level, write, options).await
@@ -123,7 +125,7 @@ impl<D: TestDb> Stage<D> {
         options: LeaseOptions,
     ) -> Self {
         db.sql(TABLES).await;
-        let b = db.fence_as("b").await;
+        let b = Fence::builder(db.pool_as("b", 10)).holder("b").build().await.unwrap();
         let a = Owner::start_on::<D>(a, "a", LEASE, options, db.view())
             .await
             .expect("the lease is free");
