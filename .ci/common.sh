@@ -55,6 +55,7 @@ wait_for_background() {
     unset 'background[n]'
     cat "$FENCE_CI_SERVERS/background-$n.log"
   done
+  rm "$FENCE_CI_SERVERS"/background-*.log
   return $code
 }
 
