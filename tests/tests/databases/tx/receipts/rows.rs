@@ -1,11 +1,14 @@
 //! Receipts are written in their transactions, and deleted when their runs end.
 
+use std::time::Duration;
+
 use fence_runtime::{Error, Fence};
 use fence_tests::{
     app::{RUNS, insert, on},
     conformance,
     jobs::{job, token_of},
     servers::TestDb,
+    witness::real_time,
 };
 
 use super::{LEASE, receipts};
@@ -98,6 +101,8 @@ async fn many_are_deleted_in_parts<D: TestDb>(db: D) {
     // Receipts of other leases must stay.
     D::run(&mut conn, "INSERT INTO fenced_job_receipts VALUES ('another', 1, 'x')").await.unwrap();
     assert_eq!(receipts(&db).await, 25_001);
+    // A run stops deleting after this time.
+    real_time(&db, Duration::from_secs(5)).await;
     fence.run(token_of(LEASE)).await.unwrap();
     assert_eq!(receipts(&db).await, 1);
 }
