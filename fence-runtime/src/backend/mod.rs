@@ -16,6 +16,7 @@ mod format;
 mod generations;
 mod lease_rows;
 mod migrations;
+mod portable;
 pub(crate) mod probe;
 pub(crate) mod protect;
 mod receipts;
@@ -49,6 +50,7 @@ pub(crate) use format::Format;
 pub(crate) use generations::{GENERATIONS, Generations, Recorded};
 pub(crate) use lease_rows::{Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, run_outcome};
 pub(crate) use migrations::Migrations;
+pub(crate) use portable::Portable;
 pub(crate) use probe::Probe;
 pub(crate) use receipts::{FORGET_AT_ONCE, Receipts};
 pub(crate) use session::{Purpose, SessionSettings, Sessions, WrongServer, check_depth};
@@ -88,6 +90,7 @@ pub trait Protocol:
     + Generations
     + Setup
     + Sessions
+    + Portable
     + Probe
 {
 }
@@ -102,6 +105,7 @@ impl<
         + Generations
         + Setup
         + Sessions
+        + Portable
         + Probe,
 > Protocol for P
 {

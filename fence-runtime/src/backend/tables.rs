@@ -66,6 +66,18 @@ impl Tables {
         self.name("fenced_job_done")
     }
 
+    pub(crate) fn state(&self) -> String {
+        self.name("fenced_job_state")
+    }
+
+    pub(crate) fn requests(&self) -> String {
+        self.name("fenced_job_requests")
+    }
+
+    pub(crate) fn history(&self) -> String {
+        self.name("fenced_job_history")
+    }
+
     pub(crate) fn migrations(&self) -> String {
         self.name("fenced_job_migrations")
     }

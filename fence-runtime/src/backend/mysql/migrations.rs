@@ -19,6 +19,7 @@ impl Migrations for My {
         (3, "done", include_str!("../../../migrations/mysql/0003_done.sql")),
         (4, "format", include_str!("../../../migrations/mysql/0004_format.sql")),
         (5, "generations", include_str!("../../../migrations/mysql/0005_generations.sql")),
+        (6, "schedules", include_str!("../../../migrations/mysql/0006_schedules.sql")),
     ];
     const FROM_FORMAT_1: &'static str = include_str!("../../../migrations/from_format_1/mysql.sql");
     /// The shortest timeout that each server accepts, in seconds.

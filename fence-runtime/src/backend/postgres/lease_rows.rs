@@ -270,7 +270,7 @@ pub(super) fn release(
 }
 
 /// A database whose encoding has no place for what an error says must still release the lease.
-fn outcome_or_null(outcome: Option<&str>) -> String {
+pub(super) fn outcome_or_null(outcome: Option<&str>) -> String {
     match outcome {
         Some(outcome) if !outcome.is_ascii() => {
             let ascii = outcome.replace(|c: char| !c.is_ascii(), "?");

@@ -16,6 +16,7 @@ mod errors;
 mod generations;
 mod lease_rows;
 mod migrations;
+mod portable;
 mod probe;
 mod protect;
 mod receipts;

@@ -15,6 +15,7 @@ impl Migrations for Lite {
         (3, "done", include_str!("../../../migrations/sqlite/0003_done.sql")),
         (4, "format", include_str!("../../../migrations/sqlite/0004_format.sql")),
         (5, "generations", include_str!("../../../migrations/sqlite/0005_generations.sql")),
+        (6, "schedules", include_str!("../../../migrations/sqlite/0006_schedules.sql")),
     ];
     const FROM_FORMAT_1: &'static str =
         include_str!("../../../migrations/from_format_1/sqlite.sql");

@@ -17,6 +17,7 @@ mod generations;
 mod hooks;
 mod lease_rows;
 mod migrations;
+mod portable;
 mod probe;
 mod protect;
 mod receipts;
