@@ -15,7 +15,8 @@ pub(super) async fn administer(
     product: &Product,
     url: &str,
 ) -> Result<(MySqlConnectOptions, MySqlConnection), sqlx::Error> {
-    let options = MySqlConnectOptions::from_str(url)?;
+    // The fault proxy reads the traffic.
+    let options = MySqlConnectOptions::from_str(url)?.ssl_mode(sqlx::mysql::MySqlSslMode::Disabled);
     let mut admin = tokio::time::timeout(Duration::from_secs(20), open_admin(&options))
         .await
         .map_err(|_| sqlx::Error::Io(std::io::Error::other("does not answer within 20 s")))??;
