@@ -135,6 +135,9 @@ pub use fence_macros::Lease;
 pub use fence_macros::fenced_job;
 #[doc = include_str!("macro_support/terminal_write.md")]
 pub use fence_macros::terminal_write;
+/// The date and time library of [`Period`]'s local times.
+#[cfg(feature = "cron")]
+pub use jiff;
 pub use job::context::FenceCtx;
 pub use job::{BoxJob, FencedJob, Start};
 pub use limits::{DEFAULT_TTL, MAX_TTL, MIN_TTL};
@@ -142,6 +145,7 @@ pub use macro_support::raw_handle::RawHandle;
 pub use model::lease::{
     FenceToken, Lease, LeaseName, LeaseOptions, MAX_NAME_BYTES, OnLost, OwnerToken, Untyped,
 };
+pub use model::period::Period;
 pub use model::protect::{MissingLease, Protect};
 pub use model::work::Work;
 pub use run::error::{Contended, Done, RunError, Superseded};

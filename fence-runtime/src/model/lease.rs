@@ -3,15 +3,12 @@
 
 use std::{borrow::Cow, fmt, num::NonZeroI64, str::FromStr, time::Duration};
 
+pub use crate::model::name_rules::MAX_NAME_BYTES;
 use crate::{
     error::{Error, ErrorKind},
     limits::{GENERATION_RENEWAL, MAX_TTL, MIN_TTL},
-    text::quoted,
+    model::name_rules::{checked, invalid},
 };
-
-/// The longest lease name, in bytes of UTF-8.
-// The migrations and `fence-macros/src/names.rs` have this limit too.
-pub const MAX_NAME_BYTES: usize = 190;
 
 /// The name of a lease: 1–190 bytes of UTF-8, without control characters and without white space at
 /// either end.
@@ -35,34 +32,6 @@ impl LeaseName {
     pub fn as_str(&self) -> &str {
         &self.0
     }
-}
-
-/// By the rules of a lease's name. `what` it is, for the error.
-fn checked(what: &str, name: Cow<'static, str>) -> Result<Cow<'static, str>, Error> {
-    match broken_rule(&name) {
-        None => Ok(name),
-        Some(rule) => Err(invalid(what, &name, &format!(" {rule}"))),
-    }
-}
-
-fn invalid(what: &str, name: &str, why: &str) -> Error {
-    Error::new(ErrorKind::Config, format!("{what} {}{why}", quoted(name, MAX_NAME_BYTES)))
-}
-
-fn broken_rule(name: &str) -> Option<String> {
-    if name.is_empty() {
-        return Some("is empty: it needs at least one character".into());
-    }
-    if name.len() > MAX_NAME_BYTES {
-        return Some(format!("has {} bytes: at most {MAX_NAME_BYTES} are allowed", name.len()));
-    }
-    if let Some(c) = name.chars().find(|c| c.is_control()) {
-        return Some(format!("contains the control character {c:?}: remove it"));
-    }
-    if name.trim() != name {
-        return Some("begins or ends with white space: remove it".into());
-    }
-    None
 }
 
 impl fmt::Display for LeaseName {

@@ -1,7 +1,16 @@
-//! Plain values: lease names, tokens, options and units of work.
+//! Plain values: lease names, tokens, options, schedules and units of work.
 
+#[cfg(feature = "cron")]
+mod cron;
+#[cfg(feature = "cron")]
+mod cron_syntax;
+mod date_time;
 #[cfg(feature = "testing")]
 pub(crate) mod fault;
 pub(crate) mod lease;
+pub(crate) mod name_rules;
+pub(crate) mod period;
 pub(crate) mod protect;
+pub(crate) mod retry;
+pub(crate) mod schedule;
 pub(crate) mod work;

@@ -8,11 +8,19 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     error::{Error, ErrorKind},
-    limits::{LONGEST_PERIOD, PERIODS_KEPT},
-    model::lease::Untyped,
+    limits::PERIODS_KEPT,
+    model::{
+        lease::Untyped,
+        name_rules::{MAX_JOB_BYTES, check_job},
+        period::Period,
+        retry::Retry,
+        schedule::{Schedule, check_every},
+    },
 };
 
-/// A unit of work that must be done only once, as set by `once` or `every` in `#[fenced_job]`. A
+const MAX_CATCH_UP: u32 = 100;
+
+/// A unit of work that must be done only once, as set by the options `once`, `every` or `cron`. A
 /// lease alone prevents overlapping runs, but lets one replica repeat what another has finished.
 ///
 /// A successful run writes a completion record to `fenced_job_done`. Later runs return
@@ -24,14 +32,19 @@ use crate::{
 /// the work to be repeated. A run that cannot write the record fails.
 ///
 /// After a failure or a deploy, the next run with the same key retries the work. Missed periods are
-/// not caught up. To repeat finished work, delete its record or use
-/// [`forget_done_after`](crate::FenceBuilder::forget_done_after).
+/// skipped unless you set [`catch_up`](Self::catch_up). To repeat finished `once` work, delete its
+/// record or use [`forget_done_after`](crate::FenceBuilder::forget_done_after).
 ///
 /// Only the lease name and the key identify a unit of work; other arguments do not. Two jobs with
 /// the same lease and keys would cause each other to be skipped. A fence rejects the second job if
 /// both run in one process and their attributes define the same keys.
 #[derive(Clone, Debug, Default)]
-pub struct Work(Kind);
+pub struct Work {
+    kind: Kind,
+    name: Option<Arc<str>>,
+    catch_up: u32,
+    retry: Retry,
+}
 
 #[derive(Clone, Debug, Default)]
 enum Kind {
@@ -42,24 +55,30 @@ enum Kind {
         period: Duration,
         offset: Duration,
     },
+    #[cfg(feature = "cron")]
+    Cron(super::cron::Source),
 }
 
 impl Work {
+    const fn new(kind: Kind) -> Self {
+        Self { kind, name: None, catch_up: 0, retry: Retry { backoff: None, max_attempts: None } }
+    }
+
     /// No completion record, so every run does its work. This is the default.
     #[must_use]
     pub const fn unnamed() -> Self {
-        Self(Kind::Unnamed)
+        Self::new(Kind::Unnamed)
     }
 
     /// At most one run succeeds for each key. Keys follow the rules of a
     /// [`LeaseName`](crate::LeaseName).
     #[must_use]
     pub fn once(key: impl Into<String>) -> Self {
-        Self(Kind::Once(Untyped::of_template(key.into(), None), None))
+        Self::new(Kind::Once(Untyped::of_template(key.into(), None), None))
     }
 
     pub(crate) fn of_template(template: &'static str, key: Untyped) -> Self {
-        Self(Kind::Once(key, Some(template)))
+        Self::new(Kind::Once(key, Some(template)))
     }
 
     /// At most one run succeeds in each period, which is whole seconds and at most 365 days.
@@ -74,45 +93,130 @@ impl Work {
     /// ahead and a future period is recorded as done, delete that record, or the period is skipped.
     #[must_use]
     pub const fn every(period: Duration, offset: Duration) -> Self {
-        Self(Kind::Every { period, offset })
+        Self::new(Kind::Every { period, offset })
+    }
+
+    /// At most one run succeeds for each occurrence of a cron expression in an IANA time zone, as
+    /// in `Work::cron("30 2 * * *", "Europe/Berlin")`. Needs the feature `cron`.
+    ///
+    /// [`fenced_job`](macro@crate::fenced_job) describes the syntax. An invalid expression or zone
+    /// fails the run with [`ErrorKind::Config`]. The key is the nominal local time, such as
+    /// `2027-03-28T02:30:00`, followed by `+2` in the second pass of a repeated hour.
+    #[cfg(feature = "cron")]
+    #[must_use]
+    pub fn cron(expression: impl Into<String>, zone: impl Into<String>) -> Self {
+        Self::new(Kind::Cron((expression.into(), zone.into())))
+    }
+
+    /// Runs up to this many missed occurrences, oldest first, before the latest one. The default
+    /// is 0 and the maximum is 100. It requires `every` or `cron`.
+    #[must_use]
+    pub const fn catch_up(mut self, occurrences: u32) -> Self {
+        self.catch_up = occurrences;
+        self
+    }
+
+    /// Sets the name under which the job's schedule, attempts and history are stored: at most 100
+    /// bytes. The default is the function's name without its module.
+    #[must_use]
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into().into());
+        self
+    }
+
+    /// Sets the delay after the first failed attempt, which doubles with each further one up to
+    /// `cap`. Jitter shortens each delay by up to a tenth. The default is 30 seconds up to an hour.
+    #[must_use]
+    pub const fn backoff(mut self, first: Duration, cap: Duration) -> Self {
+        self.retry.backoff = Some((first, cap));
+        self
+    }
+
+    /// Gives a unit of work up after this many attempts by all replicas, including the first.
+    #[must_use]
+    pub const fn max_attempts(mut self, attempts: u32) -> Self {
+        self.retry.max_attempts = Some(attempts);
+        self
+    }
+
+    /// Validates the schedule and the options. `path` is the job's `FencedJob::name`.
+    pub(crate) fn policy(&self, path: &'static str) -> Result<Policy, Error> {
+        let Self { catch_up, retry, .. } = *self;
+        let schedule = match &self.kind {
+            Kind::Unnamed | Kind::Once(..) => None,
+            Kind::Every { period, offset } => Some(Schedule::every(*period, *offset)?),
+            #[cfg(feature = "cron")]
+            Kind::Cron(source) => Some(Schedule::cron(source)?),
+        };
+        retry.check()?;
+        if catch_up > MAX_CATCH_UP {
+            let message = format!("`catch_up` ({catch_up}) must be at most {MAX_CATCH_UP}");
+            return Err(Error::new(ErrorKind::Config, message));
+        }
+        if catch_up > 0 && schedule.is_none() {
+            let message = "`catch_up` requires `cron` or `every`: add one, or remove `catch_up`";
+            return Err(Error::new(ErrorKind::Config, message));
+        }
+        let job = match &self.name {
+            Some(name) => check_job(name).map(|()| name.clone())?,
+            None => default_name(path),
+        };
+        let is_cron = schedule.as_ref().is_some_and(|schedule| schedule.interval().is_none());
+        let needs_state = is_cron || catch_up > 0 || retry.is_set();
+        Ok(Policy { job, schedule, catch_up, retry, needs_state, fixed_period: None })
     }
 
     /// By which rule the job's runs get their keys. Two jobs of one rule have the same ones.
     pub(crate) fn rule(&self) -> Option<KeyRule> {
-        match &self.0 {
+        match &self.kind {
             Kind::Once(_, template) => template.map(KeyRule::Template),
             Kind::Every { period, offset } => Some(KeyRule::Periods(*period, *offset)),
             Kind::Unnamed => None,
+            #[cfg(feature = "cron")]
+            Kind::Cron(_) => None,
         }
     }
 
     /// Checks it. `kept`: for how long it is known that a key's work is done, if not for ever.
     pub(crate) fn query(self, kept: Option<Duration>) -> Result<Option<WorkQuery>, Error> {
-        match self.0 {
+        match self.kind {
             Kind::Unnamed => Ok(None),
+            #[cfg(feature = "cron")]
+            Kind::Cron(_) => Ok(None),
             Kind::Once(key, _) => {
                 let key = key.checked("work key")?;
                 Ok(Some(WorkQuery { key: Key::Named(key.into()), kept }))
             }
             Kind::Every { period, offset } => {
-                let is_whole = |duration: Duration| duration.subsec_nanos() == 0;
-                if !is_whole(period) || period.is_zero() || period > LONGEST_PERIOD {
-                    let message =
-                        format!("`every` ({period:?}) must be whole seconds, up to 365 days");
-                    return Err(Error::new(ErrorKind::Config, message));
-                }
-                if !is_whole(offset) || offset >= period {
-                    let message = format!(
-                        "`offset` ({offset:?}) must be whole seconds, and shorter than `every` \
-                         ({period:?})"
-                    );
-                    return Err(Error::new(ErrorKind::Config, message));
-                }
+                check_every(period, offset)?;
                 let key = Key::Period { seconds: period.as_secs(), offset: offset.as_secs() };
                 Ok(Some(WorkQuery { key, kept: Some(PERIODS_KEPT.max(period * 2)) }))
             }
         }
     }
+}
+
+/// The last segment of a path. A manual `FencedJob` may return any text, so this cannot fail.
+fn default_name(path: &str) -> Arc<str> {
+    // `type_name` ends in generic arguments, which have paths of their own.
+    let path = path.split_once('<').filter(|_| path.ends_with('>')).map_or(path, |(path, _)| path);
+    let name = path.rsplit("::").next().unwrap_or(path).replace(char::is_control, " ");
+    let name = name[..name.floor_char_boundary(MAX_JOB_BYTES)].trim();
+    if name.is_empty() { "job".into() } else { name.into() }
+}
+
+/// A job's validated schedule and retry options.
+#[derive(Clone, Debug)]
+pub(crate) struct Policy {
+    /// The option `name`, or the last segment of the job's path.
+    pub(crate) job: Arc<str>,
+    pub(crate) schedule: Option<Schedule>,
+    pub(crate) catch_up: u32,
+    pub(crate) retry: Retry,
+    /// Whether the job cannot run without `fenced_job_state`.
+    pub(crate) needs_state: bool,
+    /// Set by the test kit. The work is then a `once` key without a schedule.
+    pub(crate) fixed_period: Option<Period>,
 }
 
 /// See [`Work::rule`].

@@ -19,8 +19,9 @@ use crate::{
     limits::FORGET_PAUSE,
     model::{
         lease::{LeaseName, Untyped},
-        work::KeyRule,
+        work::{KeyRule, Policy},
     },
+    state::job_names::JobNames,
 };
 
 #[derive(Default)]
@@ -35,6 +36,7 @@ struct Seen {
     lease_type: Option<(TypeId, &'static str)>,
     /// How its jobs name their work, and the first job that does it so.
     key_rules: Vec<(KeyRule, &'static str)>,
+    jobs: JobNames,
     /// When this process last deleted what is not kept any longer.
     forgotten: Option<Instant>,
     has_warned_of_upsert: bool,
@@ -122,6 +124,23 @@ impl SeenLeases {
              `offset` values"
         );
         Err(Error::new(ErrorKind::Config, message).of_lease(name))
+    }
+
+    /// Rejects a cron job that has a key in common with another one on its lease.
+    ///
+    /// A new path under a known job name is a schedule edit, unless an earlier path returns. Then
+    /// two jobs share the name: an error if the job needs stored state, and `false` otherwise.
+    pub(crate) fn check_schedule(
+        &self,
+        name: &LeaseName,
+        policy: &Policy,
+        path: &'static str,
+    ) -> Result<bool, Error> {
+        if policy.schedule.is_none() && !policy.needs_state {
+            return Ok(true);
+        }
+        let checked = entry(&mut self.leases(), name).jobs.check(policy, path);
+        checked.map_err(|message| Error::new(ErrorKind::Config, message).of_lease(name))
     }
 
     /// Is it time to delete what is not kept any longer of this lease's work? Asked once, it is not

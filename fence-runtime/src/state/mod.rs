@@ -2,6 +2,7 @@
 
 #[cfg(feature = "testing")]
 pub(crate) mod injector;
+mod job_names;
 pub(crate) mod lease_registry;
 pub(crate) mod shared;
 pub(crate) mod stop_signal;

@@ -1,0 +1,184 @@
+//! The occurrences of a cron expression in a time zone.
+//!
+//! croner finds the matching local times. This file maps them to instants, because a work key needs
+//! the nominal time, which croner does not report across a clock change:
+//!
+//! | expression | local times that are skipped | local times that are repeated |
+//! |---|---|---|
+//! | matches every hour | do not occur | occur twice, the second key ends in `+2` |
+//! | any other | occur once, when the gap ends | occur in the first pass |
+//!
+//! Times are seconds since 1970. A *local* time is an instant plus its UTC offset.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError},
+};
+
+use jiff::{
+    Timestamp,
+    civil::{DateTime, date},
+    tz::{Offset, TimeZone},
+};
+
+use crate::{
+    error::{Error, ErrorKind},
+    model::{cron_syntax, date_time, schedule::Occurrence},
+};
+
+/// The cache is emptied when it has this many schedules.
+const CACHED: usize = 4096;
+const SECOND_PASS: &str = "+2";
+
+/// An expression and a zone name, as the user wrote them.
+pub(crate) type Source = (String, String);
+
+pub(crate) struct Cron {
+    pub(super) text: String,
+    pub(super) zone: TimeZone,
+    pattern: croner::Cron,
+    is_hourly: bool,
+    days: OnceLock<Box<[u64]>>,
+}
+
+/// The time between two clock changes.
+struct Stretch {
+    start: i64,
+    offset: i64,
+    offset_before: i64,
+}
+
+impl Stretch {
+    /// The local time at which the clock was changed.
+    fn changed_at(&self) -> i64 {
+        self.start + self.offset_before
+    }
+
+    /// A local time in the gap before this stretch occurs at its start.
+    fn occurrence(&self, local: i64) -> Option<Occurrence> {
+        let mark = if local < self.changed_at() { SECOND_PASS } else { "" };
+        Occurrence::new(local, mark, (local - self.offset).max(self.start))
+    }
+}
+
+impl Cron {
+    pub(super) fn cached(source: &Source) -> Result<Arc<Self>, Error> {
+        static CACHE: LazyLock<Mutex<HashMap<Source, Arc<Cron>>>> = LazyLock::new(Mutex::default);
+        let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(cron) = cache().get(source) {
+            return Ok(cron.clone());
+        }
+        let cron = cron_syntax::zone(&source.1).and_then(|zone| Self::new(&source.0, zone));
+        let cron = Arc::new(cron.map_err(|message| Error::new(ErrorKind::Config, message))?);
+        let mut cache = cache();
+        if cache.len() >= CACHED {
+            cache.clear();
+        }
+        cache.insert(source.clone(), cron.clone());
+        Ok(cron)
+    }
+
+    pub(super) fn new(expression: &str, zone: TimeZone) -> Result<Self, String> {
+        let (expression, pattern) = cron_syntax::expression(expression)?;
+        let text = format!("{expression} {}", zone.iana_name().unwrap_or("UTC"));
+        let is_hourly = pattern.pattern.hours.values().len() == 24;
+        Ok(Self { text, zone, pattern, is_hourly, days: OnceLock::new() })
+    }
+
+    pub(super) fn latest(&self, mut until: i64) -> Option<Occurrence> {
+        loop {
+            let stretch = self.stretch(until)?;
+            let local = self.match_until(until + stretch.offset)?;
+            if local >= self.first_local(&stretch) {
+                return stretch.occurrence(local);
+            }
+            until = stretch.start - 1;
+        }
+    }
+
+    pub(super) fn after(&self, now: i64) -> Option<Occurrence> {
+        let mut from = now + 1;
+        loop {
+            let stretch = self.stretch(from)?;
+            let first = self.first_local(&stretch);
+            if from == stretch.start
+                && let Some(local) = self.match_until(from + stretch.offset)
+                && local >= first
+            {
+                return stretch.occurrence(local);
+            }
+            let local = self.match_from(first.max(from + stretch.offset))?;
+            let change = self.zone.following(instant(from)?).next();
+            match change.map(|change| change.timestamp().as_second()) {
+                Some(end) if local - stretch.offset >= end => from = end,
+                _ => return stretch.occurrence(local),
+            }
+        }
+    }
+
+    pub(super) fn find(&self, key: &str) -> Option<Occurrence> {
+        let local = civil(date_time::parse(key.strip_suffix(SECOND_PASS).unwrap_or(key))?)?;
+        let earlier = self.zone.to_ambiguous_timestamp(local).earlier().ok()?.as_second();
+        let later = self.zone.to_ambiguous_timestamp(local).later().ok()?.as_second();
+        let candidates = [earlier, later, self.stretch(later)?.start];
+        candidates.into_iter().filter_map(|at| self.latest(at)).find(|found| found.key == key)
+    }
+
+    /// Whether a local time matches both expressions. Keys do not include the zone.
+    pub(super) fn shares_a_key(&self, other: &Self) -> bool {
+        let (a, b) = (&self.pattern.pattern, &other.pattern.pattern);
+        let times = [(&a.hours, &b.hours), (&a.minutes, &b.minutes), (&a.seconds, &b.seconds)];
+        let mut times = times.into_iter().map(|(a, b)| (a.values(), b.values()));
+        times.all(|(a, b)| a.iter().any(|value| b.contains(value)))
+            && self.days().iter().zip(other.days()).any(|(a, b)| a & b != 0)
+    }
+
+    /// A bit for each matching day in the 28 years from 1970, after which the calendar repeats.
+    fn days(&self) -> &[u64] {
+        self.days.get_or_init(|| {
+            let mut bits = vec![0; (28 * 366_usize).div_ceil(64)];
+            let mut from = 0;
+            while let Some(day) = self.match_from(from).map(|local| local / date_time::DAY)
+                && let Some(word) = bits.get_mut(day as usize / 64)
+            {
+                *word |= 1 << (day % 64);
+                from = (day + 1) * date_time::DAY;
+            }
+            bits.into()
+        })
+    }
+
+    /// The earliest local time that occurs in the stretch.
+    fn first_local(&self, stretch: &Stretch) -> i64 {
+        if self.is_hourly { stretch.start + stretch.offset } else { stretch.changed_at() }
+    }
+
+    fn stretch(&self, at: i64) -> Option<Stretch> {
+        let offset = |at| Some(i64::from(self.zone.to_offset(instant(at)?).seconds()));
+        let change = self.zone.preceding(instant(at + 1)?).next();
+        let start = change.map_or(Timestamp::MIN, |change| change.timestamp()).as_second();
+        Some(Stretch { start, offset: offset(at)?, offset_before: offset(start - 1).unwrap_or(0) })
+    }
+
+    fn match_from(&self, local: i64) -> Option<i64> {
+        seconds(self.pattern.find_next_occurrence(&civil(local)?, true).ok()?)
+    }
+
+    fn match_until(&self, local: i64) -> Option<i64> {
+        seconds(self.pattern.find_previous_occurrence(&civil(local)?, true).ok()?)
+    }
+}
+
+fn instant(seconds: i64) -> Option<Timestamp> {
+    Timestamp::from_second(seconds).ok()
+}
+
+/// `None` outside the years that croner searches.
+fn civil(local: i64) -> Option<DateTime> {
+    let time = Offset::UTC.to_datetime(instant(local)?);
+    (date(1, 1, 1)..date(5000, 1, 1)).contains(&time.date()).then_some(time)
+}
+
+fn seconds(local: DateTime) -> Option<i64> {
+    Some(Offset::UTC.to_timestamp(local).ok()?.as_second())
+}

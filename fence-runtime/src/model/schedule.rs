@@ -1,0 +1,198 @@
+//! When a job is due: `every` or `cron`. Times are microseconds since 1970.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+#[cfg(feature = "cron")]
+use crate::model::cron::{Cron, Source};
+use crate::{
+    error::{Error, ErrorKind},
+    limits::LONGEST_PERIOD,
+    model::{date_time, period::Period, work::end_of_key},
+    text::quoted,
+};
+
+const SECOND: i64 = 1_000_000;
+const UNITS: [(char, u64); 4] = [('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)];
+
+/// A time at which a job is due, and its work key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Occurrence {
+    pub(crate) key: String,
+    pub(crate) at: i64,
+}
+
+impl Occurrence {
+    /// Both times are in seconds.
+    pub(super) fn new(nominal: i64, suffix: &str, at: i64) -> Option<Self> {
+        Some(Self { key: date_time::format(nominal, suffix)?, at: at.checked_mul(SECOND)? })
+    }
+}
+
+/// Occurrences have distinct keys and distinct times. Searches return `None` only for times that
+/// are thousands of years away.
+#[derive(Clone)]
+pub(crate) enum Schedule {
+    Every(Arc<Every>),
+    #[cfg(feature = "cron")]
+    Cron(Arc<Cron>),
+}
+
+/// Its times are in seconds.
+pub(crate) struct Every {
+    period: i64,
+    offset: i64,
+    text: String,
+    end_of_key: String,
+}
+
+impl Every {
+    fn latest(&self, now: i64) -> Option<Occurrence> {
+        let at = now - (now - self.offset).rem_euclid(self.period);
+        Occurrence::new(at, &self.end_of_key, at)
+    }
+}
+
+impl Schedule {
+    pub(crate) fn every(period: Duration, offset: Duration) -> Result<Self, Error> {
+        check_every(period, offset)?;
+        let (period, offset) = (period.as_secs(), offset.as_secs());
+        let text = match offset {
+            0 => format!("every {}", with_unit(period)),
+            _ => format!("every {} offset {}", with_unit(period), with_unit(offset)),
+        };
+        let end_of_key = end_of_key(period);
+        let (period, offset) = (period.cast_signed(), offset.cast_signed());
+        Ok(Self::Every(Arc::new(Every { period, offset, text, end_of_key })))
+    }
+
+    #[cfg(feature = "cron")]
+    pub(crate) fn cron(source: &Source) -> Result<Self, Error> {
+        Cron::cached(source).map(Self::Cron)
+    }
+
+    /// The form that is stored and shown: `every 1d offset 3h`, `30 2 * * * Europe/Berlin`.
+    pub(crate) fn text(&self) -> &str {
+        match self {
+            Self::Every(every) => &every.text,
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => &cron.text,
+        }
+    }
+
+    /// The inverse of [`text`](Self::text).
+    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
+        let error = |why: &str| {
+            Error::new(ErrorKind::Config, format!("the schedule {} {why}", quoted(text, 255)))
+        };
+        let invalid = || error("is invalid: run the job to store its schedule again");
+        if let Some(every) = text.strip_prefix("every ") {
+            let (period, offset) = every.split_once(" offset ").unwrap_or((every, "0s"));
+            let (period, offset) = duration(period).zip(duration(offset)).ok_or_else(invalid)?;
+            return Self::every(period, offset);
+        }
+        match text.rsplit_once(' ') {
+            #[cfg(feature = "cron")]
+            Some((expression, zone)) => Self::cron(&(expression.into(), zone.into())),
+            #[cfg(not(feature = "cron"))]
+            Some(_) => Err(error("is a cron expression: enable the feature `cron`")),
+            None => Err(invalid()),
+        }
+    }
+
+    /// The period of `every`.
+    pub(crate) fn interval(&self) -> Option<i64> {
+        match self {
+            Self::Every(every) => Some(every.period * SECOND),
+            #[cfg(feature = "cron")]
+            Self::Cron(_) => None,
+        }
+    }
+
+    /// The last occurrence at or before `now`.
+    pub(crate) fn latest(&self, now: i64) -> Option<Occurrence> {
+        let now = now.div_euclid(SECOND);
+        match self {
+            Self::Every(every) => every.latest(now),
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => cron.latest(now),
+        }
+    }
+
+    /// The first occurrence after `now`.
+    pub(crate) fn after(&self, now: i64) -> Option<Occurrence> {
+        let now = now.div_euclid(SECOND);
+        match self {
+            Self::Every(every) => every.latest(now + every.period),
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => cron.after(now),
+        }
+    }
+
+    /// The occurrence with exactly this key.
+    pub(crate) fn find(&self, key: &str) -> Option<Occurrence> {
+        match self {
+            Self::Every(every) => {
+                let at = date_time::parse(key.strip_suffix(&every.end_of_key)?)?;
+                every.latest(at).filter(|found| found.key == key)
+            }
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => cron.find(key),
+        }
+    }
+
+    /// Adds this schedule's time zone.
+    pub(crate) fn period(&self, previous: i64, at: i64, next: i64) -> Period {
+        Period {
+            previous,
+            at,
+            next,
+            #[cfg(feature = "cron")]
+            zone: match self {
+                Self::Every(_) => jiff::tz::TimeZone::UTC,
+                Self::Cron(cron) => cron.zone.clone(),
+            },
+        }
+    }
+
+    /// Whether both are cron schedules and have a key in common.
+    pub(crate) fn shares_a_cron_key(&self, other: &Self) -> bool {
+        match (self, other) {
+            #[cfg(feature = "cron")]
+            (Self::Cron(a), Self::Cron(b)) => a.shares_a_key(b),
+            (_, _) => false,
+        }
+    }
+}
+
+impl fmt::Debug for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.text(), f)
+    }
+}
+
+pub(super) fn check_every(period: Duration, offset: Duration) -> Result<(), Error> {
+    let is_whole = |duration: Duration| duration.subsec_nanos() == 0;
+    if !is_whole(period) || period.is_zero() || period > LONGEST_PERIOD {
+        let message = format!("`every` ({period:?}) must be whole seconds, up to 365 days");
+        return Err(Error::new(ErrorKind::Config, message));
+    }
+    if !is_whole(offset) || offset >= period {
+        let message = format!(
+            "`offset` ({offset:?}) must be whole seconds, and shorter than `every` ({period:?})"
+        );
+        return Err(Error::new(ErrorKind::Config, message));
+    }
+    Ok(())
+}
+
+fn with_unit(seconds: u64) -> String {
+    let largest = UNITS.into_iter().find(|(_, length)| seconds.is_multiple_of(*length));
+    let (unit, length) = largest.unwrap_or(('s', 1));
+    format!("{}{unit}", seconds / length)
+}
+
+fn duration(text: &str) -> Option<Duration> {
+    let seconds =
+        |(unit, length)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(length);
+    UNITS.into_iter().find_map(seconds).map(Duration::from_secs)
+}
