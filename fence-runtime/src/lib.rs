@@ -92,6 +92,7 @@
 //! | make a terminal write | [`terminal_write`](macro@terminal_write), [`FencedTx::terminal`], [`Written`] |
 //! | resolve unknown commits | [`FenceBuilder::receipts`] |
 //! | inspect, pause or stop jobs | [`Fence::leases`], [`Fence::pause`], [`Fence::revoke`] |
+//! | check health, read the history, rerun a job | [`Admin`], [`manual::history`] |
 //! | keep your pool-holding types out of jobs | [`RawHandle`] |
 //! | test a job under takeovers and crashes | [`manual::testing`] |
 //! | integrate, operate and upgrade | the [`manual`] |
@@ -102,7 +103,7 @@
 #[doc(hidden)]
 #[path = "macro_support/private.rs"]
 pub mod __private;
-mod admin;
+pub mod admin;
 mod backend;
 mod connection;
 mod error;
@@ -122,7 +123,7 @@ pub mod testing;
 mod text;
 mod tx;
 
-pub use admin::{LeaseStatus, Revocation};
+pub use admin::{Admin, LeaseStatus, Revocation};
 pub use backend::{Backend, Isolation, Outcome};
 pub use error::{Error, ErrorKind};
 #[allow(deprecated)]

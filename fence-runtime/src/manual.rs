@@ -15,6 +15,9 @@ pub mod guarantee {}
 #[doc = include_str!("../docs/hazards.md")]
 pub mod hazards {}
 
+#[doc = include_str!("../docs/history.md")]
+pub mod history {}
+
 #[doc = include_str!("../docs/hosting.md")]
 pub mod hosting {}
 

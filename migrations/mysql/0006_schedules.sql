@@ -62,6 +62,7 @@ CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_history (
     detail      MEDIUMBLOB, -- the error or the reason
     kept_until  BIGINT NOT NULL,
     PRIMARY KEY (lease_name, fence_token, id),
-    UNIQUE (started_at, id),
-    UNIQUE (lease_name, started_at, id)
+    -- for pages and pruning; ending a run changes no indexed column
+    KEY by_time (started_at, lease_name, fence_token, id),
+    KEY by_lease (lease_name, started_at, fence_token, id)
 ) ENGINE = InnoDB;

@@ -62,6 +62,8 @@ CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_history (
     detail      text, -- the error or the reason
     kept_until  bigint NOT NULL,
     PRIMARY KEY (lease_name, fence_token, id),
-    UNIQUE (started_at, id),
-    UNIQUE (lease_name, started_at, id)
+    -- for pages and pruning; ending a run changes no indexed column
+    -- UNIQUE, so that the database names the indexes, whatever the table prefix
+    UNIQUE (started_at, lease_name, fence_token, id),
+    UNIQUE (lease_name, started_at, fence_token, id)
 );

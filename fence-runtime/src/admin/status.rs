@@ -1,72 +1,196 @@
-//! What `inspect` and `leases` return.
+//! Pages and counts of leases with their jobs.
 
-use std::time::{Duration, SystemTime};
-
+use super::{
+    Admin, Counts, DEFAULT_PAGE_SIZE, Health, JobStatus, LeaseReport, LeaseStatus, MAX_PAGE_SIZE,
+    Request, StatusPage,
+    queries::{check_filters, invalid_cursor},
+    values::{at, clean, micros},
+};
 use crate::{
-    backend::{LeaseRow, run_outcome},
-    limits::LONGEST_NOTE,
-    text::excerpt,
+    backend::{
+        Backend,
+        admin::{
+            health::Clock,
+            requests,
+            status::{self, JobRow, NameFilter},
+        },
+        run_outcome::SUCCEEDED,
+    },
+    error::Error,
+    model::lease::LeaseName,
 };
 
-/// The state of a lease. Its label and notes are cut after 500 characters, and control characters
-/// become spaces.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct LeaseStatus {
-    /// The lease name.
-    pub lease: String,
-    /// The latest fencing token.
-    pub fence_token: i64,
-    /// The label of the last holder.
-    pub holder: String,
-    /// The time until it expires, by the database's clock. `None` if it is not held.
-    pub remaining: Option<Duration>,
-    /// When the last holder acquired it, by the database's clock.
-    pub acquired_at: SystemTime,
-    /// When it was last renewed, by the database's clock.
-    pub renewed_at: SystemTime,
-    /// The latest note from [`FenceCtx::progress`](crate::FenceCtx::progress).
-    pub progress: Option<String>,
-    /// The outcome of the latest finished run, if any:
-    /// * `succeeded`, which is final once [`FenceCtx::complete`](crate::FenceCtx::complete) has
-    ///   committed;
-    /// * `failed: …`, `panicked: …` or `unknown: …`, with the first line of the cause;
-    /// * `dropped`, by its caller or by a shutdown;
-    /// * `lost`: the lease expired because the run took too long or its process ended;
-    /// * `revoked`, or `superseded` by a newer generation, whatever the job did afterwards.
-    pub outcome: Option<String>,
-    /// When that run ended, by the database's clock.
-    pub ended_at: Option<SystemTime>,
-    /// When a run last succeeded, by the database's clock.
-    pub succeeded_at: Option<SystemTime>,
-    /// Why the lease is [paused](crate::Fence::pause), if it is.
-    pub paused: Option<String>,
+/// Selects leases for [`Admin::status`] and [`Admin::counts`].
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct StatusQuery {
+    names: NameFilter,
+    health: Vec<Health>,
+    after: Option<String>,
+    limit: Option<usize>,
 }
 
-impl LeaseStatus {
-    pub(super) fn read(row: LeaseRow) -> Self {
-        let at =
-            |us: i64| SystemTime::UNIX_EPOCH + Duration::from_micros(us.try_into().unwrap_or(0));
-        let remaining = (row.remaining_us > 0).then(|| row.remaining());
-        // The next takeover will note it; until then nobody has.
-        let (outcome, ended_at_us) = match row.leased_until_us > 0 && remaining.is_none() {
-            true => (Some(run_outcome::LOST.to_owned()), Some(row.leased_until_us)),
-            false => (row.outcome, row.ended_at_us),
+impl StatusQuery {
+    /// All leases, ordered by name.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Only names that begin with this text.
+    pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.names.prefix = prefix.into();
+        self
+    }
+
+    /// Only names that contain this text, ignoring ASCII case. There are no wildcards.
+    pub fn search(mut self, text: impl Into<String>) -> Self {
+        self.names.search = text.into();
+        self
+    }
+
+    /// Only leases with one of these values, ordered by health and then by name. An empty list
+    /// is no filter.
+    pub fn health(mut self, health: &[Health]) -> Self {
+        self.health = health.to_vec();
+        self
+    }
+
+    /// Only leases that are given up, overdue, failing or paused, in that order.
+    pub fn attention(self) -> Self {
+        self.health(&Health::ALL[..Health::Running as usize])
+    }
+
+    /// Continues at the [`next`](StatusPage::next) cursor of a page with the same filters.
+    pub fn after(mut self, cursor: impl Into<String>) -> Self {
+        self.after = Some(cursor.into());
+        self
+    }
+
+    /// The page size, limited to 1 to 1,000. Default: 50.
+    pub fn limit(mut self, limit: usize) -> Self {
+        self.limit = Some(limit.clamp(1, MAX_PAGE_SIZE));
+        self
+    }
+}
+
+impl<DB: Backend> Admin<DB> {
+    /// Returns a page of leases with their jobs. With a health filter, the database examines every
+    /// lease that matches the prefix.
+    pub async fn status(&self, query: &StatusQuery) -> Result<StatusPage, Error> {
+        let StatusQuery { names, health, after, limit } = query;
+        check_filters([&names.prefix, &names.search].into_iter().chain(after))?;
+        let (clock, limit) = (self.clock().await?, limit.unwrap_or(DEFAULT_PAGE_SIZE));
+        let mut found = if health.is_empty() {
+            self.read(status::names(&self.tables, clock, names, after.as_deref(), limit + 1))
+                .await?
+        } else {
+            let after = after.as_deref().map(health_cursor).transpose()?;
+            self.read(status::by_health(&self.tables, clock, names, health, after, limit + 1))
+                .await?
         };
-        // SQL by hand, or an older release, may have written any text.
-        let clean = |text| excerpt(text, LONGEST_NOTE);
+        let has_more = found.len() > limit;
+        found.truncate(limit);
+        let next = found.last().filter(|_| has_more).map(|(health, name)| match health {
+            Some(health) => format!("{health}:{name}"),
+            None => name.clone(),
+        });
+        let leases = self.reports(clock, found.into_iter().map(|(_, name)| name).collect()).await?;
+        Ok(StatusPage { now: at(clock.now), has_schedules: clock.has_schedules, leases, next })
+    }
+
+    /// Returns one lease with its jobs, or `None` if it was never acquired, paused or scheduled.
+    pub async fn lease(&self, lease: &LeaseName) -> Result<Option<LeaseReport>, Error> {
+        Ok(self.reports(self.clock().await?, vec![lease.as_str().to_owned()]).await?.pop())
+    }
+
+    /// Counts the leases that match the query's prefix and search text, by health.
+    pub async fn counts(&self, query: &StatusQuery) -> Result<Counts, Error> {
+        check_filters([&query.names.prefix, &query.names.search])?;
+        let clock = self.clock().await?;
+        let rows = self.read(status::counts(&self.tables, clock, &query.names)).await?;
+        let of = |health| rows.iter().filter(|row| row.0 == health).map(|row| row.1).sum();
+        let mut counts = Counts {
+            now: at(clock.now),
+            total: of(None),
+            given_up: of(Some(Health::GivenUp)),
+            overdue: of(Some(Health::Overdue)),
+            failing: of(Some(Health::Failing)),
+            paused: of(Some(Health::Paused)),
+            running: of(Some(Health::Running)),
+            ok: 0,
+        };
+        counts.ok = counts.total.saturating_sub(counts.attention() + counts.running);
+        Ok(counts)
+    }
+
+    /// Read before the rows, so that a lease that is being renewed never looks expired.
+    pub(super) async fn clock(&self) -> Result<Clock, Error> {
+        let (now, has_schedules) = self.probe().await?;
+        Ok(Clock { now, overdue_before: now - micros(self.grace_period), has_schedules })
+    }
+
+    pub(super) async fn reports(
+        &self,
+        clock: Clock,
+        names: Vec<String>,
+    ) -> Result<Vec<LeaseReport>, Error> {
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut leases = self.read(status::leases(&self.tables, clock, &names)).await?;
+        let (mut jobs, mut pending) = (Vec::new(), Vec::new());
+        if clock.has_schedules {
+            jobs = self.read(status::jobs(&self.tables, clock, &names)).await?;
+            let rows = self.read(requests::pending(&self.tables, &names)).await?;
+            pending = rows.into_iter().map(Request::read).collect();
+        }
+        let reports = names.into_iter().filter_map(|name| {
+            let lease = leases.extract_if(.., |(_, row)| row.name == name).next();
+            let jobs: Vec<_> = jobs.extract_if(.., |job| job.lease == name).collect();
+            let own = lease.as_ref().map(|(health, _)| *health);
+            Some(LeaseReport {
+                now: at(clock.now),
+                name,
+                health: jobs.iter().map(|job| job.health).chain(own).min()?,
+                lease: lease.map(|(_, row)| LeaseStatus::read(row)),
+                omitted_jobs: jobs.first().map_or(0, |job| job.of_lease - jobs.len() as u64),
+                jobs: jobs.into_iter().map(|job| JobStatus::read(job, &mut pending)).collect(),
+            })
+        });
+        Ok(reports.collect())
+    }
+}
+
+fn health_cursor(cursor: &str) -> Result<(Health, &str), Error> {
+    let parts = cursor.split_once(':');
+    let parsed = parts.and_then(|(health, name)| Some((health.parse().ok()?, name)));
+    parsed.ok_or_else(|| invalid_cursor(cursor))
+}
+
+impl JobStatus {
+    fn read(row: JobRow, pending: &mut Vec<Request>) -> Self {
+        let is_schedule = row.unit == "schedule";
+        let retired = is_schedule && row.next_at.is_none();
+        let has_succeeded = row.outcome.as_deref() == Some(SUCCEEDED);
+        let is_own = |it: &mut Request| is_schedule && it.lease == row.lease && it.job == row.job;
+        let exhausted = row.work_key.clone().filter(|_| row.is_exhausted);
         Self {
-            remaining,
-            fence_token: row.token,
-            acquired_at: at(row.acquired_at_us),
-            renewed_at: at(row.renewed_at_us),
-            lease: row.name,
-            holder: clean(row.holder),
-            progress: row.progress.map(clean),
-            outcome: outcome.map(clean),
-            ended_at: ended_at_us.map(at),
-            succeeded_at: row.succeeded_at_us.map(at),
-            paused: row.paused.map(clean),
+            requests: pending.extract_if(.., is_own).collect(),
+            job: row.job,
+            health: row.health,
+            schedule: row.schedule.filter(|_| is_schedule).map(clean),
+            request_id: row.unit.strip_prefix("request/").map(str::to_owned),
+            retired,
+            running: row.is_running,
+            next_run: row.next_at.filter(|_| is_schedule).map(at),
+            work_key: row.work_key,
+            attempts: if has_succeeded { 0 } else { row.attempts },
+            max_attempts: row.max_attempts,
+            next_retry: row.retry_at.filter(|_| !retired).map(at),
+            last_error: row.outcome.filter(|_| !has_succeeded).map(clean),
+            backlog: row.backlog,
+            skipped: row.skipped,
+            given_up: exhausted.or(row.given_up),
         }
     }
 }

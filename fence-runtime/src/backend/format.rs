@@ -59,6 +59,6 @@ impl Format {
     }
 }
 
-fn number_in(note: &str) -> Option<u64> {
+pub(super) fn number_in(note: &str) -> Option<u64> {
     note.split_once(NOTE)?.1.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }

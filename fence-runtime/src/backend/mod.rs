@@ -9,6 +9,7 @@
 
 use sqlx::{Database, IntoArguments, Pool};
 
+pub(crate) mod admin;
 mod done;
 mod driver;
 mod errors;
@@ -83,6 +84,7 @@ pub trait Backend: Database<Arguments: IntoArguments<Self>> {
 pub trait Protocol:
     Driver
     + Errors
+    + admin::AdminSql
     + LeaseRows
     + Transactions
     + Receipts
@@ -98,6 +100,7 @@ pub trait Protocol:
 impl<
     P: Driver
         + Errors
+        + admin::AdminSql
         + LeaseRows
         + Transactions
         + Receipts

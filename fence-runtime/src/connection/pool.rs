@@ -33,6 +33,8 @@ use crate::{
 
 /// How many lease queries run at once. Each is short.
 const LEASE_CONNECTIONS: usize = 4;
+/// How many of them status and history queries may use, so that acquires never wait for those.
+const REPORT_CONNECTIONS: usize = 2;
 
 /// Who needs a connection.
 #[derive(Clone, Copy)]
@@ -46,6 +48,7 @@ pub(crate) struct Connections<DB: Backend> {
     pub(crate) connector: Connector<DB>,
     jobs: Kind<DB>,
     leases: Kind<DB>,
+    reports: Arc<Semaphore>,
     /// Held while renewal waits for room on the server.
     renewal_queue: Mutex<()>,
     returned: Notify,
@@ -92,6 +95,7 @@ impl<DB: Backend> Connections<DB> {
             connector,
             jobs: Kind::new(Purpose::Jobs(settings), jobs),
             leases: Kind::new(Purpose::Leases, LEASE_CONNECTIONS),
+            reports: Arc::new(Semaphore::new(REPORT_CONNECTIONS)),
             renewal_queue: Mutex::new(()),
             returned: Notify::new(),
         })
@@ -102,6 +106,14 @@ impl<DB: Backend> Connections<DB> {
             User::Run(_) => &self.jobs,
             User::LeaseQuery => &self.leases,
         }
+    }
+
+    /// Permits one status or history query. Waits for the pool's `acquire_timeout`.
+    pub(crate) async fn report_permit(&self) -> Result<OwnedSemaphorePermit, sqlx::Error> {
+        let permit = self.reports.clone().acquire_owned();
+        let permit = timeout(self.connector.acquire_timeout(), permit).await;
+        let busy = |_| Unavailable("earlier status queries have not finished".to_owned());
+        permit.map_err(busy)?.map_err(|_| sqlx::Error::PoolClosed)
     }
 
     /// An idle connection or a new one. Waits for the pool's `acquire_timeout`.

@@ -241,7 +241,7 @@ impl<DB: Backend> FenceBuilder<DB> {
     }
 
     /// Refuses what needs no database to be wrong.
-    fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check(&self) -> Result<(), Error> {
         let wrong = |message: &str| Err(Error::new(ErrorKind::Config, message));
         check_ttl(self.default_ttl)?;
         if let Some(holder) = &self.holder

@@ -19,7 +19,7 @@ pub(crate) mod resolve;
 mod run_log;
 pub(crate) mod shutdown;
 pub(crate) mod start;
-mod startup;
+pub(crate) mod startup;
 
 /// Runs [fenced jobs](FencedJob) over one database. Build it once, when the service starts; it is
 /// cheap to clone.

@@ -108,6 +108,7 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
         injectors: Default::default(),
         receipts: builder.receipts,
         done_kept: builder.done_kept,
+        history: None,
     })
 }
 
@@ -234,7 +235,26 @@ async fn check_renewal<DB: Backend>(
     }
 }
 
-fn default_holder() -> String {
+/// Finds the tables as [`start`] does, and changes nothing.
+pub(crate) async fn locate<DB: Backend>(
+    builder: FenceBuilder<DB>,
+) -> Result<(Arc<Connections<DB>>, Tables), Error> {
+    let FenceBuilder { pool, direct, schema, table_prefix, .. } = builder;
+    let connector = Connector::new(pool, direct, None, builder.response_timeout);
+    let limit = connector.acquire_timeout().max(LEAST_BUILD_LIMIT);
+    let connected = connector.retry(|limit| connector.connect(Purpose::Leases, limit)).await;
+    let mut conn = connected.map_err(|e| not_connected(&connector, Purpose::Setup, e))?.detach();
+    let tables = in_time::<DB, _>(limit, async {
+        let home = home::find(&connector, &mut conn, schema.as_deref(), &table_prefix, false);
+        let tables = home.await?.tables;
+        crate::backend::admin::verify::<DB::Protocol>(&mut conn, &tables).await.map(|()| tables)
+    });
+    let tables = tables.await;
+    close(conn).await;
+    Ok((Connections::new(connector, SessionSettings::default(), 0), tables?))
+}
+
+pub(crate) fn default_holder() -> String {
     let program = std::env::current_exe().ok();
     let program = program.as_deref().and_then(|path| path.file_stem());
     let program = program.map(|stem| stem.to_string_lossy());

@@ -13,4 +13,5 @@ pub(crate) mod period;
 pub(crate) mod protect;
 pub(crate) mod retry;
 pub(crate) mod schedule;
+pub(crate) mod status_names;
 pub(crate) mod work;

@@ -42,6 +42,8 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) receipts: bool,
     /// For how long it is known that the work of a key is done. `None`: for ever.
     pub(crate) done_kept: Option<Duration>,
+    /// The retention of the history, if runs are recorded.
+    pub(crate) history: Option<Duration>,
 }
 
 /// A question about leases, and what it is about: a function and not a closure, so that it can be
@@ -70,12 +72,7 @@ impl<DB: Backend> Shared<DB> {
         About: Clone + Send + Sync + 'static,
         T: Send + 'static,
     {
-        match self.ask_once(failed, about.clone(), question).await {
-            Err(error) if is_lost_answer::<DB>(&error) => {
-                self.ask_once(failed, about, question).await
-            }
-            answered => answered,
-        }
+        ask(&self.connections, &self.tables, failed, about, question).await
     }
 
     /// Deletes rows that nobody needs any more: `question` deletes at most [`FORGET_AT_ONCE`] of
@@ -106,27 +103,61 @@ impl<DB: Backend> Shared<DB> {
         About: Clone + Send + Sync + 'static,
         T: Send + 'static,
     {
-        let (started, mut was_read_only) = (Instant::now(), false);
-        loop {
-            let conn = self.connections.take(User::LeaseQuery).await;
-            let conn = conn.map_err(|error| database_error::<DB>(failed, error))?;
-            let (about, tables) = (about.clone(), self.tables.clone());
-            let answer = conn.first_request(|mut conn| async move {
-                let value = question(&mut conn, &tables, &about).await?;
-                conn.finished();
-                Ok(value)
-            });
-            match answer.await {
-                Ok(value) => return Ok(value),
-                // After a failover, a new connection may reach the new primary.
-                Err(error) if !was_read_only && DB::Protocol::is_read_only(&error) => {
-                    was_read_only = true
-                }
-                Err(error) if is_passing::<DB>(&error) && started.elapsed() < CONTENTION_LIMIT => {
-                    sleep(jittered(CONTENTION_PAUSE)).await;
-                }
-                Err(error) => return Err(database_error::<DB>(failed, error)),
+        ask_once(&self.connections, &self.tables, failed, about, question).await
+    }
+}
+
+/// [`Shared::ask`] without a fence.
+pub(crate) async fn ask<DB: Backend, About, T>(
+    connections: &Arc<Connections<DB>>,
+    tables: &Arc<Tables>,
+    failed: &'static str,
+    about: About,
+    question: Question<DB, About, T>,
+) -> Result<T, Error>
+where
+    About: Clone + Send + Sync + 'static,
+    T: Send + 'static,
+{
+    match ask_once(connections, tables, failed, about.clone(), question).await {
+        Err(error) if is_lost_answer::<DB>(&error) => {
+            ask_once(connections, tables, failed, about, question).await
+        }
+        answered => answered,
+    }
+}
+
+async fn ask_once<DB: Backend, About, T>(
+    connections: &Arc<Connections<DB>>,
+    tables: &Arc<Tables>,
+    failed: &'static str,
+    about: About,
+    question: Question<DB, About, T>,
+) -> Result<T, Error>
+where
+    About: Clone + Send + Sync + 'static,
+    T: Send + 'static,
+{
+    let (started, mut was_read_only) = (Instant::now(), false);
+    loop {
+        let conn = connections.take(User::LeaseQuery).await;
+        let conn = conn.map_err(|error| database_error::<DB>(failed, error))?;
+        let (about, tables) = (about.clone(), tables.clone());
+        let answer = conn.first_request(|mut conn| async move {
+            let value = question(&mut conn, &tables, &about).await?;
+            conn.finished();
+            Ok(value)
+        });
+        match answer.await {
+            Ok(value) => return Ok(value),
+            // After a failover, a new connection may reach the new primary.
+            Err(error) if !was_read_only && DB::Protocol::is_read_only(&error) => {
+                was_read_only = true
             }
+            Err(error) if is_passing::<DB>(&error) && started.elapsed() < CONTENTION_LIMIT => {
+                sleep(jittered(CONTENTION_PAUSE)).await;
+            }
+            Err(error) => return Err(database_error::<DB>(failed, error)),
         }
     }
 }

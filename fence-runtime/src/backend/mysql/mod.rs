@@ -14,6 +14,7 @@ use sqlx::{
 use super::{Backend, Driver, driver::driver, hex};
 use crate::backend::statement::Dialect;
 
+mod admin;
 mod done;
 mod errors;
 mod generations;

@@ -11,6 +11,7 @@ use sqlx::{AssertSqlSafe, Postgres, postgres::PgRow};
 use super::{Backend, Conn, Driver, driver::driver, hex, is_plain};
 use crate::{backend::statement::Dialect, model::lease::LeaseName};
 
+mod admin;
 mod done;
 mod errors;
 mod generations;

@@ -11,6 +11,7 @@ use sqlx_core::transaction::TransactionManager;
 use super::{Backend, Driver, driver::driver, hex, is_plain};
 use crate::backend::statement::Dialect;
 
+mod admin;
 mod done;
 mod errors;
 mod generations;

@@ -1,0 +1,71 @@
+//! Builds an [`Admin`] without a fence.
+
+use std::{sync::Arc, time::Duration};
+
+use sqlx::Pool;
+
+use super::{Admin, DEFAULT_GRACE_PERIOD};
+use crate::{
+    backend::Backend,
+    error::Error,
+    fence::{Fence, builder::FenceBuilder, startup},
+};
+
+/// Configures an [`Admin`] for a tool that runs no jobs.
+#[derive(Debug)]
+#[must_use = "call `build().await`"]
+pub struct AdminBuilder<DB: Backend> {
+    fence: FenceBuilder<DB>,
+    actor: Option<String>,
+}
+
+impl<DB: Backend> Admin<DB> {
+    /// Starts to build an `Admin` that connects with this pool's options and `after_connect` hook.
+    /// It starts no thread, and reading needs only SELECT.
+    pub fn builder(pool: Pool<DB>) -> AdminBuilder<DB> {
+        AdminBuilder { fence: Fence::builder(pool), actor: None }
+    }
+}
+
+impl<DB: Backend> AdminBuilder<DB> {
+    /// The service's [`FenceBuilder::schema`].
+    pub fn schema(mut self, schema: impl Into<String>) -> Self {
+        self.fence = self.fence.schema(schema);
+        self
+    }
+
+    /// The service's [`FenceBuilder::table_prefix`].
+    pub fn table_prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.fence = self.fence.table_prefix(prefix);
+        self
+    }
+
+    /// As [`FenceBuilder::response_timeout`].
+    pub fn response_timeout(mut self, timeout: Duration) -> Self {
+        self.fence = self.fence.response_timeout(timeout);
+        self
+    }
+
+    /// The name under which actions are recorded. Default: program, process ID and host.
+    pub fn actor(mut self, actor: impl Into<String>) -> Self {
+        self.actor = Some(actor.into());
+        self
+    }
+
+    /// Connects and finds the tables where [`FenceBuilder::build`] would. It creates no table.
+    ///
+    /// # Errors
+    /// As for [`Admin`].
+    pub async fn build(self) -> Result<Admin<DB>, Error> {
+        self.fence.check()?;
+        let (connections, tables) = Box::pin(startup::locate(self.fence)).await?;
+        let admin = Admin {
+            connections,
+            tables: Arc::new(tables),
+            fence: None,
+            actor: Arc::default(),
+            grace_period: DEFAULT_GRACE_PERIOD,
+        };
+        Ok(admin.with_actor(&self.actor.unwrap_or_else(startup::default_holder)))
+    }
+}

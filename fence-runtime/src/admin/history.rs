@@ -1,0 +1,220 @@
+//! Pages of runs, skipped occurrences and operator actions.
+
+use std::time::SystemTime;
+
+use super::{
+    Admin, DEFAULT_PAGE_SIZE, HistoryOutcome, MAX_PAGE_SIZE,
+    queries::{check_filters, invalid_cursor},
+    values::{at, clean, since_1970},
+};
+use crate::{
+    backend::{
+        Backend,
+        admin::history::{self, Filter, HistoryRow, Position},
+    },
+    error::Error,
+    model::lease::LeaseName,
+};
+
+/// How many entries one query examines for a filter that no index serves, at first and at most.
+const FIRST_SLICE: usize = 2000;
+const LARGEST_SLICE: usize = 32_000;
+
+/// Selects entries for [`Admin::history`].
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct HistoryQuery {
+    filter: Filter,
+    after: Option<String>,
+    limit: Option<usize>,
+}
+
+impl HistoryQuery {
+    /// All entries, newest first.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Only this lease.
+    pub fn lease(mut self, lease: &LeaseName) -> Self {
+        self.filter.lease = Some(lease.as_str().to_owned());
+        self
+    }
+
+    /// Only the job with this name.
+    pub fn job(mut self, job: impl Into<String>) -> Self {
+        self.filter.job = Some(job.into());
+        self
+    }
+
+    /// Only these outcomes. An empty list is no filter.
+    pub fn outcomes(mut self, outcomes: &[HistoryOutcome]) -> Self {
+        self.filter.outcomes = outcomes.to_vec();
+        self
+    }
+
+    /// Only this work key.
+    pub fn work_key(mut self, key: impl Into<String>) -> Self {
+        self.filter.work_key = Some(key.into());
+        self
+    }
+
+    /// Only work keys that begin with this text, such as `2027-03-02`.
+    pub fn work_key_prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.filter.work_key_prefix = Some(prefix.into());
+        self
+    }
+
+    /// Only a trigger or rerun and its runs.
+    pub fn request_id(mut self, id: impl Into<String>) -> Self {
+        self.filter.request_id = Some(id.into());
+        self
+    }
+
+    /// Only entries that started at or after this time.
+    pub fn since(mut self, time: SystemTime) -> Self {
+        self.filter.since = Some(since_1970(time));
+        self
+    }
+
+    /// Only entries that started before this time.
+    pub fn until(mut self, time: SystemTime) -> Self {
+        self.filter.until = Some(since_1970(time));
+        self
+    }
+
+    /// Continues at the [`next`](HistoryPage::next) cursor of a page with the same filters.
+    pub fn after(mut self, cursor: impl Into<String>) -> Self {
+        self.after = Some(cursor.into());
+        self
+    }
+
+    /// The page size, limited to 1 to 1,000. Default: 50.
+    pub fn limit(mut self, limit: usize) -> Self {
+        self.limit = Some(limit.clamp(1, MAX_PAGE_SIZE));
+        self
+    }
+}
+
+/// A page of [`Admin::history`].
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct HistoryPage {
+    /// The database's time.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub now: SystemTime,
+    /// The entries, newest first.
+    pub entries: Vec<HistoryEntry>,
+    /// The cursor for [`after`](HistoryQuery::after). `None` on the last page.
+    pub next: Option<String>,
+}
+
+/// A run, a skipped or given-up occurrence, or an operator's action.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct HistoryEntry {
+    /// The lease name.
+    pub lease: String,
+    /// The job's name. `None` for an action on the whole lease.
+    pub job: Option<String>,
+    /// The unit of work, if there is one.
+    pub work_key: Option<String>,
+    /// Which attempt at that work a run was, from 1.
+    pub attempt: Option<u64>,
+    /// A run's fencing token.
+    pub fence_token: Option<i64>,
+    /// The replica, or the actor of an action.
+    pub holder: String,
+    /// The trigger or rerun that the entry belongs to.
+    pub request_id: Option<String>,
+    /// When the occurrence was due.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub due_at: Option<SystemTime>,
+    /// When the run started or the event happened.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub started_at: SystemTime,
+    /// When the run ended, if that is known. For a lost run, when its lease expired.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub ended_at: Option<SystemTime>,
+    /// What happened.
+    pub outcome: HistoryOutcome,
+    /// The error or the reason, on one line.
+    pub detail: Option<String>,
+}
+
+impl<DB: Backend> Admin<DB> {
+    /// Returns a page of the history, newest first. Runs are recorded only by a fence that was
+    /// built with `.history(retention)`.
+    pub async fn history(&self, query: &HistoryQuery) -> Result<HistoryPage, Error> {
+        check_filters(query.filter.texts().chain(&query.after))?;
+        let mut filter = query.filter.clone();
+        if let Some(cursor) = &query.after {
+            filter.before = Some(position(cursor).ok_or_else(|| invalid_cursor(cursor))?);
+        }
+        let now = self.require_schedules("the history").await?.now;
+        let limit = query.limit.unwrap_or(DEFAULT_PAGE_SIZE);
+        let mut rows = self.entries(filter, now, limit + 1).await?;
+        let has_more = rows.len() > limit;
+        rows.truncate(limit);
+        let next = rows.last().filter(|_| has_more).map(|row| cursor(&row.position));
+        let entries = rows.into_iter().map(HistoryEntry::read).collect();
+        Ok(HistoryPage { now: at(now), entries, next })
+    }
+
+    /// Searches in slices of time, so that no query times out or blocks SQLite's writers for long.
+    async fn entries(
+        &self,
+        mut filter: Filter,
+        now: i64,
+        limit: usize,
+    ) -> Result<Vec<HistoryRow>, Error> {
+        let (mut rows, mut size) = (Vec::new(), FIRST_SLICE);
+        loop {
+            let start = match filter.is_indexed() {
+                true => None,
+                false => self.read(history::slice_start(&self.tables, &filter, size)).await?.pop(),
+            };
+            let slice = Filter { since: start.or(filter.since), ..filter.clone() };
+            let select = history::entries(&self.tables, &slice, now, limit - rows.len());
+            rows.extend(self.read(select).await?);
+            if start.is_none() || rows.len() >= limit {
+                return Ok(rows);
+            }
+            (filter.until, size) = (start, (size * 4).min(LARGEST_SLICE));
+        }
+    }
+}
+
+fn cursor(Position { started_at, lease, token, id }: &Position) -> String {
+    format!("{started_at}:{token}:{}:{lease}{id}", lease.len())
+}
+
+fn position(cursor: &str) -> Option<Position> {
+    let mut parts = cursor.splitn(4, ':');
+    let (started_at, token) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let length = parts.next()?.parse().ok()?;
+    let (lease, id) = parts.next()?.split_at_checked(length)?;
+    Some(Position { started_at, lease: lease.to_owned(), token, id: id.to_owned() })
+}
+
+impl HistoryEntry {
+    fn read(row: HistoryRow) -> Self {
+        let Position { started_at, lease, token, .. } = row.position;
+        Self {
+            lease,
+            job: Some(row.job).filter(|job| !job.is_empty()),
+            work_key: row.work_key.filter(|key| !key.is_empty()),
+            attempt: Some(row.attempt).filter(|attempt| *attempt > 0),
+            fence_token: Some(token).filter(|token| *token > 0),
+            holder: clean(row.holder),
+            request_id: row.request_id,
+            due_at: row.due_at.map(at),
+            started_at: at(started_at),
+            ended_at: row.ended_at.filter(|_| token > 0).map(at),
+            outcome: row.outcome.parse().unwrap_or(HistoryOutcome::Unknown),
+            detail: row.detail.map(clean),
+        }
+    }
+}

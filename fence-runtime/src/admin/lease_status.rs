@@ -1,0 +1,73 @@
+//! What `inspect` and `leases` return.
+
+use std::time::{Duration, SystemTime};
+
+use super::values::{at, clean};
+use crate::backend::{LeaseRow, run_outcome};
+
+/// The state of a lease. Its label and notes are cut after 500 characters, and control characters
+/// become spaces.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct LeaseStatus {
+    /// The lease name.
+    pub lease: String,
+    /// The latest fencing token.
+    pub fence_token: i64,
+    /// The label of the last holder.
+    pub holder: String,
+    /// The time until it expires, by the database's clock. `None` if it is not held.
+    #[cfg_attr(feature = "serde", serde(rename = "remaining_seconds"))]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::seconds"))]
+    pub remaining: Option<Duration>,
+    /// When the last holder acquired it, by the database's clock.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub acquired_at: SystemTime,
+    /// When it was last renewed, by the database's clock.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub renewed_at: SystemTime,
+    /// The latest note from [`FenceCtx::progress`](crate::FenceCtx::progress).
+    pub progress: Option<String>,
+    /// The outcome of the latest finished run, if any:
+    /// * `succeeded`, which is final once [`FenceCtx::complete`](crate::FenceCtx::complete) has
+    ///   committed;
+    /// * `failed: …`, `panicked: …` or `unknown: …`, with the first line of the cause;
+    /// * `dropped`, by its caller or by a shutdown;
+    /// * `lost`: the lease expired because the run took too long or its process ended;
+    /// * `revoked`, or `superseded` by a newer generation, whatever the job did afterwards;
+    /// * `retired`: it failed, and an operator [dismissed](super::Admin::retire) the failure.
+    pub outcome: Option<String>,
+    /// When that run ended, by the database's clock.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub ended_at: Option<SystemTime>,
+    /// When a run last succeeded, by the database's clock.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub succeeded_at: Option<SystemTime>,
+    /// Why the lease is [paused](crate::Fence::pause), if it is.
+    pub paused: Option<String>,
+}
+
+impl LeaseStatus {
+    pub(super) fn read(row: LeaseRow) -> Self {
+        let remaining = (row.remaining_us > 0).then(|| row.remaining());
+        // The next takeover will note it; until then nobody has.
+        let (outcome, ended_at_us) = match row.leased_until_us > 0 && remaining.is_none() {
+            true => (Some(run_outcome::LOST.to_owned()), Some(row.leased_until_us)),
+            false => (row.outcome, row.ended_at_us),
+        };
+        Self {
+            remaining,
+            fence_token: row.token,
+            acquired_at: at(row.acquired_at_us),
+            renewed_at: at(row.renewed_at_us),
+            lease: row.name,
+            holder: clean(row.holder),
+            progress: row.progress.map(clean),
+            outcome: outcome.map(clean),
+            ended_at: ended_at_us.map(at),
+            succeeded_at: row.succeeded_at_us.map(at),
+            paused: row.paused.map(clean),
+        }
+    }
+}

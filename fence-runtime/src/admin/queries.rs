@@ -1,0 +1,122 @@
+//! Sends the queries of an [`Admin`], and explains missing tables and privileges.
+
+use std::sync::Arc;
+
+use super::Admin;
+use crate::{
+    backend::{
+        Backend, Migrations, Portable,
+        admin::{self, AdminSql, Presence, Row, Select, Write, health::Clock},
+    },
+    error::{Error, ErrorKind},
+    limits::LONGEST_NOTE,
+    model::lease::LeaseName,
+    state::shared::{self, Question},
+    text::{excerpt, quoted},
+};
+
+const NOT_READ: &str = "could not read fence's tables";
+/// In bytes. No name, key or cursor is longer.
+const LONGEST_FILTER: usize = 1000;
+
+impl<DB: Backend> Admin<DB> {
+    pub(super) fn ask<About, T>(
+        &self,
+        failed: &'static str,
+        about: About,
+        question: Question<DB, About, T>,
+    ) -> impl Future<Output = Result<T, Error>>
+    where
+        About: Clone + Send + Sync + 'static,
+        T: Send + 'static,
+    {
+        Box::pin(shared::ask(&self.connections, &self.tables, failed, about, question))
+    }
+
+    pub(super) async fn read<T>(&self, select: Select<DB::Protocol, T>) -> Result<Vec<T>, Error> {
+        let rows = self.rows(select.sql).await?;
+        Ok(rows.iter().map(|row| (select.decode)(Row(row))).collect::<Result<_, _>>()?)
+    }
+
+    async fn rows(&self, select: String) -> Result<Vec<DB::Row>, Error> {
+        let about = (DB::Protocol::REPORT_SETTINGS.to_owned() + &select, self.permit().await?);
+        let rows =
+            self.ask(NOT_READ, about, |conn, _, (sql, _)| Box::pin(DB::Protocol::read(conn, sql)));
+        rows.await.map_err(|error| explain::<DB>(error, NOT_READ, "SELECT"))
+    }
+
+    /// It travels with the query, which continues when its caller is cancelled.
+    async fn permit(&self) -> Result<Arc<tokio::sync::OwnedSemaphorePermit>, Error> {
+        let permit = self.connections.report_permit().await;
+        permit.map(Arc::new).map_err(|error| shared::database_error::<DB>(NOT_READ, error))
+    }
+
+    pub(super) async fn write<T>(
+        &self,
+        failed: &'static str,
+        lease: &LeaseName,
+        write: Write<DB::Protocol, T>,
+    ) -> Result<Vec<T>, Error> {
+        self.execute(failed, write).await.map_err(|error| error.of_lease(lease))
+    }
+
+    pub(super) async fn execute<T>(
+        &self,
+        failed: &'static str,
+        write: Write<DB::Protocol, T>,
+    ) -> Result<Vec<T>, Error> {
+        let rows =
+            self.ask(failed, write.sql, |conn, _, sql| Box::pin(DB::Protocol::write(conn, sql)));
+        let privileges = "SELECT, INSERT, UPDATE, DELETE";
+        let rows = rows.await.map_err(|error| explain::<DB>(error, failed, privileges))?;
+        Ok(rows.iter().map(|row| (write.decode)(Row(row))).collect::<Result<_, _>>()?)
+    }
+
+    /// The database's time, and whether the schedule tables exist. Not cached, because a migration
+    /// can add them at any time.
+    pub(super) async fn probe(&self) -> Result<(i64, bool), Error> {
+        let found = self.ask(NOT_READ, self.permit().await?, |conn, tables, _| {
+            Box::pin(admin::probe::<DB::Protocol>(conn, tables))
+        });
+        match found.await.map_err(|error| explain::<DB>(error, NOT_READ, "USAGE"))? {
+            (now, Presence::Present) => Ok((now, true)),
+            (now, Presence::Absent) => Ok((now, false)),
+            (_, Presence::Hidden(why)) => Err(Error::new(ErrorKind::Schema, why)),
+        }
+    }
+
+    pub(super) async fn require_schedules(&self, feature: &str) -> Result<Clock, Error> {
+        let clock = self.clock().await?;
+        if clock.has_schedules {
+            return Ok(clock);
+        }
+        let message = format!(
+            "there is no table {}: {feature} needs migration 6 (`0006_schedules.sql`). Run `fence \
+             migrate`, or build the fence with `.migrate()`",
+            self.tables.history()
+        );
+        Err(Error::new(ErrorKind::Schema, message))
+    }
+}
+
+fn explain<DB: Backend>(error: Error, failed: &str, privileges: &str) -> Error {
+    let denied = error.as_sqlx().filter(|cause| DB::Protocol::is_denied(cause));
+    let Some(cause) = denied.and_then(sqlx::Error::as_database_error) else { return error };
+    let cause = excerpt(cause.message(), LONGEST_NOTE);
+    let message = format!("{failed}: {cause}. Run `GRANT {privileges}` on it for this user");
+    Error::new(ErrorKind::Schema, message)
+}
+
+pub(super) fn check_filters(texts: impl IntoIterator<Item: AsRef<str>>) -> Result<(), Error> {
+    let is_invalid = |text: &str| text.len() > LONGEST_FILTER || text.contains('\0');
+    let Some(text) = texts.into_iter().find(|it| is_invalid(it.as_ref())) else { return Ok(()) };
+    let text = quoted(text.as_ref(), 40);
+    let message = format!("{text} must have at most {LONGEST_FILTER} bytes and no NUL character");
+    Err(Error::new(ErrorKind::Config, message))
+}
+
+pub(super) fn invalid_cursor(cursor: &str) -> Error {
+    let cursor = quoted(cursor, 40);
+    let message = format!("the cursor {cursor} is not from this query: start at the first page");
+    Error::new(ErrorKind::Config, message)
+}

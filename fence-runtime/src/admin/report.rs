@@ -1,0 +1,139 @@
+//! The results of status queries. All times are by the database's clock.
+
+use std::time::SystemTime;
+
+use super::{Health, LeaseStatus, RequestKind};
+
+/// A page of [`Admin::status`](super::Admin::status).
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct StatusPage {
+    /// The database's time.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub now: SystemTime,
+    /// False if the schedule tables are not migrated yet. Leases then have no jobs.
+    pub has_schedules: bool,
+    /// The leases.
+    pub leases: Vec<LeaseReport>,
+    /// The cursor for [`after`](super::StatusQuery::after). `None` on the last page.
+    pub next: Option<String>,
+}
+
+/// A lease with its jobs.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct LeaseReport {
+    /// The database's time.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub now: SystemTime,
+    /// The lease name.
+    pub name: String,
+    /// The most urgent health of the lease and its jobs.
+    pub health: Health,
+    /// Holder, progress and latest outcome. `None` while a job waits for the lease's first run.
+    pub lease: Option<LeaseStatus>,
+    /// Its schedules, then other unfinished work: the 20 most urgent of each.
+    pub jobs: Vec<JobStatus>,
+    /// How many more there are.
+    pub omitted_jobs: u64,
+}
+
+/// A job's schedule, or a unit of work outside a schedule that was attempted and is not done.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct JobStatus {
+    /// The job's name.
+    pub job: String,
+    /// Its health.
+    pub health: Health,
+    /// For example `every 1d offset 3h` or `30 2 * * * Europe/Berlin`. `None` for other work.
+    pub schedule: Option<String>,
+    /// The trigger or rerun, if this work belongs to one.
+    pub request_id: Option<String>,
+    /// No replica is expected to run the schedule any more.
+    pub retired: bool,
+    /// The latest attempt holds the lease.
+    pub running: bool,
+    /// When the next occurrence, or a retry from the backlog, is due.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub next_run: Option<SystemTime>,
+    /// The work key of the latest attempt.
+    pub work_key: Option<String>,
+    /// The attempts at that work so far; 0 once it has succeeded.
+    pub attempts: u64,
+    /// The job's limit, if it has one.
+    pub max_attempts: Option<u64>,
+    /// When that work may be retried.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub next_retry: Option<SystemTime>,
+    /// How the latest attempt ended, unless it succeeded: `failed: …`, `lost` and so on.
+    pub last_error: Option<String>,
+    /// How many other occurrences wait for a retry.
+    pub backlog: u64,
+    /// The key of the occurrence that was skipped last.
+    pub skipped: Option<String>,
+    /// The key of the work that was given up last, until the next success.
+    pub given_up: Option<String>,
+    /// The schedule's pending triggers and reruns: the oldest 100.
+    pub requests: Vec<Request>,
+}
+
+/// A stored trigger or rerun, which one replica's scheduler carries out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct Request {
+    /// Its UUID. The history entries of its runs have it as `request_id`.
+    pub id: String,
+    /// The lease name.
+    pub lease: String,
+    /// The job's name.
+    pub job: String,
+    /// Trigger or rerun.
+    pub kind: RequestKind,
+    /// The occurrence's key, or `request/<id>` for an extra run.
+    pub work_key: String,
+    /// When the occurrence was due.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub due_at: SystemTime,
+    /// The operator's reason.
+    pub reason: String,
+    /// When it was stored.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub requested_at: SystemTime,
+}
+
+/// The number of leases of each [`Health`].
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct Counts {
+    /// The database's time.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub now: SystemTime,
+    /// All leases: the sum of the other fields.
+    pub total: u64,
+    /// [`Health::GivenUp`].
+    pub given_up: u64,
+    /// [`Health::Overdue`].
+    pub overdue: u64,
+    /// [`Health::Failing`].
+    pub failing: u64,
+    /// [`Health::Paused`].
+    pub paused: u64,
+    /// [`Health::Running`].
+    pub running: u64,
+    /// [`Health::Ok`].
+    pub ok: u64,
+}
+
+impl Counts {
+    /// How many leases are given up, overdue, failing or paused.
+    #[must_use]
+    pub fn attention(&self) -> u64 {
+        self.given_up + self.overdue + self.failing + self.paused
+    }
+}

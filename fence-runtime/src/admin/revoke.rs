@@ -1,0 +1,163 @@
+//! Takes a lease from its holder, and raises its token.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use super::{
+    Admin,
+    actions::{TARGET, rejected},
+};
+use crate::{
+    backend::{Backend, LeaseRow, LeaseRows},
+    error::Error,
+    limits::{LEAST_RAISE_LIMIT, RAISE_LIMIT, RAISE_PAUSE, jittered},
+    model::lease::LeaseName,
+    state::shared::is_contention,
+};
+
+/// The result of [`revoke`](crate::Fence::revoke) or [`raise_floor`](crate::Fence::raise_floor).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "snake_case"))]
+#[cfg_attr(feature = "serde", serde(tag = "state"))]
+#[non_exhaustive]
+pub enum Revocation {
+    /// The old holder can no longer commit any fenced transaction.
+    Complete {
+        /// The current token. It has no holder, unless another run has already taken over.
+        fence_token: i64,
+    },
+    /// The old holder cannot begin a fenced transaction, but one that is open may still commit.
+    /// Repeat the call to wait for it, or let its idle timeout end it.
+    Draining {
+        /// The token whose transactions are draining.
+        fence_token: i64,
+    },
+}
+
+/// The highest floor of a token, which leaves room for more takeovers than there will ever be.
+const HIGHEST_FLOOR: i64 = 1 << 62;
+
+impl<DB: Backend> Admin<DB> {
+    pub(super) async fn revoke_lease(
+        &self,
+        lease: &LeaseName,
+        wait: Duration,
+    ) -> Result<Revocation, Error> {
+        let started = Instant::now();
+        match self.expire(lease, started, wait).await? {
+            Some(token) => {
+                let raised = self.raise(lease, token, 0, started, wait).await?;
+                Ok(raised.map_or(Revocation::Draining { fence_token: token }, |row| {
+                    Revocation::Complete { fence_token: row.token }
+                }))
+            }
+            None => Err(never_acquired(lease)),
+        }
+    }
+
+    pub(super) async fn raise_lease(
+        &self,
+        lease: &LeaseName,
+        floor: i64,
+        wait: Duration,
+    ) -> Result<Revocation, Error> {
+        let started = Instant::now();
+        loop {
+            let Some(token) = self.expire(lease, started, wait).await? else {
+                self.create(lease).await?;
+                continue;
+            };
+            match self.raise(lease, token, floor, started, wait).await? {
+                None => return Ok(Revocation::Draining { fence_token: token }),
+                Some(row) if row.token >= floor && row.owner.is_empty() => {
+                    return Ok(Revocation::Complete { fence_token: row.token });
+                }
+                // Another run took over in the meantime, with a token that is too low.
+                Some(_) => {}
+            }
+        }
+    }
+
+    pub(super) async fn create(&self, lease: &LeaseName) -> Result<(), Error> {
+        let name = lease.clone();
+        let created = self.ask("the lease could not be created", name, |conn, tables, name| {
+            Box::pin(DB::Protocol::create(conn, tables, name))
+        });
+        created.await.map_err(|error| error.of_lease(lease))
+    }
+
+    /// Lets the lease expire: no fenced transaction with the token that is returned begins any
+    /// more. `None`: there is no such lease.
+    async fn expire(
+        &self,
+        lease: &LeaseName,
+        started: Instant,
+        wait: Duration,
+    ) -> Result<Option<i64>, Error> {
+        loop {
+            let name = lease.clone();
+            let expired =
+                self.ask("the revocation was not confirmed", name, |conn, tables, name| {
+                    Box::pin(DB::Protocol::expire(conn, tables, name))
+                });
+            match expired.await {
+                // Only where an open fenced transaction keeps all others from writing.
+                Err(error) if started.elapsed() < wait && is_contention::<DB>(&error) => {
+                    sleep(jittered(RAISE_PAUSE)).await;
+                }
+                Ok(row) => return Ok(row.map(|row| row.token)),
+                Err(error) => return Err(error.of_lease(lease)),
+            }
+        }
+    }
+
+    /// The row with its token raised, or as a takeover in the meantime has left it. `None`: fenced
+    /// transactions were open all the time.
+    async fn raise(
+        &self,
+        lease: &LeaseName,
+        token: i64,
+        floor: i64,
+        started: Instant,
+        wait: Duration,
+    ) -> Result<Option<LeaseRow>, Error> {
+        loop {
+            let left = wait.saturating_sub(started.elapsed());
+            let limit = left.clamp(LEAST_RAISE_LIMIT, RAISE_LIMIT);
+            let raised = self.ask(
+                "the lease has expired, but its token could not be raised",
+                (lease.clone(), token, floor, limit),
+                |conn, tables, (name, token, floor, limit)| {
+                    Box::pin(DB::Protocol::raise(conn, tables, name, *token, *floor, *limit))
+                },
+            );
+            if let Some(row) = raised.await.map_err(|error| error.of_lease(lease))? {
+                if let Some(fence) = &self.fence {
+                    fence.seen.note_token(lease, row.token);
+                }
+                if row.owner.is_empty() {
+                    info!(target: TARGET, %lease, token, now = row.token, "token raised");
+                }
+                return Ok(Some(row));
+            }
+            if started.elapsed() >= wait {
+                return Ok(None);
+            }
+            sleep(jittered(RAISE_PAUSE)).await;
+        }
+    }
+}
+
+pub(super) fn check_floor(lease: &LeaseName, floor: i64) -> Result<(), Error> {
+    if (1..=HIGHEST_FLOOR).contains(&floor) {
+        return Ok(());
+    }
+    let message = format!("the floor {floor} of the fencing token must be between 1 and 2⁶²");
+    Err(rejected(lease, message))
+}
+
+pub(super) fn never_acquired(lease: &LeaseName) -> Error {
+    rejected(lease, "there is no such lease: it was never acquired")
+}

@@ -1,0 +1,131 @@
+//! Records operator actions, and retires jobs.
+
+use uuid::Uuid;
+
+use super::{
+    AdminSql, Select, Tables, Write,
+    health::{self, Clock},
+};
+use crate::model::{lease::LeaseName, status_names::HistoryOutcome};
+
+pub(crate) struct Action {
+    pub(crate) id: String,
+    pub(crate) lease: LeaseName,
+    pub(crate) job: Option<String>,
+    pub(crate) kind: HistoryOutcome,
+    pub(crate) actor: String,
+    pub(crate) reason: String,
+    pub(crate) retention: i64,
+}
+
+impl Action {
+    /// Matches the rows of its lease, and of its job if it has one.
+    pub(super) fn scope<P: AdminSql>(&self) -> String {
+        scope::<P>(&self.lease, self.job.as_deref())
+    }
+
+    /// False in a retry whose first attempt has committed.
+    pub(super) fn is_new<P: AdminSql>(&self, tables: &Tables) -> String {
+        format!(
+            "NOT EXISTS (SELECT 1 FROM {} h \
+             WHERE h.lease_name = {} AND h.fence_token = 0 AND h.id = {})",
+            tables.history(),
+            P::key(self.lease.as_str()),
+            P::key(&self.id)
+        )
+    }
+
+    /// Inserts its history entry; with a `request`, only if that is stored.
+    pub(super) fn insert<P: AdminSql>(&self, tables: &Tables, request: Option<&str>) -> String {
+        let Self { kind, retention, .. } = self;
+        let rest = match request {
+            Some(id) => format!(
+                "r.id, r.work_key, r.due_at FROM {} r WHERE r.id = {} AND",
+                tables.requests(),
+                P::key(id)
+            ),
+            None => "NULL, NULL, NULL FROM (SELECT 1 AS n) r WHERE".to_owned(),
+        };
+        format!(
+            "INSERT INTO {} (lease_name, fence_token, id, job, holder, detail, outcome, \
+                started_at, kept_until, request_id, work_key, due_at) \
+             SELECT {}, 0, {}, {}, {}, {}, '{kind}', {now}, {now} + {retention}, {rest} {}",
+            tables.history(),
+            P::key(self.lease.as_str()),
+            P::key(&self.id),
+            P::key(self.job.as_deref().unwrap_or_default()),
+            P::note(&self.actor),
+            P::note(&self.reason),
+            self.is_new::<P>(tables),
+            now = P::NOW
+        )
+    }
+}
+
+pub(super) fn scope<P: AdminSql>(lease: &LeaseName, job: Option<&str>) -> String {
+    let job = job.map(|job| format!(" AND job = {}", P::key(job))).unwrap_or_default();
+    format!("lease_name = {}{job}", P::key(lease.as_str()))
+}
+
+pub(crate) fn record<P: AdminSql>(tables: &Tables, action: &Action) -> Write<P> {
+    Write { sql: vec![action.insert::<P>(tables, None)], decode: |_| Ok(()) }
+}
+
+/// Fails if [`record`] would lack a privilege.
+pub(crate) fn record_nothing<P: AdminSql>(tables: &Tables) -> Write<P> {
+    let sql = format!("INSERT INTO {0} SELECT * FROM {0} WHERE 1 = 0", tables.history());
+    Write { sql: vec![sql], decode: |_| Ok(()) }
+}
+
+pub(crate) fn find_job<P: AdminSql>(
+    tables: &Tables,
+    lease: &LeaseName,
+    job: &str,
+) -> Select<P, ()> {
+    let (state, scope) = (tables.state(), scope::<P>(lease, Some(job)));
+    Select { sql: format!("SELECT 1 FROM {state} WHERE {scope} LIMIT 1"), decode: |_| Ok(()) }
+}
+
+/// Dismissed work gets the outcome `retired` and keeps its attempts, so that it does not run again.
+pub(crate) fn retire<P: AdminSql>(tables: &Tables, clock: Clock, action: &Action) -> Write<P> {
+    let Clock { now, overdue_before, has_schedules } = clock;
+    let (leases, state) = (tables.leases(), tables.state());
+    let (lease, scope) = (scope::<P>(&action.lease, None), action.scope::<P>());
+    let until = P::micros("leased_until");
+    let ran_last = match action.job {
+        Some(_) => format!(" AND owner_token IN (SELECT owner_token FROM {state} WHERE {scope})"),
+        None => String::new(),
+    };
+    // The lease row first, in the order in which a run locks them.
+    let mut sql = vec![format!(
+        "UPDATE {leases}{} SET outcome = 'retired', \
+            ended_at = CASE WHEN {until} > 0 THEN leased_until ELSE ended_at END \
+         WHERE {lease} AND {until} <= {now} AND {}{ran_last}",
+        P::force_index("PRIMARY"),
+        health::has_failed::<P>("", now)
+    )];
+    if has_schedules {
+        let scope = format!("{scope} AND {}", action.is_new::<P>(tables));
+        let has_failed = format!(
+            "(outcome NOT IN ('succeeded', 'retired') OR (outcome IS NULL AND owner_token NOT IN \
+             (SELECT owner_token FROM {leases} WHERE {lease} AND {until} > {now})))"
+        );
+        sql.extend([
+            // MySQL assigns from left to right, so no column is read after it was set.
+            format!(
+                "UPDATE {state} SET revision = '{}', updated_at = {}, \
+                 next_at = CASE WHEN next_at >= {overdue_before} AND (given_up IS NOT NULL \
+                    OR (attempts >= max_attempts AND {has_failed})) THEN next_at END, \
+                 outcome = CASE WHEN (unit <> 'schedule' OR attempts >= max_attempts \
+                    OR given_up = work_key) AND {has_failed} THEN 'retired' ELSE outcome END, \
+                 given_up = CASE WHEN unit <> 'schedule' THEN given_up END WHERE {scope}",
+                Uuid::new_v4(),
+                P::NOW
+            ),
+            format!("DELETE FROM {state} WHERE {scope} AND unit LIKE 'request/%'"),
+            format!("DELETE FROM {} WHERE {scope}", tables.requests()),
+            action.insert::<P>(tables, None),
+        ]);
+    }
+    Write { sql, decode: |_| Ok(()) }
+}

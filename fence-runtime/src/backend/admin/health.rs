@@ -1,0 +1,118 @@
+//! The rules of [`Health`], as SQL over a lease row `l` and a state row `s`.
+//!
+//! They use only stored times and the database's clock, so they hold when no replica is running.
+
+use super::{AdminSql, Row, Tables, invalid};
+use crate::model::status_names::Health;
+
+/// The moment that a report describes.
+#[derive(Clone, Copy)]
+pub(crate) struct Clock {
+    pub(crate) now: i64,
+    pub(crate) overdue_before: i64,
+    pub(crate) has_schedules: bool,
+}
+
+const GIVEN_UP: u8 = Health::GivenUp as u8;
+const OVERDUE: u8 = Health::Overdue as u8;
+const FAILING: u8 = Health::Failing as u8;
+const PAUSED: u8 = Health::Paused as u8;
+const RUNNING: u8 = Health::Running as u8;
+pub(super) const OK: u8 = Health::Ok as u8;
+
+const IS_RETIRED: &str = "(s.unit = 'schedule' AND s.next_at IS NULL)";
+/// Work outside a schedule that an operator has dismissed keeps its row, and so its attempts.
+pub(super) const IS_LISTED: &str = "(s.unit = 'schedule' OR COALESCE(s.outcome, '') <> 'retired')";
+
+pub(super) fn decode<P: AdminSql>(row: &Row<'_, P>) -> Result<Health, sqlx::Error> {
+    let rank = row.int("health")?;
+    Health::ALL.iter().copied().find(|it| *it as i64 == rank).ok_or_else(|| invalid("health"))
+}
+
+/// The latest finished run of the lease row `l` failed or was lost, and was not dismissed.
+pub(super) fn has_failed<P: AdminSql>(l: &str, now: i64) -> String {
+    format!(
+        "({l}outcome NOT IN ('succeeded', 'dropped', 'revoked', 'superseded', 'retired') \
+         OR ({} BETWEEN 1 AND {now} \
+            AND ({l}outcome = 'retired' AND {l}ended_at = {l}leased_until) IS NOT TRUE))",
+        P::micros(&format!("{l}leased_until"))
+    )
+}
+
+/// The health of `l` itself. Where a state row covers its latest run, that row reports a failure.
+pub(super) fn of_lease<P: AdminSql>(tables: &Tables, clock: Clock) -> String {
+    let mut failing = has_failed::<P>("l.", clock.now);
+    if clock.has_schedules {
+        failing += &format!(
+            " AND NOT EXISTS (SELECT 1 FROM {} s WHERE s.lease_name = l.lease_name AND \
+             (s.owner_token = l.owner_token OR ({IS_RETIRED} AND s.updated_at > {})))",
+            tables.state(),
+            P::micros("l.acquired_at")
+        );
+    }
+    format!(
+        "CASE WHEN {failing} THEN {FAILING} WHEN l.paused IS NOT NULL THEN {PAUSED} \
+         WHEN {} > {} THEN {RUNNING} ELSE {OK} END",
+        P::micros("l.leased_until"),
+        clock.now
+    )
+}
+
+/// A cheap test that passes every lease row whose health is not `Ok`.
+pub(super) fn is_notable_lease<P: AdminSql>() -> String {
+    let until = P::micros("l.leased_until");
+    format!("(l.paused IS NOT NULL OR l.outcome <> 'succeeded' OR {until} > 0)")
+}
+
+/// A cheap test that passes every state row that is given up, overdue or failing.
+pub(super) fn is_notable_job(clock: Clock) -> String {
+    format!(
+        "(s.given_up IS NOT NULL OR s.backlog > 0 OR s.next_at < {} OR s.outcome <> 'succeeded' \
+         OR (s.outcome IS NULL AND s.attempts > 0))",
+        clock.overdue_before
+    )
+}
+
+/// Expressions about `s`, left-joined with `l`.
+pub(super) struct Job {
+    pub(super) is_running: String,
+    pub(super) is_exhausted: String,
+    pub(super) outcome: String,
+    pub(super) given_up: &'static str,
+    pub(super) retry_at: String,
+    pub(super) health: String,
+}
+
+pub(super) fn of_job<P: AdminSql>(Clock { now, overdue_before, .. }: Clock) -> Job {
+    let (until, acquired) = (P::micros("l.leased_until"), P::micros("l.acquired_at"));
+    let is_open = "s.outcome IS NULL AND l.owner_token = s.owner_token";
+    let is_running = format!("(({is_open} AND {until} > {now}) IS TRUE)");
+    let outcome = format!(
+        "CASE WHEN s.outcome IS NOT NULL OR s.attempts = 0 OR {is_running} THEN s.outcome \
+         WHEN {until} = 0 AND (l.owner_token = s.owner_token \
+            OR (l.owner_token = '' AND l.outcome IN ('revoked', 'superseded'))) \
+         THEN COALESCE({}, 'lost') ELSE 'lost' END",
+        P::bytewise("l.outcome")
+    );
+    let has_failed = format!("(s.attempts > 0 AND {outcome} NOT IN ('succeeded', 'retired'))");
+    let is_exhausted = format!("(s.attempts >= s.max_attempts AND {has_failed})");
+    let given_up =
+        "CASE WHEN s.outcome = 'retired' AND s.given_up = s.work_key THEN NULL ELSE s.given_up END";
+    // A shutdown gives the attempt back, but the work is still due.
+    let retry_at = format!(
+        "CASE WHEN s.attempts >= s.max_attempts THEN NULL \
+         WHEN {has_failed} OR s.outcome = 'dropped' THEN \
+            CASE WHEN {is_open} AND {until} > 0 THEN {until} + s.backoff ELSE s.retry_at END END"
+    );
+    // A job whose run started within the grace period is catching up.
+    let health = format!(
+        "CASE WHEN {IS_RETIRED} THEN CASE WHEN {is_running} THEN {RUNNING} ELSE {OK} END \
+         WHEN {given_up} IS NOT NULL OR {is_exhausted} THEN {GIVEN_UP} \
+         WHEN s.unit = 'schedule' AND l.paused IS NULL \
+            AND (s.next_at < {overdue_before} OR {retry_at} < {overdue_before}) \
+            AND NOT ({is_running} AND {acquired} >= {overdue_before}) THEN {OVERDUE} \
+         WHEN s.backlog > 0 OR {has_failed} OR (s.attempts > 1 AND {is_running}) THEN {FAILING} \
+         WHEN l.paused IS NOT NULL THEN {PAUSED} WHEN {is_running} THEN {RUNNING} ELSE {OK} END"
+    );
+    Job { is_running, is_exhausted, outcome, given_up, retry_at, health }
+}

@@ -1,0 +1,254 @@
+//! Pages and counts of leases. A lease exists if it has a lease row or a state row.
+
+use super::{
+    AdminSql, Select, Tables, columns,
+    health::{self, Clock, IS_LISTED, Job},
+    join, keys, up_to_prefix,
+};
+use crate::{backend::LeaseRow, model::status_names::Health};
+
+/// How many schedules, and how many other units of work, are listed for a lease.
+const JOBS_LISTED: usize = 20;
+/// On MySQL, an acquire that did not succeed leaves a row with token 0.
+const IS_USED: &str = "(l.fence_token > 0 OR l.paused IS NOT NULL)";
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NameFilter {
+    pub(crate) prefix: String,
+    pub(crate) search: String,
+}
+
+impl NameFilter {
+    fn on<P: AdminSql>(&self, column: &str, after: Option<&str>) -> String {
+        // Of two lower bounds, SQLite would seek to only one.
+        let mut sql = match after.filter(|after| **after >= *self.prefix) {
+            Some(after) => format!("{column} > {}", P::key(after)),
+            None if self.prefix.is_empty() => "1 = 1".to_owned(),
+            None => format!("{column} >= {}", P::key(&self.prefix)),
+        };
+        sql += &up_to_prefix::<P>(column, &self.prefix);
+        if !self.search.is_empty() {
+            sql += &format!(" AND {}", P::contains(column, &self.search));
+        }
+        sql
+    }
+
+    /// The matching lease rows, to follow `FROM`.
+    fn leases<P: AdminSql>(&self, tables: &Tables, after: Option<&str>) -> String {
+        let (index, matches) = (P::force_index("PRIMARY"), self.on::<P>(P::lease_key(), after));
+        format!("{} l{index} WHERE {IS_USED} AND {matches}", tables.leases())
+    }
+}
+
+fn state_with_leases<P: AdminSql>(tables: &Tables) -> String {
+    let (state, leases, index) = (tables.state(), tables.leases(), P::force_index("PRIMARY"));
+    format!("{state} s LEFT JOIN {leases} l{index} ON l.lease_name = s.lease_name")
+}
+
+/// Names in byte order.
+pub(crate) fn names<P: AdminSql>(
+    tables: &Tables,
+    clock: Clock,
+    filter: &NameFilter,
+    after: Option<&str>,
+    limit: usize,
+) -> Select<P, (Option<Health>, String)> {
+    let (key, leases) = (P::lease_key(), filter.leases::<P>(tables, after));
+    let mut sql = format!("SELECT {key} AS name FROM {leases} ORDER BY 1 LIMIT {limit}");
+    if clock.has_schedules {
+        sql = format!(
+            "SELECT a.name AS name FROM ({sql}) a UNION SELECT b.name FROM \
+             (SELECT DISTINCT s.lease_name AS name FROM {} s WHERE {} ORDER BY 1 LIMIT {limit}) b \
+             ORDER BY 1 LIMIT {limit}",
+            tables.state(),
+            filter.on::<P>("s.lease_name", after)
+        );
+    }
+    Select { sql, decode: |row| Ok((None, row.text("name")?)) }
+}
+
+/// A table of `name` and `health`. Unless `with_ok`, it lacks most healthy leases.
+fn ranked<P: AdminSql>(
+    tables: &Tables,
+    clock: Clock,
+    filter: &NameFilter,
+    with_ok: bool,
+) -> String {
+    let only = |test: String| if with_ok { String::new() } else { format!(" AND {test}") };
+    let mut rows = format!(
+        "SELECT {} AS name, {} AS health FROM {}{}",
+        P::lease_key(),
+        health::of_lease::<P>(tables, clock),
+        filter.leases::<P>(tables, None),
+        only(health::is_notable_lease::<P>())
+    );
+    if clock.has_schedules {
+        rows += &format!(
+            " UNION ALL SELECT s.lease_name, {} FROM {} WHERE {}{} AND {IS_LISTED}",
+            health::of_job::<P>(clock).health,
+            state_with_leases::<P>(tables),
+            filter.on::<P>("s.lease_name", None),
+            only(health::is_notable_job(clock))
+        );
+    }
+    format!("(SELECT u.name AS name, MIN(u.health) AS health FROM ({rows}) u GROUP BY u.name) r")
+}
+
+/// Names ordered by health.
+pub(crate) fn by_health<P: AdminSql>(
+    tables: &Tables,
+    clock: Clock,
+    filter: &NameFilter,
+    wanted: &[Health],
+    after: Option<(Health, &str)>,
+    limit: usize,
+) -> Select<P, (Option<Health>, String)> {
+    let (rank, name) = after.map_or((0, ""), |(health, name)| (health as u8, name));
+    let sql = format!(
+        "SELECT r.health AS health, r.name AS name FROM {} WHERE r.health IN ({}) \
+         AND (r.health, r.name) > ({rank}, {}) ORDER BY 1, 2 LIMIT {limit}",
+        ranked::<P>(tables, clock, filter, wanted.contains(&Health::Ok)),
+        join(wanted.iter().map(|health| (*health as u8).to_string())),
+        P::key(name)
+    );
+    Select { sql, decode: |row| Ok((Some(health::decode(&row)?), row.text("name")?)) }
+}
+
+/// The number of leases of each health but `Ok`. The rows without a health add up to the total.
+pub(crate) fn counts<P: AdminSql>(
+    tables: &Tables,
+    clock: Clock,
+    filter: &NameFilter,
+) -> Select<P, (Option<Health>, u64)> {
+    let mut sql = format!(
+        "SELECT r.health AS health, COUNT(*) AS n FROM {} WHERE r.health < {} GROUP BY r.health \
+         UNION ALL SELECT NULL, COUNT(*) FROM {}",
+        ranked::<P>(tables, clock, filter, false),
+        health::OK,
+        filter.leases::<P>(tables, None)
+    );
+    if clock.has_schedules {
+        // A job with an owner token has held its lease, so the lease row is counted above.
+        sql += &format!(
+            " UNION ALL SELECT NULL, COUNT(DISTINCT s.lease_name) FROM {} \
+             WHERE s.owner_token IS NULL AND {} AND {IS_USED} IS NOT TRUE",
+            state_with_leases::<P>(tables),
+            filter.on::<P>("s.lease_name", None)
+        );
+    }
+    Select { sql, decode: |row| Ok((health::decode(&row).ok(), row.count("n")?)) }
+}
+
+pub(crate) fn leases<P: AdminSql>(
+    tables: &Tables,
+    clock: Clock,
+    names: &[String],
+) -> Select<P, (Health, LeaseRow)> {
+    let each = |names: &str, read: fn(&str) -> String| {
+        join(names.split(' ').map(|name| format!("{} AS {name}", read(&format!("l.{name}")))))
+    };
+    let sql = format!(
+        "SELECT {} AS health, {} AS now_us, l.fence_token AS fence_token, {}, {} FROM {} l \
+         WHERE l.lease_name IN ({}) AND {IS_USED}",
+        health::of_lease::<P>(tables, clock),
+        clock.now,
+        each("lease_name owner_token holder progress outcome paused", P::bytewise),
+        each("leased_until acquired_at renewed_at ended_at succeeded_at", P::micros),
+        tables.leases(),
+        keys::<P>(names)
+    );
+    Select {
+        sql,
+        decode: |row| {
+            let lease = LeaseRow {
+                name: row.text("lease_name")?,
+                owner: row.text("owner_token")?,
+                token: row.int("fence_token")?,
+                holder: row.text("holder")?,
+                remaining_us: row.int("leased_until")?.saturating_sub(row.int("now_us")?),
+                leased_until_us: row.int("leased_until")?,
+                acquired_at_us: row.int("acquired_at")?,
+                renewed_at_us: row.int("renewed_at")?,
+                progress: row.opt_text("progress")?,
+                outcome: row.opt_text("outcome")?,
+                ended_at_us: row.opt_int("ended_at")?,
+                succeeded_at_us: row.opt_int("succeeded_at")?,
+                paused: row.opt_text("paused")?,
+            };
+            Ok((health::decode(&row)?, lease))
+        },
+    }
+}
+
+/// A state row, with what the lease row implies about its latest attempt.
+pub(crate) struct JobRow {
+    pub(crate) lease: String,
+    pub(crate) job: String,
+    pub(crate) unit: String,
+    pub(crate) health: Health,
+    pub(crate) schedule: Option<String>,
+    pub(crate) next_at: Option<i64>,
+    pub(crate) backlog: u64,
+    pub(crate) skipped: Option<String>,
+    pub(crate) given_up: Option<String>,
+    pub(crate) work_key: Option<String>,
+    pub(crate) attempts: u64,
+    pub(crate) max_attempts: Option<u64>,
+    pub(crate) retry_at: Option<i64>,
+    pub(crate) outcome: Option<String>,
+    pub(crate) is_running: bool,
+    pub(crate) is_exhausted: bool,
+    /// How many state rows the lease has, listed or not.
+    pub(crate) of_lease: u64,
+}
+
+pub(crate) fn jobs<P: AdminSql>(
+    tables: &Tables,
+    clock: Clock,
+    names: &[String],
+) -> Select<P, JobRow> {
+    let Job { is_running, is_exhausted, outcome, given_up, retry_at, health } =
+        health::of_job::<P>(clock);
+    let stored =
+        "lease_name job unit schedule next_at backlog skipped work_key attempts max_attempts";
+    let sql = format!(
+        "SELECT {}, {} FROM (SELECT j.*, COUNT(*) OVER (PARTITION BY j.lease_name) AS of_lease, \
+            ROW_NUMBER() OVER (PARTITION BY j.lease_name, j.is_other \
+                ORDER BY j.health, j.job, j.unit) AS place \
+            FROM (SELECT {}, s.unit <> 'schedule' AS is_other, {health} AS health, \
+                {outcome} AS outcome, {given_up} AS given_up, {retry_at} AS retry_at, \
+                CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running, \
+                CASE WHEN {is_exhausted} THEN 1 ELSE 0 END AS is_exhausted \
+                FROM {} WHERE s.lease_name IN ({}) AND {IS_LISTED}) j) r \
+         WHERE r.place <= {JOBS_LISTED} ORDER BY r.is_other, r.job, r.unit",
+        columns("r", stored),
+        columns("r", "health outcome given_up retry_at is_running is_exhausted of_lease"),
+        columns("s", stored),
+        state_with_leases::<P>(tables),
+        keys::<P>(names)
+    );
+    Select {
+        sql,
+        decode: |row| {
+            Ok(JobRow {
+                lease: row.text("lease_name")?,
+                job: row.text("job")?,
+                unit: row.text("unit")?,
+                health: health::decode(&row)?,
+                schedule: row.opt_text("schedule")?,
+                next_at: row.opt_int("next_at")?,
+                backlog: row.count("backlog")?,
+                skipped: row.opt_text("skipped")?,
+                given_up: row.opt_text("given_up")?,
+                work_key: row.opt_text("work_key")?,
+                attempts: row.count("attempts")?,
+                max_attempts: row.opt_int("max_attempts")?.map(i64::unsigned_abs),
+                retry_at: row.opt_int("retry_at")?,
+                outcome: row.opt_text("outcome")?,
+                is_running: row.int("is_running")? != 0,
+                is_exhausted: row.int("is_exhausted")? != 0,
+                of_lease: row.count("of_lease")?,
+            })
+        },
+    }
+}

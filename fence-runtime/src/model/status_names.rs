@@ -1,0 +1,147 @@
+//! The enums of status and history, with the names that are stored, printed and parsed.
+
+use std::{fmt, str::FromStr};
+
+use crate::{
+    error::{Error, ErrorKind},
+    text::quoted,
+};
+
+macro_rules! named {
+    ($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $variant:ident = $text:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "snake_case"))]
+        #[non_exhaustive]
+        pub enum $name {
+            $($(#[$about])* $variant,)*
+        }
+
+        impl $name {
+            /// All values, in order.
+            pub const ALL: &'static [Self] = &[$(Self::$variant),*];
+
+            /// The name in snake case, as `Display`, `FromStr` and `Serialize` use it.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $text,)*
+                }
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(self.as_str())
+            }
+        }
+
+        impl FromStr for $name {
+            type Err = Error;
+
+            fn from_str(text: &str) -> Result<Self, Error> {
+                Self::ALL.iter().copied().find(|it| it.as_str() == text).ok_or_else(|| {
+                    let (text, valid) = (quoted(text, 40), [$($text),*].join(", "));
+                    Error::new(ErrorKind::Config, format!("{text} is unknown: use one of {valid}"))
+                })
+            }
+        }
+    };
+}
+
+named! {
+    /// The state of a job or lease. The first that applies is reported, and sorts first.
+    Health {
+        /// Work has used up its `max_attempts`.
+        GivenUp = "given_up",
+        /// An occurrence or a retry has not started within the grace period. A paused lease is
+        /// never overdue.
+        Overdue = "overdue",
+        /// An attempt failed or was lost, and no retry has succeeded yet.
+        Failing = "failing",
+        /// An operator has paused the lease.
+        Paused = "paused",
+        /// A run holds the lease.
+        Running = "running",
+        /// None of the above.
+        Ok = "ok",
+    }
+}
+
+impl Health {
+    /// Whether it is given up, overdue, failing or paused.
+    #[must_use]
+    pub fn needs_attention(self) -> bool {
+        self < Self::Running
+    }
+}
+
+named! {
+    /// How a run ended, or what else a history entry records.
+    HistoryOutcome {
+        /// The run still holds its lease.
+        Running = "running",
+        /// The run succeeded.
+        Succeeded = "succeeded",
+        /// The job returned an error.
+        Failed = "failed",
+        /// The job panicked.
+        Panicked = "panicked",
+        /// A commit's outcome is unknown, or a newer release wrote the entry.
+        Unknown = "unknown",
+        /// The run's caller or a shutdown cancelled it.
+        Dropped = "dropped",
+        /// The lease expired during the run, usually because its process ended.
+        Lost = "lost",
+        /// An operator took the lease from the run.
+        Revoked = "revoked",
+        /// A newer generation took the lease from the run.
+        Superseded = "superseded",
+        /// An occurrence did not run.
+        Skipped = "skipped",
+        /// Work is no longer retried.
+        GivenUp = "given_up",
+        /// The action [`pause`](crate::admin::Admin::pause).
+        Paused = "paused",
+        /// The action [`resume`](crate::admin::Admin::resume).
+        Resumed = "resumed",
+        /// The action [`revoke`](crate::admin::Admin::revoke).
+        Revoke = "revoke",
+        /// The action [`raise_floor`](crate::admin::Admin::raise_floor).
+        RaiseFloor = "raise_floor",
+        /// The action [`trigger`](crate::admin::Admin::trigger).
+        Trigger = "trigger",
+        /// The action [`rerun`](crate::admin::Admin::rerun).
+        Rerun = "rerun",
+        /// The action [`retire`](crate::admin::Admin::retire).
+        Retire = "retire",
+    }
+}
+
+impl HistoryOutcome {
+    /// The outcomes that mean that something went wrong.
+    pub const FAILURES: &'static [Self] =
+        &[Self::Failed, Self::Panicked, Self::Unknown, Self::Lost, Self::GivenUp];
+
+    /// Whether the entry is a run.
+    #[must_use]
+    pub fn is_run(self) -> bool {
+        self < Self::Skipped
+    }
+
+    /// Whether the entry is an operator's action.
+    #[must_use]
+    pub fn is_action(self) -> bool {
+        self >= Self::Paused
+    }
+}
+
+named! {
+    /// What a [`Request`](crate::admin::Request) is for.
+    RequestKind {
+        /// Run now.
+        Trigger = "trigger",
+        /// Run a past occurrence again.
+        Rerun = "rerun",
+    }
+}
