@@ -2,14 +2,14 @@
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
-use syn::{Index, Member, Type, spanned::Spanned};
+use syn::{Expr, Index, Member, Type, spanned::Spanned};
 
 use super::{millis, untyped};
 use crate::{
     function::{params::Param, signature::ungroup},
     model::job::Job,
     names,
-    options::{JobOptions, OnLost, Work, expression, lease::Lease},
+    options::{JobOptions, OnLost, Work, expression, lease::Lease, schedule::Policy},
 };
 
 /// The variable that refers to the job's stored arguments. Its fields are the parameters in order,
@@ -33,18 +33,21 @@ pub(super) fn lease(job: &Job, lease_type: &TokenStream, rt: &TokenStream) -> To
             quote_spanned!(name.literal.span()=> #rt::lease::<#lease_type, _>(#untyped))
         }
         Lease::Typed(value) => {
-            let (arguments, params) = (arguments(job, Span::call_site()), &job.params.list);
-            let used = params.iter().enumerate().filter(|(_, param)| lease.uses(param));
-            let parameters = used.map(|(at, param)| by_reference(&arguments, at, param));
-            let (this, last) =
-                (Ident::new("__self", Span::mixed_site()), Index::from(params.len()));
-            let receiver =
-                job.item.sig.receiver().map(|_| quote!(let #this: &Self = &#arguments.#last;));
-            let replaced = expression::replace_self(value.to_token_stream(), &this);
+            let (bindings, replaced) = with_arguments(job, value);
             let value = quote_spanned!(value.span()=> #rt::lease::<#lease_type, _>(#replaced));
-            quote!(#receiver #(#parameters)* #value)
+            quote!(#bindings #value)
         }
     }
+}
+
+/// Statements that bind the arguments for an expression, and the expression to put after them.
+fn with_arguments(job: &Job, value: &Expr) -> (TokenStream, TokenStream) {
+    let (arguments, params) = (arguments(job, Span::call_site()), &job.params.list);
+    let used = params.iter().enumerate().filter(|(_, param)| expression::uses(value, param));
+    let parameters = used.map(|(at, param)| by_reference(&arguments, at, param));
+    let (this, last) = (Ident::new("__self", Span::mixed_site()), Index::from(params.len()));
+    let receiver = job.item.sig.receiver().map(|_| quote!(let #this: &Self = &#arguments.#last;));
+    (quote!(#receiver #(#parameters)*), expression::replace_self(value.to_token_stream(), &this))
 }
 
 /// The stored argument, or the field of the receiver, that a placeholder names.
@@ -65,11 +68,34 @@ fn place(job: &Job, placeholder: &str, span: Span) -> Option<TokenStream> {
 }
 
 pub(super) fn work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
+    let Policy { name, catch_up, backoff, max_attempts } = &job.options.policy;
+    let mut calls = TokenStream::new();
+    calls.extend(name.as_ref().map(|name| quote!(.name(#name))));
+    calls.extend(catch_up.map(|count| quote!(.catch_up(#count))));
+    calls.extend(max_attempts.map(|count| quote!(.max_attempts(#count))));
+    if let Some((first, cap)) = *backoff {
+        let (first, cap) = (millis(first, rt), millis(cap, rt));
+        calls.extend(quote!(.backoff(#first, #cap)));
+    }
+    let unnamed = || (!calls.is_empty()).then(|| quote!(#rt::Work::unnamed()));
+    let unit = unit_of_work(job, rt).or_else(unnamed)?;
+    Some(quote!(#unit #calls))
+}
+
+fn unit_of_work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
     Some(match job.options.work.as_ref()? {
         Work::Once(key) => {
             let template = key.with_braces();
             let key = untyped(key, rt, |placeholder, span| place(job, placeholder, span));
             quote!(#rt::once(#template, #key))
+        }
+        Work::Cron(values) => {
+            let values = values.iter().map(|value| {
+                let (bindings, replaced) = with_arguments(job, value);
+                let span = value.span().resolved_at(Span::mixed_site());
+                quote_spanned!(span=> { #bindings #rt::text(&(#replaced)) })
+            });
+            quote!(#rt::Work::cron(#(#values),*))
         }
         Work::Every { period, offset } => {
             let (period, offset) = (millis(*period, rt), millis(*offset, rt));
@@ -78,7 +104,7 @@ pub(super) fn work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
     })
 }
 
-/// Binds a reference to a parameter, for the lease's expression. A parameter that is a shared
+/// Binds a reference to a parameter, for an option's expression. A parameter that is a shared
 /// reference is bound as it is.
 fn by_reference(arguments: &Ident, at: usize, param: &Param) -> TokenStream {
     let (name, at) = (&param.ident, Index::from(at));

@@ -181,8 +181,7 @@ fn millis((number, unit): Term<'_>) -> Result<u64, Invalid> {
 
 impl fmt::Display for Invalid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const MONTHLY: &str = "for monthly work, pass the month to the job and use \
-                               `once = \"{month}\"`";
+        const MONTHLY: &str = "for monthly work, use `cron = \"@monthly\"` or `once = \"{month}\"`";
         match self {
             Self::Syntax => write!(f, "is not a duration: write a number followed by {UNITS}"),
             Self::Negative => f.write_str("cannot be negative"),

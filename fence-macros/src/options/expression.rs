@@ -1,4 +1,4 @@
-//! Options whose value is an expression of the job's parameters: `lease` and `generation`.
+//! Options whose value is an expression of the job's parameters, such as `lease` and `cron`.
 
 use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::ToTokens;

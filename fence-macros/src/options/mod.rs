@@ -14,15 +14,19 @@ use crate::{
         duration::{DisplayDuration, ShortClock, UNITS},
         key_value::{Entries, Entry, runtime},
         lease::{Lease, Name, string},
+        schedule::Policy,
     },
 };
 
+#[cfg(feature = "cron")]
+mod cron_syntax;
 pub(crate) mod duration;
 #[cfg(test)]
 mod duration_tests;
 pub(crate) mod expression;
 pub(crate) mod key_value;
 pub(crate) mod lease;
+pub(crate) mod schedule;
 #[cfg(test)]
 mod tests;
 
@@ -36,6 +40,12 @@ const JOB_OPTIONS: &[&str] = &[
     "once",
     "every",
     "offset",
+    "cron",
+    "tz",
+    "catch_up",
+    "name",
+    "backoff",
+    "max_attempts",
     "generation",
     "crate",
 ];
@@ -56,6 +66,7 @@ pub(crate) struct JobOptions {
     pub(crate) max_runtime: Option<Duration>,
     pub(crate) on_lost: OnLost,
     pub(crate) work: Option<Work>,
+    pub(crate) policy: Policy,
     pub(crate) generation: Option<Expr>,
     pub(crate) krate: Path,
 }
@@ -66,6 +77,8 @@ pub(crate) enum Work {
     Once(Name),
     /// `every = "1d"`
     Every { period: Duration, offset: Duration },
+    /// The values of `cron` and `tz`.
+    Cron(Box<[Expr; 2]>),
 }
 
 #[derive(Clone, Copy, Default)]
@@ -85,6 +98,8 @@ impl JobOptions {
     pub(crate) fn uses(&self, param: &Param) -> bool {
         self.lease.as_ref().is_some_and(|lease| lease.uses(param))
             || self.generation.as_ref().is_some_and(|value| expression::uses(value, param))
+            || matches!(&self.work, Some(Work::Cron(values))
+                if values.iter().any(|value| expression::uses(value, param)))
             || matches!((&self.work, &param.ident), (Some(Work::Once(key)), Some(ident))
                 if key.uses(&names::plain(ident)))
     }
@@ -105,7 +120,9 @@ impl JobOptions {
             options.take("max_runtime").and_then(|entry| SpannedDuration::parse(entry, errors));
         let on_lost =
             options.take("on_lost").and_then(|entry| on_lost(&entry, errors)).unwrap_or_default();
-        let work = work(&mut options, is_method, errors);
+        let policy = Policy::parse(&mut options, errors);
+        let cron = schedule::cron(&mut options, is_method, errors);
+        let work = work(&mut options, is_method, errors).or(cron);
         let generation =
             options.take("generation").and_then(|entry| generation(entry, is_method, errors));
         let krate = options.krate(errors);
@@ -121,6 +138,7 @@ impl JobOptions {
             max_runtime: max_runtime.map(|max_runtime| max_runtime.duration),
             on_lost,
             work,
+            policy,
             generation,
             krate,
         }

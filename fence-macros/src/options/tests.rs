@@ -35,7 +35,8 @@ fn every_mistake_has_its_own_words() {
         (
             "lease = \"a\", frequency = \"1s\"",
             "unknown option `frequency`; expected `lease`, `ttl`, `renew`, `wait`, \
-             `max_runtime`, `on_lost`, `once`, `every`, `offset`, `generation` or `crate`",
+             `max_runtime`, `on_lost`, `once`, `every`, `offset`, `cron`, `tz`, `catch_up`, \
+             `name`, `backoff`, `max_attempts`, `generation` or `crate`",
         ),
         ("lease = \"a\", lease = \"b\"", "duplicate option `lease`: remove one"),
         ("lease", "`lease` needs a value: write `lease = \"…\"`"),
@@ -156,5 +157,34 @@ fn a_lease_has_a_name() {
         let mut errors = Errors::default();
         LeaseOptions::parse(args.parse().unwrap(), Span::call_site(), &mut errors);
         assert_eq!(errors.messages(), expected, "{args}");
+    }
+}
+
+/// The runtime's tests have every message, and `tests/ui` the mistakes that need no feature.
+#[cfg(feature = "cron")]
+#[test]
+fn literal_schedules_are_validated() {
+    let of = |args| mistakes(&format!("lease = \"a\", {args}"));
+    assert_eq!(of(r#"cron = "30 2 1 * *", tz = "Europe/Berlin""#), [""; 0]);
+    assert_eq!(
+        of(r#"cron = "0 0 30 2 *", tz = "Berlin""#),
+        [
+            "`cron` (\"0 0 30 2 *\") never fires, because no date matches: change the day (`L` is \
+             the last day of a month)",
+            "`tz` (\"Berlin\") is not a known time zone: write \"Europe/Berlin\"",
+        ]
+    );
+    assert_eq!(of(r#"cron = tenant.cron, tz = "Mars""#).len(), 1);
+    assert_eq!(of(r#"cron = "0 0 3 ? * 2", tz = tenant.zone"#).len(), 1);
+}
+
+#[test]
+fn backoff_has_a_first_delay_and_a_cap() {
+    for (text, first, cap) in
+        [("30s", 30, 3600), ("2h", 7200, 7200), ("1.5m .. 2m", 90, 120), ("5s..=5s", 5, 5)]
+    {
+        let args = format!("backoff = {text:?}").parse().unwrap();
+        let backoff = JobOptions::parse(args, false, &mut Errors::default()).policy.backoff;
+        assert_eq!(backoff, Some((Duration::from_secs(first), Duration::from_secs(cap))));
     }
 }

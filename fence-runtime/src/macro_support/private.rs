@@ -57,6 +57,11 @@ pub fn untyped(name: &'static str) -> Untyped {
     Untyped::new(name)
 }
 
+/// The value of `cron` or `tz`.
+pub fn text<T: AsRef<str> + ?Sized>(value: &T) -> String {
+    value.as_ref().to_owned()
+}
+
 /// A parameter in a template.
 pub fn value<'a, T: Placeholder>(name: &'static str, value: &'a T) -> Piece<'a> {
     Piece::Value(name, value)

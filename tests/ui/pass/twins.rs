@@ -277,6 +277,8 @@ mod options {
     mod renew_too_seldom;
     #[path = "renew-without-ttl.rs"]
     mod renew_without_ttl;
+    #[path = "schedules.rs"]
+    mod schedules;
     #[path = "self-type.rs"]
     mod self_type;
     #[path = "ttl-too-long.rs"]

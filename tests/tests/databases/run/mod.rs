@@ -8,5 +8,6 @@ pub(crate) mod once;
 pub(crate) mod repeat;
 pub(crate) mod revoke_wait;
 pub(crate) mod round_trips;
+mod schedule_options;
 pub(crate) mod shutdown;
 pub(crate) mod start;

@@ -1,0 +1,1 @@
+../../../fence-runtime/src/model/cron_syntax.rs

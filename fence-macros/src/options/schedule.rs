@@ -1,0 +1,156 @@
+//! The options for schedules and retries: `cron`, `tz`, `catch_up`, `name`, `backoff` and
+//! `max_attempts`. The limits are those of the runtime's `Work`.
+
+use std::{ops::RangeInclusive, time::Duration};
+
+use syn::{Expr, ExprLit, Lit, parse_quote};
+
+use super::{
+    Work,
+    duration::{self, DisplayDuration, ShortClock},
+    expression,
+    key_value::{Entries, Entry},
+    lease::string,
+};
+use crate::diag::Errors;
+
+const MAX_CATCH_UP: u32 = 100;
+const MAX_NAME_BYTES: usize = 100;
+const DEFAULT_CAP: Duration = Duration::from_hours(1);
+
+/// The options that become calls of `Work`'s builder methods.
+pub(crate) struct Policy {
+    pub(crate) name: Option<String>,
+    pub(crate) catch_up: Option<u32>,
+    /// The first delay and the cap.
+    pub(crate) backoff: Option<(Duration, Duration)>,
+    pub(crate) max_attempts: Option<u32>,
+}
+
+impl Policy {
+    /// Call this before `cron` and `every` are taken from the options.
+    pub(super) fn parse(options: &mut Entries, errors: &mut Errors) -> Self {
+        let has_schedule = options.has("cron") || options.has("every");
+        let name = take(options, "name", errors, name);
+        let catch_up = take(options, "catch_up", errors, |value| match has_schedule {
+            true => number(value, 0..=MAX_CATCH_UP)
+                .ok_or_else(|| format!("must be an integer literal from 0 to {MAX_CATCH_UP}")),
+            false => Err("requires `cron` or `every`: add one, or remove `catch_up`".into()),
+        });
+        let max_attempts = take(options, "max_attempts", errors, |value| {
+            number(value, 1..=u32::MAX).ok_or_else(|| {
+                "must be an integer literal of at least 1: omit it to retry without a limit".into()
+            })
+        });
+        let backoff = take(options, "backoff", errors, |value| match max_attempts {
+            Some(1) => Err("has no effect with `max_attempts = 1`: remove one".into()),
+            _ => backoff(value),
+        });
+        Self { name, catch_up, backoff, max_attempts }
+    }
+}
+
+/// Parses an option, and reports a mistake after the option's name.
+fn take<T>(
+    options: &mut Entries,
+    key: &str,
+    errors: &mut Errors,
+    parse: impl FnOnce(&Expr) -> Result<T, String>,
+) -> Option<T> {
+    let value = options.take(key)?.value;
+    parse(&value).map_err(|mistake| errors.push(&value, format!("`{key}` {mistake}"))).ok()
+}
+
+fn number(value: &Expr, allowed: RangeInclusive<u32>) -> Option<u32> {
+    match value {
+        Expr::Lit(ExprLit { lit: Lit::Int(int), .. }) if matches!(int.suffix(), "" | "u32") => {
+            int.base10_parse().ok().filter(|number| allowed.contains(number))
+        }
+        Expr::Group(group) => number(&group.expr, allowed),
+        _ => None,
+    }
+}
+
+fn name(value: &Expr) -> Result<String, String> {
+    let name = string(value).ok_or("must be a string literal, such as \"billing\"")?.value();
+    if !(1..=MAX_NAME_BYTES).contains(&name.len()) {
+        Err(format!("has {} bytes: use 1 to {MAX_NAME_BYTES}", name.len()))
+    } else if name.trim() != name || name.contains(char::is_control) {
+        Err("has a control character, or white space at an end: remove it".into())
+    } else if name.contains(['{', '}']) {
+        Err("is not a template: move the placeholder to `lease`".into())
+    } else {
+        Ok(name)
+    }
+}
+
+fn backoff(value: &Expr) -> Result<(Duration, Duration), String> {
+    let text = string(value).ok_or("must be a string, such as \"30s\" or \"30s..1h\"")?.value();
+    if text.contains("...") {
+        return Err("has three dots: write two, as in \"30s..1h\"".into());
+    }
+    let parse = |text| duration::parse(text, ShortClock::Ambiguous).map_err(|e| e.to_string());
+    let (first, cap) = match text.split_once("..") {
+        Some((first, cap)) => (parse(first)?, parse(cap.strip_prefix('=').unwrap_or(cap))?),
+        None => parse(&text).map(|first| (first, first.max(DEFAULT_CAP)))?,
+    };
+    if first.is_zero() {
+        return Err("must be greater than zero".into());
+    }
+    if first > cap {
+        let (first, cap) = (DisplayDuration(first), DisplayDuration(cap));
+        return Err(format!("starts at {first}, above its cap of {cap}: swap the two"));
+    }
+    Ok((first, cap))
+}
+
+/// Parses `cron` and `tz`. Call this before `once` and `every` are taken from the options.
+pub(super) fn cron(options: &mut Entries, is_method: bool, errors: &mut Errors) -> Option<Work> {
+    let zone = options.take("tz");
+    if let Some(zone) = zone.as_ref().filter(|_| !options.has("cron")) {
+        let message = match options.has("every") {
+            true => "`every` counts in UTC and cannot have a `tz`: use `cron` for local times",
+            false => "`tz` requires `cron`: add it, or remove `tz`",
+        };
+        errors.push(&zone.value, message);
+    }
+    let cron = options.take("cron")?;
+    let mut mistakes = Errors::default();
+    for other in ["once", "every"].into_iter().filter(|other| options.has(other)) {
+        mistakes.push(&cron.key, format!("`cron` and `{other}` cannot be combined: remove one"));
+    }
+    if let Some(offset) = options.take("offset").filter(|_| !options.has("every")) {
+        let message = "`offset` does not apply to `cron`: put the time in the expression";
+        mistakes.push(&offset.value, message);
+    }
+    for entry in [&cron].into_iter().chain(&zone) {
+        check_text(entry, is_method, &mut mistakes);
+    }
+    if mistakes.is_empty() && !cfg!(feature = "cron") {
+        let message = "`cron` requires the feature `cron`: run `cargo add fence-runtime -F cron`";
+        mistakes.push(&cron.key, message);
+    }
+    let is_valid = mistakes.is_empty();
+    errors.append(mistakes);
+    let zone = zone.map_or_else(|| parse_quote!("UTC"), |zone| zone.value);
+    is_valid.then(|| Work::Cron(Box::new([cron.value, zone])))
+}
+
+/// The runtime validates the value of anything but a literal.
+fn check_text(Entry { key, value }: &Entry, is_method: bool, errors: &mut Errors) {
+    let mistake = match string(value).map(|literal| literal.value()) {
+        Some(text) if text.contains('{') => Some(format!(
+            "`{key}` is not a template: write an expression without quotes, as in \
+             `{key} = tenant.{key}`"
+        )),
+        #[cfg(feature = "cron")]
+        Some(text) if key == "cron" => super::cron_syntax::expression(&text).err(),
+        #[cfg(feature = "cron")]
+        Some(text) => super::cron_syntax::zone(&text).err(),
+        _ => None,
+    };
+    if let Some(mistake) = mistake {
+        errors.push(value, mistake);
+    }
+    expression::check(&key.to_string(), value, is_method, errors);
+}

@@ -1,0 +1,55 @@
+//! The macro passes its schedule and retry options to `Work`.
+
+use std::time::Duration;
+
+use fence_runtime::{Error, FenceCtx, FencedJob, Work, fenced_job};
+use sqlx::Sqlite;
+
+const ZONE: &str = "Asia/Tokyo";
+
+struct Tenant {
+    cron: String,
+    zone: &'static str,
+}
+
+impl Tenant {
+    #[fenced_job(lease = "a", cron = self.cron, tz = zone, catch_up = 2)]
+    async fn method(&self, _ctx: &FenceCtx<Sqlite>, zone: &str) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+#[fenced_job(lease = "a", cron = tenant.cron, tz = tenant.zone)]
+async fn fields(_ctx: &FenceCtx<Sqlite>, tenant: Tenant) -> Result<(), Error> {
+    Ok(())
+}
+
+#[fenced_job(lease = "a", cron = format!("0 {hour} * * *"), tz = ZONE)]
+async fn computed(_ctx: &FenceCtx<Sqlite>, hour: u8) -> Result<(), Error> {
+    Ok(())
+}
+
+#[fenced_job(lease = "a", cron = "@daily", name = "b", backoff = "1m..2m")]
+async fn literal(_ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
+    Ok(())
+}
+
+#[fenced_job(lease = "a", max_attempts = 5)]
+async fn unnamed(_ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
+    Ok(())
+}
+
+#[test]
+fn options_reach_the_work() {
+    let tenant = || Tenant { cron: "0 3 * * *".into(), zone: ZONE };
+    let (at_three, minute) = (Work::cron("0 3 * * *", ZONE), Duration::from_mins(1));
+    for (found, expected) in [
+        (tenant().method(ZONE).work(), at_three.clone().catch_up(2)),
+        (fields(tenant()).work(), at_three.clone()),
+        (computed(3).work(), at_three),
+        (literal().work(), Work::cron("@daily", "UTC").name("b").backoff(minute, minute * 2)),
+        (unnamed().work(), Work::unnamed().max_attempts(5)),
+    ] {
+        assert_eq!(format!("{found:?}"), format!("{expected:?}"));
+    }
+}
