@@ -32,6 +32,10 @@ impl LeaseName {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    pub(crate) fn is_literal(&self) -> bool {
+        matches!(self.0, Cow::Borrowed(_))
+    }
 }
 
 impl fmt::Display for LeaseName {

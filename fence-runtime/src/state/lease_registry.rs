@@ -2,11 +2,10 @@
 //! restored or emptied gives tokens out again; and its type, because a name that two types share
 //! would be two leases to the compiler and one to the database.
 //!
-//! That takes a few dozen bytes for each name, for as long as the fence lives.
+//! Idle names are evicted, so a run must [`pin`](SeenLeases::pin) its lease before it acquires it.
 
 use std::{
     any::{TypeId, type_name},
-    collections::HashMap,
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
@@ -21,11 +20,14 @@ use crate::{
         lease::{LeaseName, Untyped},
         work::{KeyRule, Policy},
     },
-    state::job_names::JobNames,
+    state::{
+        job_names::JobNames,
+        name_cache::{NameCache, Pinned},
+    },
 };
 
 #[derive(Default)]
-pub(crate) struct SeenLeases(Mutex<HashMap<LeaseName, Seen>>);
+pub(crate) struct SeenLeases(Mutex<NameCache<Seen>>);
 
 #[derive(Default)]
 struct Seen {
@@ -43,6 +45,11 @@ struct Seen {
 }
 
 impl SeenLeases {
+    /// Keeps everything about this lease until the result is dropped.
+    pub(crate) fn pin(&self, lease: &LeaseName) -> Pinned {
+        self.leases().pin(lease)
+    }
+
     /// A token that is given out from now on must be greater than this one.
     pub(crate) fn highest_token(&self, lease: &LeaseName) -> i64 {
         self.leases().get(lease).map_or(0, |seen| seen.highest_token)
@@ -50,13 +57,13 @@ impl SeenLeases {
 
     pub(crate) fn note_token(&self, lease: &LeaseName, token: i64) {
         let mut leases = self.leases();
-        let seen = entry(&mut leases, lease);
+        let seen = leases.entry(lease);
         seen.highest_token = token.max(seen.highest_token);
     }
 
     pub(crate) fn note_outdated(&self, lease: &LeaseName, token: i64) {
         let mut leases = self.leases();
-        let seen = entry(&mut leases, lease);
+        let seen = leases.entry(lease);
         seen.outdated_token = token.max(seen.outdated_token);
         seen.highest_token = token.max(seen.highest_token);
     }
@@ -86,7 +93,7 @@ impl SeenLeases {
     /// Refuses a second type of one name.
     pub(crate) fn check_type<L: 'static>(&self, name: &LeaseName) -> Result<(), Error> {
         let new = (TypeId::of::<L>(), type_name::<L>());
-        let first = *entry(&mut self.leases(), name).lease_type.get_or_insert(new);
+        let first = *self.leases().entry(name).lease_type.get_or_insert(new);
         if first.0 == new.0 {
             return Ok(());
         }
@@ -110,8 +117,9 @@ impl SeenLeases {
         job: &'static str,
     ) -> Result<(), Error> {
         let mut leases = self.leases();
-        let rules = &mut entry(&mut leases, name).key_rules;
+        let rules = &mut leases.entry(name).key_rules;
         let Some((_, first)) = rules.iter().find(|(other, _)| *other == rule) else {
+            rules.reserve_exact(1);
             rules.push((rule, job));
             return Ok(());
         };
@@ -139,7 +147,7 @@ impl SeenLeases {
         if policy.schedule.is_none() && !policy.needs_state {
             return Ok(true);
         }
-        let checked = entry(&mut self.leases(), name).jobs.check(policy, path);
+        let checked = self.leases().entry(name).jobs.check(policy, path);
         checked.map_err(|message| Error::new(ErrorKind::Config, message).of_lease(name))
     }
 
@@ -147,7 +155,7 @@ impl SeenLeases {
     /// for a while.
     pub(crate) fn forgets_now(&self, lease: &LeaseName) -> bool {
         let (mut leases, now) = (self.leases(), Instant::now());
-        let forgotten = &mut entry(&mut leases, lease).forgotten;
+        let forgotten = &mut leases.entry(lease).forgotten;
         let is_due = forgotten.is_none_or(|last| now - last >= FORGET_PAUSE);
         if is_due {
             *forgotten = Some(now);
@@ -157,18 +165,10 @@ impl SeenLeases {
 
     /// True the first time for each lease.
     pub(crate) fn warns_of_upsert(&self, lease: &LeaseName) -> bool {
-        !std::mem::replace(&mut entry(&mut self.leases(), lease).has_warned_of_upsert, true)
+        !std::mem::replace(&mut self.leases().entry(lease).has_warned_of_upsert, true)
     }
 
-    fn leases(&self) -> MutexGuard<'_, HashMap<LeaseName, Seen>> {
+    fn leases(&self) -> MutexGuard<'_, NameCache<Seen>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Unlike `HashMap::entry`, this copies the name only once.
-fn entry<'m>(leases: &'m mut HashMap<LeaseName, Seen>, name: &LeaseName) -> &'m mut Seen {
-    if !leases.contains_key(name) {
-        leases.insert(name.clone(), Seen::default());
-    }
-    leases.get_mut(name).expect("it was inserted")
 }

@@ -4,5 +4,8 @@
 pub(crate) mod injector;
 mod job_names;
 pub(crate) mod lease_registry;
+#[cfg(test)]
+mod lease_registry_tests;
+pub(crate) mod name_cache;
 pub(crate) mod shared;
 pub(crate) mod stop_signal;
