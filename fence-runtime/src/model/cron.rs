@@ -117,11 +117,16 @@ impl Cron {
     }
 
     pub(super) fn find(&self, key: &str) -> Option<Occurrence> {
-        let local = civil(date_time::parse(key.strip_suffix(SECOND_PASS).unwrap_or(key))?)?;
-        let earlier = self.zone.to_ambiguous_timestamp(local).earlier().ok()?.as_second();
-        let later = self.zone.to_ambiguous_timestamp(local).later().ok()?.as_second();
+        let local = date_time::parse(key.strip_suffix(SECOND_PASS).unwrap_or(key))?;
+        let [earlier, later] = self.instants(local)?;
         let candidates = [earlier, later, self.stretch(later)?.start];
         candidates.into_iter().filter_map(|at| self.latest(at)).find(|found| found.key == key)
+    }
+
+    /// The earlier and the later reading of a local time. They differ only at a clock change.
+    pub(super) fn instants(&self, local: i64) -> Option<[i64; 2]> {
+        let readings = self.zone.to_ambiguous_timestamp(civil(local)?);
+        Some([readings.earlier().ok()?, readings.later().ok()?].map(Timestamp::as_second))
     }
 
     /// Whether a local time matches both expressions. Keys do not include the zone.

@@ -13,5 +13,7 @@ pub(crate) mod period;
 pub(crate) mod protect;
 pub(crate) mod retry;
 pub(crate) mod schedule;
+#[cfg(all(test, feature = "cron"))]
+mod schedule_tests;
 pub(crate) mod status_names;
 pub(crate) mod work;

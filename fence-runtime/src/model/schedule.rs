@@ -140,6 +140,31 @@ impl Schedule {
         }
     }
 
+    /// The first occurrence whose key starts with `prefix`, or the error message.
+    #[cfg(feature = "testing")]
+    pub(crate) fn first_with_prefix(&self, prefix: &str) -> Result<Occurrence, String> {
+        if let Some(found) = self.find(prefix) {
+            return Ok(found);
+        }
+        let rest = "0000-01-01T00:00:00".get(prefix.len()..).unwrap_or_default();
+        let start = format!("{prefix}{rest}");
+        let first = date_time::parse(&start).and_then(|local| {
+            let from = match self {
+                Self::Every(_) => local,
+                #[cfg(feature = "cron")]
+                Self::Cron(cron) => cron.instants(local)?[0],
+            };
+            std::iter::successors(self.after(from * SECOND - 1), |last| self.after(last.at))
+                .find(|found| found.key >= start)
+        });
+        let fix = match first {
+            Some(first) if first.key.starts_with(prefix) => return Ok(first),
+            Some(next) => format!("the next one is {:?}", next.key),
+            None => "write a local time, such as \"2027-04-01\" or \"2027-04-01T02:30\"".into(),
+        };
+        Err(format!("the schedule {self:?} has no occurrence at {}: {fix}", quoted(prefix, 50)))
+    }
+
     /// Adds this schedule's time zone.
     pub(crate) fn period(&self, previous: i64, at: i64, next: i64) -> Period {
         Period {

@@ -57,6 +57,9 @@ enum Kind {
     },
     #[cfg(feature = "cron")]
     Cron(super::cron::Source),
+    /// The key and period of an occurrence that a test chose, or the error message.
+    #[cfg(feature = "testing")]
+    Fixed(Result<(Arc<str>, Period), String>),
 }
 
 impl Work {
@@ -147,6 +150,15 @@ impl Work {
             Kind::Every { period, offset } => Some(Schedule::every(*period, *offset)?),
             #[cfg(feature = "cron")]
             Kind::Cron(source) => Some(Schedule::cron(source)?),
+            #[cfg(feature = "testing")]
+            Kind::Fixed(_) => None,
+        };
+        let fixed_period = match &self.kind {
+            #[cfg(feature = "testing")]
+            Kind::Fixed(Ok((_, period))) => Some(period.clone()),
+            #[cfg(feature = "testing")]
+            Kind::Fixed(Err(message)) => return Err(Error::new(ErrorKind::Config, message)),
+            _ => None,
         };
         retry.check()?;
         if catch_up > MAX_CATCH_UP {
@@ -163,7 +175,24 @@ impl Work {
         };
         let is_cron = schedule.as_ref().is_some_and(|schedule| schedule.interval().is_none());
         let needs_state = is_cron || catch_up > 0 || retry.is_set();
-        Ok(Policy { job, schedule, catch_up, retry, needs_state, fixed_period: None })
+        Ok(Policy { job, schedule, catch_up, retry, needs_state, fixed_period })
+    }
+
+    /// Replaces the schedule with one of its occurrences. The run reports any error.
+    #[cfg(feature = "testing")]
+    pub(crate) fn fixed(
+        self,
+        choose: impl FnOnce(&Schedule) -> Result<super::schedule::Occurrence, String>,
+    ) -> Self {
+        let Ok(Policy { schedule, .. }) = self.policy("") else { return self };
+        let unscheduled = || "`testing::occurrence` requires a job with `cron` or `every`".into();
+        let fixed = schedule.ok_or_else(unscheduled).and_then(|schedule| {
+            let chosen = choose(&schedule)?;
+            let neighbours = schedule.latest(chosen.at - 1).zip(schedule.after(chosen.at));
+            let (previous, next) = neighbours.ok_or("the occurrence's year is out of range")?;
+            Ok((chosen.key.into(), schedule.period(previous.at, chosen.at, next.at)))
+        });
+        Self { kind: Kind::Fixed(fixed), catch_up: 0, ..self }
     }
 
     /// By which rule the job's runs get their keys. Two jobs of one rule have the same ones.
@@ -171,9 +200,7 @@ impl Work {
         match &self.kind {
             Kind::Once(_, template) => template.map(KeyRule::Template),
             Kind::Every { period, offset } => Some(KeyRule::Periods(*period, *offset)),
-            Kind::Unnamed => None,
-            #[cfg(feature = "cron")]
-            Kind::Cron(_) => None,
+            _ => None,
         }
     }
 
@@ -183,6 +210,11 @@ impl Work {
             Kind::Unnamed => Ok(None),
             #[cfg(feature = "cron")]
             Kind::Cron(_) => Ok(None),
+            #[cfg(feature = "testing")]
+            Kind::Fixed(fixed) => {
+                let (key, _) = fixed.map_err(|message| Error::new(ErrorKind::Config, message))?;
+                Ok(Some(WorkQuery { key: Key::Named(key), kept: None }))
+            }
             Kind::Once(key, _) => {
                 let key = key.checked("work key")?;
                 Ok(Some(WorkQuery { key: Key::Named(key.into()), kept }))

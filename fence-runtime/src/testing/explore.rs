@@ -10,14 +10,17 @@ use super::{
     trial::{Trial, in_time, not_injected, revoke},
 };
 use crate::{
-    backend::{Backend, testing::delete_completions},
+    backend::{
+        Backend,
+        testing::{delete_completions, now},
+    },
     fence::Fence,
     job::FencedJob,
     keeper::held_lease::Term,
     model::{
         fault::{Fault, Point},
         lease::Lease,
-        work::{KeyRule, Work},
+        work::Work,
     },
     run::{error::RunError, message_of},
     state::injector::Injector,
@@ -48,7 +51,7 @@ pub async fn explore<J: FencedJob>(
     job: impl FnMut() -> J,
     mut check: impl AsyncFnMut() -> Result<(), BoxDynError>,
 ) -> Result<Report, Failure> {
-    let mut runs = Runs { fence, job, name: "" };
+    let mut runs = Runs { fence, job, name: "", occurrence: None };
     let mut test = async |scenario| {
         let tested = in_time(Box::pin(async {
             caught("`setup`", setup()).await?.map_err(|e| format!("`setup` failed: {e}"))?;
@@ -72,6 +75,8 @@ struct Runs<'a, DB: Backend, F> {
     job: F,
     /// Empty until the first job is made, which may depend on `setup`.
     name: &'static str,
+    /// The work of the first run, if the job has a schedule.
+    occurrence: Option<Work>,
 }
 
 impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
@@ -84,7 +89,8 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
             // every second, and so notice the takeover whenever the successor is slow.
             options.generation = None;
         }
-        let mut trial = Trial::new(self.fence, options, job.work(), job, plan);
+        let work = self.with_occurrence(job.work()).await?;
+        let mut trial = Trial::new(self.fence, options, work, job, plan);
         let injector = trial.injector.clone();
         let diverged = |cause| {
             format!(
@@ -117,6 +123,23 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
         Ok(injector)
     }
 
+    /// Gives all runs the same occurrence, even if the next one becomes due during the test.
+    async fn with_occurrence(&mut self, work: Work) -> Result<Work, String> {
+        if !work.policy(self.name).is_ok_and(|policy| policy.schedule.is_some()) {
+            return Ok(work);
+        }
+        if let Some(occurrence) = &self.occurrence {
+            return Ok(occurrence.clone());
+        }
+        let failed = |error| format!("the database's clock could not be read: {error}");
+        let mut conn = self.fence.shared.pool.acquire().await.map_err(failed)?;
+        let now = now::<DB::Protocol>(&mut conn).await.map_err(failed)?;
+        let latest = work.fixed(|schedule| {
+            schedule.latest(now).ok_or_else(|| "the database's clock is out of range".into())
+        });
+        Ok(self.occurrence.insert(latest).clone())
+    }
+
     async fn successor(&mut self, first: &Term) -> Result<(), String> {
         let job = (self.job)();
         let lease = job.lease().lease_name().map_err(|error| error.to_string())?;
@@ -127,11 +150,7 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
                 first.id.name
             ));
         }
-        let work = match (job.work().rule(), &first.id.work) {
-            // The next period may have begun since the first run.
-            (Some(KeyRule::Periods(..)), Some(period)) => Work::once(&*period.key),
-            _ => job.work(),
-        };
+        let work = self.with_occurrence(job.work()).await?;
         revoke(self.fence, first).await?;
         match Trial::new(self.fence, job.options(), work, job, None).finish().await {
             Ok(_) | Err(RunError::Done(_)) => Ok(()),

@@ -3,6 +3,7 @@
 //! | task | function |
 //! |---|---|
 //! | call one terminal write | [`transaction`] |
+//! | run a `cron` or `every` job for a chosen date | [`occurrence`] |
 //! | take a job's lease at a chosen moment | [`takeover`] |
 //! | try every fault at every transaction boundary | [`explore`] |
 //!
@@ -10,6 +11,7 @@
 
 mod explore;
 mod failure;
+mod occurrence;
 mod takeover;
 mod transaction;
 mod trial;
@@ -17,6 +19,7 @@ mod trial;
 pub use self::{
     explore::{Report, explore},
     failure::Failure,
+    occurrence::{ForOccurrence, occurrence},
     takeover::takeover,
     transaction::{lease, transaction},
 };

@@ -13,6 +13,8 @@ use crate::{
 /// Runs `job` until `point`, pauses it, revokes its lease, awaits `meanwhile`, and resumes the job.
 /// Returns the results of the job and of `meanwhile`, which is usually `fence.run(successor)`.
 ///
+/// Wrap a `cron` job and its successor in [`occurrence`](super::occurrence()).
+///
 /// A takeover waits for open fenced transactions, and on SQLite for reads too. If one is open at
 /// `point`, the job pauses at the next point where none is.
 ///
@@ -26,6 +28,12 @@ pub async fn takeover<J: FencedJob, T>(
     meanwhile: impl Future<Output = T>,
 ) -> Result<(RunResult<J>, T), Failure> {
     let (name, scenario) = (job.name(), Some((Fault::Takeover, point)));
+    let schedule = job.work().policy(name).ok().and_then(|policy| policy.schedule);
+    if schedule.is_some_and(|schedule| schedule.interval().is_none()) {
+        let cause = "a `cron` job waits for its next occurrence. Wrap the job and its successor in \
+                     `testing::occurrence`";
+        return Err(Failure { job: name, scenario, cause: cause.into() });
+    }
     let mut trial = Trial::new(fence, job.options(), job.work(), job, scenario);
     let results = in_time(Box::pin(async {
         let term = trial.pause().await?;

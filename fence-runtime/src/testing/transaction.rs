@@ -31,6 +31,7 @@ pub async fn transaction<DB: Backend, L: Lease, T, E: From<Error>>(
     body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
 ) -> Result<T, E> {
     let (shared, name) = (&fence.shared, lease.lease_name()?);
+    let _pinned = shared.seen.pin(&name);
     let settings = Settings::new(LeaseOptions::new().ttl(TEST_TTL), &lease, TEST_TTL)?;
     let acquired = Box::pin(acquire(shared, &name, settings, "testing::transaction", None));
     let holding = acquired.await.map_err(not_acquired)?;
