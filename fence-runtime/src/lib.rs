@@ -106,6 +106,8 @@ pub mod __private;
 pub mod admin;
 mod backend;
 mod connection;
+#[cfg(feature = "dashboard")]
+pub mod dashboard;
 mod error;
 mod fence;
 mod job;

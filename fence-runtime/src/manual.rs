@@ -6,6 +6,9 @@ pub mod connections {}
 #[doc = include_str!("../docs/cost.md")]
 pub mod cost {}
 
+#[doc = include_str!("../docs/dashboard.md")]
+pub mod dashboard {}
+
 #[doc = include_str!("../docs/generations.md")]
 pub mod generations {}
 

@@ -1,0 +1,75 @@
+//! A web interface for status, history and operator actions, as an axum 0.8 router. See
+//! [Dashboard](crate::manual::dashboard).
+
+use std::{fmt, sync::Arc};
+
+use axum::{Router, middleware::from_fn, routing::get};
+
+use crate::{admin::Admin, backend::Backend};
+
+mod assets;
+mod guards;
+mod handlers;
+mod link;
+mod pages;
+mod source;
+
+/// Builds the dashboard's router. It has no authentication: put yours in front of it.
+///
+/// ```
+/// # use fence_runtime::{Backend, Fence, dashboard::Dashboard};
+/// # fn app<DB: Backend>(fence: &Fence<DB>) -> axum::Router {
+/// axum::Router::new().nest_service("/jobs", Dashboard::new(fence.admin()).router())
+/// # }
+/// ```
+#[derive(Clone)]
+#[must_use = "call `router()`"]
+pub struct Dashboard {
+    source: Arc<dyn source::Source>,
+    has_actions: bool,
+}
+
+impl Dashboard {
+    /// A read-only dashboard.
+    pub fn new<DB: Backend>(admin: Admin<DB>) -> Self {
+        Self { source: Arc::new(admin), has_actions: false }
+    }
+
+    /// Lets every visitor pause, resume, trigger, rerun, revoke and retire. Default: off.
+    pub fn actions(mut self, enabled: bool) -> Self {
+        self.has_actions = enabled;
+        self
+    }
+
+    /// Returns a router with the single route `/`, for any state type.
+    ///
+    /// [`Router::nest_service`] serves it with and without a trailing slash, [`Router::nest`] only
+    /// at the exact path.
+    pub fn router<S: Clone + Send + Sync + 'static>(self) -> Router<S> {
+        self.routes().with_state(())
+    }
+
+    /// As [`router`](Self::router), for a server on 127.0.0.1 without authentication. It rejects a
+    /// `Host` other than `localhost` or a loopback address, which prevents DNS rebinding.
+    pub fn local_router(self) -> Router {
+        self.routes().route_layer(from_fn(guards::local_host))
+    }
+
+    fn routes(self) -> Router {
+        Router::new()
+            .route("/", get(handlers::show).post(handlers::act))
+            .route_layer(from_fn(guards::same_origin))
+            .with_state(self)
+    }
+}
+
+impl fmt::Debug for Dashboard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Dashboard").field("actions", &self.has_actions).finish_non_exhaustive()
+    }
+}
+
+/// The signed-in user. If your middleware inserts it into a request's extensions, the history
+/// records the action under this name instead of the [`Admin`]'s.
+#[derive(Clone, Debug)]
+pub struct Actor(pub String);

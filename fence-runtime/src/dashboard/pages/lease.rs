@@ -1,0 +1,131 @@
+//! One lease: its state, its jobs, and their runs.
+
+use maud::{Markup, html};
+
+use super::{
+    Page, Refresh, View,
+    format::{count, duration, label, moment, name, relative},
+    history, timeline,
+    widgets::{health_badge, health_style, is_scheduled, job_problem, last_failure, next_run},
+};
+use crate::{
+    admin::{Health, HistoryPage, JobStatus, LeaseReport},
+    dashboard::link::{Action, Entries},
+    error::Error,
+};
+
+pub(crate) fn page(
+    view: View<'_>,
+    report: &LeaseReport,
+    history: &Result<HistoryPage, Error>,
+) -> Page {
+    let lease = report.lease.as_ref();
+    let paused = lease.and_then(|lease| lease.paused.as_ref());
+    let button = |action| view.button(action, &report.name, None, None);
+    let runs = match history {
+        // Failures alone do not show which run took over from which.
+        Ok(page) if view.link.history != Some(Entries::Failures) => timeline::runs(page),
+        _ => Vec::new(),
+    };
+    let main = html! {
+        .row {
+            h1 { (name(&report.name)) }
+            (health_badge(report.health))
+            .row.end {
+                @if lease.is_some_and(|it| it.remaining.is_some()) { (button(Action::Revoke)) }
+                span { (button(if paused.is_some() { Action::Resume } else { Action::Pause })) }
+            }
+        }
+        @if let Some(reason) = paused { p.callout.held { b { "Paused: " } (reason) } }
+        (facts(report))
+        @if !report.jobs.is_empty() {
+            section.card #jobs aria-label="Jobs" {
+                table.list {
+                    (view.table_head(&["Status", "Job", "Latest work", "Next run"]))
+                    tbody { @for job in &report.jobs { (job_row(view, report, job)) } }
+                }
+                @if report.omitted_jobs > 0 {
+                    footer { (count(report.omitted_jobs)) " more are not shown." }
+                }
+            }
+        }
+        @if !runs.is_empty() { (timeline::section(&runs)) }
+        (history::section(view, history, Some(report), &runs))
+    };
+    Page { title: name(&report.name), main, refresh: Refresh::Live(report.now) }
+}
+
+fn facts(report: &LeaseReport) -> Markup {
+    let (Some(lease), now) = (&report.lease, report.now) else {
+        return html! { p.callout.plain { "No run has acquired this lease yet." } };
+    };
+    let has_job_error = report.jobs.iter().any(|job| job.last_error.is_some());
+    html! {
+        section.card #facts aria-label="Lease" {
+            dl.facts {
+                div { dt { "Holder" } dd {
+                    @if let Some(remaining) = lease.remaining {
+                        (lease.holder)
+                        small {
+                            "acquired " (relative(lease.acquired_at, now))
+                            ", expires in " (duration(remaining))
+                        }
+                    } @else {
+                        "none"
+                        @if !lease.holder.is_empty() { small { "last: " (lease.holder) } }
+                    }
+                } }
+                div { dt { "Fencing token" } dd { (lease.fence_token) } }
+                div { dt { "Last success" } dd { (moment(lease.succeeded_at, now, "never")) } }
+                div { dt { "Last run ended" } dd { (moment(lease.ended_at, now, "never")) } }
+            }
+            @if let Some(progress) = &lease.progress {
+                @if lease.remaining.is_some() {
+                    p.callout.busy { b { "Progress: " } (progress) }
+                } @else {
+                    p.callout.plain { b { "Last progress: " } (progress) }
+                }
+            }
+            @if let Some(failure) = last_failure(report).filter(|_| !has_job_error) {
+                p.callout.bad { (failure) }
+            }
+        }
+    }
+}
+
+fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
+    let button = |action| view.button(action, &report.name, Some(&job.job), None);
+    let kind = if job.request_id.is_some() { "requested run" } else { "unfinished work" };
+    html! {
+        tr {
+            td.state {
+                @if job.retired { span.badge.plain { "Retired" } }
+                @else { (health_badge(job.health)) }
+            }
+            td {
+                span.name { (name(&job.job)) }
+                small { (job.schedule.as_deref().unwrap_or(kind)) }
+                @if let Some(problem) = job_problem(job) {
+                    p.note.(health_style(job.health.min(Health::Failing)).0) { (problem) }
+                }
+                @if let Some(key) = &job.skipped { p.note.plain { "Last skipped: " (name(key)) } }
+                @for request in &job.requests {
+                    p.note.busy {
+                        (label(request.kind.as_str())) " of " (name(&request.work_key))
+                        " is pending, requested " (relative(request.requested_at, report.now))
+                        ": " (request.reason)
+                    }
+                }
+            }
+            td.wide data-label="Latest work" {
+                @if let Some(key) = &job.work_key { code { (name(key)) } }
+                @else { span.muted { "none" } }
+            }
+            td data-label="Next run" { (moment(next_run(job), report.now, "none")) }
+            td.action {
+                @if is_scheduled(job) { (button(Action::Trigger)) }
+                @if job.health <= Health::Overdue { (button(Action::Retire)) }
+            }
+        }
+    }
+}
