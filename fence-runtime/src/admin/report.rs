@@ -32,7 +32,7 @@ pub struct LeaseReport {
     pub name: String,
     /// The most urgent health of the lease and its jobs.
     pub health: Health,
-    /// Holder, progress and latest outcome. `None` while a job waits for the lease's first run.
+    /// Holder, progress and latest outcome. `None` if the lease table has no row for it.
     pub lease: Option<LeaseStatus>,
     /// Its schedules, then other unfinished work: the 20 most urgent of each.
     pub jobs: Vec<JobStatus>,

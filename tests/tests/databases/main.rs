@@ -2,6 +2,7 @@
 //! for a time limit, so many of them can run at once. Each module covers one hazard; `cargo test
 //! --workspace --test databases keeper::` runs the tests of one module.
 
+mod admin;
 mod faults;
 mod kit;
 mod lease;

@@ -92,15 +92,19 @@ pub(crate) fn retire<P: AdminSql>(tables: &Tables, clock: Clock, action: &Action
     let (leases, state) = (tables.leases(), tables.state());
     let (lease, scope) = (scope::<P>(&action.lease, None), action.scope::<P>());
     let until = P::micros("leased_until");
-    let ran_last = match action.job {
-        Some(_) => format!(" AND owner_token IN (SELECT owner_token FROM {state} WHERE {scope})"),
+    let not_of_another_job = match &action.job {
+        Some(job) => format!(
+            " AND owner_token NOT IN (SELECT owner_token FROM {state} \
+             WHERE {lease} AND job <> {} AND owner_token IS NOT NULL)",
+            P::key(job)
+        ),
         None => String::new(),
     };
-    // The lease row first, in the order in which a run locks them.
+    // In the order in which a run locks the rows.
     let mut sql = vec![format!(
         "UPDATE {leases}{} SET outcome = 'retired', \
             ended_at = CASE WHEN {until} > 0 THEN leased_until ELSE ended_at END \
-         WHERE {lease} AND {until} <= {now} AND {}{ran_last}",
+         WHERE {lease} AND {until} <= {now} AND {}{not_of_another_job}",
         P::force_index("PRIMARY"),
         health::has_failed::<P>("", now)
     )];
@@ -111,6 +115,8 @@ pub(crate) fn retire<P: AdminSql>(tables: &Tables, clock: Clock, action: &Action
              (SELECT owner_token FROM {leases} WHERE {lease} AND {until} > {now})))"
         );
         sql.extend([
+            format!("DELETE FROM {state} WHERE {scope} AND unit LIKE 'request/%'"),
+            format!("DELETE FROM {} WHERE {scope}", tables.requests()),
             // MySQL assigns from left to right, so no column is read after it was set.
             format!(
                 "UPDATE {state} SET revision = '{}', updated_at = {}, \
@@ -122,8 +128,6 @@ pub(crate) fn retire<P: AdminSql>(tables: &Tables, clock: Clock, action: &Action
                 Uuid::new_v4(),
                 P::NOW
             ),
-            format!("DELETE FROM {state} WHERE {scope} AND unit LIKE 'request/%'"),
-            format!("DELETE FROM {} WHERE {scope}", tables.requests()),
             action.insert::<P>(tables, None),
         ]);
     }

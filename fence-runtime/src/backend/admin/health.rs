@@ -78,7 +78,6 @@ pub(super) struct Job {
     pub(super) is_running: String,
     pub(super) is_exhausted: String,
     pub(super) outcome: String,
-    pub(super) given_up: &'static str,
     pub(super) retry_at: String,
     pub(super) health: String,
 }
@@ -96,8 +95,6 @@ pub(super) fn of_job<P: AdminSql>(Clock { now, overdue_before, .. }: Clock) -> J
     );
     let has_failed = format!("(s.attempts > 0 AND {outcome} NOT IN ('succeeded', 'retired'))");
     let is_exhausted = format!("(s.attempts >= s.max_attempts AND {has_failed})");
-    let given_up =
-        "CASE WHEN s.outcome = 'retired' AND s.given_up = s.work_key THEN NULL ELSE s.given_up END";
     // A shutdown gives the attempt back, but the work is still due.
     let retry_at = format!(
         "CASE WHEN s.attempts >= s.max_attempts THEN NULL \
@@ -107,12 +104,12 @@ pub(super) fn of_job<P: AdminSql>(Clock { now, overdue_before, .. }: Clock) -> J
     // A job whose run started within the grace period is catching up.
     let health = format!(
         "CASE WHEN {IS_RETIRED} THEN CASE WHEN {is_running} THEN {RUNNING} ELSE {OK} END \
-         WHEN {given_up} IS NOT NULL OR {is_exhausted} THEN {GIVEN_UP} \
+         WHEN s.given_up IS NOT NULL OR {is_exhausted} THEN {GIVEN_UP} \
          WHEN s.unit = 'schedule' AND l.paused IS NULL \
             AND (s.next_at < {overdue_before} OR {retry_at} < {overdue_before}) \
             AND NOT ({is_running} AND {acquired} >= {overdue_before}) THEN {OVERDUE} \
          WHEN s.backlog > 0 OR {has_failed} OR (s.attempts > 1 AND {is_running}) THEN {FAILING} \
          WHEN l.paused IS NOT NULL THEN {PAUSED} WHEN {is_running} THEN {RUNNING} ELSE {OK} END"
     );
-    Job { is_running, is_exhausted, outcome, given_up, retry_at, health }
+    Job { is_running, is_exhausted, outcome, retry_at, health }
 }

@@ -76,11 +76,6 @@ pub(crate) fn store<P: AdminSql>(
     let sql = vec![
         // Locks the schedule, so that two operators cannot both find no equal request.
         format!("UPDATE {state} SET updated_at = updated_at WHERE {scope} AND unit = 'schedule'"),
-        // The new request replaces earlier ones for the same work that were given up.
-        format!(
-            "DELETE FROM {state} WHERE {scope} AND unit LIKE 'request/%' AND {same_work} \
-             AND given_up IS NOT NULL AND SUBSTR(unit, 9) NOT IN (SELECT id FROM {requests})"
-        ),
         // A scheduler may finish the equal request right after it has prevented the insert.
         select.clone(),
         format!(

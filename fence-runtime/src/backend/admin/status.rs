@@ -207,8 +207,7 @@ pub(crate) fn jobs<P: AdminSql>(
     clock: Clock,
     names: &[String],
 ) -> Select<P, JobRow> {
-    let Job { is_running, is_exhausted, outcome, given_up, retry_at, health } =
-        health::of_job::<P>(clock);
+    let Job { is_running, is_exhausted, outcome, retry_at, health } = health::of_job::<P>(clock);
     let stored =
         "lease_name job unit schedule next_at backlog skipped work_key attempts max_attempts";
     let sql = format!(
@@ -216,7 +215,7 @@ pub(crate) fn jobs<P: AdminSql>(
             ROW_NUMBER() OVER (PARTITION BY j.lease_name, j.is_other \
                 ORDER BY j.health, j.job, j.unit) AS place \
             FROM (SELECT {}, s.unit <> 'schedule' AS is_other, {health} AS health, \
-                {outcome} AS outcome, {given_up} AS given_up, {retry_at} AS retry_at, \
+                {outcome} AS outcome, s.given_up AS given_up, {retry_at} AS retry_at, \
                 CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running, \
                 CASE WHEN {is_exhausted} THEN 1 ELSE 0 END AS is_exhausted \
                 FROM {} WHERE s.lease_name IN ({}) AND {IS_LISTED}) j) r \

@@ -1,0 +1,87 @@
+//! Pausing, revoking and retiring, and their history entries.
+
+use fence_runtime::admin::{
+    Health,
+    HistoryOutcome::{Paused, RaiseFloor, Resumed, Revoke},
+};
+
+use super::*;
+
+fence_tests::conformance! { on postgres, sqlite, mysql, mariadb:
+    actions_need_a_known_lease_and_are_recorded,
+    retiring_ends_an_alert_and_keeps_attempts,
+}
+
+async fn actions_need_a_known_lease_and_are_recorded<D: TestDb>(db: D) {
+    let (rig, a, why) = (Rig::new(db).await, name("a"), "it's \\ é");
+    let admin = &rig.admin;
+    for result in [
+        admin.pause(&a, why).await,
+        admin.resume(&a, why).await,
+        admin.revoke(&a, WAIT, why).await.map(drop),
+        admin.raise_floor(&a, 9, WAIT, why).await.map(drop),
+        admin.retire(&a, None, why).await,
+        admin.trigger(&a, None, why).await.map(drop),
+    ] {
+        assert_fails(result, ErrorKind::Config, "no such lease");
+    }
+    assert_eq!(rig.count("leases").await, 0);
+
+    rig.state("a", "").await;
+    assert_fails(admin.pause(&a, "").await, ErrorKind::Config, "reason");
+    admin.pause(&a, why).await.unwrap();
+    assert_eq!(rig.report("a").await.health, Health::Paused);
+    admin.resume(&a, why).await.unwrap();
+    admin.revoke(&a, WAIT, why).await.unwrap();
+    admin.create_with_floor(&name("b"), 70, WAIT, why).await.unwrap();
+    assert_eq!(rig.db.fence_token("b").await, 70);
+    rig.fence.pause(&a, "not recorded").await.unwrap();
+
+    let entries = rig.entries(HistoryQuery::new()).await;
+    let kinds: Vec<_> = entries.iter().map(|entry| entry.outcome).collect();
+    assert_eq!(kinds, [RaiseFloor, Revoke, Resumed, Paused]);
+    assert!(entries.iter().all(|it| it.holder == "on-call" && it.detail.as_deref() == Some(why)));
+    let kept = rig.db.int("SELECT MIN(kept_until - started_at) FROM fenced_job_history").await;
+    assert_eq!(kept / HOUR, 90 * 24);
+}
+
+async fn retiring_ends_an_alert_and_keeps_attempts<D: TestDb>(db: D) {
+    let rig = Rig::new(db).await;
+    let retire = async |lease: &str, job: Option<&str>| {
+        assert!(rig.report(lease).await.health.needs_attention());
+        rig.admin.retire(&name(lease), job, "why").await.unwrap();
+        let report = rig.report(lease).await;
+        assert_eq!(report.health, Health::Ok, "{report:?}");
+        report.jobs.iter().map(|job| job.retired).collect::<Vec<_>>()
+    };
+    rig.state("renamed", "").await;
+    rig.state("renamed", "job='old', next_at=PAST").await;
+    for job in ["bill", "old"] {
+        rig.admin.trigger(&name("renamed"), Some(job), "why").await.unwrap();
+    }
+    let typo = rig.admin.retire(&name("renamed"), Some("odl"), "why").await;
+    assert_fails(typo, ErrorKind::Config, "bill, old");
+    assert_eq!(retire("renamed", Some("old")).await, [false, true]);
+    assert_eq!(rig.count("requests").await, 1);
+
+    rig.lease("given-up", "leased_until=PAST").await;
+    rig.attempt("given-up", "max_attempts=1").await;
+    rig.attempt("given-up", "unit='work/k', outcome='lost', max_attempts=1, given_up='k'").await;
+    assert_eq!(retire("given-up", Some("bill")).await, [false]);
+    assert_eq!(rig.count("state WHERE attempts = 1 AND revision <> 'r'").await, 2);
+
+    rig.lease("rerun", "outcome='failed: x'").await;
+    rig.state("rerun", "given_up='k'").await;
+    assert_eq!(retire("rerun", Some("bill")).await, [false]);
+
+    for (lease, row) in [("failed", "outcome='failed: x'"), ("lost", "leased_until=PAST")] {
+        rig.lease(lease, row).await;
+        retire(lease, None).await;
+    }
+    assert_eq!(rig.count("history WHERE outcome = 'retire'").await, 5);
+    // A later crash is reported again.
+    rig.db
+        .sql("UPDATE fenced_job_leases SET leased_until = acquired_at, ended_at = renewed_at")
+        .await;
+    assert_eq!(rig.report("lost").await.health, Health::Failing);
+}

@@ -1,0 +1,125 @@
+//! Storing triggers and reruns.
+
+use fence_tests::{
+    app::eventually,
+    proxy::{Proxy, Route},
+    servers::{ConnectOptionsOf, sqlite},
+};
+use sqlx::Pool;
+
+use super::*;
+
+fence_tests::conformance! { on postgres, sqlite, mysql, mariadb:
+    a_rerun_keeps_its_period_and_is_stored_once,
+}
+
+mod servers {
+    use super::{a_retry_repeats_no_finished_request, two_operators_store_one_request};
+    fence_tests::conformance! { on postgres, mysql, mariadb:
+        a_retry_repeats_no_finished_request,
+        two_operators_store_one_request,
+    }
+}
+
+async fn a_rerun_keeps_its_period_and_is_stored_once<D: TestDb>(db: D) {
+    let (rig, a) = (Rig::new(db).await, name("a"));
+    rig.state("a", "").await;
+    let key = "work_key='2024-03-02T01:00:00'";
+    rig.run("a", &format!("{key}, previous_at=1, due_at=2, next_at=3")).await;
+    let rerun = rig.admin.rerun(&a, None, "2024-03-02", "why").await.unwrap();
+    assert_eq!(rig.count("requests WHERE previous_at = 1 AND due_at = 2 AND next_at = 3").await, 1);
+    assert_eq!(rig.admin.rerun(&a, None, &rerun.work_key, "again").await.unwrap(), rerun);
+    let extra = rig.admin.trigger(&a, None, "why").await.unwrap();
+    assert_eq!(extra.work_key, format!("request/{}", extra.id));
+    assert_eq!(rig.admin.trigger(&a, None, "again").await.unwrap(), extra);
+    assert_eq!(rig.count("requests WHERE previous_at = due_at").await, 1);
+
+    let entries = rig.entries(HistoryQuery::new().request_id(&rerun.id)).await;
+    assert_eq!(entries[0].work_key.as_ref(), Some(&rerun.work_key));
+    assert_eq!(rig.count("history WHERE fence_token = 0").await, 2);
+    let jobs = rig.report("a").await.jobs;
+    assert_eq!((jobs.len(), jobs[0].requests.len()), (1, 2));
+}
+
+async fn a_retry_repeats_no_finished_request<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let (rig, a) = (Rig::new(db).await, name("a"));
+    rig.state("a", "").await;
+    let (proxy, through) = Proxy::before(&rig.db, "tool").await;
+    let admin = Admin::<D::Db>::builder(Pool::connect_lazy_with(through)).build().await.unwrap();
+    proxy.mute_at("SET updated_at");
+    let mut trigger = std::pin::pin!(admin.trigger(&a, None, "why"));
+    tokio::select! {
+        _ = &mut trigger => panic!("the response arrived"),
+        () = eventually("the insert", || async { rig.count("requests").await == 1 }) => {}
+    }
+    rig.db.sql("DELETE FROM fenced_job_requests").await;
+    proxy.cut().await;
+    trigger.await.unwrap();
+    assert_eq!((rig.count("requests").await, rig.count("history").await), (0, 1));
+}
+
+async fn two_operators_store_one_request<D: TestDb>(db: D) {
+    let rig = Rig::new(db).await;
+    rig.state("a", "").await;
+    let mut first = rig.db.session("first").await;
+    first.ok("BEGIN; UPDATE fenced_job_state SET updated_at = updated_at").await;
+    let admin = Admin::builder(rig.db.pool_as("second", 1)).build().await.unwrap();
+    let second = tokio::spawn(async move { admin.trigger(&name("a"), None, "why").await });
+    rig.db.view().blocked_as("second").await;
+    let row = "'first', 'a', 'bill', 'trigger', 'request/first', 1, 1, 1, 'why', 1";
+    first.ok(format!("INSERT INTO fenced_job_requests VALUES ({row}); COMMIT")).await;
+    assert_eq!(second.await.unwrap().unwrap().id, "first");
+    assert_eq!(rig.count("requests").await, 1);
+}
+
+#[tokio::test]
+async fn a_rerun_names_one_past_occurrence() {
+    let Some(db) = sqlite().await else { return };
+    let rig = Rig::new(db).await;
+    rig.state("daily", "").await;
+    rig.state("daily", "job='old', next_at=NULL").await;
+    rig.state("often", "schedule='*/10 * * * * Europe/Berlin'").await;
+    rig.state("every", "schedule='every 1d offset 3h'").await;
+    rig.state("behind", "settled_at=0").await;
+    rig.state("retired", "next_at=NULL").await;
+    rig.state("two", "").await;
+    rig.state("two", "job='mail'").await;
+    for (lease, text, expected) in [
+        ("daily", "2024-03-31", Ok("2024-03-31T02:30:00")),
+        ("every", "2024-03-02", Ok("2024-03-02T03:00:00")),
+        ("often", "2024-10-27T02:30:00+2", Ok("2024-10-27T02:30:00+2")),
+        ("often", "2024-10-27T02:30:00", Ok("2024-10-27T02:30:00")),
+        ("often", "2024-10-27T02:30", Err("several occurrences")),
+        ("daily", "2024-03", Err("several occurrences")),
+        ("daily", "", Err("use a")),
+        ("daily", "2024-03-02T09", Err("2024-03-02T02:30:00, 2024-03-03T02:30:00")),
+        ("daily", "tuesday", Err("not an occurrence")),
+        ("daily", "2999-01-01", Err("in the future")),
+        ("daily", "2999-01-01T02:30:00", Err("in the future")),
+        ("behind", "2024-03-02", Err("waiting for its first run")),
+        ("retired", "2024-03-02", Err("is retired")),
+        ("two", "2024-03-02", Err("bill, mail")),
+    ] {
+        let request = rig.admin.rerun(&name(lease), None, text, "why").await;
+        match expected {
+            Ok(key) => assert!(request.unwrap().work_key.starts_with(key), "{text}"),
+            Err(why) => assert_fails(request, ErrorKind::Config, why),
+        }
+    }
+    assert_eq!(rig.count("requests").await, 4);
+}
+
+#[tokio::test]
+async fn a_trigger_takes_the_latest_occurrence_until_it_is_done() {
+    let Some(db) = sqlite().await else { return };
+    let (rig, a) = (Rig::new(db).await, name("a"));
+    rig.state("a", "schedule='0 0 29 2 * UTC', settled_at=0").await;
+    let key = rig.admin.trigger(&a, None, "why").await.unwrap().work_key;
+    assert!(key.ends_with("-02-29T00:00:00"), "{key}");
+    rig.insert("done", "a", format!("work_key='{key}', fence_token=1, done_at=NOW")).await;
+    assert!(rig.admin.trigger(&a, None, "why").await.unwrap().work_key.starts_with("request/"));
+    rig.admin.rerun(&a, None, &key, "why").await.unwrap();
+}
