@@ -118,7 +118,9 @@ pub mod manual;
 #[cfg(feature = "migrate")]
 pub mod migrate;
 mod model;
+mod plan;
 mod run;
+mod scheduler;
 mod state;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -151,7 +153,8 @@ pub use model::lease::{
 pub use model::period::Period;
 pub use model::protect::{MissingLease, Protect};
 pub use model::work::Work;
-pub use run::error::{Contended, Done, RunError, Superseded};
+pub use run::error::{Contended, Done, NotDue, RunError, Superseded};
+pub use scheduler::Scheduler;
 pub use tx::fenced::{FencedTx, TxOptions};
 pub use tx::read::ReadTx;
 pub use tx::returning::{Returning, ReturningQuery};

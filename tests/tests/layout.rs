@@ -16,8 +16,9 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-const RUNTIME: &str = "text error limits model telemetry backend migrate connection keeper state \
-                       tx job run fence scheduler admin macro_support testing dashboard manual";
+const RUNTIME: &str = "text error limits model plan telemetry backend migrate connection keeper \
+                       state tx job run fence scheduler admin macro_support testing dashboard \
+                       manual";
 const MACROS: &str = "diag names function check options model expand snapshots";
 
 /// The modules that code names behind `crate::`, also in a group: `use crate::{a::B, c}`.

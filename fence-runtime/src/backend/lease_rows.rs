@@ -1,6 +1,6 @@
 //! The lease table: one row a lease.
 
-use std::{future::Future, time::Duration};
+use std::{future::Future, sync::Arc, time::Duration};
 
 use super::{Conn, Driver, Tables};
 use crate::{
@@ -9,6 +9,7 @@ use crate::{
         lease::{FenceToken, LeaseName, OwnerToken, Settings},
         work::{PieceOfWork, WorkQuery},
     },
+    plan::attempt::Attempt,
 };
 
 /// One term of a lease, from its acquisition to its release or loss, as the database knows it.
@@ -19,9 +20,15 @@ pub struct Identity {
     pub(crate) token: FenceToken,
     /// What its run does, if that is to be done once.
     pub(crate) work: Option<PieceOfWork>,
+    pub(crate) attempt: Option<Arc<Attempt>>,
 }
 
 impl Identity {
+    pub(crate) fn claim(&self) -> Claim {
+        let Self { name, owner, token, attempt, .. } = self.clone();
+        Claim { name, owner, token: Some(token), attempt }
+    }
+
     pub(crate) fn error(&self, kind: ErrorKind, message: impl Into<String>) -> Error {
         self.named_in(Error::new(kind, message))
     }
@@ -37,6 +44,8 @@ impl Identity {
 pub struct Claim {
     pub(crate) name: LeaseName,
     pub(crate) owner: OwnerToken,
+    pub(crate) token: Option<FenceToken>,
+    pub(crate) attempt: Option<Arc<Attempt>>,
 }
 
 /// How runs end, in the lease's row. Others have failed, and say why.
@@ -93,13 +102,15 @@ pub struct Asked {
     /// By which run and when it was done.
     pub(crate) done_token: Option<i64>,
     pub(crate) done_at_us: Option<i64>,
+    /// The number of the claim's attempt, if it was stored.
+    pub(crate) attempt: Option<i64>,
 }
 
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 impl Asked {
     /// Where each run does work of its own.
     pub(super) fn row(row: LeaseRow) -> Self {
-        Self { row, work: None, done_token: None, done_at_us: None }
+        Self { row, work: None, done_token: None, done_at_us: None, attempt: None }
     }
 }
 

@@ -10,11 +10,14 @@
 use sqlx::{Database, IntoArguments, Pool};
 
 pub(crate) mod admin;
+pub(crate) mod attempts;
+mod bulk;
 mod done;
 mod driver;
 mod errors;
 mod format;
 mod generations;
+pub(crate) mod job_state;
 mod lease_rows;
 mod migrations;
 mod portable;
@@ -37,6 +40,7 @@ mod postgres;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 
+pub(crate) use bulk::{Bulk, Wanted};
 pub(crate) use done::DoneWork;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 use done::PERIODS;
@@ -83,6 +87,7 @@ pub trait Backend: Database<Arguments: IntoArguments<Self>> {
 /// go on in the background (see `connection/timeout.rs`).
 pub trait Protocol:
     Driver
+    + Bulk
     + Errors
     + admin::AdminSql
     + LeaseRows
@@ -99,6 +104,7 @@ pub trait Protocol:
 
 impl<
     P: Driver
+        + Bulk
         + Errors
         + admin::AdminSql
         + LeaseRows

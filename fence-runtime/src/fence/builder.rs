@@ -33,6 +33,7 @@ impl<DB: Backend> Fence<DB> {
             migrate: None,
             receipts: false,
             done_kept: None,
+            history: None,
             direct: None,
             job_connections: JOB_CONNECTIONS,
             session_pooler: false,
@@ -55,6 +56,7 @@ pub struct FenceBuilder<DB: Backend> {
     pub(super) migrate: Option<Migrate<DB>>,
     pub(super) receipts: bool,
     pub(super) done_kept: Option<Duration>,
+    pub(super) history: Option<Duration>,
     pub(super) direct: Option<OptionsSource<DB>>,
     pub(super) job_connections: usize,
     pub(super) session_pooler: bool,
@@ -179,6 +181,13 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
+    /// Records every run and every skipped occurrence in the [history](crate::manual::history), and
+    /// keeps each for `retention`: a minute to a hundred years. It adds no round trip. Default: off.
+    pub fn history(mut self, retention: Duration) -> Self {
+        self.history = Some(retention);
+        self
+    }
+
     /// Makes the database reject these writes outside a fenced transaction of their lease, on any
     /// connection. `.migrate()` installs the triggers, and `build` verifies them. See
     /// [Protected tables](crate::manual::protected_tables).
@@ -260,6 +269,9 @@ impl<DB: Backend> FenceBuilder<DB> {
                 "`forget_done_after` must be a minute to a hundred years; without it, work is done \
                  for ever",
             );
+        }
+        if self.history.is_some_and(|time| time < LEAST_KEPT || time > MOST_KEPT) {
+            return wrong("the retention of `history` must be a minute to a hundred years");
         }
         if !(MIN_RESPONSE_TIMEOUT..=MAX_RESPONSE_TIMEOUT).contains(&self.response_timeout) {
             return wrong("`response_timeout` must be between 100 ms and 60 s");

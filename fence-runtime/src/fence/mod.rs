@@ -7,7 +7,7 @@ use sqlx::Pool;
 use crate::{
     backend::{Backend, Driver},
     job::FencedJob,
-    run::{self, error::RunError},
+    run::{self, error::RunError, prepared::Caller},
     state::shared::Shared,
 };
 
@@ -16,7 +16,7 @@ mod home;
 mod protect;
 mod repeat;
 pub(crate) mod resolve;
-mod run_log;
+pub(crate) mod run_log;
 pub(crate) mod shutdown;
 pub(crate) mod start;
 pub(crate) mod startup;
@@ -46,7 +46,7 @@ impl<DB: Backend> Fence<DB> {
         &self,
         job: J,
     ) -> impl Future<Output = Result<J::Output, RunError<J::Error>>> + Send + use<DB, J> {
-        run::run(self.shared.clone(), job, None)
+        run::run(self.shared.clone(), job, Caller::Run, None)
     }
 
     /// Waits until all runs, including waiting ones, have ended and their leases are released.

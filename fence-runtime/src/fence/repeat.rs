@@ -14,7 +14,7 @@ use crate::{
     job::FencedJob,
     limits::{LEAST_PAUSE_AFTER_FAILURE, jittered},
     model::lease::Lease,
-    run::{error::RunError, run},
+    run::{error::RunError, prepared::Caller, run},
 };
 
 impl<DB: Backend> Fence<DB> {
@@ -24,6 +24,9 @@ impl<DB: Backend> Fence<DB> {
     /// Every replica can call this, and one at a time gets the lease. Each has its own delay, so
     /// without `every` three replicas run a short job about three times per `pause`. A short delay,
     /// or the option `wait`, lets a new version take over soon after a deploy.
+    ///
+    /// A job with `backoff` or `max_attempts` is skipped until its next retry. For jobs with `cron`
+    /// or `every`, prefer the [`scheduler`](Self::scheduler), which does not poll each job.
     ///
     /// Errors and panics do not end the loop. Each run is logged through [`tracing`]:
     ///
@@ -72,7 +75,7 @@ impl<DB: Backend> Fence<DB> {
                     let job = job();
                     name = job.name();
                     lease = job.lease().lease_name().ok();
-                    run(shared.clone(), job, None).await.map(drop)
+                    run(shared.clone(), job, Caller::Repeat, None).await.map(drop)
                 };
                 // After a panic the closure is called again: what it shares with its jobs must
                 // stand that.

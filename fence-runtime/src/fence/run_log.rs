@@ -17,12 +17,12 @@ use crate::{
 const TARGET: &str = "fence_runtime::repeat";
 
 /// What makes the end of a run less worth telling.
-pub(super) struct Known {
-    pub(super) is_stopping: bool,
-    pub(super) is_still_paused: bool,
+pub(crate) struct Known {
+    pub(crate) is_stopping: bool,
+    pub(crate) is_still_paused: bool,
 }
 
-pub(super) fn log<T, E: fmt::Display>(
+pub(crate) fn log<T, E: fmt::Display>(
     job: &str,
     lease: Option<&LeaseName>,
     ended: &Result<Result<T, RunError<E>>, Panic>,

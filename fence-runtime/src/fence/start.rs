@@ -21,7 +21,7 @@ use crate::{
     error::{Error, ErrorKind},
     job::FencedJob,
     model::lease::{FenceToken, Lease, LeaseName},
-    run::{error::RunError, run},
+    run::{error::RunError, prepared::Caller, run},
 };
 
 impl<DB: Backend> Fence<DB> {
@@ -48,7 +48,7 @@ impl<DB: Backend> Fence<DB> {
             (self.shared.clone(), job.name(), job.lease().lease_name().ok());
         let (acquired, started) = oneshot::channel();
         let task = async move {
-            let run = run(shared.clone(), job, Some(acquired));
+            let run = run(shared.clone(), job, Caller::Run, Some(acquired));
             let ended = AssertUnwindSafe(run).catch_unwind().await;
             let known =
                 run_log::Known { is_stopping: shared.stopping.has_begun(), is_still_paused: false };

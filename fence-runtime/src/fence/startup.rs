@@ -29,6 +29,7 @@ use crate::{
         idle_limit, jittered,
     },
     model::lease::OwnerToken,
+    run::tracking,
     state::{
         lease_registry::SeenLeases,
         shared::{Shared, database_error, is_contention},
@@ -78,6 +79,11 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
     if builder.receipts {
         in_time::<DB, _>(limit, DB::Protocol::verify_receipts(&mut conn, &tables)).await?;
     }
+    if builder.history.is_some() {
+        for table in [tables.history(), tables.state()] {
+            in_time::<DB, _>(limit, tracking::verify::<DB>(&mut conn, &table)).await?;
+        }
+    }
     // After `verify`, which names the server settings that would break these checks.
     if !DB::Protocol::HAS_POOLERS {
         check_job_connection(&connections, &mut conn, limit).await?;
@@ -108,7 +114,8 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
         injectors: Default::default(),
         receipts: builder.receipts,
         done_kept: builder.done_kept,
-        history: None,
+        history: builder.history,
+        state_table: watch::Sender::new(None),
     })
 }
 

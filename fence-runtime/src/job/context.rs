@@ -12,7 +12,10 @@ use crate::{
         loss::Loss,
     },
     limits::LONGEST_NOTE,
-    model::lease::{FenceToken, LeaseName, OwnerToken, Untyped},
+    model::{
+        lease::{FenceToken, LeaseName, OwnerToken, Untyped},
+        period::Period,
+    },
     state::shared::Shared,
     text::first_line,
     tx::{
@@ -61,11 +64,35 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         self.term.id.owner
     }
 
-    /// The key of this run's unit of work, if it has one: the value of `once`, or the period of
-    /// `every`, such as `2026-11-30T03:00:00Z/P1D`.
+    /// The key of this run's unit of work, if it has one: the value of `once`, the period of
+    /// `every` (`2026-11-30T03:00:00Z/P1D`), or the local time of `cron` (`2026-11-30T02:30:00`).
     #[must_use]
     pub fn work_key(&self) -> Option<&str> {
-        self.term.id.work.as_ref().map(|work| &*work.key)
+        self.term.info.work_key.as_deref()
+    }
+
+    /// The occurrence that this run is for, with the one before and the one after it. Select rows
+    /// by these times instead of the clock, so that a late run or a rerun covers the right period.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`] if the job has neither `cron` nor `every`.
+    pub fn period(&self) -> Result<Period, Error> {
+        let message = "the job has no period: give it the option `cron` or `every`";
+        self.term.info.period.clone().ok_or_else(|| self.term.id.error(ErrorKind::Config, message))
+    }
+
+    /// Which attempt at its work this run is, from 1, across all replicas. `None` if attempts are
+    /// not counted: the job has no schedule and no retry option, and the history is off.
+    #[must_use]
+    pub fn attempt(&self) -> Option<u32> {
+        self.term.info.attempt
+    }
+
+    /// The ID of the rerun request that this run carries out. Add it to the `step` of an
+    /// [idempotency key](Self::idempotency_key) to repeat an external effect on purpose.
+    #[must_use]
+    pub fn rerun_id(&self) -> Option<&str> {
+        self.term.info.rerun_id.as_deref()
     }
 
     /// Begins a read-only transaction whose queries all see one snapshot.

@@ -1,7 +1,13 @@
 //! The keeper's loop: at most one task at a time on its connection, beside a clock that never waits
 //! for that task.
 
-use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    pin::Pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::{
     sync::{mpsc, oneshot},
@@ -11,7 +17,10 @@ use tracing::{debug, trace, warn};
 
 use super::{Command, backoff::Backoff, roster::Roster};
 use crate::{
-    backend::{Backend, Claim, Driver, Identity, LeaseRows, Renewal, Tables, run_outcome},
+    backend::{
+        Backend, Claim, Driver, Generations, Identity, LeaseRows, Migrations, Renewal, Tables,
+        run_outcome,
+    },
     connection::{connector::close, pool::Connections, timeout::unpanicked},
     keeper::{held_lease::Term, loss::Loss},
     limits::{FAR, LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
@@ -184,11 +193,14 @@ impl<DB: Backend> EventLoop<DB> {
 
     fn begin_release(&mut self, term: &Term, done: Option<oneshot::Sender<()>>) {
         let now = Instant::now();
-        let Identity { name, owner, token, .. } = term.id.clone();
-        let claim = Claim { name, owner };
+        let (Identity { owner, token, .. }, claim) = (term.id.clone(), term.id.claim());
         let removed = self.roster.remove(owner);
         if removed.is_some() && term.has_lost_acquire {
-            self.release_late(claim.clone(), term.settings, now + RETRY_PAUSE);
+            self.release_late(
+                Claim { attempt: None, ..claim.clone() },
+                term.settings,
+                now + RETRY_PAUSE,
+            );
         }
         let (token, limit) = (Some(token), term.settings.renewal_limit());
         let outcome = term.outcome();
@@ -282,8 +294,15 @@ impl<DB: Backend> EventLoop<DB> {
         let ended: Vec<_> = ended.collect();
         let tables = self.tables.clone();
         let question = async move {
-            let released = DB::Protocol::release(&mut conn, &tables, &ended).await?;
-            Ok((conn, released))
+            let released = DB::Protocol::release(&mut conn, &tables, &ended).await;
+            if released.as_ref().is_err_and(|error| {
+                DB::Protocol::is_denied(error) || DB::Protocol::is_missing_table(error)
+            }) {
+                for attempt in ended.iter().filter_map(|(claim, _)| claim.attempt.as_ref()) {
+                    attempt.is_unwritable.store(true, Ordering::Relaxed);
+                }
+            }
+            Ok((conn, released?))
         };
         (Task::Release(batch, Box::pin(question)), limit)
     }

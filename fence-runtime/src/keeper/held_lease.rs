@@ -16,6 +16,7 @@ use crate::{
     keeper::loss::Loss,
     limits::safety_margin,
     model::lease::Settings,
+    plan::attempt::RunInfo,
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -54,6 +55,7 @@ pub(crate) struct Term {
     pub(crate) id: Identity,
     pub(crate) settings: Settings,
     pub(crate) job: &'static str,
+    pub(crate) info: RunInfo,
     /// An earlier acquire was not answered, and may still arrive at the database.
     pub(crate) has_lost_acquire: bool,
     started: Instant,
@@ -126,6 +128,7 @@ impl Term {
             id,
             settings,
             job,
+            info: RunInfo::default(),
             has_lost_acquire: false,
             started: sent,
             clock: Mutex::new(clock),
@@ -450,6 +453,7 @@ impl Term {
             owner: OwnerToken::fresh(),
             token: FenceToken::from_database(7).expect("a token"),
             work: None,
+            attempt: None,
         };
         let ttl = Duration::from_secs(30);
         let settings = Settings::new(options, &Untyped::new("a"), ttl).expect("settings");

@@ -12,17 +12,23 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use crate::{
-    backend::{Asked, Backend, Claim, Generations, Identity, LeaseRows},
+    backend::{Asked, Backend, Claim, Generations, Identity, LeaseRows, run_outcome::LOST},
     error::{Error, ErrorKind},
     keeper::{Holding, Keeper, held_lease::Term, loss::Loss},
     limits::{LONGEST_NOTE, LOST_ACQUIRE_LIMIT, LOST_ACQUIRE_PAUSE, RUN_RELEASE_LIMIT, jittered},
     model::{
         lease::{FenceToken, LeaseName, OwnerToken, Settings},
-        work::{PieceOfWork, WorkQuery},
+        work::PieceOfWork,
+    },
+    plan::{
+        Idle,
+        snapshot::{Completion, SCHEDULE},
     },
     run::{
-        error::{Contended, Done, RunError, Superseded},
+        error::{Contended, Done, NotDue, NotStarted, RunError, Superseded},
         generation::Takeover,
+        prepared::Prepared,
+        tracking::{Decision, decide, is_planned, log_skips},
         waiting::{WAITING_INTERVAL, Waiting},
     },
     state::shared::{Shared, is_contention, is_lost_answer},
@@ -32,20 +38,17 @@ use crate::{
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::acquire";
 
-pub(crate) async fn acquire<DB: Backend, E>(
+/// How often a run plans again because the state changed, before it reports that nothing is due.
+const MOST_PLANS: usize = 200;
+
+pub(crate) async fn acquire<DB: Backend>(
     shared: &Arc<Shared<DB>>,
-    name: &LeaseName,
-    settings: Settings,
-    job: &'static str,
-    work: Option<&WorkQuery>,
-) -> Result<Holding, RunError<E>> {
+    job: &Prepared,
+) -> Result<Holding, NotStarted> {
+    let (name, settings) = (&job.name, job.settings);
     let mut waiting = Waiting::new(settings.wait);
-    // Fresh for this acquisition and the same for all its tries: one whose answer was lost may have
-    // acquired the lease.
-    let owner = OwnerToken::fresh();
-    let claim = Claim { name: name.clone(), owner };
-    let keeper = &shared.keeper;
-    let mut tries = Tries { keeper, claim, settings, is_pending: false, token_before_lost: None };
+    let mut tries = Tries::new(&shared.keeper, job);
+    let (mut completions, mut plans) = (Vec::new(), 0);
     let mut failing_since = None;
     let mut takeover = Takeover::new(shared, name, settings);
     loop {
@@ -65,11 +68,15 @@ pub(crate) async fn acquire<DB: Backend, E>(
             Some(takeover) => takeover.record().await,
             None => Ok(None),
         };
-        let answer = match superseded.transpose() {
-            Some(superseded) => superseded.map(Acquired::Superseded),
+        let skipped = match superseded {
+            Ok(None) => plan(shared, job, &mut tries.claim, &completions).await,
+            superseded => superseded.map(|it| it.map(Acquired::Superseded)),
+        };
+        let answer = match skipped.transpose() {
+            Some(skipped) => skipped.map_err(|error| error.of_lease(name)),
             None => {
                 tries.is_pending = true;
-                let answer = try_acquire(shared, &tries, token_before, job, work).await;
+                let answer = try_acquire(shared, &tries, token_before, job).await;
                 tries.is_pending = answer
                     .as_ref()
                     .is_err_and(|error| !is_unavailable::<DB>(error) && !is_closed(error));
@@ -82,7 +89,26 @@ pub(crate) async fn acquire<DB: Backend, E>(
                 return Err(RunError::Superseded(superseded));
             }
             Ok(Acquired::OtherGeneration) => continue,
-            Ok(Acquired::Ours(holding)) => {
+            Ok(Acquired::Outdated { holding, completion }) => {
+                if let Some(holding) = holding {
+                    let _ = timeout(RUN_RELEASE_LIMIT, holding.release()).await;
+                }
+                completions.extend(completion);
+                (tries, plans) = (Tries::new(&shared.keeper, job), plans + 1);
+                // A request may have been withdrawn.
+                if plans < MOST_PLANS && job.request.is_none() {
+                    continue;
+                }
+                let (lease, due_in) = (name.clone(), Some(Duration::ZERO));
+                return Err(RunError::NotDue(NotDue { lease, due_in, is_given_up: false }));
+            }
+            Ok(Acquired::NotDue(not_due)) => {
+                if let Some(takeover) = takeover.filter(Takeover::is_pending) {
+                    takeover.settle().await;
+                }
+                return Err(RunError::NotDue(not_due));
+            }
+            Ok(Acquired::Ours { holding, .. }) => {
                 // From here on the term releases the lease, also after a lost answer.
                 tries.token_before_lost = None;
                 let token = holding.term().id.token;
@@ -176,6 +202,19 @@ struct Tries<'a> {
     token_before_lost: Option<i64>,
 }
 
+impl<'a> Tries<'a> {
+    /// The owner token is the same for all tries: one whose response was lost may have succeeded.
+    fn new(keeper: &'a Keeper, job: &Prepared) -> Self {
+        let claim = Claim {
+            name: job.name.clone(),
+            owner: OwnerToken::fresh(),
+            token: None,
+            attempt: None,
+        };
+        Self { keeper, claim, settings: job.settings, is_pending: false, token_before_lost: None }
+    }
+}
+
 impl Drop for Tries<'_> {
     fn drop(&mut self) {
         if self.is_pending || self.token_before_lost.is_some() {
@@ -196,8 +235,17 @@ fn is_closed(error: &Error) -> bool {
 }
 
 enum Acquired {
-    Ours(Holding),
+    Ours {
+        holding: Holding,
+        follows_lost: bool,
+    },
     Superseded(Superseded),
+    NotDue(NotDue),
+    /// The state changed after it was read, or the chosen occurrence is done.
+    Outdated {
+        holding: Option<Holding>,
+        completion: Option<Completion>,
+    },
     /// The recorded generation changed just before the attempt.
     OtherGeneration,
     /// The next token would be one that this process has already seen.
@@ -218,35 +266,69 @@ enum Acquired {
     },
 }
 
+/// Gives the claim its attempt, or returns why no acquire is needed.
+async fn plan<DB: Backend>(
+    shared: &Shared<DB>,
+    job: &Prepared,
+    claim: &mut Claim,
+    completions: &[Completion],
+) -> Result<Option<Acquired>, Error> {
+    if shared.pool.is_closed() || !is_planned(shared, job).await? {
+        claim.attempt = shared.history.map(|_| job.unplanned_attempt().into());
+        return Ok(None);
+    }
+    let outdated = Acquired::Outdated { holding: None, completion: None };
+    let Some((snapshot, decision)) = decide(shared, &[job], completions).await?.pop() else {
+        return Ok(Some(outdated));
+    };
+    // A try whose response was lost has stored the attempt.
+    if snapshot.state.and_then(|state| state.owner) == Some(claim.owner.to_string()) {
+        return Ok(None);
+    }
+    Ok(match decision? {
+        Decision::Start(attempt) => {
+            claim.attempt = Some(attempt);
+            None
+        }
+        Decision::Again => Some(outdated),
+        Decision::Wait { why: Idle::Done(completion), .. } => {
+            Some(Acquired::Done { done: done(&job.name, completion), is_ours: false })
+        }
+        Decision::Wait { until, why } => Some(Acquired::NotDue(NotDue {
+            lease: job.name.clone(),
+            due_in: until.map(|until| Duration::from_micros(until.abs_diff(snapshot.now))),
+            is_given_up: why == Idle::GivenUp,
+        })),
+    })
+}
+
+fn done(lease: &LeaseName, Completion { key, token, done_at }: Completion) -> Done {
+    let done_at = SystemTime::UNIX_EPOCH + Duration::from_micros(done_at.try_into().unwrap_or(0));
+    Done { lease: lease.clone(), work_key: key, fence_token: token, done_at }
+}
+
 /// Dropped half-way, it goes on in the background, where a lease that it acquires is released at
 /// once.
 async fn try_acquire<DB: Backend>(
     shared: &Arc<Shared<DB>>,
     tries: &Tries<'_>,
     floor: i64,
-    job: &'static str,
-    work: Option<&WorkQuery>,
+    job: &Prepared,
 ) -> Result<Acquired, Error> {
-    let (name, settings) = (&tries.claim.name, tries.settings);
+    let name = &job.name;
     let failed = "the lease could not be acquired";
     if shared.pool.is_closed() {
         // The service has no more use for the database. Jobs that are running may end.
         return Err(Error::database(failed, sqlx::Error::PoolClosed).of_lease(name));
     }
     let has_lost_acquire = tries.token_before_lost.is_some();
-    let about = (
-        shared.clone(),
-        tries.claim.clone(),
-        floor,
-        settings,
-        job,
-        has_lost_acquire,
-        work.cloned(),
-    );
+    let about =
+        (shared.clone(), tries.claim.clone(), floor, Arc::new(job.clone()), has_lost_acquire);
     let acquired = shared.ask_once(failed, about, |conn, tables, about| {
         Box::pin(async move {
-            let (shared, claim, floor, settings, job, has_lost_acquire, work) = about;
-            let Claim { name, owner } = claim;
+            let (shared, claim, floor, job, has_lost_acquire) = about;
+            let Claim { name, owner, attempt, .. } = claim;
+            let (settings, work) = (&job.settings, job.query(attempt.as_deref()));
             let (sent, holder) = (Instant::now(), &shared.holder);
             let asked =
                 DB::Protocol::acquire(conn, tables, claim, *floor, settings, holder, work.as_ref());
@@ -257,22 +339,24 @@ async fn try_acquire<DB: Backend>(
                     return Ok(Ok(Acquired::OtherGeneration));
                 }
             }
-            let Asked { row, work: work_key, done_token, done_at_us } = match asked {
+            let Asked { row, work: work_key, done_token, done_at_us, attempt: number } = match asked
+            {
                 Some(asked) => asked,
                 None if *floor > 0 => return Ok(Ok(Acquired::SetBack { next: 1 })),
                 // The row that another contender had just inserted was rolled back.
                 None => return Err(sqlx::Error::RowNotFound),
             };
             let is_ours = row.owner == owner.to_string();
-            if let Some(fence_token) = done_token {
-                let done_at_us = done_at_us.unwrap_or_default().try_into().unwrap_or_default();
-                let done = Done {
-                    lease: name.clone(),
-                    work_key: work_key.unwrap_or_default(),
-                    fence_token,
-                    done_at: SystemTime::UNIX_EPOCH + Duration::from_micros(done_at_us),
-                };
-                return Ok(Ok(Acquired::Done { done, is_ours }));
+            if let Some(token) = done_token {
+                let (key, done_at) = (work_key.unwrap_or_default(), done_at_us.unwrap_or_default());
+                let completion = Completion { key, token, done_at };
+                // A schedule may have further occurrences to run.
+                return Ok(Ok(
+                    match attempt.as_ref().is_some_and(|it| it.state.unit == SCHEDULE) && !is_ours {
+                        true => Acquired::Outdated { holding: None, completion: Some(completion) },
+                        false => Acquired::Done { done: done(name, completion), is_ours },
+                    },
+                ));
             }
             // Also this run's own, if it has expired before its answer came.
             if let Some(reason) = row.paused.as_ref().filter(|_| !is_ours || row.remaining_us <= 0)
@@ -301,22 +385,47 @@ async fn try_acquire<DB: Backend>(
             Ok(FenceToken::from_database(row.token).map(|token| {
                 let kept = work.as_ref().and_then(|work| work.kept);
                 let work = work_key.map(|key| PieceOfWork { key: key.into(), kept });
-                let id = Identity { name: name.clone(), owner: *owner, token, work };
-                let mut term = Term::new(id, *settings, job, sent, row.remaining());
-                term.has_lost_acquire = *has_lost_acquire;
-                Acquired::Ours(Holding::new(term, shared.keeper.clone()))
+                let info =
+                    job.info(attempt.as_deref(), number, work.as_ref().map(|it| it.key.clone()));
+                let id = Identity {
+                    name: name.clone(),
+                    owner: *owner,
+                    token,
+                    work,
+                    attempt: attempt.clone(),
+                };
+                let mut term = Term::new(id, *settings, job.path, sent, row.remaining());
+                (term.info, term.has_lost_acquire) = (info, *has_lost_acquire);
+                let holding = Holding::new(term, shared.keeper.clone());
+                match attempt.is_some() && number.is_none() {
+                    true => Acquired::Outdated { holding: Some(holding), completion: None },
+                    false => Acquired::Ours {
+                        holding,
+                        follows_lost: row.outcome.as_deref() == Some(LOST),
+                    },
+                }
             }))
         })
     });
     let acquired = acquired.await.and_then(|acquired| acquired);
     let acquired = acquired.map_err(|error| error.of_lease(name))?;
-    if let Acquired::Ours(holding) = &acquired {
-        info!(
-            target: TARGET,
-            lease = %name, token = %holding.term().id.token, job, "lease acquired"
-        );
+    if let Acquired::Ours { holding, follows_lost } = &acquired {
+        if *follows_lost {
+            warn!(
+                target: TARGET, lease = %name, token = %holding.term().id.token, job = job.path,
+                "taking over from a lost run: its process ended, stalled or could not renew"
+            );
+        }
+        announce(holding.term());
     }
     Ok(acquired)
+}
+
+pub(super) fn announce(Term { id, job, .. }: &Term) {
+    info!(target: TARGET, lease = %id.name, token = %id.token, job, "lease acquired");
+    if let Some(attempt) = &id.attempt {
+        log_skips(&attempt.state, &attempt.update.skips);
+    }
 }
 
 fn shutting_down<E>(lease: &LeaseName) -> RunError<E> {

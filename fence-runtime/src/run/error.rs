@@ -1,6 +1,7 @@
 //! What can come of a run that does not return what its job returned.
 
 use std::{
+    convert::Infallible,
     fmt,
     time::{Duration, SystemTime},
 };
@@ -18,6 +19,9 @@ pub enum RunError<E> {
     Contended(Contended),
     /// The job was skipped because its [work](crate::Work) is already done. This is normal.
     Done(Done),
+    /// The job was skipped because its first occurrence has not come. Under `repeat`, also because
+    /// it waits for a retry or is given up.
+    NotDue(NotDue),
     /// The job was skipped because a higher [generation](crate::manual::generations) is recorded.
     /// A job that is superseded after it has started ends with [`RunError::Lost`] instead.
     Superseded(Superseded),
@@ -90,6 +94,18 @@ pub struct Done {
     pub done_at: SystemTime,
 }
 
+/// Why a job has nothing to do now.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct NotDue {
+    /// The lease.
+    pub lease: LeaseName,
+    /// The time until the next occurrence or retry, if there is one, by the database's clock.
+    pub due_in: Option<Duration>,
+    /// Whether the current work has reached `max_attempts`.
+    pub is_given_up: bool,
+}
+
 /// The generations of a run that was skipped as outdated.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -111,14 +127,15 @@ impl<E> RunError<E> {
     }
 
     /// Returns whether the job was skipped for a normal reason: another run holds the lease, the
-    /// work is done, a higher generation is recorded, the lease is paused, or the fence is shutting
-    /// down.
+    /// work is done or not due, a higher generation is recorded, the lease is paused, or the fence
+    /// is shutting down.
     #[must_use]
     pub fn is_skipped(&self) -> bool {
         matches!(
             self,
             Self::Contended(_)
                 | Self::Done(_)
+                | Self::NotDue(_)
                 | Self::Superseded(_)
                 | Self::Paused(_)
                 | Self::ShuttingDown(_)
@@ -163,6 +180,7 @@ impl<E> RunError<E> {
             Self::Lost { job, .. } | Self::Unknown { job, .. } => job,
             Self::Contended(_)
             | Self::Done(_)
+            | Self::NotDue(_)
             | Self::Superseded(_)
             | Self::Paused(_)
             | Self::ShuttingDown(_)
@@ -173,11 +191,33 @@ impl<E> RunError<E> {
     }
 }
 
+/// Why a job did not start.
+pub(crate) type NotStarted = RunError<Infallible>;
+
+impl NotStarted {
+    pub(crate) fn of_job<E>(self) -> RunError<E> {
+        match self {
+            Self::Contended(it) => RunError::Contended(it),
+            Self::Done(it) => RunError::Done(it),
+            Self::NotDue(it) => RunError::NotDue(it),
+            Self::Superseded(it) => RunError::Superseded(it),
+            Self::Paused(it) => RunError::Paused(it),
+            Self::ShuttingDown(it) => RunError::ShuttingDown(it),
+            Self::Fence(error)
+            | Self::Uncommitted(error)
+            | Self::Lost { error, .. }
+            | Self::Stopped { error, .. }
+            | Self::Unknown { error, .. } => RunError::Fence(error),
+        }
+    }
+}
+
 impl<E: fmt::Display> fmt::Display for RunError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Contended(contended) => contended.fmt(f),
             Self::Done(done) => done.fmt(f),
+            Self::NotDue(not_due) => not_due.fmt(f),
             Self::Superseded(superseded) => superseded.fmt(f),
             Self::Lost { error, job: Some(job), .. } | Self::Unknown { error, job: Some(job) } => {
                 error.fmt(f)?;
@@ -208,6 +248,14 @@ impl fmt::Display for Done {
             f,
             "lease {lease:?}: the work {work_key:?} was done with fencing token {fence_token}"
         )
+    }
+}
+
+impl fmt::Display for NotDue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let why = if self.is_given_up { "the work is given up" } else { "the job is not due" };
+        write!(f, "lease {:?}: {why}", self.lease)?;
+        self.due_in.map_or(Ok(()), |time| write!(f, "; the next run is due in {time:.0?}"))
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
     future::pending,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
 };
 
 use futures_util::{
@@ -29,60 +29,68 @@ use crate::{
         loss::Loss,
     },
     limits::{LONGEST_NOTE, RUN_RELEASE_LIMIT, SETTLE_LIMIT},
-    model::lease::{FenceToken, Lease, LeaseName, OnLost, Settings},
+    model::lease::{FenceToken, LeaseName, OnLost},
     run::{
         acquire::acquire,
         completion::{forget_old_work, mark_done},
         error::RunError,
+        prepared::{Caller, Prepared},
     },
     state::shared::Shared,
     text,
 };
 
 pub(crate) mod acquire;
+pub(crate) mod batch;
 pub(crate) mod completion;
 pub(crate) mod error;
 pub(crate) mod generation;
+pub(crate) mod prepared;
+pub(crate) mod tracking;
 pub(crate) mod waiting;
 
 pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
     shared: Arc<Shared<DB>>,
     job: J,
+    caller: Caller,
     acquired: Option<oneshot::Sender<(LeaseName, FenceToken)>>,
 ) -> Result<J::Output, RunError<J::Error>> {
     let _counted = CountedRun::new(shared.clone());
     let lease = job.lease();
-    let checked = lease.lease_name().and_then(|name| {
-        shared.seen.check_type::<J::Lease>(&name)?;
-        let settings = Settings::new(job.options(), &lease, shared.default_ttl)?;
-        let work = job.work();
-        if let Some(rule) = work.rule() {
-            shared.seen.check_work(&name, rule, job.name())?;
-        }
-        let work = work.query(shared.done_kept).map_err(|error| error.of_lease(&name))?;
-        Ok((name, settings, work))
-    });
-    let (name, settings, work) = checked.map_err(RunError::Fence)?;
-
-    // Released when `run` ends, even if a transaction is still ending in the background.
-    let holding = match acquire(&shared, &name, settings, job.name(), work.as_ref()).await {
+    let prepared = Prepared::new(&shared, &job, &lease, caller).map_err(RunError::Fence)?;
+    let (name, work) = (&prepared.name, prepared.work.as_ref());
+    let holding = match Box::pin(acquire(&shared, &prepared)).await {
         Ok(holding) => holding,
         Err(error) => {
             if error.is_done() {
-                forget_old_work(&shared, &name, work.as_ref(), None).await;
+                forget_old_work(&shared, name, work, None).await;
             }
-            return Err(error);
+            return Err(error.of_job());
         }
     };
+    let token = holding.term().id.token;
+    if let Some(acquired) = acquired {
+        // The caller may have stopped waiting.
+        let _ = acquired.send((name.clone(), token));
+    }
+    let ended = execute(&shared, job, lease, holding).await;
+    forget_old_work(&shared, name, work, Some(token)).await;
+    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Runs a job whose lease is acquired. The lease is released when this ends, even if a transaction
+/// is still ending in the background.
+pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
+    shared: &Arc<Shared<DB>>,
+    job: J,
+    lease: J::Lease,
+    holding: Holding,
+) -> Result<Result<J::Output, RunError<J::Error>>, Panic> {
     let term = holding.term().clone();
     let ctx = FenceCtx::new(shared.clone(), term.clone(), lease);
     term.set_outcome(run_outcome::DROPPED.into());
-    if let Some(acquired) = acquired {
-        // The caller may have stopped waiting.
-        let _ = acquired.send((name.clone(), term.id.token));
-    }
     let mut unfinished = WarnIfDropped(Some(&term));
-    let driven = drive(&shared, &ctx, job).await;
+    let driven = drive(shared, &ctx, job).await;
     // The outcome of a commit whose future was dropped half-way is part of the run's.
     if timeout(SETTLE_LIMIT, term.settled()).await.is_err() {
         term.set_last(Ended::unknown(
@@ -91,12 +99,12 @@ pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
     }
     // The keeper has no access to the registry.
     if let Some(Loss::Superseded { token, .. }) = term.loss() {
-        shared.seen.note_token(&name, token);
+        shared.seen.note_token(&term.id.name, token);
     }
     shared.connections.run_ended(term.id.owner);
     let judged = match driven {
         Driven::Returned(result) => Ok(match judge(&term, Some(result)) {
-            Ok(value) => mark_done(&shared, &term).await.map(|()| value),
+            Ok(value) => mark_done(shared, &term).await.map(|()| value),
             failed => failed,
         }),
         Driven::Dropped => Ok(judge(&term, None)),
@@ -104,17 +112,21 @@ pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
     };
     unfinished.finished();
     term.set_outcome(note_of(&judged));
-    release(&shared, holding).await;
-    forget_old_work(&shared, &name, work.as_ref(), Some(term.id.token)).await;
-    judged.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    if let (Some(attempt), Ok(Err(RunError::Job(_) | RunError::Uncommitted(_)))) =
+        (&term.id.attempt, &judged)
+    {
+        attempt.is_refunded.store(shared.stopping.has_begun(), Ordering::Relaxed);
+    }
+    release(shared, holding).await;
+    judged
 }
 
 /// [`Fence::released`](crate::Fence::released) waits until this is dropped: the last part of the
 /// run, after the keeper was told what to release.
-struct CountedRun<DB: Backend>(Arc<Shared<DB>>);
+pub(crate) struct CountedRun<DB: Backend>(Arc<Shared<DB>>);
 
 impl<DB: Backend> CountedRun<DB> {
-    fn new(shared: Arc<Shared<DB>>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared<DB>>) -> Self {
         shared.runs.send_modify(|runs| *runs += 1);
         Self(shared)
     }

@@ -42,8 +42,10 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) receipts: bool,
     /// For how long it is known that the work of a key is done. `None`: for ever.
     pub(crate) done_kept: Option<Duration>,
-    /// The retention of the history, if runs are recorded.
+    /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
+    /// Whether `fenced_job_state` is usable, and when that was checked.
+    pub(crate) state_table: watch::Sender<Option<(bool, Instant)>>,
 }
 
 /// A question about leases, and what it is about: a function and not a closure, so that it can be

@@ -8,8 +8,15 @@ use crate::{
     fence::Fence,
     job::context::FenceCtx,
     limits::TEST_TTL,
-    model::lease::{Lease, LeaseOptions, Settings, Untyped},
-    run::{acquire::acquire, error::RunError},
+    model::{
+        lease::{Lease, LeaseOptions, Settings, Untyped},
+        work::Work,
+    },
+    run::{
+        acquire::acquire,
+        error::RunError,
+        prepared::{Caller, Prepared},
+    },
     tx::fenced::FencedTx,
 };
 
@@ -33,7 +40,15 @@ pub async fn transaction<DB: Backend, L: Lease, T, E: From<Error>>(
     let (shared, name) = (&fence.shared, lease.lease_name()?);
     let _pinned = shared.seen.pin(&name);
     let settings = Settings::new(LeaseOptions::new().ttl(TEST_TTL), &lease, TEST_TTL)?;
-    let acquired = Box::pin(acquire(shared, &name, settings, "testing::transaction", None));
+    let job = Prepared::of_parts(
+        shared,
+        name,
+        settings,
+        "testing::transaction",
+        Work::unnamed(),
+        Caller::Run,
+    )?;
+    let acquired = Box::pin(acquire(shared, &job));
     let holding = acquired.await.map_err(not_acquired)?;
     let ctx = FenceCtx::new(shared.clone(), holding.term().clone(), lease);
     let result = Box::pin(ctx.transaction(body)).await;

@@ -8,5 +8,6 @@ mod kit;
 mod lease;
 mod protect;
 mod run;
+mod schedule;
 mod schema;
 mod tx;

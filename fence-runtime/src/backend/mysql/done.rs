@@ -4,7 +4,8 @@ use sqlx::{MySqlConnection, Row};
 
 use super::{
     super::{
-        DoneWork, FORGET_AT_ONCE, Identity, PERIODS, Tables, done_row, run_outcome::SUCCEEDED,
+        DoneWork, FORGET_AT_ONCE, Identity, PERIODS, Tables, attempts, done_row,
+        run_outcome::SUCCEEDED,
     },
     My, NOW, bytes,
     lease_rows::release,
@@ -38,7 +39,7 @@ impl DoneWork for My {
             id.token,
             bytes(&id.owner.to_string()),
             release(tables, &lease, id.owner, Some(SUCCEEDED))
-        );
+        ) + &attempts::appended(&attempts::after_mark::<Self>(tables, id, &work.key));
         short(conn, &body).await?.first().map(|row| row.try_get(0)).transpose()
     }
 

@@ -6,7 +6,7 @@ use sqlx::{MySqlConnection, Row, mysql::MySqlRow};
 
 use super::{
     super::{
-        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, hex, or_null,
+        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, attempts, hex, or_null,
         run_outcome::{LOST, REVOKED, SUCCEEDED},
     },
     My, NOW, bytes, done, generations, short,
@@ -23,7 +23,7 @@ impl LeaseRows for My {
     async fn acquire(
         conn: &mut MySqlConnection,
         tables: &Tables,
-        Claim { name, owner }: &Claim,
+        claim @ Claim { name, owner, .. }: &Claim,
         floor: i64,
         &Settings { ttl, generation, .. }: &Settings,
         holder: &str,
@@ -56,10 +56,12 @@ impl LeaseRows for My {
              {settle}SELECT {COLUMNS}{columns} FROM {t} l WHERE l.lease_name = {n}{if_current}",
             bytes(&owner.to_string()),
             text(holder)
-        );
+        ) + &attempts::after_acquire::<Self>(tables, claim, holder);
         let mut made = false;
         loop {
-            let Some(row) = short(conn, &body).await?.pop() else {
+            let mut rows = short(conn, &body).await?;
+            let attempt = attempts::take_number::<Self>(&mut rows)?;
+            let Some(row) = rows.pop() else {
                 if made || floor > 0 {
                     return Ok(None);
                 }
@@ -69,10 +71,11 @@ impl LeaseRows for My {
                 short(conn, &format!("INSERT IGNORE INTO {t} (lease_name) VALUES ({n})")).await?;
                 continue;
             };
-            return match work {
-                None => lease_row(&row).map(Asked::row).map(Some),
-                Some(_) => asked(&row).map(Some),
+            let asked = match work {
+                None => Asked::row(lease_row(&row)?),
+                Some(_) => asked(&row)?,
             };
+            return Ok(Some(Asked { attempt, ..asked }));
         }
     }
 
@@ -90,7 +93,7 @@ impl LeaseRows for My {
             "l.leased_until = GREATEST(l.leased_until + 1, {NOW} + w.ttl_us), \
              l.renewed_at = {NOW}"
         );
-        let rows = change(conn, tables, want, Find::AndLock, &ours, &live, &set).await?;
+        let rows = short(conn, &change(tables, want, Find::AndLock, &ours, &live, &set)).await?;
         let mut found = Vec::with_capacity(terms.len());
         for row in &rows {
             let changed: bool = row.try_get::<i64, _>("changed")? != 0;
@@ -110,13 +113,14 @@ impl LeaseRows for My {
         tables: &Tables,
         ended: &[(Claim, Option<String>)],
     ) -> Result<Vec<bool>, sqlx::Error> {
+        let tracked = attempts::appended(&attempts::after_release::<Self>(tables, ended));
         if let [(claim, outcome)] = ended {
             // The most frequent case, without what many need. It may wait for the lock of its own
             // row, but not of another run's: InnoDB locks a row before it compares the owner.
             let (t, name) = (tables.leases(), bytes(claim.name.as_str()));
             let body = format!(
                 "SET @fence_lease = NULL; SELECT lease_name INTO @fence_lease FROM {t} \
-                    WHERE lease_name = {name} AND owner_token = {} AND leased_until > 0; {}",
+                    WHERE lease_name = {name} AND owner_token = {} AND leased_until > 0; {}{tracked}",
                 bytes(&claim.owner.to_string()),
                 release(tables, "@fence_lease", claim.owner, outcome.as_deref())
             );
@@ -129,16 +133,15 @@ impl LeaseRows for My {
         });
         // A lease that is released already is not locked: a contender in that moment would have to
         // ask again.
-        let rows = change(
-            conn,
+        let body = change(
             tables,
             want,
             Find::First,
             OWNERS,
             "AND l.leased_until > 0",
             &format!("l.leased_until = 0{}", noted("w.ended", "l.")),
-        )
-        .await?;
+        );
+        let rows = short(conn, &(body + &tracked)).await?;
         rows.iter()
             .map(|row| {
                 Ok(row.try_get::<i64, _>("changed")? != 0 || row.try_get::<i64, _>("found")? == 0)
@@ -289,6 +292,7 @@ const COLUMNS: &str = "l.lease_name, l.owner_token, l.fence_token, \
 
 fn asked(row: &MySqlRow) -> Result<Asked, sqlx::Error> {
     Ok(Asked {
+        attempt: None,
         work: utf8(row.try_get("work_key")?)?,
         done_token: row.try_get("done_token")?,
         done_at_us: row.try_get("done_at_us")?,
@@ -309,7 +313,7 @@ fn select_row(tables: &Tables, name: &LeaseName) -> String {
     )
 }
 
-fn text(value: &str) -> String {
+pub(super) fn text(value: &str) -> String {
     format!("CONVERT(X'{}' USING utf8mb4)", hex(value))
 }
 
@@ -360,15 +364,14 @@ enum Find {
 /// Changes the rows of many terms, as far as they are `ours`, and tells of each in the order of the
 /// question whether it was `changed` and what its row is now. One locked row must not delay a
 /// thousand others: it is skipped.
-async fn change(
-    conn: &mut MySqlConnection,
+fn change(
     tables: &Tables,
     want: impl Iterator<Item = String>,
     find: Find,
     ours: &str,
     only: &str,
     set: &str,
-) -> Result<Vec<MySqlRow>, sqlx::Error> {
+) -> String {
     let (t, want) = (tables.leases(), want.collect::<Vec<_>>().join(","));
     let w = "(SELECT place, UNHEX(name) AS name, UNHEX(owner) AS owner, token, ttl_us, \
         CONVERT(UNHEX(ended) USING utf8mb4) AS ended \
@@ -384,7 +387,7 @@ async fn change(
             "AND FIND_IN_SET(w.place, @fence_found)",
         ),
     };
-    let body = format!(
+    format!(
         "SET @fence_want = '[{want}]', @fence_found = NULL, @fence_held = NULL, \
             SESSION group_concat_max_len = 1000000; \
          {first}SELECT GROUP_CONCAT(place) INTO @fence_held \
@@ -394,6 +397,5 @@ async fn change(
          SELECT CAST(COALESCE(FIND_IN_SET(w.place, @fence_held), 0) AS SIGNED) AS changed, \
             CAST(COALESCE(FIND_IN_SET(w.place, @fence_found), 0) AS SIGNED) AS found, {COLUMNS} \
             FROM {w} LEFT JOIN {t} l ON l.lease_name = w.name ORDER BY w.place"
-    );
-    short(conn, &body).await
+    )
 }

@@ -15,6 +15,7 @@ use super::{Backend, Driver, driver::driver, hex};
 use crate::backend::statement::Dialect;
 
 mod admin;
+mod bulk;
 mod done;
 mod errors;
 mod generations;

@@ -9,7 +9,7 @@ use sqlx_core::transaction::TransactionManager;
 use super::{
     super::{
         End, Identity, Isolation, LeaseAfter, NO_TRANSACTION, Opening, Tables, Transactions,
-        WrongServer, run_outcome,
+        WrongServer, attempts, run_outcome,
         statement::upsert::SELECT_SKIPPED,
         transaction::{AROUND_COMMIT, NESTED},
     },
@@ -93,7 +93,8 @@ impl Transactions for My {
                 });
                 let name = bytes(id.name.as_str());
                 let succeeded = Some(run_outcome::SUCCEEDED);
-                format!("{done}{}; ", release(tables, &name, id.owner, succeeded))
+                let tracked = attempts::appended(&attempts::in_commit::<Self>(tables, id));
+                format!("{done}{}{tracked}; ", release(tables, &name, id.owner, succeeded))
             }
         };
         // A message ends at its first error: where the savepoint is gone, nothing is committed.

@@ -3,7 +3,9 @@
 use sqlx::{PgConnection, Row};
 
 use super::{
-    super::{DoneWork, FORGET_AT_ONCE, Identity, PERIODS, Tables, run_outcome::SUCCEEDED},
+    super::{
+        DoneWork, FORGET_AT_ONCE, Identity, PERIODS, Tables, attempts, run_outcome::SUCCEEDED,
+    },
     Pg,
     lease_rows::{DURABLE, is_held, lock_row},
     name_of, short, text,
@@ -33,7 +35,7 @@ impl DoneWork for Pg {
             lock_row(tables, &id.name),
             insert(tables, id, work),
             tables.done(),
-        );
+        ) + &attempts::appended(&attempts::after_mark::<Self>(tables, id, &work.key));
         Ok(short(conn, &body).await?.iter().find_map(|row| row.try_get("done_token").ok()))
     }
 

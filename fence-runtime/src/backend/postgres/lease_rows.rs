@@ -6,7 +6,7 @@ use sqlx::{Executor, PgConnection, Row, postgres::PgRow};
 
 use super::{
     super::{
-        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, or_null,
+        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, attempts, or_null,
         run_outcome::{LOST, REVOKED, SUCCEEDED},
     },
     Pg, done,
@@ -24,7 +24,7 @@ impl LeaseRows for Pg {
     async fn acquire(
         conn: &mut PgConnection,
         tables: &Tables,
-        Claim { name, owner }: &Claim,
+        claim @ Claim { name, owner, .. }: &Claim,
         floor: i64,
         &Settings { ttl, generation, .. }: &Settings,
         holder: &str,
@@ -42,7 +42,7 @@ impl LeaseRows for Pg {
             ttl.as_secs_f64(),
             text(holder),
             done::arguments(work)
-        );
+        ) + &attempts::after_acquire::<Self>(tables, claim, holder);
         match short(conn, &body).await {
             Err(error) if code_of(&error).as_deref() == Some(NOT_A_NUMBER) => {
                 conn.execute("ROLLBACK").await?;
@@ -51,7 +51,11 @@ impl LeaseRows for Pg {
                     row => Ok(row.map(Asked::row)),
                 }
             }
-            rows => rows?.pop().map(asked).transpose(),
+            rows => {
+                let mut rows = rows?;
+                let attempt = attempts::take_number::<Self>(&mut rows)?;
+                rows.pop().map(|row| Ok(Asked { attempt, ..asked(row)? })).transpose()
+            }
         }
     }
 
@@ -111,12 +115,13 @@ impl LeaseRows for Pg {
         tables: &Tables,
         ended: &[(Claim, Option<String>)],
     ) -> Result<Vec<bool>, sqlx::Error> {
+        let tracked = attempts::appended(&attempts::after_release::<Self>(tables, ended));
         if let [(claim, outcome)] = ended {
             // The most frequent case, without a plan to be made. It may wait for the row's lock. A
             // crash of the server may bring a released lease back until it expires, but no token:
             // the next takeover is durable, and with it all that came before.
             let release = release(tables, &claim.name, claim.owner, outcome.as_deref());
-            let body = format!("SET LOCAL synchronous_commit = off; {release}");
+            let body = format!("SET LOCAL synchronous_commit = off; {release}{tracked}");
             return short(conn, &body).await.map(|_| vec![true]);
         }
         let t = tables.leases();
@@ -140,7 +145,7 @@ impl LeaseRows for Pg {
                 FROM held w WHERE {ours} RETURNING w.place) \
              SELECT d.place IS NOT NULL OR l.lease_name IS NULL AS released FROM want w \
              LEFT JOIN done d ON d.place = w.place LEFT JOIN {t} l ON {ours} ORDER BY w.place"
-        );
+        ) + &tracked;
         short(conn, &body).await?.iter().map(|row| row.try_get("released")).collect()
     }
 
@@ -327,6 +332,7 @@ fn last_row(mut rows: Vec<PgRow>) -> Result<Option<LeaseRow>, sqlx::Error> {
 
 fn asked(row: PgRow) -> Result<Asked, sqlx::Error> {
     Ok(Asked {
+        attempt: None,
         work: row.try_get("work_key")?,
         done_token: row.try_get("done_token")?,
         done_at_us: row.try_get("done_at_us")?,

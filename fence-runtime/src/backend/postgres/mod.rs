@@ -12,6 +12,7 @@ use super::{Backend, Conn, Driver, driver::driver, hex, is_plain};
 use crate::{backend::statement::Dialect, model::lease::LeaseName};
 
 mod admin;
+mod bulk;
 mod done;
 mod errors;
 mod generations;

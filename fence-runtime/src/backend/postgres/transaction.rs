@@ -12,7 +12,7 @@ use sqlx_core::transaction::TransactionManager;
 use super::{
     super::{
         End, Identity, LeaseAfter, NO_TRANSACTION, Opening, Tables, Transactions, WrongServer,
-        run_outcome,
+        attempts, run_outcome,
         transaction::{AROUND_COMMIT, NESTED},
     },
     IDLE_LIMIT, Pg, STALL_LIMIT, done,
@@ -89,7 +89,8 @@ impl Transactions for Pg {
             LeaseAfter::Released => {
                 let done = id.work.iter().map(|work| done::insert(tables, id, work));
                 let release = release(tables, &id.name, id.owner, Some(run_outcome::SUCCEEDED));
-                done.chain([release, "COMMIT".to_owned()]).collect()
+                let tracked = attempts::in_commit::<Self>(tables, id);
+                done.chain([release]).chain(tracked).chain(["COMMIT".to_owned()]).collect()
             }
         };
         match prove_and_end(conn, mark, &end).await {

@@ -4,7 +4,8 @@ use sqlx::{Row, SqliteConnection};
 
 use super::{
     super::{
-        DoneWork, FORGET_AT_ONCE, Identity, PERIODS, Tables, done_row, run_outcome::SUCCEEDED,
+        DoneWork, FORGET_AT_ONCE, Identity, PERIODS, Tables, attempts, done_row,
+        run_outcome::SUCCEEDED,
     },
     Lite, NOW,
     lease_rows::is_held,
@@ -35,7 +36,12 @@ impl DoneWork for Lite {
             "UPDATE {t} SET leased_until = 0, outcome = '{SUCCEEDED}', ended_at = {NOW}, \
                 succeeded_at = {NOW} WHERE {held} AND fence_token = ({look})"
         );
-        short(conn, &[mark, release, look]).await?.first().map(|row| row.try_get(0)).transpose()
+        let tracked = attempts::after_mark::<Self>(tables, id, &work.key);
+        short(conn, &[vec![mark, release, look], tracked].concat())
+            .await?
+            .first()
+            .map(|row| row.try_get(0))
+            .transpose()
     }
 
     async fn forget_done(

@@ -77,24 +77,33 @@ fn recorded(rows: &[SqliteRow]) -> Result<Option<Recorded>, sqlx::Error> {
     rows.last().map(|row| <(_, _, _)>::from_row(row).map(Recorded::from)).transpose()
 }
 
-/// Runs `acquire`, which returns a row if it got the lease. `None`: the generation is not the
-/// recorded one.
+/// Runs `acquire`, which returns a row if it got the lease, and in that case `tracked`. `None`: the
+/// generation is not the recorded one.
 pub(super) async fn acquire_if_current(
     conn: &mut SqliteConnection,
     tables: &Tables,
     name: &LeaseName,
     generation: Option<i64>,
     acquire: Query<'_, Sqlite, SqliteArguments>,
+    tracked: &str,
 ) -> Result<Option<Vec<SqliteRow>>, sqlx::Error> {
-    let Some(generation) = generation else { return acquire.fetch_all(conn).await.map(Some) };
+    if generation.is_none() && tracked.is_empty() {
+        return acquire.fetch_all(conn).await.map(Some);
+    }
     Depth::begin(conn, Some("BEGIN IMMEDIATE".into_sql_str())).await?;
-    let recorded = Lite::read_generation(conn, tables, name).await?;
-    if recorded.is_none_or(|recorded| recorded.generation != generation) {
+    if generation.is_some()
+        && Lite::read_generation(conn, tables, name).await?.map(|it| it.generation) != generation
+    {
         return Depth::rollback(conn).await.map(|()| None);
     }
-    let rows = acquire.fetch_all(&mut *conn).await?;
+    let mut rows = acquire.fetch_all(&mut *conn).await?;
     if !rows.is_empty() {
-        Lite::settle_generation(conn, tables, name, generation).await?;
+        if let Some(generation) = generation {
+            Lite::settle_generation(conn, tables, name, generation).await?;
+        }
+        if !tracked.is_empty() {
+            rows.extend(short(conn, &[tracked.to_owned()]).await?);
+        }
     }
     Depth::commit(conn).await.map(|()| Some(rows))
 }

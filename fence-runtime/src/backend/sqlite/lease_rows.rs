@@ -7,7 +7,7 @@ use sqlx_core::transaction::TransactionManager;
 
 use super::{
     super::{
-        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, or_null,
+        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, attempts, or_null,
         run_outcome::{LOST, REVOKED, SUCCEEDED},
     },
     Depth, Lite, NOW, done,
@@ -25,7 +25,7 @@ impl LeaseRows for Lite {
     async fn acquire(
         conn: &mut SqliteConnection,
         tables: &Tables,
-        Claim { name, owner }: &Claim,
+        claim @ Claim { name, owner, .. }: &Claim,
         floor: i64,
         &Settings { ttl, generation, .. }: &Settings,
         holder: &str,
@@ -67,6 +67,7 @@ impl LeaseRows for Lite {
                 return Ok(Some(done));
             }
         }
+        let tracked = attempts::after_acquire::<Self>(tables, claim, holder);
         let mut was_missing = false;
         loop {
             let acquire = sqlx::query(AssertSqlSafe(sql.clone()))
@@ -77,13 +78,17 @@ impl LeaseRows for Lite {
                 .bind(holder)
                 .bind(floor);
             // To the last row, because only then it is committed.
-            let acquired = generations::acquire_if_current(conn, tables, name, generation, acquire);
+            let acquired =
+                generations::acquire_if_current(conn, tables, name, generation, acquire, &tracked);
             let busy = match acquired.await {
                 Ok(None) => return Ok(None),
-                Ok(Some(rows)) => match rows.into_iter().next() {
-                    Some(row) => return asked(row).map(Some),
-                    None => None,
-                },
+                Ok(Some(mut rows)) => {
+                    let attempt = attempts::take_number::<Self>(&mut rows)?;
+                    match rows.pop() {
+                        Some(row) => return Ok(Some(Asked { attempt, ..asked(row)? })),
+                        None => None,
+                    }
+                }
                 Err(error) if is_busy(&error) => {
                     // A COMMIT that met a reader leaves its transaction open.
                     Depth::rollback(conn).await?;
@@ -156,7 +161,7 @@ impl LeaseRows for Lite {
         tables: &Tables,
         ended: &[(Claim, Option<String>)],
     ) -> Result<Vec<bool>, sqlx::Error> {
-        let rows = ended.iter().map(|(Claim { name, owner }, outcome)| {
+        let rows = ended.iter().map(|(Claim { name, owner, .. }, outcome)| {
             format!("({},'{owner}',{})", text(name.as_str()), or_null(outcome.as_deref(), text))
         });
         let sql = format!(
@@ -168,7 +173,7 @@ impl LeaseRows for Lite {
             rows.collect::<Vec<_>>().join(","),
             tables.leases()
         );
-        short(conn, &[sql]).await?;
+        short(conn, &[vec![sql], attempts::after_release::<Self>(tables, ended)].concat()).await?;
         Ok(vec![true; ended.len()])
     }
 
@@ -322,6 +327,7 @@ pub(super) fn is_held(id: &Identity) -> String {
 
 fn asked(row: SqliteRow) -> Result<Asked, sqlx::Error> {
     Ok(Asked {
+        attempt: None,
         work: row.try_get("work_key")?,
         done_token: row.try_get("done_token")?,
         done_at_us: row.try_get("done_at_us")?,

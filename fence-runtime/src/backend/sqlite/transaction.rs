@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     super::{
-        End, Identity, LeaseAfter, NO_TRANSACTION, Opening, Tables, Transactions, run_outcome,
-        transaction::NESTED,
+        End, Identity, LeaseAfter, NO_TRANSACTION, Opening, Tables, Transactions, attempts,
+        run_outcome, transaction::NESTED,
     },
     Depth, Hooks, Lite, NOW, done,
     errors::{is_busy, is_outside},
@@ -203,11 +203,13 @@ async fn commit(
         Ok(renewed) => renewed,
         Err(error) => return Err(("its lease could not be written before COMMIT", Some(error))),
     };
-    if let (LeaseAfter::Released, Some(work)) = (lease, &id.work)
-        && let Err(error) =
-            conn.execute(sqlx::raw_sql(AssertSqlSafe(done::insert(tables, id, work)))).await
-    {
-        return Err(("the completion record could not be written", Some(error)));
+    if matches!(lease, LeaseAfter::Released) && (id.work.is_some() || id.attempt.is_some()) {
+        let done = id.work.iter().map(|work| done::insert(tables, id, work));
+        let sql =
+            done.chain(attempts::in_commit::<Lite>(tables, id)).collect::<Vec<_>>().join("; ");
+        if let Err(error) = conn.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await {
+            return Err(("the completion record could not be written", Some(error)));
+        }
     }
     if !hooks.open() {
         return Err((ENDED_EARLY, None));

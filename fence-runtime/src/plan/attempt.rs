@@ -1,0 +1,68 @@
+//! What a run writes beside its lease: its attempt, its history row and its request.
+
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+use super::{Times, Update, snapshot::StateKey};
+use crate::model::{lease::LeaseName, period::Period};
+
+/// Travels with an acquire, and with the commit or release that ends the run.
+#[derive(Debug)]
+pub(crate) struct Attempt {
+    pub(crate) state: StateKey,
+    /// `None`: the state was not read, and the database counts the attempt.
+    pub(crate) planned: Option<Planned>,
+    pub(crate) update: Update,
+    pub(crate) work_key: Option<Arc<str>>,
+    /// The key of the completion record. A rerun has one of its own.
+    pub(crate) done_key: Option<Arc<str>>,
+    pub(crate) times: Option<Times>,
+    pub(crate) request: Option<Request>,
+    /// The retention of the history, if it is on.
+    pub(crate) history: Option<Duration>,
+    /// The run ended because the service stops, so the attempt does not count.
+    pub(crate) is_refunded: AtomicBool,
+    /// The renewal connection may not write these tables. The lease must still be released.
+    pub(crate) is_unwritable: AtomicBool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Planned {
+    /// Of the state that the plan was made from. Empty if there was none.
+    pub(crate) revision: String,
+    pub(crate) number: i64,
+    pub(crate) max_attempts: Option<i64>,
+    pub(crate) backoff: Duration,
+}
+
+/// A stored trigger or rerun.
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
+    pub(crate) id: String,
+    pub(crate) lease: LeaseName,
+    pub(crate) job: Arc<str>,
+    pub(crate) is_rerun: bool,
+    pub(crate) work_key: Arc<str>,
+    pub(crate) times: Times,
+}
+
+/// What a job and its telemetry know about their run.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RunInfo {
+    /// The option `name`, or the function's name.
+    pub(crate) job: Arc<str>,
+    pub(crate) work_key: Option<Arc<str>>,
+    /// `None` if attempts are not counted.
+    pub(crate) attempt: Option<u32>,
+    pub(crate) period: Option<Period>,
+    pub(crate) rerun_id: Option<String>,
+}
+
+impl Request {
+    pub(crate) fn state_key(&self) -> StateKey {
+        let unit = format!("request/{}", self.id);
+        StateKey { lease: self.lease.clone(), job: self.job.clone(), unit }
+    }
+}

@@ -1,0 +1,217 @@
+//! A job's checked settings, and the attempt that follows from a plan for it.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    backend::Backend,
+    error::Error,
+    job::FencedJob,
+    limits::PERIODS_KEPT,
+    model::{
+        lease::{Lease, LeaseName, Settings},
+        work::{Key, Policy, Work, WorkQuery},
+    },
+    plan::{
+        Plan, Rules, Times, Update,
+        attempt::{Attempt, Planned, Request, RunInfo},
+        plan_schedule, plan_unit,
+        snapshot::{SCHEDULE, Snapshot, StateKey},
+    },
+    state::{name_cache::Pinned, shared::Shared},
+};
+
+/// How often a trigger or a rerun is tried, unless the job has `max_attempts`.
+const REQUEST_ATTEMPTS: i64 = 3;
+
+/// What starts a run. It decides whether the run waits for the job's backoff.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Caller {
+    Run,
+    Repeat,
+    Scheduler,
+}
+
+#[derive(Clone)]
+pub(crate) struct Prepared {
+    pub(crate) name: LeaseName,
+    pub(crate) settings: Settings,
+    pub(crate) path: &'static str,
+    /// `None` for `cron` too, whose key comes from a plan.
+    pub(crate) work: Option<WorkQuery>,
+    pub(crate) policy: Policy,
+    pub(crate) caller: Caller,
+    pub(crate) request: Option<Request>,
+    /// No other job on the lease has its name.
+    pub(super) has_own_name: bool,
+    history: Option<Duration>,
+    _pinned: Arc<Pinned>,
+}
+
+impl Prepared {
+    pub(crate) fn new<DB: Backend, J: FencedJob<Db = DB>>(
+        shared: &Shared<DB>,
+        job: &J,
+        lease: &J::Lease,
+        caller: Caller,
+    ) -> Result<Self, Error> {
+        let (name, path) = (lease.lease_name()?, job.name());
+        shared.seen.check_type::<J::Lease>(&name)?;
+        let settings = Settings::new(job.options(), lease, shared.default_ttl)?;
+        Self::of_parts(shared, name, settings, path, job.work(), caller)
+    }
+
+    pub(crate) fn of_parts<DB: Backend>(
+        shared: &Shared<DB>,
+        name: LeaseName,
+        settings: Settings,
+        path: &'static str,
+        work: Work,
+        caller: Caller,
+    ) -> Result<Self, Error> {
+        if let Some(rule) = work.rule() {
+            shared.seen.check_work(&name, rule, path)?;
+        }
+        let mut policy = work.policy(path).map_err(|error| error.of_lease(&name))?;
+        policy.needs_state |= caller == Caller::Scheduler;
+        let has_own_name = shared.seen.check_schedule(&name, &policy, path)?;
+        let work = work.query(shared.done_kept).map_err(|error| error.of_lease(&name))?;
+        let history = shared.history;
+        Ok(Self {
+            _pinned: shared.seen.pin(&name).into(),
+            name,
+            settings,
+            path,
+            work,
+            policy,
+            caller,
+            request: None,
+            has_own_name,
+            history,
+        })
+    }
+
+    /// The work key, if it does not depend on the clock.
+    fn fixed_key(&self) -> Option<Arc<str>> {
+        match (&self.request, &self.work) {
+            (Some(request), _) => Some(request.work_key.clone()),
+            (None, Some(WorkQuery { key: Key::Named(key), .. })) => Some(key.clone()),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn state_key(&self) -> StateKey {
+        match (&self.request, &self.policy.schedule) {
+            (Some(request), _) => request.state_key(),
+            (None, Some(_)) => StateKey { unit: SCHEDULE.into(), ..self.unit_key() },
+            (None, None) => self.unit_key(),
+        }
+    }
+
+    fn unit_key(&self) -> StateKey {
+        let unit = format!("work/{}", self.fixed_key().unwrap_or_default());
+        StateKey { lease: self.name.clone(), job: self.policy.job.clone(), unit }
+    }
+
+    fn has_backoff(&self) -> bool {
+        self.caller == Caller::Scheduler || self.policy.retry.is_set()
+    }
+
+    fn rules(&self) -> Rules<'_> {
+        let max_attempts = self.policy.retry.max_attempts().map(i64::from);
+        Rules {
+            policy: &self.policy,
+            max_attempts: max_attempts.or(self.request.as_ref().map(|_| REQUEST_ATTEMPTS)),
+            backs_off: self.caller != Caller::Run && self.has_backoff(),
+        }
+    }
+
+    pub(super) fn plan(&self, snapshot: &Snapshot) -> Result<Plan, Error> {
+        match self.policy.schedule.as_ref().filter(|_| self.request.is_none()) {
+            Some(schedule) => plan_schedule(snapshot, self.rules(), schedule)
+                .map_err(|error| error.of_lease(&self.name)),
+            None => Ok(plan_unit(snapshot, self.rules(), &self.fixed_key().unwrap_or_default())),
+        }
+    }
+
+    /// For a job that only needs its history row.
+    pub(super) fn unplanned_attempt(&self) -> Attempt {
+        Attempt {
+            state: self.unit_key(),
+            planned: None,
+            update: Update::default(),
+            work_key: self.fixed_key(),
+            done_key: self.fixed_key(),
+            times: None,
+            request: None,
+            history: self.history,
+            is_refunded: false.into(),
+            is_unwritable: false.into(),
+        }
+    }
+
+    pub(super) fn attempt(
+        &self,
+        snapshot: &Snapshot,
+        update: Update,
+        number: i64,
+        occurrence: Option<(String, Times)>,
+    ) -> Attempt {
+        let planned = Some(Planned {
+            revision: snapshot.state.as_ref().map(|it| it.revision.clone()).unwrap_or_default(),
+            number,
+            max_attempts: self.rules().max_attempts,
+            backoff: if self.has_backoff() {
+                self.policy.retry.delay(number)
+            } else {
+                Duration::ZERO
+            },
+        });
+        let mut attempt =
+            Attempt { state: self.state_key(), planned, update, ..self.unplanned_attempt() };
+        if let Some((key, times)) = occurrence {
+            (attempt.work_key, attempt.times) = (Some(key.into()), Some(times));
+            attempt.done_key = attempt.work_key.clone();
+        }
+        if let Some(request) = &self.request {
+            (attempt.times, attempt.request) = (Some(request.times), Some(request.clone()));
+            if request.is_rerun {
+                attempt.done_key = Some(attempt.state.unit.as_str().into());
+            }
+        }
+        attempt
+    }
+
+    /// The completion record that an acquire checks and a success writes.
+    pub(super) fn query(&self, attempt: Option<&Attempt>) -> Option<WorkQuery> {
+        let Some(Attempt { done_key: Some(key), times: Some([_, at, next]), .. }) = attempt else {
+            return self.work.clone();
+        };
+        let kept = PERIODS_KEPT.max(Duration::from_micros(next.abs_diff(*at)) * 2);
+        Some(WorkQuery { key: Key::Named(key.clone()), kept: Some(kept) })
+    }
+
+    /// `done_key` is the key that the database used.
+    pub(super) fn info(
+        &self,
+        attempt: Option<&Attempt>,
+        number: Option<i64>,
+        done_key: Option<Arc<str>>,
+    ) -> RunInfo {
+        let work_key = self.fixed_key().or(done_key);
+        let period = self.policy.schedule.as_ref().and_then(|schedule| {
+            let [previous, at, next] = attempt.and_then(|it| it.times).or_else(|| {
+                let (at, length) =
+                    schedule.find(work_key.as_ref()?).map(|it| it.at).zip(schedule.interval())?;
+                Some([at - length, at, at + length])
+            })?;
+            Some(schedule.period(previous, at, next))
+        });
+        RunInfo {
+            job: self.policy.job.clone(),
+            work_key,
+            attempt: number.map(|number| number.try_into().unwrap_or(u32::MAX)),
+            period: period.or_else(|| self.policy.fixed_period.clone()),
+            rerun_id: self.request.as_ref().filter(|it| it.is_rerun).map(|it| it.id.clone()),
+        }
+    }
+}

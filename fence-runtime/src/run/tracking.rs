@@ -1,0 +1,211 @@
+//! Reads the state of jobs, plans them, and stores and logs what is skipped.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+use tracing::{error, info, warn};
+
+use super::prepared::{Caller, Prepared};
+use crate::{
+    backend::{
+        Backend, Generations, Migrations,
+        job_state::{self, Change},
+    },
+    error::{Error, ErrorKind},
+    model::lease::LeaseName,
+    plan::{
+        Idle, Plan, Skip, Step, Update,
+        attempt::Attempt,
+        snapshot::{Completion, Snapshot, StateKey},
+    },
+    state::shared::{Shared, database_error},
+};
+
+const TARGET: &str = "fence_runtime::schedule";
+/// How often a plain `every` job checks whether the state table has become usable.
+const PROBE_INTERVAL: Duration = Duration::from_secs(600);
+
+pub(crate) enum Decision {
+    Start(Arc<Attempt>),
+    Wait {
+        until: Option<i64>,
+        why: Idle,
+    },
+    /// The state has just changed, so the job must be planned again.
+    Again,
+}
+
+/// Plans jobs with one query, or up to three after a registration or a skip. `known` is a
+/// completion record that an acquire has reported.
+pub(crate) async fn decide<DB: Backend>(
+    shared: &Shared<DB>,
+    jobs: &[&Prepared],
+    known: &[Completion],
+) -> Result<Vec<(Snapshot, Result<Decision, Error>)>, Error> {
+    let mut snapshots = read(shared, jobs.iter().map(|job| job.state_key()).collect()).await?;
+    let mut plans: Vec<Result<Plan, Error>> = Vec::with_capacity(jobs.len());
+    for (job, snapshot) in jobs.iter().zip(&mut snapshots) {
+        snapshot.completions.extend_from_slice(known);
+        plans.push(job.plan(snapshot));
+    }
+    let unsure: Vec<usize> = (0..jobs.len())
+        .filter(|&at| plans[at].as_ref().is_ok_and(|plan| plan.needs_completions))
+        .collect();
+    if !unsure.is_empty() {
+        let leases: Arc<[LeaseName]> = unsure.iter().map(|&at| jobs[at].name.clone()).collect();
+        let found = shared.ask(NOT_READ, leases, |conn, tables, leases| {
+            Box::pin(job_state::completions::<DB::Protocol>(conn, tables, leases))
+        });
+        for (at, completions) in unsure.into_iter().zip(found.await?) {
+            snapshots[at].completions.extend(completions);
+            plans[at] = jobs[at].plan(&snapshots[at]);
+        }
+    }
+    let (mut decisions, mut changes, mut changed) = (Vec::new(), Vec::new(), Vec::new());
+    for ((job, snapshot), plan) in jobs.iter().zip(snapshots).zip(plans) {
+        let decision = plan.map(|plan| {
+            let (decision, update) = conclude(job, &snapshot, plan);
+            if let Some(update) = update {
+                let revision = snapshot.state.as_ref().map(|state| state.revision.clone());
+                let has_lease = snapshot.lease.is_some();
+                changes.push(Change { key: job.state_key(), revision, has_lease, update });
+                changed.push(decisions.len());
+            }
+            decision
+        });
+        decisions.push((snapshot, decision));
+    }
+    if !changes.is_empty() {
+        let changes: Arc<[Change]> = changes.into();
+        let about = (changes.clone(), shared.holder.clone(), shared.history);
+        let saved = shared.ask(
+            "the job's state could not be stored",
+            about,
+            |conn, tables, (changes, holder, history)| {
+                Box::pin(job_state::save::<DB::Protocol>(conn, tables, changes, holder, *history))
+            },
+        );
+        let saved = saved.await?;
+        for (place, (change, at)) in changes.iter().zip(changed).enumerate() {
+            match saved.contains(&place) {
+                true => log_skips(&change.key, &change.update.skips),
+                false => decisions[at].1 = Ok(Decision::Again),
+            }
+        }
+    }
+    Ok(decisions)
+}
+
+/// The decision, and the update that must be stored now.
+fn conclude(job: &Prepared, snapshot: &Snapshot, plan: Plan) -> (Decision, Option<Update>) {
+    match (plan.step, plan.registration) {
+        // The job may wait long for a free slot, and a batch acquires only existing leases.
+        (Step::Start { .. }, Some(update)) if job.caller == Caller::Scheduler => {
+            (Decision::Again, Some(update))
+        }
+        (Step::Start { attempt, occurrence }, _) => {
+            (Decision::Start(job.attempt(snapshot, plan.update, attempt, occurrence).into()), None)
+        }
+        (Step::Wait { until, why }, _) => {
+            (Decision::Wait { until, why }, plan.is_changed.then_some(plan.update))
+        }
+    }
+}
+
+const NOT_READ: &str = "the job's state could not be read";
+
+pub(crate) async fn read<DB: Backend>(
+    shared: &Shared<DB>,
+    keys: Arc<[StateKey]>,
+) -> Result<Vec<Snapshot>, Error> {
+    let read = shared.ask(NOT_READ, keys, |conn, tables, keys| {
+        Box::pin(job_state::read::<DB::Protocol>(conn, tables, keys))
+    });
+    read.await
+}
+
+pub(super) fn log_skips(StateKey { lease, job, .. }: &StateKey, skips: &[Skip]) {
+    let job = &**job;
+    for group in skips.chunk_by(|a, b| a.why == b.why && a.attempts + b.attempts == 0) {
+        match group {
+            [Skip { key: work_key, attempts: 0, why, .. }] => {
+                warn!(target: TARGET, %lease, job, work_key, "occurrence skipped: {why}");
+            }
+            [Skip { key: work_key, attempts, why, .. }] => {
+                error!(target: TARGET, %lease, job, work_key, attempts, "work given up: {why}");
+            }
+            [Skip { key: first, why, .. }, .., Skip { key: last, .. }] => {
+                warn!(target: TARGET, %lease, job, first, last, "{} occurrences skipped: {why}", group.len());
+            }
+            [] => {}
+        }
+    }
+}
+
+/// Whether runs of this job are planned from its state. Plain `every` also works without it.
+pub(crate) async fn is_planned<DB: Backend>(
+    shared: &Shared<DB>,
+    job: &Prepared,
+) -> Result<bool, Error> {
+    let is_required = job.policy.needs_state;
+    if !is_required && (job.policy.schedule.is_none() || !job.has_own_name) {
+        return Ok(false);
+    }
+    let probed = *shared.state_table.borrow();
+    match probed {
+        Some((true, _)) => return Ok(true),
+        Some((false, at)) if !is_required && at.elapsed() < PROBE_INTERVAL => return Ok(false),
+        _ => {}
+    }
+    let is_usable = match require(shared, shared.tables.state()).await {
+        Ok(()) => true,
+        Err(error) if error.kind() == ErrorKind::Schema && !is_required => {
+            if probed.is_none() {
+                info!(target: TARGET, "`every` cannot detect missed or moved periods: {error}");
+            }
+            false
+        }
+        Err(error) => return Err(error),
+    };
+    shared.state_table.send_replace(Some((is_usable, Instant::now())));
+    Ok(is_usable)
+}
+
+/// Checks that this role can use a table of migration 6.
+pub(crate) async fn require<DB: Backend>(shared: &Shared<DB>, table: String) -> Result<(), Error> {
+    let probed = shared.ask(NOT_READ, table.clone(), |conn, _, table| {
+        Box::pin(job_state::probe::<DB::Protocol>(conn, table))
+    });
+    probed
+        .await
+        .map_err(|error| error.as_sqlx().and_then(|it| explain::<DB>(&table, it)).unwrap_or(error))
+}
+
+/// As [`require`], during `build`.
+pub(crate) async fn verify<DB: Backend>(
+    conn: &mut DB::Connection,
+    table: &str,
+) -> Result<(), Error> {
+    let probed = job_state::probe::<DB::Protocol>(conn, table).await;
+    probed.map_err(|error| {
+        explain::<DB>(table, &error).unwrap_or_else(|| database_error::<DB>(NOT_READ, error))
+    })
+}
+
+fn explain<DB: Backend>(table: &str, error: &sqlx::Error) -> Option<Error> {
+    let message = if DB::Protocol::is_missing_table(error) {
+        format!(
+            "schedules, retries and history need the table {table} from migration 6: build with \
+             `.migrate()`, or apply the SQL from `fence_runtime::migrate::steps`"
+        )
+    } else if DB::Protocol::is_denied(error) {
+        // MySQL also reports this for a table that does not exist.
+        format!(
+            "this role may not use a table from migration 6: run `GRANT SELECT, INSERT, UPDATE, \
+             DELETE ON {table} TO …`"
+        )
+    } else {
+        return None;
+    };
+    Some(Error::new(ErrorKind::Schema, message))
+}

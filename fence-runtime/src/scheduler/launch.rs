@@ -1,0 +1,242 @@
+//! Plans due jobs in batches, and acquires as many as there are free slots.
+
+use std::{iter::from_fn, sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+use tracing::info;
+
+use super::{
+    TARGET,
+    agenda::{JobId, NEW},
+    event_loop::{Event, EventLoop},
+    source::Body,
+};
+use crate::{
+    backend::Backend,
+    error::Error,
+    keeper::Holding,
+    plan::{attempt::Attempt, snapshot::Snapshot},
+    run::{
+        CountedRun,
+        acquire::acquire,
+        batch::{Startable, acquire_batch},
+        error::RunError,
+        prepared::Prepared,
+        tracking::{Decision, decide},
+    },
+    state::shared::{Shared, is_contention, is_lost_answer},
+};
+
+/// The most jobs in one query.
+const BATCH: usize = 64;
+/// How long a plan may wait for a slot.
+const PLAN_LIFETIME: Duration = Duration::from_secs(1);
+/// After this many misses a job is acquired alone, which finds out why.
+const BATCH_MISSES: u8 = 3;
+
+pub(super) type Decisions = Vec<(Snapshot, Result<Decision, Error>)>;
+
+pub(super) struct Candidate<'a> {
+    id: JobId,
+    due: i64,
+    job: Prepared,
+    body: Body<'a>,
+}
+
+/// A planned job that waits for a slot.
+pub(super) struct Ready<'a> {
+    candidate: Candidate<'a>,
+    attempt: Arc<Attempt>,
+    /// The lease's token, if a batch can acquire it.
+    token: Option<i64>,
+    planned: Instant,
+}
+
+impl<'a, DB: Backend> EventLoop<'a, DB> {
+    /// Starts to plan the jobs that are due. Returns when to call it again, if no event will.
+    pub(super) fn plan(&mut self) -> Option<Instant> {
+        if self.is_planning {
+            return None;
+        }
+        let (now, has_room) =
+            (self.now(), self.ready.len() < self.concurrency.saturating_mul(2).min(BATCH));
+        let taken: Vec<_> =
+            from_fn(|| self.agenda.take(if has_room { now } else { NEW })).take(BATCH).collect();
+        let mut candidates = Vec::with_capacity(taken.len());
+        for (id, due, factory) in taken {
+            let due = if due == NEW { now } else { due };
+            match factory.make(&self.shared) {
+                Ok((job, body)) => candidates.push(Candidate { id, due, job, body }),
+                Err(error) => self.reject(id, &error),
+            }
+        }
+        if candidates.is_empty() {
+            let due = self.agenda.first_due().filter(|due| has_room || *due == NEW)?;
+            let delay = due.saturating_sub(now).clamp(0, u32::MAX.into());
+            return Some(Instant::now() + Duration::from_micros(delay.unsigned_abs()));
+        }
+        self.is_planning = true;
+        let shared = self.shared.clone();
+        self.queries.push(Box::pin(async move {
+            let jobs: Vec<&Prepared> = candidates.iter().map(|candidate| &candidate.job).collect();
+            let decisions = decide_apart(&shared, &jobs).await;
+            Event::Planned(candidates, decisions)
+        }));
+        None
+    }
+
+    pub(super) fn planned(
+        &mut self,
+        candidates: Vec<Candidate<'a>>,
+        decisions: Result<Decisions, Error>,
+    ) {
+        self.is_planning = false;
+        let decisions = match decisions {
+            Ok(decisions) => decisions,
+            Err(error) => {
+                self.go_offline(&error);
+                return candidates.into_iter().for_each(|it| self.agenda.set_due(it.id, NEW));
+            }
+        };
+        for (candidate, (snapshot, decision)) in candidates.into_iter().zip(decisions) {
+            match decision {
+                Ok(Decision::Start(attempt)) => self.enqueue(candidate, attempt, snapshot),
+                Ok(Decision::Wait { until, .. }) => {
+                    let until = until.unwrap_or(i64::MAX);
+                    // If the estimate were ahead, the job would be planned in a tight loop.
+                    if until <= self.now() {
+                        self.set_clock(snapshot.now, Instant::now());
+                    }
+                    self.agenda.rest(candidate.id, until);
+                }
+                Ok(Decision::Again) => self.retry(candidate),
+                Err(error) => self.reject(candidate.id, &error),
+            }
+        }
+    }
+
+    fn retry(&mut self, Candidate { id, due, .. }: Candidate<'a>) {
+        match self.agenda.miss(&id) <= BATCH_MISSES {
+            true => self.agenda.set_due(id, due),
+            false => self.postpone(id),
+        }
+    }
+
+    fn enqueue(&mut self, candidate: Candidate<'a>, attempt: Arc<Attempt>, snapshot: Snapshot) {
+        let (Candidate { id, job, .. }, lease) = (&candidate, snapshot.lease.unwrap_or_default());
+        let (misses, has_generation) = (self.agenda.misses(id), job.settings.generation.is_some());
+        if lease.is_paused && misses == 0 {
+            info!(target: TARGET, lease = %id.0, job = &*id.1, "not started: the lease is paused");
+        }
+        if lease.is_paused || (lease.until > snapshot.now && !has_generation) {
+            return self.postpone(candidate.id);
+        }
+        if self.ready.len() >= 2 * BATCH {
+            return self.agenda.set_due(candidate.id, candidate.due);
+        }
+        let is_plain = lease.is_released
+            && !has_generation
+            && misses < BATCH_MISSES
+            && lease.token >= self.shared.seen.highest_token(&job.name);
+        let token = is_plain.then_some(lease.token);
+        self.ready.push_back(Ready { candidate, attempt, token, planned: Instant::now() });
+    }
+
+    /// Starts planned jobs in the free slots.
+    pub(super) fn launch(&mut self) {
+        let (mut candidates, mut batch) = (Vec::new(), Vec::<Startable>::new());
+        while !self.is_acquiring
+            && self.free_slots > 0
+            && batch.len() < BATCH
+            && let Some(Ready { candidate, attempt, token, planned }) = self.ready.pop_front()
+        {
+            if planned.elapsed() > PLAN_LIFETIME
+                || self.agenda.factory(&candidate.id).is_none()
+                || batch.iter().any(|other| other.job.name == candidate.job.name)
+            {
+                self.agenda.set_due(candidate.id, candidate.due);
+                continue;
+            }
+            self.free_slots -= 1;
+            self.agenda.started(&candidate.id);
+            match token {
+                Some(token) => {
+                    batch.push(Startable { job: candidate.job.clone(), attempt, token });
+                    candidates.push(candidate);
+                }
+                None => self.runs.push(Box::pin(run(self.shared.clone(), candidate, None))),
+            }
+        }
+        if !batch.is_empty() {
+            self.is_acquiring = true;
+            let shared = self.shared.clone();
+            self.runs.push(Box::pin(async move {
+                Event::Acquired(candidates, acquire_batch(&shared, batch.into()).await)
+            }));
+        }
+    }
+
+    pub(super) fn acquired(
+        &mut self,
+        candidates: Vec<Candidate<'a>>,
+        held: Result<Vec<Option<Holding>>, Error>,
+    ) {
+        self.is_acquiring = false;
+        let mut held =
+            held.inspect_err(|error| self.go_offline(error)).unwrap_or_default().into_iter();
+        for candidate in candidates {
+            match held.next().flatten().filter(|_| !self.shared.stopping.has_begun()) {
+                Some(holding) => {
+                    self.runs.push(Box::pin(run(self.shared.clone(), candidate, Some(holding))))
+                }
+                None => {
+                    self.free_slots += 1;
+                    self.retry(candidate);
+                }
+            }
+        }
+    }
+}
+
+/// If the server rejects a batch, plans its jobs one by one: the cause may be one job's name.
+async fn decide_apart<DB: Backend>(
+    shared: &Shared<DB>,
+    jobs: &[&Prepared],
+) -> Result<Decisions, Error> {
+    let is_rejection = |error: &Error| {
+        matches!(error.as_sqlx(), Some(sqlx::Error::Database(_)))
+            && !is_contention::<DB>(error)
+            && !is_lost_answer::<DB>(error)
+    };
+    match decide(shared, jobs, &[]).await {
+        Err(error) if is_rejection(&error) => {}
+        decisions => return decisions,
+    }
+    let mut decisions = Vec::with_capacity(jobs.len());
+    for job in jobs {
+        match decide(shared, &[job], &[]).await {
+            Err(error) if is_rejection(&error) => decisions.push((Snapshot::default(), Err(error))),
+            decision => decisions.extend(decision?),
+        }
+    }
+    Ok(decisions)
+}
+
+async fn run<'a, DB: Backend>(
+    shared: Arc<Shared<DB>>,
+    Candidate { id, job, body, .. }: Candidate<'a>,
+    holding: Option<Holding>,
+) -> Event<'a, DB> {
+    let _counted = CountedRun::new(shared.clone());
+    let holding = match holding {
+        Some(holding) => holding,
+        None => match Box::pin(acquire(&shared, &job)).await {
+            Ok(holding) => holding,
+            Err(RunError::Fence(error)) => return Event::NotStarted(id, Some(error)),
+            Err(_) => return Event::NotStarted(id, None),
+        },
+    };
+    let next_at = holding.term().id.attempt.as_ref().and_then(|attempt| attempt.update.next_at);
+    let has_succeeded = body(holding).await;
+    Event::Ran(id, next_at.filter(|_| has_succeeded))
+}

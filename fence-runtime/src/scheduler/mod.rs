@@ -1,0 +1,123 @@
+//! Runs many scheduled jobs from one task, without a leader or a queue.
+
+use std::{
+    convert::Infallible,
+    fmt,
+    future::{Future, ready},
+    sync::Arc,
+    time::Duration,
+};
+
+use self::source::Source;
+use crate::{backend::Backend, fence::Fence, job::FencedJob, state::shared::Shared};
+
+mod agenda;
+mod event_loop;
+mod launch;
+mod requests;
+mod source;
+
+const TARGET: &str = "fence_runtime::scheduler";
+const SHORTEST_INTERVAL: Duration = Duration::from_millis(1);
+const LONGEST_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
+impl<DB: Backend> Fence<DB> {
+    /// Starts to build a scheduler for jobs with `cron` or `every`. Run the same one on every
+    /// replica. See [Schedules](crate::manual::schedules).
+    pub fn scheduler<'a>(&self) -> Scheduler<'a, DB> {
+        Scheduler {
+            shared: self.shared.clone(),
+            sources: Vec::new(),
+            concurrency: 4,
+            poll_interval: Duration::from_secs(1),
+            reload_interval: Duration::from_secs(60),
+        }
+    }
+}
+
+/// Runs jobs when they are due by the database's clock, retries them with a backoff that all
+/// replicas share, and carries out triggers and reruns. See [Schedules](crate::manual::schedules).
+#[must_use = "call `run().await`"]
+pub struct Scheduler<'a, DB: Backend> {
+    shared: Arc<Shared<DB>>,
+    sources: Vec<Source<'a, DB>>,
+    concurrency: usize,
+    poll_interval: Duration,
+    reload_interval: Duration,
+}
+
+impl<'a, DB: Backend> Scheduler<'a, DB> {
+    /// Adds a job. `job` is also called to read the job's settings, so it must be cheap and have no
+    /// side effects. A changed schedule is noticed at the next [reload](Self::reload_interval).
+    pub fn job<J>(self, job: impl Fn() -> J + Send + Sync + 'a) -> Self
+    where
+        J: FencedJob<Db = DB> + 'a,
+    {
+        self.each(|| ready(Ok::<_, Infallible>([()])), move |()| job())
+    }
+
+    /// Adds a job for each item of a list, such as a tenant. Each item needs its own lease.
+    ///
+    /// The list is [reloaded](Self::reload_interval). If that fails, panics or takes more than a
+    /// minute, the error is logged and the previous list stays in use. A running job finishes even
+    /// if its item has left the list.
+    pub fn each<T, I, E, F, J>(
+        mut self,
+        list: impl FnMut() -> F + Send + 'a,
+        job: impl Fn(T) -> J + Send + Sync + 'a,
+    ) -> Self
+    where
+        F: Future<Output = Result<I, E>> + Send + 'a,
+        I: IntoIterator<Item = T>,
+        E: fmt::Display,
+        T: Clone + Send + Sync + 'a,
+        J: FencedJob<Db = DB> + 'a,
+    {
+        self.sources.push(source::erase(list, job));
+        self
+    }
+
+    /// How many jobs this replica runs at once, at least 1. Default: 4.
+    ///
+    /// Raise [`fenced_connections`](crate::FenceBuilder::fenced_connections) with it, or jobs wait
+    /// for each other's transactions.
+    pub fn concurrency(mut self, jobs: usize) -> Self {
+        self.concurrency = jobs.max(1);
+        self
+    }
+
+    /// How often the scheduler reads the database's clock and looks for triggers and reruns: 1 ms
+    /// to a day. Default: 1 s. Occurrences start on time whatever this is.
+    ///
+    /// A due job whose lease is held or paused is checked again after one to ten intervals.
+    pub fn poll_interval(mut self, interval: Duration) -> Self {
+        self.poll_interval = interval.clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL);
+        self
+    }
+
+    /// How often the lists of [`each`](Self::each) are reloaded: 1 ms to a day. Default: 60 s.
+    pub fn reload_interval(mut self, interval: Duration) -> Self {
+        self.reload_interval = interval.clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL);
+        self
+    }
+
+    /// Runs until [`shutdown`](Fence::shutdown) has begun and the running jobs have ended.
+    ///
+    /// Nothing else ends it. Runs are logged as under [`repeat`](Fence::repeat). An invalid job, an
+    /// outage or a missing migration is logged as an error and retried.
+    ///
+    /// All jobs run on the task that awaits this future, which lets them borrow. Move long
+    /// computations to `spawn_blocking`, or they delay the other jobs.
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels the running jobs, as for [`Fence::run`].
+    pub fn run(self) -> impl Future<Output = ()> + Send + use<'a, DB> {
+        Box::pin(event_loop::run(self))
+    }
+}
+
+impl<DB: Backend> fmt::Debug for Scheduler<'_, DB> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Scheduler").field("concurrency", &self.concurrency).finish_non_exhaustive()
+    }
+}

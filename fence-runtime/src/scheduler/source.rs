@@ -1,0 +1,157 @@
+//! Calls the user's lists and job constructors, erases their types, and contains their panics.
+
+use std::{
+    fmt,
+    future::Future,
+    hash::{DefaultHasher, Hash, Hasher},
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{FutureExt, future::BoxFuture};
+use tokio::{task::coop::consume_budget, time::timeout};
+
+use super::agenda::JobId;
+use crate::{
+    backend::Backend,
+    error::{Error, ErrorKind},
+    fence::run_log::{Known, log},
+    job::FencedJob,
+    keeper::Holding,
+    limits::LONGEST_NOTE,
+    model::lease::Lease,
+    run::{
+        execute, message_of,
+        prepared::{Caller, Prepared},
+    },
+    state::shared::Shared,
+    text::excerpt,
+};
+
+const LIST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Loads a list of jobs.
+pub(super) type Source<'a, DB> =
+    Box<dyn FnMut() -> BoxFuture<'a, Result<Vec<Factory<'a, DB>>, String>> + Send + 'a>;
+pub(super) type Factory<'a, DB> = Arc<dyn MakeJob<'a, DB> + 'a>;
+/// Runs a job under its lease, logs the result, and returns whether it succeeded.
+pub(super) type Body<'a> = Box<dyn FnOnce(Holding) -> BoxFuture<'a, bool> + Send + 'a>;
+
+/// An item of a list, with the function that makes its job.
+pub(super) trait MakeJob<'a, DB: Backend>: Send + Sync {
+    /// The job's identity, and a hash of the settings that decide when it is due.
+    fn identify(&self) -> Result<(JobId, u64), Error>;
+    fn make(&self, shared: &Arc<Shared<DB>>) -> Result<(Prepared, Body<'a>), Error>;
+}
+
+pub(super) struct Listed<'a, DB: Backend> {
+    pub(super) id: JobId,
+    pub(super) settings: u64,
+    pub(super) factory: Factory<'a, DB>,
+}
+
+pub(super) type List<'a, DB> = Vec<Result<Listed<'a, DB>, Error>>;
+
+pub(super) fn erase<'a, T, I, E, F, J>(
+    mut list: impl FnMut() -> F + Send + 'a,
+    job: impl Fn(T) -> J + Send + Sync + 'a,
+) -> Source<'a, J::Db>
+where
+    F: Future<Output = Result<I, E>> + Send + 'a,
+    I: IntoIterator<Item = T>,
+    E: fmt::Display,
+    T: Clone + Send + Sync + 'a,
+    J: FencedJob + 'a,
+{
+    let job = Arc::new(job);
+    Box::new(move || {
+        let job = job.clone();
+        Box::pin(list().map(move |items| {
+            let items = items.map_err(|error| excerpt(format_args!("{error:#}"), LONGEST_NOTE))?;
+            Ok(items.into_iter().map(|item| Arc::new((item, job.clone())) as _).collect())
+        }))
+    })
+}
+
+pub(super) async fn load<'a, DB: Backend>(
+    source: &mut Source<'a, DB>,
+) -> Result<List<'a, DB>, String> {
+    let loading = AssertUnwindSafe(async { source().await }).catch_unwind();
+    let factories = match timeout(LIST_TIMEOUT, loading).await {
+        Ok(Ok(factories)) => factories?,
+        Ok(Err(panic)) => {
+            return Err(format!("it panicked: {}", excerpt(message_of(&panic), LONGEST_NOTE)));
+        }
+        Err(_) => return Err(format!("it timed out after {LIST_TIMEOUT:?}")),
+    };
+    let mut list = Vec::with_capacity(factories.len());
+    for factory in factories {
+        list.push(factory.identify().map(|(id, settings)| Listed { id, settings, factory }));
+        consume_budget().await;
+    }
+    Ok(list)
+}
+
+impl<'a, T, F, J> MakeJob<'a, J::Db> for (T, Arc<F>)
+where
+    T: Clone + Send + Sync,
+    F: Fn(T) -> J + Send + Sync,
+    J: FencedJob + 'a,
+{
+    fn identify(&self) -> Result<(JobId, u64), Error> {
+        contained(|| {
+            let job = self.1(self.0.clone());
+            let lease = job.lease().lease_name()?;
+            let policy = job.work().policy(job.name()).map_err(|error| error.of_lease(&lease))?;
+            let Some(schedule) = &policy.schedule else {
+                return Err(unscheduled(&policy.job).of_lease(&lease));
+            };
+            let mut settings = DefaultHasher::new();
+            (schedule.text(), policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
+            Ok((Arc::new((lease, policy.job)), settings.finish()))
+        })
+    }
+
+    fn make(&self, shared: &Arc<Shared<J::Db>>) -> Result<(Prepared, Body<'a>), Error> {
+        contained(|| {
+            let (job, shared) = (self.1(self.0.clone()), shared.clone());
+            let lease = job.lease();
+            let mut prepared = Prepared::new(&shared, &job, &lease, Caller::Scheduler)?;
+            if prepared.policy.schedule.is_none() {
+                return Err(unscheduled(&prepared.policy.job).of_lease(&prepared.name));
+            }
+            // The scheduler tries again by itself, without using up a slot.
+            prepared.settings.wait = Duration::ZERO;
+            let body: Body<'a> = Box::new(move |holding| {
+                let term = holding.term().clone();
+                let run = async move {
+                    let ended = execute(&shared, job, lease, holding).await;
+                    let known =
+                        Known { is_stopping: shared.stopping.has_begun(), is_still_paused: false };
+                    log(term.job, Some(&term.id.name), &ended, known);
+                    matches!(ended, Ok(Ok(_)))
+                };
+                // The destructors of the job and of its result can panic too.
+                Box::pin(AssertUnwindSafe(run).catch_unwind().map(|ended| ended.unwrap_or(false)))
+            });
+            Ok((prepared, body))
+        })
+    }
+}
+
+fn unscheduled(job: &str) -> Error {
+    let message =
+        format!("the job `{job}` has no schedule: give it `cron` or `every`, or use `repeat`");
+    Error::new(ErrorKind::Config, message)
+}
+
+fn contained<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+    catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|panic| {
+        let cause = excerpt(message_of(&panic), LONGEST_NOTE);
+        Err(Error::new(
+            ErrorKind::Config,
+            format!("the function that makes the job panicked: {cause}"),
+        ))
+    })
+}
