@@ -146,9 +146,11 @@ impl Planner<'_> {
     fn open_due(&mut self) -> Vec<Occurrence> {
         let (schedule, horizon) = (self.schedule, self.upcoming.unwrap_or(i64::MAX));
         let former = self.checkpoint.former_run(schedule, horizon).cloned();
-        let settled = schedule.find(&self.checkpoint.settled_key).map(|it| it.at);
-        let floor = settled.max(former.as_ref().map(|it| it.at)).unwrap_or(0);
-        let floor = floor.max(self.checkpoint.settled_at);
+        if let Some(former) = &former {
+            self.checkpoint.settle(former.at, "");
+        }
+        let settled = schedule.find(&self.checkpoint.settled_key).map_or(0, |it| it.at);
+        let floor = settled.max(self.checkpoint.settled_at);
 
         let backwards = successors(self.latest.clone(), |it| schedule.latest(it.at - 1));
         let mut due = backwards.take_while(|it| it.at > floor).fuse();
@@ -204,7 +206,7 @@ impl Planner<'_> {
         }
         let mut why = MISSED;
         if self.checkpoint.start_after_edit(&entry).is_some() {
-            why = "the schedule changed, and the period of the next run includes this occurrence";
+            why = REPLACED;
             entry.previous = entry.at;
         }
         self.skips.push(skip(&entry, 0, why));
@@ -273,14 +275,16 @@ impl Planner<'_> {
             self.checkpoint.settle(*at, key);
         }
         let Checkpoint { entries, settled_at, early, .. } = &mut self.checkpoint;
+        let known = entries.clone();
         for entry in entries.iter_mut().filter(|it| it.status == Status::Open) {
             if entry.at > *settled_at {
                 continue;
             }
             entry.status = Status::GivenUp;
             self.skips.push(match entry.attempts {
-                _ if entry.schedule != self.schedule.text() => {
-                    skip(entry, 0, "the schedule changed before it succeeded")
+                _ if known.iter().any(|other| other.replaces(entry)) => {
+                    (entry.status, entry.previous) = (Status::Moved, entry.at);
+                    skip(entry, 0, REPLACED)
                 }
                 0 => skip(entry, 0, MISSED),
                 attempts => skip(entry, attempts, "it was still failing when a later one was due"),
@@ -371,6 +375,7 @@ impl Planner<'_> {
     }
 }
 
+const REPLACED: &str = "the schedule changed, and another run's period includes this occurrence";
 const MISSED: &str = "not started before a later one was due";
 
 fn complete(entry: &mut Entry, completion: &Completion) {

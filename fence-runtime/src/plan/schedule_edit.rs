@@ -36,6 +36,13 @@ impl Checkpoint {
 }
 
 impl Entry {
+    /// Whether this occurrence has taken over the period of an unfinished one of another schedule.
+    pub(super) fn replaces(&self, unfinished: &Entry) -> bool {
+        self.schedule != unfinished.schedule
+            && self.status != Status::Moved
+            && (self.previous..self.at).contains(&unfinished.previous)
+    }
+
     /// Whether `occurrence` is within half a period of this one, by the shorter of their periods.
     pub(super) fn covers(&self, occurrence: &Entry) -> bool {
         let Entry { previous, at, next, .. } = *occurrence;
