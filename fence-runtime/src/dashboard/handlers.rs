@@ -93,7 +93,8 @@ impl Dashboard {
         Ok(match (lease, link.action) {
             (Some(lease), Some(action)) => {
                 self.require_actions()?;
-                pages::confirm::page(view, action, &self.report(&lease).await?)
+                let report = self.report(&lease).await?;
+                pages::confirm::page(view, action, &report, self.success(&lease, link).await?)
             }
             (Some(lease), None) => {
                 let report = self.report(&lease).await?;
@@ -128,6 +129,14 @@ impl Dashboard {
         })
     }
 
+    /// When the latest recorded run that completed the link's occurrence started.
+    async fn success(&self, lease: &LeaseName, link: &Link) -> Result<Option<SystemTime>, Error> {
+        let (Some(job), Some(key)) = (&link.job, &link.key) else { return Ok(None) };
+        let runs = HistoryQuery::new().lease(lease).job(job).work_key(key);
+        let query = runs.outcomes(&[HistoryOutcome::Succeeded]).limit(1);
+        Ok(self.source.history(&query).await?.entries.first().map(|run| run.started_at))
+    }
+
     /// The inner error is a missing table or privilege, which leaves the rest of a page valid.
     async fn history(
         &self,
@@ -137,7 +146,7 @@ impl Dashboard {
         if link.history == Some(Entries::Failures) {
             query = query.outcomes(HistoryOutcome::FAILURES);
         }
-        if let Some(day) = link.day.as_deref().filter(|day| !day.is_empty()) {
+        if let Some(day) = link.day() {
             let start = start_of(day)?;
             query = query.since(start).until(start + DAY);
         }

@@ -58,6 +58,11 @@ impl Link {
         Self { lease: Some(name.to_owned()), ..Self::default() }
     }
 
+    /// A cleared date field submits an empty text.
+    pub(super) fn day(&self) -> Option<&str> {
+        self.day.as_deref().filter(|day| !day.is_empty())
+    }
+
     /// The first page with the same filters.
     pub(super) fn first_page(&self) -> Self {
         Self { after: None, done: None, ..self.clone() }

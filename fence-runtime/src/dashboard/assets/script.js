@@ -41,8 +41,9 @@ function show(page) {
     patch(document.getElementById(id), page.getElementById(id));
   }
   document.title = page.title;
-  // A row that moves loses the focus.
-  if (document.activeElement !== focused) focused.focus({ preventScroll: true });
+  // An element that moves loses the focus.
+  if (document.activeElement === focused) return;
+  (document.getElementById(focused.id) ?? focused).focus({ preventScroll: true });
 }
 
 // The style sheet turns the page grey while this message is visible.

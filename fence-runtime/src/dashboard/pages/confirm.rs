@@ -1,15 +1,26 @@
 //! The form that explains an action and takes its reason.
 
+use std::time::SystemTime;
+
 use maud::html;
 
-use super::{Page, Refresh, View, format::name, widgets::action_label};
+use super::{
+    Page, Refresh, View,
+    format::{name, utc},
+    widgets::action_label,
+};
 use crate::{
     admin::LeaseReport,
     dashboard::link::{Action, Link},
     limits::LONGEST_NOTE,
 };
 
-pub(crate) fn page(view: View<'_>, action: Action, report: &LeaseReport) -> Page {
+pub(crate) fn page(
+    view: View<'_>,
+    action: Action,
+    report: &LeaseReport,
+    succeeded: Option<SystemTime>,
+) -> Page {
     let (question, effect) = describe(action);
     let (link, lease) = (view.link, report.lease.as_ref());
     let revoked = lease.filter(|_| action == Action::Revoke);
@@ -31,6 +42,11 @@ pub(crate) fn page(view: View<'_>, action: Action, report: &LeaseReport) -> Page
                 }
             }
             p.callout.(if is_risky { "warn" } else { "plain" }) { (effect) }
+            @if let Some(time) = succeeded {
+                p.callout.bad {
+                    b { "It has already succeeded" } " on " (utc(time, "%a %-d %b at %H:%M UTC."))
+                }
+            }
             @if is_request && lease.is_some_and(|lease| lease.paused.is_some()) {
                 p.callout.held { "The lease is paused, so the run waits until it is resumed." }
             }

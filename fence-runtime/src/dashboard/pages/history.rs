@@ -28,13 +28,14 @@ pub(super) fn section(
     report: Option<&LeaseReport>,
     runs: &[Run<'_>],
 ) -> Markup {
+    let is_filtered = view.link.history == Some(Entries::Failures) || view.link.day().is_some();
     html! {
         section.card #history {
             header.row { h2 { "Runs and actions" } (filters(view.link)) }
             @match history {
                 Err(error) => { (empty("The history is not available", html! { (error) })) }
                 Ok(page) if page.entries.is_empty() => {
-                    (empty("No entries", html! {
+                    (empty(if is_filtered { "No entries match" } else { "No entries" }, html! {
                         "Runs are recorded only by a fence that is built with "
                         code { ".history(retention)" } "."
                     }))
@@ -121,7 +122,7 @@ fn row(
                     (length(entry, now).map_or_else(|| "unknown".into(), duration))
                 }
             }
-            td data-label="By" {
+            td.wide data-label="By" {
                 (entry.holder)
                 @if let Some(token) = entry.fence_token { small { "token " (token) } }
             }

@@ -87,7 +87,9 @@ fn facts(report: &LeaseReport) -> Markup {
                 }
             }
             @if let Some(failure) = last_failure(report).filter(|_| !has_job_error) {
-                p.callout.bad { (failure) }
+                p.callout.(if report.health < Health::Paused { "bad" } else { "plain" }) {
+                    (failure)
+                }
             }
         }
     }

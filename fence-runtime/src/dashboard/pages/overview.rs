@@ -88,6 +88,8 @@ fn filter(current: &Link, health: Option<Health>, number: u64) -> Markup {
 fn row(view: View<'_>, report: &LeaseReport, no_run: &str) -> Markup {
     let (link, lease) = (Link::lease(&report.name), report.lease.as_ref());
     let held = lease.filter(|lease| lease.remaining.is_some());
+    let paused = lease.and_then(|lease| lease.paused.as_ref());
+    let next = report.jobs.iter().filter_map(next_run).min();
     let worst = report.jobs.iter().min_by_key(|job| job.health);
     let problem = worst.and_then(job_problem).or_else(|| last_failure(report));
     let tone = if report.health < Health::Paused { health_style(report.health).0 } else { "plain" };
@@ -100,14 +102,12 @@ fn row(view: View<'_>, report: &LeaseReport, no_run: &str) -> Markup {
                     small { (name(&job.job)) " · " (job.schedule.as_deref().unwrap_or_default()) }
                 }
                 @if let Some(problem) = problem { p.note.short.(tone) { (problem) } }
-                @if let Some(reason) = lease.and_then(|lease| lease.paused.as_ref()) {
-                    p.note.short.held { "Paused: " (reason) }
-                }
+                @if let Some(reason) = paused { p.note.short.held { "Paused: " (reason) } }
                 @if let Some(progress) = held.and_then(|lease| lease.progress.as_ref()) {
                     p.note.short.busy { (progress) }
                 }
             }
-            td data-label="Holder" {
+            td.wide data-label="Holder" {
                 @if let Some(lease) = lease.filter(|lease| !lease.holder.is_empty()) {
                     .short.muted[held.is_none()] { (lease.holder) }
                     small { "token " (lease.fence_token) @if held.is_none() { ", ended" } }
@@ -119,7 +119,8 @@ fn row(view: View<'_>, report: &LeaseReport, no_run: &str) -> Markup {
                 (moment(lease.and_then(|lease| lease.succeeded_at), report.now, "never"))
             }
             td data-label="Next run" {
-                (moment(report.jobs.iter().filter_map(next_run).min(), report.now, no_run))
+                @if paused.is_some() { span.muted { "paused" } }
+                @else { (moment(next, report.now, no_run)) }
             }
             td.action { (likely_action(view, report).unwrap_or_default()) }
         }
@@ -131,6 +132,10 @@ fn likely_action(view: View<'_>, report: &LeaseReport) -> Option<Markup> {
         return Some(view.button(Action::Resume, &report.name, None, None));
     }
     let job = report.jobs.iter().filter(|job| is_scheduled(job)).min_by_key(|job| job.health)?;
+    // Unlike a rerun, a trigger does not repeat the work if the retry succeeds first.
+    if job.next_retry.is_some() && job.given_up.is_none() {
+        return Some(view.button(Action::Trigger, &report.name, Some(&job.job), None));
+    }
     // An overdue job's latest key is that of the occurrence before the missing one.
     let key = job.given_up.as_deref().or(job.work_key.as_deref());
     let key = key.filter(|_| !job.running && job.health != Health::Overdue)?;

@@ -83,7 +83,7 @@ fn chip(Run { token, entry, .. }: &Run<'_>) -> Markup {
     let (tone, symbol) = outcome_style(entry.outcome);
     let summary = format!("Token {token}: {}", entry.outcome);
     html! {
-        a.run.(tone) href={ "#run-" (token) } aria-label=(summary)
+        a.run.(tone) id={ "token-" (token) } href={ "#run-" (token) } aria-label=(summary)
             title=(entry.detail.as_ref().unwrap_or(&summary)) { (token) " " (symbol) }
     }
 }

@@ -116,7 +116,7 @@ pub(super) fn job_problem(job: &JobStatus) -> Option<String> {
     let limit = job.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
     match (&job.last_error, &job.given_up) {
         _ if job.retired => None,
-        (Some(outcome), _) if job.attempts > 0 => {
+        (Some(outcome), _) if job.attempts > 0 && outcome != "retired" => {
             Some(format!("Attempt {}{limit} {}", job.attempts, explain(outcome)))
         }
         (_, Some(key)) => Some(format!("Gave up on {}", name(key))),
@@ -126,10 +126,10 @@ pub(super) fn job_problem(job: &JobStatus) -> Option<String> {
     }
 }
 
-/// How the lease's latest run ended, unless it succeeded.
+/// How the lease's latest run ended, unless it succeeded or was dismissed.
 pub(super) fn last_failure(report: &LeaseReport) -> Option<String> {
-    let outcome = report.lease.as_ref()?.outcome.as_deref().filter(|it| *it != SUCCEEDED)?;
-    Some(format!("Last run {}", explain(outcome)))
+    let outcome = report.lease.as_ref()?.outcome.as_deref()?;
+    (!matches!(outcome, SUCCEEDED | "retired")).then(|| format!("Last run {}", explain(outcome)))
 }
 
 fn explain(outcome: &str) -> &str {
