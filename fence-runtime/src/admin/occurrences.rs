@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, iter::successors};
 
 use super::actions::list;
 use crate::{
-    backend::admin::requests::Times,
     model::schedule::{Occurrence, Schedule},
+    plan::Times,
     text::quoted,
 };
 

@@ -15,12 +15,16 @@ use crate::{
         Backend,
         admin::{
             actions::Action,
-            requests::{self, RequestRow, ScheduleRow, Times},
+            requests::{self, RequestRow, ScheduleRow},
         },
         run_outcome::SUCCEEDED,
     },
     error::Error,
     model::{lease::LeaseName, schedule::Schedule},
+    plan::{
+        Times, period_of,
+        snapshot::{Snapshot, State},
+    },
 };
 
 /// The job that a request is for.
@@ -148,7 +152,12 @@ impl<DB: Backend> Admin<DB> {
 
 impl Target<'_> {
     fn was_attempted(&self, key: &str) -> bool {
-        [&self.row.work_key, &self.row.given_up].into_iter().flatten().any(|known| known == key)
+        let state = State { checkpoint: self.row.checkpoint.clone(), ..State::default() };
+        period_of(&Snapshot { state: Some(state), ..Snapshot::default() }, key).is_some()
+            || [&self.row.work_key, &self.row.given_up]
+                .into_iter()
+                .flatten()
+                .any(|known| known == key)
     }
 
     /// The scheduler may still start this occurrence by itself.

@@ -5,15 +5,15 @@ use super::{
     actions::{Action, scope},
     columns, invalid, keys, starts_with,
 };
-use crate::model::{lease::LeaseName, status_names::RequestKind};
+use crate::{
+    model::{lease::LeaseName, status_names::RequestKind},
+    plan::Times,
+};
 
 /// How many pending requests are listed for a job.
 const LISTED: usize = 100;
 const COLUMNS: &str =
     "id lease_name job kind work_key previous_at due_at next_at reason requested_at";
-
-/// The previous, this and the next occurrence.
-pub(crate) type Times = [i64; 3];
 
 pub(crate) struct RequestRow {
     pub(crate) id: String,
@@ -97,6 +97,7 @@ pub(crate) fn store<P: AdminSql>(
 pub(crate) struct ScheduleRow {
     pub(crate) job: String,
     pub(crate) schedule: String,
+    pub(crate) checkpoint: Option<String>,
     pub(crate) is_retired: bool,
     pub(crate) settled_at: Option<i64>,
     pub(crate) work_key: Option<String>,
@@ -108,7 +109,10 @@ pub(crate) struct ScheduleRow {
 pub(crate) fn schedules<P: AdminSql>(tables: &Tables, lease: &LeaseName) -> Select<P, ScheduleRow> {
     let sql = format!(
         "SELECT {} FROM {} s WHERE {} AND unit = 'schedule'",
-        columns("s", "job schedule next_at settled_at work_key outcome skipped given_up"),
+        columns(
+            "s",
+            "job schedule checkpoint next_at settled_at work_key outcome skipped given_up"
+        ),
         tables.state(),
         scope::<P>(lease, None)
     );
@@ -118,6 +122,7 @@ pub(crate) fn schedules<P: AdminSql>(tables: &Tables, lease: &LeaseName) -> Sele
             Ok(ScheduleRow {
                 job: row.text("job")?,
                 schedule: row.text("schedule")?,
+                checkpoint: row.opt_text("checkpoint")?,
                 is_retired: row.opt_int("next_at")?.is_none(),
                 settled_at: row.opt_int("settled_at")?,
                 work_key: row.opt_text("work_key")?,

@@ -2,8 +2,10 @@
 
 use fence_runtime::admin::{
     Health,
-    HistoryOutcome::{Paused, RaiseFloor, Resumed, Revoke},
+    HistoryOutcome::{Failed, Paused, RaiseFloor, Resumed, Retire, Revoke},
 };
+
+use fence_tests::{jobs::job, servers::sqlite};
 
 use super::*;
 
@@ -84,4 +86,32 @@ async fn retiring_ends_an_alert_and_keeps_attempts<D: TestDb>(db: D) {
         .sql("UPDATE fenced_job_leases SET leased_until = acquired_at, ended_at = renewed_at")
         .await;
     assert_eq!(rig.report("lost").await.health, Health::Failing);
+}
+
+#[tokio::test]
+async fn a_fence_with_history_records_runs_and_its_own_actions() {
+    let Some(db) = sqlite().await else { return };
+    let (rig, a) = (Rig::new(db).await, name("a"));
+    let builder = rig.db.builder(rig.db.pool().clone()).history(Duration::from_secs(7200));
+    let fence = builder.build().await.unwrap();
+    let year = Duration::from_secs(365 * 86_400);
+    let work = fence_runtime::Work::every(year, Duration::ZERO).max_attempts(1);
+    let failing = job("a", |_| Box::pin(async { Err::<(), _>("no rates") })).work(work);
+    fence.run(failing).await.unwrap_err();
+    let job = rig.report("a").await.jobs.remove(0);
+    assert_eq!(
+        (job.health, job.last_error.as_deref()),
+        (Health::GivenUp, Some("failed: no rates"))
+    );
+
+    fence.admin().retire(&a, None, "why").await.unwrap();
+    fence.pause(&a, "why").await.unwrap();
+    assert_eq!(rig.report("a").await.health, Health::Paused);
+    let mut kinds: Vec<_> =
+        rig.entries(HistoryQuery::new()).await.iter().map(|it| it.outcome).collect();
+    kinds.sort();
+    assert_eq!(kinds, [Failed, Paused, Retire]);
+    let kept = rig.db.int("SELECT MAX(kept_until - started_at) FROM fenced_job_history").await;
+    assert_eq!(kept / HOUR, 2);
+    assert_eq!(Some(rig.admin.trigger(&a, None, "why").await.unwrap().work_key), job.work_key);
 }

@@ -41,7 +41,8 @@ async fn filtered_pages_have_each_entry_once<D: TestDb>(db: D) {
         .sql(format!("INSERT INTO fenced_job_history ({columns}, kept_until) VALUES {rows}"))
         .await;
     let (query, at) = (HistoryQuery::new, |us| UNIX_EPOCH + Duration::from_micros(us));
-    let cases: [(_, fn(&i64) -> bool); 6] = [
+    type Matches = fn(&i64) -> bool;
+    let cases: [(_, Matches); 6] = [
         (query().since(at(141)).until(at(144)).limit(4), |n| (987..1008).contains(n)),
         (query().outcomes(&[Failed]).limit(45), |n| n % 50 == 0),
         (query().lease(&name("l2")).job("j1").limit(99), |n| *n > 2000 && n % 2 == 1),

@@ -1,4 +1,4 @@
-//! The `Admin` API. The tests write state and history rows by SQL, so that no replica is running.
+//! The `Admin` API. Most tests write state and history rows by SQL, so that no replica is running.
 
 use std::time::{Duration, UNIX_EPOCH};
 

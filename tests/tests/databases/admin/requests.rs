@@ -83,7 +83,8 @@ async fn a_rerun_names_one_past_occurrence() {
     rig.state("daily", "job='old', next_at=NULL").await;
     rig.state("often", "schedule='*/10 * * * * Europe/Berlin'").await;
     rig.state("every", "schedule='every 1d offset 3h'").await;
-    rig.state("behind", "settled_at=0").await;
+    let backlog = "settled 0 \nopen 1 2 3 1 0 0 2024-03-01T02:30:00 30 2 * * * Europe/Berlin";
+    rig.state("behind", &format!("settled_at=0, checkpoint='{backlog}'")).await;
     rig.state("retired", "next_at=NULL").await;
     rig.state("two", "").await;
     rig.state("two", "job='mail'").await;
@@ -99,6 +100,7 @@ async fn a_rerun_names_one_past_occurrence() {
         ("daily", "tuesday", Err("not an occurrence")),
         ("daily", "2999-01-01", Err("in the future")),
         ("daily", "2999-01-01T02:30:00", Err("in the future")),
+        ("behind", "2024-03-01", Ok("2024-03-01T02:30:00")),
         ("behind", "2024-03-02", Err("waiting for its first run")),
         ("retired", "2024-03-02", Err("is retired")),
         ("two", "2024-03-02", Err("bill, mail")),
@@ -109,7 +111,7 @@ async fn a_rerun_names_one_past_occurrence() {
             Err(why) => assert_fails(request, ErrorKind::Config, why),
         }
     }
-    assert_eq!(rig.count("requests").await, 4);
+    assert_eq!(rig.count("requests").await, 5);
 }
 
 #[tokio::test]
