@@ -92,6 +92,7 @@
 //! | make a terminal write | [`terminal_write`](macro@terminal_write), [`FencedTx::terminal`], [`Written`] |
 //! | resolve unknown commits | [`FenceBuilder::receipts`] |
 //! | inspect, pause or stop jobs | [`Fence::leases`], [`Fence::pause`], [`Fence::revoke`] |
+//! | check health, read the history, rerun a job | [`Admin`], [`manual::history`] |
 //! | keep your pool-holding types out of jobs | [`RawHandle`] |
 //! | test a job under takeovers and crashes | [`manual::testing`] |
 //! | integrate, operate and upgrade | the [`manual`] |
@@ -102,9 +103,11 @@
 #[doc(hidden)]
 #[path = "macro_support/private.rs"]
 pub mod __private;
-mod admin;
+pub mod admin;
 mod backend;
 mod connection;
+#[cfg(feature = "dashboard")]
+pub mod dashboard;
 mod error;
 mod fence;
 mod job;
@@ -115,14 +118,16 @@ pub mod manual;
 #[cfg(feature = "migrate")]
 pub mod migrate;
 mod model;
+mod plan;
 mod run;
+mod scheduler;
 mod state;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod text;
 mod tx;
 
-pub use admin::{LeaseStatus, Revocation};
+pub use admin::{Admin, LeaseStatus, Revocation};
 pub use backend::{Backend, Isolation, Outcome};
 pub use error::{Error, ErrorKind};
 #[allow(deprecated)]
@@ -135,6 +140,9 @@ pub use fence_macros::Lease;
 pub use fence_macros::fenced_job;
 #[doc = include_str!("macro_support/terminal_write.md")]
 pub use fence_macros::terminal_write;
+/// The date and time library of [`Period`]'s local times.
+#[cfg(feature = "cron")]
+pub use jiff;
 pub use job::context::FenceCtx;
 pub use job::{BoxJob, FencedJob, Start};
 pub use limits::{DEFAULT_TTL, MAX_TTL, MIN_TTL};
@@ -142,9 +150,11 @@ pub use macro_support::raw_handle::RawHandle;
 pub use model::lease::{
     FenceToken, Lease, LeaseName, LeaseOptions, MAX_NAME_BYTES, OnLost, OwnerToken, Untyped,
 };
+pub use model::period::Period;
 pub use model::protect::{MissingLease, Protect};
 pub use model::work::Work;
-pub use run::error::{Contended, Done, RunError, Superseded};
+pub use run::error::{Contended, Done, NotDue, RunError, Superseded};
+pub use scheduler::Scheduler;
 pub use tx::fenced::{FencedTx, TxOptions};
 pub use tx::read::ReadTx;
 pub use tx::returning::{Returning, ReturningQuery};

@@ -6,6 +6,9 @@ pub mod connections {}
 #[doc = include_str!("../docs/cost.md")]
 pub mod cost {}
 
+#[doc = include_str!("../docs/dashboard.md")]
+pub mod dashboard {}
+
 #[doc = include_str!("../docs/generations.md")]
 pub mod generations {}
 
@@ -14,6 +17,9 @@ pub mod guarantee {}
 
 #[doc = include_str!("../docs/hazards.md")]
 pub mod hazards {}
+
+#[doc = include_str!("../docs/history.md")]
+pub mod history {}
 
 #[doc = include_str!("../docs/hosting.md")]
 pub mod hosting {}

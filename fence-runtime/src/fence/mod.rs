@@ -7,7 +7,7 @@ use sqlx::Pool;
 use crate::{
     backend::{Backend, Driver},
     job::FencedJob,
-    run::{self, error::RunError},
+    run::{self, error::RunError, prepared::Caller},
     state::shared::Shared,
 };
 
@@ -16,10 +16,10 @@ mod home;
 mod protect;
 mod repeat;
 pub(crate) mod resolve;
-mod run_log;
+pub(crate) mod run_log;
 pub(crate) mod shutdown;
 pub(crate) mod start;
-mod startup;
+pub(crate) mod startup;
 
 /// Runs [fenced jobs](FencedJob) over one database. Build it once, when the service starts; it is
 /// cheap to clone.
@@ -46,7 +46,7 @@ impl<DB: Backend> Fence<DB> {
         &self,
         job: J,
     ) -> impl Future<Output = Result<J::Output, RunError<J::Error>>> + Send + use<DB, J> {
-        run::run(self.shared.clone(), job, None)
+        run::run(self.shared.clone(), job, Caller::Run, None)
     }
 
     /// Waits until all runs, including waiting ones, have ended and their leases are released.

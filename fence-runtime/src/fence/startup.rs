@@ -29,6 +29,7 @@ use crate::{
         idle_limit, jittered,
     },
     model::lease::OwnerToken,
+    run::tracking,
     state::{
         lease_registry::SeenLeases,
         shared::{Shared, database_error, is_contention},
@@ -78,6 +79,11 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
     if builder.receipts {
         in_time::<DB, _>(limit, DB::Protocol::verify_receipts(&mut conn, &tables)).await?;
     }
+    if builder.history.is_some() {
+        for table in [tables.history(), tables.state()] {
+            in_time::<DB, _>(limit, tracking::verify::<DB>(&mut conn, &table)).await?;
+        }
+    }
     // After `verify`, which names the server settings that would break these checks.
     if !DB::Protocol::HAS_POOLERS {
         check_job_connection(&connections, &mut conn, limit).await?;
@@ -108,6 +114,8 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
         injectors: Default::default(),
         receipts: builder.receipts,
         done_kept: builder.done_kept,
+        history: builder.history,
+        state_table: watch::Sender::new(None),
     })
 }
 
@@ -234,7 +242,26 @@ async fn check_renewal<DB: Backend>(
     }
 }
 
-fn default_holder() -> String {
+/// Finds the tables as [`start`] does, and changes nothing.
+pub(crate) async fn locate<DB: Backend>(
+    builder: FenceBuilder<DB>,
+) -> Result<(Arc<Connections<DB>>, Tables), Error> {
+    let FenceBuilder { pool, direct, schema, table_prefix, .. } = builder;
+    let connector = Connector::new(pool, direct, None, builder.response_timeout);
+    let limit = connector.acquire_timeout().max(LEAST_BUILD_LIMIT);
+    let connected = connector.retry(|limit| connector.connect(Purpose::Leases, limit)).await;
+    let mut conn = connected.map_err(|e| not_connected(&connector, Purpose::Setup, e))?.detach();
+    let tables = in_time::<DB, _>(limit, async {
+        let home = home::find(&connector, &mut conn, schema.as_deref(), &table_prefix, false);
+        let tables = home.await?.tables;
+        crate::backend::admin::verify::<DB::Protocol>(&mut conn, &tables).await.map(|()| tables)
+    });
+    let tables = tables.await;
+    close(conn).await;
+    Ok((Connections::new(connector, SessionSettings::default(), 0), tables?))
+}
+
+pub(crate) fn default_holder() -> String {
     let program = std::env::current_exe().ok();
     let program = program.as_deref().and_then(|path| path.file_stem());
     let program = program.map(|stem| stem.to_string_lossy());

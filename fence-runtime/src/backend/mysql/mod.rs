@@ -14,11 +14,14 @@ use sqlx::{
 use super::{Backend, Driver, driver::driver, hex};
 use crate::backend::statement::Dialect;
 
+mod admin;
+mod bulk;
 mod done;
 mod errors;
 mod generations;
 mod lease_rows;
 mod migrations;
+mod portable;
 mod probe;
 mod protect;
 mod receipts;

@@ -11,11 +11,14 @@ use sqlx::{AssertSqlSafe, Postgres, postgres::PgRow};
 use super::{Backend, Conn, Driver, driver::driver, hex, is_plain};
 use crate::{backend::statement::Dialect, model::lease::LeaseName};
 
+mod admin;
+mod bulk;
 mod done;
 mod errors;
 mod generations;
 mod lease_rows;
 mod migrations;
+mod portable;
 mod probe;
 mod protect;
 mod receipts;

@@ -11,12 +11,15 @@ use sqlx_core::transaction::TransactionManager;
 use super::{Backend, Driver, driver::driver, hex, is_plain};
 use crate::backend::statement::Dialect;
 
+mod admin;
+mod bulk;
 mod done;
 mod errors;
 mod generations;
 mod hooks;
 mod lease_rows;
 mod migrations;
+mod portable;
 mod probe;
 mod protect;
 mod receipts;
