@@ -148,6 +148,7 @@ impl Planner<'_> {
         let former = self.checkpoint.former_run(schedule, horizon).cloned();
         if let Some(former) = &former {
             self.checkpoint.settle(former.at, "");
+            self.close_settled(true);
         }
         let settled = schedule.find(&self.checkpoint.settled_key).map_or(0, |it| it.at);
         let floor = settled.max(self.checkpoint.settled_at);
@@ -166,6 +167,7 @@ impl Planner<'_> {
             if let Some(first) = schedule.after(known).filter(|it| it.at <= last.at) {
                 let why = format!("{MISSED}, nor was any up to {}", last.key);
                 self.skips.push(Skip { key: first.key, times: None, attempts: 0, why });
+                self.pass_over(&mut self.new_entry(&last));
                 gap_start = Some(known);
             }
         }
@@ -192,37 +194,47 @@ impl Planner<'_> {
         window
     }
 
-    /// Handles an occurrence that is too old to run. Returns whether it is now skipped.
+    /// Closes an occurrence that is too old to run. Returns whether it never ran.
     fn miss(&mut self, occurrence: &Occurrence) -> bool {
-        if self.checkpoint.entry(&occurrence.key).is_some()
+        let known = self.checkpoint.entry(&occurrence.key);
+        if known.is_some_and(|it| it.status != Status::Open)
             || self.checkpoint.was_early(occurrence.at)
         {
             return false;
         }
-        let mut entry = self.new_entry(occurrence);
+        let mut entry =
+            Entry { attempts: known.map_or(0, |it| it.attempts), ..self.new_entry(occurrence) };
         if entry.status == Status::Done {
             self.checkpoint.entries.push(entry);
             return false;
         }
-        let mut why = MISSED;
-        if self.checkpoint.start_after_edit(&entry).is_some() {
-            why = REPLACED;
-            entry.previous = entry.at;
+        self.checkpoint.entries.retain(|known| known.key != entry.key);
+        let keeps_period = self.pass_over(&mut entry);
+        self.skips.push(if keeps_period { expired(&entry) } else { skip(&entry, 0, REPLACED) });
+        entry.attempts == 0
+    }
+
+    /// Returns whether a missed occurrence keeps its period. After an edit, the next run takes it.
+    fn pass_over(&mut self, entry: &mut Entry) -> bool {
+        match self.checkpoint.predecessor(entry) {
+            Some(before) if before.schedule != entry.schedule && entry.attempts == 0 => {
+                entry.previous = entry.at;
+                return false;
+            }
+            Some(before) => entry.previous = before.at.min(entry.at),
+            None => {}
         }
-        self.skips.push(skip(&entry, 0, why));
+        self.checkpoint.entries.push(Entry { status: Status::GivenUp, ..entry.clone() });
         true
     }
 
     fn open(&mut self, occurrence: &Occurrence, former: Option<&Entry>) {
         let known = self.checkpoint.entry(&occurrence.key);
-        let is_closed = |entry: &Entry| match entry.status {
-            Status::Open => false,
-            Status::GivenUp => self.rules.is_exhausted(entry.attempts),
-            Status::Done | Status::Moved => true,
+        let is_given_up = match known.map(|entry| (entry.status, entry.attempts)) {
+            Some((Status::Done | Status::Moved, _)) => return,
+            Some((Status::GivenUp, attempts)) => self.rules.is_exhausted(attempts),
+            _ => false,
         };
-        if known.is_some_and(is_closed) {
-            return;
-        }
         let mut entry = self.new_entry(occurrence);
         if let Some(known) = known {
             (entry.attempts, entry.time) = (known.attempts, known.time);
@@ -241,7 +253,13 @@ impl Planner<'_> {
                 self.skips.push(skip(&entry, 0, &why));
             }
             None => {
-                entry.previous = self.checkpoint.start_after_edit(&entry).unwrap_or(entry.previous);
+                entry.previous = self
+                    .checkpoint
+                    .predecessor(&entry)
+                    .map_or(entry.previous, |it| it.at.min(entry.at));
+                if is_given_up {
+                    entry.status = Status::GivenUp;
+                }
             }
         }
         self.checkpoint.entries.retain(|known| known.key != entry.key);
@@ -274,24 +292,28 @@ impl Planner<'_> {
             }
             self.checkpoint.settle(*at, key);
         }
-        let Checkpoint { entries, settled_at, early, .. } = &mut self.checkpoint;
-        let known = entries.clone();
-        for entry in entries.iter_mut().filter(|it| it.status == Status::Open) {
-            if entry.at > *settled_at {
-                continue;
-            }
-            entry.status = Status::GivenUp;
-            self.skips.push(match entry.attempts {
-                _ if known.iter().any(|other| other.replaces(entry)) => {
-                    (entry.status, entry.previous) = (Status::Moved, entry.at);
-                    skip(entry, 0, REPLACED)
-                }
-                0 => skip(entry, 0, MISSED),
-                attempts => skip(entry, attempts, "it was still failing when a later one was due"),
-            });
-        }
-        early.retain(|(_, through)| through > settled_at);
+        self.close_settled(false);
+        let settled_at = self.checkpoint.settled_at;
+        self.checkpoint.early.retain(|(_, through)| *through > settled_at);
         self.checkpoint.compact();
+    }
+
+    /// Records the unfinished occurrences that are now settled.
+    fn close_settled(&mut self, by_former_run: bool) {
+        let Checkpoint { entries, settled_at, .. } = &mut self.checkpoint;
+        while let Some(at) =
+            entries.iter().position(|it| it.status == Status::Open && it.at <= *settled_at)
+        {
+            let was_passed = entries.iter().any(|other| other.has_passed(&entries[at]));
+            let entry = &mut entries[at];
+            if was_passed || (!by_former_run && entry.schedule == self.schedule.text()) {
+                entry.status = Status::GivenUp;
+                self.skips.push(expired(entry));
+            } else {
+                (entry.status, entry.previous) = (Status::Moved, entry.at);
+                self.skips.push(skip(entry, 0, REPLACED));
+            }
+        }
     }
 
     /// Prefers the fewest attempts, so that a failing occurrence does not block later ones.
@@ -384,4 +406,11 @@ fn complete(entry: &mut Entry, completion: &Completion) {
 
 fn skip(entry: &Entry, attempts: i64, why: &str) -> Skip {
     Skip { key: entry.key.clone(), times: Some(entry.times()), attempts, why: why.to_owned() }
+}
+
+fn expired(entry: &Entry) -> Skip {
+    match entry.attempts {
+        0 => skip(entry, 0, MISSED),
+        attempts => skip(entry, attempts, "it was still failing when a later one was due"),
+    }
 }

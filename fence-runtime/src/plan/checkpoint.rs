@@ -48,8 +48,9 @@ pub(super) struct Entry {
 pub(super) enum Status {
     Open,
     Done,
+    /// Without attempts, it was missed.
     GivenUp,
-    /// It counts as done, because of a run under the former schedule.
+    /// An occurrence of another schedule covers its period.
     Moved,
 }
 

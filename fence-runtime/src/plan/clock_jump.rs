@@ -30,6 +30,7 @@ impl Checkpoint {
             self.early.push((before, self.settled_at));
         }
         self.gaps.retain(|gap| gap.1 < before);
+        self.entries.retain(|entry| entry.at >= before);
         self.settled_key.clear();
         self.settled_at = after;
         if after == BEFORE_REGISTRATION {

@@ -23,24 +23,27 @@ impl Checkpoint {
         (is_former && !is_resized(&latest.schedule, schedule)).then_some(latest)
     }
 
-    /// Where the period of `occurrence` starts, if it is the first one after an edit.
-    pub(super) fn start_after_edit(&self, occurrence: &Entry) -> Option<i64> {
-        let is_own = |entry: &Entry| entry.schedule == occurrence.schedule;
-        let before = self.entries.iter().filter(|entry| match is_own(entry) {
-            true => entry.status != Status::Moved && entry.at < occurrence.at,
-            false => entry.status == Status::Done && entry.at < occurrence.next,
+    /// The occurrence whose period ends where that of `occurrence` starts. An unfinished one of
+    /// another schedule does not count, because nobody may ever retry it.
+    pub(super) fn predecessor(&self, occurrence: &Entry) -> Option<&Entry> {
+        let before = self.entries.iter().filter(|entry| match entry.status {
+            Status::Moved => false,
+            _ if entry.key == occurrence.key => false,
+            _ if entry.schedule == occurrence.schedule => entry.at < occurrence.at,
+            Status::Done => entry.at < occurrence.next,
+            Status::GivenUp => entry.at <= self.settled_at,
+            Status::Open => false,
         });
-        let latest = before.max_by_key(|entry| entry.at)?;
-        (!is_own(latest)).then(|| latest.at.min(occurrence.at))
+        before.max_by_key(|entry| (entry.at, entry.schedule == occurrence.schedule))
     }
 }
 
 impl Entry {
-    /// Whether this occurrence has taken over the period of an unfinished one of another schedule.
-    pub(super) fn replaces(&self, unfinished: &Entry) -> bool {
-        self.schedule != unfinished.schedule
-            && self.status != Status::Moved
-            && (self.previous..self.at).contains(&unfinished.previous)
+    /// Whether this occurrence ran with a period that leaves out that of an unfinished one.
+    pub(super) fn has_passed(&self, unfinished: &Entry) -> bool {
+        self.status == Status::Done
+            && self.schedule == unfinished.schedule
+            && self.at > unfinished.at
     }
 
     /// Whether `occurrence` is within half a period of this one, by the shorter of their periods.

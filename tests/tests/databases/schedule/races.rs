@@ -1,0 +1,114 @@
+//! A plan that is outdated when its acquire arrives, and acquires without a response.
+
+use fence_tests::{
+    conformance,
+    proxy::{Mode, Proxy, Route},
+    servers::ConnectOptionsOf,
+};
+
+use super::*;
+
+conformance! { on postgres, mysql, mariadb:
+    an_outdated_plan_starts_nothing,
+    a_lost_response_costs_no_attempt,
+    a_batch_does_not_pass_an_open_transaction,
+}
+
+/// Part of every acquire that counts an attempt.
+const ACQUIRE: &str = "AS counted";
+
+async fn behind_proxy<D: TestDb>(db: &D, mode: Mode) -> (Proxy, Fence<D::Db>)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    db.sql(EFFECTS).await;
+    let (proxy, builder) = Proxy::before_pool(db, 4).await;
+    let fence = builder.default_ttl(HOUR).history(HOUR).build().await.unwrap();
+    proxy.set_at(ACQUIRE, mode);
+    (proxy, fence)
+}
+
+async fn sent(proxy: &Proxy) {
+    eventually("the acquire is sent", async || !proxy.is_armed()).await;
+}
+
+async fn an_outdated_plan_starts_nothing<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let ((proxy, a), b) = (behind_proxy(&db, Mode::Hold).await, replica(&db, "b").await);
+    let job = || failing::<D>(LEASE, yearly().backoff(HOUR, HOUR));
+    tokio::join!(repeat_once::<D>(&a, job()), async {
+        sent(&proxy).await;
+        repeat_once::<D>(&b, job()).await;
+        proxy.set(Mode::Pass);
+    });
+    assert_eq!(rows(&db, RUNS).await, ["failed 1"]);
+
+    // An older release has completed the period, and left the state as it was.
+    db.sql("UPDATE fenced_job_state SET retry_at = 0").await;
+    let key = db.text("SELECT work_key FROM fenced_job_state").await.unwrap();
+    proxy.set_at(ACQUIRE, Mode::Hold);
+    tokio::spawn(scheduler(&a).job(job).run());
+    sent(&proxy).await;
+    db.sql(format!(
+        "INSERT INTO fenced_job_done (lease_name, work_key, fence_token, done_at) \
+         SELECT lease_name, '{key}', fence_token, acquired_at FROM fenced_job_leases"
+    ))
+    .await;
+    proxy.set(Mode::Pass);
+    await_rows(&db, "SELECT attempts FROM fenced_job_state", &["0"]).await;
+    assert_eq!(rows(&db, RUNS).await, ["failed 1"]);
+}
+
+async fn a_lost_response_costs_no_attempt<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let (proxy, fence) = behind_proxy(&db, Mode::Pass).await;
+    let job = |lease| writing::<D>(lease, yearly().max_attempts(1));
+    let lose_response = async || {
+        await_rows(&db, RUNS, &["- 1"]).await;
+        proxy.cut().await;
+        proxy.set(Mode::Pass);
+    };
+    // On MySQL the first acquire of a name only finds that it has no row.
+    fence.raise_floor(&"alone".parse().unwrap(), 1, HOUR).await.unwrap();
+    proxy.mute_at(ACQUIRE);
+    tokio::join!(fence.run(job("alone").wait(HOUR)), lose_response()).0.unwrap();
+    assert_eq!(rows(&db, RUNS).await, ["succeeded 1"]);
+
+    db.sql("DELETE FROM fenced_job_history").await;
+    proxy.mute_at(ACQUIRE);
+    tokio::spawn(scheduler(&fence).job(move || job("in a batch")).run());
+    lose_response().await;
+    await_rows(&db, RUNS, &["dropped 1", "succeeded 1"]).await;
+}
+
+/// A cancelled job releases its lease while its last commit may still be on the way.
+async fn a_batch_does_not_pass_an_open_transaction<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let ((proxy, a), b) = (behind_proxy(&db, Mode::Pass).await, replica(&db, "b").await);
+    let gate = fence_tests::stepper::Gate::new("in a transaction");
+    let inside = gate.clone();
+    let old: TestJob<D> = job(LEASE, |ctx| {
+        Box::pin(ctx.transaction(async move |_| {
+            inside.stop().await;
+            Ok(())
+        }))
+    });
+    let old = tokio::spawn(b.run(old));
+    gate.reached().await;
+    db.sql(format!("UPDATE fenced_job_leases SET leased_until = {}", D::EXPIRED)).await;
+    tokio::spawn(scheduler(&a).job(|| writing::<D>(LEASE, yearly())).run());
+    sent(&proxy).await;
+    proxy.set_at(ACQUIRE, Mode::Pass);
+    eventually("it tries again", async || !proxy.is_armed() || db.fence_token(LEASE).await > 1)
+        .await;
+    assert_eq!(db.fence_token(LEASE).await, 1);
+    gate.open();
+    old.await.unwrap().unwrap();
+    await_rows(&db, "SELECT count(*) FROM effects", &["1"]).await;
+}

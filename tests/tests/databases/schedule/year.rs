@@ -1,0 +1,140 @@
+//! Three replicas run a daily and a monthly job in Berlin through 2027.
+
+use std::{future::pending, sync::Arc};
+
+use fence_tests::{conformance, servers::PostgresDb};
+use jiff::{ToSpan, civil::date};
+use sqlx::Postgres;
+use tokio::{sync::Notify, task::JoinHandle};
+
+use super::*;
+
+conformance! { on postgres: each_occurrence_has_one_effect_or_is_recorded }
+
+const NOW: &str = "(SELECT date_part('epoch', now) * 1000000 FROM clock)";
+
+fn work(lease: &str, cron: &str, crash: Arc<Notify>) -> TestJob<PostgresDb> {
+    job(lease, move |ctx| {
+        Box::pin(async move {
+            let at = ctx.period()?.at_local();
+            if ctx.attempt() == Some(1) && at.day_of_year() % 30 == 0 {
+                crash.notify_one();
+                return pending().await;
+            }
+            anyhow::ensure!(ctx.attempt() > Some(1) || at.day() != 13, "a passing failure");
+            anyhow::ensure!(at.date() != date(2027, 11, 11), "a bad day");
+            write::<PostgresDb>(ctx).await
+        })
+    })
+    .work(Work::cron(cron, "Europe/Berlin").catch_up(2).max_attempts(3))
+}
+
+/// The task ends at a shutdown or a crash. After a crash, nothing is released.
+async fn start(db: &PostgresDb, daily: &'static str) -> (Fence<Postgres>, JoinHandle<()>) {
+    let fence = replica(db, "replica").await;
+    let jobs = fence.clone();
+    let process = async move {
+        let crash = Arc::new(Notify::new());
+        let jobs = scheduler(&jobs)
+            .concurrency(1)
+            .job(|| work("daily", daily, crash.clone()))
+            .job(|| work("monthly", "30 2 1 * *", crash.clone()));
+        let mut jobs = Box::pin(jobs.run());
+        tokio::select! {
+            () = &mut jobs => {}
+            () = crash.notified() => std::mem::forget(jobs),
+        }
+    };
+    (fence, tokio::spawn(process))
+}
+
+async fn each_occurrence_has_one_effect_or_is_recorded(db: PostgresDb) {
+    clock::install(&db, "2026-12-31 12:00").await;
+    let (mut replicas, mut daily) = (Vec::<(Fence<Postgres>, JoinHandle<()>)>::new(), "30 2 * * *");
+    let (mut crashes, mut unexpired) = (0, 0);
+    let outages = [date(2027, 2, 10)..date(2027, 2, 12), date(2027, 5, 27)..date(2027, 6, 4)];
+    for day in date(2026, 12, 31).series(1.day()).take(366) {
+        if outages.iter().any(|outage| outage.contains(&day)) {
+            for (fence, _) in replicas.drain(..) {
+                fence.shutdown(HOUR).await;
+            }
+            continue;
+        }
+        let times: &[&str] = match (day.month(), day.day()) {
+            (3, 28) | (10, 31) => &["00:00", "00:30", "01:00", "01:30", "02:00"],
+            (8, 3..=5) => &["00:30", "01:30"],
+            (9, 3..=5) => &["01:30"],
+            _ => &["06:00"],
+        };
+        // Rolling deploys move the job by an hour, and back before summer time ends.
+        if let (month @ (8 | 9), 3..=5) = (day.month(), day.day()) {
+            daily = if month == 8 { "30 3 * * *" } else { "30 2 * * *" };
+            replicas.remove(0).0.shutdown(HOUR).await;
+        }
+        if day.day() == 20 {
+            db.sql(
+                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+                 WHERE datname = current_database() AND application_name LIKE '%replica'",
+            )
+            .await;
+        }
+        for time in times {
+            clock::set(&db, &format!("{day} {time}")).await;
+            let settled = async {
+                loop {
+                    let crashed = replicas.extract_if(.., |(_, task)| task.is_finished()).count();
+                    (crashes, unexpired) = (crashes + crashed, unexpired + crashed);
+                    while replicas.len() < 3 {
+                        replicas.push(start(&db, daily).await);
+                    }
+                    let state = rows(&db, &state()).await;
+                    let count = |what| state.iter().filter(|it| *it == what).count();
+                    if count("idle") == 2 {
+                        break;
+                    }
+                    if state.len() == 2 && count("due") == 0 && count("held") == unexpired {
+                        db.sql("UPDATE clock SET now = now + interval '70 minutes'").await;
+                        unexpired = 0;
+                    }
+                    tokio::time::sleep(POLL / 4).await;
+                }
+            };
+            fence_tests::stepper::within(&format!("{day} {time} is settled"), settled).await;
+        }
+    }
+    let lost = db.int("SELECT count(*) FROM fenced_job_history WHERE outcome = 'lost'").await;
+    assert_eq!((crashes, lost), (12, 12));
+
+    let missing = ["05-27", "05-28", "05-29", "05-30", "05-31", "06-01", "11-11"];
+    let days = date(2027, 1, 1).series(1.day()).take(365).map(|day| day.to_string());
+    let (missed, ran): (Vec<_>, Vec<_>) = days.partition(|day| missing.contains(&&day[5..]));
+    let effects = |lease| {
+        format!("SELECT left(work_key, 10) FROM effects WHERE lease = '{lease}' ORDER BY 1")
+    };
+    assert_eq!(rows(&db, &effects("daily")).await, ran);
+    let months: Vec<_> = (1..=12).map(|month| format!("2027-{month:02}-01")).collect();
+    assert_eq!(rows(&db, &effects("monthly")).await, months);
+    let recorded = "FROM fenced_job_history WHERE fence_token = 0 AND previous_at < due_at";
+    assert_eq!(
+        rows(&db, &format!("SELECT left(work_key, 10) {recorded} ORDER BY 1")).await,
+        missed
+    );
+    let seams = format!(
+        "SELECT DISTINCT since - lag(through, 1, since) OVER (PARTITION BY lease ORDER BY through) \
+         FROM (SELECT lease, since, through FROM effects UNION ALL \
+            SELECT lease_name, previous_at / 1000000, due_at / 1000000 {recorded}) periods"
+    );
+    assert_eq!(rows(&db, &seams).await, ["0"], "periods neither overlap nor leave a gap");
+}
+
+/// What each job waits for: its run, a replica, time to pass, or nothing.
+fn state() -> String {
+    format!(
+        "SELECT CASE WHEN leased_until > (SELECT now FROM clock) THEN 'held' \
+            WHEN next_at <= {NOW} THEN 'due' \
+            WHEN attempts = 0 OR s.outcome = 'succeeded' OR given_up = work_key \
+                THEN CASE WHEN backlog = 0 THEN 'idle' ELSE 'backoff' END \
+            WHEN retry_at <= {NOW} OR attempts = 3 THEN 'due' ELSE 'backoff' END \
+         FROM fenced_job_state s JOIN fenced_job_leases USING (lease_name)"
+    )
+}
