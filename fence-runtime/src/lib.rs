@@ -119,9 +119,11 @@ pub mod manual;
 pub mod migrate;
 mod model;
 mod plan;
+mod prune;
 mod run;
 mod scheduler;
 mod state;
+mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod text;

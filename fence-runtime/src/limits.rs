@@ -124,9 +124,6 @@ pub(crate) const LONGEST_PERIOD: Duration = s(365 * 24 * 3600);
 /// How long it is known at least that a period's work was done. Only the last period is asked for,
 /// unless the database's clock is set back.
 pub(crate) const PERIODS_KEPT: Duration = s(7 * 24 * 3600);
-/// For how many later terms of its lease it is known at least, whatever the clock says: one that is
-/// weeks ahead for a moment must not make a run forget the period that has just been done.
-pub(crate) const PERIODS_KEPT_FOR_TERMS: i64 = 100;
 /// What a service may say for how long the keys of its work are kept, if not for ever.
 pub(crate) const LEAST_KEPT: Duration = s(60);
 pub(crate) const MOST_KEPT: Duration = s(100 * 365 * 24 * 3600);

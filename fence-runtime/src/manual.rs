@@ -27,6 +27,9 @@ pub mod hosting {}
 #[doc = include_str!("../docs/methods.md")]
 pub mod methods {}
 
+#[doc = include_str!("../docs/monitoring.md")]
+pub mod monitoring {}
+
 #[doc = include_str!("../docs/mysql.md")]
 pub mod mysql {}
 
@@ -35,6 +38,9 @@ pub mod operations {}
 
 #[doc = include_str!("../docs/protected_tables.md")]
 pub mod protected_tables {}
+
+#[doc = include_str!("../docs/retention.md")]
+pub mod retention {}
 
 #[doc = include_str!("../docs/returning.md")]
 pub mod returning {}

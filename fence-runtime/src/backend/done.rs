@@ -3,11 +3,7 @@
 use std::future::Future;
 
 use super::{Conn, Driver, Identity, Tables};
-use crate::model::{lease::LeaseName, work::PieceOfWork};
-
-/// The keys of periods, for `LIKE`.
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-pub(super) const PERIODS: &str = "____-__-__T__:__:__Z/P%";
+use crate::model::work::PieceOfWork;
 
 /// Reads and changes the table of work that is done.
 /// [`Transactions::commit`](super::Transactions::commit) writes into it too, with the release of
@@ -22,15 +18,6 @@ pub trait DoneWork: Driver {
         id: &Identity,
         work: &PieceOfWork,
     ) -> impl Future<Output = Result<Option<i64>, sqlx::Error>> + Send;
-    /// Deletes a lease's rows that are not kept any longer, but of periods only those whose fencing
-    /// token is less than `below`. At most [`FORGET_AT_ONCE`](super::FORGET_AT_ONCE); returns how
-    /// many.
-    fn forget_done(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        name: &LeaseName,
-        below: i64,
-    ) -> impl Future<Output = Result<u64, sqlx::Error>> + Send;
 }
 
 /// What an INSERT of done work says behind its first words, where the clock counts microseconds.

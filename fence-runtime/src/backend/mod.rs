@@ -23,6 +23,7 @@ mod migrations;
 mod portable;
 pub(crate) mod probe;
 pub(crate) mod protect;
+pub(crate) mod prune;
 mod receipts;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod schema_errors;
@@ -42,8 +43,6 @@ mod sqlite;
 
 pub(crate) use bulk::{Bulk, Wanted};
 pub(crate) use done::DoneWork;
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-use done::PERIODS;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 use done::done_row;
 

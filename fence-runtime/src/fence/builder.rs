@@ -172,10 +172,8 @@ impl<DB: Backend> FenceBuilder<DB> {
     }
 
     /// Minimum retention of new completion records of `once` jobs, by the database's clock. After
-    /// it, a later run prunes the record, and the work can run again. Default: for ever.
-    ///
-    /// Records of `every` are kept for a week, two periods and 100 acquisitions of the lease,
-    /// whichever is longest.
+    /// it, the record is [pruned](crate::manual::retention), and the work can run again. Default:
+    /// for ever.
     pub fn forget_done_after(mut self, time: Duration) -> Self {
         self.done_kept = Some(time);
         self

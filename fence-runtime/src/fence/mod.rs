@@ -14,6 +14,7 @@ use crate::{
 pub(crate) mod builder;
 mod home;
 mod protect;
+mod prune;
 mod repeat;
 pub(crate) mod resolve;
 pub(crate) mod run_log;

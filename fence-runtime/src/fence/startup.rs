@@ -109,6 +109,7 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
         stopping: Stopping::default(),
         holder: builder.holder.unwrap_or_else(default_holder),
         default_ttl: builder.default_ttl,
+        pruning: Default::default(),
         seen: SeenLeases::default(),
         #[cfg(feature = "testing")]
         injectors: Default::default(),

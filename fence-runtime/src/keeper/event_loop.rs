@@ -15,7 +15,11 @@ use tokio::{
 };
 use tracing::{debug, trace, warn};
 
-use super::{Command, backoff::Backoff, roster::Roster};
+use super::{
+    Command,
+    backoff::Backoff,
+    roster::{Roster, count_failure},
+};
 use crate::{
     backend::{
         Backend, Claim, Driver, Generations, Identity, LeaseRows, Migrations, Renewal, Tables,
@@ -25,6 +29,7 @@ use crate::{
     keeper::{held_lease::Term, loss::Loss},
     limits::{FAR, LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
     model::lease::{FenceToken, OwnerToken, Settings},
+    telemetry,
 };
 
 const LOCKED: &str = "its row is locked by another transaction";
@@ -357,6 +362,7 @@ impl<DB: Backend> EventLoop<DB> {
         match (task, done) {
             (Task::Connect(_), Done::Connect(Ok((conn, ())))) => self.conn = Some(conn),
             (Task::Connect(_), Done::Connect(Err(error))) => {
+                self.roster.overdue(Instant::now()).for_each(count_failure);
                 self.failed(&error);
                 for release in self.take_releases(Instant::now(), usize::MAX) {
                     self.release_again(release, &error);
@@ -396,6 +402,9 @@ impl<DB: Backend> EventLoop<DB> {
     fn renewed(&mut self, sent: Instant, term: &Term, renewal: Option<&Renewal>) {
         let loss = match renewal {
             Some(Renewal::Renewed(remaining)) => {
+                if term.deadline().is_some() {
+                    telemetry::renewed(&term.info.job, sent.elapsed(), term.remaining());
+                }
                 term.renewed(sent, *remaining);
                 return self.roster.confirmed(term, sent);
             }

@@ -3,7 +3,7 @@
 
 use std::{
     borrow::Cow,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -17,6 +17,7 @@ use crate::{
     limits::safety_margin,
     model::lease::Settings,
     plan::attempt::RunInfo,
+    telemetry,
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -58,6 +59,8 @@ pub(crate) struct Term {
     pub(crate) info: RunInfo,
     /// An earlier acquire was not answered, and may still arrive at the database.
     pub(crate) has_lost_acquire: bool,
+    /// Set by the first loss: whether a newer generation caused it.
+    pub(crate) is_outdated: OnceLock<bool>,
     started: Instant,
     clock: Mutex<Clock>,
     last_poll: Mutex<Instant>,
@@ -130,6 +133,7 @@ impl Term {
             job,
             info: RunInfo::default(),
             has_lost_acquire: false,
+            is_outdated: OnceLock::new(),
             started: sent,
             clock: Mutex::new(clock),
             last_poll: Mutex::new(Instant::now()),
@@ -198,6 +202,7 @@ impl Term {
     /// Notes a loss. The first one counts, unless it was only a missing confirmation and this one
     /// is what the database says.
     pub(crate) fn lose(&self, loss: Loss) {
+        self.count_loss(&loss);
         let message = loss.to_string();
         let is_first = self.loss.send_if_modified(|known| {
             let is_first = known.is_none();
@@ -209,6 +214,14 @@ impl Term {
         if is_first {
             let (lease, token) = (&self.id.name, &self.id.token);
             warn!(target: TARGET, %lease, %token, job = self.job, loss = message, "lease lost");
+        }
+    }
+
+    /// Counts the first loss. Giving way to a newer generation is normal, and is not counted.
+    pub(crate) fn count_loss(&self, loss: &Loss) {
+        let is_outdated = *loss == Loss::Outdated;
+        if self.is_outdated.set(is_outdated).is_ok() && !is_outdated {
+            telemetry::lease_lost(&self.info.job);
         }
     }
 
@@ -227,6 +240,7 @@ impl Term {
         let mut last = lock(&self.last);
         last.refused = last.next_turn();
         drop(last);
+        telemetry::stale_write(&self.info.job);
         self.lose(loss);
     }
 
@@ -245,6 +259,7 @@ impl Term {
     /// Notes how the transaction ended that the job left at this turn.
     fn set_ended(&self, turn: Turn, ended: Ended) {
         if ended.outcome == Outcome::Unknown {
+            telemetry::unknown_commit(&self.info.job);
             lock(&self.unknown).get_or_insert_with(|| ended.why.clone());
         }
         let mut last = lock(&self.last);

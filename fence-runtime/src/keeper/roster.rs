@@ -15,6 +15,7 @@ use crate::{
     keeper::{held_lease::Term, loss::Loss},
     limits::{LEAST_SILENCE, SUSPENDED_LOOK, jittered},
     model::lease::OwnerToken,
+    telemetry,
 };
 
 #[derive(Default)]
@@ -76,6 +77,11 @@ impl Roster {
         self.due.first().map(|(at, _)| *at)
     }
 
+    pub(super) fn overdue(&self, now: Instant) -> impl Iterator<Item = &Term> {
+        let due = self.due.iter().take_while(move |(at, _)| *at <= now);
+        due.filter_map(|(_, owner)| Some(&*self.entries.get(owner)?.term))
+    }
+
     pub(super) fn next_look(&self) -> Option<Instant> {
         self.looks.first().map(|(at, _)| *at)
     }
@@ -119,6 +125,7 @@ impl Roster {
     /// Whether the lease was renewed is unknown. That is no loss: it is renewed again, until its
     /// deadline.
     pub(super) fn unconfirmed(&mut self, term: &Term, again: Instant, why: Option<&'static str>) {
+        count_failure(term);
         self.put_back(term, again, why);
     }
 
@@ -168,6 +175,13 @@ impl Roster {
             self.looks.remove(&(entry.look, owner));
             self.limits.remove(&(entry.term.settings.renewal_limit(), owner));
         }
+    }
+}
+
+/// Counts a failed renewal, unless the job's own transaction holds or releases the lease.
+pub(super) fn count_failure(term: &Term) {
+    if term.deadline().is_some() {
+        telemetry::renewal_failed(&term.info.job);
     }
 }
 

@@ -195,6 +195,12 @@ impl Work {
         Self { kind: Kind::Fixed(fixed), catch_up: 0, ..self }
     }
 
+    /// As [`Policy::job`], also for a job with invalid options.
+    pub(crate) fn job_name(&self, path: &str) -> Arc<str> {
+        let name = self.name.clone().filter(|name| check_job(name).is_ok());
+        name.unwrap_or_else(|| default_name(path))
+    }
+
     /// By which rule the job's runs get their keys. Two jobs of one rule have the same ones.
     pub(crate) fn rule(&self) -> Option<KeyRule> {
         match &self.kind {

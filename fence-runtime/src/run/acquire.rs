@@ -32,6 +32,7 @@ use crate::{
         waiting::{WAITING_INTERVAL, Waiting},
     },
     state::shared::{Shared, is_contention, is_lost_answer},
+    telemetry,
     text::excerpt,
 };
 
@@ -411,6 +412,7 @@ async fn try_acquire<DB: Backend>(
     let acquired = acquired.map_err(|error| error.of_lease(name))?;
     if let Acquired::Ours { holding, follows_lost } = &acquired {
         if *follows_lost {
+            telemetry::took_over(&job.policy.job);
             warn!(
                 target: TARGET, lease = %name, token = %holding.term().id.token, job = job.path,
                 "taking over from a lost run: its process ended, stalled or could not renew"

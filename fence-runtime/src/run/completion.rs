@@ -11,13 +11,11 @@ use crate::{
         held_lease::{Ended, Term, TrackedTx},
         loss::Loss,
     },
-    limits::{MARK_LIMIT, MARK_PAUSE, PERIODS_KEPT_FOR_TERMS, jittered},
-    model::{
-        lease::{FenceToken, LeaseName},
-        work::{Key, WorkQuery},
-    },
-    run::error::RunError,
+    limits::{MARK_LIMIT, MARK_PAUSE, jittered},
+    prune,
+    run::{error::RunError, prepared::Prepared},
     state::shared::Shared,
+    telemetry,
     tx::lifecycle::why_refused,
 };
 
@@ -60,6 +58,7 @@ pub(crate) async fn mark_done<DB: Backend, E>(
             Err(error) => {
                 let pause = timeout(jittered(MARK_PAUSE), shared.stopping.over());
                 if begun.elapsed() >= MARK_LIMIT || pause.await.is_ok() {
+                    telemetry::unknown_commit(&term.info.job);
                     let error = id.named_in(error.of_kind(ErrorKind::Unknown));
                     return Err(RunError::Unknown { error, job: None });
                 }
@@ -73,31 +72,20 @@ async fn lost<DB: Backend, E>(shared: &Shared<DB>, term: &Term) -> RunError<E> {
     let consequence = "; the job returned Ok, but this run has not marked its work as done, so \
                        another run repeats it. Make the last write with `ctx.complete` to commit \
                        both together";
-    let error = loss.unwrap_or(Loss::Unconfirmed(None)).error(&term.id, consequence);
+    let loss = loss.unwrap_or(Loss::Unconfirmed(None));
+    let error = loss.error(&term.id, consequence);
+    telemetry::stale_write(&term.info.job);
+    term.count_loss(&loss);
     RunError::Lost { error, job: None, last: term.last().map(|last| last.outcome) }
 }
 
-/// Deletes from time to time what is not kept any longer of a lease's work. `token`: of this run,
-/// if it has held the lease; without it no period is forgotten.
-pub(crate) async fn forget_old_work<DB: Backend>(
-    shared: &Shared<DB>,
-    name: &LeaseName,
-    work: Option<&WorkQuery>,
-    token: Option<FenceToken>,
-) {
-    let below = match (work, token) {
-        (Some(WorkQuery { kept: Some(_), .. }), Some(token)) => {
-            token.get() - PERIODS_KEPT_FOR_TERMS
-        }
-        // The run was told that its work is done: it may be so only until now.
-        (Some(WorkQuery { key: Key::Named(_), kept: Some(_) }), None) => 0,
-        _ => return,
+/// Prunes the lease's completion records after a run, or after finding its work done.
+pub(crate) async fn prune_records<DB: Backend>(shared: &Shared<DB>, job: &Prepared, has_run: bool) {
+    let is_due = match job.policy.schedule {
+        Some(_) => has_run && !shared.pruning.is_long_lived(),
+        None => job.work.as_ref().is_some_and(|work| work.kept.is_some()),
     };
-    if shared.seen.forgets_now(name) {
-        shared
-            .forget((name.clone(), below), |conn, tables, (name, below)| {
-                Box::pin(DB::Protocol::forget_done(conn, tables, name, *below))
-            })
-            .await;
+    if is_due {
+        prune::lease(shared, &job.name).await;
     }
 }

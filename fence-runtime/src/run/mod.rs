@@ -16,8 +16,9 @@ use futures_util::{
 use tokio::{
     sync::oneshot,
     task::unconstrained,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
+use tracing::Instrument;
 
 use crate::{
     backend::{Backend, Outcome, Receipts, run_outcome},
@@ -30,14 +31,16 @@ use crate::{
     },
     limits::{LONGEST_NOTE, RUN_RELEASE_LIMIT, SETTLE_LIMIT},
     model::lease::{FenceToken, LeaseName, OnLost},
+    plan::attempt::RunInfo,
+    prune,
     run::{
         acquire::acquire,
-        completion::{forget_old_work, mark_done},
+        completion::{mark_done, prune_records},
         error::RunError,
         prepared::{Caller, Prepared},
     },
     state::shared::Shared,
-    text,
+    telemetry, text,
 };
 
 pub(crate) mod acquire;
@@ -57,13 +60,17 @@ pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
 ) -> Result<J::Output, RunError<J::Error>> {
     let _counted = CountedRun::new(shared.clone());
     let lease = job.lease();
-    let prepared = Prepared::new(&shared, &job, &lease, caller).map_err(RunError::Fence)?;
-    let (name, work) = (&prepared.name, prepared.work.as_ref());
+    let prepared = Prepared::new(&shared, &job, &lease, caller)
+        .inspect_err(|_| telemetry::start_failed(&job.work().job_name(job.name())))
+        .map_err(RunError::Fence)?;
+    telemetry::register(&prepared.policy.job);
     let holding = match Box::pin(acquire(&shared, &prepared)).await {
         Ok(holding) => holding,
         Err(error) => {
             if error.is_done() {
-                forget_old_work(&shared, name, work, None).await;
+                prune_records(&shared, &prepared, false).await;
+            } else if let RunError::Fence(_) = error {
+                telemetry::start_failed(&prepared.policy.job);
             }
             return Err(error.of_job());
         }
@@ -71,10 +78,10 @@ pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
     let token = holding.term().id.token;
     if let Some(acquired) = acquired {
         // The caller may have stopped waiting.
-        let _ = acquired.send((name.clone(), token));
+        let _ = acquired.send((prepared.name.clone(), token));
     }
     let ended = execute(&shared, job, lease, holding).await;
-    forget_old_work(&shared, name, work, Some(token)).await;
+    prune_records(&shared, &prepared, true).await;
     ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
@@ -89,8 +96,12 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     let term = holding.term().clone();
     let ctx = FenceCtx::new(shared.clone(), term.clone(), lease);
     term.set_outcome(run_outcome::DROPPED.into());
-    let mut unfinished = WarnIfDropped(Some(&term));
-    let driven = drive(shared, &ctx, job).await;
+    prune::background::count_run(shared, &term.id);
+    let RunInfo { job: name, work_key, attempt, .. } = &term.info;
+    let span =
+        telemetry::run_span(name, &term.id.name, term.id.token, work_key.as_deref(), *attempt);
+    let report = RunReport { term: &term, started: Instant::now(), is_finished: false };
+    let driven = drive(shared, &ctx, job).instrument(span).await;
     // The outcome of a commit whose future was dropped half-way is part of the run's.
     if timeout(SETTLE_LIMIT, term.settled()).await.is_err() {
         term.set_last(Ended::unknown(
@@ -110,8 +121,8 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
         Driven::Dropped => Ok(judge(&term, None)),
         Driven::Panicked(panic) => Err(panic),
     };
-    unfinished.finished();
     term.set_outcome(note_of(&judged));
+    report.finish();
     if let (Some(attempt), Ok(Err(RunError::Job(_) | RunError::Uncommitted(_)))) =
         (&term.id.attempt, &judged)
     {
@@ -138,18 +149,28 @@ impl<DB: Backend> Drop for CountedRun<DB> {
     }
 }
 
-/// Reports a run whose future is dropped before it has a result.
-struct WarnIfDropped<'t>(Option<&'t Term>);
+/// Reports the end of a run, also if its future is dropped before it has a result.
+struct RunReport<'t> {
+    term: &'t Term,
+    started: Instant,
+    is_finished: bool,
+}
 
-impl WarnIfDropped<'_> {
-    fn finished(&mut self) {
-        self.0 = None;
+impl RunReport<'_> {
+    fn finish(mut self) {
+        self.is_finished = true;
     }
 }
 
-impl Drop for WarnIfDropped<'_> {
+impl Drop for RunReport<'_> {
     fn drop(&mut self) {
-        if let Some(term) = self.0 {
+        let (term, note) = (self.term, self.term.outcome().unwrap_or_default());
+        let outcome = match (note.as_str(), term.is_outdated.get()) {
+            (run_outcome::LOST, Some(true)) => run_outcome::SUPERSEDED,
+            (note, _) => note,
+        };
+        telemetry::run_ended(&term.info.job, outcome, self.started.elapsed());
+        if !self.is_finished {
             tracing::warn!(
                 lease = %term.id.name, token = %term.id.token, job = term.job,
                 "the run was dropped, which cancels its job. Use `Fence::start` for a run that \

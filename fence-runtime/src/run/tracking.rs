@@ -19,6 +19,7 @@ use crate::{
         snapshot::{Completion, Snapshot, StateKey},
     },
     state::shared::{Shared, database_error},
+    telemetry,
 };
 
 const TARGET: &str = "fence_runtime::schedule";
@@ -125,6 +126,12 @@ pub(crate) async fn read<DB: Backend>(
 }
 
 pub(super) fn log_skips(StateKey { lease, job, .. }: &StateKey, skips: &[Skip]) {
+    for skip in skips {
+        match skip.attempts {
+            0 => telemetry::skipped(job),
+            _ => telemetry::gave_up(job),
+        }
+    }
     let job = &**job;
     for group in skips.chunk_by(|a, b| a.why == b.why && a.attempts + b.attempts == 0) {
         match group {

@@ -26,7 +26,9 @@ use crate::{
         attempt::Request,
         snapshot::{CLOCK_TOLERANCE, SCHEDULE, StateKey},
     },
+    prune,
     state::shared::Shared,
+    telemetry,
 };
 
 /// How often an outage is logged.
@@ -97,6 +99,7 @@ pub(super) async fn run<DB: Backend>(scheduler: Scheduler<'_, DB>) {
     for (index, source) in sources.into_iter().enumerate() {
         state.load(index, source, Duration::ZERO);
     }
+    prune::background::start(&shared);
     state.poll(Duration::ZERO, None);
     while !shared.stopping.has_begun() {
         let mut wake = None;
@@ -152,11 +155,13 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     /// Logs an error that concerns one job alone.
     pub(super) fn reject(&mut self, id: JobId, error: &Error) {
         error!(target: TARGET, lease = %id.0, job = &*id.1, "not started: {error}");
+        telemetry::start_failed(&id.1);
         self.postpone(id);
     }
 
     pub(super) fn go_offline(&mut self, error: &Error) {
         self.is_online = false;
+        telemetry::scheduler_failed();
         if self.last_error.is_none_or(|at| at.elapsed() >= ERROR_INTERVAL) {
             self.last_error = Some(Instant::now());
             error!(target: TARGET, "scheduled jobs are delayed; retrying: {error}");
@@ -170,6 +175,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 self.load(index, source, jittered(self.reload_interval));
             }
             Event::Listed(index, source, Err(cause)) => {
+                telemetry::scheduler_failed();
                 error!(target: TARGET, list = index + 1, "a list of jobs could not be loaded; keeping the previous one: {cause}");
                 self.load(index, source, self.reload_interval.min(LIST_RETRY_DELAY));
             }
@@ -208,6 +214,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 self.free_slots += 1;
                 let delay = delay.unwrap_or_else(|error| {
                     error!(target: TARGET, %lease, job = &*job, request = id, "not started: {error}");
+                    telemetry::start_failed(&job);
                     Some(self.poll_interval * LONGEST_DELAY.into())
                 });
                 self.tried.insert(id, Some(self.after(delay.unwrap_or(self.poll_interval))));

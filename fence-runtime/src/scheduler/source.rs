@@ -1,6 +1,7 @@
 //! Calls the user's lists and job constructors, erases their types, and contains their panics.
 
 use std::{
+    collections::HashSet,
     fmt,
     future::Future,
     hash::{DefaultHasher, Hash, Hasher},
@@ -26,6 +27,7 @@ use crate::{
         prepared::{Caller, Prepared},
     },
     state::shared::Shared,
+    telemetry,
     text::excerpt,
 };
 
@@ -90,6 +92,8 @@ pub(super) async fn load<'a, DB: Backend>(
         list.push(factory.identify().map(|(id, settings)| Listed { id, settings, factory }));
         consume_budget().await;
     }
+    let jobs: HashSet<_> = list.iter().flatten().map(|listed| &listed.id.1).collect();
+    jobs.into_iter().for_each(telemetry::register);
     Ok(list)
 }
 
@@ -102,14 +106,8 @@ where
     fn identify(&self) -> Result<(JobId, u64), Error> {
         contained(|| {
             let job = self.1(self.0.clone());
-            let lease = job.lease().lease_name()?;
-            let policy = job.work().policy(job.name()).map_err(|error| error.of_lease(&lease))?;
-            let Some(schedule) = &policy.schedule else {
-                return Err(unscheduled(&policy.job).of_lease(&lease));
-            };
-            let mut settings = DefaultHasher::new();
-            (schedule.text(), policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
-            Ok((Arc::new((lease, policy.job)), settings.finish()))
+            identify(&job)
+                .inspect_err(|_| telemetry::start_failed(&job.work().job_name(job.name())))
         })
     }
 
@@ -138,6 +136,17 @@ where
             Ok((prepared, body))
         })
     }
+}
+
+fn identify(job: &impl FencedJob) -> Result<(JobId, u64), Error> {
+    let lease = job.lease().lease_name()?;
+    let policy = job.work().policy(job.name()).map_err(|error| error.of_lease(&lease))?;
+    let Some(schedule) = &policy.schedule else {
+        return Err(unscheduled(&policy.job).of_lease(&lease));
+    };
+    let mut settings = DefaultHasher::new();
+    (schedule.text(), policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
+    Ok((Arc::new((lease, policy.job)), settings.finish()))
 }
 
 fn unscheduled(job: &str) -> Error {

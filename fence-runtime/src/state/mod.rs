@@ -7,5 +7,6 @@ pub(crate) mod lease_registry;
 #[cfg(test)]
 mod lease_registry_tests;
 pub(crate) mod name_cache;
+pub(crate) mod pruning;
 pub(crate) mod shared;
 pub(crate) mod stop_signal;

@@ -19,7 +19,7 @@ use crate::{
     error::Error,
     keeper::Keeper,
     limits::{CONTENTION_LIMIT, CONTENTION_PAUSE, FORGET_LIMIT, jittered},
-    state::{lease_registry::SeenLeases, stop_signal::Stopping},
+    state::{lease_registry::SeenLeases, pruning::Pruning, stop_signal::Stopping},
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -35,6 +35,7 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) stopping: Stopping,
     pub(crate) holder: String,
     pub(crate) default_ttl: Duration,
+    pub(crate) pruning: Pruning,
     pub(crate) seen: SeenLeases,
     #[cfg(feature = "testing")]
     pub(crate) injectors: super::injector::Injectors,

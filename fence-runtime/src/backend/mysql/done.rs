@@ -3,18 +3,12 @@
 use sqlx::{MySqlConnection, Row};
 
 use super::{
-    super::{
-        DoneWork, FORGET_AT_ONCE, Identity, PERIODS, Tables, attempts, done_row,
-        run_outcome::SUCCEEDED,
-    },
+    super::{DoneWork, Identity, Tables, attempts, done_row, run_outcome::SUCCEEDED},
     My, NOW, bytes,
     lease_rows::release,
     short,
 };
-use crate::model::{
-    lease::LeaseName,
-    work::{Key, PieceOfWork, WorkQuery, end_of_key},
-};
+use crate::model::work::{Key, PieceOfWork, WorkQuery, end_of_key};
 
 impl DoneWork for My {
     /// By the lock of a fenced transaction, which keeps a takeover away until the mark is there.
@@ -41,25 +35,6 @@ impl DoneWork for My {
             release(tables, &lease, id.owner, Some(SUCCEEDED))
         ) + &attempts::appended(&attempts::after_mark::<Self>(tables, id, &work.key));
         short(conn, &body).await?.first().map(|row| row.try_get(0)).transpose()
-    }
-
-    async fn forget_done(
-        conn: &mut MySqlConnection,
-        tables: &Tables,
-        name: &LeaseName,
-        below: i64,
-    ) -> Result<u64, sqlx::Error> {
-        let body = format!(
-            "DELETE FROM {} WHERE lease_name = {} AND kept_until < {NOW} \
-                AND (fence_token < {below} OR work_key NOT LIKE '{PERIODS}') \
-                LIMIT {FORGET_AT_ONCE}; \
-             SELECT CAST(ROW_COUNT() AS SIGNED)",
-            tables.done(),
-            bytes(name.as_str())
-        );
-        let rows = short(conn, &body).await?;
-        let gone: i64 = rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
-        Ok(gone.unsigned_abs())
     }
 }
 

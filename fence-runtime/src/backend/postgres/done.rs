@@ -3,17 +3,12 @@
 use sqlx::{PgConnection, Row};
 
 use super::{
-    super::{
-        DoneWork, FORGET_AT_ONCE, Identity, PERIODS, Tables, attempts, run_outcome::SUCCEEDED,
-    },
+    super::{DoneWork, Identity, Tables, attempts, run_outcome::SUCCEEDED},
     Pg,
     lease_rows::{DURABLE, is_held, lock_row},
     name_of, short, text,
 };
-use crate::model::{
-    lease::LeaseName,
-    work::{Key, PieceOfWork, WorkQuery, end_of_key},
-};
+use crate::model::work::{Key, PieceOfWork, WorkQuery, end_of_key};
 
 impl DoneWork for Pg {
     /// By the lock of a fenced transaction, which keeps a takeover away until the mark is there.
@@ -37,26 +32,6 @@ impl DoneWork for Pg {
             tables.done(),
         ) + &attempts::appended(&attempts::after_mark::<Self>(tables, id, &work.key));
         Ok(short(conn, &body).await?.iter().find_map(|row| row.try_get("done_token").ok()))
-    }
-
-    async fn forget_done(
-        conn: &mut PgConnection,
-        tables: &Tables,
-        name: &LeaseName,
-        below: i64,
-    ) -> Result<u64, sqlx::Error> {
-        let (done, name) = (tables.done(), name_of(name));
-        let body = format!(
-            "WITH gone AS (DELETE FROM {done} WHERE ctid = ANY (ARRAY( \
-                SELECT ctid FROM {done} WHERE lease_name = {name} \
-                AND kept_until < clock_timestamp() \
-                AND (fence_token < {below} OR work_key NOT LIKE '{PERIODS}') \
-                LIMIT {FORGET_AT_ONCE})) RETURNING 1) \
-             SELECT count(*) FROM gone"
-        );
-        let rows = short(conn, &body).await?;
-        let gone: i64 = rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
-        Ok(gone.unsigned_abs())
     }
 }
 

@@ -3,10 +3,7 @@
 use sqlx::{Row, SqliteConnection};
 
 use super::{
-    super::{
-        DoneWork, FORGET_AT_ONCE, Identity, PERIODS, Tables, attempts, done_row,
-        run_outcome::SUCCEEDED,
-    },
+    super::{DoneWork, Identity, Tables, attempts, done_row, run_outcome::SUCCEEDED},
     Lite, NOW,
     lease_rows::is_held,
     short, text,
@@ -42,24 +39,6 @@ impl DoneWork for Lite {
             .first()
             .map(|row| row.try_get(0))
             .transpose()
-    }
-
-    async fn forget_done(
-        conn: &mut SqliteConnection,
-        tables: &Tables,
-        name: &LeaseName,
-        below: i64,
-    ) -> Result<u64, sqlx::Error> {
-        let (done, name) = (tables.done(), text(name.as_str()));
-        let sql = format!(
-            "DELETE FROM {done} WHERE lease_name = {name} AND work_key IN (\
-                SELECT work_key FROM {done} WHERE lease_name = {name} AND kept_until < {NOW} \
-                AND (fence_token < {below} OR work_key NOT LIKE '{PERIODS}') \
-                LIMIT {FORGET_AT_ONCE})"
-        );
-        let rows = short(conn, &[sql, "SELECT changes()".to_owned()]).await?;
-        let gone: i64 = rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
-        Ok(gone.unsigned_abs())
     }
 }
 

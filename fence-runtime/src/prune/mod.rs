@@ -1,0 +1,155 @@
+//! Deletes expired completion records, history and attempt counts, one page at a time.
+
+use std::sync::Arc;
+
+use tokio::time::timeout;
+use tracing::debug;
+
+use crate::{
+    backend::{
+        Backend, Generations, Migrations,
+        prune::{Page, Position, Table, dependents, expired_attempts, expired_completions},
+    },
+    error::Error,
+    limits::FORGET_LIMIT,
+    model::lease::LeaseName,
+    state::shared::Shared,
+};
+
+pub(crate) mod background;
+mod completions;
+mod pace;
+
+const FAILED: &str = "expired rows could not be pruned";
+const TABLES: [Table; 3] = [Table::Completions, Table::History, Table::State];
+
+/// A pass over one table.
+#[derive(Clone)]
+struct Sweep {
+    table: Table,
+    /// `None` at the start of a pass, and again at its end.
+    after: Option<Position>,
+    /// This pass began in the middle of the table.
+    is_partial: bool,
+    /// Limits a pass over completion records to this lease.
+    lease: Option<LeaseName>,
+}
+
+impl Sweep {
+    fn new(table: Table) -> Self {
+        Self { table, after: None, is_partial: false, lease: None }
+    }
+
+    async fn finish<DB: Backend>(mut self, shared: &Shared<DB>) -> Result<(), Error> {
+        self.step(shared).await?;
+        while self.after.is_some() {
+            self.step(shared).await?;
+        }
+        Ok(())
+    }
+
+    /// Prunes the next page, and returns how many of its rows were obsolete.
+    async fn step<DB: Backend>(&mut self, shared: &Shared<DB>) -> Result<usize, Error> {
+        let page = Box::pin(async {
+            let (rows, last) = match self.table {
+                Table::Completions => self.obsolete_completions(shared).await?,
+                Table::History | Table::State => self.obsolete_attempts(shared).await?,
+            };
+            let count = rows.len();
+            if count > 0 {
+                let about = (self.table, Arc::new(rows));
+                let deleted = shared.ask(FAILED, about, |conn, tables, (table, rows)| {
+                    Box::pin(table.delete::<DB::Protocol>(conn, tables, rows))
+                });
+                deleted.await?;
+            }
+            Ok((count, last))
+        });
+        let (count, last) = if_usable(shared, self.table, page).await?.unwrap_or_default();
+        self.after = last;
+        Ok(count)
+    }
+
+    async fn obsolete_attempts<DB: Backend>(
+        &self,
+        shared: &Shared<DB>,
+    ) -> Result<Page<Position>, Error> {
+        let retention = shared.history.and_then(|it| it.as_micros().try_into().ok());
+        let about = (self.table, self.after.clone(), retention);
+        let page = shared.ask(FAILED, about, |conn, tables, (table, after, kept)| {
+            Box::pin(expired_attempts::<DB::Protocol>(conn, tables, *table, after.as_ref(), *kept))
+        });
+        page.await
+    }
+
+    async fn obsolete_completions<DB: Backend>(
+        &self,
+        shared: &Shared<DB>,
+    ) -> Result<Page<Position>, Error> {
+        let page = shared.ask(FAILED, self.clone(), |conn, tables, Self { lease, after, .. }| {
+            let lease = lease.as_ref().map(LeaseName::as_str);
+            Box::pin(expired_completions::<DB::Protocol>(conn, tables, lease, after.as_ref()))
+        });
+        let (records, last) = page.await?;
+        if records.is_empty() {
+            return Ok((Vec::new(), last));
+        }
+        let records = Arc::new(records);
+        let state = shared.ask(FAILED, records.clone(), |conn, tables, records| {
+            Box::pin(dependents::<DB::Protocol>(conn, tables, records))
+        });
+        let state = if_usable(shared, Table::State, state).await?;
+        let obsolete = records.iter().filter(|it| !completions::is_needed(it, state.as_deref()));
+        let rows = obsolete.map(|it| Position::of_completion::<DB::Protocol>(&it.lease, &it.key));
+        Ok((rows.collect(), last))
+    }
+}
+
+/// `None` if the service does not need the table, and its schema or role predates it.
+async fn if_usable<DB: Backend, T>(
+    shared: &Shared<DB>,
+    table: Table,
+    query: impl Future<Output = Result<T, Error>>,
+) -> Result<Option<T>, Error> {
+    let is_optional = match table {
+        Table::Completions => false,
+        Table::History => shared.history.is_none(),
+        Table::State => !matches!(*shared.state_table.borrow(), Some((true, _))),
+    };
+    if is_optional && shared.pruning.is_unusable(table) {
+        return Ok(None);
+    }
+    let is_unusable = |error: &sqlx::Error| {
+        DB::Protocol::is_missing_table(error) || DB::Protocol::is_denied(error)
+    };
+    match query.await {
+        Err(error) if is_optional && error.as_sqlx().is_some_and(is_unusable) => {
+            shared.pruning.mark_unusable(table);
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+/// One pass over every table, without delays.
+pub(crate) async fn everything<DB: Backend>(shared: &Shared<DB>) -> Result<(), Error> {
+    for table in TABLES {
+        Sweep::new(table).finish(shared).await?;
+    }
+    Ok(())
+}
+
+/// Prunes the completion records of one lease, at most once an hour. A short-lived process relies
+/// on this, and so does a `once` key that is meant to run again after its retention.
+pub(crate) async fn lease<DB: Backend>(shared: &Shared<DB>, name: &LeaseName) {
+    if !shared.seen.forgets_now(name) {
+        return;
+    }
+    let sweep = Sweep { lease: Some(name.clone()), ..Sweep::new(Table::Completions) };
+    if let Ok(Err(error)) = timeout(FORGET_LIMIT, Box::pin(sweep.finish(shared))).await {
+        debug!(
+            target: "fence_runtime::shared",
+            lease = %name, %error, "pruning failed; a later run retries"
+        );
+    }
+}

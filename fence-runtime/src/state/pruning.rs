@@ -1,0 +1,84 @@
+//! What the runs of a fence share with its pruning task.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::{sync::Notify, task::JoinHandle, time::Instant};
+
+use crate::{backend::prune::Table, model::lease::LeaseName};
+
+/// How often a missing or forbidden table is tried again.
+const PROBE_INTERVAL: Duration = Duration::from_secs(3600);
+
+#[derive(Default)]
+pub(crate) struct Pruning {
+    /// Ends the task's start delay.
+    pub(crate) wake: Arc<Notify>,
+    inner: Mutex<Inner>,
+}
+
+#[derive(Default)]
+struct Inner {
+    task: Option<JoinHandle<()>>,
+    runs: u64,
+    /// The lease and the work key of a random one of these runs.
+    sample: Option<(LeaseName, Arc<str>)>,
+    is_long_lived: bool,
+    unusable: HashMap<Table, Instant>,
+}
+
+impl Pruning {
+    /// Also replaces a task whose runtime has ended.
+    pub(crate) fn start(&self, spawn: impl FnOnce(Arc<Notify>) -> JoinHandle<()>) {
+        let mut inner = self.lock();
+        if inner.task.as_ref().is_none_or(JoinHandle::is_finished) {
+            (inner.task, inner.is_long_lived) = (Some(spawn(self.wake.clone())), false);
+        }
+    }
+
+    pub(crate) fn count_run(&self, lease: &LeaseName, work_key: Option<&Arc<str>>) {
+        let mut inner = self.lock();
+        inner.runs += 1;
+        if let Some(key) = work_key.filter(|_| fastrand::u64(..inner.runs) == 0) {
+            inner.sample = Some((lease.clone(), key.clone()));
+        }
+    }
+
+    pub(crate) fn take_runs(&self) -> u64 {
+        std::mem::take(&mut self.lock().runs)
+    }
+
+    pub(crate) fn sample(&self) -> Option<(LeaseName, Arc<str>)> {
+        self.lock().sample.clone()
+    }
+
+    /// From now on, scheduled runs leave pruning to the task.
+    pub(crate) fn mark_long_lived(&self) {
+        self.lock().is_long_lived = true;
+    }
+
+    pub(crate) fn is_long_lived(&self) -> bool {
+        self.lock().is_long_lived
+    }
+
+    pub(crate) fn mark_unusable(&self, table: Table) {
+        self.lock().unusable.insert(table, Instant::now());
+    }
+
+    pub(crate) fn is_unusable(&self, table: Table) -> bool {
+        self.lock().unusable.get(&table).is_some_and(|at| at.elapsed() < PROBE_INTERVAL)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.task.iter().for_each(JoinHandle::abort);
+    }
+}

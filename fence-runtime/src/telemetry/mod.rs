@@ -1,0 +1,127 @@
+//! The span of a run, and the events that feed metrics. `job` is always the job's short name, so
+//! the number of series does not grow with the number of leases.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use tracing::{Span, error_span};
+
+use self::metric::{Counter, Gauge, Histogram};
+use crate::model::lease::{FenceToken, LeaseName};
+
+mod metric;
+
+const RUNS: Counter = Counter("fence_runs_total", "Runs that ended, by outcome.");
+const START_FAILURES: Counter =
+    Counter("fence_start_failures_total", "Errors that prevented a run from starting.");
+const TAKEOVERS: Counter =
+    Counter("fence_takeovers_total", "Leases taken over from a run that was lost.");
+const SKIPPED: Counter = Counter("fence_skipped_total", "Occurrences that were skipped.");
+const GIVEN_UP: Counter = Counter("fence_given_up_total", "Units of work that were given up.");
+const RENEWAL_FAILURES: Counter =
+    Counter("fence_renewal_failures_total", "Renewals that failed or timed out.");
+const LEASES_LOST: Counter = Counter("fence_leases_lost_total", "Leases lost during a run.");
+const STALE_WRITES: Counter =
+    Counter("fence_stale_writes_total", "Writes rejected because the lease was lost.");
+const UNKNOWN_COMMITS: Counter =
+    Counter("fence_unknown_commits_total", "Commits whose outcome is unknown.");
+const LAST_SUCCESS: Gauge =
+    Gauge("fence_last_success_timestamp_seconds", "Unix time of the latest success.");
+const RUN_DURATION: Histogram = Histogram("fence_run_duration_seconds", "Duration of runs.");
+const RENEWAL_DURATION: Histogram =
+    Histogram("fence_renewal_duration_seconds", "Latency of successful renewals.");
+const TTL_LEFT: Histogram =
+    Histogram("fence_renewal_ttl_left_seconds", "Time that a lease had left when it was renewed.");
+
+const OUTCOMES: [&str; 7] =
+    ["succeeded", "failed", "panicked", "unknown", "lost", "superseded", "dropped"];
+
+/// At level ERROR, so that a job's warnings keep these fields when INFO is filtered out.
+pub(crate) fn run_span(
+    job: &str,
+    lease: &LeaseName,
+    token: FenceToken,
+    work_key: Option<&str>,
+    attempt: Option<u32>,
+) -> Span {
+    let (lease, token) = (lease.as_str(), token.get());
+    error_span!(target: "fence_runtime::run", "run", job, lease, token, work_key, attempt)
+}
+
+/// Creates the job's counters at zero: Prometheus sees no increase in a series that starts at one.
+pub(crate) fn register(job: &Arc<str>) {
+    RUNS.describe();
+    for outcome in OUTCOMES {
+        RUNS.add_outcome(job, outcome, 0);
+    }
+    for counter in [
+        START_FAILURES,
+        TAKEOVERS,
+        SKIPPED,
+        GIVEN_UP,
+        RENEWAL_FAILURES,
+        LEASES_LOST,
+        STALE_WRITES,
+        UNKNOWN_COMMITS,
+    ] {
+        counter.describe();
+        counter.add(job, 0);
+    }
+    LAST_SUCCESS.describe();
+    [RUN_DURATION, RENEWAL_DURATION, TTL_LEFT].iter().for_each(Histogram::describe);
+}
+
+/// `note` is the outcome as the lease row stores it, such as `failed: no such tenant`.
+pub(crate) fn run_ended(job: &Arc<str>, note: &str, took: Duration) {
+    let outcome = OUTCOMES.into_iter().find(|word| note.starts_with(word)).unwrap_or("unknown");
+    RUNS.add_outcome(job, outcome, 1);
+    RUN_DURATION.record(job, took);
+    if outcome == "succeeded" {
+        LAST_SUCCESS.set(job, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    }
+}
+
+pub(crate) fn start_failed(job: &Arc<str>) {
+    START_FAILURES.describe();
+    START_FAILURES.add(job, 1);
+}
+
+/// A query of the scheduler or a list of jobs failed, which concerns no single job.
+pub(crate) fn scheduler_failed() {
+    start_failed(&"(scheduler)".into());
+}
+
+pub(crate) fn took_over(job: &Arc<str>) {
+    TAKEOVERS.add(job, 1);
+}
+
+pub(crate) fn skipped(job: &Arc<str>) {
+    SKIPPED.add(job, 1);
+}
+
+pub(crate) fn gave_up(job: &Arc<str>) {
+    GIVEN_UP.add(job, 1);
+}
+
+pub(crate) fn renewed(job: &Arc<str>, took: Duration, ttl_left: Duration) {
+    RENEWAL_DURATION.record(job, took);
+    TTL_LEFT.record(job, ttl_left);
+}
+
+pub(crate) fn renewal_failed(job: &Arc<str>) {
+    RENEWAL_FAILURES.add(job, 1);
+}
+
+pub(crate) fn lease_lost(job: &Arc<str>) {
+    LEASES_LOST.add(job, 1);
+}
+
+pub(crate) fn stale_write(job: &Arc<str>) {
+    STALE_WRITES.add(job, 1);
+}
+
+pub(crate) fn unknown_commit(job: &Arc<str>) {
+    UNKNOWN_COMMITS.add(job, 1);
+}

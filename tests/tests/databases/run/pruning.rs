@@ -1,0 +1,155 @@
+//! Expired rows are deleted, and rows that still matter are kept.
+
+use std::time::Duration;
+
+use fence_runtime::Work;
+use fence_tests::{
+    app::eventually,
+    conformance,
+    jobs::token_of,
+    parked::{HOUR, Parked},
+    servers::{TestDb, sqlite},
+};
+
+conformance! { on postgres, sqlite, mysql, mariadb:
+    every_page_of_every_table_is_pruned,
+    records_that_a_schedule_needs_are_kept,
+    live_and_given_up_work_is_kept,
+}
+
+const FUTURE: i64 = 1 << 60;
+const DONE: &str = "done (lease_name, work_key, fence_token, done_at, kept_until)";
+const HISTORY: &str = "history (lease_name, fence_token, id, job, holder, started_at, kept_until)";
+const STATE: &str = "state (lease_name, job, unit, revision, updated_at)";
+
+async fn insert(db: &impl TestDb, table: &str, rows: impl IntoIterator<Item = String>) {
+    let rows = Vec::from_iter(rows).join("), (");
+    db.sql(format!("INSERT INTO fenced_job_{table} VALUES ({rows})")).await;
+}
+
+async fn count(db: &impl TestDb, rows: &str) -> i64 {
+    db.int(format!("SELECT count(*) FROM fenced_job_{rows}")).await
+}
+
+fn expired<D: TestDb>(_: &D, lease: &str, key: &str) -> String {
+    format!("'{lease}', '{key}', 1, {0}, {0}", D::EXPIRED)
+}
+
+/// Pages end inside a lease and inside one `started_at`, and the first has nothing to delete.
+async fn every_page_of_every_table_is_pruned<D: TestDb>(db: D) {
+    let fence = db.fence().await;
+    let rows = || (0..1100).map(|n| (format!("'ü''{}'", n / 300), 1000 + n % 300, n < 500));
+    let time = |is_kept| if is_kept { FUTURE } else { 0 };
+    let done = rows().map(|(lease, n, is_kept)| {
+        format!("{lease}, '{n}', 1, {}, {}", D::EXPIRED, if is_kept { "NULL" } else { D::EXPIRED })
+    });
+    insert(&db, DONE, done).await;
+    let history = rows().enumerate().map(|(at, (lease, n, is_kept))| {
+        format!("{lease}, 1, '{n}', '', '', {}, {}", at / 300, time(is_kept))
+    });
+    insert(&db, HISTORY, history).await;
+    let state =
+        rows().map(|(lease, n, kept)| format!("{lease}, '', 'work/{n}', '', {}", time(kept)));
+    insert(&db, STATE, state).await;
+
+    fence.prune().await.unwrap();
+    for table in ["done", "history", "state"] {
+        assert_eq!(count(&db, table).await, 500, "{table}");
+    }
+
+    // As in format 2.
+    for table in ["state", "history", "requests"] {
+        db.sql(format!("DROP TABLE fenced_job_{table}")).await;
+    }
+    insert(&db, DONE, [expired(&db, "a", "2020-01-01T00:00:00Z/P1D")]).await;
+    db.sql("UPDATE fenced_job_done SET kept_until = done_at").await;
+    fence_runtime::Fence::builder(db.pool().clone()).build().await.unwrap().prune().await.unwrap();
+    assert_eq!(count(&db, "done").await, 1, "only the period is kept");
+}
+
+/// Every record is expired, as it is while the clock is far ahead.
+async fn records_that_a_schedule_needs_are_kept<D: TestDb>(db: D) {
+    const SETTLED: i64 = 1_578_009_600_000_000; // 2020-01-03 00:00 UTC
+    let fence = db.fence().await;
+    let cases = [
+        // Lease, schedule, end of the keys, token, whether it is dormant, the days that are kept.
+        ("busy", Some("every 1d"), "Z/P1D", 102, false, &[2, 4][..]),
+        ("recent", Some("every 1d"), "Z/P1D", 101, false, &[1, 2, 3, 4]),
+        ("dormant", Some("every 1d"), "Z/P1D", 4, true, &[2, 4]),
+        ("cron", Some("0 0 * * * America/New_York"), "", 4, true, &[2, 3, 4]),
+        ("edited", Some("0 9 * * * UTC"), "", 4, true, &[1, 2, 3, 4]),
+        ("unknown zone", Some("0 0 * * * Mars/Gale"), "", 102, true, &[1, 2, 3, 4]),
+        ("stateless", None, "Z/P1D", 101, true, &[1, 2, 3, 4]),
+        ("stateless and busy", None, "Z/P1D", 102, false, &[]),
+        ("once", None, "", 4, false, &[]),
+    ];
+    let key = |day: i32, end: &str| format!("2020-01-0{day}T00:00:00{end}");
+    for (lease, schedule, end, token, is_dormant, _) in cases {
+        fence.run(token_of(lease)).await.unwrap();
+        let acquired = if is_dormant { D::EXPIRED } else { "acquired_at" };
+        let set = format!("fence_token = {token}, acquired_at = {acquired}");
+        db.sql(format!("UPDATE fenced_job_leases SET {set} WHERE lease_name = '{lease}'")).await;
+        insert(&db, DONE, (1..=4).map(|day| expired(&db, lease, &key(day, end)))).await;
+        if let Some(text) = schedule {
+            let row =
+                format!("'{lease}', '', 'schedule', '', 0, '{text}', {SETTLED}, '{}'", key(2, end));
+            insert(&db, &STATE.replace(')', ", schedule, settled_at, work_key)"), [row]).await;
+        }
+    }
+    fence.prune().await.unwrap();
+    for (lease, _, end, _, _, kept) in cases {
+        for day in 1..=4 {
+            let row =
+                format!("done WHERE lease_name = '{lease}' AND work_key = '{}'", key(day, end));
+            assert_eq!(count(&db, &row).await == 1, kept.contains(&day), "{row}");
+        }
+    }
+}
+
+async fn live_and_given_up_work_is_kept<D: TestDb>(db: D) {
+    let fence = db.builder(db.pool().clone()).history(HOUR).build().await.unwrap();
+    fence.run(token_of("live")).await.unwrap();
+    let run = Parked::for_good(&fence, "live").await;
+    db.sql("UPDATE fenced_job_history SET kept_until = 0").await;
+    db.sql("UPDATE fenced_job_state SET updated_at = 0, retry_at = 0").await;
+    let rows = [
+        "'kept', 'schedule', NULL, 0",
+        "'kept', 'work/given up', 'key', 1",
+        "'kept', 'work/exhausted', NULL, 3",
+        "'stale', 'work/lost', NULL, 2",
+        "'stale', 'request/1', NULL, 1",
+    ];
+    let state =
+        "state (job, unit, given_up, attempts, max_attempts, lease_name, revision, updated_at)";
+    insert(&db, state, rows.map(|row| format!("{row}, 3, 'live', '', 0"))).await;
+
+    fence.prune().await.unwrap();
+    assert_eq!(count(&db, "history WHERE fence_token = 1").await, 0);
+    assert_eq!(count(&db, "history WHERE fence_token = 2").await, 1);
+    assert_eq!(count(&db, "state WHERE job = 'stale'").await, 0);
+    assert_eq!(count(&db, "state").await, 4);
+    run.end().await;
+}
+
+#[tokio::test]
+async fn a_run_starts_the_pruning_of_other_leases() {
+    let Some(db) = sqlite().await else { return };
+    let fence = db.fence().await;
+    insert(&db, DONE, ["a", "z"].map(|lease| expired(&db, lease, "key"))).await;
+    fence.run(token_of("m").work(Work::every(HOUR, Duration::ZERO))).await.unwrap();
+    fence.skip_pruning_delay();
+    eventually("both are pruned", async || count(&db, "done").await == 1).await;
+}
+
+#[tokio::test]
+async fn an_idle_scheduler_prunes() {
+    let Some(db) = sqlite().await else { return };
+    let fence = db.fence().await;
+    insert(&db, HISTORY, (0..1100).map(|n| format!("'gone', 1, '{n}', '', '', 0, 0"))).await;
+    fence.skip_pruning_delay();
+    let leap_day = || token_of("a").work(Work::cron("0 0 29 2 *", "UTC"));
+    tokio::select! {
+        _ = fence.scheduler().job(leap_day).run() => panic!("the scheduler ended"),
+        () = eventually("it is pruned", async || count(&db, "history").await == 0) => {}
+    }
+}
