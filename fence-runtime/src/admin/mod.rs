@@ -13,6 +13,7 @@ use crate::{
 
 mod actions;
 mod builder;
+mod doctor;
 mod fence;
 mod generations;
 mod history;
@@ -27,6 +28,7 @@ mod values;
 
 pub use crate::model::status_names::{Health, HistoryOutcome, RequestKind};
 pub use builder::AdminBuilder;
+pub use doctor::Diagnosis;
 pub use history::{HistoryEntry, HistoryPage, HistoryQuery};
 pub use lease_status::LeaseStatus;
 pub use report::{Counts, JobStatus, LeaseReport, Request, StatusPage};

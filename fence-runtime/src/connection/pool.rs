@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// How many lease queries run at once. Each is short.
-const LEASE_CONNECTIONS: usize = 4;
+pub(crate) const LEASE_CONNECTIONS: usize = 4;
 /// How many of them status and history queries may use, so that acquires never wait for those.
 const REPORT_CONNECTIONS: usize = 2;
 

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Backend, Driver, Errors, Probe, Purpose, Receipts, SessionSettings, Sessions, Setup,
-        Tables, check_depth,
+        Backend, Driver, Errors, Probe, Problems, Purpose, Receipts, SessionSettings, Sessions,
+        Setup, Tables, check_depth, doctor::roll_back,
     },
     connection::{
         connector::{ConnectError, Connector, close},
@@ -38,66 +38,9 @@ use crate::{
 };
 
 pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shared<DB>, Error> {
-    let rules = Rules::new(&builder.protect, &builder.unprotect)?;
-    let FenceBuilder { pool, direct, keeper_options, schema, table_prefix, migrate, .. } = builder;
-    let has_keeper_options = keeper_options.is_some();
-    let connector = Connector::new(pool.clone(), direct, keeper_options, builder.response_timeout);
-    let limit = connector.acquire_timeout().max(LEAST_BUILD_LIMIT);
-    let connected = connector.retry(|limit| connector.connect(Purpose::Setup, limit)).await;
-    let mut conn = connected.map_err(|e| not_connected(&connector, Purpose::Setup, e))?.detach();
-
-    let settings = answered(limit, DB::Protocol::session_settings(&mut conn));
-    let settings = SessionSettings {
-        idle_limit: idle_limit(builder.default_ttl),
-        session_pooler: builder.session_pooler,
-        ..settings.await.flatten().map_err(not_checked::<DB>)?
-    };
-    let connections = Connections::new(connector, settings, builder.job_connections);
-    let connector = &connections.connector;
-    // Before migrating: a transaction pooler would keep the migration lock.
-    if DB::Protocol::HAS_POOLERS {
-        reject_pooler(&connections, &mut conn, limit).await?;
-        check_job_connection(&connections, &mut conn, limit).await?;
-    }
-
-    let home =
-        home::find(connector, &mut conn, schema.as_deref(), &table_prefix, migrate.is_some());
-    let Home { tables, mut owner, is_new } = in_time::<DB, _>(limit, home).await?;
-    DB::Protocol::check_options(&connector.options(Purpose::Setup))?;
-    if let Some(migrate) = migrate {
-        let migrated = migrate(owner.as_mut().unwrap_or(&mut conn), &tables, schema.is_some());
-        in_time::<DB, _>(MIGRATION_LIMIT, migrated).await?;
-        if is_new {
-            let marked = answered(limit, DB::Protocol::mark_leases(&mut conn, &tables));
-            marked.await.map_err(not_checked::<DB>)?;
-        }
-    }
-    if let Some(owner) = owner {
-        close(owner).await;
-    }
-    in_time::<DB, _>(limit, DB::Protocol::verify(&mut conn, &tables)).await?;
-    if builder.receipts {
-        in_time::<DB, _>(limit, DB::Protocol::verify_receipts(&mut conn, &tables)).await?;
-    }
-    if builder.history.is_some() {
-        for table in [tables.history(), tables.state()] {
-            in_time::<DB, _>(limit, tracking::verify::<DB>(&mut conn, &table)).await?;
-        }
-    }
-    // After `verify`, which names the server settings that would break these checks.
-    if !DB::Protocol::HAS_POOLERS {
-        check_job_connection(&connections, &mut conn, limit).await?;
-    }
-    if has_keeper_options {
-        check_renewal(connector, &mut conn, &tables, limit).await?;
-    }
-    // Last, so that a service that cannot start leaves its tables writable.
-    #[cfg(feature = "migrate")]
-    if migrate.is_some() {
-        let installed = super::protect::install(connector, &mut conn, &tables, &rules, limit);
-        in_time::<DB, _>(MIGRATION_LIMIT, installed).await?;
-    }
-    in_time::<DB, _>(limit, Plan::read::<DB>(&mut conn, &tables, &rules)).await?.verify()?;
+    let mut startup = Startup::connect(&builder).await?;
+    let tables = startup.prepare(&builder, &mut Problems::StopAtFirst).await?;
+    let (Startup { conn, connections, .. }, pool) = (startup, builder.pool);
     close(conn).await;
 
     Ok(Shared {
@@ -120,16 +63,113 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
     })
 }
 
+/// The steps that `build` and `doctor` share.
+pub(crate) struct Startup<DB: Backend> {
+    pub(crate) conn: DB::Connection,
+    /// The timeout of each step.
+    pub(crate) limit: Duration,
+    /// Set once they are located, even if a later step fails.
+    pub(crate) tables: Option<Tables>,
+    connections: Arc<Connections<DB>>,
+    rules: Rules,
+}
+
+impl<DB: Backend> Startup<DB> {
+    pub(crate) async fn connect(builder: &FenceBuilder<DB>) -> Result<Self, Error> {
+        let rules = Rules::new(&builder.protect, &builder.unprotect)?;
+        let (direct, renewal) = (builder.direct.clone(), builder.keeper_options.clone());
+        let connector =
+            Connector::new(builder.pool.clone(), direct, renewal, builder.response_timeout);
+        let limit = connector.acquire_timeout().max(LEAST_BUILD_LIMIT);
+        let connected = connector.retry(|limit| connector.connect(Purpose::Setup, limit)).await;
+        let mut conn =
+            connected.map_err(|e| not_connected(&connector, Purpose::Setup, e))?.detach();
+
+        let settings = answered(limit, DB::Protocol::session_settings(&mut conn));
+        let settings = SessionSettings {
+            idle_limit: idle_limit(builder.default_ttl),
+            session_pooler: builder.session_pooler,
+            ..settings.await.flatten().map_err(not_checked::<DB>)?
+        };
+        let connections = Connections::new(connector, settings, builder.job_connections);
+
+        Ok(Self { conn, limit, tables: None, connections, rules })
+    }
+
+    /// Locates the tables, migrates if requested, and runs every check.
+    pub(crate) async fn prepare(
+        &mut self,
+        builder: &FenceBuilder<DB>,
+        problems: &mut Problems<'_>,
+    ) -> Result<Tables, Error> {
+        let FenceBuilder { schema, table_prefix, migrate, .. } = builder;
+        let Self { conn, connections, rules, .. } = self;
+        let (connector, limit) = (&connections.connector, self.limit);
+        // Before migrating: a transaction pooler would keep the migration lock.
+        if DB::Protocol::HAS_POOLERS {
+            match reject_pooler(connections, conn, limit).await {
+                Ok(()) => problems.check(check_job_connection(connections, conn, limit).await)?,
+                Err(error) => problems.add(error)?,
+            }
+        }
+
+        let home = home::find(connector, conn, schema.as_deref(), table_prefix, migrate.is_some());
+        let Home { tables, mut owner, is_new } = in_time::<DB, _>(limit, home).await?;
+        self.tables = Some(tables.clone());
+        problems.check(DB::Protocol::check_options(&connector.options(Purpose::Setup)))?;
+        if let Some(migrate) = migrate {
+            let migrated = migrate(owner.as_mut().unwrap_or(conn), &tables, schema.is_some());
+            in_time::<DB, _>(MIGRATION_LIMIT, migrated).await?;
+            if is_new {
+                let marked = answered(limit, DB::Protocol::mark_leases(conn, &tables));
+                marked.await.map_err(not_checked::<DB>)?;
+            }
+        }
+        if let Some(owner) = owner {
+            close(owner).await;
+        }
+        in_time::<DB, _>(limit, DB::Protocol::verify(conn, &tables, problems)).await?;
+        if builder.receipts {
+            let verified = DB::Protocol::verify_receipts(conn, &tables);
+            problems.check(in_time::<DB, _>(limit, verified).await)?;
+        }
+        if builder.history.is_some() {
+            for table in [tables.history(), tables.state()] {
+                if let Err(error) =
+                    in_time::<DB, _>(limit, tracking::verify::<DB>(conn, &table)).await
+                {
+                    problems.add(error)?;
+                    answered(limit, roll_back::<DB::Protocol>(conn))
+                        .await
+                        .map_err(not_checked::<DB>)?;
+                }
+            }
+        }
+        // After `verify`, which names the server settings that would break these checks.
+        if !DB::Protocol::HAS_POOLERS && problems.is_empty() {
+            check_job_connection(connections, conn, limit).await?;
+        }
+        if builder.keeper_options.is_some() {
+            problems.check(check_renewal(connector, conn, &tables, limit).await)?;
+        }
+        // Last, so that a service that cannot start leaves its tables writable.
+        #[cfg(feature = "migrate")]
+        if migrate.is_some() {
+            let installed = super::protect::install(connector, conn, &tables, rules, limit);
+            in_time::<DB, _>(MIGRATION_LIMIT, installed).await?;
+        }
+        let plan = in_time::<DB, _>(limit, Plan::read::<DB>(conn, &tables, rules)).await;
+        problems.check(plan.and_then(Plan::verify))?;
+        Ok(tables)
+    }
+}
+
 pub(super) async fn protection_sql<DB: Backend>(
     builder: FenceBuilder<DB>,
 ) -> Result<Vec<String>, Error> {
-    let rules = Rules::new(&builder.protect, &builder.unprotect)?;
-    let FenceBuilder { pool, direct, schema, table_prefix, .. } = builder;
-    let connector = Connector::new(pool, direct, None, builder.response_timeout);
-    let limit = connector.acquire_timeout().max(LEAST_BUILD_LIMIT);
-    let connected = connector.retry(|limit| connector.connect(Purpose::Setup, limit)).await;
-    let mut conn = connected.map_err(|e| not_connected(&connector, Purpose::Setup, e))?.detach();
-    let home = home::find(&connector, &mut conn, schema.as_deref(), &table_prefix, false);
+    let Startup { mut conn, limit, connections, rules, .. } = Startup::connect(&builder).await?;
+    let (connector, FenceBuilder { schema, table_prefix, .. }) = (&connections.connector, builder);
+    let home = home::find(connector, &mut conn, schema.as_deref(), &table_prefix, false);
     let tables = in_time::<DB, _>(limit, home).await?.tables;
     let plan = in_time::<DB, _>(limit, Plan::read::<DB>(&mut conn, &tables, &rules)).await;
     close(conn).await;
@@ -229,7 +269,7 @@ async fn check_renewal<DB: Backend>(
                      be renewed. Point both at the same server and database",
                 ));
             }
-            DB::Protocol::verify(&mut renewal, tables).await
+            DB::Protocol::verify(&mut renewal, tables, &mut Problems::StopAtFirst).await
         });
         let checked = checked.await;
         close(renewal).await;

@@ -16,6 +16,7 @@ use crate::backend::statement::Dialect;
 
 mod admin;
 mod bulk;
+mod doctor;
 mod done;
 mod errors;
 mod generations;

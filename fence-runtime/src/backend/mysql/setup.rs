@@ -5,7 +5,7 @@ use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row, mysql::MySqlRow};
 
 use super::{
     super::{
-        Errors, Setup, Tables,
+        Errors, Problems, Sessions, Setup, Tables,
         format::Format,
         schema_errors::{
             Column, MIGRATE, column, missing_column, missing_table, wrong, wrong_column,
@@ -18,20 +18,24 @@ use super::{
 use crate::error::Error;
 
 impl Setup for My {
-    async fn verify(conn: &mut MySqlConnection, tables: &Tables) -> Result<(), Error> {
+    async fn verify(
+        conn: &mut MySqlConnection,
+        tables: &Tables,
+        problems: &mut Problems<'_>,
+    ) -> Result<(), Error> {
         // The connection is closed afterwards, so that no one else gets the setting.
         let long = conn.execute("SET SESSION group_concat_max_len = 1000000").await;
         long.map_err(not_verified)?;
-        let is_mariadb = server(conn).await?;
+        let is_mariadb = server(conn, problems).await?;
         Format::read::<Self>(conn, tables).await.map_err(not_verified)?.verify(tables)?;
         let name = tables.leases();
         let table = quoted_parts(&name);
-        engine(conn, &name, &table).await?;
-        columns(conn, &name, &table).await?;
-        keys(conn, &name, &table, is_mariadb).await?;
-        privileges(conn, tables).await?;
+        engine(conn, &name, &table, problems).await?;
+        columns(conn, &name, &table, problems).await?;
+        keys(conn, &name, &table, is_mariadb, problems).await?;
+        problems.check(privileges(conn, tables).await)?;
         let columns = "lease_name, work_key, fence_token, done_at, kept_until";
-        writable(conn, &tables.done(), columns).await
+        problems.check(writable(conn, &tables.done(), columns).await)
     }
 }
 
@@ -55,7 +59,7 @@ const COLUMNS: [Column; 12] = [
 ];
 
 /// True: it is MariaDB.
-async fn server(conn: &mut MySqlConnection) -> Result<bool, Error> {
+async fn server(conn: &mut MySqlConnection, problems: &mut Problems<'_>) -> Result<bool, Error> {
     let row = rows(
         conn,
         format!(
@@ -83,32 +87,32 @@ async fn server(conn: &mut MySqlConnection) -> Result<bool, Error> {
     }
     // Asked for, because a user with the right to ignore it would not notice it in a statement.
     if number(first(&row)?, 1)? != 0 {
-        return Err(wrong("the server is read-only: connect to the primary"));
+        problems.add(wrong("the server is read-only: connect to the primary"))?;
     }
     if number(first(&row)?, 2)? != 0 {
-        return Err(wrong(
+        problems.add(wrong(
             "the pool's sessions are read-only: fenced transactions must be able to \
              write",
-        ));
+        ))?;
     }
     let completion = rows(conn, "SELECT @@SESSION.completion_type".to_owned()).await?;
     let completion = text(first(&completion)?, 0)?;
     if !["NO_CHAIN", "0"].contains(&completion.as_str()) {
-        return Err(wrong(format!(
+        problems.add(wrong(format!(
             "completion_type = {completion} makes every COMMIT begin another transaction or \
              close the connection: run `SET GLOBAL completion_type = 'NO_CHAIN'` and connect again"
-        )));
+        )))?;
     }
     let binlog = rows(conn, "SELECT @@GLOBAL.log_bin, @@SESSION.binlog_format".to_owned()).await?;
     if number(first(&binlog)?, 0)? != 0
         && text(first(&binlog)?, 1)?.eq_ignore_ascii_case("STATEMENT")
     {
-        return Err(wrong(
+        problems.add(wrong(
             "binlog_format = STATEMENT rejects every write at READ COMMITTED (error 1665): run \
              `SET GLOBAL binlog_format = 'ROW'` and connect again",
-        ));
+        ))?;
     }
-    one_writer(conn).await?;
+    problems.check(one_writer(conn).await)?;
     Ok(is_mariadb)
 }
 
@@ -127,7 +131,12 @@ async fn one_writer(conn: &mut MySqlConnection) -> Result<(), Error> {
 
 type Table = (String, String);
 
-async fn columns(conn: &mut MySqlConnection, name: &str, table: &Table) -> Result<(), Error> {
+async fn columns(
+    conn: &mut MySqlConnection,
+    name: &str,
+    table: &Table,
+    problems: &mut Problems<'_>,
+) -> Result<(), Error> {
     let found = rows(
         conn,
         format!(
@@ -140,14 +149,12 @@ async fn columns(conn: &mut MySqlConnection, name: &str, table: &Table) -> Resul
     .await?;
     for wanted in &COLUMNS {
         let (column, wants) = (wanted.name, wanted.types[0]);
-        let row =
-            found.iter().find(|row| text(row, 0).is_ok_and(|c| c == column)).ok_or_else(|| {
-                missing_column(
-                    name,
-                    column,
-                    &format!("ALTER TABLE {name} ADD COLUMN {column} {}", full(column, wants)),
-                )
-            })?;
+        let row = found.iter().find(|row| text(row, 0).is_ok_and(|c| c == column));
+        let Some(row) = row else {
+            let fix = format!("ALTER TABLE {name} ADD COLUMN {column} {}", full(column, wants));
+            problems.add(missing_column(name, column, &fix))?;
+            continue;
+        };
         // Display widths (`bigint(20)`) say nothing.
         let is = text(row, 1)?.to_ascii_lowercase();
         let is = if is.starts_with("bigint(") {
@@ -157,20 +164,22 @@ async fn columns(conn: &mut MySqlConnection, name: &str, table: &Table) -> Resul
         };
         let mend = format!("ALTER TABLE {name} MODIFY COLUMN {column} {}", full(column, wants));
         if !wanted.accepts(&is) {
-            return Err(wrong_column(name, column, &is, wants, &mend));
+            problems.add(wrong_column(name, column, &is, wants, &mend))?;
+            continue;
         }
         let charset = text(row, 3)?;
         if !charset.is_empty() && charset != "utf8mb4" {
-            return Err(wrong_column(
+            problems.add(wrong_column(
                 name,
                 column,
                 &format!("in character set {charset}"),
                 "utf8mb4",
                 &mend,
-            ));
+            ))?;
+            continue;
         }
         if full(column, wants).contains("NOT NULL") && text(row, 2)? == "YES" {
-            return Err(wrong_column(name, column, "nullable", "NOT NULL", &mend));
+            problems.add(wrong_column(name, column, "nullable", "NOT NULL", &mend))?;
         }
     }
     Ok(())
@@ -195,6 +204,7 @@ async fn keys(
     name: &str,
     table: &Table,
     is_mariadb: bool,
+    problems: &mut Problems<'_>,
 ) -> Result<(), Error> {
     let found = rows(
         conn,
@@ -218,16 +228,18 @@ async fn keys(
     ] {
         let row = found.iter().find(|row| text(row, 0).is_ok_and(|k| k == key));
         let Some(row) = row else {
-            return Err(wrong(format!(
+            problems.add(wrong(format!(
                 "table {name} has no key {key} ({columns}): run `ALTER TABLE {name} {add}`"
-            )));
+            )))?;
+            continue;
         };
         let (is, loose) = (text(row, 1)?, number(row, 2)? != 0 || number(row, 3)? != 0);
         if is != columns || loose {
-            return Err(wrong(format!(
+            problems.add(wrong(format!(
                 "key {key} of table {name} must be unique over ({columns}) in this order, found \
                  ({is}): run `ALTER TABLE {name} {drop}, {add}`"
-            )));
+            )))?;
+            continue;
         }
         // No statement can use a key that is invisible (MySQL) or ignored (MariaDB).
         let usable = format!("SELECT 1 FROM {name} FORCE INDEX ({key}) WHERE FALSE");
@@ -236,10 +248,10 @@ async fn keys(
         {
             let show = if is_mariadb { "NOT IGNORED" } else { "VISIBLE" };
             let mend = format!("ALTER TABLE {name} ALTER INDEX {key} {show}");
-            return Err(wrong(format!(
-                "key {key} of table {name} is hidden from statements: run `{mend}`"
-            ))
-            .because(error));
+            problems.add(
+                wrong(format!("key {key} of table {name} is hidden from statements: run `{mend}`"))
+                    .because(error),
+            )?;
         }
     }
     Ok(())
@@ -270,7 +282,12 @@ async fn privileges(conn: &mut MySqlConnection, tables: &Tables) -> Result<(), E
 }
 
 /// Any other engine would keep what a transaction has rolled back, or has no row locks.
-async fn engine(conn: &mut MySqlConnection, name: &str, table: &Table) -> Result<(), Error> {
+async fn engine(
+    conn: &mut MySqlConnection,
+    name: &str,
+    table: &Table,
+    problems: &mut Problems<'_>,
+) -> Result<(), Error> {
     let found = rows(
         conn,
         format!(
@@ -291,10 +308,10 @@ async fn engine(conn: &mut MySqlConnection, name: &str, table: &Table) -> Result
         )));
     }
     if !engine.eq_ignore_ascii_case("InnoDB") {
-        return Err(wrong(format!(
+        problems.add(wrong(format!(
             "table {name} uses engine {engine}, which has no row locks: run `ALTER TABLE {name} \
              ENGINE = InnoDB`"
-        )));
+        )))?;
     }
     Ok(())
 }
@@ -319,12 +336,15 @@ pub(super) async fn writable(
                 "this user may not use table {table}: run `GRANT SELECT, INSERT, DELETE ON \
                  {table} TO …`"
             )),
+            Some(_) if My::is_read_only(&error) => {
+                wrong(format!("a test write to table {table} failed")).because(error)
+            }
             Some(_) => {
                 wrong(format!("table {table} is missing or invalid: {MIGRATE}")).because(error)
             }
         })?;
     }
-    engine(conn, table, &quoted_parts(table)).await
+    engine(conn, table, &quoted_parts(table), &mut Problems::StopAtFirst).await
 }
 
 async fn rows(conn: &mut MySqlConnection, sql: String) -> Result<Vec<MySqlRow>, Error> {

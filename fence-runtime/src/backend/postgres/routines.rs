@@ -4,7 +4,7 @@ use sqlx::{AssertSqlSafe, Executor, FromRow, PgConnection};
 
 use super::{
     super::{
-        Tables,
+        Problems, Tables,
         schema_errors::{MIGRATE, wrong},
     },
     text,
@@ -18,7 +18,11 @@ const ROUTINES: [&str; 3] = [
     "fence_release_v1(text,text,text)",
 ];
 
-pub(super) async fn verify(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
+pub(super) async fn verify(
+    conn: &mut PgConnection,
+    tables: &Tables,
+    problems: &mut Problems<'_>,
+) -> Result<(), Error> {
     let failed = |error| Error::database("could not verify fence's routines", error);
     let sql = format!(
         "SELECT r, has_function_privilege(to_regprocedure(r)::oid, 'EXECUTE') FROM {} r",
@@ -29,17 +33,17 @@ pub(super) async fn verify(conn: &mut PgConnection, tables: &Tables) -> Result<(
         match may_call {
             Some(true) => {}
             Some(false) => {
-                return Err(wrong(format!(
+                problems.add(wrong(format!(
                     "this role may not call {routine}: run `GRANT EXECUTE ON ROUTINE {routine} \
                      TO …`"
-                )));
+                )))?;
             }
-            None => return Err(wrong(format!("there is no routine {routine}: {MIGRATE}"))),
+            None => problems.add(wrong(format!("there is no routine {routine}: {MIGRATE}")))?,
         }
     }
     match stale(conn, tables).await.map_err(failed)? {
         None => Ok(()),
-        Some((routine, table)) => Err(wrong(format!(
+        Some((routine, table)) => problems.add(wrong(format!(
             "routine {routine} uses {table}, which does not resolve to one of this fence's tables: \
              as the routine's owner, build with `.migrate()` or apply the SQL from \
              `fence_runtime::migrate::steps` for schema {}",

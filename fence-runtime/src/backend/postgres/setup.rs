@@ -5,7 +5,7 @@ use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
 use super::{
     super::{
-        Setup, Tables,
+        Problems, Setup, Tables,
         format::Format,
         schema_errors::{
             Column, MIGRATE, column, missing_column, missing_table, wrong, wrong_column,
@@ -20,12 +20,20 @@ use crate::error::Error;
 impl Setup for Pg {
     /// In one transaction: sqlx asks each question in two messages, which a pooler may give to two
     /// connections.
-    async fn verify(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
+    async fn verify(
+        conn: &mut PgConnection,
+        tables: &Tables,
+        problems: &mut Problems<'_>,
+    ) -> Result<(), Error> {
         conn.execute("BEGIN ISOLATION LEVEL READ COMMITTED").await.map_err(not_verified)?;
-        verify(conn, tables).await?;
+        let is_standby = server(conn, problems).await?;
+        verify(conn, tables, problems).await?;
         conn.execute("ROLLBACK").await.map_err(not_verified)?;
+        if is_standby {
+            return Ok(());
+        }
         let columns = "lease_name, work_key, fence_token, done_at, kept_until";
-        writable(conn, &tables.done(), columns, "lease_name, work_key").await
+        problems.check(writable(conn, &tables.done(), columns, "lease_name, work_key").await)
     }
 }
 
@@ -58,7 +66,8 @@ const COLUMNS: [Column; 12] = [
     column("paused", &["text", "character varying", "character varying(500)"]),
 ];
 
-async fn verify(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
+/// Returns whether it is a standby.
+async fn server(conn: &mut PgConnection, problems: &mut Problems<'_>) -> Result<bool, Error> {
     let server =
         sqlx::query("SELECT current_setting('server_version_num')::int, pg_is_in_recovery()")
             .persistent(false)
@@ -69,10 +78,18 @@ async fn verify(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
     if version < 120_000 {
         return Err(wrong(format!("PostgreSQL {} is too old: use 12 or later", version / 10_000)));
     }
-    if server.try_get(1).map_err(not_verified)? {
-        return Err(wrong("the server is a read-only standby: connect to the primary"));
+    let is_standby = server.try_get(1).map_err(not_verified)?;
+    if is_standby {
+        problems.add(wrong("the server is a read-only standby: connect to the primary"))?;
     }
+    Ok(is_standby)
+}
 
+async fn verify(
+    conn: &mut PgConnection,
+    tables: &Tables,
+    problems: &mut Problems<'_>,
+) -> Result<(), Error> {
     Format::read::<Pg>(conn, tables).await.map_err(not_verified)?.verify(tables)?;
     let name = tables.leases();
     let table = sqlx::query(
@@ -87,21 +104,25 @@ async fn verify(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
     .map_err(|error| may_not_enter(tables, &error).unwrap_or_else(|| not_verified(error)))?
     .ok_or_else(|| missing_table(&name, MIGRATE))?;
     let oid: i64 = table.try_get(0).map_err(not_verified)?;
-    keeps_rows(conn, &name).await?;
+    keeps_rows(conn, &name, problems).await?;
 
-    columns(conn, &name, oid).await?;
-    primary_key(conn, &name, oid).await?;
+    columns(conn, &name, oid, problems).await?;
+    problems.check(primary_key(conn, &name, oid).await)?;
     if !table.try_get::<bool, _>(1).map_err(not_verified)? {
-        return Err(wrong(format!(
+        problems.add(wrong(format!(
             "this role may not use table {name}: run `GRANT SELECT, INSERT, UPDATE ON {name} TO …`"
-        )));
+        )))?;
     }
-    routines::verify(conn, tables).await
+    routines::verify(conn, tables, problems).await
 }
 
 /// Is it a table that keeps each row of this role, whatever happens? In one message, which a pooler
 /// gives to one connection.
-async fn keeps_rows(conn: &mut PgConnection, table: &str) -> Result<(), Error> {
+async fn keeps_rows(
+    conn: &mut PgConnection,
+    table: &str,
+    problems: &mut Problems<'_>,
+) -> Result<(), Error> {
     let sql = format!(
         "SELECT relkind = 'r', relpersistence = 'p', row_security_active(oid) \
          FROM pg_class WHERE oid = to_regclass({})",
@@ -115,16 +136,16 @@ async fn keeps_rows(conn: &mut PgConnection, table: &str) -> Result<(), Error> {
         )));
     }
     if !says(1)? {
-        return Err(wrong(format!(
+        problems.add(wrong(format!(
             "table {table} is unlogged or temporary, so a crash would empty it: run `ALTER TABLE \
              {table} SET LOGGED`"
-        )));
+        )))?;
     }
     if says(2)? {
-        return Err(wrong(format!(
+        problems.add(wrong(format!(
             "row-level security may hide rows of table {table} from this role: run `ALTER TABLE \
              {table} DISABLE ROW LEVEL SECURITY`, or give the role BYPASSRLS"
-        )));
+        )))?;
     }
     Ok(())
 }
@@ -143,6 +164,10 @@ pub(super) async fn writable(
          DELETE FROM {table} WHERE false; ROLLBACK"
     );
     let tried = conn.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await;
+    if matches!(tried, Err(sqlx::Error::Database(_))) {
+        // `doctor` continues on this connection.
+        let _ = conn.execute("ROLLBACK").await;
+    }
     tried.map(drop).map_err(|error| match code_of(&error).as_deref() {
         Some(NO_PRIVILEGE) => wrong(format!(
             "this role may not use table {table}: run `GRANT SELECT, INSERT, DELETE ON {table} \
@@ -154,7 +179,7 @@ pub(super) async fn writable(
         }
         _ => not_verified(error),
     })?;
-    keeps_rows(conn, table).await
+    keeps_rows(conn, table, &mut Problems::StopAtFirst).await
 }
 
 /// Without a right on the schema, PostgreSQL does not say what is in it.
@@ -168,7 +193,12 @@ fn may_not_enter(tables: &Tables, error: &sqlx::Error) -> Option<Error> {
     })
 }
 
-async fn columns(conn: &mut PgConnection, name: &str, oid: i64) -> Result<(), Error> {
+async fn columns(
+    conn: &mut PgConnection,
+    name: &str,
+    oid: i64,
+    problems: &mut Problems<'_>,
+) -> Result<(), Error> {
     // `quote_all_identifiers` puts types in quotes too.
     let found = sqlx::query(
         "SELECT a.attname::text, replace(format_type(a.atttypid, a.atttypmod), '\"', ''), \
@@ -183,30 +213,27 @@ async fn columns(conn: &mut PgConnection, name: &str, oid: i64) -> Result<(), Er
     .map_err(not_verified)?;
     for wanted in &COLUMNS {
         let (column, wants) = (wanted.name, wanted.types[0]);
-        let row = found
-            .iter()
-            .find(|row| row.try_get::<String, _>(0).is_ok_and(|c| c == column))
-            .ok_or_else(|| {
-            missing_column(
-                name,
-                column,
-                &format!("ALTER TABLE {name} ADD COLUMN {column} {}", full(column, wants)),
-            )
-        })?;
+        let row = found.iter().find(|row| row.try_get::<String, _>(0).is_ok_and(|c| c == column));
+        let Some(row) = row else {
+            let fix = format!("ALTER TABLE {name} ADD COLUMN {column} {}", full(column, wants));
+            problems.add(missing_column(name, column, &fix))?;
+            continue;
+        };
         let is: String = row.try_get(1).map_err(not_verified)?;
         let mend = format!("ALTER TABLE {name} ALTER COLUMN {column} TYPE {wants}");
         if !wanted.accepts(&is) {
-            return Err(wrong_column(name, column, &is, wants, &mend));
+            problems.add(wrong_column(name, column, &is, wants, &mend))?;
+            continue;
         }
         if !row.try_get::<bool, _>(2).map_err(not_verified)? {
             let mend = format!("{mend} COLLATE \"C\"");
-            return Err(wrong_column(
+            problems.add(wrong_column(
                 name,
                 column,
                 "using a nondeterministic collation",
                 "compared as bytes",
                 &mend,
-            ));
+            ))?;
         }
     }
     Ok(())

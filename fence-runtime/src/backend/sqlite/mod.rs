@@ -13,6 +13,7 @@ use crate::backend::statement::Dialect;
 
 mod admin;
 mod bulk;
+mod doctor;
 mod done;
 mod errors;
 mod generations;

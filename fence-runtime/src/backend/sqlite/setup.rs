@@ -4,7 +4,7 @@ use sqlx::{AssertSqlSafe, Executor, Row, SqliteConnection};
 
 use super::{
     super::{
-        Setup, Tables,
+        Problems, Setup, Tables,
         format::Format,
         schema_errors::{
             Column, MIGRATE, column, missing_column, missing_table, wrong, wrong_column,
@@ -16,12 +16,16 @@ use super::{
 use crate::error::Error;
 
 impl Setup for Lite {
-    async fn verify(conn: &mut SqliteConnection, tables: &Tables) -> Result<(), Error> {
-        connection(conn).await?;
+    async fn verify(
+        conn: &mut SqliteConnection,
+        tables: &Tables,
+        problems: &mut Problems<'_>,
+    ) -> Result<(), Error> {
+        connection(conn, problems).await?;
         Format::read::<Self>(conn, tables).await.map_err(not_verified)?.verify(tables)?;
-        table(conn, &format!("{}fenced_job_leases", tables.prefix())).await?;
+        table(conn, &format!("{}fenced_job_leases", tables.prefix()), problems).await?;
         let columns = "lease_name, work_key, fence_token, done_at, kept_until";
-        fits(conn, &tables.done(), columns, "lease_name, work_key").await
+        problems.check(fits(conn, &tables.done(), columns, "lease_name, work_key").await)
     }
 }
 
@@ -47,7 +51,7 @@ const COLUMNS: [Column; 12] = [
 /// SQLite cannot change a column in place.
 const REBUILD: &str = "ALTER TABLE … RENAME TO …_old, run the migration, copy the rows over";
 
-async fn connection(conn: &mut SqliteConnection) -> Result<(), Error> {
+async fn connection(conn: &mut SqliteConnection, problems: &mut Problems<'_>) -> Result<(), Error> {
     let version: String = sqlx::query_scalar("SELECT sqlite_version()")
         .fetch_one(&mut *conn)
         .await
@@ -61,26 +65,30 @@ async fn connection(conn: &mut SqliteConnection) -> Result<(), Error> {
         .await
         .map_err(not_verified)?;
     if read_only != 0 {
-        return Err(wrong(
+        problems.add(wrong(
             "the pool's connections are `query_only`: fenced transactions must be \
              able to write",
-        ));
+        ))?;
     }
     let locking: String = sqlx::query_scalar("PRAGMA locking_mode")
         .fetch_one(&mut *conn)
         .await
         .map_err(not_verified)?;
     if locking != "normal" {
-        return Err(wrong(format!(
+        problems.add(wrong(format!(
             "the pool's connections have locking mode {locking}, which blocks lease renewal: use \
              locking mode NORMAL"
-        )));
+        )))?;
     }
 
     Ok(())
 }
 
-async fn table(conn: &mut SqliteConnection, name: &str) -> Result<(), Error> {
+async fn table(
+    conn: &mut SqliteConnection,
+    name: &str,
+    problems: &mut Problems<'_>,
+) -> Result<(), Error> {
     let table: Option<(String, i64)> = sqlx::query_as(
         "SELECT type, strict FROM pragma_table_list WHERE schema = 'main' \
          AND name = ?",
@@ -107,26 +115,23 @@ async fn table(conn: &mut SqliteConnection, name: &str) -> Result<(), Error> {
     }
     for wanted in &COLUMNS {
         let (column, wants) = (wanted.name, wanted.types[0]);
-        let row = found
-            .iter()
-            .find(|row| row.try_get::<String, _>(0).is_ok_and(|c| c == column))
-            .ok_or_else(|| {
-            missing_column(
-                name,
-                column,
-                &format!("ALTER TABLE {name} ADD COLUMN {column} {}", full(column, wants)),
-            )
-        })?;
+        let row = found.iter().find(|row| row.try_get::<String, _>(0).is_ok_and(|c| c == column));
+        let Some(row) = row else {
+            let fix = format!("ALTER TABLE {name} ADD COLUMN {column} {}", full(column, wants));
+            problems.add(missing_column(name, column, &fix))?;
+            continue;
+        };
         let is: String = row.try_get(1).map_err(not_verified)?;
         if !wanted.accepts(&is) {
-            return Err(wrong_column(name, column, &is, wants, REBUILD));
+            problems.add(wrong_column(name, column, &is, wants, REBUILD))?;
+            continue;
         }
     }
     if key != ["lease_name"] {
-        return Err(wrong(format!(
+        problems.add(wrong(format!(
             "the primary key of table {name} must be (lease_name), found ({}): run `{REBUILD}`",
             key.join(", ")
-        )));
+        )))?;
     }
     let collation: Option<String> = sqlx::query_scalar(
         "SELECT x.coll FROM pragma_index_list(?) i, pragma_index_xinfo(i.name) x \
@@ -137,28 +142,28 @@ async fn table(conn: &mut SqliteConnection, name: &str) -> Result<(), Error> {
     .await
     .map_err(not_verified)?;
     if let Some(other) = collation.filter(|collation| collation != "BINARY") {
-        return Err(wrong_column(
+        problems.add(wrong_column(
             name,
             "lease_name",
             &format!("using collation {other}"),
             "compared as bytes",
             REBUILD,
-        ));
+        ))?;
     }
     if strict == 0 {
-        return Err(wrong(format!(
+        problems.add(wrong(format!(
             "table {name} is not STRICT, so a column can hold any type: run `{REBUILD}`"
-        )));
+        )))?;
     }
     // Changes nothing, but wants to: a file that may only be read is found out now and not by the
     // first job.
     match conn
-        .execute(AssertSqlSafe(format!("UPDATE {name} SET holder = holder WHERE false")))
+        .execute(AssertSqlSafe(format!("UPDATE {name} SET lease_name = lease_name WHERE false")))
         .await
     {
-        Err(error) if !is_busy(&error) => {
-            Err(wrong("a test write to the file failed: open it with write access").because(error))
-        }
+        Err(error) if !is_busy(&error) => problems.add(
+            wrong("a test write to the file failed: open it with write access").because(error),
+        ),
         _ => Ok(()),
     }
 }

@@ -1,0 +1,154 @@
+//! Reports everything that would stop a fence from starting, or put it at risk.
+
+use std::time::Duration;
+
+use crate::{
+    backend::{
+        Backend, Problems, Tables,
+        doctor::{self, Access, ConnectionLimit, OPTIONAL_TABLES, OptionalTable},
+    },
+    connection::{connector::close, pool::LEASE_CONNECTIONS, timeout::answered},
+    error::Error,
+    fence::{builder::FenceBuilder, startup::Startup},
+    text::excerpt,
+};
+
+/// For renewals and lease queries.
+const OWN_CONNECTIONS: usize = 1 + LEASE_CONNECTIONS;
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(50);
+const LONGEST_FINDING: usize = 3000;
+
+/// The result of [`FenceBuilder::doctor`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Diagnosis {
+    /// Each reason why [`build`](FenceBuilder::build) would fail, with its fix.
+    pub errors: Vec<String>,
+    /// Risks that `build` accepts, and checks whose result is unknown.
+    pub warnings: Vec<String>,
+    /// The full name of the lease table, if its location could be determined.
+    pub lease_table: Option<String>,
+    /// The fastest of several round trips to the server.
+    pub round_trip: Option<Duration>,
+    /// How many more connections this login can open. `None` on SQLite, or if unknown.
+    pub free_connections: Option<u64>,
+}
+
+impl<DB: Backend> FenceBuilder<DB> {
+    /// Runs the checks of [`build`](Self::build) without stopping at the first problem. Also checks
+    /// durability settings, free connections, the round-trip time, the tables of optional features,
+    /// and whether there is a second lease table. Changes nothing, even after `.migrate()`.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`](crate::ErrorKind::Config) for an invalid option, or
+    /// [`ErrorKind::Database`](crate::ErrorKind::Database) if it cannot connect.
+    pub async fn doctor(mut self) -> Result<Diagnosis, Error> {
+        self.check()?;
+        self.migrate = None;
+        Box::pin(diagnose(self)).await
+    }
+}
+
+async fn diagnose<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Diagnosis, Error> {
+    let mut startup = Startup::connect(&builder).await?;
+    let mut errors = Vec::new();
+    let stopped = startup.prepare(&builder, &mut Problems::Collect(&mut errors)).await.err();
+    let Startup { conn, tables, .. } = startup;
+    // A failed check may have left it in the middle of a response.
+    close(conn).await;
+
+    let mut found = Diagnosis::default();
+    found.errors.extend(errors.iter().chain(&stopped).map(|it| excerpt(it, LONGEST_FINDING)));
+    if stopped.is_some() {
+        found.warn("the last error prevented further checks: fix it and check again");
+    }
+    found.lease_table = tables.as_ref().map(Tables::leases);
+    let risks = async {
+        let Startup { mut conn, limit, .. } = Startup::connect(&builder).await?;
+        let needed = builder.job_connections.saturating_add(OWN_CONNECTIONS);
+        answered(limit, risks::<DB>(&mut conn, tables.as_ref(), needed, &mut found)).await??;
+        close(conn).await;
+        Ok::<_, Error>(())
+    };
+    if let Err(error) = risks.await {
+        found.warn(&format!("further risks are unknown: {error}"));
+    }
+    Ok(found)
+}
+
+async fn risks<DB: Backend>(
+    conn: &mut DB::Connection,
+    tables: Option<&Tables>,
+    needed: usize,
+    found: &mut Diagnosis,
+) -> Result<(), sqlx::Error> {
+    found.note_round_trip(doctor::round_trip::<DB::Protocol>(conn).await?);
+    for warning in doctor::risky_settings::<DB::Protocol>(conn).await? {
+        found.warn(warning);
+    }
+    found.note_limits(&doctor::connection_limits::<DB::Protocol>(conn).await?, needed);
+    let Some(tables) = tables else { return Ok(()) };
+    found.note_others(&doctor::other_lease_tables::<DB::Protocol>(conn, tables).await?);
+    if doctor::exists::<DB::Protocol>(conn, tables, "fenced_job_leases").await? {
+        for table in &OPTIONAL_TABLES {
+            let access = doctor::access::<DB::Protocol>(conn, tables, table).await?;
+            found.note_access(&tables.name(table.name), table, access);
+        }
+    }
+    Ok(())
+}
+
+impl Diagnosis {
+    fn warn(&mut self, message: &str) {
+        self.warnings.push(excerpt(message, LONGEST_FINDING));
+    }
+
+    fn note_round_trip(&mut self, time: Duration) {
+        self.round_trip = Some(time);
+        if time >= SLOW_ROUND_TRIP {
+            self.warn(&format!(
+                "a round trip takes {time:.0?}, and a fenced transaction needs several. Run the \
+                 service closer to the database, or allow for the delay in its TTLs"
+            ));
+        }
+    }
+
+    fn note_limits(&mut self, limits: &[ConnectionLimit], needed: usize) {
+        // The connection that counted them is about to close.
+        let free = |it: &ConnectionLimit| u64::try_from(it.most - it.used + 1).unwrap_or(0);
+        self.free_connections = limits.iter().map(free).min();
+        for limit in limits.iter().filter(|limit| free(limit) < needed as u64) {
+            self.warn(&format!(
+                "{} leaves {} of {} connections free, and one more replica can need {needed} \
+                 besides its pool. Raise the limit, or use smaller pools",
+                limit.name,
+                free(limit),
+                limit.most
+            ));
+        }
+    }
+
+    fn note_others(&mut self, others: &[String]) {
+        if !others.is_empty() {
+            self.warn(&format!(
+                "other lease tables exist: {}. Replicas on different tables do not exclude each \
+                 other, so check that all of this service's use the same schema and table prefix",
+                excerpt(others.join(", "), 300)
+            ));
+        }
+    }
+
+    fn note_access(&mut self, name: &str, table: &OptionalTable, access: Access) {
+        let OptionalTable { needed_for, privileges, .. } = table;
+        match access {
+            Access::Full => {}
+            Access::Missing => self.warn(&format!(
+                "there is no table {name}. To use {needed_for}, run `fence migrate`"
+            )),
+            Access::Denied => self.warn(&format!(
+                "this role may not use table {name}. To use {needed_for}, run \
+                 `GRANT {privileges} ON {name} TO …`"
+            )),
+        }
+    }
+}
