@@ -1,5 +1,8 @@
 //! The manual. Its pages are the Markdown files in `docs/`, so their examples are compiled.
 
+#[doc = include_str!("../docs/command_line.md")]
+pub mod command_line {}
+
 #[doc = include_str!("../docs/connections.md")]
 pub mod connections {}
 

@@ -62,7 +62,7 @@ fn check(source: &str, order: &str) {
     for entry in fs::read_dir(root().join(source)).unwrap() {
         let path = entry.unwrap().path();
         let module = path.file_stem().unwrap().to_str().unwrap();
-        if module == "lib" {
+        if module == "lib" || module == "bin" {
             continue;
         }
         let place = order.iter().position(|listed| *listed == module);

@@ -1,0 +1,260 @@
+//! The commands and their options. The doc comments are the help text.
+
+use std::{num::NonZeroUsize, time::Duration};
+
+use clap::{Args, Parser, Subcommand};
+use fence_runtime::admin::Health;
+use jiff::tz::TimeZone;
+
+use crate::time::parse_duration;
+
+const EXAMPLES: &str = "\
+Examples:
+  fence status billing                              Did it run?
+  fence history billing --failed --on tuesday       Why did it fail?
+  fence rerun billing 2027-03-02 -m 'bank is back'  Run it again
+
+Exit codes:
+  0 success, 1 a check found a problem, 2 invalid argument or unknown name,
+  3 database or other error, 4 not confirmed, 5 a transaction is still open";
+
+/// Inspect and control fenced jobs
+#[derive(Parser)]
+#[command(name = "fence", version, after_help = EXAMPLES)]
+pub(crate) struct Cli {
+    #[command(subcommand)]
+    pub(crate) command: Command,
+    #[command(flatten)]
+    pub(crate) global: Global,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "Global options")]
+pub(crate) struct Global {
+    /// postgres://…, mysql://… or sqlite:PATH
+    #[arg(long, global = true, env = "DATABASE_URL", hide_env_values = true, value_name = "URL")]
+    pub(crate) database_url: Option<String>,
+    /// The schema of fence's tables; on MySQL, a database
+    #[arg(long, global = true, env = "FENCE_SCHEMA", hide_env_values = true)]
+    pub(crate) schema: Option<String>,
+    /// The prefix of fence's tables
+    #[arg(long, global = true, env = "FENCE_TABLE_PREFIX", hide_env_values = true)]
+    pub(crate) table_prefix: Option<String>,
+    /// The URL leads to a PostgreSQL pooler in session mode
+    #[arg(long, global = true)]
+    pub(crate) session_pooler: bool,
+    /// How long to try to connect
+    #[arg(long, global = true, default_value = "5s", value_parser = parse_duration)]
+    #[arg(value_name = "DURATION")]
+    pub(crate) connect_timeout: Duration,
+    /// The zone of dates and times, such as Europe/Berlin
+    #[arg(long, global = true, env = "FENCE_TZ", hide_env_values = true, default_value = "UTC")]
+    #[arg(value_parser = TimeZone::get)]
+    pub(crate) tz: TimeZone,
+    /// Print one JSON object
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Show health, last success and next run, with problems first
+    Status(StatusArgs),
+    /// List runs, skipped occurrences and actions, newest first
+    History(HistoryArgs),
+    #[command(flatten)]
+    Action(Action),
+    /// Create or upgrade fence's tables
+    Migrate(MigrateArgs),
+    /// Make the database reject unfenced writes to a table
+    Protect(ProtectArgs),
+    /// Check the server, the tables and this role's privileges
+    Doctor(DoctorArgs),
+    /// Serve the dashboard on 127.0.0.1
+    Dashboard(DashboardArgs),
+    /// Print a completion script
+    Completions { shell: clap_complete::Shell },
+}
+
+#[derive(Args)]
+pub(crate) struct StatusArgs {
+    /// A lease name, or part of one
+    pub(crate) lease: Option<String>,
+    /// Exit with 1 if a job is overdue or given up
+    #[arg(long)]
+    pub(crate) check: bool,
+    /// How late a job may be before it is overdue
+    #[arg(long, default_value = "5m", value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) grace: Duration,
+    /// List only these: given_up, overdue, failing, paused, running, ok
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) health: Vec<Health>,
+    #[command(flatten)]
+    pub(crate) limit: Limit,
+}
+
+#[derive(Args)]
+pub(crate) struct HistoryArgs {
+    /// A lease name, or part of one
+    pub(crate) lease: Option<String>,
+    /// Only this job
+    #[arg(long)]
+    pub(crate) job: Option<String>,
+    /// Only work that failed, panicked, was lost or given up, or has an unknown outcome
+    #[arg(long)]
+    pub(crate) failed: bool,
+    /// Only work keys that begin with this text
+    #[arg(long)]
+    pub(crate) key: Option<String>,
+    /// Only this day: today, yesterday, tuesday or 2027-03-02
+    #[arg(long, value_name = "DAY", conflicts_with_all = ["since", "until"])]
+    pub(crate) on: Option<String>,
+    /// From this time: a day, 2027-03-02T14:00, or an age such as 12h
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<String>,
+    /// Before this time
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<String>,
+    #[command(flatten)]
+    pub(crate) limit: Limit,
+}
+
+#[derive(Args)]
+pub(crate) struct Limit {
+    /// How many to list
+    #[arg(long, short = 'n', default_value = "20")]
+    limit: NonZeroUsize,
+    /// List all
+    #[arg(long, conflicts_with = "limit")]
+    all: bool,
+}
+
+impl Limit {
+    pub(crate) fn get(&self) -> usize {
+        if self.all { usize::MAX } else { self.limit.get() }
+    }
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Action {
+    /// Stop all replicas from starting a lease's jobs; a running job continues
+    Pause(Target),
+    /// End a pause
+    Resume(Target),
+    /// Run a scheduled job now
+    Trigger(JobTarget),
+    /// Run a past occurrence again, even if it succeeded
+    Rerun {
+        #[command(flatten)]
+        job: JobTarget,
+        /// A work key from `fence history`, or a unique prefix such as 2027-03-02
+        key: String,
+    },
+    /// Take a lease from its holder
+    Revoke(RevokeArgs),
+    /// Revoke a lease and raise its fencing token, after a restore
+    RaiseFloor {
+        #[command(flatten)]
+        revoke: RevokeArgs,
+        /// The highest token that your rows and external systems have seen
+        floor: i64,
+        /// Create the lease if the restore has lost it
+        #[arg(long)]
+        create: bool,
+    },
+    /// Stop reporting a removed job, or dismiss work that was given up
+    Retire(JobTarget),
+}
+
+#[derive(Args)]
+pub(crate) struct Target {
+    /// The full lease name
+    pub(crate) lease: String,
+    /// Why; it appears in the history
+    #[arg(long, short = 'm')]
+    pub(crate) reason: String,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct JobTarget {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// The job, if the lease has several
+    #[arg(long)]
+    pub(crate) job: Option<String>,
+}
+
+#[derive(Args)]
+pub(crate) struct RevokeArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// How long to wait for the holder's open transactions
+    #[arg(long, default_value = "30s", value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) wait: Duration,
+}
+
+#[derive(Args)]
+pub(crate) struct MigrateArgs {
+    /// Print the SQL of all migrations without connecting
+    #[arg(long)]
+    pub(crate) print: bool,
+    /// Also print the conversion of format 1 tables
+    #[arg(long, requires = "print")]
+    pub(crate) from_format_1: bool,
+    /// Create the SQLite file if it does not exist
+    #[arg(long, conflicts_with = "print")]
+    pub(crate) create: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct ProtectArgs {
+    /// The table's name, without quotes or a schema
+    pub(crate) table: String,
+    /// The lease that may write; {column} stands for the row's value
+    #[arg(long)]
+    pub(crate) lease: String,
+    /// The table's schema; on MySQL, its database
+    #[arg(long)]
+    pub(crate) table_schema: Option<String>,
+    /// Protect only updates of these columns
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) columns: Vec<String>,
+    /// With --columns, also protect INSERT
+    #[arg(long, requires = "columns")]
+    pub(crate) inserts: bool,
+    /// With --columns, also protect DELETE
+    #[arg(long, requires = "columns")]
+    pub(crate) deletes: bool,
+    /// Accept that foreign-key cascades bypass the protection on MySQL and MariaDB
+    #[arg(long)]
+    pub(crate) allow_cascades: bool,
+    /// Remove this protection
+    #[arg(long)]
+    pub(crate) remove: bool,
+    /// Print the SQL instead of running it
+    #[arg(long)]
+    pub(crate) print: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct DoctorArgs {
+    /// Exit with 1 on warnings too
+    #[arg(long)]
+    pub(crate) strict: bool,
+    /// Also check the receipts table
+    #[arg(long)]
+    pub(crate) receipts: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct DashboardArgs {
+    /// 0 picks a free port
+    #[arg(long, default_value_t = 7878)]
+    pub(crate) port: u16,
+    /// Allow actions, for every user of this machine
+    #[arg(long)]
+    pub(crate) actions: bool,
+}

@@ -1,0 +1,211 @@
+//! Selects the database by its URL, so that the commands need not be generic over it.
+
+use std::{env, fs, time::Duration};
+
+use fence_runtime::{
+    Admin, Backend, Error, Fence, FenceBuilder, Protect,
+    admin::Diagnosis,
+    migrate::{self, Step},
+};
+use sqlx::{
+    MySql, Pool, Postgres, Sqlite,
+    migrate::Migrate,
+    pool::PoolOptions,
+    sqlite::{SqliteConnectOptions, SqliteJournalMode},
+};
+use url::Url;
+
+use crate::{
+    args::Global,
+    exit::{Exit, Failure, Result},
+};
+
+pub(crate) enum Any<P, M, S> {
+    Postgres(P),
+    MySql(M),
+    Sqlite(S),
+}
+
+pub(crate) type AnyAdmin = Any<Admin<Postgres>, Admin<MySql>, Admin<Sqlite>>;
+
+/// Evaluates an expression with the content of an [`Any`]. `map` wraps the result again.
+macro_rules! each {
+    (map $any:expr, $it:ident => $body:expr) => {
+        match &$any {
+            $crate::database::Any::Postgres($it) => $crate::database::Any::Postgres($body),
+            $crate::database::Any::MySql($it) => $crate::database::Any::MySql($body),
+            $crate::database::Any::Sqlite($it) => $crate::database::Any::Sqlite($body),
+        }
+    };
+    ($any:expr, $it:ident => $body:expr) => {
+        match &$any {
+            $crate::database::Any::Postgres($it) => $body,
+            $crate::database::Any::MySql($it) => $body,
+            $crate::database::Any::Sqlite($it) => $body,
+        }
+    };
+}
+
+/// Awaits a method of an [`AnyAdmin`].
+macro_rules! call {
+    ($admin:expr, $($method:tt)+) => {
+        $crate::database::each!($admin, it => Box::pin(it.$($method)+).await)
+    };
+}
+
+pub(crate) use {call, each};
+
+/// Options of a [`FenceBuilder`].
+#[derive(Clone, Default)]
+pub(crate) struct Setup {
+    pub(crate) migrate: bool,
+    pub(crate) receipts: bool,
+    pub(crate) protect: Option<Protect>,
+    pub(crate) unprotect: Option<Protect>,
+}
+
+pub(crate) struct Database<'a> {
+    pool: Any<Pool<Postgres>, Pool<MySql>, Pool<Sqlite>>,
+    options: &'a Global,
+}
+
+impl<'a> Database<'a> {
+    /// Does not connect yet.
+    pub(crate) fn new(options: &'a Global, creates_file: bool) -> Result<Self> {
+        let Some(url) = options.database_url.as_deref().filter(|url| !url.is_empty()) else {
+            return Err(Exit::Usage.because("no database: set DATABASE_URL or --database-url"));
+        };
+        let timeout = options.connect_timeout;
+        let pool = match url.split_once(':').unwrap_or_default().0 {
+            "postgres" | "postgresql" => Any::Postgres(server(url, timeout)?),
+            "mysql" | "mariadb" => Any::MySql(server(url, timeout)?),
+            "sqlite" => {
+                let file: SqliteConnectOptions = url.parse().map_err(invalid_url)?;
+                // Overrides `mode=rwc`, which a service's URL often has.
+                let file = match creates_file && !file.get_filename().exists() {
+                    true => file.create_if_missing(true).journal_mode(SqliteJournalMode::Wal),
+                    false => file.create_if_missing(false),
+                };
+                Any::Sqlite(PoolOptions::new().acquire_timeout(timeout).connect_lazy_with(file))
+            }
+            _ => return Err(invalid_url("it must begin with postgres://, mysql:// or sqlite:")),
+        };
+        Ok(Self { pool, options })
+    }
+
+    pub(crate) fn is_mysql(&self) -> bool {
+        matches!(self.pool, Any::MySql(_))
+    }
+
+    pub(crate) async fn admin(&self) -> Result<AnyAdmin> {
+        Ok(each!(map self.pool, pool => {
+            let mut builder = Admin::builder(pool.clone()).table_prefix(self.prefix());
+            if let Some(schema) = &self.options.schema {
+                builder = builder.schema(schema);
+            }
+            builder.actor(actor()).build().await.map_err(|error| self.explain(error))?
+        }))
+    }
+
+    pub(crate) async fn build(&self, setup: Setup) -> Result<()> {
+        each!(self.pool, pool => {
+            let fence = self.builder(pool, setup).build().await;
+            let _ = fence.map_err(|error| self.explain(error))?.shutdown(Duration::ZERO).await;
+        });
+        Ok(())
+    }
+
+    pub(crate) async fn doctor(&self, setup: Setup) -> Result<Diagnosis> {
+        let found = each!(self.pool, pool => self.builder(pool, setup).doctor().await);
+        found.map_err(|error| self.explain(error))
+    }
+
+    pub(crate) async fn protection_sql(&self, setup: Setup) -> Result<Vec<String>> {
+        Ok(each!(self.pool, pool => self.builder(pool, setup).protection_sql().await?))
+    }
+
+    pub(crate) fn migrations(&self, from_format_1: bool) -> Result<Vec<Step>> {
+        each!(self.pool, pool => self.steps(pool, from_format_1))
+    }
+
+    fn steps<DB: Backend>(&self, _: &Pool<DB>, from_format_1: bool) -> Result<Vec<Step>> {
+        let steps = if from_format_1 { migrate::from_format_1::<DB> } else { migrate::steps::<DB> };
+        Ok(steps(self.options.schema.as_deref(), self.prefix())?)
+    }
+
+    fn builder<DB>(&self, pool: &Pool<DB>, setup: Setup) -> FenceBuilder<DB>
+    where
+        DB: Backend<Connection: Migrate>,
+    {
+        let mut builder = Fence::builder(pool.clone()).table_prefix(self.prefix());
+        if let Some(schema) = &self.options.schema {
+            builder = builder.schema(schema);
+        }
+        if self.options.session_pooler {
+            builder = builder.session_pooler();
+        }
+        if setup.migrate {
+            builder = builder.migrate();
+        }
+        if setup.receipts {
+            builder = builder.receipts();
+        }
+        builder = setup.protect.into_iter().fold(builder, FenceBuilder::protect);
+        setup.unprotect.into_iter().fold(builder, FenceBuilder::unprotect)
+    }
+
+    fn prefix(&self) -> &str {
+        self.options.table_prefix.as_deref().unwrap_or_default()
+    }
+
+    fn explain(&self, error: Error) -> Failure {
+        if let Any::Sqlite(pool) = &self.pool
+            && let file = pool.connect_options().get_filename().to_owned()
+            && error.as_sqlx().is_some()
+            && matches!(file.try_exists(), Ok(false))
+        {
+            return Exit::Failed.because(format!(
+                "there is no file {file:?}: check the path. `fence migrate --create` creates a \
+                 file in an existing directory"
+            ));
+        }
+        error.into()
+    }
+}
+
+fn server<DB: Backend>(url: &str, timeout: Duration) -> Result<Pool<DB>> {
+    // With an unescaped `/`, `?` or `#`, parts of a password would become the port and the
+    // database's name, which errors quote.
+    let has_stray_at = |url: &Url| {
+        let in_query = url.path().is_empty() && url.query().is_some_and(|it| it.contains('@'));
+        in_query || url.path().contains('@') || url.fragment().is_some()
+    };
+    let fix = "Percent-encode / ? # and @ in the password";
+    let parsed = Url::parse(url).map_err(|error| invalid_url(format!("{error}. {fix}")))?;
+    if has_stray_at(&parsed) {
+        return Err(invalid_url(format!("it has @ or # after the host. {fix}")));
+    }
+    // The driver would report a missing file as a network error.
+    for (name, path) in parsed.query_pairs() {
+        if matches!(&*name.replace('-', ""), "sslrootcert" | "sslca" | "sslcert" | "sslkey")
+            && !path.trim_start().starts_with("-----BEGIN")
+            && let Err(error) = fs::metadata(&*path)
+        {
+            return Err(invalid_url(format!("the file in `{name}` is not accessible: {error}")));
+        }
+    }
+    // sqlx's error would quote the value, which a missing `&` can join to a password.
+    let pool = PoolOptions::new().acquire_timeout(timeout).connect_lazy(url);
+    pool.map_err(|_| invalid_url("a parameter has an unsupported value. Check those after `?`"))
+}
+
+fn invalid_url(why: impl std::fmt::Display) -> Failure {
+    Exit::Usage.because(format!("the database URL is invalid: {why}"))
+}
+
+/// The name under which actions appear in the history.
+fn actor() -> String {
+    let names = ["FENCE_ACTOR", "SUDO_USER", "USER", "USERNAME"].into_iter();
+    let name = names.filter_map(|name| env::var(name).ok()).find(|name| !name.is_empty());
+    name.unwrap_or_else(|| "command line".to_owned())
+}

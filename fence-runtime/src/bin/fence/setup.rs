@@ -1,0 +1,115 @@
+//! `migrate`, `protect` and `doctor`.
+
+use fence_runtime::Protect;
+use serde_json::json;
+
+use crate::{
+    args::{DoctorArgs, MigrateArgs, ProtectArgs},
+    database::{Database, Setup, call},
+    exit::{Exit, Result, hint},
+    output::{Report, count, table},
+    warnings,
+};
+
+pub(crate) async fn migrate(db: &Database<'_>, args: MigrateArgs) -> Result<Report> {
+    if args.print {
+        let steps = db.migrations(args.from_format_1)?;
+        let scripts = steps.iter().map(|it| format!("-- {} {}\n{}", it.version, it.name, it.sql));
+        let script = scripts.collect::<Vec<_>>().join("\n");
+        let sql: Vec<_> = steps.into_iter().map(|step| step.sql).collect();
+        return Ok(Report::new(lines(&script), json!({ "sql": sql })));
+    }
+    db.build(Setup { migrate: true, ..Setup::default() }).await?;
+    if warnings::skipped_migration() {
+        let message = "a migration was not applied: fix the cause above and run this again";
+        return Err(Exit::Failed.because(message));
+    }
+    Ok(Report::new(["The tables are up to date.".to_owned()], json!({ "result": "migrated" })))
+}
+
+pub(crate) async fn protect(db: &Database<'_>, args: ProtectArgs) -> Result<Report> {
+    // Otherwise a mistyped schema or prefix would get new tables, and triggers that no job passes.
+    call!(db.admin().await?, close());
+    let setup = match args.remove {
+        true => Setup { unprotect: Some(protection(&args)), ..Setup::default() },
+        false => Setup { protect: Some(protection(&args)), ..Setup::default() },
+    };
+    let sql = db.protection_sql(setup.clone()).await?;
+    if args.print {
+        let statements = sql.iter().map(|sql| sql.trim_end().trim_end_matches(';'));
+        let ended_by = |end| statements.map(|sql| format!("{sql}{end}\n")).collect::<String>();
+        let script = match db.is_mysql() {
+            _ if sql.is_empty() => "-- Nothing to change.".to_owned(),
+            true => format!("DELIMITER //\n{}DELIMITER ;", ended_by("//")),
+            false => ended_by(";"),
+        };
+        return Ok(Report::new(lines(&script), json!({ "sql": sql })));
+    }
+    db.build(Setup { migrate: !sql.is_empty(), ..setup }).await?;
+    let ProtectArgs { table, lease, .. } = &args;
+    let (result, line) = match (args.remove, sql.is_empty()) {
+        (false, _) => ("protected", format!("Table {table} is protected by lease {lease}.")),
+        (true, false) => ("removed", format!("Removed the protection from table {table}.")),
+        (true, true) => {
+            let message = format!(
+                "table {table:?} has no such protection: give the options that it was added with"
+            );
+            return Err(Exit::Usage.because(message));
+        }
+    };
+    Ok(Report::new([line], json!({ "result": result, "sql": sql })))
+}
+
+fn protection(args: &ProtectArgs) -> Protect {
+    let mut protect = Protect::table(&args.table).lease(&args.lease);
+    if let Some(schema) = &args.table_schema {
+        protect = protect.schema(schema);
+    }
+    if !args.columns.is_empty() {
+        protect = protect.columns(&args.columns);
+    }
+    if args.inserts {
+        protect = protect.inserts();
+    }
+    if args.deletes {
+        protect = protect.deletes();
+    }
+    if args.allow_cascades {
+        protect = protect.allow_cascades();
+    }
+    protect
+}
+
+fn lines(script: &str) -> Vec<String> {
+    script.lines().map(str::to_owned).collect()
+}
+
+pub(crate) async fn doctor(db: &Database<'_>, args: DoctorArgs) -> Result<Report> {
+    let found = db.doctor(Setup { receipts: args.receipts, ..Setup::default() }).await?;
+    let facts = [
+        ("Lease table", found.lease_table.clone()),
+        ("Round trip", found.round_trip.map(|time| format!("{time:.1?}"))),
+        ("Free connections", found.free_connections.map(|free| free.to_string())),
+    ];
+    let mut lines = table(facts.into_iter().filter_map(|(name, fact)| Some([name.into(), fact?])));
+    lines.push(String::new());
+    for error in &found.errors {
+        lines.push(format!("error: {error}"));
+        lines.extend(hint(error).map(|hint| format!("  {hint}")));
+    }
+    lines.extend(found.warnings.iter().map(|warning| format!("warning: {warning}")));
+    let (errors, warnings) = (found.errors.len(), found.warnings.len());
+    lines.push(match errors + warnings {
+        0 => "No problems found.".to_owned(),
+        _ => format!("{}, {}.", count(errors, "error"), count(warnings, "warning")),
+    });
+    let json = json!({
+        "lease_table": found.lease_table,
+        "round_trip_seconds": found.round_trip.map(|time| time.as_secs_f64()),
+        "free_connections": found.free_connections,
+        "errors": found.errors,
+        "warnings": found.warnings,
+    });
+    let has_failed = errors > 0 || args.strict && warnings > 0;
+    Ok(Report::new(lines, json).exit_if(has_failed, Exit::CheckFailed))
+}

@@ -1,0 +1,178 @@
+//! `status`.
+
+use fence_runtime::{
+    LeaseName, LeaseStatus,
+    admin::{Counts, Health, JobStatus, LeaseReport, StatusQuery},
+};
+use jiff::tz::TimeZone;
+use serde_json::json;
+
+use crate::{
+    args::StatusArgs,
+    database::{AnyAdmin, call, each},
+    exit::{Exit, Result},
+    output::{Report, count, table},
+    suggest::unknown_lease,
+    time::{Clock, duration},
+};
+
+const LONGEST_SUMMARY: usize = 80;
+const NO_SCHEDULES: &str = "whether jobs are overdue is unknown, because the schedule \
+                            tables are missing: run `fence migrate`";
+
+pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> Result<Report> {
+    let admin = &each!(map admin, it => it.with_grace_period(args.grace));
+    let search = args.lease.as_deref().unwrap_or_default();
+    let health = match &*args.health {
+        [] if args.check => &[Health::GivenUp, Health::Overdue],
+        [] => Health::ALL,
+        chosen => chosen,
+    };
+    let mut query = StatusQuery::new().search(search).health(health);
+    let counts = call!(admin, counts(&query))?;
+    if counts.total == 0 && !search.is_empty() {
+        return Err(unknown_lease(admin, search).await);
+    }
+    let (mut leases, limit) = (Vec::new(), args.limit.get());
+    let (has_schedules, has_more) = loop {
+        query = query.limit(limit - leases.len());
+        let page = call!(admin, status(&query))?;
+        leases.extend(page.leases);
+        match page.next {
+            Some(next) if leases.len() < limit => query = query.after(next),
+            next => break (page.has_schedules, next.is_some()),
+        }
+    };
+    if args.check && !has_schedules {
+        return Err(Exit::Failed.because(NO_SCHEDULES));
+    }
+
+    let clock = Clock { now: counts.now, zone };
+    let named = match LeaseName::new(search.to_owned()) {
+        _ if search.is_empty() || health != Health::ALL => None,
+        _ if counts.total == 1 => leases.first().cloned(),
+        Ok(name) => call!(admin, lease(&name))?,
+        Err(_) => None,
+    };
+    let mut sections = Vec::from_iter(named.iter().map(|lease| details(lease, &clock)));
+    if named.is_none() || counts.total > 1 {
+        if !leases.is_empty() {
+            let header =
+                ["LEASE", "HEALTH", "LAST SUCCESS", "NEXT RUN", "DETAIL"].map(String::from);
+            let rows = leases.iter().map(|lease| row(lease, &clock));
+            sections.push(table([header].into_iter().chain(rows)));
+        }
+        let more = if has_more { " Use --all to list the rest." } else { "" };
+        sections.push(vec![totals(&counts) + more]);
+    }
+    if !has_schedules {
+        sections.push(vec![format!("note: {NO_SCHEDULES}")]);
+    }
+    let has_failed = args.check && counts.given_up + counts.overdue > 0;
+    let json = json!({
+        "counts": counts, "has_schedules": has_schedules, "leases": leases, "more": has_more,
+    });
+    Ok(Report::new(sections.join(&String::new()), json).exit_if(has_failed, Exit::CheckFailed))
+}
+
+fn totals(counts: &Counts) -> String {
+    let parts = [
+        (counts.given_up, "given up"),
+        (counts.overdue, "overdue"),
+        (counts.failing, "failing"),
+        (counts.paused, "paused"),
+        (counts.running, "running"),
+        (counts.ok, "ok"),
+    ];
+    let parts = parts.iter().filter(|it| it.0 > 0).map(|(number, name)| format!("{number} {name}"));
+    match counts.total as usize {
+        0 => "No leases yet.".to_owned(),
+        total => format!("{}: {}.", count(total, "lease"), Vec::from_iter(parts).join(", ")),
+    }
+}
+
+fn row(report: &LeaseReport, clock: &Clock<'_>) -> [String; 5] {
+    let success = report.lease.as_ref().and_then(|lease| lease.succeeded_at);
+    let next = report.jobs.iter().flat_map(|job| [job.next_run, job.next_retry]).flatten().min();
+    let mut summary = summary(report, clock);
+    if let Some((end, _)) = summary.char_indices().nth(LONGEST_SUMMARY) {
+        summary.replace_range(end.., "…");
+    }
+    [
+        report.name.clone(),
+        report.health.to_string(),
+        success.map_or("never".to_owned(), |time| clock.relative(time)),
+        next.map_or("-".to_owned(), |time| clock.relative(time)),
+        summary,
+    ]
+}
+
+fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
+    let Some(lease) = &report.lease else { return String::new() };
+    let job = report.jobs.iter().min_by_key(|job| job.health);
+    let is_held = lease.remaining.is_some();
+    let error = job.and_then(|job| job.last_error.clone());
+    let parts = [
+        lease.paused.as_ref().map(|reason| format!("paused: {reason}")),
+        is_held.then(|| format!("{} started {}", lease.holder, clock.relative(lease.acquired_at))),
+        lease.progress.clone().filter(|_| is_held),
+        job.and_then(|job| job.given_up.clone()).filter(|key| !key.is_empty()),
+        error.or_else(|| lease.outcome.clone().filter(|it| !is_held && it != "succeeded")),
+    ];
+    Vec::from_iter(parts.into_iter().flatten()).join("; ")
+}
+
+/// A label and its value. One without a value is left out.
+type Field = (&'static str, Option<String>);
+
+fn details(report: &LeaseReport, clock: &Clock<'_>) -> Vec<String> {
+    let mut fields =
+        vec![("Lease", Some(report.name.clone())), ("Health", Some(report.health.to_string()))];
+    match &report.lease {
+        Some(lease) => fields.extend(lease_fields(lease, clock)),
+        None => fields.push(("Last run", Some("never".to_owned()))),
+    }
+    fields.extend(report.jobs.iter().flat_map(|job| job_fields(job, clock)));
+    fields.push(("Not shown", (report.omitted_jobs > 0).then(|| report.omitted_jobs.to_string())));
+    table(fields.into_iter().filter_map(|(label, value)| Some([label.to_owned(), value?])))
+}
+
+fn lease_fields(lease: &LeaseStatus, clock: &Clock<'_>) -> [Field; 8] {
+    let held =
+        |left| format!("started {}; expires in {}", clock.both(lease.acquired_at), duration(left));
+    let holder = if lease.remaining.is_some() { "Holder" } else { "Last holder" };
+    [
+        ("Paused", lease.paused.clone()),
+        ("Last success", Some(lease.succeeded_at.map_or("never".into(), |at| clock.both(at)))),
+        ("Last run ended", lease.ended_at.map(|at| clock.both(at))),
+        ("Last outcome", lease.outcome.clone()),
+        ("Running", lease.remaining.map(held)),
+        ("Progress", lease.progress.clone()),
+        (holder, Some(lease.holder.clone()).filter(|holder| !holder.is_empty())),
+        ("Token", Some(lease.fence_token.to_string())),
+    ]
+}
+
+fn job_fields(job: &JobStatus, clock: &Clock<'_>) -> Vec<Field> {
+    let state = if job.retired { "retired" } else { job.health.as_str() };
+    let most = job.max_attempts.map(|most| format!(" of {most}")).unwrap_or_default();
+    let mut fields = vec![
+        ("", Some(String::new())),
+        ("Job", Some(format!("{} ({state})", job.job))),
+        ("Schedule", job.schedule.clone()),
+        ("Next run", job.next_run.map(|at| clock.both(at))),
+        ("Work key", job.work_key.clone().filter(|key| !key.is_empty())),
+        ("Attempts", (job.attempts > 0).then(|| format!("{}{most}", job.attempts))),
+        ("Error", job.last_error.clone()),
+        ("Next retry", job.next_retry.map(|at| clock.both(at))),
+        ("Backlog", (job.backlog > 0).then(|| count(job.backlog as usize, "occurrence"))),
+        ("Last skipped", job.skipped.clone()),
+        ("Given up", job.given_up.clone()),
+    ];
+    for it in &job.requests {
+        let age = clock.relative(it.requested_at);
+        let request = format!("{} of {}, requested {age}: {}", it.kind, it.work_key, it.reason);
+        fields.push(("Pending", Some(request)));
+    }
+    fields
+}

@@ -1,0 +1,52 @@
+//! The `fence` command without a database. The workspace's other test named `cli` uses servers,
+//! and relies on this one to make Cargo build the command.
+
+use std::process::Command;
+
+fn fence(url: &str, arguments: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_fence"));
+    command.env("DATABASE_URL", url).args(arguments.split(' '));
+    command
+}
+
+#[test]
+fn help_and_usage_errors_show_no_password() {
+    for (url, arguments, code, expected) in [
+        ("postgres://app:s3cret@db/app", "--help", 0, "DATABASE_URL"),
+        ("", "postgres://app:s3cret/x@db/app", 2, "unrecognized subcommand"),
+        ("", "status --limit=postgres://db?password=s3cret", 2, "invalid value"),
+        ("", "status", 2, "set DATABASE_URL"),
+        ("", "sta\u{1b}[2Jtus\u{9b}", 2, "unrecognized subcommand"),
+        ("app:s3cret@db/app", "migrate --print", 2, "must begin with"),
+        ("mysql://app:s3cret/x@db/app", "migrate --print", 2, "Percent-encode"),
+        ("mysql://app:1/s3cret@db/app", "migrate --print", 2, "Percent-encode"),
+        ("postgres://db/app?sslmode=x;password=s3cret", "migrate --print", 2, "parameter"),
+        ("mysql://db/app?ssl-ca=missing.pem", "migrate --print", 2, "`ssl-ca`"),
+        ("postgres://db/app?pasword=s3cret", "migrate --print", 0, "CREATE TABLE"),
+    ] {
+        let output = fence(url, arguments).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{text}");
+        assert!(text.contains(expected) && !text.contains("s3cret"), "{text}");
+        assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");
+    }
+}
+
+#[test]
+fn a_closed_pipe_keeps_the_exit_code() {
+    for (arguments, code) in [("completions zsh", 0), ("migrate --print", 0), ("-h", 0), ("x", 2)] {
+        let (reader, pipe) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut command = fence("postgres://db", arguments);
+        let status = command.stdout(pipe.try_clone().unwrap()).stderr(pipe).status().unwrap();
+        assert_eq!(status.code(), Some(code), "{arguments}");
+    }
+}
+
+#[test]
+fn completions_need_no_database() {
+    for shell in ["bash", "zsh", "fish", "powershell"] {
+        let script = fence("", &format!("completions {shell}")).output().unwrap().stdout;
+        assert!(String::from_utf8(script).unwrap().contains("raise-floor"), "{shell}");
+    }
+}

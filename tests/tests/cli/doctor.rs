@@ -1,0 +1,189 @@
+//! Breaks a server in many ways at once, and expects every finding from one `fence doctor`.
+
+use std::time::Duration;
+
+use fence_runtime::{Fence, Protect};
+use fence_tests::{
+    conformance,
+    proxy::{Mode, Proxy},
+    servers::{Cluster, InnoDb, MariaDb, PooledDb, TestDb, postgres, sqlite},
+};
+use sqlx::{ConnectOptions, SqlitePool, sqlite::SqliteSynchronous};
+
+use crate::support::{Reader, fence, format_2};
+
+conformance! { on mysql, mariadb: broken_innodb_tables_and_a_limited_user }
+
+async fn broken_innodb_tables_and_a_limited_user(db: InnoDb) {
+    fence(db.url(), "migrate", 0);
+    let user = Reader::new(&db).await;
+    db.sql(format!(
+        "ALTER USER {} WITH MAX_USER_CONNECTIONS 8;
+         ALTER TABLE fenced_job_leases ENGINE = MyISAM, DROP INDEX uq_fence, DROP COLUMN progress,
+             MODIFY ended_at int, MODIFY holder varchar(255) CHARACTER SET latin1 NOT NULL,
+             MODIFY renewed_at bigint NULL;
+         CREATE TABLE old_fenced_job_leases (id int)",
+        user.name
+    ))
+    .await;
+    let shown = fence(&user.url, "doctor --receipts", 1);
+    user.remove(&db).await;
+    shown.lacks("unknown").has(&[
+        "engine MyISAM",
+        "no key uq_fence",
+        "no column progress",
+        "column ended_at",
+        "latin1",
+        "nullable",
+        "fenced_job_leases: run `GRANT",
+        "fenced_job_done: run `GRANT",
+        "fenced_job_receipts: run `GRANT",
+        "9 errors",
+        "To use history, run `GRANT SELECT, INSERT, UPDATE, DELETE",
+        "max_user_connections leaves",
+        "old_fenced_job_leases",
+    ]);
+}
+
+#[tokio::test]
+async fn mariadb_server_settings() {
+    let Some(db) = MariaDb::open().await else { return };
+    let Some(db) = db.started_with(&["--log-bin=binlog"]).await else { return };
+    fence(db.url(), "migrate", 0);
+    db.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 1, GLOBAL sync_binlog = 1").await;
+    fence(db.url(), "doctor --strict", 0).has(&["No problems found"]);
+    db.sql(
+        "SET GLOBAL innodb_flush_log_at_trx_commit = 2, GLOBAL sync_binlog = 0,
+         GLOBAL max_connections = 10, GLOBAL binlog_format = STATEMENT,
+         GLOBAL completion_type = CHAIN, GLOBAL read_only = 1",
+    )
+    .await;
+    fence(db.url(), "doctor", 1).lacks("unknown").has(&[
+        "innodb_flush_log_at_trx_commit",
+        "sync_binlog",
+        "max_connections leaves",
+        "binlog_format",
+        "completion_type",
+        "is read-only",
+        "3 errors, 3 warnings",
+    ]);
+}
+
+#[tokio::test]
+async fn broken_postgres_tables_and_a_limited_role() {
+    let Some(db) = postgres().await else { return };
+    fence(db.url(), "migrate --schema jobs", 0);
+    fence(db.url(), "doctor", 1).has(&["there is no table", "exist: jobs.fenced_job_leases"]);
+    fence(db.url(), "migrate", 0);
+    let user = Reader::new(&db).await;
+    let (role, database) = (&user.name, db.text("SELECT current_database()").await.unwrap());
+    db.sql(format!(
+        "ALTER ROLE {role} CONNECTION LIMIT 8;
+         ALTER DATABASE {database} CONNECTION LIMIT 9;
+         ALTER TABLE fenced_job_leases SET UNLOGGED, ENABLE ROW LEVEL SECURITY,
+             DROP COLUMN progress, ALTER ended_at TYPE timestamp,
+             DROP CONSTRAINT fenced_job_leases_pkey;
+         DROP ROUTINE fence_release_v1;
+         REVOKE ALL ON ROUTINE fence_begin_v1 FROM PUBLIC;
+         GRANT INSERT, UPDATE ON fenced_job_history, fenced_job_generations TO {role}"
+    ))
+    .await;
+    let shown = fence(&user.url, "doctor --receipts", 1);
+    user.remove(&db).await;
+    shown.lacks("unknown").lacks("generations").has(&[
+        "unlogged",
+        "row-level security",
+        "no column progress",
+        "column ended_at",
+        "primary key",
+        "no routine",
+        "may not call",
+        "fenced_job_leases: run `GRANT",
+        "fenced_job_done: run `GRANT",
+        "fenced_job_receipts: run `GRANT",
+        "10 errors",
+        "To use history, run `GRANT",
+        "LIMIT of the role",
+        "LIMIT of the database",
+    ]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn postgres_server_settings_a_standby_and_a_slow_network() {
+    let Some(Cluster { primary, standby, .. }) = &Cluster::start_primary().await else { return };
+    let url = |port| primary.options("doctor").port(port).to_url_lossy().to_string();
+    fence(&url(primary.port()), "migrate", 0);
+    standby.follow(primary).await;
+    fence(&url(standby.port()), "doctor", 1).has(&["standby", "1 error,", "fsync = off"]);
+    standby.stop().await;
+
+    primary.sql("ALTER SYSTEM SET fsync = on").await;
+    primary.sql("SELECT pg_reload_conf()").await;
+    primary.until("current_setting('fsync') = 'on'").await;
+    fence(&url(primary.port()), "doctor --strict", 0).has(&["No problems found"]);
+
+    let settings = ["fsync = off", "full_page_writes = off", "synchronous_commit = off"];
+    for setting in settings.iter().chain(&["max_connections = 10"]) {
+        primary.sql(&format!("ALTER SYSTEM SET {setting}")).await;
+    }
+    primary.stop().await;
+    primary.start().await;
+    let proxy = Proxy::to(format!("127.0.0.1:{}", primary.port())).await.unwrap();
+    // At the last of the checks that `build` makes, which need not be slow.
+    proxy.set_at("ON CONFLICT", Mode::Delay(Duration::from_millis(26)));
+    let shown = fence(&url(proxy.port()), "doctor --strict", 1);
+    shown.has(&settings).has(&["0 errors", "max_connections leaves", "a round trip takes"]);
+}
+
+#[tokio::test]
+async fn a_transaction_pooler() {
+    let Some(db) = PooledDb::open().await else { return };
+    let url = db.options("doctor").to_url_lossy();
+    fence(url.as_str(), "doctor", 1).has(&["pooler in transaction mode", "1 error,"]);
+    fence(url.as_str(), "status", 0);
+}
+
+#[tokio::test]
+async fn a_broken_sqlite_file() {
+    let db = fence_tests::servers::SqliteRollbackDb::open().await.unwrap();
+    db.sql(
+        "CREATE TABLE fenced_job_leases (lease_name TEXT COLLATE NOCASE, fence_token TEXT,
+             PRIMARY KEY (lease_name, fence_token));
+         CREATE TABLE old_fenced_job_leases (id int)",
+    )
+    .await;
+    fence(&format!("{}?mode=ro&cache=shared", db.url()), "doctor", 1).has(&[
+        "share a cache",
+        "no column holder",
+        "column fence_token",
+        "primary key",
+        "NOCASE",
+        "not STRICT",
+        "write access",
+        "fenced_job_done is missing",
+        "journal_mode",
+        "exist: old_fenced_job_leases.",
+    ]);
+}
+
+#[tokio::test]
+async fn the_builder_checks_its_own_options_and_does_not_migrate() {
+    let db = sqlite().await.unwrap();
+    fence(db.url(), "migrate", 0);
+    db.sql("CREATE TABLE ledger (id int)").await;
+    let options = db.options("doctor").synchronous(SqliteSynchronous::Off);
+    let builder = Fence::builder(SqlitePool::connect_lazy_with(options)).migrate();
+    let found = builder.protect(Protect::table("ledger").lease("a")).doctor().await.unwrap();
+    assert!(found.errors.concat().contains("protected tables are not up to date"), "{found:?}");
+    assert!(found.warnings.concat().contains("synchronous"), "{found:?}");
+    db.sql("INSERT INTO ledger VALUES (1)").await;
+}
+
+#[tokio::test]
+async fn the_builder_reports_each_table_that_history_needs() {
+    let Some(db) = postgres().await else { return };
+    db.sql(format_2("postgres")).await;
+    let builder = Fence::builder(db.pool().clone()).history(Duration::from_hours(24));
+    let errors = builder.doctor().await.unwrap().errors;
+    assert_eq!(errors.iter().filter(|it| it.contains("migration 6")).count(), 2, "{errors:?}");
+}

@@ -1,0 +1,8 @@
+//! Runs the `fence` command against real databases: `cargo test --workspace --test cli`.
+
+mod actions;
+mod doctor;
+mod on_call;
+mod reading;
+mod setup;
+mod support;

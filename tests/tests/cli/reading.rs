@@ -1,0 +1,139 @@
+//! `status`, `history` and `dashboard`.
+
+use std::process::Stdio;
+
+use fence_tests::{
+    conformance,
+    servers::{SqliteDb, TestDb, sqlite},
+};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+
+use crate::support::{HOUR, PASSWORD, Reader, command, failure, fence, format_2, now, schedule};
+
+conformance! { on postgres, sqlite, mysql, mariadb:
+    a_reader_sees_an_outage_and_its_history,
+    format_2_is_readable_and_reports_what_is_unknown,
+}
+
+async fn a_reader_sees_an_outage_and_its_history<D: TestDb>(db: D) {
+    fence(db.url(), "migrate", 0);
+    db.sql(schedule("audit", now() + HOUR)).await;
+    db.sql(schedule("billing", now() - 2 * HOUR)).await;
+    db.sql(failure("billing", now() - 26 * HOUR, "bank closed")).await;
+    let reader = Reader::new(&db).await;
+    let url = &reader.url;
+    assert_eq!(fence(url, "status --json", 0).each("leases", "name"), ["billing", "audit"]);
+    fence(url, "status --check", 1).has(&["billing", "2 leases: 1 overdue, 1 ok"]).lacks("audit");
+    fence(url, "status --check --grace 3h", 0);
+    fence(url, "status audit --check", 0);
+    fence(url, "history billing --failed", 0).has(&["1d 2h ago", "bank closed", "web-1"]);
+    fence(url, "pause billing -m test", 3);
+    fence(url, "status billing", 0).has(&["30 2 * * * UTC"]).lacks("Paused");
+    if D::NAME != "sqlite" {
+        fence(&url.replace(&reader.name, "mistyped"), "status --check", 3);
+    }
+    db.sql("UPDATE fenced_job_state SET given_up = 'k' WHERE lease_name = 'audit'").await;
+    fence(url, "status audit --check", 1).has(&["given_up"]);
+    reader.remove(&db).await;
+}
+
+async fn format_2_is_readable_and_reports_what_is_unknown<D: TestDb>(db: D) {
+    db.sql(format_2(D::NAME)).await;
+    let reader = Reader::new(&db).await;
+    let leases = fence(&reader.url, "status --json", 0).each("leases", "name");
+    assert_eq!(leases.len() as i64, db.int("SELECT count(*) FROM fenced_job_leases").await);
+    fence(&reader.url, "status --check", 3).has(&["unknown", "fence migrate"]);
+    fence(&reader.url, "history", 3).has(&["fence migrate"]);
+    fence(db.url(), "doctor", 0).has(&["fenced_job_state. To use schedules", "fence migrate"]);
+    fence(db.url(), "raise-floor new 5 --create -y -m test", 0).has(&["no history table"]);
+    reader.remove(&db).await;
+}
+
+async fn migrated() -> SqliteDb {
+    let db = sqlite().await.unwrap();
+    fence(db.url(), "migrate", 0);
+    db
+}
+
+#[tokio::test]
+async fn history_selects_days_in_a_zone() {
+    let db = migrated().await;
+    let late: jiff::Timestamp = "2026-03-29T22:30Z".parse().unwrap();
+    let recent = jiff::Timestamp::from_microsecond(now() - 72 * HOUR).unwrap();
+    for (lease, time, error) in [("eu:billing", late, "old"), ("us:billing", recent, "new")] {
+        db.sql(schedule(lease, now())).await;
+        db.sql(failure(lease, time.as_microsecond(), error)).await;
+    }
+    for (filter, expected) in [
+        ("billing", &["new", "old"][..]),
+        ("billing -n 1", &["new"]),
+        ("eu:", &["old"]),
+        ("--on 2026-03-29", &["old"]),
+        // That day had 23 hours.
+        ("--on 2026-03-29 --tz Europe/Berlin", &[]),
+        ("--on 2026-03-30 --tz Europe/Berlin", &["old"]),
+        (&format!("--on {}", recent.strftime("%A")), &["new"]),
+        ("--since 4d --until yesterday", &["new"]),
+        ("--until 2026-03-30T00:29+02:00", &[]),
+        ("--job other", &[]),
+    ] {
+        let shown = fence(db.url(), &format!("history --json {filter}"), 0);
+        assert_eq!(shown.each("entries", "detail"), expected);
+    }
+    for invalid in ["--on someday", "--on 9999-12-31", "--since 1h --until 2h", "-n 0", "--tz x"] {
+        fence(db.url(), &format!("history {invalid}"), 2);
+    }
+}
+
+#[tokio::test]
+async fn many_leases_are_paged_searched_and_suggested() {
+    let db = migrated().await;
+    db.sql(
+        "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1200)
+         INSERT INTO fenced_job_leases (lease_name, owner_token, fence_token, leased_until)
+         SELECT 'tenant:' || i || ':billing', '', 1, 0 FROM n",
+    )
+    .await;
+    db.sql(schedule("tenant:999:billing", now() - HOUR)).await;
+    db.sql(failure("tenant:999:billing", now() - HOUR, "bank closed")).await;
+    db.sql(failure("audit", now(), "disk full")).await;
+    let shown = fence(db.url(), "status billing", 0);
+    shown.has(&["1200 leases: 1 overdue, 1199 ok", "--all"]);
+    assert!(shown.stdout.lines().nth(1).unwrap().starts_with("tenant:999:billing "));
+    assert_eq!(fence(db.url(), "status --all --json", 0).each("leases", "name").len(), 1200);
+    fence(db.url(), "history billing", 0).has(&["bank closed"]).lacks("disk full");
+    fence(db.url(), "status tenatn:998:billing --check", 2).has(&[r#"mean "tenant:998:billing""#]);
+    fence(db.url(), "history biling", 2).has(&[r#"mean "billing""#]);
+    fence(db.url(), "pause billing -m test", 2).has(&["Several contain"]).lacks("tenant");
+}
+
+#[tokio::test]
+async fn stored_text_shows_no_control_character_or_password() {
+    let db = migrated().await;
+    let name = "a\u{1b}[2J\u{9b}\u{202e}\nb";
+    db.sql(schedule(name, now())).await;
+    db.sql(failure(name, now(), &format!("no route to amqp://app:{PASSWORD}@queue/"))).await;
+    fence(db.url(), "status", 0).has(&[r"a\u001b[2J\u009b\u202e\u000ab"]);
+    fence(db.url(), "history", 0).has(&["amqp://app:***@queue/"]);
+    assert_eq!(fence(db.url(), "history --json", 0).each("entries", "lease"), [name]);
+}
+
+#[tokio::test]
+async fn the_dashboard_is_served_on_loopback_and_checks_the_host() {
+    let db = migrated().await;
+    db.sql(schedule("billing", now())).await;
+    let mut server = tokio::process::Command::from(command(db.url(), "dashboard --port 0"));
+    let mut server = server.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut line = String::new();
+    BufReader::new(server.stdout.take().unwrap()).read_line(&mut line).await.unwrap();
+    let address = line.split('/').nth(2).unwrap();
+    assert!(address.starts_with("127.0.0.1:") && line.contains("read-only"), "{line}");
+    for (host, is_served) in [(address, true), ("other.example", false)] {
+        let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
+        let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert_eq!(response.contains("billing"), is_served, "{response}");
+    }
+}

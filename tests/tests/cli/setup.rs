@@ -1,0 +1,59 @@
+//! `migrate` and `protect`.
+
+use fence_tests::{
+    conformance,
+    servers::{TestDb, postgres, sqlite},
+};
+
+use crate::support::{Reader, fence, format_2};
+
+conformance! { on postgres, sqlite, mysql, mariadb: printed_and_applied_sql_agree }
+
+async fn printed_and_applied_sql_agree<D: TestDb>(db: D) {
+    let run =
+        |arguments: &str, code| fence(db.url(), &format!("{arguments} --table-prefix x_"), code);
+    let protect = "protect ledger --lease tenant:{id}";
+    db.sql("CREATE TABLE ledger (id int PRIMARY KEY)").await;
+    let script = run("migrate --print", 0).stdout;
+    run(protect, 3).has(&["there is no table"]);
+    db.sql(script).await;
+    run("status", 0).has(&["No leases yet"]);
+
+    let script = run(&format!("{protect} --print"), 0).stdout;
+    db.sql("INSERT INTO ledger VALUES (1)").await;
+    let script = script.trim_start_matches("DELIMITER //").trim_end_matches("//\nDELIMITER ;\n");
+    for statement in script.split("//\n") {
+        db.sql(statement).await;
+    }
+    run(&format!("{protect} --print"), 0).has(&["Nothing to change"]);
+    run("protect ledger --lease other --remove", 2);
+    run(&format!("{protect} --remove"), 0);
+    db.sql("INSERT INTO ledger VALUES (2)").await;
+    run(protect, 0);
+    db.try_sql("INSERT INTO ledger VALUES (3)").await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_migration_that_a_service_could_skip_still_fails() {
+    let Some(db) = postgres().await else { return };
+    db.sql(format_2("postgres")).await;
+    let user = Reader::new(&db).await;
+    db.sql(format!("GRANT ALL ON ALL TABLES IN SCHEMA public TO {}", user.name)).await;
+    fence(&user.url, "migrate", 3).has(&["lacks a privilege", "not applied"]);
+    fence(db.url(), "migrate", 0);
+    fence(db.url(), "history", 0);
+    user.remove(&db).await;
+}
+
+#[tokio::test]
+async fn a_mistyped_path_creates_no_file() {
+    let db = sqlite().await.unwrap();
+    let file = db.folder().join("typo.db");
+    let url = format!("sqlite:{}?mode=rwc", file.display());
+    for command in ["status", "doctor", "migrate", "pause a -m test", "protect t --lease a"] {
+        fence(&url, command, 3).has(&["there is no file", "typo.db"]);
+        assert!(!file.exists());
+    }
+    fence(&url, "migrate --create", 0);
+    fence(&url, "doctor --strict", 0).has(&["No problems found"]);
+}
