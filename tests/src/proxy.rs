@@ -88,6 +88,7 @@ struct Shared {
     /// True once severed requests may reach the server.
     delivered: watch::Sender<bool>,
     round_trips: AtomicU64,
+    separators: AtomicU64,
     connections: AtomicU64,
     open: AtomicU64,
 }
@@ -158,6 +159,7 @@ impl Proxy {
             severed: AtomicBool::new(false),
             delivered: watch::Sender::new(false),
             round_trips: AtomicU64::new(0),
+            separators: AtomicU64::new(0),
             connections: AtomicU64::new(0),
             open: AtomicU64::new(0),
         });
@@ -226,6 +228,11 @@ impl Proxy {
     /// ones arrive, but the client gets no more answers. Other connections are not affected.
     pub fn mute_at(&self, bytes: impl Into<Vec<u8>>) {
         *self.shared.trap.lock().unwrap() = Some((Trigger::Bytes(bytes.into()), Fault::Mute));
+    }
+
+    /// How many statements were sent, including BEGIN, COMMIT and pings.
+    pub fn statements(&self) -> u64 {
+        self.round_trips() + self.shared.separators.load(Ordering::Relaxed)
     }
 
     /// Is there a trap that has not sprung yet?
@@ -370,6 +377,10 @@ async fn pump(
         let rewritten =
             if direction == Direction::Request { shared.rewritten(piece) } else { None };
         let piece = rewritten.as_deref().unwrap_or(piece);
+        if direction == Direction::Request {
+            let separators = piece.windows(2).filter(|pair| pair == b"; ").count();
+            shared.separators.fetch_add(separators as u64, Ordering::Relaxed);
+        }
         let before = std::mem::replace(&mut *last.lock().unwrap(), direction);
         if before == Direction::Request && direction == Direction::Answer {
             shared.round_trips.fetch_add(1, Ordering::Relaxed);

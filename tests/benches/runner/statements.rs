@@ -16,6 +16,8 @@ pub const TABLES: &str = "CREATE TABLE runs (id bigint PRIMARY KEY, counter bigi
       locked_at double precision NOT NULL, locked_by varchar(255) NOT NULL);
     INSERT INTO shedlock SELECT id, 0, 0, '' FROM runs";
 
+type QueryOf<DB> = Query<'static, DB, <DB as Database>::Arguments>;
+
 /// What differs between the databases.
 pub trait Statements: Backend<Connection: sqlx::migrate::Migrate> {
     const BEGIN: &'static str = "BEGIN";
@@ -23,22 +25,30 @@ pub trait Statements: Backend<Connection: sqlx::migrate::Migrate> {
     const NOW: &'static str;
 
     /// The write of a client.
-    fn update(client: usize) -> Query<'static, Self, <Self as Database>::Arguments>;
+    fn update(client: usize) -> QueryOf<Self> {
+        let sql = match Self::NAME {
+            "PostgreSQL" => "UPDATE runs SET counter = counter + 1 WHERE id = $1",
+            _ => "UPDATE runs SET counter = counter + 1 WHERE id = ?",
+        };
+        Self::bind(sqlx::query(sql), client)
+    }
+
+    fn bind(query: QueryOf<Self>, client: usize) -> QueryOf<Self>;
 }
 
 impl Statements for Postgres {
     const NOW: &'static str = "extract(epoch FROM now())";
 
-    fn update(client: usize) -> Query<'static, Self, <Self as Database>::Arguments> {
-        sqlx::query("UPDATE runs SET counter = counter + 1 WHERE id = $1").bind(client as i64)
+    fn bind(query: QueryOf<Self>, client: usize) -> QueryOf<Self> {
+        query.bind(client as i64)
     }
 }
 
 impl Statements for MySql {
     const NOW: &'static str = "UNIX_TIMESTAMP(NOW(3))";
 
-    fn update(client: usize) -> Query<'static, Self, <Self as Database>::Arguments> {
-        sqlx::query("UPDATE runs SET counter = counter + 1 WHERE id = ?").bind(client as i64)
+    fn bind(query: QueryOf<Self>, client: usize) -> QueryOf<Self> {
+        query.bind(client as i64)
     }
 }
 
@@ -47,8 +57,8 @@ impl Statements for Sqlite {
     const BEGIN: &'static str = "BEGIN IMMEDIATE";
     const NOW: &'static str = "(julianday('now') * 86400)";
 
-    fn update(client: usize) -> Query<'static, Self, <Self as Database>::Arguments> {
-        sqlx::query("UPDATE runs SET counter = counter + 1 WHERE id = ?").bind(client as i64)
+    fn bind(query: QueryOf<Self>, client: usize) -> QueryOf<Self> {
+        query.bind(client as i64)
     }
 }
 

@@ -1,0 +1,227 @@
+//! What the scheduler costs when it is idle, how soon it starts a job, and its throughput when many
+//! jobs are due together.
+//!
+//! `cargo bench -p fence-tests --bench scheduler [-- idle|postgres|mysql|mariadb|sqlite|delayed]`
+
+mod runner;
+
+use std::{
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use fence_runtime::{Error, Fence, Work};
+use fence_tests::{
+    jobs::{job, token_of},
+    parked::HOUR,
+    proxy::{Mode, Proxy, Route},
+    servers::{ConnectOptionsOf, MariaDb, MySqlDb, PostgresDb, SqliteDb, TestDb},
+};
+use futures_util::future::join_all;
+use runner::{
+    sorted,
+    statements::{Statements, TABLES, tuned},
+};
+use sqlx::{AssertSqlSafe, Database, Executor, Pool};
+use tokio::{sync::mpsc, time::sleep};
+
+const JOBS: usize = 10_000;
+const AT_ONCE: usize = 8;
+const ROUNDS: usize = 3;
+
+fn main() {
+    runner::main(async {
+        let parts: Vec<String> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
+        let wanted = |part: &str| parts.is_empty() || parts.iter().any(|it| it == part);
+        if wanted("idle") {
+            idle().await;
+            replicas().await;
+        }
+        if wanted("postgres") {
+            direct(PostgresDb::open().await).await;
+        }
+        if wanted("mysql") {
+            direct(MySqlDb::open().await).await;
+        }
+        if wanted("mariadb") {
+            direct(MariaDb::open().await).await;
+        }
+        if wanted("sqlite") {
+            direct(SqliteDb::open().await).await;
+        }
+        if wanted("delayed") {
+            delayed(PostgresDb::open().await).await;
+            delayed(MySqlDb::open().await).await;
+            delayed(MariaDb::open().await).await;
+        }
+    });
+}
+
+async fn fence<DB: Statements>(pool: &Pool<DB>) -> Fence<DB> {
+    Fence::builder(pool.clone()).fenced_connections(AT_ONCE).migrate().build().await.unwrap()
+}
+
+fn resident_bytes() -> usize {
+    let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    pages.split(' ').nth(1).map_or(0, |pages| pages.parse::<usize>().unwrap() * 4096)
+}
+
+async fn idle() {
+    let Some(db) = PostgresDb::open().await else { return };
+    let (proxy, through) = Proxy::before(&db, "bench").await;
+    let (fence, before) = (fence(&tuned(through)).await, resident_bytes());
+    let tenant = |n: usize| {
+        token_of(format!("tenant:{n}:billing")).work(Work::cron("30 2 29 2 *", "Europe/Berlin"))
+    };
+    for count in [JOBS, 10 * JOBS] {
+        let running = tokio::spawn(fence.scheduler().each(move || tenants(count), tenant).run());
+        while db.int("SELECT count(*) FROM fenced_job_state").await < count as i64 {
+            sleep(Duration::from_millis(500)).await;
+        }
+        sleep(Duration::from_secs(1)).await;
+        let sent = proxy.statements();
+        sleep(Duration::from_secs(10)).await;
+        let rate = (proxy.statements() - sent) as f64 / 10.0;
+        let bytes = resident_bytes().saturating_sub(before) / count;
+        println!("{count} idle schedules: {rate:.1} statements/s, {bytes} bytes each");
+        running.abort();
+    }
+    let (started, mut delays) = mpsc::unbounded_channel();
+    let timed = move |n: usize| {
+        let started = started.clone();
+        job(format!("timed:{n}"), move |ctx| {
+            _ = started.send(ctx.period().unwrap().at().elapsed().unwrap_or_default());
+            Box::pin(async { Ok::<_, Error>(()) })
+        })
+        .work(Work::cron("* * * * * *", "UTC"))
+    };
+    tokio::spawn(fence.scheduler().each(|| tenants(JOBS), tenant).each(|| tenants(5), timed).run());
+    let mut seen = Vec::new();
+    while seen.len() < 110 {
+        seen.push(delays.recv().await.unwrap().as_secs_f64() * 1e3);
+    }
+    // The first ones fall into the start-up.
+    let seen = sorted(seen.into_iter().skip(10));
+    println!("start after the due time: median {:.0} ms, p99 {:.0} ms", seen[50], seen[98]);
+    fence.shutdown(HOUR).await;
+}
+
+async fn tenants(count: usize) -> Result<std::ops::Range<usize>, Error> {
+    Ok(0..count)
+}
+
+async fn replicas() {
+    for replicas in [1, 3] {
+        let Some(db) = PostgresDb::open().await else { return };
+        tables(&db).await;
+        let (proxy, through) = Proxy::before(&db, "bench").await;
+        burst::<sqlx::Postgres>(&tuned(through), JOBS, replicas).await;
+        let each = proxy.statements() as f64 / JOBS as f64;
+        println!("{replicas} replicas: {each:.1} statements for each job");
+    }
+}
+
+async fn tables(db: &impl TestDb) {
+    let rows: Vec<String> = (8..JOBS).map(|n| format!("({n}, 0)")).collect();
+    db.sql(TABLES).await;
+    db.sql(format!("INSERT INTO runs VALUES {}", rows.join(","))).await;
+    db.sql("INSERT INTO shedlock SELECT id, 0, 0, '' FROM runs WHERE id >= 8").await;
+}
+
+async fn direct<D: TestDb<Db: Statements>>(db: Option<D>)
+where
+    for<'c> &'c mut <D::Db as Database>::Connection: Executor<'c, Database = D::Db>,
+{
+    let Some(db) = db else { return };
+    tables(&db).await;
+    compare::<D::Db>(db.product(), &tuned(db.options("bench")), JOBS).await;
+}
+
+async fn delayed<D: TestDb<Db: Statements>>(db: Option<D>)
+where
+    for<'c> &'c mut <D::Db as Database>::Connection: Executor<'c, Database = D::Db>,
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let Some(db) = db else { return };
+    tables(&db).await;
+    let (proxy, through) = Proxy::before(&db, "bench").await;
+    proxy.set(Mode::Delay(Duration::from_millis(1)));
+    compare::<D::Db>(&format!("{}, delayed", db.product()), &tuned(through), JOBS / 10).await;
+}
+
+async fn compare<DB: Statements>(title: &str, pool: &Pool<DB>, jobs: usize)
+where
+    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
+{
+    let mut rounds = Vec::new();
+    for _ in 0..ROUNDS {
+        let (ours, base) = (burst(pool, jobs, 1).await, lock_table(pool, jobs).await);
+        rounds.push((base.div_duration_f64(ours), jobs as f64 / ours.as_secs_f64()));
+    }
+    let ratios = sorted(rounds.iter().map(|round| round.0));
+    let rate = sorted(rounds.iter().map(|round| round.1))[ROUNDS / 2];
+    println!("{title}: {:.2} × the lock table {ratios:.2?}, {rate:.0} jobs/s", ratios[ROUNDS / 2]);
+}
+
+/// The time from the moment at which all jobs are due until the last has committed.
+async fn burst<DB: Statements>(pool: &Pool<DB>, jobs: usize, replicas: usize) -> Duration {
+    let fences = join_all((0..replicas).map(|_| fence(pool))).await;
+    // Leaves time to register the jobs.
+    let due = UNIX_EPOCH.elapsed().unwrap().as_secs() + 2 + (jobs * replicas / 5000) as u64;
+    let cron = format!("{} {} {} * * *", due % 60, due / 60 % 60, due / 3600 % 24);
+    let work = Work::cron(cron, "UTC").name(due.to_string());
+    let (finished, mut ends) = mpsc::unbounded_channel();
+    let tenant = move |n: usize| {
+        let finished = finished.clone();
+        job(format!("tenant:{n}"), move |ctx| {
+            Box::pin(async move {
+                ctx.complete(async |tx| tx.terminal(DB::update(n)).await).await?;
+                Ok::<_, Error>(finished.send(SystemTime::now()))
+            })
+        })
+        .work(work.clone())
+    };
+    for fence in &fences {
+        let scheduler = fence.scheduler().concurrency(AT_ONCE);
+        tokio::spawn(scheduler.each(move || tenants(jobs), tenant.clone()).run());
+    }
+    let mut times = Vec::new();
+    while times.len() < jobs {
+        sleep(Duration::from_millis(100)).await;
+        fence_tests::stepper::within("all jobs run", ends.recv_many(&mut times, jobs)).await;
+    }
+    join_all(fences.iter().map(|fence| fence.shutdown(HOUR))).await;
+    times[jobs - 1].duration_since(UNIX_EPOCH + Duration::from_secs(due)).unwrap()
+}
+
+/// The same writes between the prepared statements of a lock that does not fence them.
+async fn lock_table<DB: Statements>(pool: &Pool<DB>, jobs: usize) -> Duration
+where
+    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
+{
+    let (now, name) = (DB::NOW, if DB::NAME == "PostgreSQL" { "$1" } else { "?" });
+    let lock = format!(
+        "UPDATE shedlock SET lock_until = {now} + 30, locked_at = {now}, locked_by = 'bench' \
+         WHERE name = {name} AND lock_until <= {now}"
+    );
+    let unlock = format!(
+        "UPDATE shedlock SET lock_until = {now} WHERE name = {name} AND locked_by = 'bench'"
+    );
+    let (next, begin) = (std::sync::Arc::new(AtomicUsize::new(0)), Instant::now());
+    let workers = (0..AT_ONCE).map(|_| {
+        let (pool, next, lock, unlock) = (pool.clone(), next.clone(), lock.clone(), unlock.clone());
+        tokio::spawn(async move {
+            while let Some(n) = Some(next.fetch_add(1, Relaxed)).filter(|n| *n < jobs) {
+                let query = |sql: &str| DB::bind(sqlx::query(AssertSqlSafe(sql.to_owned())), n);
+                query(&lock).execute(&mut *pool.acquire().await?).await?;
+                let mut tx = pool.begin_with(DB::BEGIN).await?;
+                DB::update(n).execute(&mut *tx).await?;
+                tx.commit().await?;
+                query(&unlock).execute(&mut *pool.acquire().await?).await?;
+            }
+            Ok::<_, sqlx::Error>(())
+        })
+    });
+    join_all(workers).await.into_iter().for_each(|ended| ended.unwrap().unwrap());
+    begin.elapsed()
+}
