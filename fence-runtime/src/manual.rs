@@ -48,6 +48,9 @@ pub mod retention {}
 #[doc = include_str!("../docs/returning.md")]
 pub mod returning {}
 
+#[doc = include_str!("../docs/schedules.md")]
+pub mod schedules {}
+
 #[doc = include_str!("../docs/service.md")]
 pub mod service {}
 
