@@ -2,6 +2,7 @@
 
 mod explorer;
 mod method;
+mod occurrence;
 mod sqlx_test;
 
 use fence_runtime::{

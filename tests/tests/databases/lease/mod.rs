@@ -9,3 +9,4 @@ pub(crate) mod plans;
 pub(crate) mod set_back;
 pub(crate) mod turns;
 pub(crate) mod waiting;
+mod eviction;

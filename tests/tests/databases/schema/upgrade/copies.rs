@@ -1,5 +1,7 @@
 //! Tables that were restored, renamed or moved.
 
+use std::time::Duration;
+
 use fence_runtime::{Work, migrate};
 use fence_tests::{
     conformance,
@@ -72,7 +74,11 @@ async fn the_manual_moves_a_service_to_another_schema<D: TestDb>(db: D) {
     for lease in ["crashed:ü", "payouts", "billing", "billing"] {
         fence.run(token_of(lease)).await.unwrap();
     }
-    let before = builder(&db).migrate().build().await.unwrap();
+    let year = Duration::from_hours(365 * 24);
+    let before = builder(&db).history(year).migrate().build().await.unwrap();
+    let yearly = || token_of("yearly").work(Work::every(year, Duration::ZERO));
+    before.run(yearly()).await.unwrap();
+    before.admin().trigger(&"yearly".parse().unwrap(), None, "audit").await.unwrap();
     let generations = [("moved", 7, None), ("behind", 7, Some(3)), ("ahead", 3, Some(7))];
     for (lease, in_old, in_new) in generations {
         before.run(token_of(lease).generation(in_old)).await.unwrap();
@@ -85,6 +91,11 @@ async fn the_manual_moves_a_service_to_another_schema<D: TestDb>(db: D) {
         .split("```")
         .find_map(|block| block.strip_prefix("sql\n").filter(|sql| sql.starts_with(heading)));
     db.sql(sql.unwrap().replace("old_home", &old).replace("new_home", &new).repeat(2)).await;
+    for table in ["fenced_job_state", "fenced_job_requests", "fenced_job_history"] {
+        let rows = async |schema| db.int(format!("SELECT count(*) FROM {schema}.{table}")).await;
+        assert_eq!(rows(&new).await, rows(&old).await.max(1), "{table}");
+    }
+    assert!(fence.run(yearly()).await.unwrap_err().is_done());
     assert_continues(&db, &fence, 2).await;
     assert_eq!(fence.run(token_of("billing")).await.unwrap(), 3);
     for (lease, ..) in generations {

@@ -5,6 +5,7 @@ mod formats;
 mod future;
 mod locks;
 pub(crate) mod roles;
+mod schedules;
 
 use std::{
     io,
