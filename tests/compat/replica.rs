@@ -3,7 +3,7 @@
 
 use std::{error::Error as StdError, time::Duration};
 
-use fence_runtime::{Backend, Error, Fence, FenceCtx, LeaseName, RunError, fenced_job};
+use fence_runtime::{Backend, Error, Fence, FenceCtx, FencedJob, LeaseName, RunError, fenced_job};
 use sqlx::{AssertSqlSafe, Executor, MySql, Pool, Postgres, Sqlite, migrate::Migrate};
 
 type Reply = Result<String, Box<dyn StdError>>;
@@ -17,6 +17,11 @@ async fn bill<DB: Backend>(ctx: &FenceCtx<DB>, month: String, hold: bool) -> Res
     }
     let insert = AssertSqlSafe(format!("INSERT INTO bills VALUES ('{month}')"));
     ctx.complete(async |tx| tx.terminal(sqlx::query(insert)).await).await?;
+    Ok(ctx.fence_token().get())
+}
+
+#[fenced_job(lease = "yearly:{name}", every = "365d", offset = "3h")]
+async fn yearly<DB: Backend>(ctx: &FenceCtx<DB>, name: String) -> Result<i64, Error> {
     Ok(ctx.fence_token().get())
 }
 
@@ -37,7 +42,11 @@ where
         "resume" => fence.resume(&lease).await?,
         "revoke" => drop(fence.revoke(&lease, Duration::from_secs(30)).await?),
         _ => {
-            return Ok(match fence.run(bill(value.to_owned(), command == "hold")).await {
+            let job = match command {
+                "yearly" => yearly(value.to_owned()).boxed(),
+                _ => bill(value.to_owned(), command == "hold").boxed(),
+            };
+            return Ok(match fence.run(job).await {
                 Ok(token) => format!("token {token}"),
                 Err(RunError::Contended(_)) => "contended".into(),
                 Err(RunError::Done(_)) => "done".into(),

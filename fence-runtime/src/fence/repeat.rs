@@ -69,12 +69,14 @@ impl<DB: Backend> Fence<DB> {
         let shared = self.shared.clone();
         async move {
             let mut was_paused = false;
+            let mut _pinned = None;
             while !shared.stopping.has_begun() {
                 let (mut name, mut lease) = ("", None);
                 let ended = async {
                     let job = job();
                     name = job.name();
                     lease = job.lease().lease_name().ok();
+                    _pinned = lease.as_ref().map(|lease| shared.seen.pin(lease));
                     run(shared.clone(), job, Caller::Repeat, None).await.map(drop)
                 };
                 // After a panic the closure is called again: what it shares with its jobs must

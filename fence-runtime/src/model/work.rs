@@ -92,8 +92,8 @@ impl Work {
     /// period does that period's work at once.
     ///
     /// The key is the ISO 8601 interval, such as `2026-11-30T03:00:00Z/P1D`. Changing `period` or
-    /// `offset` changes the key, so **the current period's work is done again**. If the clock was
-    /// ahead and a future period is recorded as done, delete that record, or the period is skipped.
+    /// `offset` changes the key. [Schedules](crate::manual::schedules) describes which period runs
+    /// next. Without the table `fenced_job_state`, **the current period's work is done again**.
     #[must_use]
     pub const fn every(period: Duration, offset: Duration) -> Self {
         Self::new(Kind::Every { period, offset })

@@ -94,6 +94,7 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     holding: Holding,
 ) -> Result<Result<J::Output, RunError<J::Error>>, Panic> {
     let term = holding.term().clone();
+    let _pinned = shared.seen.pin(&term.id.name);
     let ctx = FenceCtx::new(shared.clone(), term.clone(), lease);
     term.set_outcome(run_outcome::DROPPED.into());
     prune::background::count_run(shared, &term.id);

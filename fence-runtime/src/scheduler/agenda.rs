@@ -15,6 +15,7 @@ use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
     model::lease::LeaseName,
+    state::{lease_registry::SeenLeases, name_cache::Pinned},
 };
 
 /// The lease and the job's name.
@@ -47,6 +48,7 @@ struct Entry<'a, DB: Backend> {
     is_edited: bool,
     /// How often in a row it was due but could not start.
     misses: u8,
+    _pinned: Pinned,
 }
 
 impl<'a, DB: Backend> Agenda<'a, DB> {
@@ -61,11 +63,16 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
 
     /// Replaces the jobs of a list, and returns those that have left it. A job that became invalid
     /// has not left: it must show as overdue.
-    pub(super) fn reload(&mut self, source: usize, list: List<'a, DB>) -> Vec<JobId> {
+    pub(super) fn reload(
+        &mut self,
+        source: usize,
+        list: List<'a, DB>,
+        seen: &SeenLeases,
+    ) -> Vec<JobId> {
         self.reloads += 1;
         let errors: Vec<Error> = list
             .into_iter()
-            .filter_map(|job| job.and_then(|job| self.add(source, job)).err())
+            .filter_map(|job| job.and_then(|job| self.add(source, job, seen)).err())
             .collect();
         for error in errors.iter().take(ERRORS_LOGGED) {
             error!(target: TARGET, lease = error.lease(), invalid = errors.len(), "job not scheduled: {error}");
@@ -89,6 +96,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         &mut self,
         source: usize,
         Listed { id, settings, factory }: Listed<'a, DB>,
+        seen: &SeenLeases,
     ) -> Result<(), Error> {
         let reload = self.reloads;
         let Some(entry) = self.entries.get_mut(&id) else {
@@ -102,6 +110,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
                 due: None,
                 is_edited: false,
                 misses: 0,
+                _pinned: seen.pin(&id.0),
             };
             self.entries.insert(id.clone(), entry);
             self.set_due(id, NEW);

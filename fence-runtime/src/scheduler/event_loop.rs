@@ -171,7 +171,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     fn handle(&mut self, event: Event<'a, DB>) {
         match event {
             Event::Listed(index, source, Ok(list)) => {
-                self.retiring.extend(self.agenda.reload(index, list));
+                self.retiring.extend(self.agenda.reload(index, list, &self.shared.seen));
                 self.load(index, source, jittered(self.reload_interval));
             }
             Event::Listed(index, source, Err(cause)) => {

@@ -2,6 +2,7 @@
 
 pub(crate) mod acquire;
 pub(crate) mod clocks;
+mod eviction;
 pub(crate) mod generations;
 pub(crate) mod keeper;
 pub(crate) mod names;
@@ -9,4 +10,3 @@ pub(crate) mod plans;
 pub(crate) mod set_back;
 pub(crate) mod turns;
 pub(crate) mod waiting;
-mod eviction;
