@@ -13,6 +13,7 @@ use serde::Deserialize;
 use super::{
     Actor, Dashboard, assets,
     link::{Entries, Link},
+    listing,
     pages::{self, Page, View},
     source::Command,
 };
@@ -111,15 +112,11 @@ impl Dashboard {
     async fn overview(&self, view: View<'_>) -> Result<Page, Error> {
         let Link { search, health, after, .. } = view.link;
         let query = StatusQuery::new().search(search.as_deref().unwrap_or_default().trim());
-        let mut query = match health {
-            Some(health) => query.health(&[health.parse()?]),
-            None => query.health(Health::ALL),
-        };
-        if let Some(cursor) = after {
-            query = query.after(cursor);
-        }
+        let only = health.as_deref().map(str::parse).transpose()?;
+        let health = if only.is_some() { only.as_slice() } else { Health::ALL };
         let counts = self.source.counts(&query).await?;
-        Ok(pages::overview::page(view, &counts, &self.source.status(&query).await?))
+        let page = listing::page(&*self.source, &query, health, after.as_deref(), counts.total);
+        Ok(pages::overview::page(view, &counts, &page.await?))
     }
 
     async fn report(&self, lease: &LeaseName) -> Result<LeaseReport, Failure> {

@@ -11,6 +11,7 @@ mod assets;
 mod guards;
 mod handlers;
 mod link;
+mod listing;
 mod pages;
 mod source;
 
