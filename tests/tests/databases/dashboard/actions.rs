@@ -1,0 +1,137 @@
+//! Actions, and who may perform them.
+
+use axum::Extension;
+use fence_runtime::dashboard::{Actor, Dashboard};
+use fence_tests::{
+    conformance,
+    jobs::token_of,
+    servers::{SqliteDb, TestDb},
+};
+
+use super::client::{SAME_ORIGIN, add_overdue_job, get, post, send, with_leases};
+
+const PAUSE: &str = "/?lease=a&action=pause";
+
+async fn is_paused(db: &SqliteDb) -> bool {
+    db.int("SELECT count(paused) FROM fenced_job_leases").await > 0
+}
+
+conformance! { on postgres, sqlite, mysql, mariadb: a_lease_is_found_paused_and_resumed }
+
+async fn a_lease_is_found_paused_and_resumed<D: TestDb>(db: D) {
+    let fence = db.fence().await;
+    fence.run(token_of("Zürich/100%")).await.unwrap();
+    let app = Dashboard::new(fence.admin()).actions(true).router();
+    let overview = get(&app, "/?search=RICH%2F100%25").await;
+    let page = get(&app, &overview.shows(200, &["1 of 1"]).links("Zürich")[0]).await;
+    let page = post(&app, &page.links("Pause")[0], "reason=bank+closed").await;
+    page.shows(200, &["was paused", "Paused: ", "bank closed"]);
+    post(&app, &page.links("Resume")[0], "").await.shows(200, &["was resumed"]).lacks("Paused: ");
+    get(&app, "/?history=all").await.shows(200, &["Resumed", "from the dashboard", "bank closed"]);
+}
+
+#[tokio::test]
+async fn it_is_read_only_by_default() {
+    let (db, fence, _) = with_leases(&["a"]).await;
+    let app = Dashboard::new(fence.admin()).router();
+    post(&app, PAUSE, "").await.shows(403, &["read-only"]);
+    get(&app, PAUSE).await.shows(403, &["read-only"]);
+    get(&app, "/?lease=a").await.shows(200, &["Read-only"]).lacks("action=");
+    assert!(!is_paused(&db).await);
+}
+
+#[tokio::test]
+async fn only_a_post_from_the_same_origin_acts() {
+    let (db, _, app) = with_leases(&["a"]).await;
+    let form = get(&app, PAUSE).await;
+    let policy = form.shows(200, &["Pause this lease?"]).headers["content-security-policy"].clone();
+    assert!(policy.to_str().unwrap().contains("frame-ancestors 'none'"));
+    let (host, origin) = (("host", "ops.test"), ("origin", "http://ops.test"));
+    for headers in [
+        &[][..],
+        &[host],
+        &[host, ("origin", "null")],
+        &[host, ("origin", "http://ops.test:81")],
+        &[host, ("origin", "http://ops.test.other.test")],
+        &[host, origin, ("sec-fetch-site", "cross-site")],
+        &[host, origin, ("sec-fetch-site", "same-site")],
+    ] {
+        assert_eq!(send(&app, PAUSE, headers, Some("")).await.status, 403, "{headers:?}");
+    }
+    assert!(!is_paused(&db).await);
+    // The second is behind a proxy that rewrites the host.
+    for headers in [&[host, origin][..], &[("host", "pod:8080"), origin, SAME_ORIGIN[0]]] {
+        assert_eq!(send(&app, PAUSE, headers, Some("")).await.status, 303, "{headers:?}");
+    }
+    assert!(is_paused(&db).await);
+}
+
+#[tokio::test]
+async fn the_local_router_rejects_other_hosts() {
+    let (db, fence, _) = with_leases(&["a"]).await;
+    let app = Dashboard::new(fence.admin()).actions(true).local_router();
+    for host in ["localhost", "LOCALHOST:9000", "127.0.0.1:7878", "[::1]:7878"] {
+        assert_eq!(send(&app, "/", &[("host", host)], None).await.status, 200, "{host}");
+    }
+    for host in ["", "other.test:7878", "localhost.other.test", "127.0.0.1.other.test"] {
+        for form in [None, Some("")] {
+            let reply = send(&app, PAUSE, &[("host", host), SAME_ORIGIN[0]], form).await;
+            assert_eq!(reply.status, 403, "{host}");
+        }
+    }
+    assert!(!is_paused(&db).await);
+}
+
+#[tokio::test]
+async fn revoking_spares_a_run_that_started_after_the_confirmation() {
+    let (db, _, app) = with_leases(&["a"]).await;
+    db.sql("UPDATE fenced_job_leases SET leased_until = 9e15").await;
+    let revoke = &get(&app, "/?lease=a").await.links("Revoke")[0];
+    get(&app, revoke).await.shows(200, &["Revoke this lease?", r#"name="token" value="1""#]);
+    db.sql("UPDATE fenced_job_leases SET fence_token = 2").await;
+    post(&app, revoke, "token=1").await.shows(409, &["Nothing was changed"]);
+    post(&app, revoke, "token=2").await.shows(200, &["was revoked"]);
+    assert_eq!(db.fence_token("a").await, 3);
+}
+
+#[tokio::test]
+async fn a_job_is_triggered_and_retired_by_the_signed_in_user() {
+    let (db, _, app) = with_leases(&[]).await;
+    add_overdue_job(&db, "a").await;
+    let app = app.layer(Extension(Actor("on-call".into())));
+    let page = get(&app, "/?lease=a").await;
+    let requested = post(&app, &page.links("Run now")[0], "reason=late").await;
+    requested.shows(200, &["was requested", "is pending", "late", "on-call"]);
+    post(&app, &page.links("Retire")[0], "").await.shows(200, &["Retired"]).lacks("is pending");
+}
+
+#[tokio::test]
+async fn the_overview_offers_no_rerun_while_a_retry_is_pending() {
+    let (db, _, app) = with_leases(&["a"]).await;
+    add_overdue_job(&db, "a").await;
+    db.sql(
+        "UPDATE fenced_job_state SET next_at = 9e15, retry_at = 9e15, work_key = 'k', attempts = 1,
+            max_attempts = 2, outcome = 'failed: no funds'",
+    )
+    .await;
+    get(&app, "/").await.shows(200, &["Attempt 1 of 2 failed: no funds", "Run now"]).lacks("Rerun");
+    db.sql("UPDATE fenced_job_state SET attempts = 2").await;
+    let form = get(&app, &get(&app, "/").await.links("Rerun")[0]).await;
+    form.shows(200, &["Run this occurrence again?"]).lacks("already succeeded");
+}
+
+#[tokio::test]
+async fn an_invalid_action_changes_nothing() {
+    let (db, _, app) = with_leases(&["a"]).await;
+    add_overdue_job(&db, "a").await;
+    for (url, form) in [
+        ("/", ""),
+        (PAUSE, "reason=a%00b"),
+        ("/?lease=b&action=pause", ""),
+        ("/?lease=a&action=rerun", ""),
+        ("/?lease=a&action=trigger&job=other", ""),
+    ] {
+        post(&app, url, form).await.shows(400, &["Nothing was changed"]);
+    }
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_history").await, 0);
+}

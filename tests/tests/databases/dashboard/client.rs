@@ -1,0 +1,108 @@
+//! Sends requests to a router without a socket, and sets up rows to show.
+
+use axum::{
+    Router,
+    body::{Body, to_bytes},
+    http::{HeaderMap, Request},
+};
+use fence_runtime::{Fence, dashboard::Dashboard};
+use fence_tests::servers::{SqliteDb, TestDb};
+use sqlx::Sqlite;
+use tower::ServiceExt;
+
+pub(super) const SAME_ORIGIN: &[(&str, &str)] = &[("sec-fetch-site", "same-origin")];
+
+pub(super) struct Reply {
+    pub(super) status: u16,
+    pub(super) headers: HeaderMap,
+    pub(super) html: String,
+}
+
+impl Reply {
+    /// Asserts the status, and that the parts appear in this order.
+    #[track_caller]
+    pub(super) fn shows(&self, status: u16, parts: &[&str]) -> &Self {
+        assert_eq!(self.status, status, "{}", self.html);
+        let mut rest = self.html.as_str();
+        for part in parts {
+            let Some(found) = rest.split_once(part) else { panic!("no {part:?} in {rest}") };
+            rest = found.1;
+        }
+        self
+    }
+
+    #[track_caller]
+    pub(super) fn lacks(&self, part: &str) -> &Self {
+        assert!(!self.html.contains(part), "{part:?} in {}", self.html);
+        self
+    }
+
+    /// The targets of the links whose HTML contains `part`, for a dashboard at `/`.
+    pub(super) fn links(&self, part: &str) -> Vec<String> {
+        let links = self.html.split("<a ").skip(1).filter_map(|rest| rest.split("</a>").next());
+        links
+            .filter(|link| link.contains(part))
+            .filter_map(|link| link.split_once("href=\"")?.1.split('"').next())
+            .map(|target| format!("/{}", target.replace("&amp;", "&")))
+            .collect()
+    }
+}
+
+/// A POST if there is a form, else a GET.
+pub(super) async fn send(
+    app: &Router,
+    url: &str,
+    headers: &[(&str, &str)],
+    form: Option<&str>,
+) -> Reply {
+    let mut request = match form {
+        Some(_) => Request::post(url).header("content-type", "application/x-www-form-urlencoded"),
+        None => Request::get(url),
+    };
+    for (name, value) in headers {
+        request = request.header(*name, *value);
+    }
+    let request = request.body(Body::from(form.unwrap_or_default().to_owned())).unwrap();
+    let (head, body) = app.clone().oneshot(request).await.unwrap().into_parts();
+    let html = String::from_utf8(to_bytes(body, 200_000).await.unwrap().into()).unwrap();
+    Reply { status: head.status.as_u16(), headers: head.headers, html }
+}
+
+pub(super) async fn get(app: &Router, url: &str) -> Reply {
+    send(app, url, &[], None).await
+}
+
+/// Submits a form and follows the redirect.
+pub(super) async fn post(app: &Router, url: &str, form: &str) -> Reply {
+    let reply = send(app, url, SAME_ORIGIN, Some(form)).await;
+    match reply.headers.get("location") {
+        Some(next) => get(app, &format!("/{}", next.to_str().unwrap())).await,
+        None => reply,
+    }
+}
+
+/// Released leases, and a dashboard with actions.
+pub(super) async fn with_leases(names: &[&str]) -> (SqliteDb, Fence<Sqlite>, Router) {
+    let db = SqliteDb::open().await.unwrap();
+    let fence = db.fence().await;
+    for name in names {
+        db.sql(format!(
+            "INSERT INTO fenced_job_leases (lease_name, owner_token, fence_token, leased_until)
+             VALUES ({}, 'owner', 1, 0)",
+            SqliteDb::literal(name)
+        ))
+        .await;
+    }
+    let app = Dashboard::new(fence.admin()).actions(true).router();
+    (db, fence, app)
+}
+
+/// Gives a lease a daily job that has been due since 1970.
+pub(super) async fn add_overdue_job(db: &SqliteDb, lease: &str) {
+    db.sql(format!(
+        "INSERT INTO fenced_job_state
+            (lease_name, job, unit, revision, updated_at, schedule, next_at)
+         VALUES ('{lease}', 'bill', 'schedule', '', 1, 'every 1d', 1)"
+    ))
+    .await;
+}
