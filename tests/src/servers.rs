@@ -52,7 +52,7 @@ use crate::{
 
 /// What `FENCE_TEST_REQUIRE` may name.
 pub const DATABASES: &[&str] =
-    &["postgres", "sqlite", "mysql", "mariadb", "pgbouncer", "faketime", "promtool"];
+    &["postgres", "sqlite", "mysql", "mariadb", "pgbouncer", "faketime", "chromium", "promtool"];
 
 /// The options by which a connection of this database is made.
 pub type ConnectOptionsOf<DB> = <<DB as Database>::Connection as Connection>::Options;

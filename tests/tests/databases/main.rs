@@ -3,6 +3,7 @@
 //! --workspace --test databases keeper::` runs the tests of one module.
 
 mod admin;
+mod dashboard;
 mod faults;
 mod kit;
 mod lease;

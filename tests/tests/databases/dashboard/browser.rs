@@ -121,7 +121,7 @@ impl Browser {
         }
         // However the test ends, the pipe closes. The shell then ends its own process group.
         let script = r#"profile=$(mktemp -d) || exit; TMPDIR=$profile chromedriver --port=0 &
-            exec >/dev/null; cat; trap '' TERM; kill -TERM -$$; wait; rm -rf "$profile""#;
+            exec >/dev/null; cat; trap '' TERM; kill -TERM -$$; sleep 1; rm -rf "$profile""#;
         let mut driver = Command::new("sh")
             .args(["-c", script])
             .process_group(0)
