@@ -2,7 +2,8 @@
 //!
 //! Read [`job`] and [`replica`] first. `cargo run --example service` starts the [`demo`]: it kills
 //! one replica during a job, stops another as a deploy would, and pauses one tenant's job. Then it
-//! counts the invoices in the database.
+//! counts the invoices in the database. With `--serve` it shows the dashboard and the metrics
+//! instead, and keeps killing replicas until Ctrl-C.
 
 #[cfg(unix)]
 #[path = "../cleanup.rs"]
@@ -24,6 +25,12 @@ struct Arguments {
     /// Print the result as a JSON object on the last line
     #[arg(long)]
     json: bool,
+    /// Serve the dashboard and /metrics on 127.0.0.1, and replace replicas until Ctrl-C
+    #[arg(long, conflicts_with = "json")]
+    serve: bool,
+    /// The port for --serve [default: a free one]
+    #[arg(long, requires = "serve")]
+    port: Option<u16>,
     /// Run as the named replica on this SQLite file
     #[arg(long, hide = true, num_args = 2, value_names = ["NAME", "FILE"])]
     replica: Option<Vec<String>>,
@@ -39,8 +46,16 @@ async fn main() -> anyhow::Result<std::process::ExitCode> {
     let arguments = Arguments::parse();
     if let Some([name, file]) = arguments.replica.as_deref() {
         demo::process::exit_with_parent();
+        demo::metrics::publish(name, file.as_ref())?;
         replica::serve(name, file.as_ref()).await?;
         return Ok(std::process::ExitCode::SUCCESS);
+    }
+    if arguments.serve {
+        tokio::select! {
+            served = demo::serve::run(arguments.port.unwrap_or(0)) => served?,
+            () = cleanup::interrupted() => {}
+        }
+        return Ok(130.into());
     }
     let totals = tokio::select! {
         totals = demo::run() => totals?,

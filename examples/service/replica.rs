@@ -10,7 +10,7 @@ use sqlx::{
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::job::{TENANTS, bill, invoices};
+use crate::job::{bill, invoices, tenants};
 
 pub(crate) fn pool(file: &Path) -> SqlitePool {
     let options = SqliteConnectOptions::new().filename(file).create_if_missing(true);
@@ -21,16 +21,22 @@ pub(crate) fn pool(file: &Path) -> SqlitePool {
 
 /// Runs the billing jobs until SIGTERM.
 pub(crate) async fn serve(name: &str, file: &Path) -> anyhow::Result<()> {
-    // `repeat` reports failed jobs through `tracing`.
+    // The scheduler reports failed jobs through `tracing`.
     tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).with_writer(std::io::stderr).init();
     let mut terminate = signal(SignalKind::terminate())?;
-    let fence = Fence::builder(pool(file)).holder(name).protect(invoices()).build().await?;
-    for tenant in TENANTS {
-        let (jobs, name) = (fence.clone(), name.to_owned());
-        tokio::spawn(async move {
-            jobs.repeat(Duration::from_millis(200), || bill(tenant, &name)).await;
-        });
-    }
+    let (pool, name) = (pool(file), name.to_owned());
+    let builder = Fence::builder(pool.clone()).holder(&name).protect(invoices());
+    let fence = builder.history(Duration::from_secs(3600)).build().await?;
+
+    let jobs = fence.clone();
+    tokio::spawn(async move {
+        jobs.scheduler()
+            .each(|| tenants(&pool), |tenant| bill(tenant, &name))
+            .concurrency(1)
+            .poll_interval(Duration::from_millis(200))
+            .run()
+            .await;
+    });
 
     // … serve requests …
 

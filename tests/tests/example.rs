@@ -3,9 +3,17 @@
 //! `examples/tests` covers the other examples, invalid input and dying processes.
 #![cfg(unix)]
 
-use std::time::Duration;
+use std::{process::Stdio, time::Duration};
 
-use fence_tests::{conformance, servers::TestDb, witness::real_time};
+use fence_tests::{
+    app::eventually, conformance, servers::TestDb, stepper::within, witness::real_time,
+};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+    net::TcpStream,
+    process::Command,
+};
 
 #[path = "../../examples/tests/examples/support.rs"]
 mod support;
@@ -79,4 +87,48 @@ async fn a_service_bills_each_period_once<D: TestDb>(db: D) {
     for part in ["and is killed", "and receives SIGTERM", "billing for alba was paused"] {
         assert!(text.contains(part), "{part:?} is not in\n{text}");
     }
+}
+
+#[tokio::test]
+async fn the_service_serves_its_dashboard_and_the_metrics_of_live_replicas() {
+    let folder = std::env::temp_dir().join(format!("fence-serve-{}", std::process::id()));
+    std::fs::create_dir_all(&folder).unwrap();
+    let mut service = Command::from(example("service"));
+    service.arg("--serve").env("TMPDIR", &folder).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut service = service.spawn().unwrap();
+    let mut lines = BufReader::new(service.stdout.take().unwrap()).lines();
+    let mut line_with = async |part: &str| loop {
+        let line = within(part, lines.next_line()).await.unwrap().expect("the example runs");
+        if let Some((before, after)) = line.trim().split_once(part) {
+            break (before.to_owned(), after.to_owned());
+        }
+    };
+    let (_, port) = line_with("dashboard: http://127.0.0.1:").await;
+    let address = format!("127.0.0.1:{}", port.trim_end_matches('/'));
+    let (killed, _) = line_with(" is billing ").await;
+
+    let get = async |path: &str| {
+        let mut stream = TcpStream::connect(&address).await.unwrap();
+        let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.0 200"), "{response}");
+        response
+    };
+    let is_takeover = |line: &str| line.starts_with("fence_takeovers") && !line.ends_with(" 0");
+    eventually("a takeover and the new replica are in the metrics", async || {
+        let metrics = get("/metrics").await;
+        metrics.lines().any(is_takeover) && metrics.contains(r#"replica="D"#)
+    })
+    .await;
+    let metrics = get("/metrics").await;
+    assert!(!metrics.contains(&format!("replica={killed:?}")), "{metrics}");
+    assert_eq!(metrics.matches("# TYPE fence_runs_total").count(), 1, "{metrics}");
+    assert!(get("/").await.contains("alba"));
+
+    let pid = Pid::from_raw(service.id().unwrap().cast_signed()).unwrap();
+    kill_process(pid, Signal::INT).unwrap();
+    assert_eq!(within("it exits", service.wait()).await.unwrap().code(), Some(130));
+    std::fs::remove_dir(folder).expect("no file is left");
 }

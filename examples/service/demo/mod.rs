@@ -1,8 +1,9 @@
 //! The demo: kills a replica, replaces another and pauses a job, one event per period.
 
-mod period;
+pub(crate) mod metrics;
 pub(crate) mod process;
 mod report;
+pub(crate) mod serve;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -12,25 +13,24 @@ use sqlx::Sqlite;
 use tokio::time::sleep;
 
 use self::{
-    period::Period,
     process::Replica,
     report::{Report, Totals},
 };
 use crate::{
-    job::{TABLES, TENANTS, invoices},
+    job::{TABLES, invoices},
     replica::pool,
 };
 
 pub(crate) async fn run() -> anyhow::Result<Totals> {
     let directory = tempfile::Builder::new().prefix("fence-").tempdir()?;
     let mut demo = Demo::begin(directory.path().join("service.sqlite3")).await?;
-    demo.finish_period().await?;
+    demo.report.next_period().await?;
     demo.kill_one().await?;
-    demo.finish_period().await?;
+    demo.report.next_period().await?;
     demo.replace_one().await?;
-    demo.finish_period().await?;
+    demo.report.next_period().await?;
     demo.pause_one().await?;
-    demo.finish_period().await?;
+    demo.report.next_period().await?;
     demo.end().await
 }
 
@@ -39,32 +39,20 @@ struct Demo {
     fence: Fence<Sqlite>,
     replicas: Vec<Replica>,
     report: Report,
-    /// The current period.
-    period: Period,
 }
 
 impl Demo {
-    /// Starts three replicas, and waits for a period to begin.
+    /// Starts three replicas.
     async fn begin(file: PathBuf) -> anyhow::Result<Self> {
         let pool = pool(&file);
         sqlx::raw_sql(TABLES).execute(&pool).await?;
         let builder = Fence::builder(pool.clone()).holder("operator").protect(invoices());
         let fence = builder.migrate().build().await?;
-        let report = Report::begin(pool)?;
+        let report = Report::begin(pool).await?;
         report.note("A, B and C start")?;
         let replicas = ["A", "B", "C"].map(|name| Replica::start(name, &file));
         let replicas = replicas.into_iter().collect::<anyhow::Result<_>>()?;
-        let period = Period::next();
-        period.started().await;
-        Ok(Self { file, fence, replicas, report, period })
-    }
-
-    async fn finish_period(&mut self) -> anyhow::Result<()> {
-        let next = self.period.following();
-        next.started().await;
-        self.report.add(self.period).await?;
-        self.period = next;
-        Ok(())
+        Ok(Self { file, fence, replicas, report })
     }
 
     async fn kill_one(&mut self) -> anyhow::Result<()> {
@@ -77,17 +65,21 @@ impl Demo {
         let (replica, work) = self.take_busy().await?;
         let took = replica.stop().await?.as_secs_f64();
         self.report.note(format!("{work} and receives SIGTERM; it exits {took:.1} s later"))?;
-        self.replicas.push(Replica::start("D", &self.file)?);
-        Ok(self.report.note("D starts")?)
+        self.start("D")
+    }
+
+    fn start(&mut self, name: &str) -> anyhow::Result<()> {
+        self.replicas.push(Replica::start(name, &self.file)?);
+        Ok(self.report.note(format!("{name} starts"))?)
     }
 
     async fn pause_one(&self) -> anyhow::Result<()> {
-        let tenant = TENANTS[0];
+        let tenant = "alba";
         let lease = LeaseName::new(format!("tenant:{tenant}:billing"))?;
         self.fence.pause(&lease, "its prices are being changed").await?;
-        sleep(Duration::from_secs(1)).await;
+        sleep(Duration::from_secs(3)).await;
         self.fence.resume(&lease).await?;
-        Ok(self.report.note(format!("billing for {tenant} was paused for 1 s"))?)
+        Ok(self.report.note(format!("billing for {tenant} was paused for 3 s"))?)
     }
 
     /// Removes and returns a replica that is running a job, with a description of its progress.

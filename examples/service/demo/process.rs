@@ -1,7 +1,7 @@
 //! Starts, stops and kills replica processes.
 
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
     process::Stdio,
     time::{Duration, Instant},
 };
@@ -15,6 +15,7 @@ use crate::cleanup::kill_and_wait;
 pub(crate) struct Replica {
     pub(crate) name: String,
     child: Child,
+    metrics: PathBuf,
     /// The replica exits when this closes. Kept outside `child`, whose `wait` would close it.
     _stdin: Option<ChildStdin>,
 }
@@ -29,7 +30,7 @@ impl Replica {
         command.process_group(0);
         let mut child = command.spawn().context("cannot start a replica")?;
         let _stdin = child.stdin.take();
-        Ok(Self { name: name.to_owned(), child, _stdin })
+        Ok(Self { name: name.to_owned(), child, metrics: super::metrics::path(name, file), _stdin })
     }
 
     /// Sends SIGTERM, as a deploy does. Returns how long the replica took to exit.
@@ -47,6 +48,7 @@ impl Replica {
 impl Drop for Replica {
     fn drop(&mut self) {
         kill_and_wait(&mut self.child);
+        let _ = std::fs::remove_file(&self.metrics);
     }
 }
 

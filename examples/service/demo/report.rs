@@ -4,17 +4,21 @@ use std::{
     collections::BTreeMap,
     fmt,
     io::{self, Write as _},
+    time::Duration,
 };
 
+use anyhow::Context as _;
 use serde::Serialize;
 use sqlx::SqlitePool;
+use tokio::time::sleep;
 
-use super::period::Period;
-use crate::job::TENANTS;
+use crate::job::tenants;
 
 pub(crate) struct Report {
     pool: SqlitePool,
-    periods: Vec<Period>,
+    tenants: Vec<String>,
+    /// The end of each period in the report, in Unix seconds.
+    periods: Vec<i64>,
 }
 
 /// Invoice counts from the database.
@@ -32,9 +36,10 @@ pub(crate) struct Totals {
 
 impl Report {
     /// Prints the header.
-    pub(crate) fn begin(pool: SqlitePool) -> io::Result<Self> {
-        print_row("period", TENANTS)?;
-        Ok(Self { pool, periods: Vec::new() })
+    pub(crate) async fn begin(pool: SqlitePool) -> anyhow::Result<Self> {
+        let tenants = tenants(&pool).await?;
+        print_row("period", &tenants)?;
+        Ok(Self { pool, tenants, periods: Vec::new() })
     }
 
     /// Prints an event above the row of its period.
@@ -42,28 +47,47 @@ impl Report {
         print_row("", [text])
     }
 
-    /// Prints the row of a finished period.
-    pub(crate) async fn add(&mut self, period: Period) -> anyhow::Result<()> {
+    /// Waits for the invoices of the next period, and prints its row.
+    pub(crate) async fn next_period(&mut self) -> anyhow::Result<()> {
+        let sql = "SELECT ends, substr(period, 12, 8), count(DISTINCT tenant) AS billed
+                   FROM invoices WHERE starts = coalesce(?, starts)
+                   GROUP BY ends ORDER BY billed DESC, ends";
+        let mut next: Option<(i64, String, u32)> = None;
+        for _ in 0..400 {
+            next = sqlx::query_as(sql).bind(self.periods.last()).fetch_optional(&self.pool).await?;
+            if next.as_ref().is_some_and(|(.., billed)| *billed as usize == self.tenants.len()) {
+                break;
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+        let (period, time, _) = next.context("the next period was not billed within 20 s")?;
         let mut row = Vec::new();
-        for tenant in TENANTS {
+        for tenant in &self.tenants {
             let by = self.billed(period, tenant).await?;
             row.push(if by.is_empty() { "–".to_owned() } else { by.join("+") });
         }
-        print_row(&period.time(), row)?;
+        print_row(&time, row)?;
         self.periods.push(period);
         Ok(())
     }
 
+    /// Continues after the latest invoice. A machine that was suspended has missed periods.
+    pub(crate) async fn skip_missed(&mut self) -> sqlx::Result<()> {
+        let latest = sqlx::query_scalar("SELECT max(ends) FROM invoices").fetch_one(&self.pool);
+        self.periods.push(latest.await?);
+        Ok(())
+    }
+
     /// The replicas that billed a tenant in a period.
-    async fn billed(&self, period: Period, tenant: &str) -> sqlx::Result<Vec<String>> {
-        let sql = "SELECT replica FROM invoices WHERE tenant = ? AND substr(period, 12, 8) = ?";
-        sqlx::query_scalar(sql).bind(tenant).bind(period.time()).fetch_all(&self.pool).await
+    async fn billed(&self, period: i64, tenant: &str) -> sqlx::Result<Vec<String>> {
+        let sql = "SELECT replica FROM invoices WHERE tenant = ? AND ends = ?";
+        sqlx::query_scalar(sql).bind(tenant).bind(period).fetch_all(&self.pool).await
     }
 
     pub(crate) async fn totals(self) -> anyhow::Result<Totals> {
         let (mut billed, mut by_replica) = (0, BTreeMap::new());
         for period in &self.periods {
-            for tenant in TENANTS {
+            for tenant in &self.tenants {
                 let by = self.billed(*period, tenant).await?;
                 billed += usize::from(!by.is_empty());
                 by.into_iter().for_each(|replica| *by_replica.entry(replica).or_default() += 1);
@@ -72,7 +96,7 @@ impl Report {
         let twice = "SELECT count(*) FROM (
                          SELECT 1 FROM invoices GROUP BY tenant, period HAVING count(*) > 1)";
         let twice = sqlx::query_scalar(twice).fetch_one(&self.pool).await?;
-        Ok(Totals { due: self.periods.len() * TENANTS.len(), billed, twice, by_replica })
+        Ok(Totals { due: self.periods.len() * self.tenants.len(), billed, twice, by_replica })
     }
 }
 
