@@ -8,7 +8,7 @@ use fence_tests::{
     conformance,
     jobs::token_of,
     parked::{HOUR, Parked},
-    servers::{TestDb, sqlite},
+    servers::{TestDb, postgres, sqlite},
 };
 
 conformance! { on postgres, sqlite, mysql, mariadb:
@@ -129,6 +129,23 @@ async fn live_and_given_up_work_is_kept<D: TestDb>(db: D) {
     assert_eq!(count(&db, "state WHERE job = 'stale'").await, 0);
     assert_eq!(count(&db, "state").await, 4);
     run.end().await;
+}
+
+/// Another replica may have pruned the record, and a new run written it again.
+#[tokio::test]
+async fn a_record_that_is_renewed_after_it_was_read_is_kept() {
+    let Some(db) = postgres().await else { return };
+    let fence = db.fence().await;
+    insert(&db, DONE, [expired(&db, "a", "key")]).await;
+    let mut tx = db.pool().begin().await.unwrap();
+    sqlx::query("UPDATE fenced_job_done SET kept_until = NULL").execute(&mut *tx).await.unwrap();
+    let pruning = tokio::spawn(async move { fence.prune().await });
+    let waiting = "SELECT count(*) FROM pg_stat_activity \
+                   WHERE datname = current_database() AND wait_event_type = 'Lock'";
+    eventually("the DELETE waits", async || db.int(waiting).await > 0).await;
+    tx.commit().await.unwrap();
+    pruning.await.unwrap().unwrap();
+    assert_eq!(count(&db, "done").await, 1);
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ conformance! { on postgres:
     random_edits_and_failures_bill_no_hour_twice,
     an_upgrade_continues_after_the_newest_completion_record,
     a_clock_that_was_ahead_stops_no_job,
+    pruning_while_the_clock_is_ahead_repeats_no_work,
     a_clock_that_is_behind_repeats_no_work,
     a_failing_occurrence_blocks_no_later_one,
     a_renamed_job_repeats_nothing,
@@ -178,6 +179,23 @@ async fn a_clock_that_was_ahead_stops_no_job(db: PostgresDb) {
     service.at("01-02 12:00", daily(2), &["01-01 02..01-02 02"]).await;
     let rest = ["08-30 02..08-31 02", "09-03 02..09-04 02"];
     service.at("09-04 12:00", daily(2).catch_up(4), &rest).await;
+}
+
+async fn pruning_while_the_clock_is_ahead_repeats_no_work(db: PostgresDb) {
+    let service = Service::new(db).await;
+    service.at("01-02 12:00", every_day(2), &["01-01 02..01-02 02"]).await;
+    service.at("01-03 12:00", every_day(2), &["01-02 02..01-03 02"]).await;
+    clock::set(&service.db, "2027-06-01 12:00").await;
+    service.fence.prune().await.unwrap();
+    service.at("01-03 13:00", every_day(2), &[]).await;
+
+    // The job also runs during this jump, so the record of 3 January is pruned.
+    service.at("06-01 12:00", every_day(2), &["05-31 02..06-01 02"]).await;
+    clock::set(&service.db, "2027-09-01 12:00").await;
+    service.fence.prune().await.unwrap();
+    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_done").await, 1);
+    service.at("01-03 14:00", every_day(2), &[]).await;
+    service.at("01-04 12:00", every_day(2), &["01-03 02..01-04 02"]).await;
 }
 
 async fn a_clock_that_is_behind_repeats_no_work(db: PostgresDb) {
