@@ -24,7 +24,7 @@ async fn only_idle_leases_are_forgotten(db: SqliteDb) {
         }
         for order in 0..60_000 {
             // Rejected after its name is registered, and before any query.
-            let invalid = token_of(&order.to_string()).work(Work::unnamed().max_attempts(0));
+            let invalid = token_of(order.to_string()).work(Work::unnamed().max_attempts(0));
             fence.run(invalid).await.unwrap_err();
             if order % 500 == 0 {
                 tokio::task::yield_now().await;
