@@ -39,7 +39,7 @@ impl<DB: Backend> Admin<DB> {
     /// Requests a run of a scheduled job now. `job` may be `None` if the lease has one.
     ///
     /// If the latest occurrence is unfinished, the run retries it. Otherwise it is an extra run
-    /// with an empty period. If an equal request is pending, that one is returned.
+    /// without a period. If an equal request is pending, that one is returned.
     pub async fn trigger(
         &self,
         lease: &LeaseName,

@@ -215,8 +215,7 @@ fn succeeded<P: Bulk>(tables: &Tables, claim: &Claim, only_if: &str) -> Vec<Stri
             format!("DELETE FROM {} WHERE id = {id}{only_if}", tables.requests()),
             P::insert_new(&tables.done(), columns, &original),
             format!(
-                "UPDATE {state} SET given_up = CASE WHEN given_up <> {work_key} \
-                        AND given_up NOT LIKE 'request/%' THEN given_up END, \
+                "UPDATE {state} SET given_up = NULLIF(given_up, {work_key}), \
                     outcome = CASE WHEN work_key = {work_key} THEN '{SUCCEEDED}' ELSE outcome END, \
                     {touch} WHERE {}{only_if}",
                 is_row::<P>(&schedule)

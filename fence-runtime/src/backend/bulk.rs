@@ -29,7 +29,8 @@ pub trait Bulk: Portable {
     fn upsert(table: &str, key: &str, columns: &str, select: &str) -> String {
         let set = list(columns.split(", ").map(|name| format!("{name} = excluded.{name}")));
         format!(
-            "INSERT INTO {table} ({key}, {columns}) {select} ON CONFLICT ({key}) DO UPDATE SET {set}"
+            "INSERT INTO {table} ({key}, {columns}) {select} \
+             ON CONFLICT ({key}) DO UPDATE SET {set}"
         )
     }
     /// The value of `leased_until` after a release.

@@ -88,8 +88,8 @@ pub(crate) async fn read<P: Bulk>(
         .iter()
         .enumerate()
         .map(|(at, it)| [vec![at.to_string()], key_values::<P>(it)].concat());
-    let state = "revision schedule checkpoint next_at skipped given_up work_key owner_token attempts \
-                 backoff retry_at outcome";
+    let state = "revision schedule checkpoint next_at skipped given_up work_key owner_token \
+                 attempts backoff retry_at outcome";
     let select = format!(
         "SELECT {} AS now_us, l.fence_token AS token, l.owner_token AS lease_owner, \
             {} AS until_us, CASE WHEN l.paused IS NOT NULL THEN 1 END AS is_paused, \
@@ -295,12 +295,16 @@ pub(crate) async fn poll<P: Bulk>(
 ) -> Result<(i64, Vec<Request>), sqlx::Error> {
     let columns = "id lease_name job kind work_key previous_at due_at next_at";
     let select = format!(
-        "SELECT {} AS now_us, {} FROM (SELECT 1 AS n) c LEFT JOIN (SELECT * FROM {} WHERE id > {} \
-            ORDER BY id LIMIT {REQUESTS_READ}) r ON 1 = 1 ORDER BY r.requested_at",
+        "SELECT {} AS now_us, {}, d.fence_token AS done_token FROM (SELECT 1 AS n) c \
+         LEFT JOIN (SELECT * FROM {} WHERE id > {} ORDER BY id LIMIT {REQUESTS_READ}) r ON 1 = 1 \
+         LEFT JOIN {} d ON d.lease_name = r.lease_name AND d.work_key = r.work_key \
+            AND r.kind = 'rerun' AND {} <= r.requested_at ORDER BY r.requested_at",
         P::NOW,
         list(columns.split(' ').map(|column| format!("r.{column} AS {column}"))),
         tables.requests(),
-        P::key(after)
+        P::key(after),
+        tables.done(),
+        P::micros("d.done_at")
     );
     let (rows, mut requests) = (P::read(conn, &select).await?, Vec::new());
     for row in &rows {
@@ -311,6 +315,7 @@ pub(crate) async fn poll<P: Bulk>(
             lease,
             job: text::<P>(row, "job")?.into(),
             is_rerun: text::<P>(row, "kind")? == "rerun",
+            repeats: P::int(row, "done_token")?.is_some(),
             work_key: text::<P>(row, "work_key")?.into(),
             times: [time("previous_at")?, time("due_at")?, time("next_at")?],
         });
@@ -330,7 +335,7 @@ pub(crate) async fn drop_request<P: Bulk>(
         format!("DELETE FROM {state} WHERE {}", is_row::<P>(&row)),
         format!("DELETE FROM {} WHERE id = {}", tables.requests(), P::key(&request.id)),
     ];
-    if is_given_up {
+    if is_given_up && request.has_period() {
         statements.push(format!(
             "UPDATE {state} SET given_up = {}, {} WHERE {}",
             P::key(&request.work_key),

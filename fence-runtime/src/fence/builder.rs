@@ -180,7 +180,8 @@ impl<DB: Backend> FenceBuilder<DB> {
     }
 
     /// Records every run and every skipped occurrence in the [history](crate::manual::history), and
-    /// keeps each for `retention`: a minute to a hundred years. It adds no round trip. Default: off.
+    /// keeps each for `retention`: a minute to a hundred years. It adds no round trip. Default:
+    /// off.
     pub fn history(mut self, retention: Duration) -> Self {
         self.history = Some(retention);
         self

@@ -75,9 +75,16 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// by these times instead of the clock, so that a late run or a rerun covers the right period.
     ///
     /// # Errors
-    /// [`ErrorKind::Config`] if the job has neither `cron` nor `every`.
+    /// [`ErrorKind::Config`] if the job has neither `cron` nor `every`, or was triggered while no
+    /// occurrence was due. Any period would then overlap that of another run.
     pub fn period(&self) -> Result<Period, Error> {
-        let message = "the job has no period: give it the option `cron` or `every`";
+        let message = match self.term.id.attempt.as_ref().is_some_and(|it| it.request.is_some()) {
+            true => {
+                "this extra run has no period, because other runs cover all that is due. To \
+                 repeat one of them, use `rerun`"
+            }
+            false => "the job has no period: give it the option `cron` or `every`",
+        };
         self.term.info.period.clone().ok_or_else(|| self.term.id.error(ErrorKind::Config, message))
     }
 

@@ -44,6 +44,9 @@ pub(crate) struct Request {
     pub(crate) lease: LeaseName,
     pub(crate) job: Arc<str>,
     pub(crate) is_rerun: bool,
+    /// It is a rerun of work that was done when it was requested. Any other request is dropped if a
+    /// retry completes its work first.
+    pub(crate) repeats: bool,
     pub(crate) work_key: Arc<str>,
     pub(crate) times: Times,
 }
@@ -61,6 +64,11 @@ pub(crate) struct RunInfo {
 }
 
 impl Request {
+    /// False for an extra run, and for an occurrence that another one has replaced.
+    pub(crate) fn has_period(&self) -> bool {
+        self.times[0] < self.times[1]
+    }
+
     pub(crate) fn state_key(&self) -> StateKey {
         let unit = format!("request/{}", self.id);
         StateKey { lease: self.lease.clone(), job: self.job.clone(), unit }

@@ -1,7 +1,7 @@
 //! Decides what a job does next, from its stored state and the database's clock. It does no I/O.
 //!
-//! A plan takes effect only if the state's revision is unchanged under the lease's lock, so replicas
-//! can plan independently.
+//! A plan takes effect only if the state's revision is unchanged under the lease's lock, so
+//! replicas can plan independently.
 
 use self::snapshot::{Completion, Snapshot};
 use crate::model::work::Policy;

@@ -120,7 +120,11 @@ impl Prepared {
         let max_attempts = self.policy.retry.max_attempts().map(i64::from);
         Rules {
             policy: &self.policy,
-            max_attempts: max_attempts.or(self.request.as_ref().map(|_| REQUEST_ATTEMPTS)),
+            max_attempts: match &self.request {
+                Some(request) if !request.has_period() => Some(1),
+                Some(_) => max_attempts.or(Some(REQUEST_ATTEMPTS)),
+                None => max_attempts,
+            },
             backs_off: self.caller != Caller::Run && self.has_backoff(),
         }
     }
@@ -174,7 +178,7 @@ impl Prepared {
         }
         if let Some(request) = &self.request {
             (attempt.times, attempt.request) = (Some(request.times), Some(request.clone()));
-            if request.is_rerun {
+            if request.repeats {
                 attempt.done_key = Some(attempt.state.unit.as_str().into());
             }
         }
@@ -198,7 +202,8 @@ impl Prepared {
         done_key: Option<Arc<str>>,
     ) -> RunInfo {
         let work_key = self.fixed_key().or(done_key);
-        let period = self.policy.schedule.as_ref().and_then(|schedule| {
+        let has_period = self.request.as_ref().is_none_or(Request::has_period);
+        let period = self.policy.schedule.as_ref().filter(|_| has_period).and_then(|schedule| {
             let [previous, at, next] = attempt.and_then(|it| it.times).or_else(|| {
                 let (at, length) =
                     schedule.find(work_key.as_ref()?).map(|it| it.at).zip(schedule.interval())?;

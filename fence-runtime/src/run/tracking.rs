@@ -142,7 +142,10 @@ pub(super) fn log_skips(StateKey { lease, job, .. }: &StateKey, skips: &[Skip]) 
                 error!(target: TARGET, %lease, job, work_key, attempts, "work given up: {why}");
             }
             [Skip { key: first, why, .. }, .., Skip { key: last, .. }] => {
-                warn!(target: TARGET, %lease, job, first, last, "{} occurrences skipped: {why}", group.len());
+                warn!(
+                    target: TARGET, %lease, job, first, last,
+                    "{} occurrences skipped: {why}", group.len()
+                );
             }
             [] => {}
         }

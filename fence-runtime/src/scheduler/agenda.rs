@@ -75,7 +75,10 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             .filter_map(|job| job.and_then(|job| self.add(source, job, seen)).err())
             .collect();
         for error in errors.iter().take(ERRORS_LOGGED) {
-            error!(target: TARGET, lease = error.lease(), invalid = errors.len(), "job not scheduled: {error}");
+            error!(
+                target: TARGET, lease = error.lease(), invalid = errors.len(),
+                "job not scheduled: {error}"
+            );
         }
         let invalid: HashSet<Option<&str>> = errors.iter().map(Error::lease).collect();
         let mut left = Vec::new();

@@ -1,4 +1,5 @@
-//! The scheduler's loop. Jobs and queries are futures that end with an event, so none blocks another.
+//! The scheduler's loop. Jobs and queries are futures that end with an event, so none blocks
+//! another.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -62,6 +63,8 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     pub(super) free_slots: usize,
     pub(super) is_planning: bool,
     pub(super) is_acquiring: bool,
+    /// Until when free slots wait for others, to make a larger batch.
+    pub(super) gather_until: Option<Instant>,
     /// False from a failed query until the next successful poll.
     is_online: bool,
     /// A reading of the database's clock.
@@ -87,6 +90,7 @@ pub(super) async fn run<DB: Backend>(scheduler: Scheduler<'_, DB>) {
         free_slots: concurrency,
         is_planning: false,
         is_acquiring: false,
+        gather_until: None,
         is_online: false,
         clock: (0, Instant::now()),
         requests: VecDeque::new(),
@@ -106,7 +110,7 @@ pub(super) async fn run<DB: Backend>(scheduler: Scheduler<'_, DB>) {
         if state.is_online {
             state.start_requests();
             state.launch();
-            wake = state.plan();
+            wake = state.plan().into_iter().chain(state.gather_until).min();
         }
         tokio::select! {
             Some(event) = state.runs.next() => state.handle(event),
@@ -176,7 +180,10 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             }
             Event::Listed(index, source, Err(cause)) => {
                 telemetry::scheduler_failed();
-                error!(target: TARGET, list = index + 1, "a list of jobs could not be loaded; keeping the previous one: {cause}");
+                error!(
+                    target: TARGET, list = index + 1,
+                    "a list of jobs could not be loaded; keeping the previous one: {cause}"
+                );
                 self.load(index, source, self.reload_interval.min(LIST_RETRY_DELAY));
             }
             Event::Polled(Ok(polled)) => {
@@ -193,7 +200,10 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Event::Retired(ids, Err(_)) => self.retiring.extend(ids),
             Event::Retired(ids, Ok(())) => {
                 for id in ids {
-                    info!(target: TARGET, lease = %id.0, job = &*id.1, "job retired: it left its list");
+                    info!(
+                        target: TARGET, lease = %id.0, job = &*id.1,
+                        "job retired: it left its list"
+                    );
                     self.agenda.wake(id);
                 }
             }
@@ -213,7 +223,10 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Event::Requested(Request { id, lease, job, .. }, delay) => {
                 self.free_slots += 1;
                 let delay = delay.unwrap_or_else(|error| {
-                    error!(target: TARGET, %lease, job = &*job, request = id, "not started: {error}");
+                    error!(
+                        target: TARGET, %lease, job = &*job, request = id,
+                        "not started: {error}"
+                    );
                     telemetry::start_failed(&job);
                     Some(self.poll_interval * LONGEST_DELAY.into())
                 });

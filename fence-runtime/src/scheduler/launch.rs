@@ -29,6 +29,8 @@ use crate::{
 
 /// The most jobs in one query.
 const BATCH: usize = 64;
+/// How long a free slot waits for more, if more jobs are ready. Most of a batch's cost is fixed.
+const GATHER: Duration = Duration::from_millis(3);
 /// How long a plan may wait for a slot.
 const PLAN_LIFETIME: Duration = Duration::from_secs(1);
 /// After this many misses a job is acquired alone, which finds out why.
@@ -144,6 +146,16 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
 
     /// Starts planned jobs in the free slots.
     pub(super) fn launch(&mut self) {
+        let until = self.gather_until.take().unwrap_or_else(|| Instant::now() + GATHER);
+        let full_batch = self.ready.len().min(self.concurrency).min(BATCH);
+        if !self.is_acquiring
+            && (1..full_batch).contains(&self.free_slots)
+            && Instant::now() < until
+        {
+            self.gather_until = Some(until);
+            return;
+        }
+
         let (mut candidates, mut batch) = (Vec::new(), Vec::<Startable>::new());
         while !self.is_acquiring
             && self.free_slots > 0

@@ -120,7 +120,8 @@ impl LeaseRows for My {
             let (t, name) = (tables.leases(), bytes(claim.name.as_str()));
             let body = format!(
                 "SET @fence_lease = NULL; SELECT lease_name INTO @fence_lease FROM {t} \
-                    WHERE lease_name = {name} AND owner_token = {} AND leased_until > 0; {}{tracked}",
+                    WHERE lease_name = {name} AND owner_token = {} AND leased_until > 0; \
+                 {}{tracked}",
                 bytes(&claim.owner.to_string()),
                 release(tables, "@fence_lease", claim.owner, outcome.as_deref())
             );

@@ -16,9 +16,9 @@ impl Bulk for Pg {
             "{DURABLE}; WITH held AS MATERIALIZED (SELECT w.* FROM {wanted} \
                 JOIN {t} l ON {STILL_FREE} 'epoch' FOR UPDATE OF l SKIP LOCKED) \
              UPDATE {t} l SET owner_token = w.owner, fence_token = l.fence_token + 1, \
-                holder = {holder}, acquired_at = clock_timestamp(), renewed_at = clock_timestamp(), \
+                acquired_at = clock_timestamp(), renewed_at = clock_timestamp(), \
                 leased_until = clock_timestamp() + w.ttl * interval '1 microsecond', \
-                progress = NULL FROM held w WHERE l.lease_name = w.name"
+                holder = {holder}, progress = NULL FROM held w WHERE l.lease_name = w.name"
         )
     }
 }

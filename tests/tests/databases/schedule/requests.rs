@@ -9,6 +9,7 @@ use super::*;
 conformance! { on postgres, mysql, mariadb, sqlite:
     one_replica_carries_out_a_request,
     a_request_repairs_work_that_was_given_up,
+    a_rerun_does_not_repeat_a_retry_that_came_first,
 }
 
 const PENDING: &str = "SELECT count(*) FROM fenced_job_requests";
@@ -23,7 +24,9 @@ async fn one_replica_carries_out_a_request<D: TestDb>(db: D) {
             let seen = seen.clone();
             job(LEASE, move |ctx| {
                 seen.lock().unwrap().push(ctx.rerun_id().map(str::to_owned));
-                Box::pin(write::<D>(ctx))
+                Box::pin(async {
+                    if ctx.period().is_ok() { write::<D>(ctx).await } else { Ok(()) }
+                })
             })
             .work(yearly())
         });
@@ -45,7 +48,7 @@ async fn one_replica_carries_out_a_request<D: TestDb>(db: D) {
     for fence in &replicas {
         fence.shutdown(HOUR).await;
     }
-    assert_eq!(db.int("SELECT count(*) FROM effects WHERE since = through").await, 1);
+    assert_eq!(rows(&db, "SELECT * FROM effects").await, effects, "an extra run has no period");
     assert_eq!(*seen.lock().unwrap(), [None, Some(rerun.id), None]);
     assert_eq!(rows(&db, RUNS).await, ["succeeded 1"; 3]);
 }
@@ -77,4 +80,18 @@ async fn a_request_repairs_work_that_was_given_up<D: TestDb>(db: D) {
     );
     assert!(fence.run(writing::<D>(LEASE, yearly())).await.unwrap_err().is_done());
     eventually("it is healthy", async || health(&fence, LEASE).await == Health::Ok).await;
+}
+
+async fn a_rerun_does_not_repeat_a_retry_that_came_first<D: TestDb>(db: D) {
+    let (fence, job) = (replica(&db, "a").await, || writing::<D>(LEASE, yearly()));
+    fence.run(job()).await.unwrap_err();
+    let key = db.text("SELECT work_key FROM fenced_job_state").await.unwrap();
+    fence.admin().rerun(&LEASE.parse().unwrap(), None, &key, "repaired").await.unwrap();
+    // SQLite's clock counts milliseconds.
+    db.sql(format!("{EFFECTS}; UPDATE fenced_job_requests SET requested_at = requested_at - 1"))
+        .await;
+    fence.run(job()).await.unwrap();
+    tokio::spawn(scheduler(&fence).job(job).run());
+    await_rows(&db, PENDING, &["0"]).await;
+    assert_eq!(db.int("SELECT count(*) FROM effects").await, 1);
 }
