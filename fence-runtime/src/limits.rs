@@ -39,26 +39,13 @@ pub(crate) fn idle_limit(ttl: Duration) -> Duration {
 pub(crate) const ANSWER_LIMIT: Duration = s(30);
 /// How long a question about leases is repeated while others have the row or the file locked.
 pub(crate) const CONTENTION_LIMIT: Duration = s(5);
-pub(crate) const CONTENTION_PAUSE: Duration = ms(10);
-/// A connection for questions about leases that was idle for longer is pinged before it is used.
-pub(crate) const PING_AFTER: Duration = s(1);
-/// When a connection that was idle and does not respond is replaced.
-pub(crate) const SILENCE_TIMEOUT: Duration = s(5);
-/// When a slow attempt to connect is joined by a second one that shows the cause.
-pub(crate) const DIAGNOSE_AFTER: Duration = ms(500);
 pub(crate) const CONNECT_RETRY_DELAY: Duration = ms(50);
-/// The delay before connecting to a full server again, unless a connection is returned sooner.
-pub(crate) const FULL_SERVER_DELAY: Duration = s(1);
 /// The range of `response_timeout`.
 pub(crate) const MIN_RESPONSE_TIMEOUT: Duration = ms(100);
 pub(crate) const MAX_RESPONSE_TIMEOUT: Duration = s(60);
 
 // ---- The builder ----
 
-/// How long a question of the builder may take, even where the pool's limit for a connection is
-/// shorter.
-pub(crate) const LEAST_BUILD_LIMIT: Duration = s(5);
-pub(crate) const BUILD_PAUSE: Duration = ms(50);
 /// How long all migrations together may take.
 pub(crate) const MIGRATION_LIMIT: Duration = s(900);
 /// How long another process that migrates is waited for.
@@ -66,55 +53,28 @@ pub(crate) const MIGRATION_LIMIT: Duration = s(900);
 pub(crate) const MIGRATION_LOCK_LIMIT: Duration = s(600);
 #[cfg(feature = "migrate")]
 pub(crate) const MIGRATION_PAUSE: Duration = ms(50);
-/// How long a migration is retried while a table is locked.
-#[cfg(feature = "migrate")]
-pub(crate) const MIGRATION_RETRY_LIMIT: Duration = s(60);
-/// The same, if the service can start without the migration.
-#[cfg(feature = "migrate")]
-pub(crate) const OPTIONAL_MIGRATION_RETRY_LIMIT: Duration = s(5);
-/// How long a server that is not busy takes at most to show that a pooler is in the way.
-#[cfg(feature = "postgres")]
-pub(crate) const POOLER_PROBE_LIMIT: Duration = s(2);
 
 // ---- Connections for jobs ----
 
-/// How often PostgreSQL looks, in the middle of a statement, whether its client is still there.
-#[cfg(feature = "postgres")]
-pub(crate) const CLIENT_CHECK_PAUSE: Duration = ms(300);
 /// How long a read may be idle: MySQL's default `wait_timeout`. A read does not lock the lease.
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) const READ_IDLE_LIMIT: Duration = s(28_800);
 
 // ---- A run ----
 
-/// The longest renewal interval of a run with a generation: renewal detects a newer one.
-pub(crate) const GENERATION_RENEWAL: Duration = s(1);
-/// How much longer than a transaction's idle timeout a new generation waits for the old holder.
-pub(crate) const TAKEOVER_MARGIN: Duration = s(2);
-/// How long an acquire whose connection failed is repeated, even in a run that does not wait.
-pub(crate) const LOST_ACQUIRE_LIMIT: Duration = s(2);
-pub(crate) const LOST_ACQUIRE_PAUSE: Duration = ms(100);
 /// How long a run waits for its transactions that are still ending in the background.
 pub(crate) const SETTLE_LIMIT: Duration = ANSWER_LIMIT.saturating_mul(4);
 /// How long a run that has ended waits for the release of its lease. The keeper tries for longer.
 pub(crate) const RUN_RELEASE_LIMIT: Duration = s(5);
 /// The longest grace time of a shutdown: a year is for ever.
 pub(crate) const LONGEST_GRACE: Duration = s(365 * 24 * 3600);
-/// How long a shutdown waits after its grace time for the end of the jobs that it drops, and after
-/// the end of the last job for the release of its lease.
-pub(crate) const SHUTDOWN_LIMIT: Duration = s(5);
 /// How long it then waits until the fence's connections are closed.
 pub(crate) const DISCONNECT_LIMIT: Duration = s(1);
 /// How long the outcome of a commit is looked up.
 pub(crate) const LOOK_UP_LIMIT: Duration = s(30);
-pub(crate) const LOOK_UP_PAUSE: Duration = ms(100);
 /// How long one look-up waits for a transaction that has not ended.
 #[cfg(feature = "postgres")]
 pub(crate) const LOOK_UP_LOCK_LIMIT: Duration = ms(200);
-
-/// How long a job that is repeated rests at least after a run that did not succeed, so that it
-/// floods neither the database nor the log.
-pub(crate) const LEAST_PAUSE_AFTER_FAILURE: Duration = s(1);
 
 /// How many characters the columns `outcome` and `paused` have room for.
 pub(crate) const LONGEST_NOTE: usize = 500;
@@ -124,16 +84,8 @@ pub(crate) const LONGEST_PERIOD: Duration = s(365 * 24 * 3600);
 /// How long it is known at least that a period's work was done. Only the last period is asked for,
 /// unless the database's clock is set back.
 pub(crate) const PERIODS_KEPT: Duration = s(7 * 24 * 3600);
-/// What a service may say for how long the keys of its work are kept, if not for ever.
-pub(crate) const LEAST_KEPT: Duration = s(60);
-pub(crate) const MOST_KEPT: Duration = s(100 * 365 * 24 * 3600);
-/// How long a run tries to mark its work as done.
-pub(crate) const MARK_LIMIT: Duration = s(30);
-pub(crate) const MARK_PAUSE: Duration = ms(100);
 /// How long a run that has ended goes on to delete old rows.
 pub(crate) const FORGET_LIMIT: Duration = RUN_RELEASE_LIMIT;
-/// How often a process deletes what is not kept any longer of a lease's work.
-pub(crate) const FORGET_PAUSE: Duration = s(3600);
 
 // ---- The keeper ----
 
@@ -146,21 +98,12 @@ pub(crate) const LEAST_CONNECT_LIMIT: Duration = s(1);
 pub(crate) const RELEASE_LIMIT: Duration = s(30);
 /// The pause after a failure; it doubles with each further failure, up to the longest.
 pub(crate) const RETRY_PAUSE: Duration = ms(100);
-pub(crate) const LONGEST_RETRY_PAUSE: Duration = s(1);
-/// How often the keeper looks at a lease whose deadline is suspended, by an open transaction on
-/// SQLite.
-pub(crate) const SUSPENDED_LOOK: Duration = ms(100);
-/// A run that was not polled for this long is reported, or for its time to live if that is longer.
-pub(crate) const LEAST_SILENCE: Duration = s(1);
-/// When the keeper wakes up without a reason.
-pub(crate) const FAR: Duration = s(3600);
 
 // ---- An operator ----
 
 /// How long one try to raise a token waits for open fenced transactions, at most and at least.
 pub(crate) const RAISE_LIMIT: Duration = ms(500);
 pub(crate) const LEAST_RAISE_LIMIT: Duration = ms(200);
-pub(crate) const RAISE_PAUSE: Duration = ms(20);
 
 // ---- SQLite, where one connection at a time writes ----
 
@@ -171,8 +114,6 @@ pub(crate) const BUSY_LIMIT: Duration = s(15);
 /// the pool's `busy_timeout`.
 #[cfg(feature = "sqlite")]
 pub(crate) const BUSY_COMMIT_LIMIT: Duration = s(10);
-#[cfg(feature = "sqlite")]
-pub(crate) const BUSY_COMMIT_PAUSE: Duration = ms(20);
 /// The keeper's `busy_timeout`: the deadline of a lease must not pass while the keeper waits.
 #[cfg(feature = "sqlite")]
 pub(crate) const KEEPER_BUSY_LIMIT: Duration = ms(100);
@@ -180,12 +121,6 @@ pub(crate) const KEEPER_BUSY_LIMIT: Duration = ms(100);
 /// The TTL of a job under test: no renewal falls into a scenario.
 #[cfg(feature = "testing")]
 pub(crate) const TEST_TTL: Duration = s(3600);
-/// A scenario of the test kit that takes longer counts as deadlocked.
-#[cfg(feature = "testing")]
-pub(crate) const SCENARIO_TIMEOUT: Duration = s(60);
-/// Minimum time that a resumed job under test runs before the kit reports the loss to it.
-#[cfg(feature = "testing")]
-pub(crate) const LEAST_UNNOTICED_TAKEOVER: Duration = s(2);
 
 /// Between nine tenths of a duration and all of it, so that many do not wake together.
 pub(crate) fn jittered(duration: Duration) -> Duration {

@@ -12,10 +12,12 @@ use super::{
 use crate::{
     backend::{Backend, LeaseRow, LeaseRows},
     error::Error,
-    limits::{LEAST_RAISE_LIMIT, RAISE_LIMIT, RAISE_PAUSE, jittered},
+    limits::{LEAST_RAISE_LIMIT, RAISE_LIMIT, jittered},
     model::lease::LeaseName,
     state::shared::is_contention,
 };
+
+const RAISE_PAUSE: Duration = Duration::from_millis(20);
 
 /// The result of [`revoke`](crate::Fence::revoke) or [`raise_floor`](crate::Fence::raise_floor).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

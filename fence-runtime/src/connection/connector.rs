@@ -24,8 +24,11 @@ use super::{
 };
 use crate::{
     backend::{Backend, Options, Purpose, Sessions, options_of},
-    limits::{CONNECT_RETRY_DELAY, DIAGNOSE_AFTER, DISCONNECT_LIMIT, LONGEST_GRACE, jittered},
+    limits::{CONNECT_RETRY_DELAY, DISCONNECT_LIMIT, LONGEST_GRACE, jittered},
 };
+
+/// When a slow attempt to connect is joined by a second one that shows the cause.
+const DIAGNOSE_AFTER: Duration = Duration::from_millis(500);
 
 /// Returns the connect options to use now.
 pub(crate) type OptionsSource<DB> = Arc<dyn Fn() -> Options<DB> + Send + Sync>;

@@ -24,12 +24,16 @@ use super::{
 };
 use crate::{
     backend::{Backend, Driver, Purpose, SessionOf, SessionSettings, Sessions, WrongServer},
-    limits::{
-        CONNECT_RETRY_DELAY, FULL_SERVER_DELAY, PING_AFTER, RENEWAL_LIMIT, SILENCE_TIMEOUT,
-        jittered,
-    },
+    limits::{CONNECT_RETRY_DELAY, RENEWAL_LIMIT, jittered},
     model::lease::OwnerToken,
 };
+
+/// A connection for questions about leases that was idle for longer is pinged before it is used.
+const PING_AFTER: Duration = Duration::from_secs(1);
+/// When a connection that was idle and does not respond is replaced.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay before connecting to a full server again, unless a connection is returned sooner.
+const FULL_SERVER_DELAY: Duration = Duration::from_secs(1);
 
 /// How many lease queries run at once. Each is short.
 pub(crate) const LEASE_CONNECTIONS: usize = 4;

@@ -9,13 +9,14 @@ use crate::{
     backend::{Backend, Driver, Options, Tables},
     connection::connector::OptionsSource,
     error::{Error, ErrorKind},
-    limits::{
-        ANSWER_LIMIT, DEFAULT_TTL, LEAST_KEPT, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT,
-        MOST_KEPT,
-    },
+    limits::{ANSWER_LIMIT, DEFAULT_TTL, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT},
     model::{lease::check_ttl, protect::Protect},
     text::quoted,
 };
+
+/// What a service may say for how long the keys of its work are kept, if not for ever.
+const LEAST_KEPT: Duration = Duration::from_secs(60);
+const MOST_KEPT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// How many connections for jobs there are, unless the builder says otherwise.
 const JOB_CONNECTIONS: usize = 4;

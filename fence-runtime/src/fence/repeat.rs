@@ -12,10 +12,14 @@ use super::{
 use crate::{
     backend::Backend,
     job::FencedJob,
-    limits::{LEAST_PAUSE_AFTER_FAILURE, jittered},
+    limits::jittered,
     model::lease::Lease,
     run::{error::RunError, prepared::Caller, run},
 };
+
+/// How long a job that is repeated rests at least after a run that did not succeed, so that it
+/// floods neither the database nor the log.
+const LEAST_PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 impl<DB: Backend> Fence<DB> {
     /// Runs a job repeatedly until [`shutdown`](Self::shutdown). `pause` is the delay between runs,

@@ -10,9 +10,12 @@ use crate::{
     backend::Backend,
     fence::Fence,
     keeper::held_lease::Term,
-    limits::SHUTDOWN_LIMIT,
     model::lease::{FenceToken, LeaseName},
 };
+
+/// How long a shutdown waits after its grace time for the end of the jobs that it drops, and after
+/// the end of the last job for the release of its lease.
+const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::shutdown";

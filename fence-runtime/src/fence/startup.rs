@@ -24,10 +24,7 @@ use crate::{
     },
     error::{Error, ErrorKind},
     keeper::Keeper,
-    limits::{
-        BUILD_PAUSE, CONTENTION_LIMIT, LEAST_BUILD_LIMIT, MIGRATION_LIMIT, RENEWAL_LIMIT,
-        idle_limit, jittered,
-    },
+    limits::{CONTENTION_LIMIT, MIGRATION_LIMIT, RENEWAL_LIMIT, idle_limit, jittered},
     model::lease::OwnerToken,
     run::tracking,
     state::{
@@ -36,6 +33,11 @@ use crate::{
         stop_signal::Stopping,
     },
 };
+
+/// How long a question of the builder may take, even where the pool's limit for a connection is
+/// shorter.
+const LEAST_BUILD_LIMIT: Duration = Duration::from_secs(5);
+const BUILD_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shared<DB>, Error> {
     let mut startup = Startup::connect(&builder).await?;

@@ -5,7 +5,9 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::limits::{LONGEST_RETRY_PAUSE, RETRY_PAUSE, jittered};
+use crate::limits::{RETRY_PAUSE, jittered};
+
+const LONGEST_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// What has failed since the last success.
 #[derive(Default)]

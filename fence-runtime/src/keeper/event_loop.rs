@@ -27,10 +27,13 @@ use crate::{
     },
     connection::{connector::close, pool::Connections, timeout::unpanicked},
     keeper::{held_lease::Term, loss::Loss},
-    limits::{FAR, LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
+    limits::{LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
     model::lease::{FenceToken, OwnerToken, Settings},
     telemetry,
 };
+
+/// When the keeper wakes up without a reason.
+const FAR: Duration = Duration::from_secs(3600);
 
 const LOCKED: &str = "its row is locked by another transaction";
 

@@ -13,10 +13,16 @@ use tracing::warn;
 
 use crate::{
     keeper::{held_lease::Term, loss::Loss},
-    limits::{LEAST_SILENCE, SUSPENDED_LOOK, jittered},
+    limits::jittered,
     model::lease::OwnerToken,
     telemetry,
 };
+
+/// How often the keeper looks at a lease whose deadline is suspended, by an open transaction on
+/// SQLite.
+const SUSPENDED_LOOK: Duration = Duration::from_millis(100);
+/// A run that was not polled for this long is reported, or for its time to live if that is longer.
+const LEAST_SILENCE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Roster {

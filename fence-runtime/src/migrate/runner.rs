@@ -3,6 +3,8 @@
 //! The records are sqlx's, because format 2 binaries compare them. Its `Migrator` is not used: that
 //! stops at a newer release's failure record, and leaves one that would stop older binaries.
 
+use std::time::Duration;
+
 use sqlx::{
     AssertSqlSafe, Executor, SqlSafeStr,
     migrate::{Migrate, MigrateError, Migration, MigrationType},
@@ -14,8 +16,13 @@ use super::{conversion, numbered, script};
 use crate::{
     backend::{Backend, Driver, Errors, Format, Migrations, Tables},
     error::{Error, ErrorKind},
-    limits::{MIGRATION_PAUSE, MIGRATION_RETRY_LIMIT, OPTIONAL_MIGRATION_RETRY_LIMIT, jittered},
+    limits::{MIGRATION_PAUSE, jittered},
 };
+
+/// How long a migration is retried while a table is locked.
+const MIGRATION_RETRY_LIMIT: Duration = Duration::from_secs(60);
+/// The same, if the service can start without the migration.
+const OPTIONAL_MIGRATION_RETRY_LIMIT: Duration = Duration::from_secs(5);
 
 const TARGET: &str = "fence_runtime::migrate";
 

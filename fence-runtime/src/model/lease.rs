@@ -6,9 +6,12 @@ use std::{borrow::Cow, fmt, num::NonZeroI64, str::FromStr, time::Duration};
 pub use crate::model::name_rules::MAX_NAME_BYTES;
 use crate::{
     error::{Error, ErrorKind},
-    limits::{GENERATION_RENEWAL, MAX_TTL, MIN_TTL},
+    limits::{MAX_TTL, MIN_TTL},
     model::name_rules::{checked, invalid},
 };
+
+/// The longest renewal interval of a run with a generation: renewal detects a newer one.
+const GENERATION_RENEWAL: Duration = Duration::from_secs(1);
 
 /// The name of a lease: 1–190 bytes of UTF-8, without control characters and without white space at
 /// either end.

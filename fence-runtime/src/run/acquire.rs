@@ -15,7 +15,7 @@ use crate::{
     backend::{Asked, Backend, Claim, Generations, Identity, LeaseRows, run_outcome::LOST},
     error::{Error, ErrorKind},
     keeper::{Holding, Keeper, held_lease::Term, loss::Loss},
-    limits::{LONGEST_NOTE, LOST_ACQUIRE_LIMIT, LOST_ACQUIRE_PAUSE, RUN_RELEASE_LIMIT, jittered},
+    limits::{LONGEST_NOTE, RUN_RELEASE_LIMIT, jittered},
     model::{
         lease::{FenceToken, LeaseName, OwnerToken, Settings},
         work::PieceOfWork,
@@ -35,6 +35,10 @@ use crate::{
     telemetry,
     text::excerpt,
 };
+
+/// How long an acquire whose connection failed is repeated, even in a run that does not wait.
+const LOST_ACQUIRE_LIMIT: Duration = Duration::from_secs(2);
+const LOST_ACQUIRE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::acquire";

@@ -1,6 +1,6 @@
 //! Marks the work of a run as done, and deletes old marks.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
@@ -11,13 +11,17 @@ use crate::{
         held_lease::{Ended, Term, TrackedTx},
         loss::Loss,
     },
-    limits::{MARK_LIMIT, MARK_PAUSE, jittered},
+    limits::jittered,
     prune,
     run::{error::RunError, prepared::Prepared},
     state::shared::Shared,
     telemetry,
     tx::lifecycle::why_refused,
 };
+
+/// How long a run tries to mark its work as done.
+const MARK_LIMIT: Duration = Duration::from_secs(30);
+const MARK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Success is a write too: where the job's last transaction has not marked its work as done, the
 /// run does so, and has succeeded only with the mark. Whoever has lost the lease hears of it here:

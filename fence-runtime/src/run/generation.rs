@@ -9,7 +9,7 @@ use crate::{
     backend::{Backend, Driver, GENERATIONS, Generations, Migrations, Recorded},
     error::{Error, ErrorKind},
     keeper::{held_lease::Term, loss::Loss},
-    limits::{TAKEOVER_MARGIN, idle_limit},
+    limits::idle_limit,
     model::lease::{LeaseName, Settings},
     run::{
         error::{Contended, Superseded},
@@ -17,6 +17,9 @@ use crate::{
     },
     state::shared::{Shared, is_contention},
 };
+
+/// How much longer than a transaction's idle timeout a new generation waits for the old holder.
+const TAKEOVER_MARGIN: Duration = Duration::from_secs(2);
 
 const TARGET: &str = "fence_runtime::acquire";
 

@@ -7,6 +7,7 @@
 use std::{
     any::{TypeId, type_name},
     sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use tokio::time::Instant;
@@ -15,7 +16,6 @@ use crate::{
     backend::{Identity, LeaseRow},
     error::{Error, ErrorKind},
     keeper::{held_lease::Term, loss::Loss},
-    limits::FORGET_PAUSE,
     model::{
         lease::{LeaseName, Untyped},
         work::{KeyRule, Policy},
@@ -25,6 +25,9 @@ use crate::{
         name_cache::{NameCache, Pinned},
     },
 };
+
+/// How often a process deletes what is not kept any longer of a lease's work.
+const FORGET_PAUSE: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 pub(crate) struct SeenLeases(Mutex<NameCache<Seen>>);

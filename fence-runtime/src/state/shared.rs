@@ -18,9 +18,11 @@ use crate::{
     },
     error::Error,
     keeper::Keeper,
-    limits::{CONTENTION_LIMIT, CONTENTION_PAUSE, FORGET_LIMIT, jittered},
+    limits::{CONTENTION_LIMIT, FORGET_LIMIT, jittered},
     state::{lease_registry::SeenLeases, pruning::Pruning, stop_signal::Stopping},
 };
+
+const CONTENTION_PAUSE: Duration = Duration::from_millis(10);
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::shared";

@@ -15,7 +15,7 @@ use crate::{
     fence::Fence,
     job::{FencedJob, Start, context::FenceCtx},
     keeper::{held_lease::Term, loss::Loss},
-    limits::{ANSWER_LIMIT, LEAST_UNNOTICED_TAKEOVER, SCENARIO_TIMEOUT, TEST_TTL},
+    limits::{ANSWER_LIMIT, TEST_TTL},
     model::{
         fault::{Fault, Point},
         lease::{LeaseOptions, Settings},
@@ -24,6 +24,11 @@ use crate::{
     run::error::RunError,
     state::injector::Injector,
 };
+
+/// A scenario of the test kit that takes longer counts as deadlocked.
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(60);
+/// Minimum time that a resumed job under test runs before the kit reports the loss to it.
+const LEAST_UNNOTICED_TAKEOVER: Duration = Duration::from_secs(2);
 
 pub(super) type RunResult<J> = Result<<J as FencedJob>::Output, RunError<<J as FencedJob>::Error>>;
 

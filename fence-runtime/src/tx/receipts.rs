@@ -1,13 +1,17 @@
 //! A commit whose answer was lost: its outcome is looked up by the transaction's receipt.
 
+use std::time::Duration;
+
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use crate::{
     backend::{Backend, End, Identity, Receipts},
-    limits::{LOOK_UP_LIMIT, LOOK_UP_PAUSE, jittered},
+    limits::{LOOK_UP_LIMIT, jittered},
     state::shared::Shared,
 };
+
+const LOOK_UP_PAUSE: Duration = Duration::from_millis(100);
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::receipts";

@@ -1,5 +1,7 @@
 //! Search path, supported settings and poolers on PostgreSQL.
 
+use std::time::Duration;
+
 use sqlx::{AssertSqlSafe, Executor, PgConnection, Row, postgres::PgRow};
 
 use super::{
@@ -9,7 +11,9 @@ use super::{
     },
     Pg, STALL_LIMIT, text,
 };
-use crate::limits::POOLER_PROBE_LIMIT;
+
+/// How long a server that is not busy takes at most to show that a pooler is in the way.
+const POOLER_PROBE_LIMIT: Duration = Duration::from_secs(2);
 
 impl Probe for Pg {
     const HAS_POOLERS: bool = true;

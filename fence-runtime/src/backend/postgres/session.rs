@@ -1,5 +1,7 @@
 //! Connect options and session settings on PostgreSQL.
 
+use std::time::Duration;
+
 use sqlx::{Executor, PgConnection, Row, postgres::PgConnectOptions};
 
 use super::{
@@ -11,7 +13,9 @@ use super::{
     errors::code_of,
     milliseconds,
 };
-use crate::limits::CLIENT_CHECK_PAUSE;
+
+/// How often PostgreSQL looks, in the middle of a statement, whether its client is still there.
+const CLIENT_CHECK_PAUSE: Duration = Duration::from_millis(300);
 
 /// The state of a job connection.
 #[derive(Default)]

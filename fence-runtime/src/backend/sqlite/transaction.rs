@@ -15,7 +15,9 @@ use super::{
     errors::{is_busy, is_outside},
     receipts,
 };
-use crate::limits::{BUSY_COMMIT_LIMIT, BUSY_COMMIT_PAUSE};
+use crate::limits::BUSY_COMMIT_LIMIT;
+
+const BUSY_COMMIT_PAUSE: Duration = Duration::from_millis(20);
 
 const ENDED_EARLY: &str = "the job's own COMMIT or ROLLBACK, or a statement that rolls back, had \
                            ended the transaction";
