@@ -22,7 +22,8 @@ use crate::{
     error::Error,
     model::{lease::LeaseName, schedule::Schedule},
     plan::{
-        Times, period_of,
+        Times,
+        request::period_of,
         snapshot::{Snapshot, State},
     },
 };

@@ -13,15 +13,12 @@ use crate::{
     model::lease::LeaseName,
     plan::{
         Update,
-        attempt::Request,
-        snapshot::{Completion, LeaseState, SCHEDULE, Snapshot, State, StateKey},
+        snapshot::{Completion, LeaseState, Snapshot, State, StateKey},
     },
 };
 
 /// How many of a lease's newest completion records a plan considers.
 const COMPLETIONS_READ: usize = 200;
-/// How many requests one poll returns.
-pub(crate) const REQUESTS_READ: usize = 200;
 
 pub(super) const KEY: &str = "lease_name, job, unit";
 pub(super) const SAME_KEY: &str =
@@ -55,11 +52,11 @@ pub(super) fn touch<P: Bulk>() -> String {
     format!("revision = '{}', updated_at = {}", uuid::Uuid::new_v4(), P::NOW)
 }
 
-fn number<P: Bulk>(row: &RowOf<P>, column: &str) -> Result<i64, sqlx::Error> {
+pub(super) fn number<P: Bulk>(row: &RowOf<P>, column: &str) -> Result<i64, sqlx::Error> {
     P::int(row, column).map(Option::unwrap_or_default)
 }
 
-fn text<P: Bulk>(row: &RowOf<P>, column: &str) -> Result<String, sqlx::Error> {
+pub(super) fn text<P: Bulk>(row: &RowOf<P>, column: &str) -> Result<String, sqlx::Error> {
     P::string(row, column).map(Option::unwrap_or_default)
 }
 
@@ -285,63 +282,4 @@ pub(crate) async fn retire<P: Bulk>(
     let update =
         |key| format!("UPDATE {state} SET next_at = NULL, {touch} WHERE {}", is_row::<P>(key));
     P::write(conn, &keys.iter().map(update).collect::<Vec<_>>()).await.map(drop)
-}
-
-/// The clock, and the requests whose IDs follow `after`.
-pub(crate) async fn poll<P: Bulk>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
-    after: &str,
-) -> Result<(i64, Vec<Request>), sqlx::Error> {
-    let columns = "id lease_name job kind work_key previous_at due_at next_at";
-    let select = format!(
-        "SELECT {} AS now_us, {}, d.fence_token AS done_token FROM (SELECT 1 AS n) c \
-         LEFT JOIN (SELECT * FROM {} WHERE id > {} ORDER BY id LIMIT {REQUESTS_READ}) r ON 1 = 1 \
-         LEFT JOIN {} d ON d.lease_name = r.lease_name AND d.work_key = r.work_key \
-            AND r.kind = 'rerun' AND {} <= r.requested_at ORDER BY r.requested_at",
-        P::NOW,
-        list(columns.split(' ').map(|column| format!("r.{column} AS {column}"))),
-        tables.requests(),
-        P::key(after),
-        tables.done(),
-        P::micros("d.done_at")
-    );
-    let (rows, mut requests) = (P::read(conn, &select).await?, Vec::new());
-    for row in &rows {
-        let Ok(lease) = LeaseName::new(text::<P>(row, "lease_name")?) else { continue };
-        let time = |column| number::<P>(row, column);
-        requests.push(Request {
-            id: text::<P>(row, "id")?,
-            lease,
-            job: text::<P>(row, "job")?.into(),
-            is_rerun: text::<P>(row, "kind")? == "rerun",
-            repeats: P::int(row, "done_token")?.is_some(),
-            work_key: text::<P>(row, "work_key")?.into(),
-            times: [time("previous_at")?, time("due_at")?, time("next_at")?],
-        });
-    }
-    Ok((number::<P>(rows.first().ok_or(sqlx::Error::RowNotFound)?, "now_us")?, requests))
-}
-
-/// Deletes a request that is given up, or whose work another run has completed.
-pub(crate) async fn drop_request<P: Bulk>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
-    request: &Request,
-    is_given_up: bool,
-) -> Result<(), sqlx::Error> {
-    let (state, row) = (tables.state(), request.state_key());
-    let mut statements = vec![
-        format!("DELETE FROM {state} WHERE {}", is_row::<P>(&row)),
-        format!("DELETE FROM {} WHERE id = {}", tables.requests(), P::key(&request.id)),
-    ];
-    if is_given_up && request.has_period() {
-        statements.push(format!(
-            "UPDATE {state} SET given_up = {}, {} WHERE {}",
-            P::key(&request.work_key),
-            touch::<P>(),
-            is_row::<P>(&StateKey { unit: SCHEDULE.into(), ..row })
-        ));
-    }
-    P::write(conn, &statements).await.map(drop)
 }

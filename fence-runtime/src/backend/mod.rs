@@ -26,6 +26,7 @@ pub(crate) mod probe;
 pub(crate) mod protect;
 pub(crate) mod prune;
 mod receipts;
+pub(crate) mod requests;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod schema_errors;
 mod session;

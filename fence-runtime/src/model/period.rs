@@ -3,7 +3,11 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 #[cfg(feature = "cron")]
-use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
+use jiff::{
+    Timestamp, ZonedDateTime,
+    civil::DateTime,
+    tz::{Offset, TimeZone},
+};
 
 /// The scheduled time of a run, and the occurrences before and after it.
 ///
@@ -23,7 +27,7 @@ pub struct Period {
     pub(crate) at: i64,
     pub(crate) next: i64,
     #[cfg(feature = "cron")]
-    pub(super) zone: TimeZone,
+    pub(super) zones: [TimeZone; 3],
 }
 
 impl Period {
@@ -46,31 +50,58 @@ impl Period {
     }
 }
 
-/// Local times need the feature `cron`. The time zone of an `every` job is UTC.
+/// Local times need the feature `cron`. The time zone of an `every` job is UTC. An occurrence
+/// from before a change of the zone keeps the local time that it had.
 #[cfg(feature = "cron")]
 impl Period {
     /// [`previous`](Self::previous) in the job's time zone.
     #[must_use]
     pub fn previous_local(&self) -> ZonedDateTime {
-        self.local(self.previous)
+        local(self.previous, &self.zones[0])
     }
 
     /// [`at`](Self::at) in the job's time zone.
     #[must_use]
     pub fn at_local(&self) -> ZonedDateTime {
-        self.local(self.at)
+        local(self.at, &self.zones[1])
     }
 
     /// [`next`](Self::next) in the job's time zone.
     #[must_use]
     pub fn next_local(&self) -> ZonedDateTime {
-        self.local(self.next)
+        local(self.next, &self.zones[2])
     }
 
-    fn local(&self, micros: i64) -> ZonedDateTime {
-        let limit = if micros < 0 { Timestamp::MIN } else { Timestamp::MAX };
-        ZonedDateTime::new(Timestamp::from_microsecond(micros).unwrap_or(limit), self.zone.clone())
+    /// Restores the local times that the keys of the previous and of this occurrence name. In a new
+    /// zone they could fall into another month.
+    pub(crate) fn keep_local_times(
+        mut self,
+        previous_key: Option<&str>,
+        key: Option<&str>,
+    ) -> Self {
+        let zone = |key: Option<&str>, micros: i64| {
+            let (nominal, zone): (DateTime, _) = (key?.get(..19)?.parse().ok()?, &self.zones[2]);
+            let [before, at] =
+                [micros.saturating_sub(1), micros].map(|it| local(it, zone).datetime());
+            // A time that the clocks skip lies between the two.
+            if nominal == at || (before..at).contains(&nominal) {
+                return Some(zone.clone());
+            }
+            let seconds = Offset::UTC.to_timestamp(nominal).ok()?.as_second() - micros / 1_000_000;
+            Some(TimeZone::fixed(Offset::from_seconds(seconds.try_into().ok()?).ok()?))
+        };
+        if let Some(at) = zone(key, self.at) {
+            self.zones[0] = zone(previous_key, self.previous).unwrap_or_else(|| at.clone());
+            self.zones[1] = at;
+        }
+        self
     }
+}
+
+#[cfg(feature = "cron")]
+fn local(micros: i64, zone: &TimeZone) -> ZonedDateTime {
+    let limit = if micros < 0 { Timestamp::MIN } else { Timestamp::MAX };
+    ZonedDateTime::new(Timestamp::from_microsecond(micros).unwrap_or(limit), zone.clone())
 }
 
 fn system_time(micros: i64) -> SystemTime {

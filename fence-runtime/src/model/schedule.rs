@@ -172,10 +172,10 @@ impl Schedule {
             at,
             next,
             #[cfg(feature = "cron")]
-            zone: match self {
+            zones: std::array::from_fn(|_| match self {
                 Self::Every(_) => jiff::tz::TimeZone::UTC,
                 Self::Cron(cron) => cron.zone.clone(),
-            },
+            }),
         }
     }
 

@@ -5,8 +5,8 @@ use std::{
     time::Duration,
 };
 
-use super::{Times, Update, snapshot::StateKey};
-use crate::model::{lease::LeaseName, period::Period};
+use super::{Times, Update, request::Request, snapshot::StateKey};
+use crate::model::period::Period;
 
 /// Travels with an acquire, and with the commit or release that ends the run.
 #[derive(Debug)]
@@ -19,6 +19,8 @@ pub(crate) struct Attempt {
     /// The key of the completion record. A rerun has one of its own.
     pub(crate) done_key: Option<Arc<str>>,
     pub(crate) times: Option<Times>,
+    #[cfg_attr(not(feature = "cron"), allow(dead_code))]
+    pub(crate) previous_key: Option<String>,
     pub(crate) request: Option<Request>,
     /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
@@ -37,20 +39,6 @@ pub(crate) struct Planned {
     pub(crate) backoff: Duration,
 }
 
-/// A stored trigger or rerun.
-#[derive(Clone, Debug)]
-pub(crate) struct Request {
-    pub(crate) id: String,
-    pub(crate) lease: LeaseName,
-    pub(crate) job: Arc<str>,
-    pub(crate) is_rerun: bool,
-    /// It is a rerun of work that was done when it was requested. Any other request is dropped if a
-    /// retry completes its work first.
-    pub(crate) repeats: bool,
-    pub(crate) work_key: Arc<str>,
-    pub(crate) times: Times,
-}
-
 /// What a job and its telemetry know about their run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RunInfo {
@@ -61,16 +49,4 @@ pub(crate) struct RunInfo {
     pub(crate) attempt: Option<u32>,
     pub(crate) period: Option<Period>,
     pub(crate) rerun_id: Option<String>,
-}
-
-impl Request {
-    /// False for an extra run, and for an occurrence that another one has replaced.
-    pub(crate) fn has_period(&self) -> bool {
-        self.times[0] < self.times[1]
-    }
-
-    pub(crate) fn state_key(&self) -> StateKey {
-        let unit = format!("request/{}", self.id);
-        StateKey { lease: self.lease.clone(), job: self.job.clone(), unit }
-    }
 }

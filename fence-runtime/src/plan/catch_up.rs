@@ -3,7 +3,7 @@
 use std::iter::successors;
 
 use super::{
-    Idle, Plan, Rules, Skip, Step, Times, Update,
+    Chosen, Idle, Plan, Rules, Skip, Step, Update,
     checkpoint::{Checkpoint, Entry, Status},
     clock_jump::BEFORE_REGISTRATION,
     schedule_edit::is_resized,
@@ -16,12 +16,6 @@ use crate::{
 
 /// How many missed occurrences are recorded one by one. Older ones share a record.
 const SKIPS_LISTED: usize = 100;
-
-/// The period with which an occurrence was attempted, if the state still has it.
-pub(crate) fn period_of(snapshot: &Snapshot, key: &str) -> Option<Times> {
-    let checkpoint = Checkpoint::parse(snapshot.state.as_ref()?.checkpoint.as_deref()?)?;
-    checkpoint.entry(key).filter(|entry| entry.attempts > 0).map(Entry::times)
-}
 
 pub(crate) fn plan_schedule(
     snapshot: &Snapshot,
@@ -98,6 +92,9 @@ impl Planner<'_> {
             Error::new(ErrorKind::Schema, message)
         })?;
         for entry in &mut self.checkpoint.entries {
+            if entry.status == Status::Moved {
+                continue;
+            }
             let is_current = state.work_key.as_ref() == Some(&entry.key);
             if let Some(completion) = self.snapshot.completion(&entry.key) {
                 complete(entry, completion);
@@ -105,6 +102,13 @@ impl Planner<'_> {
                 entry.status = Status::Done;
             } else if is_current && entry.status == Status::Open {
                 (entry.attempts, entry.time) = (state.attempts, self.snapshot.retry_at());
+            } else if entry.status == Status::GivenUp
+                && entry.at > self.checkpoint.settled_at
+                && entry.schedule != self.schedule.text()
+            {
+                // The new schedule takes over its period, as it does from any unfinished
+                // occurrence.
+                entry.status = Status::Open;
             }
         }
         self.is_reset = self.checkpoint.rewind(self.schedule, self.snapshot.now, self.start());
@@ -136,8 +140,13 @@ impl Planner<'_> {
             time: 0,
             token: 0,
         };
-        if let Some(completion) = self.snapshot.completion(key) {
-            complete(&mut entry, completion);
+        match self.snapshot.completion(key) {
+            // After a move to a zone further west, local times come a second time.
+            Some(it) if it.done_at < *at && self.schedule.interval().is_none() => {
+                (entry.status, entry.previous) = (Status::Moved, *at);
+            }
+            Some(completion) => complete(&mut entry, completion),
+            None => {}
         }
         entry
     }
@@ -204,7 +213,7 @@ impl Planner<'_> {
         }
         let mut entry =
             Entry { attempts: known.map_or(0, |it| it.attempts), ..self.new_entry(occurrence) };
-        if entry.status == Status::Done {
+        if entry.status != Status::Open {
             self.checkpoint.entries.push(entry);
             return false;
         }
@@ -217,7 +226,7 @@ impl Planner<'_> {
     /// Returns whether a missed occurrence keeps its period. After an edit, the next run takes it.
     fn pass_over(&mut self, entry: &mut Entry) -> bool {
         match self.checkpoint.predecessor(entry) {
-            Some(before) if before.schedule != entry.schedule && entry.attempts == 0 => {
+            Some(before) if before.spans(entry) && entry.attempts == 0 => {
                 entry.previous = entry.at;
                 return false;
             }
@@ -248,10 +257,11 @@ impl Planner<'_> {
                 (entry.status, entry.previous) = (Status::Moved, entry.at);
                 let why = format!(
                     "it counts as done, because the job completed {key} under its former schedule \
-                     `{schedule}`"
+                     `{schedule}`. If that is another job, give one of them a different `name`"
                 );
                 self.skips.push(skip(&entry, 0, &why));
             }
+            None if entry.status == Status::Moved => self.skips.push(skip(&entry, 0, REPLACED)),
             None => {
                 entry.previous = self
                     .checkpoint
@@ -333,8 +343,9 @@ impl Planner<'_> {
         });
         if let Some(entry) = ready.min_by_key(|entry| (entry.attempts, entry.at)) {
             (entry.status, entry.attempts) = (Status::Open, entry.attempts.saturating_add(1));
-            let occurrence = Some((entry.key.clone(), entry.times()));
-            return Step::Start { attempt: entry.attempts, occurrence };
+            let (attempt, key, times) = (entry.attempts, entry.key.clone(), entry.times());
+            let previous_key = self.checkpoint.key_at(times[0]);
+            return Step::Start { attempt, occurrence: Some(Chosen { key, times, previous_key }) };
         }
         let retry = self.unfinished(window).map(|entry| entry.time).min();
         let latest = self.latest.as_ref().and_then(|it| self.checkpoint.entry(&it.key));
@@ -359,7 +370,7 @@ impl Planner<'_> {
         let new = State::default();
         let state = self.snapshot.state.as_ref().unwrap_or(&new);
         let current = match &step {
-            Step::Start { occurrence, .. } => occurrence.as_ref().map(|(key, _)| key),
+            Step::Start { occurrence, .. } => occurrence.as_ref().map(|it| &it.key),
             Step::Wait { .. } => state.work_key.as_ref(),
         };
         let others = self.unfinished(window).filter(|entry| Some(&entry.key) != current);

@@ -113,6 +113,11 @@ impl Checkpoint {
         self.entries.iter().find(|entry| entry.key == key)
     }
 
+    pub(super) fn key_at(&self, at: i64) -> Option<String> {
+        let entry = self.entries.iter().find(|it| it.at == at && it.status != Status::Moved);
+        entry.map(|entry| entry.key.clone())
+    }
+
     pub(super) fn settle(&mut self, at: i64, key: &str) {
         if at > self.settled_at {
             (self.settled_at, self.settled_key) = (at, key.to_owned());

@@ -10,10 +10,11 @@ pub(crate) mod attempt;
 mod catch_up;
 mod checkpoint;
 mod clock_jump;
+pub(crate) mod request;
 mod schedule_edit;
 pub(crate) mod snapshot;
 
-pub(crate) use catch_up::{period_of, plan_schedule};
+pub(crate) use catch_up::plan_schedule;
 
 /// The previous, this and the next occurrence.
 pub(crate) type Times = [i64; 3];
@@ -34,12 +35,19 @@ pub(crate) enum Step {
     /// Only a schedule has an `occurrence`.
     Start {
         attempt: i64,
-        occurrence: Option<(String, Times)>,
+        occurrence: Option<Chosen>,
     },
     Wait {
         until: Option<i64>,
         why: Idle,
     },
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct Chosen {
+    pub(crate) key: String,
+    pub(crate) times: Times,
+    pub(crate) previous_key: Option<String>,
 }
 
 #[derive(Debug, PartialEq)]

@@ -39,6 +39,12 @@ impl Checkpoint {
 }
 
 impl Entry {
+    /// Whether a `missed` occurrence of a new schedule lies in time for which this one's schedule
+    /// had nothing due. It was then not really missed, and the next run takes its period.
+    pub(super) fn spans(&self, missed: &Entry) -> bool {
+        self.schedule != missed.schedule && (self.covers(missed) || missed.next <= self.next)
+    }
+
     /// Whether this occurrence ran with a period that leaves out that of an unfinished one.
     pub(super) fn has_passed(&self, unfinished: &Entry) -> bool {
         self.status == Status::Done

@@ -18,6 +18,7 @@ pub(super) fn is_needed(record: &Expired, state: Option<&[Dependent]>) -> bool {
     let suffix = after_timestamp(&record.key);
     let may_be_cron = matches!(suffix, Some("" | "+2"));
     let (mut may_have_schedule, mut is_settled) = (state.is_none(), false);
+    let mut is_unsettled = false;
     for row in state.into_iter().flatten().filter(|row| row.lease == record.lease) {
         if row.work_key.as_ref() == Some(&record.key) {
             return true;
@@ -25,12 +26,16 @@ pub(super) fn is_needed(record: &Expired, state: Option<&[Dependent]>) -> bool {
         let Some(schedule) = &row.schedule else { continue };
         may_have_schedule = true;
         match Schedule::parse(schedule).map(|schedule| schedule.find(&record.key)) {
-            Ok(Some(occurrence)) if Some(occurrence.at) > row.settled_at => return true,
+            Ok(Some(occurrence)) if Some(occurrence.at) > row.settled_at => is_unsettled = true,
             Ok(Some(_)) => is_settled = true,
             // This build lacks the feature `cron`, or the time zone.
             Err(_) if may_be_cron => return true,
             Ok(None) | Err(_) => {}
         }
+    }
+    // The row of a renamed job never advances. A rollback needs only the newest records.
+    if is_unsettled {
+        return !is_settled || record.acquisitions <= 10 * ACQUISITIONS_KEPT;
     }
     let is_period =
         suffix.is_some_and(|it| it.starts_with("Z/P")) || (may_be_cron && may_have_schedule);

@@ -12,9 +12,10 @@ use crate::{
         work::{Key, Policy, Work, WorkQuery},
     },
     plan::{
-        Plan, Rules, Times, Update,
-        attempt::{Attempt, Planned, Request, RunInfo},
+        Chosen, Plan, Rules, Update,
+        attempt::{Attempt, Planned, RunInfo},
         plan_schedule, plan_unit,
+        request::Request,
         snapshot::{SCHEDULE, Snapshot, StateKey},
     },
     state::{name_cache::Pinned, shared::Shared},
@@ -129,7 +130,7 @@ impl Prepared {
         }
     }
 
-    pub(super) fn plan(&self, snapshot: &Snapshot) -> Result<Plan, Error> {
+    pub(crate) fn plan(&self, snapshot: &Snapshot) -> Result<Plan, Error> {
         match self.policy.schedule.as_ref().filter(|_| self.request.is_none()) {
             Some(schedule) => plan_schedule(snapshot, self.rules(), schedule)
                 .map_err(|error| error.of_lease(&self.name)),
@@ -146,6 +147,7 @@ impl Prepared {
             work_key: self.fixed_key(),
             done_key: self.fixed_key(),
             times: None,
+            previous_key: None,
             request: None,
             history: self.history,
             is_refunded: false.into(),
@@ -158,7 +160,7 @@ impl Prepared {
         snapshot: &Snapshot,
         update: Update,
         number: i64,
-        occurrence: Option<(String, Times)>,
+        occurrence: Option<Chosen>,
     ) -> Attempt {
         let planned = Some(Planned {
             revision: snapshot.state.as_ref().map(|it| it.revision.clone()).unwrap_or_default(),
@@ -172,12 +174,14 @@ impl Prepared {
         });
         let mut attempt =
             Attempt { state: self.state_key(), planned, update, ..self.unplanned_attempt() };
-        if let Some((key, times)) = occurrence {
+        if let Some(Chosen { key, times, previous_key }) = occurrence {
+            attempt.previous_key = previous_key;
             (attempt.work_key, attempt.times) = (Some(key.into()), Some(times));
             attempt.done_key = attempt.work_key.clone();
         }
         if let Some(request) = &self.request {
             (attempt.times, attempt.request) = (Some(request.times), Some(request.clone()));
+            attempt.previous_key = request.previous_key.clone();
             if request.repeats {
                 attempt.done_key = Some(attempt.state.unit.as_str().into());
             }
@@ -210,6 +214,11 @@ impl Prepared {
                 Some([at - length, at, at + length])
             })?;
             Some(schedule.period(previous, at, next))
+        });
+        #[cfg(feature = "cron")]
+        let period = period.map(|period| {
+            let previous_key = attempt.and_then(|it| it.previous_key.as_deref());
+            period.keep_local_times(previous_key, work_key.as_deref())
         });
         RunInfo {
             job: self.policy.job.clone(),

@@ -32,6 +32,8 @@ pub(super) struct Agenda<'a, DB: Backend> {
     /// One for each list, so that a long list cannot starve the others. Ordered by time, then by a
     /// random number, so that replicas start with different jobs.
     queues: Vec<BTreeSet<(i64, u32, JobId)>>,
+    /// For each list, the jobs that are missing from it and may only be invalid.
+    missing: Vec<Vec<JobId>>,
     turn: usize,
     reloads: u64,
 }
@@ -56,6 +58,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         Self {
             entries: HashMap::new(),
             queues: vec![BTreeSet::new(); sources],
+            missing: vec![Vec::new(); sources],
             turn: 0,
             reloads: 0,
         }
@@ -81,18 +84,21 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             );
         }
         let invalid: HashSet<Option<&str>> = errors.iter().map(Error::lease).collect();
-        let mut left = Vec::new();
+        let missing = &mut self.missing[source];
+        missing.retain(|id| !self.entries.contains_key(id));
         for (id, entry) in
             self.entries.extract_if(|_, it| it.source == source && it.reload != self.reloads)
         {
             if let Some(due) = entry.due {
                 self.queues[source].remove(&(due, entry.rank, id.clone()));
             }
-            if !invalid.contains(&Some(id.0.as_str())) && !invalid.contains(&None) {
-                left.push(id);
-            }
+            missing.push(id);
         }
-        left
+        missing
+            .extract_if(.., |id| {
+                !invalid.contains(&Some(id.0.as_str())) && !invalid.contains(&None)
+            })
+            .collect()
     }
 
     fn add(

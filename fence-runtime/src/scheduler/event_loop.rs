@@ -24,7 +24,7 @@ use crate::{
     keeper::Holding,
     limits::jittered,
     plan::{
-        attempt::Request,
+        request::Request,
         snapshot::{CLOCK_TOLERANCE, SCHEDULE, StateKey},
     },
     prune,

@@ -41,6 +41,7 @@ pub(super) type Decisions = Vec<(Snapshot, Result<Decision, Error>)>;
 pub(super) struct Candidate<'a> {
     id: JobId,
     due: i64,
+    is_new: bool,
     job: Prepared,
     body: Body<'a>,
 }
@@ -48,9 +49,8 @@ pub(super) struct Candidate<'a> {
 /// A planned job that waits for a slot.
 pub(super) struct Ready<'a> {
     candidate: Candidate<'a>,
-    attempt: Arc<Attempt>,
-    /// The lease's token, if a batch can acquire it.
-    token: Option<i64>,
+    /// The attempt and the lease's token, if a batch can acquire it.
+    batched: Option<(Arc<Attempt>, i64)>,
     planned: Instant,
 }
 
@@ -66,9 +66,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             from_fn(|| self.agenda.take(if has_room { now } else { NEW })).take(BATCH).collect();
         let mut candidates = Vec::with_capacity(taken.len());
         for (id, due, factory) in taken {
-            let due = if due == NEW { now } else { due };
+            let (is_new, due) = (due == NEW, if due == NEW { now } else { due });
             match factory.make(&self.shared) {
-                Ok((job, body)) => candidates.push(Candidate { id, due, job, body }),
+                Ok((job, body)) => candidates.push(Candidate { id, due, is_new, job, body }),
                 Err(error) => self.reject(id, &error),
             }
         }
@@ -103,6 +103,16 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         for (candidate, (snapshot, decision)) in candidates.into_iter().zip(decisions) {
             match decision {
                 Ok(Decision::Start(attempt)) => self.enqueue(candidate, attempt, snapshot),
+                // An acquire records the generation, so that no older one runs the next occurrence.
+                Ok(Decision::Wait { .. })
+                    if candidate.is_new && candidate.job.settings.generation.is_some() =>
+                {
+                    self.ready.push_back(Ready {
+                        candidate,
+                        batched: None,
+                        planned: Instant::now(),
+                    });
+                }
                 Ok(Decision::Wait { until, .. }) => {
                     let until = until.unwrap_or(i64::MAX);
                     // If the estimate were ahead, the job would be planned in a tight loop.
@@ -140,8 +150,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             && !has_generation
             && misses < BATCH_MISSES
             && lease.token >= self.shared.seen.highest_token(&job.name);
-        let token = is_plain.then_some(lease.token);
-        self.ready.push_back(Ready { candidate, attempt, token, planned: Instant::now() });
+        let batched = is_plain.then_some((attempt, lease.token));
+        self.ready.push_back(Ready { candidate, batched, planned: Instant::now() });
     }
 
     /// Starts planned jobs in the free slots.
@@ -160,9 +170,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         while !self.is_acquiring
             && self.free_slots > 0
             && batch.len() < BATCH
-            && let Some(Ready { candidate, attempt, token, planned }) = self.ready.pop_front()
+            && let Some(Ready { candidate, batched, planned }) = self.ready.pop_front()
         {
-            if planned.elapsed() > PLAN_LIFETIME
+            if (batched.is_some() && planned.elapsed() > PLAN_LIFETIME)
                 || self.agenda.factory(&candidate.id).is_none()
                 || batch.iter().any(|other| other.job.name == candidate.job.name)
             {
@@ -171,8 +181,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             }
             self.free_slots -= 1;
             self.agenda.started(&candidate.id);
-            match token {
-                Some(token) => {
+            match batched {
+                Some((attempt, token)) => {
                     batch.push(Startable { job: candidate.job.clone(), attempt, token });
                     candidates.push(candidate);
                 }

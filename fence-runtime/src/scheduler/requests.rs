@@ -6,9 +6,9 @@ use tokio::time::{Instant, sleep};
 
 use super::source::Factory;
 use crate::{
-    backend::{Backend, job_state},
+    backend::{Backend, requests},
     error::Error,
-    plan::{attempt::Request, period_of},
+    plan::request::Request,
     run::{
         CountedRun,
         acquire::acquire,
@@ -29,9 +29,7 @@ impl Polled {
     /// Where the next poll continues, so that the requests of other services hide none of ours.
     pub(super) fn cursor(&self) -> String {
         let last = self.requests.iter().map(|request| &request.id).max();
-        last.filter(|_| self.requests.len() == job_state::REQUESTS_READ)
-            .cloned()
-            .unwrap_or_default()
+        last.filter(|_| self.requests.len() == requests::REQUESTS_READ).cloned().unwrap_or_default()
     }
 }
 
@@ -51,7 +49,7 @@ pub(super) async fn poll<DB: Backend>(
         tracking::require(&shared, shared.tables.requests()).await?;
     }
     let polled = shared.ask(failed, cursor.unwrap_or_default(), |conn, tables, cursor| {
-        Box::pin(job_state::poll::<DB::Protocol>(conn, tables, cursor))
+        Box::pin(requests::poll::<DB::Protocol>(conn, tables, cursor))
     });
     let (now, requests) = polled.await?;
     Ok(Polled { now, received: Instant::now(), requests })
@@ -66,8 +64,18 @@ pub(super) async fn carry_out<DB: Backend>(
     let _counted = CountedRun::new(shared.clone());
     let (mut job, body) = factory.make(&shared)?;
     let schedule = tracking::read(&shared, [job.state_key()].into()).await?;
-    let attempted = schedule.first().and_then(|snapshot| period_of(snapshot, &request.work_key));
-    request.times = attempted.unwrap_or(request.times);
+    if let Some(snapshot) = schedule.first()
+        && !request.align(snapshot, &job.plan(snapshot)?)
+    {
+        return Ok(None);
+    }
+    if request.previous_key.is_none() && shared.history.is_some() {
+        let key =
+            shared.ask("the history could not be read", request.clone(), |conn, tables, it| {
+                Box::pin(requests::previous_key::<DB::Protocol>(conn, tables, it))
+            });
+        request.previous_key = key.await?;
+    }
     job.request = Some(request.clone());
     let is_given_up = match acquire(&shared, &job).await {
         Ok(holding) => {
@@ -83,7 +91,7 @@ pub(super) async fn carry_out<DB: Backend>(
     let failed = "a finished request could not be deleted";
     let dropped =
         shared.ask(failed, (request, is_given_up), |conn, tables, (request, is_given_up)| {
-            Box::pin(job_state::drop_request::<DB::Protocol>(conn, tables, request, *is_given_up))
+            Box::pin(requests::drop_request::<DB::Protocol>(conn, tables, request, *is_given_up))
         });
     dropped.await.map(|()| None)
 }

@@ -146,6 +146,7 @@ fn identify(job: &impl FencedJob) -> Result<(JobId, u64), Error> {
     };
     let mut settings = DefaultHasher::new();
     (schedule.text(), policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
+    job.options().generation.hash(&mut settings);
     Ok((Arc::new((lease, policy.job)), settings.finish()))
 }
 

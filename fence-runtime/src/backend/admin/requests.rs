@@ -135,7 +135,8 @@ pub(crate) fn schedules<P: AdminSql>(tables: &Tables, lease: &LeaseName) -> Sele
 }
 
 /// The first occurrences with this prefix that ran or were skipped, each with the period of its
-/// latest run, or else of its skip. An exact match comes first.
+/// latest run, or else of its skip. One that a schedule edit replaced has none. An exact match
+/// comes first.
 pub(crate) fn recorded<P: AdminSql>(
     tables: &Tables,
     lease: &LeaseName,
@@ -145,7 +146,9 @@ pub(crate) fn recorded<P: AdminSql>(
 ) -> Select<P, (String, Times)> {
     let sql = format!(
         "SELECT {0} FROM (SELECT {0}, ROW_NUMBER() OVER (PARTITION BY h.work_key \
-            ORDER BY h.fence_token DESC, h.started_at DESC) AS place FROM {1} h \
+            ORDER BY CASE WHEN h.outcome = 'succeeded' THEN 0 \
+                WHEN h.previous_at = h.due_at THEN 1 ELSE 2 END, \
+                h.fence_token DESC, h.started_at DESC) AS place FROM {1} h \
             WHERE {2} AND {3} AND h.previous_at IS NOT NULL AND h.work_key NOT LIKE 'request/%') h \
          WHERE h.place = 1 ORDER BY 1 LIMIT {limit}",
         columns("h", "work_key previous_at due_at next_at"),

@@ -5,6 +5,7 @@
 
 mod calendar;
 mod clock;
+mod edits;
 mod history;
 mod races;
 mod requests;

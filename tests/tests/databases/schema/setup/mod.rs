@@ -29,6 +29,11 @@ fn builder<D: TestDb>(db: &D) -> FenceBuilder<D::Db> {
     Fence::builder(db.pool_as(POOL, 2)).keeper_options(db.options(KEEPER))
 }
 
+async fn doctor_reports<D: TestDb>(db: &D, error: &Error) {
+    let found = Fence::builder(db.pool_as(POOL, 2)).doctor().await.unwrap().errors;
+    assert!(found.contains(&error.to_string()), "{error} in {found:?}");
+}
+
 /// The fixes that an error names in backquotes, in their order.
 fn fixes(error: &Error) -> Vec<String> {
     let text = error.to_string();

@@ -61,6 +61,7 @@ async fn refused<D: TestDb>(db: &D, says: &[&str]) -> Error {
     for part in says {
         assert!(error.to_string().contains(part), "{part:?} in {error}");
     }
+    super::doctor_reports(db, &error).await;
     nothing_is_left(db, says[0]).await;
     error
 }

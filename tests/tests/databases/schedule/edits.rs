@@ -1,0 +1,105 @@
+//! Schedule edits together with time zones, requests and generations.
+
+use fence_runtime::RunError;
+use fence_tests::{conformance, jobs::token_of, servers::PostgresDb};
+
+use super::*;
+
+conformance! { on postgres:
+    a_new_zone_bills_each_month_once,
+    a_zone_further_west_leaves_out_no_hour,
+    a_request_repeats_no_period_that_an_edit_took_over,
+    days_that_are_missed_after_an_edit_keep_their_periods,
+    a_waiting_job_records_its_generation,
+}
+
+const PENDING: &str = "SELECT count(*) FROM fenced_job_requests";
+const HOURS: &str = "SELECT (through - since) / 3600 FROM effects";
+
+async fn start(db: &PostgresDb, work: Work) -> Fence<sqlx::Postgres> {
+    clock::install(db, "2027-01-01 00:10").await;
+    let fence = replica(db, "a").await;
+    assert!(fence.run(failing::<PostgresDb>(LEASE, work)).await.unwrap_err().is_skipped());
+    fence
+}
+
+async fn a_new_zone_bills_each_month_once(db: PostgresDb) {
+    let (billed, mut months) = tokio::sync::mpsc::unbounded_channel();
+    let bill = move |zone: &str| -> TestJob<PostgresDb> {
+        let billed = billed.clone();
+        job(LEASE, |ctx| {
+            Box::pin(async move {
+                let period = ctx.period()?;
+                Ok(billed.send((period.previous_local().month(), period.at_local().month()))?)
+            })
+        })
+        .work(Work::cron("30 2 1 * *", zone))
+    };
+    let fence = start(&db, Work::cron("30 2 1 * *", "Europe/Berlin")).await;
+    for month in 2..8 {
+        clock::set(&db, &format!("2027-0{month}-02 00:00")).await;
+        fence
+            .run(bill(if month < 4 { "Europe/Berlin" } else { "America/New_York" }))
+            .await
+            .unwrap();
+        assert_eq!(months.recv().await, Some((month - 1, month)));
+    }
+    tokio::spawn(scheduler(&fence).job(move || bill("America/New_York")).run());
+    for month in [3, 4] {
+        let key = format!("2027-0{month}-01");
+        fence.admin().rerun(&LEASE.parse().unwrap(), None, &key, "again").await.unwrap();
+        await_rows(&db, PENDING, &["0"]).await;
+        assert_eq!(months.try_recv(), Ok((month - 1, month)));
+    }
+}
+
+async fn a_zone_further_west_leaves_out_no_hour(db: PostgresDb) {
+    let fence = start(&db, Work::cron("@hourly", "UTC")).await;
+    for hour in 1..=14 {
+        clock::set(&db, &format!("2027-01-01 {hour}:10")).await;
+        let work = Work::cron("@hourly", if hour <= 7 { "UTC" } else { "America/New_York" });
+        _ = fence.run(writing::<PostgresDb>(LEASE, work)).await;
+    }
+    assert_eq!(rows(&db, HOURS).await[6..], ["1", "6", "1"]);
+}
+
+async fn a_request_repeats_no_period_that_an_edit_took_over(db: PostgresDb) {
+    let daily = |hour: u32| Work::cron(format!("0 {hour} * * *"), "UTC").max_attempts(1);
+    let (fence, lease) = (start(&db, daily(2)).await, LEASE.parse().unwrap());
+    clock::set(&db, "2027-01-01 12:00").await;
+    fence.run(writing::<PostgresDb>(LEASE, daily(2))).await.unwrap();
+    clock::set(&db, "2027-01-02 12:00").await;
+    for _fails_then_gives_up in 0..2 {
+        repeat_once::<PostgresDb>(&fence, failing::<PostgresDb>(LEASE, daily(2))).await;
+    }
+    let key = fence.admin().trigger(&lease, None, "before the deploy").await.unwrap().work_key;
+    tokio::spawn(scheduler(&fence).job(move || writing::<PostgresDb>(LEASE, daily(3))).run());
+    for day in 2..=5 {
+        clock::set(&db, &format!("2027-01-0{day} 12:00")).await;
+        let hours = &["24", "25", "24", "24", "24"][..day];
+        await_rows(&db, HOURS, hours).await;
+        fence.admin().rerun(&lease, None, &key, "it was given up").await.unwrap();
+        await_rows(&db, PENDING, &["0"]).await;
+        assert_eq!(rows(&db, HOURS).await, hours);
+    }
+}
+
+async fn days_that_are_missed_after_an_edit_keep_their_periods(db: PostgresDb) {
+    let fence = start(&db, Work::cron("0 2 * * *", "UTC")).await;
+    for (day, cron) in [(1, "0 2 * * *"), (4, "0 3 * * *")] {
+        clock::set(&db, &format!("2027-01-0{day} 12:00")).await;
+        fence.run(writing::<PostgresDb>(LEASE, Work::cron(cron, "UTC"))).await.unwrap();
+    }
+    let periods = "SELECT outcome, (due_at - previous_at) / 3600000000 FROM fenced_job_history \
+                   ORDER BY due_at OFFSET 1";
+    assert_eq!(rows(&db, periods).await, ["skipped 0", "skipped 25", "skipped 24", "succeeded 24"]);
+}
+
+async fn a_waiting_job_records_its_generation(db: PostgresDb) {
+    let work = || Work::cron("@daily", "UTC");
+    let fence = start(&db, work()).await;
+    tokio::spawn(scheduler(&fence).job(move || token_of(LEASE).work(work()).generation(2)).run());
+    await_rows(&db, "SELECT generation FROM fenced_job_generations", &["2"]).await;
+    let older = fence.run(token_of(LEASE).generation(1)).await;
+    assert!(matches!(older, Err(RunError::Superseded(_))));
+}
