@@ -77,6 +77,48 @@ impl<DB: Backend> Admin<DB> {
     /// Returns a page of leases with their jobs. With a health filter, the database examines every
     /// lease that matches the prefix.
     pub async fn status(&self, query: &StatusQuery) -> Result<StatusPage, Error> {
+        if query.health.contains(&Health::Ok)
+            && let Some(page) = Box::pin(self.mostly_healthy(query)).await?
+        {
+            return Ok(page);
+        }
+        self.page(query).await
+    }
+
+    /// Ranking many leases is slow, so this ranks only the unhealthy ones and fills the page from the
+    /// index of names. `None`: too few of those are healthy.
+    async fn mostly_healthy(&self, query: &StatusQuery) -> Result<Option<StatusPage>, Error> {
+        let limit = query.limit.unwrap_or(DEFAULT_PAGE_SIZE);
+        let after = query.after.as_deref().map(health_cursor).transpose()?;
+        let after = after.filter(|it| it.0 == Health::Ok).map(|it| it.1.to_owned());
+        let (mut others, mut leases) = (query.clone(), Vec::new());
+        others.health.retain(|health| *health != Health::Ok);
+        if after.is_none() && !others.health.is_empty() {
+            let page = self.page(&others).await?;
+            if page.next.is_some() {
+                return Ok(Some(page));
+            }
+            leases = page.leases;
+        }
+        let by_name = StatusQuery { health: Vec::new(), after, limit: Some(limit + 100), ..others };
+        let mut named = self.page(&by_name).await?;
+        // A lease may have recovered between the two queries.
+        named
+            .leases
+            .retain(|it| it.health == Health::Ok && leases.iter().all(|l| l.name != it.name));
+        let room = limit - leases.len();
+        let has_more = named.leases.len() > room;
+        if !has_more && named.next.is_some() {
+            return Ok(None);
+        }
+        named.leases.truncate(room);
+        let last = named.leases.last().map_or("", |lease| &lease.name);
+        let next = has_more.then(|| format!("{}:{last}", Health::Ok));
+        leases.append(&mut named.leases);
+        Ok(Some(StatusPage { leases, next, ..named }))
+    }
+
+    async fn page(&self, query: &StatusQuery) -> Result<StatusPage, Error> {
         let StatusQuery { names, health, after, limit } = query;
         check_filters([&names.prefix, &names.search].into_iter().chain(after))?;
         let (clock, limit) = (self.clock().await?, limit.unwrap_or(DEFAULT_PAGE_SIZE));

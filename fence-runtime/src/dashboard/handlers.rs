@@ -13,7 +13,6 @@ use serde::Deserialize;
 use super::{
     Actor, Dashboard, assets,
     link::{Entries, Link},
-    listing,
     pages::{self, Page, View},
     source::Command,
 };
@@ -115,8 +114,8 @@ impl Dashboard {
         let only = health.as_deref().map(str::parse).transpose()?;
         let health = if only.is_some() { only.as_slice() } else { Health::ALL };
         let counts = self.source.counts(&query).await?;
-        let page = listing::page(&*self.source, &query, health, after.as_deref(), counts.total);
-        Ok(pages::overview::page(view, &counts, &page.await?))
+        let query = after.iter().fold(query.health(health), |query, cursor| query.after(cursor));
+        Ok(pages::overview::page(view, &counts, &self.source.status(&query).await?))
     }
 
     async fn report(&self, lease: &LeaseName) -> Result<LeaseReport, Failure> {

@@ -11,7 +11,6 @@ mod assets;
 mod guards;
 mod handlers;
 mod link;
-mod listing;
 mod pages;
 mod source;
 
