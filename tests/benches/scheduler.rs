@@ -69,7 +69,7 @@ fn resident_bytes() -> usize {
 async fn idle() {
     let Some(db) = PostgresDb::open().await else { return };
     let (proxy, through) = Proxy::before(&db, "bench").await;
-    let (fence, before) = (fence(&tuned(through)).await, resident_bytes());
+    let (fence, before) = (fence::<sqlx::Postgres>(&tuned(through)).await, resident_bytes());
     let tenant = |n: usize| {
         token_of(format!("tenant:{n}:billing")).work(Work::cron("30 2 29 2 *", "Europe/Berlin"))
     };

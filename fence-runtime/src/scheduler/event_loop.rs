@@ -71,7 +71,7 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     pub(super) clock: (i64, Instant),
     requests: VecDeque<Request>,
     /// When a request may be tried again; `None` while it runs.
-    tried: HashMap<String, Option<i64>>,
+    tried: HashMap<String, Option<Instant>>,
     retiring: Vec<JobId>,
     last_error: Option<Instant>,
     poll_interval: Duration,
@@ -131,11 +131,7 @@ pub(super) async fn run<DB: Backend>(scheduler: Scheduler<'_, DB>) {
 impl<'a, DB: Backend> EventLoop<'a, DB> {
     /// An estimate of the database's clock. It only decides when to plan.
     pub(super) fn now(&self) -> i64 {
-        self.after(Duration::ZERO)
-    }
-
-    fn after(&self, delay: Duration) -> i64 {
-        let elapsed = self.clock.1.elapsed().saturating_add(delay);
+        let elapsed = self.clock.1.elapsed();
         self.clock.0.saturating_add(elapsed.as_micros().try_into().unwrap_or(i64::MAX))
     }
 
@@ -143,7 +139,6 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         if now < self.clock.0.saturating_sub(CLOCK_TOLERANCE) {
             warn!(target: TARGET, "the database's clock went back; planning all jobs again");
             self.agenda.reset();
-            self.tried.retain(|_, time| time.is_none());
         }
         self.clock = (now, read);
     }
@@ -189,7 +184,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Event::Polled(Ok(polled)) => {
                 self.poll(self.poll_interval, Some(polled.cursor()));
                 self.set_clock(polled.now, polled.received);
-                self.tried.retain(|_, time| time.is_none_or(|time| time > polled.now));
+                self.tried.retain(|_, time| time.is_none_or(|time| time > polled.received));
                 (self.is_online, self.requests) = (true, polled.requests.into());
                 self.retire();
             }
@@ -228,9 +223,11 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                         "not started: {error}"
                     );
                     telemetry::start_failed(&job);
-                    Some(self.poll_interval * LONGEST_DELAY.into())
+                    Some(Duration::MAX)
                 });
-                self.tried.insert(id, Some(self.after(delay.unwrap_or(self.poll_interval))));
+                let longest = self.poll_interval * LONGEST_DELAY.into();
+                let delay = delay.unwrap_or(self.poll_interval).min(longest);
+                self.tried.insert(id, Some(Instant::now() + delay));
                 self.agenda.wake(Arc::new((lease, job)));
             }
         }

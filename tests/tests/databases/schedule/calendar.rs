@@ -77,8 +77,10 @@ impl Service {
 async fn a_new_cron_job_waits_for_its_first_occurrence(db: PostgresDb) {
     let service = Service::new(db).await;
     let early = service.fence.run(writing::<PostgresDb>(&service.lease, daily(2))).await;
-    assert!(matches!(early, Err(RunError::NotDue(it)) if it.due_in == Some(HOUR * 2)));
-    service.at("01-01 01:59:59", daily(2), &[]).await;
+    assert!(
+        matches!(early, Err(RunError::NotDue(it)) if (Some(HOUR)..Some(HOUR * 2)).contains(&it.due_in))
+    );
+    service.at("01-01 01:55", daily(2), &[]).await;
     // The database remembers the registration.
     let service = Service { fence: replica(&service.db, "b").await, ..service };
     service.at("01-01 23:00", daily(2), &["12-31 02..01-01 02"]).await;

@@ -11,7 +11,7 @@ use super::*;
 
 conformance! { on postgres: each_occurrence_has_one_effect_or_is_recorded }
 
-const NOW: &str = "(SELECT date_part('epoch', now) * 1000000 FROM clock)";
+const NOW: &str = "date_part('epoch', public.clock_timestamp()) * 1000000";
 
 fn work(lease: &str, cron: &str, crash: Arc<Notify>) -> TestJob<PostgresDb> {
     job(lease, move |ctx| {
@@ -130,7 +130,7 @@ async fn each_occurrence_has_one_effect_or_is_recorded(db: PostgresDb) {
 /// What each job waits for: its run, a replica, time to pass, or nothing.
 fn state() -> String {
     format!(
-        "SELECT CASE WHEN leased_until > (SELECT now FROM clock) THEN 'held' \
+        "SELECT CASE WHEN leased_until > public.clock_timestamp() THEN 'held' \
             WHEN next_at <= {NOW} THEN 'due' \
             WHEN attempts = 0 OR s.outcome = 'succeeded' OR given_up = work_key \
                 THEN CASE WHEN backlog = 0 THEN 'idle' ELSE 'backoff' END \
