@@ -82,6 +82,21 @@ tools() {
   rustc --version
 }
 
+# For the tests of the dashboard and of the alert rules. Prometheus itself is not installed.
+operations_tools() {
+  local install='env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends'
+  type chromium chromedriver promtool >/dev/null 2>&1 && return
+  [ "$(id -u)" = 0 ] || { echo "no chromium, chromedriver or promtool, and only root can install them"; exit 1; }
+  apt-get update -qq
+  RUNLEVEL=1 $install -o Dpkg::Options::=--force-unsafe-io chromium chromium-driver fonts-dejavu-core >/dev/null
+  # From Debian 13 on, promtool has a package of its own.
+  command -v promtool >/dev/null || $install promtool >/dev/null 2>&1 || (
+    cd "$FENCE_CI_SERVERS"
+    apt-get download -qq -o APT::Sandbox::User=root prometheus
+    dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x -C /usr/local/bin --strip-components=3 ./usr/bin/promtool
+  )
+}
+
 engine() {
   # It is ours only if nobody answered before.
   timeout 10 docker version >/dev/null 2>&1 || engine=ours
