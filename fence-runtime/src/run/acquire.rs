@@ -1,47 +1,32 @@
 //! How a run gets its lease: it asks until the lease is acquired, or the time to wait is over.
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     task::yield_now,
     time::{Instant, timeout},
 };
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 
 use crate::{
-    backend::{Asked, Backend, Claim, Generations, Identity, LeaseRows, run_outcome::LOST},
+    backend::Backend,
     error::{Error, ErrorKind},
-    keeper::{Holding, Keeper, held_lease::Term, loss::Loss},
-    limits::{LONGEST_NOTE, RUN_RELEASE_LIMIT, jittered},
-    model::{
-        lease::{FenceToken, LeaseName, OwnerToken, Settings},
-        work::PieceOfWork,
-    },
-    plan::{
-        Idle,
-        snapshot::{Completion, SCHEDULE},
-    },
+    keeper::{Holding, loss::Loss},
+    limits::{RUN_RELEASE_LIMIT, jittered},
+    model::lease::LeaseName,
     run::{
-        error::{Contended, Done, NotDue, NotStarted, RunError, Superseded},
+        error::{Contended, NotDue, NotStarted, RunError},
         generation::Takeover,
         prepared::Prepared,
-        tracking::{Decision, decide, is_planned, log_skips},
+        try_acquire::{Acquired, TARGET, Tries, plan, try_acquire},
         waiting::{WAITING_INTERVAL, Waiting},
     },
     state::shared::{Shared, is_contention, is_lost_answer},
-    telemetry,
-    text::excerpt,
 };
 
 /// How long an acquire whose connection failed is repeated, even in a run that does not wait.
 const LOST_ACQUIRE_LIMIT: Duration = Duration::from_secs(2);
 const LOST_ACQUIRE_PAUSE: Duration = Duration::from_millis(100);
-
-/// Log filters name this target, so it does not follow the module path.
-const TARGET: &str = "fence_runtime::acquire";
 
 /// How often a run plans again because the state changed, before it reports that nothing is due.
 const MOST_PLANS: usize = 200;
@@ -194,40 +179,6 @@ pub(crate) async fn acquire<DB: Backend>(
     }
 }
 
-/// The tries to acquire one lease. One without an answer may have acquired the lease all the same:
-/// then the lease must not stay held until it expires.
-struct Tries<'a> {
-    keeper: &'a Keeper,
-    claim: Claim,
-    settings: Settings,
-    /// The last try has no answer yet, or none that says that nothing was acquired.
-    is_pending: bool,
-    /// The answer to an earlier try was lost, and the try may still arrive, whatever the later ones
-    /// were told. If it acquires the lease, its token is above this one.
-    token_before_lost: Option<i64>,
-}
-
-impl<'a> Tries<'a> {
-    /// The owner token is the same for all tries: one whose response was lost may have succeeded.
-    fn new(keeper: &'a Keeper, job: &Prepared) -> Self {
-        let claim = Claim {
-            name: job.name.clone(),
-            owner: OwnerToken::fresh(),
-            token: None,
-            attempt: None,
-        };
-        Self { keeper, claim, settings: job.settings, is_pending: false, token_before_lost: None }
-    }
-}
-
-impl Drop for Tries<'_> {
-    fn drop(&mut self) {
-        if self.is_pending || self.token_before_lost.is_some() {
-            self.keeper.release_late(self.claim.clone(), self.settings);
-        }
-    }
-}
-
 /// Nothing was acquired, and the holder is unknown: others had the file or the row locked for the
 /// whole time, or no connection was free.
 fn is_unavailable<DB: Backend>(error: &Error) -> bool {
@@ -237,201 +188,6 @@ fn is_unavailable<DB: Backend>(error: &Error) -> bool {
 /// The service has closed the pool: nothing was asked.
 fn is_closed(error: &Error) -> bool {
     matches!(error.as_sqlx(), Some(sqlx::Error::PoolClosed))
-}
-
-enum Acquired {
-    Ours {
-        holding: Holding,
-        follows_lost: bool,
-    },
-    Superseded(Superseded),
-    NotDue(NotDue),
-    /// The state changed after it was read, or the chosen occurrence is done.
-    Outdated {
-        holding: Option<Holding>,
-        completion: Option<Completion>,
-    },
-    /// The recorded generation changed just before the attempt.
-    OtherGeneration,
-    /// The next token would be one that this process has already seen.
-    SetBack {
-        next: i64,
-    },
-    /// The work needs no run any more.
-    Done {
-        done: Done,
-        is_ours: bool,
-    },
-    /// Nobody may acquire the lease, for this reason.
-    Paused(String),
-    Others {
-        contended: Contended,
-        /// When the database was asked.
-        asked: Instant,
-    },
-}
-
-/// Gives the claim its attempt, or returns why no acquire is needed.
-async fn plan<DB: Backend>(
-    shared: &Shared<DB>,
-    job: &Prepared,
-    claim: &mut Claim,
-    completions: &[Completion],
-) -> Result<Option<Acquired>, Error> {
-    if shared.pool.is_closed() || !is_planned(shared, job).await? {
-        claim.attempt = shared.history.map(|_| job.unplanned_attempt().into());
-        return Ok(None);
-    }
-    let outdated = Acquired::Outdated { holding: None, completion: None };
-    let Some((snapshot, decision)) = decide(shared, &[job], completions).await?.pop() else {
-        return Ok(Some(outdated));
-    };
-    // A try whose response was lost has stored the attempt.
-    if snapshot.state.and_then(|state| state.owner) == Some(claim.owner.to_string()) {
-        return Ok(None);
-    }
-    Ok(match decision? {
-        Decision::Start(attempt) => {
-            claim.attempt = Some(attempt);
-            None
-        }
-        Decision::Again => Some(outdated),
-        Decision::Wait { why: Idle::Done(completion), .. } => {
-            Some(Acquired::Done { done: done(&job.name, completion), is_ours: false })
-        }
-        Decision::Wait { until, why } => Some(Acquired::NotDue(NotDue {
-            lease: job.name.clone(),
-            due_in: until.map(|until| Duration::from_micros(until.abs_diff(snapshot.now))),
-            is_given_up: why == Idle::GivenUp,
-        })),
-    })
-}
-
-fn done(lease: &LeaseName, Completion { key, token, done_at }: Completion) -> Done {
-    let done_at = SystemTime::UNIX_EPOCH + Duration::from_micros(done_at.try_into().unwrap_or(0));
-    Done { lease: lease.clone(), work_key: key, fence_token: token, done_at }
-}
-
-/// Dropped half-way, it goes on in the background, where a lease that it acquires is released at
-/// once.
-async fn try_acquire<DB: Backend>(
-    shared: &Arc<Shared<DB>>,
-    tries: &Tries<'_>,
-    floor: i64,
-    job: &Prepared,
-) -> Result<Acquired, Error> {
-    let name = &job.name;
-    let failed = "the lease could not be acquired";
-    if shared.pool.is_closed() {
-        // The service has no more use for the database. Jobs that are running may end.
-        return Err(Error::database(failed, sqlx::Error::PoolClosed).of_lease(name));
-    }
-    let has_lost_acquire = tries.token_before_lost.is_some();
-    let about =
-        (shared.clone(), tries.claim.clone(), floor, Arc::new(job.clone()), has_lost_acquire);
-    let acquired = shared.ask_once(failed, about, |conn, tables, about| {
-        Box::pin(async move {
-            let (shared, claim, floor, job, has_lost_acquire) = about;
-            let Claim { name, owner, attempt, .. } = claim;
-            let (settings, work) = (&job.settings, job.query(attempt.as_deref()));
-            let (sent, holder) = (Instant::now(), &shared.holder);
-            let asked =
-                DB::Protocol::acquire(conn, tables, claim, *floor, settings, holder, work.as_ref());
-            let asked = asked.await?;
-            if asked.is_none() && settings.generation.is_some() {
-                let recorded = DB::Protocol::read_generation(conn, tables, name).await?;
-                if recorded.map(|recorded| recorded.generation) != settings.generation {
-                    return Ok(Ok(Acquired::OtherGeneration));
-                }
-            }
-            let Asked { row, work: work_key, done_token, done_at_us, attempt: number } = match asked
-            {
-                Some(asked) => asked,
-                None if *floor > 0 => return Ok(Ok(Acquired::SetBack { next: 1 })),
-                // The row that another contender had just inserted was rolled back.
-                None => return Err(sqlx::Error::RowNotFound),
-            };
-            let is_ours = row.owner == owner.to_string();
-            if let Some(token) = done_token {
-                let (key, done_at) = (work_key.unwrap_or_default(), done_at_us.unwrap_or_default());
-                let completion = Completion { key, token, done_at };
-                // A schedule may have further occurrences to run.
-                return Ok(Ok(
-                    match attempt.as_ref().is_some_and(|it| it.state.unit == SCHEDULE) && !is_ours {
-                        true => Acquired::Outdated { holding: None, completion: Some(completion) },
-                        false => Acquired::Done { done: done(name, completion), is_ours },
-                    },
-                ));
-            }
-            // Also this run's own, if it has expired before its answer came.
-            if let Some(reason) = row.paused.as_ref().filter(|_| !is_ours || row.remaining_us <= 0)
-            {
-                return Ok(Ok(Acquired::Paused(excerpt(reason, LONGEST_NOTE))));
-            }
-            // Only an earlier try, sent with a lower floor, can have acquired such a token.
-            if is_ours && *has_lost_acquire && row.token <= *floor {
-                return Ok(Ok(Acquired::SetBack { next: row.token }));
-            }
-            if row.token < *floor && row.remaining_us <= 0 {
-                return Ok(Ok(Acquired::SetBack { next: row.token + 1 }));
-            }
-            if !is_ours {
-                let contended = Contended {
-                    lease: name.clone(),
-                    fence_token: row.token,
-                    remaining: row.remaining(),
-                    holder: excerpt(row.holder, LONGEST_NOTE),
-                };
-                return Ok(Ok(Acquired::Others { contended, asked: sent }));
-            }
-            if *has_lost_acquire {
-                DB::Protocol::await_replication(conn, tables, name).await?;
-            }
-            Ok(FenceToken::from_database(row.token).map(|token| {
-                let kept = work.as_ref().and_then(|work| work.kept);
-                let work = work_key.map(|key| PieceOfWork { key: key.into(), kept });
-                let info =
-                    job.info(attempt.as_deref(), number, work.as_ref().map(|it| it.key.clone()));
-                let id = Identity {
-                    name: name.clone(),
-                    owner: *owner,
-                    token,
-                    work,
-                    attempt: attempt.clone(),
-                };
-                let mut term = Term::new(id, *settings, job.path, sent, row.remaining());
-                (term.info, term.has_lost_acquire) = (info, *has_lost_acquire);
-                let holding = Holding::new(term, shared.keeper.clone());
-                match attempt.is_some() && number.is_none() {
-                    true => Acquired::Outdated { holding: Some(holding), completion: None },
-                    false => Acquired::Ours {
-                        holding,
-                        follows_lost: row.outcome.as_deref() == Some(LOST),
-                    },
-                }
-            }))
-        })
-    });
-    let acquired = acquired.await.and_then(|acquired| acquired);
-    let acquired = acquired.map_err(|error| error.of_lease(name))?;
-    if let Acquired::Ours { holding, follows_lost } = &acquired {
-        if *follows_lost {
-            telemetry::took_over(&job.policy.job);
-            warn!(
-                target: TARGET, lease = %name, token = %holding.term().id.token, job = job.path,
-                "taking over from a lost run: its process ended, stalled or could not renew"
-            );
-        }
-        announce(holding.term());
-    }
-    Ok(acquired)
-}
-
-pub(super) fn announce(Term { id, job, .. }: &Term) {
-    info!(target: TARGET, lease = %id.name, token = %id.token, job, "lease acquired");
-    if let Some(attempt) = &id.attempt {
-        log_skips(&attempt.state, &attempt.update.skips);
-    }
 }
 
 fn shutting_down<E>(lease: &LeaseName) -> RunError<E> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::{CountedRun, acquire::announce, prepared::Prepared};
+use super::{CountedRun, prepared::Prepared, try_acquire::announce};
 use crate::{
     backend::{Backend, Claim, Identity, Wanted, attempts::acquire_all},
     error::Error,

@@ -50,6 +50,7 @@ pub(crate) mod error;
 pub(crate) mod generation;
 pub(crate) mod prepared;
 pub(crate) mod tracking;
+mod try_acquire;
 pub(crate) mod waiting;
 
 pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
