@@ -58,7 +58,9 @@ fn main() {
 }
 
 async fn fence<DB: Statements>(pool: &Pool<DB>) -> Fence<DB> {
-    Fence::builder(pool.clone()).fenced_connections(AT_ONCE).migrate().build().await.unwrap()
+    // SQLite has one writer, and further connections would sleep in its busy handler.
+    let connections = if DB::NAME == "SQLite" { 1 } else { AT_ONCE };
+    Fence::builder(pool.clone()).fenced_connections(connections).migrate().build().await.unwrap()
 }
 
 fn resident_bytes() -> usize {
