@@ -38,16 +38,13 @@ impl Request {
         self.times =
             entry.map(|it| it.times()).or(skip.and_then(|it| it.times)).unwrap_or(self.times);
         let is_unsettled = !self.repeats && self.times[1] > planned.settled_at;
-        match entry {
-            Some(entry) if entry.status == Status::Done => {}
-            Some(entry) if plan.update.schedule.as_ref() == Some(&entry.schedule) => {
-                if entry.status == Status::Open && stored.entry(&entry.key).is_none() {
-                    return false;
-                }
-            }
+        let own = entry.filter(|it| plan.update.schedule.as_ref() == Some(&it.schedule));
+        if own.is_some_and(|it| it.status == Status::Open && stored.entry(&it.key).is_none()) {
+            return false;
+        }
+        if is_unsettled && own.is_none() && entry.is_none_or(|it| it.status != Status::Done) {
             // An occurrence of the current schedule covers this time.
-            _ if is_unsettled => self.times[0] = self.times[1],
-            _ => {}
+            self.times[0] = self.times[1];
         }
         self.previous_key = planned.key_at(self.times[0]);
         true

@@ -62,7 +62,7 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     pub(super) concurrency: usize,
     pub(super) free_slots: usize,
     pub(super) is_planning: bool,
-    pub(super) is_acquiring: bool,
+    pub(super) acquires: usize,
     /// Until when free slots wait for others, to make a larger batch.
     pub(super) gather_until: Option<Instant>,
     /// False from a failed query until the next successful poll.
@@ -89,7 +89,7 @@ pub(super) async fn run<DB: Backend>(scheduler: Scheduler<'_, DB>) {
         concurrency,
         free_slots: concurrency,
         is_planning: false,
-        is_acquiring: false,
+        acquires: 0,
         gather_until: None,
         is_online: false,
         clock: (0, Instant::now()),

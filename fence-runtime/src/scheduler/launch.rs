@@ -31,6 +31,8 @@ use crate::{
 const BATCH: usize = 64;
 /// How long a free slot waits for more, if more jobs are ready. Most of a batch's cost is fixed.
 const GATHER: Duration = Duration::from_millis(3);
+/// The most batches in flight. Slots that become free meanwhile form the next one.
+const ACQUIRES: usize = 2;
 /// How long a plan may wait for a slot.
 const PLAN_LIFETIME: Duration = Duration::from_secs(1);
 /// After this many misses a job is acquired alone, which finds out why.
@@ -158,7 +160,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     pub(super) fn launch(&mut self) {
         let until = self.gather_until.take().unwrap_or_else(|| Instant::now() + GATHER);
         let full_batch = self.ready.len().min(self.concurrency).min(BATCH);
-        if !self.is_acquiring
+        if self.acquires < ACQUIRES
             && (1..full_batch).contains(&self.free_slots)
             && Instant::now() < until
         {
@@ -167,7 +169,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         }
 
         let (mut candidates, mut batch) = (Vec::new(), Vec::<Startable>::new());
-        while !self.is_acquiring
+        while self.acquires < ACQUIRES
             && self.free_slots > 0
             && batch.len() < BATCH
             && let Some(Ready { candidate, batched, planned }) = self.ready.pop_front()
@@ -190,7 +192,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             }
         }
         if !batch.is_empty() {
-            self.is_acquiring = true;
+            self.acquires += 1;
             let shared = self.shared.clone();
             self.runs.push(Box::pin(async move {
                 Event::Acquired(candidates, acquire_batch(&shared, batch.into()).await)
@@ -203,7 +205,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         candidates: Vec<Candidate<'a>>,
         held: Result<Vec<Option<Holding>>, Error>,
     ) {
-        self.is_acquiring = false;
+        self.acquires -= 1;
         let mut held =
             held.inspect_err(|error| self.go_offline(error)).unwrap_or_default().into_iter();
         for candidate in candidates {
