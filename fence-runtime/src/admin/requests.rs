@@ -23,7 +23,7 @@ use crate::{
     model::{lease::LeaseName, schedule::Schedule},
     plan::{
         Times,
-        request::period_of,
+        request::{period_of, predates_job},
         snapshot::{Snapshot, State},
     },
 };
@@ -79,6 +79,20 @@ impl<DB: Backend> Admin<DB> {
         let recorded = self.read(select).await?;
         let (key, times) = occurrences::resolve(&target.schedule, &recorded, work_key, target.now)
             .map_err(|why| rejected(lease, why))?;
+        if times[0] == times[1] {
+            let message = format!(
+                "{key} has no period, because the schedule changed: rerun the occurrence before or \
+                 after it"
+            );
+            return Err(rejected(lease, message));
+        }
+        if target.row.checkpoint.as_ref().is_some_and(|it| predates_job(it, times[1]))
+            && recorded.is_empty()
+            && !self.is_done(&target, &key).await?
+        {
+            let message = format!("{key} is from before the job was scheduled: check the date");
+            return Err(rejected(lease, message));
+        }
         if target.is_open(&key, times[1])
             && !target.was_attempted(&key)
             && !recorded.iter().any(|(known, _)| *known == key)

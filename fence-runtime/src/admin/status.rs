@@ -85,8 +85,8 @@ impl<DB: Backend> Admin<DB> {
         self.page(query).await
     }
 
-    /// Ranking many leases is slow, so this ranks only the unhealthy ones and fills the page from the
-    /// index of names. `None`: too few of those are healthy.
+    /// Ranking many leases is slow, so this ranks only the unhealthy ones and fills the page from
+    /// the index of names. `None`: too few of those are healthy.
     async fn mostly_healthy(&self, query: &StatusQuery) -> Result<Option<StatusPage>, Error> {
         let limit = query.limit.unwrap_or(DEFAULT_PAGE_SIZE);
         let after = query.after.as_deref().map(health_cursor).transpose()?;

@@ -65,12 +65,22 @@ pub(crate) async fn drop_request<P: Bulk>(
         format!("DELETE FROM {state} WHERE {}", is_row::<P>(&row)),
         format!("DELETE FROM {} WHERE id = {}", tables.requests(), P::key(&request.id)),
     ];
-    if is_given_up && request.has_period() {
+    let schedule = is_row::<P>(&StateKey { unit: SCHEDULE.into(), ..row });
+    if is_given_up && !request.has_period() {
+        // The schedule's outcome then stands for the lease's health, because no work is undone.
         statements.push(format!(
-            "UPDATE {state} SET given_up = {}, {} WHERE {}",
+            "UPDATE {state} SET owner_token = (SELECT l.owner_token FROM {} l \
+                WHERE l.lease_name = {}), {} \
+             WHERE {schedule} AND (outcome = 'succeeded' OR attempts = 0)",
+            tables.leases(),
+            P::key(request.lease.as_str()),
+            touch::<P>()
+        ));
+    } else if is_given_up {
+        statements.push(format!(
+            "UPDATE {state} SET given_up = {}, {} WHERE {schedule}",
             P::key(&request.work_key),
-            touch::<P>(),
-            is_row::<P>(&StateKey { unit: SCHEDULE.into(), ..row })
+            touch::<P>()
         ));
     }
     P::write(conn, &statements).await.map(drop)

@@ -36,13 +36,10 @@ pub(crate) fn plan_schedule(
         Some(state) => planner.load(state)?,
         None => planner.register(),
     }
-    let registration = snapshot.state.is_none().then(|| Update {
-        schedule: Some(schedule.text().to_owned()),
-        checkpoint: Some(planner.checkpoint.to_string()),
-        settled_at: Some(planner.checkpoint.settled_at),
-        next_at: Some(snapshot.now),
-        ..Update::default()
-    });
+    let registration = snapshot
+        .state
+        .is_none()
+        .then(|| planner.checkpoint.registration(schedule.text(), snapshot.now));
     let window = planner.open_due();
     planner.give_up(&window);
     planner.settle(&window);
@@ -102,13 +99,6 @@ impl Planner<'_> {
                 entry.status = Status::Done;
             } else if is_current && entry.status == Status::Open {
                 (entry.attempts, entry.time) = (state.attempts, self.snapshot.retry_at());
-            } else if entry.status == Status::GivenUp
-                && entry.at > self.checkpoint.settled_at
-                && entry.schedule != self.schedule.text()
-            {
-                // The new schedule takes over its period, as it does from any unfinished
-                // occurrence.
-                entry.status = Status::Open;
             }
         }
         self.is_reset = self.checkpoint.rewind(self.schedule, self.snapshot.now, self.start());
@@ -239,11 +229,11 @@ impl Planner<'_> {
 
     fn open(&mut self, occurrence: &Occurrence, former: Option<&Entry>) {
         let known = self.checkpoint.entry(&occurrence.key);
-        let is_given_up = match known.map(|entry| (entry.status, entry.attempts)) {
+        match known.map(|entry| (entry.status, entry.attempts)) {
             Some((Status::Done | Status::Moved, _)) => return,
-            Some((Status::GivenUp, attempts)) => self.rules.is_exhausted(attempts),
-            _ => false,
-        };
+            Some((Status::GivenUp, attempts)) if self.rules.is_exhausted(attempts) => return,
+            _ => {}
+        }
         let mut entry = self.new_entry(occurrence);
         if let Some(known) = known {
             (entry.attempts, entry.time) = (known.attempts, known.time);
@@ -256,7 +246,7 @@ impl Planner<'_> {
             Some(Entry { key, schedule, .. }) => {
                 (entry.status, entry.previous) = (Status::Moved, entry.at);
                 let why = format!(
-                    "it counts as done, because the job completed {key} under its former schedule \
+                    "it is covered by the occurrence {key} of the job's former schedule \
                      `{schedule}`. If that is another job, give one of them a different `name`"
                 );
                 self.skips.push(skip(&entry, 0, &why));
@@ -267,9 +257,6 @@ impl Planner<'_> {
                     .checkpoint
                     .predecessor(&entry)
                     .map_or(entry.previous, |it| it.at.min(entry.at));
-                if is_given_up {
-                    entry.status = Status::GivenUp;
-                }
             }
         }
         self.checkpoint.entries.retain(|known| known.key != entry.key);

@@ -13,7 +13,7 @@
 
 use std::fmt;
 
-use super::Times;
+use super::{Times, Update};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Checkpoint {
@@ -107,6 +107,17 @@ impl Checkpoint {
             }
         }
         text.starts_with("settled ").then_some(parsed)
+    }
+
+    /// The first state of a job. It is due until a plan says otherwise.
+    pub(super) fn registration(&self, schedule: &str, now: i64) -> Update {
+        Update {
+            schedule: Some(schedule.to_owned()),
+            checkpoint: Some(self.to_string()),
+            settled_at: Some(self.settled_at),
+            next_at: Some(now),
+            ..Update::default()
+        }
     }
 
     pub(super) fn entry(&self, key: &str) -> Option<&Entry> {

@@ -73,6 +73,15 @@ pub(crate) struct Update {
     pub(crate) skips: Vec<Skip>,
 }
 
+impl Update {
+    /// Registers a job with an invalid schedule, so that it shows as overdue and catches up later.
+    pub(crate) fn of_invalid(cause: &str, now: i64) -> Self {
+        let mut checkpoint = checkpoint::Checkpoint { settled_at: now, ..Default::default() };
+        checkpoint.add_gap(clock_jump::BEFORE_REGISTRATION, now + 1);
+        checkpoint.registration(&format!("invalid: {cause}"), now)
+    }
+}
+
 /// Work that will not run, for the log and the history.
 #[derive(Clone, Debug)]
 pub(crate) struct Skip {
@@ -85,7 +94,7 @@ pub(crate) struct Skip {
 
 impl Skip {
     fn exhausted(key: &str, times: Option<Times>, attempts: i64) -> Self {
-        let why = format!("it reached `max_attempts` ({attempts})");
+        let why = format!("attempt {attempts} was the last one allowed");
         Self { key: key.to_owned(), times, attempts, why }
     }
 }

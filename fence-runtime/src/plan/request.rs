@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{
     Plan, Times,
     checkpoint::{Checkpoint, Status},
+    clock_jump::BEFORE_REGISTRATION,
     snapshot::{Snapshot, StateKey},
 };
 use crate::model::lease::LeaseName;
@@ -65,4 +66,10 @@ impl Request {
 pub(crate) fn period_of(snapshot: &Snapshot, key: &str) -> Option<Times> {
     let checkpoint = Checkpoint::parse(snapshot.state.as_ref()?.checkpoint.as_deref()?)?;
     checkpoint.entry(key).filter(|entry| entry.attempts > 0).map(|entry| entry.times())
+}
+
+/// Whether a stored checkpoint shows that its job did not exist at this time.
+pub(crate) fn predates_job(checkpoint: &str, at: i64) -> bool {
+    let gaps = Checkpoint::parse(checkpoint).unwrap_or_default().gaps;
+    gaps.iter().any(|(after, before)| *after == BEFORE_REGISTRATION && at < *before)
 }

@@ -15,9 +15,9 @@ pub(super) fn is_resized(former: &str, schedule: &Schedule) -> bool {
 }
 
 impl Checkpoint {
-    /// The latest completed occurrence up to `horizon`, if it belongs to another schedule.
+    /// The latest final occurrence up to `horizon`, if it belongs to another schedule.
     pub(super) fn former_run(&self, schedule: &Schedule, horizon: i64) -> Option<&Entry> {
-        let done = self.entries.iter().filter(|it| it.status == Status::Done && it.at < horizon);
+        let done = self.entries.iter().filter(|it| it.is_final() && it.at < horizon);
         let latest = done.max_by_key(|it| it.at)?;
         let is_former = latest.schedule != schedule.text();
         (is_former && !is_resized(&latest.schedule, schedule)).then_some(latest)
@@ -30,8 +30,7 @@ impl Checkpoint {
             Status::Moved => false,
             _ if entry.key == occurrence.key => false,
             _ if entry.schedule == occurrence.schedule => entry.at < occurrence.at,
-            Status::Done => entry.at < occurrence.next,
-            Status::GivenUp => entry.at <= self.settled_at,
+            Status::Done | Status::GivenUp => entry.at < occurrence.next,
             Status::Open => false,
         });
         before.max_by_key(|entry| (entry.at, entry.schedule == occurrence.schedule))
@@ -39,6 +38,11 @@ impl Checkpoint {
 }
 
 impl Entry {
+    /// Its period is done, or recorded for a rerun. No other occurrence may take it over.
+    fn is_final(&self) -> bool {
+        matches!(self.status, Status::Done | Status::GivenUp)
+    }
+
     /// Whether a `missed` occurrence of a new schedule lies in time for which this one's schedule
     /// had nothing due. It was then not really missed, and the next run takes its period.
     pub(super) fn spans(&self, missed: &Entry) -> bool {
@@ -47,9 +51,7 @@ impl Entry {
 
     /// Whether this occurrence ran with a period that leaves out that of an unfinished one.
     pub(super) fn has_passed(&self, unfinished: &Entry) -> bool {
-        self.status == Status::Done
-            && self.schedule == unfinished.schedule
-            && self.at > unfinished.at
+        self.is_final() && self.schedule == unfinished.schedule && self.at > unfinished.at
     }
 
     /// Whether `occurrence` is within half a period of this one, by the shorter of their periods.

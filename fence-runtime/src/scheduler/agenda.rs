@@ -33,7 +33,9 @@ pub(super) struct Agenda<'a, DB: Backend> {
     /// random number, so that replicas start with different jobs.
     queues: Vec<BTreeSet<(i64, u32, JobId)>>,
     /// For each list, the jobs that are missing from it and may only be invalid.
-    missing: Vec<Vec<JobId>>,
+    missing: Vec<HashSet<JobId>>,
+    /// Invalid jobs that are still to be registered, with their errors.
+    pub(super) invalid: Vec<(JobId, String)>,
     turn: usize,
     reloads: u64,
 }
@@ -58,7 +60,8 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         Self {
             entries: HashMap::new(),
             queues: vec![BTreeSet::new(); sources],
-            missing: vec![Vec::new(); sources],
+            missing: vec![HashSet::new(); sources],
+            invalid: Vec::new(),
             turn: 0,
             reloads: 0,
         }
@@ -73,10 +76,20 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         seen: &SeenLeases,
     ) -> Vec<JobId> {
         self.reloads += 1;
-        let errors: Vec<Error> = list
-            .into_iter()
-            .filter_map(|job| job.and_then(|job| self.add(source, job, seen)).err())
-            .collect();
+        let mut errors = Vec::new();
+        for job in list {
+            match job {
+                Ok(job) => errors.extend(self.add(source, job, seen).err()),
+                Err((id, error)) => {
+                    if let Some(id) = id
+                        && self.missing[source].insert(id.clone())
+                    {
+                        self.invalid.push((id, error.to_string()));
+                    }
+                    errors.push(error);
+                }
+            }
+        }
         for error in errors.iter().take(ERRORS_LOGGED) {
             error!(
                 target: TARGET, lease = error.lease(), invalid = errors.len(),
@@ -92,12 +105,10 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             if let Some(due) = entry.due {
                 self.queues[source].remove(&(due, entry.rank, id.clone()));
             }
-            missing.push(id);
+            missing.insert(id);
         }
         missing
-            .extract_if(.., |id| {
-                !invalid.contains(&Some(id.0.as_str())) && !invalid.contains(&None)
-            })
+            .extract_if(|id| !invalid.contains(&Some(id.0.as_str())) && !invalid.contains(&None))
             .collect()
     }
 

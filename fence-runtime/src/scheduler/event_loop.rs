@@ -19,11 +19,15 @@ use super::{
     source::{self, List, Source},
 };
 use crate::{
-    backend::{Backend, job_state},
+    backend::{
+        Backend,
+        job_state::{self, Change},
+    },
     error::Error,
     keeper::Holding,
     limits::jittered,
     plan::{
+        Update,
         request::Request,
         snapshot::{CLOCK_TOLERANCE, SCHEDULE, StateKey},
     },
@@ -37,11 +41,13 @@ const ERROR_INTERVAL: Duration = Duration::from_secs(60);
 const LIST_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// In poll intervals: the longest delay for a job that is due but cannot start.
 pub(super) const LONGEST_DELAY: u8 = 10;
-const RETIRED_AT_ONCE: usize = 200;
+const ROWS_AT_ONCE: usize = 200;
 
 pub(super) enum Event<'a, DB: Backend> {
     Listed(usize, Source<'a, DB>, Result<List<'a, DB>, String>),
     Polled(Result<Polled, Error>),
+    /// With the invalid jobs that could not be registered.
+    Registered(Vec<(JobId, String)>),
     Retired(Vec<JobId>, Result<(), Error>),
     Planned(Vec<Candidate<'a>>, Result<Decisions, Error>),
     Acquired(Vec<Candidate<'a>>, Result<Vec<Option<Holding>>, Error>),
@@ -63,8 +69,6 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     pub(super) free_slots: usize,
     pub(super) is_planning: bool,
     pub(super) acquires: usize,
-    /// Until when free slots wait for others, to make a larger batch.
-    pub(super) gather_until: Option<Instant>,
     /// False from a failed query until the next successful poll.
     is_online: bool,
     /// A reading of the database's clock.
@@ -90,7 +94,7 @@ pub(super) async fn run<DB: Backend>(scheduler: Scheduler<'_, DB>) {
         free_slots: concurrency,
         is_planning: false,
         acquires: 0,
-        gather_until: None,
+
         is_online: false,
         clock: (0, Instant::now()),
         requests: VecDeque::new(),
@@ -110,7 +114,7 @@ pub(super) async fn run<DB: Backend>(scheduler: Scheduler<'_, DB>) {
         if state.is_online {
             state.start_requests();
             state.launch();
-            wake = state.plan().into_iter().chain(state.gather_until).min();
+            wake = state.plan();
         }
         tokio::select! {
             Some(event) = state.runs.next() => state.handle(event),
@@ -187,11 +191,13 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 self.tried.retain(|_, time| time.is_none_or(|time| time > polled.received));
                 (self.is_online, self.requests) = (true, polled.requests.into());
                 self.retire();
+                self.register_invalid();
             }
             Event::Polled(Err(error)) => {
                 self.go_offline(&error);
                 self.poll(self.poll_interval.min(LIST_RETRY_DELAY), None);
             }
+            Event::Registered(failed) => self.agenda.invalid.extend(failed),
             Event::Retired(ids, Err(_)) => self.retiring.extend(ids),
             Event::Retired(ids, Ok(())) => {
                 for id in ids {
@@ -264,17 +270,36 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         }
     }
 
+    fn register_invalid(&mut self) {
+        let jobs =
+            self.agenda.invalid.split_off(self.agenda.invalid.len().saturating_sub(ROWS_AT_ONCE));
+        if jobs.is_empty() {
+            return;
+        }
+        let changes = jobs.iter().map(|(id, cause)| Change {
+            key: state_key(id),
+            revision: None,
+            has_lease: false,
+            update: Update::of_invalid(cause, self.now()),
+        });
+        let (shared, changes): (_, Arc<[Change]>) = (self.shared.clone(), changes.collect());
+        self.queries.push(Box::pin(async move {
+            let saved = shared.ask("jobs could not be registered", changes, |conn, tables, it| {
+                Box::pin(job_state::save::<DB::Protocol>(conn, tables, it, "", None))
+            });
+            Event::Registered(if saved.await.is_ok() { Vec::new() } else { jobs })
+        }));
+    }
+
     fn retire(&mut self) {
         self.retiring.retain(|id| self.agenda.factory(id).is_none());
-        let mut ids = self.retiring.split_off(self.retiring.len().saturating_sub(RETIRED_AT_ONCE));
+        let mut ids = self.retiring.split_off(self.retiring.len().saturating_sub(ROWS_AT_ONCE));
         if ids.is_empty() {
             return;
         }
         ids.sort();
-        let key =
-            |id: &JobId| StateKey { lease: id.0.clone(), job: id.1.clone(), unit: SCHEDULE.into() };
         let (shared, keys): (_, Arc<[StateKey]>) =
-            (self.shared.clone(), ids.iter().map(key).collect());
+            (self.shared.clone(), ids.iter().map(state_key).collect());
         self.queries.push(Box::pin(async move {
             let retired = shared.ask("jobs could not be retired", keys, |conn, tables, keys| {
                 Box::pin(job_state::retire::<DB::Protocol>(conn, tables, keys))
@@ -282,4 +307,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Event::Retired(ids, retired.await)
         }));
     }
+}
+
+fn state_key(id: &JobId) -> StateKey {
+    StateKey { lease: id.0.clone(), job: id.1.clone(), unit: SCHEDULE.into() }
 }

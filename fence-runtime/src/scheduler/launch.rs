@@ -29,8 +29,6 @@ use crate::{
 
 /// The most jobs in one query.
 const BATCH: usize = 64;
-/// How long a free slot waits for more, if more jobs are ready. Most of a batch's cost is fixed.
-const GATHER: Duration = Duration::from_millis(3);
 /// The most batches in flight. Slots that become free meanwhile form the next one.
 const ACQUIRES: usize = 2;
 /// How long a plan may wait for a slot.
@@ -158,16 +156,6 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
 
     /// Starts planned jobs in the free slots.
     pub(super) fn launch(&mut self) {
-        let until = self.gather_until.take().unwrap_or_else(|| Instant::now() + GATHER);
-        let full_batch = self.ready.len().min(self.concurrency).min(BATCH);
-        if self.acquires < ACQUIRES
-            && (1..full_batch).contains(&self.free_slots)
-            && Instant::now() < until
-        {
-            self.gather_until = Some(until);
-            return;
-        }
-
         let (mut candidates, mut batch) = (Vec::new(), Vec::<Startable>::new());
         while self.acquires < ACQUIRES
             && self.free_slots > 0

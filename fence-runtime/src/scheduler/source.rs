@@ -44,6 +44,8 @@ pub(super) type Body<'a> = Box<dyn FnOnce(Holding) -> BoxFuture<'a, bool> + Send
 pub(super) trait MakeJob<'a, DB: Backend>: Send + Sync {
     /// The job's identity, and a hash of the settings that decide when it is due.
     fn identify(&self) -> Result<(JobId, u64), Error>;
+    /// The job's identity, if only its schedule or retry options are invalid.
+    fn misconfigured(&self) -> Option<JobId>;
     fn make(&self, shared: &Arc<Shared<DB>>) -> Result<(Prepared, Body<'a>), Error>;
 }
 
@@ -53,7 +55,7 @@ pub(super) struct Listed<'a, DB: Backend> {
     pub(super) factory: Factory<'a, DB>,
 }
 
-pub(super) type List<'a, DB> = Vec<Result<Listed<'a, DB>, Error>>;
+pub(super) type List<'a, DB> = Vec<Result<Listed<'a, DB>, (Option<JobId>, Error)>>;
 
 pub(super) fn erase<'a, T, I, E, F, J>(
     mut list: impl FnMut() -> F + Send + 'a,
@@ -89,7 +91,8 @@ pub(super) async fn load<'a, DB: Backend>(
     };
     let mut list = Vec::with_capacity(factories.len());
     for factory in factories {
-        list.push(factory.identify().map(|(id, settings)| Listed { id, settings, factory }));
+        let identified = factory.identify().map_err(|error| (factory.misconfigured(), error));
+        list.push(identified.map(|(id, settings)| Listed { id, settings, factory }));
         consume_budget().await;
     }
     let jobs: HashSet<_> = list.iter().flatten().map(|listed| &listed.id.1).collect();
@@ -109,6 +112,18 @@ where
             identify(&job)
                 .inspect_err(|_| telemetry::start_failed(&job.work().job_name(job.name())))
         })
+    }
+
+    fn misconfigured(&self) -> Option<JobId> {
+        let id = contained(|| {
+            let job = self.1(self.0.clone());
+            let (lease, work) = (job.lease().lease_name()?, job.work());
+            Ok(work
+                .policy(job.name())
+                .is_err()
+                .then(|| Arc::new((lease, work.job_name(job.name())))))
+        });
+        id.ok().flatten()
     }
 
     fn make(&self, shared: &Arc<Shared<J::Db>>) -> Result<(Prepared, Body<'a>), Error> {

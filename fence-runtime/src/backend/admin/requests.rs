@@ -147,7 +147,8 @@ pub(crate) fn recorded<P: AdminSql>(
     let sql = format!(
         "SELECT {0} FROM (SELECT {0}, ROW_NUMBER() OVER (PARTITION BY h.work_key \
             ORDER BY CASE WHEN h.outcome = 'succeeded' THEN 0 \
-                WHEN h.previous_at = h.due_at THEN 1 ELSE 2 END, \
+                WHEN h.previous_at = h.due_at THEN 1 \
+                WHEN h.outcome = 'given_up' THEN 2 ELSE 3 END, \
                 h.fence_token DESC, h.started_at DESC) AS place FROM {1} h \
             WHERE {2} AND {3} AND h.previous_at IS NOT NULL AND h.work_key NOT LIKE 'request/%') h \
          WHERE h.place = 1 ORDER BY 1 LIMIT {limit}",

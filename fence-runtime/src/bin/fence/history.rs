@@ -101,7 +101,7 @@ async fn read(
 /// An error or a reason gets a line of its own, so that it is never cut.
 fn list(entries: &[HistoryEntry], shows_lease: bool, clock: &Clock<'_>) -> Vec<String> {
     if entries.is_empty() {
-        let note = "No entries match. Runs are recorded only if the service uses `.history(…)`.";
+        let note = "No entries match. Check the filters, and that the service uses `.history(…)`.";
         return vec![note.to_owned()];
     }
     let subject = if shows_lease { "LEASE" } else { "JOB" };

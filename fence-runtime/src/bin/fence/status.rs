@@ -113,6 +113,8 @@ fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
     let is_held = lease.remaining.is_some();
     let error = job.and_then(|job| job.last_error.clone());
     let parts = [
+        job.filter(|job| job.retired).map(|job| format!("{} is retired", job.job)),
+        job.and_then(|job| job.schedule.clone()).filter(|it| it.starts_with("invalid: ")),
         lease.paused.as_ref().map(|reason| format!("paused: {reason}")),
         is_held.then(|| format!("{} started {}", lease.holder, clock.relative(lease.acquired_at))),
         lease.progress.clone().filter(|_| is_held),

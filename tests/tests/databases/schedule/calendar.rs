@@ -77,9 +77,8 @@ impl Service {
 async fn a_new_cron_job_waits_for_its_first_occurrence(db: PostgresDb) {
     let service = Service::new(db).await;
     let early = service.fence.run(writing::<PostgresDb>(&service.lease, daily(2))).await;
-    assert!(
-        matches!(early, Err(RunError::NotDue(it)) if (Some(HOUR)..Some(HOUR * 2)).contains(&it.due_in))
-    );
+    let Err(RunError::NotDue(early)) = early else { panic!("{early:?}") };
+    assert!((HOUR..HOUR * 2).contains(&early.due_in.unwrap()));
     service.at("01-01 01:55", daily(2), &[]).await;
     // The database remembers the registration.
     let service = Service { fence: replica(&service.db, "b").await, ..service };
@@ -261,10 +260,10 @@ async fn the_scheduler_follows_the_clock_back(db: PostgresDb) {
 /// Every hour is in the period of one run, or of a record that can be rerun.
 async fn random_edits_and_failures_bill_no_hour_twice(db: PostgresDb) {
     let (Service { db, fence, .. }, mut rng) = (Service::new(db).await, fence_tests::seeded_rng());
-    for round in 0..fence_tests::rounds().div_ceil(5) {
+    for round in 0..fence_tests::rounds().div_ceil(7) {
         let (lease, catch_up, mut hours) = (format!("round:{round}"), rng.u32(0..4), [2, 2]);
         let work = if round % 2 == 0 { daily } else { every_day };
-        let mut steps = Vec::new();
+        let (mut steps, attempts) = (Vec::new(), rng.choice([1, 2, 99]).unwrap());
         for step in 0..40 {
             if rng.u8(..4) == 0 {
                 // Both schedules stay in use, as during a deploy.
@@ -273,14 +272,13 @@ async fn random_edits_and_failures_bill_no_hour_twice(db: PostgresDb) {
             let passed = if step >= 38 { 200 } else { rng.choice([1, 5, 24, 24, 70]).unwrap() };
             let advance =
                 format!("UPDATE clock SET now = now + interval '{passed} hours' RETURNING now");
-            let (hour, fails) = (rng.choice(hours).unwrap(), step < 38 && rng.u8(..4) == 0);
+            let (hour, fails) = (rng.choice(hours).unwrap(), step < 38 && rng.bool());
             steps.push(format!("{:?} {hour} {fails}", db.text(advance).await));
             let job = if fails { failing::<PostgresDb> } else { writing::<PostgresDb> };
-            while fence
-                .run(job(&lease, work(hour).catch_up(catch_up).max_attempts(99)))
-                .await
-                .is_ok()
-            {}
+            let work = work(hour).catch_up(catch_up).backoff(HOUR, HOUR).max_attempts(attempts);
+            for _ in 0..catch_up + 2 {
+                repeat_once::<PostgresDb>(&fence, job(&lease, work.clone())).await;
+            }
         }
         let periods = format!(
             "SELECT previous_at / 3600000000, due_at / 3600000000, outcome, work_key \
@@ -290,7 +288,7 @@ async fn random_edits_and_failures_bill_no_hour_twice(db: PostgresDb) {
         let periods = rows(&db, &periods).await;
         for pair in periods.windows(2) {
             let (end, start) = (pair[0].split(' ').nth(1), pair[1].split(' ').next());
-            assert_eq!(end, start, "{pair:?} with catch_up = {catch_up} after {steps:?}");
+            assert_eq!(end, start, "{pair:?} with {catch_up}, {attempts} after {steps:?}");
         }
     }
 }

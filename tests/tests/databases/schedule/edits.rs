@@ -64,24 +64,25 @@ async fn a_zone_further_west_leaves_out_no_hour(db: PostgresDb) {
 }
 
 async fn a_request_repeats_no_period_that_an_edit_took_over(db: PostgresDb) {
-    let daily = |hour: u32| Work::cron(format!("0 {hour} * * *"), "UTC").max_attempts(1);
+    let daily = |hour: u32| Work::cron(format!("0 {hour} * * *"), "UTC");
     let (fence, lease) = (start(&db, daily(2)).await, LEASE.parse().unwrap());
     clock::set(&db, "2027-01-01 12:00").await;
     fence.run(writing::<PostgresDb>(LEASE, daily(2))).await.unwrap();
     clock::set(&db, "2027-01-02 12:00").await;
-    for _fails_then_gives_up in 0..2 {
-        repeat_once::<PostgresDb>(&fence, failing::<PostgresDb>(LEASE, daily(2))).await;
-    }
+    fence.run(failing::<PostgresDb>(LEASE, daily(2))).await.unwrap_err();
     let key = fence.admin().trigger(&lease, None, "before the deploy").await.unwrap().work_key;
     tokio::spawn(scheduler(&fence).job(move || writing::<PostgresDb>(LEASE, daily(3))).run());
     for day in 2..=5 {
         clock::set(&db, &format!("2027-01-0{day} 12:00")).await;
         let hours = &["24", "25", "24", "24", "24"][..day];
         await_rows(&db, HOURS, hours).await;
-        fence.admin().rerun(&lease, None, &key, "it was given up").await.unwrap();
+        let rerun = fence.admin().rerun(&lease, None, &key, "it had failed").await;
+        assert!(day == 2 || rerun.unwrap_err().to_string().contains("has no period"));
         await_rows(&db, PENDING, &["0"]).await;
         assert_eq!(rows(&db, HOURS).await, hours);
     }
+    let mistyped = fence.admin().rerun(&lease, None, "2026-01-03", "a typo").await;
+    assert!(mistyped.unwrap_err().to_string().contains("before the job was scheduled"));
 }
 
 async fn days_that_are_missed_after_an_edit_keep_their_periods(db: PostgresDb) {

@@ -80,6 +80,11 @@ async fn a_request_repairs_work_that_was_given_up<D: TestDb>(db: D) {
     );
     assert!(fence.run(writing::<D>(LEASE, yearly())).await.unwrap_err().is_done());
     eventually("it is healthy", async || health(&fence, LEASE).await == Health::Ok).await;
+
+    db.sql("DROP TABLE effects").await;
+    fence.admin().trigger(&lease, None, "an extra run that fails").await.unwrap();
+    await_rows(&db, PENDING, &["0"]).await;
+    eventually("it stays healthy", async || health(&fence, LEASE).await == Health::Ok).await;
 }
 
 async fn a_rerun_does_not_repeat_a_retry_that_came_first<D: TestDb>(db: D) {

@@ -72,8 +72,19 @@ async fn no_failure_stops_another_job(db: SqliteDb) {
     tokio::join!(jobs.run(), async {
         eventually("the list fails", async || loads.load(SeqCst) > 3).await;
         fence.resume(&lease.parse().unwrap()).await.unwrap();
+        let (admin, invalid) =
+            (fence.admin().with_grace_period(Duration::ZERO), "edited".parse().unwrap());
+        eventually("the invalid job is overdue", async || {
+            admin.lease(&invalid).await.unwrap().is_some_and(|it| it.health == Health::Overdue)
+        })
+        .await;
         *mended.lock().unwrap() = Work::cron("0 0 29 2 *", "UTC");
-        await_rows(&db, "SELECT count(*) FROM fenced_job_state", &["4"]).await;
+        await_rows(
+            &db,
+            "SELECT count(*) FROM fenced_job_state WHERE schedule LIKE '0 0 29%'",
+            &["1"],
+        )
+        .await;
         *mended.lock().unwrap() = Work::cron("0 0 1 1 *", "UTC");
         let stored = "SELECT schedule FROM fenced_job_state WHERE lease_name = 'edited'";
         await_rows(&db, stored, &["0 0 1 1 * UTC"]).await;
