@@ -1,10 +1,16 @@
 //! The manual. Its pages are the Markdown files in `docs/`, so their examples are compiled.
 
+#[doc = include_str!("../docs/command_line.md")]
+pub mod command_line {}
+
 #[doc = include_str!("../docs/connections.md")]
 pub mod connections {}
 
 #[doc = include_str!("../docs/cost.md")]
 pub mod cost {}
+
+#[doc = include_str!("../docs/dashboard.md")]
+pub mod dashboard {}
 
 #[doc = include_str!("../docs/generations.md")]
 pub mod generations {}
@@ -15,11 +21,17 @@ pub mod guarantee {}
 #[doc = include_str!("../docs/hazards.md")]
 pub mod hazards {}
 
+#[doc = include_str!("../docs/history.md")]
+pub mod history {}
+
 #[doc = include_str!("../docs/hosting.md")]
 pub mod hosting {}
 
 #[doc = include_str!("../docs/methods.md")]
 pub mod methods {}
+
+#[doc = include_str!("../docs/monitoring.md")]
+pub mod monitoring {}
 
 #[doc = include_str!("../docs/mysql.md")]
 pub mod mysql {}
@@ -30,8 +42,14 @@ pub mod operations {}
 #[doc = include_str!("../docs/protected_tables.md")]
 pub mod protected_tables {}
 
+#[doc = include_str!("../docs/retention.md")]
+pub mod retention {}
+
 #[doc = include_str!("../docs/returning.md")]
 pub mod returning {}
+
+#[doc = include_str!("../docs/schedules.md")]
+pub mod schedules {}
 
 #[doc = include_str!("../docs/service.md")]
 pub mod service {}

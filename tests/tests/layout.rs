@@ -16,8 +16,9 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-const RUNTIME: &str = "text error limits model backend migrate connection keeper state tx job run \
-                       fence admin macro_support testing manual";
+const RUNTIME: &str = "text error limits model plan telemetry backend migrate connection keeper \
+                       state prune tx job run fence scheduler admin macro_support testing \
+                       dashboard manual";
 const MACROS: &str = "diag names function check options model expand snapshots";
 
 /// The modules that code names behind `crate::`, also in a group: `use crate::{a::B, c}`.
@@ -61,7 +62,7 @@ fn check(source: &str, order: &str) {
     for entry in fs::read_dir(root().join(source)).unwrap() {
         let path = entry.unwrap().path();
         let module = path.file_stem().unwrap().to_str().unwrap();
-        if module == "lib" {
+        if module == "lib" || module == "bin" {
             continue;
         }
         let place = order.iter().position(|listed| *listed == module);

@@ -9,16 +9,24 @@
 
 use sqlx::{Database, IntoArguments, Pool};
 
+pub(crate) mod admin;
+pub(crate) mod attempts;
+mod bulk;
+pub(crate) mod doctor;
 mod done;
 mod driver;
 mod errors;
 mod format;
 mod generations;
+pub(crate) mod job_state;
 mod lease_rows;
 mod migrations;
+mod portable;
 pub(crate) mod probe;
 pub(crate) mod protect;
+pub(crate) mod prune;
 mod receipts;
+pub(crate) mod requests;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod schema_errors;
 mod session;
@@ -35,9 +43,8 @@ mod postgres;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 
+pub(crate) use bulk::{Bulk, Wanted};
 pub(crate) use done::DoneWork;
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-use done::PERIODS;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 use done::done_row;
 
@@ -49,10 +56,11 @@ pub(crate) use format::Format;
 pub(crate) use generations::{GENERATIONS, Generations, Recorded};
 pub(crate) use lease_rows::{Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, run_outcome};
 pub(crate) use migrations::Migrations;
+pub(crate) use portable::Portable;
 pub(crate) use probe::Probe;
 pub(crate) use receipts::{FORGET_AT_ONCE, Receipts};
 pub(crate) use session::{Purpose, SessionSettings, Sessions, WrongServer, check_depth};
-pub(crate) use setup::Setup;
+pub(crate) use setup::{Problems, Setup};
 pub(crate) use tables::Tables;
 pub(crate) use transaction::{End, LeaseAfter, NO_TRANSACTION, Opening, Transactions, new_mark};
 pub use transaction::{Isolation, Outcome};
@@ -80,7 +88,9 @@ pub trait Backend: Database<Arguments: IntoArguments<Self>> {
 /// go on in the background (see `connection/timeout.rs`).
 pub trait Protocol:
     Driver
+    + Bulk
     + Errors
+    + admin::AdminSql
     + LeaseRows
     + Transactions
     + Receipts
@@ -88,13 +98,16 @@ pub trait Protocol:
     + Generations
     + Setup
     + Sessions
+    + Portable
     + Probe
 {
 }
 
 impl<
     P: Driver
+        + Bulk
         + Errors
+        + admin::AdminSql
         + LeaseRows
         + Transactions
         + Receipts
@@ -102,6 +115,7 @@ impl<
         + Generations
         + Setup
         + Sessions
+        + Portable
         + Probe,
 > Protocol for P
 {

@@ -24,15 +24,21 @@ use super::{
 };
 use crate::{
     backend::{Backend, Driver, Purpose, SessionOf, SessionSettings, Sessions, WrongServer},
-    limits::{
-        CONNECT_RETRY_DELAY, FULL_SERVER_DELAY, PING_AFTER, RENEWAL_LIMIT, SILENCE_TIMEOUT,
-        jittered,
-    },
+    limits::{CONNECT_RETRY_DELAY, RENEWAL_LIMIT, jittered},
     model::lease::OwnerToken,
 };
 
+/// A connection for questions about leases that was idle for longer is pinged before it is used.
+const PING_AFTER: Duration = Duration::from_secs(1);
+/// When a connection that was idle and does not respond is replaced.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay before connecting to a full server again, unless a connection is returned sooner.
+const FULL_SERVER_DELAY: Duration = Duration::from_secs(1);
+
 /// How many lease queries run at once. Each is short.
-const LEASE_CONNECTIONS: usize = 4;
+pub(crate) const LEASE_CONNECTIONS: usize = 4;
+/// How many of them status and history queries may use, so that acquires never wait for those.
+const REPORT_CONNECTIONS: usize = 2;
 
 /// Who needs a connection.
 #[derive(Clone, Copy)]
@@ -46,6 +52,7 @@ pub(crate) struct Connections<DB: Backend> {
     pub(crate) connector: Connector<DB>,
     jobs: Kind<DB>,
     leases: Kind<DB>,
+    reports: Arc<Semaphore>,
     /// Held while renewal waits for room on the server.
     renewal_queue: Mutex<()>,
     returned: Notify,
@@ -92,6 +99,7 @@ impl<DB: Backend> Connections<DB> {
             connector,
             jobs: Kind::new(Purpose::Jobs(settings), jobs),
             leases: Kind::new(Purpose::Leases, LEASE_CONNECTIONS),
+            reports: Arc::new(Semaphore::new(REPORT_CONNECTIONS)),
             renewal_queue: Mutex::new(()),
             returned: Notify::new(),
         })
@@ -102,6 +110,14 @@ impl<DB: Backend> Connections<DB> {
             User::Run(_) => &self.jobs,
             User::LeaseQuery => &self.leases,
         }
+    }
+
+    /// Permits one status or history query. Waits for the pool's `acquire_timeout`.
+    pub(crate) async fn report_permit(&self) -> Result<OwnedSemaphorePermit, sqlx::Error> {
+        let permit = self.reports.clone().acquire_owned();
+        let permit = timeout(self.connector.acquire_timeout(), permit).await;
+        let busy = |_| Unavailable("earlier status queries have not finished".to_owned());
+        permit.map_err(busy)?.map_err(|_| sqlx::Error::PoolClosed)
     }
 
     /// An idle connection or a new one. Waits for the pool's `acquire_timeout`.

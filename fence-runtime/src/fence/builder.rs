@@ -9,13 +9,14 @@ use crate::{
     backend::{Backend, Driver, Options, Tables},
     connection::connector::OptionsSource,
     error::{Error, ErrorKind},
-    limits::{
-        ANSWER_LIMIT, DEFAULT_TTL, LEAST_KEPT, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT,
-        MOST_KEPT,
-    },
+    limits::{ANSWER_LIMIT, DEFAULT_TTL, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT},
     model::{lease::check_ttl, protect::Protect},
     text::quoted,
 };
+
+/// What a service may say for how long the keys of its work are kept, if not for ever.
+const LEAST_KEPT: Duration = Duration::from_secs(60);
+const MOST_KEPT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// How many connections for jobs there are, unless the builder says otherwise.
 const JOB_CONNECTIONS: usize = 4;
@@ -33,6 +34,7 @@ impl<DB: Backend> Fence<DB> {
             migrate: None,
             receipts: false,
             done_kept: None,
+            history: None,
             direct: None,
             job_connections: JOB_CONNECTIONS,
             session_pooler: false,
@@ -52,11 +54,12 @@ pub struct FenceBuilder<DB: Backend> {
     pub(super) table_prefix: String,
     pub(super) keeper_options: Option<OptionsSource<DB>>,
     pub(super) default_ttl: Duration,
-    pub(super) migrate: Option<Migrate<DB>>,
+    pub(crate) migrate: Option<Migrate<DB>>,
     pub(super) receipts: bool,
     pub(super) done_kept: Option<Duration>,
+    pub(super) history: Option<Duration>,
     pub(super) direct: Option<OptionsSource<DB>>,
-    pub(super) job_connections: usize,
+    pub(crate) job_connections: usize,
     pub(super) session_pooler: bool,
     pub(super) response_timeout: Duration,
     pub(super) protect: Vec<Protect>,
@@ -170,12 +173,18 @@ impl<DB: Backend> FenceBuilder<DB> {
     }
 
     /// Minimum retention of new completion records of `once` jobs, by the database's clock. After
-    /// it, a later run prunes the record, and the work can run again. Default: for ever.
-    ///
-    /// Records of `every` are kept for a week, two periods and 100 acquisitions of the lease,
-    /// whichever is longest.
+    /// it, the record is [pruned](crate::manual::retention), and the work can run again. Default:
+    /// for ever.
     pub fn forget_done_after(mut self, time: Duration) -> Self {
         self.done_kept = Some(time);
+        self
+    }
+
+    /// Records every run and every skipped occurrence in the [history](crate::manual::history), and
+    /// keeps each for `retention`: a minute to a hundred years. It adds no round trip. Default:
+    /// off.
+    pub fn history(mut self, retention: Duration) -> Self {
+        self.history = Some(retention);
         self
     }
 
@@ -241,7 +250,7 @@ impl<DB: Backend> FenceBuilder<DB> {
     }
 
     /// Refuses what needs no database to be wrong.
-    fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check(&self) -> Result<(), Error> {
         let wrong = |message: &str| Err(Error::new(ErrorKind::Config, message));
         check_ttl(self.default_ttl)?;
         if let Some(holder) = &self.holder
@@ -260,6 +269,9 @@ impl<DB: Backend> FenceBuilder<DB> {
                 "`forget_done_after` must be a minute to a hundred years; without it, work is done \
                  for ever",
             );
+        }
+        if self.history.is_some_and(|time| time < LEAST_KEPT || time > MOST_KEPT) {
+            return wrong("the retention of `history` must be a minute to a hundred years");
         }
         if !(MIN_RESPONSE_TIMEOUT..=MAX_RESPONSE_TIMEOUT).contains(&self.response_timeout) {
             return wrong("`response_timeout` must be between 100 ms and 60 s");

@@ -12,10 +12,14 @@ use super::{
 use crate::{
     backend::Backend,
     job::FencedJob,
-    limits::{LEAST_PAUSE_AFTER_FAILURE, jittered},
+    limits::jittered,
     model::lease::Lease,
-    run::{error::RunError, run},
+    run::{error::RunError, prepared::Caller, run},
 };
+
+/// How long a job that is repeated rests at least after a run that did not succeed, so that it
+/// floods neither the database nor the log.
+const LEAST_PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 impl<DB: Backend> Fence<DB> {
     /// Runs a job repeatedly until [`shutdown`](Self::shutdown). `pause` is the delay between runs,
@@ -24,6 +28,9 @@ impl<DB: Backend> Fence<DB> {
     /// Every replica can call this, and one at a time gets the lease. Each has its own delay, so
     /// without `every` three replicas run a short job about three times per `pause`. A short delay,
     /// or the option `wait`, lets a new version take over soon after a deploy.
+    ///
+    /// A job with `backoff` or `max_attempts` is skipped until its next retry. For jobs with `cron`
+    /// or `every`, prefer the [`scheduler`](Self::scheduler), which does not poll each job.
     ///
     /// Errors and panics do not end the loop. Each run is logged through [`tracing`]:
     ///
@@ -66,13 +73,15 @@ impl<DB: Backend> Fence<DB> {
         let shared = self.shared.clone();
         async move {
             let mut was_paused = false;
+            let mut _pinned = None;
             while !shared.stopping.has_begun() {
                 let (mut name, mut lease) = ("", None);
                 let ended = async {
                     let job = job();
                     name = job.name();
                     lease = job.lease().lease_name().ok();
-                    run(shared.clone(), job, None).await.map(drop)
+                    _pinned = lease.as_ref().map(|lease| shared.seen.pin(lease));
+                    run(shared.clone(), job, Caller::Repeat, None).await.map(drop)
                 };
                 // After a panic the closure is called again: what it shares with its jobs must
                 // stand that.

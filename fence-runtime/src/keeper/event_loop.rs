@@ -1,7 +1,13 @@
 //! The keeper's loop: at most one task at a time on its connection, beside a clock that never waits
 //! for that task.
 
-use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    pin::Pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::{
     sync::{mpsc, oneshot},
@@ -9,14 +15,25 @@ use tokio::{
 };
 use tracing::{debug, trace, warn};
 
-use super::{Command, backoff::Backoff, roster::Roster};
+use super::{
+    Command,
+    backoff::Backoff,
+    roster::{Roster, count_failure},
+};
 use crate::{
-    backend::{Backend, Claim, Driver, Identity, LeaseRows, Renewal, Tables, run_outcome},
+    backend::{
+        Backend, Claim, Driver, Generations, Identity, LeaseRows, Migrations, Renewal, Tables,
+        run_outcome,
+    },
     connection::{connector::close, pool::Connections, timeout::unpanicked},
     keeper::{held_lease::Term, loss::Loss},
-    limits::{FAR, LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
+    limits::{LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
     model::lease::{FenceToken, OwnerToken, Settings},
+    telemetry,
 };
+
+/// When the keeper wakes up without a reason.
+const FAR: Duration = Duration::from_secs(3600);
 
 const LOCKED: &str = "its row is locked by another transaction";
 
@@ -184,11 +201,14 @@ impl<DB: Backend> EventLoop<DB> {
 
     fn begin_release(&mut self, term: &Term, done: Option<oneshot::Sender<()>>) {
         let now = Instant::now();
-        let Identity { name, owner, token, .. } = term.id.clone();
-        let claim = Claim { name, owner };
+        let (Identity { owner, token, .. }, claim) = (term.id.clone(), term.id.claim());
         let removed = self.roster.remove(owner);
         if removed.is_some() && term.has_lost_acquire {
-            self.release_late(claim.clone(), term.settings, now + RETRY_PAUSE);
+            self.release_late(
+                Claim { attempt: None, ..claim.clone() },
+                term.settings,
+                now + RETRY_PAUSE,
+            );
         }
         let (token, limit) = (Some(token), term.settings.renewal_limit());
         let outcome = term.outcome();
@@ -282,8 +302,15 @@ impl<DB: Backend> EventLoop<DB> {
         let ended: Vec<_> = ended.collect();
         let tables = self.tables.clone();
         let question = async move {
-            let released = DB::Protocol::release(&mut conn, &tables, &ended).await?;
-            Ok((conn, released))
+            let released = DB::Protocol::release(&mut conn, &tables, &ended).await;
+            if released.as_ref().is_err_and(|error| {
+                DB::Protocol::is_denied(error) || DB::Protocol::is_missing_table(error)
+            }) {
+                for attempt in ended.iter().filter_map(|(claim, _)| claim.attempt.as_ref()) {
+                    attempt.is_unwritable.store(true, Ordering::Relaxed);
+                }
+            }
+            Ok((conn, released?))
         };
         (Task::Release(batch, Box::pin(question)), limit)
     }
@@ -338,6 +365,7 @@ impl<DB: Backend> EventLoop<DB> {
         match (task, done) {
             (Task::Connect(_), Done::Connect(Ok((conn, ())))) => self.conn = Some(conn),
             (Task::Connect(_), Done::Connect(Err(error))) => {
+                self.roster.overdue(Instant::now()).for_each(count_failure);
                 self.failed(&error);
                 for release in self.take_releases(Instant::now(), usize::MAX) {
                     self.release_again(release, &error);
@@ -377,6 +405,9 @@ impl<DB: Backend> EventLoop<DB> {
     fn renewed(&mut self, sent: Instant, term: &Term, renewal: Option<&Renewal>) {
         let loss = match renewal {
             Some(Renewal::Renewed(remaining)) => {
+                if term.deadline().is_some() {
+                    telemetry::renewed(&term.info.job, sent.elapsed(), term.remaining());
+                }
                 term.renewed(sent, *remaining);
                 return self.roster.confirmed(term, sent);
             }

@@ -1,51 +1,44 @@
 //! How a run gets its lease: it asks until the lease is acquired, or the time to wait is over.
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     task::yield_now,
     time::{Instant, timeout},
 };
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 
 use crate::{
-    backend::{Asked, Backend, Claim, Generations, Identity, LeaseRows},
+    backend::Backend,
     error::{Error, ErrorKind},
-    keeper::{Holding, Keeper, held_lease::Term, loss::Loss},
-    limits::{LONGEST_NOTE, LOST_ACQUIRE_LIMIT, LOST_ACQUIRE_PAUSE, RUN_RELEASE_LIMIT, jittered},
-    model::{
-        lease::{FenceToken, LeaseName, OwnerToken, Settings},
-        work::{PieceOfWork, WorkQuery},
-    },
+    keeper::{Holding, loss::Loss},
+    limits::{RUN_RELEASE_LIMIT, jittered},
+    model::lease::LeaseName,
     run::{
-        error::{Contended, Done, RunError, Superseded},
+        error::{Contended, NotDue, NotStarted, RunError},
         generation::Takeover,
+        prepared::Prepared,
+        try_acquire::{Acquired, TARGET, Tries, plan, try_acquire},
         waiting::{WAITING_INTERVAL, Waiting},
     },
     state::shared::{Shared, is_contention, is_lost_answer},
-    text::excerpt,
 };
 
-/// Log filters name this target, so it does not follow the module path.
-const TARGET: &str = "fence_runtime::acquire";
+/// How long an acquire whose connection failed is repeated, even in a run that does not wait.
+const LOST_ACQUIRE_LIMIT: Duration = Duration::from_secs(2);
+const LOST_ACQUIRE_PAUSE: Duration = Duration::from_millis(100);
 
-pub(crate) async fn acquire<DB: Backend, E>(
+/// How often a run plans again because the state changed, before it reports that nothing is due.
+const MOST_PLANS: usize = 200;
+
+pub(crate) async fn acquire<DB: Backend>(
     shared: &Arc<Shared<DB>>,
-    name: &LeaseName,
-    settings: Settings,
-    job: &'static str,
-    work: Option<&WorkQuery>,
-) -> Result<Holding, RunError<E>> {
+    job: &Prepared,
+) -> Result<Holding, NotStarted> {
+    let (name, settings) = (&job.name, job.settings);
     let mut waiting = Waiting::new(settings.wait);
-    // Fresh for this acquisition and the same for all its tries: one whose answer was lost may have
-    // acquired the lease.
-    let owner = OwnerToken::fresh();
-    let claim = Claim { name: name.clone(), owner };
-    let keeper = &shared.keeper;
-    let mut tries = Tries { keeper, claim, settings, is_pending: false, token_before_lost: None };
+    let mut tries = Tries::new(&shared.keeper, job);
+    let (mut completions, mut plans) = (Vec::new(), 0);
     let mut failing_since = None;
     let mut takeover = Takeover::new(shared, name, settings);
     loop {
@@ -65,11 +58,15 @@ pub(crate) async fn acquire<DB: Backend, E>(
             Some(takeover) => takeover.record().await,
             None => Ok(None),
         };
-        let answer = match superseded.transpose() {
-            Some(superseded) => superseded.map(Acquired::Superseded),
+        let skipped = match superseded {
+            Ok(None) => plan(shared, job, &mut tries.claim, &completions).await,
+            superseded => superseded.map(|it| it.map(Acquired::Superseded)),
+        };
+        let answer = match skipped.transpose() {
+            Some(skipped) => skipped.map_err(|error| error.of_lease(name)),
             None => {
                 tries.is_pending = true;
-                let answer = try_acquire(shared, &tries, token_before, job, work).await;
+                let answer = try_acquire(shared, &tries, token_before, job).await;
                 tries.is_pending = answer
                     .as_ref()
                     .is_err_and(|error| !is_unavailable::<DB>(error) && !is_closed(error));
@@ -82,7 +79,26 @@ pub(crate) async fn acquire<DB: Backend, E>(
                 return Err(RunError::Superseded(superseded));
             }
             Ok(Acquired::OtherGeneration) => continue,
-            Ok(Acquired::Ours(holding)) => {
+            Ok(Acquired::Outdated { holding, completion }) => {
+                if let Some(holding) = holding {
+                    let _ = timeout(RUN_RELEASE_LIMIT, holding.release()).await;
+                }
+                completions.extend(completion);
+                (tries, plans) = (Tries::new(&shared.keeper, job), plans + 1);
+                // A request may have been withdrawn.
+                if plans < MOST_PLANS && job.request.is_none() {
+                    continue;
+                }
+                let (lease, due_in) = (name.clone(), Some(Duration::ZERO));
+                return Err(RunError::NotDue(NotDue { lease, due_in, is_given_up: false }));
+            }
+            Ok(Acquired::NotDue(not_due)) => {
+                if let Some(takeover) = takeover.filter(Takeover::is_pending) {
+                    takeover.settle().await;
+                }
+                return Err(RunError::NotDue(not_due));
+            }
+            Ok(Acquired::Ours { holding, .. }) => {
                 // From here on the term releases the lease, also after a lost answer.
                 tries.token_before_lost = None;
                 let token = holding.term().id.token;
@@ -163,27 +179,6 @@ pub(crate) async fn acquire<DB: Backend, E>(
     }
 }
 
-/// The tries to acquire one lease. One without an answer may have acquired the lease all the same:
-/// then the lease must not stay held until it expires.
-struct Tries<'a> {
-    keeper: &'a Keeper,
-    claim: Claim,
-    settings: Settings,
-    /// The last try has no answer yet, or none that says that nothing was acquired.
-    is_pending: bool,
-    /// The answer to an earlier try was lost, and the try may still arrive, whatever the later ones
-    /// were told. If it acquires the lease, its token is above this one.
-    token_before_lost: Option<i64>,
-}
-
-impl Drop for Tries<'_> {
-    fn drop(&mut self) {
-        if self.is_pending || self.token_before_lost.is_some() {
-            self.keeper.release_late(self.claim.clone(), self.settings);
-        }
-    }
-}
-
 /// Nothing was acquired, and the holder is unknown: others had the file or the row locked for the
 /// whole time, or no connection was free.
 fn is_unavailable<DB: Backend>(error: &Error) -> bool {
@@ -193,130 +188,6 @@ fn is_unavailable<DB: Backend>(error: &Error) -> bool {
 /// The service has closed the pool: nothing was asked.
 fn is_closed(error: &Error) -> bool {
     matches!(error.as_sqlx(), Some(sqlx::Error::PoolClosed))
-}
-
-enum Acquired {
-    Ours(Holding),
-    Superseded(Superseded),
-    /// The recorded generation changed just before the attempt.
-    OtherGeneration,
-    /// The next token would be one that this process has already seen.
-    SetBack {
-        next: i64,
-    },
-    /// The work needs no run any more.
-    Done {
-        done: Done,
-        is_ours: bool,
-    },
-    /// Nobody may acquire the lease, for this reason.
-    Paused(String),
-    Others {
-        contended: Contended,
-        /// When the database was asked.
-        asked: Instant,
-    },
-}
-
-/// Dropped half-way, it goes on in the background, where a lease that it acquires is released at
-/// once.
-async fn try_acquire<DB: Backend>(
-    shared: &Arc<Shared<DB>>,
-    tries: &Tries<'_>,
-    floor: i64,
-    job: &'static str,
-    work: Option<&WorkQuery>,
-) -> Result<Acquired, Error> {
-    let (name, settings) = (&tries.claim.name, tries.settings);
-    let failed = "the lease could not be acquired";
-    if shared.pool.is_closed() {
-        // The service has no more use for the database. Jobs that are running may end.
-        return Err(Error::database(failed, sqlx::Error::PoolClosed).of_lease(name));
-    }
-    let has_lost_acquire = tries.token_before_lost.is_some();
-    let about = (
-        shared.clone(),
-        tries.claim.clone(),
-        floor,
-        settings,
-        job,
-        has_lost_acquire,
-        work.cloned(),
-    );
-    let acquired = shared.ask_once(failed, about, |conn, tables, about| {
-        Box::pin(async move {
-            let (shared, claim, floor, settings, job, has_lost_acquire, work) = about;
-            let Claim { name, owner } = claim;
-            let (sent, holder) = (Instant::now(), &shared.holder);
-            let asked =
-                DB::Protocol::acquire(conn, tables, claim, *floor, settings, holder, work.as_ref());
-            let asked = asked.await?;
-            if asked.is_none() && settings.generation.is_some() {
-                let recorded = DB::Protocol::read_generation(conn, tables, name).await?;
-                if recorded.map(|recorded| recorded.generation) != settings.generation {
-                    return Ok(Ok(Acquired::OtherGeneration));
-                }
-            }
-            let Asked { row, work: work_key, done_token, done_at_us } = match asked {
-                Some(asked) => asked,
-                None if *floor > 0 => return Ok(Ok(Acquired::SetBack { next: 1 })),
-                // The row that another contender had just inserted was rolled back.
-                None => return Err(sqlx::Error::RowNotFound),
-            };
-            let is_ours = row.owner == owner.to_string();
-            if let Some(fence_token) = done_token {
-                let done_at_us = done_at_us.unwrap_or_default().try_into().unwrap_or_default();
-                let done = Done {
-                    lease: name.clone(),
-                    work_key: work_key.unwrap_or_default(),
-                    fence_token,
-                    done_at: SystemTime::UNIX_EPOCH + Duration::from_micros(done_at_us),
-                };
-                return Ok(Ok(Acquired::Done { done, is_ours }));
-            }
-            // Also this run's own, if it has expired before its answer came.
-            if let Some(reason) = row.paused.as_ref().filter(|_| !is_ours || row.remaining_us <= 0)
-            {
-                return Ok(Ok(Acquired::Paused(excerpt(reason, LONGEST_NOTE))));
-            }
-            // Only an earlier try, sent with a lower floor, can have acquired such a token.
-            if is_ours && *has_lost_acquire && row.token <= *floor {
-                return Ok(Ok(Acquired::SetBack { next: row.token }));
-            }
-            if row.token < *floor && row.remaining_us <= 0 {
-                return Ok(Ok(Acquired::SetBack { next: row.token + 1 }));
-            }
-            if !is_ours {
-                let contended = Contended {
-                    lease: name.clone(),
-                    fence_token: row.token,
-                    remaining: row.remaining(),
-                    holder: excerpt(row.holder, LONGEST_NOTE),
-                };
-                return Ok(Ok(Acquired::Others { contended, asked: sent }));
-            }
-            if *has_lost_acquire {
-                DB::Protocol::await_replication(conn, tables, name).await?;
-            }
-            Ok(FenceToken::from_database(row.token).map(|token| {
-                let kept = work.as_ref().and_then(|work| work.kept);
-                let work = work_key.map(|key| PieceOfWork { key: key.into(), kept });
-                let id = Identity { name: name.clone(), owner: *owner, token, work };
-                let mut term = Term::new(id, *settings, job, sent, row.remaining());
-                term.has_lost_acquire = *has_lost_acquire;
-                Acquired::Ours(Holding::new(term, shared.keeper.clone()))
-            }))
-        })
-    });
-    let acquired = acquired.await.and_then(|acquired| acquired);
-    let acquired = acquired.map_err(|error| error.of_lease(name))?;
-    if let Acquired::Ours(holding) = &acquired {
-        info!(
-            target: TARGET,
-            lease = %name, token = %holding.term().id.token, job, "lease acquired"
-        );
-    }
-    Ok(acquired)
 }
 
 fn shutting_down<E>(lease: &LeaseName) -> RunError<E> {

@@ -11,12 +11,16 @@ use sqlx_core::transaction::TransactionManager;
 use super::{Backend, Driver, driver::driver, hex, is_plain};
 use crate::backend::statement::Dialect;
 
+mod admin;
+mod bulk;
+mod doctor;
 mod done;
 mod errors;
 mod generations;
 mod hooks;
 mod lease_rows;
 mod migrations;
+mod portable;
 mod probe;
 mod protect;
 mod receipts;
