@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use sqlx::{AssertSqlSafe, Executor};
 
-use super::{Conn, GENERATIONS, Migrations, Portable, Tables, portable::RowOf};
+use super::{Conn, GENERATIONS, Migrations, Portable, Tables, sql::RowOf};
 
 /// Reads settings and limits. None of it needs a privilege.
 pub trait Diagnostics: Portable + Migrations {

@@ -10,27 +10,20 @@
 use sqlx::{Database, IntoArguments, Pool};
 
 pub(crate) mod admin;
-pub(crate) mod attempts;
 mod bulk;
 pub(crate) mod doctor;
-mod done;
 mod driver;
 mod errors;
 mod format;
-mod generations;
-pub(crate) mod job_state;
-mod lease_rows;
 mod migrations;
-mod portable;
 pub(crate) mod probe;
 pub(crate) mod protect;
-pub(crate) mod prune;
-mod receipts;
-pub(crate) mod requests;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod schema_errors;
 mod session;
 mod setup;
+mod sql;
+mod store;
 mod tables;
 #[cfg(feature = "testing")]
 pub(crate) mod testing;
@@ -54,13 +47,14 @@ pub(crate) use errors::Errors;
 #[cfg(feature = "migrate")]
 pub(crate) use format::Format;
 pub(crate) use generations::{GENERATIONS, Generations, Recorded};
-pub(crate) use lease_rows::{Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, run_outcome};
+pub(crate) use leases::{Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, run_outcome};
 pub(crate) use migrations::Migrations;
-pub(crate) use portable::Portable;
 pub(crate) use probe::Probe;
 pub(crate) use receipts::{FORGET_AT_ONCE, Receipts};
 pub(crate) use session::{Purpose, SessionSettings, Sessions, WrongServer, check_depth};
 pub(crate) use setup::{Problems, Setup};
+pub(crate) use sql::Portable;
+pub(crate) use store::{done, generations, leases, prune, receipts, requests, state, transitions};
 pub(crate) use tables::Tables;
 pub(crate) use transaction::{End, LeaseAfter, NO_TRANSACTION, Opening, Transactions, new_mark};
 pub use transaction::{Isolation, Outcome};

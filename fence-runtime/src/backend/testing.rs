@@ -2,7 +2,7 @@
 
 use sqlx::{AssertSqlSafe, Executor};
 
-use super::{Conn, Driver, Identity, Tables, hex, portable::Portable, statement::Dialect};
+use super::{Conn, Driver, Identity, Tables, hex, sql::Portable, statement::Dialect};
 
 /// Deletes the completion records of this run and of the later runs of its lease.
 pub(crate) async fn delete_completions<P: Driver>(

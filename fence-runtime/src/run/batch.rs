@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::{CountedRun, prepared::Prepared, try_acquire::announce};
 use crate::{
-    backend::{Backend, Claim, Identity, Wanted, attempts::acquire_all},
+    backend::{Backend, Claim, Identity, Wanted, transitions::acquire_all},
     error::Error,
     keeper::{Holding, held_lease::Term},
     model::{

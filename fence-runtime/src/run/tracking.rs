@@ -9,7 +9,7 @@ use super::prepared::{Caller, Prepared};
 use crate::{
     backend::{
         Backend, Generations, Migrations,
-        job_state::{self, Change},
+        state::{self, Change},
     },
     error::{Error, ErrorKind},
     model::lease::LeaseName,
@@ -55,7 +55,7 @@ pub(crate) async fn decide<DB: Backend>(
     if !unsure.is_empty() {
         let leases: Arc<[LeaseName]> = unsure.iter().map(|&at| jobs[at].name.clone()).collect();
         let found = shared.ask(NOT_READ, leases, |conn, tables, leases| {
-            Box::pin(job_state::completions::<DB::Protocol>(conn, tables, leases))
+            Box::pin(state::completions::<DB::Protocol>(conn, tables, leases))
         });
         for (at, completions) in unsure.into_iter().zip(found.await?) {
             snapshots[at].completions.extend(completions);
@@ -83,7 +83,7 @@ pub(crate) async fn decide<DB: Backend>(
             "the job's state could not be stored",
             about,
             |conn, tables, (changes, holder, history)| {
-                Box::pin(job_state::save::<DB::Protocol>(conn, tables, changes, holder, *history))
+                Box::pin(state::save::<DB::Protocol>(conn, tables, changes, holder, *history))
             },
         );
         let saved = saved.await?;
@@ -120,7 +120,7 @@ pub(crate) async fn read<DB: Backend>(
     keys: Arc<[StateKey]>,
 ) -> Result<Vec<Snapshot>, Error> {
     let read = shared.ask(NOT_READ, keys, |conn, tables, keys| {
-        Box::pin(job_state::read::<DB::Protocol>(conn, tables, keys))
+        Box::pin(state::read::<DB::Protocol>(conn, tables, keys))
     });
     read.await
 }
@@ -184,7 +184,7 @@ pub(crate) async fn is_planned<DB: Backend>(
 /// Checks that this role can use a table of migration 6.
 pub(crate) async fn require<DB: Backend>(shared: &Shared<DB>, table: String) -> Result<(), Error> {
     let probed = shared.ask(NOT_READ, table.clone(), |conn, _, table| {
-        Box::pin(job_state::probe::<DB::Protocol>(conn, table))
+        Box::pin(state::probe::<DB::Protocol>(conn, table))
     });
     probed
         .await
@@ -196,7 +196,7 @@ pub(crate) async fn verify<DB: Backend>(
     conn: &mut DB::Connection,
     table: &str,
 ) -> Result<(), Error> {
-    let probed = job_state::probe::<DB::Protocol>(conn, table).await;
+    let probed = state::probe::<DB::Protocol>(conn, table).await;
     probed.map_err(|error| {
         explain::<DB>(table, &error).unwrap_or_else(|| database_error::<DB>(NOT_READ, error))
     })

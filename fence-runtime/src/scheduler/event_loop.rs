@@ -21,7 +21,7 @@ use super::{
 use crate::{
     backend::{
         Backend,
-        job_state::{self, Change},
+        state::{self, Change},
     },
     error::Error,
     keeper::Holding,
@@ -285,7 +285,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let (shared, changes): (_, Arc<[Change]>) = (self.shared.clone(), changes.collect());
         self.queries.push(Box::pin(async move {
             let saved = shared.ask("jobs could not be registered", changes, |conn, tables, it| {
-                Box::pin(job_state::save::<DB::Protocol>(conn, tables, it, "", None))
+                Box::pin(state::save::<DB::Protocol>(conn, tables, it, "", None))
             });
             Event::Registered(if saved.await.is_ok() { Vec::new() } else { jobs })
         }));
@@ -302,7 +302,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             (self.shared.clone(), ids.iter().map(state_key).collect());
         self.queries.push(Box::pin(async move {
             let retired = shared.ask("jobs could not be retired", keys, |conn, tables, keys| {
-                Box::pin(job_state::retire::<DB::Protocol>(conn, tables, keys))
+                Box::pin(state::retire::<DB::Protocol>(conn, tables, keys))
             });
             Event::Retired(ids, retired.await)
         }));

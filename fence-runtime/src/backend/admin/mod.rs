@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use super::{Conn, Migrations, Portable, Tables, format::Format, portable::RowOf};
+use super::{Conn, Migrations, Portable, Tables, format::Format, sql::RowOf};
 use crate::error::{Error, ErrorKind};
 
 pub(crate) mod actions;

@@ -6,7 +6,7 @@ use super::{
         bulk::{STILL_FREE, list},
     },
     My, NOW,
-    lease_rows::text,
+    leases::text,
 };
 
 impl Bulk for My {

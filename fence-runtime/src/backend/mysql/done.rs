@@ -3,9 +3,9 @@
 use sqlx::{MySqlConnection, Row};
 
 use super::{
-    super::{DoneWork, Identity, Tables, attempts, done_row, run_outcome::SUCCEEDED},
+    super::{DoneWork, Identity, Tables, done_row, run_outcome::SUCCEEDED, transitions},
     My, NOW, bytes,
-    lease_rows::release,
+    leases::release,
     short,
 };
 use crate::model::work::{Key, PieceOfWork, WorkQuery, end_of_key};
@@ -23,17 +23,18 @@ impl DoneWork for My {
         let done_by = format!(
             "SELECT fence_token FROM {done} WHERE lease_name = {lease} AND work_key = {key}"
         );
-        let body = format!(
-            "INSERT IGNORE {} FROM {} FORCE INDEX (uq_fence) \
+        let body =
+            format!(
+                "INSERT IGNORE {} FROM {} FORCE INDEX (uq_fence) \
                 WHERE lease_name = {lease} AND fence_token = {} AND owner_token = {} \
                 AND leased_until > 0 LOCK IN SHARE MODE; \
              {} AND fence_token = ({done_by}); {done_by}",
-            done_row(tables, id, work, NOW, bytes),
-            tables.leases(),
-            id.token,
-            bytes(&id.owner.to_string()),
-            release(tables, &lease, id.owner, Some(SUCCEEDED))
-        ) + &attempts::appended(&attempts::after_mark::<Self>(tables, id, &work.key));
+                done_row(tables, id, work, NOW, bytes),
+                tables.leases(),
+                id.token,
+                bytes(&id.owner.to_string()),
+                release(tables, &lease, id.owner, Some(SUCCEEDED))
+            ) + &transitions::appended(&transitions::after_mark::<Self>(tables, id, &work.key));
         short(conn, &body).await?.first().map(|row| row.try_get(0)).transpose()
     }
 }

@@ -10,7 +10,7 @@ use super::{
     },
     My, bytes,
     errors::number_of,
-    lease_rows::expire,
+    leases::expire,
     short,
 };
 use crate::model::lease::{LeaseName, OwnerToken};

@@ -20,14 +20,14 @@ mod doctor;
 mod done;
 mod errors;
 mod generations;
-mod lease_rows;
+mod leases;
 mod migrations;
-mod portable;
 mod probe;
 mod protect;
 mod receipts;
 mod session;
 mod setup;
+mod sql;
 mod transaction;
 mod triggers;
 

@@ -9,13 +9,14 @@ use sqlx_core::transaction::TransactionManager;
 use super::{
     super::{
         End, Identity, Isolation, LeaseAfter, NO_TRANSACTION, Opening, Tables, Transactions,
-        WrongServer, attempts, run_outcome,
+        WrongServer, run_outcome,
         statement::upsert::SELECT_SKIPPED,
         transaction::{AROUND_COMMIT, NESTED},
+        transitions,
     },
     My, NOW, READ_ONLY, bytes, done,
     errors::{IN_DOUBT, NOT_COMMITTED, has_ended, number_of},
-    lease_rows::release,
+    leases::release,
     receipts,
     session::{IS_REPLICA, ISOLATION, Limits},
 };
@@ -93,7 +94,7 @@ impl Transactions for My {
                 });
                 let name = bytes(id.name.as_str());
                 let succeeded = Some(run_outcome::SUCCEEDED);
-                let tracked = attempts::appended(&attempts::in_commit::<Self>(tables, id));
+                let tracked = transitions::appended(&transitions::in_commit::<Self>(tables, id));
                 format!("{done}{}{tracked}; ", release(tables, &name, id.owner, succeeded))
             }
         };

@@ -3,7 +3,7 @@
 use super::{
     super::{Bulk, Tables, bulk::STILL_FREE},
     Pg,
-    lease_rows::DURABLE,
+    leases::DURABLE,
     text,
 };
 

@@ -3,9 +3,9 @@
 use sqlx::{PgConnection, Row};
 
 use super::{
-    super::{DoneWork, Identity, Tables, attempts, run_outcome::SUCCEEDED},
+    super::{DoneWork, Identity, Tables, run_outcome::SUCCEEDED, transitions},
     Pg,
-    lease_rows::{DURABLE, is_held, lock_row},
+    leases::{DURABLE, is_held, lock_row},
     name_of, short, text,
 };
 use crate::model::work::{Key, PieceOfWork, WorkQuery, end_of_key};
@@ -20,17 +20,18 @@ impl DoneWork for Pg {
     ) -> Result<Option<i64>, sqlx::Error> {
         let (t, lease, key) = (tables.leases(), name_of(&id.name), text(&work.key));
         let held = format!("{} AND leased_until > 'epoch'", is_held(id));
-        let body = format!(
-            "{DURABLE}; {}; \
+        let body =
+            format!(
+                "{DURABLE}; {}; \
              WITH made AS ({} FROM {t} WHERE {held} ON CONFLICT DO NOTHING RETURNING done_at) \
              UPDATE {t} SET leased_until = 'epoch', outcome = '{SUCCEEDED}', \
                 ended_at = made.done_at, succeeded_at = made.done_at FROM made WHERE {held}; \
              SELECT fence_token AS done_token FROM {} \
                 WHERE lease_name = {lease} AND work_key = {key}",
-            lock_row(tables, &id.name),
-            insert(tables, id, work),
-            tables.done(),
-        ) + &attempts::appended(&attempts::after_mark::<Self>(tables, id, &work.key));
+                lock_row(tables, &id.name),
+                insert(tables, id, work),
+                tables.done(),
+            ) + &transitions::appended(&transitions::after_mark::<Self>(tables, id, &work.key));
         Ok(short(conn, &body).await?.iter().find_map(|row| row.try_get("done_token").ok()))
     }
 }

@@ -10,7 +10,7 @@ use super::{
     },
     Pg,
     errors::code_of,
-    lease_rows::{DURABLE, expire},
+    leases::{DURABLE, expire},
     name_of, short, text,
 };
 use crate::model::lease::{LeaseName, OwnerToken};

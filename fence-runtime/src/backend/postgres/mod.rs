@@ -17,15 +17,15 @@ mod doctor;
 mod done;
 mod errors;
 mod generations;
-mod lease_rows;
+mod leases;
 mod migrations;
-mod portable;
 mod probe;
 mod protect;
 mod receipts;
 mod routines;
 mod session;
 mod setup;
+mod sql;
 mod transaction;
 
 impl Backend for Postgres {

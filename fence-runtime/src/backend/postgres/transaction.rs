@@ -12,12 +12,13 @@ use sqlx_core::transaction::TransactionManager;
 use super::{
     super::{
         End, Identity, LeaseAfter, NO_TRANSACTION, Opening, Tables, Transactions, WrongServer,
-        attempts, run_outcome,
+        run_outcome,
         transaction::{AROUND_COMMIT, NESTED},
+        transitions,
     },
     IDLE_LIMIT, Pg, STALL_LIMIT, done,
     errors::{ABORTED, IDLE, NO_SUCH_CURSOR, REFUSED, code_of, is_in_doubt, is_refusal},
-    lease_rows::release,
+    leases::release,
     milliseconds, name_of, protect, receipts,
     session::Session,
     text,
@@ -89,7 +90,7 @@ impl Transactions for Pg {
             LeaseAfter::Released => {
                 let done = id.work.iter().map(|work| done::insert(tables, id, work));
                 let release = release(tables, &id.name, id.owner, Some(run_outcome::SUCCEEDED));
-                let tracked = attempts::in_commit::<Self>(tables, id);
+                let tracked = transitions::in_commit::<Self>(tables, id);
                 done.chain([release]).chain(tracked).chain(["COMMIT".to_owned()]).collect()
             }
         };

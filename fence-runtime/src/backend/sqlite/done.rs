@@ -3,9 +3,9 @@
 use sqlx::{Row, SqliteConnection};
 
 use super::{
-    super::{DoneWork, Identity, Tables, attempts, done_row, run_outcome::SUCCEEDED},
+    super::{DoneWork, Identity, Tables, done_row, run_outcome::SUCCEEDED, transitions},
     Lite, NOW,
-    lease_rows::is_held,
+    leases::is_held,
     short, text,
 };
 use crate::model::{
@@ -33,7 +33,7 @@ impl DoneWork for Lite {
             "UPDATE {t} SET leased_until = 0, outcome = '{SUCCEEDED}', ended_at = {NOW}, \
                 succeeded_at = {NOW} WHERE {held} AND fence_token = ({look})"
         );
-        let tracked = attempts::after_mark::<Self>(tables, id, &work.key);
+        let tracked = transitions::after_mark::<Self>(tables, id, &work.key);
         short(conn, &[vec![mark, release, look], tracked].concat())
             .await?
             .first()

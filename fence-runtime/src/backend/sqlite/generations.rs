@@ -14,7 +14,7 @@ use super::{
         run_outcome::SUPERSEDED,
     },
     Depth, Lite,
-    lease_rows::expire,
+    leases::expire,
     short, text,
 };
 use crate::model::lease::LeaseName;

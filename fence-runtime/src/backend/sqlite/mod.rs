@@ -18,14 +18,14 @@ mod done;
 mod errors;
 mod generations;
 mod hooks;
-mod lease_rows;
+mod leases;
 mod migrations;
-mod portable;
 mod probe;
 mod protect;
 mod receipts;
 mod session;
 mod setup;
+mod sql;
 mod transaction;
 
 use hooks::Hooks;

@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     super::{
-        End, Identity, LeaseAfter, NO_TRANSACTION, Opening, Tables, Transactions, attempts,
-        run_outcome, transaction::NESTED,
+        End, Identity, LeaseAfter, NO_TRANSACTION, Opening, Tables, Transactions, run_outcome,
+        transaction::NESTED, transitions,
     },
     Depth, Hooks, Lite, NOW, done,
     errors::{is_busy, is_outside},
@@ -208,7 +208,7 @@ async fn commit(
     if matches!(lease, LeaseAfter::Released) && (id.work.is_some() || id.attempt.is_some()) {
         let done = id.work.iter().map(|work| done::insert(tables, id, work));
         let sql =
-            done.chain(attempts::in_commit::<Lite>(tables, id)).collect::<Vec<_>>().join("; ");
+            done.chain(transitions::in_commit::<Lite>(tables, id)).collect::<Vec<_>>().join("; ");
         if let Err(error) = conn.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await {
             return Err(("the completion record could not be written", Some(error)));
         }

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use super::{Conn, Driver, End, Identity, Tables};
+use crate::backend::{Conn, Driver, End, Identity, Tables};
 use crate::error::Error;
 
 /// How many receipts are deleted in one statement, so that it is short.
@@ -38,7 +38,7 @@ pub trait Receipts: Driver {
 /// run when it has ended, and by runs two terms later. So if the lease was taken over once at most,
 /// a missing receipt means that the transaction was rolled back.
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-pub(super) fn without_receipt(id: &Identity, token: Option<i64>) -> End {
+pub(crate) fn without_receipt(id: &Identity, token: Option<i64>) -> End {
     match token {
         Some(token) if (id.token.get()..=id.token.get() + 1).contains(&token) => End::rolled_back(),
         _ => End::unknown(

@@ -2,11 +2,11 @@
 
 use std::future::Future;
 
-use super::{Conn, Driver, Identity, Tables};
+use crate::backend::{Conn, Driver, Identity, Tables};
 use crate::model::work::PieceOfWork;
 
 /// Reads and changes the table of work that is done.
-/// [`Transactions::commit`](super::Transactions::commit) writes into it too, with the release of
+/// [`Transactions::commit`](crate::backend::Transactions::commit) writes into it too, with the release of
 /// the lease.
 pub trait DoneWork: Driver {
     /// Marks the work of a run as done, unless its lease has been taken over, or the work is done.
@@ -23,7 +23,7 @@ pub trait DoneWork: Driver {
 /// What an INSERT of done work says behind its first words, where the clock counts microseconds.
 /// `text` writes a text in SQL.
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
-pub(super) fn done_row(
+pub(crate) fn done_row(
     tables: &Tables,
     id: &Identity,
     work: &PieceOfWork,

@@ -2,7 +2,7 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
-use super::{Conn, Driver, Tables};
+use crate::backend::{Conn, Driver, Tables};
 use crate::{
     error::{Error, ErrorKind},
     model::{
@@ -109,7 +109,7 @@ pub struct Asked {
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 impl Asked {
     /// Where each run does work of its own.
-    pub(super) fn row(row: LeaseRow) -> Self {
+    pub(crate) fn row(row: LeaseRow) -> Self {
         Self { row, work: None, done_token: None, done_at_us: None, attempt: None }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Conn, Portable, Tables, portable::RowOf, statement::Dialect};
+use crate::backend::{Conn, Portable, Tables, sql::RowOf, statement::Dialect};
 
 /// Rows in a page. SQLite limits an expression to a depth of 1,000.
 pub(crate) const PAGE: usize = 500;

@@ -2,11 +2,11 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use super::{
+use crate::backend::{
     Bulk, Conn, Tables,
     bulk::{int, key, list},
-    portable::RowOf,
     run_outcome::{LOST, REVOKED, SUCCEEDED, SUPERSEDED},
+    sql::RowOf,
     tables::digest,
 };
 use crate::{
@@ -20,17 +20,17 @@ use crate::{
 /// How many of a lease's newest completion records a plan considers.
 const COMPLETIONS_READ: usize = 200;
 
-pub(super) const KEY: &str = "lease_name, job, unit";
-pub(super) const SAME_KEY: &str =
+pub(crate) const KEY: &str = "lease_name, job, unit";
+pub(crate) const SAME_KEY: &str =
     "s.lease_name = w.lease_name AND s.job = w.job AND s.unit = w.unit";
-pub(super) const UPDATE: &str =
+pub(crate) const UPDATE: &str =
     "schedule, checkpoint, settled_at, next_at, backlog, skipped, given_up";
 
-pub(super) fn key_values<P: Bulk>(StateKey { lease, job, unit }: &StateKey) -> Vec<String> {
+pub(crate) fn key_values<P: Bulk>(StateKey { lease, job, unit }: &StateKey) -> Vec<String> {
     vec![P::key(lease.as_str()), P::key(job), P::key(unit)]
 }
 
-pub(super) fn update_values<P: Bulk>(update: &Update) -> Vec<String> {
+pub(crate) fn update_values<P: Bulk>(update: &Update) -> Vec<String> {
     vec![
         key::<P>(update.schedule.as_deref()),
         key::<P>(update.checkpoint.as_deref()),
@@ -42,21 +42,21 @@ pub(super) fn update_values<P: Bulk>(update: &Update) -> Vec<String> {
     ]
 }
 
-pub(super) fn is_row<P: Bulk>(StateKey { lease, job, unit }: &StateKey) -> String {
+pub(crate) fn is_row<P: Bulk>(StateKey { lease, job, unit }: &StateKey) -> String {
     let [lease, job, unit] = [lease.as_str(), job, unit].map(P::key);
     format!("lease_name = {lease} AND job = {job} AND unit = {unit}")
 }
 
 /// The assignments that every change of a state row makes.
-pub(super) fn touch<P: Bulk>() -> String {
+pub(crate) fn touch<P: Bulk>() -> String {
     format!("revision = '{}', updated_at = {}", uuid::Uuid::new_v4(), P::NOW)
 }
 
-pub(super) fn number<P: Bulk>(row: &RowOf<P>, column: &str) -> Result<i64, sqlx::Error> {
+pub(crate) fn number<P: Bulk>(row: &RowOf<P>, column: &str) -> Result<i64, sqlx::Error> {
     P::int(row, column).map(Option::unwrap_or_default)
 }
 
-pub(super) fn text<P: Bulk>(row: &RowOf<P>, column: &str) -> Result<String, sqlx::Error> {
+pub(crate) fn text<P: Bulk>(row: &RowOf<P>, column: &str) -> Result<String, sqlx::Error> {
     P::string(row, column).map(Option::unwrap_or_default)
 }
 
@@ -242,7 +242,7 @@ pub(crate) async fn save<P: Bulk>(
 }
 
 /// Adds an update's skips to the history, if the update was stored as `revision`.
-pub(super) fn record_skips<P: Bulk>(
+pub(crate) fn record_skips<P: Bulk>(
     tables: &Tables,
     row: &StateKey,
     update: &Update,

@@ -6,8 +6,9 @@ use sqlx::{MySqlConnection, Row, mysql::MySqlRow};
 
 use super::{
     super::{
-        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, attempts, hex, or_null,
+        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, hex, or_null,
         run_outcome::{LOST, REVOKED, SUCCEEDED},
+        transitions,
     },
     My, NOW, bytes, done, generations, short,
 };
@@ -56,11 +57,11 @@ impl LeaseRows for My {
              {settle}SELECT {COLUMNS}{columns} FROM {t} l WHERE l.lease_name = {n}{if_current}",
             bytes(&owner.to_string()),
             text(holder)
-        ) + &attempts::after_acquire::<Self>(tables, claim, holder);
+        ) + &transitions::after_acquire::<Self>(tables, claim, holder);
         let mut made = false;
         loop {
             let mut rows = short(conn, &body).await?;
-            let attempt = attempts::take_number::<Self>(&mut rows)?;
+            let attempt = transitions::take_number::<Self>(&mut rows)?;
             let Some(row) = rows.pop() else {
                 if made || floor > 0 {
                     return Ok(None);
@@ -113,7 +114,7 @@ impl LeaseRows for My {
         tables: &Tables,
         ended: &[(Claim, Option<String>)],
     ) -> Result<Vec<bool>, sqlx::Error> {
-        let tracked = attempts::appended(&attempts::after_release::<Self>(tables, ended));
+        let tracked = transitions::appended(&transitions::after_release::<Self>(tables, ended));
         if let [(claim, outcome)] = ended {
             // The most frequent case, without what many need. It may wait for the lock of its own
             // row, but not of another run's: InnoDB locks a row before it compares the owner.

@@ -6,12 +6,12 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use sqlx::{Column, Row};
 
-use super::{
+use crate::backend::{
     Bulk, Claim, Conn, Identity, Tables,
     bulk::{Wanted, int, key, list, wanted_rows},
-    job_state::{KEY, SAME_KEY, UPDATE, is_row, key_values, record_skips, touch, update_values},
-    portable::RowOf,
     run_outcome::{DROPPED, LOST, REVOKED, SUCCEEDED, SUPERSEDED},
+    sql::RowOf,
+    state::{KEY, SAME_KEY, UPDATE, is_row, key_values, record_skips, touch, update_values},
 };
 use crate::plan::{
     attempt::Attempt,
@@ -44,7 +44,7 @@ pub(crate) async fn acquire_all<P: Bulk>(
 }
 
 /// Follows the statements that acquire one lease. Each part starts with a semicolon.
-pub(super) fn after_acquire<P: Bulk>(tables: &Tables, claim: &Claim, holder: &str) -> String {
+pub(crate) fn after_acquire<P: Bulk>(tables: &Tables, claim: &Claim, holder: &str) -> String {
     let Some(attempt) = claim.attempt.as_deref() else { return String::new() };
     let mut statements = count::<P>(tables, &[(claim, attempt)], holder);
     if attempt.history.is_some() {
@@ -67,7 +67,7 @@ pub(super) fn after_acquire<P: Bulk>(tables: &Tables, claim: &Claim, holder: &st
     appended(&statements)
 }
 
-pub(super) fn appended(statements: &[String]) -> String {
+pub(crate) fn appended(statements: &[String]) -> String {
     statements.iter().flat_map(|statement| ["; ", statement]).collect()
 }
 
@@ -151,7 +151,7 @@ fn count<P: Bulk>(tables: &Tables, claims: &[(&Claim, &Attempt)], holder: &str) 
 }
 
 /// Removes the row that [`after_acquire`] returned, and gives the attempt's number.
-pub(super) fn take_number<P: Bulk>(rows: &mut Vec<RowOf<P>>) -> Result<Option<i64>, sqlx::Error> {
+pub(crate) fn take_number<P: Bulk>(rows: &mut Vec<RowOf<P>>) -> Result<Option<i64>, sqlx::Error> {
     Ok(take_counted::<P>(rows)?.pop().and_then(|counted| counted.attempt))
 }
 
@@ -171,12 +171,12 @@ fn take_counted<P: Bulk>(rows: &mut Vec<RowOf<P>>) -> Result<Vec<Counted>, sqlx:
 }
 
 /// For the fenced transaction that completes a run.
-pub(super) fn in_commit<P: Bulk>(tables: &Tables, id: &Identity) -> Vec<String> {
+pub(crate) fn in_commit<P: Bulk>(tables: &Tables, id: &Identity) -> Vec<String> {
     succeeded::<P>(tables, &id.claim(), "")
 }
 
 /// Follows the statements that write a completion record outside a fenced transaction.
-pub(super) fn after_mark<P: Bulk>(tables: &Tables, id: &Identity, work_key: &str) -> Vec<String> {
+pub(crate) fn after_mark<P: Bulk>(tables: &Tables, id: &Identity, work_key: &str) -> Vec<String> {
     let only_if = format!(
         " AND EXISTS (SELECT 1 FROM {} d \
             WHERE d.lease_name = {} AND d.work_key = {} AND d.fence_token = {})",
@@ -227,7 +227,7 @@ fn succeeded<P: Bulk>(tables: &Tables, claim: &Claim, only_if: &str) -> Vec<Stri
 }
 
 /// Follows the statements that release leases.
-pub(super) fn after_release<P: Bulk>(
+pub(crate) fn after_release<P: Bulk>(
     tables: &Tables,
     ended: &[(Claim, Option<String>)],
 ) -> Vec<String> {

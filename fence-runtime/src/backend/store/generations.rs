@@ -5,7 +5,7 @@
 
 use std::future::Future;
 
-use super::{Conn, Driver, Tables};
+use crate::backend::{Conn, Driver, Tables};
 use crate::model::lease::LeaseName;
 
 pub(crate) const GENERATIONS: &str = "fenced_job_generations";
@@ -55,12 +55,12 @@ pub trait Generations: Driver {
 }
 
 /// The comparison that a recorded generation must pass to be replaced.
-pub(super) fn replaced(generation: i64, replaces: Option<i64>) -> String {
+pub(crate) fn replaced(generation: i64, replaces: Option<i64>) -> String {
     replaces.map_or_else(|| format!("< {generation}"), |old| format!("= {old}"))
 }
 
 /// Selects a [`Recorded`]. `lease` is in SQL, and `epoch` is the expiry of a released lease.
-pub(super) fn select(tables: &Tables, lease: &str, epoch: &str) -> String {
+pub(crate) fn select(tables: &Tables, lease: &str, epoch: &str) -> String {
     format!(
         "SELECT generation, pending, \
             (SELECT fence_token FROM {} WHERE lease_name = {lease} AND leased_until = {epoch}) \
@@ -71,13 +71,13 @@ pub(super) fn select(tables: &Tables, lease: &str, epoch: &str) -> String {
 }
 
 /// `FROM … WHERE …` for the lease's row, if it has this generation.
-pub(super) fn current(tables: &Tables, lease: &str, generation: i64) -> String {
+pub(crate) fn current(tables: &Tables, lease: &str, generation: i64) -> String {
     let table = tables.name(GENERATIONS);
     format!("FROM {table} WHERE lease_name = {lease} AND generation = {generation}")
 }
 
 /// Clears `pending`. More conditions can follow.
-pub(super) fn settle(tables: &Tables, lease: &str, generation: i64) -> String {
+pub(crate) fn settle(tables: &Tables, lease: &str, generation: i64) -> String {
     format!(
         "UPDATE {} SET pending = FALSE \
          WHERE lease_name = {lease} AND generation = {generation} AND pending",

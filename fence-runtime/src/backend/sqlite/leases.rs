@@ -7,8 +7,9 @@ use sqlx_core::transaction::TransactionManager;
 
 use super::{
     super::{
-        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, attempts, or_null,
+        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, or_null,
         run_outcome::{LOST, REVOKED, SUCCEEDED},
+        transitions,
     },
     Depth, Lite, NOW, done,
     errors::is_busy,
@@ -67,7 +68,7 @@ impl LeaseRows for Lite {
                 return Ok(Some(done));
             }
         }
-        let tracked = attempts::after_acquire::<Self>(tables, claim, holder);
+        let tracked = transitions::after_acquire::<Self>(tables, claim, holder);
         let mut was_missing = false;
         loop {
             let acquire = sqlx::query(AssertSqlSafe(sql.clone()))
@@ -83,7 +84,7 @@ impl LeaseRows for Lite {
             let busy = match acquired.await {
                 Ok(None) => return Ok(None),
                 Ok(Some(mut rows)) => {
-                    let attempt = attempts::take_number::<Self>(&mut rows)?;
+                    let attempt = transitions::take_number::<Self>(&mut rows)?;
                     match rows.pop() {
                         Some(row) => return Ok(Some(Asked { attempt, ..asked(row)? })),
                         None => None,
@@ -173,7 +174,8 @@ impl LeaseRows for Lite {
             rows.collect::<Vec<_>>().join(","),
             tables.leases()
         );
-        short(conn, &[vec![sql], attempts::after_release::<Self>(tables, ended)].concat()).await?;
+        short(conn, &[vec![sql], transitions::after_release::<Self>(tables, ended)].concat())
+            .await?;
         Ok(vec![true; ended.len()])
     }
 

@@ -2,7 +2,7 @@
 
 use sqlx::{AssertSqlSafe, PgConnection, Row, postgres::PgRow};
 
-use super::{super::Portable, Pg, lease_rows::outcome_or_null, short, text};
+use super::{super::Portable, Pg, leases::outcome_or_null, short, text};
 
 impl Portable for Pg {
     const NOW: &'static str = "(date_part('epoch', clock_timestamp()) * 1000000)::bigint";

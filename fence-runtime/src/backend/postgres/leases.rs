@@ -6,8 +6,9 @@ use sqlx::{Executor, PgConnection, Row, postgres::PgRow};
 
 use super::{
     super::{
-        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, attempts, or_null,
+        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, or_null,
         run_outcome::{LOST, REVOKED, SUCCEEDED},
+        transitions,
     },
     Pg, done,
     errors::{CANCELED, LOCKED, NOT_A_NUMBER, code_of},
@@ -42,7 +43,7 @@ impl LeaseRows for Pg {
             ttl.as_secs_f64(),
             text(holder),
             done::arguments(work)
-        ) + &attempts::after_acquire::<Self>(tables, claim, holder);
+        ) + &transitions::after_acquire::<Self>(tables, claim, holder);
         match short(conn, &body).await {
             Err(error) if code_of(&error).as_deref() == Some(NOT_A_NUMBER) => {
                 conn.execute("ROLLBACK").await?;
@@ -53,7 +54,7 @@ impl LeaseRows for Pg {
             }
             rows => {
                 let mut rows = rows?;
-                let attempt = attempts::take_number::<Self>(&mut rows)?;
+                let attempt = transitions::take_number::<Self>(&mut rows)?;
                 rows.pop().map(|row| Ok(Asked { attempt, ..asked(row)? })).transpose()
             }
         }
@@ -115,7 +116,7 @@ impl LeaseRows for Pg {
         tables: &Tables,
         ended: &[(Claim, Option<String>)],
     ) -> Result<Vec<bool>, sqlx::Error> {
-        let tracked = attempts::appended(&attempts::after_release::<Self>(tables, ended));
+        let tracked = transitions::appended(&transitions::after_release::<Self>(tables, ended));
         if let [(claim, outcome)] = ended {
             // The most frequent case, without a plan to be made. It may wait for the row's lock. A
             // crash of the server may bring a released lease back until it expires, but no token:

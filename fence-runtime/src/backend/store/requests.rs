@@ -1,9 +1,9 @@
 //! Reads and deletes triggers and reruns, for the scheduler.
 
-use super::{
+use crate::backend::{
     Bulk, Conn, Tables,
     bulk::list,
-    job_state::{is_row, number, text, touch},
+    state::{is_row, number, text, touch},
 };
 use crate::{
     model::lease::LeaseName,
