@@ -11,20 +11,27 @@ use crate::model::protect::{Part, Rule};
 pub(super) const REJECTED: &str = "45F01";
 /// The start of every trigger's name.
 pub(super) const PREFIX: &str = "fence_protect_";
+pub(super) const NO_TABLE: &str = "it is not a base table. Protect the table that stores its rows";
+pub(super) const NOT_FOUND: &str = "it was not found. Create it before `build`, give this role \
+    access to it, and name another schema with `Protect::schema`";
 
 /// Reads and generates the triggers of protected tables.
 pub trait Protection: Migrations {
-    /// Begins a transaction for DDL on a user's table. Renewals do not queue behind it, so it can
-    /// wait longer than a migration, and gets its turn on a table that is never idle.
-    const BEGIN_DDL: &'static str;
     /// Every generated statement names its schema, so it also works without the pool's hook.
     const QUALIFIES_NAMES: bool = false;
+    /// Two tables of a schema can have triggers of the same name.
+    const NAMES_ARE_PER_TABLE: bool = false;
 
-    /// Looks up the rule's table.
+    /// Begins a transaction for DDL on a user's table. Renewals do not queue behind it, so it can
+    /// wait longer than a migration, and gets its turn on a table that is never idle.
+    fn begin_ddl(_table: Option<&str>) -> String {
+        Self::BEGIN_STEP.into()
+    }
+    /// Looks up the rule's table. A missing table has an obstacle.
     fn describe(
         conn: &mut Conn<Self>,
         rule: &Rule,
-    ) -> impl Future<Output = Result<Option<Table>, sqlx::Error>> + Send;
+    ) -> impl Future<Output = Result<Table, sqlx::Error>> + Send;
     /// Checks what all triggers of a fence depend on.
     fn support(
         conn: &mut Conn<Self>,
@@ -57,16 +64,31 @@ pub struct Table {
     pub(crate) columns: Vec<(String, Storage)>,
     /// fence's triggers on the table and its descendants.
     pub(crate) triggers: Vec<Installed>,
+    /// fence's triggers on other tables, where a rename or a detach may have taken this table's.
+    pub(crate) elsewhere: Vec<Installed>,
+    /// Column, ON DELETE and ON UPDATE of the foreign keys whose actions run triggers.
+    pub(crate) foreign_keys: Vec<(String, String, String)>,
     /// Why the rule cannot be enforced, and the fix.
     pub(crate) obstacle: Option<String>,
-    /// A write that no trigger sees, and the fix.
-    pub(crate) gap: Option<&'static str>,
+    /// Why a placeholder may never match, and the fix. It stops only a new install.
+    pub(crate) ambiguity: Option<String>,
+    /// Each completes "table … ".
+    pub(crate) warnings: Vec<String>,
     /// The GRANT without which `triggers` may be incomplete.
     pub(crate) missing_grant: Option<String>,
     /// PostgreSQL: the quoted names of partitions or inheriting tables, at any depth.
     pub(super) descendants: Vec<String>,
     /// PostgreSQL: the table has partitions, or is one.
     pub(super) is_partitioned: bool,
+}
+
+impl Table {
+    /// The columns for which a trigger's SQL contains the condition `changed`.
+    pub(super) fn compared_in(&self, sql: &str, changed: fn(&str) -> String) -> Vec<String> {
+        let folded = |sql: &str| compact(sql).to_lowercase();
+        let (sql, names) = (folded(sql), self.columns.iter().map(|it| &it.0));
+        names.filter(|name| sql.contains(&folded(&changed(name)))).cloned().collect()
+    }
 }
 
 /// How a column's value becomes part of a lease name.
@@ -85,16 +107,23 @@ pub struct Trigger {
     pub(crate) table: String,
     /// In the form of [`Installed::definition`].
     pub(crate) definition: String,
+    /// The part of the definition that identifies the lease table.
+    pub(super) fence: String,
     pub(crate) create: String,
     /// A new partition lacks it, which must not stop a service from restarting.
     pub(crate) is_optional: bool,
 }
 
 /// A trigger in the catalog.
+#[derive(Default)]
 pub(crate) struct Installed {
     pub(crate) name: String,
     pub(crate) table: String,
     pub(crate) definition: String,
+    /// The columns of which one must change. Empty: the event is always protected.
+    pub(super) columns: Vec<String>,
+    /// Why every write that runs it fails. Completes "a trigger …".
+    pub(crate) fault: Option<String>,
     /// `None` for a partition's copy, which is dropped with the original.
     pub(crate) drop: Option<String>,
     /// Only if it is disabled.
@@ -106,6 +135,16 @@ impl Installed {
     pub(crate) fn competes_with(&self, trigger: &Trigger) -> bool {
         let [ours, theirs] = [&self.name, &trigger.name].map(|name| name.rsplit_once('_'));
         self.table == trigger.table && ours.map(|it| it.0) == theirs.map(|it| it.0)
+    }
+
+    /// Whether some write would need both this trigger's lease and the rule's.
+    pub(crate) fn conflicts_with(&self, rule: &Rule, trigger: &Trigger) -> bool {
+        // A name is `fence_protect_<event>_<writes>_<lease>`.
+        let is_equal = |at| self.name.split('_').nth(at) == trigger.name.split('_').nth(at);
+        let (same_event, same_lease) = (is_equal(2), is_equal(4));
+        same_event
+            && !(same_lease && self.definition.contains(&trigger.fence))
+            && (self.columns.is_empty() || self.columns.iter().any(|it| rule.scope.has_column(it)))
     }
 
     pub(crate) fn is(&self, trigger: &Trigger) -> bool {
@@ -197,6 +236,11 @@ pub(super) fn lease_parts(
 /// Short, because MySQL allows 128 characters.
 pub(super) fn rejection(rule: &Rule, table: &Table) -> String {
     format!("writing \"{}\" needs a fenced transaction of lease \"{}\"", table.name, rule.template)
+}
+
+/// Ignores line endings and indentation, which a migration tool may change.
+pub(super) fn compact(sql: &str) -> String {
+    sql.split_whitespace().collect()
 }
 
 pub(super) fn identifier(quote: char, name: &str) -> String {

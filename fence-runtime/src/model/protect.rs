@@ -75,8 +75,8 @@ impl<L> Protect<L> {
     }
 
     /// Accepts that a foreign key's CASCADE or SET NULL changes protected rows on MySQL and
-    /// MariaDB, where it runs no trigger. Without this, `build` rejects such a key. No effect on
-    /// other databases, which check cascaded writes like any other.
+    /// MariaDB, where it runs no trigger. Without this, `build` rejects such a key. Other
+    /// databases check cascaded writes like any other; there, this only turns off a warning.
     pub fn allow_cascades(mut self) -> Self {
         self.scope.allows_cascades = true;
         self
@@ -106,6 +106,19 @@ impl Scope {
 
     pub(crate) fn has_column(&self, name: &str) -> bool {
         self.columns.as_ref().is_none_or(|columns| columns.iter().any(|column| column == name))
+    }
+
+    /// Describes the action by which a foreign key on `column` makes a protected write.
+    pub(crate) fn cascade(&self, column: &str, on_delete: &str, on_update: &str) -> Option<String> {
+        let (event, action) = match (on_delete, on_update) {
+            _ if self.allows_cascades => return None,
+            ("CASCADE", _) if self.has_deletes() => ("DELETE", on_delete),
+            _ if !self.has_column(column) => return None,
+            ("SET NULL" | "SET DEFAULT", _) => ("DELETE", on_delete),
+            (_, "CASCADE" | "SET NULL" | "SET DEFAULT") => ("UPDATE", on_update),
+            _ => return None,
+        };
+        Some(format!("ON {event} {action}"))
     }
 
     /// Whether both protect the same write, given that they name the same table.

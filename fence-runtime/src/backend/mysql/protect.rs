@@ -3,34 +3,43 @@
 use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row, mysql::MySqlRow};
 
 use super::{
-    super::{
-        Tables,
-        protect::{Event, Installed, PREFIX, Protection, Storage, Support, Table, Trigger},
-    },
     My,
     errors::number_of,
-    triggers::{IS_REPAIR, definition, in_schema, qualified, trigger},
+    triggers::{IS_REPAIR, changed, in_schema, qualified, trigger},
 };
-use crate::model::protect::Rule;
+use crate::{
+    backend::{
+        Conn, Migrations, Tables,
+        protect::{
+            Event, Installed, NO_TABLE, NOT_FOUND, PREFIX, Protection, Storage, Support, Table,
+            Trigger, compact, identifier,
+        },
+    },
+    model::protect::Rule,
+};
 
 const BINARY_LOG_NEEDS_SUPER: u16 = 1419;
 
 impl Protection for My {
-    const BEGIN_DDL: &'static str = "SET SESSION lock_wait_timeout = 1";
+    fn begin_ddl(_: Option<&str>) -> String {
+        "SET SESSION lock_wait_timeout = 1".into()
+    }
 
-    async fn describe(
-        conn: &mut MySqlConnection,
-        rule: &Rule,
-    ) -> Result<Option<Table>, sqlx::Error> {
+    async fn describe(conn: &mut MySqlConnection, rule: &Rule) -> Result<Table, sqlx::Error> {
         let mut table = Table { name: rule.scope.table.clone(), ..Table::default() };
         [table.schema] = match &rule.scope.schema {
             Some(schema) => [schema.clone()],
             None => texts(&conn.fetch_one("SELECT DATABASE()").await?)?,
         };
+        let sql = "SELECT TRIGGER_NAME, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS \
+                   WHERE EVENT_OBJECT_SCHEMA = ? AND EVENT_OBJECT_TABLE <> ?";
+        for [name, other] in catalog(conn, sql, &table).await? {
+            table.elsewhere.push(installed(rule, name, format!("{other:?}")));
+        }
         let sql = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES \
                    WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
         let Some([schema, name, engine]) = catalog(conn, sql, &table).await?.pop() else {
-            return Ok(None);
+            return Ok(Table { obstacle: Some(NOT_FOUND.into()), ..table });
         };
         (table.schema, table.name) = (schema, name);
 
@@ -43,12 +52,16 @@ impl Protection for My {
                 "binary" | "varbinary" => Storage::Raw,
                 _ => Storage::Text,
             };
+            if let Some(why) = ambiguity(&full)
+                && rule.placeholders().any(|it| *it == name)
+            {
+                table.ambiguity = Some(format!("placeholder {name:?} is {full}, so {why}"));
+            }
             table.columns.push((name, storage));
         }
-        table.triggers = installed(conn, rule, &table).await?;
         table.obstacle = match &*engine {
             "InnoDB" => cascade(conn, rule, &table).await?,
-            "" => Some("it is not a base table. Protect the table that stores its rows".into()),
+            "" => Some(NO_TABLE.into()),
             other => Some(format!(
                 "it uses the engine {other}, and fence needs InnoDB to roll back a rejected write. \
                  Run `ALTER TABLE {} ENGINE = InnoDB`",
@@ -59,15 +72,17 @@ impl Protection for My {
         // Unlike the catalog's tables, this includes the privileges of active roles.
         let grants = conn.fetch_all("SHOW GRANTS").await?;
         let grants = grants.iter().map(texts).collect::<Result<Vec<[_; 1]>, _>>()?;
-        let [may_drop, sees_triggers] = ["DROP", "TRIGGER"]
+        let [may_drop, sees_triggers, sees_columns] = ["DROP", "TRIGGER", "SELECT"]
             .map(|privilege| grants.iter().any(|[grant]| gives(grant, privilege, &table)));
-        table.gap = (may_drop && rule.scope.has_deletes()).then_some(
-            "TRUNCATE runs no trigger on this server, and this user may run it. Run the service \
-             as a user without DROP on the table or its database",
-        );
+        if may_drop && rule.scope.has_deletes() {
+            let gap = "is not fully protected: TRUNCATE runs no trigger on this server, and this \
+                user may run it. Run the service as a user without DROP on the table or database";
+            table.warnings.push(gap.into());
+        }
+        read_triggers(conn, rule, &mut table, sees_columns).await?;
         table.missing_grant =
             (!sees_triggers).then(|| format!("GRANT TRIGGER ON {} TO …", qualified(&table)));
-        Ok(Some(table))
+        Ok(table)
     }
 
     async fn support(conn: &mut MySqlConnection, _: &Tables) -> Result<Support, sqlx::Error> {
@@ -91,43 +106,76 @@ impl Protection for My {
     }
 }
 
-async fn installed(
+fn ambiguity(column_type: &str) -> Option<&'static str> {
+    match column_type {
+        "varbinary(16)" => Some("a UUID never matches. Use BINARY(16), or VARCHAR for text"),
+        _ if column_type.contains("zerofill") => Some("only padded numbers match. Remove ZEROFILL"),
+        _ => None,
+    }
+}
+
+async fn read_triggers(
     conn: &mut MySqlConnection,
     rule: &Rule,
-    table: &Table,
-) -> Result<Vec<Installed>, sqlx::Error> {
-    let sql = "SELECT TRIGGER_NAME, ACTION_TIMING, EVENT_MANIPULATION, ACTION_STATEMENT \
-               FROM information_schema.TRIGGERS \
+    table: &mut Table,
+    sees_columns: bool,
+) -> Result<(), sqlx::Error> {
+    let sql = "SELECT TRIGGER_NAME, ACTION_TIMING, EVENT_MANIPULATION, ACTION_STATEMENT, DEFINER, \
+                      CURRENT_USER() FROM information_schema.TRIGGERS \
                WHERE EVENT_OBJECT_SCHEMA = ? AND EVENT_OBJECT_TABLE = ?";
-    let mut ours = catalog::<4>(conn, sql, table).await?;
-    // Without the TRIGGER privilege, MySQL hides a trigger and MariaDB its body.
-    ours.retain(|[name, _, _, body]| name.starts_with(PREFIX) && !body.is_empty());
-    // The catalog garbles a name with a backtick.
-    if table.columns.iter().any(|(name, _)| name.contains('`')) {
-        for [name, _, _, body] in &mut ours {
-            let sql = format!("SHOW CREATE TRIGGER {}", in_schema(rule, name));
-            let [_, _, mut original] = texts(&conn.fetch_one(AssertSqlSafe(sql)).await?)?;
-            *body = original.split_off(original.find(&format!("IF (@{name}")).unwrap_or(0));
+    for [name, timing, event, mut body, definer, user] in catalog(conn, sql, table).await? {
+        // Without the TRIGGER privilege, MySQL hides a trigger and MariaDB its body.
+        if !name.starts_with(PREFIX) || body.is_empty() {
+            continue;
         }
+        // The catalog garbles a name with a backtick.
+        if table.columns.iter().any(|(name, _)| name.contains('`')) {
+            let sql = format!("SHOW CREATE TRIGGER {}", in_schema(rule, &name));
+            let [_, _, mut original] = texts(&conn.fetch_one(AssertSqlSafe(sql)).await?)?;
+            body = original.split_off(original.find(&format!("IF (@{name}")).unwrap_or(0));
+        }
+        let mut fault = missing_column(table, &body).filter(|_| sees_columns);
+        if definer != user {
+            // An account's host is a pattern. A MariaDB role has none.
+            let sql = "SELECT 1 FROM mysql.user WHERE CAST(? AS BINARY) \
+                       LIKE CONCAT(User, IF(Host = '', '%', CONCAT('@', Host))) LIMIT 1";
+            match sqlx::query(sql).bind(&definer).fetch_optional(&mut *conn).await {
+                Ok(Some(_)) => {}
+                Ok(None) => fault = Some(format!("runs as the missing user {definer:?}")),
+                Err(error) if My::is_denied(&error) => table.warnings.push(format!(
+                    "has triggers that need the account {definer:?}, and this user cannot check \
+                     that it exists. Run `GRANT SELECT (User, Host) ON mysql.user TO …`"
+                )),
+                Err(error) => return Err(error),
+            }
+        }
+        table.triggers.push(Installed {
+            definition: compact(&format!("{timing} {event} {body}")),
+            columns: table.compared_in(&body, changed),
+            fault,
+            ..installed(rule, name, qualified(table))
+        });
     }
-    let read = |[name, timing, event, body]: [String; 4]| Installed {
-        definition: definition(&format!("{timing} {event}"), &body),
-        drop: Some(format!("DROP TRIGGER {}", in_schema(rule, &name))),
-        enable: None,
-        name,
-        table: qualified(table),
-    };
-    Ok(ours.into_iter().map(read).collect())
+    Ok(())
+}
+
+/// The server does not update a trigger when a column is renamed or dropped.
+fn missing_column(table: &Table, body: &str) -> Option<String> {
+    let rest = table.columns.iter().fold(body.to_lowercase(), |body, (name, _)| {
+        body.replace(&format!(".{}", identifier('`', &name.to_lowercase())), "")
+    });
+    let (_, rest) = rest.split_once("old.`").or(rest.split_once("new.`"))?;
+    Some(format!("uses the missing column {:?}", rest.split_once('`')?.0))
+}
+
+fn installed(rule: &Rule, name: String, table: String) -> Installed {
+    let drop = Some(format!("DROP TRIGGER {}", in_schema(rule, &name)));
+    Installed { name, table, drop, ..Installed::default() }
 }
 
 /// Describes a foreign key whose action makes a protected write. InnoDB runs no trigger for it.
-async fn cascade(
-    conn: &mut MySqlConnection,
-    rule: &Rule,
-    table: &Table,
-) -> Result<Option<String>, sqlx::Error> {
-    let scope = &rule.scope;
-    if scope.allows_cascades {
+async fn cascade(conn: &mut Conn<My>, rule: &Rule, table: &Table) -> sqlx::Result<Option<String>> {
+    if rule.scope.allows_cascades {
         return Ok(None);
     }
     let sql = "SELECT CONSTRAINT_NAME, COLUMN_NAME FROM information_schema.KEY_COLUMN_USAGE \
@@ -144,14 +192,11 @@ async fn cascade(
                  REFERENCES on the database, or skip this check with `.allow_cascades()`"
             ));
         };
-        let (event, action) = match (&**on_delete, &**on_update) {
-            ("CASCADE", _) if scope.has_deletes() => ("DELETE", on_delete),
-            ("SET NULL", _) if scope.has_column(column) => ("DELETE", on_delete),
-            (_, "CASCADE" | "SET NULL") if scope.has_column(column) => ("UPDATE", on_update),
-            _ => return None,
-        };
+        // InnoDB accepts SET DEFAULT, but treats it as RESTRICT.
+        let rules = [on_delete, on_update].map(|it| it.replace("SET DEFAULT", "RESTRICT"));
+        let action = rule.scope.cascade(column, &rules[0], &rules[1])?;
         Some(format!(
-            "foreign key {key:?} has ON {event} {action}, which runs no trigger. Change it to \
+            "foreign key {key:?} has {action}, which runs no trigger. Change it to \
              RESTRICT, or accept those writes with `.allow_cascades()`"
         ))
     }))

@@ -8,7 +8,8 @@ use super::{
     super::{
         Identity, Tables,
         protect::{
-            Event, REJECTED, Storage, Table, Trigger, identifier, joined, lease_parts, rejection,
+            Event, REJECTED, Storage, Table, Trigger, compact, identifier, joined, lease_parts,
+            rejection,
         },
     },
     bytes,
@@ -32,13 +33,7 @@ pub(super) fn trigger(tables: &Tables, rule: &Rule, table: &Table, event: Event)
     // Without its database if possible, so that a dump can be restored under another name.
     let leases = tables.leases();
     let leases = leases.strip_prefix(&format!("`{}`.", table.schema)).unwrap_or(&leases);
-    // The first comparison ignores case; the second rounds a FLOAT.
-    let if_changed = event.if_changed(rule, |column| {
-        format!(
-            "NOT (OLD.{0} <=> NEW.{0} AND CAST(OLD.{0} AS BINARY) <=> CAST(NEW.{0} AS BINARY))",
-            identifier('`', column)
-        )
-    });
+    let if_changed = event.if_changed(rule, changed);
     let values = joined(rows, "", |row| {
         joined(rule.placeholders(), "", |column| format!(", X'00', {}", value(table, row, column)))
     });
@@ -71,16 +66,18 @@ END; END IF",
             in_schema(rule, &name),
             in_schema(rule, &table.name)
         ),
-        definition: definition(&timing, &body),
+        definition: compact(&(timing + &body)),
+        fence: compact(&format!("FROM {leases} FORCE")),
         name,
         table: qualified(table),
         is_optional: false,
     }
 }
 
-/// Ignores line endings and indentation, which a migration tool may change.
-pub(super) fn definition(timing: &str, body: &str) -> String {
-    format!("{timing}{body}").replace(char::is_whitespace, "")
+/// The first comparison ignores case; the second rounds a FLOAT.
+pub(super) fn changed(column: &str) -> String {
+    let [old, new] = ["OLD", "NEW"].map(|row| format!("{row}.{}", identifier('`', column)));
+    format!("NOT ({old} <=> {new} AND CAST({old} AS BINARY) <=> CAST({new} AS BINARY))")
 }
 
 pub(super) fn qualified(table: &Table) -> String {

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeSet;
 
-use sqlx::{PgConnection, postgres::types::Oid};
+use sqlx::{PgConnection, Row, postgres::types::Oid};
 
 use super::{
     super::{
         Identity, Tables, hex, is_plain,
         protect::{
-            Event, Installed, PREFIX, Protection, REJECTED, Storage, Support, Table, Trigger,
-            identifier, joined, lease_parts, rejection,
+            Event, Installed, NO_TABLE, NOT_FOUND, PREFIX, Protection, REJECTED, Storage, Support,
+            Table, Trigger, identifier, joined, lease_parts, rejection,
         },
     },
     Pg, text,
@@ -38,11 +38,25 @@ fn setting(tables: &Tables) -> String {
 }
 
 impl Protection for Pg {
-    const BEGIN_DDL: &'static str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
-        SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = '500ms'";
     const QUALIFIES_NAMES: bool = true;
+    const NAMES_ARE_PER_TABLE: bool = true;
 
-    async fn describe(conn: &mut PgConnection, rule: &Rule) -> Result<Option<Table>, sqlx::Error> {
+    /// Autovacuum yields only after `deadlock_timeout`, so first wait for a lock that conflicts
+    /// with it but not with writes. LOCK fails with only TRIGGER, and on a foreign table.
+    fn begin_ddl(table: Option<&str>) -> String {
+        let lock = joined(table, "", |it| format!("LOCK {it} IN SHARE UPDATE EXCLUSIVE MODE;"));
+        let lock = literal(&format!(
+            "BEGIN {lock} EXCEPTION WHEN insufficient_privilege OR wrong_object_type THEN END"
+        ));
+        format!(
+            "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL statement_timeout = 0;
+             SELECT set_config('lock_timeout', (least(setting::int, 30000) + 1000)::text, true)
+               FROM pg_settings WHERE name = 'deadlock_timeout';
+             DO {lock}; SET LOCAL lock_timeout = '500ms'"
+        )
+    }
+
+    async fn describe(conn: &mut PgConnection, rule: &Rule) -> Result<Table, sqlx::Error> {
         let found: Option<(Oid, String, bool, bool, Vec<String>)> = sqlx::query_as(
             "SELECT c.oid, nspname::text, relkind IN ('r', 'p'), relkind = 'p' OR relispartition,
                     ARRAY(SELECT attname::text FROM pg_attribute
@@ -54,7 +68,8 @@ impl Protection for Pg {
         .bind(&rule.scope.schema)
         .fetch_optional(&mut *conn)
         .await?;
-        let Some((oid, schema, is_table, is_partitioned, columns)) = found else { return Ok(None) };
+        let obstacle = if found.is_some() { NO_TABLE } else { NOT_FOUND };
+        let (oid, schema, is_table, is_partitioned, columns) = found.unwrap_or_default();
         let descendants: Vec<(Oid, String, String)> = sqlx::query_as(
             "WITH RECURSIVE tree(id) AS (
                  SELECT inhrelid FROM pg_inherits WHERE inhparent = $1
@@ -66,18 +81,26 @@ impl Protection for Pg {
         .bind(oid)
         .fetch_all(&mut *conn)
         .await?;
-        let tree = descendants.iter().map(|child| child.0).chain([oid]).collect();
-        Ok(Some(Table {
+        let tree: Vec<_> = descendants.iter().map(|child| child.0).chain([oid]).collect();
+        let keys = sqlx::query_as(
+            "SELECT attname::text, actions[strpos('cndar', confdeltype::text)],
+                    actions[strpos('cndar', confupdtype::text)]
+               FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY(conkey),
+                    string_to_array('CASCADE,SET NULL,SET DEFAULT,NO ACTION,RESTRICT', ',') actions
+              WHERE contype = 'f' AND conrelid = ANY($1)",
+        );
+        let mut table = Table {
             schema,
             name: rule.scope.table.clone(),
             columns: columns.into_iter().map(|name| (name, Storage::Text)).collect(),
-            triggers: installed(conn, tree).await?,
-            obstacle: (!is_table)
-                .then(|| "it is not a base table. Protect the table that stores its rows".into()),
+            foreign_keys: keys.bind(&tree).fetch_all(&mut *conn).await?,
+            obstacle: (!is_table).then(|| obstacle.into()),
             descendants: descendants.iter().map(|child| qualified(&child.1, &child.2)).collect(),
             is_partitioned,
             ..Table::default()
-        }))
+        };
+        read_triggers(conn, &tree, &mut table).await?;
+        Ok(table)
     }
 
     async fn support(conn: &mut PgConnection, tables: &Tables) -> Result<Support, sqlx::Error> {
@@ -146,7 +169,7 @@ fn trigger(tables: &Tables, rule: &Rule, table: &Table, event: Event, target: &s
         Event::Truncate => ("BEFORE", "STATEMENT", 34),
     };
     let mut columns: BTreeSet<_> = rule.placeholders().chain(event.columns(rule)).collect();
-    let is_held = if event == Event::Truncate && !columns.is_empty() {
+    let mut is_held = if event == Event::Truncate && !columns.is_empty() {
         // No single lease owns every row.
         columns.clear();
         "false".to_owned()
@@ -156,11 +179,16 @@ fn trigger(tables: &Tables, rule: &Rule, table: &Table, event: Event, target: &s
             format!("nullif(current_setting('{setting}', true), '') = ({})", lease(rule, row))
         })
     };
+    // DETACH PARTITION removes the row triggers, but not this one.
+    if table.is_partitioned && target != qualified(&table.schema, &table.name) {
+        is_held += &format!(" OR pg_partition_root({}) IS NULL", literal(target));
+    }
     // By bytes: `json` has no equality, and that of `citext` ignores case.
     let if_changed = event.if_changed(rule, |column| {
         format!("record_image_ne(ROW(OLD.{0}), ROW(NEW.{0}))", identifier('"', column))
     });
     let (function, message) = (tables.name(FUNCTION), rejection(rule, table));
+    let fence = hex(&format!("{setting}\0"));
     Trigger {
         create: format!(
             "CREATE TRIGGER {name} {timing} {} ON {target} FOR EACH {level}\n\
@@ -169,7 +197,8 @@ fn trigger(tables: &Tables, rule: &Rule, table: &Table, event: Event, target: &s
             event.keyword(),
             literal(&message),
         ),
-        definition: definition(kind, &function, &hex(&format!("{setting}\0")), &columns),
+        definition: definition(kind, &function, &fence, &columns),
+        fence,
         name,
         table: target.to_owned(),
         is_optional: false,
@@ -189,38 +218,51 @@ fn definition(kind: i16, function: &str, setting: &str, columns: &BTreeSet<&Stri
     format!("{kind} {function} {setting} {columns:?}")
 }
 
-async fn installed(conn: &mut PgConnection, tree: Vec<Oid>) -> Result<Vec<Installed>, sqlx::Error> {
-    type Row = (String, String, String, i16, String, String, Vec<String>, bool, bool);
-    let rows: Vec<Row> = sqlx::query_as(
-        "SELECT tgname::text, n.nspname::text, relname::text, tgtype,
-                format('\"%s\".%s', pn.nspname, proname),
-                encode(substr(tgargs, position(decode('00', 'hex') IN tgargs) + 1), 'hex'),
+/// Also reads triggers elsewhere whose message names the table, unless they belong to a table of
+/// that name in another schema. Uses `tgqual` because `pg_get_triggerdef` would lock the table.
+async fn read_triggers(conn: &mut PgConnection, tree: &[Oid], to: &mut Table) -> sqlx::Result<()> {
+    let triggers = sqlx::query(
+        "WITH RECURSIVE namesakes(id) AS (
+             SELECT oid FROM pg_class WHERE relname = $3
+             UNION SELECT inhrelid FROM pg_inherits JOIN namesakes ON inhparent = id)
+         SELECT tgname::text, n.nspname::text, relname::text, tgtype, tgrelid,
+                format('\"%s\".%s', pn.nspname, proname) AS function,
+                encode(substr(tgargs, position(decode('00', 'hex') IN tgargs) + 1), 'hex') AS fence,
                 ARRAY(SELECT attname::text FROM pg_depend
                         JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid
-                       WHERE classid = t.tableoid AND objid = t.oid AND refobjid = tgrelid),
-                tgenabled IN ('O', 'A'),
-                EXISTS (SELECT FROM pg_depend
-                         WHERE classid = t.tableoid AND objid = t.oid AND deptype = 'P')
+                       WHERE classid = t.tableoid AND objid = t.oid AND refobjid = tgrelid) AS used,
+                ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = tgrelid
+                         AND strpos(tgqual, format('ROWEXPR :args ({VAR :varno 1 :varattno %s ',
+                                                   attnum)) > 0) AS compared,
+                tgenabled NOT IN ('O', 'A') AS disabled,
+                NOT EXISTS (SELECT FROM pg_depend
+                             WHERE classid = t.tableoid AND objid = t.oid AND deptype = 'P') AS own
            FROM pg_trigger t
            JOIN pg_class c ON c.oid = tgrelid JOIN pg_namespace n ON n.oid = relnamespace
            JOIN pg_proc p ON p.oid = tgfoid JOIN pg_namespace pn ON pn.oid = pronamespace
-          WHERE tgrelid = ANY($1) AND starts_with(tgname::text, $2) ORDER BY 2, 3, 1",
-    )
-    .bind(tree)
-    .bind(PREFIX)
-    .fetch_all(conn)
-    .await?;
-    let read = |(name, schema, table, kind, function, setting, columns, is_on, is_copy): Row| {
-        let (table, quoted) = (qualified(&schema, &table), identifier('"', &name));
-        Installed {
-            definition: definition(kind, &function, &setting, &columns.iter().collect()),
-            drop: (!is_copy).then(|| format!("DROP TRIGGER {quoted} ON {table}")),
-            enable: (!is_on).then(|| format!("ALTER TABLE {table} ENABLE TRIGGER {quoted}")),
+          WHERE starts_with(tgname::text, $2) AND (tgrelid = ANY($1) OR tgrelid NOT IN
+                (TABLE namesakes) AND position(textsend('\"' || $3 || '\"') IN tgargs) > 0)
+          ORDER BY 2, 3, 1",
+    );
+    for row in triggers.bind(tree).bind(PREFIX).bind(&to.name).fetch_all(conn).await? {
+        let (name, used): (String, Vec<String>) = (row.try_get("tgname")?, row.try_get("used")?);
+        let (function, fence) = (row.try_get("function")?, row.try_get("fence")?);
+        let (is_own, is_disabled): (bool, bool) = (row.try_get("own")?, row.try_get("disabled")?);
+        let table = qualified(row.try_get("nspname")?, row.try_get("relname")?);
+        let quoted = identifier('"', &name);
+        let is_here = tree.contains(&row.try_get("tgrelid")?);
+        let list = if is_here { &mut to.triggers } else { &mut to.elsewhere };
+        list.push(Installed {
+            definition: definition(row.try_get("tgtype")?, function, fence, &used.iter().collect()),
+            columns: row.try_get("compared")?,
+            fault: None,
+            drop: is_own.then(|| format!("DROP TRIGGER {quoted} ON {table}")),
+            enable: is_disabled.then(|| format!("ALTER TABLE {table} ENABLE TRIGGER {quoted}")),
             name,
             table,
-        }
-    };
-    Ok(rows.into_iter().map(read).collect())
+        });
+    }
+    Ok(())
 }
 
 fn qualified(schema: &str, table: &str) -> String {

@@ -5,28 +5,23 @@
 
 use sqlx::{AssertSqlSafe, Executor, SqliteConnection};
 
-use super::{
-    super::{
+use super::Lite;
+use crate::{
+    backend::{
         Migrations, Tables,
         protect::{
-            Event, Installed, PREFIX, Protection, Storage, Support, Table, Trigger, identifier,
-            joined, lease_parts, rejection,
+            Event, Installed, NO_TABLE, NOT_FOUND, PREFIX, Protection, Storage, Support, Table,
+            Trigger, compact, identifier, joined, lease_parts, rejection,
         },
     },
-    Lite,
+    model::protect::Rule,
 };
-use crate::model::protect::Rule;
 
 /// Triggers let every write pass while this table has a row.
 const REPAIR: &str = "fenced_job_repair";
 
 impl Protection for Lite {
-    const BEGIN_DDL: &'static str = Self::BEGIN_STEP;
-
-    async fn describe(
-        conn: &mut SqliteConnection,
-        rule: &Rule,
-    ) -> Result<Option<Table>, sqlx::Error> {
+    async fn describe(conn: &mut SqliteConnection, rule: &Rule) -> Result<Table, sqlx::Error> {
         let scope = &rule.scope;
         let found: Option<(String, String, String, bool)> = sqlx::query_as(
             "SELECT schema, name, type, recursive_triggers
@@ -39,43 +34,49 @@ impl Protection for Lite {
         .fetch_all(&mut *conn)
         .await?
         .pop();
-        let Some((schema, name, kind, is_recursive)) = found else { return Ok(None) };
-        let columns = sqlx::query_scalar("SELECT name FROM pragma_table_xinfo(?, 'main')");
-        let columns: Vec<String> = columns.bind(&name).fetch_all(&mut *conn).await?;
-        let triggers: Vec<(String, String)> = sqlx::query_as(
-            "SELECT name, sql FROM main.sqlite_schema
-              WHERE type = 'trigger' AND tbl_name = ? COLLATE NOCASE AND instr(name, ?) = 1",
-        )
-        .bind(&name)
-        .bind(PREFIX)
-        .fetch_all(conn)
-        .await?;
-        let read = |(trigger, sql): (String, String)| Installed {
-            drop: Some(format!("DROP TRIGGER {}", identifier('"', &trigger))),
-            enable: None,
-            name: trigger,
-            table: identifier('"', &name),
-            definition: definition(&sql),
-        };
+        let (schema, name, kind, is_recursive) =
+            found.unwrap_or((String::new(), scope.table.clone(), String::new(), false));
         let obstacle = match (&*schema, &*kind) {
             ("main", "table") => None,
-            ("main", _) => Some("it is not a base table. Protect the table that stores its rows"),
+            ("main", _) => Some(NO_TABLE),
+            ("", _) => Some(NOT_FOUND),
             _ => Some("a trigger outside the main file cannot read the leases. Move it there"),
         };
-        // Otherwise the INSERT or UPDATE that replaces a row needs that row's lease anyway.
-        let is_partial = scope.columns.is_some() || rule.placeholders().next().is_some();
-        Ok(Some(Table {
+        let columns = sqlx::query_scalar("SELECT name FROM pragma_table_xinfo(?, 'main')");
+        let columns: Vec<String> = columns.bind(&name).fetch_all(&mut *conn).await?;
+        let keys = "SELECT \"from\", on_delete, on_update FROM pragma_foreign_key_list(?, 'main')";
+        let mut table = Table {
             columns: columns.into_iter().map(|name| (name, Storage::Text)).collect(),
-            triggers: triggers.into_iter().map(read).collect(),
+            foreign_keys: sqlx::query_as(keys).bind(&name).fetch_all(&mut *conn).await?,
             obstacle: obstacle.map(Into::into),
-            gap: (scope.has_deletes() && is_partial && !is_recursive).then_some(
-                "REPLACE deletes rows without running a trigger. Add \
-                 `.pragma(\"recursive_triggers\", \"on\")` to the connect options",
-            ),
             schema,
             name,
             ..Table::default()
-        }))
+        };
+        let triggers = sqlx::query_as::<_, (String, String, String)>(
+            "SELECT name, tbl_name, sql FROM main.sqlite_schema
+              WHERE type = 'trigger' AND instr(name, ?) = 1",
+        );
+        for (name, target, sql) in triggers.bind(PREFIX).fetch_all(conn).await? {
+            let is_here = !kind.is_empty() && target.eq_ignore_ascii_case(&table.name);
+            let trigger = Installed {
+                drop: Some(format!("DROP TRIGGER {}", identifier('"', &name))),
+                name,
+                table: identifier('"', if is_here { &table.name } else { &target }),
+                definition: compact(&sql),
+                columns: table.compared_in(&sql, changed),
+                ..Installed::default()
+            };
+            if is_here { table.triggers.push(trigger) } else { table.elsewhere.push(trigger) }
+        }
+        // Otherwise the INSERT or UPDATE that replaces a row needs that row's lease anyway.
+        let is_partial = scope.columns.is_some() || rule.placeholders().next().is_some();
+        if scope.has_deletes() && is_partial && !is_recursive {
+            let gap = "is not fully protected: REPLACE deletes rows without running a trigger. Add \
+                       `.pragma(\"recursive_triggers\", \"on\")` to the connect options";
+            table.warnings.push(gap.into());
+        }
+        Ok(table)
     }
 
     async fn support(conn: &mut SqliteConnection, tables: &Tables) -> Result<Support, sqlx::Error> {
@@ -100,9 +101,7 @@ impl Protection for Lite {
 
 fn trigger(tables: &Tables, rule: &Rule, table: &Table, event: Event) -> Trigger {
     let (name, target) = (event.trigger_name(rule, table), identifier('"', &table.name));
-    let if_changed = event.if_changed(rule, |column| {
-        format!("OLD.{0} IS NOT NEW.{0} COLLATE BINARY", identifier('"', column))
-    });
+    let if_changed = event.if_changed(rule, changed);
     let is_ours =
         joined(event.rows(rule), " AND ", |row| format!("lease_name = {}", lease(rule, row)));
     // Without `main.`, or the file could not be attached under another name.
@@ -115,12 +114,12 @@ fn trigger(tables: &Tables, rule: &Rule, table: &Table, event: Event) -> Trigger
         event.keyword(),
         literal(&rejection(rule, table)),
     );
-    Trigger { name, table: target, definition: definition(&create), create, is_optional: false }
+    let fence = compact(&format!("FROM {prefix}fenced_job_leases"));
+    Trigger { name, table: target, definition: compact(&create), fence, create, is_optional: false }
 }
 
-/// Ignores line endings and indentation, which a migration tool may change.
-fn definition(sql: &str) -> String {
-    sql.split_whitespace().collect()
+fn changed(column: &str) -> String {
+    format!("OLD.{0} IS NOT NEW.{0} COLLATE BINARY", identifier('"', column))
 }
 
 fn lease(rule: &Rule, row: &str) -> String {

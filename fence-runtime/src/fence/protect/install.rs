@@ -70,7 +70,7 @@ async fn retry<DB: Backend>(
 ) -> Result<(), sqlx::Error> {
     loop {
         let attempted = Instant::now();
-        let Err(error) = apply::<DB>(conn, &change.sql).await else { return Ok(()) };
+        let Err(error) = apply::<DB>(conn, change).await else { return Ok(()) };
         // Fails on SQLite if no transaction is open.
         let _ = DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await;
         if !DB::Protocol::is_contention(&error) || Instant::now() >= deadline {
@@ -82,8 +82,9 @@ async fn retry<DB: Backend>(
     }
 }
 
-async fn apply<DB: Backend>(conn: &mut DB::Connection, sql: &str) -> Result<(), sqlx::Error> {
-    for sql in [DB::Protocol::BEGIN_DDL, sql, DB::Protocol::COMMIT_STEP] {
+async fn apply<DB: Backend>(conn: &mut DB::Connection, change: &Change) -> Result<(), sqlx::Error> {
+    let begin = DB::Protocol::begin_ddl(change.table.as_deref());
+    for sql in [&begin, &change.sql, DB::Protocol::COMMIT_STEP] {
         DB::Protocol::executor(conn).execute(AssertSqlSafe(sql)).await?;
     }
     Ok(())

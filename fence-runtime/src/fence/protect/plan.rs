@@ -24,6 +24,9 @@ pub(crate) struct Plan {
 
 pub(crate) struct Change {
     pub(crate) sql: String,
+    /// The user's table that it locks.
+    #[cfg_attr(not(feature = "migrate"), allow(dead_code))]
+    pub(super) table: Option<String>,
     /// Completes "could not …".
     pub(super) action: String,
     /// The service can start without it.
@@ -43,7 +46,7 @@ impl Plan {
             match DB::Protocol::support(conn, tables).await.map_err(failed)? {
                 Support::Ready => {}
                 Support::Missing { name, create } => {
-                    plan.push(&create, format!("create the missing {name}"), false);
+                    plan.push(&create, None, format!("create the missing {name}"), false);
                 }
                 Support::Bypassed(why) => {
                     let message = format!("protected tables would accept any write: {why}");
@@ -54,20 +57,19 @@ impl Plan {
         let mut added = Vec::new();
         for rule in &rules.added {
             let table = DB::Protocol::describe(conn, rule).await.map_err(failed)?;
-            let table = check_table(rule, table, tables, &added)?;
+            check_table(rule, &table, tables, &added)?;
             added.push((rule, DB::Protocol::triggers(tables, rule, &table), table));
         }
         let is_wanted = |it: &Installed| added.iter().flat_map(|it| &it.1).any(|ours| it.is(ours));
         let mut removed = Vec::new();
         for rule in &rules.removed {
             let table = DB::Protocol::describe(conn, rule).await.map_err(failed)?;
-            let Some(table) = table else { continue };
             check_visible(&table)?;
             let old = DB::Protocol::triggers(tables, rule, &table);
+            plan.warnings.extend(stranded(&table, &old));
             let is_removed = |it: &Installed| old.iter().any(|old| it.is(old)) && !is_wanted(it);
-            let others: Vec<_> = table.triggers.iter().filter(|it| !is_wanted(it)).collect();
             if !table.triggers.iter().any(is_removed)
-                && let Some(drop) = drop_all(others.iter())
+                && let Some(drop) = drop_all(table.triggers.iter().filter(|it| !is_wanted(it)))
             {
                 plan.warnings.push(format!(
                     "`.unprotect()` matches no trigger of table {:?}, which has another \
@@ -83,27 +85,28 @@ impl Plan {
             };
             let installed: Vec<_> = table.triggers.iter().filter(stays).collect();
             check_triggers(rule, wanted, &installed)?;
-            for trigger in wanted.iter().filter(|ours| !installed.iter().any(|it| it.is(ours))) {
-                check_visible(table)?;
-                let Trigger { name, table, create, is_optional, .. } = trigger;
+            let missing = || wanted.iter().filter(|ours| !installed.iter().any(|it| it.is(ours)));
+            if missing().any(|it| !it.is_optional) {
+                check_new::<DB>(rule, table, wanted, &installed)?;
+            }
+            for Trigger { name, table, create, is_optional, .. } in missing() {
                 let action = format!("create the missing trigger {name} on {table}");
-                plan.push(create, action, *is_optional);
+                plan.push(create, Some(table), action, *is_optional);
             }
             // Not an error: a newer replica may have added it.
-            if let Some(drop) = drop_all(installed.iter().filter(|it| !is_wanted(it))) {
+            if let Some(drop) = drop_all(installed.into_iter().filter(|it| !is_wanted(it))) {
                 plan.warnings.push(format!(
                     "table {:?} has a protection that this service does not declare. If it is \
                      obsolete, pass it to `.unprotect()` or run `{drop}`",
                     table.name
                 ));
             }
-            if let Some(gap) = table.gap {
-                plan.warnings.push(format!("table {:?} is not fully protected: {gap}", table.name));
-            }
+            plan.warnings.extend(stranded(table, wanted));
+            plan.warnings.extend(warnings(rule, table));
         }
         for Installed { name, table, drop, .. } in &removed {
             if let Some(drop) = drop {
-                plan.push(drop, format!("drop the trigger {name} on {table}"), false);
+                plan.push(drop, Some(table), format!("drop the trigger {name} on {table}"), false);
             }
         }
         Ok(plan)
@@ -131,24 +134,20 @@ impl Plan {
     }
 
     /// Two protections of one table can share a trigger.
-    fn push(&mut self, sql: &str, action: String, is_optional: bool) {
+    fn push(&mut self, sql: &str, table: Option<&String>, action: String, is_optional: bool) {
         if !self.changes.iter().any(|change| change.action == action) {
-            self.changes.push(Change { sql: sql.to_owned(), action, is_optional });
+            let table = table.cloned();
+            self.changes.push(Change { sql: sql.to_owned(), table, action, is_optional });
         }
     }
 }
 
 fn check_table(
     rule: &Rule,
-    table: Option<Table>,
+    table: &Table,
     tables: &Tables,
     earlier: &[(&Rule, Vec<Trigger>, Table)],
-) -> Result<Table, Error> {
-    let Some(table) = table else {
-        let why = "it was not found. Create it before `build`, give this role access to it, and \
-                   name another schema with `Protect::schema`";
-        return Err(unprotected(rule, why));
-    };
+) -> Result<(), Error> {
     if let Some(why) = &table.obstacle {
         return Err(unprotected(rule, why));
     }
@@ -174,7 +173,50 @@ fn check_table(
             return Err(unprotected(rule, &why).of_kind(ErrorKind::Config));
         }
     }
-    Ok(table)
+    Ok(())
+}
+
+/// Checks that stop an install, but not the restart of a service whose triggers exist.
+fn check_new<DB: Backend>(
+    rule: &Rule,
+    table: &Table,
+    wanted: &[Trigger],
+    installed: &[&Installed],
+) -> Result<(), Error> {
+    check_visible(table)?;
+    let conflicts = |it: &&Installed| wanted.iter().any(|ours| it.conflicts_with(rule, ours));
+    let others = || installed.iter().copied().filter(conflicts);
+    let conflict = others().next().map(|Installed { name, .. }| {
+        let fix =
+            drop_all(others()).map_or("unprotect the parent".into(), |it| format!("run `{it}`"));
+        format!(
+            "trigger {name} needs another lease for some of the same writes. Give each lease its \
+             own `.columns`; if that protection is obsolete, {fix}"
+        )
+    });
+    let name_clash = stranded(table, wanted).filter(|_| !DB::Protocol::NAMES_ARE_PER_TABLE);
+    let why = conflict.or(name_clash).or(table.ambiguity.clone());
+    why.map_or(Ok(()), |why| Err(unprotected(rule, &why)))
+}
+
+/// Describes those of the table's triggers that are now on another table.
+fn stranded(table: &Table, ours: &[Trigger]) -> Option<String> {
+    let found = || table.elsewhere.iter().filter(|it| ours.iter().any(|ours| ours.name == it.name));
+    let (Installed { name, table: other, .. }, drop) = (found().next()?, drop_all(found())?);
+    Some(format!("trigger {name} remains on the renamed or detached table {other}. Run `{drop}`"))
+}
+
+fn warnings(rule: &Rule, table: &Table) -> impl Iterator<Item = String> {
+    let cascades = table.foreign_keys.iter().filter_map(|(column, on_delete, on_update)| {
+        let action = rule.scope.cascade(column, on_delete, on_update)?;
+        Some(format!(
+            "has a foreign key on {column:?} with {action}, so that write to the parent also needs \
+             the lease. Make it in a fenced transaction; `.allow_cascades()` turns this warning off"
+        ))
+    });
+    let ambiguity = table.ambiguity.iter().map(|why| format!("may reject every write: {why}"));
+    let all = cascades.chain(ambiguity).chain(table.warnings.clone());
+    all.map(|warning| format!("table {:?} {warning}", table.name))
 }
 
 fn check_visible(table: &Table) -> Result<(), Error> {
@@ -189,7 +231,15 @@ fn check_visible(table: &Table) -> Result<(), Error> {
 }
 
 fn check_triggers(rule: &Rule, wanted: &[Trigger], installed: &[&Installed]) -> Result<(), Error> {
-    let different = installed.iter().filter(|it| {
+    if let Some(fault) = installed.iter().find_map(|it| it.fault.as_ref())
+        && let Some(drop) = drop_all(installed.iter().copied().filter(|it| it.fault.is_some()))
+    {
+        let why = format!(
+            "writes fail because a trigger {fault}. Run `{drop}` and build with `.migrate()`"
+        );
+        return Err(unprotected(rule, &why));
+    }
+    let different = installed.iter().copied().filter(|it| {
         let mut competing = wanted.iter().filter(|ours| it.competes_with(ours));
         competing.any(|ours| it.name != ours.name || it.definition != ours.definition)
     });
@@ -208,7 +258,7 @@ fn check_triggers(rule: &Rule, wanted: &[Trigger], installed: &[&Installed]) -> 
     }
 }
 
-fn drop_all<'a>(triggers: impl Iterator<Item = &'a &'a Installed>) -> Option<String> {
+fn drop_all<'a>(triggers: impl Iterator<Item = &'a Installed>) -> Option<String> {
     let statements: Vec<_> = triggers.filter_map(|it| it.drop.as_deref()).collect();
     (!statements.is_empty()).then(|| statements.join("; "))
 }

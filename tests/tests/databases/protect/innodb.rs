@@ -8,6 +8,9 @@ use super::*;
 conformance! { on mysql, mariadb:
     build_reports_writes_that_no_trigger_stops,
     writes_fail_once_the_definer_is_dropped,
+    a_restore_without_the_definer_is_reported,
+    a_hidden_column_is_not_reported_as_missing,
+    ambiguous_placeholder_types_are_reported,
     a_trigger_does_not_deadlock_with_a_waiting_revocation,
     each_statement_of_a_message_or_procedure_is_checked,
 }
@@ -82,4 +85,66 @@ async fn writes_fail_once_the_definer_is_dropped(db: InnoDb) {
     assert_eq!(db.try_sql(PAY).await.unwrap_err().code, "1449");
     db.builder(db.pool().clone()).unprotect(invoices()).build().await.unwrap();
     fenced::<InnoDb>(&protect(&db, invoices()).await, ONE, PAY).await.unwrap();
+}
+
+async fn a_restore_without_the_definer_is_reported(db: InnoDb) {
+    db.sql(INVOICES).await;
+    let fence = db.fence().await;
+    let restore = async |definer: &str| {
+        for sql in verifying(&db, invoices()).protection_sql().await.unwrap() {
+            db.sql(sql.replacen("CREATE", &format!("CREATE DEFINER = {definer}"), 1)).await;
+        }
+    };
+    restore("fence_missing@'%'").await;
+    let grants = [&GRANTS[..], &["SELECT, TRIGGER ON invoices"]].concat();
+    let (user, pool) = create_user(&db, &grants).await;
+    let service = || Fence::builder(pool.clone()).protect(invoices());
+    let grant = "SELECT (User, Host) ON mysql.user";
+    assert!(warns(service(), grant).await);
+    db.sql(format!("GRANT {grant} TO {user}")).await;
+    follow_advice(&db, service(), "missing user \"fence_missing@%\"").await;
+
+    // The server matches a definer's host against the account's pattern.
+    restore(&format!("{user}@app")).await;
+    fenced::<InnoDb>(&fence, ONE, PAY).await.unwrap();
+    assert!(!warns(service(), grant).await);
+
+    db.builder(db.pool().clone()).unprotect(invoices()).build().await.unwrap();
+    db.sql(format!("REVOKE {grant} FROM {user}")).await;
+    restore(&user).await;
+    assert!(!warns(service(), grant).await);
+    db.sql("DROP TABLE invoices").await;
+    drop_user(&db, &user).await;
+}
+
+async fn a_hidden_column_is_not_reported_as_missing(db: InnoDb) {
+    db.sql(INVOICES).await;
+    let status = || invoices().columns(["status"]);
+    protect(&db, status()).await;
+    protect(&db, invoices().columns(["note"])).await;
+    let grants = [&GRANTS[..], &["SELECT (tenant, status), TRIGGER ON invoices"]].concat();
+    let (user, pool) = create_user(&db, &grants).await;
+    Fence::builder(pool).protect(status()).build().await.unwrap();
+    drop_user(&db, &user).await;
+}
+
+async fn ambiguous_placeholder_types_are_reported(db: InnoDb) {
+    for (kind, fragment, lease) in [
+        ("varbinary(16)", "BINARY(16)", ONE),
+        ("int(3) zerofill", "ZEROFILL", "tenant:001:billing"),
+    ] {
+        db.sql(INVOICES).await;
+        let format_5 = verifying(&db, invoices()).protection_sql().await.unwrap();
+        db.sql(format!("ALTER TABLE invoices MODIFY tenant {kind}")).await;
+        assert_build_fails(verifying(&db, invoices()).migrate(), fragment).await;
+        protect(&db, Protect::table("invoices").columns(["tenant"]).lease("a")).await;
+
+        // Installed triggers work for some lease names, so they stay valid.
+        for sql in format_5 {
+            db.sql(sql).await;
+        }
+        assert!(warns(verifying(&db, invoices()), fragment).await);
+        fenced::<InnoDb>(&db.fence().await, lease, PAY).await.unwrap();
+        db.sql("DROP TABLE invoices").await;
+    }
 }

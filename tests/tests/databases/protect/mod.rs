@@ -1,5 +1,6 @@
 //! Protected tables: the database rejects writes outside a fenced transaction of the row's lease.
 
+mod changes;
 mod file;
 mod innodb;
 mod install;
@@ -81,4 +82,16 @@ async fn follow_advice<D: TestDb>(db: &D, builder: FenceBuilder<D::Db>, fragment
     assert!(error.kind() == ErrorKind::Schema && message.contains(fragment), "{error}");
     let advice = message.trim_end_matches(" and build with `.migrate()`");
     db.sql(advice.split_once("un `").unwrap().1.strip_suffix('`').unwrap()).await;
+}
+
+/// PostgreSQL: `build` logs the DROP of each trigger of the table. Runs them.
+async fn drop_reported_triggers<D: TestDb>(db: &D, builder: FenceBuilder<D::Db>, table: &str) {
+    let log = Log::default();
+    log.of(builder.build()).await.unwrap();
+    let names = format!("SELECT tgname::text FROM pg_trigger WHERE tgrelid = '{table}'::regclass");
+    for name in db.sql(names).await.values.into_iter().flatten().flatten() {
+        let drop = format!(r#"DROP TRIGGER "{name}" ON "public"."{table}""#);
+        assert!(log.contains(&drop), "{drop}");
+        db.sql(drop).await;
+    }
 }
