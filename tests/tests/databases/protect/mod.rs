@@ -1,5 +1,6 @@
 //! Protected tables: the database rejects writes outside a fenced transaction of the row's lease.
 
+mod backfill;
 mod changes;
 mod file;
 mod innodb;
