@@ -13,6 +13,7 @@ conformance! { on mysql, mariadb:
     ambiguous_placeholder_types_are_reported,
     a_trigger_does_not_deadlock_with_a_waiting_revocation,
     each_statement_of_a_message_or_procedure_is_checked,
+    a_write_in_a_raw_transaction_locks_the_lease,
 }
 
 async fn a_trigger_does_not_deadlock_with_a_waiting_revocation(db: InnoDb) {
@@ -147,4 +148,18 @@ async fn ambiguous_placeholder_types_are_reported(db: InnoDb) {
         fenced::<InnoDb>(&db.fence().await, lease, PAY).await.unwrap();
         db.sql("DROP TABLE invoices").await;
     }
+}
+
+async fn a_write_in_a_raw_transaction_locks_the_lease(db: InnoDb) {
+    db.sql(INVOICES).await;
+    let mut owner = open_transaction(&db, &protect(&db, invoices()).await).await;
+    // At REPEATABLE READ, the server may lock what a trigger reads even without being asked to.
+    let begin = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; START TRANSACTION READ WRITE";
+    owner.ok(Act::Sql(format!("ROLLBACK; {begin}; {PAY}"))).await;
+    let mut successor = db.session("successor").await;
+    let mut takeover = successor.start("UPDATE fenced_job_leases SET fence_token = 2");
+    takeover.blocked().await;
+    owner.ok(Act::Sql("COMMIT".into())).await;
+    takeover.ok().await;
+    owner.abort().await;
 }
