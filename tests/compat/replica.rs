@@ -60,7 +60,7 @@ where
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() {
+pub(crate) async fn main() {
     let [url, command, value] = [1, 2, 3].map(|n| std::env::args().nth(n).unwrap_or_default());
     let reply = match url.split(':').next() {
         Some("sqlite") => serve::<Sqlite>(&url, &command, &value).await,
