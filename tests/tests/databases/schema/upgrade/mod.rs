@@ -1,6 +1,7 @@
 //! Databases that another release wrote, and databases that were copied or renamed.
 
 mod copies;
+mod format_5;
 mod formats;
 mod future;
 mod locks;
@@ -22,9 +23,11 @@ fn dialect<DB: Database>() -> &'static str {
     DB::URL_SCHEMES[0]
 }
 
+/// Joins lines that end with a backslash: some stored values are longer than a line.
 fn fixture<DB: Database>(format: u8) -> String {
     let (folder, dialect) = (env!("CARGO_MANIFEST_DIR"), dialect::<DB>());
-    std::fs::read_to_string(format!("{folder}/fixtures/format_{format}/{dialect}.sql")).unwrap()
+    let path = format!("{folder}/fixtures/format_{format}/{dialect}.sql");
+    std::fs::read_to_string(path).unwrap().replace("\\\n", "")
 }
 
 /// The checksums of the migrations, in hexadecimal.
@@ -49,7 +52,7 @@ async fn schema<D: TestDb>(db: &D) -> Option<String> {
     }
 }
 
-/// Loads a fixture. Format 2 checksums are adjusted to the name of a MySQL database.
+/// Loads a fixture. Its checksums are adjusted to the name of a MySQL database.
 pub(crate) async fn load<D: TestDb>(db: &D, format: u8) {
     let mut sql = fixture::<D::Db>(format);
     let here = checksums::<D::Db>(schema(db).await.as_deref());
