@@ -1,7 +1,9 @@
 //! What the scheduler costs when it is idle, how soon it starts a job, and its throughput when many
 //! jobs are due together.
 //!
-//! `cargo bench -p fence-tests --bench scheduler [-- idle|postgres|mysql|mariadb|sqlite|delayed]`
+//! `cargo bench -p fence-tests --bench scheduler [-- PART…]`, with the parts `idle`, `postgres`,
+//! `mysql`, `mariadb`, `sqlite`, `delayed` and `durable`. For `durable`, set
+//! `FENCE_TEST_POSTGRES_URL` to a server that has `fsync = on` and its data on a disk.
 
 mod runner;
 
@@ -49,6 +51,10 @@ fn main() {
         if wanted("sqlite") {
             direct(SqliteDb::open().await).await;
         }
+        if wanted("durable") {
+            direct(durable().await).await;
+            delayed(durable().await).await;
+        }
         if wanted("delayed") {
             delayed(PostgresDb::open().await).await;
             delayed(MySqlDb::open().await).await;
@@ -57,8 +63,21 @@ fn main() {
     });
 }
 
+/// A PostgreSQL database in which every commit waits for the disk.
+async fn durable() -> Option<PostgresDb> {
+    let db = PostgresDb::open().await?;
+    if db.text("SHOW fsync").await? != "on" {
+        println!("durable: skipped, because the server has fsync = off");
+        return None;
+    }
+    let name = db.text("SELECT current_database()").await?;
+    db.sql(format!("ALTER DATABASE {name} SET synchronous_commit = on")).await;
+    print!("durable ");
+    Some(db)
+}
+
 async fn fence<DB: Statements>(pool: &Pool<DB>) -> Fence<DB> {
-    // SQLite has one writer, and further connections would sleep in its busy handler.
+    // On SQLite, each further connection must reload its page cache after another one's write.
     let connections = if DB::NAME == "SQLite" { 1 } else { AT_ONCE };
     Fence::builder(pool.clone()).fenced_connections(connections).migrate().build().await.unwrap()
 }
@@ -169,7 +188,7 @@ where
 async fn burst<DB: Statements>(pool: &Pool<DB>, jobs: usize, replicas: usize) -> Duration {
     let fences = join_all((0..replicas).map(|_| fence(pool))).await;
     // Leaves time to register the jobs.
-    let due = UNIX_EPOCH.elapsed().unwrap().as_secs() + 2 + (jobs * replicas / 5000) as u64;
+    let due = UNIX_EPOCH.elapsed().unwrap().as_secs() + 2 + (jobs * replicas / 2500) as u64;
     let cron = format!("{} {} {} * * *", due % 60, due / 60 % 60, due / 3600 % 24);
     let work = Work::cron(cron, "UTC").name(due.to_string());
     let (finished, mut ends) = mpsc::unbounded_channel();

@@ -112,3 +112,25 @@ fn lines_are_at_most_100_columns_wide() {
     }
     assert!(long.is_empty(), "{} lines are too long:\n{}", long.len(), long.join("\n"));
 }
+
+/// Prepared statements and their results are found by name.
+#[test]
+fn statement_names_are_unique_on_each_database() {
+    const DATABASES: [&str; 3] = ["postgres", "mysql", "sqlite"];
+    for database in DATABASES {
+        let mut names = BTreeSet::new();
+        for file in files(&root().join("fence-runtime/src/backend")) {
+            if DATABASES.iter().any(|it| *it != database && file.parent().unwrap().ends_with(it)) {
+                continue;
+            }
+            for block in read(&file).split("\nstatements! {").skip(1) {
+                let block: TokenStream = block.split_once("\n}").unwrap().0.parse().unwrap();
+                for token in block.into_iter().filter(|it| matches!(it, TokenTree::Ident(_))) {
+                    let name = token.to_string();
+                    assert!(name == "pub" || names.insert(name), "{token} in {}", file.display());
+                }
+            }
+        }
+        assert!(names.contains("GUARD") && names.contains("START"), "{names:?}");
+    }
+}

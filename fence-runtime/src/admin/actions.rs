@@ -13,11 +13,12 @@ use super::{
 };
 use crate::{
     backend::{
-        Backend, Driver, LeaseRows,
+        Backend,
         admin::{
             actions::{self, Action},
             health::Clock,
         },
+        leases, optional,
     },
     error::{Error, ErrorKind},
     limits::LONGEST_NOTE,
@@ -145,9 +146,12 @@ impl<DB: Backend> Admin<DB> {
     }
 
     async fn check_recording(&self, clock: Clock) -> Result<(), Error> {
-        // SQLite has no privileges, and the check would wait for a job's transaction.
-        if clock.has_schedules && !DB::Protocol::ONE_WRITER {
-            self.execute("nothing was changed", actions::record_nothing(&self.tables)).await?;
+        if clock.has_schedules {
+            let checked = self.ask("nothing was changed", (), |link, ()| {
+                let history = optional::HISTORY.only("SELECT, INSERT");
+                Box::pin(history.check::<DB::Protocol>(link.conn, link.tables))
+            });
+            checked.await??;
         }
         Ok(())
     }
@@ -211,8 +215,8 @@ impl<DB: Backend> Admin<DB> {
 
     async fn set_pause(&self, lease: &LeaseName, reason: Option<String>) -> Result<bool, Error> {
         let about = (lease.clone(), reason);
-        let set = self.ask("the pause was not confirmed", about, |conn, tables, about| {
-            Box::pin(DB::Protocol::pause(conn, tables, &about.0, about.1.as_deref()))
+        let set = self.ask("the pause was not confirmed", about, |link, about| {
+            Box::pin(leases::pause(link, &about.0, about.1.as_deref()))
         });
         set.await.map_err(|error| error.of_lease(lease))
     }

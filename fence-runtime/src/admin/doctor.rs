@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use crate::{
     backend::{
-        Backend, Problems, Tables,
-        doctor::{self, Access, ConnectionLimit, OPTIONAL_TABLES, OptionalTable},
+        Backend, Migrations, Problems, Tables,
+        doctor::{self, ConnectionLimit, Diagnostics},
+        optional::{GENERATIONS, HISTORY, REQUESTS, STATE},
     },
     connection::{connector::close, pool::LEASE_CONNECTIONS, timeout::answered},
     error::Error,
@@ -86,13 +87,14 @@ async fn risks<DB: Backend>(
     for warning in doctor::risky_settings::<DB::Protocol>(conn).await? {
         found.warn(warning);
     }
+    found.warnings.extend(DB::Protocol::risky_privilege(conn).await?);
     found.note_limits(&doctor::connection_limits::<DB::Protocol>(conn).await?, needed);
     let Some(tables) = tables else { return Ok(()) };
     found.note_others(&doctor::other_lease_tables::<DB::Protocol>(conn, tables).await?);
-    if doctor::exists::<DB::Protocol>(conn, tables, "fenced_job_leases").await? {
-        for table in &OPTIONAL_TABLES {
-            let access = doctor::access::<DB::Protocol>(conn, tables, table).await?;
-            found.note_access(&tables.name(table.name), table, access);
+    if DB::Protocol::has_column(conn, tables, "fenced_job_leases", "lease_name").await? {
+        for table in [GENERATIONS, STATE, REQUESTS, HISTORY] {
+            let unusable = table.check::<DB::Protocol>(conn, tables).await?.err();
+            found.warnings.extend(unusable.map(|error| error.to_string()));
         }
     }
     Ok(())
@@ -135,20 +137,6 @@ impl Diagnosis {
                  other, so check that all of this service's use the same schema and table prefix",
                 excerpt(others.join(", "), 300)
             ));
-        }
-    }
-
-    fn note_access(&mut self, name: &str, table: &OptionalTable, access: Access) {
-        let OptionalTable { needed_for, privileges, .. } = table;
-        match access {
-            Access::Full => {}
-            Access::Missing => self.warn(&format!(
-                "there is no table {name}. To use {needed_for}, run `fence migrate`"
-            )),
-            Access::Denied => self.warn(&format!(
-                "this role may not use table {name}. To use {needed_for}, run \
-                 `GRANT {privileges} ON {name} TO …`"
-            )),
         }
     }
 }

@@ -12,7 +12,7 @@ use super::{
 #[cfg(doc)]
 use crate::error::ErrorKind;
 use crate::{
-    backend::{Backend, LeaseRow, LeaseRows},
+    backend::{Backend, LeaseRow, leases},
     error::Error,
     fence::Fence,
     model::lease::LeaseName,
@@ -39,8 +39,8 @@ impl<DB: Backend> Fence<DB> {
     }
 
     async fn select(&self, lease: Option<LeaseName>) -> Result<Vec<LeaseRow>, Error> {
-        let rows = self.shared.ask("the leases could not be read", lease, |conn, tables, lease| {
-            Box::pin(DB::Protocol::select(conn, tables, lease.as_ref()))
+        let rows = self.shared.ask("the leases could not be read", lease, |link, lease| {
+            Box::pin(leases::select(link, lease.as_ref()))
         });
         rows.await
     }

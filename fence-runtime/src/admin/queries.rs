@@ -5,8 +5,9 @@ use std::sync::Arc;
 use super::Admin;
 use crate::{
     backend::{
-        Backend, Migrations, Portable,
-        admin::{self, AdminSql, Presence, Row, Select, Write, health::Clock},
+        Backend, List, Migrations, Row, Sql,
+        admin::{self, Select, Write, health::Clock},
+        optional::Presence,
     },
     error::{Error, ErrorKind},
     limits::LONGEST_NOTE,
@@ -35,14 +36,13 @@ impl<DB: Backend> Admin<DB> {
 
     pub(super) async fn read<T>(&self, select: Select<DB::Protocol, T>) -> Result<Vec<T>, Error> {
         let rows = self.rows(select.sql).await?;
-        Ok(rows.iter().map(|row| (select.decode)(Row(row))).collect::<Result<_, _>>()?)
+        Ok(rows.iter().map(select.decode).collect::<Result<_, _>>()?)
     }
 
-    async fn rows(&self, select: String) -> Result<Vec<DB::Row>, Error> {
+    async fn rows(&self, select: String) -> Result<Vec<Row<DB::Protocol>>, Error> {
         let about = (DB::Protocol::REPORT_SETTINGS.to_owned() + &select, self.permit().await?);
-        let rows =
-            self.ask(NOT_READ, about, |conn, _, (sql, _)| Box::pin(DB::Protocol::read(conn, sql)));
-        rows.await.map_err(|error| explain::<DB>(error, NOT_READ, "SELECT"))
+        let rows = self.ask(NOT_READ, about, |link, (sql, _)| Box::pin(link.read(List::text(sql))));
+        Ok(rows.await.map_err(|error| explain::<DB>(error, NOT_READ, "SELECT"))?.into_rows())
     }
 
     /// It travels with the query, which continues when its caller is cancelled.
@@ -60,24 +60,23 @@ impl<DB: Backend> Admin<DB> {
         self.execute(failed, write).await.map_err(|error| error.of_lease(lease))
     }
 
-    pub(super) async fn execute<T>(
+    async fn execute<T>(
         &self,
         failed: &'static str,
         write: Write<DB::Protocol, T>,
     ) -> Result<Vec<T>, Error> {
-        let rows =
-            self.ask(failed, write.sql, |conn, _, sql| Box::pin(DB::Protocol::write(conn, sql)));
+        let rows = self.ask(failed, write.sql, |link, sql| Box::pin(link.write(sql.clone())));
         let privileges = "SELECT, INSERT, UPDATE, DELETE";
-        let rows = rows.await.map_err(|error| explain::<DB>(error, failed, privileges))?;
-        Ok(rows.iter().map(|row| (write.decode)(Row(row))).collect::<Result<_, _>>()?)
+        let rows =
+            rows.await.map_err(|error| explain::<DB>(error, failed, privileges))?.into_rows();
+        Ok(rows.iter().map(write.decode).collect::<Result<_, _>>()?)
     }
 
     /// The database's time, and whether the schedule tables exist. Not cached, because a migration
     /// can add them at any time.
     pub(super) async fn probe(&self) -> Result<(i64, bool), Error> {
-        let found = self.ask(NOT_READ, self.permit().await?, |conn, tables, _| {
-            Box::pin(admin::probe::<DB::Protocol>(conn, tables))
-        });
+        let found =
+            self.ask(NOT_READ, self.permit().await?, |link, _| Box::pin(admin::probe(link)));
         match found.await.map_err(|error| explain::<DB>(error, NOT_READ, "USAGE"))? {
             (now, Presence::Present) => Ok((now, true)),
             (now, Presence::Absent) => Ok((now, false)),

@@ -10,7 +10,7 @@ use super::{
     actions::{TARGET, rejected},
 };
 use crate::{
-    backend::{Backend, LeaseRow, LeaseRows},
+    backend::{Backend, LeaseRow, leases},
     error::Error,
     limits::{LEAST_RAISE_LIMIT, RAISE_LIMIT, jittered},
     model::lease::LeaseName,
@@ -84,8 +84,8 @@ impl<DB: Backend> Admin<DB> {
 
     pub(super) async fn create(&self, lease: &LeaseName) -> Result<(), Error> {
         let name = lease.clone();
-        let created = self.ask("the lease could not be created", name, |conn, tables, name| {
-            Box::pin(DB::Protocol::create(conn, tables, name))
+        let created = self.ask("the lease could not be created", name, |link, name| {
+            Box::pin(leases::create(link, name))
         });
         created.await.map_err(|error| error.of_lease(lease))
     }
@@ -100,10 +100,9 @@ impl<DB: Backend> Admin<DB> {
     ) -> Result<Option<i64>, Error> {
         loop {
             let name = lease.clone();
-            let expired =
-                self.ask("the revocation was not confirmed", name, |conn, tables, name| {
-                    Box::pin(DB::Protocol::expire(conn, tables, name))
-                });
+            let expired = self.ask("the revocation was not confirmed", name, |link, name| {
+                Box::pin(leases::expire(link, name))
+            });
             match expired.await {
                 // Only where an open fenced transaction keeps all others from writing.
                 Err(error) if started.elapsed() < wait && is_contention::<DB>(&error) => {
@@ -131,8 +130,8 @@ impl<DB: Backend> Admin<DB> {
             let raised = self.ask(
                 "the lease has expired, but its token could not be raised",
                 (lease.clone(), token, floor, limit),
-                |conn, tables, (name, token, floor, limit)| {
-                    Box::pin(DB::Protocol::raise(conn, tables, name, *token, *floor, *limit))
+                |link, (name, token, floor, limit)| {
+                    Box::pin(leases::raise(link, name, *token, *floor, *limit))
                 },
             );
             if let Some(row) = raised.await.map_err(|error| error.of_lease(lease))? {

@@ -22,7 +22,7 @@ pub trait Driver: Sized + Send + Sync + 'static {
     /// take over or renew, so that its guard renews the lease itself.
     const ONE_WRITER: bool;
 
-    /// What is kept on this side of a connection for jobs, for as long as the connection lives.
+    /// What is kept on this side of a connection, for as long as the connection lives.
     type Session: Default + Send + 'static;
 
     /// The connection as an executor, without a where clause at the caller.
@@ -34,6 +34,13 @@ pub trait Driver: Sized + Send + Sync + 'static {
     fn last_insert_id(_result: &<Self::Db as Database>::QueryResult) -> Option<u64> {
         None
     }
+    /// Reads an integer column.
+    fn int(row: &<Self::Db as Database>::Row, column: &str) -> sqlx::Result<Option<i64>>;
+    /// Reads a text column.
+    fn bytes<'r>(
+        row: &'r <Self::Db as Database>::Row,
+        column: &str,
+    ) -> sqlx::Result<Option<&'r [u8]>>;
     /// The type of a 64-bit integer.
     fn number_type() -> <Self::Db as Database>::TypeInfo;
     /// Does a column or parameter of this type take a 64-bit integer?
@@ -49,7 +56,7 @@ pub trait Driver: Sized + Send + Sync + 'static {
 /// without bounds that each of its callers would have to repeat.
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 macro_rules! driver {
-    ($db:ty) => {
+    ($db:ty, $row:ty, $text:ty) => {
         type Db = $db;
 
         fn executor(
@@ -60,6 +67,14 @@ macro_rules! driver {
 
         fn rows_affected(result: &<$db as sqlx::Database>::QueryResult) -> u64 {
             result.rows_affected()
+        }
+
+        fn int(row: &$row, column: &str) -> sqlx::Result<Option<i64>> {
+            sqlx::Row::try_get_unchecked(row, column)
+        }
+
+        fn bytes<'r>(row: &'r $row, column: &str) -> sqlx::Result<Option<&'r [u8]>> {
+            Ok(sqlx::Row::try_get_unchecked::<Option<&$text>, _>(row, column)?.map(AsRef::as_ref))
         }
 
         fn number_type() -> <$db as sqlx::Database>::TypeInfo {

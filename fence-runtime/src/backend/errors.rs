@@ -5,6 +5,12 @@ pub trait Errors {
     /// Others want the same row, lock or file at this moment: the question can be asked again, on a
     /// fresh connection.
     fn is_contention(error: &sqlx::Error) -> bool;
+    /// A statement did not get its lock within the time that fence gave it.
+    fn is_lock_timeout(error: &sqlx::Error) -> bool {
+        Self::is_contention(error)
+    }
+    /// A table does not exist.
+    fn is_missing_table(error: &sqlx::Error) -> bool;
     /// The server has ended the connection, or is shutting down, and says so in an error of its
     /// own.
     fn is_disconnect(_error: &sqlx::Error) -> bool {

@@ -1,33 +1,37 @@
-//! What a database must be able to do. All SQL about leases is in this folder: the files beside
-//! this one say what is asked, and each database has a folder with a file of the same name for it.
+//! All of fence's SQL. `store` has the statements that the databases share. The traits beside this
+//! file cover what differs, and each database has a folder that implements them.
 
 // Each database uses its own part of the contract.
 #![cfg_attr(
     not(all(feature = "mysql", feature = "postgres", feature = "sqlite")),
-    allow(dead_code)
+    allow(dead_code, unused_imports)
 )]
 
 use sqlx::{Database, IntoArguments, Pool};
 
 pub(crate) mod admin;
-mod bulk;
 pub(crate) mod doctor;
 mod driver;
 mod errors;
 mod format;
+mod lease;
 mod migrations;
+mod named;
 pub(crate) mod probe;
 pub(crate) mod protect;
+mod response;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod schema_errors;
 mod session;
 mod setup;
 mod sql;
+pub(crate) mod statement;
 mod store;
 mod tables;
 #[cfg(feature = "testing")]
 pub(crate) mod testing;
 mod transaction;
+mod values;
 
 #[cfg(feature = "mysql")]
 mod mysql;
@@ -36,28 +40,32 @@ mod postgres;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 
-pub(crate) use bulk::{Bulk, Wanted};
-pub(crate) use done::DoneWork;
-#[cfg(any(feature = "mysql", feature = "sqlite"))]
-use done::done_row;
-
-pub(crate) mod statement;
 pub(crate) use driver::{Conn, Driver};
 pub(crate) use errors::Errors;
 #[cfg(feature = "migrate")]
 pub(crate) use format::Format;
-pub(crate) use generations::{GENERATIONS, Generations, Recorded};
-pub(crate) use leases::{Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, run_outcome};
+pub(crate) use lease::{Asked, Claim, Identity, LeaseRow, Renewal, Wanted, run_outcome};
+pub(crate) use leases::Leases;
 pub(crate) use migrations::Migrations;
+use named::statements;
+pub(crate) use named::{List, Statement};
 pub(crate) use probe::Probe;
 pub(crate) use receipts::{FORGET_AT_ONCE, Receipts};
+pub(crate) use response::{Response, Row};
 pub(crate) use session::{Purpose, SessionSettings, Sessions, WrongServer, check_depth};
 pub(crate) use setup::{Problems, Setup};
-pub(crate) use sql::Portable;
-pub(crate) use store::{done, generations, leases, prune, receipts, requests, state, transitions};
+pub(crate) use sql::{Link, Sql, now};
+use sql::{Query, fetch, has_raised, hex, is_plain};
+pub(crate) use store::{
+    done, generations, leases, optional, prune, receipts, requests, state, transitions,
+};
 pub(crate) use tables::Tables;
-pub(crate) use transaction::{End, LeaseAfter, NO_TRANSACTION, Opening, Transactions, new_mark};
+pub(crate) use transaction::{
+    End, LeaseAfter, NO_TRANSACTION, Opening, Transactions, is_executing, new_mark,
+};
 pub use transaction::{Isolation, Outcome};
+pub(crate) use values::Values;
+use values::{Note, values};
 
 /// A database that `fence` knows: `sqlx::Postgres`, `sqlx::MySql` (which is MariaDB too) and
 /// `sqlx::Sqlite`, each behind the feature of its name.
@@ -80,40 +88,9 @@ pub trait Backend: Database<Arguments: IntoArguments<Self>> {
 ///
 /// None of the futures may be dropped half-way on a connection that is used again: callers let them
 /// go on in the background (see `connection/timeout.rs`).
-pub trait Protocol:
-    Driver
-    + Bulk
-    + Errors
-    + admin::AdminSql
-    + LeaseRows
-    + Transactions
-    + Receipts
-    + DoneWork
-    + Generations
-    + Setup
-    + Sessions
-    + Portable
-    + Probe
-{
-}
+pub trait Protocol: Leases + Transactions + Receipts + Setup + Sessions + Probe {}
 
-impl<
-    P: Driver
-        + Bulk
-        + Errors
-        + admin::AdminSql
-        + LeaseRows
-        + Transactions
-        + Receipts
-        + DoneWork
-        + Generations
-        + Setup
-        + Sessions
-        + Portable
-        + Probe,
-> Protocol for P
-{
-}
+impl<P: Leases + Transactions + Receipts + Setup + Sessions + Probe> Protocol for P {}
 
 /// What is kept beside a connection for jobs of this database.
 pub(crate) type SessionOf<DB> = <<DB as Backend>::Protocol as Driver>::Session;
@@ -123,27 +100,4 @@ pub(crate) type Options<DB> = <<DB as Database>::Connection as sqlx::Connection>
 
 pub(crate) fn options_of<DB: Database>(pool: &Pool<DB>) -> Options<DB> {
     (*pool.connect_options()).clone()
-}
-
-/// Bytes in hexadecimal: the one way to put text into an unbound statement that no setting of the
-/// server can reinterpret.
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite", feature = "testing"))]
-fn hex(text: &str) -> String {
-    use std::fmt::Write;
-    text.bytes().fold(String::with_capacity(text.len() * 2), |mut hex, byte| {
-        let _ = write!(hex, "{byte:02x}");
-        hex
-    })
-}
-
-/// A text as the database's `text` writes it, or NULL.
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-fn or_null(value: Option<&str>, text: fn(&str) -> String) -> String {
-    value.map_or_else(|| "NULL".to_owned(), text)
-}
-
-/// Is the text safe between plain quotes, whatever `standard_conforming_strings` says?
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
-fn is_plain(text: &str) -> bool {
-    text.bytes().all(|b| b.is_ascii_alphanumeric() || b"_.:/-".contains(&b))
 }

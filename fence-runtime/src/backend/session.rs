@@ -55,6 +55,11 @@ pub trait Sessions: Driver {
         async { Ok(()) }
     }
 
+    /// The state of a new connection for lease queries or renewals. Unless it `is_direct`, a pooler
+    /// may give each of its transactions another server session.
+    fn own_session(_purpose: Purpose, _is_direct: bool) -> Self::Session {
+        Self::Session::default()
+    }
     /// Makes a new job connection read-only outside fenced transactions.
     fn start_session(
         conn: &mut Conn<Self>,

@@ -1,41 +1,129 @@
-//! The building blocks of SQL that is written once for all databases.
+//! What differs between the SQL dialects, and how a list of statements is sent.
 
-use std::future::Future;
+use sqlx::{AssertSqlSafe, Executor};
 
-use sqlx::Database;
+use super::{Conn, Driver, List, Response, Row, Tables, optional::Presence, values::Value};
 
-use super::{Conn, Driver};
-
-/// A row of a protocol's database.
-pub(crate) type RowOf<P> = <<P as Driver>::Db as Database>::Row;
-
-/// Literals, the clock, and unprepared queries. After an error the connection must be closed.
-pub trait Portable: Driver {
+/// The dialect of a database.
+pub trait Sql: Driver {
     /// The live clock, in microseconds since 1970.
     const NOW: &'static str;
+    /// The SQL for the words in a statement's braces.
+    ///
+    /// | word | meaning |
+    /// |---|---|
+    /// | `now` | [`Self::NOW`] |
+    /// | `clock`, `microsecond` | the live clock and its unit, in the type of `leased_until` |
+    /// | `moment` | as `clock`, but constant within a statement |
+    /// | `released` | `leased_until` after a release |
+    /// | `primary` | pins an update of a lease to the primary key |
+    /// | `fence_index`, `fence_lock` | take the lock of a fenced transaction |
+    /// | `ignore`, `or_skip` | surround an INSERT that skips duplicates |
+    /// | `or_update` | follows an INSERT that updates a duplicate `lease_name` |
+    const WORDS: [(&'static str, &'static str); 11];
+    /// Precedes each report query.
+    const REPORT_SETTINGS: &'static str = "";
+    /// The lease table's key in byte order, in a form that can use its index.
+    const LEASE_KEY: &'static str = "l.lease_name";
 
-    /// A literal for a name or a key. It compares as bytes.
+    /// The literal for a [`Value::Key`].
     fn key(value: &str) -> String;
-    /// A literal for free text, which may lose characters that the database cannot store.
+    /// The literal for a [`Value::Note`].
     fn note(value: &str) -> String {
         Self::key(value)
+    }
+    /// The literal for a NULL of this kind.
+    fn null(_kind: &Value) -> &'static str {
+        "NULL"
+    }
+    /// A value as SQL.
+    fn literal(value: &Value) -> String {
+        match value {
+            Value::Int(Some(number)) => number.to_string(),
+            Value::Key(Some(key)) => Self::key(key),
+            Value::Note(Some(note)) => Self::note(note),
+            null => Self::null(null).to_owned(),
+        }
     }
     /// A time column of the lease or completion table, in microseconds since 1970.
     fn micros(column: &str) -> String {
         column.to_owned()
     }
-    /// Runs one SELECT. It needs no write access.
-    fn read(
-        conn: &mut Conn<Self>,
-        select: &str,
-    ) -> impl Future<Output = Result<Vec<RowOf<Self>>, sqlx::Error>> + Send;
-    /// Runs statements as one transaction at READ COMMITTED, and returns all their rows.
-    fn write(
-        conn: &mut Conn<Self>,
-        statements: &[String],
-    ) -> impl Future<Output = Result<Vec<RowOf<Self>>, sqlx::Error>> + Send;
-    /// Reads an integer column. Name it with `AS`: SQLite's pragmas change other names.
-    fn int(row: &RowOf<Self>, column: &str) -> Result<Option<i64>, sqlx::Error>;
-    /// Reads a text column.
-    fn string(row: &RowOf<Self>, column: &str) -> Result<Option<String>, sqlx::Error>;
+    /// A text column of the lease table, read and compared as bytes.
+    fn bytewise(column: &str) -> String {
+        column.to_owned()
+    }
+    /// Whether a name contains the text, ignoring ASCII case.
+    fn contains(column: &str, text: &str) -> String;
+    /// A hint that follows a table's name.
+    fn force_index(_index: &str) -> String {
+        String::new()
+    }
+    /// Whether the tables of migration 6 exist, if the catalog shows that to every user.
+    fn presence(_: &mut Link<'_, Self>) -> impl Query<Option<Presence>> {
+        async { Ok(None) }
+    }
+    /// Runs a list at READ COMMITTED in one round trip; if it `writes`, as one transaction.
+    fn run(link: &mut Link<'_, Self>, list: List, writes: bool) -> impl Query<Response<Self>>;
+}
+
+/// The future of a query.
+pub trait Query<T>: Future<Output = sqlx::Result<T>> + Send {}
+impl<T, F: Future<Output = sqlx::Result<T>> + Send> Query<T> for F {}
+
+/// A connection to the tables of one fence.
+pub struct Link<'c, P: Driver> {
+    pub(crate) conn: &'c mut Conn<P>,
+    pub(crate) session: &'c mut P::Session,
+    pub(crate) tables: &'c Tables,
+}
+
+impl<P: Sql> Link<'_, P> {
+    /// Needs no write access. After an error the connection must be closed.
+    pub(crate) async fn read(&mut self, list: List) -> sqlx::Result<Response<P>> {
+        P::run(self, list, false).await
+    }
+
+    /// Fails on a standby, whose rows may be stale.
+    pub(super) async fn read_primary(&mut self, list: List) -> sqlx::Result<Response<P>> {
+        P::run(self, list, !P::ONE_WRITER).await
+    }
+
+    /// Rolls back if the server rejects a statement, so that the caller can continue.
+    pub(crate) async fn write(&mut self, list: List) -> sqlx::Result<Response<P>> {
+        let response = P::run(self, list, true).await;
+        if let Err(sqlx::Error::Database(_)) = response {
+            // The error may have ended the transaction, or the connection.
+            let _ = fetch::<P>(self.conn, "ROLLBACK").await;
+        }
+        response
+    }
+}
+
+/// Sends text as it is, without a transaction.
+pub(super) async fn fetch<P: Driver>(conn: &mut Conn<P>, sql: &str) -> sqlx::Result<Vec<Row<P>>> {
+    let rows = P::executor(conn).fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
+    Ok(rows.into_iter().map(Row).collect())
+}
+
+/// The database's clock, in microseconds since 1970.
+pub(crate) async fn now<P: Sql>(conn: &mut Conn<P>) -> sqlx::Result<i64> {
+    let rows = fetch::<P>(conn, &format!("SELECT {} AS now_us", P::NOW)).await?;
+    rows.first().ok_or(sqlx::Error::RowNotFound)?.int("now_us")
+}
+
+/// Whether a statement has failed on purpose, with this text.
+pub(super) fn has_raised(error: &sqlx::Error, text: &str) -> bool {
+    error.as_database_error().is_some_and(|error| error.message().contains(text))
+}
+
+/// Bytes in hexadecimal, which no setting of the server can reinterpret.
+pub(super) fn hex(text: &str) -> String {
+    let digit = |half: u8| char::from(b"0123456789abcdef"[usize::from(half)]);
+    text.bytes().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
+}
+
+/// Whether a character is safe between quotes, whatever the server's settings are.
+pub(super) fn is_plain(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "_.:/-".contains(c)
 }

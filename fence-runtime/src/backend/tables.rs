@@ -3,7 +3,7 @@
 use crate::error::{Error, ErrorKind};
 
 /// Where the tables are.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Tables {
     /// What stands for `/*prefix*/` in the migrations: schema and table prefix.
     pub(super) prefix: String,
@@ -11,6 +11,9 @@ pub struct Tables {
     pub(super) space: &'static str,
     /// Distinguishes these tables from those of another fence in the database.
     pub(super) digest: String,
+    pub(super) templates: super::named::Templates,
+    #[cfg(feature = "sqlite")]
+    pub(super) writers: std::sync::Arc<super::sqlite::Writers>,
 }
 
 impl Tables {
@@ -46,7 +49,7 @@ impl Tables {
         }
         let schema = schema.map(|schema| format!("{quote}{schema}{quote}."));
         let prefix = schema.unwrap_or_default() + table_prefix;
-        Ok(Self { digest: digest(&prefix), prefix, space: "" })
+        Ok(Self { digest: digest(&prefix), prefix, ..Self::default() })
     }
 
     /// The full name of a table or function, ready for a statement.

@@ -2,7 +2,7 @@
 
 use std::{future::Future, time::Duration};
 
-use super::{Conn, Driver, Identity, Tables};
+use super::{Identity, Link, List, Query, Sql, Values};
 
 /// The isolation level of a fenced transaction. Fencing works at every level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -136,66 +136,53 @@ pub(crate) const NO_TRANSACTION: &str = "a nested `begin()` was cancelled, or th
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(super) const NESTED: &str = "a nested transaction or savepoint was still open";
 
-/// A random name for one transaction: that of its cursor on PostgreSQL, of its savepoint on MySQL,
-/// and the key of its receipt. By it COMMIT proves that the transaction is the one that was begun,
-/// and nobody can forge it.
+/// The random ID of one transaction. The response to its COMMIT echoes it, and it is the key of its
+/// receipt.
 pub(crate) fn new_mark() -> String {
     format!("fence_{}", uuid::Uuid::new_v4().simple())
 }
 
 /// Begins and ends the transactions of jobs.
-pub trait Transactions: Driver {
+pub trait Transactions: Sql {
     /// After a rollback the database can tell a transaction that something had committed before
     /// from one that a deadlock had rolled back.
     const TELLS_EARLY_COMMITS: bool;
 
-    /// Opens a fenced transaction. False: its guard found no live lease of this term.
+    /// Opens a fenced transaction, and returns its server session. `None`: this run does not hold
+    /// the lease.
     fn begin(
-        conn: &mut Conn<Self>,
-        session: &mut Self::Session,
-        tables: &Tables,
+        link: &mut Link<'_, Self>,
         id: &Identity,
         mark: &str,
         opening: &Opening,
-    ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send;
+    ) -> impl Query<Option<Values>>;
     /// Proves that the transaction is the one that `begin` has opened, and commits it. `lease`: a
     /// release is part of the transaction.
     fn commit(
-        conn: &mut Conn<Self>,
-        session: &mut Self::Session,
-        tables: &Tables,
+        link: &mut Link<'_, Self>,
         id: &Identity,
         mark: &str,
         lease: LeaseAfter,
     ) -> impl Future<Output = End> + Send;
     /// Rolls back in whatever state the connection is. [`Outcome::Unknown`]: something had ended
     /// the transaction before, and may have committed it.
-    fn roll_back(
-        conn: &mut Conn<Self>,
-        session: &mut Self::Session,
-        mark: &str,
-    ) -> impl Future<Output = End> + Send;
-
-    /// How many duplicates the last [skipping upsert](super::statement::upsert) has met.
-    fn skipped_duplicates(
-        _conn: &mut Conn<Self>,
-    ) -> impl Future<Output = Result<u64, sqlx::Error>> + Send {
-        async { Ok(0) }
-    }
+    fn roll_back(link: &mut Link<'_, Self>, mark: &str) -> impl Future<Output = End> + Send;
 
     /// Opens a transaction that the server keeps read-only. Fails on a standby, and on a server
     /// that has not seen this run acquire its lease.
-    fn begin_read(
-        conn: &mut Conn<Self>,
-        session: &mut Self::Session,
-        tables: &Tables,
-        id: &Identity,
-        mark: &str,
-    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send;
+    fn begin_read(link: &mut Link<'_, Self>, id: &Identity) -> impl Query<Values>;
     /// Ends a read. [`Outcome::Unknown`]: it was no longer the transaction that was opened.
-    fn end_read(
-        conn: &mut Conn<Self>,
-        session: &mut Self::Session,
-        mark: &str,
-    ) -> impl Future<Output = End> + Send;
+    fn end_read(link: &mut Link<'_, Self>, mark: &str) -> impl Future<Output = End> + Send;
+    /// Selects `is_executing` of the server session that `begin` or `begin_read` returned.
+    fn find_session(_session: &Values) -> List {
+        List::default()
+    }
+}
+
+/// Whether the server session of a transaction works on a statement. `None`: it is gone.
+pub(crate) async fn is_executing<P: Transactions>(
+    link: &mut Link<'_, P>,
+    session: &Values,
+) -> sqlx::Result<Option<bool>> {
+    Ok(link.read_primary(P::find_session(session)).await?.int("is_executing")?.map(|it| it != 0))
 }

@@ -23,7 +23,7 @@ use super::{
     timeout::{answered, no_answer, unpanicked},
 };
 use crate::{
-    backend::{Backend, Options, Purpose, Sessions, options_of},
+    backend::{Backend, Options, Purpose, SessionOf, Sessions, options_of},
     limits::{CONNECT_RETRY_DELAY, DISCONNECT_LIMIT, LONGEST_GRACE, jittered},
 };
 
@@ -36,6 +36,8 @@ pub(crate) type OptionsSource<DB> = Arc<dyn Fn() -> Options<DB> + Send + Sync>;
 pub(crate) struct Connector<DB: Backend> {
     pub(crate) pool: Pool<DB>,
     pub(crate) response_timeout: Duration,
+    /// `build` rejects a transaction pooler. An `Admin` without a fence works through one.
+    pub(crate) rejects_poolers: bool,
     direct: Option<OptionsSource<DB>>,
     renewal: Option<OptionsSource<DB>>,
     /// Decided by the first renewal connection.
@@ -62,6 +64,7 @@ impl<DB: Backend> Connector<DB> {
         Self {
             pool,
             response_timeout,
+            rejects_poolers: false,
             direct,
             renewal,
             renewal_runs_hook: OnceLock::new(),
@@ -79,6 +82,13 @@ impl<DB: Backend> Connector<DB> {
         let source = renewal.or(self.direct.as_ref());
         let options = source.map_or_else(|| options_of(&self.pool), |source| source());
         DB::Protocol::options(options, purpose)
+    }
+
+    /// The state of a new connection for lease queries or renewals.
+    pub(crate) fn session(&self, purpose: Purpose) -> SessionOf<DB> {
+        // `keeper_options` may lead through any pooler.
+        let is_unchecked = matches!(purpose, Purpose::Renewal) && self.renewal.is_some();
+        DB::Protocol::own_session(purpose, self.rejects_poolers && !is_unchecked)
     }
 
     /// One attempt to connect.

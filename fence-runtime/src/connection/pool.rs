@@ -23,7 +23,7 @@ use super::{
     timeout::{ToTheEnd, answered, is_disconnect},
 };
 use crate::{
-    backend::{Backend, Driver, Purpose, SessionOf, SessionSettings, Sessions, WrongServer},
+    backend::{Backend, Driver, Link, Purpose, SessionSettings, Sessions, Tables, WrongServer},
     limits::{CONNECT_RETRY_DELAY, RENEWAL_LIMIT, jittered},
     model::lease::OwnerToken,
 };
@@ -233,7 +233,7 @@ impl<DB: Backend> Connections<DB> {
                 let started = DB::Protocol::start_session(&mut conn, settings);
                 answered(self.connector.response_timeout, started).await??
             }
-            _ => SessionOf::<DB>::default(),
+            purpose => self.connector.session(*purpose),
         };
         Ok(Live { conn, session, made: Instant::now(), run: user.run(), _open: kind.open.clone() })
     }
@@ -382,10 +382,9 @@ impl<DB: Backend> Connection<DB> {
         })
     }
 
-    /// The connection, and the session state that the backend keeps beside it.
-    pub(crate) fn with_session(&mut self) -> (&mut DB::Connection, &mut SessionOf<DB>) {
+    pub(crate) fn link<'c>(&'c mut self, tables: &'c Tables) -> Link<'c, DB::Protocol> {
         let live = self.live.as_mut().expect("a connection is there until it is consumed");
-        (&mut live.conn, &mut live.session)
+        Link { conn: &mut live.conn, session: &mut live.session, tables }
     }
 
     /// Keeps the connection for the next user. It must be outside of every transaction.
@@ -414,7 +413,7 @@ impl<DB: Backend> Deref for Connection<DB> {
 
 impl<DB: Backend> DerefMut for Connection<DB> {
     fn deref_mut(&mut self) -> &mut DB::Connection {
-        self.with_session().0
+        &mut self.live.as_mut().expect("a connection is there until it is consumed").conn
     }
 }
 

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     backend::{
         Backend, Driver, Errors, Probe, Problems, Purpose, Receipts, SessionSettings, Sessions,
-        Setup, Tables, check_depth, doctor::roll_back,
+        Setup, Tables, check_depth, optional,
     },
     connection::{
         connector::{ConnectError, Connector, close},
@@ -26,7 +26,6 @@ use crate::{
     keeper::Keeper,
     limits::{CONTENTION_LIMIT, MIGRATION_LIMIT, RENEWAL_LIMIT, idle_limit, jittered},
     model::lease::OwnerToken,
-    run::tracking,
     state::{
         lease_registry::SeenLeases,
         shared::{Shared, database_error, is_contention},
@@ -80,8 +79,9 @@ impl<DB: Backend> Startup<DB> {
     pub(crate) async fn connect(builder: &FenceBuilder<DB>) -> Result<Self, Error> {
         let rules = Rules::new(&builder.protect, &builder.unprotect)?;
         let (direct, renewal) = (builder.direct.clone(), builder.keeper_options.clone());
-        let connector =
+        let mut connector =
             Connector::new(builder.pool.clone(), direct, renewal, builder.response_timeout);
+        connector.rejects_poolers = true;
         let limit = connector.acquire_timeout().max(LEAST_BUILD_LIMIT);
         let connected = connector.retry(|limit| connector.connect(Purpose::Setup, limit)).await;
         let mut conn =
@@ -136,15 +136,9 @@ impl<DB: Backend> Startup<DB> {
             problems.check(in_time::<DB, _>(limit, verified).await)?;
         }
         if builder.history.is_some() {
-            for table in [tables.history(), tables.state()] {
-                if let Err(error) =
-                    in_time::<DB, _>(limit, tracking::verify::<DB>(conn, &table)).await
-                {
-                    problems.add(error)?;
-                    answered(limit, roll_back::<DB::Protocol>(conn))
-                        .await
-                        .map_err(not_checked::<DB>)?;
-                }
+            for table in [optional::HISTORY, optional::STATE] {
+                let checked = answered(limit, table.check::<DB::Protocol>(conn, &tables)).await;
+                problems.check(checked.flatten().map_err(not_checked::<DB>)?)?;
             }
         }
         // After `verify`, which names the server settings that would break these checks.

@@ -5,7 +5,7 @@ use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 use sqlx::Execute;
 
 use crate::{
-    backend::{Backend, LeaseAfter, LeaseRow, LeaseRows},
+    backend::{Backend, LeaseAfter, LeaseRow, leases},
     error::{Error, ErrorKind},
     keeper::{
         held_lease::{Ended, Term},
@@ -273,8 +273,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             let name = self.lease_name().clone();
             let rows = self
                 .shared
-                .ask("the lease could not be checked", name, |conn, tables, name| {
-                    Box::pin(DB::Protocol::select(conn, tables, Some(name)))
+                .ask("the lease could not be checked", name, |link, name| {
+                    Box::pin(leases::select(link, Some(name)))
                 })
                 .await
                 .map_err(|error| self.term.id.named_in(error))?;
@@ -380,8 +380,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         let note = (id.clone(), first_line(text, LONGEST_NOTE));
         let noted = self
             .shared
-            .ask("the progress note could not be stored", note, |conn, tables, (id, text)| {
-                Box::pin(DB::Protocol::set_progress(conn, tables, id, text))
+            .ask("the progress note could not be stored", note, |link, (id, text)| {
+                Box::pin(leases::set_progress(link, id, text))
             })
             .await
             .map_err(|error| id.named_in(error))?;

@@ -22,8 +22,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Backend, Claim, Driver, Generations, Identity, LeaseRows, Migrations, Renewal, Tables,
-        run_outcome,
+        Backend, Claim, Driver, Identity, Leases, Link, Purpose, Renewal, SessionOf, Tables,
+        leases, optional, run_outcome,
     },
     connection::{connector::close, pool::Connections, timeout::unpanicked},
     keeper::{held_lease::Term, loss::Loss},
@@ -35,6 +35,8 @@ use crate::{
 /// When the keeper wakes up without a reason.
 const FAR: Duration = Duration::from_secs(3600);
 
+/// Each release takes several statements, and renewals wait for them.
+const RELEASES_AT_ONCE: usize = 100;
 const LOCKED: &str = "its row is locked by another transaction";
 
 struct EventLoop<DB: Backend> {
@@ -67,7 +69,7 @@ struct Release {
     done: Option<oneshot::Sender<()>>,
 }
 
-type Conn<DB> = <DB as sqlx::Database>::Connection;
+type Conn<DB> = (<DB as sqlx::Database>::Connection, SessionOf<DB>);
 /// The answer, and the connection that it came by.
 type Answer<DB, T, E> = Result<(Conn<DB>, T), E>;
 type Question<DB, T> = Pin<Box<dyn Future<Output = Answer<DB, T, sqlx::Error>>>>;
@@ -102,7 +104,7 @@ pub(super) async fn run<DB: Backend>(
     connected: oneshot::Sender<()>,
 ) {
     // After a failure the loop connects again, as soon as there is a lease.
-    let conn = connections.for_renewal().await.ok();
+    let conn = connect(&connections).await.ok();
     let _ = connected.send(());
     let mut this = EventLoop::<DB> {
         connections,
@@ -137,6 +139,10 @@ pub(super) async fn run<DB: Backend>(
     }
     this.disconnect().await;
     this.connections.close_idle().await;
+}
+
+async fn connect<DB: Backend>(connections: &Connections<DB>) -> Result<Conn<DB>, sqlx::Error> {
+    Ok((connections.for_renewal().await?, connections.connector.session(Purpose::Renewal)))
 }
 
 impl<DB: Backend> Running<DB> {
@@ -194,7 +200,7 @@ impl<DB: Backend> EventLoop<DB> {
         if self.is_idle() {
             self.running = None;
             if let Some(conn) = self.conn.take() {
-                close(conn).await;
+                close(conn.0).await;
             }
         }
     }
@@ -224,7 +230,7 @@ impl<DB: Backend> EventLoop<DB> {
                 release.answer();
             }
             // The lease would live on for a while.
-            Some(None | Some(Loss::Overrun(_))) => {
+            Some(None | Some(Loss::Overrun(_) | Loss::Silent)) => {
                 release.until += RELEASE_LIMIT.min(term.settings.ttl);
             }
             // The lease may still be held: one try, for which nobody waits.
@@ -273,7 +279,7 @@ impl<DB: Backend> EventLoop<DB> {
 
     fn connect(&self) -> Task<DB> {
         let connections = self.connections.clone();
-        Task::Connect(Box::pin(async move { Ok((connections.for_renewal().await?, ())) }))
+        Task::Connect(Box::pin(async move { Ok((connect(&connections).await?, ())) }))
     }
 
     /// `None`: the leases that were due are lost.
@@ -288,7 +294,8 @@ impl<DB: Backend> EventLoop<DB> {
         let terms: Vec<_> = batch.iter().map(|term| (term.id.clone(), term.settings.ttl)).collect();
         let tables = self.tables.clone();
         let question = async move {
-            let renewals = DB::Protocol::renew(&mut conn, &tables, &terms).await?;
+            let link = &mut Link { conn: &mut conn.0, session: &mut conn.1, tables: &tables };
+            let renewals = DB::Protocol::renew(link, &terms).await?;
             Ok((conn, renewals))
         };
         Some((Task::Renew(batch, Box::pin(question)), limit))
@@ -296,16 +303,16 @@ impl<DB: Backend> EventLoop<DB> {
 
     fn release(&mut self, mut conn: Conn<DB>, now: Instant) -> Started<DB> {
         self.releases_next = false;
-        let batch = self.take_releases(now, DB::Protocol::BATCH);
+        let mut batch = self.take_releases(now, RELEASES_AT_ONCE);
+        batch.sort_by(|a, b| a.claim.name.cmp(&b.claim.name));
         let limit = batch.iter().map(|release| release.limit).min();
         let ended = batch.iter().map(|release| (release.claim.clone(), release.outcome.clone()));
         let ended: Vec<_> = ended.collect();
         let tables = self.tables.clone();
         let question = async move {
-            let released = DB::Protocol::release(&mut conn, &tables, &ended).await;
-            if released.as_ref().is_err_and(|error| {
-                DB::Protocol::is_denied(error) || DB::Protocol::is_missing_table(error)
-            }) {
+            let link = &mut Link { conn: &mut conn.0, session: &mut conn.1, tables: &tables };
+            let released = leases::release::<DB::Protocol>(link, &ended).await;
+            if released.as_ref().is_err_and(optional::is_unusable::<DB::Protocol>) {
                 for attempt in ended.iter().filter_map(|(claim, _)| claim.attempt.as_ref()) {
                     attempt.is_unwritable.store(true, Ordering::Relaxed);
                 }

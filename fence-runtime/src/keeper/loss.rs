@@ -22,6 +22,8 @@ pub(crate) enum Loss {
     RowGone,
     /// The job took longer than its `max_runtime`, and the lease is not renewed any more.
     Overrun(Duration),
+    /// The job may be waiting for a server session that is gone.
+    Silent,
     /// No renewal was confirmed in time: the lease may still be ours, but cannot be relied on. With
     /// the reason of the last failure.
     Unconfirmed(Option<Arc<str>>),
@@ -81,6 +83,10 @@ impl fmt::Display for Loss {
             Self::Overrun(limit) => {
                 write!(f, "the job took longer than its `max_runtime` of {limit:?}")
             }
+            Self::Silent => f.write_str(
+                "the server session behind `tx.connection()` has ended: the connection went \
+                 silent, or the transaction exceeded its `idle_limit`",
+            ),
             Self::Unconfirmed(why) => {
                 f.write_str("no renewal was confirmed in time, so the lease cannot be relied on")?;
                 why.as_ref().map_or(Ok(()), |why| write!(f, " (last attempt: {why})"))

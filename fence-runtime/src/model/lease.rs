@@ -306,7 +306,7 @@ impl LeaseOptions {
 
 /// The options of a job with every default filled in and every rule checked.
 #[derive(Clone, Copy, Debug)]
-pub struct Settings {
+pub(crate) struct Settings {
     pub(crate) ttl: Duration,
     pub(crate) renew: Duration,
     pub(crate) wait: Duration,

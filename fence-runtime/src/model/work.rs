@@ -267,7 +267,7 @@ pub(crate) enum KeyRule {
 
 /// Is this piece of work done?
 #[derive(Clone, Debug)]
-pub struct WorkQuery {
+pub(crate) struct WorkQuery {
     pub(crate) key: Key,
     /// As in [`PieceOfWork`].
     pub(crate) kept: Option<Duration>,
@@ -300,7 +300,7 @@ pub(crate) fn end_of_key(seconds: u64) -> String {
 
 /// A piece of work, as its row names it.
 #[derive(Clone, Debug)]
-pub struct PieceOfWork {
+pub(crate) struct PieceOfWork {
     pub(crate) key: Arc<str>,
     /// For how long it is known that it is done. `None`: for ever.
     pub(crate) kept: Option<Duration>,

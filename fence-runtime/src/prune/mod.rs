@@ -7,7 +7,7 @@ use tracing::debug;
 
 use crate::{
     backend::{
-        Backend, Generations, Migrations,
+        Backend, optional,
         prune::{Page, Position, Table, dependents, expired_attempts, expired_completions},
     },
     error::Error,
@@ -58,9 +58,8 @@ impl Sweep {
             let count = rows.len();
             if count > 0 {
                 let about = (self.table, Arc::new(rows));
-                let deleted = shared.ask(FAILED, about, |conn, tables, (table, rows)| {
-                    Box::pin(table.delete::<DB::Protocol>(conn, tables, rows))
-                });
+                let deleted = shared
+                    .ask(FAILED, about, |link, (table, rows)| Box::pin(table.delete(link, rows)));
                 deleted.await?;
             }
             Ok((count, last))
@@ -76,8 +75,8 @@ impl Sweep {
     ) -> Result<Page<Position>, Error> {
         let retention = shared.history.and_then(|it| it.as_micros().try_into().ok());
         let about = (self.table, self.after.clone(), retention);
-        let page = shared.ask(FAILED, about, |conn, tables, (table, after, kept)| {
-            Box::pin(expired_attempts::<DB::Protocol>(conn, tables, *table, after.as_ref(), *kept))
+        let page = shared.ask(FAILED, about, |link, (table, after, kept)| {
+            Box::pin(expired_attempts(link, *table, after.as_ref(), *kept))
         });
         page.await
     }
@@ -86,18 +85,17 @@ impl Sweep {
         &self,
         shared: &Shared<DB>,
     ) -> Result<Page<Position>, Error> {
-        let page = shared.ask(FAILED, self.clone(), |conn, tables, Self { lease, after, .. }| {
+        let page = shared.ask(FAILED, self.clone(), |link, Self { lease, after, .. }| {
             let lease = lease.as_ref().map(LeaseName::as_str);
-            Box::pin(expired_completions::<DB::Protocol>(conn, tables, lease, after.as_ref()))
+            Box::pin(expired_completions(link, lease, after.as_ref()))
         });
         let (records, last) = page.await?;
         if records.is_empty() {
             return Ok((Vec::new(), last));
         }
         let records = Arc::new(records);
-        let state = shared.ask(FAILED, records.clone(), |conn, tables, records| {
-            Box::pin(dependents::<DB::Protocol>(conn, tables, records))
-        });
+        let state = shared
+            .ask(FAILED, records.clone(), |link, records| Box::pin(dependents(link, records)));
         let state = if_usable(shared, Table::State, state).await?;
         let obsolete = records.iter().filter(|it| !completions::is_needed(it, state.as_deref()));
         let rows = obsolete.map(|it| Position::of_completion::<DB::Protocol>(&it.lease, &it.key));
@@ -119,9 +117,7 @@ async fn if_usable<DB: Backend, T>(
     if is_optional && shared.pruning.is_unusable(table) {
         return Ok(None);
     }
-    let is_unusable = |error: &sqlx::Error| {
-        DB::Protocol::is_missing_table(error) || DB::Protocol::is_denied(error)
-    };
+    let is_unusable = optional::is_unusable::<DB::Protocol>;
     match query.await {
         Err(error) if is_optional && error.as_sqlx().is_some_and(is_unusable) => {
             shared.pruning.mark_unusable(table);

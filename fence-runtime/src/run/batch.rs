@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::{CountedRun, prepared::Prepared, try_acquire::announce};
 use crate::{
-    backend::{Backend, Claim, Identity, Wanted, transitions::acquire_all},
+    backend::{Backend, Claim, Identity, Wanted, leases::take_all},
     error::Error,
     keeper::{Holding, held_lease::Term},
     model::{
@@ -33,36 +33,34 @@ pub(crate) async fn acquire_batch<DB: Backend>(
     let _counted = CountedRun::new(shared.clone());
     let want = |Startable { job, attempt, token }: &Startable| {
         let (name, attempt) = (job.name.clone(), Some(attempt.clone()));
-        let claim = Claim { name, owner: OwnerToken::fresh(), token: None, attempt };
+        let claim = Claim { name, owner: OwnerToken::fresh(), attempt };
         Wanted { claim, token: *token, ttl: job.settings.ttl }
     };
     let wanted: Arc<[Wanted]> = jobs.iter().map(want).collect();
     let about = (shared.clone(), jobs.clone(), wanted.clone());
     let failed = "the leases could not be acquired";
-    let held = shared.ask_once(failed, about, |conn, tables, (shared, jobs, wanted)| {
+    let held = shared.ask_once(failed, about, |link, (shared, jobs, wanted)| {
         Box::pin(async move {
             let sent = Instant::now();
             let mut held: Vec<Option<Holding>> = jobs.iter().map(|_| None).collect();
-            for counted in acquire_all::<DB::Protocol>(conn, tables, wanted, &shared.holder).await?
-            {
-                let Some(Startable { job, attempt, .. }) = jobs.get(counted.place) else {
-                    continue;
-                };
-                let Ok(token) = FenceToken::from_database(counted.token) else { continue };
+            for (at, is_started) in take_all(link, wanted, &shared.holder).await? {
+                let Startable { job, attempt, token } = &jobs[at];
+                let Ok(token) = FenceToken::from_database(token + 1) else { continue };
+                let number = attempt.planned.as_ref().map(|plan| plan.number);
                 let kept = job.query(Some(attempt)).and_then(|query| query.kept);
                 let id = Identity {
                     name: job.name.clone(),
-                    owner: wanted[counted.place].claim.owner,
+                    owner: wanted[at].claim.owner,
                     token,
                     work: attempt.done_key.clone().map(|key| PieceOfWork { key, kept }),
                     attempt: Some(attempt.clone()),
                 };
-                let mut term = Term::new(id, job.settings, job.path, sent, counted.remaining);
-                term.info = job.info(Some(attempt), counted.attempt, attempt.done_key.clone());
-                shared.seen.note_token(&job.name, counted.token);
+                let mut term = Term::new(id, job.settings, job.path, sent, job.settings.ttl);
+                term.info = job.info(Some(attempt), number, attempt.done_key.clone());
+                shared.seen.note_token(&job.name, token.get());
                 // Dropping it releases the lease of an outdated plan.
                 let holding = Holding::new(term, shared.keeper.clone());
-                held[counted.place] = counted.attempt.map(|_| holding);
+                held[at] = is_started.then_some(holding);
             }
             Ok(held)
         })

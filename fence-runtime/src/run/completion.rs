@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    backend::{Backend, DoneWork},
+    backend::{Backend, done},
     error::ErrorKind,
     keeper::{
         held_lease::{Ended, Term, TrackedTx},
@@ -44,20 +44,12 @@ pub(crate) async fn mark_done<DB: Backend, E>(
     loop {
         let failed = "the job returned Ok, but whether its work is marked as done is unknown, so \
                       another run may repeat it";
-        let done_by = shared.ask(failed, id.clone(), |conn, tables, id| {
-            Box::pin(async move {
-                match &id.work {
-                    Some(work) => DB::Protocol::mark_done(conn, tables, id, work).await,
-                    None => Ok(None),
-                }
-            })
-        });
-        match done_by.await {
-            Ok(Some(token)) if token == id.token.get() => {
+        match shared.ask(failed, id.clone(), |link, id| Box::pin(done::record(link, id))).await {
+            Ok(true) => {
                 tracked.ended(Ended::committed());
                 return Ok(());
             }
-            Ok(_) => return Err(lost(shared, term).await),
+            Ok(false) => return Err(lost(shared, term).await),
             // The lease is renewed meanwhile, as soon as the database can be reached again.
             Err(error) => {
                 let pause = timeout(jittered(MARK_PAUSE), shared.stopping.over());

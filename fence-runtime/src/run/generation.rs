@@ -6,7 +6,11 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::{
-    backend::{Backend, Driver, GENERATIONS, Generations, Migrations, Recorded},
+    backend::{
+        Backend, Driver,
+        generations::{self, Recorded},
+        optional::GENERATIONS,
+    },
     error::{Error, ErrorKind},
     keeper::{held_lease::Term, loss::Loss},
     limits::idle_limit,
@@ -88,8 +92,8 @@ impl<'a, DB: Backend> Takeover<'a, DB> {
     pub(super) async fn settle(&self) {
         let about = (self.lease.clone(), self.generation);
         let failed = "the generation could not be updated";
-        let settled = self.shared.ask(failed, about, |conn, tables, (lease, generation)| {
-            Box::pin(DB::Protocol::settle_generation(conn, tables, lease, *generation))
+        let settled = self.shared.ask(failed, about, |link, (lease, generation)| {
+            Box::pin(generations::settle(link, lease, *generation))
         });
         if let Err(error) = settled.await {
             debug!(target: TARGET, lease = %self.lease, %error, "the next run retries");
@@ -104,7 +108,7 @@ impl<'a, DB: Backend> Takeover<'a, DB> {
     }
 }
 
-/// Calls [`Generations::record_generation`], and cancels a superseded holder in this process.
+/// Calls [`generations::record`], and cancels a superseded holder in this process.
 pub(crate) async fn record<DB: Backend>(
     shared: &Shared<DB>,
     lease: &LeaseName,
@@ -118,8 +122,8 @@ pub(crate) async fn record<DB: Backend>(
     }
     let (failed, about) =
         ("the generation was not confirmed", (lease.clone(), generation, replaces));
-    let recorded = shared.ask(failed, about, |conn, tables, (lease, generation, replaces)| {
-        Box::pin(DB::Protocol::record_generation(conn, tables, lease, *generation, *replaces))
+    let recorded = shared.ask(failed, about, |link, (lease, generation, replaces)| {
+        Box::pin(generations::record(link, lease, *generation, *replaces))
     });
     let recorded = recorded.await.map_err(|error| explain(shared, error).of_lease(lease))?;
     if let Recorded { pending: true, ended_token: Some(token), .. } = recorded {
@@ -144,18 +148,6 @@ async fn cancel<DB: Backend>(
 
 /// Names the migration or the privilege that generations need.
 pub(crate) fn explain<DB: Backend>(shared: &Shared<DB>, error: Error) -> Error {
-    let table = shared.tables.name(GENERATIONS);
-    let message = match error.as_sqlx().filter(|cause| cause.to_string().contains(GENERATIONS)) {
-        Some(cause) if DB::Protocol::is_missing_table(cause) => format!(
-            "generations need the table {table} from migration 5: build with `.migrate()`, or \
-             apply the SQL from `fence_runtime::migrate::steps`"
-        ),
-        // MySQL also reports this for a table that does not exist.
-        Some(cause) if DB::Protocol::is_denied(cause) => format!(
-            "this role may not use the generation table from migration 5: run `GRANT SELECT, \
-             INSERT, UPDATE ON {table} TO …`"
-        ),
-        _ => return error,
-    };
-    Error::new(ErrorKind::Schema, message)
+    let cause = error.as_sqlx().filter(|cause| cause.to_string().contains(GENERATIONS.name));
+    cause.and_then(|it| GENERATIONS.explain::<DB::Protocol>(&shared.tables, it)).unwrap_or(error)
 }

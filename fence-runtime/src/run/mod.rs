@@ -21,7 +21,7 @@ use tokio::{
 use tracing::Instrument;
 
 use crate::{
-    backend::{Backend, Outcome, Receipts, run_outcome},
+    backend::{Backend, Outcome, receipts, run_outcome},
     error::ErrorKind,
     job::{FencedJob, Start, context::FenceCtx},
     keeper::{
@@ -214,9 +214,7 @@ async fn release<DB: Backend>(shared: &Shared<DB>, holding: Holding) {
     let id = holding.term().id.clone();
     let _ = timeout(RUN_RELEASE_LIMIT, holding.release()).await;
     if shared.receipts {
-        shared
-            .forget(id.clone(), |conn, tables, id| Box::pin(DB::Protocol::forget(conn, tables, id)))
-            .await;
+        shared.forget(id.clone(), |link, id| Box::pin(receipts::prune(link, id))).await;
     }
 }
 

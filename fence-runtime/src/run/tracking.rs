@@ -8,8 +8,8 @@ use tracing::{error, info, warn};
 use super::prepared::{Caller, Prepared};
 use crate::{
     backend::{
-        Backend, Generations, Migrations,
-        state::{self, Change},
+        Backend, done, optional, state,
+        transitions::{self, Change},
     },
     error::{Error, ErrorKind},
     model::lease::LeaseName,
@@ -18,7 +18,7 @@ use crate::{
         attempt::Attempt,
         snapshot::{Completion, Snapshot, StateKey},
     },
-    state::shared::{Shared, database_error},
+    state::shared::Shared,
     telemetry,
 };
 
@@ -54,9 +54,8 @@ pub(crate) async fn decide<DB: Backend>(
         .collect();
     if !unsure.is_empty() {
         let leases: Arc<[LeaseName]> = unsure.iter().map(|&at| jobs[at].name.clone()).collect();
-        let found = shared.ask(NOT_READ, leases, |conn, tables, leases| {
-            Box::pin(state::completions::<DB::Protocol>(conn, tables, leases))
-        });
+        let found =
+            shared.ask(NOT_READ, leases, |link, leases| Box::pin(done::completions(link, leases)));
         for (at, completions) in unsure.into_iter().zip(found.await?) {
             snapshots[at].completions.extend(completions);
             plans[at] = jobs[at].plan(&snapshots[at]);
@@ -82,8 +81,8 @@ pub(crate) async fn decide<DB: Backend>(
         let saved = shared.ask(
             "the job's state could not be stored",
             about,
-            |conn, tables, (changes, holder, history)| {
-                Box::pin(state::save::<DB::Protocol>(conn, tables, changes, holder, *history))
+            |link, (changes, holder, history)| {
+                Box::pin(transitions::save(link, changes, holder, *history))
             },
         );
         let saved = saved.await?;
@@ -119,9 +118,7 @@ pub(crate) async fn read<DB: Backend>(
     shared: &Shared<DB>,
     keys: Arc<[StateKey]>,
 ) -> Result<Vec<Snapshot>, Error> {
-    let read = shared.ask(NOT_READ, keys, |conn, tables, keys| {
-        Box::pin(state::read::<DB::Protocol>(conn, tables, keys))
-    });
+    let read = shared.ask(NOT_READ, keys, |link, keys| Box::pin(state::read(link, keys)));
     read.await
 }
 
@@ -167,7 +164,7 @@ pub(crate) async fn is_planned<DB: Backend>(
         Some((false, at)) if !is_required && at.elapsed() < PROBE_INTERVAL => return Ok(false),
         _ => {}
     }
-    let is_usable = match require(shared, shared.tables.state()).await {
+    let is_usable = match require(shared, optional::STATE).await {
         Ok(()) => true,
         Err(error) if error.kind() == ErrorKind::Schema && !is_required => {
             if probed.is_none() {
@@ -181,41 +178,13 @@ pub(crate) async fn is_planned<DB: Backend>(
     Ok(is_usable)
 }
 
-/// Checks that this role can use a table of migration 6.
-pub(crate) async fn require<DB: Backend>(shared: &Shared<DB>, table: String) -> Result<(), Error> {
-    let probed = shared.ask(NOT_READ, table.clone(), |conn, _, table| {
-        Box::pin(state::probe::<DB::Protocol>(conn, table))
-    });
-    probed
-        .await
-        .map_err(|error| error.as_sqlx().and_then(|it| explain::<DB>(&table, it)).unwrap_or(error))
-}
-
-/// As [`require`], during `build`.
-pub(crate) async fn verify<DB: Backend>(
-    conn: &mut DB::Connection,
-    table: &str,
+/// Checks that this role can use the table.
+pub(crate) async fn require<DB: Backend>(
+    shared: &Shared<DB>,
+    table: optional::Table,
 ) -> Result<(), Error> {
-    let probed = state::probe::<DB::Protocol>(conn, table).await;
-    probed.map_err(|error| {
-        explain::<DB>(table, &error).unwrap_or_else(|| database_error::<DB>(NOT_READ, error))
-    })
-}
-
-fn explain<DB: Backend>(table: &str, error: &sqlx::Error) -> Option<Error> {
-    let message = if DB::Protocol::is_missing_table(error) {
-        format!(
-            "schedules, retries and history need the table {table} from migration 6: build with \
-             `.migrate()`, or apply the SQL from `fence_runtime::migrate::steps`"
-        )
-    } else if DB::Protocol::is_denied(error) {
-        // MySQL also reports this for a table that does not exist.
-        format!(
-            "this role may not use a table from migration 6: run `GRANT SELECT, INSERT, UPDATE, \
-             DELETE ON {table} TO …`"
-        )
-    } else {
-        return None;
-    };
-    Some(Error::new(ErrorKind::Schema, message))
+    let checked = shared.ask(NOT_READ, table, |link, table| {
+        Box::pin(table.check::<DB::Protocol>(link.conn, link.tables))
+    });
+    checked.await?
 }

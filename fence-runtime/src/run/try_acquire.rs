@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::{
-    backend::{Asked, Backend, Claim, Generations, Identity, LeaseRows, run_outcome::LOST},
+    backend::{Asked, Backend, Claim, Identity, generations, leases, run_outcome::LOST},
     error::Error,
     keeper::{Holding, Keeper, held_lease::Term},
     limits::LONGEST_NOTE,
@@ -50,12 +50,7 @@ pub(super) struct Tries<'a> {
 impl<'a> Tries<'a> {
     /// The owner token is the same for all tries: one whose response was lost may have succeeded.
     pub(super) fn new(keeper: &'a Keeper, job: &Prepared) -> Self {
-        let claim = Claim {
-            name: job.name.clone(),
-            owner: OwnerToken::fresh(),
-            token: None,
-            attempt: None,
-        };
+        let claim = Claim { name: job.name.clone(), owner: OwnerToken::fresh(), attempt: None };
         Self { keeper, claim, settings: job.settings, is_pending: false, token_before_lost: None }
     }
 }
@@ -158,17 +153,16 @@ pub(super) async fn try_acquire<DB: Backend>(
     let has_lost_acquire = tries.token_before_lost.is_some();
     let about =
         (shared.clone(), tries.claim.clone(), floor, Arc::new(job.clone()), has_lost_acquire);
-    let acquired = shared.ask_once(failed, about, |conn, tables, about| {
+    let acquired = shared.ask_once(failed, about, |link, about| {
         Box::pin(async move {
             let (shared, claim, floor, job, has_lost_acquire) = about;
             let Claim { name, owner, attempt, .. } = claim;
             let (settings, work) = (&job.settings, job.query(attempt.as_deref()));
             let (sent, holder) = (Instant::now(), &shared.holder);
-            let asked =
-                DB::Protocol::acquire(conn, tables, claim, *floor, settings, holder, work.as_ref());
+            let asked = leases::acquire(link, claim, *floor, settings, holder, work.as_ref());
             let asked = asked.await?;
             if asked.is_none() && settings.generation.is_some() {
-                let recorded = DB::Protocol::read_generation(conn, tables, name).await?;
+                let recorded = generations::read(link, name).await?;
                 if recorded.map(|recorded| recorded.generation) != settings.generation {
                     return Ok(Ok(Acquired::OtherGeneration));
                 }
@@ -214,7 +208,7 @@ pub(super) async fn try_acquire<DB: Backend>(
                 return Ok(Ok(Acquired::Others { contended, asked: sent }));
             }
             if *has_lost_acquire {
-                DB::Protocol::await_replication(conn, tables, name).await?;
+                leases::await_replication(link, name).await?;
             }
             Ok(FenceToken::from_database(row.token).map(|token| {
                 let kept = work.as_ref().and_then(|work| work.kept);

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     backend::{
         Backend,
-        state::{self, Change},
+        transitions::{self, Change},
     },
     error::Error,
     keeper::Holding,
@@ -284,8 +284,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         });
         let (shared, changes): (_, Arc<[Change]>) = (self.shared.clone(), changes.collect());
         self.queries.push(Box::pin(async move {
-            let saved = shared.ask("jobs could not be registered", changes, |conn, tables, it| {
-                Box::pin(state::save::<DB::Protocol>(conn, tables, it, "", None))
+            let saved = shared.ask("jobs could not be registered", changes, |link, it| {
+                Box::pin(transitions::save(link, it, "", None))
             });
             Event::Registered(if saved.await.is_ok() { Vec::new() } else { jobs })
         }));
@@ -298,13 +298,10 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             return;
         }
         ids.sort();
-        let (shared, keys): (_, Arc<[StateKey]>) =
-            (self.shared.clone(), ids.iter().map(state_key).collect());
+        let list = ids.iter().map(|id| transitions::retire(&state_key(id))).collect();
+        let shared = self.shared.clone();
         self.queries.push(Box::pin(async move {
-            let retired = shared.ask("jobs could not be retired", keys, |conn, tables, keys| {
-                Box::pin(state::retire::<DB::Protocol>(conn, tables, keys))
-            });
-            Event::Retired(ids, retired.await)
+            Event::Retired(ids, shared.write("jobs could not be retired", list).await)
         }));
     }
 }

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::source::Factory;
 use crate::{
-    backend::{Backend, requests},
+    backend::{Backend, optional, requests, transitions},
     error::Error,
     plan::request::Request,
     run::{
@@ -45,11 +45,11 @@ pub(super) async fn poll<DB: Backend>(
         return Err(Error::database(failed, sqlx::Error::PoolClosed));
     }
     if cursor.is_none() {
-        tracking::require(&shared, shared.tables.state()).await?;
-        tracking::require(&shared, shared.tables.requests()).await?;
+        tracking::require(&shared, optional::STATE).await?;
+        tracking::require(&shared, optional::REQUESTS).await?;
     }
-    let polled = shared.ask(failed, cursor.unwrap_or_default(), |conn, tables, cursor| {
-        Box::pin(requests::poll::<DB::Protocol>(conn, tables, cursor))
+    let polled = shared.ask(failed, cursor.unwrap_or_default(), |link, cursor| {
+        Box::pin(requests::poll(link, cursor))
     });
     let (now, requests) = polled.await?;
     Ok(Polled { now, received: Instant::now(), requests })
@@ -70,10 +70,9 @@ pub(super) async fn carry_out<DB: Backend>(
         return Ok(None);
     }
     if request.previous_key.is_none() && shared.history.is_some() {
-        let key =
-            shared.ask("the history could not be read", request.clone(), |conn, tables, it| {
-                Box::pin(requests::previous_key::<DB::Protocol>(conn, tables, it))
-            });
+        let key = shared.ask("the history could not be read", request.clone(), |link, it| {
+            Box::pin(requests::previous_key(link, it))
+        });
         request.previous_key = key.await?;
     }
     job.request = Some(request.clone());
@@ -89,9 +88,5 @@ pub(super) async fn carry_out<DB: Backend>(
         Err(_) => return Ok(None),
     };
     let failed = "a finished request could not be deleted";
-    let dropped =
-        shared.ask(failed, (request, is_given_up), |conn, tables, (request, is_given_up)| {
-            Box::pin(requests::drop_request::<DB::Protocol>(conn, tables, request, *is_given_up))
-        });
-    dropped.await.map(|()| None)
+    shared.write(failed, transitions::close_request(&request, is_given_up)).await.map(|()| None)
 }

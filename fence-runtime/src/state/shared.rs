@@ -10,7 +10,7 @@ use tokio::{
 use tracing::debug;
 
 use crate::{
-    backend::{Backend, Errors, FORGET_AT_ONCE, Sessions, Tables},
+    backend::{Backend, Errors, FORGET_AT_ONCE, Link, List, Sessions, Tables},
     connection::{
         connector::Unavailable,
         pool::{Connections, User},
@@ -54,7 +54,7 @@ pub(crate) struct Shared<DB: Backend> {
 /// A question about leases, and what it is about: a function and not a closure, so that it can be
 /// asked again.
 pub(crate) type Question<DB, About, T> =
-    for<'c> fn(&'c mut <DB as sqlx::Database>::Connection, &'c Tables, &'c About) -> Answer<'c, T>;
+    for<'c> fn(&'c mut Link<'c, <DB as Backend>::Protocol>, &'c About) -> Answer<'c, T>;
 
 pub(crate) type Answer<'c, T> = Pin<Box<dyn Future<Output = Result<T, sqlx::Error>> + Send + 'c>>;
 
@@ -78,6 +78,11 @@ impl<DB: Backend> Shared<DB> {
         T: Send + 'static,
     {
         ask(&self.connections, &self.tables, failed, about, question).await
+    }
+
+    /// Runs statements that are safe to repeat, as one transaction.
+    pub(crate) async fn write(&self, failed: &'static str, list: List) -> Result<(), Error> {
+        self.ask(failed, list, |link, list| Box::pin(link.write(list.clone()))).await.map(drop)
     }
 
     /// Deletes rows that nobody needs any more: `question` deletes at most [`FORGET_AT_ONCE`] of
@@ -149,7 +154,7 @@ where
         let conn = conn.map_err(|error| database_error::<DB>(failed, error))?;
         let (about, tables) = (about.clone(), tables.clone());
         let answer = conn.first_request(|mut conn| async move {
-            let value = question(&mut conn, &tables, &about).await?;
+            let value = question(&mut conn.link(&tables), &about).await?;
             conn.finished();
             Ok(value)
         });

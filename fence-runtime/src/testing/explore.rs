@@ -10,10 +10,7 @@ use super::{
     trial::{Trial, in_time, not_injected, revoke},
 };
 use crate::{
-    backend::{
-        Backend,
-        testing::{delete_completions, now},
-    },
+    backend::{Backend, now, testing::delete_completions},
     fence::Fence,
     job::FencedJob,
     keeper::held_lease::Term,

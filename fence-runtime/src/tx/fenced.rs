@@ -5,7 +5,7 @@ use std::{marker::PhantomData, sync::Arc, time::Duration};
 use sqlx::{Execute, Executor};
 
 use crate::{
-    backend::{Backend, Driver, Isolation, LeaseAfter, Opening},
+    backend::{Backend, Isolation, LeaseAfter, Opening},
     connection::timeout::ToTheEnd,
     error::Error,
     keeper::held_lease::Term,
@@ -151,7 +151,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     ///
     /// Use [`terminal`](Self::terminal) for a write that must change a row.
     pub fn executor(&mut self) -> impl Executor<'_, Database = DB> {
-        DB::Protocol::executor(self.inner.conn())
+        self.inner.used().executor()
     }
 
     /// The underlying connection, for functions that require a type such as `&mut PgConnection`.
@@ -163,8 +163,11 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     ///
     /// A nested transaction is a savepoint, as usual in sqlx. Dropping it undoes its own writes,
     /// and the rest can still commit.
+    ///
+    /// If the server session ends while the job has this connection, the run loses its lease:
+    /// fence cannot interrupt a statement on it.
     pub fn connection(&mut self) -> &mut DB::Connection {
-        self.inner.conn()
+        self.inner.used().lend()
     }
 
     /// Runs a write that another owner must never overwrite or repeat, such as a completion, a

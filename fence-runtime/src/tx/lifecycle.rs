@@ -2,16 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use sqlx::{AssertSqlSafe, Executor};
 use sqlx_core::transaction::TransactionManager;
-use tokio::{runtime::Handle, time::Instant};
+use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 
 #[cfg(feature = "testing")]
 use crate::state::injector::{Hooks, Kind};
 use crate::{
     backend::{
-        Backend, Driver, End, Errors, Identity, LeaseAfter, LeaseRows, NO_TRANSACTION, Opening,
-        Outcome, SessionOf, Transactions, new_mark,
+        Backend, Driver, End, Errors, Identity, LeaseAfter, Link, NO_TRANSACTION, Opening, Outcome,
+        Transactions, leases, new_mark,
     },
     connection::{
         pool::Connection,
@@ -23,7 +24,10 @@ use crate::{
         loss::Loss,
     },
     state::shared::{Shared, database_error},
-    tx::receipts,
+    tx::{
+        receipts,
+        silence::{SILENT, Watch},
+    },
 };
 
 /// An open transaction, fenced or read-only. Dropped, its connection is closed, and the database
@@ -32,26 +36,50 @@ pub(crate) struct Transaction<DB: Backend> {
     /// `None` only while the value is being consumed.
     open: Option<(Connection<DB>, TrackedTx)>,
     mark: String,
+    pub(super) watch: Arc<Watch<DB>>,
+    /// Watches the connection while the job has direct access to it.
+    lent: Option<JoinSet<()>>,
 }
 
 impl<DB: Backend> Transaction<DB> {
-    pub(crate) fn new(conn: Connection<DB>, tracked: TrackedTx, mark: String) -> Self {
-        Self { open: Some((conn, tracked)), mark }
+    pub(super) fn new(
+        conn: Connection<DB>,
+        tracked: TrackedTx,
+        mark: String,
+        watch: Arc<Watch<DB>>,
+    ) -> Self {
+        Self { open: Some((conn, tracked)), mark, watch, lent: None }
     }
 
     fn open(&mut self) -> &mut (Connection<DB>, TrackedTx) {
         self.open.as_mut().expect("a transaction is whole until it is consumed")
     }
 
-    pub(crate) fn conn(&mut self) -> &mut DB::Connection {
+    pub(crate) fn executor(&mut self) -> impl Executor<'_, Database = DB> {
+        #[cfg(any(feature = "mysql", feature = "postgres"))]
+        let watch = self.watch.clone();
+        self.lent = None;
+        let executor = DB::Protocol::executor(&mut self.open().0);
+        #[cfg(any(feature = "mysql", feature = "postgres"))]
+        let executor = super::executor::Watched(executor, watch);
+        executor
+    }
+
+    /// A statement on the bare connection cannot be made to fail, so silence ends the whole run.
+    pub(crate) fn lend(&mut self) -> &mut DB::Connection {
+        if !DB::Protocol::ONE_WRITER && self.lent.is_none() {
+            let (term, runtime) = (self.term().clone(), self.runtime());
+            let lost = self.watch.clone().silence(None).map(move |()| term.lose(Loss::Silent));
+            self.lent.insert(JoinSet::new()).spawn_on(lost, &runtime);
+        }
         &mut self.open().0
     }
 
     /// What a database needs to end the transaction.
-    pub(crate) fn parts(&mut self) -> (&mut DB::Connection, &mut SessionOf<DB>, String) {
-        let mark = self.mark.clone();
-        let (conn, session) = self.open().0.with_session();
-        (conn, session, mark)
+    pub(crate) fn parts(&mut self) -> (Link<'_, DB::Protocol>, String) {
+        self.lent = None;
+        let (conn, _) = self.open.as_mut().expect("a transaction is whole until it is consumed");
+        (conn.link(&self.watch.tables), self.mark.clone())
     }
 
     pub(crate) fn tracked(&mut self) -> &mut TrackedTx {
@@ -83,9 +111,12 @@ impl<DB: Backend> Transaction<DB> {
 
     async fn roll_back(mut self) -> (End, TrackedTx) {
         self.tracked().ending();
+        if self.watch.is_silent() {
+            return (End::unconfirmed(), self.give_back(false));
+        }
         let limit = self.response_timeout();
-        let (conn, session, mark) = self.parts();
-        let rolled_back = answered(limit, DB::Protocol::roll_back(conn, session, &mark));
+        let (mut link, mark) = self.parts();
+        let rolled_back = answered(limit, DB::Protocol::roll_back(&mut link, &mark));
         let end = rolled_back.await.unwrap_or_else(|_| End::unconfirmed());
         let tracked = self.give_back(end.reusable);
         (end, tracked)
@@ -207,11 +238,11 @@ impl<DB: Backend> FencedTransaction<DB> {
     }
 
     /// For SQL of the job: from now on there is something to commit.
-    pub(crate) fn conn(&mut self) -> &mut DB::Connection {
+    pub(crate) fn used(&mut self) -> &mut Transaction<DB> {
         let why = "it was dropped without a commit or a rollback";
         self.tx.tracked().if_dropped(Ended::abandoned(why));
         self.used = Instant::now();
-        self.tx.conn()
+        &mut self.tx
     }
 
     /// The transaction's limit, if the server may have ended it for standing idle.
@@ -223,8 +254,7 @@ impl<DB: Backend> FencedTransaction<DB> {
     /// Runs a statement of fence's own.
     pub(crate) async fn execute(&mut self, sql: String) -> Result<(), Error> {
         self.used = Instant::now();
-        let executor = DB::Protocol::executor(self.tx.conn());
-        let done = executor.execute(AssertSqlSafe(sql.clone())).await;
+        let done = self.tx.executor().execute(AssertSqlSafe(sql.clone())).await;
         done.map(drop).map_err(|error| {
             self.term().id.named_in(Error::database(format!("`{sql}` failed"), error))
         })
@@ -232,7 +262,7 @@ impl<DB: Backend> FencedTransaction<DB> {
 
     /// Must not be dropped half-way.
     pub(crate) async fn commit(mut self, lease: LeaseAfter) -> Result<(), Error> {
-        if let Some(why) = self.poison {
+        if let Some(why) = self.poison.or(self.tx.watch.is_silent().then_some(SILENT)) {
             return Err(self.refuse_commit(why).await);
         }
         let (term, idle) = (self.term().clone(), self.idle_for_too_long());
@@ -246,10 +276,9 @@ impl<DB: Backend> FencedTransaction<DB> {
             tracked.completing();
         }
 
-        let (sent, tables) = (Instant::now(), self.shared.tables.clone());
-        let limit = self.tx.response_timeout();
-        let (conn, session, mark) = self.tx.parts();
-        let commit = DB::Protocol::commit(conn, session, &tables, &term.id, &mark, lease);
+        let (sent, limit) = (Instant::now(), self.tx.response_timeout());
+        let (mut link, mark) = self.tx.parts();
+        let commit = DB::Protocol::commit(&mut link, &term.id, &mark, lease);
         #[cfg(feature = "testing")]
         let commit = self.hooks.commit(commit);
         let mut end = answered(limit, commit).await.unwrap_or_else(|error| {
@@ -354,15 +383,14 @@ async fn begin_on<DB: Backend>(
     opening: Opening,
 ) -> Result<Option<FencedTransaction<DB>>, sqlx::Error> {
     let (mark, term) = (new_mark(), tracked.term().clone());
-    let (raw, session) = conn.with_session();
-    let begun = DB::Protocol::begin(raw, session, &shared.tables, &term.id, &mark, &opening);
-    if !begun.await? {
+    let link = &mut conn.link(&shared.tables);
+    let Some(session) = DB::Protocol::begin(link, &term.id, &mark, &opening).await? else {
         return Ok(None);
-    }
+    };
     if DB::Protocol::ONE_WRITER {
         tracked.suspend_deadline();
     }
-    let tx = Transaction::new(conn, tracked, mark);
+    let tx = Transaction::new(conn, tracked, mark, Watch::new(&shared, session, opening.ttl));
     let (idle_limit, used) = (opening.idle_limit, Instant::now());
     Ok(Some(FencedTransaction {
         tx,
@@ -379,9 +407,8 @@ async fn begin_on<DB: Backend>(
 /// What the lease's row says about a guard that has refused. `None`: the lease is held by this
 /// term.
 pub(crate) async fn why_refused<DB: Backend>(shared: &Shared<DB>, id: &Identity) -> Option<Loss> {
-    let row = shared.ask("", id.name.clone(), |conn, tables, name| {
-        Box::pin(DB::Protocol::select(conn, tables, Some(name)))
-    });
+    let row =
+        shared.ask("", id.name.clone(), |link, name| Box::pin(leases::select(link, Some(name))));
     match row.await {
         Ok(rows) => shared.seen.read_loss(id, rows.first()),
         // The lease may still be there to be released.

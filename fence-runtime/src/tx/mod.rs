@@ -1,5 +1,7 @@
 //! Fenced transactions, reads and terminal writes.
 
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod executor;
 pub(crate) mod fenced;
 pub(crate) mod lifecycle;
 #[cfg(feature = "query-macros")]
@@ -7,4 +9,5 @@ mod mapped_query;
 pub(crate) mod read;
 pub(crate) mod receipts;
 pub(crate) mod returning;
+mod silence;
 pub(crate) mod terminal_write;

@@ -5,9 +5,12 @@ use std::{fmt, marker::PhantomData, sync::Arc};
 use sqlx::Executor;
 
 #[cfg(feature = "testing")]
-use crate::state::injector::{Hooks, Kind};
 use crate::{
-    backend::{Backend, Driver, End, Outcome, Tables, Transactions, new_mark},
+    backend::Driver,
+    state::injector::{Hooks, Kind},
+};
+use crate::{
+    backend::{Backend, End, Outcome, Transactions, new_mark},
     connection::{
         pool::Connection,
         timeout::{ToTheEnd, answered},
@@ -15,7 +18,10 @@ use crate::{
     error::{Error, ErrorKind},
     keeper::held_lease::{Term, TrackedTx},
     state::shared::{Shared, database_error},
-    tx::lifecycle::Transaction,
+    tx::{
+        lifecycle::Transaction,
+        silence::{SILENT, Watch},
+    },
 };
 
 /// A read-only transaction. All its queries see one snapshot, and the server rejects writes.
@@ -31,14 +37,14 @@ pub struct ReadTx<'c, DB: Backend> {
 }
 
 impl<DB: Backend> ReadTx<'_, DB> {
-    pub(crate) async fn begin(shared: &Shared<DB>, term: &Arc<Term>) -> Result<Self, Error> {
+    pub(crate) async fn begin(shared: &Arc<Shared<DB>>, term: &Arc<Term>) -> Result<Self, Error> {
         #[cfg(feature = "testing")]
         let hooks = {
             let kind = Kind::Read { may_block_writers: DB::Protocol::ONE_WRITER };
             shared.injectors.before(term, kind).await
         };
         let begun = shared.connections.begin(term.id.owner, |conn| {
-            begin_on(conn, shared.tables.clone(), TrackedTx::beginning(term.clone()))
+            begin_on(conn, shared.clone(), TrackedTx::beginning(term.clone()))
         });
         let mut tx = begun.await.map_err(|error| {
             term.id.named_in(database_error::<DB>("a read could not be opened", error))
@@ -56,7 +62,7 @@ impl<DB: Backend> ReadTx<'_, DB> {
 
     /// An sqlx executor that runs queries in this transaction.
     pub fn executor(&mut self) -> impl Executor<'_, Database = DB> {
-        DB::Protocol::executor(self.tx.conn())
+        self.tx.executor()
     }
 
     /// Ends the transaction and keeps its connection for reuse.
@@ -72,10 +78,13 @@ impl<DB: Backend> ReadTx<'_, DB> {
         ToTheEnd::new(tx.runtime(), async move {
             tx.tracked().ending();
             let (term, limit) = (tx.term().clone(), tx.response_timeout());
-            let (conn, session, mark) = tx.parts();
-            let end = answered(limit, DB::Protocol::end_read(conn, session, &mark))
-                .await
-                .unwrap_or_else(|error| End::unknown("the database did not respond", error));
+            let (is_silent, (mut link, mark)) = (tx.watch.is_silent(), tx.parts());
+            let end = match is_silent {
+                true => End::unknown(SILENT, None),
+                false => answered(limit, DB::Protocol::end_read(&mut link, &mark))
+                    .await
+                    .unwrap_or_else(|error| End::unknown("the database did not respond", error)),
+            };
             drop(tx.give_back(end.reusable));
             #[cfg(feature = "testing")]
             self.hooks.after().await;
@@ -100,11 +109,11 @@ impl<DB: Backend> fmt::Debug for ReadTx<'_, DB> {
 /// Must not be dropped half-way.
 async fn begin_on<DB: Backend>(
     mut conn: Connection<DB>,
-    tables: Arc<Tables>,
+    shared: Arc<Shared<DB>>,
     tracked: TrackedTx,
 ) -> Result<Transaction<DB>, sqlx::Error> {
-    let mark = new_mark();
-    let (raw, session) = conn.with_session();
-    DB::Protocol::begin_read(raw, session, &tables, &tracked.term().id, &mark).await?;
-    Ok(Transaction::new(conn, tracked, mark))
+    let term = tracked.term();
+    let session = DB::Protocol::begin_read(&mut conn.link(&shared.tables), &term.id).await?;
+    let watch = Watch::new(&shared, session, term.settings.ttl);
+    Ok(Transaction::new(conn, tracked, new_mark(), watch))
 }

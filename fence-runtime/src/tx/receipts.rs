@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use crate::{
-    backend::{Backend, End, Identity, Receipts},
+    backend::{Backend, End, Identity, receipts},
     limits::{LOOK_UP_LIMIT, jittered},
     state::shared::Shared,
 };
@@ -24,10 +24,9 @@ pub(crate) async fn look_up<DB: Backend>(shared: &Shared<DB>, id: &Identity, mar
     let looking = async {
         loop {
             let about = (id.clone(), mark.to_owned());
-            let answer =
-                shared.ask("the receipt could not be read", about, |conn, tables, (id, mark)| {
-                    Box::pin(DB::Protocol::look_up(conn, tables, id, mark))
-                });
+            let answer = shared.ask("the receipt could not be read", about, |link, (id, mark)| {
+                Box::pin(receipts::look_up(link, id, mark))
+            });
             match answer.await {
                 Ok(Some(end)) => return end,
                 Ok(None) => {

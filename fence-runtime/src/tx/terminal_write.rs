@@ -15,10 +15,10 @@ use tracing::warn;
 
 use crate::{
     backend::{
-        Backend, Driver, Transactions,
+        Backend, Driver,
         statement::{
             Dialect, ignores_errors,
-            upsert::{RESET_SKIPPED, Upsert},
+            upsert::{RESET_SKIPPED, SELECT_SKIPPED, Upsert},
             why_not_a_write,
         },
     },
@@ -161,9 +161,9 @@ impl<'t, DB: Backend> PendingWrite<'t, DB> {
         let response = match &upsert {
             Some(Upsert::Skips(counting)) => {
                 statement.sql = AssertSqlSafe(counting.clone()).into_sql_str();
-                send_counting_duplicates(self.tx.conn(), statement, fetch).await
+                send_counting_duplicates(self.tx, statement, fetch).await
             }
-            _ => send::<DB>(DB::Protocol::executor(self.tx.conn()), statement, fetch).await,
+            _ => send::<DB>(self.tx.used().executor(), statement, fetch).await,
         };
         let mut response = response.map_err(|error| {
             self.failed(&format!("failed{}", idle_hint::<DB>(idle, Some(&error))), error)
@@ -280,13 +280,15 @@ async fn send<DB: Backend>(
 
 /// As [`send`], for the statement of [`Upsert::Skips`].
 async fn send_counting_duplicates<DB: Backend>(
-    conn: &mut DB::Connection,
+    tx: &mut FencedTransaction<DB>,
     statement: Statement<DB>,
     fetch: bool,
 ) -> Result<Response<DB>, sqlx::Error> {
-    DB::Protocol::executor(conn).execute(RESET_SKIPPED).await?;
-    let response = send(DB::Protocol::executor(conn), statement, fetch).await?;
-    Ok(Response { skipped: DB::Protocol::skipped_duplicates(conn).await?, ..response })
+    tx.used().executor().execute(RESET_SKIPPED).await?;
+    let response = send(tx.used().executor(), statement, fetch).await?;
+    let rows = tx.used().executor().fetch_all(SELECT_SKIPPED).await?;
+    let skipped = DB::Protocol::int(rows.first().ok_or(sqlx::Error::RowNotFound)?, "skipped")?;
+    Ok(Response { skipped: skipped.ok_or(sqlx::Error::RowNotFound)?.unsigned_abs(), ..response })
 }
 
 pub(super) fn statement<'q, DB: Backend>(

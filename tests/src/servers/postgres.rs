@@ -73,8 +73,8 @@ impl TestDb for PostgresDb {
     const NAME: &'static str = "postgres";
     const EXPIRED: &'static str = "'epoch'";
     const PID: &'static str = "SELECT pg_backend_pid()";
-    const ACQUIRE: &'static str = "fence_acquire_v1";
-    const COMMIT: &'static str = "\"; COMMIT";
+    const ACQUIRE: &'static str = "EXECUTE fence_acquire(";
+    const COMMIT: &'static str = "SAVEPOINT fence_proof";
 
     async fn another(&self) -> Self {
         Self::open().await.expect("the server is running")

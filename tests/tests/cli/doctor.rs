@@ -51,7 +51,10 @@ async fn mariadb_server_settings() {
     let Some(db) = db.started_with(&["--log-bin=binlog"]).await else { return };
     fence(db.url(), "migrate", 0);
     db.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 1, GLOBAL sync_binlog = 1").await;
-    fence(db.url(), "doctor --strict", 0).has(&["No problems found"]);
+    fence(db.url(), "doctor --strict", 1).has(&["ALL PRIVILEGES on *.*"]);
+    db.sql("CREATE USER service IDENTIFIED BY 'secret'; GRANT ALL ON * TO service").await;
+    let limited = format!("mysql://service:secret@{}", db.url().rsplit_once('@').unwrap().1);
+    fence(&limited, "doctor --strict", 0).has(&["No problems found"]);
     db.sql(
         "SET GLOBAL innodb_flush_log_at_trx_commit = 2, GLOBAL sync_binlog = 0,
          GLOBAL max_connections = 10, GLOBAL binlog_format = STATEMENT,
@@ -62,10 +65,11 @@ async fn mariadb_server_settings() {
         "innodb_flush_log_at_trx_commit",
         "sync_binlog",
         "max_connections leaves",
+        "ALL PRIVILEGES",
         "binlog_format",
         "completion_type",
         "is read-only",
-        "3 errors, 3 warnings",
+        "3 errors, 4 warnings",
     ]);
 }
 

@@ -11,4 +11,5 @@ mod protect;
 mod run;
 mod schedule;
 mod schema;
+mod statements;
 mod tx;

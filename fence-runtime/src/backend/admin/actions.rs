@@ -1,12 +1,17 @@
 //! Records operator actions, and retires jobs.
 
-use uuid::Uuid;
-
 use super::{
-    AdminSql, Select, Tables, Write,
+    Select, Sql, Tables, Write,
     health::{self, Clock},
 };
-use crate::model::{lease::LeaseName, status_names::HistoryOutcome};
+use crate::{
+    backend::{
+        List,
+        transitions::{DISMISS, DISMISS_REQUESTS},
+        values,
+    },
+    model::{lease::LeaseName, status_names::HistoryOutcome},
+};
 
 pub(crate) struct Action {
     pub(crate) id: String,
@@ -20,12 +25,12 @@ pub(crate) struct Action {
 
 impl Action {
     /// Matches the rows of its lease, and of its job if it has one.
-    pub(super) fn scope<P: AdminSql>(&self) -> String {
+    pub(super) fn scope<P: Sql>(&self) -> String {
         scope::<P>(&self.lease, self.job.as_deref())
     }
 
     /// False in a retry whose first attempt has committed.
-    pub(super) fn is_new<P: AdminSql>(&self, tables: &Tables) -> String {
+    pub(super) fn is_new<P: Sql>(&self, tables: &Tables) -> String {
         format!(
             "NOT EXISTS (SELECT 1 FROM {} h \
              WHERE h.lease_name = {} AND h.fence_token = 0 AND h.id = {})",
@@ -36,7 +41,7 @@ impl Action {
     }
 
     /// Inserts its history entry; with a `request`, only if that is stored.
-    pub(super) fn insert<P: AdminSql>(&self, tables: &Tables, request: Option<&str>) -> String {
+    pub(super) fn insert<P: Sql>(&self, tables: &Tables, request: Option<&str>) -> String {
         let Self { kind, retention, .. } = self;
         let rest = match request {
             Some(id) => format!(
@@ -62,32 +67,22 @@ impl Action {
     }
 }
 
-pub(super) fn scope<P: AdminSql>(lease: &LeaseName, job: Option<&str>) -> String {
+pub(super) fn scope<P: Sql>(lease: &LeaseName, job: Option<&str>) -> String {
     let job = job.map(|job| format!(" AND job = {}", P::key(job))).unwrap_or_default();
     format!("lease_name = {}{job}", P::key(lease.as_str()))
 }
 
-pub(crate) fn record<P: AdminSql>(tables: &Tables, action: &Action) -> Write<P> {
-    Write { sql: vec![action.insert::<P>(tables, None)], decode: |_| Ok(()) }
+pub(crate) fn record<P: Sql>(tables: &Tables, action: &Action) -> Write<P> {
+    Write { sql: List::text(action.insert::<P>(tables, None)), decode: |_| Ok(()) }
 }
 
-/// Fails if [`record`] would lack a privilege.
-pub(crate) fn record_nothing<P: AdminSql>(tables: &Tables) -> Write<P> {
-    let sql = format!("INSERT INTO {0} SELECT * FROM {0} WHERE 1 = 0", tables.history());
-    Write { sql: vec![sql], decode: |_| Ok(()) }
-}
-
-pub(crate) fn find_job<P: AdminSql>(
-    tables: &Tables,
-    lease: &LeaseName,
-    job: &str,
-) -> Select<P, ()> {
+pub(crate) fn find_job<P: Sql>(tables: &Tables, lease: &LeaseName, job: &str) -> Select<P, ()> {
     let (state, scope) = (tables.state(), scope::<P>(lease, Some(job)));
     Select { sql: format!("SELECT 1 FROM {state} WHERE {scope} LIMIT 1"), decode: |_| Ok(()) }
 }
 
 /// Dismissed work gets the outcome `retired` and keeps its attempts, so that it does not run again.
-pub(crate) fn retire<P: AdminSql>(tables: &Tables, clock: Clock, action: &Action) -> Write<P> {
+pub(crate) fn retire<P: Sql>(tables: &Tables, clock: Clock, action: &Action) -> Write<P> {
     let Clock { now, overdue_before, has_schedules } = clock;
     let (leases, state) = (tables.leases(), tables.state());
     let (lease, scope) = (scope::<P>(&action.lease, None), action.scope::<P>());
@@ -101,35 +96,23 @@ pub(crate) fn retire<P: AdminSql>(tables: &Tables, clock: Clock, action: &Action
         None => String::new(),
     };
     // In the order in which a run locks the rows.
-    let mut sql = vec![format!(
+    let mut sql = List::text(format!(
         "UPDATE {leases}{} SET outcome = 'retired', \
             ended_at = CASE WHEN {until} > 0 THEN leased_until ELSE ended_at END \
          WHERE {lease} AND {until} <= {now} AND {}{not_of_another_job}",
         P::force_index("PRIMARY"),
         health::has_failed::<P>("", now)
-    )];
+    ));
     if has_schedules {
         let scope = format!("{scope} AND {}", action.is_new::<P>(tables));
-        let has_failed = format!(
-            "(outcome NOT IN ('succeeded', 'retired') OR (outcome IS NULL AND owner_token NOT IN \
-             (SELECT owner_token FROM {leases} WHERE {lease} AND {until} > {now})))"
+        let values = values!(
+            lease: action.lease, job: action.job, action: action.id, now: now,
+            overdue_before: overdue_before,
         );
-        sql.extend([
-            format!("DELETE FROM {state} WHERE {scope} AND unit LIKE 'request/%'"),
-            format!("DELETE FROM {} WHERE {scope}", tables.requests()),
-            // MySQL assigns from left to right, so no column is read after it was set.
-            format!(
-                "UPDATE {state} SET revision = '{}', updated_at = {}, \
-                 next_at = CASE WHEN next_at >= {overdue_before} AND (given_up IS NOT NULL \
-                    OR (attempts >= max_attempts AND {has_failed})) THEN next_at END, \
-                 outcome = CASE WHEN (unit <> 'schedule' OR attempts >= max_attempts \
-                    OR given_up = work_key) AND {has_failed} THEN 'retired' ELSE outcome END, \
-                 given_up = CASE WHEN unit <> 'schedule' THEN given_up END WHERE {scope}",
-                Uuid::new_v4(),
-                P::NOW
-            ),
-            action.insert::<P>(tables, None),
-        ]);
+        sql = sql
+            .and(&[DISMISS_REQUESTS, DISMISS], &values)
+            .and_text(format!("DELETE FROM {} WHERE {scope}", tables.requests()))
+            .and_text(action.insert::<P>(tables, None));
     }
     Write { sql, decode: |_| Ok(()) }
 }

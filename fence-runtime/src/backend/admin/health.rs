@@ -2,7 +2,7 @@
 //!
 //! They use only stored times and the database's clock, so they hold when no replica is running.
 
-use super::{AdminSql, Row, Tables, invalid};
+use super::{Row, Sql, Tables, invalid};
 use crate::model::status_names::Health;
 
 /// The moment that a report describes.
@@ -24,13 +24,13 @@ const IS_RETIRED: &str = "(s.unit = 'schedule' AND s.next_at IS NULL)";
 /// Work outside a schedule that an operator has dismissed keeps its row, and so its attempts.
 pub(super) const IS_LISTED: &str = "(s.unit = 'schedule' OR COALESCE(s.outcome, '') <> 'retired')";
 
-pub(super) fn decode<P: AdminSql>(row: &Row<'_, P>) -> Result<Health, sqlx::Error> {
+pub(super) fn decode<P: Sql>(row: &Row<P>) -> Result<Health, sqlx::Error> {
     let rank = row.int("health")?;
     Health::ALL.iter().copied().find(|it| *it as i64 == rank).ok_or_else(|| invalid("health"))
 }
 
 /// The latest finished run of the lease row `l` failed or was lost, and was not dismissed.
-pub(super) fn has_failed<P: AdminSql>(l: &str, now: i64) -> String {
+pub(super) fn has_failed<P: Sql>(l: &str, now: i64) -> String {
     format!(
         "({l}outcome NOT IN ('succeeded', 'dropped', 'revoked', 'superseded', 'retired') \
          OR ({} BETWEEN 1 AND {now} \
@@ -40,7 +40,7 @@ pub(super) fn has_failed<P: AdminSql>(l: &str, now: i64) -> String {
 }
 
 /// The health of `l` itself. Where a state row covers its latest run, that row reports a failure.
-pub(super) fn of_lease<P: AdminSql>(tables: &Tables, clock: Clock) -> String {
+pub(super) fn of_lease<P: Sql>(tables: &Tables, clock: Clock) -> String {
     let mut failing = has_failed::<P>("l.", clock.now);
     if clock.has_schedules {
         failing += &format!(
@@ -59,7 +59,7 @@ pub(super) fn of_lease<P: AdminSql>(tables: &Tables, clock: Clock) -> String {
 }
 
 /// A cheap test that passes every lease row whose health is not `Ok`.
-pub(super) fn is_notable_lease<P: AdminSql>() -> String {
+pub(super) fn is_notable_lease<P: Sql>() -> String {
     let until = P::micros("l.leased_until");
     format!("(l.paused IS NOT NULL OR l.outcome <> 'succeeded' OR {until} > 0)")
 }
@@ -82,7 +82,7 @@ pub(super) struct Job {
     pub(super) health: String,
 }
 
-pub(super) fn of_job<P: AdminSql>(Clock { now, overdue_before, .. }: Clock) -> Job {
+pub(super) fn of_job<P: Sql>(Clock { now, overdue_before, .. }: Clock) -> Job {
     let (until, acquired) = (P::micros("l.leased_until"), P::micros("l.acquired_at"));
     let is_open = "s.outcome IS NULL AND l.owner_token = s.owner_token";
     let is_running = format!("(({is_open} AND {until} > {now}) IS TRUE)");

@@ -1,6 +1,6 @@
 //! Pages of the history. Its indexes serve time and lease; other filters scan along them.
 
-use super::{AdminSql, Select, Tables, columns, join, starts_with};
+use super::{Select, Sql, Tables, columns, join, starts_with};
 use crate::model::status_names::HistoryOutcome;
 
 #[derive(Clone, Debug, Default)]
@@ -48,7 +48,7 @@ impl Filter {
     }
 
     /// The range of an index, to follow `FROM`.
-    fn range<P: AdminSql>(&self, tables: &Tables) -> String {
+    fn range<P: Sql>(&self, tables: &Tables) -> String {
         let cursor = self.before.as_ref().map(|it| it.started_at.saturating_add(1));
         let (index, lease) = match &self.lease {
             Some(lease) => ("by_lease", format!(" AND h.lease_name = {}", P::key(lease))),
@@ -65,11 +65,7 @@ impl Filter {
 }
 
 /// The start time of the entry that follows the newest `size` in the range, if there is one.
-pub(crate) fn slice_start<P: AdminSql>(
-    tables: &Tables,
-    filter: &Filter,
-    size: usize,
-) -> Select<P, i64> {
+pub(crate) fn slice_start<P: Sql>(tables: &Tables, filter: &Filter, size: usize) -> Select<P, i64> {
     let sql = format!(
         "SELECT h.started_at AS started_at FROM {} ORDER BY 1 DESC LIMIT 1 OFFSET {size}",
         filter.range::<P>(tables)
@@ -78,7 +74,7 @@ pub(crate) fn slice_start<P: AdminSql>(
 }
 
 /// The outcome and end of `h`. For a run that has recorded neither, they follow from its lease row.
-fn ending<P: AdminSql>(tables: &Tables, now: i64) -> (String, String) {
+fn ending<P: Sql>(tables: &Tables, now: i64) -> (String, String) {
     let (until, ended_at) = (P::micros("l.leased_until"), P::micros("l.ended_at"));
     // A revocation clears the owner token.
     let own_row = format!(
@@ -103,7 +99,7 @@ fn ending<P: AdminSql>(tables: &Tables, now: i64) -> (String, String) {
     (outcome, end)
 }
 
-pub(crate) fn entries<P: AdminSql>(
+pub(crate) fn entries<P: Sql>(
     tables: &Tables,
     filter: &Filter,
     now: i64,

@@ -1,11 +1,12 @@
 //! Stores and lists triggers and reruns, and reads what is known of an occurrence.
 
 use super::{
-    AdminSql, Row, Select, Tables, Write,
+    Row, Select, Sql, Tables, Write,
     actions::{Action, scope},
     columns, invalid, keys, starts_with,
 };
 use crate::{
+    backend::{List, requests::times},
     model::{lease::LeaseName, status_names::RequestKind},
     plan::Times,
 };
@@ -26,24 +27,20 @@ pub(crate) struct RequestRow {
     pub(crate) requested_at: i64,
 }
 
-fn times<P: AdminSql>(row: &Row<'_, P>) -> Result<Times, sqlx::Error> {
-    Ok([row.int("previous_at")?, row.int("due_at")?, row.int("next_at")?])
-}
-
-fn decode<P: AdminSql>(row: Row<'_, P>) -> Result<RequestRow, sqlx::Error> {
+fn decode<P: Sql>(row: &Row<P>) -> Result<RequestRow, sqlx::Error> {
     Ok(RequestRow {
         id: row.text("id")?,
         lease: row.text("lease_name")?,
         job: row.text("job")?,
         kind: row.text("kind")?.parse().map_err(|_| invalid("kind"))?,
         work_key: row.text("work_key")?,
-        times: times(&row)?,
+        times: times(row)?,
         reason: row.text("reason")?,
         requested_at: row.int("requested_at")?,
     })
 }
 
-pub(crate) fn pending<P: AdminSql>(tables: &Tables, names: &[String]) -> Select<P, RequestRow> {
+pub(crate) fn pending<P: Sql>(tables: &Tables, names: &[String]) -> Select<P, RequestRow> {
     let sql = format!(
         "SELECT {0} FROM (SELECT {0}, ROW_NUMBER() OVER (PARTITION BY r.lease_name, r.job \
             ORDER BY r.requested_at, r.id) AS place FROM {1} r \
@@ -58,7 +55,7 @@ pub(crate) fn pending<P: AdminSql>(tables: &Tables, names: &[String]) -> Select<
 
 /// Stores the request unless an equal one is pending. The last row is the one that counts. There
 /// is no row if this is a retry, and a scheduler has already finished the request.
-pub(crate) fn store<P: AdminSql>(
+pub(crate) fn store<P: Sql>(
     tables: &Tables,
     action: &Action,
     request: &RequestRow,
@@ -73,7 +70,7 @@ pub(crate) fn store<P: AdminSql>(
     };
     let equal = format!("FROM {requests} r WHERE {scope} AND kind = '{kind}' AND {same_work}");
     let select = format!("SELECT {} {equal}", columns("r", COLUMNS));
-    let sql = vec![
+    let sql = [
         // Locks the schedule, so that two operators cannot both find no equal request.
         format!("UPDATE {state} SET updated_at = updated_at WHERE {scope} AND unit = 'schedule'"),
         // A scheduler may finish the equal request right after it has prevented the insert.
@@ -91,7 +88,7 @@ pub(crate) fn store<P: AdminSql>(
         action.insert::<P>(tables, Some(id)),
         select,
     ];
-    Write { sql, decode }
+    Write { sql: sql.into_iter().map(List::text).collect(), decode }
 }
 
 pub(crate) struct ScheduleRow {
@@ -106,7 +103,7 @@ pub(crate) struct ScheduleRow {
     pub(crate) given_up: Option<String>,
 }
 
-pub(crate) fn schedules<P: AdminSql>(tables: &Tables, lease: &LeaseName) -> Select<P, ScheduleRow> {
+pub(crate) fn schedules<P: Sql>(tables: &Tables, lease: &LeaseName) -> Select<P, ScheduleRow> {
     let sql = format!(
         "SELECT {} FROM {} s WHERE {} AND unit = 'schedule'",
         columns(
@@ -137,7 +134,7 @@ pub(crate) fn schedules<P: AdminSql>(tables: &Tables, lease: &LeaseName) -> Sele
 /// The first occurrences with this prefix that ran or were skipped, each with the period of its
 /// latest run, or else of its skip. One that a schedule edit replaced has none. An exact match
 /// comes first.
-pub(crate) fn recorded<P: AdminSql>(
+pub(crate) fn recorded<P: Sql>(
     tables: &Tables,
     lease: &LeaseName,
     job: &str,
@@ -157,14 +154,10 @@ pub(crate) fn recorded<P: AdminSql>(
         scope::<P>(lease, Some(job)),
         starts_with::<P>("h.work_key", prefix)
     );
-    Select { sql, decode: |row| Ok((row.text("work_key")?, times(&row)?)) }
+    Select { sql, decode: |row| Ok((row.text("work_key")?, times(row)?)) }
 }
 
-pub(crate) fn completion<P: AdminSql>(
-    tables: &Tables,
-    lease: &LeaseName,
-    key: &str,
-) -> Select<P, ()> {
+pub(crate) fn completion<P: Sql>(tables: &Tables, lease: &LeaseName, key: &str) -> Select<P, ()> {
     let (done, lease, key) = (tables.done(), scope::<P>(lease, None), P::key(key));
     let sql = format!("SELECT 1 FROM {done} WHERE {lease} AND work_key = {key}");
     Select { sql, decode: |_| Ok(()) }

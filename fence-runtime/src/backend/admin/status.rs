@@ -1,7 +1,7 @@
 //! Pages and counts of leases. A lease exists if it has a lease row or a state row.
 
 use super::{
-    AdminSql, Select, Tables, columns,
+    Select, Sql, Tables, columns,
     health::{self, Clock, IS_LISTED, Job},
     join, keys, up_to_prefix,
 };
@@ -19,7 +19,7 @@ pub(crate) struct NameFilter {
 }
 
 impl NameFilter {
-    fn on<P: AdminSql>(&self, column: &str, after: Option<&str>) -> String {
+    fn on<P: Sql>(&self, column: &str, after: Option<&str>) -> String {
         // Of two lower bounds, SQLite would seek to only one.
         let mut sql = match after.filter(|after| **after >= *self.prefix) {
             Some(after) => format!("{column} > {}", P::key(after)),
@@ -34,26 +34,26 @@ impl NameFilter {
     }
 
     /// The matching lease rows, to follow `FROM`.
-    fn leases<P: AdminSql>(&self, tables: &Tables, after: Option<&str>) -> String {
-        let (index, matches) = (P::force_index("PRIMARY"), self.on::<P>(P::lease_key(), after));
+    fn leases<P: Sql>(&self, tables: &Tables, after: Option<&str>) -> String {
+        let (index, matches) = (P::force_index("PRIMARY"), self.on::<P>(P::LEASE_KEY, after));
         format!("{} l{index} WHERE {IS_USED} AND {matches}", tables.leases())
     }
 }
 
-fn state_with_leases<P: AdminSql>(tables: &Tables) -> String {
+fn state_with_leases<P: Sql>(tables: &Tables) -> String {
     let (state, leases, index) = (tables.state(), tables.leases(), P::force_index("PRIMARY"));
     format!("{state} s LEFT JOIN {leases} l{index} ON l.lease_name = s.lease_name")
 }
 
 /// Names in byte order.
-pub(crate) fn names<P: AdminSql>(
+pub(crate) fn names<P: Sql>(
     tables: &Tables,
     clock: Clock,
     filter: &NameFilter,
     after: Option<&str>,
     limit: usize,
 ) -> Select<P, (Option<Health>, String)> {
-    let (key, leases) = (P::lease_key(), filter.leases::<P>(tables, after));
+    let (key, leases) = (P::LEASE_KEY, filter.leases::<P>(tables, after));
     let mut sql = format!("SELECT {key} AS name FROM {leases} ORDER BY 1 LIMIT {limit}");
     if clock.has_schedules {
         sql = format!(
@@ -68,16 +68,11 @@ pub(crate) fn names<P: AdminSql>(
 }
 
 /// A table of `name` and `health`. Unless `with_ok`, it lacks most healthy leases.
-fn ranked<P: AdminSql>(
-    tables: &Tables,
-    clock: Clock,
-    filter: &NameFilter,
-    with_ok: bool,
-) -> String {
+fn ranked<P: Sql>(tables: &Tables, clock: Clock, filter: &NameFilter, with_ok: bool) -> String {
     let only = |test: String| if with_ok { String::new() } else { format!(" AND {test}") };
     let mut rows = format!(
         "SELECT {} AS name, {} AS health FROM {}{}",
-        P::lease_key(),
+        P::LEASE_KEY,
         health::of_lease::<P>(tables, clock),
         filter.leases::<P>(tables, None),
         only(health::is_notable_lease::<P>())
@@ -95,7 +90,7 @@ fn ranked<P: AdminSql>(
 }
 
 /// Names ordered by health.
-pub(crate) fn by_health<P: AdminSql>(
+pub(crate) fn by_health<P: Sql>(
     tables: &Tables,
     clock: Clock,
     filter: &NameFilter,
@@ -111,11 +106,11 @@ pub(crate) fn by_health<P: AdminSql>(
         join(wanted.iter().map(|health| (*health as u8).to_string())),
         P::key(name)
     );
-    Select { sql, decode: |row| Ok((Some(health::decode(&row)?), row.text("name")?)) }
+    Select { sql, decode: |row| Ok((Some(health::decode(row)?), row.text("name")?)) }
 }
 
 /// The number of leases of each health but `Ok`. The rows without a health add up to the total.
-pub(crate) fn counts<P: AdminSql>(
+pub(crate) fn counts<P: Sql>(
     tables: &Tables,
     clock: Clock,
     filter: &NameFilter,
@@ -136,48 +131,29 @@ pub(crate) fn counts<P: AdminSql>(
             filter.on::<P>("s.lease_name", None)
         );
     }
-    Select { sql, decode: |row| Ok((health::decode(&row).ok(), row.count("n")?)) }
+    Select { sql, decode: |row| Ok((health::decode(row).ok(), row.count("n")?)) }
 }
 
-pub(crate) fn leases<P: AdminSql>(
+pub(crate) fn leases<P: Sql>(
     tables: &Tables,
     clock: Clock,
     names: &[String],
 ) -> Select<P, (Health, LeaseRow)> {
-    let each = |names: &str, read: fn(&str) -> String| {
-        join(names.split(' ').map(|name| format!("{} AS {name}", read(&format!("l.{name}")))))
+    let each = |names: &str, suffix: &str, read: fn(&str) -> String| {
+        join(names.split(' ').map(|name| format!("{} AS {name}{suffix}", read(name))))
     };
     let sql = format!(
-        "SELECT {} AS health, {} AS now_us, l.fence_token AS fence_token, {}, {} FROM {} l \
+        "SELECT {} AS health, {} - {} AS remaining_us, fence_token, {}, {} FROM {} l \
          WHERE l.lease_name IN ({}) AND {IS_USED}",
         health::of_lease::<P>(tables, clock),
+        P::micros("leased_until"),
         clock.now,
-        each("lease_name owner_token holder progress outcome paused", P::bytewise),
-        each("leased_until acquired_at renewed_at ended_at succeeded_at", P::micros),
+        each("lease_name owner_token holder progress outcome paused", "", P::bytewise),
+        each("leased_until acquired_at renewed_at ended_at succeeded_at", "_us", P::micros),
         tables.leases(),
         keys::<P>(names)
     );
-    Select {
-        sql,
-        decode: |row| {
-            let lease = LeaseRow {
-                name: row.text("lease_name")?,
-                owner: row.text("owner_token")?,
-                token: row.int("fence_token")?,
-                holder: row.text("holder")?,
-                remaining_us: row.int("leased_until")?.saturating_sub(row.int("now_us")?),
-                leased_until_us: row.int("leased_until")?,
-                acquired_at_us: row.int("acquired_at")?,
-                renewed_at_us: row.int("renewed_at")?,
-                progress: row.opt_text("progress")?,
-                outcome: row.opt_text("outcome")?,
-                ended_at_us: row.opt_int("ended_at")?,
-                succeeded_at_us: row.opt_int("succeeded_at")?,
-                paused: row.opt_text("paused")?,
-            };
-            Ok((health::decode(&row)?, lease))
-        },
-    }
+    Select { sql, decode: |row| Ok((health::decode(row)?, LeaseRow::decode(row)?)) }
 }
 
 /// A state row, with what the lease row implies about its latest attempt.
@@ -202,11 +178,7 @@ pub(crate) struct JobRow {
     pub(crate) of_lease: u64,
 }
 
-pub(crate) fn jobs<P: AdminSql>(
-    tables: &Tables,
-    clock: Clock,
-    names: &[String],
-) -> Select<P, JobRow> {
+pub(crate) fn jobs<P: Sql>(tables: &Tables, clock: Clock, names: &[String]) -> Select<P, JobRow> {
     let Job { is_running, is_exhausted, outcome, retry_at, health } = health::of_job::<P>(clock);
     let stored =
         "lease_name job unit schedule next_at backlog skipped work_key attempts max_attempts";
@@ -233,7 +205,7 @@ pub(crate) fn jobs<P: AdminSql>(
                 lease: row.text("lease_name")?,
                 job: row.text("job")?,
                 unit: row.text("unit")?,
-                health: health::decode(&row)?,
+                health: health::decode(row)?,
                 schedule: row.opt_text("schedule")?,
                 next_at: row.opt_int("next_at")?,
                 backlog: row.count("backlog")?,

@@ -1,5 +1,7 @@
 //! Durability settings, connection limits and lease tables on MySQL and MariaDB.
 
+use sqlx::{Executor, MySqlConnection, Row};
+
 use super::{
     super::{doctor::Diagnostics, hex},
     My,
@@ -31,6 +33,24 @@ impl Diagnostics for My {
                 (SELECT USER FROM information_schema.PROCESSLIST WHERE ID = CONNECTION_ID())) \
             FROM DUAL WHERE @@SESSION.max_user_connections > 0",
     );
+
+    /// Unlike the catalog's tables, SHOW GRANTS includes the privileges of active roles.
+    async fn risky_privilege(conn: &mut MySqlConnection) -> sqlx::Result<Option<String>> {
+        const RISKY: [&str; 4] = ["ALL PRIVILEGES", "SUPER", "CONNECTION_ADMIN", "READ_ONLY ADMIN"];
+        let mut held = Vec::new();
+        for row in conn.fetch_all("SHOW GRANTS").await? {
+            let grant = String::from_utf8_lossy(row.try_get_unchecked(0)?);
+            let (global, _) = grant.split_once(" ON *.* ").unwrap_or_default();
+            held.extend(RISKY.into_iter().filter(|privilege| global.contains(privilege)));
+        }
+        Ok((!held.is_empty()).then(|| {
+            format!(
+                "this user has {} on *.*, so a server may accept its writes despite `read_only`. \
+                 fence checks its own transactions, but not your pool's. Revoke that privilege",
+                held.join(" and ")
+            )
+        }))
+    }
 
     /// The server's other databases belong to other services.
     fn lease_tables(schema: &str) -> String {

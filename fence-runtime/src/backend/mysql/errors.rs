@@ -4,14 +4,10 @@ use sqlx::mysql::MySqlDatabaseError;
 
 use super::{super::Errors, My};
 
-/// `RELEASE SAVEPOINT` of a savepoint that ended with its transaction.
-const NO_SUCH_SAVEPOINT: u16 = 1305;
 /// `FORCE INDEX` of a key that is not there or not visible.
 pub(super) const NO_SUCH_KEY: u16 = 1176;
 /// No right to a database, a table, a column, or in general.
 pub(super) const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
-/// `NOWAIT` met a locked row: MySQL, MariaDB.
-pub(super) const LOCKED: [u16; 2] = [3572, 1205];
 /// A deadlock, a lock wait that took too long, a lock that was not available (MySQL), a snapshot
 /// that is out of date (MariaDB).
 const CONTENTION: [u16; 4] = [1213, 1205, 3572, 1020];
@@ -33,6 +29,10 @@ impl Errors for My {
         number_of(error).is_some_and(|number| CONTENTION.contains(&number))
     }
 
+    fn is_missing_table(error: &sqlx::Error) -> bool {
+        number_of(error) == Some(1146)
+    }
+
     fn is_disconnect(error: &sqlx::Error) -> bool {
         number_of(error).is_some_and(|number| DISCONNECTED.contains(&number))
     }
@@ -40,11 +40,4 @@ impl Errors for My {
 
 pub(super) fn number_of(error: &sqlx::Error) -> Option<u16> {
     Some(error.as_database_error()?.try_downcast_ref::<MySqlDatabaseError>()?.number())
-}
-
-/// Has the transaction ended whose savepoint bears this mark? The same number also says that a
-/// procedure is not there.
-pub(super) fn has_ended(error: &sqlx::Error, mark: &str) -> bool {
-    number_of(error) == Some(NO_SUCH_SAVEPOINT)
-        && error.as_database_error().is_some_and(|error| error.message().contains(mark))
 }

@@ -7,19 +7,16 @@
 //! once the table is large, and wait for the guard of its own job.
 
 use sqlx::{
-    AssertSqlSafe, Executor, MySql, MySqlConnection,
+    MySql,
     mysql::{MySqlQueryResult, MySqlRow},
 };
 
-use super::{Backend, Driver, driver::driver, hex};
+use self::sql::bytes;
+use super::{Backend, Driver, driver::driver};
 use crate::backend::statement::Dialect;
 
-mod admin;
-mod bulk;
 mod doctor;
-mod done;
 mod errors;
-mod generations;
 mod leases;
 mod migrations;
 mod probe;
@@ -39,7 +36,7 @@ impl Backend for MySql {
 pub enum My {}
 
 impl Driver for My {
-    driver!(MySql);
+    driver!(MySql, MySqlRow, [u8]);
 
     const NAME: &'static str = "MySQL or MariaDB";
     const DIALECT: Dialect = Dialect::MySql;
@@ -55,21 +52,3 @@ impl Driver for My {
 
 /// The session's access mode, which has another name on each server.
 const READ_ONLY: &str = "/*!80000 transaction_read_only*//*M!100600 tx_read_only*/";
-
-/// The live clock in microseconds, without a time zone on the way.
-const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
-
-/// A name or a token: bytes, whatever the connection's character set is.
-fn bytes(value: &str) -> String {
-    format!("X'{}'", hex(value))
-}
-
-/// One message, one round trip, one transaction at READ COMMITTED. After an error the connection
-/// must be closed.
-async fn short(conn: &mut MySqlConnection, body: &str) -> Result<Vec<MySqlRow>, sqlx::Error> {
-    let sql = format!(
-        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; START TRANSACTION READ WRITE; {body}; \
-         COMMIT"
-    );
-    conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await
-}

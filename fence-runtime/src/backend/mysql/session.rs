@@ -2,23 +2,18 @@
 
 use std::time::Duration;
 
-use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row, mysql::MySqlConnectOptions};
+use sqlx::{MySqlConnection, mysql::MySqlConnectOptions};
 
 use super::{
     super::{
-        Identity, Opening, Purpose, SessionSettings, Sessions, WrongServer,
+        List, Opening, Purpose, SessionSettings, Sessions, WrongServer, fetch,
         session::{is_started, start_inside},
     },
     My, READ_ONLY,
     errors::number_of,
-    triggers,
+    sql::{CHECK_PRIMARY, explain},
 };
-use crate::{limits::READ_IDLE_LIMIT, model::lease::OwnerToken};
-
-/// A privileged user can write despite `read_only`. Aurora's readers set only `innodb_read_only`.
-/// As text, because MariaDB 12 has more values than on and off.
-pub(super) const IS_REPLICA: &str =
-    "CAST(CONCAT(@@GLOBAL.read_only) NOT IN ('0', 'OFF') OR @@GLOBAL.innodb_read_only AS SIGNED)";
+use crate::limits::READ_IDLE_LIMIT;
 
 /// The longest `wait_timeout` that every platform accepts: almost 25 days.
 const LONGEST_WAIT: u32 = 2_147_483;
@@ -36,19 +31,18 @@ impl Sessions for My {
     }
 
     async fn prepare(conn: &mut MySqlConnection, purpose: Purpose) -> Result<(), sqlx::Error> {
-        let settings = match purpose {
-            Purpose::Jobs(_) => String::new(),
-            // The renewal connection is idle between runs, and the server must not abort it.
-            _ => format!(
-                "SET SESSION sql_safe_updates = 0, autocommit = 1, {READ_ONLY} = 0, \
-                 wait_timeout = {LONGEST_WAIT}; "
-            ),
+        // The renewal connection is idle between runs, and the server must not abort it.
+        let own = format!(
+            "SET SESSION sql_safe_updates = 0, autocommit = 1, {READ_ONLY} = 0, \
+             wait_timeout = {LONGEST_WAIT}"
+        );
+        let sql = match purpose {
+            // `build` reports a read-only server in its own words.
+            Purpose::Setup => own,
+            Purpose::Jobs(_) => CHECK_PRIMARY.sql.to_owned(),
+            _ => format!("{own}, {ISOLATION} = 'READ-COMMITTED'; {}", CHECK_PRIMARY.sql),
         };
-        let sql = format!("{settings}SELECT {IS_REPLICA}");
-        let rows = conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
-        let is_replica = rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get::<i64, _>(0)? != 0;
-        // `build` reports this in its own words.
-        WrongServer::check(is_replica && !matches!(purpose, Purpose::Setup), false)
+        fetch::<Self>(conn, &sql).await.map(drop).map_err(explain)
     }
 
     async fn start_session(
@@ -64,7 +58,7 @@ impl Sessions for My {
         settings: &SessionSettings,
     ) -> Result<bool, sqlx::Error> {
         match is_started::<Self>(conn) {
-            true => (limits.is_stale, limits.identified) = (true, None),
+            true => limits.is_stale = true,
             false => {
                 Self::prepare(conn, Purpose::Jobs(*settings)).await?;
                 *limits = Self::start_session(conn, settings).await?;
@@ -84,11 +78,11 @@ impl Sessions for My {
     }
 
     fn is_read_only(error: &sqlx::Error) -> bool {
-        matches!(number_of(error), Some(1290 | 1836 | 1874))
+        matches!(number_of(error), Some(1290 | 1836 | 1874)) || WrongServer::is(error)
     }
 }
 
-pub(super) const ISOLATION: &str = "/*!80000 transaction_isolation*//*M!100600 tx_isolation*/";
+const ISOLATION: &str = "/*!80000 transaction_isolation*//*M!100600 tx_isolation*/";
 /// How long a statement may take: milliseconds on MySQL, seconds with a fraction on MariaDB.
 const STATEMENT_LIMIT: &str = "/*!80000 max_execution_time*//*M!100600 max_statement_time*/";
 
@@ -101,8 +95,6 @@ pub struct Limits {
     of_job: bool,
     /// The pool's hooks have run since the settings were made.
     is_stale: bool,
-    /// The run whose lease the session's variables name.
-    identified: Option<OwnerToken>,
 }
 
 /// Outside of a fenced transaction the session is read-only and does not commit by itself: what
@@ -125,16 +117,8 @@ async fn start_session(
 }
 
 impl Limits {
-    /// A statement that names the lease to triggers; empty if the session already does.
-    pub(super) fn identify(&mut self, id: &Identity) -> String {
-        match self.identified.replace(id.owner) == Some(id.owner) {
-            true => String::new(),
-            false => triggers::identify(id),
-        }
-    }
-
     /// A statement that gives the session the limits of this transaction; empty if it has them.
-    pub(super) fn set_for(&mut self, opening: &Opening) -> String {
+    pub(super) fn set_for(&mut self, opening: &Opening) -> List {
         let lock = opening.lock_limit.map(|limit| seconds(limit).to_string());
         let statement = opening.statement_limit.map(|limit| {
             let ms = limit.as_millis().clamp(1, i32::MAX as u128);
@@ -144,11 +128,11 @@ impl Limits {
     }
 
     /// A statement that gives the session the limits of a read; empty if it has them.
-    pub(super) fn set_for_read(&mut self) -> String {
+    pub(super) fn set_for_read(&mut self) -> List {
         self.set(seconds(READ_IDLE_LIMIT), None, None)
     }
 
-    fn set(&mut self, idle: u64, lock: Option<String>, statement: Option<String>) -> String {
+    fn set(&mut self, idle: u64, lock: Option<String>, statement: Option<String>) -> List {
         let of_job = lock.is_some() || statement.is_some();
         let mut settings = Vec::new();
         let is_stale = std::mem::take(&mut self.is_stale);
@@ -167,8 +151,8 @@ impl Limits {
         }
         (self.idle, self.of_job) = (idle, of_job);
         match settings.is_empty() {
-            true => String::new(),
-            false => format!("SET SESSION {}; ", settings.join(", SESSION ")),
+            true => List::default(),
+            false => List::text(format!("SET SESSION {}", settings.join(", SESSION "))),
         }
     }
 }

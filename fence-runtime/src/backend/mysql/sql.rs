@@ -1,35 +1,95 @@
-//! Literals, the clock and unprepared queries on MySQL and MariaDB.
+//! The dialect of MySQL and MariaDB. A list is one message, with the values written in.
+//!
+//! There is no conditional SIGNAL outside a routine. To fail with a message, a statement assigns
+//! that message to `completion_type`, and otherwise the value that fence requires anyway.
 
-use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row, mysql::MySqlRow};
+use sqlx::AssertSqlSafe;
 
-use super::{super::Portable, My, NOW, bytes, short};
+use super::My;
+use crate::backend::{
+    Link, List, Response, Sql, Values, WrongServer, has_raised, hex, named::Item, statements,
+};
 
-impl Portable for My {
-    const NOW: &'static str = NOW;
+statements! {
+    /// A privileged user can write despite `read_only`. Aurora's readers set only
+    /// `innodb_read_only`. As text, because MariaDB 12 has more values than on and off.
+    pub(super) CHECK_PRIMARY = "
+        SET completion_type = IF(
+            CONCAT(@@GLOBAL.read_only) IN ('0', 'OFF') AND NOT @@GLOBAL.innodb_read_only,
+            'NO_CHAIN', 'fence: the server is read-only')";
+}
+
+impl Sql for My {
+    const NOW: &'static str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
+    const WORDS: [(&'static str, &'static str); 11] = [
+        ("now", Self::NOW),
+        ("clock", Self::NOW),
+        ("microsecond", "1"),
+        ("moment", Self::NOW),
+        ("released", "0"),
+        ("primary", " FORCE INDEX (PRIMARY)"),
+        ("fence_index", " FORCE INDEX (uq_fence)"),
+        ("fence_lock", " LOCK IN SHARE MODE"),
+        ("ignore", " IGNORE"),
+        ("or_skip", ""),
+        ("or_update", "ON DUPLICATE KEY UPDATE"),
+    ];
 
     fn key(value: &str) -> String {
         bytes(value)
     }
 
-    async fn read(conn: &mut MySqlConnection, select: &str) -> Result<Vec<MySqlRow>, sqlx::Error> {
-        // The session may have autocommit off, and a level at which reads take locks.
-        let sql = format!("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {select}; ROLLBACK");
-        conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await
+    /// The connection's character set may have fewer characters than the table's.
+    fn bytewise(column: &str) -> String {
+        format!("CAST({column} AS BINARY)")
     }
 
-    async fn write(
-        conn: &mut MySqlConnection,
-        statements: &[String],
-    ) -> Result<Vec<MySqlRow>, sqlx::Error> {
-        short(conn, &statements.join("; ")).await
+    fn contains(column: &str, part: &str) -> String {
+        let lower = |bytes: &str| format!("CAST(LOWER(CONVERT({bytes} USING utf8mb4)) AS BINARY)");
+        format!("LOCATE({}, {}) > 0", lower(&bytes(part)), lower(column))
     }
 
-    fn int(row: &MySqlRow, column: &str) -> Result<Option<i64>, sqlx::Error> {
-        row.try_get_unchecked(column)
+    fn force_index(index: &str) -> String {
+        format!(" FORCE INDEX ({index})")
     }
 
-    fn string(row: &MySqlRow, column: &str) -> Result<Option<String>, sqlx::Error> {
-        let bytes: Option<&[u8]> = row.try_get_unchecked(column)?;
-        Ok(bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
+    async fn run(link: &mut Link<'_, My>, list: List, writes: bool) -> sqlx::Result<Response<My>> {
+        let list = match writes {
+            true => commit(List::text("START TRANSACTION READ WRITE").then(list)),
+            false => list.and(&[CHECK_PRIMARY], &Values::default()),
+        };
+        let (response, result) = send(link, &list).await;
+        result.map(|()| response)
     }
+}
+
+/// A COMMIT can wait behind `SET GLOBAL read_only` and then succeed, so a second check follows it.
+pub(super) fn commit(list: List) -> List {
+    let none = Values::default();
+    list.and(&[CHECK_PRIMARY], &none).and_text("COMMIT").and(&[CHECK_PRIMARY], &none)
+}
+
+pub(super) async fn send(link: &mut Link<'_, My>, list: &List) -> (Response<My>, sqlx::Result<()>) {
+    let (mut response, mut message) = (Response::new(), String::new());
+    for item in &list.items {
+        match item {
+            Item::Text(sql) => response.append(&mut message, "", sql),
+            Item::Named(it, values) => {
+                response.append(&mut message, it.name, &it.inline::<My>(link.tables, values));
+            }
+        }
+    }
+    let result = response.receive(link.conn, sqlx::raw_sql(AssertSqlSafe(message))).await;
+    (response, result.map_err(explain))
+}
+
+/// Turns the error of [`CHECK_PRIMARY`] into a [`WrongServer`].
+pub(super) fn explain(error: sqlx::Error) -> sqlx::Error {
+    let is_read_only = has_raised(&error, "fence: the server is read-only");
+    WrongServer::check(is_read_only, false).err().unwrap_or(error)
+}
+
+/// Bytes, whatever the connection's character set is.
+pub(super) fn bytes(value: &str) -> String {
+    format!("X'{}'", hex(value))
 }

@@ -1,122 +1,135 @@
 //! Fenced transactions and reads on MySQL and MariaDB.
 //!
-//! Each of them sets a savepoint that is named by its mark. The savepoint dies with its
-//! transaction, so that RELEASE proves which transaction a COMMIT would end.
+//! A savepoint ends with its transaction, so releasing it proves that the transaction is still
+//! open. The random ID in `@fence_transaction` proves that the connection is still the same.
 
-use sqlx::{AssertSqlSafe, Database, Executor, MySql, MySqlConnection, Row};
+use sqlx::{Database, MySql};
 use sqlx_core::transaction::TransactionManager;
 
 use super::{
-    super::{
-        End, Identity, Isolation, LeaseAfter, NO_TRANSACTION, Opening, Tables, Transactions,
-        WrongServer, run_outcome,
-        statement::upsert::SELECT_SKIPPED,
-        transaction::{AROUND_COMMIT, NESTED},
-        transitions,
-    },
-    My, NOW, READ_ONLY, bytes, done,
-    errors::{IN_DOUBT, NOT_COMMITTED, has_ended, number_of},
-    leases::release,
-    receipts,
-    session::{IS_REPLICA, ISOLATION, Limits},
+    My,
+    errors::{IN_DOUBT, NOT_COMMITTED, number_of},
+    sql::{self, CHECK_PRIMARY, send},
+};
+use crate::backend::{
+    End, Identity, Isolation, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response,
+    Transactions, Values, WrongServer, done, has_raised,
+    receipts::WRITE_RECEIPT,
+    response::out_of_step,
+    statements,
+    transaction::{AROUND_COMMIT, NESTED},
+    values,
 };
 
 type Depth = <MySql as Database>::TransactionManager;
 
+statements! {
+    /// The triggers of protected tables read the first three.
+    IDENTIFY = "
+        SET @fence_held_lease = $lease, @fence_held_token = $token, @fence_held_owner = $owner,
+            @fence_transaction = $mark";
+
+    /// The fencing check. The subquery tests the expiry without a lock, so that a rejected check
+    /// holds none, and a renewal can still write the row.
+    GUARD = "
+        SELECT CONNECTION_ID() AS session, CAST(CURRENT_USER() AS BINARY) AS login
+        FROM {leases} FORCE INDEX (uq_fence)
+        WHERE lease_name = (SELECT lease_name FROM {leases} FORCE INDEX (PRIMARY)
+            WHERE lease_name = $lease AND leased_until > {now})
+        AND fence_token = $token AND owner_token = $owner LOCK IN SHARE MODE";
+
+    /// At SERIALIZABLE that subquery would lock, so it runs in a transaction before the check.
+    FIND_LIVE = "
+        SELECT COUNT(*) INTO @fence_found FROM {leases} FORCE INDEX (PRIMARY)
+        WHERE lease_name = $lease AND leased_until > {now}";
+
+    GUARD_FOUND = "
+        SELECT CONNECTION_ID() AS session, CAST(CURRENT_USER() AS BINARY) AS login
+        FROM {leases} FORCE INDEX (uq_fence) WHERE lease_name = IF(@fence_found, $lease, NULL)
+        AND fence_token = $token AND owner_token = $owner LOCK IN SHARE MODE";
+
+    LEAVE_PROOF = "SAVEPOINT fence_transaction_proof";
+
+    PROVE = "
+        RELEASE SAVEPOINT fence_transaction_proof;
+        SET completion_type =
+            IF(@fence_transaction <=> $mark, 'NO_CHAIN', 'fence_transaction_proof differs')";
+
+    PROVE_READ = "RELEASE SAVEPOINT fence_transaction_proof";
+
+    /// Ends a message, and echoes the ID: a statement that is dropped while sqlx prepares it leaves
+    /// sqlx in the middle of another response.
+    CHECK_SESSION = "
+        SELECT $mark AS mark, NOT @@autocommit
+            AND /*!80000 @@transaction_read_only*//*M!100600 @@tx_read_only*/
+            AND /*!80000 @@transaction_isolation*//*M!100600 @@tx_isolation*/ = 'READ-COMMITTED'
+            AS is_unchanged";
+
+    CHECK_SERVER = "
+        SELECT CONNECTION_ID() AS session, CAST(CURRENT_USER() AS BINARY) AS login
+        FROM {leases} WHERE lease_name = $lease AND fence_token >= $token";
+
+    /// The session of another account may be hidden, and counts as executing.
+    FIND_SESSION = "
+        SELECT COMMAND <> 'Sleep' AND COALESCE(STATE, '') NOT IN ('Sending to client',
+            'Receiving from client', 'Writing to net', 'Reading from net') AS is_executing
+        FROM information_schema.PROCESSLIST WHERE ID = $session AND ID <> CONNECTION_ID()
+        UNION ALL SELECT 1 FROM DUAL WHERE CAST(CURRENT_USER() AS BINARY) <> $login";
+}
+
 const ENDED_EARLY: &str = "the transaction had already ended, either rolled back by a deadlock or \
     committed by the job's own COMMIT, SET autocommit = 1, or TRUNCATE or other DDL (which is \
     rejected: use DELETE); later writes may have been committed without fencing";
+const DEMOTED: &str = "the server became read-only during COMMIT, so the new primary may lack it";
 
 impl Transactions for My {
     /// The savepoint is gone after an early COMMIT and after a deadlock: both look alike.
     const TELLS_EARLY_COMMITS: bool = false;
 
     async fn begin(
-        conn: &mut MySqlConnection,
-        limits: &mut Limits,
-        tables: &Tables,
+        link: &mut Link<'_, My>,
         id: &Identity,
         mark: &str,
         opening: &Opening,
-    ) -> Result<bool, sqlx::Error> {
-        // The expiry is looked at before the lock, because a refused guard must not hold it.
-        let t = tables.leases();
-        let live = format!(
-            "FROM {t} FORCE INDEX (PRIMARY) WHERE lease_name = {} AND leased_until > {NOW}",
-            bytes(id.name.as_str())
-        );
-        let (look, lease) = match opening.isolation {
-            Isolation::ReadCommitted => (String::new(), format!("(SELECT lease_name {live})")),
-            // Outside of the transaction, because at SERIALIZABLE the look would lock what renewals
-            // write. COMMIT, because the look has begun a transaction.
-            other => {
-                let look = format!(
-                    "SET @fence_lease = NULL; SELECT lease_name INTO @fence_lease {live}; COMMIT; \
-                     SET TRANSACTION ISOLATION LEVEL {}; ",
-                    other.level()
-                );
-                (look, "@fence_lease".to_owned())
-            }
-        };
-        let sql = format!(
-            "{}{}{look}START TRANSACTION READ WRITE; \
-             SELECT 1 FROM {t} FORCE INDEX (uq_fence) \
-                WHERE lease_name = {lease} AND fence_token = {} AND owner_token = {} \
-                LOCK IN SHARE MODE; \
-             {}SAVEPOINT {mark}",
-            limits.set_for(opening),
-            limits.identify(id),
-            id.token,
-            bytes(&id.owner.to_string()),
-            if opening.receipt { receipts::insert(tables, id, mark) } else { String::new() },
-        );
-        Ok(!conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?.is_empty())
+    ) -> sqlx::Result<Option<Values>> {
+        let values = values!(..id.values(), mark: mark);
+        let mut list = link.session.set_for(opening).and(&[CHECK_PRIMARY, IDENTIFY], &values);
+        let mut guard = GUARD;
+        if opening.isolation != Isolation::ReadCommitted {
+            let level = format!("SET TRANSACTION ISOLATION LEVEL {}", opening.isolation.level());
+            list = list.and(&[FIND_LIVE], &values).and_text("COMMIT").and_text(level);
+            guard = GUARD_FOUND;
+        }
+        list = list.and_text("START TRANSACTION READ WRITE").and(&[guard], &values);
+        open(link, list.and_if(opening.receipt, &[WRITE_RECEIPT], &values)).await
     }
 
-    async fn commit(
-        conn: &mut MySqlConnection,
-        limits: &mut Limits,
-        tables: &Tables,
-        id: &Identity,
-        mark: &str,
-        lease: LeaseAfter,
-    ) -> End {
-        match Depth::get_transaction_depth(conn) {
+    async fn commit(link: &mut Link<'_, My>, id: &Identity, mark: &str, lease: LeaseAfter) -> End {
+        match Depth::get_transaction_depth(link.conn) {
             0 => return End::unknown(NO_TRANSACTION, None),
             1 => {}
-            _ => return Self::roll_back(conn, limits, mark).await.in_place_of_commit(NESTED, None),
+            _ => return Self::roll_back(link, mark).await.in_place_of_commit(NESTED, None),
         }
-        let release = match lease {
-            LeaseAfter::Held(_) => String::new(),
-            LeaseAfter::Released => {
-                let done = id.work.as_ref().map_or_else(String::new, |work| {
-                    format!("{}; ", done::insert(tables, id, work))
-                });
-                let name = bytes(id.name.as_str());
-                let succeeded = Some(run_outcome::SUCCEEDED);
-                let tracked = transitions::appended(&transitions::in_commit::<Self>(tables, id));
-                format!("{done}{}{tracked}; ", release(tables, &name, id.owner, succeeded))
-            }
-        };
-        // A message ends at its first error: where the savepoint is gone, nothing is committed.
-        let sql = format!("RELEASE SAVEPOINT {mark}; {release}COMMIT; {}", ask_session(mark));
-        let error = match conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await {
-            Ok(rows) => match is_as_made(&rows, mark) {
-                Some(as_made) => return End::committed().reusable(as_made),
-                None => {
-                    let why = "COMMIT received the response to another query";
-                    return End::lost_answer(why, None);
-                }
-            },
+        let values = values!(mark: mark);
+        let mut list = List::of(&[PROVE], &values);
+        if let LeaseAfter::Released = lease {
+            list = list.then(done::complete(id));
+        }
+        let (found, result) = send(link, &sql::commit(list).and(&[CHECK_SESSION], &values)).await;
+        let error = match result.and_then(|()| is_unchanged(&found, mark)) {
+            Ok(reusable) => return End::committed().reusable(reusable),
             Err(error) => error,
         };
-        if has_ended(&error, mark) {
-            let reusable = roll_back(conn, mark, false).await.reusable;
+        let is_in = |numbers: &[u16]| number_of(&error).is_some_and(|it| numbers.contains(&it));
+        if has_ended(&error) {
+            let reusable = roll_back(link, mark, List::default()).await.reusable;
             End::unknown(ENDED_EARLY, error).reusable(reusable)
-        } else if number_of(&error).is_some_and(|number| NOT_COMMITTED.contains(&number)) {
-            let rolled_back = roll_back(conn, mark, false).await;
+        } else if WrongServer::is(&error) && found.of(&[CHECK_PRIMARY]).next().is_some() {
+            End::unknown(DEMOTED, error)
+        } else if WrongServer::is(&error) || is_in(&NOT_COMMITTED) {
+            let rolled_back = roll_back(link, mark, List::default()).await;
             rolled_back.in_place_of_commit("the server rejected the commit", error)
-        } else if number_of(&error).is_some_and(|number| IN_DOUBT.contains(&number)) {
+        } else if is_in(&IN_DOUBT) {
             // Not looked up: this server's receipts do not show what other servers have.
             End::unknown("COMMIT failed on this server, but may have been replicated", error)
         } else {
@@ -124,91 +137,76 @@ impl Transactions for My {
         }
     }
 
-    async fn skipped_duplicates(conn: &mut MySqlConnection) -> Result<u64, sqlx::Error> {
-        conn.fetch_all(SELECT_SKIPPED).await?.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
-    }
-
-    async fn roll_back(conn: &mut MySqlConnection, _limits: &mut Limits, mark: &str) -> End {
+    async fn roll_back(link: &mut Link<'_, My>, mark: &str) -> End {
+        let conn = &mut *link.conn;
         if Depth::get_transaction_depth(conn) == 0 {
             return End::unknown(NO_TRANSACTION, None);
         }
+        // Each first try may only have received the error of a statement that was dropped half-way.
         while Depth::get_transaction_depth(conn) > 1 {
-            // The first try may only have received the error of a statement that was dropped
-            // half-way.
             if Depth::rollback(conn).await.is_err() && Depth::rollback(conn).await.is_err() {
                 return End::unconfirmed();
             }
         }
-        roll_back(conn, mark, true).await
+        roll_back(link, mark, List::of(&[PROVE], &values!(mark: mark))).await
     }
 
-    async fn begin_read(
-        conn: &mut MySqlConnection,
-        limits: &mut Limits,
-        tables: &Tables,
-        id: &Identity,
-        mark: &str,
-    ) -> Result<(), sqlx::Error> {
+    async fn begin_read(link: &mut Link<'_, My>, id: &Identity) -> sqlx::Result<Values> {
         // The lease is read in a transaction of its own, so that a long read blocks no migration.
-        let sql = format!(
-            "{}SELECT {IS_REPLICA}, COUNT(*) FROM {} WHERE lease_name = {} AND fence_token >= {}; \
-             ROLLBACK; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; \
-             START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY; SAVEPOINT {mark}",
-            limits.set_for_read(),
-            tables.leases(),
-            bytes(id.name.as_str()),
-            id.token,
-        );
-        let rows = conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
-        let server = rows.first().ok_or(sqlx::Error::RowNotFound)?;
-        WrongServer::check(server.try_get::<i64, _>(0)? != 0, server.try_get::<i64, _>(1)? == 0)
+        let list = (link.session.set_for_read())
+            .and(&[CHECK_PRIMARY, CHECK_SERVER], &id.values())
+            .and_text("ROLLBACK; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+            .and_text("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY");
+        let session = open(link, list).await?;
+        WrongServer::check(false, session.is_none()).map(|()| session.unwrap_or_default())
     }
 
-    async fn end_read(conn: &mut MySqlConnection, _limits: &mut Limits, mark: &str) -> End {
-        match roll_back(conn, mark, true).await {
+    async fn end_read(link: &mut Link<'_, My>, mark: &str) -> End {
+        match roll_back(link, mark, List::of(&[PROVE_READ], &Values::default())).await {
             End { is_unanswered: true, .. } => End::unknown("the connection failed", None),
             end => end,
         }
     }
+
+    fn find_session(session: &Values) -> List {
+        List::of(&[FIND_SESSION], session)
+    }
 }
 
-/// `prove`: the message ends where the savepoint is gone, so that an early end is noticed.
-async fn roll_back(conn: &mut MySqlConnection, mark: &str, mut prove: bool) -> End {
-    let mut ended_early = false;
+/// Returns the server session, if the list has found the lease.
+async fn open(link: &mut Link<'_, My>, list: List) -> sqlx::Result<Option<Values>> {
+    let (found, result) = send(link, &list.and(&[LEAVE_PROOF], &Values::default())).await;
+    let login = result.and_then(|()| found.text("login"))?;
+    Ok(found.int("session")?.map(|session| values!(session: session, login: login)))
+}
+
+/// If the `proof` fails, the transaction had ended earlier.
+async fn roll_back(link: &mut Link<'_, My>, mark: &str, mut proof: List) -> End {
+    let mut end = End::rolled_back();
     for _ in 0..3 {
-        let release = if prove { format!("RELEASE SAVEPOINT {mark}; ") } else { String::new() };
-        let sql = format!("{release}ROLLBACK; UNLOCK TABLES; {}", ask_session(mark));
-        match conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await {
-            Ok(rows) => {
-                let Some(as_made) = is_as_made(&rows, mark) else { break };
-                let end = match ended_early {
-                    true => End::unknown(ENDED_EARLY, None),
-                    false => End::rolled_back(),
-                };
-                return end.reusable(as_made);
+        let list = proof.clone().and_text("ROLLBACK; UNLOCK TABLES");
+        let (found, result) = send(link, &list.and(&[CHECK_SESSION], &values!(mark: mark))).await;
+        match result.and_then(|()| is_unchanged(&found, mark)) {
+            Ok(reusable) => return end.reusable(reusable),
+            Err(error) if has_ended(&error) => {
+                (proof, end) = (List::default(), End::unknown(ENDED_EARLY, None));
             }
-            Err(error) if has_ended(&error, mark) => (prove, ended_early) = (false, true),
-            // The first try may only have received the error of a statement that was dropped
-            // half-way.
+            // This may be the error of a statement that was dropped half-way.
             Err(sqlx::Error::Database(_)) => {}
-            _ => break,
+            Err(_) => break,
         }
     }
     End::unconfirmed()
 }
 
-/// Stands at the end of a message: a statement that is dropped while sqlx prepares it leaves sqlx
-/// in the middle of another answer.
-fn ask_session(mark: &str) -> String {
-    format!(
-        "SELECT '{mark}', CAST(@@SESSION.{READ_ONLY} AND NOT @@autocommit \
-            AND @@SESSION.{ISOLATION} = 'READ-COMMITTED' AS SIGNED)"
-    )
+fn has_ended(error: &sqlx::Error) -> bool {
+    has_raised(error, "fence_transaction_proof")
 }
 
-/// Is the session as it was made? `None`: the answer is that to another statement.
-fn is_as_made(rows: &[sqlx::mysql::MySqlRow], mark: &str) -> Option<bool> {
-    let is_ours = |row: &&_| Row::try_get::<String, _>(*row, 0).is_ok_and(|found| found == mark);
-    let row = rows.last().filter(is_ours)?;
-    Some(row.try_get::<i64, _>(1).is_ok_and(|as_made| as_made == 1))
+/// Whether the session still has fence's settings.
+fn is_unchanged(found: &Response<My>, mark: &str) -> sqlx::Result<bool> {
+    match found.text("mark")?.as_deref() == Some(mark) {
+        true => Ok(found.int("is_unchanged")? == Some(1)),
+        false => Err(out_of_step()),
+    }
 }

@@ -6,7 +6,7 @@
 
 use super::{
     super::{
-        Identity, Tables,
+        Tables,
         protect::{
             Event, REJECTED, Storage, Table, Trigger, compact, identifier, joined, lease_parts,
             rejection,
@@ -17,16 +17,6 @@ use super::{
 use crate::model::protect::Rule;
 
 pub(super) const IS_REPAIR: &str = "CAST(@fence_repair AS BINARY) <=> 'on'";
-
-/// The statement by which a job connection names its lease.
-pub(super) fn identify(id: &Identity) -> String {
-    format!(
-        "SET @fence_held_lease = {}, @fence_held_token = {}, @fence_held_owner = {}; ",
-        bytes(id.name.as_str()),
-        id.token,
-        bytes(&id.owner.to_string())
-    )
-}
 
 pub(super) fn trigger(tables: &Tables, rule: &Rule, table: &Table, event: Event) -> Trigger {
     let (name, rows) = (event.trigger_name(rule, table), event.rows(rule));

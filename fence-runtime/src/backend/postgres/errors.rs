@@ -7,9 +7,8 @@ use sqlx::{
 
 use super::{super::Errors, Pg};
 
-/// Raised by `fence_begin_v1` when the lease is not held by its caller.
-pub(super) const REFUSED: &str = "FENCE";
-pub(super) const NOT_A_NUMBER: &str = "22P02";
+/// SAVEPOINT outside a transaction.
+pub(super) const OUTSIDE: &str = "25P01";
 pub(super) const ABORTED: &str = "25P02";
 pub(super) const CANCELED: &str = "57014";
 pub(super) const NO_SUCH_CURSOR: &str = "34000";
@@ -29,6 +28,14 @@ const DISCONNECTED: [&str; 5] = ["57P01", "57P02", "57P03", "57P05", IDLE];
 impl Errors for Pg {
     fn is_contention(error: &sqlx::Error) -> bool {
         code_of(error).is_some_and(|code| CONTENTION.contains(&&*code))
+    }
+
+    fn is_lock_timeout(error: &sqlx::Error) -> bool {
+        matches!(code_of(error).as_deref(), Some(LOCKED | CANCELED))
+    }
+
+    fn is_missing_table(error: &sqlx::Error) -> bool {
+        code_of(error).as_deref() == Some("42P01")
     }
 
     fn is_disconnect(error: &sqlx::Error) -> bool {
@@ -57,4 +64,9 @@ pub(super) fn is_refusal(error: &sqlx::Error) -> bool {
 /// A pooler or a foreign table reports that it does not know the result on the server behind it.
 pub(super) fn is_in_doubt(error: &sqlx::Error) -> bool {
     code_of(error).is_some_and(|code| code.starts_with(CONNECTION) || code == COMPLETION_UNKNOWN)
+}
+
+/// A prepared statement is missing, or exists unexpectedly.
+pub(super) fn is_unprepared(error: &sqlx::Error) -> bool {
+    matches!(code_of(error).as_deref(), Some("26000" | "42P05"))
 }

@@ -10,30 +10,21 @@ use sqlx::{PgConnection, Row, postgres::types::Oid};
 
 use super::{
     super::{
-        Identity, Tables, hex, is_plain,
+        Tables, hex,
         protect::{
             Event, Installed, NO_TABLE, NOT_FOUND, PREFIX, Protection, REJECTED, Storage, Support,
             Table, Trigger, identifier, joined, lease_parts, rejection,
         },
     },
-    Pg, text,
+    Pg,
 };
 use crate::model::protect::Rule;
 
 const FUNCTION: &str = "fence_reject_v1";
 const IS_REPAIR: &str = "current_setting('fence.repair', true) = 'on'";
 
-/// The statement by which a fenced transaction names its lease.
-pub(super) fn identify(tables: &Tables, id: &Identity) -> String {
-    let (setting, lease) = (setting(tables), text(id.name.as_str()));
-    match is_plain(id.name.as_str()) {
-        true => format!("SET LOCAL {setting} = {lease}"),
-        false => format!("SELECT set_config('{setting}', {lease}, true)"),
-    }
-}
-
 /// One for each lease table: two fences in a database can have equal lease names.
-fn setting(tables: &Tables) -> String {
+pub(super) fn setting(tables: &Tables) -> String {
     format!("fence.lease_{}", tables.digest)
 }
 

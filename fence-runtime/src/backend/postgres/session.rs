@@ -1,12 +1,12 @@
 //! Connect options and session settings on PostgreSQL.
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use sqlx::{Executor, PgConnection, Row, postgres::PgConnectOptions};
 
 use super::{
     super::{
-        Purpose, SessionSettings, Sessions,
+        List, Purpose, SessionSettings, Sessions,
         session::{is_started, start_inside},
     },
     IDLE_LIMIT, Pg, STALL_LIMIT,
@@ -17,9 +17,13 @@ use super::{
 /// How often PostgreSQL looks, in the middle of a statement, whether its client is still there.
 const CLIENT_CHECK_PAUSE: Duration = Duration::from_millis(300);
 
-/// The state of a job connection.
+/// The state of a connection.
 #[derive(Default)]
 pub struct Session {
+    /// The statements that are prepared. `None`: this connection prepares none.
+    pub(super) prepared: Option<HashSet<&'static str>>,
+    /// The server's ID of the latest fenced transaction.
+    pub(super) xid: i64,
     pub(super) settings: SessionSettings,
     /// The pool's hooks have run since the settings were made.
     is_stale: bool,
@@ -29,10 +33,10 @@ pub struct Session {
 
 impl Session {
     /// SQL that goes before BEGIN. It commits by itself, so a job's ROLLBACK cannot undo it.
-    pub(super) fn restore(&mut self) -> String {
+    pub(super) fn restore(&mut self) -> List {
         match std::mem::take(&mut self.is_stale) {
-            true => format!("BEGIN; {}; END; ", apply(&self.settings)),
-            false => String::new(),
+            true => List::text(format!("BEGIN; {}; END", apply(&self.settings))),
+            false => List::default(),
         }
     }
 }
@@ -55,12 +59,16 @@ impl Sessions for Pg {
         }
     }
 
+    fn own_session(_: Purpose, is_direct: bool) -> Session {
+        Session { prepared: is_direct.then(HashSet::new), ..Session::default() }
+    }
+
     async fn start_session(
         conn: &mut PgConnection,
         settings: &SessionSettings,
     ) -> Result<Session, sqlx::Error> {
         start_inside::<Self>(conn, format!("SET fence.session = on; {}", apply(settings))).await?;
-        Ok(Session { settings: *settings, is_stale: false, survives_hooks: false })
+        Ok(Session { settings: *settings, prepared: Some(HashSet::new()), ..Session::default() })
     }
 
     async fn resume_session(

@@ -13,7 +13,9 @@ use super::{
     },
     Pg,
     errors::{NO_PRIVILEGE, code_of},
-    routines, text,
+    routines,
+    sql::hides_rows,
+    text,
 };
 use crate::error::Error;
 
@@ -142,10 +144,7 @@ async fn keeps_rows(
         )))?;
     }
     if says(2)? {
-        problems.add(wrong(format!(
-            "row-level security may hide rows of table {table} from this role: run `ALTER TABLE \
-             {table} DISABLE ROW LEVEL SECURITY`, or give the role BYPASSRLS"
-        )))?;
+        problems.add(wrong(hides_rows(table)))?;
     }
     Ok(())
 }

@@ -1,41 +1,184 @@
-//! Literals, the clock and unprepared queries on PostgreSQL.
+//! PostgreSQL's dialect. A list is one message of `EXECUTE name(values)`, with a `PREPARE` before
+//! the first use of a statement on a connection.
 
-use sqlx::{AssertSqlSafe, PgConnection, Row, postgres::PgRow};
+use sqlx::{AssertSqlSafe, Executor};
 
-use super::{super::Portable, Pg, leases::outcome_or_null, short, text};
+use super::{Pg, errors::is_unprepared};
+use crate::backend::{
+    Link, List, Response, Sql, Values, hex, is_plain,
+    named::{Item, Template},
+    optional::Presence,
+    statements, values,
+    values::Value,
+};
 
-impl Portable for Pg {
+statements! {
+    /// A takeover that a crash undid would give its token out twice.
+    MAKE_DURABLE = "
+        SELECT set_config('synchronous_commit', 'on', true)
+        WHERE current_setting('synchronous_commit') = 'off'";
+
+    /// NULL for a table that does not exist.
+    FIND_TABLE = "SELECT row_security_active(to_regclass($table))::int AS is_hidden";
+}
+
+/// A cached plan must use an index even if it is made while its table is empty.
+const PLAN_ONCE: &str = "SET LOCAL enable_seqscan = off; SET LOCAL jit = off; \
+    SET LOCAL plan_cache_mode = force_generic_plan";
+
+impl Sql for Pg {
     const NOW: &'static str = "(date_part('epoch', clock_timestamp()) * 1000000)::bigint";
+    const WORDS: [(&'static str, &'static str); 11] = [
+        ("now", Self::NOW),
+        ("clock", "clock_timestamp()"),
+        ("microsecond", "interval '1 microsecond'"),
+        ("moment", "statement_timestamp()"),
+        ("released", "'epoch'"),
+        ("primary", ""),
+        ("fence_index", ""),
+        ("fence_lock", " FOR KEY SHARE"),
+        ("ignore", ""),
+        ("or_skip", " ON CONFLICT DO NOTHING"),
+        ("or_update", "ON CONFLICT (lease_name) DO UPDATE SET"),
+    ];
+    // The planner charges every row for subqueries that few rows run, and would compile the query.
+    const REPORT_SETTINGS: &'static str = "SET LOCAL jit = off; ";
+    const LEASE_KEY: &'static str = "l.lease_name COLLATE \"C\"";
 
     fn key(value: &str) -> String {
-        format!("{} COLLATE \"C\"", text(value))
+        text(value)
     }
 
+    /// A database whose encoding lacks a character of an error must still release the lease.
     fn note(value: &str) -> String {
-        outcome_or_null(Some(value))
+        if value.is_ascii() {
+            return text(value);
+        }
+        let (whole, ascii) = (text(value), text(&value.replace(|c: char| !c.is_ascii(), "?")));
+        format!(
+            "CASE WHEN current_setting('server_encoding') IN ('UTF8', 'SQL_ASCII') \
+             THEN {whole} ELSE {ascii} END"
+        )
+    }
+
+    fn null(kind: &Value) -> &'static str {
+        if let Value::Int(_) = kind { "NULL::bigint" } else { "NULL::text" }
     }
 
     fn micros(column: &str) -> String {
         format!("(date_part('epoch', {column}) * 1000000)::bigint")
     }
 
-    async fn read(conn: &mut PgConnection, select: &str) -> Result<Vec<PgRow>, sqlx::Error> {
-        let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; {select}; END");
-        sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(conn).await
+    fn contains(column: &str, part: &str) -> String {
+        format!("strpos(lower({column}), {}) > 0", text(&part.to_ascii_lowercase()))
     }
 
-    async fn write(
-        conn: &mut PgConnection,
-        statements: &[String],
-    ) -> Result<Vec<PgRow>, sqlx::Error> {
-        short(conn, &statements.join("; ")).await
+    async fn presence(link: &mut Link<'_, Self>) -> sqlx::Result<Option<Presence>> {
+        let tables = link.tables;
+        let names = [tables.leases(), tables.requests(), tables.history(), tables.state()];
+        let list = names.iter().map(|it| List::of(&[FIND_TABLE], &values!(table: it))).collect();
+        let mut presence = Presence::Absent;
+        for (row, table) in link.read(list).await?.rows_with("is_hidden").zip(&names) {
+            match row.opt_int("is_hidden")? {
+                Some(1) => return Ok(Some(Presence::Hidden(hides_rows(table)))),
+                Some(_) if *table != names[0] => presence = Presence::Present,
+                _ => {}
+            }
+        }
+        Ok(Some(presence))
     }
 
-    fn int(row: &PgRow, column: &str) -> Result<Option<i64>, sqlx::Error> {
-        row.try_get_unchecked(column)
+    async fn run(link: &mut Link<'_, Pg>, list: List, writes: bool) -> sqlx::Result<Response<Pg>> {
+        let (mode, end) = if writes { ("WRITE", "COMMIT") } else { ("ONLY", "END") };
+        let mut begin = List::text(format!("BEGIN ISOLATION LEVEL READ COMMITTED READ {mode}"));
+        if list.items.iter().any(|item| matches!(item, Item::Named(..))) {
+            begin = begin.and_text(PLAN_ONCE);
+        }
+        begin = match list.is_durable {
+            Some(true) => begin.and(&[MAKE_DURABLE], &Values::default()),
+            Some(false) => begin.and_text("SET LOCAL synchronous_commit = off"),
+            None => begin,
+        };
+        let (response, result) = send(link, &begin.then(list).and_text(end), "ROLLBACK").await;
+        result.map(|()| response)
     }
+}
 
-    fn string(row: &PgRow, column: &str) -> Result<Option<String>, sqlx::Error> {
-        row.try_get_unchecked(column)
+/// Sends a list. If a hook or a job has deallocated its statements, this runs `undo` and sends the
+/// list again. The connection then writes its values in, because that would happen again.
+pub(super) async fn send(
+    link: &mut Link<'_, Pg>,
+    list: &List,
+    undo: &'static str,
+) -> (Response<Pg>, sqlx::Result<()>) {
+    let sent = send_once(link, list).await;
+    if sent.1.as_ref().is_err_and(is_unprepared)
+        && link.session.prepared.take().is_some()
+        && link.conn.execute(undo).await.is_ok()
+    {
+        return send_once(link, list).await;
     }
+    sent
+}
+
+async fn send_once(link: &mut Link<'_, Pg>, list: &List) -> (Response<Pg>, sqlx::Result<()>) {
+    let (mut response, mut message, mut new) = (Response::new(), String::new(), Vec::new());
+    for item in &list.items {
+        match (item, &mut link.session.prepared) {
+            (Item::Text(sql), _) => response.append(&mut message, "", sql),
+            (Item::Named(it, values), None) => {
+                response.append(&mut message, it.name, &it.inline::<Pg>(link.tables, values));
+            }
+            (Item::Named(it, values), Some(prepared)) => {
+                let template = it.template::<Pg>(link.tables);
+                if prepared.insert(it.name) {
+                    new.push((response.names.len(), it.name));
+                    response.append(&mut message, "", &prepare(&template, values));
+                }
+                let execute = call("EXECUTE", &template, |name| Pg::literal(&values[name]));
+                response.append(&mut message, it.name, &execute);
+            }
+        }
+    }
+    let result = response.receive(link.conn, sqlx::raw_sql(AssertSqlSafe(message))).await;
+    // A PREPARE survives a rollback, but one that follows an error does not run.
+    for (_, name) in new.iter().filter(|(at, _)| *at >= response.results.len()) {
+        link.session.prepared.as_mut().map(|prepared| prepared.remove(name));
+    }
+    (response, result)
+}
+
+fn prepare(template: &Template, values: &Values) -> String {
+    let kind = |name: &str| if let Value::Int(_) = values[name] { "bigint" } else { "text" };
+    let number = |name: &str| template.distinct.iter().take_while(|it| *it != name).count() + 1;
+    let sql = template.fill(|name| format!("${}", number(name)));
+    call("PREPARE", template, |name| kind(name).to_owned()) + " AS " + &sql
+}
+
+fn call(verb: &str, template: &Template, argument: impl Fn(&str) -> String) -> String {
+    let arguments: Vec<String> = template.distinct.iter().map(|name| argument(name)).collect();
+    match arguments.is_empty() {
+        true => format!("{verb} {}", template.name),
+        false => format!("{verb} {}({})", template.name, arguments.join(", ")),
+    }
+}
+
+/// A hex escape is a byte in the database's encoding, so it serves only for ASCII.
+pub(super) fn text(value: &str) -> String {
+    if !value.is_ascii() {
+        return format!("convert_from(decode('{}','hex'),'UTF8') COLLATE \"C\"", hex(value));
+    }
+    let mut literal = String::with_capacity(value.len() + 3);
+    literal += if value.chars().all(is_plain) { "'" } else { "E'" };
+    for c in value.chars() {
+        if is_plain(c) { literal.push(c) } else { literal += &format!("\\x{:02x}", c as u8) }
+    }
+    literal + "'"
+}
+
+pub(super) fn hides_rows(table: &str) -> String {
+    format!(
+        "row-level security may hide rows of table {table} from this role: run `ALTER TABLE \
+         {table} DISABLE ROW LEVEL SECURITY`, or give the role BYPASSRLS"
+    )
 }

@@ -1,100 +1,121 @@
 //! Fenced transactions and reads on PostgreSQL.
 //!
-//! Each of them leaves a cursor behind that is named by its mark. The cursor dies with its
-//! transaction, so that a `FETCH` from it proves which transaction a COMMIT would end.
+//! The row lock gives a fenced transaction its server-side ID, which proves before COMMIT that it
+//! is still the same transaction. A read has no such ID, and leaves a cursor that ends with it.
 
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use sqlx::{AssertSqlSafe, Either, Executor, PgConnection, Postgres, Row, postgres::PgRow};
+use sqlx::Postgres;
 use sqlx_core::transaction::TransactionManager;
 
 use super::{
-    super::{
-        End, Identity, LeaseAfter, NO_TRANSACTION, Opening, Tables, Transactions, WrongServer,
-        run_outcome,
-        transaction::{AROUND_COMMIT, NESTED},
-        transitions,
-    },
-    IDLE_LIMIT, Pg, STALL_LIMIT, done,
-    errors::{ABORTED, IDLE, NO_SUCH_CURSOR, REFUSED, code_of, is_in_doubt, is_refusal},
-    leases::release,
-    milliseconds, name_of, protect, receipts,
-    session::Session,
-    text,
+    IDLE_LIMIT, Pg, STALL_LIMIT,
+    errors::{ABORTED, IDLE, NO_SUCH_CURSOR, OUTSIDE, code_of, is_in_doubt, is_refusal},
+    milliseconds, protect,
+    sql::send,
 };
-use crate::limits::READ_IDLE_LIMIT;
+use crate::{
+    backend::{
+        End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, Transactions,
+        Values, WrongServer, done, fetch, has_raised,
+        receipts::WRITE_RECEIPT,
+        response::out_of_step,
+        statements,
+        transaction::{AROUND_COMMIT, NESTED},
+        values,
+    },
+    limits::READ_IDLE_LIMIT,
+};
 
 type Depth = <Postgres as sqlx::Database>::TransactionManager;
 
-/// Is the session still as it was made?
-const IS_READ_ONLY: &str = "current_setting('default_transaction_read_only')";
+statements! {
+    /// PostgreSQL 15 would count each value of a `SET LOCAL` as another statement.
+    SET_LOCAL = "SELECT set_config($setting, $value, true)";
 
-const ENDED_EARLY: &str = "the job's own COMMIT or ROLLBACK had ended the transaction (or `CLOSE \
-    ALL` had closed fence's cursor), and later writes may have been committed without fencing";
+    /// A cached plan must use an index even if it is made while its table is empty. The job's own
+    /// statements and deferred triggers get the previous setting back.
+    USE_INDEXES = "
+        SELECT set_config('fence.seqscan', current_setting('enable_seqscan'), true),
+            set_config('enable_seqscan', 'off', true)";
+
+    RESTORE_PLANNER = "SELECT set_config('enable_seqscan', current_setting('fence.seqscan'), true)";
+
+    /// The fencing check. It tests the expiry before the lock, because a rejected check must not
+    /// take it, and after the lock, because the wait may have been long. `$setting` names the lease
+    /// to triggers. `fence.committed` stays set only if this transaction commits.
+    GUARD = "
+        WITH held AS MATERIALIZED (
+            SELECT leased_until FROM {leases} WHERE lease_name = $lease AND owner_token = $owner
+                AND fence_token = $token AND leased_until > {clock} FOR KEY SHARE)
+        SELECT CASE WHEN count(*) = 0 THEN 'fence: the lease is not held' END::int,
+            txid_current() AS xid, pg_backend_pid() AS session,
+            set_config($setting, $lease, true), set_config('fence.committed', $mark, false),
+            set_config('enable_seqscan', current_setting('fence.seqscan'), true)
+        FROM held WHERE leased_until > {clock}";
+
+    PROVE = "
+        SELECT CASE WHEN txid_current_if_assigned() IS DISTINCT FROM $xid
+                THEN 'fence: this is another transaction' END::int,
+            $mark AS mark, current_setting('default_transaction_read_only') AS read_only";
+
+    CHECK_SESSION = "
+        SELECT $mark AS mark, current_setting('default_transaction_read_only') AS read_only,
+            current_setting('fence.committed', true) AS committed";
+
+    CHECK_SERVER = "
+        SELECT pg_is_in_recovery()::int AS is_standby, pg_backend_pid() AS session,
+            (SELECT fence_token FROM {leases} WHERE lease_name = $lease) AS token";
+
+    /// The session of another role shows no wait event, and counts as executing.
+    FIND_SESSION = "
+        SELECT (wait_event_type IS DISTINCT FROM 'Client')::int AS is_executing
+        FROM pg_stat_get_activity($session::int) WHERE pid <> pg_backend_pid()";
+}
+
+const ENDED_EARLY: &str = "the job's own COMMIT or ROLLBACK had ended the transaction, and later \
+    writes may have been committed without fencing";
 
 impl Transactions for Pg {
     const TELLS_EARLY_COMMITS: bool = true;
 
     async fn begin(
-        conn: &mut PgConnection,
-        session: &mut Session,
-        tables: &Tables,
+        link: &mut Link<'_, Pg>,
         id: &Identity,
         mark: &str,
         opening: &Opening,
-    ) -> Result<bool, sqlx::Error> {
-        let idle = Some(opening.idle_limit).filter(|idle| *idle != session.settings.idle_limit);
-        let mut sql = format!(
-            "{}BEGIN ISOLATION LEVEL {} READ WRITE; {}{}{}{}CALL {}({}, '{}', {}, '{mark}'); {}",
-            session.restore(),
-            opening.isolation.level(),
-            set_local(IDLE_LIMIT, idle),
-            set_local(STALL_LIMIT, idle.filter(|_| session.settings.ends_stalled_clients)),
-            set_local("lock_timeout", opening.lock_limit),
-            set_local("statement_timeout", opening.statement_limit),
-            tables.name("fence_begin_v1"),
-            text(id.name.as_str()),
-            id.owner,
-            id.token,
-            protect::identify(tables, id),
-        );
-        if opening.receipt {
-            sql += "; ";
-            sql += &receipts::insert(tables, id, mark);
-        }
-        match conn.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await {
-            Ok(_) => Ok(true),
-            Err(error) if code_of(&error).as_deref() == Some(REFUSED) => Ok(false),
-            Err(error) => Err(error),
-        }
+    ) -> sqlx::Result<Option<Values>> {
+        let values = values!(..id.values(), mark: mark, setting: protect::setting(link.tables));
+        let list = (link.session.restore())
+            .and_text(format!("BEGIN ISOLATION LEVEL {} READ WRITE", opening.isolation.level()))
+            .then(set_idle_limit(link, opening.idle_limit))
+            .then(set_local("lock_timeout", opening.lock_limit))
+            .then(set_local("statement_timeout", opening.statement_limit))
+            .and(&[USE_INDEXES, GUARD], &values)
+            .and_if(opening.receipt, &[WRITE_RECEIPT], &values);
+        let found = match send(link, &list, "ROLLBACK").await {
+            (_, Err(error)) if has_raised(&error, "the lease is not held") => return Ok(None),
+            (found, result) => result.map(|()| found)?,
+        };
+        link.session.xid = found.int("xid")?.ok_or_else(out_of_step)?;
+        Ok(Some(values!(session: found.int("session")?)))
     }
 
-    async fn commit(
-        conn: &mut PgConnection,
-        session: &mut Session,
-        tables: &Tables,
-        id: &Identity,
-        mark: &str,
-        lease: LeaseAfter,
-    ) -> End {
-        match Depth::get_transaction_depth(conn) {
+    async fn commit(link: &mut Link<'_, Pg>, id: &Identity, mark: &str, lease: LeaseAfter) -> End {
+        match Depth::get_transaction_depth(link.conn) {
             0 => return End::unknown(NO_TRANSACTION, None),
             1 => {}
-            _ => {
-                return Self::roll_back(conn, session, mark).await.in_place_of_commit(NESTED, None);
-            }
+            _ => return Self::roll_back(link, mark).await.in_place_of_commit(NESTED, None),
         }
-        let end = match lease {
-            LeaseAfter::Held(_) => vec!["COMMIT".to_owned()],
-            LeaseAfter::Released => {
-                let done = id.work.iter().map(|work| done::insert(tables, id, work));
-                let release = release(tables, &id.name, id.owner, Some(run_outcome::SUCCEEDED));
-                let tracked = transitions::in_commit::<Self>(tables, id);
-                done.chain([release]).chain(tracked).chain(["COMMIT".to_owned()]).collect()
-            }
-        };
-        match prove_and_end(conn, mark, &end).await {
+        // The savepoint keeps the job's writes if the job has deallocated the statements.
+        let values = values!(mark: mark, xid: link.session.xid);
+        let mut list = List::text("SAVEPOINT fence_proof").and(&[PROVE], &values);
+        if let LeaseAfter::Released = lease {
+            list = list.and(&[USE_INDEXES], &values).and_text("RELEASE fence_proof");
+            list = list.then(done::complete(id)).and(&[RESTORE_PLANNER], &values);
+        }
+        let undo = "ROLLBACK TO fence_proof; RELEASE fence_proof";
+        match confirm(send(link, &list.and_text("COMMIT"), undo).await, mark) {
             Ok(reusable) => End::committed().reusable(reusable),
             // The server ends an idle session before it reads what comes next, here the COMMIT.
             Err(error) if code_of(&error).as_deref() == Some(IDLE) => {
@@ -104,19 +125,15 @@ impl Transactions for Pg {
             Err(error) if is_in_doubt(&error) => {
                 End::unknown("the server could not determine the result of COMMIT", error)
             }
-            Err(error) => {
-                let rolled_back = Self::roll_back(conn, session, mark).await;
-                match code_of(&error).as_deref() {
-                    Some(NO_SUCH_CURSOR) => {
-                        End::unknown(ENDED_EARLY, error).reusable(rolled_back.reusable)
-                    }
-                    _ => rolled_back.in_place_of_commit(why_refused(&error), error),
-                }
-            }
+            Err(error) => match (Self::roll_back(link, mark).await, why_refused(&error)) {
+                // The connection may be another one, with other prepared statements.
+                (_, ENDED_EARLY) => End::unknown(ENDED_EARLY, error),
+                (rolled_back, why) => rolled_back.in_place_of_commit(why, error),
+            },
         }
     }
 
-    async fn roll_back(conn: &mut PgConnection, _session: &mut Session, mark: &str) -> End {
+    async fn roll_back(Link { conn, tables, .. }: &mut Link<'_, Pg>, mark: &str) -> End {
         if Depth::get_transaction_depth(conn) == 0 {
             return End::unknown(NO_TRANSACTION, None);
         }
@@ -126,130 +143,85 @@ impl Transactions for Pg {
                 return End::unconfirmed();
             }
         }
-        let (mut question, mut answer) = (1, roll_back(conn, mark, 1).await);
-        if answer.is_err() {
-            (question, answer) = (2, roll_back(conn, mark, 2).await);
+        for echo in [format!("{mark}/1"), format!("{mark}/2")] {
+            let check = CHECK_SESSION.inline::<Pg>(tables, &values!(mark: echo));
+            let Ok(rows) = fetch::<Pg>(conn, &format!("ROLLBACK; {check}")).await else { continue };
+            let has = |column: &str, value: &str| {
+                rows.first().is_some_and(|row| row.text(column).is_ok_and(|it| it == value))
+            };
+            return match (has("mark", &echo), has("committed", mark)) {
+                // A COPY that was dropped half-way leaves sqlx one response behind.
+                (false, _) => End::unconfirmed(),
+                (_, true) => End::unknown(ENDED_EARLY, None).reusable(has("read_only", "on")),
+                (_, false) => End::rolled_back().reusable(has("read_only", "on")),
+            };
         }
-        // A COPY that was dropped half-way leaves sqlx one answer behind: is this the answer to the
-        // last question?
-        let expected = format!("{mark} {question}");
-        let row = match answer {
-            Ok(Some(row)) if row.try_get(0).is_ok_and(|found: &str| found == expected) => row,
-            _ => return End::unconfirmed(),
-        };
-        let is = |column| row.try_get::<Option<bool>, _>(column).is_ok_and(|is| is == Some(true));
-        let (committed, as_made) = (is(1), is(2));
-        match committed {
-            true => End::unknown(ENDED_EARLY, None).reusable(as_made),
-            false => End::rolled_back().reusable(as_made),
-        }
+        End::unconfirmed()
     }
 
-    async fn begin_read(
-        conn: &mut PgConnection,
-        session: &mut Session,
-        tables: &Tables,
-        id: &Identity,
-        mark: &str,
-    ) -> Result<(), sqlx::Error> {
+    async fn begin_read(link: &mut Link<'_, Pg>, id: &Identity) -> sqlx::Result<Values> {
         // The lease is read in a transaction of its own, so that a long read blocks no migration.
         // Without the last query, SET TRANSACTION READ WRITE would undo READ ONLY.
-        let sql = format!(
-            "{}BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_is_in_recovery(), \
-             NOT EXISTS (SELECT FROM {} WHERE lease_name = {} AND fence_token >= {}); END; \
-             BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {}{}\
-             DECLARE \"{mark}\" CURSOR FOR SELECT '{mark}'::text, {IS_READ_ONLY}; SELECT 1",
-            session.restore(),
-            tables.leases(),
-            name_of(&id.name),
-            id.token,
-            set_local(IDLE_LIMIT, Some(READ_IDLE_LIMIT)),
-            set_local(
-                STALL_LIMIT,
-                session.settings.ends_stalled_clients.then_some(READ_IDLE_LIMIT)
-            ),
-        );
-        let rows = conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
-        let server = rows.first().ok_or(sqlx::Error::RowNotFound)?;
-        WrongServer::check(server.try_get(0)?, server.try_get(1)?)
+        let list = (link.session.restore())
+            .and_text("BEGIN ISOLATION LEVEL READ COMMITTED")
+            .and(&[USE_INDEXES, CHECK_SERVER], &id.values())
+            .and_text("END; BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+            .then(set_idle_limit(link, READ_IDLE_LIMIT))
+            .and_text("DECLARE fence_read CURSOR FOR SELECT 1; SELECT 1");
+        let (found, result) = send(link, &list, "ROLLBACK").await;
+        result?;
+        let is_behind = found.int("token")? < Some(id.token.get());
+        WrongServer::check(found.int("is_standby")? == Some(1), is_behind)?;
+        Ok(values!(session: found.int("session")?))
     }
 
     /// By ROLLBACK: a COMMIT would send notifications and create large objects, which a read-only
     /// transaction may make.
-    async fn end_read(conn: &mut PgConnection, session: &mut Session, mark: &str) -> End {
-        match prove_and_end(conn, mark, &["ROLLBACK".to_owned()]).await {
+    async fn end_read(link: &mut Link<'_, Pg>, mark: &str) -> End {
+        let check = CHECK_SESSION.inline::<Pg>(link.tables, &values!(mark: mark));
+        let list = List::text(format!("FETCH fence_read; {check}; ROLLBACK"));
+        match confirm(send(link, &list, "ROLLBACK").await, mark) {
             Ok(reusable) => End::rolled_back().reusable(reusable),
             Err(error) if !is_refusal(&error) => End::unknown("the connection failed", error),
             Err(error) => {
-                let reusable = Self::roll_back(conn, session, mark).await.reusable;
+                let reusable = Self::roll_back(link, mark).await.reusable;
                 End::unknown(why_refused(&error), error).reusable(reusable)
             }
         }
+    }
+
+    /// A role that the pool's hook has set may not see the sessions of the login role.
+    fn find_session(session: &Values) -> List {
+        List::text("SET LOCAL ROLE NONE").and(&[FIND_SESSION], session)
     }
 }
 
 fn why_refused(error: &sqlx::Error) -> &'static str {
     match code_of(error).as_deref() {
-        Some(NO_SUCH_CURSOR) => ENDED_EARLY,
+        Some(NO_SUCH_CURSOR | OUTSIDE) => ENDED_EARLY,
+        _ if has_raised(error, "fence: this is another transaction") => ENDED_EARLY,
         Some(ABORTED) => "a statement in it had failed",
         _ => "PostgreSQL rejected it",
     }
 }
 
-/// Sets a limit for this transaction only.
-fn set_local(name: &str, limit: Option<Duration>) -> String {
-    limit.map_or_else(String::new, |limit| format!("SET LOCAL {name} = {}; ", milliseconds(limit)))
+fn set_idle_limit(link: &Link<'_, Pg>, limit: Duration) -> List {
+    let limit = Some(limit).filter(|limit| *limit != link.session.settings.idle_limit);
+    let stall = limit.filter(|_| link.session.settings.ends_stalled_clients);
+    set_local(IDLE_LIMIT, limit).then(set_local(STALL_LIMIT, stall))
 }
 
-/// Ends the transaction by these statements if it is the one with this mark: otherwise the FETCH
-/// fails, and what stands behind it in the message does not run. True: the session is still
-/// read-only by itself.
-async fn prove_and_end(
-    conn: &mut PgConnection,
-    mark: &str,
-    end: &[String],
-) -> Result<bool, sqlx::Error> {
-    let sql = format!("FETCH \"{mark}\"; {}", end.join("; "));
-    let (mut completed, mut as_made) = (0, None);
-    let result = {
-        let mut answers = conn.fetch_many(sqlx::raw_sql(AssertSqlSafe(sql)));
-        loop {
-            match answers.next().await {
-                Some(Ok(Either::Left(_))) => completed += 1,
-                Some(Ok(Either::Right(row)))
-                    if row.try_get(0).is_ok_and(|found: &str| found == mark) =>
-                {
-                    as_made = Some(row.try_get::<&str, _>(1).is_ok_and(|found| found == "on"));
-                }
-                Some(Ok(Either::Right(_))) => {}
-                Some(Err(error)) => break Err(error),
-                None => break Ok(()),
-            }
-        }
-    };
-    match (result, as_made.filter(|_| completed == 1 + end.len())) {
-        (Ok(()), Some(as_made)) => Ok(as_made),
-        // The whole message was answered: the transaction has ended, and the connection failed
-        // later.
-        (Err(_), Some(_)) => Ok(false),
-        (Ok(()), None) => {
-            Err(sqlx::Error::Protocol("received the response to another query".into()))
-        }
-        (Err(error), None) => Err(error),
+/// Sets a timeout for this transaction only.
+fn set_local(name: &str, limit: Option<Duration>) -> List {
+    let values = limit.map(|limit| values!(setting: name, value: milliseconds(limit).to_string()));
+    values.map(|values| List::of(&[SET_LOCAL], &values)).unwrap_or_default()
+}
+
+/// Checks that the response belongs to the message that ends this transaction. Returns whether the
+/// connection can be reused: it may have failed after the last result.
+fn confirm((found, result): (Response<Pg>, sqlx::Result<()>), mark: &str) -> sqlx::Result<bool> {
+    match found.is_complete() && found.text("mark")?.as_deref() == Some(mark) {
+        true => Ok(result.is_ok() && found.text("read_only")?.as_deref() == Some("on")),
+        false => result.and(Err(out_of_step())),
     }
-}
-
-/// Rolls back. Answers with the mark and the question's number; whether the transaction with this
-/// mark had been committed before; and whether the session is still read-only by itself.
-async fn roll_back(
-    conn: &mut PgConnection,
-    mark: &str,
-    question: u8,
-) -> Result<Option<PgRow>, sqlx::Error> {
-    // `fence.committed` stays set if, and only if, that transaction is committed.
-    let sql = format!(
-        "ROLLBACK; SELECT '{mark} {question}', \
-            current_setting('fence.committed', true) = '{mark}', {IS_READ_ONLY} = 'on'"
-    );
-    conn.fetch_optional(sqlx::raw_sql(AssertSqlSafe(sql))).await
 }

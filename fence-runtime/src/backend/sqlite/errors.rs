@@ -1,8 +1,9 @@
 //! What SQLite's error codes mean here.
 
-use sqlx::error::DatabaseError;
-
-use super::{super::Errors, Lite};
+use super::{
+    super::{Errors, has_raised},
+    Lite,
+};
 
 const BUSY: i32 = 5;
 const CANNOT_OPEN: i32 = 14;
@@ -10,6 +11,10 @@ const CANNOT_OPEN: i32 = 14;
 impl Errors for Lite {
     fn is_contention(error: &sqlx::Error) -> bool {
         is_busy(error)
+    }
+
+    fn is_missing_table(error: &sqlx::Error) -> bool {
+        has_raised(error, "no such table")
     }
 
     fn advice(error: &sqlx::Error) -> Option<&'static str> {
@@ -41,6 +46,5 @@ pub(super) fn is_busy(error: &sqlx::Error) -> bool {
 
 /// COMMIT or ROLLBACK where no transaction is open.
 pub(super) fn is_outside(error: &sqlx::Error) -> bool {
-    let message = error.as_database_error().map_or("", DatabaseError::message);
-    message.contains("no transaction is active")
+    has_raised(error, "no transaction is active")
 }

@@ -10,7 +10,7 @@ use sqlx::SqliteConnection;
 
 /// What the hooks of one connection let through at present.
 #[derive(Default)]
-pub struct Hooks(AtomicU8);
+pub(crate) struct Hooks(AtomicU8);
 
 /// No COMMIT passes.
 const CLOSED: u8 = 0;

@@ -1,356 +1,134 @@
-//! The lease table on SQLite.
+//! The lease statements of SQLite. Each transaction has the file's write lock.
 
 use std::time::Duration;
 
-use sqlx::{AssertSqlSafe, Executor, Row, SqliteConnection, sqlite::SqliteRow};
-use sqlx_core::transaction::TransactionManager;
-
-use super::{
-    super::{
-        Asked, Claim, Identity, LeaseRow, LeaseRows, Renewal, Tables, or_null,
-        run_outcome::{LOST, REVOKED, SUCCEEDED},
-        transitions,
-    },
-    Depth, Lite, NOW, done,
-    errors::is_busy,
-    generations, short, text,
+use super::{Lite, errors::is_busy};
+use crate::backend::{
+    Identity, LeaseRow, Leases, Link, List, Renewal, Response, Statement,
+    leases::{Acquire, READ_LEASE, lease_in},
+    statements, values,
 };
-use crate::model::{
-    lease::{LeaseName, Settings},
-    work::WorkQuery,
-};
+use crate::limits::RENEWAL_LIMIT;
 
-impl LeaseRows for Lite {
+statements! {
+    READ_WORK = "
+        SELECT w.work_key, d.fence_token AS done_token, d.done_at AS done_at_us
+        FROM (SELECT iif($period IS NULL, '', strftime('%Y-%m-%dT%H:%M:%S',
+            ({now} / 1000000 - $offset) / $period * $period + $offset, 'unixepoch'))
+            || $work AS work_key) w
+        LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = w.work_key";
+
+    ACQUIRE = "
+        INSERT INTO {leases}
+            (lease_name, owner_token, fence_token, leased_until, holder, acquired_at, renewed_at)
+        SELECT $lease, $owner, 1, {now} + $ttl, $holder, {now}, {now}
+        WHERE $floor = 0 OR $floor <= (SELECT fence_token FROM {leases} WHERE lease_name = $lease)
+        ON CONFLICT (lease_name) DO UPDATE
+        SET owner_token = $owner, fence_token = fence_token + 1, holder = $holder, progress = NULL,
+            leased_until = {now} + $ttl, acquired_at = {now}, renewed_at = {now},
+            outcome = iif(leased_until > 0, 'lost', outcome),
+            ended_at = iif(leased_until > 0, leased_until, ended_at)
+        WHERE leased_until <= {now} AND paused IS NULL AND NOT EXISTS
+            (SELECT 1 FROM {done} d WHERE d.lease_name = $lease AND d.work_key = $work)";
+
+    TAKE = "
+        UPDATE {leases}
+        SET owner_token = $owner, fence_token = fence_token + 1, holder = $holder, progress = NULL,
+            leased_until = {now} + $ttl, acquired_at = {now}, renewed_at = {now}
+        WHERE lease_name = $lease AND fence_token = $token AND leased_until = 0 AND paused IS NULL";
+
+    /// RAISE works only in a trigger, so this fails by violating NOT NULL.
+    CHECK_GENERATION = "
+        INSERT INTO {generations} (lease_name, generation, pending) SELECT $lease, $generation, NULL
+        WHERE $generation IS NOT (SELECT generation FROM {generations} WHERE lease_name = $lease)";
+
+    RENEW = "
+        UPDATE {leases} SET leased_until = max(leased_until, {now} + $ttl), renewed_at = {now}
+        WHERE lease_name = $lease AND owner_token = $owner AND fence_token = $token
+            AND leased_until > {now}";
+
+    RAISE_TOKEN = "
+        UPDATE {leases} SET owner_token = '', holder = '', progress = NULL,
+            fence_token = max(fence_token + 1, $floor), leased_until = 0
+        WHERE lease_name = $lease AND fence_token = $token";
+}
+
+impl Leases for Lite {
     const BATCH: usize = 2000;
+    const TAKE: Statement = TAKE;
+    const RAISE: &'static [Statement] = &[RAISE_TOKEN];
+    const CHECK_GENERATION: (Statement, &'static str) = (CHECK_GENERATION, "generations.pending");
 
-    async fn acquire(
-        conn: &mut SqliteConnection,
-        tables: &Tables,
-        claim @ Claim { name, owner, .. }: &Claim,
-        floor: i64,
-        &Settings { ttl, generation, .. }: &Settings,
-        holder: &str,
-        work: Option<&WorkQuery>,
-    ) -> Result<Option<Asked>, sqlx::Error> {
-        let done::InAcquire { if_not_done, or_done, columns } =
-            work.map(|work| done::in_acquire(tables, name, work)).unwrap_or_default();
-        // One statement is a transaction by itself. With arguments, so that it is prepared once on
-        // each connection; but not where it names a piece of work.
-        let t = tables.leases();
-        let sql = format!(
-            "INSERT INTO {t} (lease_name, owner_token, fence_token, leased_until, holder, \
-                acquired_at, renewed_at) SELECT ?1, ?2, 1, {NOW} + ?3, ?4, {NOW}, {NOW} \
-                WHERE ?5 = 0 OR ?5 <= (SELECT fence_token FROM {t} WHERE lease_name = ?1) \
-             ON CONFLICT (lease_name) DO UPDATE SET owner_token = excluded.owner_token, \
-                fence_token = fence_token + 1, leased_until = excluded.leased_until, \
-                holder = excluded.holder, acquired_at = excluded.acquired_at, \
-                renewed_at = excluded.renewed_at, progress = NULL, \
-                outcome = iif(leased_until > 0, '{LOST}', outcome), \
-                ended_at = iif(leased_until > 0, leased_until, ended_at) \
-                WHERE leased_until <= {NOW} AND paused IS NULL{if_not_done} \
-             RETURNING {COLUMNS}{columns}"
-        );
-        let not_free = format!(
-            "SELECT {COLUMNS}{columns} FROM {} l WHERE l.lease_name = {} \
-             AND (l.leased_until > 0 OR l.paused IS NOT NULL OR l.fence_token < {floor}{or_done})",
-            tables.leases(),
-            text(name.as_str())
-        );
-        let asked = |row| match work {
-            None => lease_row(row).map(Asked::row),
-            Some(_) => asked(row),
+    async fn acquire(link: &mut Link<'_, Lite>, mut it: Acquire) -> sqlx::Result<Response<Lite>> {
+        let own: &[Statement] =
+            if it.has_work { &[ACQUIRE, READ_WORK, READ_LEASE] } else { &[ACQUIRE, READ_LEASE] };
+        if it.has_work {
+            // Work that is done needs no write lock.
+            let found = link.read(List::of(&own[1..], &it.values)).await?;
+            if found.int("done_token")?.is_some() && found.row_with("lease_name").is_some() {
+                return Ok(found);
+            }
+            it.values = values!(..it.values, work: found.text("work_key")?, period: None::<i64>);
+        }
+        let busy = match link.write(it.around(own)).await {
+            Err(error) if is_busy(&error) => error,
+            response => return response,
         };
-        if work.is_some() {
-            // Reading is in nobody's way.
-            let rows = conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(not_free.clone()))).await?;
-            let found = rows.into_iter().next().map(asked).transpose()?;
-            if let Some(done) = found.filter(|found| found.done_token.is_some()) {
-                return Ok(Some(done));
-            }
-        }
-        let tracked = transitions::after_acquire::<Self>(tables, claim, holder);
-        let mut was_missing = false;
-        loop {
-            let acquire = sqlx::query(AssertSqlSafe(sql.clone()))
-                .persistent(work.is_none())
-                .bind(name.as_str())
-                .bind(owner.to_string())
-                .bind(i64::try_from(ttl.as_micros()).unwrap_or(i64::MAX))
-                .bind(holder)
-                .bind(floor);
-            // To the last row, because only then it is committed.
-            let acquired =
-                generations::acquire_if_current(conn, tables, name, generation, acquire, &tracked);
-            let busy = match acquired.await {
-                Ok(None) => return Ok(None),
-                Ok(Some(mut rows)) => {
-                    let attempt = transitions::take_number::<Self>(&mut rows)?;
-                    match rows.pop() {
-                        Some(row) => return Ok(Some(Asked { attempt, ..asked(row)? })),
-                        None => None,
-                    }
-                }
-                Err(error) if is_busy(&error) => {
-                    // A COMMIT that met a reader leaves its transaction open.
-                    Depth::rollback(conn).await?;
-                    Some(error)
-                }
-                Err(error) => return Err(error),
-            };
-            // Somebody holds the lease, or another connection writes to the file. That may be the
-            // holder's, whose lease cannot be renewed meanwhile: a lease that has expired without a
-            // release can be taken over only when others can write.
-            let rows = conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(not_free.clone()))).await?;
-            let found = rows.into_iter().next().map(asked).transpose()?;
-            match (found, busy) {
-                (Some(found), _) => return Ok(Some(found)),
-                (None, Some(error)) => return Err(error),
-                // There is no row, or the lease was released again and the caller must retry.
-                (None, None) if was_missing => {
-                    let is_gone = Self::select(conn, tables, Some(name)).await?.is_empty();
-                    return if is_gone { Ok(None) } else { Err(sqlx::Error::RowNotFound) };
-                }
-                // The lease has just been released.
-                (None, None) => was_missing = true,
-            }
-        }
+        // The writer may be the holder, which cannot renew meanwhile. So a lease that was not
+        // released counts as held.
+        let found = link.read(List::of(&own[1..], &it.values)).await?;
+        let is_done = found.int("done_token")?.is_some();
+        let is_unavailable = lease_in(&found)?.is_some_and(|row| {
+            is_done || row.leased_until_us > 0 || row.paused.is_some() || row.token < it.floor
+        });
+        if is_unavailable { Ok(found) } else { Err(busy) }
     }
 
     async fn renew(
-        conn: &mut SqliteConnection,
-        tables: &Tables,
-        terms: &[(Identity, Duration)],
-    ) -> Result<Vec<Renewal>, sqlx::Error> {
-        let t = tables.leases();
-        let want = want(terms.iter().map(|(id, ttl)| (id, *ttl)));
-        let update = format!(
-            "{want} UPDATE {t} SET leased_until = max(leased_until, {NOW} + want.ttl_us), \
-                renewed_at = {NOW} FROM want \
-                WHERE lease_name = want.name AND owner_token = want.owner \
-                AND fence_token = want.token AND leased_until > {NOW}"
-        );
-        // Nobody else can write between the two statements: a row of this term that is alive was
-        // renewed.
-        let select = format!(
-            "{want} SELECT {COLUMNS} FROM want LEFT JOIN {t} l ON l.lease_name = want.name \
-             ORDER BY place"
-        );
-        let rows = match short(conn, &[update, select.clone()]).await {
-            Err(error) if is_busy(&error) => {
-                Depth::rollback(conn).await?;
-                return find_ended(conn, select, terms).await?.ok_or(error);
-            }
-            rows => rows?,
-        };
-        let mut found = Vec::with_capacity(terms.len());
-        for (row, (id, _)) in rows.into_iter().zip(terms) {
-            found.push(match row.try_get::<Option<String>, _>("lease_name")? {
-                None => Renewal::Unchanged(None),
-                Some(_) => match lease_row(row)? {
-                    row if row.is_of(id) && row.remaining_us > 0 => {
-                        Renewal::Renewed(row.remaining())
-                    }
-                    row => Renewal::Unchanged(Some(row)),
-                },
-            });
+        link: &mut Link<'_, Lite>,
+        held: &[(Identity, Duration)],
+    ) -> sqlx::Result<Vec<Renewal>> {
+        if link.tables.writers.is_taken()
+            && let Some(ended) = find_ended(link, held).await?
+        {
+            return Ok(ended);
         }
-        Ok(found)
-    }
-
-    async fn release(
-        conn: &mut SqliteConnection,
-        tables: &Tables,
-        ended: &[(Claim, Option<String>)],
-    ) -> Result<Vec<bool>, sqlx::Error> {
-        let rows = ended.iter().map(|(Claim { name, owner, .. }, outcome)| {
-            format!("({},'{owner}',{})", text(name.as_str()), or_null(outcome.as_deref(), text))
-        });
-        let sql = format!(
-            "WITH want (name, owner, ended) AS (VALUES {}) UPDATE {} SET leased_until = 0, \
-             outcome = coalesce(want.ended, outcome), \
-             ended_at = iif(want.ended IS NULL, ended_at, {NOW}), \
-             succeeded_at = iif(want.ended = '{SUCCEEDED}', {NOW}, succeeded_at) FROM want \
-             WHERE lease_name = want.name AND owner_token = want.owner AND leased_until > 0",
-            rows.collect::<Vec<_>>().join(","),
-            tables.leases()
-        );
-        short(conn, &[vec![sql], transitions::after_release::<Self>(tables, ended)].concat())
-            .await?;
-        Ok(vec![true; ended.len()])
-    }
-
-    async fn select(
-        conn: &mut SqliteConnection,
-        tables: &Tables,
-        name: Option<&LeaseName>,
-    ) -> Result<Vec<LeaseRow>, sqlx::Error> {
-        let sql = match name {
-            Some(name) => select_row(tables, name),
-            None => format!("SELECT {COLUMNS} FROM {} l ORDER BY l.lease_name", tables.leases()),
+        // Reports the lock before the renewal thread's own timeout, which is a third of the TTL.
+        link.session.patience = held.iter().map(|it| it.1 / 4).fold(RENEWAL_LIMIT / 2, Ord::min);
+        let response = match link.write(each(held, &[RENEW, READ_LEASE])).await {
+            Err(error) if is_busy(&error) => return find_ended(link, held).await?.ok_or(error),
+            response => response?,
         };
-        conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql)))
-            .await?
-            .into_iter()
-            .map(lease_row)
-            .collect()
-    }
-
-    async fn set_progress(
-        conn: &mut SqliteConnection,
-        tables: &Tables,
-        id: &Identity,
-        note: &str,
-    ) -> Result<bool, sqlx::Error> {
-        let (t, held, note) = (tables.leases(), is_held(id), text(note));
-        let sql = format!(
-            "UPDATE {t} SET progress = {note} WHERE {held} AND leased_until > {NOW} \
-             RETURNING 1"
-        );
-        Ok(!short(conn, &[sql]).await?.is_empty())
-    }
-
-    async fn create(
-        conn: &mut SqliteConnection,
-        tables: &Tables,
-        name: &LeaseName,
-    ) -> Result<(), sqlx::Error> {
-        let sql = format!(
-            "INSERT INTO {} (lease_name, owner_token, fence_token, leased_until) \
-             VALUES ({}, '', 1, 0) ON CONFLICT DO NOTHING",
-            tables.leases(),
-            text(name.as_str())
-        );
-        short(conn, &[sql]).await.map(drop)
-    }
-
-    async fn pause(
-        conn: &mut SqliteConnection,
-        tables: &Tables,
-        name: &LeaseName,
-        reason: Option<&str>,
-    ) -> Result<bool, sqlx::Error> {
-        let (t, n, reason) = (tables.leases(), text(name.as_str()), or_null(reason, text));
-        let sql = format!("UPDATE {t} SET paused = {reason} WHERE lease_name = {n} RETURNING 1");
-        Ok(!short(conn, &[sql]).await?.is_empty())
-    }
-
-    async fn expire(
-        conn: &mut SqliteConnection,
-        tables: &Tables,
-        name: &LeaseName,
-    ) -> Result<Option<LeaseRow>, sqlx::Error> {
-        let sql = expire(tables, &text(name.as_str()), REVOKED);
-        short(conn, &[sql, select_row(tables, name)]).await?.pop().map(lease_row).transpose()
-    }
-
-    async fn raise(
-        conn: &mut SqliteConnection,
-        tables: &Tables,
-        name: &LeaseName,
-        from: i64,
-        floor: i64,
-        _limit: Duration,
-    ) -> Result<Option<LeaseRow>, sqlx::Error> {
-        let (t, n) = (tables.leases(), text(name.as_str()));
-        let sql = format!(
-            "UPDATE {t} SET owner_token = '', holder = '', \
-                fence_token = max(fence_token + 1, {floor}), leased_until = 0, progress = NULL \
-                WHERE lease_name = {n} AND fence_token = {from}"
-        );
-        match short(conn, &[sql, select_row(tables, name)]).await {
-            Ok(mut rows) => rows.pop().map(lease_row).transpose(),
-            // A COMMIT that met a reader leaves its transaction open.
-            Err(error) if is_busy(&error) => Depth::rollback(conn).await.map(|()| None),
-            Err(error) => Err(error),
-        }
+        // Nobody else can write between the two statements, so a live row was renewed.
+        let renewed = |row: &LeaseRow| Renewal::Renewed(row.remaining());
+        renewals(&response, held, |row| (row.remaining_us > 0).then(|| renewed(row)))
     }
 }
 
 /// Finds the holders that were superseded or revoked, by reading: a successor's transaction can
 /// block renewals for long. `None` if there are none.
 async fn find_ended(
-    conn: &mut SqliteConnection,
-    select: String,
-    terms: &[(Identity, Duration)],
-) -> Result<Option<Vec<Renewal>>, sqlx::Error> {
-    let mut found = Vec::with_capacity(terms.len());
-    for (row, (id, _)) in short(conn, &[select]).await?.into_iter().zip(terms) {
-        let name: Option<String> = row.try_get("lease_name")?;
-        found.push(match name.map(|_| lease_row(row)).transpose()? {
-            Some(row) if row.is_of(id) && row.leased_until_us > 0 => Renewal::Blocked,
-            row => Renewal::Unchanged(row),
-        });
-    }
+    link: &mut Link<'_, Lite>,
+    held: &[(Identity, Duration)],
+) -> sqlx::Result<Option<Vec<Renewal>>> {
+    let rows = link.read(each(held, &[READ_LEASE])).await?;
+    let found = renewals(&rows, held, |row| (row.leased_until_us > 0).then_some(Renewal::Blocked))?;
     Ok(found.iter().any(|it| matches!(it, Renewal::Unchanged(_))).then_some(found))
 }
 
-/// The statement that expires a lease and records a live holder's `outcome`. `name` is in SQL.
-pub(super) fn expire(tables: &Tables, name: &str, outcome: &str) -> String {
-    format!(
-        "UPDATE {} SET leased_until = 0, ended_at = min(leased_until, {NOW}), \
-            outcome = iif(leased_until > {NOW}, '{outcome}', '{LOST}') \
-         WHERE lease_name = {name} AND leased_until > 0",
-        tables.leases()
-    )
+fn each(held: &[(Identity, Duration)], statements: &[Statement]) -> List {
+    held.iter().map(|(id, ttl)| List::of(statements, &values!(..id.values(), ttl: ttl))).collect()
 }
 
-// With explicit names, because pragmas decide what a column is called otherwise.
-const COLUMNS: &str = "lease_name AS lease_name, owner_token AS owner_token, \
-    fence_token AS fence_token, holder AS holder, progress AS progress, \
-    leased_until - (CAST(round((julianday('now') - 2440587.5) * 86400000) AS INTEGER) * 1000) \
-    AS remaining_us, leased_until AS leased_until_us, acquired_at AS acquired_at_us, \
-    renewed_at AS renewed_at_us, \
-    ended_at AS ended_at_us, outcome AS outcome, succeeded_at AS succeeded_at_us, \
-    paused AS paused";
-
-fn select_row(tables: &Tables, name: &LeaseName) -> String {
-    format!(
-        "SELECT {COLUMNS} FROM {} l WHERE l.lease_name = {}",
-        tables.leases(),
-        text(name.as_str())
-    )
-}
-
-fn want<'a>(terms: impl Iterator<Item = (&'a Identity, Duration)>) -> String {
-    let rows = terms.enumerate().map(|(place, (id, ttl))| {
-        let (name, owner) = (text(id.name.as_str()), text(&id.owner.to_string()));
-        format!("({place},{name},{owner},{},{})", id.token, ttl.as_micros())
-    });
-    format!(
-        "WITH want (place, name, owner, token, ttl_us) AS (VALUES {})",
-        rows.collect::<Vec<_>>().join(",")
-    )
-}
-
-pub(super) fn is_held(id: &Identity) -> String {
-    let (name, owner) = (text(id.name.as_str()), id.owner);
-    format!("lease_name = {name} AND owner_token = '{owner}' AND fence_token = {}", id.token)
-}
-
-fn asked(row: SqliteRow) -> Result<Asked, sqlx::Error> {
-    Ok(Asked {
-        attempt: None,
-        work: row.try_get("work_key")?,
-        done_token: row.try_get("done_token")?,
-        done_at_us: row.try_get("done_at_us")?,
-        row: lease_row(row)?,
-    })
-}
-
-fn lease_row(row: SqliteRow) -> Result<LeaseRow, sqlx::Error> {
-    Ok(LeaseRow {
-        name: row.try_get("lease_name")?,
-        owner: row.try_get("owner_token")?,
-        token: row.try_get("fence_token")?,
-        holder: row.try_get("holder")?,
-        remaining_us: row.try_get("remaining_us")?,
-        leased_until_us: row.try_get("leased_until_us")?,
-        acquired_at_us: row.try_get("acquired_at_us")?,
-        renewed_at_us: row.try_get("renewed_at_us")?,
-        progress: row.try_get("progress")?,
-        outcome: row.try_get("outcome")?,
-        ended_at_us: row.try_get("ended_at_us")?,
-        succeeded_at_us: row.try_get("succeeded_at_us")?,
-        paused: row.try_get("paused")?,
-    })
+/// `if_ours` judges a row that still has its run's tokens.
+fn renewals(
+    response: &Response<Lite>,
+    held: &[(Identity, Duration)],
+    if_ours: impl Fn(&LeaseRow) -> Option<Renewal>,
+) -> sqlx::Result<Vec<Renewal>> {
+    Result::from_iter(response.of(&[READ_LEASE]).zip(held).map(|(result, (id, _))| {
+        let row = result.rows.first().map(LeaseRow::decode).transpose()?;
+        let ours = row.as_ref().filter(|row| row.is_of(id)).and_then(&if_ours);
+        Ok(ours.unwrap_or(Renewal::Unchanged(row)))
+    }))
 }

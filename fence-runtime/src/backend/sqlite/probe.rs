@@ -4,7 +4,7 @@ use sqlx::SqliteConnection;
 
 use super::{
     super::{Driver, Probe, Tables},
-    Lite,
+    Lite, Writers,
 };
 use crate::error::{Error, ErrorKind};
 
@@ -21,15 +21,17 @@ impl Probe for Lite {
             return Err(Error::new(ErrorKind::Config, message));
         }
         let file = file_of(conn).await;
-        if file.map_err(|e| Error::database("could not query SQLite's file name", e))?.is_empty() {
+        let file = file.map_err(|e| Error::database("could not query SQLite's file name", e))?;
+        if file.is_empty() {
             return Err(Error::new(
                 ErrorKind::Config,
                 "an in-memory SQLite database cannot be shared with the renewal connection: use a \
                  file, in tests one in a temporary directory",
             ));
         }
+        let writers = Writers::of(file);
         // Without `main.`, a statement would take a temporary table of the same name.
-        Ok(Some(Tables { space: "main.", ..Tables::new(Self::QUOTE, None, prefix)? }))
+        Ok(Some(Tables { space: "main.", writers, ..Tables::new(Self::QUOTE, None, prefix)? }))
     }
 
     async fn is_elsewhere(

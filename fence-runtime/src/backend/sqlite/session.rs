@@ -1,6 +1,6 @@
 //! Connect options and session settings on SQLite.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use sqlx::{
     AssertSqlSafe, ConnectOptions, Executor, Row, SqliteConnection, sqlite::SqliteConnectOptions,
@@ -9,11 +9,22 @@ use sqlx::{
 use super::{
     super::{Purpose, SessionSettings, Sessions},
     Hooks, Lite,
+    writers::Turn,
 };
 use crate::{
     error::{Error, ErrorKind},
-    limits::{BUSY_LIMIT, KEEPER_BUSY_LIMIT},
+    limits::{BUSY_LIMIT, CONTENTION_LIMIT, KEEPER_BUSY_LIMIT},
 };
+
+/// The state of a connection.
+#[derive(Default)]
+pub struct Session {
+    pub(super) hooks: Arc<Hooks>,
+    /// Of the open fenced transaction.
+    pub(super) turn: Turn,
+    /// How long it stays in the queue of writers, whatever its `busy_timeout` is.
+    pub(super) patience: Duration,
+}
 
 impl Sessions for Lite {
     /// Connections that share a cache wait for one another without a timeout: `ctx.check` would
@@ -43,6 +54,10 @@ impl Sessions for Lite {
     }
 
     async fn prepare(conn: &mut SqliteConnection, purpose: Purpose) -> Result<(), sqlx::Error> {
+        if let Purpose::Leases | Purpose::Renewal = purpose {
+            // Results are read by column name.
+            conn.execute("PRAGMA short_column_names = 1; PRAGMA full_column_names = 0").await?;
+        }
         let current: u32 =
             conn.fetch_one(sqlx::raw_sql("PRAGMA busy_timeout")).await?.try_get(0)?;
         let busy = match purpose {
@@ -53,20 +68,26 @@ impl Sessions for Lite {
         conn.execute(AssertSqlSafe(format!("PRAGMA busy_timeout = {busy}"))).await.map(drop)
     }
 
+    fn own_session(purpose: Purpose, _: bool) -> Session {
+        let patience =
+            if let Purpose::Renewal = purpose { CONTENTION_LIMIT } else { Duration::ZERO };
+        Session { patience, ..Session::default() }
+    }
+
     async fn start_session(
         conn: &mut SqliteConnection,
         _: &SessionSettings,
-    ) -> Result<Arc<Hooks>, sqlx::Error> {
-        Hooks::install(conn).await
+    ) -> Result<Session, sqlx::Error> {
+        Ok(Session { hooks: Hooks::install(conn).await?, ..Session::default() })
     }
 
     async fn resume_session(
         conn: &mut SqliteConnection,
-        hooks: &mut Arc<Hooks>,
+        session: &mut Session,
         settings: &SessionSettings,
     ) -> Result<bool, sqlx::Error> {
         Self::prepare(conn, Purpose::Jobs(*settings)).await?;
-        *hooks = Hooks::install(conn).await?;
+        session.hooks = Hooks::install(conn).await?;
         Ok(true)
     }
 }

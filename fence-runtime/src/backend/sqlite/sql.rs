@@ -1,35 +1,84 @@
-//! Literals, the clock and unprepared queries on SQLite.
+//! SQLite's dialect. A list runs as bound, cached statements.
 
-use sqlx::{Row, SqliteConnection, sqlite::SqliteRow};
+use sqlx::{Arguments, AssertSqlSafe, sqlite::SqliteArguments};
 
-use super::{super::Portable, Lite, NOW, short, text};
+use super::{Lite, writers};
+use crate::backend::{
+    Link, List, Response, Sql, Values, hex, is_plain, named::Item, statements, values::Value,
+};
 
-impl Portable for Lite {
-    const NOW: &'static str = NOW;
+/// How many statements go to the connection's thread at once. They are cached together.
+const CHUNK: usize = 12;
+
+statements! {
+    BEGIN = "BEGIN IMMEDIATE";
+    COMMIT = "COMMIT";
+}
+
+impl Sql for Lite {
+    /// `unixepoch('subsec')` is NULL before SQLite 3.42.
+    const NOW: &'static str =
+        "(CAST(round((julianday('now') - 2440587.5) * 86400000) AS INTEGER) * 1000)";
+    const WORDS: [(&'static str, &'static str); 11] = [
+        ("now", Self::NOW),
+        ("clock", Self::NOW),
+        ("microsecond", "1"),
+        ("moment", Self::NOW),
+        ("released", "0"),
+        ("primary", ""),
+        ("fence_index", ""),
+        ("fence_lock", ""),
+        ("ignore", ""),
+        ("or_skip", " ON CONFLICT DO NOTHING"),
+        ("or_update", "ON CONFLICT (lease_name) DO UPDATE SET"),
+    ];
 
     fn key(value: &str) -> String {
-        text(value)
+        match value.chars().all(is_plain) {
+            true => format!("'{value}'"),
+            false => format!("CAST(X'{}' AS TEXT)", hex(value)),
+        }
     }
 
-    async fn read(
-        conn: &mut SqliteConnection,
-        select: &str,
-    ) -> Result<Vec<SqliteRow>, sqlx::Error> {
-        short(conn, &[select.to_owned()]).await
+    fn contains(column: &str, part: &str) -> String {
+        format!("instr(lower({column}), lower({})) > 0", Self::key(part))
     }
 
-    async fn write(
-        conn: &mut SqliteConnection,
-        statements: &[String],
-    ) -> Result<Vec<SqliteRow>, sqlx::Error> {
-        short(conn, statements).await
+    async fn run(
+        link: &mut Link<'_, Lite>,
+        list: List,
+        writes: bool,
+    ) -> sqlx::Result<Response<Lite>> {
+        if !writes {
+            return send(link, list).await;
+        }
+        let (_turn, none) = (writers::await_turn(link).await?, Values::default());
+        let list = List::of(&[BEGIN], &none).then(list).and(&[COMMIT], &none);
+        send(link, list).await.inspect(|_| link.tables.writers.advance())
     }
+}
 
-    fn int(row: &SqliteRow, column: &str) -> Result<Option<i64>, sqlx::Error> {
-        row.try_get_unchecked(column)
+pub(super) async fn send(link: &mut Link<'_, Lite>, list: List) -> sqlx::Result<Response<Lite>> {
+    let mut response = Response::new();
+    for chunk in list.items.chunks(CHUNK) {
+        let (mut sql, mut arguments) = (String::new(), SqliteArguments::default());
+        for item in chunk {
+            match item {
+                Item::Text(text) => response.append(&mut sql, "", text),
+                Item::Named(statement, values) => {
+                    let template = statement.template::<Lite>(link.tables);
+                    response.append(&mut sql, statement.name, &template.text.join("?"));
+                    let bind = |name: &String| match &values[name.as_str()] {
+                        Value::Int(number) => arguments.add(number),
+                        Value::Key(text) | Value::Note(text) => arguments.add(text.clone()),
+                    };
+                    template.parameters.iter().try_for_each(bind).map_err(sqlx::Error::Encode)?;
+                }
+            }
+        }
+        let is_constant = chunk.iter().all(|item| matches!(item, Item::Named(..)));
+        let query = sqlx::query_with(AssertSqlSafe(sql), arguments).persistent(is_constant);
+        response.receive(link.conn, query).await?;
     }
-
-    fn string(row: &SqliteRow, column: &str) -> Result<Option<String>, sqlx::Error> {
-        row.try_get_unchecked(column)
-    }
+    Ok(response)
 }

@@ -1,21 +1,38 @@
 //! Fenced transactions and reads on SQLite.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use sqlx::{AssertSqlSafe, Connection, Executor, SqlSafeStr, SqliteConnection};
+use sqlx::{Connection, Executor, SqlSafeStr, SqliteConnection};
 use sqlx_core::transaction::TransactionManager;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    super::{
-        End, Identity, LeaseAfter, NO_TRANSACTION, Opening, Tables, Transactions, run_outcome,
-        transaction::NESTED, transitions,
-    },
-    Depth, Hooks, Lite, NOW, done,
+    Depth, Lite,
     errors::{is_busy, is_outside},
-    receipts,
+    sql::send,
+    writers,
 };
-use crate::limits::BUSY_COMMIT_LIMIT;
+use crate::{
+    backend::{
+        End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Transactions, Values, done,
+        receipts::WRITE_RECEIPT, statements, transaction::NESTED, values,
+    },
+    limits::BUSY_COMMIT_LIMIT,
+};
+
+statements! {
+    /// The fencing check. It also renews the lease, because no other connection can until COMMIT.
+    /// Triggers recognize a fenced transaction by the negative `renewed_at`.
+    GUARD = "
+        UPDATE {leases} SET leased_until = max(leased_until, {now} + $ttl), renewed_at = -{now}
+        WHERE lease_name = $lease AND owner_token = $owner AND fence_token = $token
+            AND leased_until > {now}";
+
+    /// The expiry does not matter here, because nobody can have taken over since the check.
+    PROVE = "
+        UPDATE {leases} SET leased_until = max(leased_until, {now} + $ttl), renewed_at = {now}
+        WHERE lease_name = $lease AND owner_token = $owner AND fence_token = $token";
+}
 
 const BUSY_COMMIT_PAUSE: Duration = Duration::from_millis(20);
 
@@ -32,43 +49,36 @@ impl Transactions for Lite {
     const TELLS_EARLY_COMMITS: bool = true;
 
     async fn begin(
-        conn: &mut SqliteConnection,
-        hooks: &mut Arc<Hooks>,
-        tables: &Tables,
+        link: &mut Link<'_, Lite>,
         id: &Identity,
         mark: &str,
         opening: &Opening,
-    ) -> Result<bool, sqlx::Error> {
-        begin(conn, hooks, "BEGIN IMMEDIATE").await?;
-        let guard = touch(conn, tables, id, LeaseAfter::Held(opening.ttl), true);
-        if guard.await?.is_none() {
-            return Ok(false);
-        }
-        if opening.receipt {
-            receipts::insert(conn, tables, id, mark).await?;
-        }
-        Ok(true)
+    ) -> sqlx::Result<Option<Values>> {
+        let values = values!(..id.values(), ttl: opening.ttl, mark: mark);
+        let list = List::of(&[GUARD], &values).and_if(opening.receipt, &[WRITE_RECEIPT], &values);
+        link.session.turn = writers::await_turn(link).await?;
+        begin(link, "BEGIN IMMEDIATE").await?;
+        link.tables.writers.advance();
+        Ok((send(link, list).await?.changed(GUARD) > 0).then(Values::default))
     }
 
     async fn commit(
-        conn: &mut SqliteConnection,
-        hooks: &mut Arc<Hooks>,
-        tables: &Tables,
+        link: &mut Link<'_, Lite>,
         id: &Identity,
         mark: &str,
         lease: LeaseAfter,
     ) -> End {
-        match commit(conn, hooks, tables, id, lease).await {
+        let _turn = link.session.turn.take();
+        match commit(link, id, lease).await {
             Ok(end) => end,
-            Err((why, error)) => {
-                Self::roll_back(conn, hooks, mark).await.in_place_of_commit(why, error)
-            }
+            Err((why, error)) => Self::roll_back(link, mark).await.in_place_of_commit(why, error),
         }
     }
 
-    async fn roll_back(conn: &mut SqliteConnection, hooks: &mut Arc<Hooks>, _mark: &str) -> End {
+    async fn roll_back(Link { conn, session, .. }: &mut Link<'_, Lite>, _mark: &str) -> End {
+        let _turn = session.turn.take();
         // Every end that the hooks have noticed has changed their state.
-        let is_noticed = !hooks.is_closed();
+        let is_noticed = !session.hooks.is_closed();
         let depth = depth(conn).await;
         if depth == 0 && !is_noticed {
             return End::unknown(NO_TRANSACTION, None);
@@ -100,23 +110,18 @@ impl Transactions for Lite {
         }
     }
 
-    async fn begin_read(
-        conn: &mut SqliteConnection,
-        hooks: &mut Arc<Hooks>,
-        _tables: &Tables,
-        _id: &Identity,
-        _mark: &str,
-    ) -> Result<(), sqlx::Error> {
-        begin(conn, hooks, "BEGIN").await?;
+    async fn begin_read(link: &mut Link<'_, Lite>, _id: &Identity) -> sqlx::Result<Values> {
+        begin(link, "BEGIN").await?;
         // The savepoint dies with this transaction: without a write to commit, no hook would notice
         // its end.
-        conn.execute("PRAGMA query_only = 1; SAVEPOINT fence_read").await.map(drop)
+        link.conn.execute("PRAGMA query_only = 1; SAVEPOINT fence_read").await?;
+        Ok(Values::default())
     }
 
-    async fn end_read(conn: &mut SqliteConnection, hooks: &mut Arc<Hooks>, mark: &str) -> End {
-        let intact = Depth::get_transaction_depth(conn) == 1
-            && conn.execute("RELEASE SAVEPOINT fence_read").await.is_ok();
-        let reusable = Self::roll_back(conn, hooks, mark).await.reusable;
+    async fn end_read(link: &mut Link<'_, Lite>, mark: &str) -> End {
+        let intact = Depth::get_transaction_depth(link.conn) == 1
+            && link.conn.execute("RELEASE SAVEPOINT fence_read").await.is_ok();
+        let reusable = Self::roll_back(link, mark).await.reusable;
         match intact {
             true => End::rolled_back().reusable(reusable),
             false => End::unknown(ENDED_EARLY, None).reusable(reusable),
@@ -134,85 +139,36 @@ async fn depth(conn: &mut SqliteConnection) -> usize {
     Depth::get_transaction_depth(conn)
 }
 
-async fn begin(
-    conn: &mut SqliteConnection,
-    hooks: &Hooks,
-    statement: &'static str,
-) -> Result<(), sqlx::Error> {
-    hooks.close();
-    Depth::begin(conn, Some(statement.into_sql_str())).await
-}
-
-/// The guard, which runs at both ends of a fenced transaction: it renews the lease, or releases it
-/// at the end of the last one. At the end the expiry does not matter, because nobody can have taken
-/// over meanwhile.
-async fn touch(
-    conn: &mut SqliteConnection,
-    tables: &Tables,
-    id: &Identity,
-    lease: LeaseAfter,
-    is_begin: bool,
-) -> Result<Option<Duration>, sqlx::Error> {
-    // Triggers recognize a fenced transaction by a negative `renewed_at`.
-    let sign = if is_begin { "-" } else { "" };
-    let live = if is_begin { format!(" AND leased_until > {NOW}") } else { String::new() };
-    let (change, ttl) = match lease {
-        LeaseAfter::Held(ttl) => {
-            (format!("max(leased_until, {NOW} + ?4), renewed_at = {sign}{NOW}"), Some(ttl))
-        }
-        LeaseAfter::Released => {
-            let succeeded = run_outcome::SUCCEEDED;
-            let ended = format!("outcome = '{succeeded}', ended_at = {NOW}, succeeded_at = {NOW}");
-            (format!("0, renewed_at = abs(renewed_at), {ended}"), None)
-        }
-    };
-    // With arguments, so that it is prepared once on each connection.
-    let sql = format!(
-        "UPDATE {} SET leased_until = {change} \
-         WHERE lease_name = ?1 AND owner_token = ?2 AND fence_token = ?3{live} \
-         RETURNING leased_until - {NOW}",
-        tables.leases()
-    );
-    let mut query = sqlx::query_scalar(AssertSqlSafe(sql))
-        .bind(id.name.as_str())
-        .bind(id.owner.to_string())
-        .bind(id.token.get());
-    if let Some(ttl) = ttl {
-        query = query.bind(i64::try_from(ttl.as_micros()).unwrap_or(i64::MAX));
-    }
-    let remaining: Option<i64> = query.fetch_optional(conn).await?;
-    Ok(remaining.map(|us| Duration::from_micros(us.try_into().unwrap_or(0))))
+async fn begin(link: &mut Link<'_, Lite>, statement: &'static str) -> sqlx::Result<()> {
+    link.session.hooks.close();
+    Depth::begin(link.conn, Some(statement.into_sql_str())).await
 }
 
 async fn commit(
-    conn: &mut SqliteConnection,
-    hooks: &Hooks,
-    tables: &Tables,
+    link: &mut Link<'_, Lite>,
     id: &Identity,
     lease: LeaseAfter,
 ) -> Result<End, Refusal> {
-    if !hooks.is_closed() {
+    if !link.session.hooks.is_closed() {
         return Err((ENDED_EARLY, None));
     }
-    match depth(conn).await {
+    match depth(link.conn).await {
         0 => return Ok(End::unknown(NO_TRANSACTION, None)),
         1 => {}
         _ => return Err((NESTED, None)),
     }
-    let renewed = match touch(conn, tables, id, lease, false).await {
-        // Nobody else can have changed the row in a transaction that was never left.
-        Ok(None) => return Ok(End::unknown(LEFT, None)),
-        Ok(renewed) => renewed,
-        Err(error) => return Err(("its lease could not be written before COMMIT", Some(error))),
-    };
-    if matches!(lease, LeaseAfter::Released) && (id.work.is_some() || id.attempt.is_some()) {
-        let done = id.work.iter().map(|work| done::insert(tables, id, work));
-        let sql =
-            done.chain(transitions::in_commit::<Lite>(tables, id)).collect::<Vec<_>>().join("; ");
-        if let Err(error) = conn.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await {
-            return Err(("the completion record could not be written", Some(error)));
-        }
+    let renewed = if let LeaseAfter::Held(ttl) = lease { Some(ttl) } else { None };
+    let proof = List::of(&[PROVE], &values!(..id.values(), ttl: renewed.unwrap_or_default()));
+    let not_written = |error| ("its lease could not be written before COMMIT", Some(error));
+    // Nobody else can have changed the row in a transaction that was never left.
+    if send(link, proof).await.map_err(not_written)?.changed(PROVE) == 0 {
+        return Ok(End::unknown(LEFT, None));
     }
+    if renewed.is_none() {
+        let not_written = |error| ("its completion could not be written", Some(error));
+        send(link, done::complete(id)).await.map_err(not_written)?;
+    }
+    let (conn, hooks) = (&mut *link.conn, &link.session.hooks);
     if !hooks.open() {
         return Err((ENDED_EARLY, None));
     }

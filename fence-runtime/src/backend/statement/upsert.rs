@@ -21,8 +21,7 @@ pub(crate) enum Upsert {
 /// Runs before the statement of [`Upsert::Skips`].
 pub(crate) const RESET_SKIPPED: &str = "SET @fence_skipped = 0";
 /// Runs after it.
-#[cfg(feature = "mysql")]
-pub(in crate::backend) const SELECT_SKIPPED: &str = "SELECT CAST(@fence_skipped AS UNSIGNED)";
+pub(crate) const SELECT_SKIPPED: &str = "SELECT CAST(@fence_skipped AS UNSIGNED) AS skipped";
 
 /// Expressions that return one of their operands.
 const CHOOSES: [&str; 7] =

@@ -1,43 +1,90 @@
-//! One row for each piece of work that is done.
+//! `fenced_job_done`: a completion record for each unit of work that is done.
 
-use std::future::Future;
+use sqlx::error::ErrorKind::{NotNullViolation, UniqueViolation};
 
-use crate::backend::{Conn, Driver, Identity, Tables};
-use crate::model::work::PieceOfWork;
+use super::{
+    leases::{self, RELEASE},
+    transitions,
+};
+use crate::{
+    backend::{
+        Identity, Leases, Link, List, Note, Row, Sql, Values, run_outcome::SUCCEEDED, statements,
+        values,
+    },
+    model::lease::LeaseName,
+    plan::snapshot::Completion,
+};
 
-/// Reads and changes the table of work that is done.
-/// [`Transactions::commit`](crate::backend::Transactions::commit) writes into it too, with the release of
-/// the lease.
-pub trait DoneWork: Driver {
-    /// Marks the work of a run as done, unless its lease has been taken over, or the work is done.
-    /// The same transaction releases the lease and records the run's success.
-    /// Returns the fencing token of the run that has done it, if one has. May be asked again.
-    fn mark_done(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        id: &Identity,
-        work: &PieceOfWork,
-    ) -> impl Future<Output = Result<Option<i64>, sqlx::Error>> + Send;
+statements! {
+    /// Fails if the work is done.
+    RECORD_DONE = "
+        INSERT INTO {done} (lease_name, work_key, fence_token, done_at, kept_until)
+        VALUES ($lease, $work, $token, {clock}, {clock} + $kept * {microsecond})";
+
+    /// Takes the lock of a fenced transaction. After a takeover or a revocation the token is NULL,
+    /// and the statement fails.
+    RECORD_IF_HELD = "
+        INSERT INTO {done} (lease_name, work_key, done_at, kept_until, fence_token)
+        VALUES ($lease, $work, {clock}, {clock} + $kept * {microsecond}, (
+            SELECT l.fence_token FROM {leases} l{fence_index}
+            WHERE l.lease_name = $lease AND l.fence_token = $token AND l.owner_token = $owner
+                AND l.leased_until > {released}{fence_lock}))";
+
+    /// A rerun has a record of its own, and also completes its occurrence.
+    pub(super) RECORD_REQUESTED = "
+        INSERT{ignore} INTO {done} (lease_name, work_key, fence_token, done_at, kept_until)
+        SELECT lease_name, $key, fence_token, done_at, kept_until FROM {done}
+        WHERE lease_name = $lease AND work_key = $done_key{or_skip}";
+
+    FIND_DONE = "SELECT fence_token FROM {done} WHERE lease_name = $lease AND work_key = $work";
+
+    /// The newest records whose keys are times.
+    READ_COMPLETIONS = "
+        SELECT work_key AS done_key, fence_token AS done_token, {micros done_at} AS done_us
+        FROM {done}
+        WHERE lease_name = $lease AND work_key < ':' AND work_key LIKE '____-__-__T__:__:__%'
+        ORDER BY work_key DESC LIMIT 200";
 }
 
-/// What an INSERT of done work says behind its first words, where the clock counts microseconds.
-/// `text` writes a text in SQL.
-#[cfg(any(feature = "mysql", feature = "sqlite"))]
-pub(crate) fn done_row(
-    tables: &Tables,
-    id: &Identity,
-    work: &PieceOfWork,
-    now: &str,
-    text: fn(&str) -> String,
-) -> String {
-    let kept_until =
-        work.kept.map_or_else(|| "NULL".to_owned(), |kept| format!("{now} + {}", kept.as_micros()));
-    format!(
-        "INTO {} (lease_name, work_key, fence_token, done_at, kept_until) \
-         SELECT {}, {}, {}, {now}, {kept_until}",
-        tables.done(),
-        text(id.name.as_str()),
-        text(&work.key),
-        id.token
-    )
+fn success(id: &Identity) -> Values {
+    let (key, kept) = id.work.as_ref().map(|work| (&work.key, work.kept)).unzip();
+    values!(..id.values(), work: key, kept: kept, outcome: Note(SUCCEEDED))
+}
+
+/// What the fenced transaction of `ctx.complete` writes before its COMMIT.
+pub(crate) fn complete(id: &Identity) -> List {
+    let statements: &[_] = if id.work.is_some() { &[RECORD_DONE, RELEASE] } else { &[RELEASE] };
+    List::of(statements, &success(id)).then(transitions::succeed(id))
+}
+
+/// The same as a transaction of its own, for a job that returned without `ctx.complete`. Returns
+/// whether this run has completed the work. It is safe to repeat.
+pub(crate) async fn record<P: Leases>(link: &mut Link<'_, P>, id: &Identity) -> sqlx::Result<bool> {
+    let list = List::of(&[RECORD_IF_HELD, RELEASE], &success(id)).then(transitions::succeed(id));
+    let Err(error) = link.write(list.durable(true)).await else { return Ok(true) };
+    let kind = error.as_database_error().map(|error| error.kind());
+    if !matches!(kind, Some(NotNullViolation | UniqueViolation)) {
+        return Err(error);
+    }
+    // An earlier try may have committed, although its response was lost.
+    let done_by = link.read_primary(List::of(&[FIND_DONE], &success(id))).await?;
+    match done_by.int("fence_token")? == Some(id.token.get()) {
+        true => leases::await_replication(link, &id.name).await.map(|()| true),
+        false => Ok(false),
+    }
+}
+
+/// For each lease, the records that a plan considers.
+pub(crate) async fn completions<P: Sql>(
+    link: &mut Link<'_, P>,
+    leases: &[LeaseName],
+) -> sqlx::Result<Vec<Vec<Completion>>> {
+    let list = leases.iter().map(|it| List::of(&[READ_COMPLETIONS], &values!(lease: it))).collect();
+    let response = link.read(list).await?;
+    response.of(&[READ_COMPLETIONS]).map(|it| it.rows.iter().map(decode).collect()).collect()
+}
+
+pub(super) fn decode<P: Sql>(row: &Row<P>) -> sqlx::Result<Completion> {
+    let (token, done_at) = (row.int("done_token")?, row.int("done_us")?);
+    Ok(Completion { key: row.text("done_key")?, token, done_at })
 }

@@ -1,18 +1,51 @@
-//! The highest generation of each lease.
+//! `fenced_job_generations`: the highest generation of each lease. Every call is safe to repeat.
 //!
 //! Recording a generation and acquiring with one both lock its row first, then the lease's row. So
 //! an older run either sees the newer generation, or holds a lease that the recording expires.
 
-use std::future::Future;
+use crate::{
+    backend::{Link, List, Response, Sql, statements, values},
+    model::lease::LeaseName,
+};
 
-use crate::backend::{Conn, Driver, Tables};
-use crate::model::lease::LeaseName;
+statements! {
+    /// Creates the row, or locks it.
+    LOCK_GENERATION = "
+        INSERT INTO {generations} (lease_name, generation, pending)
+        VALUES ($lease, $generation, TRUE) {or_update} lease_name = $lease";
 
-pub(crate) const GENERATIONS: &str = "fenced_job_generations";
+    RECORD_GENERATION = "
+        UPDATE {generations} SET generation = $generation, pending = TRUE
+        WHERE lease_name = $lease AND COALESCE(generation = $replaces, generation < $generation)";
+
+    /// MySQL assigns from left to right, so `leased_until` comes last.
+    SUPERSEDE = "
+        UPDATE {leases}{primary}
+        SET ended_at = CASE WHEN leased_until > {clock} THEN {clock} ELSE leased_until END,
+            outcome = CASE WHEN leased_until > {clock} THEN 'superseded' ELSE 'lost' END,
+            leased_until = {released}
+        WHERE leased_until > {released} AND lease_name = (SELECT g.lease_name FROM {generations} g
+            WHERE g.lease_name = $lease AND g.generation = $generation AND g.pending)";
+
+    READ_GENERATION = "
+        SELECT generation, CASE WHEN pending THEN 1 ELSE 0 END AS pending,
+            (SELECT l.fence_token FROM {leases} l
+             WHERE l.lease_name = $lease AND l.leased_until = {released}) AS ended_token
+        FROM {generations} WHERE lease_name = $lease";
+
+    SETTLE = "
+        UPDATE {generations} SET pending = FALSE
+        WHERE lease_name = $lease AND generation = $generation AND pending";
+
+    /// Settles the generation if its acquire has succeeded.
+    pub(super) CLAIM = "
+        UPDATE {generations} SET pending = FALSE WHERE lease_name = $lease AND pending
+            AND $owner = (SELECT l.owner_token FROM {leases} l WHERE l.lease_name = $lease)";
+}
 
 /// A row of the generation table.
 #[derive(Clone, Copy, Debug)]
-pub struct Recorded {
+pub(crate) struct Recorded {
     pub(crate) generation: i64,
     /// No run of this generation has acquired the lease, so any holder must give way.
     pub(crate) pending: bool,
@@ -20,67 +53,45 @@ pub struct Recorded {
     pub(crate) ended_token: Option<i64>,
 }
 
-impl From<(i64, bool, Option<i64>)> for Recorded {
-    fn from((generation, pending, ended_token): (i64, bool, Option<i64>)) -> Self {
-        Self { generation, pending, ended_token }
+/// Records `generation` if the recorded one is lower, or with `replaces`, is exactly that. If
+/// `generation` is then pending, the same commit expires the lease.
+pub(crate) async fn record<P: Sql>(
+    link: &mut Link<'_, P>,
+    name: &LeaseName,
+    generation: i64,
+    replaces: Option<i64>,
+) -> sqlx::Result<Recorded> {
+    // A run with nothing to record must not wait for the holder's transaction.
+    if P::ONE_WRITER
+        && replaces.is_none()
+        && let Some(found) = read(link, name).await?
+        && (found.generation > generation || (found.generation == generation && !found.pending))
+    {
+        return Ok(found);
     }
+    let values = values!(lease: name, generation: generation, replaces: replaces);
+    let list = List::of(&[LOCK_GENERATION, RECORD_GENERATION, SUPERSEDE, READ_GENERATION], &values);
+    decode(&link.write(list.durable(true)).await?)?.ok_or(sqlx::Error::RowNotFound)
 }
 
-/// Reads and changes the generation table. Every call is safe to repeat.
-pub trait Generations: Driver {
-    /// Records `generation` if the recorded one is lower, or with `replaces`, is exactly that. If
-    /// `generation` is then pending, the same commit expires the lease.
-    fn record_generation(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        name: &LeaseName,
-        generation: i64,
-        replaces: Option<i64>,
-    ) -> impl Future<Output = Result<Recorded, sqlx::Error>> + Send;
-    /// Reads without locking.
-    fn read_generation(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        name: &LeaseName,
-    ) -> impl Future<Output = Result<Option<Recorded>, sqlx::Error>> + Send;
-    /// Clears `pending` for a generation that does not need the lease.
-    fn settle_generation(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        name: &LeaseName,
-        generation: i64,
-    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send;
-    /// Whether the error reports a table that does not exist.
-    fn is_missing_table(error: &sqlx::Error) -> bool;
+/// Reads without locking.
+pub(crate) async fn read<P: Sql>(
+    link: &mut Link<'_, P>,
+    name: &LeaseName,
+) -> sqlx::Result<Option<Recorded>> {
+    decode(&link.read_primary(List::of(&[READ_GENERATION], &values!(lease: name))).await?)
 }
 
-/// The comparison that a recorded generation must pass to be replaced.
-pub(crate) fn replaced(generation: i64, replaces: Option<i64>) -> String {
-    replaces.map_or_else(|| format!("< {generation}"), |old| format!("= {old}"))
+/// Clears `pending` for a generation that does not need the lease.
+pub(crate) async fn settle<P: Sql>(
+    link: &mut Link<'_, P>,
+    name: &LeaseName,
+    generation: i64,
+) -> sqlx::Result<()> {
+    link.write(List::of(&[SETTLE], &values!(lease: name, generation: generation))).await.map(drop)
 }
 
-/// Selects a [`Recorded`]. `lease` is in SQL, and `epoch` is the expiry of a released lease.
-pub(crate) fn select(tables: &Tables, lease: &str, epoch: &str) -> String {
-    format!(
-        "SELECT generation, pending, \
-            (SELECT fence_token FROM {} WHERE lease_name = {lease} AND leased_until = {epoch}) \
-         FROM {} WHERE lease_name = {lease}",
-        tables.leases(),
-        tables.name(GENERATIONS)
-    )
-}
-
-/// `FROM … WHERE …` for the lease's row, if it has this generation.
-pub(crate) fn current(tables: &Tables, lease: &str, generation: i64) -> String {
-    let table = tables.name(GENERATIONS);
-    format!("FROM {table} WHERE lease_name = {lease} AND generation = {generation}")
-}
-
-/// Clears `pending`. More conditions can follow.
-pub(crate) fn settle(tables: &Tables, lease: &str, generation: i64) -> String {
-    format!(
-        "UPDATE {} SET pending = FALSE \
-         WHERE lease_name = {lease} AND generation = {generation} AND pending",
-        tables.name(GENERATIONS)
-    )
+fn decode<P: Sql>(found: &Response<P>) -> sqlx::Result<Option<Recorded>> {
+    let (pending, ended_token) = (found.int("pending")? == Some(1), found.int("ended_token")?);
+    Ok(found.int("generation")?.map(|generation| Recorded { generation, pending, ended_token }))
 }

@@ -1,216 +1,265 @@
-//! The lease table: one row a lease.
+//! `fenced_job_leases`. The statements that lock a lease are in each database's `leases.rs`.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::time::Duration;
 
-use crate::backend::{Conn, Driver, Tables};
+use super::{generations, history, state, transitions};
 use crate::{
-    error::{Error, ErrorKind},
-    model::{
-        lease::{FenceToken, LeaseName, OwnerToken, Settings},
-        work::{PieceOfWork, WorkQuery},
+    backend::{
+        Asked, Claim, Errors, Identity, LeaseRow, Link, List, Note, Query, Renewal, Response, Sql,
+        Statement, Values, Wanted, has_raised, statements, values,
     },
-    plan::attempt::Attempt,
+    model::{
+        lease::{LeaseName, Settings},
+        work::{Key, WorkQuery, end_of_key},
+    },
 };
 
-/// One term of a lease, from its acquisition to its release or loss, as the database knows it.
-#[derive(Clone, Debug)]
-pub struct Identity {
-    pub(crate) name: LeaseName,
-    pub(crate) owner: OwnerToken,
-    pub(crate) token: FenceToken,
-    /// What its run does, if that is to be done once.
-    pub(crate) work: Option<PieceOfWork>,
-    pub(crate) attempt: Option<Arc<Attempt>>,
+/// `{lease_columns}`: a [`LeaseRow`].
+pub(crate) const COLUMNS: &str = "
+    lease_name, owner_token, fence_token, {bytes holder} AS holder, {bytes progress} AS progress,
+    {micros leased_until} - {now} AS remaining_us, {micros leased_until} AS leased_until_us,
+    {micros acquired_at} AS acquired_at_us, {micros renewed_at} AS renewed_at_us,
+    {micros ended_at} AS ended_at_us, {micros succeeded_at} AS succeeded_at_us,
+    {bytes outcome} AS outcome, {bytes paused} AS paused";
+
+statements! {
+    pub(crate) READ_LEASE = "SELECT {lease_columns} FROM {leases} WHERE lease_name = $lease";
+
+    /// On MySQL, an acquire that did not succeed leaves a row with token 0.
+    READ_LEASES = "
+        SELECT {lease_columns} FROM {leases} WHERE fence_token > 0 OR paused IS NOT NULL
+        ORDER BY lease_name";
+
+    pub(crate) CREATE_LEASE = "
+        INSERT{ignore} INTO {leases} (lease_name, owner_token, fence_token, leased_until)
+        VALUES ($lease, '', 1, {released}){or_skip}";
+
+    /// `$outcome` is NULL if the job never started.
+    pub(crate) RELEASE = "
+        UPDATE {leases}{primary}
+        SET leased_until = {released}, outcome = COALESCE($outcome, outcome),
+            ended_at = CASE WHEN $outcome IS NULL THEN ended_at ELSE {moment} END,
+            succeeded_at = CASE WHEN $outcome = 'succeeded' THEN {moment} ELSE succeeded_at END
+        WHERE lease_name = $lease AND owner_token = $owner AND leased_until > {released}";
+
+    FIND_UNRELEASED = "
+        SELECT 1 FROM {leases}
+        WHERE lease_name = $lease AND owner_token = $owner AND leased_until > {released}";
+
+    SET_PROGRESS = "
+        UPDATE {leases}{primary} SET progress = $progress WHERE lease_name = $lease
+            AND owner_token = $owner AND fence_token = $token AND leased_until > {clock}";
+
+    PAUSE = "UPDATE {leases}{primary} SET paused = $reason WHERE lease_name = $lease";
+
+    /// MySQL assigns from left to right, so `leased_until` comes last.
+    REVOKE = "
+        UPDATE {leases}{primary}
+        SET ended_at = CASE WHEN leased_until > {clock} THEN {clock} ELSE leased_until END,
+            outcome = CASE WHEN leased_until > {clock} THEN 'revoked' ELSE 'lost' END,
+            leased_until = {released}
+        WHERE lease_name = $lease AND leased_until > {released}";
 }
 
-impl Identity {
-    pub(crate) fn claim(&self) -> Claim {
-        let Self { name, owner, token, attempt, .. } = self.clone();
-        Claim { name, owner, token: Some(token), attempt }
-    }
-
-    pub(crate) fn error(&self, kind: ErrorKind, message: impl Into<String>) -> Error {
-        self.named_in(Error::new(kind, message))
-    }
-
-    /// The error with the lease and the token in its text.
-    pub(crate) fn named_in(&self, error: Error) -> Error {
-        error.of_lease(&self.name).with_token(self.token.get())
-    }
-}
-
-/// An acquisition whose token need not be known: no owner token is given out twice.
-#[derive(Clone, Debug)]
-pub struct Claim {
-    pub(crate) name: LeaseName,
-    pub(crate) owner: OwnerToken,
-    pub(crate) token: Option<FenceToken>,
-    pub(crate) attempt: Option<Arc<Attempt>>,
-}
-
-/// How runs end, in the lease's row. Others have failed, and say why.
-pub(crate) mod run_outcome {
-    pub(crate) const SUCCEEDED: &str = "succeeded";
-    /// The lease has expired, or another run has taken it over.
-    pub(crate) const LOST: &str = "lost";
-    pub(crate) const REVOKED: &str = "revoked";
-    /// By a newer generation.
-    pub(crate) const SUPERSEDED: &str = "superseded";
-    /// By its caller, or by the shutdown.
-    pub(crate) const DROPPED: &str = "dropped";
-}
-
-/// A row of the lease table. The remaining time is measured by the database's clock, and negative
-/// once the lease has expired.
-#[derive(Clone, Debug)]
-pub struct LeaseRow {
-    pub(crate) name: String,
-    pub(crate) owner: String,
-    pub(crate) token: i64,
-    pub(crate) holder: String,
-    pub(crate) remaining_us: i64,
-    /// 0 once the lease was released or revoked.
-    pub(crate) leased_until_us: i64,
-    pub(crate) acquired_at_us: i64,
-    pub(crate) renewed_at_us: i64,
-    pub(crate) progress: Option<String>,
-    /// How the last run ended that has ended, and when.
-    pub(crate) outcome: Option<String>,
-    pub(crate) ended_at_us: Option<i64>,
-    pub(crate) succeeded_at_us: Option<i64>,
-    /// Why nobody may acquire the lease.
-    pub(crate) paused: Option<String>,
-}
-
-impl LeaseRow {
-    pub(crate) fn remaining(&self) -> Duration {
-        Duration::from_micros(self.remaining_us.try_into().unwrap_or(0))
-    }
-
-    pub(crate) fn is_of(&self, id: &Identity) -> bool {
-        self.owner == id.owner.to_string() && self.token == id.token.get()
-    }
-}
-
-/// The answer to an acquire.
-#[derive(Debug)]
-pub struct Asked {
-    /// As it is afterwards: its owner token tells whether the lease was acquired.
-    pub(crate) row: LeaseRow,
-    /// The key of the work that was asked for, if that is to be done once.
-    pub(crate) work: Option<String>,
-    /// By which run and when it was done.
-    pub(crate) done_token: Option<i64>,
-    pub(crate) done_at_us: Option<i64>,
-    /// The number of the claim's attempt, if it was stored.
-    pub(crate) attempt: Option<i64>,
-}
-
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-impl Asked {
-    /// Where each run does work of its own.
-    pub(crate) fn row(row: LeaseRow) -> Self {
-        Self { row, work: None, done_token: None, done_at_us: None, attempt: None }
-    }
-}
-
-/// How the renewal of one lease was answered.
-#[derive(Debug)]
-pub enum Renewal {
-    /// The lease lives this long from the moment of the answer.
-    Renewed(Duration),
-    /// The row as it is now: of another term, expired or (`None`) deleted; or still that of the
-    /// live lease, and then it was only locked.
-    Unchanged(Option<LeaseRow>),
-    /// Another transaction has the file locked, so the expiry that can be read may be outdated.
-    Blocked,
-}
-
-/// Reads and changes the lease table. Every function is a short transaction of its own at READ
-/// COMMITTED.
-pub trait LeaseRows: Driver {
-    /// How many leases are renewed or released in one statement, which must be answered soon on a
-    /// busy server too.
+/// The part of the lease protocol that depends on a database's locks.
+pub trait Leases: Sql + Errors {
+    /// How many leases are renewed at once. A busy server must still respond soon.
     const BATCH: usize;
+    /// Acquires a released lease that still has `$token`. It locks the row as a takeover does, and
+    /// skips it if it is locked.
+    const TAKE: Statement;
+    /// Releases one lease. It may wait for the lock on its own row, but not on another run's.
+    const RELEASE_ALONE: &'static [Statement] = &[RELEASE];
+    /// Releases a lease of a batch, unless its row is locked.
+    const RELEASE_IN_BATCH: &'static [Statement] = &[RELEASE];
+    /// Raises `$token` to at least `$floor` under the takeover's lock. Waits at most `$timeout`.
+    const RAISE: &'static [Statement];
+    /// Locks the generation's row, and fails unless it has `$generation`; and that error's text.
+    const CHECK_GENERATION: (Statement, &'static str);
+    /// Makes the commit wait for the synchronous standbys, although nothing changes.
+    const AWAIT_REPLICATION: Option<Statement> = None;
 
-    /// Creates the lease, or takes an expired one over, unless the `work` is done. That is asked
-    /// again behind the lock of the lease's row: the run that has done it may have ended meanwhile.
-    ///
-    /// Changes nothing if the new token would not be above `floor`. `None`: there is no row, or the
-    /// run has a generation that is not the recorded one.
-    fn acquire(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        claim: &Claim,
-        floor: i64,
-        settings: &Settings,
-        holder: &str,
-        work: Option<&WorkQuery>,
-    ) -> impl Future<Output = Result<Option<Asked>, sqlx::Error>> + Send;
-    /// Waits until everything that this connection can see has reached the synchronous standbys. A
-    /// commit whose response was lost can be visible before that.
-    fn await_replication(
-        _conn: &mut Conn<Self>,
-        _tables: &Tables,
-        _name: &LeaseName,
-    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send {
-        async { Ok(()) }
+    /// See [`acquire`]. The response has the lease's row afterwards, and if there is work, the
+    /// columns `work_key`, `done_token` and `done_at_us`.
+    fn acquire(link: &mut Link<'_, Self>, acquire: Acquire) -> impl Query<Response<Self>>;
+    /// Renews each lease for its TTL, and returns the results in the same order. A locked row is
+    /// skipped, so that it does not delay the others.
+    fn renew(link: &mut Link<'_, Self>, held: &[(Identity, Duration)]) -> impl Query<Vec<Renewal>>;
+}
+
+/// An acquire, without the statements that lock and take the lease.
+pub struct Acquire {
+    pub(crate) values: Values,
+    pub(crate) floor: i64,
+    pub(crate) has_work: bool,
+    before: List,
+    after: List,
+}
+
+impl Acquire {
+    pub(crate) fn around(&self, statements: &[Statement]) -> List {
+        self.before.clone().and(statements, &self.values).then(self.after.clone())
     }
-    /// Renews many leases, each for its time to live; answers in the order of the question.
-    fn renew(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        terms: &[(Identity, Duration)],
-    ) -> impl Future<Output = Result<Vec<Renewal>, sqlx::Error>> + Send;
-    /// Ends many terms, as far as they have not ended, and notes how their runs ended, where there
-    /// were any; rows and tokens stay. Answers in the order of the question. False: the row was
-    /// locked, and the release is to be asked again.
-    fn release(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        ended: &[(Claim, Option<String>)],
-    ) -> impl Future<Output = Result<Vec<bool>, sqlx::Error>> + Send;
-    /// One row, or all of them in the order of their names.
-    fn select(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        name: Option<&LeaseName>,
-    ) -> impl Future<Output = Result<Vec<LeaseRow>, sqlx::Error>> + Send;
-    /// Notes how far the job is. False: the lease is not held by this term.
-    fn set_progress(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        id: &Identity,
-        text: &str,
-    ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send;
-    /// Makes the row of a lease that was never held, if it has none: free, with token 1.
-    fn create(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        name: &LeaseName,
-    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send;
-    /// Keeps everybody from acquiring the lease, for this reason, or (`None`) no more. False: there
-    /// is no such lease.
-    fn pause(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        name: &LeaseName,
-        reason: Option<&str>,
-    ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send;
-    /// The first step of a revocation: the lease expires at once, so that no new guard passes.
-    fn expire(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        name: &LeaseName,
-    ) -> impl Future<Output = Result<Option<LeaseRow>, sqlx::Error>> + Send;
-    /// The second step: raises the token as a takeover does, to `floor` at least, if the token
-    /// still is `from`. `None`: fenced transactions were open for as long as `limit`.
-    fn raise(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        name: &LeaseName,
-        from: i64,
-        floor: i64,
-        limit: Duration,
-    ) -> impl Future<Output = Result<Option<LeaseRow>, sqlx::Error>> + Send;
+}
+
+/// Creates the lease or takes over an expired one, unless the `work` is done. That is checked again
+/// after the row's lock, because the run that did it may have just ended.
+///
+/// Changes nothing if the new token would not be above `floor`. `None`: there is no row, or the
+/// run's generation is not the recorded one.
+pub(crate) async fn acquire<P: Leases>(
+    link: &mut Link<'_, P>,
+    claim: &Claim,
+    floor: i64,
+    &Settings { ttl, generation, .. }: &Settings,
+    holder: &str,
+    work: Option<&WorkQuery>,
+) -> sqlx::Result<Option<Asked>> {
+    // With a period, the key is the period's start by the database's clock, followed by `$work`.
+    let (key, period, offset) = match work.map(|work| &work.key) {
+        None => (None, None, 0),
+        Some(Key::Named(key)) => (Some(key.clone()), None, 0),
+        Some(&Key::Period { seconds, offset }) => {
+            (Some(end_of_key(seconds).into()), Some(seconds.cast_signed()), offset.cast_signed())
+        }
+    };
+    let values = values!(
+        lease: claim.name, owner: claim.owner, holder: holder, ttl: ttl, floor: floor,
+        generation: generation, work: key, period: period, offset: offset,
+    );
+    let before = List::default().and_if(generation.is_some(), &[P::CHECK_GENERATION.0], &values);
+    let mut after = List::default().and_if(generation.is_some(), &[generations::CLAIM], &values);
+    if let Some(attempt) = &claim.attempt {
+        let run = values!(..state::key(&attempt.state), owner: claim.owner, key: attempt.work_key);
+        after = after.then(transitions::start(claim, holder)).and(&[state::READ_ATTEMPT], &run);
+        after = after.and_if(attempt.history.is_some(), &[history::LOG_LOST], &run);
+    }
+    let acquire = Acquire { values, floor, has_work: work.is_some(), before, after };
+    let response = match P::acquire(link, acquire).await {
+        Err(error) if has_raised(&error, P::CHECK_GENERATION.1) => return Ok(None),
+        response => response?,
+    };
+    let Some(row) = lease_in(&response)? else { return Ok(None) };
+    Ok(Some(Asked {
+        row,
+        work: response.text("work_key")?,
+        done_token: response.int("done_token")?,
+        done_at_us: response.int("done_at_us")?,
+        attempt: response.int("attempts")?,
+    }))
+}
+
+/// Acquires released leases for planned attempts. For each lease that it gets, it returns the index
+/// and whether the plan was still current.
+pub(crate) async fn take_all<P: Leases>(
+    link: &mut Link<'_, P>,
+    wanted: &[Wanted],
+    holder: &str,
+) -> sqlx::Result<Vec<(usize, bool)>> {
+    let mut order: Vec<usize> = (0..wanted.len()).collect();
+    order.sort_by_key(|&at| &wanted[at].claim.name);
+    let list = List::from_iter(order.iter().map(|&at| {
+        let Wanted { claim: claim @ Claim { name, owner, .. }, token, ttl } = &wanted[at];
+        let values = values!(lease: name, owner: owner, token: token, ttl: ttl, holder: holder);
+        List::of(&[P::TAKE], &values).then(transitions::start(claim, holder))
+    }));
+    let response = link.write(list.durable(true)).await?;
+    let results = order.into_iter().zip(response.of(&[P::TAKE]));
+    let results = results.zip(response.of(&[transitions::START, transitions::START_FIRST]));
+    let taken = results.filter(|((_, take), _)| take.changed > 0);
+    Ok(taken.map(|((at, _), start)| (at, start.changed > 0)).collect())
+}
+
+/// Releases leases, and records how their runs ended. Returns false for a row that was locked.
+pub(crate) async fn release<P: Leases>(
+    link: &mut Link<'_, P>,
+    ended: &[(Claim, Option<String>)],
+) -> sqlx::Result<Vec<bool>> {
+    let is_batch = ended.len() > 1;
+    let list = List::from_iter(ended.iter().map(|(claim, outcome)| {
+        let outcome = outcome.as_deref();
+        let values = values!(lease: claim.name, owner: claim.owner, outcome: outcome.map(Note));
+        List::of(if is_batch { P::RELEASE_IN_BATCH } else { P::RELEASE_ALONE }, &values)
+            .then(transitions::after_release(claim, outcome))
+            .and_if(is_batch, &[FIND_UNRELEASED], &values)
+    }));
+    // A crash may bring a released lease back until it expires, but no token: the next takeover is
+    // durable, and so is everything before it.
+    let response = link.write(list.durable(false)).await?;
+    let mut left = response.of(&[FIND_UNRELEASED]);
+    Ok(ended.iter().map(|_| left.next().is_none_or(|it| it.rows.is_empty())).collect())
+}
+
+/// Waits until everything that this connection can see has reached the synchronous standbys. A
+/// commit whose response was lost can be visible before that.
+pub(crate) async fn await_replication<P: Leases>(
+    link: &mut Link<'_, P>,
+    name: &LeaseName,
+) -> sqlx::Result<()> {
+    let Some(lock) = P::AWAIT_REPLICATION else { return Ok(()) };
+    let response = link.write(List::of(&[lock], &values!(lease: name)).durable(true)).await?;
+    response.row_with("fence_token").map(drop).ok_or(sqlx::Error::RowNotFound)
+}
+
+/// One row, or all in name order.
+pub(crate) async fn select<P: Sql>(
+    link: &mut Link<'_, P>,
+    name: Option<&LeaseName>,
+) -> sqlx::Result<Vec<LeaseRow>> {
+    let list = List::of(&[name.map_or(READ_LEASES, |_| READ_LEASE)], &values!(lease: name));
+    link.read_primary(list).await?.rows_with("lease_name").map(LeaseRow::decode).collect()
+}
+
+/// Returns false if this run does not hold the lease.
+pub(crate) async fn set_progress<P: Sql>(
+    link: &mut Link<'_, P>,
+    id: &Identity,
+    text: &str,
+) -> sqlx::Result<bool> {
+    let list = List::of(&[SET_PROGRESS], &values!(..id.values(), progress: text));
+    Ok(link.write(list).await?.changed(SET_PROGRESS) > 0)
+}
+
+/// Creates a released lease with token 1, unless it exists.
+pub(crate) async fn create<P: Sql>(link: &mut Link<'_, P>, name: &LeaseName) -> sqlx::Result<()> {
+    link.write(List::of(&[CREATE_LEASE], &values!(lease: name))).await.map(drop)
+}
+
+/// Pauses the lease, or without a reason resumes it. Returns false if there is no such lease.
+pub(crate) async fn pause<P: Sql>(
+    link: &mut Link<'_, P>,
+    name: &LeaseName,
+    reason: Option<&str>,
+) -> sqlx::Result<bool> {
+    let list = List::of(&[PAUSE], &values!(lease: name, reason: reason));
+    Ok(link.write(list.durable(true)).await?.changed(PAUSE) > 0)
+}
+
+/// The first step of a revocation: expires the lease, so that no new fenced transaction begins.
+pub(crate) async fn expire<P: Sql>(
+    link: &mut Link<'_, P>,
+    name: &LeaseName,
+) -> sqlx::Result<Option<LeaseRow>> {
+    let list = List::of(&[REVOKE, READ_LEASE], &values!(lease: name));
+    lease_in(&link.write(list.durable(true)).await?)
+}
+
+/// The second step: raises the token to at least `floor`, if it is still `from`. `None`: a fenced
+/// transaction is still open.
+pub(crate) async fn raise<P: Leases>(
+    link: &mut Link<'_, P>,
+    name: &LeaseName,
+    from: i64,
+    floor: i64,
+    timeout: Duration,
+) -> sqlx::Result<Option<LeaseRow>> {
+    let values = values!(lease: name, token: from, floor: floor, timeout: timeout);
+    match link.write(List::of(P::RAISE, &values).and(&[READ_LEASE], &values).durable(true)).await {
+        Err(error) if P::is_lock_timeout(&error) => Ok(None),
+        response => Ok(lease_in(&response?)?.filter(|row| row.token != from)),
+    }
+}
+
+pub(crate) fn lease_in<P: Sql>(response: &Response<P>) -> sqlx::Result<Option<LeaseRow>> {
+    response.row_with("lease_name").map(LeaseRow::decode).transpose()
 }

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::backend::{Conn, Portable, Tables, sql::RowOf, statement::Dialect};
+use crate::backend::{Link, List, Row, Sql, Tables, statement::Dialect, statements, values};
 
-/// Rows in a page. SQLite limits an expression to a depth of 1,000.
+/// Rows in a page.
 pub(crate) const PAGE: usize = 500;
 const DAY: i64 = 86_400_000_000;
 /// How long the attempts of unfinished work are kept after the last one.
@@ -15,12 +15,18 @@ const ATTEMPTS_KEPT: i64 = 90 * DAY;
 /// A lease that was not acquired for this long is dormant.
 const DORMANT_AFTER: i64 = 7 * DAY;
 
+statements! {
+    READ_DEPENDENTS = "
+        SELECT lease_name, work_key, schedule, settled_at FROM {state}
+        WHERE lease_name = $lease AND (unit = 'schedule' OR work_key = $key)";
+}
+
 /// A row's position in its table, as one SQL literal for each key column.
 #[derive(Clone, Debug)]
 pub(crate) struct Position(Vec<String>);
 
 impl Position {
-    pub(crate) fn of_completion<P: Portable>(lease: &str, key: &str) -> Self {
+    pub(crate) fn of_completion<P: Sql>(lease: &str, key: &str) -> Self {
         Self(vec![P::key(lease), P::key(key)])
     }
 }
@@ -52,7 +58,7 @@ impl Table {
         }
     }
 
-    fn is_expired<P: Portable>(self) -> String {
+    fn is_expired<P: Sql>(self) -> String {
         let now = P::NOW;
         match self {
             Self::Completions if P::DIALECT == Dialect::Postgres => {
@@ -67,7 +73,7 @@ impl Table {
         }
     }
 
-    fn is_after<P: Portable>(self, Position(values): &Position) -> String {
+    fn is_after<P: Sql>(self, Position(values): &Position) -> String {
         if P::DIALECT != Dialect::MySql {
             return format!("({}) > ({})", self.key().join(", "), values.join(", "));
         }
@@ -77,57 +83,53 @@ impl Table {
         })
     }
 
-    fn position<P: Portable>(self, row: &RowOf<P>) -> Result<Position, sqlx::Error> {
+    fn position<P: Sql>(self, row: &Row<P>) -> Result<Position, sqlx::Error> {
         let literals = self.key().iter().map(|&column| match column {
-            "started_at" | "fence_token" => Ok(int::<P>(row, column)?.to_string()),
-            _ => Ok(P::key(&string::<P>(row, column)?)),
+            "started_at" | "fence_token" => Ok(row.int(column)?.to_string()),
+            _ => Ok(P::key(&row.text(column)?)),
         });
         literals.collect::<Result<_, _>>().map(Position)
     }
 
     /// Selects the key and `columns` of the next page. The table's alias is `t`.
-    async fn read<P: Portable>(
+    async fn read<P: Sql>(
         self,
-        conn: &mut Conn<P>,
-        tables: &Tables,
+        link: &mut Link<'_, P>,
         columns: &str,
         filter: &str,
         after: Option<&Position>,
-    ) -> Result<Page<RowOf<P>>, sqlx::Error> {
-        let key: String = self.key().iter().map(|it| format!("{it} AS {it}, ")).collect();
+    ) -> Result<Page<Row<P>>, sqlx::Error> {
+        let (table, key) = (self.name(link.tables), self.key().join(", "));
         let after = after.map(|it| format!("AND {}", self.is_after::<P>(it))).unwrap_or_default();
         let select = format!(
-            "SELECT {key}{columns} FROM {} t WHERE {filter} {after} ORDER BY {} LIMIT {PAGE}",
-            self.name(tables),
-            self.key().join(", ")
+            "SELECT {key}, {columns} FROM {table} t WHERE {filter} {after} \
+             ORDER BY {key} LIMIT {PAGE}"
         );
-        let rows = P::read(conn, &select).await?;
+        let rows = link.read(List::text(select)).await?.into_rows();
         let last = rows.get(PAGE - 1).map(|row| self.position::<P>(row)).transpose()?;
         Ok((rows, last))
     }
 
-    pub(crate) async fn delete<P: Portable>(
+    pub(crate) async fn delete<P: Sql>(
         self,
-        conn: &mut Conn<P>,
-        tables: &Tables,
+        link: &mut Link<'_, P>,
         rows: &[Position],
     ) -> Result<(), sqlx::Error> {
         let is_row = |Position(values): &Position| {
             let pairs = self.key().iter().zip(values);
             pairs.map(|(key, value)| format!("{key} = {value}")).collect::<Vec<_>>().join(" AND ")
         };
-        let rows = rows.iter().map(is_row).collect::<Vec<_>>().join(" OR ");
-        let (table, is_expired) = (self.name(tables), self.is_expired::<P>());
-        let delete = format!("DELETE FROM {table} WHERE ({rows}) AND {is_expired}");
-        P::write(conn, &[delete]).await.map(drop)
+        let (table, is_expired) = (self.name(link.tables), self.is_expired::<P>());
+        let delete = |row| format!("DELETE FROM {table} WHERE {} AND {is_expired}", is_row(row));
+        let list = rows.iter().map(delete).map(List::text).collect();
+        link.write(list).await.map(drop)
     }
 }
 
 /// A page of the history or the state, without the rows of live runs. The history ends at the
 /// first page that is newer than `retention`, in microseconds.
-pub(crate) async fn expired_attempts<P: Portable>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
+pub(crate) async fn expired_attempts<P: Sql>(
+    link: &mut Link<'_, P>,
     table: Table,
     after: Option<&Position>,
     retention: Option<i64>,
@@ -140,18 +142,18 @@ pub(crate) async fn expired_attempts<P: Portable>(
             AND l.owner_token = t.{owner} AND {} > {now} - {DAY}) = 0) \
          THEN 1 ELSE 0 END AS is_expired",
         table.is_expired::<P>(),
-        tables.leases(),
+        link.tables.leases(),
         P::micros("l.leased_until")
     );
-    let (rows, mut last) = table.read::<P>(conn, tables, &columns, "1 = 1", after).await?;
+    let (rows, mut last) = table.read::<P>(link, &columns, "1 = 1", after).await?;
     if let (Table::History, Some(retention), Some(row)) = (table, retention, rows.last())
-        && int::<P>(row, "started_at")?.saturating_add(retention) > int::<P>(row, "now_us")?
+        && row.int("started_at")?.saturating_add(retention) > row.int("now_us")?
     {
         last = None;
     }
     let mut expired = Vec::new();
     for row in &rows {
-        if int::<P>(row, "is_expired")? == 1 {
+        if row.int("is_expired")? == 1 {
             expired.push(table.position::<P>(row)?);
         }
     }
@@ -168,13 +170,12 @@ pub(crate) struct Expired {
 }
 
 /// A page of all completion records, or of the expired ones of a `lease`.
-pub(crate) async fn expired_completions<P: Portable>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
+pub(crate) async fn expired_completions<P: Sql>(
+    link: &mut Link<'_, P>,
     lease: Option<&str>,
     after: Option<&Position>,
 ) -> Result<Page<Expired>, sqlx::Error> {
-    let (is_expired, leases) = (Table::Completions.is_expired::<P>(), tables.leases());
+    let (is_expired, leases) = (Table::Completions.is_expired::<P>(), link.tables.leases());
     let of_lease = |value: &str| {
         format!(
             "CASE WHEN {is_expired} THEN \
@@ -188,15 +189,15 @@ pub(crate) async fn expired_completions<P: Portable>(
     );
     let filter = lease.map(|lease| format!("lease_name = {} AND {is_expired}", P::key(lease)));
     let filter = filter.as_deref().unwrap_or("1 = 1");
-    let (rows, last) = Table::Completions.read::<P>(conn, tables, &columns, filter, after).await?;
+    let (rows, last) = Table::Completions.read::<P>(link, &columns, filter, after).await?;
     let mut expired = Vec::new();
     for row in &rows {
-        if let Some(acquisitions) = P::int(row, "acquisitions")? {
+        if let Some(acquisitions) = row.opt_int("acquisitions")? {
             expired.push(Expired {
-                lease: string::<P>(row, "lease_name")?,
-                key: string::<P>(row, "work_key")?,
+                lease: row.text("lease_name")?,
+                key: row.text("work_key")?,
                 acquisitions,
-                is_lease_dormant: int::<P>(row, "idle_us")? > DORMANT_AFTER,
+                is_lease_dormant: row.int("idle_us")? > DORMANT_AFTER,
             });
         }
     }
@@ -204,6 +205,7 @@ pub(crate) async fn expired_completions<P: Portable>(
 }
 
 /// A state row that may still need a completion record.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Dependent {
     pub(crate) lease: String,
     pub(crate) work_key: Option<String>,
@@ -212,39 +214,20 @@ pub(crate) struct Dependent {
 }
 
 /// The schedules of the records' leases, and the other state rows with one of their keys.
-pub(crate) async fn dependents<P: Portable>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
+pub(crate) async fn dependents<P: Sql>(
+    link: &mut Link<'_, P>,
     records: &[Expired],
 ) -> Result<Vec<Dependent>, sqlx::Error> {
-    let list = |part: fn(&Expired) -> &str| {
-        let distinct: BTreeSet<&str> = records.iter().map(part).collect();
-        distinct.into_iter().map(P::key).collect::<Vec<_>>().join(", ")
-    };
-    let select = format!(
-        "SELECT lease_name AS lease_name, work_key AS work_key, schedule AS schedule_text, \
-            settled_at AS settled_at \
-         FROM {} WHERE lease_name IN ({}) AND (unit = 'schedule' OR work_key IN ({}))",
-        tables.state(),
-        list(|record| &record.lease),
-        list(|record| &record.key)
-    );
-    let rows = P::read(conn, &select).await?;
+    let keys = records.iter().map(|record| values!(lease: record.lease, key: record.key));
+    let list = keys.map(|key| List::of(&[READ_DEPENDENTS], &key)).collect();
+    let rows = link.read(list).await?.into_rows();
     let dependents = rows.iter().map(|row| {
         Ok(Dependent {
-            lease: string::<P>(row, "lease_name")?,
-            work_key: P::string(row, "work_key")?,
-            schedule: P::string(row, "schedule_text")?,
-            settled_at: P::int(row, "settled_at")?,
+            lease: row.text("lease_name")?,
+            work_key: row.opt_text("work_key")?,
+            schedule: row.opt_text("schedule")?,
+            settled_at: row.opt_int("settled_at")?,
         })
     });
-    dependents.collect()
-}
-
-fn int<P: Portable>(row: &RowOf<P>, column: &str) -> Result<i64, sqlx::Error> {
-    P::int(row, column).map(Option::unwrap_or_default)
-}
-
-fn string<P: Portable>(row: &RowOf<P>, column: &str) -> Result<String, sqlx::Error> {
-    P::string(row, column).map(Option::unwrap_or_default)
+    dependents.collect::<Result<BTreeSet<_>, _>>().map(Vec::from_iter)
 }

@@ -1,50 +1,68 @@
-//! Receipts: rows by which the outcome of a commit is looked up whose answer was lost.
+//! `fenced_job_receipts`: shows whether a transaction committed, when the response was lost.
 
-use std::future::Future;
+use super::leases::{self, READ_LEASE};
+use crate::{
+    backend::{
+        Conn, End, Identity, Leases, Link, List, Statement, Tables, Values, statements, values,
+    },
+    error::Error,
+};
 
-use crate::backend::{Conn, Driver, End, Identity, Tables};
-use crate::error::Error;
-
-/// How many receipts are deleted in one statement, so that it is short.
+/// How many receipts one statement deletes.
 pub(crate) const FORGET_AT_ONCE: u64 = 10_000;
 
-/// Reads and deletes receipts. A fenced transaction writes its own when it begins.
-pub trait Receipts: Driver {
-    /// Refuses a database in which receipts cannot be written.
+statements! {
+    /// A fenced transaction runs this when it begins.
+    pub(crate) WRITE_RECEIPT =
+        "INSERT INTO {receipts} (lease_name, fence_token, mark) VALUES ($lease, $token, $mark)";
+
+    FIND_RECEIPT = "
+        SELECT mark FROM {receipts}
+        WHERE lease_name = $lease AND fence_token = $token AND mark = $mark";
+}
+
+/// What receipts need from a database.
+pub trait Receipts: Leases {
+    /// Deletes up to `$limit` receipts: those of `$token`, and those before its predecessor.
+    const PRUNE_RECEIPTS: Statement;
+
+    /// Rejects a database in which receipts cannot be written.
     fn verify_receipts(
         conn: &mut Conn<Self>,
         tables: &Tables,
     ) -> impl Future<Output = Result<(), Error>> + Send;
-    /// How the fenced transaction with this mark ended; `None`: it has not ended yet. Asked on
-    /// another connection, after that of the transaction was closed.
-    fn look_up(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        id: &Identity,
-        mark: &str,
-    ) -> impl Future<Output = Result<Option<End>, sqlx::Error>> + Send;
-    /// Deletes receipts that nobody will look up any more: those of this term, whose run has ended,
-    /// and those of terms before its predecessor. At most [`FORGET_AT_ONCE`]; returns how many.
-    fn forget(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-        id: &Identity,
-    ) -> impl Future<Output = Result<u64, sqlx::Error>> + Send;
+    /// Statements that fail with a lock timeout while the transaction `$mark` is open.
+    fn await_end(values: &Values) -> List;
 }
 
-/// How a transaction ended whose receipt is not there. `token`: that of the lease's row now.
-///
-/// The transaction had written its receipt when it began. Receipts are only deleted by their own
-/// run when it has ended, and by runs two terms later. So if the lease was taken over once at most,
-/// a missing receipt means that the transaction was rolled back.
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-pub(crate) fn without_receipt(id: &Identity, token: Option<i64>) -> End {
-    match token {
-        Some(token) if (id.token.get()..=id.token.get() + 1).contains(&token) => End::rolled_back(),
+/// How the fenced transaction with this ID ended, or `None` if it is still open.
+pub(crate) async fn look_up<P: Receipts>(
+    link: &mut Link<'_, P>,
+    id: &Identity,
+    mark: &str,
+) -> sqlx::Result<Option<End>> {
+    let values = values!(..id.values(), mark: mark);
+    let list = P::await_end(&values).and(&[FIND_RECEIPT, READ_LEASE], &values);
+    let found = match link.write(list).await {
+        Err(error) if P::is_lock_timeout(&error) => return Ok(None),
+        found => found?,
+    };
+    if found.row_with("mark").is_some() {
+        return leases::await_replication(link, &id.name).await.map(|()| Some(End::committed()));
+    }
+    // A receipt is deleted only by its own run, at its end, or two takeovers later.
+    Ok(Some(match found.int("fence_token")?.map(|token| token - id.token.get()) {
+        Some(0 | 1) => End::rolled_back(),
         _ => End::unknown(
             "the response to COMMIT was lost, and its receipt may have been deleted, because the \
              lease has been taken over more than once",
             None,
         ),
-    }
+    }))
+}
+
+/// Deletes receipts after a run has ended, and returns how many.
+pub(crate) async fn prune<P: Receipts>(link: &mut Link<'_, P>, id: &Identity) -> sqlx::Result<u64> {
+    let values = values!(..id.values(), limit: FORGET_AT_ONCE.cast_signed());
+    Ok(link.write(List::of(&[P::PRUNE_RECEIPTS], &values)).await?.changed(P::PRUNE_RECEIPTS))
 }

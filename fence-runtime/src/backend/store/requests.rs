@@ -1,104 +1,65 @@
-//! Reads and deletes triggers and reruns, for the scheduler.
+//! `fenced_job_requests`: triggers and reruns, as the scheduler sees them.
 
-use crate::backend::{
-    Bulk, Conn, Tables,
-    bulk::list,
-    state::{is_row, number, text, touch},
-};
 use crate::{
+    backend::{Link, List, Row, Sql, statements, values},
     model::lease::LeaseName,
-    plan::{
-        request::Request,
-        snapshot::{SCHEDULE, StateKey},
-    },
+    plan::{Times, request::Request},
 };
 
 /// How many requests one poll returns.
 pub(crate) const REQUESTS_READ: usize = 200;
 
-/// The clock, and the requests whose IDs follow `after`.
-pub(crate) async fn poll<P: Bulk>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
-    after: &str,
-) -> Result<(i64, Vec<Request>), sqlx::Error> {
-    let columns = "id lease_name job kind work_key previous_at due_at next_at";
-    let select = format!(
-        "SELECT {} AS now_us, {}, d.fence_token AS done_token FROM (SELECT 1 AS n) c \
-         LEFT JOIN (SELECT * FROM {} WHERE id > {} ORDER BY id LIMIT {REQUESTS_READ}) r ON 1 = 1 \
-         LEFT JOIN {} d ON d.lease_name = r.lease_name AND d.work_key = r.work_key \
-            AND r.kind = 'rerun' AND {} <= r.requested_at ORDER BY r.requested_at",
-        P::NOW,
-        list(columns.split(' ').map(|column| format!("r.{column} AS {column}"))),
-        tables.requests(),
-        P::key(after),
-        tables.done(),
-        P::micros("d.done_at")
-    );
-    let (rows, mut requests) = (P::read(conn, &select).await?, Vec::new());
-    for row in &rows {
-        let Ok(lease) = LeaseName::new(text::<P>(row, "lease_name")?) else { continue };
-        let time = |column| number::<P>(row, column);
-        requests.push(Request {
-            id: text::<P>(row, "id")?,
-            lease,
-            job: text::<P>(row, "job")?.into(),
-            is_rerun: text::<P>(row, "kind")? == "rerun",
-            repeats: P::int(row, "done_token")?.is_some(),
-            work_key: text::<P>(row, "work_key")?.into(),
-            previous_key: None,
-            times: [time("previous_at")?, time("due_at")?, time("next_at")?],
-        });
-    }
-    Ok((number::<P>(rows.first().ok_or(sqlx::Error::RowNotFound)?, "now_us")?, requests))
+statements! {
+    POLL = "
+        SELECT {now} AS now_us, r.id, r.lease_name, r.job, r.kind, r.work_key,
+            r.previous_at, r.due_at, r.next_at, d.fence_token AS done_token
+        FROM (SELECT 1 AS n) n
+        LEFT JOIN (SELECT * FROM {requests} WHERE id > $after ORDER BY id LIMIT $limit) r ON 1 = 1
+        LEFT JOIN {done} d ON d.lease_name = r.lease_name AND d.work_key = r.work_key
+            AND r.kind = 'rerun' AND {micros d.done_at} <= r.requested_at
+        ORDER BY r.requested_at";
+
+    pub(super) DELETE_REQUEST = "DELETE FROM {requests} WHERE id = $request";
+
+    FIND_OCCURRENCE = "
+        SELECT work_key FROM {history}
+        WHERE lease_name = $lease AND job = $job AND started_at >= $due AND due_at = $due
+        ORDER BY started_at LIMIT 1";
 }
 
-/// Deletes a request that is given up, or whose work another run has completed.
-pub(crate) async fn drop_request<P: Bulk>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
-    request: &Request,
-    is_given_up: bool,
-) -> Result<(), sqlx::Error> {
-    let (state, row) = (tables.state(), request.state_key());
-    let mut statements = vec![
-        format!("DELETE FROM {state} WHERE {}", is_row::<P>(&row)),
-        format!("DELETE FROM {} WHERE id = {}", tables.requests(), P::key(&request.id)),
-    ];
-    let schedule = is_row::<P>(&StateKey { unit: SCHEDULE.into(), ..row });
-    if is_given_up && !request.has_period() {
-        // The schedule's outcome then stands for the lease's health, because no work is undone.
-        statements.push(format!(
-            "UPDATE {state} SET owner_token = (SELECT l.owner_token FROM {} l \
-                WHERE l.lease_name = {}), {} \
-             WHERE {schedule} AND (outcome = 'succeeded' OR attempts = 0)",
-            tables.leases(),
-            P::key(request.lease.as_str()),
-            touch::<P>()
-        ));
-    } else if is_given_up {
-        statements.push(format!(
-            "UPDATE {state} SET given_up = {}, {} WHERE {schedule}",
-            P::key(&request.work_key),
-            touch::<P>()
-        ));
+/// The clock, and the requests whose IDs follow `after`.
+pub(crate) async fn poll<P: Sql>(
+    link: &mut Link<'_, P>,
+    after: &str,
+) -> sqlx::Result<(i64, Vec<Request>)> {
+    // Not prepared, because the best join depends on the size of the tables.
+    let poll = POLL.inline::<P>(link.tables, &values!(after: after, limit: REQUESTS_READ as i64));
+    let (response, mut requests) = (link.read(List::text(poll)).await?, Vec::new());
+    for row in response.rows_with("id") {
+        let Some(Ok(lease)) = row.opt_text("lease_name")?.map(LeaseName::new) else { continue };
+        requests.push(Request {
+            id: row.text("id")?,
+            lease,
+            job: row.text("job")?.into(),
+            is_rerun: row.text("kind")? == "rerun",
+            repeats: row.opt_int("done_token")?.is_some(),
+            work_key: row.text("work_key")?.into(),
+            previous_key: None,
+            times: times(row)?,
+        });
     }
-    P::write(conn, &statements).await.map(drop)
+    Ok((response.int("now_us")?.ok_or(sqlx::Error::RowNotFound)?, requests))
+}
+
+pub(crate) fn times<P: Sql>(row: &Row<P>) -> sqlx::Result<Times> {
+    Ok([row.int("previous_at")?, row.int("due_at")?, row.int("next_at")?])
 }
 
 /// The key of the occurrence at which a request's period starts, from the history.
-pub(crate) async fn previous_key<P: Bulk>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
+pub(crate) async fn previous_key<P: Sql>(
+    link: &mut Link<'_, P>,
     request: &Request,
-) -> Result<Option<String>, sqlx::Error> {
-    let select = format!(
-        "SELECT work_key AS work_key FROM {} WHERE lease_name = {} AND job = {} \
-            AND started_at >= {at} AND due_at = {at} ORDER BY started_at LIMIT 1",
-        tables.history(),
-        P::key(request.lease.as_str()),
-        P::key(&request.job),
-        at = request.times[0]
-    );
-    P::read(conn, &select).await?.first().map(|row| text::<P>(row, "work_key")).transpose()
+) -> sqlx::Result<Option<String>> {
+    let values = values!(lease: request.lease, job: request.job, due: request.times[0]);
+    link.read(List::text(FIND_OCCURRENCE.inline::<P>(link.tables, &values))).await?.text("work_key")
 }

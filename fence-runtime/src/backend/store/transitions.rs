@@ -1,304 +1,288 @@
-//! What the transactions that acquire and release a lease add for a run's [`Attempt`].
+//! Every change of a job's state. Each gives the row a new revision, which outdates earlier plans.
 //!
-//! They lock the lease row first, then the state row, then history rows.
+//! ```text
+//! register ──▶ waiting ── start ──▶ running ── succeed ──▶ done
+//!               │  ▲                   │
+//!               │  └─ fail, interrupt ─┘
+//!               ├─ replan, give up ──▶ given up ── dismiss
+//!               └─ retire
+//! ```
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{collections::HashSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
-use sqlx::{Column, Row};
-
-use crate::backend::{
-    Bulk, Claim, Conn, Identity, Tables,
-    bulk::{Wanted, int, key, list, wanted_rows},
-    run_outcome::{DROPPED, LOST, REVOKED, SUCCEEDED, SUPERSEDED},
-    sql::RowOf,
-    state::{KEY, SAME_KEY, UPDATE, is_row, key_values, record_skips, touch, update_values},
+use super::{
+    done::RECORD_REQUESTED,
+    history::{self, LOG_RELEASE, LOG_START, LOG_SUCCESS},
+    leases::CREATE_LEASE,
+    requests::DELETE_REQUEST,
+    state,
 };
-use crate::plan::{
-    attempt::Attempt,
-    snapshot::{SCHEDULE, StateKey},
+use crate::{
+    backend::{
+        Claim, Identity, Link, List, Note, Sql, Values,
+        run_outcome::{DROPPED, SUCCEEDED},
+        statements, values,
+    },
+    plan::{
+        Update,
+        attempt::Attempt,
+        request::Request,
+        snapshot::{SCHEDULE, StateKey},
+    },
 };
 
-/// A lease that a claim with an attempt holds.
-#[derive(Debug)]
-pub(crate) struct Counted {
-    /// The claim's index.
-    pub(crate) place: usize,
-    pub(crate) token: i64,
-    pub(crate) remaining: Duration,
-    /// `None`: the plan was outdated, so the job must not start.
-    pub(crate) attempt: Option<i64>,
+statements! {
+    REGISTER = "
+        INSERT{ignore} INTO {state} (lease_name, job, unit, revision, updated_at,
+            schedule, checkpoint, settled_at, next_at, backlog, skipped, given_up)
+        VALUES ($lease, $job, $unit, $revision, {now},
+            $schedule, $checkpoint, $settled_at, $next_at, $backlog, $skipped, $given_up){or_skip}";
+
+    /// Stores a plan that starts nothing: it may skip occurrences, or give up work.
+    REPLAN = "
+        UPDATE {state} SET revision = $revision, updated_at = {now},
+            schedule = $schedule, checkpoint = $checkpoint, settled_at = $settled_at,
+            next_at = $next_at, backlog = $backlog, skipped = $skipped, given_up = $given_up,
+            attempts = COALESCE($attempts, attempts)
+        WHERE lease_name = $lease AND job = $job AND unit = $unit AND revision = $planned_from";
+
+    /// Counts an attempt if `$owner` has the lease, its plan is current and the work is not done.
+    /// Without a plan, `$planned_from` and `$attempts` are NULL. Repeating it changes nothing.
+    pub(super) START = "
+        UPDATE {state} SET revision = $owner, updated_at = {now},
+            schedule = $schedule, checkpoint = $checkpoint, settled_at = $settled_at,
+            next_at = $next_at, backlog = $backlog, skipped = $skipped, given_up = $given_up,
+            work_key = $key, owner_token = $owner, attempts = COALESCE($attempts, attempts + 1),
+            max_attempts = $max_attempts, backoff = COALESCE($backoff, 0),
+            retry_at = {now} + $backoff, outcome = NULL
+        WHERE job = $job AND unit = $unit AND lease_name = (SELECT l.lease_name FROM {leases} l
+                WHERE l.lease_name = $lease AND l.owner_token = $owner)
+            AND revision = COALESCE($planned_from, revision) AND COALESCE(owner_token, '') <> $owner
+            AND (SELECT 1 FROM {done} d
+                WHERE d.lease_name = $lease AND d.work_key = $done_key) IS NULL";
+
+    /// The same for a unit without a row.
+    pub(super) START_FIRST = "
+        INSERT{ignore} INTO {state} (lease_name, job, unit, revision, updated_at,
+            schedule, checkpoint, settled_at, next_at, backlog, skipped, given_up,
+            work_key, owner_token, attempts, max_attempts, backoff, retry_at)
+        SELECT $lease, $job, $unit, $owner, {now},
+            $schedule, $checkpoint, $settled_at, $next_at, $backlog, $skipped, $given_up,
+            $key, $owner, COALESCE($attempts, 1), $max_attempts, COALESCE($backoff, 0),
+            {now} + $backoff
+        FROM {leases} l WHERE l.lease_name = $lease AND l.owner_token = $owner
+            AND (SELECT 1 FROM {done} d
+                WHERE d.lease_name = $lease AND d.work_key = $done_key) IS NULL{or_skip}";
+
+    /// Undoes the start of a request that is no longer pending.
+    WITHDRAW = "
+        DELETE FROM {state} WHERE lease_name = $lease AND job = $job AND unit = $unit
+            AND owner_token = $owner AND (SELECT 1 FROM {requests} WHERE id = $request) IS NULL";
+
+    SUCCEED = "
+        UPDATE {state}
+        SET revision = $revision, updated_at = {now}, outcome = 'succeeded', given_up = NULL
+        WHERE lease_name = $lease AND job = $job AND unit = $unit AND owner_token = $owner";
+
+    /// Only a schedule keeps its row after a success.
+    SUCCEED_UNIT = "
+        DELETE FROM {state}
+        WHERE lease_name = $lease AND job = $job AND unit = $unit AND owner_token = $owner";
+
+    /// A request has done an occurrence that was skipped or had failed.
+    SUCCEED_REQUESTED = "
+        UPDATE {state}
+        SET revision = $revision, updated_at = {now}, given_up = NULLIF(given_up, $key),
+            outcome = CASE WHEN work_key = $key THEN 'succeeded' ELSE outcome END
+        WHERE lease_name = $lease AND job = $job AND unit = 'schedule'";
+
+    /// A run without a work key can succeed by releasing its lease. This and the next two apply
+    /// only if the release did: a stale holder records nothing.
+    SUCCEED_RELEASED = "
+        DELETE FROM {state}
+        WHERE job = $job AND unit = $unit AND owner_token = $owner
+            AND lease_name = (SELECT l.lease_name FROM {leases} l
+                WHERE l.lease_name = $lease AND l.owner_token = $owner
+                AND l.leased_until = {released} AND l.outcome = $outcome)";
+
+    FAIL = "
+        UPDATE {state} SET revision = $revision, updated_at = {now}, outcome = $outcome,
+            retry_at = CASE WHEN retry_at IS NOT NULL THEN {now} + backoff END
+        WHERE job = $job AND unit = $unit AND owner_token = $owner
+            AND outcome IS NULL AND attempts > 0
+            AND lease_name = (SELECT l.lease_name FROM {leases} l
+                WHERE l.lease_name = $lease AND l.owner_token = $owner
+                AND l.leased_until = {released} AND l.outcome = $outcome)";
+
+    /// Gives the attempt back, and makes the work due at once.
+    INTERRUPT = "
+        UPDATE {state} SET revision = $revision, updated_at = {now},
+            outcome = COALESCE($outcome, 'dropped'), attempts = attempts - 1, backoff = 0,
+            retry_at = CASE WHEN retry_at IS NOT NULL THEN {now} END,
+            next_at = CASE WHEN next_at IS NOT NULL THEN {now} END
+        WHERE job = $job AND unit = $unit AND owner_token = $owner
+            AND outcome IS NULL AND attempts > 0
+            AND lease_name = (SELECT l.lease_name FROM {leases} l
+                WHERE l.lease_name = $lease AND l.owner_token = $owner
+                AND l.leased_until = {released} AND ($outcome IS NULL OR l.outcome = $outcome))";
+
+    CLOSE_REQUEST = "DELETE FROM {state} WHERE lease_name = $lease AND job = $job AND unit = $unit";
+
+    GIVE_UP = "
+        UPDATE {state} SET revision = $revision, updated_at = {now}, given_up = $key
+        WHERE lease_name = $lease AND job = $job AND unit = 'schedule'";
+
+    /// An extra run leaves no work undone, so the schedule's outcome decides the lease's health.
+    GIVE_UP_EXTRA = "
+        UPDATE {state} SET revision = $revision, updated_at = {now},
+            owner_token = (SELECT l.owner_token FROM {leases} l WHERE l.lease_name = $lease)
+        WHERE lease_name = $lease AND job = $job AND unit = 'schedule'
+            AND (outcome = 'succeeded' OR attempts = 0)";
+
+    RETIRE = "
+        UPDATE {state} SET revision = $revision, updated_at = {now}, next_at = NULL
+        WHERE lease_name = $lease AND job = $job AND unit = $unit";
+
+    /// An operator's `retire`, for one job or with NULL for all. It does nothing if `$action` is
+    /// already in the history. Dismissed work keeps its attempts, so that it does not run again.
+    /// MySQL assigns from left to right, so no column is read after it was set.
+    pub(crate) DISMISS = "
+        UPDATE {state} SET revision = $action, updated_at = {now},
+            next_at = CASE WHEN next_at >= $overdue_before AND (given_up IS NOT NULL
+                OR attempts >= max_attempts AND COALESCE(outcome NOT IN ('succeeded', 'retired'),
+                    owner_token NOT IN (SELECT l.owner_token FROM {leases} l
+                        WHERE l.lease_name = $lease AND {micros l.leased_until} > $now)))
+                THEN next_at END,
+            outcome = CASE
+                WHEN (unit <> 'schedule' OR attempts >= max_attempts OR given_up = work_key)
+                AND COALESCE(outcome NOT IN ('succeeded', 'retired'),
+                    owner_token NOT IN (SELECT l.owner_token FROM {leases} l
+                        WHERE l.lease_name = $lease AND {micros l.leased_until} > $now))
+                THEN 'retired' ELSE outcome END,
+            given_up = CASE WHEN unit <> 'schedule' THEN given_up END
+        WHERE lease_name = $lease AND ($job IS NULL OR job = $job)
+            AND NOT EXISTS (SELECT 1 FROM {history} h
+                WHERE h.lease_name = $lease AND h.fence_token = 0 AND h.id = $action)";
+
+    pub(crate) DISMISS_REQUESTS = "
+        DELETE FROM {state}
+        WHERE lease_name = $lease AND ($job IS NULL OR job = $job) AND unit LIKE 'request/%'
+            AND NOT EXISTS (SELECT 1 FROM {history} h
+                WHERE h.lease_name = $lease AND h.fence_token = 0 AND h.id = $action)";
 }
 
-/// Acquires released leases and counts their attempts, in one round trip.
-pub(crate) async fn acquire_all<P: Bulk>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
-    wanted: &[Wanted],
+fn revised(key: &StateKey) -> Values {
+    values!(..state::key(key), revision: uuid::Uuid::new_v4().to_string())
+}
+
+fn planned(key: &StateKey, update: &Update) -> Values {
+    values!(
+        ..state::key(key), schedule: update.schedule, checkpoint: update.checkpoint,
+        settled_at: update.settled_at, next_at: update.next_at, backlog: update.backlog,
+        skipped: update.skipped, given_up: update.given_up,
+    )
+}
+
+fn attempted(attempt: &Attempt) -> Values {
+    values!(
+        key: attempt.work_key, done_key: attempt.done_key, retention: attempt.history,
+        request: attempt.request.as_ref().map(|request| &request.id),
+    )
+}
+
+/// Follows the statements that acquire a lease.
+pub(super) fn start(claim: &Claim, holder: &str) -> List {
+    let Some(attempt) = claim.attempt.as_deref() else { return List::default() };
+    let (Attempt { state, update, history, .. }, plan) = (attempt, attempt.planned.as_ref());
+    let values = values!(
+        ..planned(state, update), ..attempted(attempt), ..history::period(attempt.times),
+        owner: claim.owner, planned_from: plan.map(|it| &it.revision),
+        attempts: plan.map(|it| it.number), max_attempts: plan.map(|it| it.max_attempts),
+        backoff: plan.map(|it| it.backoff),
+    );
+    List::default()
+        .and_if(plan.is_none_or(|plan| !plan.revision.is_empty()), &[START], &values)
+        .and_if(plan.is_none_or(|plan| plan.revision.is_empty()), &[START_FIRST], &values)
+        .and_if(attempt.request.is_some(), &[WITHDRAW], &values)
+        .and_if(history.is_some(), &[LOG_START], &values)
+        .then(history::skips(state, &update.skips, &claim.owner.to_string(), holder, *history))
+}
+
+/// For a transaction that holds the fence's lock and completes the run.
+pub(super) fn succeed(id: &Identity) -> List {
+    let Some(attempt) = id.attempt.as_deref() else { return List::default() };
+    let values =
+        values!(..revised(&attempt.state), ..attempted(attempt), owner: id.owner, token: id.token);
+    let requested = [SUCCEED_REQUESTED, DELETE_REQUEST, RECORD_REQUESTED];
+    List::of(&[if attempt.state.unit == SCHEDULE { SUCCEED } else { SUCCEED_UNIT }], &values)
+        .and_if(attempt.request.is_some(), &requested, &values)
+        .and_if(attempt.history.is_some(), &[LOG_SUCCESS], &values)
+}
+
+/// Follows the statements that release a lease. There is no `outcome` if the job never started.
+pub(super) fn after_release(claim: &Claim, outcome: Option<&str>) -> List {
+    let attempt = claim.attempt.as_deref().filter(|it| !it.is_unwritable.load(Relaxed));
+    let Some(attempt) = attempt else { return List::default() };
+    let transition = match outcome {
+        Some(SUCCEEDED) => SUCCEED_RELEASED,
+        None | Some(DROPPED) => INTERRUPT,
+        Some(_) if attempt.is_refunded.load(Relaxed) => INTERRUPT,
+        Some(_) => FAIL,
+    };
+    let mut parts = outcome.unwrap_or("dropped: the job was not started").splitn(2, ": ");
+    let values = values!(
+        ..revised(&attempt.state), owner: claim.owner, outcome: outcome.map(Note),
+        kind: parts.next(), detail: parts.next().map(Note), retention: attempt.history,
+    );
+    List::of(&[transition], &values).and_if(attempt.history.is_some(), &[LOG_RELEASE], &values)
+}
+
+/// Deletes a request that is given up, or whose work another run has completed.
+pub(crate) fn close_request(request: &Request, is_given_up: bool) -> List {
+    let values =
+        values!(..revised(&request.state_key()), request: request.id, key: request.work_key);
+    List::of(&[CLOSE_REQUEST], &values)
+        .and_if(is_given_up, &[if request.has_period() { GIVE_UP } else { GIVE_UP_EXTRA }], &values)
+        .and(&[DELETE_REQUEST], &values)
+}
+
+/// Marks a schedule that nobody runs any more, so that it does not become overdue.
+pub(crate) fn retire(key: &StateKey) -> List {
+    List::of(&[RETIRE], &revised(key))
+}
+
+/// An update of a state row that is made without the lease.
+#[derive(Clone)]
+pub(crate) struct Change {
+    pub(crate) key: StateKey,
+    /// `None` registers the job.
+    pub(crate) revision: Option<String>,
+    pub(crate) has_lease: bool,
+    pub(crate) update: Update,
+}
+
+/// Applies the changes whose rows still have their revision. Returns the indexes of those.
+pub(crate) async fn save<P: Sql>(
+    link: &mut Link<'_, P>,
+    changes: &[Change],
     holder: &str,
-) -> Result<Vec<Counted>, sqlx::Error> {
-    let claims: Vec<(&Claim, &Attempt)> =
-        wanted.iter().filter_map(|it| Some((&it.claim, it.claim.attempt.as_deref()?))).collect();
-    let mut statements = vec![P::acquire_released(tables, &wanted_rows::<P>(wanted), holder)];
-    statements.extend(count::<P>(tables, &claims, holder));
-    take_counted::<P>(&mut P::write(conn, &statements).await?)
-}
-
-/// Follows the statements that acquire one lease. Each part starts with a semicolon.
-pub(crate) fn after_acquire<P: Bulk>(tables: &Tables, claim: &Claim, holder: &str) -> String {
-    let Some(attempt) = claim.attempt.as_deref() else { return String::new() };
-    let mut statements = count::<P>(tables, &[(claim, attempt)], holder);
-    if attempt.history.is_some() {
-        let (lease, owner) = (P::key(claim.name.as_str()), claim.owner);
-        let ours = format!(
-            "FROM {} l WHERE l.lease_name = {lease} AND l.owner_token = '{owner}'",
-            tables.leases()
+    retention: Option<Duration>,
+) -> sqlx::Result<HashSet<usize>> {
+    let mut order: Vec<usize> = (0..changes.len()).collect();
+    order.sort_by_key(|&at| &changes[at].key);
+    let revision = uuid::Uuid::new_v4().to_string();
+    let list = List::from_iter(order.iter().map(|&at| {
+        let Change { key, revision: read, has_lease, update } = &changes[at];
+        let values = values!(
+            ..planned(key, update), revision: revision, planned_from: read,
+            attempts: update.clears_attempts.then_some(0),
         );
-        let lost = format!("{ours} AND l.outcome IN ('{LOST}', '{REVOKED}', '{SUPERSEDED}')");
-        // A revocation uses up a token between the two runs.
-        statements.push(format!(
-            "UPDATE {} SET outcome = COALESCE((SELECT l.outcome {lost}), '{LOST}'), \
-                ended_at = (SELECT {} {lost}) WHERE lease_name = {lease} AND outcome IS NULL \
-                AND fence_token >= (SELECT l.fence_token - 2 {ours}) \
-                AND fence_token < (SELECT l.fence_token {ours})",
-            tables.history(),
-            P::micros("l.ended_at")
-        ));
-    }
-    appended(&statements)
-}
-
-pub(crate) fn appended(statements: &[String]) -> String {
-    statements.iter().flat_map(|statement| ["; ", statement]).collect()
-}
-
-/// Stores the attempt of each claim that holds its lease and whose plan is current. Repeating it
-/// with the same owner token changes nothing.
-fn count<P: Bulk>(tables: &Tables, claims: &[(&Claim, &Attempt)], holder: &str) -> Vec<String> {
-    let (state, now) = (tables.state(), P::NOW);
-    let joins = format!(
-        "JOIN {} l ON l.lease_name = w.lease_name AND l.owner_token = w.owner_token \
-         LEFT JOIN {state} s ON {SAME_KEY}",
-        tables.leases()
-    );
-    let rows = |columns: &str, values: &dyn Fn(usize, &Attempt) -> Vec<String>| {
-        let rows = claims.iter().enumerate().map(|(place, (claim, attempt))| {
-            let run = vec![P::key(&claim.owner.to_string()), key::<P>(attempt.work_key.as_deref())];
-            [key_values::<P>(&attempt.state), run, values(place, attempt)].concat()
-        });
-        format!("{} {joins}", P::values(&format!("{KEY}, owner_token, work_key, {columns}"), rows))
-    };
-    let columns = format!("{UPDATE}, done_key, revision, attempts, max_attempts, backoff");
-    let planned = rows(&columns, &|_, attempt| {
-        let plan = attempt.planned.as_ref();
-        let mut values = update_values::<P>(&attempt.update);
-        values.extend([
-            key::<P>(attempt.done_key.as_deref()),
-            key::<P>(plan.map(|plan| &*plan.revision)),
-            int(plan.map(|plan| plan.number)),
-            int(plan.and_then(|plan| plan.max_attempts)),
-            int(plan.and_then(|plan| plan.backoff.as_micros().try_into().ok())),
-        ]);
-        values
-    });
-    let copied = format!("{UPDATE}, owner_token, work_key, max_attempts");
-    let mut select = format!(
-        "SELECT w.lease_name, w.job, w.unit, {}, w.owner_token AS revision, {now} AS updated_at, \
-            COALESCE(w.attempts, s.attempts + 1, 1) AS attempts, \
-            COALESCE(w.backoff, 0) AS backoff, {now} + w.backoff AS retry_at, NULL AS outcome \
-         FROM {planned} WHERE COALESCE(s.owner_token, '') <> w.owner_token \
-            AND (w.revision IS NULL OR w.revision = COALESCE(s.revision, '')) \
-            AND (SELECT 1 FROM {} d \
-                WHERE d.lease_name = w.lease_name AND d.work_key = w.done_key) IS NULL",
-        list(copied.split(", ").map(|column| format!("w.{column}"))),
-        tables.done()
-    );
-    if let [(_, Attempt { request: Some(request), .. })] = claims {
-        let (requests, id) = (tables.requests(), P::key(&request.id));
-        select += &format!(" AND EXISTS (SELECT 1 FROM {requests} WHERE id = {id})");
-    }
-    let columns = format!("{copied}, revision, updated_at, attempts, backoff, retry_at, outcome");
-    let mut statements = vec![P::upsert(&state, KEY, &columns, &select)];
-
-    let is_counted =
-        "s.owner_token = w.owner_token AND COALESCE(s.work_key, '') = COALESCE(w.work_key, '')";
-    let history = claims.first().and_then(|(_, attempt)| attempt.history);
-    if let Some(kept) = history {
-        let runs = rows("request_id, previous_at, due_at, next_at", &|_, attempt| {
-            let times = [0, 1, 2].map(|at| int(attempt.times.map(|times| times[at])));
-            let request = key::<P>(attempt.request.as_ref().map(|request| &*request.id));
-            [request].into_iter().chain(times).collect()
-        });
-        let select = format!(
-            "SELECT w.lease_name, l.fence_token, w.owner_token, w.job, w.work_key, s.attempts, \
-                l.holder, w.request_id, w.previous_at, w.due_at, w.next_at, {now}, {now} + {} \
-             FROM {runs} WHERE {is_counted}",
-            kept.as_micros()
-        );
-        let columns = "lease_name, fence_token, id, job, work_key, attempt, holder, request_id, \
-                       previous_at, due_at, next_at, started_at, kept_until";
-        statements.push(P::insert_new(&tables.history(), columns, &select));
-    }
-    statements.extend(claims.iter().filter_map(|(claim, Attempt { state, update, .. })| {
-        record_skips::<P>(tables, state, update, &claim.owner.to_string(), holder, history)
+        List::default()
+            .and_if(!has_lease, &[CREATE_LEASE], &values)
+            .and(&[if read.is_some() { REPLAN } else { REGISTER }], &values)
+            .then(history::skips(key, &update.skips, &revision, holder, retention))
     }));
-    statements.push(format!(
-        "SELECT w.place AS counted, l.fence_token AS token, {} - {now} AS remaining_us, \
-            CASE WHEN {is_counted} THEN s.attempts END AS attempts FROM {}",
-        P::micros("l.leased_until"),
-        rows("place", &|place, _| vec![place.to_string()])
-    ));
-    statements
-}
-
-/// Removes the row that [`after_acquire`] returned, and gives the attempt's number.
-pub(crate) fn take_number<P: Bulk>(rows: &mut Vec<RowOf<P>>) -> Result<Option<i64>, sqlx::Error> {
-    Ok(take_counted::<P>(rows)?.pop().and_then(|counted| counted.attempt))
-}
-
-fn take_counted<P: Bulk>(rows: &mut Vec<RowOf<P>>) -> Result<Vec<Counted>, sqlx::Error> {
-    let rows =
-        rows.extract_if(.., |row| row.columns().first().is_some_and(|it| it.name() == "counted"));
-    rows.map(|row| {
-        let number = |column| P::int(&row, column).map(Option::unwrap_or_default);
-        Ok(Counted {
-            place: number("counted")? as usize,
-            token: number("token")?,
-            remaining: Duration::from_micros(number("remaining_us")?.try_into().unwrap_or(0)),
-            attempt: P::int(&row, "attempts")?,
-        })
-    })
-    .collect()
-}
-
-/// For the fenced transaction that completes a run.
-pub(crate) fn in_commit<P: Bulk>(tables: &Tables, id: &Identity) -> Vec<String> {
-    succeeded::<P>(tables, &id.claim(), "")
-}
-
-/// Follows the statements that write a completion record outside a fenced transaction.
-pub(crate) fn after_mark<P: Bulk>(tables: &Tables, id: &Identity, work_key: &str) -> Vec<String> {
-    let only_if = format!(
-        " AND EXISTS (SELECT 1 FROM {} d \
-            WHERE d.lease_name = {} AND d.work_key = {} AND d.fence_token = {})",
-        tables.done(),
-        P::key(id.name.as_str()),
-        P::key(work_key),
-        id.token
-    );
-    succeeded::<P>(tables, &id.claim(), &only_if)
-}
-
-fn succeeded<P: Bulk>(tables: &Tables, claim: &Claim, only_if: &str) -> Vec<String> {
-    let Some(attempt) = claim.attempt.as_deref() else { return Vec::new() };
-    let (state, touch) = (tables.state(), touch::<P>());
-    let row =
-        format!("{} AND owner_token = '{}'{only_if}", is_row::<P>(&attempt.state), claim.owner);
-    let mut statements = vec![match attempt.state.unit == SCHEDULE {
-        true => format!(
-            "UPDATE {state} SET outcome = '{SUCCEEDED}', given_up = NULL, {touch} WHERE {row}"
-        ),
-        false => format!("DELETE FROM {state} WHERE {row}"),
-    }];
-    if let Some(request) = &attempt.request {
-        let (work_key, id) = (P::key(&request.work_key), P::key(&request.id));
-        let schedule = StateKey { unit: SCHEDULE.into(), ..attempt.state.clone() };
-        // An occurrence that was skipped or had failed is now done too.
-        let original = format!(
-            "SELECT lease_name, {work_key}, fence_token, done_at, kept_until FROM {} \
-             WHERE lease_name = {} AND work_key = {}",
-            tables.done(),
-            P::key(claim.name.as_str()),
-            key::<P>(attempt.done_key.as_deref())
-        );
-        let columns = "lease_name, work_key, fence_token, done_at, kept_until";
-        statements.extend([
-            format!("DELETE FROM {} WHERE id = {id}{only_if}", tables.requests()),
-            P::insert_new(&tables.done(), columns, &original),
-            format!(
-                "UPDATE {state} SET given_up = NULLIF(given_up, {work_key}), \
-                    outcome = CASE WHEN work_key = {work_key} THEN '{SUCCEEDED}' ELSE outcome END, \
-                    {touch} WHERE {}{only_if}",
-                is_row::<P>(&schedule)
-            ),
-        ]);
-    }
-    statements.extend(end_history::<P>(tables, claim, SUCCEEDED, only_if));
-    statements
-}
-
-/// Follows the statements that release leases.
-pub(crate) fn after_release<P: Bulk>(
-    tables: &Tables,
-    ended: &[(Claim, Option<String>)],
-) -> Vec<String> {
-    let mut statements = Vec::new();
-    for (claim, outcome) in ended {
-        let Some(attempt) = claim.attempt.as_deref().filter(|it| !it.is_unwritable.load(Relaxed))
-        else {
-            continue;
-        };
-        let (lease, owner, now) = (P::key(claim.name.as_str()), claim.owner, P::NOW);
-        // False after a takeover or a revocation: a stale holder records nothing.
-        let mut only_if = format!(
-            " AND EXISTS (SELECT 1 FROM {} l WHERE l.lease_name = {lease} \
-                AND l.owner_token = '{owner}' AND l.leased_until = {}",
-            tables.leases(),
-            P::RELEASED
-        );
-        if let Some(outcome) = outcome {
-            only_if += &format!(" AND l.outcome = {}", P::note(outcome));
-        }
-        only_if += ")";
-        let outcome = outcome.as_deref();
-        if outcome == Some(SUCCEEDED) {
-            statements.extend(succeeded::<P>(tables, claim, &only_if));
-            continue;
-        }
-        only_if += " AND outcome IS NULL";
-        // Multiplying by zero keeps a NULL.
-        let retry =
-            match outcome.is_none_or(|it| it == DROPPED) || attempt.is_refunded.load(Relaxed) {
-                true => format!(
-                    "attempts = attempts - 1, backoff = 0, retry_at = retry_at * 0 + {now}, \
-                 next_at = next_at * 0 + {now}"
-                ),
-                false => format!("retry_at = retry_at * 0 + {now} + backoff"),
-            };
-        statements.push(format!(
-            "UPDATE {} SET {retry}, outcome = {}, {} \
-             WHERE {} AND owner_token = '{owner}' AND attempts > 0{only_if}",
-            tables.state(),
-            P::note(outcome.unwrap_or(DROPPED)),
-            touch::<P>(),
-            is_row::<P>(&attempt.state)
-        ));
-        let outcome = outcome.unwrap_or("dropped: the job was not started");
-        statements.extend(end_history::<P>(tables, claim, outcome, &only_if));
-    }
-    statements
-}
-
-fn end_history<P: Bulk>(
-    tables: &Tables,
-    claim: &Claim,
-    outcome: &str,
-    only_if: &str,
-) -> Option<String> {
-    let kept = claim.attempt.as_ref()?.history?.as_micros();
-    let (outcome, detail) = match outcome.split_once(": ") {
-        Some((outcome, detail)) => (outcome, P::note(detail)),
-        None => (outcome, "NULL".to_owned()),
-    };
-    let (lease, now) = (P::key(claim.name.as_str()), P::NOW);
-    let token = claim.token.map(|token| token.to_string()).unwrap_or_else(|| {
-        format!("(SELECT l.fence_token FROM {} l WHERE l.lease_name = {lease})", tables.leases())
-    });
-    Some(format!(
-        "UPDATE {} SET outcome = {}, detail = {detail}, ended_at = {now}, \
-            kept_until = {now} + {kept} \
-         WHERE lease_name = {lease} AND fence_token = {token} AND id = '{}'{only_if}",
-        tables.history(),
-        P::key(outcome),
-        claim.owner
-    ))
+    let response = link.write(list).await?;
+    let results = order.into_iter().zip(response.of(&[REGISTER, REPLAN]));
+    Ok(results.filter(|(_, result)| result.changed > 0).map(|(at, _)| at).collect())
 }

@@ -1,11 +1,14 @@
 //! Poolers, pool hooks, failover and broken connections.
 
 mod connecting;
+mod demotion;
 mod failover;
 mod home;
 mod hooks;
 mod pooler;
 mod scarcity;
+mod silence;
+mod writers;
 
 use fence_runtime::{Error, Fence, RunError};
 use fence_tests::{app::on, jobs::job, servers::TestDb};

@@ -35,7 +35,7 @@ const RUNS: &str = "SELECT outcome, attempt FROM fenced_job_history WHERE fence_
 type TestJob<D> = Job<'static, <D as TestDb>::Db, (), anyhow::Error>;
 
 /// Due at once, and then not for half a year.
-fn yearly() -> Work {
+pub fn yearly() -> Work {
     static OFFSET: std::sync::LazyLock<u64> = std::sync::LazyLock::new(|| {
         (std::time::UNIX_EPOCH.elapsed().unwrap() + YEAR / 2).as_secs() % YEAR.as_secs()
     });

@@ -12,10 +12,11 @@ conformance! { on postgres, mysql, mariadb:
     an_outdated_plan_starts_nothing,
     a_lost_response_costs_no_attempt,
     a_batch_does_not_pass_an_open_transaction,
+    a_contender_does_not_wait_for_a_commit,
 }
 
 /// Part of every acquire that counts an attempt.
-const ACQUIRE: &str = "AS counted";
+const ACQUIRE: &str = "fence_start";
 
 async fn behind_proxy<D: TestDb>(db: &D, mode: Mode) -> (Proxy, Fence<D::Db>)
 where
@@ -111,4 +112,22 @@ where
     gate.open();
     old.await.unwrap().unwrap();
     await_rows(&db, "SELECT count(*) FROM effects", &["1"]).await;
+}
+
+/// A commit that waits for a standby keeps the lease, state and history rows locked.
+async fn a_contender_does_not_wait_for_a_commit<D: TestDb>(db: D) {
+    let (a, b) = (replica(&db, "a").await, replica(&db, "b").await);
+    let parked =
+        || -> TestJob<D> { job(LEASE, |_| Box::pin(std::future::pending())).work(yearly()) };
+    tokio::spawn(a.run(parked().generation(1)));
+    await_rows(&db, RUNS, &["- 1"]).await;
+    let mut commit = db.session("commit").await;
+    commit.ok("BEGIN; UPDATE fenced_job_leases SET progress = 'committing'").await;
+    commit
+        .ok("UPDATE fenced_job_state SET backoff = 1; UPDATE fenced_job_history SET detail = ''")
+        .await;
+    for contender in [parked(), parked().generation(1)] {
+        let error = b.run(contender).await.unwrap_err();
+        assert!(error.is_contended(), "{error}");
+    }
 }

@@ -80,7 +80,7 @@ where
     let (proxy, builder) = Proxy::before_pool(&db, 4).await;
     let (fence, other) = (builder.build().await.unwrap(), db.fence_as("other").await);
     for (generation, request, pending) in
-        [(2, "generation, pending) ", true), (4, D::ACQUIRE, false)]
+        [(2, "fence_record_generation", true), (4, D::ACQUIRE, false)]
     {
         let old = holder(&db, &other, Some(generation - 1)).await;
         proxy.mute_at(request);

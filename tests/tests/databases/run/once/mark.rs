@@ -24,7 +24,7 @@ conformance! { on postgres, mysql, mariadb:
 }
 
 /// Only the mark has this in its text.
-const MARK: &str = "kept_until) ";
+const MARK: &str = "fence_record_if_held";
 
 async fn an_answer_that_is_lost_is_asked_for_again<D: TestDb>(db: D)
 where

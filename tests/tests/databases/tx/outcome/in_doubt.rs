@@ -54,7 +54,7 @@ async fn a_replication_error_at_commit_is_unknown<D: TestDb<Db = MySql>>(db: D) 
         for number in numbers {
             a.ok(Begin(TxOptions::new())).await;
             a.ok(Sql(insert(2))).await;
-            proxy.rewrite("COMMIT; SELECT", &format!("ROLLBACK; {}; SELECT", signal(number)));
+            proxy.rewrite("COMMIT;", &format!("ROLLBACK; {};", signal(number)));
             let error = a.run(Commit).await.unwrap_err();
             assert!(
                 error.code == outcome && error.message.contains(&number.to_string()),

@@ -392,11 +392,12 @@ async fn looks(db: InnoDb, level: Isolation, write: Write) -> (Stage<InnoDb>, Se
     if level == Isolation::ReadCommitted {
         // One statement reads the expiry and locks the token. Here they are two.
         let lock = format!(
-            "SELECT 1 FROM `{}`.fenced_job_leases FORCE INDEX (uq_fence) WHERE lease_name =",
+            "SELECT CONNECTION_ID() AS session, CAST(CURRENT_USER() AS BINARY) AS login \
+             FROM `{}`.fenced_job_leases FORCE INDEX (uq_fence) WHERE lease_name =",
             stage.db.name()
         );
         proxy.rewrite(
-            &format!("{lock} (SELECT lease_name FROM"),
+            &format!("/* fence_guard */ {lock} (SELECT lease_name FROM"),
             "SELECT lease_name INTO @fence_lease FROM",
         );
         proxy.rewrite(
@@ -404,8 +405,7 @@ async fn looks(db: InnoDb, level: Isolation, write: Write) -> (Stage<InnoDb>, Se
             &format!("; {gate}; {lock} @fence_lease AND fence_token ="),
         );
     } else {
-        let start = "START TRANSACTION READ WRITE;";
-        proxy.rewrite(&format!("{start} SELECT 1"), &format!("{start} {gate}; SELECT 1"));
+        proxy.rewrite("/* fence_guard_found */", &format!("{gate};"));
     }
     let mut gate = stage.db.session("gate").await;
     gate.ok(CLOSE_GATE).await;

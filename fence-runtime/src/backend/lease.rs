@@ -1,0 +1,159 @@
+//! A lease as the database knows it, and the results of queries about it.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{Driver, Row, Values, values};
+use crate::{
+    error::{Error, ErrorKind},
+    model::{
+        lease::{FenceToken, LeaseName, OwnerToken},
+        work::PieceOfWork,
+    },
+    plan::attempt::Attempt,
+};
+
+/// One term of a lease, from its acquisition to its release or loss, as the database knows it.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    pub(crate) name: LeaseName,
+    pub(crate) owner: OwnerToken,
+    pub(crate) token: FenceToken,
+    /// What its run does, if that is to be done once.
+    pub(crate) work: Option<PieceOfWork>,
+    pub(crate) attempt: Option<Arc<Attempt>>,
+}
+
+impl Identity {
+    pub(super) fn values(&self) -> Values {
+        values!(lease: self.name, owner: self.owner, token: self.token)
+    }
+
+    pub(crate) fn claim(&self) -> Claim {
+        Claim { name: self.name.clone(), owner: self.owner, attempt: self.attempt.clone() }
+    }
+
+    pub(crate) fn error(&self, kind: ErrorKind, message: impl Into<String>) -> Error {
+        self.named_in(Error::new(kind, message))
+    }
+
+    /// The error with the lease and the token in its text.
+    pub(crate) fn named_in(&self, error: Error) -> Error {
+        error.of_lease(&self.name).with_token(self.token.get())
+    }
+}
+
+/// An acquisition whose token need not be known: no owner token is given out twice.
+#[derive(Clone, Debug)]
+pub(crate) struct Claim {
+    pub(crate) name: LeaseName,
+    pub(crate) owner: OwnerToken,
+    pub(crate) attempt: Option<Arc<Attempt>>,
+}
+
+/// How runs end, in the lease's row. Others have failed, and say why.
+pub(crate) mod run_outcome {
+    pub(crate) const SUCCEEDED: &str = "succeeded";
+    /// The lease has expired, or another run has taken it over.
+    pub(crate) const LOST: &str = "lost";
+
+    /// By a newer generation.
+    pub(crate) const SUPERSEDED: &str = "superseded";
+    /// By its caller, or by the shutdown.
+    pub(crate) const DROPPED: &str = "dropped";
+}
+
+/// A row of the lease table. The remaining time is measured by the database's clock, and negative
+/// once the lease has expired.
+#[derive(Clone, Debug)]
+pub struct LeaseRow {
+    pub(crate) name: String,
+    pub(crate) owner: String,
+    pub(crate) token: i64,
+    pub(crate) holder: String,
+    pub(crate) remaining_us: i64,
+    /// 0 once the lease was released or revoked.
+    pub(crate) leased_until_us: i64,
+    pub(crate) acquired_at_us: i64,
+    pub(crate) renewed_at_us: i64,
+    pub(crate) progress: Option<String>,
+    /// How the last run ended that has ended, and when.
+    pub(crate) outcome: Option<String>,
+    pub(crate) ended_at_us: Option<i64>,
+    pub(crate) succeeded_at_us: Option<i64>,
+    /// Why nobody may acquire the lease.
+    pub(crate) paused: Option<String>,
+}
+
+impl LeaseRow {
+    /// From the [`COLUMNS`](super::leases::COLUMNS).
+    pub(super) fn decode<P: Driver>(row: &Row<P>) -> sqlx::Result<Self> {
+        Ok(Self {
+            name: row.text("lease_name")?,
+            owner: row.text("owner_token")?,
+            token: row.int("fence_token")?,
+            holder: row.text("holder")?,
+            remaining_us: row.int("remaining_us")?,
+            leased_until_us: row.int("leased_until_us")?,
+            acquired_at_us: row.int("acquired_at_us")?,
+            renewed_at_us: row.int("renewed_at_us")?,
+            progress: row.opt_text("progress")?,
+            outcome: row.opt_text("outcome")?,
+            ended_at_us: row.opt_int("ended_at_us")?,
+            succeeded_at_us: row.opt_int("succeeded_at_us")?,
+            paused: row.opt_text("paused")?,
+        })
+    }
+
+    pub(crate) fn remaining(&self) -> Duration {
+        Duration::from_micros(self.remaining_us.try_into().unwrap_or(0))
+    }
+
+    pub(crate) fn is_of(&self, id: &Identity) -> bool {
+        self.owner == id.owner.to_string() && self.token == id.token.get()
+    }
+}
+
+/// The answer to an acquire.
+#[derive(Debug)]
+pub(crate) struct Asked {
+    /// As it is afterwards: its owner token tells whether the lease was acquired.
+    pub(crate) row: LeaseRow,
+    /// The key of the work that was asked for, if that is to be done once.
+    pub(crate) work: Option<String>,
+    /// By which run and when it was done.
+    pub(crate) done_token: Option<i64>,
+    pub(crate) done_at_us: Option<i64>,
+    /// The number of the claim's attempt, if it was stored.
+    pub(crate) attempt: Option<i64>,
+}
+
+/// How the renewal of one lease was answered.
+#[derive(Debug)]
+pub enum Renewal {
+    /// The lease lives this long from the moment of the answer.
+    Renewed(Duration),
+    /// The row as it is now: of another term, expired or (`None`) deleted; or still that of the
+    /// live lease, and then it was only locked.
+    Unchanged(Option<LeaseRow>),
+    /// Another transaction has the file locked, so the expiry that can be read may be outdated.
+    Blocked,
+}
+
+impl Renewal {
+    /// From `renewed_us` and the lease's columns, all of which can be NULL.
+    pub(super) fn decode<P: Driver>(row: &Row<P>) -> sqlx::Result<Self> {
+        Ok(match (row.opt_int("renewed_us")?, row.opt_int("fence_token")?) {
+            (Some(_), _) => Self::Renewed(Duration::from_micros(row.count("renewed_us")?)),
+            (None, token) => Self::Unchanged(token.map(|_| LeaseRow::decode(row)).transpose()?),
+        })
+    }
+}
+
+/// A released lease that a scheduler wants.
+#[derive(Clone, Debug)]
+pub(crate) struct Wanted {
+    pub(crate) claim: Claim,
+    /// As last read.
+    pub(crate) token: i64,
+    pub(crate) ttl: Duration,
+}

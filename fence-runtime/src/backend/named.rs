@@ -1,0 +1,151 @@
+//! Named, constant statements, and the lists in which they are sent.
+//!
+//! In a statement, `$name` is a parameter. Braces are filled in once for each fence: `{leases}` is
+//! a table, `{micros x}` and `{bytes x}` read a column, and the rest are [`Sql::WORDS`].
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use super::{Sql, Tables, Values, leases};
+
+/// SQL for one lease. Only on MySQL can it consist of several statements.
+#[derive(Clone, Copy, Debug)]
+pub struct Statement {
+    pub(super) name: &'static str,
+    pub(super) sql: &'static str,
+}
+
+/// Declares statements. A name must be unique among those that one database runs, which the test
+/// `layout` checks.
+macro_rules! statements {
+    ($($(#[$doc:meta])* $vis:vis $name:ident = $sql:literal;)+) => {$(
+        $(#[$doc])*
+        $vis const $name: $crate::backend::Statement =
+            $crate::backend::Statement { name: stringify!($name), sql: $sql };
+    )+};
+}
+pub(super) use statements;
+
+/// A statement with its tables and dialect words filled in.
+#[derive(Debug)]
+pub(super) struct Template {
+    /// The name that the server sees.
+    pub(super) name: String,
+    /// The text before, between and after the parameters.
+    pub(super) text: Vec<String>,
+    pub(super) parameters: Vec<String>,
+    /// Each parameter once.
+    pub(super) distinct: Vec<String>,
+}
+
+pub(super) type Templates = Arc<Mutex<HashMap<&'static str, Arc<Template>>>>;
+
+impl Statement {
+    pub(super) fn template<P: Sql>(self, tables: &Tables) -> Arc<Template> {
+        let mut known = tables.templates.lock().unwrap_or_else(PoisonError::into_inner);
+        known.entry(self.name).or_insert_with(|| self.parse::<P>(tables).into()).clone()
+    }
+
+    /// The statement with its values written in. The comment names it in the server's logs.
+    pub(super) fn inline<P: Sql>(self, tables: &Tables, values: &Values) -> String {
+        let template = self.template::<P>(tables);
+        format!("/* {} */ {}", template.name, template.fill(|name| P::literal(&values[name])))
+    }
+
+    fn parse<P: Sql>(self, tables: &Tables) -> Template {
+        let sql = self.sql.replace("{lease_columns}", leases::COLUMNS);
+        let sql = sql.split_whitespace().collect::<Vec<_>>().join(" ");
+        let parts = sql.split('{').map(|part| match part.split_once('}') {
+            Some((word, rest)) => translate::<P>(word, tables) + rest,
+            None => part.to_owned(),
+        });
+        let sql: String = parts.collect();
+        let (mut text, mut parameters, mut distinct, mut from) = (vec![], vec![], vec![], 0);
+        for (at, _) in sql.match_indices('$') {
+            let rest = sql[at + 1..].chars();
+            let name: String = rest.take_while(|c| c.is_ascii_lowercase() || *c == '_').collect();
+            // A JSON path also starts with `$`.
+            if !name.is_empty() {
+                text.push(sql[from..at].to_owned());
+                from = at + 1 + name.len();
+                distinct.extend((!parameters.contains(&name)).then(|| name.clone()));
+                parameters.push(name);
+            }
+        }
+        text.push(sql[from..].to_owned());
+        Template { name: format!("fence_{}", self.name.to_lowercase()), text, parameters, distinct }
+    }
+}
+
+fn translate<P: Sql>(word: &str, tables: &Tables) -> String {
+    match (word.split_once(' '), P::WORDS.iter().find(|(known, _)| *known == word)) {
+        (Some(("micros", column)), _) => P::micros(column),
+        (Some(("bytes", column)), _) => P::bytewise(column),
+        (_, Some((_, sql))) => (*sql).to_owned(),
+        _ if word.starts_with("fence_") => tables.name(word),
+        _ => tables.name(&format!("fenced_job_{word}")),
+    }
+}
+
+impl Template {
+    pub(super) fn fill(&self, parameter: impl Fn(&str) -> String) -> String {
+        let rest = self.parameters.iter().zip(&self.text[1..]);
+        rest.fold(self.text[0].clone(), |sql, (name, text)| sql + &parameter(name) + text)
+    }
+}
+
+/// What one message runs, in order. It stops at the first error.
+#[derive(Clone, Default)]
+pub struct List {
+    pub(super) items: Vec<Item>,
+    /// Overrides PostgreSQL's `synchronous_commit` for a transaction of its own.
+    pub(super) is_durable: Option<bool>,
+}
+
+#[derive(Clone)]
+pub(super) enum Item {
+    Named(Statement, Values),
+    /// Transaction control, a setting, or a composed query.
+    Text(String),
+}
+
+impl List {
+    pub(super) fn of(statements: &[Statement], values: &Values) -> Self {
+        Self::default().and(statements, values)
+    }
+
+    pub(crate) fn text(sql: impl Into<String>) -> Self {
+        Self::default().and_text(sql)
+    }
+
+    pub(super) fn and(mut self, statements: &[Statement], values: &Values) -> Self {
+        self.items.extend(statements.iter().map(|&it| Item::Named(it, values.clone())));
+        self
+    }
+
+    pub(super) fn and_if(self, is_needed: bool, statements: &[Statement], values: &Values) -> Self {
+        if is_needed { self.and(statements, values) } else { self }
+    }
+
+    pub(super) fn and_text(mut self, sql: impl Into<String>) -> Self {
+        self.items.push(Item::Text(sql.into()));
+        self
+    }
+
+    pub(super) fn then(mut self, next: Self) -> Self {
+        self.items.extend(next.items);
+        self
+    }
+
+    pub(super) fn durable(self, is_durable: bool) -> Self {
+        Self { is_durable: Some(is_durable), ..self }
+    }
+}
+
+impl FromIterator<List> for List {
+    fn from_iter<I: IntoIterator<Item = List>>(lists: I) -> Self {
+        lists.into_iter().fold(Self::default(), Self::then)
+    }
+}

@@ -1,0 +1,113 @@
+//! The tables that only some features need. An older schema or role may lack them.
+
+use crate::{
+    backend::{Conn, Link, Protocol, Tables, fetch, format::number_in},
+    error::{Error, ErrorKind},
+};
+
+#[derive(Clone, Copy)]
+pub(crate) struct Table {
+    pub(crate) name: &'static str,
+    migration: u8,
+    needed_for: &'static str,
+    privileges: &'static str,
+}
+
+pub(crate) const GENERATIONS: Table =
+    Table::new("fenced_job_generations", 5, "generations").only("SELECT, INSERT, UPDATE");
+pub(crate) const STATE: Table = Table::new("fenced_job_state", 6, "schedules and retries");
+pub(crate) const REQUESTS: Table = Table::new("fenced_job_requests", 6, "triggers and reruns");
+pub(crate) const HISTORY: Table = Table::new("fenced_job_history", 6, "history");
+
+/// Whether a query failed because a table is missing, or this role may not use it.
+pub(crate) fn is_unusable<P: Protocol>(error: &sqlx::Error) -> bool {
+    P::is_missing_table(error) || P::is_denied(error)
+}
+
+impl Table {
+    const fn new(name: &'static str, migration: u8, needed_for: &'static str) -> Self {
+        Self { name, migration, needed_for, privileges: "SELECT, INSERT, UPDATE, DELETE" }
+    }
+
+    pub(crate) const fn only(self, privileges: &'static str) -> Self {
+        Self { privileges, ..self }
+    }
+
+    /// Returns why this role cannot use the table, with the fix. Changes and locks nothing.
+    pub(crate) async fn check<P: Protocol>(
+        self,
+        conn: &mut Conn<P>,
+        tables: &Tables,
+    ) -> sqlx::Result<Result<(), Error>> {
+        let Err(error) = self.probe::<P>(conn, tables).await else { return Ok(Ok(())) };
+        self.explain::<P>(tables, &error).map(Err).ok_or(error)
+    }
+
+    /// EXPLAIN checks a statement's privileges without running it.
+    async fn probe<P: Protocol>(self, conn: &mut Conn<P>, tables: &Tables) -> sqlx::Result<()> {
+        let name = tables.name(self.name);
+        let tests = self.privileges.split(", ").map(|privilege| match privilege {
+            "INSERT" => format!("EXPLAIN INSERT INTO {name} SELECT * FROM {name}"),
+            "UPDATE" => format!("EXPLAIN UPDATE {name} SET lease_name = lease_name"),
+            "DELETE" => format!("EXPLAIN DELETE FROM {name}"),
+            _ => format!("SELECT 1 FROM {name}"),
+        });
+        let tests: Vec<String> = tests.map(|sql| sql + " WHERE 1 = 0").collect();
+        fetch::<P>(conn, &tests.join("; ")).await.map(drop)
+    }
+
+    /// Names the migration or the privilege whose absence caused this error, if that is the cause.
+    pub(crate) fn explain<P: Protocol>(
+        self,
+        tables: &Tables,
+        error: &sqlx::Error,
+    ) -> Option<Error> {
+        let (Self { migration, needed_for, privileges, .. }, name) = (self, tables.name(self.name));
+        let message = match P::is_missing_table(error) {
+            true => format!(
+                "there is no table {name}. To use {needed_for}, apply migration {migration}: build \
+                 with `.migrate()`, run `fence migrate`, or use the SQL from \
+                 `fence_runtime::migrate::steps`"
+            ),
+            // MySQL also reports this for a table that does not exist.
+            false => format!(
+                "this role may not use table {name} from migration {migration}. To use \
+                 {needed_for}, run `GRANT {privileges} ON {name} TO …`"
+            ),
+        };
+        is_unusable::<P>(error).then(|| Error::new(ErrorKind::Schema, message))
+    }
+}
+
+/// Whether the tables of migration 6 exist.
+pub enum Presence {
+    Present,
+    Absent,
+    /// They may have rows that this user cannot see. The text has the cause and the fix.
+    Hidden(String),
+}
+
+/// For reports, in which a table that the user cannot read must not count as absent.
+pub(crate) async fn presence<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<Presence> {
+    if let Some(presence) = P::presence(link).await? {
+        return Ok(presence);
+    }
+    let tables = link.tables;
+    match STATE.only("SELECT").probe::<P>(link.conn, tables).await {
+        Err(error) if P::is_missing_table(&error) => return Ok(Presence::Absent),
+        Err(error) if P::is_denied(&error) => {}
+        probed => return probed.map(|()| Presence::Present),
+    }
+    // Format 2 has no note. Migration 4 writes it.
+    Ok(match P::format_note(link.conn, tables).await? {
+        Some(note) if number_in(&note).is_none() => Presence::Absent,
+        _ => Presence::Hidden(format!(
+            "this user may not read table {}, so the state of jobs is unknown: run the \
+             migrations if it is missing, and `GRANT SELECT` on it and on {}, {} and {}",
+            tables.state(),
+            tables.requests(),
+            tables.history(),
+            tables.done()
+        )),
+    })
+}

@@ -1,0 +1,80 @@
+//! The values of statement parameters.
+
+use std::{ops::Index, sync::Arc, time::Duration};
+
+use crate::model::lease::{FenceToken, LeaseName, OwnerToken};
+
+/// `None` is NULL.
+#[derive(Clone, Debug)]
+pub enum Value {
+    Int(Option<i64>),
+    /// A name or a key. It compares as bytes.
+    Key(Option<Arc<str>>),
+    /// Free text, which may lose characters that the database cannot store.
+    Note(Option<Arc<str>>),
+}
+
+/// Values by name. A statement takes those that it needs.
+#[derive(Clone, Debug, Default)]
+pub struct Values(pub(super) Arc<[(&'static str, Value)]>);
+
+/// `values!(lease: name, token: 7)`, or `values!(..other, token: 7)` to add and override.
+macro_rules! values {
+    ($(..$base:expr,)* $($name:ident: $value:expr),+ $(,)?) => {{
+        use $crate::backend::values::{Parameter, Values};
+        let own = [$((stringify!($name), Parameter::value(Some(&$value)))),+];
+        Values(own.into_iter()$(.chain($base.0.iter().cloned()))*.collect())
+    }};
+}
+pub(super) use values;
+
+impl Index<&str> for Values {
+    type Output = Value;
+
+    fn index(&self, name: &str) -> &Value {
+        // Both names are constants in the source, so no input can cause this panic.
+        &self.0.iter().find(|it| it.0 == name).unwrap_or_else(|| panic!("no value ${name}")).1
+    }
+}
+
+/// Marks text as a [`Value::Note`].
+pub(super) struct Note<'t>(pub(super) &'t str);
+
+/// The type decides the kind of value, so that a NULL has one too.
+pub(super) trait Parameter {
+    fn value(this: Option<&Self>) -> Value;
+}
+
+macro_rules! parameters {
+    ($($type:ty => $kind:ident($convert:expr),)+) => {$(
+        impl Parameter for $type {
+            fn value(this: Option<&Self>) -> Value {
+                Value::$kind(this.map($convert))
+            }
+        }
+    )+};
+}
+
+parameters! {
+    i64 => Int(|it| *it),
+    FenceToken => Int(|it| it.get()),
+    Duration => Int(|it| it.as_micros().try_into().unwrap_or(i64::MAX)),
+    str => Key(Arc::from),
+    String => Key(|it| it.as_str().into()),
+    Arc<str> => Key(Arc::clone),
+    LeaseName => Key(|it| it.as_str().into()),
+    OwnerToken => Key(|it| it.to_string().into()),
+    Note<'_> => Note(|it| it.0.into()),
+}
+
+impl<T: Parameter + ?Sized> Parameter for &T {
+    fn value(this: Option<&Self>) -> Value {
+        T::value(this.copied())
+    }
+}
+
+impl<T: Parameter> Parameter for Option<T> {
+    fn value(this: Option<&Self>) -> Value {
+        T::value(this.and_then(Option::as_ref))
+    }
+}

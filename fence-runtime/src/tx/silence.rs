@@ -1,0 +1,139 @@
+//! Notices a job connection that has gone silent. sqlx has no read timeout, and a timeout would
+//! also end a statement that is only slow. So another connection checks the server session.
+
+// SQLite has no network.
+#![cfg_attr(not(any(feature = "mysql", feature = "postgres")), allow(dead_code))]
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::{Context, Poll, Wake, Waker, ready},
+    time::Duration,
+};
+
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+    task::AtomicWaker,
+};
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    backend::{Backend, Driver, Tables, Values, is_executing},
+    connection::pool::Connections,
+    limits::LEAST_CONNECT_LIMIT,
+    state::shared::{Shared, ask},
+};
+
+pub(super) const SILENT: &str = "the connection went silent";
+/// A response may be on its way, so the session must be idle in this many checks in a row.
+const IDLE_CHECKS: u8 = 3;
+const MIN_INTERVAL: Duration = Duration::from_millis(400);
+
+/// Watches the connection of one transaction.
+pub(super) struct Watch<DB: Backend> {
+    connections: Arc<Connections<DB>>,
+    pub(super) tables: Arc<Tables>,
+    session: Values,
+    interval: Duration,
+    is_silent: AtomicBool,
+}
+
+/// The waker of a statement. It notes that the socket has made progress.
+#[derive(Default)]
+pub(super) struct Traffic {
+    is_seen: AtomicBool,
+    task: AtomicWaker,
+}
+
+impl Wake for Traffic {
+    fn wake(self: Arc<Self>) {
+        self.is_seen.store(true, Relaxed);
+        self.task.wake();
+    }
+}
+
+impl<DB: Backend> Watch<DB> {
+    pub(super) fn new(shared: &Shared<DB>, session: Values, ttl: Duration) -> Arc<Self> {
+        let (connections, tables) = (shared.connections.clone(), shared.tables.clone());
+        let interval = MIN_INTERVAL.max(ttl / 4);
+        Arc::new(Self { connections, tables, session, interval, is_silent: false.into() })
+    }
+
+    /// Nothing more may be sent on the connection.
+    pub(super) fn is_silent(&self) -> bool {
+        self.is_silent.load(Relaxed)
+    }
+
+    /// Ends a statement's response with an error if the connection goes silent.
+    pub(super) fn stream<'e, T: Send + 'e>(
+        self: &Arc<Self>,
+        mut response: BoxStream<'e, sqlx::Result<T>>,
+    ) -> BoxStream<'e, sqlx::Result<T>> {
+        if DB::Protocol::ONE_WRITER {
+            return response;
+        }
+        let (watch, traffic) = (self.clone(), Arc::<Traffic>::default());
+        let mut silence = Box::pin(self.clone().silence(Some(traffic.clone())));
+        let (waker, mut has_failed) = (Waker::from(traffic.clone()), false);
+        Box::pin(stream::poll_fn(move |cx| {
+            if !watch.is_silent() {
+                traffic.task.register(cx.waker());
+                let next = response.poll_next_unpin(&mut Context::from_waker(&waker));
+                if next.is_ready() {
+                    traffic.is_seen.store(true, Relaxed);
+                    return next;
+                }
+                ready!(silence.as_mut().poll(cx));
+            }
+            let cause = format!("{SILENT}: the server is not executing this statement");
+            let error = io::Error::new(io::ErrorKind::TimedOut, cause).into();
+            Poll::Ready((!std::mem::replace(&mut has_failed, true)).then_some(Err(error)))
+        }))
+    }
+
+    /// As [`stream`](Self::stream), for a single result.
+    pub(super) async fn future<T: Send>(
+        self: Arc<Self>,
+        response: impl Future<Output = sqlx::Result<T>> + Send,
+    ) -> sqlx::Result<T> {
+        let mut response = self.stream(Box::pin(stream::once(response)));
+        response.next().await.unwrap_or(Err(sqlx::Error::RowNotFound))
+    }
+
+    /// Resolves when the session is gone. If a `statement` is known to be waiting, it also resolves
+    /// when the session stays idle.
+    pub(super) async fn silence(self: Arc<Self>, statement: Option<Arc<Traffic>>) {
+        let has_traffic = || statement.as_ref().is_some_and(|it| it.is_seen.swap(false, Relaxed));
+        let mut idle_checks = 0;
+        while idle_checks < IDLE_CHECKS {
+            sleep(self.interval).await;
+            if has_traffic() {
+                idle_checks = 0;
+                continue;
+            }
+            // In a task, so that it ends even if the job stops polling its statement.
+            match tokio::spawn(self.clone().check()).await.ok().flatten() {
+                _ if has_traffic() => idle_checks = 0,
+                Some(None) => break,
+                Some(Some(false)) if statement.is_some() => idle_checks += 1,
+                Some(Some(_)) => idle_checks = 0,
+                // The connection for the check may be silent too.
+                None => self.connections.discard_idle(),
+            }
+        }
+        self.is_silent.store(true, Relaxed);
+        self.connections.discard_idle();
+    }
+
+    /// The result of [`is_executing`], unless the query fails.
+    async fn check(self: Arc<Self>) -> Option<Option<bool>> {
+        let found = ask(&self.connections, &self.tables, "", self.session.clone(), |link, it| {
+            Box::pin(is_executing(link, it))
+        });
+        timeout(self.interval.max(LEAST_CONNECT_LIMIT), found).await.ok()?.ok()
+    }
+}

@@ -1,0 +1,137 @@
+//! Prepared statements on PostgreSQL.
+
+use fence_runtime::{Error, Fence, Work};
+use fence_tests::{
+    app::{RUNS, eventually, insert, on},
+    conformance,
+    jobs::job,
+    parked::HOUR,
+    servers::{PostgresDb, TestDb},
+};
+use sqlx::{Executor, Postgres, postgres::PgPoolOptions};
+
+use super::run_tenants;
+
+conformance! { on postgres:
+    a_hook_may_deallocate,
+    a_job_may_deallocate,
+    plans_from_empty_tables_suit_large_ones,
+    a_job_keeps_its_planner_settings,
+}
+
+/// Inserts row `n`, then runs `sql`, and commits. Returns the last number that `sql` selects.
+async fn write(fence: &Fence<Postgres>, n: i64, sql: &str, completes: bool) -> i64 {
+    let sql = sql.to_owned();
+    let writes = job("job", move |ctx| {
+        Box::pin(async move {
+            let body = async |tx: &mut fence_runtime::FencedTx<'_, Postgres, _>| {
+                insert::<PostgresDb>(tx, n).await.unwrap();
+                Ok::<_, Error>(on::<PostgresDb>(tx.executor(), sql).await.unwrap().int())
+            };
+            if completes { ctx.complete(body).await } else { ctx.transaction(body).await }
+        })
+    });
+    fence.run(writes.work(Work::once(n.to_string()))).await.unwrap()
+}
+
+async fn assert_written(db: &PostgresDb, runs: i64) {
+    assert_eq!(db.int("SELECT count(*) FROM runs WHERE run_id > 1").await, runs);
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_done").await, runs);
+}
+
+async fn a_hook_may_deallocate(db: PostgresDb) {
+    db.sql(RUNS).await;
+    let pool = PgPoolOptions::new()
+        .after_release(|conn, _| {
+            Box::pin(async { conn.execute("DEALLOCATE ALL").await.map(|_| true) })
+        })
+        .connect_lazy_with(db.options("a"));
+    let fence = db.builder(pool).fenced_connections(1).build().await.unwrap();
+    let backend = write(&fence, 2, "SELECT pg_backend_pid()", true).await;
+    for n in 3..6 {
+        assert_eq!(write(&fence, n, "SELECT pg_backend_pid()", true).await, backend);
+    }
+    assert_written(&db, 4).await;
+}
+
+/// In a connection's first transaction and in a later one, before either kind of commit.
+async fn a_job_may_deallocate(db: PostgresDb) {
+    const PREPARED: &str = "SELECT count(*) FROM pg_prepared_statements WHERE name = 'fence_guard'";
+    db.sql(RUNS).await;
+    for (n, is_warm, completes) in
+        [(10, false, false), (20, false, true), (30, true, false), (40, true, true)]
+    {
+        let fence = db.builder(db.pool().clone()).history(HOUR).build().await.unwrap();
+        if is_warm {
+            assert_eq!(write(&fence, n, PREPARED, true).await, 1);
+        }
+        for n in [n + 1, n + 2] {
+            assert_eq!(
+                write(&fence, n, &format!("DEALLOCATE ALL; {PREPARED}"), completes).await,
+                0
+            );
+        }
+    }
+    assert_written(&db, 10).await;
+}
+
+/// Nothing analyzes the tables after they have grown, so no cached plan is replaced.
+async fn plans_from_empty_tables_suit_large_ones(db: PostgresDb) {
+    let builder = db.builder(db.pool_as("a", 1)).fenced_connections(1).history(HOUR).receipts();
+    let fence = builder.build().await.unwrap();
+    let tables = [
+        ("leases (lease_name, owner_token, fence_token, leased_until)", "'', 1, 'epoch'"),
+        ("done (lease_name, work_key, fence_token, done_at)", "'', 1, now()"),
+        ("state (lease_name, job, unit, revision, updated_at)", "'', '', '', 0"),
+        ("generations (lease_name, generation, pending)", "1, false"),
+        (
+            "history (lease_name, fence_token, id, job, holder, started_at, kept_until)",
+            "1, '', '', '', n, 9e18",
+        ),
+    ];
+    for (table, _) in tables {
+        let table = table.split_once(' ').unwrap().0;
+        db.sql(format!("ALTER TABLE fenced_job_{table} SET (autovacuum_enabled = off)")).await;
+        db.sql(format!("VACUUM ANALYZE fenced_job_{table}")).await;
+    }
+    run_tenants::<PostgresDb>(&fence, 0..24).await;
+    let mut loader = db.connect("loader").await;
+    PostgresDb::run(&mut loader, "SET track_counts = off").await.unwrap();
+    for (table, rest) in tables {
+        let rows = format!("SELECT n, {rest} FROM generate_series(100000, 199999) n");
+        PostgresDb::run(&mut loader, &format!("INSERT INTO fenced_job_{table} {rows}"))
+            .await
+            .unwrap();
+    }
+    run_tenants::<PostgresDb>(&fence, 24..48).await;
+
+    // A connection reports its statistics when it closes.
+    fence.shutdown(HOUR).await;
+    let reported = "SELECT n_tup_upd FROM pg_stat_user_tables WHERE relname = 'fenced_job_history'";
+    eventually("the statistics are complete", async || {
+        db.view().pids("a").await.is_empty() && db.int(reported).await == 96
+    })
+    .await;
+    let scanned = "SELECT relname, seq_tup_read, idx_tup_fetch, idx_blks_read + idx_blks_hit \
+        FROM pg_stat_user_tables JOIN pg_statio_user_tables USING (relname) \
+        WHERE seq_tup_read + idx_tup_fetch >= 100000 \
+           OR idx_blks_read + idx_blks_hit > 100 + 10 * (idx_scan + n_tup_ins + n_tup_upd)";
+    assert_eq!(db.sql(scanned).await.values, Vec::<Vec<_>>::new());
+}
+
+async fn a_job_keeps_its_planner_settings(db: PostgresDb) {
+    db.sql(RUNS).await;
+    db.sql(
+        "CREATE TABLE seen (setting text);
+         CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS
+           $$ BEGIN INSERT INTO seen SELECT current_setting('enable_seqscan'); RETURN NULL; END $$;
+         CREATE CONSTRAINT TRIGGER note AFTER INSERT ON runs INITIALLY DEFERRED
+           FOR EACH ROW EXECUTE FUNCTION note()",
+    )
+    .await;
+    let (fence, is_on) = (db.fence().await, "SELECT current_setting('enable_seqscan')::bool::int");
+    assert_eq!(write(&fence, 2, is_on, true).await, 1);
+    write(&fence, 3, "SET enable_seqscan = off; SELECT 1", true).await;
+    assert_eq!(write(&fence, 4, is_on, true).await, 0);
+    assert_eq!(db.text("SELECT string_agg(setting, ' ') FROM seen").await.unwrap(), "on off off");
+}
