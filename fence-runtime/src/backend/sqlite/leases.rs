@@ -94,7 +94,7 @@ impl Leases for Lite {
             return Ok(ended);
         }
         // Reports the lock before the renewal thread's own timeout, which is a third of the TTL.
-        link.session.patience = held.iter().map(|it| it.1 / 4).fold(RENEWAL_LIMIT / 2, Ord::min);
+        link.session.patience = held.iter().map(|it| (it.1 / 4).min(RENEWAL_LIMIT / 2)).min();
         let response = match link.write(each(held, &[RENEW, READ_LEASE])).await {
             Err(error) if is_busy(&error) => return find_ended(link, held).await?.ok_or(error),
             response => response?,

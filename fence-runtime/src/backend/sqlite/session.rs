@@ -22,8 +22,8 @@ pub struct Session {
     pub(super) hooks: Arc<Hooks>,
     /// Of the open fenced transaction.
     pub(super) turn: Turn,
-    /// How long it stays in the queue of writers, whatever its `busy_timeout` is.
-    pub(super) patience: Duration,
+    /// Only for renewal: how long it waits for its turn, whatever its `busy_timeout` is.
+    pub(super) patience: Option<Duration>,
 }
 
 impl Sessions for Lite {
@@ -69,8 +69,7 @@ impl Sessions for Lite {
     }
 
     fn own_session(purpose: Purpose, _: bool) -> Session {
-        let patience =
-            if let Purpose::Renewal = purpose { CONTENTION_LIMIT } else { Duration::ZERO };
+        let patience = matches!(purpose, Purpose::Renewal).then_some(CONTENTION_LIMIT);
         Session { patience, ..Session::default() }
     }
 

@@ -32,7 +32,9 @@ const FREE_CHECKS: u8 = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct Writers {
-    queue: Arc<tokio::sync::Mutex<()>>,
+    queue: tokio::sync::Mutex<()>,
+    /// Only the first in the queue waits for this, and renewal, which skips the queue.
+    turn: Arc<tokio::sync::Mutex<()>>,
     /// How many writers have locked the file.
     served: AtomicUsize,
 }
@@ -55,7 +57,7 @@ impl Writers {
     }
 
     pub(super) fn is_taken(&self) -> bool {
-        self.queue.try_lock().is_err()
+        self.turn.try_lock().is_err()
     }
 }
 
@@ -65,7 +67,11 @@ impl Writers {
 pub(super) async fn await_turn(link: &mut Link<'_, Lite>) -> sqlx::Result<Turn> {
     let (writers, started) = (&link.tables.writers, Instant::now());
     let (mut served, mut since) = (writers.served.load(Relaxed), started);
-    let mut queued = pin!(writers.queue.clone().lock_owned());
+    let patience = link.session.patience;
+    let mut queued = pin!(async {
+        let _first = if patience.is_none() { Some(writers.queue.lock().await) } else { None };
+        writers.turn.clone().lock_owned().await
+    });
     let mut turn = timeout(CHECK_INTERVAL, &mut queued).await.ok();
     if turn.is_some() {
         return Ok(turn);
@@ -79,7 +85,7 @@ pub(super) async fn await_turn(link: &mut Link<'_, Lite>) -> sqlx::Result<Turn> 
             (since, free_checks) = (Instant::now(), 0);
         }
         // Renewal has a short `busy_timeout`, but must not lose its place.
-        let keeps_place = turn.is_none() && started.elapsed() < link.session.patience;
+        let keeps_place = turn.is_none() && Some(started.elapsed()) < patience;
         let is_over = started.elapsed() >= BUSY_LIMIT
             || (since.elapsed() >= Duration::from_millis(busy) && !keeps_place);
         if is_over || turn.is_some() || !has_moved {

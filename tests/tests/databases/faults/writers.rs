@@ -6,7 +6,7 @@ use fence_runtime::{Error, Fence};
 use fence_tests::{
     conformance,
     jobs::job,
-    parked::{HOUR, Parked, renewals},
+    parked::{HOUR, OFTEN, Parked, renewals},
     servers::{SqliteDb, TestDb},
     witness,
 };
@@ -29,7 +29,7 @@ async fn fence(db: &SqliteDb) -> Fence<Sqlite> {
 async fn a_queue_may_be_longer_than_the_busy_timeout(db: SqliteDb) {
     witness::real_time(&db, BUSY_TIMEOUT).await;
     let fences = [fence(&db).await, fence(&db).await];
-    let bystander = Parked::for_good(&fences[0], "bystander").await;
+    let bystander = Parked::renewed_every(&fences[0], "bystander", 3 * BUSY_TIMEOUT, OFTEN).await;
     let is_renewed = tokio::sync::watch::Sender::new(false);
     let writers = join_all((0..8).map(|n| {
         let is_renewed = is_renewed.subscribe();
@@ -44,7 +44,7 @@ async fn a_queue_may_be_longer_than_the_busy_timeout(db: SqliteDb) {
             })
         }))
     }));
-    let renewed = renewals(&fences[0], "bystander", 3).map(|()| is_renewed.send_replace(true));
+    let renewed = renewals(&fences[0], "bystander", 8).map(|()| is_renewed.send_replace(true));
     tokio::join!(writers, renewed).0.into_iter().for_each(Result::unwrap);
     bystander.end().await;
 }
