@@ -74,10 +74,13 @@ statements! {
             AND (SELECT 1 FROM {done} d
                 WHERE d.lease_name = $lease AND d.work_key = $done_key) IS NULL{or_skip}";
 
-    /// Undoes the start of a request that is no longer pending.
+    /// Undoes the start of a request that is no longer pending, and leaves its row to pruning. In a
+    /// DELETE, InnoDB would lock what the subqueries read.
     WITHDRAW = "
-        DELETE FROM {state} WHERE lease_name = $lease AND job = $job AND unit = $unit
-            AND owner_token = $owner AND (SELECT 1 FROM {requests} WHERE id = $request) IS NULL";
+        UPDATE {state} SET outcome = 'retired', attempts = 0, work_key = NULL, owner_token = NULL
+        WHERE job = $job AND unit = $unit AND lease_name = (SELECT l.lease_name FROM {leases} l
+                WHERE l.lease_name = $lease AND l.owner_token = $owner)
+            AND (SELECT 1 FROM {requests} WHERE id = $request) IS NULL";
 
     SUCCEED = "
         UPDATE {state}
@@ -100,7 +103,7 @@ statements! {
     /// only if the release did: a stale holder records nothing.
     SUCCEED_RELEASED = "
         DELETE FROM {state}
-        WHERE job = $job AND unit = $unit AND owner_token = $owner
+        WHERE job = $job AND unit = $unit AND unit <> 'schedule' AND owner_token = $owner
             AND lease_name = (SELECT l.lease_name FROM {leases} l
                 WHERE l.lease_name = $lease AND l.owner_token = $owner
                 AND l.leased_until = {released} AND l.outcome = $outcome)";

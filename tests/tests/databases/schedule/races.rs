@@ -13,6 +13,7 @@ conformance! { on postgres, mysql, mariadb:
     a_lost_response_costs_no_attempt,
     a_batch_does_not_pass_an_open_transaction,
     a_contender_does_not_wait_for_a_commit,
+    a_withdrawn_request_starts_nothing,
 }
 
 /// Part of every acquire that counts an attempt.
@@ -130,4 +131,24 @@ async fn a_contender_does_not_wait_for_a_commit<D: TestDb>(db: D) {
         let error = b.run(contender).await.unwrap_err();
         assert!(error.is_contended(), "{error}");
     }
+}
+
+async fn a_withdrawn_request_starts_nothing<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let ((proxy, a), b) = (behind_proxy(&db, Mode::Pass).await, replica(&db, "b").await);
+    tokio::spawn(scheduler(&a).job(|| writing::<D>(LEASE, yearly())).run());
+    await_rows(&db, RUNS, &["succeeded 1"]).await;
+    let (key, token) = (db.text("SELECT work_key FROM effects").await, db.fence_token(LEASE).await);
+    proxy.set_at(ACQUIRE, Mode::Hold);
+    b.admin().rerun(&LEASE.parse().unwrap(), None, &key.unwrap(), "a mistake").await.unwrap();
+    sent(&proxy).await;
+    db.sql("DELETE FROM fenced_job_requests").await;
+    proxy.set(Mode::Pass);
+    eventually("it has acquired", async || db.fence_token(LEASE).await > token).await;
+    a.released().await;
+    assert_eq!(rows(&db, RUNS).await, ["succeeded 1"]);
+    let report = b.admin().lease(&LEASE.parse().unwrap()).await.unwrap().unwrap();
+    assert_eq!((report.health, report.jobs.len()), (Health::Ok, 1));
 }
