@@ -125,5 +125,5 @@ pub(super) fn hex(text: &str) -> String {
 
 /// Whether a character is safe between quotes, whatever the server's settings are.
 pub(super) fn is_plain(c: char) -> bool {
-    c.is_ascii_alphanumeric() || "_.:/-".contains(c)
+    c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | ':' | '/' | '-')
 }

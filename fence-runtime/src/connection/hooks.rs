@@ -72,6 +72,11 @@ impl<DB: Backend> Hooked<DB> {
         Ok(true)
     }
 
+    /// Whether [`acquire`](Self::acquire) would have to wait for `after_release` and its ping.
+    pub(super) fn is_releasing(&self) -> bool {
+        self.releasing.as_ref().is_some_and(|task| !task.is_finished())
+    }
+
     async fn released(&mut self) {
         if let Some(releasing) = &mut self.releasing {
             let _ = releasing.await;

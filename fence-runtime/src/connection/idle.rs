@@ -1,6 +1,7 @@
 //! Keeps idle connections, and closes them when they expire.
 
 use std::{
+    cmp::Reverse,
     collections::HashSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
@@ -74,7 +75,11 @@ impl<DB: Backend> IdleList<DB> {
     pub(super) fn pop(&self, run: Option<OwnerToken>, spare: usize) -> Option<Idle<DB>> {
         let (here, idle) = (Handle::current().id(), &mut self.state().idle);
         let usable = idle.iter().enumerate().filter(|(_, idle)| idle.runtime == here);
-        match usable.max_by_key(|(_, idle)| (idle.live.run == run, idle.live.run.is_none())) {
+        // Of those whose hooks are still running, the oldest is ready first.
+        let rank = |(at, Idle { live, .. }): &(usize, &Idle<DB>)| {
+            (live.run == run, live.run.is_none(), Reverse(live.conn.is_releasing().then_some(*at)))
+        };
+        match usable.max_by_key(rank) {
             Some((place, _)) => Some(idle.remove(place)),
             None => {
                 idle.drain(..idle.len().saturating_sub(spare));

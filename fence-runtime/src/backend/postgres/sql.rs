@@ -1,6 +1,8 @@
 //! PostgreSQL's dialect. A list is one message of `EXECUTE name(values)`, with a `PREPARE` before
 //! the first use of a statement on a connection.
 
+use std::fmt::Write;
+
 use sqlx::{AssertSqlSafe, Executor};
 
 use super::{Pg, errors::is_unprepared};
@@ -165,13 +167,16 @@ fn call(verb: &str, template: &Template, argument: impl Fn(&str) -> String) -> S
 
 /// A hex escape is a byte in the database's encoding, so it serves only for ASCII.
 pub(super) fn text(value: &str) -> String {
+    if value.chars().all(is_plain) {
+        return ["'", value, "'"].concat();
+    }
     if !value.is_ascii() {
         return format!("convert_from(decode('{}','hex'),'UTF8') COLLATE \"C\"", hex(value));
     }
-    let mut literal = String::with_capacity(value.len() + 3);
-    literal += if value.chars().all(is_plain) { "'" } else { "E'" };
+    let mut literal = String::from("E'");
     for c in value.chars() {
-        if is_plain(c) { literal.push(c) } else { literal += &format!("\\x{:02x}", c as u8) }
+        let _ =
+            if is_plain(c) { literal.write_char(c) } else { write!(literal, "\\x{:02x}", c as u8) };
     }
     literal + "'"
 }
