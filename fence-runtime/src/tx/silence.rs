@@ -108,7 +108,7 @@ impl<DB: Backend> Watch<DB> {
     /// when the session stays idle.
     pub(super) async fn silence(self: Arc<Self>, statement: Option<Arc<Traffic>>) {
         let has_traffic = || statement.as_ref().is_some_and(|it| it.is_seen.swap(false, Relaxed));
-        let mut idle_checks = 0;
+        let (mut idle_checks, mut has_failed) = (0, false);
         while idle_checks < IDLE_CHECKS {
             sleep(self.interval).await;
             if has_traffic() {
@@ -122,7 +122,10 @@ impl<DB: Backend> Watch<DB> {
                 Some(Some(false)) if statement.is_some() => idle_checks += 1,
                 Some(Some(_)) => idle_checks = 0,
                 // The connection for the check may be silent too.
-                None => self.connections.discard_idle(),
+                None if !std::mem::replace(&mut has_failed, true) => {
+                    self.connections.discard_idle()
+                }
+                None => {}
             }
         }
         self.is_silent.store(true, Relaxed);

@@ -3,6 +3,8 @@
 //! There is no conditional SIGNAL outside a routine. To fail with a message, a statement assigns
 //! that message to `completion_type`, and otherwise the value that fence requires anyway.
 
+use std::io;
+
 use sqlx::AssertSqlSafe;
 
 use super::My;
@@ -18,6 +20,9 @@ statements! {
             CONCAT(@@GLOBAL.read_only) IN ('0', 'OFF') AND NOT @@GLOBAL.innodb_read_only,
             'NO_CHAIN', 'fence: the server is read-only')";
 }
+
+pub(super) const DEMOTED: &str =
+    "the server became read-only during COMMIT, so the new primary may lack it";
 
 impl Sql for My {
     const NOW: &'static str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
@@ -58,8 +63,13 @@ impl Sql for My {
             true => commit(List::text("START TRANSACTION READ WRITE").then(list)),
             false => list.and(&[CHECK_PRIMARY], &Values::default()),
         };
-        let (response, result) = send(link, &list).await;
-        result.map(|()| response)
+        match send(link, &list).await {
+            // As after a lost response, the caller must allow for both outcomes.
+            (found, Err(error)) if is_demoted_in_commit(&found, &error) => {
+                Err(io::Error::new(io::ErrorKind::ConnectionAborted, DEMOTED).into())
+            }
+            (response, result) => result.map(|()| response),
+        }
     }
 }
 
@@ -67,6 +77,11 @@ impl Sql for My {
 pub(super) fn commit(list: List) -> List {
     let none = Values::default();
     list.and(&[CHECK_PRIMARY], &none).and_text("COMMIT").and(&[CHECK_PRIMARY], &none)
+}
+
+/// Whether the second check of [`commit`] has failed.
+pub(super) fn is_demoted_in_commit(found: &Response<My>, error: &sqlx::Error) -> bool {
+    WrongServer::is(error) && found.of(&[CHECK_PRIMARY]).next().is_some()
 }
 
 pub(super) async fn send(link: &mut Link<'_, My>, list: &List) -> (Response<My>, sqlx::Result<()>) {

@@ -9,7 +9,7 @@ use sqlx_core::transaction::TransactionManager;
 use super::{
     My,
     errors::{IN_DOUBT, NOT_COMMITTED, number_of},
-    sql::{self, CHECK_PRIMARY, send},
+    sql::{self, CHECK_PRIMARY, DEMOTED, is_demoted_in_commit, send},
 };
 use crate::backend::{
     End, Identity, Isolation, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response,
@@ -32,7 +32,7 @@ statements! {
     /// The fencing check. The subquery tests the expiry without a lock, so that a rejected check
     /// holds none, and a renewal can still write the row.
     GUARD = "
-        SELECT CONNECTION_ID() AS session, CAST(CURRENT_USER() AS BINARY) AS login
+        SELECT CONNECTION_ID() AS session
         FROM {leases} FORCE INDEX (uq_fence)
         WHERE lease_name = (SELECT lease_name FROM {leases} FORCE INDEX (PRIMARY)
             WHERE lease_name = $lease AND leased_until > {now})
@@ -44,7 +44,7 @@ statements! {
         WHERE lease_name = $lease AND leased_until > {now}";
 
     GUARD_FOUND = "
-        SELECT CONNECTION_ID() AS session, CAST(CURRENT_USER() AS BINARY) AS login
+        SELECT CONNECTION_ID() AS session
         FROM {leases} FORCE INDEX (uq_fence) WHERE lease_name = IF(@fence_found, $lease, NULL)
         AND fence_token = $token AND owner_token = $owner LOCK IN SHARE MODE";
 
@@ -66,21 +66,27 @@ statements! {
             AS is_unchanged";
 
     CHECK_SERVER = "
-        SELECT CONNECTION_ID() AS session, CAST(CURRENT_USER() AS BINARY) AS login
+        SELECT CONNECTION_ID() AS session
         FROM {leases} WHERE lease_name = $lease AND fence_token >= $token";
 
-    /// The session of another account may be hidden, and counts as executing.
+    /// The process list hides a session while it runs another user's routine or trigger. A named
+    /// lock shows to every user that the session still exists.
+    MARK_SESSION = "
+        DO IS_USED_LOCK(CONCAT('fence_session_', CONNECTION_ID()))
+            OR GET_LOCK(CONCAT('fence_session_', CONNECTION_ID()), 0)";
+
+    /// The last row counts, so a hidden session counts as executing.
     FIND_SESSION = "
+        SELECT 1 AS is_executing FROM DUAL
+        WHERE IS_USED_LOCK(CONCAT('fence_session_', $session)) = $session;
         SELECT COMMAND <> 'Sleep' AND COALESCE(STATE, '') NOT IN ('Sending to client',
             'Receiving from client', 'Writing to net', 'Reading from net') AS is_executing
-        FROM information_schema.PROCESSLIST WHERE ID = $session AND ID <> CONNECTION_ID()
-        UNION ALL SELECT 1 FROM DUAL WHERE CAST(CURRENT_USER() AS BINARY) <> $login";
+        FROM information_schema.PROCESSLIST WHERE ID = $session AND ID <> CONNECTION_ID()";
 }
 
 const ENDED_EARLY: &str = "the transaction had already ended, either rolled back by a deadlock or \
     committed by the job's own COMMIT, SET autocommit = 1, or TRUNCATE or other DDL (which is \
     rejected: use DELETE); later writes may have been committed without fencing";
-const DEMOTED: &str = "the server became read-only during COMMIT, so the new primary may lack it";
 
 impl Transactions for My {
     /// The savepoint is gone after an early COMMIT and after a deadlock: both look alike.
@@ -124,7 +130,7 @@ impl Transactions for My {
         if has_ended(&error) {
             let reusable = roll_back(link, mark, List::default()).await.reusable;
             End::unknown(ENDED_EARLY, error).reusable(reusable)
-        } else if WrongServer::is(&error) && found.of(&[CHECK_PRIMARY]).next().is_some() {
+        } else if is_demoted_in_commit(&found, &error) {
             End::unknown(DEMOTED, error)
         } else if WrongServer::is(&error) || is_in(&NOT_COMMITTED) {
             let rolled_back = roll_back(link, mark, List::default()).await;
@@ -175,9 +181,9 @@ impl Transactions for My {
 
 /// Returns the server session, if the list has found the lease.
 async fn open(link: &mut Link<'_, My>, list: List) -> sqlx::Result<Option<Values>> {
-    let (found, result) = send(link, &list.and(&[LEAVE_PROOF], &Values::default())).await;
-    let login = result.and_then(|()| found.text("login"))?;
-    Ok(found.int("session")?.map(|session| values!(session: session, login: login)))
+    let list = list.and(&[MARK_SESSION, LEAVE_PROOF], &Values::default());
+    let (found, result) = send(link, &list).await;
+    Ok(result.and_then(|()| found.int("session"))?.map(|session| values!(session: session)))
 }
 
 /// If the `proof` fails, the transaction had ended earlier.

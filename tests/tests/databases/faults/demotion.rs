@@ -26,6 +26,7 @@ async fn a_demoted_server_gets_no_write(db: InnoDb) {
     open_connections_are_rejected(&db).await;
     a_commit_behind_the_demotion_is_unknown(&db).await;
     a_completion_record_waits_for_a_primary(&db).await;
+    a_batch_behind_the_demotion_costs_no_attempt(&db).await;
 }
 
 async fn writer(db: &InnoDb, lease: &str, row: i64) -> Owner {
@@ -92,6 +93,26 @@ async fn a_completion_record_waits_for_a_primary(db: &InnoDb) {
     db.sql("SET GLOBAL read_only = 0").await;
     run.await.unwrap().unwrap();
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_done").await, 1);
+}
+
+async fn a_batch_behind_the_demotion_costs_no_attempt(db: &InnoDb) {
+    let (proxy, builder) = Proxy::before_pool(db, 1).await;
+    let fence = builder.default_ttl(HOUR).build().await.unwrap();
+    let (lease, work) = ("batch".parse().unwrap(), crate::schedule::yearly().max_attempts(1));
+    fence.pause(&lease, "until it is registered").await.unwrap();
+    let scheduler = fence.scheduler().poll_interval(Duration::from_millis(20));
+    tokio::spawn(scheduler.job(move || token_of("batch").work(work.clone())).run());
+    let is_one = async |sql: &str| eventually(sql, async || db.int(sql).await == 1).await;
+    is_one("SELECT count(*) FROM fenced_job_state").await;
+    // The demotion follows the COMMIT of the acquire.
+    proxy.rewrite("; COMMIT;", "; COMMIT; SET GLOBAL read_only = 1;");
+    db.sql("UPDATE fenced_job_leases SET paused = NULL WHERE lease_name = 'batch'").await;
+    is_one("SELECT @@read_only + 0").await;
+    let connections = proxy.connections();
+    eventually("it reconnects", async || proxy.connections() > connections).await;
+    proxy.rewrite_nothing();
+    db.sql("SET GLOBAL read_only = 0").await;
+    is_one("SELECT count(*) FROM fenced_job_done WHERE lease_name = 'batch'").await;
 }
 
 async fn doctor_names_the_privilege(db: InnoDb) {

@@ -15,6 +15,8 @@ use fence_tests::{
 use futures_util::future::join_all;
 use sqlx::{AssertSqlSafe, Executor, pool::PoolOptions};
 
+use super::{drop_user, login, new_user};
+
 conformance! { on postgres, mysql, mariadb: silence_fails_an_attempt_and_slowness_does_not }
 
 const TTL: Duration = Duration::from_secs(5);
@@ -82,6 +84,17 @@ where
     };
     let sleep = if D::NAME == "postgres" { "SELECT pg_sleep(8)" } else { "SELECT SLEEP(8)" };
     let slow = async |way| run::<D>(&healthy, way, way, sleep).await.unwrap();
+    // Inside another user's routine, a MySQL session is missing from its own user's process list.
+    let hidden = async {
+        if D::NAME == "mysql" {
+            db.sql("CREATE PROCEDURE slow() DO SLEEP(8)").await;
+            let user = new_user(&db, 20).await;
+            let pool = PoolOptions::<D::Db>::new().connect_lazy_with(login(&db, &user, "first"));
+            let fence = Fence::builder(pool).build().await.unwrap();
+            run::<D>(&fence, "hidden", "executor", "CALL slow()").await.unwrap();
+            drop_user(&db, &user).await;
+        }
+    };
     let idle_read = job("idle", |ctx| {
         Box::pin(async {
             let mut read = ctx.read().await?;
@@ -95,7 +108,9 @@ where
         join_all(WAYS.map(|way| silent(way, Some(Mode::Swallow)))),
         join_all(["executor", "read"].map(|way| silent(way, None))),
         join_all(WAYS.map(slow)),
+        hidden,
         async { healthy.run(idle_read.ttl(TTL)).await.unwrap() },
     );
-    assert_eq!(db.int("SELECT count(*) FROM written WHERE n = 1").await, 4);
+    let committed = 4 + i64::from(D::NAME == "mysql");
+    assert_eq!(db.int("SELECT count(*) FROM written WHERE n = 1").await, committed);
 }

@@ -392,7 +392,7 @@ async fn looks(db: InnoDb, level: Isolation, write: Write) -> (Stage<InnoDb>, Se
     if level == Isolation::ReadCommitted {
         // One statement reads the expiry and locks the token. Here they are two.
         let lock = format!(
-            "SELECT CONNECTION_ID() AS session, CAST(CURRENT_USER() AS BINARY) AS login \
+            "SELECT CONNECTION_ID() AS session \
              FROM `{}`.fenced_job_leases FORCE INDEX (uq_fence) WHERE lease_name =",
             stage.db.name()
         );
