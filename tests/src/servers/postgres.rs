@@ -163,7 +163,7 @@ impl Server {
         self.orders
             .send((order, done))
             .map_err(|_| "the thread that makes databases has ended".to_owned())?;
-        answer.recv_timeout(Duration::from_secs(60)).unwrap_or_else(|error| Err(error.to_string()))
+        answer.recv().unwrap_or_else(|error| Err(error.to_string()))
     }
 }
 
@@ -353,7 +353,11 @@ struct Admin {
 impl Admin {
     async fn work(&mut self) {
         while let Some((order, done)) = self.orders.recv().await {
-            _ = done.send(self.carry_out(order).await.map_err(|error| error.to_string()));
+            // The timeout leaves out the queue: each command forces a checkpoint, and on a busy
+            // machine those of all running tests add up to minutes.
+            let result = tokio::time::timeout(Duration::from_secs(60), self.carry_out(order)).await;
+            let result = result.unwrap_or_else(|late| Err(sqlx::Error::Io(late.into())));
+            _ = done.send(result.map_err(|error| error.to_string()));
         }
     }
 
