@@ -20,7 +20,7 @@ pub trait Sql: Driver {
     /// | `fence_index`, `fence_lock` | take the lock of a fenced transaction |
     /// | `ignore`, `or_skip` | surround an INSERT that skips duplicates |
     /// | `or_update` | follows an INSERT that updates a duplicate `lease_name` |
-    const WORDS: [(&'static str, &'static str); 11];
+    const WORDS: &'static [(&'static str, &'static str)];
     /// Precedes each report query.
     const REPORT_SETTINGS: &'static str = "";
     /// The lease table's key in byte order, in a form that can use its index.

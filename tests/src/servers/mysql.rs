@@ -201,7 +201,7 @@ impl TestDb for InnoDb {
     const EXPIRED: &'static str = "0";
     const PID: &'static str = "SELECT connection_id()";
     const ACQUIRE: &'static str = "SET owner_token";
-    const COMMIT: &'static str = "differs'); /* fence_";
+    const COMMIT: &'static str = "/* fence_prove_on_primary */";
 
     async fn another(&self) -> Self {
         Self::on(self.server, self.private.clone()).await

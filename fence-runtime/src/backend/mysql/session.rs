@@ -11,7 +11,7 @@ use super::{
     },
     My, READ_ONLY,
     errors::number_of,
-    sql::{CHECK_PRIMARY, explain},
+    sql::{IF_PRIMARY, explain},
 };
 use crate::limits::READ_IDLE_LIMIT;
 
@@ -39,8 +39,8 @@ impl Sessions for My {
         let sql = match purpose {
             // `build` reports a read-only server in its own words.
             Purpose::Setup => own,
-            Purpose::Jobs(_) => CHECK_PRIMARY.sql.to_owned(),
-            _ => format!("{own}, {ISOLATION} = 'READ-COMMITTED'; {}", CHECK_PRIMARY.sql),
+            Purpose::Jobs(_) => format!("SET completion_type = {IF_PRIMARY}"),
+            _ => format!("{own}, {ISOLATION} = 'READ-COMMITTED', completion_type = {IF_PRIMARY}"),
         };
         fetch::<Self>(conn, &sql).await.map(drop).map_err(explain)
     }
@@ -83,6 +83,10 @@ impl Sessions for My {
 }
 
 const ISOLATION: &str = "/*!80000 transaction_isolation*//*M!100600 tx_isolation*/";
+/// The process list hides a session while it runs another user's routine or trigger. A named lock
+/// shows to every user that the session still exists. A pool's hook may release it.
+const MARK: &str = "@fence_found = IS_USED_LOCK(CONCAT('fence_session_', CONNECTION_ID())) \
+                    OR GET_LOCK(CONCAT('fence_session_', CONNECTION_ID()), 0)";
 /// How long a statement may take: milliseconds on MySQL, seconds with a fraction on MariaDB.
 const STATEMENT_LIMIT: &str = "/*!80000 max_execution_time*//*M!100600 max_statement_time*/";
 
@@ -108,7 +112,7 @@ async fn start_session(
     let sql = format!(
         "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
          SET SESSION TRANSACTION READ ONLY; \
-         SET @fence_lock_limit = @@SESSION.innodb_lock_wait_timeout, \
+         SET {MARK}, @fence_lock_limit = @@SESSION.innodb_lock_wait_timeout, \
          @fence_statement_limit = @@SESSION.{STATEMENT_LIMIT}, \
          SESSION wait_timeout = {idle}, autocommit = 0"
     );
@@ -137,8 +141,9 @@ impl Limits {
         let mut settings = Vec::new();
         let is_stale = std::mem::take(&mut self.is_stale);
         if is_stale {
-            settings
-                .push(format!("{ISOLATION} = 'READ-COMMITTED', {READ_ONLY} = 1, autocommit = 0"));
+            settings.push(format!(
+                "{ISOLATION} = 'READ-COMMITTED', {READ_ONLY} = 1, autocommit = 0, {MARK}"
+            ));
         }
         if is_stale || idle != self.idle {
             settings.push(format!("wait_timeout = {idle}"));

@@ -12,13 +12,13 @@ use crate::backend::{
     Link, List, Response, Sql, Values, WrongServer, has_raised, hex, named::Item, statements,
 };
 
+/// `{if_primary}`. A privileged user can write despite `read_only`. Aurora's readers set only
+/// `innodb_read_only`. As text, because MariaDB 12 has more values than on and off.
+pub(super) const IF_PRIMARY: &str = "IF(CONCAT(@@GLOBAL.read_only) IN ('0', 'OFF') \
+    AND NOT @@GLOBAL.innodb_read_only, 'NO_CHAIN', 'fence: the server is read-only')";
+
 statements! {
-    /// A privileged user can write despite `read_only`. Aurora's readers set only
-    /// `innodb_read_only`. As text, because MariaDB 12 has more values than on and off.
-    pub(super) CHECK_PRIMARY = "
-        SET completion_type = IF(
-            CONCAT(@@GLOBAL.read_only) IN ('0', 'OFF') AND NOT @@GLOBAL.innodb_read_only,
-            'NO_CHAIN', 'fence: the server is read-only')";
+    pub(super) CHECK_PRIMARY = "SET completion_type = {if_primary}";
 }
 
 pub(super) const DEMOTED: &str =
@@ -26,8 +26,9 @@ pub(super) const DEMOTED: &str =
 
 impl Sql for My {
     const NOW: &'static str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
-    const WORDS: [(&'static str, &'static str); 11] = [
+    const WORDS: &'static [(&'static str, &'static str)] = &[
         ("now", Self::NOW),
+        ("if_primary", IF_PRIMARY),
         ("clock", Self::NOW),
         ("microsecond", "1"),
         ("moment", Self::NOW),
@@ -74,13 +75,13 @@ impl Sql for My {
 }
 
 /// A COMMIT can wait behind `SET GLOBAL read_only` and then succeed, so a second check follows it.
-pub(super) fn commit(list: List) -> List {
+fn commit(list: List) -> List {
     let none = Values::default();
     list.and(&[CHECK_PRIMARY], &none).and_text("COMMIT").and(&[CHECK_PRIMARY], &none)
 }
 
 /// Whether the second check of [`commit`] has failed.
-pub(super) fn is_demoted_in_commit(found: &Response<My>, error: &sqlx::Error) -> bool {
+fn is_demoted_in_commit(found: &Response<My>, error: &sqlx::Error) -> bool {
     WrongServer::is(error) && found.of(&[CHECK_PRIMARY]).next().is_some()
 }
 

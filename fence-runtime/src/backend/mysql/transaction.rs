@@ -9,7 +9,7 @@ use sqlx_core::transaction::TransactionManager;
 use super::{
     My,
     errors::{IN_DOUBT, NOT_COMMITTED, number_of},
-    sql::{self, CHECK_PRIMARY, DEMOTED, is_demoted_in_commit, send},
+    sql::{CHECK_PRIMARY, DEMOTED, send},
 };
 use crate::backend::{
     End, Identity, Isolation, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response,
@@ -24,10 +24,11 @@ use crate::backend::{
 type Depth = <MySql as Database>::TransactionManager;
 
 statements! {
-    /// The triggers of protected tables read the first three.
+    /// The triggers of protected tables read the first three. The server parses and answers each
+    /// statement, so this and `PROVE_ON_PRIMARY` include the test of `CHECK_PRIMARY`.
     IDENTIFY = "
         SET @fence_held_lease = $lease, @fence_held_token = $token, @fence_held_owner = $owner,
-            @fence_transaction = $mark";
+            @fence_transaction = $mark, completion_type = {if_primary}";
 
     /// The fencing check. The subquery tests the expiry without a lock, so that a rejected check
     /// holds none, and a renewal can still write the row.
@@ -55,6 +56,11 @@ statements! {
         SET completion_type =
             IF(@fence_transaction <=> $mark, 'NO_CHAIN', 'fence_transaction_proof differs')";
 
+    PROVE_ON_PRIMARY = "
+        RELEASE SAVEPOINT fence_transaction_proof;
+        SET completion_type =
+            IF(@fence_transaction <=> $mark, {if_primary}, 'fence_transaction_proof differs')";
+
     PROVE_READ = "RELEASE SAVEPOINT fence_transaction_proof";
 
     /// Ends a message, and echoes the ID: a statement that is dropped while sqlx prepares it leaves
@@ -63,19 +69,13 @@ statements! {
         SELECT $mark AS mark, NOT @@autocommit
             AND /*!80000 @@transaction_read_only*//*M!100600 @@tx_read_only*/
             AND /*!80000 @@transaction_isolation*//*M!100600 @@tx_isolation*/ = 'READ-COMMITTED'
-            AS is_unchanged";
+            AS is_unchanged, {if_primary} = 'NO_CHAIN' AS is_primary";
 
     CHECK_SERVER = "
         SELECT CONNECTION_ID() AS session
         FROM {leases} WHERE lease_name = $lease AND fence_token >= $token";
 
-    /// The process list hides a session while it runs another user's routine or trigger. A named
-    /// lock shows to every user that the session still exists.
-    MARK_SESSION = "
-        DO IS_USED_LOCK(CONCAT('fence_session_', CONNECTION_ID()))
-            OR GET_LOCK(CONCAT('fence_session_', CONNECTION_ID()), 0)";
-
-    /// The last row counts, so a hidden session counts as executing.
+    /// The last row counts, so a session that has its lock but is hidden counts as executing.
     FIND_SESSION = "
         SELECT 1 AS is_executing FROM DUAL
         WHERE IS_USED_LOCK(CONCAT('fence_session_', $session)) = $session;
@@ -99,7 +99,7 @@ impl Transactions for My {
         opening: &Opening,
     ) -> sqlx::Result<Option<Values>> {
         let values = values!(..id.values(), mark: mark);
-        let mut list = link.session.set_for(opening).and(&[CHECK_PRIMARY, IDENTIFY], &values);
+        let mut list = link.session.set_for(opening).and(&[IDENTIFY], &values);
         let mut guard = GUARD;
         if opening.isolation != Isolation::ReadCommitted {
             let level = format!("SET TRANSACTION ISOLATION LEVEL {}", opening.isolation.level());
@@ -117,12 +117,17 @@ impl Transactions for My {
             _ => return Self::roll_back(link, mark).await.in_place_of_commit(NESTED, None),
         }
         let values = values!(mark: mark);
-        let mut list = List::of(&[PROVE], &values);
+        let mut list = List::of(&[PROVE_ON_PRIMARY], &values);
         if let LeaseAfter::Released = lease {
             list = list.then(done::complete(id));
         }
-        let (found, result) = send(link, &sql::commit(list).and(&[CHECK_SESSION], &values)).await;
+        let (found, result) =
+            send(link, &list.and_text("COMMIT").and(&[CHECK_SESSION], &values)).await;
         let error = match result.and_then(|()| is_unchanged(&found, mark)) {
+            // A COMMIT can wait behind `SET GLOBAL read_only` and then succeed.
+            Ok(_) if found.int("is_primary").ok() != Some(Some(1)) => {
+                return End::unknown(DEMOTED, None);
+            }
             Ok(reusable) => return End::committed().reusable(reusable),
             Err(error) => error,
         };
@@ -130,8 +135,6 @@ impl Transactions for My {
         if has_ended(&error) {
             let reusable = roll_back(link, mark, List::default()).await.reusable;
             End::unknown(ENDED_EARLY, error).reusable(reusable)
-        } else if is_demoted_in_commit(&found, &error) {
-            End::unknown(DEMOTED, error)
         } else if WrongServer::is(&error) || is_in(&NOT_COMMITTED) {
             let rolled_back = roll_back(link, mark, List::default()).await;
             rolled_back.in_place_of_commit("the server rejected the commit", error)
@@ -181,7 +184,7 @@ impl Transactions for My {
 
 /// Returns the server session, if the list has found the lease.
 async fn open(link: &mut Link<'_, My>, list: List) -> sqlx::Result<Option<Values>> {
-    let list = list.and(&[MARK_SESSION, LEAVE_PROOF], &Values::default());
+    let list = list.and(&[LEAVE_PROOF], &Values::default());
     let (found, result) = send(link, &list).await;
     Ok(result.and_then(|()| found.int("session"))?.map(|session| values!(session: session)))
 }

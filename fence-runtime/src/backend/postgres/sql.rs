@@ -30,7 +30,7 @@ const PLAN_ONCE: &str = "SET LOCAL enable_seqscan = off; SET LOCAL jit = off; \
 
 impl Sql for Pg {
     const NOW: &'static str = "(date_part('epoch', clock_timestamp()) * 1000000)::bigint";
-    const WORDS: [(&'static str, &'static str); 11] = [
+    const WORDS: &'static [(&'static str, &'static str)] = &[
         ("now", Self::NOW),
         ("clock", "clock_timestamp()"),
         ("microsecond", "interval '1 microsecond'"),

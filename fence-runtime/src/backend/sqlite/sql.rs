@@ -19,7 +19,7 @@ impl Sql for Lite {
     /// `unixepoch('subsec')` is NULL before SQLite 3.42.
     const NOW: &'static str =
         "(CAST(round((julianday('now') - 2440587.5) * 86400000) AS INTEGER) * 1000)";
-    const WORDS: [(&'static str, &'static str); 11] = [
+    const WORDS: &'static [(&'static str, &'static str)] = &[
         ("now", Self::NOW),
         ("clock", Self::NOW),
         ("microsecond", "1"),
