@@ -158,6 +158,9 @@ pub use model::protect::{MissingLease, Protect};
 pub use model::work::Work;
 pub use run::error::{Contended, Done, NotDue, RunError, Superseded};
 pub use scheduler::Scheduler;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub use scheduler::Stepped;
 pub use tx::fenced::{FencedTx, TxOptions};
 pub use tx::read::ReadTx;
 pub use tx::returning::{Returning, ReturningQuery};

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tracing::{error, info, warn};
 
 use super::{
@@ -38,7 +38,8 @@ use crate::{
 
 /// How often an outage is logged.
 const ERROR_INTERVAL: Duration = Duration::from_secs(60);
-const LIST_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// The longest delay after a query or a list has failed.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// In poll intervals: the longest delay for a job that is due but cannot start.
 pub(super) const LONGEST_DELAY: u8 = 10;
 const ROWS_AT_ONCE: usize = 200;
@@ -73,6 +74,12 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     is_online: bool,
     /// A reading of the database's clock.
     pub(super) clock: (i64, Instant),
+    /// `None` while a poll is in flight.
+    next_poll: Option<Instant>,
+    /// Where the next poll continues. Without a cursor, it first checks the tables.
+    cursor: Option<String>,
+    /// The lists that are not being loaded, each with the time of its next load and its index.
+    sources: Vec<(Instant, usize, Source<'a, DB>)>,
     requests: VecDeque<Request>,
     /// When a request may be tried again; `None` while it runs.
     tried: HashMap<String, Option<Instant>>,
@@ -82,57 +89,99 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     reload_interval: Duration,
 }
 
-pub(super) async fn run<DB: Backend>(scheduler: Scheduler<'_, DB>) {
-    let Scheduler { shared, sources, concurrency, poll_interval, reload_interval } = scheduler;
-    let mut state = EventLoop {
-        shared: shared.clone(),
-        agenda: Agenda::new(sources.len()),
-        queries: FuturesUnordered::new(),
-        runs: FuturesUnordered::new(),
-        ready: VecDeque::new(),
-        concurrency,
-        free_slots: concurrency,
-        is_planning: false,
-        acquires: 0,
-
-        is_online: false,
-        clock: (0, Instant::now()),
-        requests: VecDeque::new(),
-        tried: HashMap::new(),
-        retiring: Vec::new(),
-        last_error: None,
-        poll_interval,
-        reload_interval,
-    };
-    for (index, source) in sources.into_iter().enumerate() {
-        state.load(index, source, Duration::ZERO);
-    }
-    prune::background::start(&shared);
-    state.poll(Duration::ZERO, None);
-    while !shared.stopping.has_begun() {
-        let mut wake = None;
-        if state.is_online {
-            state.start_requests();
-            state.launch();
-            wake = state.plan();
-        }
-        tokio::select! {
-            Some(event) = state.runs.next() => state.handle(event),
-            Some(event) = state.queries.next() => state.handle(event),
-            () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
-            () = shared.stopping.begun() => {}
-        }
-        // Jobs that end together free their slots for one batch.
-        while let Some(Some(event)) = state.runs.next().now_or_never() {
-            state.handle(event);
-        }
-    }
-    state.queries.clear();
-    // Dropping an event releases the leases in it.
-    while state.runs.next().await.is_some() {}
-}
-
 impl<'a, DB: Backend> EventLoop<'a, DB> {
+    pub(super) fn new(scheduler: Scheduler<'a, DB>) -> Self {
+        let Scheduler { shared, sources, concurrency, poll_interval, reload_interval } = scheduler;
+        let now = Instant::now();
+        Self {
+            shared,
+            agenda: Agenda::new(sources.len()),
+            queries: FuturesUnordered::new(),
+            runs: FuturesUnordered::new(),
+            ready: VecDeque::new(),
+            concurrency,
+            free_slots: concurrency,
+            is_planning: false,
+            acquires: 0,
+            is_online: false,
+            clock: (0, now),
+            next_poll: Some(now),
+            cursor: None,
+            sources: sources.into_iter().enumerate().map(|(at, it)| (now, at, it)).collect(),
+            requests: VecDeque::new(),
+            tried: HashMap::new(),
+            retiring: Vec::new(),
+            last_error: None,
+            poll_interval,
+            reload_interval,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let shared = self.shared.clone();
+        prune::background::start(&shared);
+        while !shared.stopping.has_begun() {
+            let wake = self.refresh(Some(Instant::now())).into_iter().chain(self.dispatch()).min();
+            tokio::select! {
+                Some(event) = self.runs.next() => self.handle(event),
+                Some(event) = self.queries.next() => self.handle(event),
+                () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
+                () = shared.stopping.begun() => {}
+            }
+            // Jobs that end together free their slots for one batch.
+            while let Some(Some(event)) = self.runs.next().now_or_never() {
+                self.handle(event);
+            }
+        }
+        self.queries.clear();
+        // Dropping an event releases the leases in it.
+        while self.runs.next().await.is_some() {}
+    }
+
+    /// Loads the lists and polls once, without waiting for a timer, and does all that follows.
+    #[cfg(feature = "testing")]
+    pub(super) async fn step(&mut self) {
+        self.tried.retain(|_, time| time.is_none());
+        self.refresh(None);
+        while let Some(event) = self.queries.next().await {
+            self.handle(event);
+        }
+        while !self.shared.stopping.has_begun() {
+            self.dispatch();
+            tokio::select! {
+                Some(event) = self.runs.next() => self.handle(event),
+                Some(event) = self.queries.next() => self.handle(event),
+                else => break,
+            }
+        }
+    }
+
+    /// Starts the loads and the poll that are due, or all of them. Returns when the next is due.
+    fn refresh(&mut self, now: Option<Instant>) -> Option<Instant> {
+        let is_due = |at: Instant| now.is_none_or(|now| at <= now);
+        for (_, index, mut source) in self.sources.extract_if(.., |it| is_due(it.0)) {
+            self.queries.push(Box::pin(async move {
+                let list = source::load(&mut source).await;
+                Event::Listed(index, source, list)
+            }));
+        }
+        if self.next_poll.take_if(|at| is_due(*at)).is_some() {
+            let poll = requests::poll(self.shared.clone(), self.cursor.take());
+            self.queries.push(Box::pin(poll.map(Event::Polled)));
+        }
+        self.sources.iter().map(|it| it.0).chain(self.next_poll).min()
+    }
+
+    /// Starts what can start. Returns when to call it again, if no event will.
+    fn dispatch(&mut self) -> Option<Instant> {
+        if !self.is_online {
+            return None;
+        }
+        self.start_requests();
+        self.launch();
+        self.plan()
+    }
+
     /// An estimate of the database's clock. It only decides when to plan.
     pub(super) fn now(&self) -> i64 {
         let elapsed = self.clock.1.elapsed();
@@ -150,7 +199,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     /// Delays a job that is due but cannot start. The delay grows, and ends on a whole interval,
     /// so that such jobs are planned together.
     pub(super) fn postpone(&mut self, id: JobId) {
-        let interval = i64::try_from(self.poll_interval.as_micros()).unwrap_or(1);
+        let interval = i64::try_from(self.poll_interval.min(RETRY_DELAY).as_micros()).unwrap_or(1);
         let intervals = i64::from(self.agenda.miss(&id).min(LONGEST_DELAY));
         self.agenda.set_due(id, (self.now() / interval + intervals).saturating_mul(interval));
     }
@@ -164,6 +213,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
 
     pub(super) fn go_offline(&mut self, error: &Error) {
         self.is_online = false;
+        self.next_poll = self.next_poll.map(|at| at.min(Instant::now() + RETRY_DELAY));
         telemetry::scheduler_failed();
         if self.last_error.is_none_or(|at| at.elapsed() >= ERROR_INTERVAL) {
             self.last_error = Some(Instant::now());
@@ -175,7 +225,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         match event {
             Event::Listed(index, source, Ok(list)) => {
                 self.retiring.extend(self.agenda.reload(index, list, &self.shared.seen));
-                self.load(index, source, jittered(self.reload_interval));
+                self.sources.push((Instant::now() + jittered(self.reload_interval), index, source));
             }
             Event::Listed(index, source, Err(cause)) => {
                 telemetry::scheduler_failed();
@@ -183,10 +233,12 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                     target: TARGET, list = index + 1,
                     "a list of jobs could not be loaded; keeping the previous one: {cause}"
                 );
-                self.load(index, source, self.reload_interval.min(LIST_RETRY_DELAY));
+                let delay = self.reload_interval.min(RETRY_DELAY);
+                self.sources.push((Instant::now() + delay, index, source));
             }
             Event::Polled(Ok(polled)) => {
-                self.poll(self.poll_interval, Some(polled.cursor()));
+                self.next_poll = Some(Instant::now() + self.poll_interval);
+                self.cursor = Some(polled.cursor());
                 self.set_clock(polled.now, polled.received);
                 self.tried.retain(|_, time| time.is_none_or(|time| time > polled.received));
                 (self.is_online, self.requests) = (true, polled.requests.into());
@@ -194,8 +246,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 self.register_invalid();
             }
             Event::Polled(Err(error)) => {
+                self.next_poll = Some(Instant::now() + self.poll_interval);
                 self.go_offline(&error);
-                self.poll(self.poll_interval.min(LIST_RETRY_DELAY), None);
             }
             Event::Registered(failed) => self.agenda.invalid.extend(failed),
             Event::Retired(ids, Err(_)) => self.retiring.extend(ids),
@@ -237,19 +289,6 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 self.agenda.wake(Arc::new((lease, job)));
             }
         }
-    }
-
-    fn load(&mut self, index: usize, mut source: Source<'a, DB>, delay: Duration) {
-        self.queries.push(Box::pin(async move {
-            sleep(delay).await;
-            let list = source::load(&mut source).await;
-            Event::Listed(index, source, list)
-        }));
-    }
-
-    fn poll(&mut self, delay: Duration, cursor: Option<String>) {
-        self.queries
-            .push(Box::pin(requests::poll(self.shared.clone(), delay, cursor).map(Event::Polled)));
     }
 
     fn start_requests(&mut self) {

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use self::source::Source;
+use self::{event_loop::EventLoop, source::Source};
 use crate::{backend::Backend, fence::Fence, job::FencedJob, state::shared::Shared};
 
 mod agenda;
@@ -89,7 +89,8 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// How often the scheduler reads the database's clock and looks for triggers and reruns: 1 ms
     /// to a day. Default: 1 s. Occurrences start on time whatever this is.
     ///
-    /// A due job whose lease is held or paused is checked again after one to ten intervals.
+    /// A due job whose lease is held or paused is checked again after one to ten intervals,
+    /// each of at most 5 s. So is the database after a failed query.
     pub fn poll_interval(mut self, interval: Duration) -> Self {
         self.poll_interval = interval.clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL);
         self
@@ -112,7 +113,26 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// # Cancel safety
     /// Dropping the future cancels the running jobs, as for [`Fence::run`].
     pub fn run(self) -> impl Future<Output = ()> + Send + use<'a, DB> {
-        Box::pin(event_loop::run(self))
+        Box::pin(async { EventLoop::new(self).run().await })
+    }
+
+    /// For fence's own simulation: a scheduler that works only during [`Stepped::step`].
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn stepped(self) -> Stepped<'a, DB> {
+        Stepped(EventLoop::new(self))
+    }
+}
+
+/// See [`Scheduler::stepped`].
+#[cfg(feature = "testing")]
+pub struct Stepped<'a, DB: Backend>(EventLoop<'a, DB>);
+
+#[cfg(feature = "testing")]
+impl<DB: Backend> Stepped<'_, DB> {
+    /// Loads the lists, polls, and runs all that is due. Cancelling it cancels no job.
+    pub async fn step(&mut self) {
+        self.0.step().await;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::source::Factory;
 use crate::{
@@ -36,10 +36,8 @@ impl Polled {
 /// Without a cursor, it first checks the scheduler's tables.
 pub(super) async fn poll<DB: Backend>(
     shared: Arc<Shared<DB>>,
-    delay: Duration,
     cursor: Option<String>,
 ) -> Result<Polled, Error> {
-    sleep(delay).await;
     let failed = "the scheduler could not poll";
     if shared.pool.is_closed() {
         return Err(Error::database(failed, sqlx::Error::PoolClosed));
