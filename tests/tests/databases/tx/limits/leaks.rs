@@ -29,18 +29,22 @@ async fn a_level_that_a_job_has_set_ends_with_it(db: InnoDb) {
     } else {
         "SELECT @@transaction_isolation"
     };
+    // In the same run, and in the next one.
     for _ in 0..2 {
         let run = fence.run(job(LEASE, move |ctx| {
             Box::pin(async move {
-                let mut tx = ctx.begin().await?;
-                let found = on::<InnoDb>(tx.executor(), level).await.unwrap().text();
-                let set = "SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE";
-                on::<InnoDb>(tx.executor(), set).await.unwrap();
-                tx.commit().await?;
-                Ok::<_, Error>(found)
+                for _ in 0..2 {
+                    let mut tx = ctx.begin().await?;
+                    let found = on::<InnoDb>(tx.executor(), level).await.unwrap().text();
+                    assert_eq!(found.as_deref(), Some("READ-COMMITTED"));
+                    let set = "SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE";
+                    on::<InnoDb>(tx.executor(), set).await.unwrap();
+                    tx.commit().await?;
+                }
+                Ok::<_, Error>(())
             })
         }));
-        assert_eq!(run.await.unwrap().as_deref(), Some("READ-COMMITTED"));
+        run.await.unwrap();
     }
 }
 
