@@ -188,7 +188,7 @@ where
 async fn burst<DB: Statements>(pool: &Pool<DB>, jobs: usize, replicas: usize) -> Duration {
     let fences = join_all((0..replicas).map(|_| fence(pool))).await;
     // Leaves time to register the jobs.
-    let per_second = if DB::NAME == "MySQL" { 1000 } else { 3000 };
+    let per_second = if DB::NAME == "MySQL" { 700 } else { 1500 };
     let due = UNIX_EPOCH.elapsed().unwrap().as_secs() + 2 + (jobs * replicas / per_second) as u64;
     let cron = format!("{} {} {} * * *", due % 60, due / 60 % 60, due / 3600 % 24);
     let work = Work::cron(cron, "UTC").name(due.to_string());
