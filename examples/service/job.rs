@@ -31,6 +31,7 @@ pub(crate) async fn tenants(pool: &SqlitePool) -> sqlx::Result<Vec<String>> {
     lease = "tenant:{tenant}:billing",
     cron = "*/3 * * * * *",
     tz = "Europe/Berlin",
+    required = true,
     catch_up = 10,
     backoff = "200ms",
     ttl = "1s"

@@ -155,6 +155,7 @@ pub use model::lease::{
 };
 pub use model::period::Period;
 pub use model::protect::{MissingLease, Protect};
+pub use model::start::StartTime;
 pub use model::work::Work;
 pub use run::error::{Contended, Done, NotDue, RunError, Superseded};
 pub use scheduler::Scheduler;

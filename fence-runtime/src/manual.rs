@@ -63,5 +63,8 @@ pub mod still_compiles {}
 #[doc = include_str!("../docs/testing.md")]
 pub mod testing {}
 
+#[doc = include_str!("../docs/unfinished.md")]
+pub mod unfinished {}
+
 #[doc = include_str!("../docs/upgrading.md")]
 pub mod upgrading {}

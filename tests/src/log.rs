@@ -74,6 +74,11 @@ pub fn about(lease: &str) -> Vec<Line> {
     lines.filter(|line| line.field("lease") == Some(lease)).cloned().collect()
 }
 
+/// The events of this thread, such as those of a scheduler that the test itself awaits.
+pub fn here() -> Vec<Line> {
+    LOG.lock().unwrap().threads.get(&thread::current().id()).cloned().unwrap_or_default()
+}
+
 /// Returns all events so far and clears the log. For a process in which nobody else reads it.
 pub fn take() -> Vec<Line> {
     std::mem::take(&mut *LOG.lock().unwrap()).threads.into_values().flatten().collect()

@@ -9,7 +9,11 @@ use crate::{
     function::{params::Param, signature::ungroup},
     model::job::Job,
     names,
-    options::{JobOptions, OnLost, Work, expression, lease::Lease, schedule::Policy},
+    options::{
+        JobOptions, OnLost, Work, expression,
+        lease::Lease,
+        schedule::{Delay, Policy},
+    },
 };
 
 /// The variable that refers to the job's stored arguments. Its fields are the parameters in order,
@@ -68,7 +72,8 @@ fn place(job: &Job, placeholder: &str, span: Span) -> Option<TokenStream> {
 }
 
 pub(super) fn work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
-    let Policy { name, catch_up, backoff, max_attempts } = &job.options.policy;
+    let Policy { name, catch_up, backoff, max_attempts, required, starts, start_within } =
+        &job.options.policy;
     let mut calls = TokenStream::new();
     calls.extend(name.as_ref().map(|name| quote!(.name(#name))));
     calls.extend(catch_up.map(|count| quote!(.catch_up(#count))));
@@ -77,6 +82,24 @@ pub(super) fn work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
         let (first, cap) = (millis(first, rt), millis(cap, rt));
         calls.extend(quote!(.backoff(#first, #cap)));
     }
+    calls.extend(required.map(|is_required| quote!(.required(#is_required))));
+    calls.extend(start_within.as_ref().map(|delay| match delay {
+        Delay::Literal(delay) => {
+            let delay = millis(*delay, rt);
+            quote!(.start_within(#delay))
+        }
+        Delay::Expression(value) => {
+            let (bindings, replaced) = with_arguments(job, value);
+            let span = value.span().resolved_at(Span::mixed_site());
+            let delay = quote_spanned!(span=> #rt::StartWithin::delay(&(#replaced)));
+            quote_spanned!(span=> .start_within({ #bindings #delay }))
+        }
+    }));
+    calls.extend(starts.as_ref().map(|value| {
+        let (bindings, replaced) = with_arguments(job, value);
+        let span = value.span().resolved_at(Span::mixed_site());
+        quote_spanned!(span=> .starts({ #bindings #rt::start(&(#replaced)) }))
+    }));
     let unnamed = || (!calls.is_empty()).then(|| quote!(#rt::Work::unnamed()));
     let unit = unit_of_work(job, rt).or_else(unnamed)?;
     Some(quote!(#unit #calls))

@@ -27,6 +27,7 @@ pub(crate) mod expression;
 pub(crate) mod key_value;
 pub(crate) mod lease;
 pub(crate) mod schedule;
+mod start_syntax;
 #[cfg(test)]
 mod tests;
 
@@ -43,6 +44,9 @@ const JOB_OPTIONS: &[&str] = &[
     "cron",
     "tz",
     "catch_up",
+    "required",
+    "starts",
+    "start_within",
     "name",
     "backoff",
     "max_attempts",
@@ -98,6 +102,7 @@ impl JobOptions {
     pub(crate) fn uses(&self, param: &Param) -> bool {
         self.lease.as_ref().is_some_and(|lease| lease.uses(param))
             || self.generation.as_ref().is_some_and(|value| expression::uses(value, param))
+            || self.policy.expressions().any(|value| expression::uses(value, param))
             || matches!(&self.work, Some(Work::Cron(values))
                 if values.iter().any(|value| expression::uses(value, param)))
             || matches!((&self.work, &param.ident), (Some(Work::Once(key)), Some(ident))
@@ -120,7 +125,7 @@ impl JobOptions {
             options.take("max_runtime").and_then(|entry| SpannedDuration::parse(entry, errors));
         let on_lost =
             options.take("on_lost").and_then(|entry| on_lost(&entry, errors)).unwrap_or_default();
-        let policy = Policy::parse(&mut options, errors);
+        let policy = Policy::parse(&mut options, is_method, errors);
         let cron = schedule::cron(&mut options, is_method, errors);
         let work = work(&mut options, is_method, errors).or(cron);
         let generation =

@@ -1,5 +1,5 @@
-//! The options for schedules and retries: `cron`, `tz`, `catch_up`, `name`, `backoff` and
-//! `max_attempts`. The limits are those of the runtime's `Work`.
+//! The options for schedules and retries: `cron`, `tz`, `catch_up`, `required`, `starts`,
+//! `start_within`, `name`, `backoff` and `max_attempts`. The limits are the runtime's.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -12,7 +12,7 @@ use super::{
     key_value::{Entries, Entry},
     lease::string,
 };
-use crate::diag::Errors;
+use crate::diag::{self, Errors};
 
 const MAX_CATCH_UP: u32 = 100;
 const MAX_NAME_BYTES: usize = 100;
@@ -25,11 +25,20 @@ pub(crate) struct Policy {
     /// The first delay and the cap.
     pub(crate) backoff: Option<(Duration, Duration)>,
     pub(crate) max_attempts: Option<u32>,
+    pub(crate) required: Option<bool>,
+    pub(crate) starts: Option<Expr>,
+    pub(crate) start_within: Option<Delay>,
+}
+
+/// The value of `start_within`.
+pub(crate) enum Delay {
+    Literal(Duration),
+    Expression(Box<Expr>),
 }
 
 impl Policy {
     /// Call this before `cron` and `every` are taken from the options.
-    pub(super) fn parse(options: &mut Entries, errors: &mut Errors) -> Self {
+    pub(super) fn parse(options: &mut Entries, is_method: bool, errors: &mut Errors) -> Self {
         let has_schedule = options.has("cron") || options.has("every");
         let name = take(options, "name", errors, name);
         let catch_up = take(options, "catch_up", errors, |value| match has_schedule {
@@ -46,7 +55,70 @@ impl Policy {
             Some(1) => Err("has no effect with `max_attempts = 1`: remove one".into()),
             _ => backoff(value),
         });
-        Self { name, catch_up, backoff, max_attempts }
+        let has_keys = has_schedule || options.has("once");
+        let required = take(options, "required", errors, |value| match boolean(value) {
+            Some(true) if !has_keys => Err("requires `once`, `cron` or `every`: add one".into()),
+            required => required.ok_or("must be `true` or `false`, without quotes".into()),
+        });
+        let mut of_schedule = |key: &str| {
+            let value = options.take(key)?.value;
+            if !has_schedule {
+                let fix = format!("add one, or remove `{key}`");
+                errors.push(&value, format!("`{key}` requires `cron` or `every`: {fix}"));
+            }
+            (expression::check(key, &value, is_method, errors) && has_schedule).then_some(value)
+        };
+        let (starts, start_within) = (of_schedule("starts"), of_schedule("start_within"));
+        let starts =
+            starts.filter(|value| check_starts(value).map_err(|it| errors.push(value, it)).is_ok());
+        let start_within = start_within.and_then(|value| {
+            delay(&value).map_err(|it| errors.push(&value, format!("`start_within` {it}"))).ok()
+        });
+        Self { name, catch_up, backoff, max_attempts, required, starts, start_within }
+    }
+
+    /// The values that may use the job's parameters.
+    pub(super) fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        let delay = match &self.start_within {
+            Some(Delay::Expression(value)) => Some(&**value),
+            _ => None,
+        };
+        self.starts.iter().chain(delay).filter(|value| string(value).is_none())
+    }
+}
+
+fn boolean(value: &Expr) -> Option<bool> {
+    match value {
+        Expr::Lit(ExprLit { lit: Lit::Bool(flag), .. }) => Some(flag.value),
+        Expr::Group(group) => boolean(&group.expr),
+        _ => None,
+    }
+}
+
+/// The runtime validates the value of anything but a literal.
+fn check_starts(value: &Expr) -> Result<(), String> {
+    match string(value).map(|literal| literal.value()) {
+        Some(text) if text.contains('{') => Err("`starts` is not a template: write an expression \
+            without quotes, as in `starts = tenant.since`"
+            .into()),
+        Some(text) => super::start_syntax::start_time(&text).map(drop),
+        None if diag::source(value).starts_with(|c: char| c.is_ascii_digit()) => {
+            Err("`starts` must be a time in quotes, such as \"2027-03-01\"".into())
+        }
+        None => Ok(()),
+    }
+}
+
+fn delay(value: &Expr) -> Result<Delay, String> {
+    let Some(text) = string(value) else {
+        return match value {
+            Expr::Lit(_) => Err("must be a duration in quotes, such as \"2h\"".into()),
+            _ => Ok(Delay::Expression(value.clone().into())),
+        };
+    };
+    match duration::parse(&text.value(), ShortClock::Ambiguous).map_err(|it| it.to_string())? {
+        delay if delay.as_secs() == 0 => Err("must be at least a second".into()),
+        delay => Ok(Delay::Literal(delay)),
     }
 }
 

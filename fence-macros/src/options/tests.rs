@@ -36,7 +36,8 @@ fn every_mistake_has_its_own_words() {
             "lease = \"a\", frequency = \"1s\"",
             "unknown option `frequency`; expected `lease`, `ttl`, `renew`, `wait`, \
              `max_runtime`, `on_lost`, `once`, `every`, `offset`, `cron`, `tz`, `catch_up`, \
-             `name`, `backoff`, `max_attempts`, `generation` or `crate`",
+             `required`, `starts`, `start_within`, `name`, `backoff`, `max_attempts`, \
+             `generation` or `crate`",
         ),
         ("lease = \"a\", lease = \"b\"", "duplicate option `lease`: remove one"),
         ("lease", "`lease` needs a value: write `lease = \"…\"`"),
@@ -186,5 +187,23 @@ fn backoff_has_a_first_delay_and_a_cap() {
         let args = format!("backoff = {text:?}").parse().unwrap();
         let backoff = JobOptions::parse(args, false, &mut Errors::default()).policy.backoff;
         assert_eq!(backoff, Some((Duration::from_secs(first), Duration::from_secs(cap))));
+    }
+}
+
+#[test]
+fn mistakes_in_what_is_due_name_their_fix() {
+    for (option, message) in [
+        (r#"starts = "2027-02-29""#, r#"("2027-02-29") is not a time from 1970 to 4999: write"#),
+        (r#"starts = "{since}""#, "`starts = tenant.since`"),
+        ("starts = 2027-03-01", "must be a time in quotes"),
+        ("start_within = 120", "must be a duration in quotes"),
+        (r#"start_within = "0s""#, "must be at least a second"),
+        (r#"required = "true""#, "must be `true` or `false`"),
+    ] {
+        let found = mistakes(&format!(r#"lease = "a", every = "1d", {option}"#));
+        assert!(found.len() == 1 && found[0].contains(message), "{option}: {found:?}");
+    }
+    for option in [r#"starts = "2027-03-01""#, r#"start_within = "2h""#, "required = true"] {
+        assert!(mistakes(&format!(r#"lease = "a", {option}"#))[0].contains("requires"), "{option}");
     }
 }

@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::{
     Admin, HistoryOutcome, LeaseReport, Revocation,
+    dismiss::TRIES,
     queries::check_filters,
     revoke::check_floor,
     values::{micros, since_1970},
@@ -17,12 +18,18 @@ use crate::{
         admin::{
             actions::{self, Action},
             health::Clock,
+            requests,
         },
-        leases, optional,
+        leases, optional, state,
+        transitions::{self, Change},
     },
     error::{Error, ErrorKind},
     limits::LONGEST_NOTE,
     model::lease::LeaseName,
+    plan::{
+        amend::{Amended, Amendment, amend},
+        snapshot::{Snapshot, StateKey},
+    },
     text::{excerpt, quoted},
 };
 
@@ -97,6 +104,9 @@ impl<DB: Backend> Admin<DB> {
     /// This does not stop a job: a replica that still schedules it revives it. If a schedule has
     /// given-up work and is not overdue, only that work is dismissed, so that an outage is still
     /// reported. A second call retires the schedule.
+    ///
+    /// The periods of a required job stay [unfinished](Self::unfinished) until you
+    /// [`dismiss`](Self::dismiss) them. If a retired job returns, it does not catch up.
     pub async fn retire(
         &self,
         lease: &LeaseName,
@@ -115,16 +125,57 @@ impl<DB: Backend> Admin<DB> {
         let action = Action { job: job.map(str::to_owned), ..action };
         let statements = actions::retire(&self.tables, clock, &action);
         self.write("retiring was not confirmed", lease, statements).await?;
+        if clock.has_schedules {
+            for row in self.read(requests::schedules(&self.tables, lease)).await? {
+                if job.is_none_or(|job| job == row.job) {
+                    self.note_retired(StateKey::schedule(lease, &row.job.into())).await?;
+                }
+            }
+        }
         info!(target: TARGET, %lease, job, reason, "job retired");
         Ok(())
     }
 
-    async fn has_job(&self, lease: &LeaseName, job: &str) -> Result<bool, Error> {
+    async fn note_retired(&self, key: StateKey) -> Result<(), Error> {
+        let failed = "the job is retired, but its open work may not be listed; repeat this";
+        for _ in 0..TRIES {
+            let snapshot = self.snapshot(&key).await?;
+            // A damaged state must not prevent its job's retirement.
+            let Ok(Amended::Update(update)) = amend(&snapshot, &Amendment::Retire) else {
+                return Ok(());
+            };
+            let change = Change { has_lease: true, ..Change::new(key.clone(), &snapshot, *update) };
+            let saved = self.ask(failed, [change], |link, change| {
+                Box::pin(transitions::save(link, change, "", None))
+            });
+            match saved.await {
+                Ok(saved) if saved.is_empty() => {}
+                Err(error)
+                    if error.as_sqlx().is_some_and(optional::is_unusable::<DB::Protocol>) =>
+                {
+                    let grant = format!("GRANT INSERT ON {}", self.tables.state());
+                    warn!(target: TARGET, lease = %key.lease, "{error}. It needs `{grant}`");
+                    return Ok(());
+                }
+                saved => return saved.map(drop).map_err(|error| error.of_lease(&key.lease)),
+            }
+        }
+        Err(Error::new(ErrorKind::Database, failed).of_lease(&key.lease))
+    }
+
+    pub(super) async fn snapshot(&self, key: &StateKey) -> Result<Snapshot, Error> {
+        let read = self.ask("the job's state could not be read", [key.clone()], |link, key| {
+            Box::pin(state::read(link, key))
+        });
+        Ok(read.await?.pop().unwrap_or_default())
+    }
+
+    pub(super) async fn has_job(&self, lease: &LeaseName, job: &str) -> Result<bool, Error> {
         Ok(!self.read(actions::find_job(&self.tables, lease, job)).await?.is_empty())
     }
 
     /// Rejects an action before it changes anything.
-    async fn prepare(
+    pub(super) async fn prepare(
         &self,
         lease: &LeaseName,
         reason: &str,
@@ -167,6 +218,7 @@ impl<DB: Backend> Admin<DB> {
             id: format!("{:018}-{}", since_1970(SystemTime::now()), Uuid::new_v4()),
             lease: lease.clone(),
             job: None,
+            work_key: None,
             kind,
             actor: self.actor.to_string(),
             reason: reason.to_owned(),

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use sqlx::Pool;
 
-use super::{Admin, DEFAULT_GRACE_PERIOD};
+use super::{Admin, DEFAULT_GRACE_PERIOD, DEFAULT_HUNG_AFTER};
 use crate::{
     backend::Backend,
     error::Error,
@@ -65,6 +65,7 @@ impl<DB: Backend> AdminBuilder<DB> {
             fence: None,
             actor: Arc::default(),
             grace_period: DEFAULT_GRACE_PERIOD,
+            hung_after: DEFAULT_HUNG_AFTER,
         };
         Ok(admin.with_actor(&self.actor.unwrap_or_else(startup::default_holder)))
     }

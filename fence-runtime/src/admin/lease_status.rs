@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use super::values::{at, clean};
-use crate::backend::{LeaseRow, run_outcome};
+use crate::{backend::LeaseRow, model::run_end::outcome::LOST};
 
 /// The state of a lease. Its label and notes are cut after 500 characters, and control characters
 /// become spaces.
@@ -53,7 +53,7 @@ impl LeaseStatus {
         let remaining = (row.remaining_us > 0).then(|| row.remaining());
         // The next takeover will note it; until then nobody has.
         let (outcome, ended_at_us) = match row.leased_until_us > 0 && remaining.is_none() {
-            true => (Some(run_outcome::LOST.to_owned()), Some(row.leased_until_us)),
+            true => (Some(LOST.to_owned()), Some(row.leased_until_us)),
             false => (row.outcome, row.ended_at_us),
         };
         Self {

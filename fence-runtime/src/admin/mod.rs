@@ -13,6 +13,7 @@ use crate::{
 
 mod actions;
 mod builder;
+mod dismiss;
 mod doctor;
 mod fence;
 mod generations;
@@ -24,9 +25,10 @@ mod report;
 mod requests;
 mod revoke;
 mod status;
+mod unfinished;
 mod values;
 
-pub use crate::model::status_names::{Health, HistoryOutcome, RequestKind};
+pub use crate::model::status_names::{Health, HistoryOutcome, RequestKind, UnfinishedCause};
 pub use builder::AdminBuilder;
 pub use doctor::Diagnosis;
 pub use history::{HistoryEntry, HistoryPage, HistoryQuery};
@@ -34,9 +36,12 @@ pub use lease_status::LeaseStatus;
 pub use report::{Counts, JobStatus, LeaseReport, Request, StatusPage};
 pub use revoke::Revocation;
 pub use status::StatusQuery;
+pub use unfinished::{UnfinishedPage, UnfinishedQuery, UnfinishedWork};
 
 /// How late work may be before it is [overdue](Health::Overdue), by default.
 pub const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(5 * 60);
+/// How long a scheduled run without `max_runtime` may last before it is overdue, by default.
+pub const DEFAULT_HUNG_AFTER: Duration = Duration::from_secs(12 * 3600);
 /// The largest page of leases or history entries.
 pub const MAX_PAGE_SIZE: usize = 1000;
 const DEFAULT_PAGE_SIZE: usize = 50;
@@ -60,6 +65,7 @@ pub struct Admin<DB: Backend> {
     fence: Option<Arc<Shared<DB>>>,
     actor: Arc<str>,
     grace_period: Duration,
+    hung_after: Duration,
 }
 
 impl<DB: Backend> Fence<DB> {
@@ -72,6 +78,7 @@ impl<DB: Backend> Fence<DB> {
             fence: Some(self.shared.clone()),
             actor: self.shared.holder.as_str().into(),
             grace_period: DEFAULT_GRACE_PERIOD,
+            hung_after: DEFAULT_HUNG_AFTER,
         }
     }
 }
@@ -90,6 +97,13 @@ impl<DB: Backend> Admin<DB> {
         Self { grace_period, ..self.clone() }
     }
 
+    /// Returns a handle that reports a scheduled run without `max_runtime` as overdue once it has
+    /// lasted this long. Default: 12 hours.
+    #[must_use]
+    pub fn with_hung_after(&self, hung_after: Duration) -> Self {
+        Self { hung_after, ..self.clone() }
+    }
+
     /// Closes idle connections. Call it before a tool exits, so that the server logs no aborted
     /// connection. The handle stays usable.
     pub async fn close(&self) {
@@ -105,6 +119,7 @@ impl<DB: Backend> Clone for Admin<DB> {
             fence: self.fence.clone(),
             actor: self.actor.clone(),
             grace_period: self.grace_period,
+            hung_after: self.hung_after,
         }
     }
 }

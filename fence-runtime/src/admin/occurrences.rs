@@ -1,11 +1,14 @@
 //! Finds the past occurrence that an operator names by its key or by a prefix.
 
-use std::{collections::BTreeMap, iter::successors};
+use std::{collections::BTreeSet, iter::successors};
 
 use super::actions::list;
 use crate::{
-    model::schedule::{Occurrence, Schedule},
-    plan::Times,
+    model::{
+        period::Times,
+        schedule::{Occurrence, Schedule},
+    },
+    plan::lookup::{Found, Ledger},
     text::quoted,
 };
 
@@ -14,48 +17,68 @@ pub(super) const SUGGESTIONS: usize = 4;
 /// Ends a key in the second pass of a repeated hour.
 const SECOND_PASS: &str = "+2";
 
-pub(super) fn times(schedule: &Schedule, at: i64) -> Times {
-    let or_at = |occurrence: Option<Occurrence>| occurrence.map_or(at, |it| it.at);
-    [or_at(schedule.latest(at - 1)), at, or_at(schedule.after(at))]
+/// A few keys of a schedule, among them the first two from `first` on that start with `text`.
+pub(super) fn candidates(schedule: &Schedule, first: i64, text: &str, now: i64) -> Vec<String> {
+    let start = schedule.latest(first).into_iter().chain(schedule.after(first));
+    let nearby = nearby(schedule, text, now).into_iter().chain(start).chain(schedule.find(text));
+    let passes = nearby.flat_map(|it| {
+        let key = it.key.trim_end_matches(SECOND_PASS);
+        [schedule.find(key), schedule.find(&format!("{key}{SECOND_PASS}"))]
+    });
+    passes.flatten().map(|it| it.key).collect()
 }
 
-/// `recorded` has the history's matches. Their periods win, because the schedule may have changed.
+/// `recorded` has the history's matches, and `listed` the keys that are listed as unfinished.
 pub(super) fn resolve(
     schedule: &Schedule,
+    ledger: &Ledger<'_>,
     recorded: &[(String, Times)],
+    listed: impl Iterator<Item = String>,
     text: &str,
     now: i64,
-) -> Result<(String, Times), String> {
-    let nearby = nearby(schedule, text, now);
-    let mut scheduled = Vec::from_iter(schedule.find(text));
-    // Where a former schedule applied, the current one had no occurrences.
-    if recorded.iter().all(|(key, _)| schedule.find(key).is_some()) {
-        for key in nearby.iter().map(|it| it.key.trim_end_matches(SECOND_PASS)) {
-            scheduled.extend(schedule.find(key));
-            scheduled.extend(schedule.find(&format!("{key}{SECOND_PASS}")));
-        }
+) -> Result<(String, Found), String> {
+    let scheduled = ledger.schedules().flat_map(|(it, first)| candidates(&it, first, text, now));
+    let known = recorded.iter().map(|it| it.0.as_str()).chain(ledger.recent_keys());
+    let keys = scheduled.chain(listed).chain(known.map(str::to_owned));
+    let keys: BTreeSet<String> = keys.filter(|key| key.starts_with(text)).collect();
+    // Where the history shows another schedule, nothing can be assumed.
+    let may_assume = recorded.iter().all(|(key, _)| ledger.assumed(key, true).is_some());
+    let found = keys.iter().map(|key| {
+        let times = recorded.iter().find(|it| it.0 == *key).map(|it| it.1);
+        let times = times.or_else(|| ledger.assumed(key, false).filter(|_| may_assume));
+        (key.clone(), ledger.find(key, times))
+    });
+    let mut matches: Vec<_> = found.filter(|it| it.1 != Found::NeverDue).collect();
+    if matches.iter().any(|it| it.0 == text) {
+        matches.retain(|it| it.0 == text);
     }
-    let scheduled = scheduled.into_iter().filter(|it| it.key.starts_with(text));
-    let scheduled = scheduled.map(|it| (it.key, times(schedule, it.at)));
-    let mut matches: BTreeMap<_, _> = scheduled.chain(recorded.iter().cloned()).collect();
-    if matches.contains_key(text) {
-        matches.retain(|key, _| key == text);
+    let has_period = |it: &(String, Found)| matches!(it.1, Found::Assigned(_) | Found::Waiting(_));
+    match matches.iter().any(has_period) {
+        true => matches.retain(has_period),
+        false => matches.truncate(1),
     }
-    let is_future = !matches.is_empty()
-        || schedule.after(now).is_some_and(|it| *it.key < *text && is_date(text));
-    matches.retain(|_, times| times[1] <= now);
     if matches.len() > 1 || text.is_empty() {
-        let (text, keys) = (quoted(text, 100), list(matches.keys().map(String::as_str)));
+        let (text, keys) = (quoted(text, 100), list(matches.iter().map(|it| it.0.as_str())));
         return Err(format!("{text} matches several occurrences: use a full key, such as {keys}"));
     }
-    matches.pop_first().ok_or_else(|| {
-        let text = quoted(text, 100);
+    matches.pop().ok_or_else(|| {
+        let is_past = |key: &String| schedule.find(key).is_none_or(|it| it.at <= now);
+        let is_future = !keys.is_empty()
+            || schedule.after(now).is_some_and(|it| *it.key < *text && is_date(text));
+        let (quoted, schedule_text) = (quoted(text, 100), schedule.text());
         let cause = match is_future {
-            true => format!("{text} is in the future"),
-            false => format!("{text} is not an occurrence of `{}`", schedule.text()),
+            _ if keys.iter().any(is_past) => format!("{quoted} was never due"),
+            true => format!("{quoted} is in the future"),
+            false => format!("{quoted} is not an occurrence of `{schedule_text}`"),
         };
-        let keys = list(nearby.iter().filter(|it| it.at <= now).map(|it| &*it.key));
-        format!("{cause}: use a past occurrence, such as {keys}")
+        let nearby = ledger.schedules().flat_map(|(it, _)| nearby(&it, text, now));
+        let is_due = |key: &String| ledger.find(key, ledger.assumed(key, true)) != Found::NeverDue;
+        let mut keys: Vec<String> = nearby.map(|it| it.key).filter(is_due).collect();
+        keys.truncate(SUGGESTIONS);
+        match list(keys.iter().map(String::as_str)) {
+            keys if keys.is_empty() => format!("{cause}: use a past occurrence"),
+            keys => format!("{cause}: use a past occurrence, such as {keys}"),
+        }
     })
 }
 

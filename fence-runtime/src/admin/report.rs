@@ -49,6 +49,9 @@ pub struct JobStatus {
     pub job: String,
     /// Its health.
     pub health: Health,
+    /// Why it is overdue, or does not run. It starts with `rejected`, `retired`, `unfinished`,
+    /// `hung`, `never finishing`, `waiting` or `not started`.
+    pub cause: Option<String>,
     /// For example `every 1d offset 3h` or `30 2 * * * Europe/Berlin`. `None` for other work.
     pub schedule: Option<String>,
     /// The trigger or rerun, if this work belongs to one.
@@ -57,7 +60,8 @@ pub struct JobStatus {
     pub retired: bool,
     /// The latest attempt holds the lease.
     pub running: bool,
-    /// When the next occurrence, or a retry from the backlog, is due.
+    /// When the next occurrence, or a retry from the backlog, is due. After two occurrences without
+    /// a success, it stays at the second.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub next_run: Option<SystemTime>,
     /// The work key of the latest attempt.
@@ -114,7 +118,7 @@ pub struct Counts {
     /// The database's time.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub now: SystemTime,
-    /// All leases: the sum of the other fields.
+    /// All leases: the sum of the six values of health.
     pub total: u64,
     /// [`Health::GivenUp`].
     pub given_up: u64,
@@ -128,6 +132,12 @@ pub struct Counts {
     pub running: u64,
     /// [`Health::Ok`].
     pub ok: u64,
+    /// The leases that are paused, whatever their health.
+    pub with_pause: u64,
+    /// The leases with a retired job, whatever their health.
+    pub with_retired_job: u64,
+    /// Their units of [unfinished work](super::Admin::unfinished).
+    pub unfinished: u64,
 }
 
 impl Counts {

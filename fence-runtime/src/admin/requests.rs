@@ -17,14 +17,14 @@ use crate::{
             actions::Action,
             requests::{self, RequestRow, ScheduleRow},
         },
-        run_outcome::SUCCEEDED,
     },
     error::Error,
-    model::{lease::LeaseName, schedule::Schedule},
+    model::{lease::LeaseName, period::Times, schedule::Schedule},
     plan::{
-        Times,
-        request::{period_of, predates_job},
-        snapshot::{Snapshot, State},
+        lookup::{Found, Ledger},
+        request::NO_EXTRA_RUN,
+        snapshot::{Snapshot, StateKey, Unit},
+        unfinished::Owed,
     },
 };
 
@@ -33,14 +33,15 @@ struct Target<'a> {
     lease: &'a LeaseName,
     row: ScheduleRow,
     schedule: Schedule,
-    now: i64,
+    snapshot: Snapshot,
 }
 
 impl<DB: Backend> Admin<DB> {
     /// Requests a run of a scheduled job now. `job` may be `None` if the lease has one.
     ///
     /// If the latest occurrence is unfinished, the run retries it. Otherwise it is an extra run
-    /// without a period. If an equal request is pending, that one is returned.
+    /// without a period, or an error if the job has `required = true`. If an equal request is
+    /// pending, that one is returned.
     pub async fn trigger(
         &self,
         lease: &LeaseName,
@@ -49,12 +50,18 @@ impl<DB: Backend> Admin<DB> {
     ) -> Result<Request, Error> {
         check_reason(lease, "a trigger", reason)?;
         let target = self.target(lease, job, "a trigger").await?;
+        let ledger = Ledger::new(&target.snapshot, &[]).map_err(|error| error.of_lease(lease))?;
         let mut work = None;
-        if let Some(latest) = target.schedule.latest(target.now)
-            && (target.was_attempted(&latest.key) || target.is_open(&latest.key, latest.at))
-            && !self.is_done(&target, &latest.key).await?
+        if let Some(key) = ledger.latest_unfinished()
+            && !self.is_done(lease, &key).await?
         {
-            work = Some((latest.key, occurrences::times(&target.schedule, latest.at)));
+            work = ledger.find(&key, None).times().map(|times| (key, times));
+        }
+        if work.is_none() && !ledger.allows_extra_runs() {
+            return Err(rejected(
+                lease,
+                format!("{NO_EXTRA_RUN}: to repeat a period, use `rerun`"),
+            ));
         }
         self.store(target, RequestKind::Trigger, work, reason).await
     }
@@ -62,8 +69,8 @@ impl<DB: Backend> Admin<DB> {
     /// Requests another run of a past occurrence, with its original period. `work_key` is its key,
     /// or a unique prefix such as `2027-03-02`. `job` may be `None` if the lease has one.
     ///
-    /// An occurrence that is unknown, in the future, or waiting for its first run is an error. If
-    /// an equal request is pending, that one is returned.
+    /// An occurrence that was never due, or is waiting for its first run, is an error. If an equal
+    /// request is pending, that one is returned.
     pub async fn rerun(
         &self,
         lease: &LeaseName,
@@ -77,34 +84,32 @@ impl<DB: Backend> Admin<DB> {
         let select =
             requests::recorded(&self.tables, lease, &target.row.job, work_key, SUGGESTIONS);
         let recorded = self.read(select).await?;
-        let (key, times) = occurrences::resolve(&target.schedule, &recorded, work_key, target.now)
-            .map_err(|why| rejected(lease, why))?;
-        if times[0] == times[1] {
-            let message = format!(
-                "{key} has no period, because the schedule changed: rerun the occurrence before or \
-                 after it"
-            );
-            return Err(rejected(lease, message));
+        let (listed, _) = self.listed(lease, Some(&target.row.job), Some(work_key)).await?;
+        let owed: Vec<Owed> = listed.into_iter().filter_map(|row| row.owed).collect();
+        let ledger = Ledger::new(&target.snapshot, &owed).map_err(|error| error.of_lease(lease))?;
+        let (listed, now) = (owed.iter().map(|it| it.key.clone()), target.snapshot.now);
+        let (key, mut found) =
+            occurrences::resolve(&target.schedule, &ledger, &recorded, listed, work_key, now)
+                .map_err(|why| rejected(lease, why))?;
+        // An older release, or the job under another name, may have run it.
+        let is_done = self.is_done(lease, &key).await?;
+        if is_done && found == Found::BeforeRegistration {
+            found = ledger.find(&key, ledger.assumed(&key, true));
         }
-        if target.row.checkpoint.as_ref().is_some_and(|it| predates_job(it, times[1]))
-            && recorded.is_empty()
-            && !self.is_done(&target, &key).await?
-        {
-            let message = format!("{key} is from before the job was scheduled: check the date");
-            return Err(rejected(lease, message));
-        }
-        if target.is_open(&key, times[1])
-            && !target.was_attempted(&key)
-            && !recorded.iter().any(|(known, _)| *known == key)
-            && !self.is_done(&target, &key).await?
-        {
-            let message = format!(
-                "{key} is still waiting for its first run: check that the lease is not paused and \
-                 that a replica runs the job"
-            );
-            return Err(rejected(lease, message));
-        }
-        self.store(target, RequestKind::Rerun, Some((key, times)), reason).await
+        let why = match (&found, found.times()) {
+            (Found::Waiting(_), _) if !is_done => {
+                "is still waiting for its first run: check that the lease is not paused and that a \
+                 replica runs the job"
+            }
+            (_, Some(times)) => {
+                return self.store(target, RequestKind::Rerun, Some((key, times)), reason).await;
+            }
+            (Found::Replaced, _) => {
+                "has no period, because the schedule changed: rerun the one before or after it"
+            }
+            _ => "is from before the job was scheduled: check the date",
+        };
+        Err(rejected(lease, format!("{key} {why}")))
     }
 
     async fn target<'a>(
@@ -120,26 +125,26 @@ impl<DB: Backend> Admin<DB> {
         }
         let row = choose(lease, rows, job)?;
         let schedule = Schedule::parse(&row.schedule).map_err(|error| error.of_lease(lease))?;
-        Ok(Target { lease, row, schedule, now: clock.now })
+        let snapshot = self.snapshot(&StateKey::schedule(lease, &row.job.as_str().into())).await?;
+        Ok(Target { lease, row, schedule, snapshot })
     }
 
-    async fn is_done(&self, target: &Target<'_>, key: &str) -> Result<bool, Error> {
-        let Target { lease, row, .. } = target;
-        Ok((row.work_key.as_deref(), row.outcome.as_deref()) == (Some(key), Some(SUCCEEDED))
-            || !self.read(requests::completion(&self.tables, lease, key)).await?.is_empty())
+    async fn is_done(&self, lease: &LeaseName, key: &str) -> Result<bool, Error> {
+        Ok(!self.read(requests::completion(&self.tables, lease, key)).await?.is_empty())
     }
 
-    /// Without `work`, the request is for an extra run.
+    /// Without `work`, the request is for an extra run. The scheduler looks the key up again; the
+    /// stored period is for release 549b891, and for times that only the history knows.
     async fn store(
         &self,
-        Target { lease, row, schedule, now }: Target<'_>,
+        Target { lease, row, schedule, snapshot: Snapshot { now, .. } }: Target<'_>,
         kind: RequestKind,
         work: Option<(String, Times)>,
         reason: &str,
     ) -> Result<Request, Error> {
         let id = Uuid::new_v4().to_string();
         let (work_key, times) = work.unwrap_or_else(|| {
-            (format!("request/{id}"), [now, now, schedule.after(now).map_or(now, |it| it.at)])
+            (Unit::Request(id.clone()).to_string(), Times { previous: now, ..schedule.times(now) })
         });
         let entry = match kind {
             RequestKind::Trigger => HistoryOutcome::Trigger,
@@ -162,22 +167,6 @@ impl<DB: Backend> Admin<DB> {
         let Request { id, job, work_key, .. } = &request;
         info!(target: TARGET, %lease, job, %kind, work_key, id, reason, "run requested");
         Ok(request)
-    }
-}
-
-impl Target<'_> {
-    fn was_attempted(&self, key: &str) -> bool {
-        let state = State { checkpoint: self.row.checkpoint.clone(), ..State::default() };
-        period_of(&Snapshot { state: Some(state), ..Snapshot::default() }, key).is_some()
-            || [&self.row.work_key, &self.row.given_up]
-                .into_iter()
-                .flatten()
-                .any(|known| known == key)
-    }
-
-    /// The scheduler may still start this occurrence by itself.
-    fn is_open(&self, key: &str, at: i64) -> bool {
-        Some(at) > self.row.settled_at && self.row.skipped.as_deref() != Some(key)
     }
 }
 
@@ -216,7 +205,7 @@ impl Request {
             job: row.job,
             kind: row.kind,
             work_key: row.work_key,
-            due_at: at(row.times[1]),
+            due_at: at(row.times.at),
             reason: clean(row.reason),
             requested_at: at(row.requested_at),
         }

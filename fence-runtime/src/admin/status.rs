@@ -14,10 +14,10 @@ use crate::{
             requests,
             status::{self, JobRow, NameFilter},
         },
-        run_outcome::SUCCEEDED,
     },
     error::Error,
-    model::lease::LeaseName,
+    model::{lease::LeaseName, run_end::outcome::SUCCEEDED},
+    plan::{INVALID, snapshot::Unit, waiting_note},
 };
 
 /// Selects leases for [`Admin::status`] and [`Admin::counts`].
@@ -52,6 +52,18 @@ impl StatusQuery {
     /// is no filter.
     pub fn health(mut self, health: &[Health]) -> Self {
         self.health = health.to_vec();
+        self
+    }
+
+    /// Only leases that are paused, whatever their health.
+    pub fn paused(mut self) -> Self {
+        self.names.is_paused = true;
+        self
+    }
+
+    /// Only leases with a retired job, whatever their health.
+    pub fn retired(mut self) -> Self {
+        self.names.has_retired_job = true;
         self
     }
 
@@ -121,7 +133,7 @@ impl<DB: Backend> Admin<DB> {
     async fn page(&self, query: &StatusQuery) -> Result<StatusPage, Error> {
         let StatusQuery { names, health, after, limit } = query;
         check_filters([&names.prefix, &names.search].into_iter().chain(after))?;
-        let (clock, limit) = (self.clock().await?, limit.unwrap_or(DEFAULT_PAGE_SIZE));
+        let (clock, limit) = (self.clock_for(names).await?, limit.unwrap_or(DEFAULT_PAGE_SIZE));
         let mut found = if health.is_empty() {
             self.read(status::names(&self.tables, clock, names, after.as_deref(), limit + 1))
                 .await?
@@ -145,11 +157,13 @@ impl<DB: Backend> Admin<DB> {
         Ok(self.reports(self.clock().await?, vec![lease.as_str().to_owned()]).await?.pop())
     }
 
-    /// Counts the leases that match the query's prefix and search text, by health.
+    /// Counts the leases that match the query, by health. It ignores the query's health filter.
     pub async fn counts(&self, query: &StatusQuery) -> Result<Counts, Error> {
         check_filters([&query.names.prefix, &query.names.search])?;
-        let clock = self.clock().await?;
+        let clock = self.clock_for(&query.names).await?;
         let rows = self.read(status::counts(&self.tables, clock, &query.names)).await?;
+        let facts = self.read(status::facts(&self.tables, clock, &query.names)).await?;
+        let [with_pause, with_retired_job, unfinished] = facts.first().copied().unwrap_or_default();
         let of = |health| rows.iter().filter(|row| row.0 == health).map(|row| row.1).sum();
         let mut counts = Counts {
             now: at(clock.now),
@@ -160,6 +174,9 @@ impl<DB: Backend> Admin<DB> {
             paused: of(Some(Health::Paused)),
             running: of(Some(Health::Running)),
             ok: 0,
+            with_pause,
+            with_retired_job,
+            unfinished,
         };
         counts.ok = counts.total.saturating_sub(counts.attention() + counts.running);
         Ok(counts)
@@ -168,7 +185,16 @@ impl<DB: Backend> Admin<DB> {
     /// Read before the rows, so that a lease that is being renewed never looks expired.
     pub(super) async fn clock(&self) -> Result<Clock, Error> {
         let (now, has_schedules) = self.probe().await?;
-        Ok(Clock { now, overdue_before: now - micros(self.grace_period), has_schedules })
+        let [overdue_before, hung_before] =
+            [self.grace_period, self.hung_after].map(|age| now - micros(age));
+        Ok(Clock { now, overdue_before, hung_before, has_schedules })
+    }
+
+    async fn clock_for(&self, names: &NameFilter) -> Result<Clock, Error> {
+        match names.has_retired_job {
+            true => self.require_schedules("listing retired jobs").await,
+            false => self.clock().await,
+        }
     }
 
     pub(super) async fn reports(
@@ -190,13 +216,15 @@ impl<DB: Backend> Admin<DB> {
             let lease = leases.extract_if(.., |(_, row)| row.name == name).next();
             let jobs: Vec<_> = jobs.extract_if(.., |job| job.lease == name).collect();
             let own = lease.as_ref().map(|(health, _)| *health);
+            let is_held = lease.as_ref().is_some_and(|(_, row)| row.remaining_us > 0);
+            let status = |job| JobStatus::read(job, &mut pending, clock, is_held);
             Some(LeaseReport {
                 now: at(clock.now),
                 name,
                 health: jobs.iter().map(|job| job.health).chain(own).min()?,
                 lease: lease.map(|(_, row)| LeaseStatus::read(row)),
                 omitted_jobs: jobs.first().map_or(0, |job| job.of_lease - jobs.len() as u64),
-                jobs: jobs.into_iter().map(|job| JobStatus::read(job, &mut pending)).collect(),
+                jobs: jobs.into_iter().map(status).collect(),
             })
         });
         Ok(reports.collect())
@@ -209,9 +237,30 @@ fn health_cursor(cursor: &str) -> Result<(Health, &str), Error> {
     parsed.ok_or_else(|| invalid_cursor(cursor))
 }
 
+/// See [`JobStatus::cause`].
+fn cause(row: &JobRow, unit: &Unit, clock: Clock, is_held: bool) -> Option<String> {
+    let has_ended_badly = row.outcome.as_ref().is_some_and(|outcome| outcome != SUCCEEDED);
+    let is_retried = row.retry_at.is_some_and(|at| at >= clock.overdue_before);
+    let waiting = row.checkpoint.as_deref().and_then(waiting_note);
+    Some(match (unit, row.schedule.as_ref().and_then(|it| it.strip_prefix(INVALID))) {
+        (Unit::Unfinished(key), _) => format!("unfinished: {key}"),
+        (Unit::Range(key), _) => format!("unfinished: {} periods from {key}", row.backlog + 1),
+        (Unit::Schedule, _) if row.next_at.is_none() => "retired: no replica schedules it".into(),
+        (_, Some(error)) => format!("rejected: {error}"),
+        _ if row.health != Health::Overdue => return waiting,
+        _ if row.is_hung => "hung: its run has lasted too long, and has no `max_runtime`".into(),
+        _ if row.is_running || (has_ended_badly && is_retried && waiting.is_none()) => {
+            "never finishing: two occurrences have passed without a success".into()
+        }
+        _ if is_held => "waiting for its lease, which another run holds".into(),
+        _ => waiting.unwrap_or("not started: no replica has started the due run".into()),
+    })
+}
+
 impl JobStatus {
-    fn read(row: JobRow, pending: &mut Vec<Request>) -> Self {
-        let is_schedule = row.unit == "schedule";
+    fn read(row: JobRow, pending: &mut Vec<Request>, clock: Clock, is_held: bool) -> Self {
+        let unit = Unit::parse(&row.unit);
+        let (is_schedule, cause) = (unit == Unit::Schedule, cause(&row, &unit, clock, is_held));
         let retired = is_schedule && row.next_at.is_none();
         let has_succeeded = row.outcome.as_deref() == Some(SUCCEEDED);
         let is_own = |it: &mut Request| is_schedule && it.lease == row.lease && it.job == row.job;
@@ -220,8 +269,9 @@ impl JobStatus {
             requests: pending.extract_if(.., is_own).collect(),
             job: row.job,
             health: row.health,
+            cause: cause.map(clean),
             schedule: row.schedule.filter(|_| is_schedule).map(clean),
-            request_id: row.unit.strip_prefix("request/").map(str::to_owned),
+            request_id: if let Unit::Request(id) = unit { Some(id) } else { None },
             retired,
             running: row.is_running,
             next_run: row.next_at.filter(|_| is_schedule).map(at),
@@ -230,8 +280,8 @@ impl JobStatus {
             max_attempts: row.max_attempts,
             next_retry: row.retry_at.filter(|_| !retired).map(at),
             last_error: row.outcome.filter(|_| !has_succeeded).map(clean),
-            backlog: row.backlog,
-            skipped: row.skipped,
+            backlog: if is_schedule { row.backlog } else { 0 },
+            skipped: row.skipped.filter(|_| is_schedule),
             given_up: exhausted.or(row.given_up),
         }
     }

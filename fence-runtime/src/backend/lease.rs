@@ -50,18 +50,6 @@ pub(crate) struct Claim {
     pub(crate) attempt: Option<Arc<Attempt>>,
 }
 
-/// How runs end, in the lease's row. Others have failed, and say why.
-pub(crate) mod run_outcome {
-    pub(crate) const SUCCEEDED: &str = "succeeded";
-    /// The lease has expired, or another run has taken it over.
-    pub(crate) const LOST: &str = "lost";
-
-    /// By a newer generation.
-    pub(crate) const SUPERSEDED: &str = "superseded";
-    /// By its caller, or by the shutdown.
-    pub(crate) const DROPPED: &str = "dropped";
-}
-
 /// A row of the lease table. The remaining time is measured by the database's clock, and negative
 /// once the lease has expired.
 #[derive(Clone, Debug)]

@@ -44,7 +44,7 @@ pub(crate) use driver::{Conn, Driver};
 pub(crate) use errors::Errors;
 #[cfg(feature = "migrate")]
 pub(crate) use format::Format;
-pub(crate) use lease::{Asked, Claim, Identity, LeaseRow, Renewal, Wanted, run_outcome};
+pub(crate) use lease::{Asked, Claim, Identity, LeaseRow, Renewal, Wanted};
 pub(crate) use leases::Leases;
 pub(crate) use migrations::Migrations;
 use named::statements;
@@ -57,7 +57,7 @@ pub(crate) use setup::{Problems, Setup};
 pub(crate) use sql::{Link, Sql, now};
 use sql::{Query, fetch, has_raised, hex, is_plain};
 pub(crate) use store::{
-    done, generations, leases, optional, prune, receipts, requests, state, transitions,
+    done, generations, leases, optional, prune, receipts, requests, state, transitions, unfinished,
 };
 pub(crate) use tables::Tables;
 pub(crate) use transaction::{

@@ -53,6 +53,10 @@ pub trait Sql: Driver {
     fn bytewise(column: &str) -> String {
         column.to_owned()
     }
+    /// A sum, which servers return as a decimal.
+    fn to_integer(number: &str) -> String {
+        format!("CAST({number} AS BIGINT)")
+    }
     /// Whether a name contains the text, ignoring ASCII case.
     fn contains(column: &str, text: &str) -> String;
     /// A hint that follows a table's name.

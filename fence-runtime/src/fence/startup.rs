@@ -60,6 +60,7 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
         receipts: builder.receipts,
         done_kept: builder.done_kept,
         history: builder.history,
+        advised: Default::default(),
         state_table: watch::Sender::new(None),
     })
 }

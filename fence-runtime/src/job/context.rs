@@ -74,6 +74,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// The occurrence that this run is for, with the one before and the one after it. Select rows
     /// by these times instead of the clock, so that a late run or a rerun covers the right period.
     ///
+    /// It logs one warning if the job leaves [`required`](crate::Work::required) off by default.
+    ///
     /// # Errors
     /// [`ErrorKind::Config`] if the job has neither `cron` nor `every`, or was triggered while no
     /// occurrence was due. Any period would then overlap that of another run.
@@ -85,7 +87,17 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             }
             false => "the job has no period: give it the option `cron` or `every`",
         };
-        self.term.info.period.clone().ok_or_else(|| self.term.id.error(ErrorKind::Config, message))
+        let info = &self.term.info;
+        if info.may_need_required
+            && self.shared.advised.lock().is_ok_and(|mut jobs| jobs.insert(info.job.clone()))
+        {
+            tracing::warn!(
+                target: "fence_runtime::schedule", job = &*info.job,
+                "the job uses `ctx.period()`, but a missed or given-up period is forgotten at its \
+                 next success. Set `required = true` if each period counts, or `required = false`"
+            );
+        }
+        info.period.clone().ok_or_else(|| self.term.id.error(ErrorKind::Config, message))
     }
 
     /// Which attempt at its work this run is, from 1, across all replicas. `None` if attempts are
@@ -325,8 +337,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Resolves when a [shutdown](crate::Fence::shutdown) begins. The lease is renewed during the
     /// grace period, after which the job is dropped.
     ///
-    /// A job with `once` or `every` must return an error if it stops early, because `Ok` records
-    /// its [work](crate::Work) as done.
+    /// A job with `once`, `every` or `cron` must return an error if it stops early, because `Ok`
+    /// records its [work](crate::Work) as done.
     ///
     /// ```no_run
     /// # use fence_runtime::{Backend, Error, FenceCtx};

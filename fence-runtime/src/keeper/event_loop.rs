@@ -23,12 +23,13 @@ use super::{
 use crate::{
     backend::{
         Backend, Claim, Driver, Identity, Leases, Link, Purpose, Renewal, SessionOf, Tables,
-        leases, optional, run_outcome,
+        leases, optional,
     },
     connection::{connector::close, pool::Connections, timeout::unpanicked},
     keeper::{held_lease::Term, loss::Loss},
     limits::{LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
     model::lease::{FenceToken, OwnerToken, Settings},
+    model::run_end::{RunEnd, outcome::SUPERSEDED},
     telemetry,
 };
 
@@ -60,7 +61,7 @@ struct Release {
     /// `None`: whether the lease was acquired is unknown, and the acquire may still arrive.
     token: Option<FenceToken>,
     /// How the run ended, if there was one.
-    outcome: Option<String>,
+    outcome: Option<RunEnd>,
     /// How often the release was confirmed so far.
     times: u32,
     /// How long one try may take.
@@ -225,7 +226,7 @@ impl<DB: Backend> EventLoop<DB> {
             // On SQLite the newer generation may not have been recorded. The run does not wait,
             // because its successor may keep the file locked.
             Some(_) if DB::Protocol::ONE_WRITER && term.loss() == Some(Loss::Outdated) => {
-                release.outcome = Some(run_outcome::SUPERSEDED.into());
+                release.outcome = Some(RunEnd::new(SUPERSEDED));
                 release.until += RELEASE_LIMIT.min(term.settings.ttl);
                 release.answer();
             }

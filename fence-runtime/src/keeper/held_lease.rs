@@ -16,6 +16,7 @@ use crate::{
     keeper::loss::Loss,
     limits::safety_margin,
     model::lease::Settings,
+    model::run_end::RunEnd,
     plan::attempt::RunInfo,
     telemetry,
 };
@@ -71,7 +72,7 @@ pub(crate) struct Term {
     unknown: Mutex<Option<Cow<'static, str>>>,
     transactions: watch::Sender<Transactions>,
     /// How the run ended, for the lease's row. `None`: its job was never started.
-    outcome: Mutex<Option<String>>,
+    outcome: Mutex<Option<RunEnd>>,
 }
 
 /// The transaction that the job has left last. A commit whose future was dropped may end long after
@@ -146,12 +147,12 @@ impl Term {
     }
 
     /// Notes how the run ended, or would if it ended now.
-    pub(crate) fn set_outcome(&self, outcome: String) {
+    pub(crate) fn set_outcome(&self, outcome: RunEnd) {
         *lock(&self.outcome) = Some(outcome);
     }
 
     /// How the run ended, if its job was started.
-    pub(crate) fn outcome(&self) -> Option<String> {
+    pub(crate) fn outcome(&self) -> Option<RunEnd> {
         lock(&self.outcome).clone()
     }
 

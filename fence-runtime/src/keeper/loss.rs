@@ -3,9 +3,10 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use crate::{
-    backend::{Identity, LeaseRow, run_outcome},
+    backend::{Identity, LeaseRow},
     error::{Error, ErrorKind},
     limits::LONGEST_NOTE,
+    model::run_end::outcome::SUPERSEDED,
     text::excerpt,
 };
 
@@ -40,10 +41,7 @@ impl Loss {
                 token: row.token,
                 holder: excerpt(&row.holder, LONGEST_NOTE),
             }),
-            Some(row)
-                if row.leased_until_us == 0
-                    && row.outcome.as_deref() == Some(run_outcome::SUPERSEDED) =>
-            {
+            Some(row) if row.leased_until_us == 0 && row.outcome.as_deref() == Some(SUPERSEDED) => {
                 Some(Self::Outdated)
             }
             Some(row) if row.remaining_us <= 0 => Some(Self::Expired),

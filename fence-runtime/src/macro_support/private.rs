@@ -3,7 +3,11 @@
 
 use std::{fmt::Display, time::Duration};
 
-use crate::{backend::Backend, tx::terminal_write::Written};
+use crate::{
+    backend::Backend,
+    model::start::{self, StartTime},
+    tx::terminal_write::Written,
+};
 
 mod method;
 
@@ -60,6 +64,39 @@ pub fn untyped(name: &'static str) -> Untyped {
 /// The value of `cron` or `tz`.
 pub fn text<T: AsRef<str> + ?Sized>(value: &T) -> String {
     value.as_ref().to_owned()
+}
+
+/// The value of `starts`.
+pub fn start<T: StartTime + ?Sized>(value: &T) -> Option<start::Start> {
+    value.start()
+}
+
+/// The value of `start_within`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a duration for `start_within`",
+    note = "use a literal such as \"2h\", a `std::time::Duration`, or an `Option` of one"
+)]
+pub trait StartWithin {
+    /// The delay, if there is a limit.
+    fn delay(&self) -> Option<Duration>;
+}
+
+impl StartWithin for Duration {
+    fn delay(&self) -> Option<Duration> {
+        Some(*self)
+    }
+}
+
+impl<T: StartWithin> StartWithin for Option<T> {
+    fn delay(&self) -> Option<Duration> {
+        self.as_ref()?.delay()
+    }
+}
+
+impl<T: StartWithin> StartWithin for &T {
+    fn delay(&self) -> Option<Duration> {
+        T::delay(self)
+    }
 }
 
 /// A parameter in a template.

@@ -123,6 +123,39 @@ impl Cron {
         candidates.into_iter().filter_map(|at| self.latest(at)).find(|found| found.key == key)
     }
 
+    /// When this zone's clocks show the local time of a key, which may be of another expression.
+    pub(super) fn reaches(&self, key: &str) -> Option<i64> {
+        let local = date_time::parse(key.strip_suffix(SECOND_PASS).unwrap_or(key))?;
+        Some(self.instants(local)?[usize::from(key.ends_with(SECOND_PASS))])
+    }
+
+    /// The number of occurrences from `first` to `last`. It skips over whole days, hours and
+    /// minutes in which the clocks do not change.
+    pub(super) fn count(&self, first: i64, last: i64) -> i64 {
+        let pattern = &self.pattern.pattern;
+        let [hours, minutes, seconds] = [&pattern.hours, &pattern.minutes, &pattern.seconds]
+            .map(|field| field.values().len() as i64);
+        let blocks =
+            [(date_time::DAY, hours * minutes * seconds), (3600, minutes * seconds), (60, seconds)];
+        let (mut from, mut count) = (first, 0);
+        while let Some(at) = self.after(from - 1).map(|it| it.at / 1_000_000)
+            && at <= last
+            && let Some((stretch, moment)) = self.stretch(at).zip(instant(at))
+        {
+            let change = self.zone.following(moment).next().map(|it| it.timestamp().as_second());
+            let earliest = from.max(stretch.start + 1).max(stretch.changed_at() - stretch.offset);
+            let block = blocks.into_iter().find_map(|(length, count)| {
+                let start = at - (at + stretch.offset).rem_euclid(length);
+                let end = start + length;
+                (start >= earliest && end <= change.unwrap_or(end).min(last + 1))
+                    .then_some((end, count))
+            });
+            let (end, inside) = block.unwrap_or((at + 1, 1));
+            (from, count) = (end, count + inside);
+        }
+        count
+    }
+
     /// The earlier and the later reading of a local time. They differ only at a clock change.
     pub(super) fn instants(&self, local: i64) -> Option<[i64; 2]> {
         let readings = self.zone.to_ambiguous_timestamp(civil(local)?);

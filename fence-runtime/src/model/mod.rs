@@ -12,8 +12,11 @@ pub(crate) mod name_rules;
 pub(crate) mod period;
 pub(crate) mod protect;
 pub(crate) mod retry;
+pub(crate) mod run_end;
 pub(crate) mod schedule;
 #[cfg(all(test, feature = "cron"))]
 mod schedule_tests;
+pub(crate) mod start;
+mod start_syntax;
 pub(crate) mod status_names;
 pub(crate) mod work;

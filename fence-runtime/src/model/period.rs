@@ -9,16 +9,31 @@ use jiff::{
     tz::{Offset, TimeZone},
 };
 
+/// A [`Period`] without its time zone, in microseconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Times {
+    pub(crate) previous: i64,
+    pub(crate) at: i64,
+    pub(crate) next: i64,
+}
+
+impl Times {
+    /// Other occurrences cover the time before this one.
+    pub(crate) fn is_empty(self) -> bool {
+        self.previous >= self.at
+    }
+}
+
 /// The scheduled time of a run, and the occurrences before and after it.
 ///
 /// Use these times instead of the clock: they are the same when a run is late or retried. A job
 /// that closes a day or a month covers `previous()..at()`.
 ///
 /// ```
-/// # #[cfg(feature = "cron")]
 /// # fn bill(period: fence_runtime::Period) {
-/// // With `cron = "30 2 1 * *"`, the run of 1 April 2027 gets "2027-03".
-/// let month = period.previous_local().strftime("%Y-%m").to_string();
+/// // Store the range, not the name of a month: after a schedule edit, two periods can start in
+/// // one month.
+/// let billed = period.previous()..period.at();
 /// # }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +46,7 @@ pub struct Period {
 }
 
 impl Period {
-    /// The occurrence before this one. After a schedule change, it is the last one that ran.
+    /// The occurrence before this one. After a schedule edit, the last of the former schedule.
     #[must_use]
     pub fn previous(&self) -> SystemTime {
         system_time(self.previous)

@@ -7,7 +7,11 @@ use crate::model::cron::{Cron, Source};
 use crate::{
     error::{Error, ErrorKind},
     limits::LONGEST_PERIOD,
-    model::{date_time, period::Period, work::end_of_key},
+    model::{
+        date_time,
+        period::{Period, Times},
+        work::end_of_key,
+    },
     text::quoted,
 };
 
@@ -140,6 +144,40 @@ impl Schedule {
         }
     }
 
+    /// The neighbours of the occurrence at this time, by the calendar.
+    pub(crate) fn times(&self, at: i64) -> Times {
+        let or_at = |occurrence: Option<Occurrence>| occurrence.map_or(at, |it| it.at);
+        Times { previous: or_at(self.latest(at - 1)), at, next: or_at(self.after(at)) }
+    }
+
+    /// The time after which no occurrence has this key or an earlier one. `None`: the key is of
+    /// another kind.
+    pub(crate) fn reaches(&self, key: &str) -> Option<i64> {
+        match self {
+            Self::Every(_) => self.find(key).map(|it| it.at),
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => cron.reaches(key).map(|at| at * SECOND),
+        }
+    }
+
+    /// The number of occurrences from `first` to `last`, which are two of them.
+    pub(crate) fn count(&self, first: i64, last: i64) -> i64 {
+        match self {
+            Self::Every(every) => (last - first).div_euclid(every.period * SECOND) + 1,
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => cron.count(first / SECOND, last / SECOND),
+        }
+    }
+
+    /// The first instant at which this schedule's clock shows a local time, given in seconds.
+    pub(super) fn instant(&self, local: i64) -> Option<i64> {
+        match self {
+            Self::Every(_) => Some(local * SECOND),
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => Some(cron.instants(local)?[0] * SECOND),
+        }
+    }
+
     /// The first occurrence whose key starts with `prefix`, or the error message.
     #[cfg(feature = "testing")]
     pub(crate) fn first_with_prefix(&self, prefix: &str) -> Result<Occurrence, String> {
@@ -149,12 +187,8 @@ impl Schedule {
         let rest = "0000-01-01T00:00:00".get(prefix.len()..).unwrap_or_default();
         let start = format!("{prefix}{rest}");
         let first = date_time::parse(&start).and_then(|local| {
-            let from = match self {
-                Self::Every(_) => local,
-                #[cfg(feature = "cron")]
-                Self::Cron(cron) => cron.instants(local)?[0],
-            };
-            std::iter::successors(self.after(from * SECOND - 1), |last| self.after(last.at))
+            let from = self.instant(local)?;
+            std::iter::successors(self.after(from - 1), |last| self.after(last.at))
                 .find(|found| found.key >= start)
         });
         let fix = match first {
@@ -166,7 +200,7 @@ impl Schedule {
     }
 
     /// Adds this schedule's time zone.
-    pub(crate) fn period(&self, previous: i64, at: i64, next: i64) -> Period {
+    pub(crate) fn period(&self, Times { previous, at, next }: Times) -> Period {
         Period {
             previous,
             at,

@@ -10,6 +10,7 @@ use jiff::{
 use super::{
     cron::Cron,
     cron_syntax, date_time,
+    period::Times,
     schedule::{Occurrence, Schedule},
     work::Work,
 };
@@ -142,6 +143,11 @@ fn mistakes_name_their_fix() {
         (zone("EST"), "ignores daylight saving time"),
         (cron("@daily").catch_up(101), "at most 100"),
         (Work::once("a").catch_up(1), "requires `cron` or `every`"),
+        (Work::once("a").starts("2027-03-01"), "`starts` requires `cron` or `every`"),
+        (Work::unnamed().required(true), "requires `once`, `cron` or `every`"),
+        (cron("@daily").starts("2027-03-01T24:00"), "is not a time"),
+        (cron("@daily").starts(std::time::UNIX_EPOCH - second), "from 1970 to 4999"),
+        (cron("@daily").start_within(Duration::ZERO), "a second to 365 days"),
         (Work::unnamed().name("n".repeat(101)), "at most 100"),
         (Work::unnamed().max_attempts(0), "at least 1"),
         (Work::unnamed().backoff(Duration::ZERO, second), "greater than zero"),
@@ -225,7 +231,7 @@ fn no_time_or_expression_panics() {
         for &now in &times {
             assert!(schedule.latest(now).is_none_or(|it| it.at <= now), "{text} {now}");
             assert!(schedule.after(now).is_none_or(|it| it.at > now), "{text} {now}");
-            let period = schedule.period(now, now, now);
+            let period = schedule.period(Times { previous: now, at: now, next: now });
             let _ = (period.at(), period.at_local());
         }
     }
@@ -254,5 +260,34 @@ fn delays_double_up_to_the_cap_with_jitter() {
 fn the_default_name_is_the_last_path_segment() {
     for path in ["bill", "app::bill", "app::Billing<sqlx::Postgres>::bill", "app::bill<a::B>"] {
         assert_eq!(&*Work::unnamed().policy(path).unwrap().job, "bill");
+    }
+}
+
+#[test]
+fn starts_is_local_unless_it_has_an_offset() {
+    for (text, expected) in [
+        ("2027-07-01", "2027-06-30T22:00Z"),
+        ("2028-02-29 06:30", "2028-02-29T05:30Z"),
+        ("2027-07-01T06:30:15.25Z", "2027-07-01T06:30:15Z"),
+        ("2027-07-01 06:30:00-03", "2027-07-01T09:30Z"),
+        ("2027-07-01T06:30+05:30", "2027-07-01T01:00Z"),
+    ] {
+        let policy = Work::cron("@daily", "Europe/Berlin").starts(text).policy("job").unwrap();
+        assert_eq!(policy.starts, micros(expected), "{text}");
+    }
+}
+
+#[test]
+fn counts_agree_with_the_occurrences() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    for zone in ["Europe/Berlin", "America/Havana", "Australia/Lord_Howe", "Asia/Kathmandu"] {
+        for expression in ["*/20 * * * *", "15,45 1-3 * * *", "0,30 0 0,2 * * SUN", "30 2 * * *"] {
+            let schedule = Schedule::parse(&format!("{expression} {zone}")).unwrap();
+            for from in ["2027-03-01T00:00Z", "2027-09-25T00:00Z"].map(micros) {
+                let all = following(&schedule, from + rng.i64(0..48 * HOUR));
+                let all = Vec::from_iter(all.take_while(|it| it.at < from + 1200 * HOUR));
+                assert_eq!(schedule.count(all[0].at, all[all.len() - 1].at), all.len() as i64);
+            }
+        }
     }
 }

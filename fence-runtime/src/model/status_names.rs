@@ -52,12 +52,12 @@ macro_rules! named {
 named! {
     /// The state of a job or lease. The first that applies is reported, and sorts first.
     Health {
-        /// Work has used up its `max_attempts`.
+        /// Work has used up its `max_attempts`, or a required period is unfinished.
         GivenUp = "given_up",
-        /// An occurrence or a retry has not started within the grace period. A paused lease is
-        /// never overdue.
+        /// An occurrence or a retry has not started within the grace period, two occurrences have
+        /// passed without a success, or a run seems to hang. A paused lease is never overdue.
         Overdue = "overdue",
-        /// An attempt failed or was lost, and no retry has succeeded yet.
+        /// An attempt failed or was lost and no retry has succeeded yet, or the job is invalid.
         Failing = "failing",
         /// An operator has paused the lease.
         Paused = "paused",
@@ -115,6 +115,8 @@ named! {
         Rerun = "rerun",
         /// The action [`retire`](crate::admin::Admin::retire).
         Retire = "retire",
+        /// The action [`dismiss`](crate::admin::Admin::dismiss).
+        Dismiss = "dismiss",
     }
 }
 
@@ -143,5 +145,21 @@ named! {
         Trigger = "trigger",
         /// Run a past occurrence again.
         Rerun = "rerun",
+    }
+}
+
+named! {
+    /// Why required work is [unfinished](crate::admin::UnfinishedWork).
+    UnfinishedCause {
+        /// It used up `max_attempts`, or was still failing when it left the `catch_up` window.
+        GivenUp = "given_up",
+        /// It left the `catch_up` window without an attempt.
+        Missed = "missed",
+        /// Its `start_within` has passed.
+        TooLate = "too_late",
+        /// Its job was retired, for example because its tenant left the list.
+        Retired = "retired",
+        /// It is `once` work that failed, and no retry has started within the grace period.
+        NotRetried = "not_retried",
     }
 }

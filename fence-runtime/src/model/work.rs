@@ -8,17 +8,18 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     error::{Error, ErrorKind},
-    limits::PERIODS_KEPT,
+    limits::{LONGEST_PERIOD, PERIODS_KEPT},
     model::{
         lease::Untyped,
         name_rules::{MAX_JOB_BYTES, check_job},
         period::Period,
         retry::Retry,
         schedule::{Schedule, check_every},
+        start::{Start, StartTime},
     },
 };
 
-const MAX_CATCH_UP: u32 = 100;
+pub(crate) const MAX_CATCH_UP: u32 = 100;
 
 /// A unit of work that must be done only once, as set by the options `once`, `every` or `cron`. A
 /// lease alone prevents overlapping runs, but lets one replica repeat what another has finished.
@@ -44,6 +45,9 @@ pub struct Work {
     name: Option<Arc<str>>,
     catch_up: u32,
     retry: Retry,
+    required: Option<bool>,
+    starts: Option<Start>,
+    start_within: Option<Duration>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -64,7 +68,16 @@ enum Kind {
 
 impl Work {
     const fn new(kind: Kind) -> Self {
-        Self { kind, name: None, catch_up: 0, retry: Retry { backoff: None, max_attempts: None } }
+        let retry = Retry { backoff: None, max_attempts: None };
+        Self {
+            kind,
+            name: None,
+            catch_up: 0,
+            retry,
+            required: None,
+            starts: None,
+            start_within: None,
+        }
     }
 
     /// No completion record, so every run does its work. This is the default.
@@ -119,6 +132,39 @@ impl Work {
         self
     }
 
+    /// Sets whether each unit of work counts. Required work that is given up or missed is listed as
+    /// [unfinished](crate::manual::unfinished) until it succeeds or an operator dismisses it.
+    /// Otherwise the job's next success makes up for it.
+    ///
+    /// By default, work is required with [`catch_up`](Self::catch_up) above 0, and `once` work with
+    /// [`backoff`](Self::backoff) or [`max_attempts`](Self::max_attempts). After `required(true)`,
+    /// a trigger never starts an extra run. It requires `once`, `every` or `cron`.
+    #[must_use]
+    pub const fn required(mut self, is_required: bool) -> Self {
+        self.required = Some(is_required);
+        self
+    }
+
+    /// Makes nothing before this time due. For a new job, a time in the past makes the occurrences
+    /// since then due. It requires `every` or `cron`.
+    ///
+    /// A text is a date, or a date and a time: `"2027-03-01"`, `"2027-03-01T06:00"`. It is in the
+    /// job's time zone unless it ends in `Z` or an offset. An invalid value fails the run with
+    /// [`ErrorKind::Config`].
+    #[must_use]
+    pub fn starts(mut self, time: impl StartTime) -> Self {
+        self.starts = time.start();
+        self
+    }
+
+    /// Passes over an occurrence that cannot start, or be retried, within this long after its time:
+    /// a second to 365 days. A trigger or a rerun still starts it. It requires `every` or `cron`.
+    #[must_use]
+    pub fn start_within(mut self, delay: impl Into<Option<Duration>>) -> Self {
+        self.start_within = delay.into();
+        self
+    }
+
     /// Sets the name under which the job's schedule, attempts and history are stored: at most 100
     /// bytes. The default is the function's name without its module.
     #[must_use]
@@ -144,7 +190,7 @@ impl Work {
 
     /// Validates the schedule and the options. `path` is the job's `FencedJob::name`.
     pub(crate) fn policy(&self, path: &'static str) -> Result<Policy, Error> {
-        let Self { catch_up, retry, .. } = *self;
+        let Self { catch_up, retry, start_within, .. } = *self;
         let schedule = match &self.kind {
             Kind::Unnamed | Kind::Once(..) => None,
             Kind::Every { period, offset } => Some(Schedule::every(*period, *offset)?),
@@ -165,17 +211,52 @@ impl Work {
             let message = format!("`catch_up` ({catch_up}) must be at most {MAX_CATCH_UP}");
             return Err(Error::new(ErrorKind::Config, message));
         }
-        if catch_up > 0 && schedule.is_none() {
-            let message = "`catch_up` requires `cron` or `every`: add one, or remove `catch_up`";
+        let of_schedules = [
+            ("catch_up", catch_up > 0),
+            ("starts", self.starts.is_some()),
+            ("start_within", start_within.is_some()),
+        ];
+        let of_schedules = of_schedules.into_iter().find(|(_, is_set)| *is_set);
+        if let (Some((name, _)), None) = (of_schedules, &schedule) {
+            let message =
+                format!("`{name}` requires `cron` or `every`: add one, or remove `{name}`");
             return Err(Error::new(ErrorKind::Config, message));
         }
+        let allowed = Duration::from_secs(1)..=LONGEST_PERIOD;
+        if let Some(delay) = start_within.filter(|delay| !allowed.contains(delay)) {
+            let message = format!("`start_within` ({delay:?}) must be a second to 365 days");
+            return Err(Error::new(ErrorKind::Config, message));
+        }
+        let starts = self.starts.as_ref().zip(schedule.as_ref());
+        let starts = starts.map_or(Ok(0), |(starts, schedule)| starts.resolve(schedule))?;
+        let required = match (self.required, &self.kind) {
+            (Some(true), Kind::Unnamed) => {
+                let message = "`required` requires `once`, `cron` or `every`: add one";
+                return Err(Error::new(ErrorKind::Config, message));
+            }
+            (Some(true), _) => Required::Explicitly,
+            (Some(false), _) => Required::No,
+            (None, Kind::Once(..)) if retry.is_set() => Required::ByDefault,
+            (None, _) if catch_up > 0 => Required::ByDefault,
+            (None, _) => Required::Unset,
+        };
         let job = match &self.name {
             Some(name) => check_job(name).map(|()| name.clone())?,
             None => default_name(path),
         };
         let is_cron = schedule.as_ref().is_some_and(|schedule| schedule.interval().is_none());
-        let needs_state = is_cron || catch_up > 0 || retry.is_set();
-        Ok(Policy { job, schedule, catch_up, retry, needs_state, fixed_period })
+        let needs_state = is_cron || of_schedules.is_some() || retry.is_set() || required.is_on();
+        Ok(Policy {
+            job,
+            schedule,
+            catch_up,
+            retry,
+            required,
+            starts,
+            start_within,
+            needs_state,
+            fixed_period,
+        })
     }
 
     /// Replaces the schedule with one of its occurrences. The run reports any error.
@@ -188,11 +269,13 @@ impl Work {
         let unscheduled = || "`testing::occurrence` requires a job with `cron` or `every`".into();
         let fixed = schedule.ok_or_else(unscheduled).and_then(|schedule| {
             let chosen = choose(&schedule)?;
-            let neighbours = schedule.latest(chosen.at - 1).zip(schedule.after(chosen.at));
-            let (previous, next) = neighbours.ok_or("the occurrence's year is out of range")?;
-            Ok((chosen.key.into(), schedule.period(previous.at, chosen.at, next.at)))
+            let times = schedule.times(chosen.at);
+            if times.is_empty() || times.next == times.at {
+                return Err("the occurrence's year is out of range".into());
+            }
+            Ok((chosen.key.into(), schedule.period(times)))
         });
-        Self { kind: Kind::Fixed(fixed), catch_up: 0, ..self }
+        Self { kind: Kind::Fixed(fixed), catch_up: 0, starts: None, start_within: None, ..self }
     }
 
     /// As [`Policy::job`], also for a job with invalid options.
@@ -251,10 +334,31 @@ pub(crate) struct Policy {
     pub(crate) schedule: Option<Schedule>,
     pub(crate) catch_up: u32,
     pub(crate) retry: Retry,
+    pub(crate) required: Required,
+    /// In microseconds since 1970; 0 without the option.
+    pub(crate) starts: i64,
+    pub(crate) start_within: Option<Duration>,
     /// Whether the job cannot run without `fenced_job_state`.
     pub(crate) needs_state: bool,
     /// Set by the test kit. The work is then a `once` key without a schedule.
     pub(crate) fixed_period: Option<Period>,
+}
+
+/// See [`Work::required`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) enum Required {
+    #[default]
+    No,
+    /// Not required, by default.
+    Unset,
+    ByDefault,
+    Explicitly,
+}
+
+impl Required {
+    pub(crate) fn is_on(self) -> bool {
+        matches!(self, Self::ByDefault | Self::Explicitly)
+    }
 }
 
 /// See [`Work::rule`].

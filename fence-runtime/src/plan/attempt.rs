@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Times, Update, request::Request, snapshot::StateKey};
+use super::{Chosen, Update, request::Request, snapshot::StateKey};
 use crate::model::period::Period;
 
 /// Travels with an acquire, and with the commit or release that ends the run.
@@ -18,14 +18,10 @@ pub(crate) struct Attempt {
     pub(crate) work_key: Option<Arc<str>>,
     /// The key of the completion record. A rerun has one of its own.
     pub(crate) done_key: Option<Arc<str>>,
-    pub(crate) times: Option<Times>,
-    #[cfg_attr(not(feature = "cron"), allow(dead_code))]
-    pub(crate) previous_key: Option<String>,
+    pub(crate) occurrence: Option<Chosen>,
     pub(crate) request: Option<Request>,
     /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
-    /// The run ended because the service stops, so the attempt does not count.
-    pub(crate) is_refunded: AtomicBool,
     /// The renewal connection may not write these tables. The lease must still be released.
     pub(crate) is_unwritable: AtomicBool,
 }
@@ -49,4 +45,6 @@ pub(crate) struct RunInfo {
     pub(crate) attempt: Option<u32>,
     pub(crate) period: Option<Period>,
     pub(crate) rerun_id: Option<String>,
+    /// It has a schedule, and is not required only by default.
+    pub(crate) may_need_required: bool,
 }

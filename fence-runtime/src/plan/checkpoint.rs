@@ -7,13 +7,26 @@
 //! gap <after> <before>
 //! early <from> <through>
 //! open|done|given_up|moved <previous> <at> <next> <attempts> <time> <token> <key> <schedule>
+//! error <key> <text>
+//! span <previous> <first> <last> <last key> <schedule>
+//! rules <edited> <starts> <resumed> <on track> <required: 0, 1 by default, 2 explicitly>
+//! former <schedule>
+//! waiting <text>
+//! bounded
+//! retired
 //! ```
 //!
-//! Readers ignore other lines, so that a later release can add some.
+//! Readers ignore other lines. Release 549b891 knows only the first four, and drops the rest when
+//! it writes. So those four have all that prevents lost or repeated work.
 
 use std::fmt;
 
-use super::{Times, Update};
+use crate::model::{period::Times, work::Required};
+
+/// Occurs in the checkpoint of a job with `max_runtime`.
+pub(crate) const BOUNDED: &str = "\nbounded\n";
+/// Occurs in a checkpoint unless release 549b891 wrote it.
+pub(crate) const RULES: &str = "\nrules ";
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Checkpoint {
@@ -21,12 +34,30 @@ pub(super) struct Checkpoint {
     pub(super) settled_at: i64,
     /// The occurrence at that time, which another zone database may place later. May be empty.
     pub(super) settled_key: String,
-    /// Occurrences after `settled_at` that something is known of, and the latest ones before it.
+    /// The occurrences after `settled_at`, and the latest ones before it. Oldest first.
     pub(super) entries: Vec<Entry>,
     /// Settled times in which nothing ran.
     pub(super) gaps: Vec<(i64, i64)>,
-    /// Times that were settled while the clock was ahead.
+    /// Times that were settled while the clock was ahead. Behind the frontier, times whose
+    /// occurrences release 549b891 must not run, because a longer period covers them.
     pub(super) early: Vec<(i64, i64)>,
+    /// The periods that were assigned, oldest first. The next starts where the last one ends.
+    pub(super) spans: Vec<Span>,
+    /// The job's schedule makes nothing due up to this time.
+    pub(super) edited_at: i64,
+    /// The option `starts`.
+    pub(super) starts: i64,
+    /// The same for a job that has returned after an operator's `retire`.
+    pub(super) resumed_at: i64,
+    /// The job is overdue at the second occurrence after this time.
+    pub(super) on_track_at: i64,
+    pub(super) required: Required,
+    /// The last valid schedule, while the job is rejected.
+    pub(super) former: Option<String>,
+    /// Why a due occurrence has not started.
+    pub(super) waiting: Option<String>,
+    pub(super) has_max_runtime: bool,
+    pub(super) is_retired_by_operator: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -34,15 +65,18 @@ pub(super) struct Entry {
     pub(super) status: Status,
     pub(super) key: String,
     pub(super) schedule: String,
-    pub(super) previous: i64,
-    pub(super) at: i64,
-    pub(super) next: i64,
+    pub(super) times: Times,
     pub(super) attempts: i64,
     /// Of the next retry, or of the completion.
     pub(super) time: i64,
-    /// Of the run that completed it.
+    /// Of the run that completed it. Until then 0, [`LISTED`] or [`DISMISSED`].
     pub(super) token: i64,
+    /// How its latest attempt ended.
+    pub(super) error: Option<String>,
 }
+
+pub(super) const LISTED: i64 = -1;
+pub(super) const DISMISSED: i64 = -2;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Status {
@@ -54,7 +88,21 @@ pub(super) enum Status {
     Moved,
 }
 
+/// Consecutive occurrences of one schedule. Each period starts at the occurrence before it, and the
+/// first at `previous`.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Span {
+    pub(crate) previous: i64,
+    pub(crate) first: i64,
+    pub(crate) last: i64,
+    pub(crate) last_key: String,
+    /// Empty if the occurrences are no longer known.
+    pub(crate) schedule: String,
+}
+
 impl Status {
+    const ALL: [Self; 4] = [Self::Open, Self::Done, Self::GivenUp, Self::Moved];
+
     fn word(self) -> &'static str {
         match self {
             Self::Open => "open",
@@ -65,88 +113,110 @@ impl Status {
     }
 }
 
-impl Entry {
-    pub(super) fn times(&self) -> Times {
-        [self.previous, self.at, self.next]
-    }
+/// Leaves room to add and subtract times without overflow.
+pub(super) fn number(text: &str) -> Option<i64> {
+    text.parse::<i64>().ok().filter(|number| number.unsigned_abs() < 1 << 60)
 }
 
-/// Leaves room to add and subtract times without overflow.
-const LARGEST_NUMBER: u64 = 1 << 60;
+/// The note that a scheduler has left in a stored checkpoint.
+pub(crate) fn waiting_note(checkpoint: &str) -> Option<String> {
+    Checkpoint::parse(checkpoint)?.waiting
+}
 
 impl Checkpoint {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut parsed = Self::default();
         for line in text.lines() {
+            let rest = |at: usize| line.splitn(at + 1, ' ').nth(at).map(str::to_owned);
             let fields: Vec<&str> = line.splitn(9, ' ').collect();
             let word = |at: usize| fields.get(at).map(|field| (*field).to_owned());
-            let int = |at: usize| {
-                fields.get(at)?.parse::<i64>().ok().filter(|n| n.unsigned_abs() < LARGEST_NUMBER)
-            };
+            let int = |at: usize| number(fields.get(at)?);
             match *fields.first()? {
                 "settled" => (parsed.settled_at, parsed.settled_key) = (int(1)?, word(2)?),
                 "gap" => parsed.gaps.push((int(1)?, int(2)?)),
                 "early" => parsed.early.push((int(1)?, int(2)?)),
+                "error" => parsed.entry_mut(fields.get(1)?)?.error = rest(2),
+                "span" => parsed.spans.push(Span {
+                    previous: int(1)?,
+                    first: int(2)?,
+                    last: int(3)?,
+                    last_key: word(4)?,
+                    schedule: rest(5)?,
+                }),
+                "rules" => {
+                    (parsed.edited_at, parsed.starts) = (int(1)?, int(2)?);
+                    (parsed.resumed_at, parsed.on_track_at) = (int(3)?, int(4)?);
+                    parsed.required = match int(5)? {
+                        0 => Required::No,
+                        1 => Required::ByDefault,
+                        _ => Required::Explicitly,
+                    };
+                }
+                "former" => parsed.former = rest(1),
+                "waiting" => parsed.waiting = rest(1),
+                "bounded" => parsed.has_max_runtime = true,
+                "retired" => parsed.is_retired_by_operator = true,
                 other => {
-                    let all = [Status::Open, Status::Done, Status::GivenUp, Status::Moved];
-                    let Some(status) = all.into_iter().find(|it| it.word() == other) else {
+                    let Some(status) = Status::ALL.into_iter().find(|it| it.word() == other) else {
                         continue;
                     };
                     parsed.entries.push(Entry {
                         status,
-                        previous: int(1)?,
-                        at: int(2)?,
-                        next: int(3)?,
+                        times: Times { previous: int(1)?, at: int(2)?, next: int(3)? },
                         attempts: int(4)?,
                         time: int(5)?,
                         token: fields.get(6)?.parse().ok()?,
                         key: word(7)?,
                         schedule: word(8)?,
+                        error: None,
                     });
                 }
             }
         }
+        parsed.entries.sort_by_key(|entry| entry.times.at);
         text.starts_with("settled ").then_some(parsed)
-    }
-
-    /// The first state of a job. It is due until a plan says otherwise.
-    pub(super) fn registration(&self, schedule: &str, now: i64) -> Update {
-        Update {
-            schedule: Some(schedule.to_owned()),
-            checkpoint: Some(self.to_string()),
-            settled_at: Some(self.settled_at),
-            next_at: Some(now),
-            ..Update::default()
-        }
     }
 
     pub(super) fn entry(&self, key: &str) -> Option<&Entry> {
         self.entries.iter().find(|entry| entry.key == key)
     }
 
-    pub(super) fn key_at(&self, at: i64) -> Option<String> {
-        let entry = self.entries.iter().find(|it| it.at == at && it.status != Status::Moved);
-        entry.map(|entry| entry.key.clone())
+    pub(super) fn entry_mut(&mut self, key: &str) -> Option<&mut Entry> {
+        self.entries.iter_mut().find(|entry| entry.key == key)
     }
 
-    pub(super) fn settle(&mut self, at: i64, key: &str) {
-        if at > self.settled_at {
-            (self.settled_at, self.settled_key) = (at, key.to_owned());
+    pub(super) fn open(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| entry.status == Status::Open)
+    }
+
+    /// Settles the occurrences before the first open one, and drops their entries. The latest one
+    /// stays unsettled, so that `run` can repeat it.
+    pub(super) fn settle(&mut self, now: i64) {
+        let frontier = self.frontier().unwrap_or(i64::MIN);
+        for entry in self.entries.iter().filter(|entry| !entry.times.is_empty()) {
+            if entry.status == Status::Open || entry.times.at >= frontier {
+                self.settled_at = self.settled_at.max(entry.times.at - 1);
+                break;
+            } else if entry.times.at > self.settled_at {
+                (self.settled_at, self.settled_key) = (entry.times.at, entry.key.clone());
+            }
         }
-    }
-
-    /// Drops settled entries, except the latest of each status: a schedule edit refers to those.
-    pub(super) fn compact(&mut self) {
-        self.entries.sort_by_key(|entry| -entry.at);
-        let mut seen = vec![Status::Open];
+        self.early.retain(|(_, through)| *through > self.settled_at);
+        // Release 549b891 needs the latest of each status. An empty period is in no span, so its
+        // entry stays while it could be assigned again.
+        let mut seen = Vec::new();
+        self.entries.reverse();
         self.entries.retain(|entry| {
-            if entry.at > self.settled_at {
+            let kind = (entry.status, entry.times.is_empty());
+            let is_current = entry.times.is_empty() && entry.times.next > now;
+            if entry.status == Status::Open || entry.times.at > self.settled_at || is_current {
                 return true;
             }
-            let is_latest = !seen.contains(&entry.status);
-            seen.push(entry.status);
+            let is_latest = !seen.contains(&kind);
+            seen.push(kind);
             is_latest
         });
+        self.entries.reverse();
     }
 }
 
@@ -158,15 +228,26 @@ impl fmt::Display for Checkpoint {
                 writeln!(f, "{word} {from} {to}")?;
             }
         }
-        for entry in &self.entries {
-            let Entry { status, key, schedule, previous, at, next, attempts, time, token } = entry;
-            let status = status.word();
+        for Entry { status, key, schedule, times, attempts, time, token, error } in &self.entries {
+            let (Times { previous, at, next }, word) = (times, status.word());
             writeln!(
                 f,
-                "{status} {previous} {at} {next} {attempts} {time} {token} {key} {schedule}"
+                "{word} {previous} {at} {next} {attempts} {time} {token} {key} {schedule}"
             )?;
+            if let Some(error) = error.as_ref().filter(|_| *status == Status::Open) {
+                writeln!(f, "error {key} {error}")?;
+            }
         }
-        Ok(())
+        for Span { previous, first, last, last_key, schedule } in &self.spans {
+            writeln!(f, "span {previous} {first} {last} {last_key} {schedule}")?;
+        }
+        let Self { edited_at, starts, resumed_at, on_track_at, required, .. } = *self;
+        let required = u8::from(required.is_on()) + u8::from(required == Required::Explicitly);
+        writeln!(f, "rules {edited_at} {starts} {resumed_at} {on_track_at} {required}")?;
+        self.former.iter().try_for_each(|schedule| writeln!(f, "former {schedule}"))?;
+        self.waiting.iter().try_for_each(|note| writeln!(f, "waiting {note}"))?;
+        let flags = [("bounded", self.has_max_runtime), ("retired", self.is_retired_by_operator)];
+        flags.into_iter().filter(|it| it.1).try_for_each(|(word, _)| writeln!(f, "{word}"))
     }
 }
 
@@ -177,10 +258,15 @@ mod tests {
     #[test]
     fn the_stored_text_stays_readable() {
         let text = "settled 10 \ngap 0 11\nearly 50 60\n\
-                    given_up 10 20 30 2 25 0 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\n";
+                    open 10 20 30 2 25 -1 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\n\
+                    error 2027-10-31T02:00:00+2 failed: no rates\n\
+                    span 1 5 20 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\nspan 20 40 40  \n\
+                    rules 1 2 3 4 2\nformer every 1d\nwaiting for a slot\nbounded\nretired\n";
         let parsed = Checkpoint::parse(&format!("{text}later 1 2\n")).unwrap();
         assert_eq!(parsed.to_string(), text);
-        assert_eq!(parsed.entry("2027-10-31T02:00:00+2").unwrap().times(), [10, 20, 30]);
+        assert!(text.contains(BOUNDED) && text.contains(RULES));
+        let times = parsed.entry("2027-10-31T02:00:00+2").unwrap().times;
+        assert_eq!(times, Times { previous: 10, at: 20, next: 30 });
         for damaged in ["", "settled x ", "settled 1 \ndone 1", "settled 9223372036854775807 "] {
             assert_eq!(Checkpoint::parse(damaged), None);
         }

@@ -1,33 +1,58 @@
 //! Decides what a job does next, from its stored state and the database's clock. It does no I/O.
 //!
-//! A plan takes effect only if the state's revision is unchanged under the lease's lock, so
-//! replicas can plan independently.
+//! A plan takes effect only if the state's revision is unchanged, so replicas can plan
+//! independently. Only [`periods`] gives an occurrence its period, and only [`lookup`] finds it
+//! again.
 
-use self::snapshot::{Completion, Snapshot};
-use crate::model::work::Policy;
+use self::{
+    snapshot::{Completion, Snapshot},
+    unfinished::Owed,
+};
+use crate::model::{
+    period::Times,
+    work::{Policy, Required},
+};
 
+pub(crate) mod amend;
 pub(crate) mod attempt;
 mod catch_up;
 mod checkpoint;
 mod clock_jump;
+mod draft;
+pub(crate) mod lookup;
+mod periods;
 pub(crate) mod request;
 mod schedule_edit;
 pub(crate) mod snapshot;
+pub(crate) mod unfinished;
 
 pub(crate) use catch_up::plan_schedule;
+pub(crate) use checkpoint::{BOUNDED, RULES, Span, waiting_note};
 
-/// The previous, this and the next occurrence.
-pub(crate) type Times = [i64; 3];
+/// The `checkpoint` of `once` work that is not required.
+const OPTIONAL: &str = "optional";
+/// Starts the `schedule` of a job that a scheduler has rejected. The error follows.
+pub(crate) const INVALID: &str = "invalid: ";
 
 pub(crate) struct Plan {
     pub(crate) step: Step,
     /// The state to store: with the acquire if the job starts, otherwise if it `is_changed`.
     pub(crate) update: Update,
     pub(crate) is_changed: bool,
-    /// The first state of a new schedule, before anything starts.
+    /// The state of a new, edited or revived schedule before anything starts.
     pub(crate) registration: Option<Update>,
     /// Completion records that the state does not mention could change this plan.
     pub(crate) needs_completions: bool,
+}
+
+impl Plan {
+    fn new(step: Step, update: Update, is_changed: bool) -> Self {
+        Self { step, update, is_changed, registration: None, needs_completions: false }
+    }
+
+    fn confirm() -> Self {
+        Self::new(Step::Confirm, Update::default(), false)
+    }
 }
 
 #[derive(Debug, PartialEq)]
@@ -37,17 +62,24 @@ pub(crate) enum Step {
         attempt: i64,
         occurrence: Option<Chosen>,
     },
+    /// The latest attempt is running, or may still commit. An acquire that starts nothing reports
+    /// the holder, or else fences that attempt off. The job is then planned again.
+    Confirm,
     Wait {
         until: Option<i64>,
         why: Idle,
     },
 }
 
-#[derive(Debug, PartialEq)]
+/// An occurrence with its period.
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Chosen {
     pub(crate) key: String,
     pub(crate) times: Times,
+    /// Has the local time at which the period starts, whatever the zone was then.
     pub(crate) previous_key: Option<String>,
+    /// It may be listed as unfinished, and its success must end that.
+    pub(crate) is_listed: bool,
 }
 
 #[derive(Debug, PartialEq)]
@@ -58,28 +90,28 @@ pub(crate) enum Idle {
     GivenUp,
 }
 
-/// The columns of the state row that do not describe its latest attempt.
+/// The columns of the state row that do not describe its latest attempt, and the rows that change
+/// with it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Update {
     pub(crate) schedule: Option<String>,
     pub(crate) checkpoint: Option<String>,
     pub(crate) settled_at: Option<i64>,
+    /// From when the job is late. `None` if it is retired.
     pub(crate) next_at: Option<i64>,
+    /// The same once the attempt that starts has succeeded.
+    pub(crate) next_after_success: Option<i64>,
     pub(crate) backlog: i64,
     pub(crate) skipped: Option<String>,
     pub(crate) given_up: Option<String>,
-    /// The latest attempt failed, but its work needs no retry any more.
+    /// The latest attempt did not succeed, but its work needs no retry any more.
     pub(crate) clears_attempts: bool,
     pub(crate) skips: Vec<Skip>,
-}
-
-impl Update {
-    /// Registers a job with an invalid schedule, so that it shows as overdue and catches up later.
-    pub(crate) fn of_invalid(cause: &str, now: i64) -> Self {
-        let mut checkpoint = checkpoint::Checkpoint { settled_at: now, ..Default::default() };
-        checkpoint.add_gap(clock_jump::BEFORE_REGISTRATION, now + 1);
-        checkpoint.registration(&format!("invalid: {cause}"), now)
-    }
+    /// The `unit` of each row of unfinished work to delete, before `listed` is inserted.
+    pub(crate) unlisted: Vec<String>,
+    /// So are those between these times, which a corrected clock has reopened.
+    pub(crate) reopened: Option<(i64, i64)>,
+    pub(crate) listed: Vec<Owed>,
 }
 
 /// Work that will not run, for the log and the history.
@@ -92,20 +124,20 @@ pub(crate) struct Skip {
     pub(crate) why: String,
 }
 
-impl Skip {
-    fn exhausted(key: &str, times: Option<Times>, attempts: i64) -> Self {
-        let why = format!("attempt {attempts} was the last one allowed");
-        Self { key: key.to_owned(), times, attempts, why }
-    }
+fn exhausted(attempts: i64) -> String {
+    format!("attempt {attempts} was the last one allowed")
 }
 
-/// What limits retries.
+/// What the caller knows about a job.
 #[derive(Clone, Copy)]
 pub(crate) struct Rules<'a> {
     pub(crate) policy: &'a Policy,
     pub(crate) max_attempts: Option<i64>,
     /// False for `run`, which starts at once, even if the work was given up.
     pub(crate) backs_off: bool,
+    pub(crate) has_max_runtime: bool,
+    /// Since when a scheduler has had the job with this schedule.
+    pub(crate) listed_at: Option<i64>,
 }
 
 impl Rules<'_> {
@@ -117,25 +149,24 @@ impl Rules<'_> {
 /// Plans a unit of work that has no schedule.
 pub(crate) fn plan_unit(snapshot: &Snapshot, rules: Rules<'_>, key: &str) -> Plan {
     let attempts = snapshot.state.as_ref().map_or(0, |state| state.attempts);
-    let mut update = Update::default();
-    let step = if !rules.backs_off || snapshot.is_running() {
-        Step::Start { attempt: attempts.saturating_add(1), occurrence: None }
-    } else if rules.is_exhausted(attempts) {
+    let is_given_up = rules.backs_off && rules.is_exhausted(attempts);
+    if snapshot.is_running() || (is_given_up && snapshot.may_still_commit()) {
+        return Plan::confirm();
+    }
+    let checkpoint = (rules.policy.required == Required::No).then(|| OPTIONAL.to_owned());
+    let mut update = Update { checkpoint, ..Update::default() };
+    let step = if is_given_up {
         update.given_up = Some(key.to_owned());
         if snapshot.state.as_ref().is_some_and(|state| state.given_up.is_none()) {
-            update.skips.push(Skip::exhausted(key, None, attempts));
+            let (key, why) = (key.to_owned(), exhausted(attempts));
+            update.skips.push(Skip { key, times: None, attempts, why });
         }
         Step::Wait { until: None, why: Idle::GivenUp }
-    } else if snapshot.retry_at() > snapshot.now {
+    } else if rules.backs_off && snapshot.retry_at() > snapshot.now {
         Step::Wait { until: Some(snapshot.retry_at()), why: Idle::Backoff }
     } else {
         Step::Start { attempt: attempts.saturating_add(1), occurrence: None }
     };
-    Plan {
-        step,
-        is_changed: !update.skips.is_empty(),
-        update,
-        registration: None,
-        needs_completions: false,
-    }
+    let is_changed = !update.skips.is_empty();
+    Plan::new(step, update, is_changed)
 }

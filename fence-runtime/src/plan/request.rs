@@ -1,14 +1,21 @@
-//! A trigger or a rerun, and the period with which it runs.
+//! A trigger or a rerun, and what a scheduler does with it.
 
 use std::sync::Arc;
 
 use super::{
-    Plan, Times,
-    checkpoint::{Checkpoint, Status},
-    clock_jump::BEFORE_REGISTRATION,
-    snapshot::{Snapshot, StateKey},
+    Chosen,
+    lookup::{Found, Ledger},
+    snapshot::{Snapshot, StateKey, Unit},
+    unfinished::Owed,
 };
-use crate::model::lease::LeaseName;
+use crate::{
+    error::Error,
+    model::{
+        lease::LeaseName,
+        period::Times,
+        work::{Policy, Required},
+    },
+};
 
 /// A stored trigger or rerun.
 #[derive(Clone, Debug)]
@@ -21,55 +28,48 @@ pub(crate) struct Request {
     /// retry completes its work first.
     pub(crate) repeats: bool,
     pub(crate) work_key: Arc<str>,
-    pub(crate) times: Times,
-    pub(crate) previous_key: Option<String>,
+    /// What `Admin` found for the key. See [`Ledger::find`].
+    pub(crate) recorded: Times,
+    /// Since when its job has been retired.
+    pub(crate) retired_at: Option<i64>,
 }
 
+pub(crate) enum Verdict {
+    /// An extra run has no occurrence.
+    Run(Option<Chosen>),
+    /// The occurrence's first run goes first.
+    Wait,
+    Cancel(&'static str),
+}
+
+pub(crate) const NO_EXTRA_RUN: &str =
+    "nothing is due, and a job with `required = true` has no extra runs";
+
 impl Request {
-    /// Takes the period from a plan for the job's schedule, which may have been edited since the
-    /// request. Returns false if the occurrence's first run is still to come, and must go first.
-    pub(crate) fn align(&mut self, snapshot: &Snapshot, plan: &Plan) -> bool {
-        let parse = |text: &Option<String>| Checkpoint::parse(text.as_deref()?);
-        let stored = snapshot.state.as_ref().and_then(|state| parse(&state.checkpoint));
-        let Some((stored, planned)) = stored.zip(parse(&plan.update.checkpoint)) else {
-            return true;
-        };
-        let entry = planned.entry(&self.work_key);
-        let skip = plan.update.skips.iter().find(|skip| *skip.key == *self.work_key);
-        self.times =
-            entry.map(|it| it.times()).or(skip.and_then(|it| it.times)).unwrap_or(self.times);
-        let is_unsettled = !self.repeats && self.times[1] > planned.settled_at;
-        let own = entry.filter(|it| plan.update.schedule.as_ref() == Some(&it.schedule));
-        if own.is_some_and(|it| it.status == Status::Open && stored.entry(&it.key).is_none()) {
-            return false;
+    pub(crate) fn judge(
+        &self,
+        policy: &Policy,
+        snapshot: &Snapshot,
+        owed: &[Owed],
+    ) -> Result<Verdict, Error> {
+        if self.is_extra() {
+            let is_allowed = policy.required != Required::Explicitly;
+            return Ok(if is_allowed { Verdict::Run(None) } else { Verdict::Cancel(NO_EXTRA_RUN) });
         }
-        if is_unsettled && own.is_none() && entry.is_none_or(|it| it.status != Status::Done) {
-            // An occurrence of the current schedule covers this time.
-            self.times[0] = self.times[1];
-        }
-        self.previous_key = planned.key_at(self.times[0]);
-        true
+        Ok(match Ledger::new(snapshot, owed)?.find(&self.work_key, Some(self.recorded)) {
+            Found::Assigned(chosen) => Verdict::Run(Some(chosen)),
+            Found::Waiting(_) => Verdict::Wait,
+            Found::Replaced => Verdict::Cancel("other occurrences cover its period"),
+            Found::BeforeRegistration | Found::NeverDue => Verdict::Cancel("it was never due"),
+        })
     }
 
-    /// False for an extra run, and for an occurrence that another one has replaced.
-    pub(crate) fn has_period(&self) -> bool {
-        self.times[0] < self.times[1]
+    pub(crate) fn is_extra(&self) -> bool {
+        matches!(Unit::parse(&self.work_key), Unit::Request(_))
     }
 
     pub(crate) fn state_key(&self) -> StateKey {
-        let unit = format!("request/{}", self.id);
+        let unit = Unit::Request(self.id.clone());
         StateKey { lease: self.lease.clone(), job: self.job.clone(), unit }
     }
-}
-
-/// The period with which an occurrence was attempted, if the state still has it.
-pub(crate) fn period_of(snapshot: &Snapshot, key: &str) -> Option<Times> {
-    let checkpoint = Checkpoint::parse(snapshot.state.as_ref()?.checkpoint.as_deref()?)?;
-    checkpoint.entry(key).filter(|entry| entry.attempts > 0).map(|entry| entry.times())
-}
-
-/// Whether a stored checkpoint shows that its job did not exist at this time.
-pub(crate) fn predates_job(checkpoint: &str, at: i64) -> bool {
-    let gaps = Checkpoint::parse(checkpoint).unwrap_or_default().gaps;
-    gaps.iter().any(|(after, before)| *after == BEFORE_REGISTRATION && at < *before)
 }

@@ -1,63 +1,80 @@
-//! Relates a schedule's occurrences to those that ran under the job's former schedule.
+//! What a new schedule makes due. Periods stay as they are, so these rules can move work between
+//! occurrences, but neither lose nor repeat it.
 //!
-//! During a deploy, replicas alternate between the two. These rules therefore depend on what ran,
-//! not on which schedule is newer.
+//! During a deploy, replicas alternate between two schedules, and each change is an edit.
 
-use super::checkpoint::{Checkpoint, Entry, Status};
-use crate::model::schedule::Schedule;
-
-/// Whether both are `every`, with different lengths. The job then runs at once, as a new one does.
-pub(super) fn is_resized(former: &str, schedule: &Schedule) -> bool {
-    let Some(interval) = schedule.interval().filter(|_| former != schedule.text()) else {
-        return false;
-    };
-    Schedule::parse(former).ok().and_then(|it| it.interval()).is_some_and(|it| it != interval)
-}
+use super::{
+    Rules,
+    checkpoint::{Checkpoint, Entry, Status},
+    draft::Draft,
+};
+use crate::model::{period::Times, schedule::Schedule};
 
 impl Checkpoint {
-    /// The latest final occurrence up to `horizon`, if it belongs to another schedule.
-    pub(super) fn former_run(&self, schedule: &Schedule, horizon: i64) -> Option<&Entry> {
-        let done = self.entries.iter().filter(|it| it.is_final() && it.at < horizon);
-        let latest = done.max_by_key(|it| it.at)?;
-        let is_former = latest.schedule != schedule.text();
-        (is_former && !is_resized(&latest.schedule, schedule)).then_some(latest)
-    }
-
-    /// The occurrence whose period ends where that of `occurrence` starts. An unfinished one of
-    /// another schedule does not count, because nobody may ever retry it.
-    pub(super) fn predecessor(&self, occurrence: &Entry) -> Option<&Entry> {
-        let before = self.entries.iter().filter(|entry| match entry.status {
-            Status::Moved => false,
-            _ if entry.key == occurrence.key => false,
-            _ if entry.schedule == occurrence.schedule => entry.at < occurrence.at,
-            Status::Done | Status::GivenUp => entry.at < occurrence.next,
-            Status::Open => false,
-        });
-        before.max_by_key(|entry| (entry.at, entry.schedule == occurrence.schedule))
+    /// The latest occurrence, if it is of another schedule and within half a period of `at`.
+    pub(super) fn covering(&self, schedule: &Schedule, at: i64) -> Option<&Entry> {
+        let latest = self.latest().filter(|latest| latest.schedule != schedule.text())?;
+        let former = Schedule::parse(&latest.schedule);
+        let is_near = (at - latest.times.at).abs() < half_period(latest.times, schedule.times(at));
+        (is_near && !former.is_ok_and(|it| is_resized(&it, schedule))).then_some(latest)
     }
 }
 
-impl Entry {
-    /// Its period is done, or recorded for a rerun. No other occurrence may take it over.
-    fn is_final(&self) -> bool {
-        matches!(self.status, Status::Done | Status::GivenUp)
+/// Of the shorter of two periods: the one after `former`, and the one of `new` that faces it.
+fn half_period(former: Times, new: Times) -> i64 {
+    let period = if new.at > former.at { new.at - new.previous } else { new.next - new.at };
+    period.min(former.next - former.at) / 2
+}
+
+/// Whether both are `every`, with different lengths. The job then runs at once, as a new one does.
+fn is_resized(former: &Schedule, schedule: &Schedule) -> bool {
+    former.interval().zip(schedule.interval()).is_some_and(|(former, new)| former != new)
+}
+
+impl Draft<'_> {
+    /// Ends the `former` schedule. What it has made due stays due.
+    pub(super) fn edit(&mut self, former: &Schedule, schedule: &Schedule, rules: Rules<'_>) {
+        let (is_resized, is_required) =
+            (is_resized(former, schedule), self.checkpoint.required.is_on());
+        if is_required || !is_resized {
+            self.assign(former, rules.policy.catch_up as usize + 1);
+        }
+        let replaced = self.checkpoint.first_unassigned(former).map(|it| former.times(it.at));
+        // A replica that had this schedule all along has been waiting for its occurrence.
+        self.checkpoint.edited_at = rules.listed_at.map_or(self.now, |at| at.min(self.now));
+        let Some(latest) = schedule.latest(self.now) else { return };
+        let times = schedule.times(latest.at);
+        let stands_in = replaced.is_some_and(|it| it.at - times.at <= half_period(it, times));
+        if is_resized || stands_in {
+            self.checkpoint.edited_at = self.checkpoint.edited_at.min(latest.at - 1);
+        }
+        let is_inside = self.checkpoint.frontier().is_some_and(|frontier| latest.at <= frontier);
+        if is_resized && is_inside && !is_required && self.period_of(&latest.key).is_none() {
+            let times = Times { previous: times.at, ..times };
+            self.add(schedule, Entry::new(schedule, &latest.key, times), false);
+        }
     }
 
-    /// Whether a `missed` occurrence of a new schedule lies in time for which this one's schedule
-    /// had nothing due. It was then not really missed, and the next run takes its period.
-    pub(super) fn spans(&self, missed: &Entry) -> bool {
-        self.schedule != missed.schedule && (self.covers(missed) || missed.next <= self.next)
-    }
-
-    /// Whether this occurrence ran with a period that leaves out that of an unfinished one.
-    pub(super) fn has_passed(&self, unfinished: &Entry) -> bool {
-        self.is_final() && self.schedule == unfinished.schedule && self.at > unfinished.at
-    }
-
-    /// Whether `occurrence` is within half a period of this one, by the shorter of their periods.
-    pub(super) fn covers(&self, occurrence: &Entry) -> bool {
-        let Entry { previous, at, next, .. } = *occurrence;
-        let period = if at > self.at { at - previous } else { next - at };
-        (at - self.at).abs() < period.min(self.next - self.at) / 2
+    /// Records once that an occurrence does not run, because one of the former schedule has.
+    pub(super) fn record_covered(&mut self, schedule: &Schedule) {
+        let Some(former) = self.checkpoint.latest().filter(|it| it.schedule != schedule.text())
+        else {
+            return;
+        };
+        let why = format!(
+            "it is covered by the occurrence {} of the job's former schedule `{}`. If that is \
+             another job, give one of them a different `name`",
+            former.key, former.schedule
+        );
+        let next = schedule.after(former.times.at).filter(|it| it.at <= self.now);
+        if let Some(it) = next.or_else(|| schedule.latest(self.now))
+            && self.checkpoint.covering(schedule, it.at).is_some()
+            && self.period_of(&it.key).is_none()
+        {
+            let times = Times { previous: it.at, ..schedule.times(it.at) };
+            let entry = Entry { status: Status::Moved, ..Entry::new(schedule, &it.key, times) };
+            self.skip(&entry, 0, &why);
+            self.add(schedule, entry, false);
+        }
     }
 }

@@ -1,18 +1,60 @@
 //! What the database holds about one unit of work at one moment.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
-use crate::model::lease::LeaseName;
+use super::INVALID;
+use crate::model::{lease::LeaseName, run_end::outcome::SUCCEEDED};
 
-/// The `unit` of a schedule's state row.
-pub(crate) const SCHEDULE: &str = "schedule";
+/// What a state row is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Unit {
+    Schedule,
+    /// The attempts at a key outside a schedule. It is empty for a job without keys.
+    Work(String),
+    /// The attempts of the request with this ID.
+    Request(String),
+    /// An occurrence that is listed as unfinished.
+    Unfinished(String),
+    /// Several of them, from this key on.
+    Range(String),
+}
+
+impl Unit {
+    pub(crate) fn parse(text: &str) -> Self {
+        match text.split_once('/') {
+            None if text == "schedule" => Self::Schedule,
+            Some(("request", id)) => Self::Request(id.into()),
+            Some(("unfinished", key)) => Self::Unfinished(key.into()),
+            Some(("unfinished-range", key)) => Self::Range(key.into()),
+            _ => Self::Work(text.strip_prefix("work/").unwrap_or(text).into()),
+        }
+    }
+}
+
+impl fmt::Display for Unit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Schedule => f.write_str("schedule"),
+            Self::Work(key) => write!(f, "work/{key}"),
+            Self::Request(id) => write!(f, "request/{id}"),
+            Self::Unfinished(key) => write!(f, "unfinished/{key}"),
+            Self::Range(key) => write!(f, "unfinished-range/{key}"),
+        }
+    }
+}
 
 /// The primary key of a state row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StateKey {
     pub(crate) lease: LeaseName,
     pub(crate) job: Arc<str>,
-    pub(crate) unit: String,
+    pub(crate) unit: Unit,
+}
+
+impl StateKey {
+    pub(crate) fn schedule(lease: &LeaseName, job: &Arc<str>) -> Self {
+        Self { lease: lease.clone(), job: job.clone(), unit: Unit::Schedule }
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -41,7 +83,9 @@ pub(crate) struct State {
     pub(crate) revision: String,
     pub(crate) schedule: Option<String>,
     pub(crate) checkpoint: Option<String>,
+    pub(crate) settled_at: Option<i64>,
     pub(crate) next_at: Option<i64>,
+    pub(crate) backlog: i64,
     pub(crate) skipped: Option<String>,
     pub(crate) given_up: Option<String>,
     pub(crate) work_key: Option<String>,
@@ -50,7 +94,17 @@ pub(crate) struct State {
     pub(crate) backoff: i64,
     pub(crate) retry_at: i64,
     /// `None` while the attempt runs, and if it was lost.
-    pub(crate) succeeded: Option<bool>,
+    pub(crate) outcome: Option<String>,
+}
+
+impl State {
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.outcome.as_deref() == Some(SUCCEEDED)
+    }
+
+    pub(super) fn is_rejected(&self) -> bool {
+        self.schedule.as_ref().is_some_and(|schedule| schedule.starts_with(INVALID))
+    }
 }
 
 /// A completion record.
@@ -65,11 +119,22 @@ pub(crate) struct Completion {
 pub(crate) const CLOCK_TOLERANCE: i64 = 60_000_000;
 
 impl Snapshot {
+    /// Empty without a state row.
+    pub(crate) fn revision(&self) -> String {
+        self.state.as_ref().map(|state| state.revision.clone()).unwrap_or_default()
+    }
+
     /// The expiry of the latest attempt's lease, if that attempt has not ended.
     fn attempt_expiry(&self) -> Option<i64> {
         let (lease, state) = self.lease.as_ref().zip(self.state.as_ref())?;
-        let is_open = state.succeeded.is_none() && state.owner.as_ref() == Some(&lease.owner);
+        let has_ended = state.outcome.is_some() || state.attempts == 0;
+        let is_open = !has_ended && state.owner.as_ref() == Some(&lease.owner);
         is_open.then_some(lease.until)
+    }
+
+    /// The latest attempt has not ended, and no takeover has ruled out an open transaction of it.
+    pub(super) fn may_still_commit(&self) -> bool {
+        self.attempt_expiry().is_some()
     }
 
     pub(crate) fn is_running(&self) -> bool {

@@ -40,7 +40,7 @@ pub(crate) async fn acquire<DB: Backend>(
     let mut tries = Tries::new(&shared.keeper, job);
     let (mut completions, mut plans) = (Vec::new(), 0);
     let mut failing_since = None;
-    let mut takeover = Takeover::new(shared, name, settings);
+    let mut takeover = Takeover::new(shared, job);
     loop {
         if shared.stopping.has_begun() {
             if let Some(takeover) = takeover.filter(Takeover::is_pending) {

@@ -9,14 +9,16 @@ use crate::{
     backend::{
         Backend, Driver,
         generations::{self, Recorded},
-        optional::GENERATIONS,
+        optional::{self, GENERATIONS},
+        transitions,
     },
     error::{Error, ErrorKind},
     keeper::{held_lease::Term, loss::Loss},
     limits::idle_limit,
-    model::lease::{LeaseName, Settings},
+    model::lease::LeaseName,
     run::{
         error::{Contended, Superseded},
+        prepared::Prepared,
         waiting::Waiting,
     },
     state::shared::{Shared, is_contention},
@@ -30,6 +32,7 @@ const TARGET: &str = "fence_runtime::acquire";
 /// A run with a generation, until it has the lease.
 pub(super) struct Takeover<'a, DB: Backend> {
     shared: &'a Shared<DB>,
+    job: &'a Prepared,
     lease: &'a LeaseName,
     generation: i64,
     /// As last read from the database, so that a retry or another process continues the takeover.
@@ -39,25 +42,45 @@ pub(super) struct Takeover<'a, DB: Backend> {
 }
 
 impl<'a, DB: Backend> Takeover<'a, DB> {
-    pub(super) fn new(
-        shared: &'a Shared<DB>,
-        lease: &'a LeaseName,
-        settings: Settings,
-    ) -> Option<Self> {
+    pub(super) fn new(shared: &'a Shared<DB>, job: &'a Prepared) -> Option<Self> {
+        let (lease, settings) = (&job.name, job.settings);
         let generation = settings.generation?;
         // Long enough for the server to end the transaction of a frozen holder.
         let timeout = settings.wait.max(idle_limit(settings.ttl) + TAKEOVER_MARGIN);
         let waiting = Waiting::new(timeout);
-        Some(Self { shared, lease, generation, pending: None, timeout, waiting })
+        Some(Self { shared, job, lease, generation, pending: None, timeout, waiting })
     }
 
     /// Precedes every attempt to acquire: a job without a generation may have taken the lease.
     pub(super) async fn record(&mut self) -> Result<Option<Superseded>, Error> {
         let Self { shared, lease, generation, .. } = *self;
-        let Recorded { generation: highest, pending, .. } =
+        let Recorded { generation: highest, pending, ended_token } =
             record(shared, lease, generation, None).await?;
         self.pending = Some(pending);
+        if let Some(token) = ended_token.filter(|_| pending && highest == generation) {
+            self.close_attempt(token).await?;
+        }
         Ok((highest > generation).then(|| Superseded { lease: lease.clone(), generation, highest }))
+    }
+
+    /// The older run may have counted an attempt, whether or not this job does.
+    async fn close_attempt(&self, token: i64) -> Result<(), Error> {
+        let failed = "the older run's attempt could not be closed";
+        let closed =
+            self.shared.ask(failed, (self.job.state_key(), token), |link, (job, token)| {
+                Box::pin(transitions::supersede(link, job, *token))
+            });
+        match closed.await {
+            Ok(true) => warn!(
+                target: TARGET, lease = %self.lease, token, generation = self.generation,
+                "a newer generation replaces the unfinished work of this token with another key"
+            ),
+            Err(error) if !error.as_sqlx().is_some_and(optional::is_unusable::<DB::Protocol>) => {
+                return Err(error.of_lease(self.lease));
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// No run of this generation has started, so skipping would leave the plan undone.

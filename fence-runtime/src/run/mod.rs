@@ -6,7 +6,7 @@ use std::{
     future::pending,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::pin,
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
 };
 
 use futures_util::{
@@ -21,7 +21,7 @@ use tokio::{
 use tracing::Instrument;
 
 use crate::{
-    backend::{Backend, Outcome, receipts, run_outcome},
+    backend::{Backend, Outcome, receipts},
     error::ErrorKind,
     job::{FencedJob, Start, context::FenceCtx},
     keeper::{
@@ -30,7 +30,10 @@ use crate::{
         loss::Loss,
     },
     limits::{LONGEST_NOTE, RUN_RELEASE_LIMIT, SETTLE_LIMIT},
-    model::lease::{FenceToken, LeaseName, OnLost},
+    model::{
+        lease::{FenceToken, LeaseName, OnLost},
+        run_end::{RunEnd, outcome},
+    },
     plan::attempt::RunInfo,
     prune,
     run::{
@@ -97,7 +100,7 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     let term = holding.term().clone();
     let _pinned = shared.seen.pin(&term.id.name);
     let ctx = FenceCtx::new(shared.clone(), term.clone(), lease);
-    term.set_outcome(run_outcome::DROPPED.into());
+    term.set_outcome(RunEnd::new(outcome::DROPPED));
     prune::background::count_run(shared, &term.id);
     let RunInfo { job: name, work_key, attempt, .. } = &term.info;
     let span =
@@ -123,13 +126,10 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
         Driven::Dropped => Ok(judge(&term, None)),
         Driven::Panicked(panic) => Err(panic),
     };
-    term.set_outcome(note_of(&judged));
+    let is_error = matches!(judged, Ok(Err(RunError::Job(_) | RunError::Uncommitted(_))));
+    let has_stopped_early = is_error && shared.stopping.has_begun();
+    term.set_outcome(RunEnd { outcome: note_of(&judged), has_stopped_early });
     report.finish();
-    if let (Some(attempt), Ok(Err(RunError::Job(_) | RunError::Uncommitted(_)))) =
-        (&term.id.attempt, &judged)
-    {
-        attempt.is_refunded.store(shared.stopping.has_begun(), Ordering::Relaxed);
-    }
     release(shared, holding).await;
     judged
 }
@@ -166,9 +166,10 @@ impl RunReport<'_> {
 
 impl Drop for RunReport<'_> {
     fn drop(&mut self) {
-        let (term, note) = (self.term, self.term.outcome().unwrap_or_default());
+        let (term, note) =
+            (self.term, self.term.outcome().map(|it| it.outcome).unwrap_or_default());
         let outcome = match (note.as_str(), term.is_outdated.get()) {
-            (run_outcome::LOST, Some(true)) => run_outcome::SUPERSEDED,
+            (outcome::LOST, Some(true)) => outcome::SUPERSEDED,
             (note, _) => note,
         };
         telemetry::run_ended(&term.info.job, outcome, self.started.elapsed());
@@ -193,9 +194,9 @@ pub(crate) const PANICS_WHEN_SHOWN: &str = "its error panics when it is formatte
 /// How a run ended, for the lease's row.
 fn note_of<T, E: fmt::Display>(judged: &Result<Result<T, RunError<E>>, Panic>) -> String {
     match judged {
-        Ok(Ok(_)) => run_outcome::SUCCEEDED.into(),
-        Ok(Err(RunError::Lost { .. })) => run_outcome::LOST.into(),
-        Ok(Err(RunError::Stopped { .. })) => run_outcome::DROPPED.into(),
+        Ok(Ok(_)) => outcome::SUCCEEDED.into(),
+        Ok(Err(RunError::Lost { .. })) => outcome::LOST.into(),
+        Ok(Err(RunError::Stopped { .. })) => outcome::DROPPED.into(),
         Ok(Err(error @ RunError::Unknown { .. })) => format!("unknown: {}", first_line(error)),
         Ok(Err(error)) => format!("failed: {}", first_line(error)),
         Err(panic) => format!("panicked: {}", first_line(message_of(panic))),

@@ -9,14 +9,15 @@ use crate::{
     limits::PERIODS_KEPT,
     model::{
         lease::{Lease, LeaseName, Settings},
-        work::{Key, Policy, Work, WorkQuery},
+        period::Times,
+        work::{Key, Policy, Required, Work, WorkQuery},
     },
     plan::{
         Chosen, Plan, Rules, Update,
         attempt::{Attempt, Planned, RunInfo},
         plan_schedule, plan_unit,
         request::Request,
-        snapshot::{SCHEDULE, Snapshot, StateKey},
+        snapshot::{Snapshot, StateKey, Unit},
     },
     state::{name_cache::Pinned, shared::Shared},
 };
@@ -41,7 +42,10 @@ pub(crate) struct Prepared {
     pub(crate) work: Option<WorkQuery>,
     pub(crate) policy: Policy,
     pub(crate) caller: Caller,
-    pub(crate) request: Option<Request>,
+    /// With its occurrence, unless it is for an extra run.
+    pub(crate) request: Option<(Request, Option<Chosen>)>,
+    /// Since when a scheduler has had the job with this schedule.
+    pub(crate) listed_at: Option<i64>,
     /// No other job on the lease has its name.
     pub(super) has_own_name: bool,
     history: Option<Duration>,
@@ -86,6 +90,7 @@ impl Prepared {
             policy,
             caller,
             request: None,
+            listed_at: None,
             has_own_name,
             history,
         })
@@ -94,7 +99,7 @@ impl Prepared {
     /// The work key, if it does not depend on the clock.
     fn fixed_key(&self) -> Option<Arc<str>> {
         match (&self.request, &self.work) {
-            (Some(request), _) => Some(request.work_key.clone()),
+            (Some((request, _)), _) => Some(request.work_key.clone()),
             (None, Some(WorkQuery { key: Key::Named(key), .. })) => Some(key.clone()),
             _ => None,
         }
@@ -102,14 +107,14 @@ impl Prepared {
 
     pub(crate) fn state_key(&self) -> StateKey {
         match (&self.request, &self.policy.schedule) {
-            (Some(request), _) => request.state_key(),
-            (None, Some(_)) => StateKey { unit: SCHEDULE.into(), ..self.unit_key() },
+            (Some((request, _)), _) => request.state_key(),
+            (None, Some(_)) => StateKey { unit: Unit::Schedule, ..self.unit_key() },
             (None, None) => self.unit_key(),
         }
     }
 
     fn unit_key(&self) -> StateKey {
-        let unit = format!("work/{}", self.fixed_key().unwrap_or_default());
+        let unit = Unit::Work(self.fixed_key().unwrap_or_default().to_string());
         StateKey { lease: self.name.clone(), job: self.policy.job.clone(), unit }
     }
 
@@ -122,11 +127,13 @@ impl Prepared {
         Rules {
             policy: &self.policy,
             max_attempts: match &self.request {
-                Some(request) if !request.has_period() => Some(1),
+                Some((_, None)) => Some(1),
                 Some(_) => max_attempts.or(Some(REQUEST_ATTEMPTS)),
                 None => max_attempts,
             },
             backs_off: self.caller != Caller::Run && self.has_backoff(),
+            has_max_runtime: self.settings.max_runtime.is_some(),
+            listed_at: self.listed_at,
         }
     }
 
@@ -146,13 +153,19 @@ impl Prepared {
             update: Update::default(),
             work_key: self.fixed_key(),
             done_key: self.fixed_key(),
-            times: None,
-            previous_key: None,
+            occurrence: None,
             request: None,
             history: self.history,
-            is_refunded: false.into(),
             is_unwritable: false.into(),
         }
+    }
+
+    /// For [`Step::Confirm`](crate::plan::Step::Confirm). No row has its revision.
+    pub(super) fn void_attempt(&self) -> Attempt {
+        let revision = "none".to_owned();
+        let planned = Planned { revision, number: 0, max_attempts: None, backoff: Duration::ZERO };
+        let unplanned = self.unplanned_attempt();
+        Attempt { state: self.state_key(), planned: Some(planned), done_key: None, ..unplanned }
     }
 
     pub(super) fn attempt(
@@ -163,7 +176,7 @@ impl Prepared {
         occurrence: Option<Chosen>,
     ) -> Attempt {
         let planned = Some(Planned {
-            revision: snapshot.state.as_ref().map(|it| it.revision.clone()).unwrap_or_default(),
+            revision: snapshot.revision(),
             number,
             max_attempts: self.rules().max_attempts,
             backoff: if self.has_backoff() {
@@ -174,27 +187,28 @@ impl Prepared {
         });
         let mut attempt =
             Attempt { state: self.state_key(), planned, update, ..self.unplanned_attempt() };
-        if let Some(Chosen { key, times, previous_key }) = occurrence {
-            attempt.previous_key = previous_key;
-            (attempt.work_key, attempt.times) = (Some(key.into()), Some(times));
-            attempt.done_key = attempt.work_key.clone();
+        if let Some(Chosen { key, .. }) = &occurrence {
+            attempt.work_key = Some(key.as_str().into());
+            (attempt.done_key, attempt.occurrence) = (attempt.work_key.clone(), occurrence);
         }
-        if let Some(request) = &self.request {
-            (attempt.times, attempt.request) = (Some(request.times), Some(request.clone()));
-            attempt.previous_key = request.previous_key.clone();
+        if let Some((request, occurrence)) = self.request.clone() {
             if request.repeats {
-                attempt.done_key = Some(attempt.state.unit.as_str().into());
+                attempt.done_key = Some(attempt.state.unit.to_string().into());
             }
+            (attempt.request, attempt.occurrence) = (Some(request), occurrence);
         }
         attempt
     }
 
     /// The completion record that an acquire checks and a success writes.
     pub(super) fn query(&self, attempt: Option<&Attempt>) -> Option<WorkQuery> {
-        let Some(Attempt { done_key: Some(key), times: Some([_, at, next]), .. }) = attempt else {
+        let Some(Attempt { planned: Some(_), done_key, occurrence, .. }) =
+            attempt.filter(|_| self.policy.schedule.is_some())
+        else {
             return self.work.clone();
         };
-        let kept = PERIODS_KEPT.max(Duration::from_micros(next.abs_diff(*at)) * 2);
+        let length = occurrence.as_ref().map_or(0, |it| it.times.next.abs_diff(it.times.at));
+        let (key, kept) = (done_key.as_ref()?, PERIODS_KEPT.max(Duration::from_micros(length) * 2));
         Some(WorkQuery { key: Key::Named(key.clone()), kept: Some(kept) })
     }
 
@@ -206,26 +220,26 @@ impl Prepared {
         done_key: Option<Arc<str>>,
     ) -> RunInfo {
         let work_key = self.fixed_key().or(done_key);
-        let has_period = self.request.as_ref().is_none_or(Request::has_period);
-        let period = self.policy.schedule.as_ref().filter(|_| has_period).and_then(|schedule| {
-            let [previous, at, next] = attempt.and_then(|it| it.times).or_else(|| {
-                let (at, length) =
-                    schedule.find(work_key.as_ref()?).map(|it| it.at).zip(schedule.interval())?;
-                Some([at - length, at, at + length])
-            })?;
-            Some(schedule.period(previous, at, next))
+        let (request, occurrence) =
+            (self.request.as_ref().map(|it| &it.0), attempt.and_then(|it| it.occurrence.as_ref()));
+        let period = self.policy.schedule.as_ref().and_then(|schedule| {
+            // Without the state table, plain `every` has only the calendar.
+            let by_calendar = || Some(schedule.times(schedule.find(work_key.as_ref()?)?.at));
+            let times: Times = occurrence.map(|it| it.times).or_else(by_calendar)?;
+            Some(schedule.period(times))
         });
         #[cfg(feature = "cron")]
         let period = period.map(|period| {
-            let previous_key = attempt.and_then(|it| it.previous_key.as_deref());
+            let previous_key = occurrence.and_then(|it| it.previous_key.as_deref());
             period.keep_local_times(previous_key, work_key.as_deref())
         });
         RunInfo {
             job: self.policy.job.clone(),
             work_key,
             attempt: number.map(|number| number.try_into().unwrap_or(u32::MAX)),
+            may_need_required: period.is_some() && self.policy.required == Required::Unset,
             period: period.or_else(|| self.policy.fixed_period.clone()),
-            rerun_id: self.request.as_ref().filter(|it| it.is_rerun).map(|it| it.id.clone()),
+            rerun_id: request.filter(|it| it.is_rerun).map(|it| it.id.clone()),
         }
     }
 }

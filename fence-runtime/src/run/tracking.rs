@@ -15,6 +15,7 @@ use crate::{
     model::lease::LeaseName,
     plan::{
         Idle, Plan, Skip, Step, Update,
+        amend::{self, Amended, Amendment},
         attempt::Attempt,
         snapshot::{Completion, Snapshot, StateKey},
     },
@@ -28,6 +29,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(600);
 
 pub(crate) enum Decision {
     Start(Arc<Attempt>),
+    /// See [`Step::Confirm`].
+    Confirm,
     Wait {
         until: Option<i64>,
         why: Idle,
@@ -66,40 +69,66 @@ pub(crate) async fn decide<DB: Backend>(
         let decision = plan.map(|plan| {
             let (decision, update) = conclude(job, &snapshot, plan);
             if let Some(update) = update {
-                let revision = snapshot.state.as_ref().map(|state| state.revision.clone());
-                let has_lease = snapshot.lease.is_some();
-                changes.push(Change { key: job.state_key(), revision, has_lease, update });
+                changes.push(Change::new(job.state_key(), &snapshot, update));
                 changed.push(decisions.len());
             }
             decision
         });
         decisions.push((snapshot, decision));
     }
-    if !changes.is_empty() {
-        let changes: Arc<[Change]> = changes.into();
-        let about = (changes.clone(), shared.holder.clone(), shared.history);
-        let saved = shared.ask(
-            "the job's state could not be stored",
-            about,
-            |link, (changes, holder, history)| {
-                Box::pin(transitions::save(link, changes, holder, *history))
-            },
-        );
-        let saved = saved.await?;
-        for (place, (change, at)) in changes.iter().zip(changed).enumerate() {
-            match saved.contains(&place) {
-                true => log_skips(&change.key, &change.update.skips),
-                false => decisions[at].1 = Ok(Decision::Again),
-            }
+    for (is_saved, at) in save(shared, changes).await?.into_iter().zip(changed) {
+        if !is_saved {
+            decisions[at].1 = Ok(Decision::Again);
         }
     }
     Ok(decisions)
 }
 
+/// Returns for each change whether its row was still as it had been read.
+async fn save<DB: Backend>(shared: &Shared<DB>, changes: Vec<Change>) -> Result<Vec<bool>, Error> {
+    if changes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let changes: Arc<[Change]> = changes.into();
+    let about = (changes.clone(), shared.holder.clone(), shared.history);
+    let failed = "the job's state could not be stored";
+    let saved = shared.ask(failed, about, |link, (changes, holder, history)| {
+        Box::pin(transitions::save(link, changes, holder, *history))
+    });
+    let saved = saved.await?;
+    saved.iter().for_each(|&at| log_skips(&changes[at].key, &changes[at].update));
+    Ok((0..changes.len()).map(|at| saved.contains(&at)).collect())
+}
+
+/// Returns for each amendment whether it is done with. The others must be repeated.
+pub(crate) async fn amend<DB: Backend>(
+    shared: &Shared<DB>,
+    amendments: &[(StateKey, Amendment)],
+) -> Result<Vec<bool>, Error> {
+    let snapshots = read(shared, amendments.iter().map(|it| it.0.clone()).collect()).await?;
+    let (mut is_done, mut changes, mut changed) = (Vec::new(), Vec::new(), Vec::new());
+    for ((key, amendment), snapshot) in amendments.iter().zip(&snapshots) {
+        let amended = amend::amend(snapshot, amendment).unwrap_or_else(|error| {
+            error!(target: TARGET, lease = %key.lease, job = &*key.job, "{error}");
+            Amended::Unchanged
+        });
+        is_done.push(matches!(amended, Amended::Unchanged));
+        if let Amended::Update(update) = amended {
+            changes.push(Change::new(key.clone(), snapshot, *update));
+            changed.push(is_done.len() - 1);
+        }
+    }
+    for (is_saved, at) in save(shared, changes).await?.into_iter().zip(changed) {
+        is_done[at] = is_saved;
+    }
+    Ok(is_done)
+}
+
 /// The decision, and the update that must be stored now.
 fn conclude(job: &Prepared, snapshot: &Snapshot, plan: Plan) -> (Decision, Option<Update>) {
     match (plan.step, plan.registration) {
-        // The job may wait long for a free slot, and a batch acquires only existing leases.
+        (Step::Confirm, _) => (Decision::Confirm, None),
+        // The job may be paused or wait for a slot, and a batch acquires only existing leases.
         (Step::Start { .. }, Some(update)) if job.caller == Caller::Scheduler => {
             (Decision::Again, Some(update))
         }
@@ -122,7 +151,8 @@ pub(crate) async fn read<DB: Backend>(
     read.await
 }
 
-pub(super) fn log_skips(StateKey { lease, job, .. }: &StateKey, skips: &[Skip]) {
+pub(super) fn log_skips(StateKey { lease, job, .. }: &StateKey, update: &Update) {
+    let skips = &update.skips;
     for skip in skips {
         match skip.attempts {
             0 => telemetry::skipped(job),
@@ -146,6 +176,15 @@ pub(super) fn log_skips(StateKey { lease, job, .. }: &StateKey, skips: &[Skip]) 
             }
             [] => {}
         }
+    }
+    if let Some(first) =
+        update.listed.first().filter(|_| !skips.is_empty() || update.next_at.is_none())
+    {
+        let count: i64 = update.listed.iter().map(|owed| owed.count).sum();
+        warn!(
+            target: TARGET, %lease, job, first = first.key, count,
+            "required work is unfinished until you rerun or dismiss it; see `fence unfinished`"
+        );
     }
 }
 

@@ -9,17 +9,18 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::{
-    backend::{Asked, Backend, Claim, Identity, generations, leases, run_outcome::LOST},
+    backend::{Asked, Backend, Claim, Identity, generations, leases},
     error::Error,
     keeper::{Holding, Keeper, held_lease::Term},
     limits::LONGEST_NOTE,
     model::{
         lease::{FenceToken, LeaseName, OwnerToken, Settings},
+        run_end::outcome::LOST,
         work::PieceOfWork,
     },
     plan::{
         Idle,
-        snapshot::{Completion, SCHEDULE},
+        snapshot::{Completion, Unit},
     },
     run::{
         error::{Contended, Done, NotDue, Superseded},
@@ -119,6 +120,10 @@ pub(super) async fn plan<DB: Backend>(
             claim.attempt = Some(attempt);
             None
         }
+        Decision::Confirm => {
+            claim.attempt = Some(job.void_attempt().into());
+            None
+        }
         Decision::Again => Some(outdated),
         Decision::Wait { why: Idle::Done(completion), .. } => {
             Some(Acquired::Done { done: done(&job.name, completion), is_ours: false })
@@ -180,7 +185,9 @@ pub(super) async fn try_acquire<DB: Backend>(
                 let completion = Completion { key, token, done_at };
                 // A schedule may have further occurrences to run.
                 return Ok(Ok(
-                    match attempt.as_ref().is_some_and(|it| it.state.unit == SCHEDULE) && !is_ours {
+                    match attempt.as_ref().is_some_and(|it| it.state.unit == Unit::Schedule)
+                        && !is_ours
+                    {
                         true => Acquired::Outdated { holding: None, completion: Some(completion) },
                         false => Acquired::Done { done: done(name, completion), is_ours },
                     },
@@ -253,6 +260,6 @@ pub(super) async fn try_acquire<DB: Backend>(
 pub(super) fn announce(Term { id, job, .. }: &Term) {
     info!(target: TARGET, lease = %id.name, token = %id.token, job, "lease acquired");
     if let Some(attempt) = &id.attempt {
-        log_skips(&attempt.state, &attempt.update.skips);
+        log_skips(&attempt.state, &attempt.update);
     }
 }

@@ -5,16 +5,17 @@ use std::{
     sync::Arc,
 };
 
-use tracing::error;
+use tracing::{error, warn};
 
 use super::{
     TARGET,
-    source::{Factory, List, Listed},
+    source::{Factory, List, Listed, NAMELESS},
 };
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
     model::lease::LeaseName,
+    plan::amend::Amendment,
     state::{lease_registry::SeenLeases, name_cache::Pinned},
 };
 
@@ -32,10 +33,10 @@ pub(super) struct Agenda<'a, DB: Backend> {
     /// One for each list, so that a long list cannot starve the others. Ordered by time, then by a
     /// random number, so that replicas start with different jobs.
     queues: Vec<BTreeSet<(i64, u32, JobId)>>,
-    /// For each list, the jobs that are missing from it and may only be invalid.
+    /// For each list, the jobs that it has had and that are neither scheduled nor retired.
     missing: Vec<HashSet<JobId>>,
-    /// Invalid jobs that are still to be registered, with their errors.
-    pub(super) invalid: Vec<(JobId, String)>,
+    /// What is still to be stored about jobs that do not run.
+    pub(super) amendments: HashMap<JobId, Amendment>,
     turn: usize,
     reloads: u64,
 }
@@ -44,15 +45,28 @@ struct Entry<'a, DB: Backend> {
     factory: Factory<'a, DB>,
     source: usize,
     settings: u64,
+    /// When it was first planned with these settings.
+    listed_at: Option<i64>,
     reload: u64,
     rank: u32,
     /// `None` while it is being planned or run.
     due: Option<i64>,
-    /// It was edited in that time.
+    /// A plan from that time is outdated.
     is_edited: bool,
+    /// Its status says that it waits for a slot.
+    is_delayed: bool,
     /// How often in a row it was due but could not start.
     misses: u8,
     _pinned: Pinned,
+}
+
+/// A job that is due.
+pub(super) struct Taken<'a, DB: Backend> {
+    pub(super) id: JobId,
+    pub(super) list: usize,
+    pub(super) due: i64,
+    pub(super) listed_at: i64,
+    pub(super) factory: Factory<'a, DB>,
 }
 
 impl<'a, DB: Backend> Agenda<'a, DB> {
@@ -61,44 +75,26 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             entries: HashMap::new(),
             queues: vec![BTreeSet::new(); sources],
             missing: vec![HashSet::new(); sources],
-            invalid: Vec::new(),
+            amendments: HashMap::new(),
             turn: 0,
             reloads: 0,
         }
     }
 
-    /// Replaces the jobs of a list, and returns those that have left it. A job that became invalid
-    /// has not left: it must show as overdue.
-    pub(super) fn reload(
-        &mut self,
-        source: usize,
-        list: List<'a, DB>,
-        seen: &SeenLeases,
-    ) -> Vec<JobId> {
+    /// Replaces the jobs of a list. A job that became invalid has not left it.
+    pub(super) fn reload(&mut self, source: usize, list: List<'a, DB>, seen: &SeenLeases) {
         self.reloads += 1;
-        let mut errors = Vec::new();
+        let (mut errors, listed) = (Vec::new(), list.len());
         for job in list {
-            match job {
-                Ok(job) => errors.extend(self.add(source, job, seen).err()),
-                Err((id, error)) => {
-                    if let Some(id) = id
-                        && self.missing[source].insert(id.clone())
-                    {
-                        self.invalid.push((id, error.to_string()));
-                    }
-                    errors.push(error);
-                }
-            }
+            errors.extend(job.and_then(|job| self.add(source, job, seen)).err());
         }
-        for error in errors.iter().take(ERRORS_LOGGED) {
+        for (_, error) in errors.iter().take(ERRORS_LOGGED) {
             error!(
                 target: TARGET, lease = error.lease(), invalid = errors.len(),
                 "job not scheduled: {error}"
             );
         }
-        let invalid: HashSet<Option<&str>> = errors.iter().map(Error::lease).collect();
         let missing = &mut self.missing[source];
-        missing.retain(|id| !self.entries.contains_key(id));
         for (id, entry) in
             self.entries.extract_if(|_, it| it.source == source && it.reload != self.reloads)
         {
@@ -107,9 +103,25 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             }
             missing.insert(id);
         }
-        missing
-            .extract_if(|id| !invalid.contains(&Some(id.0.as_str())) && !invalid.contains(&None))
-            .collect()
+        // A panic hides which job it is of, so any missing job may still be listed.
+        let has_panic = errors.iter().any(|(id, _)| id.is_none());
+        let of_list = LeaseName::new(NAMELESS).ok();
+        let of_list = of_list.map(|lease| Arc::new((lease, format!("list {}", source + 1).into())));
+        let invalid: HashMap<JobId, String> = (errors.into_iter())
+            .filter_map(|(id, error)| Some((id.or_else(|| of_list.clone())?, error.to_string())))
+            .filter(|(id, _)| !self.entries.contains_key(id))
+            .collect();
+        missing.retain(|id| !self.entries.contains_key(id));
+        let left = Vec::from_iter(missing.extract_if(|id| !has_panic && !invalid.contains_key(id)));
+        if left.len() > listed.max(1) {
+            warn!(
+                target: TARGET, list = source + 1, left = left.len(), listed,
+                "most jobs have left their list and are retired: check the list's query"
+            );
+        }
+        missing.extend(invalid.keys().cloned());
+        self.amendments.extend(left.into_iter().map(|id| (id, Amendment::Leave)));
+        self.amendments.extend(invalid.into_iter().map(|(id, why)| (id, Amendment::Reject(why))));
     }
 
     fn add(
@@ -117,21 +129,23 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         source: usize,
         Listed { id, settings, factory }: Listed<'a, DB>,
         seen: &SeenLeases,
-    ) -> Result<(), Error> {
+    ) -> Result<(), (Option<JobId>, Error)> {
         let reload = self.reloads;
         let Some(entry) = self.entries.get_mut(&id) else {
-            let rank = fastrand::u32(..);
             let entry = Entry {
                 factory,
                 source,
                 settings,
+                listed_at: None,
                 reload,
-                rank,
+                rank: fastrand::u32(..),
                 due: None,
                 is_edited: false,
+                is_delayed: false,
                 misses: 0,
                 _pinned: seen.pin(&id.0),
             };
+            self.amendments.remove(&id);
             self.entries.insert(id.clone(), entry);
             self.set_due(id, NEW);
             return Ok(());
@@ -142,12 +156,13 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
                  item its own lease, as in \"tenant:{{tenant}}\", or each job its own `name`",
                 id.1
             );
-            return Err(Error::new(ErrorKind::Config, message).of_lease(&id.0));
+            let second = Arc::new((id.0.clone(), format!("{} (listed twice)", id.1).into()));
+            return Err((Some(second), Error::new(ErrorKind::Config, message).of_lease(&id.0)));
         }
-        entry.is_edited |= entry.settings != settings;
-        (entry.factory, entry.settings, entry.reload) = (factory, settings, reload);
-        if entry.is_edited && entry.due.is_some() {
-            self.set_due(id, NEW);
+        (entry.factory, entry.reload) = (factory, reload);
+        if std::mem::replace(&mut entry.settings, settings) != settings {
+            entry.listed_at = None;
+            self.replan(id);
         }
         Ok(())
     }
@@ -164,7 +179,10 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
 
     /// As [`set_due`](Self::set_due), for a job that has run or has nothing to do.
     pub(super) fn rest(&mut self, id: JobId, due: i64) {
-        self.entries.entry(id.clone()).and_modify(|entry| entry.misses = 0);
+        if let Some(entry) = self.entries.get_mut(&id) {
+            (entry.misses, entry.is_delayed) = (0, false);
+            self.amendments.remove(&id);
+        }
         self.set_due(id, due);
     }
 
@@ -179,6 +197,10 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         self.entries.get(id).map_or(0, |entry| entry.misses)
     }
 
+    pub(super) fn contains(&self, id: &JobId) -> bool {
+        self.entries.contains_key(id)
+    }
+
     /// `None` if the job has left its list, or was edited since it was taken.
     pub(super) fn factory(&self, id: &JobId) -> Option<&Factory<'a, DB>> {
         self.entries.get(id).filter(|entry| !entry.is_edited).map(|entry| &entry.factory)
@@ -191,29 +213,54 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         }
     }
 
-    /// Plans every job again.
+    /// The same; if it is being planned or run, as soon as that ends.
+    pub(super) fn replan(&mut self, id: JobId) {
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.is_edited = true;
+            self.wake(id);
+        }
+    }
+
+    /// Plans every job again, because the clock has gone back.
     pub(super) fn reset(&mut self) {
-        self.entries.values_mut().for_each(|entry| entry.is_edited = true);
-        let waiting: Vec<JobId> = self.queues.iter().flatten().map(|it| it.2.clone()).collect();
-        waiting.into_iter().for_each(|id| self.set_due(id, NEW));
+        self.entries.values_mut().for_each(|entry| entry.listed_at = None);
+        let all: Vec<JobId> = self.entries.keys().cloned().collect();
+        all.into_iter().for_each(|id| self.replan(id));
     }
 
-    pub(super) fn first_due(&self) -> Option<i64> {
-        self.queues.iter().filter_map(|queue| Some(queue.first()?.0)).min()
+    /// The earliest due time of each list.
+    pub(super) fn first_due(&self) -> impl Iterator<Item = Option<i64>> {
+        self.queues.iter().map(|queue| Some(queue.first()?.0))
     }
 
-    /// Takes a job that is due, with its due time. The lists take turns.
-    pub(super) fn take(&mut self, now: i64) -> Option<(JobId, i64, Factory<'a, DB>)> {
+    /// Takes a job that is new, or due in a list that `has_room`. The lists take turns.
+    pub(super) fn take(&mut self, now: i64, has_room: &[bool]) -> Option<Taken<'a, DB>> {
         let mut order = (1..=self.queues.len()).map(|step| (self.turn + step) % self.queues.len());
-        self.turn = order.find(|&at| self.queues[at].first().is_some_and(|it| it.0 <= now))?;
+        self.turn = order.find(|&at| {
+            self.queues[at].first().is_some_and(|it| it.0 == NEW || (has_room[at] && it.0 <= now))
+        })?;
         let (due, _, id) = self.queues[self.turn].pop_first()?;
         let entry = self.entries.get_mut(&id)?;
         entry.due = None;
-        Some((id, due, entry.factory.clone()))
+        let listed_at = *entry.listed_at.get_or_insert(now);
+        Some(Taken { id, list: self.turn, due, listed_at, factory: entry.factory.clone() })
     }
 
-    /// Lets the list after this job's go first.
-    pub(super) fn started(&mut self, id: &JobId) {
-        self.turn = self.entries.get(id).map_or(self.turn, |entry| entry.source);
+    /// The jobs of a list that have been due since before this time.
+    pub(super) fn due_before(&self, list: usize, time: i64) -> impl Iterator<Item = &JobId> {
+        let due = self.queues[list].iter().take_while(move |it| it.0 < time);
+        due.filter(|it| it.0 != NEW).map(|it| &it.2)
+    }
+
+    pub(super) fn is_delayed(&self, id: &JobId) -> bool {
+        self.entries.get(id).is_none_or(|entry| entry.is_delayed)
+    }
+
+    /// Stores why a due job has not started.
+    pub(super) fn delay(&mut self, id: JobId, why: &str) {
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.is_delayed = true;
+            self.amendments.entry(id).or_insert_with(|| Amendment::Delay(why.to_owned()));
+        }
     }
 }

@@ -9,53 +9,51 @@ use std::{
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use super::{
     Scheduler, TARGET,
     agenda::{Agenda, JobId},
     launch::{Candidate, Decisions, Ready},
-    requests::{self, Polled},
+    requests::{self, Polled, Tried},
     source::{self, List, Source},
+    turns::{Contender, Queues, Slots},
 };
 use crate::{
-    backend::{
-        Backend,
-        transitions::{self, Change},
-    },
+    backend::Backend,
     error::Error,
     keeper::Holding,
     limits::jittered,
-    plan::{
-        Update,
-        request::Request,
-        snapshot::{CLOCK_TOLERANCE, SCHEDULE, StateKey},
-    },
+    model::lease::LeaseName,
+    plan::{amend::Amendment, request::Request, snapshot::CLOCK_TOLERANCE},
     prune,
+    run::error::{NotStarted, RunError},
     state::shared::Shared,
     telemetry,
 };
 
 /// How often an outage is logged.
-const ERROR_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const ERROR_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest delay after a query or a list has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// In poll intervals: the longest delay for a job that is due but cannot start.
 pub(super) const LONGEST_DELAY: u8 = 10;
-const ROWS_AT_ONCE: usize = 200;
+
+/// Moves a future to a task of its own.
+pub(super) type Spawn<'a, DB> = fn(BoxFuture<'a, Event<'a, DB>>) -> BoxFuture<'a, Event<'a, DB>>;
 
 pub(super) enum Event<'a, DB: Backend> {
     Listed(usize, Source<'a, DB>, Result<List<'a, DB>, String>),
     Polled(Result<Polled, Error>),
-    /// With the invalid jobs that could not be registered.
-    Registered(Vec<(JobId, String)>),
-    Retired(Vec<JobId>, Result<(), Error>),
+    /// With whether each is done with.
+    Amended(Vec<(JobId, Amendment)>, Vec<bool>),
     Planned(Vec<Candidate<'a>>, Result<Decisions, Error>),
     Acquired(Vec<Candidate<'a>>, Result<Vec<Option<Holding>>, Error>),
-    /// With the time at which to plan the job again.
-    Ran(JobId, Option<i64>),
-    NotStarted(JobId, Option<Error>),
-    Requested(Request, Result<Option<Duration>, Error>),
+    /// With the job's list, and the time at which to plan it again.
+    Ran(usize, JobId, Option<i64>),
+    NotStarted(usize, JobId, NotStarted),
+    Requested(Request, Result<Tried, Error>),
+    Cancelled(Request),
 }
 
 pub(super) struct EventLoop<'a, DB: Backend> {
@@ -65,9 +63,12 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     pub(super) queries: FuturesUnordered<BoxFuture<'a, Event<'a, DB>>>,
     /// Awaited at shutdown, because they may hold a lease.
     pub(super) runs: FuturesUnordered<BoxFuture<'a, Event<'a, DB>>>,
-    pub(super) ready: VecDeque<Ready<'a>>,
-    pub(super) concurrency: usize,
-    pub(super) free_slots: usize,
+    pub(super) spawn: Option<Spawn<'a, DB>>,
+    /// For each list.
+    pub(super) ready: Vec<VecDeque<Ready<'a>>>,
+    pub(super) slots: Slots,
+    queues: Queues,
+    pub(super) is_amending: bool,
     pub(super) is_planning: bool,
     pub(super) acquires: usize,
     /// False from a failed query until the next successful poll.
@@ -80,17 +81,19 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     cursor: Option<String>,
     /// The lists that are not being loaded, each with the time of its next load and its index.
     sources: Vec<(Instant, usize, Source<'a, DB>)>,
-    requests: VecDeque<Request>,
+    /// When a poll last looked for retired jobs, by the database's clock.
+    retired_since: Option<i64>,
+    pub(super) requests: VecDeque<Request>,
     /// When a request may be tried again; `None` while it runs.
-    tried: HashMap<String, Option<Instant>>,
-    retiring: Vec<JobId>,
+    pub(super) tried: HashMap<String, Option<Instant>>,
     last_error: Option<Instant>,
-    poll_interval: Duration,
-    reload_interval: Duration,
+    pub(super) last_shortage: Option<Instant>,
+    pub(super) poll_interval: Duration,
+    pub(super) reload_interval: Duration,
 }
 
 impl<'a, DB: Backend> EventLoop<'a, DB> {
-    pub(super) fn new(scheduler: Scheduler<'a, DB>) -> Self {
+    pub(super) fn new(scheduler: Scheduler<'a, DB>, spawn: Option<Spawn<'a, DB>>) -> Self {
         let Scheduler { shared, sources, concurrency, poll_interval, reload_interval } = scheduler;
         let now = Instant::now();
         Self {
@@ -98,9 +101,11 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             agenda: Agenda::new(sources.len()),
             queries: FuturesUnordered::new(),
             runs: FuturesUnordered::new(),
-            ready: VecDeque::new(),
-            concurrency,
-            free_slots: concurrency,
+            spawn,
+            ready: sources.iter().map(|_| VecDeque::new()).collect(),
+            slots: Slots::new(concurrency, sources.len()),
+            queues: Queues::default(),
+            is_amending: false,
             is_planning: false,
             acquires: 0,
             is_online: false,
@@ -110,7 +115,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             sources: sources.into_iter().enumerate().map(|(at, it)| (now, at, it)).collect(),
             requests: VecDeque::new(),
             tried: HashMap::new(),
-            retiring: Vec::new(),
+            retired_since: None,
+            last_shortage: None,
             last_error: None,
             poll_interval,
             reload_interval,
@@ -146,8 +152,11 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         while let Some(event) = self.queries.next().await {
             self.handle(event);
         }
-        while !self.shared.stopping.has_begun() {
-            self.dispatch();
+        self.amend();
+        loop {
+            if !self.shared.stopping.has_begun() {
+                self.dispatch();
+            }
             tokio::select! {
                 Some(event) = self.runs.next() => self.handle(event),
                 Some(event) = self.queries.next() => self.handle(event),
@@ -159,14 +168,20 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     /// Starts the loads and the poll that are due, or all of them. Returns when the next is due.
     fn refresh(&mut self, now: Option<Instant>) -> Option<Instant> {
         let is_due = |at: Instant| now.is_none_or(|now| at <= now);
-        for (_, index, mut source) in self.sources.extract_if(.., |it| is_due(it.0)) {
-            self.queries.push(Box::pin(async move {
+        let due: Vec<_> = self.sources.extract_if(.., |it| is_due(it.0)).collect();
+        for (_, index, mut source) in due {
+            self.queries.push(self.isolated(Box::pin(async move {
                 let list = source::load(&mut source).await;
                 Event::Listed(index, source, list)
-            }));
+            })));
         }
         if self.next_poll.take_if(|at| is_due(*at)).is_some() {
-            let poll = requests::poll(self.shared.clone(), self.cursor.take());
+            // Another replica's list may differ. A retirement can commit late, hence the overlap.
+            let waited = |since: &i64| self.now().abs_diff(*since).into();
+            let since =
+                self.retired_since.filter(|it| self.reload_interval.as_micros() <= waited(it));
+            let since = since.map(|since| since.min(self.now()) - CLOCK_TOLERANCE);
+            let poll = requests::poll(self.shared.clone(), self.cursor.take(), since);
             self.queries.push(Box::pin(poll.map(Event::Polled)));
         }
         self.sources.iter().map(|it| it.0).chain(self.next_poll).min()
@@ -177,9 +192,47 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         if !self.is_online {
             return None;
         }
-        self.start_requests();
         self.launch();
         self.plan()
+    }
+
+    pub(super) fn isolated(
+        &self,
+        work: BoxFuture<'a, Event<'a, DB>>,
+    ) -> BoxFuture<'a, Event<'a, DB>> {
+        match self.spawn {
+            Some(spawn) => spawn(work),
+            None => work,
+        }
+    }
+
+    /// Whether the lease is free, and nobody here has waited longer for it. If not, `who` queues.
+    pub(super) fn has_turn(&mut self, lease: &LeaseName, who: Contender, is_held: bool) -> bool {
+        if !is_held && self.queues.first(lease).is_none_or(|first| *first == who) {
+            return true;
+        }
+        self.queues.join(lease, who);
+        if !is_held {
+            self.call_first(lease);
+        }
+        false
+    }
+
+    /// `who` has had the lease, or does not need it.
+    pub(super) fn give_way(&mut self, lease: &LeaseName, who: Contender) {
+        self.queues.leave(lease, &who);
+        self.call_first(lease);
+    }
+
+    fn call_first(&mut self, lease: &LeaseName) {
+        if let Some(Some(job)) = self.queues.first(lease) {
+            self.agenda.wake(Arc::new((lease.clone(), job.clone())));
+        }
+    }
+
+    /// The step by which the delay of a job grows that cannot start.
+    fn delay_step(&self) -> Duration {
+        self.poll_interval.min(RETRY_DELAY)
     }
 
     /// An estimate of the database's clock. It only decides when to plan.
@@ -199,7 +252,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     /// Delays a job that is due but cannot start. The delay grows, and ends on a whole interval,
     /// so that such jobs are planned together.
     pub(super) fn postpone(&mut self, id: JobId) {
-        let interval = i64::try_from(self.poll_interval.min(RETRY_DELAY).as_micros()).unwrap_or(1);
+        let interval = i64::try_from(self.delay_step().as_micros()).unwrap_or(1);
         let intervals = i64::from(self.agenda.miss(&id).min(LONGEST_DELAY));
         self.agenda.set_due(id, (self.now() / interval + intervals).saturating_mul(interval));
     }
@@ -208,6 +261,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     pub(super) fn reject(&mut self, id: JobId, error: &Error) {
         error!(target: TARGET, lease = %id.0, job = &*id.1, "not started: {error}");
         telemetry::start_failed(&id.1);
+        self.give_way(&id.0, Some(id.1.clone()));
         self.postpone(id);
     }
 
@@ -224,7 +278,10 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     fn handle(&mut self, event: Event<'a, DB>) {
         match event {
             Event::Listed(index, source, Ok(list)) => {
-                self.retiring.extend(self.agenda.reload(index, list, &self.shared.seen));
+                self.agenda.reload(index, list, &self.shared.seen);
+                if self.is_online {
+                    self.amend();
+                }
                 self.sources.push((Instant::now() + jittered(self.reload_interval), index, source));
             }
             Event::Listed(index, source, Err(cause)) => {
@@ -236,115 +293,93 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 let delay = self.reload_interval.min(RETRY_DELAY);
                 self.sources.push((Instant::now() + delay, index, source));
             }
-            Event::Polled(Ok(polled)) => {
-                self.next_poll = Some(Instant::now() + self.poll_interval);
-                self.cursor = Some(polled.cursor());
-                self.set_clock(polled.now, polled.received);
-                self.tried.retain(|_, time| time.is_none_or(|time| time > polled.received));
-                (self.is_online, self.requests) = (true, polled.requests.into());
-                self.retire();
-                self.register_invalid();
-            }
+            Event::Polled(Ok(polled)) => self.polled(polled),
             Event::Polled(Err(error)) => {
                 self.next_poll = Some(Instant::now() + self.poll_interval);
                 self.go_offline(&error);
             }
-            Event::Registered(failed) => self.agenda.invalid.extend(failed),
-            Event::Retired(ids, Err(_)) => self.retiring.extend(ids),
-            Event::Retired(ids, Ok(())) => {
-                for id in ids {
-                    info!(
-                        target: TARGET, lease = %id.0, job = &*id.1,
-                        "job retired: it left its list"
-                    );
-                    self.agenda.wake(id);
-                }
-            }
+            Event::Amended(amendments, is_done) => self.amended(amendments, &is_done),
             Event::Planned(candidates, decisions) => self.planned(candidates, decisions),
             Event::Acquired(candidates, held) => self.acquired(candidates, held),
-            Event::Ran(id, due) => {
-                self.free_slots += 1;
+            Event::Ran(list, id, due) => {
+                self.slots.free(list, &id);
+                self.give_way(&id.0, Some(id.1.clone()));
                 self.agenda.rest(id, due.unwrap_or(0).max(self.now()));
             }
-            Event::NotStarted(id, error) => {
-                self.free_slots += 1;
-                match error {
-                    Some(error) => self.reject(id, &error),
-                    None => self.postpone(id),
+            Event::NotStarted(list, id, why) => {
+                self.slots.free(list, &id);
+                match why {
+                    RunError::Fence(error) => return self.reject(id, &error),
+                    RunError::Contended(_) => self.queues.join(&id.0, Some(id.1.clone())),
+                    _ => self.give_way(&id.0, Some(id.1.clone())),
                 }
+                self.postpone(id);
             }
-            Event::Requested(Request { id, lease, job, .. }, delay) => {
-                self.free_slots += 1;
-                let delay = delay.unwrap_or_else(|error| {
-                    error!(
-                        target: TARGET, %lease, job = &*job, request = id,
-                        "not started: {error}"
-                    );
-                    telemetry::start_failed(&job);
-                    Some(Duration::MAX)
-                });
-                let longest = self.poll_interval * LONGEST_DELAY.into();
-                let delay = delay.unwrap_or(self.poll_interval).min(longest);
-                self.tried.insert(id, Some(Instant::now() + delay));
-                self.agenda.wake(Arc::new((lease, job)));
-            }
+            Event::Requested(request, tried) => self.requested(request, tried),
+            Event::Cancelled(request) => drop(self.tried.remove(&request.id)),
         }
     }
 
-    fn start_requests(&mut self) {
-        while self.free_slots > 0
-            && let Some(request) = self.requests.pop_front()
-        {
-            let factory =
-                self.agenda.factory(&Arc::new((request.lease.clone(), request.job.clone())));
-            let Some(factory) = factory.filter(|_| !self.tried.contains_key(&request.id)) else {
-                continue;
-            };
-            // Requests for one lease would only contend with each other.
-            self.requests.retain(|other| other.lease != request.lease);
+    fn polled(&mut self, polled: Polled) {
+        self.next_poll = Some(Instant::now() + self.poll_interval);
+        (self.is_online, self.cursor) = (true, Some(polled.cursor()));
+        self.set_clock(polled.now, polled.received);
+        self.tried.retain(|_, time| time.is_none_or(|time| time > polled.received));
+        if polled.retired.is_some() || self.retired_since.is_none() {
+            self.retired_since = Some(polled.now);
+        }
+        for (lease, job) in polled.retired.into_iter().flatten() {
+            LeaseName::new(lease)
+                .into_iter()
+                .for_each(|lease| self.agenda.replan(Arc::new((lease, job.as_str().into()))));
+        }
+        let longest = self.delay_step() * LONGEST_DELAY.into();
+        self.queues.expire(RETRY_DELAY.max(longest * 2));
+        self.requests = polled.requests.into();
+        self.cancel_orphans();
+        self.report_shortage();
+        self.amend();
+    }
+
+    /// Starts the next request, if it is this scheduler's and may be tried.
+    pub(super) fn start_request(&mut self) {
+        let Some(request) = self.requests.pop_front() else { return };
+        let id = Arc::new((request.lease.clone(), request.job.clone()));
+        let factory = self.agenda.factory(&id).filter(|_| !self.tried.contains_key(&request.id));
+        let Some(factory) = factory.cloned() else { return };
+        // Requests for one lease would only contend with each other.
+        self.requests.retain(|other| other.lease != request.lease);
+        if self.has_turn(&request.lease, None, false) {
             self.tried.insert(request.id.clone(), None);
-            self.free_slots -= 1;
-            let run = requests::carry_out(self.shared.clone(), factory.clone(), request.clone());
-            self.runs.push(Box::pin(run.map(|delay| Event::Requested(request, delay))));
+            self.slots.take(self.slots.requests(), &id);
+            let (shared, is_spawned) = (self.shared.clone(), self.spawn.is_some());
+            let run = requests::carry_out(shared, factory, request.clone(), is_spawned);
+            self.runs.push(self.isolated(Box::pin(run.map(|it| Event::Requested(request, it)))));
         }
     }
 
-    fn register_invalid(&mut self) {
-        let jobs =
-            self.agenda.invalid.split_off(self.agenda.invalid.len().saturating_sub(ROWS_AT_ONCE));
-        if jobs.is_empty() {
-            return;
-        }
-        let changes = jobs.iter().map(|(id, cause)| Change {
-            key: state_key(id),
-            revision: None,
-            has_lease: false,
-            update: Update::of_invalid(cause, self.now()),
-        });
-        let (shared, changes): (_, Arc<[Change]>) = (self.shared.clone(), changes.collect());
-        self.queries.push(Box::pin(async move {
-            let saved = shared.ask("jobs could not be registered", changes, |link, it| {
-                Box::pin(transitions::save(link, it, "", None))
-            });
-            Event::Registered(if saved.await.is_ok() { Vec::new() } else { jobs })
-        }));
+    fn requested(&mut self, Request { id, lease, job, .. }: Request, tried: Result<Tried, Error>) {
+        let job = Arc::new((lease, job));
+        self.slots.free(self.slots.requests(), &job);
+        let delay = match tried {
+            Ok(Tried::Contended) => {
+                self.queues.join(&job.0, None);
+                self.tried.remove(&id);
+                return;
+            }
+            Ok(Tried::Again(delay)) => delay.unwrap_or(self.poll_interval),
+            Err(error) => {
+                error!(
+                    target: TARGET, lease = %job.0, job = &*job.1, request = id,
+                    "not started: {error}"
+                );
+                telemetry::start_failed(&job.1);
+                Duration::MAX
+            }
+        };
+        let longest = self.delay_step() * LONGEST_DELAY.into();
+        self.tried.insert(id, Some(Instant::now() + delay.min(longest)));
+        self.give_way(&job.0, None);
+        self.agenda.wake(job);
     }
-
-    fn retire(&mut self) {
-        self.retiring.retain(|id| self.agenda.factory(id).is_none());
-        let mut ids = self.retiring.split_off(self.retiring.len().saturating_sub(ROWS_AT_ONCE));
-        if ids.is_empty() {
-            return;
-        }
-        ids.sort();
-        let list = ids.iter().map(|id| transitions::retire(&state_key(id))).collect();
-        let shared = self.shared.clone();
-        self.queries.push(Box::pin(async move {
-            Event::Retired(ids, shared.write("jobs could not be retired", list).await)
-        }));
-    }
-}
-
-fn state_key(id: &JobId) -> StateKey {
-    StateKey { lease: id.0.clone(), job: id.1.clone(), unit: SCHEDULE.into() }
 }

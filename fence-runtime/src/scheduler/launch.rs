@@ -1,13 +1,13 @@
 //! Plans due jobs in batches, and acquires as many as there are free slots.
 
-use std::{iter::from_fn, sync::Arc, time::Duration};
+use std::{collections::VecDeque, iter::from_fn, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use tracing::info;
 
 use super::{
     TARGET,
-    agenda::{JobId, NEW},
+    agenda::{JobId, NEW, Taken},
     event_loop::{Event, EventLoop},
     source::Body,
 };
@@ -15,12 +15,11 @@ use crate::{
     backend::Backend,
     error::Error,
     keeper::Holding,
-    plan::{attempt::Attempt, snapshot::Snapshot},
+    plan::{amend::Amendment, attempt::Attempt, snapshot::Snapshot},
     run::{
         CountedRun,
         acquire::acquire,
         batch::{Startable, acquire_batch},
-        error::RunError,
         prepared::Prepared,
         tracking::{Decision, decide},
     },
@@ -39,8 +38,9 @@ const BATCH_MISSES: u8 = 3;
 pub(super) type Decisions = Vec<(Snapshot, Result<Decision, Error>)>;
 
 pub(super) struct Candidate<'a> {
-    id: JobId,
-    due: i64,
+    pub(super) id: JobId,
+    list: usize,
+    pub(super) due: i64,
     is_new: bool,
     job: Prepared,
     body: Body<'a>,
@@ -48,7 +48,7 @@ pub(super) struct Candidate<'a> {
 
 /// A planned job that waits for a slot.
 pub(super) struct Ready<'a> {
-    candidate: Candidate<'a>,
+    pub(super) candidate: Candidate<'a>,
     /// The attempt and the lease's token, if a batch can acquire it.
     batched: Option<(Arc<Attempt>, i64)>,
     planned: Instant,
@@ -60,20 +60,26 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         if self.is_planning {
             return None;
         }
-        let (now, has_room) =
-            (self.now(), self.ready.len() < self.concurrency.saturating_mul(2).min(BATCH));
-        let taken: Vec<_> =
-            from_fn(|| self.agenda.take(if has_room { now } else { NEW })).take(BATCH).collect();
+        let (now, room) = (self.now(), self.slots.total().saturating_mul(2).min(BATCH));
+        let has_room: Vec<bool> = self.ready.iter().map(|ready| ready.len() < room).collect();
+        let taken: Vec<_> = from_fn(|| self.agenda.take(now, &has_room)).take(BATCH).collect();
         let mut candidates = Vec::with_capacity(taken.len());
-        for (id, due, factory) in taken {
+        for Taken { id, list, due, listed_at, factory } in taken {
             let (is_new, due) = (due == NEW, if due == NEW { now } else { due });
             match factory.make(&self.shared) {
-                Ok((job, body)) => candidates.push(Candidate { id, due, is_new, job, body }),
-                Err(error) => self.reject(id, &error),
+                Ok((mut job, body)) => {
+                    job.listed_at = Some(listed_at);
+                    candidates.push(Candidate { id, list, due, is_new, job, body });
+                }
+                Err(error) => {
+                    self.agenda.amendments.insert(id.clone(), Amendment::Reject(error.to_string()));
+                    self.reject(id, &error);
+                }
             }
         }
         if candidates.is_empty() {
-            let due = self.agenda.first_due().filter(|due| has_room || *due == NEW)?;
+            let due = self.agenda.first_due().zip(has_room);
+            let due = due.filter_map(|(due, room)| due.filter(|due| room || *due == NEW)).min()?;
             let delay = due.saturating_sub(now).clamp(0, u32::MAX.into());
             return Some(Instant::now() + Duration::from_micros(delay.unsigned_abs()));
         }
@@ -102,12 +108,13 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         };
         for (candidate, (snapshot, decision)) in candidates.into_iter().zip(decisions) {
             match decision {
-                Ok(Decision::Start(attempt)) => self.enqueue(candidate, attempt, snapshot),
+                Ok(Decision::Start(attempt)) => self.enqueue(candidate, Some(attempt), snapshot),
+                Ok(Decision::Confirm) => self.enqueue(candidate, None, snapshot),
                 // An acquire records the generation, so that no older one runs the next occurrence.
                 Ok(Decision::Wait { .. })
                     if candidate.is_new && candidate.job.settings.generation.is_some() =>
                 {
-                    self.ready.push_back(Ready {
+                    self.ready[candidate.list].push_back(Ready {
                         candidate,
                         batched: None,
                         planned: Instant::now(),
@@ -119,6 +126,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                     if until <= self.now() {
                         self.set_clock(snapshot.now, Instant::now());
                     }
+                    self.give_way(&candidate.id.0, Some(candidate.id.1.clone()));
                     self.agenda.rest(candidate.id, until);
                 }
                 Ok(Decision::Again) => self.retry(candidate),
@@ -134,49 +142,64 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         }
     }
 
-    fn enqueue(&mut self, candidate: Candidate<'a>, attempt: Arc<Attempt>, snapshot: Snapshot) {
+    fn enqueue(
+        &mut self,
+        candidate: Candidate<'a>,
+        attempt: Option<Arc<Attempt>>,
+        snapshot: Snapshot,
+    ) {
         let (Candidate { id, job, .. }, lease) = (&candidate, snapshot.lease.unwrap_or_default());
         let (misses, has_generation) = (self.agenda.misses(id), job.settings.generation.is_some());
         if lease.is_paused && misses == 0 {
             info!(target: TARGET, lease = %id.0, job = &*id.1, "not started: the lease is paused");
         }
-        if lease.is_paused || (lease.until > snapshot.now && !has_generation) {
+        // A new generation does not wait for the holder, nor for anybody else.
+        let is_held = lease.until > snapshot.now;
+        let takes_over = has_generation && (candidate.is_new || is_held);
+        if lease.is_paused || !(takes_over || self.has_turn(&id.0, Some(id.1.clone()), is_held)) {
             return self.postpone(candidate.id);
         }
-        if self.ready.len() >= 2 * BATCH {
+        if self.ready[candidate.list].len() >= 2 * BATCH {
             return self.agenda.set_due(candidate.id, candidate.due);
         }
         let is_plain = lease.is_released
             && !has_generation
             && misses < BATCH_MISSES
             && lease.token >= self.shared.seen.highest_token(&job.name);
-        let batched = is_plain.then_some((attempt, lease.token));
-        self.ready.push_back(Ready { candidate, batched, planned: Instant::now() });
+        let batched = attempt.filter(|_| is_plain).map(|attempt| (attempt, lease.token));
+        self.ready[candidate.list].push_back(Ready { candidate, batched, planned: Instant::now() });
     }
 
-    /// Starts planned jobs in the free slots.
+    /// Starts planned jobs and requests in the free slots.
     pub(super) fn launch(&mut self) {
         let (mut candidates, mut batch) = (Vec::new(), Vec::<Startable>::new());
         while self.acquires < ACQUIRES
-            && self.free_slots > 0
             && batch.len() < BATCH
-            && let Some(Ready { candidate, batched, planned }) = self.ready.pop_front()
+            && let Some(lane) = self.slots.next(|lane| match self.ready.get(lane) {
+                Some(ready) => !ready.is_empty(),
+                None => !self.requests.is_empty(),
+            })
         {
-            if (batched.is_some() && planned.elapsed() > PLAN_LIFETIME)
-                || self.agenda.factory(&candidate.id).is_none()
+            let ready = self.ready.get_mut(lane).and_then(VecDeque::pop_front);
+            let Some(Ready { candidate, batched, planned }) = ready else {
+                self.start_request();
+                continue;
+            };
+            if self.agenda.factory(&candidate.id).is_none()
                 || batch.iter().any(|other| other.job.name == candidate.job.name)
             {
                 self.agenda.set_due(candidate.id, candidate.due);
                 continue;
             }
-            self.free_slots -= 1;
-            self.agenda.started(&candidate.id);
+            self.slots.take(lane, &candidate.id);
+            // It is planned again in its slot, which another list would otherwise take each time.
+            let batched = batched.filter(|_| planned.elapsed() <= PLAN_LIFETIME);
             match batched {
                 Some((attempt, token)) => {
                     batch.push(Startable { job: candidate.job.clone(), attempt, token });
                     candidates.push(candidate);
                 }
-                None => self.runs.push(Box::pin(run(self.shared.clone(), candidate, None))),
+                None => self.start(candidate, None),
             }
         }
         if !batch.is_empty() {
@@ -198,16 +221,25 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             held.inspect_err(|error| self.go_offline(error)).unwrap_or_default().into_iter();
         for candidate in candidates {
             match held.next().flatten().filter(|_| !self.shared.stopping.has_begun()) {
-                Some(holding) => {
-                    self.runs.push(Box::pin(run(self.shared.clone(), candidate, Some(holding))))
-                }
+                Some(holding) => self.start(candidate, Some(holding)),
                 None => {
-                    self.free_slots += 1;
+                    self.slots.free(candidate.list, &candidate.id);
                     self.retry(candidate);
                 }
             }
         }
     }
+
+    fn start(&mut self, candidate: Candidate<'a>, holding: Option<Holding>) {
+        let run = run(self.shared.clone(), candidate, holding, self.spawn.is_some());
+        self.runs.push(self.isolated(Box::pin(run)));
+    }
+}
+
+pub(super) fn is_rejection<DB: Backend>(error: &Error) -> bool {
+    matches!(error.as_sqlx(), Some(sqlx::Error::Database(_)))
+        && !is_contention::<DB>(error)
+        && !is_lost_answer::<DB>(error)
 }
 
 /// If the server rejects a batch, plans its jobs one by one: the cause may be one job's name.
@@ -215,19 +247,16 @@ async fn decide_apart<DB: Backend>(
     shared: &Shared<DB>,
     jobs: &[&Prepared],
 ) -> Result<Decisions, Error> {
-    let is_rejection = |error: &Error| {
-        matches!(error.as_sqlx(), Some(sqlx::Error::Database(_)))
-            && !is_contention::<DB>(error)
-            && !is_lost_answer::<DB>(error)
-    };
     match decide(shared, jobs, &[]).await {
-        Err(error) if is_rejection(&error) => {}
+        Err(error) if is_rejection::<DB>(&error) => {}
         decisions => return decisions,
     }
     let mut decisions = Vec::with_capacity(jobs.len());
     for job in jobs {
         match decide(shared, &[job], &[]).await {
-            Err(error) if is_rejection(&error) => decisions.push((Snapshot::default(), Err(error))),
+            Err(error) if is_rejection::<DB>(&error) => {
+                decisions.push((Snapshot::default(), Err(error)))
+            }
             decision => decisions.extend(decision?),
         }
     }
@@ -236,19 +265,20 @@ async fn decide_apart<DB: Backend>(
 
 async fn run<'a, DB: Backend>(
     shared: Arc<Shared<DB>>,
-    Candidate { id, job, body, .. }: Candidate<'a>,
+    Candidate { id, list, job, body, .. }: Candidate<'a>,
     holding: Option<Holding>,
+    is_spawned: bool,
 ) -> Event<'a, DB> {
     let _counted = CountedRun::new(shared.clone());
     let holding = match holding {
         Some(holding) => holding,
         None => match Box::pin(acquire(&shared, &job)).await {
             Ok(holding) => holding,
-            Err(RunError::Fence(error)) => return Event::NotStarted(id, Some(error)),
-            Err(_) => return Event::NotStarted(id, None),
+            Err(error) => return Event::NotStarted(list, id, error),
         },
     };
-    let next_at = holding.term().id.attempt.as_ref().and_then(|attempt| attempt.update.next_at);
-    let has_succeeded = body(holding).await;
-    Event::Ran(id, next_at.filter(|_| has_succeeded))
+    let attempt = holding.term().id.attempt.as_ref();
+    let next_at = attempt.and_then(|attempt| attempt.update.next_after_success);
+    let has_succeeded = body(holding, is_spawned).await;
+    Event::Ran(list, id, next_at.filter(|_| has_succeeded))
 }

@@ -1,21 +1,30 @@
-//! Runs many scheduled jobs from one task, without a leader or a queue.
+//! Runs many scheduled jobs from one loop, without a leader or a queue.
 
 use std::{
     convert::Infallible,
     fmt,
-    future::{Future, ready},
+    future::{Future, pending, ready},
+    panic::resume_unwind,
     sync::Arc,
     time::Duration,
 };
 
-use self::{event_loop::EventLoop, source::Source};
+use tokio::task::{JoinError, JoinHandle, JoinSet};
+use tracing::Instrument;
+
+use self::{
+    event_loop::{EventLoop, Spawn},
+    source::Source,
+};
 use crate::{backend::Backend, fence::Fence, job::FencedJob, state::shared::Shared};
 
 mod agenda;
 mod event_loop;
 mod launch;
+mod reports;
 mod requests;
 mod source;
+mod turns;
 
 const TARGET: &str = "fence_runtime::scheduler";
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(1);
@@ -37,7 +46,7 @@ impl<DB: Backend> Fence<DB> {
 
 /// Runs jobs when they are due by the database's clock, retries them with a backoff that all
 /// replicas share, and carries out triggers and reruns. See [Schedules](crate::manual::schedules).
-#[must_use = "call `run().await`"]
+#[must_use = "call `spawn()` or `run().await`"]
 pub struct Scheduler<'a, DB: Backend> {
     shared: Arc<Shared<DB>>,
     sources: Vec<Source<'a, DB>>,
@@ -80,7 +89,8 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// How many jobs this replica runs at once, at least 1. Default: 4.
     ///
     /// Raise [`fenced_connections`](crate::FenceBuilder::fenced_connections) with it, or jobs wait
-    /// for each other's transactions.
+    /// for each other's transactions. Of several slots, neither one of several lists nor the
+    /// triggers and reruns get all.
     pub fn concurrency(mut self, jobs: usize) -> Self {
         self.concurrency = jobs.max(1);
         self
@@ -107,20 +117,47 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// Nothing else ends it. Runs are logged as under [`repeat`](Fence::repeat). An invalid job, an
     /// outage or a missing migration is logged as an error and retried.
     ///
-    /// All jobs run on the task that awaits this future, which lets them borrow. Move long
-    /// computations to `spawn_blocking`, or they delay the other jobs.
+    /// All jobs run on the task that awaits this future, which lets them borrow. One that blocks
+    /// delays the others, and is named in a warning. Prefer [`spawn`](Self::spawn).
     ///
     /// # Cancel safety
     /// Dropping the future cancels the running jobs, as for [`Fence::run`].
     pub fn run(self) -> impl Future<Output = ()> + Send + use<'a, DB> {
-        Box::pin(async { EventLoop::new(self).run().await })
+        Box::pin(async { EventLoop::new(self, None).run().await })
     }
 
     /// For fence's own simulation: a scheduler that works only during [`Stepped::step`].
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     pub fn stepped(self) -> Stepped<'a, DB> {
-        Stepped(EventLoop::new(self))
+        Stepped(EventLoop::new(self, None))
+    }
+}
+
+impl<DB: Backend> Scheduler<'static, DB> {
+    /// As [`run`](Self::run), but on a new task, and with a task for each run and each list. On a
+    /// multi-threaded runtime, a job that blocks then delays no other. The jobs must own their
+    /// arguments.
+    ///
+    /// Dropping the handle leaves the scheduler running. Aborting it cancels the running jobs.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    pub fn spawn(self) -> JoinHandle<()> {
+        let spawn: Spawn<'static, DB> = |work| {
+            // Dropping the set aborts the task.
+            let mut task = JoinSet::new();
+            task.spawn(work.in_current_span());
+            Box::pin(async move {
+                match task.join_next().await.map(|ended| ended.map_err(JoinError::try_into_panic)) {
+                    Some(Ok(event)) => event,
+                    Some(Err(Ok(panic))) => resume_unwind(panic),
+                    // The runtime is shutting down.
+                    _ => pending().await,
+                }
+            })
+        };
+        tokio::spawn(Box::pin(EventLoop::new(self, Some(spawn)).run()).in_current_span())
     }
 }
 

@@ -3,12 +3,21 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
+use tracing::warn;
 
-use super::source::Factory;
+use super::{TARGET, source::Factory};
 use crate::{
-    backend::{Backend, optional, requests, transitions},
+    backend::{
+        Backend, optional, requests, state,
+        transitions::{self, Closing},
+        unfinished,
+    },
     error::Error,
-    plan::request::Request,
+    plan::{
+        amend::Amendment,
+        request::{Request, Verdict},
+        snapshot::{Snapshot, StateKey},
+    },
     run::{
         CountedRun,
         acquire::acquire,
@@ -23,6 +32,8 @@ pub(super) struct Polled {
     pub(super) now: i64,
     pub(super) received: Instant,
     pub(super) requests: Vec<Request>,
+    /// The leases and names of jobs that were retired lately, if the poll has looked for them.
+    pub(super) retired: Option<Vec<(String, String)>>,
 }
 
 impl Polled {
@@ -33,10 +44,18 @@ impl Polled {
     }
 }
 
+/// What one try has come to.
+pub(super) enum Tried {
+    /// With the time until the next try, if that is known.
+    Again(Option<Duration>),
+    Contended,
+}
+
 /// Without a cursor, it first checks the scheduler's tables.
 pub(super) async fn poll<DB: Backend>(
     shared: Arc<Shared<DB>>,
     cursor: Option<String>,
+    retired_since: Option<i64>,
 ) -> Result<Polled, Error> {
     let failed = "the scheduler could not poll";
     if shared.pool.is_closed() {
@@ -50,41 +69,80 @@ pub(super) async fn poll<DB: Backend>(
         Box::pin(requests::poll(link, cursor))
     });
     let (now, requests) = polled.await?;
-    Ok(Polled { now, received: Instant::now(), requests })
+    let mut polled = Polled { now, received: Instant::now(), requests, retired: None };
+    if let Some(since) = retired_since {
+        let retired =
+            shared.ask(failed, since, |link, since| Box::pin(state::retired(link, *since)));
+        polled.retired = Some(retired.await?);
+    }
+    Ok(polled)
 }
 
-/// Makes one attempt. Returns the time until the next one, if that is known.
+/// Makes one attempt.
 pub(super) async fn carry_out<DB: Backend>(
     shared: Arc<Shared<DB>>,
     factory: Factory<'_, DB>,
-    mut request: Request,
-) -> Result<Option<Duration>, Error> {
+    request: Request,
+    is_spawned: bool,
+) -> Result<Tried, Error> {
     let _counted = CountedRun::new(shared.clone());
     let (mut job, body) = factory.make(&shared)?;
-    let schedule = tracking::read(&shared, [job.state_key()].into()).await?;
-    if let Some(snapshot) = schedule.first()
-        && !request.align(snapshot, &job.plan(snapshot)?)
-    {
-        return Ok(None);
-    }
-    if request.previous_key.is_none() && shared.history.is_some() {
-        let key = shared.ask("the history could not be read", request.clone(), |link, it| {
-            Box::pin(requests::previous_key(link, it))
-        });
-        request.previous_key = key.await?;
-    }
-    job.request = Some(request.clone());
-    let is_given_up = match acquire(&shared, &job).await {
-        Ok(holding) => {
-            body(holding).await;
-            return Ok(Some(Duration::ZERO));
+    let (schedule, key) = (job.state_key(), request.work_key.clone());
+    let snapshot = read(&shared, schedule.clone()).await?;
+    let failed = "the job's unfinished work could not be read";
+    let owed = shared.ask(failed, (schedule.clone(), key.clone()), |link, (job, key)| {
+        Box::pin(unfinished::read(link, job, key))
+    });
+    let owed = owed.await?;
+    // Its success deletes only a row of its own.
+    if let Some(range) = owed.iter().find(|it| it.count > 1 && it.period_of(&key).is_some()) {
+        let separate = Amendment::Separate(snapshot.revision(), range.clone(), key.to_string());
+        if tracking::amend(&shared, &[(schedule, separate)]).await? != [true] {
+            return Ok(Tried::Again(Some(Duration::ZERO)));
         }
-        Err(RunError::Done(_)) => false,
-        Err(RunError::NotDue(NotDue { is_given_up: true, .. })) => true,
-        Err(RunError::NotDue(not_due)) => return Ok(not_due.due_in),
-        Err(RunError::Fence(error)) => return Err(error),
-        Err(_) => return Ok(None),
+    }
+    job.request = match request.judge(&job.policy, &snapshot, &owed)? {
+        Verdict::Run(occurrence) => Some((request.clone(), occurrence)),
+        Verdict::Wait => return Ok(Tried::Again(None)),
+        Verdict::Cancel(why) => return cancel(&shared, &request, why).await,
     };
-    let failed = "a finished request could not be deleted";
-    shared.write(failed, transitions::close_request(&request, is_given_up)).await.map(|()| None)
+    let closing = match acquire(&shared, &job).await {
+        Ok(holding) => {
+            body(holding, is_spawned).await;
+            return Ok(Tried::Again(Some(Duration::ZERO)));
+        }
+        Err(RunError::Done(_)) => Closing::Done,
+        Err(RunError::NotDue(NotDue { is_given_up: true, .. })) => {
+            let state = read(&shared, request.state_key()).await?.state;
+            Closing::GivenUp(state.unwrap_or_default().into())
+        }
+        Err(RunError::NotDue(not_due)) => return Ok(Tried::Again(not_due.due_in)),
+        Err(RunError::Contended(_)) => return Ok(Tried::Contended),
+        Err(RunError::Fence(error)) => return Err(error),
+        Err(_) => return Ok(Tried::Again(None)),
+    };
+    shared.write(NOT_DELETED, transitions::close_request(&request, closing)).await?;
+    Ok(Tried::Again(None))
+}
+
+const NOT_DELETED: &str = "a finished request could not be deleted";
+
+/// Deletes a request that cannot run, unless it is running.
+pub(super) async fn cancel<DB: Backend>(
+    shared: &Shared<DB>,
+    request: &Request,
+    cause: &str,
+) -> Result<Tried, Error> {
+    if !read(shared, request.state_key()).await?.is_running() {
+        let why = format!("the request is cancelled: {cause}");
+        let closing = Closing::Cancelled(&why, &shared.holder, shared.history);
+        shared.write(NOT_DELETED, transitions::close_request(request, closing)).await?;
+        let Request { id, lease, job, work_key, .. } = request;
+        warn!(target: TARGET, %lease, job = &**job, work_key = &**work_key, request = id, "{why}");
+    }
+    Ok(Tried::Again(None))
+}
+
+async fn read<DB: Backend>(shared: &Shared<DB>, key: StateKey) -> Result<Snapshot, Error> {
+    Ok(tracking::read(shared, [key].into()).await?.pop().unwrap_or_default())
 }

@@ -3,25 +3,27 @@
 use std::{
     collections::HashSet,
     fmt,
-    future::Future,
+    future::{Future, poll_fn},
     hash::{DefaultHasher, Hash, Hasher},
     panic::{AssertUnwindSafe, catch_unwind},
+    pin::pin,
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{task::coop::consume_budget, time::timeout};
+use tracing::warn;
 
-use super::agenda::JobId;
+use super::{TARGET, agenda::JobId};
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
     fence::run_log::{Known, log},
     job::FencedJob,
-    keeper::Holding,
+    keeper::{Holding, held_lease::Term},
     limits::LONGEST_NOTE,
-    model::lease::Lease,
+    model::lease::{Lease, LeaseName},
     run::{
         execute, message_of,
         prepared::{Caller, Prepared},
@@ -31,20 +33,25 @@ use crate::{
     text::excerpt,
 };
 
+/// The lease under which the status shows jobs without a valid lease name.
+pub(super) const NAMELESS: &str = "fence:invalid";
+/// A job that takes this long between two awaits is named.
+const BLOCKING: Duration = Duration::from_secs(1);
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Loads a list of jobs.
 pub(super) type Source<'a, DB> =
     Box<dyn FnMut() -> BoxFuture<'a, Result<Vec<Factory<'a, DB>>, String>> + Send + 'a>;
 pub(super) type Factory<'a, DB> = Arc<dyn MakeJob<'a, DB> + 'a>;
-/// Runs a job under its lease, logs the result, and returns whether it succeeded.
-pub(super) type Body<'a> = Box<dyn FnOnce(Holding) -> BoxFuture<'a, bool> + Send + 'a>;
+/// Runs a job under its lease, logs the result, and returns whether it succeeded. The flag says
+/// that it has a task of its own.
+pub(super) type Body<'a> = Box<dyn FnOnce(Holding, bool) -> BoxFuture<'a, bool> + Send + 'a>;
 
 /// An item of a list, with the function that makes its job.
 pub(super) trait MakeJob<'a, DB: Backend>: Send + Sync {
     /// The job's identity, and a hash of the settings that decide when it is due.
     fn identify(&self) -> Result<(JobId, u64), Error>;
-    /// The job's identity, if only its schedule or retry options are invalid.
+    /// Where the status shows that the job is invalid. `None` if making it panics.
     fn misconfigured(&self) -> Option<JobId>;
     fn make(&self, shared: &Arc<Shared<DB>>) -> Result<(Prepared, Body<'a>), Error>;
 }
@@ -117,13 +124,10 @@ where
     fn misconfigured(&self) -> Option<JobId> {
         let id = contained(|| {
             let job = self.1(self.0.clone());
-            let (lease, work) = (job.lease().lease_name()?, job.work());
-            Ok(work
-                .policy(job.name())
-                .is_err()
-                .then(|| Arc::new((lease, work.job_name(job.name())))))
+            let lease = job.lease().lease_name().or_else(|_| LeaseName::new(NAMELESS))?;
+            Ok(Arc::new((lease, job.work().job_name(job.name()))))
         });
-        id.ok().flatten()
+        id.ok()
     }
 
     fn make(&self, shared: &Arc<Shared<J::Db>>) -> Result<(Prepared, Body<'a>), Error> {
@@ -136,10 +140,18 @@ where
             }
             // The scheduler tries again by itself, without using up a slot.
             prepared.settings.wait = Duration::ZERO;
-            let body: Body<'a> = Box::new(move |holding| {
+            let body: Body<'a> = Box::new(move |holding, is_spawned| {
                 let term = holding.term().clone();
                 let run = async move {
-                    let ended = execute(&shared, job, lease, holding).await;
+                    let mut run = pin!(execute(&shared, job, lease, holding));
+                    let ended = poll_fn(|cx| {
+                        let (begun, polled) = (Instant::now(), run.as_mut().poll(cx));
+                        if !is_spawned {
+                            warn_if_blocked(&term, begun.elapsed());
+                        }
+                        polled
+                    });
+                    let ended = ended.await;
                     let known =
                         Known { is_stopping: shared.stopping.has_begun(), is_still_paused: false };
                     log(term.job, Some(&term.id.name), &ended, known);
@@ -153,6 +165,16 @@ where
     }
 }
 
+fn warn_if_blocked(term: &Term, took: Duration) {
+    if took >= BLOCKING {
+        warn!(
+            target: TARGET, lease = %term.id.name, job = &*term.info.job,
+            "the job blocked the scheduler's task, and so all other jobs, for {took:.1?}. Start \
+             the scheduler with `spawn()`, or move the work to `spawn_blocking`"
+        );
+    }
+}
+
 fn identify(job: &impl FencedJob) -> Result<(JobId, u64), Error> {
     let lease = job.lease().lease_name()?;
     let policy = job.work().policy(job.name()).map_err(|error| error.of_lease(&lease))?;
@@ -161,6 +183,7 @@ fn identify(job: &impl FencedJob) -> Result<(JobId, u64), Error> {
     };
     let mut settings = DefaultHasher::new();
     (schedule.text(), policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
+    (policy.required, policy.starts, policy.start_within).hash(&mut settings);
     job.options().generation.hash(&mut settings);
     Ok((Arc::new((lease, policy.job)), settings.finish()))
 }

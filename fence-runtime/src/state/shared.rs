@@ -1,6 +1,13 @@
 //! What all handles of one fence share, and how the fence asks the database about leases.
 
-use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    collections::HashSet,
+    fmt,
+    future::Future,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use sqlx::Pool;
 use tokio::{
@@ -47,6 +54,8 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) done_kept: Option<Duration>,
     /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
+    /// The jobs that were told about the option `required`.
+    pub(crate) advised: Mutex<HashSet<Arc<str>>>,
     /// Whether `fenced_job_state` is usable, and when that was checked.
     pub(crate) state_table: watch::Sender<Option<(bool, Instant)>>,
 }

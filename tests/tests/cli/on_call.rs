@@ -1,6 +1,6 @@
 //! The three questions of the manual's page `operations`, with a real scheduler.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use fence_runtime::{Backend, FenceCtx, fenced_job};
 use fence_tests::{app::eventually, conformance, servers::TestDb};
@@ -8,6 +8,7 @@ use fence_tests::{app::eventually, conformance, servers::TestDb};
 use crate::support::fence;
 
 conformance! { on postgres, mysql: did_it_run_why_not_and_run_it_again }
+conformance! { on sqlite: an_outage_fails_the_check_until_its_last_period_is_resolved }
 
 #[fenced_job(lease = "tenant:7:billing", every = "365d", max_attempts = 1)]
 async fn bill<DB: Backend>(ctx: &FenceCtx<DB>) -> anyhow::Result<()> {
@@ -35,4 +36,51 @@ async fn did_it_run_why_not_and_run_it_again<D: TestDb>(db: D) {
     fence(db.url(), "history billing", 0).has(&["succeeded", "rerun", "rates"]);
     fence(db.url(), "status billing --check", 0).has(&["1 ok"]);
     scheduler.abort();
+}
+
+/// The provider is down for the first three of the four periods that are due.
+#[fenced_job(
+    lease = "tenant:{tenant}", every = "365d", starts = *since, catch_up = 3, max_attempts = 1
+)]
+async fn invoice<DB: Backend>(
+    ctx: &FenceCtx<DB>,
+    tenant: u32,
+    since: SystemTime,
+) -> anyhow::Result<()> {
+    let is_down = ctx.period()?.next() <= SystemTime::now() && ctx.rerun_id().is_none();
+    anyhow::ensure!(!is_down, "the provider returned 503");
+    Ok(())
+}
+
+async fn an_outage_fails_the_check_until_its_last_period_is_resolved<D: TestDb>(db: D) {
+    let service = db.builder(db.pool().clone()).default_ttl(Duration::from_hours(1));
+    let service = service.build().await.unwrap();
+    let since = SystemTime::now() - Duration::from_hours(4 * 365 * 24);
+    let tenants = service.scheduler().each(async || anyhow::Ok(0..300), |it| invoice(it, since));
+    let mut replica = tenants.stepped();
+    while db.int("SELECT count(*) FROM fenced_job_done").await < 300 {
+        replica.step().await;
+    }
+    let check = |code| fence(db.url(), "status --check", code);
+    check(1).has(&["300 given up", "900 units of work unfinished"]);
+    fence(db.url(), "unfinished tenant:299", 0).has(&["given_up", "returned 503", "3 units"]);
+    let all = fence(db.url(), "unfinished --all --json", 0);
+    assert_eq!((all.each("work", "lease").len(), &all.json()["total"]), (900, &900.into()));
+    fence(db.url(), "unfinished tennant", 2);
+
+    for tenant in 1..300 {
+        let lease = format!("tenant:{tenant}").parse().unwrap();
+        assert_eq!(service.admin().dismiss(&lease, None, None, "why").await.unwrap(), 3);
+    }
+    let keys = all.each("work", "work_key");
+    fence(db.url(), "dismiss tenant:0 -m why", 4);
+    for key in &keys[..2] {
+        fence(db.url(), &format!("dismiss tenant:0 {} -y -m why", key.as_str().unwrap()), 0);
+        check(1);
+    }
+    fence(db.url(), &format!("rerun tenant:0 {} -y -m why", keys[2].as_str().unwrap()), 0);
+    check(1);
+    replica.step().await;
+    check(0).has(&["300 ok"]);
+    fence(db.url(), "unfinished", 0).has(&["No work is unfinished"]);
 }

@@ -17,6 +17,7 @@ pub(crate) struct Action {
     pub(crate) id: String,
     pub(crate) lease: LeaseName,
     pub(crate) job: Option<String>,
+    pub(crate) work_key: Option<String>,
     pub(crate) kind: HistoryOutcome,
     pub(crate) actor: String,
     pub(crate) reason: String,
@@ -49,7 +50,10 @@ impl Action {
                 tables.requests(),
                 P::key(id)
             ),
-            None => "NULL, NULL, NULL FROM (SELECT 1 AS n) r WHERE".to_owned(),
+            None => {
+                let key = self.work_key.as_deref().map_or("NULL".to_owned(), P::key);
+                format!("NULL, {key}, NULL FROM (SELECT 1 AS n) r WHERE")
+            }
         };
         format!(
             "INSERT INTO {} (lease_name, fence_token, id, job, holder, detail, outcome, \
@@ -83,7 +87,7 @@ pub(crate) fn find_job<P: Sql>(tables: &Tables, lease: &LeaseName, job: &str) ->
 
 /// Dismissed work gets the outcome `retired` and keeps its attempts, so that it does not run again.
 pub(crate) fn retire<P: Sql>(tables: &Tables, clock: Clock, action: &Action) -> Write<P> {
-    let Clock { now, overdue_before, has_schedules } = clock;
+    let Clock { now, overdue_before, has_schedules, .. } = clock;
     let (leases, state) = (tables.leases(), tables.state());
     let (lease, scope) = (scope::<P>(&action.lease, None), action.scope::<P>());
     let until = P::micros("leased_until");

@@ -3,26 +3,45 @@
 //! They use only stored times and the database's clock, so they hold when no replica is running.
 
 use super::{Row, Sql, Tables, invalid};
-use crate::model::status_names::Health;
+use crate::{
+    backend::unfinished::is_required_work,
+    model::status_names::Health,
+    plan::{BOUNDED, INVALID, RULES},
+};
 
 /// The moment that a report describes.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock {
     pub(crate) now: i64,
     pub(crate) overdue_before: i64,
+    /// A scheduled run without `max_runtime` that started before this counts as hung.
+    pub(crate) hung_before: i64,
     pub(crate) has_schedules: bool,
 }
 
 const GIVEN_UP: u8 = Health::GivenUp as u8;
-const OVERDUE: u8 = Health::Overdue as u8;
+pub(super) const OVERDUE: u8 = Health::Overdue as u8;
 const FAILING: u8 = Health::Failing as u8;
 const PAUSED: u8 = Health::Paused as u8;
 const RUNNING: u8 = Health::Running as u8;
 pub(super) const OK: u8 = Health::Ok as u8;
 
-const IS_RETIRED: &str = "(s.unit = 'schedule' AND s.next_at IS NULL)";
-/// Work outside a schedule that an operator has dismissed keeps its row, and so its attempts.
-pub(super) const IS_LISTED: &str = "(s.unit = 'schedule' OR COALESCE(s.outcome, '') <> 'retired')";
+pub(super) const IS_RETIRED: &str = "(s.unit = 'schedule' AND s.next_at IS NULL)";
+/// Any other row only numbers the runs in the history, and must change no health.
+const IS_TRACKED: &str =
+    "(s.unit = 'schedule' OR s.retry_at IS NOT NULL OR s.given_up IS NOT NULL)";
+
+/// Leaves out work that was dismissed, or that an older release has completed. Both keep their rows
+/// for a while.
+pub(super) fn is_listed(tables: &Tables) -> String {
+    format!(
+        "(s.unit = 'schedule' OR (COALESCE(s.outcome, '') <> 'retired' \
+         AND ({IS_TRACKED} OR s.owner_token = l.owner_token) \
+         AND (s.unit LIKE 'request/%' OR (SELECT 1 FROM {} d \
+            WHERE d.lease_name = s.lease_name AND d.work_key = s.work_key) IS NULL)))",
+        tables.done()
+    )
+}
 
 pub(super) fn decode<P: Sql>(row: &Row<P>) -> Result<Health, sqlx::Error> {
     let rank = row.int("health")?;
@@ -39,22 +58,29 @@ pub(super) fn has_failed<P: Sql>(l: &str, now: i64) -> String {
     )
 }
 
-/// The health of `l` itself. Where a state row covers its latest run, that row reports a failure.
+/// The health of `l` itself. A state row reports the failures of its own runs. One that has changed
+/// since the latest run ended is taken to cover that run: an acquire that starts nothing replaces
+/// the owner, and a request's row is deleted.
 pub(super) fn of_lease<P: Sql>(tables: &Tables, clock: Clock) -> String {
     let mut failing = has_failed::<P>("l.", clock.now);
     if clock.has_schedules {
+        let (until, ended) = (P::micros("l.leased_until"), P::micros("l.ended_at"));
         failing += &format!(
-            " AND NOT EXISTS (SELECT 1 FROM {} s WHERE s.lease_name = l.lease_name AND \
-             (s.owner_token = l.owner_token OR ({IS_RETIRED} AND s.updated_at > {})))",
+            " AND NOT EXISTS (SELECT 1 FROM {} s WHERE s.lease_name = l.lease_name \
+             AND {IS_TRACKED} AND (s.owner_token = l.owner_token OR s.updated_at >= \
+                CASE WHEN {until} BETWEEN 1 AND {} THEN {until} ELSE {ended} END))",
             tables.state(),
-            P::micros("l.acquired_at")
+            clock.now
         );
     }
+    by_lease::<P>(&failing, clock.now)
+}
+
+fn by_lease<P: Sql>(is_failing: &str, now: i64) -> String {
     format!(
-        "CASE WHEN {failing} THEN {FAILING} WHEN l.paused IS NOT NULL THEN {PAUSED} \
-         WHEN {} > {} THEN {RUNNING} ELSE {OK} END",
-        P::micros("l.leased_until"),
-        clock.now
+        "CASE WHEN {is_failing} THEN {FAILING} WHEN l.paused IS NOT NULL THEN {PAUSED} \
+         WHEN {} > {now} THEN {RUNNING} ELSE {OK} END",
+        P::micros("l.leased_until")
     )
 }
 
@@ -68,7 +94,7 @@ pub(super) fn is_notable_lease<P: Sql>() -> String {
 pub(super) fn is_notable_job(clock: Clock) -> String {
     format!(
         "(s.given_up IS NOT NULL OR s.backlog > 0 OR s.next_at < {} OR s.outcome <> 'succeeded' \
-         OR (s.outcome IS NULL AND s.attempts > 0))",
+         OR (s.outcome IS NULL AND s.attempts > 0) OR s.schedule LIKE '{INVALID}%')",
         clock.overdue_before
     )
 }
@@ -76,13 +102,14 @@ pub(super) fn is_notable_job(clock: Clock) -> String {
 /// Expressions about `s`, left-joined with `l`.
 pub(super) struct Job {
     pub(super) is_running: String,
+    pub(super) is_hung: String,
     pub(super) is_exhausted: String,
     pub(super) outcome: String,
     pub(super) retry_at: String,
     pub(super) health: String,
 }
 
-pub(super) fn of_job<P: Sql>(Clock { now, overdue_before, .. }: Clock) -> Job {
+pub(super) fn of_job<P: Sql>(Clock { now, overdue_before, hung_before, .. }: Clock) -> Job {
     let (until, acquired) = (P::micros("l.leased_until"), P::micros("l.acquired_at"));
     let is_open = "s.outcome IS NULL AND l.owner_token = s.owner_token";
     let is_running = format!("(({is_open} AND {until} > {now}) IS TRUE)");
@@ -93,23 +120,39 @@ pub(super) fn of_job<P: Sql>(Clock { now, overdue_before, .. }: Clock) -> Job {
          THEN COALESCE({}, 'lost') ELSE 'lost' END",
         P::bytewise("l.outcome")
     );
+    // An interrupted attempt is not counted, so every one that is counted has failed.
     let has_failed = format!("(s.attempts > 0 AND {outcome} NOT IN ('succeeded', 'retired'))");
     let is_exhausted = format!("(s.attempts >= s.max_attempts AND {has_failed})");
     // A shutdown gives the attempt back, but the work is still due.
     let retry_at = format!(
         "CASE WHEN s.attempts >= s.max_attempts THEN NULL \
-         WHEN {has_failed} OR s.outcome = 'dropped' THEN \
+         WHEN {has_failed} OR s.outcome = 'dropped' \
+            OR (s.unit <> 'schedule' AND s.outcome <> 'retired') THEN \
             CASE WHEN {is_open} AND {until} > 0 THEN {until} + s.backoff ELSE s.retry_at END END"
     );
-    // A job whose run started within the grace period is catching up.
-    let health = format!(
-        "CASE WHEN {IS_RETIRED} THEN CASE WHEN {is_running} THEN {RUNNING} ELSE {OK} END \
-         WHEN s.given_up IS NOT NULL OR {is_exhausted} THEN {GIVEN_UP} \
-         WHEN s.unit = 'schedule' AND l.paused IS NULL \
-            AND (s.next_at < {overdue_before} OR {retry_at} < {overdue_before}) \
-            AND NOT ({is_running} AND {acquired} >= {overdue_before}) THEN {OVERDUE} \
-         WHEN s.backlog > 0 OR {has_failed} OR (s.attempts > 1 AND {is_running}) THEN {FAILING} \
-         WHEN l.paused IS NOT NULL THEN {PAUSED} WHEN {is_running} THEN {RUNNING} ELSE {OK} END"
+    let lacks =
+        |line: &str| format!("(s.checkpoint LIKE {}) IS NOT TRUE", P::key(&format!("%{line}%")));
+    let is_hung = format!(
+        "(s.unit = 'schedule' AND {is_running} AND {acquired} < {hung_before} AND {})",
+        lacks(BOUNDED)
     );
-    Job { is_running, is_exhausted, outcome, retry_at, health }
+    // Release 549b891 leaves `next_at` in the past while a job catches up.
+    let is_catching_up =
+        format!("({is_running} AND {acquired} >= {overdue_before} AND {})", lacks(RULES));
+    let is_late = format!(
+        "(s.next_at < {overdue_before} OR {retry_at} < {overdue_before}) AND NOT {is_catching_up}"
+    );
+    let health = format!(
+        "CASE WHEN NOT {IS_TRACKED} THEN {} \
+         WHEN {IS_RETIRED} THEN CASE WHEN {is_running} THEN {RUNNING} ELSE {OK} END \
+         WHEN s.given_up IS NOT NULL OR {is_exhausted} THEN {GIVEN_UP} \
+         WHEN (s.unit = 'schedule' OR {}) AND l.paused IS NULL AND ({is_late} OR {is_hung}) \
+            THEN {OVERDUE} \
+         WHEN s.backlog > 0 OR {has_failed} OR (s.attempts > 1 AND {is_running}) \
+            OR s.schedule LIKE '{INVALID}%' THEN {FAILING} \
+         WHEN l.paused IS NOT NULL THEN {PAUSED} WHEN {is_running} THEN {RUNNING} ELSE {OK} END",
+        by_lease::<P>(&self::has_failed::<P>("l.", now), now),
+        is_required_work("s")
+    );
+    Job { is_running, is_hung, is_exhausted, outcome, retry_at, health }
 }

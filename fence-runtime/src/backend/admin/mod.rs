@@ -14,6 +14,7 @@ pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod requests;
 pub(crate) mod status;
+pub(crate) mod unfinished;
 
 /// The database's time, and whether the tables of migration 6 exist.
 pub(crate) async fn probe<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<(i64, Presence)> {

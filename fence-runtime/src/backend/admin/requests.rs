@@ -7,8 +7,7 @@ use super::{
 };
 use crate::{
     backend::{List, requests::times},
-    model::{lease::LeaseName, status_names::RequestKind},
-    plan::Times,
+    model::{lease::LeaseName, period::Times, status_names::RequestKind},
 };
 
 /// How many pending requests are listed for a job.
@@ -60,7 +59,8 @@ pub(crate) fn store<P: Sql>(
     action: &Action,
     request: &RequestRow,
 ) -> Write<P, RequestRow> {
-    let RequestRow { id, kind, times: [previous, due, next], requested_at, .. } = request;
+    let RequestRow { id, kind, times: Times { previous, at: due, next }, requested_at, .. } =
+        request;
     let (state, requests, scope) = (tables.state(), tables.requests(), action.scope::<P>());
     let key = P::key(&request.work_key);
     // Each extra run has a key of its own.
@@ -94,39 +94,18 @@ pub(crate) fn store<P: Sql>(
 pub(crate) struct ScheduleRow {
     pub(crate) job: String,
     pub(crate) schedule: String,
-    pub(crate) checkpoint: Option<String>,
     pub(crate) is_retired: bool,
-    pub(crate) settled_at: Option<i64>,
-    pub(crate) work_key: Option<String>,
-    pub(crate) outcome: Option<String>,
-    pub(crate) skipped: Option<String>,
-    pub(crate) given_up: Option<String>,
 }
 
 pub(crate) fn schedules<P: Sql>(tables: &Tables, lease: &LeaseName) -> Select<P, ScheduleRow> {
-    let sql = format!(
-        "SELECT {} FROM {} s WHERE {} AND unit = 'schedule'",
-        columns(
-            "s",
-            "job schedule checkpoint next_at settled_at work_key outcome skipped given_up"
-        ),
-        tables.state(),
-        scope::<P>(lease, None)
-    );
+    let (state, scope) = (tables.state(), scope::<P>(lease, None));
     Select {
-        sql,
+        sql: format!(
+            "SELECT job, schedule, next_at FROM {state} WHERE {scope} AND unit = 'schedule'"
+        ),
         decode: |row| {
-            Ok(ScheduleRow {
-                job: row.text("job")?,
-                schedule: row.text("schedule")?,
-                checkpoint: row.opt_text("checkpoint")?,
-                is_retired: row.opt_int("next_at")?.is_none(),
-                settled_at: row.opt_int("settled_at")?,
-                work_key: row.opt_text("work_key")?,
-                outcome: row.opt_text("outcome")?,
-                skipped: row.opt_text("skipped")?,
-                given_up: row.opt_text("given_up")?,
-            })
+            let is_retired = row.opt_int("next_at")?.is_none();
+            Ok(ScheduleRow { job: row.text("job")?, schedule: row.text("schedule")?, is_retired })
         },
     }
 }

@@ -2,8 +2,8 @@
 
 use super::{
     Select, Sql, Tables, columns,
-    health::{self, Clock, IS_LISTED, Job},
-    join, keys, up_to_prefix,
+    health::{self, Clock, IS_RETIRED, Job, is_listed},
+    join, keys, unfinished, up_to_prefix,
 };
 use crate::{backend::LeaseRow, model::status_names::Health};
 
@@ -16,10 +16,12 @@ const IS_USED: &str = "(l.fence_token > 0 OR l.paused IS NOT NULL)";
 pub(crate) struct NameFilter {
     pub(crate) prefix: String,
     pub(crate) search: String,
+    pub(crate) is_paused: bool,
+    pub(crate) has_retired_job: bool,
 }
 
 impl NameFilter {
-    fn on<P: Sql>(&self, column: &str, after: Option<&str>) -> String {
+    pub(super) fn on<P: Sql>(&self, tables: &Tables, column: &str, after: Option<&str>) -> String {
         // Of two lower bounds, SQLite would seek to only one.
         let mut sql = match after.filter(|after| **after >= *self.prefix) {
             Some(after) => format!("{column} > {}", P::key(after)),
@@ -30,17 +32,29 @@ impl NameFilter {
         if !self.search.is_empty() {
             sql += &format!(" AND {}", P::contains(column, &self.search));
         }
+        if self.is_paused {
+            let leases = tables.leases();
+            sql += &format!(
+                " AND {column} IN (SELECT lease_name FROM {leases} WHERE paused IS NOT NULL)"
+            );
+        }
+        if self.has_retired_job {
+            let state = tables.state();
+            sql +=
+                &format!(" AND {column} IN (SELECT lease_name FROM {state} s WHERE {IS_RETIRED})");
+        }
         sql
     }
 
     /// The matching lease rows, to follow `FROM`.
     fn leases<P: Sql>(&self, tables: &Tables, after: Option<&str>) -> String {
-        let (index, matches) = (P::force_index("PRIMARY"), self.on::<P>(P::LEASE_KEY, after));
+        let (index, matches) =
+            (P::force_index("PRIMARY"), self.on::<P>(tables, P::LEASE_KEY, after));
         format!("{} l{index} WHERE {IS_USED} AND {matches}", tables.leases())
     }
 }
 
-fn state_with_leases<P: Sql>(tables: &Tables) -> String {
+pub(super) fn state_with_leases<P: Sql>(tables: &Tables) -> String {
     let (state, leases, index) = (tables.state(), tables.leases(), P::force_index("PRIMARY"));
     format!("{state} s LEFT JOIN {leases} l{index} ON l.lease_name = s.lease_name")
 }
@@ -61,7 +75,7 @@ pub(crate) fn names<P: Sql>(
              (SELECT DISTINCT s.lease_name AS name FROM {} s WHERE {} ORDER BY 1 LIMIT {limit}) b \
              ORDER BY 1 LIMIT {limit}",
             tables.state(),
-            filter.on::<P>("s.lease_name", after)
+            filter.on::<P>(tables, "s.lease_name", after)
         );
     }
     Select { sql, decode: |row| Ok((None, row.text("name")?)) }
@@ -79,11 +93,12 @@ fn ranked<P: Sql>(tables: &Tables, clock: Clock, filter: &NameFilter, with_ok: b
     );
     if clock.has_schedules {
         rows += &format!(
-            " UNION ALL SELECT s.lease_name, {} FROM {} WHERE {}{} AND {IS_LISTED}",
+            " UNION ALL SELECT s.lease_name, {} FROM {} WHERE {}{} AND {}",
             health::of_job::<P>(clock).health,
             state_with_leases::<P>(tables),
-            filter.on::<P>("s.lease_name", None),
-            only(health::is_notable_job(clock))
+            filter.on::<P>(tables, "s.lease_name", None),
+            only(health::is_notable_job(clock)),
+            is_listed(tables)
         );
     }
     format!("(SELECT u.name AS name, MIN(u.health) AS health FROM ({rows}) u GROUP BY u.name) r")
@@ -128,10 +143,36 @@ pub(crate) fn counts<P: Sql>(
             " UNION ALL SELECT NULL, COUNT(DISTINCT s.lease_name) FROM {} \
              WHERE s.owner_token IS NULL AND {} AND {IS_USED} IS NOT TRUE",
             state_with_leases::<P>(tables),
-            filter.on::<P>("s.lease_name", None)
+            filter.on::<P>(tables, "s.lease_name", None)
         );
     }
     Select { sql, decode: |row| Ok((health::decode(row).ok(), row.count("n")?)) }
+}
+
+/// The number of leases that are paused, of those with a retired job, and of unfinished units.
+pub(crate) fn facts<P: Sql>(
+    tables: &Tables,
+    clock: Clock,
+    filter: &NameFilter,
+) -> Select<P, [u64; 3]> {
+    let (mut retired, mut unfinished) = ("0".to_owned(), "0".to_owned());
+    if clock.has_schedules {
+        let (state, matches) = (tables.state(), filter.on::<P>(tables, "s.lease_name", None));
+        retired = format!(
+            "SELECT COUNT(DISTINCT s.lease_name) FROM {state} s WHERE {IS_RETIRED} AND {matches}"
+        );
+        let filter = unfinished::Filter { names: filter.clone(), ..Default::default() };
+        unfinished = unfinished::total::<P>(tables, clock, &filter).sql;
+    }
+    let sql = format!(
+        "SELECT (SELECT COUNT(*) FROM {} AND l.paused IS NOT NULL) AS paused, \
+            ({retired}) AS retired, ({unfinished}) AS unfinished",
+        filter.leases::<P>(tables, None)
+    );
+    Select {
+        sql,
+        decode: |row| Ok([row.count("paused")?, row.count("retired")?, row.count("unfinished")?]),
+    }
 }
 
 pub(crate) fn leases<P: Sql>(
@@ -172,14 +213,21 @@ pub(crate) struct JobRow {
     pub(crate) max_attempts: Option<u64>,
     pub(crate) retry_at: Option<i64>,
     pub(crate) outcome: Option<String>,
+    /// Only if the job is late.
+    pub(crate) checkpoint: Option<String>,
     pub(crate) is_running: bool,
+    pub(crate) is_hung: bool,
     pub(crate) is_exhausted: bool,
     /// How many state rows the lease has, listed or not.
     pub(crate) of_lease: u64,
 }
 
 pub(crate) fn jobs<P: Sql>(tables: &Tables, clock: Clock, names: &[String]) -> Select<P, JobRow> {
-    let Job { is_running, is_exhausted, outcome, retry_at, health } = health::of_job::<P>(clock);
+    let Job { is_running, is_hung, is_exhausted, outcome, retry_at, health } =
+        health::of_job::<P>(clock);
+    let (now, is_listed) = (clock.now, is_listed(tables));
+    let computed =
+        "health outcome given_up retry_at checkpoint is_running is_hung is_exhausted of_lease";
     let stored =
         "lease_name job unit schedule next_at backlog skipped work_key attempts max_attempts";
     let sql = format!(
@@ -188,12 +236,14 @@ pub(crate) fn jobs<P: Sql>(tables: &Tables, clock: Clock, names: &[String]) -> S
                 ORDER BY j.health, j.job, j.unit) AS place \
             FROM (SELECT {}, s.unit <> 'schedule' AS is_other, {health} AS health, \
                 {outcome} AS outcome, s.given_up AS given_up, {retry_at} AS retry_at, \
+                CASE WHEN s.next_at < {now} THEN s.checkpoint END AS checkpoint, \
                 CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running, \
+                CASE WHEN {is_hung} THEN 1 ELSE 0 END AS is_hung, \
                 CASE WHEN {is_exhausted} THEN 1 ELSE 0 END AS is_exhausted \
-                FROM {} WHERE s.lease_name IN ({}) AND {IS_LISTED}) j) r \
+                FROM {} WHERE s.lease_name IN ({}) AND {is_listed}) j) r \
          WHERE r.place <= {JOBS_LISTED} ORDER BY r.is_other, r.job, r.unit",
         columns("r", stored),
-        columns("r", "health outcome given_up retry_at is_running is_exhausted of_lease"),
+        columns("r", computed),
         columns("s", stored),
         state_with_leases::<P>(tables),
         keys::<P>(names)
@@ -216,6 +266,8 @@ pub(crate) fn jobs<P: Sql>(tables: &Tables, clock: Clock, names: &[String]) -> S
                 max_attempts: row.opt_int("max_attempts")?.map(i64::unsigned_abs),
                 retry_at: row.opt_int("retry_at")?,
                 outcome: row.opt_text("outcome")?,
+                checkpoint: row.opt_text("checkpoint")?,
+                is_hung: row.int("is_hung")? != 0,
                 is_running: row.int("is_running")? != 0,
                 is_exhausted: row.int("is_exhausted")? != 0,
                 of_lease: row.count("of_lease")?,

@@ -50,6 +50,10 @@ impl Sql for My {
         format!("CAST({column} AS BINARY)")
     }
 
+    fn to_integer(number: &str) -> String {
+        format!("CAST({number} AS SIGNED)")
+    }
+
     fn contains(column: &str, part: &str) -> String {
         let lower = |bytes: &str| format!("CAST(LOWER(CONVERT({bytes} USING utf8mb4)) AS BINARY)");
         format!("LOCATE({}, {}) > 0", lower(&bytes(part)), lower(column))

@@ -7,11 +7,8 @@ use super::{
     transitions,
 };
 use crate::{
-    backend::{
-        Identity, Leases, Link, List, Note, Row, Sql, Values, run_outcome::SUCCEEDED, statements,
-        values,
-    },
-    model::lease::LeaseName,
+    backend::{Identity, Leases, Link, List, Note, Row, Sql, Values, statements, values},
+    model::{lease::LeaseName, run_end::outcome::SUCCEEDED},
     plan::snapshot::Completion,
 };
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::state;
 use crate::{
     backend::{List, Note, Values, statements, tables::digest, values},
-    plan::{Skip, Times, snapshot::StateKey},
+    model::period::Times,
+    plan::{Skip, snapshot::StateKey},
 };
 
 statements! {
@@ -56,11 +57,20 @@ statements! {
             $kind, $detail, $previous, $due, $next, updated_at, updated_at, updated_at + $retention
         FROM {state} WHERE lease_name = $lease AND job = $job AND unit = $unit
             AND revision = $revision{or_skip}";
+
+    pub(super) LOG_CANCEL = "
+        INSERT{ignore} INTO {history} (lease_name, fence_token, id, job, work_key, holder,
+            request_id, outcome, detail, started_at, ended_at, kept_until)
+        SELECT lease_name, 0, id, job, work_key, $holder,
+            id, 'skipped', $detail, {now}, {now}, {now} + $retention
+        FROM {requests} WHERE id = $request{or_skip}";
 }
 
 pub(super) fn period(times: Option<Times>) -> Values {
-    let [previous, due, next] = times.map_or([None; 3], |times| times.map(Some));
-    values!(previous: previous, due: due, next: next)
+    values!(
+        previous: times.map(|it| it.previous), due: times.map(|it| it.at),
+        next: times.map(|it| it.next),
+    )
 }
 
 /// Empty if the history is off.

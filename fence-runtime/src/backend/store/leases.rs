@@ -10,6 +10,7 @@ use crate::{
     },
     model::{
         lease::{LeaseName, Settings},
+        run_end::RunEnd,
         work::{Key, WorkQuery, end_of_key},
     },
 };
@@ -173,14 +174,14 @@ pub(crate) async fn take_all<P: Leases>(
 /// Releases leases, and records how their runs ended. Returns false for a row that was locked.
 pub(crate) async fn release<P: Leases>(
     link: &mut Link<'_, P>,
-    ended: &[(Claim, Option<String>)],
+    ended: &[(Claim, Option<RunEnd>)],
 ) -> sqlx::Result<Vec<bool>> {
     let is_batch = ended.len() > 1;
-    let list = List::from_iter(ended.iter().map(|(claim, outcome)| {
-        let outcome = outcome.as_deref();
-        let values = values!(lease: claim.name, owner: claim.owner, outcome: outcome.map(Note));
+    let list = List::from_iter(ended.iter().map(|(claim, end)| {
+        let outcome = end.as_ref().map(|end| Note(&end.outcome));
+        let values = values!(lease: claim.name, owner: claim.owner, outcome: outcome);
         List::of(if is_batch { P::RELEASE_IN_BATCH } else { P::RELEASE_ALONE }, &values)
-            .then(transitions::after_release(claim, outcome))
+            .then(transitions::after_release(claim, end.as_ref()))
             .and_if(is_batch, &[FIND_UNRELEASED], &values)
     }));
     // A crash may bring a released lease back until it expires, but no token: the next takeover is

@@ -16,3 +16,4 @@ pub(crate) mod receipts;
 pub(crate) mod requests;
 pub(crate) mod state;
 pub(crate) mod transitions;
+pub(crate) mod unfinished;

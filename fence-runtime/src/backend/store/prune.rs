@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use super::unfinished;
 use crate::backend::{Link, List, Row, Sql, Tables, statement::Dialect, statements, values};
 
 /// Rows in a page.
 pub(crate) const PAGE: usize = 500;
 const DAY: i64 = 86_400_000_000;
-/// How long the attempts of unfinished work are kept after the last one.
+/// How long the attempts of work that is not required are kept after the last one.
 const ATTEMPTS_KEPT: i64 = 90 * DAY;
 /// A lease that was not acquired for this long is dormant.
 const DORMANT_AFTER: i64 = 7 * DAY;
@@ -58,17 +59,25 @@ impl Table {
         }
     }
 
-    fn is_expired<P: Sql>(self) -> String {
-        let now = P::NOW;
+    /// `row` is the table's name or alias.
+    fn is_expired<P: Sql>(self, tables: &Tables, row: &str) -> String {
+        let (now, done) = (P::NOW, tables.done());
         match self {
             Self::Completions if P::DIALECT == Dialect::Postgres => {
                 "kept_until < clock_timestamp()".to_owned()
             }
             Self::Completions | Self::History => format!("kept_until < {now}"),
+            // Required work stays until it is done or dismissed.
             Self::State => format!(
-                "(unit LIKE 'work/%' OR unit LIKE 'request/%') \
+                "((unit LIKE 'work/%' OR unit LIKE 'request/%') \
                  AND updated_at < {now} - {ATTEMPTS_KEPT} AND coalesce(retry_at, 0) < {now} \
-                 AND given_up IS NULL AND (max_attempts IS NULL OR attempts < max_attempts)"
+                 AND given_up IS NULL AND (max_attempts IS NULL OR attempts < max_attempts) \
+                 AND (NOT {} OR outcome = 'retired') \
+                 OR unit LIKE 'unfinished%' AND outcome = 'retired' \
+                 OR (unit LIKE 'unfinished/%' OR unit LIKE 'work/%') AND EXISTS (SELECT 1 \
+                 FROM {done} d WHERE d.lease_name = {row}.lease_name \
+                 AND d.work_key = {row}.work_key))",
+                unfinished::is_required_work(row)
             ),
         }
     }
@@ -119,7 +128,8 @@ impl Table {
             let pairs = self.key().iter().zip(values);
             pairs.map(|(key, value)| format!("{key} = {value}")).collect::<Vec<_>>().join(" AND ")
         };
-        let (table, is_expired) = (self.name(link.tables), self.is_expired::<P>());
+        let table = self.name(link.tables);
+        let is_expired = self.is_expired::<P>(link.tables, &table);
         let delete = |row| format!("DELETE FROM {table} WHERE {} AND {is_expired}", is_row(row));
         let list = rows.iter().map(delete).map(List::text).collect();
         link.write(list).await.map(drop)
@@ -141,7 +151,7 @@ pub(crate) async fn expired_attempts<P: Sql>(
             SELECT count(*) FROM {} l WHERE l.lease_name = t.lease_name \
             AND l.owner_token = t.{owner} AND {} > {now} - {DAY}) = 0) \
          THEN 1 ELSE 0 END AS is_expired",
-        table.is_expired::<P>(),
+        table.is_expired::<P>(link.tables, "t"),
         link.tables.leases(),
         P::micros("l.leased_until")
     );
@@ -175,7 +185,8 @@ pub(crate) async fn expired_completions<P: Sql>(
     lease: Option<&str>,
     after: Option<&Position>,
 ) -> Result<Page<Expired>, sqlx::Error> {
-    let (is_expired, leases) = (Table::Completions.is_expired::<P>(), link.tables.leases());
+    let (is_expired, leases) =
+        (Table::Completions.is_expired::<P>(link.tables, "t"), link.tables.leases());
     let of_lease = |value: &str| {
         format!(
             "CASE WHEN {is_expired} THEN \

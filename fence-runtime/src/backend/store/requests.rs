@@ -2,8 +2,8 @@
 
 use crate::{
     backend::{Link, List, Row, Sql, statements, values},
-    model::lease::LeaseName,
-    plan::{Times, request::Request},
+    model::{lease::LeaseName, period::Times},
+    plan::request::Request,
 };
 
 /// How many requests one poll returns.
@@ -12,19 +12,16 @@ pub(crate) const REQUESTS_READ: usize = 200;
 statements! {
     POLL = "
         SELECT {now} AS now_us, r.id, r.lease_name, r.job, r.kind, r.work_key,
-            r.previous_at, r.due_at, r.next_at, d.fence_token AS done_token
+            r.previous_at, r.due_at, r.next_at, d.fence_token AS done_token,
+            CASE WHEN s.next_at IS NULL THEN s.updated_at END AS retired_at
         FROM (SELECT 1 AS n) n
         LEFT JOIN (SELECT * FROM {requests} WHERE id > $after ORDER BY id LIMIT $limit) r ON 1 = 1
         LEFT JOIN {done} d ON d.lease_name = r.lease_name AND d.work_key = r.work_key
             AND r.kind = 'rerun' AND {micros d.done_at} <= r.requested_at
+        LEFT JOIN {state} s ON s.lease_name = r.lease_name AND s.job = r.job AND s.unit = 'schedule'
         ORDER BY r.requested_at";
 
     pub(super) DELETE_REQUEST = "DELETE FROM {requests} WHERE id = $request";
-
-    FIND_OCCURRENCE = "
-        SELECT work_key FROM {history}
-        WHERE lease_name = $lease AND job = $job AND started_at >= $due AND due_at = $due
-        ORDER BY started_at LIMIT 1";
 }
 
 /// The clock, and the requests whose IDs follow `after`.
@@ -44,22 +41,17 @@ pub(crate) async fn poll<P: Sql>(
             is_rerun: row.text("kind")? == "rerun",
             repeats: row.opt_int("done_token")?.is_some(),
             work_key: row.text("work_key")?.into(),
-            previous_key: None,
-            times: times(row)?,
+            recorded: times(row)?,
+            retired_at: row.opt_int("retired_at")?,
         });
     }
     Ok((response.int("now_us")?.ok_or(sqlx::Error::RowNotFound)?, requests))
 }
 
 pub(crate) fn times<P: Sql>(row: &Row<P>) -> sqlx::Result<Times> {
-    Ok([row.int("previous_at")?, row.int("due_at")?, row.int("next_at")?])
-}
-
-/// The key of the occurrence at which a request's period starts, from the history.
-pub(crate) async fn previous_key<P: Sql>(
-    link: &mut Link<'_, P>,
-    request: &Request,
-) -> sqlx::Result<Option<String>> {
-    let values = values!(lease: request.lease, job: request.job, due: request.times[0]);
-    link.read(List::text(FIND_OCCURRENCE.inline::<P>(link.tables, &values))).await?.text("work_key")
+    Ok(Times {
+        previous: row.int("previous_at")?,
+        at: row.int("due_at")?,
+        next: row.int("next_at")?,
+    })
 }

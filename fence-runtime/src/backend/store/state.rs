@@ -2,7 +2,7 @@
 
 use super::done;
 use crate::{
-    backend::{Link, List, Row, Sql, Values, run_outcome::SUCCEEDED, statements, values},
+    backend::{Link, List, Row, Sql, Values, statements, values},
     plan::snapshot::{LeaseState, Snapshot, State, StateKey},
 };
 
@@ -11,8 +11,8 @@ statements! {
         SELECT {now} AS now_us, l.fence_token, l.owner_token AS lease_owner,
             {micros l.leased_until} AS until_us, length(l.paused) AS is_paused,
             CASE WHEN l.outcome IN ('lost', 'revoked', 'superseded') THEN 1 END AS was_lost,
-            s.revision, s.schedule, s.checkpoint, s.next_at, s.skipped, s.given_up, s.work_key,
-            s.owner_token, s.attempts, s.backoff, s.retry_at, s.outcome,
+            s.revision, s.schedule, s.checkpoint, s.settled_at, s.next_at, s.backlog, s.skipped,
+            s.given_up, s.work_key, s.owner_token, s.attempts, s.backoff, s.retry_at, s.outcome,
             d.work_key AS done_key, d.fence_token AS done_token, {micros d.done_at} AS done_us
         FROM (SELECT 1 AS n) n
         LEFT JOIN {leases} l ON l.lease_name = $lease
@@ -23,10 +23,14 @@ statements! {
     pub(super) READ_ATTEMPT = "
         SELECT attempts FROM {state} WHERE lease_name = $lease AND job = $job AND unit = $unit
             AND owner_token = $owner AND COALESCE(work_key, '') = COALESCE($key, '')";
+
+    FIND_RETIRED = "
+        SELECT lease_name, job FROM {state}
+        WHERE unit = 'schedule' AND next_at IS NULL AND updated_at >= $since";
 }
 
 pub(super) fn key(StateKey { lease, job, unit }: &StateKey) -> Values {
-    values!(lease: lease, job: job, unit: unit)
+    values!(lease: lease, job: job, unit: unit.to_string())
 }
 
 /// One snapshot for each key, in order.
@@ -36,6 +40,16 @@ pub(crate) async fn read<P: Sql>(
 ) -> sqlx::Result<Vec<Snapshot>> {
     let list = keys.iter().map(|it| List::of(&[READ_STATE], &key(it))).collect();
     link.read(list).await?.rows_with("now_us").map(snapshot).collect()
+}
+
+/// The lease and the name of each job that was retired since this time. It reads the whole table.
+pub(crate) async fn retired<P: Sql>(
+    link: &mut Link<'_, P>,
+    since: i64,
+) -> sqlx::Result<Vec<(String, String)>> {
+    let find = FIND_RETIRED.inline::<P>(link.tables, &values!(since: since));
+    let rows = link.read(List::text(find)).await?.into_rows();
+    rows.iter().map(|row| Ok((row.text("lease_name")?, row.text("job")?))).collect()
 }
 
 fn snapshot<P: Sql>(row: &Row<P>) -> sqlx::Result<Snapshot> {
@@ -55,7 +69,9 @@ fn snapshot<P: Sql>(row: &Row<P>) -> sqlx::Result<Snapshot> {
             revision,
             schedule: row.opt_text("schedule")?,
             checkpoint: row.opt_text("checkpoint")?,
+            settled_at: row.opt_int("settled_at")?,
             next_at: row.opt_int("next_at")?,
+            backlog: row.int("backlog")?,
             skipped: row.opt_text("skipped")?,
             given_up: row.opt_text("given_up")?,
             work_key: row.opt_text("work_key")?,
@@ -63,7 +79,7 @@ fn snapshot<P: Sql>(row: &Row<P>) -> sqlx::Result<Snapshot> {
             attempts: row.int("attempts")?,
             backoff: row.int("backoff")?,
             retry_at: row.opt_int("retry_at")?.unwrap_or(0),
-            succeeded: row.opt_text("outcome")?.map(|outcome| outcome == SUCCEEDED),
+            outcome: row.opt_text("outcome")?,
         });
     }
     if row.opt_int("done_token")?.is_some() {

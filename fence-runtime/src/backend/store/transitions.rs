@@ -4,30 +4,27 @@
 //! register ──▶ waiting ── start ──▶ running ── succeed ──▶ done
 //!               │  ▲                   │
 //!               │  └─ fail, interrupt ─┘
-//!               ├─ replan, give up ──▶ given up ── dismiss
-//!               └─ retire
+//!               └─ replan, give up ──▶ given up, and listed if required ── dismiss
 //! ```
 
 use std::{collections::HashSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use super::{
     done::RECORD_REQUESTED,
-    history::{self, LOG_RELEASE, LOG_START, LOG_SUCCESS},
+    history::{self, LOG_CANCEL, LOG_RELEASE, LOG_START, LOG_SUCCESS},
     leases::CREATE_LEASE,
     requests::DELETE_REQUEST,
     state,
+    unfinished::{self, ADD_ATTEMPTS, FINISH},
 };
 use crate::{
-    backend::{
-        Claim, Identity, Link, List, Note, Sql, Values,
-        run_outcome::{DROPPED, SUCCEEDED},
-        statements, values,
-    },
+    backend::{Claim, Identity, Link, List, Note, Sql, Values, statements, values},
+    model::run_end::{RunEnd, Verdict},
     plan::{
         Update,
         attempt::Attempt,
         request::Request,
-        snapshot::{SCHEDULE, StateKey},
+        snapshot::{Snapshot, State, StateKey, Unit},
     },
 };
 
@@ -38,12 +35,13 @@ statements! {
         VALUES ($lease, $job, $unit, $revision, {now},
             $schedule, $checkpoint, $settled_at, $next_at, $backlog, $skipped, $given_up){or_skip}";
 
-    /// Stores a plan that starts nothing: it may skip occurrences, or give up work.
+    /// Stores a plan that starts nothing: it may skip occurrences, give up work or retire the job.
     REPLAN = "
         UPDATE {state} SET revision = $revision, updated_at = {now},
             schedule = $schedule, checkpoint = $checkpoint, settled_at = $settled_at,
             next_at = $next_at, backlog = $backlog, skipped = $skipped, given_up = $given_up,
-            attempts = COALESCE($attempts, attempts)
+            attempts = COALESCE($attempts, attempts),
+            outcome = CASE WHEN $attempts IS NULL THEN outcome END
         WHERE lease_name = $lease AND job = $job AND unit = $unit AND revision = $planned_from";
 
     /// Counts an attempt if `$owner` has the lease, its plan is current and the work is not done.
@@ -84,7 +82,8 @@ statements! {
 
     SUCCEED = "
         UPDATE {state}
-        SET revision = $revision, updated_at = {now}, outcome = 'succeeded', given_up = NULL
+        SET revision = $revision, updated_at = {now}, outcome = 'succeeded', given_up = NULL,
+            next_at = CASE WHEN next_at IS NOT NULL THEN $next_at END
         WHERE lease_name = $lease AND job = $job AND unit = $unit AND owner_token = $owner";
 
     /// Only a schedule keeps its row after a success.
@@ -122,29 +121,45 @@ statements! {
         UPDATE {state} SET revision = $revision, updated_at = {now},
             outcome = COALESCE($outcome, 'dropped'), attempts = attempts - 1, backoff = 0,
             retry_at = CASE WHEN retry_at IS NOT NULL THEN {now} END,
-            next_at = CASE WHEN next_at IS NOT NULL THEN {now} END
+            next_at = CASE WHEN next_at > {now} THEN {now} ELSE next_at END
         WHERE job = $job AND unit = $unit AND owner_token = $owner
             AND outcome IS NULL AND attempts > 0
             AND lease_name = (SELECT l.lease_name FROM {leases} l
                 WHERE l.lease_name = $lease AND l.owner_token = $owner
                 AND l.leased_until = {released} AND ($outcome IS NULL OR l.outcome = $outcome))";
 
+    /// The same for the run whose lease a newer generation has expired.
+    INTERRUPT_SUPERSEDED = "
+        UPDATE {state} SET revision = $revision, updated_at = {now},
+            outcome = 'superseded', attempts = attempts - 1, backoff = 0,
+            retry_at = CASE WHEN retry_at IS NOT NULL THEN {now} END,
+            next_at = CASE WHEN next_at > {now} THEN {now} ELSE next_at END
+        WHERE lease_name = $lease AND outcome IS NULL AND attempts > 0
+            AND owner_token = (SELECT l.owner_token FROM {leases} l WHERE l.lease_name = $lease
+                AND l.fence_token = $token AND l.outcome = 'superseded')";
+
+    /// Closes the job's latest `once` work, because a newer generation has another key.
+    CLOSE_REPLACED = "
+        UPDATE {state} SET revision = $revision, updated_at = {now},
+            outcome = 'retired', attempts = 0, given_up = NULL
+        WHERE lease_name = $lease AND job = $job AND unit LIKE 'work/%' AND unit <> $unit
+            AND retry_at IS NOT NULL AND COALESCE(outcome, '') <> 'retired'
+            AND owner_token = (SELECT l.owner_token FROM {leases} l
+                WHERE l.lease_name = $lease AND l.fence_token = $token)";
+
     CLOSE_REQUEST = "DELETE FROM {state} WHERE lease_name = $lease AND job = $job AND unit = $unit";
 
+    /// Follows every request that ends without a success. `$key` is NULL unless it leaves an
+    /// occurrence undone. The new `updated_at` makes the schedule decide the lease's health.
     GIVE_UP = "
-        UPDATE {state} SET revision = $revision, updated_at = {now}, given_up = $key
+        UPDATE {state}
+        SET revision = $revision, updated_at = {now}, given_up = COALESCE($key, given_up)
         WHERE lease_name = $lease AND job = $job AND unit = 'schedule'";
 
-    /// An extra run leaves no work undone, so the schedule's outcome decides the lease's health.
-    GIVE_UP_EXTRA = "
-        UPDATE {state} SET revision = $revision, updated_at = {now},
-            owner_token = (SELECT l.owner_token FROM {leases} l WHERE l.lease_name = $lease)
-        WHERE lease_name = $lease AND job = $job AND unit = 'schedule'
-            AND (outcome = 'succeeded' OR attempts = 0)";
-
-    RETIRE = "
-        UPDATE {state} SET revision = $revision, updated_at = {now}, next_at = NULL
-        WHERE lease_name = $lease AND job = $job AND unit = $unit";
+    /// An operator's `dismiss` of `once` work.
+    pub(crate) DISMISS_WORK = "
+        UPDATE {state} SET revision = $action, updated_at = {now}, outcome = 'retired'
+        WHERE lease_name = $lease AND job = $job AND unit = $unit AND revision = $planned_from";
 
     /// An operator's `retire`, for one job or with NULL for all. It does nothing if `$action` is
     /// already in the history. Dismissed work keeps its attempts, so that it does not run again.
@@ -163,7 +178,7 @@ statements! {
                         WHERE l.lease_name = $lease AND {micros l.leased_until} > $now))
                 THEN 'retired' ELSE outcome END,
             given_up = CASE WHEN unit <> 'schedule' THEN given_up END
-        WHERE lease_name = $lease AND ($job IS NULL OR job = $job)
+        WHERE lease_name = $lease AND ($job IS NULL OR job = $job) AND unit NOT LIKE 'unfinished%'
             AND NOT EXISTS (SELECT 1 FROM {history} h
                 WHERE h.lease_name = $lease AND h.fence_token = 0 AND h.id = $action)";
 
@@ -198,40 +213,48 @@ pub(super) fn start(claim: &Claim, holder: &str) -> List {
     let Some(attempt) = claim.attempt.as_deref() else { return List::default() };
     let (Attempt { state, update, history, .. }, plan) = (attempt, attempt.planned.as_ref());
     let values = values!(
-        ..planned(state, update), ..attempted(attempt), ..history::period(attempt.times),
+        ..planned(state, update), ..attempted(attempt),
+        ..history::period(attempt.occurrence.as_ref().map(|it| it.times)),
         owner: claim.owner, planned_from: plan.map(|it| &it.revision),
         attempts: plan.map(|it| it.number), max_attempts: plan.map(|it| it.max_attempts),
         backoff: plan.map(|it| it.backoff),
     );
+    let revision = claim.owner.to_string();
     List::default()
         .and_if(plan.is_none_or(|plan| !plan.revision.is_empty()), &[START], &values)
         .and_if(plan.is_none_or(|plan| plan.revision.is_empty()), &[START_FIRST], &values)
         .and_if(attempt.request.is_some(), &[WITHDRAW], &values)
         .and_if(history.is_some(), &[LOG_START], &values)
-        .then(history::skips(state, &update.skips, &claim.owner.to_string(), holder, *history))
+        .then(unfinished::changes(state, update, &revision))
+        .then(history::skips(state, &update.skips, &revision, holder, *history))
 }
 
 /// For a transaction that holds the fence's lock and completes the run.
 pub(super) fn succeed(id: &Identity) -> List {
     let Some(attempt) = id.attempt.as_deref() else { return List::default() };
-    let values =
-        values!(..revised(&attempt.state), ..attempted(attempt), owner: id.owner, token: id.token);
+    let listed = attempt.occurrence.as_ref().filter(|it| it.is_listed);
+    let values = values!(
+        ..revised(&attempt.state), ..attempted(attempt), owner: id.owner, token: id.token,
+        next_at: attempt.update.next_after_success,
+        listed: listed.map(|it| unfinished::unit_of(&it.key)),
+    );
     let requested = [SUCCEED_REQUESTED, DELETE_REQUEST, RECORD_REQUESTED];
-    List::of(&[if attempt.state.unit == SCHEDULE { SUCCEED } else { SUCCEED_UNIT }], &values)
+    List::of(&[if attempt.state.unit == Unit::Schedule { SUCCEED } else { SUCCEED_UNIT }], &values)
         .and_if(attempt.request.is_some(), &requested, &values)
+        .and_if(listed.is_some(), &[FINISH], &values)
         .and_if(attempt.history.is_some(), &[LOG_SUCCESS], &values)
 }
 
-/// Follows the statements that release a lease. There is no `outcome` if the job never started.
-pub(super) fn after_release(claim: &Claim, outcome: Option<&str>) -> List {
+/// Follows the statements that release a lease. There is no `end` if the job never started.
+pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
     let attempt = claim.attempt.as_deref().filter(|it| !it.is_unwritable.load(Relaxed));
     let Some(attempt) = attempt else { return List::default() };
-    let transition = match outcome {
-        Some(SUCCEEDED) => SUCCEED_RELEASED,
-        None | Some(DROPPED) => INTERRUPT,
-        Some(_) if attempt.is_refunded.load(Relaxed) => INTERRUPT,
-        Some(_) => FAIL,
+    let transition = match end.map(RunEnd::verdict) {
+        Some(Verdict::Succeeded) => SUCCEED_RELEASED,
+        Some(Verdict::Failed) => FAIL,
+        Some(Verdict::Interrupted) | None => INTERRUPT,
     };
+    let outcome = end.map(|end| end.outcome.as_str());
     let mut parts = outcome.unwrap_or("dropped: the job was not started").splitn(2, ": ");
     let values = values!(
         ..revised(&attempt.state), owner: claim.owner, outcome: outcome.map(Note),
@@ -240,18 +263,50 @@ pub(super) fn after_release(claim: &Claim, outcome: Option<&str>) -> List {
     List::of(&[transition], &values).and_if(attempt.history.is_some(), &[LOG_RELEASE], &values)
 }
 
-/// Deletes a request that is given up, or whose work another run has completed.
-pub(crate) fn close_request(request: &Request, is_given_up: bool) -> List {
-    let values =
-        values!(..revised(&request.state_key()), request: request.id, key: request.work_key);
-    List::of(&[CLOSE_REQUEST], &values)
-        .and_if(is_given_up, &[if request.has_period() { GIVE_UP } else { GIVE_UP_EXTRA }], &values)
-        .and(&[DELETE_REQUEST], &values)
+/// Follows a newer generation, once the run with `token` has lost the lease or released it. With
+/// `once` work, the key of `job` replaces that run's. Returns whether it has closed that key.
+pub(crate) async fn supersede<P: Sql>(
+    link: &mut Link<'_, P>,
+    job: &StateKey,
+    token: i64,
+) -> sqlx::Result<bool> {
+    let values = values!(..revised(job), token: token);
+    let is_once = matches!(&job.unit, Unit::Work(key) if !key.is_empty());
+    let list =
+        List::of(&[INTERRUPT_SUPERSEDED], &values).and_if(is_once, &[CLOSE_REPLACED], &values);
+    Ok(link.write(list).await?.changed(CLOSE_REPLACED) > 0)
 }
 
-/// Marks a schedule that nobody runs any more, so that it does not become overdue.
-pub(crate) fn retire(key: &StateKey) -> List {
-    List::of(&[RETIRE], &revised(key))
+/// Why a request is deleted without having succeeded.
+pub(crate) enum Closing<'a> {
+    /// Another run has completed its work.
+    Done,
+    /// With its state after the last attempt.
+    GivenUp(Box<State>),
+    /// With the reason, and the holder and the retention for the history.
+    Cancelled(&'a str, &'a str, Option<Duration>),
+}
+
+pub(crate) fn close_request(request: &Request, closing: Closing<'_>) -> List {
+    let is_undone = matches!(closing, Closing::GivenUp(_)) && !request.is_extra();
+    let values = values!(
+        ..revised(&request.state_key()), request: request.id,
+        key: is_undone.then_some(&request.work_key), listed: unfinished::unit_of(&request.work_key),
+    );
+    let list = List::of(&[CLOSE_REQUEST, GIVE_UP], &values);
+    let list = match closing {
+        Closing::Done => list.and(&[FINISH], &values),
+        Closing::GivenUp(state) => {
+            let (attempts, error) = (state.attempts, state.outcome.as_deref().map(Note));
+            list.and(&[ADD_ATTEMPTS], &values!(..values, attempts: attempts, error: error))
+        }
+        Closing::Cancelled(why, holder, retention) => {
+            let logged =
+                values!(..values, detail: Note(why), holder: Note(holder), retention: retention);
+            list.and_if(retention.is_some(), &[LOG_CANCEL], &logged)
+        }
+    };
+    list.and(&[DELETE_REQUEST], &values)
 }
 
 /// An update of a state row that is made without the lease.
@@ -264,6 +319,27 @@ pub(crate) struct Change {
     pub(crate) update: Update,
 }
 
+impl Change {
+    pub(crate) fn new(key: StateKey, snapshot: &Snapshot, update: Update) -> Self {
+        let revision = snapshot.state.as_ref().map(|state| state.revision.clone());
+        Self { key, revision, has_lease: snapshot.lease.is_some(), update }
+    }
+
+    /// Gives the row this revision, if it still has the one that was read.
+    pub(crate) fn list(&self, revision: &str, holder: &str, retention: Option<Duration>) -> List {
+        let Self { key, revision: read, has_lease, update } = self;
+        let values = values!(
+            ..planned(key, update), revision: revision, planned_from: read,
+            attempts: update.clears_attempts.then_some(0),
+        );
+        List::default()
+            .and_if(!has_lease, &[CREATE_LEASE], &values)
+            .and(&[if read.is_some() { REPLAN } else { REGISTER }], &values)
+            .then(unfinished::changes(key, update, revision))
+            .then(history::skips(key, &update.skips, revision, holder, retention))
+    }
+}
+
 /// Applies the changes whose rows still have their revision. Returns the indexes of those.
 pub(crate) async fn save<P: Sql>(
     link: &mut Link<'_, P>,
@@ -274,17 +350,7 @@ pub(crate) async fn save<P: Sql>(
     let mut order: Vec<usize> = (0..changes.len()).collect();
     order.sort_by_key(|&at| &changes[at].key);
     let revision = uuid::Uuid::new_v4().to_string();
-    let list = List::from_iter(order.iter().map(|&at| {
-        let Change { key, revision: read, has_lease, update } = &changes[at];
-        let values = values!(
-            ..planned(key, update), revision: revision, planned_from: read,
-            attempts: update.clears_attempts.then_some(0),
-        );
-        List::default()
-            .and_if(!has_lease, &[CREATE_LEASE], &values)
-            .and(&[if read.is_some() { REPLAN } else { REGISTER }], &values)
-            .then(history::skips(key, &update.skips, &revision, holder, retention))
-    }));
+    let list = order.iter().map(|&at| changes[at].list(&revision, holder, retention)).collect();
     let response = link.write(list).await?;
     let results = order.into_iter().zip(response.of(&[REGISTER, REPLAN]));
     Ok(results.filter(|(_, result)| result.changed > 0).map(|(at, _)| at).collect())

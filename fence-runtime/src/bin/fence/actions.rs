@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use fence_runtime::{
     LeaseName, Revocation,
-    admin::{Health, LeaseReport, Request, StatusQuery},
+    admin::{Health, LeaseReport, Request, StatusQuery, UnfinishedQuery},
 };
 use serde_json::json;
 
@@ -12,14 +12,15 @@ use crate::{
     args::{Action, JobTarget, RevokeArgs, Target},
     database::{AnyAdmin, call},
     exit::{Exit, Result},
-    output::{Report, log},
+    output::{Report, count, log},
     suggest::unknown_lease,
 };
 
 pub(crate) async fn run(admin: &AnyAdmin, action: &Action) -> Result<Report> {
     let Target { lease, reason, yes } = match action {
         Action::Pause(target) | Action::Resume(target) => target,
-        Action::Trigger(job) | Action::Retire(job) | Action::Rerun { job, .. } => &job.target,
+        Action::Trigger(job) | Action::Retire(job) => &job.target,
+        Action::Rerun { job, .. } | Action::Dismiss { job, .. } => &job.target,
         Action::Revoke(revoke) | Action::RaiseFloor { revoke, .. } => &revoke.target,
     };
     let name = &LeaseName::new(lease.clone())?;
@@ -59,6 +60,11 @@ pub(crate) async fn run(admin: &AnyAdmin, action: &Action) -> Result<Report> {
         Action::Rerun { job: JobTarget { job, .. }, key } => {
             requested(&call!(admin, rerun(name, job.as_deref(), key, reason))?, before.as_ref())
         }
+        Action::Dismiss { job: JobTarget { job, .. }, key } => {
+            let units = call!(admin, dismiss(name, job.as_deref(), key.as_deref(), reason))?;
+            let line = format!("Dismissed {} of work of {lease}.", count(units as usize, "unit"));
+            Report::new([line], json!({ "lease": lease, "result": "dismissed", "count": units }))
+        }
         Action::Revoke(RevokeArgs { wait, .. }) => {
             revoked(lease, call!(admin, revoke(name, *wait, reason))?)
         }
@@ -67,6 +73,11 @@ pub(crate) async fn run(admin: &AnyAdmin, action: &Action) -> Result<Report> {
         }
         Action::Retire(JobTarget { job, .. }) => {
             call!(admin, retire(name, job.as_deref(), reason))?;
+            if is_recorded
+                && call!(admin, unfinished(&UnfinishedQuery::new().lease(name)))?.total > 0
+            {
+                log("warning: required work stays unfinished until you run `fence dismiss`");
+            }
             let mut jobs = call!(admin, lease(name))?.into_iter().flat_map(|after| after.jobs);
             if jobs.any(|it| it.next_run.is_some() && job.as_ref().is_none_or(|job| *job == it.job))
             {
@@ -90,6 +101,10 @@ fn effect(action: &Action, lease: &str, holder: Option<&str>) -> Option<String> 
     match action {
         Action::Rerun { key, .. } => {
             Some(format!("This runs {key} of {lease} again, even if it has succeeded."))
+        }
+        Action::Dismiss { key, .. } => {
+            let work = key.as_deref().unwrap_or("all unfinished work");
+            Some(format!("This closes {work} of {lease} without running it."))
         }
         Action::Revoke(_) => Some(format!("This revokes {lease}. {held}.")),
         Action::RaiseFloor { floor, .. } => {

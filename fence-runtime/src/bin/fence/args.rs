@@ -12,6 +12,7 @@ const EXAMPLES: &str = "\
 Examples:
   fence status billing                              Did it run?
   fence history billing --failed --on tuesday       Why did it fail?
+  fence unfinished billing                          What is missing?
   fence rerun billing 2027-03-02 -m 'bank is back'  Run it again
 
 Exit codes:
@@ -62,6 +63,8 @@ pub(crate) enum Command {
     Status(StatusArgs),
     /// List runs, skipped occurrences and actions, newest first
     History(HistoryArgs),
+    /// List required work that was given up or missed
+    Unfinished(UnfinishedArgs),
     #[command(flatten)]
     Action(Action),
     /// Create or upgrade fence's tables
@@ -80,12 +83,21 @@ pub(crate) enum Command {
 pub(crate) struct StatusArgs {
     /// A lease name, or part of one
     pub(crate) lease: Option<String>,
-    /// Exit with 1 if a job is overdue or given up
+    /// Exit with 1 if a job is overdue or given up, or work is unfinished
     #[arg(long)]
     pub(crate) check: bool,
     /// How late a job may be before it is overdue
     #[arg(long, default_value = "5m", value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) grace: Duration,
+    /// How long a scheduled run without max_runtime may last before it is overdue
+    #[arg(long, default_value = "12h", value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) hung_after: Duration,
+    /// Only paused leases, whatever their health
+    #[arg(long)]
+    pub(crate) paused: bool,
+    /// Only leases with a retired job
+    #[arg(long)]
+    pub(crate) retired: bool,
     /// List only these: given_up, overdue, failing, paused, running, ok
     #[arg(long, value_delimiter = ',')]
     pub(crate) health: Vec<Health>,
@@ -115,6 +127,20 @@ pub(crate) struct HistoryArgs {
     /// Before this time
     #[arg(long, value_name = "TIME")]
     pub(crate) until: Option<String>,
+    #[command(flatten)]
+    pub(crate) limit: Limit,
+}
+
+#[derive(Args)]
+pub(crate) struct UnfinishedArgs {
+    /// A lease name, or part of one
+    pub(crate) lease: Option<String>,
+    /// Only this job
+    #[arg(long)]
+    pub(crate) job: Option<String>,
+    /// How late the retry of once work may be before it is listed
+    #[arg(long, default_value = "5m", value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) grace: Duration,
     #[command(flatten)]
     pub(crate) limit: Limit,
 }
@@ -150,6 +176,13 @@ pub(crate) enum Action {
         /// A work key from `fence history`, or a unique prefix such as 2027-03-02
         key: String,
     },
+    /// Close unfinished work without running it
+    Dismiss {
+        #[command(flatten)]
+        job: JobTarget,
+        /// A work key from `fence unfinished`, or a unique prefix; by default all of the lease
+        key: Option<String>,
+    },
     /// Take a lease from its holder
     Revoke(RevokeArgs),
     /// Revoke a lease and raise its fencing token, after a restore
@@ -162,7 +195,7 @@ pub(crate) enum Action {
         #[arg(long)]
         create: bool,
     },
-    /// Stop reporting a removed job, or dismiss work that was given up
+    /// Stop reporting a removed job, or one that was given up
     Retire(JobTarget),
 }
 

@@ -11,6 +11,7 @@ mod setup;
 mod status;
 mod suggest;
 mod time;
+mod unfinished;
 mod warnings;
 
 use std::process::ExitCode;
@@ -49,6 +50,9 @@ async fn run(Cli { command, global }: Cli) -> Result<Exit> {
     let report = match command {
         Command::Status(args) => with(db?, async |it| status::run(it, args, zone).await).await,
         Command::History(args) => with(db?, async |it| history::run(it, args, zone).await).await,
+        Command::Unfinished(args) => {
+            with(db?, async |it| unfinished::run(it, args, zone).await).await
+        }
         Command::Action(action) => with(db?, async |it| actions::run(it, &action).await).await,
         Command::Migrate(args) => setup::migrate(&db?, args).await,
         Command::Protect(args) => setup::protect(&db?, args).await,

@@ -21,7 +21,8 @@ const NO_SCHEDULES: &str = "whether jobs are overdue is unknown, because the sch
                             tables are missing: run `fence migrate`";
 
 pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> Result<Report> {
-    let admin = &each!(map admin, it => it.with_grace_period(args.grace));
+    let admin =
+        &each!(map admin, it => it.with_grace_period(args.grace).with_hung_after(args.hung_after));
     let search = args.lease.as_deref().unwrap_or_default();
     let health = match &*args.health {
         [] if args.check => &[Health::GivenUp, Health::Overdue],
@@ -29,8 +30,13 @@ pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> 
         chosen => chosen,
     };
     let mut query = StatusQuery::new().search(search).health(health);
+    query = if args.paused { query.paused() } else { query };
+    query = if args.retired { query.retired() } else { query };
     let counts = call!(admin, counts(&query))?;
-    if counts.total == 0 && !search.is_empty() {
+    if counts.total == 0
+        && !search.is_empty()
+        && call!(admin, status(&StatusQuery::new().search(search).limit(1)))?.leases.is_empty()
+    {
         return Err(unknown_lease(admin, search).await);
     }
     let (mut leases, limit) = (Vec::new(), args.limit.get());
@@ -49,7 +55,7 @@ pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> 
 
     let clock = Clock { now: counts.now, zone };
     let named = match LeaseName::new(search.to_owned()) {
-        _ if search.is_empty() || health != Health::ALL => None,
+        _ if search.is_empty() || health != Health::ALL || args.paused || args.retired => None,
         _ if counts.total == 1 => leases.first().cloned(),
         Ok(name) => call!(admin, lease(&name))?,
         Err(_) => None,
@@ -63,7 +69,13 @@ pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> 
             sections.push(table([header].into_iter().chain(rows)));
         }
         let more = if has_more { " Use --all to list the rest." } else { "" };
-        sections.push(vec![totals(&counts) + more]);
+        let none =
+            (counts.total == 0 && (args.paused || args.retired)).then_some("No lease matches.");
+        sections.push(vec![none.map_or_else(|| totals(&counts), str::to_owned) + more]);
+    }
+    if counts.unfinished > 0 {
+        let units = count(counts.unfinished as usize, "unit");
+        sections.push(vec![format!("{units} of work unfinished: see `fence unfinished`.")]);
     }
     if !has_schedules {
         sections.push(vec![format!("note: {NO_SCHEDULES}")]);
@@ -85,9 +97,15 @@ fn totals(counts: &Counts) -> String {
         (counts.ok, "ok"),
     ];
     let parts = parts.iter().filter(|it| it.0 > 0).map(|(number, name)| format!("{number} {name}"));
+    let retired = match counts.with_retired_job {
+        0 => String::new(),
+        leases => format!(" {leases} with a retired job."),
+    };
     match counts.total as usize {
         0 => "No leases yet.".to_owned(),
-        total => format!("{}: {}.", count(total, "lease"), Vec::from_iter(parts).join(", ")),
+        total => {
+            format!("{}: {}.{retired}", count(total, "lease"), Vec::from_iter(parts).join(", "))
+        }
     }
 }
 
@@ -114,11 +132,13 @@ fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
     let error = job.and_then(|job| job.last_error.clone());
     let parts = [
         job.filter(|job| job.retired).map(|job| format!("{} is retired", job.job)),
-        job.and_then(|job| job.schedule.clone()).filter(|it| it.starts_with("invalid: ")),
+        job.filter(|job| !job.retired).and_then(|job| job.cause.clone()),
         lease.paused.as_ref().map(|reason| format!("paused: {reason}")),
         is_held.then(|| format!("{} started {}", lease.holder, clock.relative(lease.acquired_at))),
         lease.progress.clone().filter(|_| is_held),
-        job.and_then(|job| job.given_up.clone()).filter(|key| !key.is_empty()),
+        job.filter(|job| job.cause.is_none())
+            .and_then(|job| job.given_up.clone())
+            .filter(|key| !key.is_empty()),
         error.or_else(|| lease.outcome.clone().filter(|it| !is_held && it != "succeeded")),
     ];
     Vec::from_iter(parts.into_iter().flatten()).join("; ")
@@ -161,6 +181,7 @@ fn job_fields(job: &JobStatus, clock: &Clock<'_>) -> Vec<Field> {
     let mut fields = vec![
         ("", Some(String::new())),
         ("Job", Some(format!("{} ({state})", job.job))),
+        ("Cause", job.cause.clone()),
         ("Schedule", job.schedule.clone()),
         ("Next run", job.next_run.map(|at| clock.both(at))),
         ("Work key", job.work_key.clone().filter(|key| !key.is_empty())),

@@ -44,8 +44,16 @@ impl Clock<'_> {
     }
 
     pub(crate) fn absolute(&self, time: SystemTime) -> String {
+        self.format(time, "%a %F %T %Z")
+    }
+
+    pub(crate) fn range(&self, start: SystemTime, end: SystemTime) -> String {
+        format!("{} to {}", self.format(start, "%F %T"), self.format(end, "%F %T %Z"))
+    }
+
+    fn format(&self, time: SystemTime, format: &str) -> String {
         let Ok(time) = Timestamp::try_from(time) else { return "out of range".to_owned() };
-        ZonedDateTime::new(time, self.zone.clone()).strftime("%a %F %T %Z").to_string()
+        ZonedDateTime::new(time, self.zone.clone()).strftime(format).to_string()
     }
 
     pub(crate) fn both(&self, time: SystemTime) -> String {

@@ -6,7 +6,10 @@ use super::{
     Page, Refresh, View,
     format::{count, duration, label, moment, name, relative},
     history, timeline,
-    widgets::{health_badge, health_style, is_scheduled, job_problem, last_failure, next_run},
+    widgets::{
+        health_badge, health_style, is_scheduled, is_unfinished_period, job_problem, last_failure,
+        next_run,
+    },
 };
 use crate::{
     admin::{Health, HistoryPage, JobStatus, LeaseReport},
@@ -126,7 +129,10 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
             td data-label="Next run" { (moment(next_run(job), report.now, "none")) }
             td.action {
                 @if is_scheduled(job) { (button(Action::Trigger)) }
-                @if job.health <= Health::Overdue { (button(Action::Retire)) }
+                (view.rerun_unfinished(report, job).unwrap_or_default())
+                @if job.health <= Health::Overdue && !is_unfinished_period(job) {
+                    (button(Action::Retire))
+                }
             }
         }
     }

@@ -47,6 +47,16 @@ pub(crate) fn page(view: View<'_>, counts: &Counts, status: &StatusPage) -> Page
         nav.counts aria-label="Filter by status" {
             @for (health, number) in filters { (filter(link, health, number)) }
         }
+        @if counts.unfinished > 0 {
+            p.callout.bad #unfinished {
+                b { "Unfinished: " (count(counts.unfinished)) ". " }
+                "This required work was given up or missed. Rerun it, or close it with "
+                code { "fence dismiss" } "."
+            }
+        }
+        @if counts.with_retired_job > 0 {
+            p.muted #retired { "Leases with a retired job: " (count(counts.with_retired_job)) }
+        }
         @if !status.has_schedules {
             p.callout.plain {
                 "This database has no schedule tables, so next runs and overdue jobs are unknown. "
@@ -90,12 +100,16 @@ fn row(view: View<'_>, report: &LeaseReport, no_run: &str) -> Markup {
     let held = lease.filter(|lease| lease.remaining.is_some());
     let paused = lease.and_then(|lease| lease.paused.as_ref());
     let next = report.jobs.iter().filter_map(next_run).min();
+    let is_retired = !report.jobs.is_empty() && report.jobs.iter().all(|job| job.retired);
     let worst = report.jobs.iter().min_by_key(|job| job.health);
     let problem = worst.and_then(job_problem).or_else(|| last_failure(report));
     let tone = if report.health < Health::Paused { health_style(report.health).0 } else { "plain" };
     html! {
         tr id=(link) {
-            td.state { (health_badge(report.health)) }
+            td.state {
+                @if report.health == Health::Ok && is_retired { span.badge.plain { "Retired" } }
+                @else { (health_badge(report.health)) }
+            }
             td {
                 a.name href=(link) { (name(&report.name)) }
                 @for job in report.jobs.iter().filter(|job| is_scheduled(job)).take(SCHEDULES) {
@@ -130,6 +144,9 @@ fn row(view: View<'_>, report: &LeaseReport, no_run: &str) -> Markup {
 fn likely_action(view: View<'_>, report: &LeaseReport) -> Option<Markup> {
     if report.lease.as_ref().is_some_and(|lease| lease.paused.is_some()) {
         return Some(view.button(Action::Resume, &report.name, None, None));
+    }
+    if let Some(button) = report.jobs.iter().find_map(|job| view.rerun_unfinished(report, job)) {
+        return Some(button);
     }
     let job = report.jobs.iter().filter(|job| is_scheduled(job)).min_by_key(|job| job.health)?;
     // Unlike a rerun, a trigger does not repeat the work if the retry succeeds first.

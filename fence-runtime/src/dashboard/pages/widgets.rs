@@ -10,8 +10,8 @@ use super::{
 };
 use crate::{
     admin::{Health, HistoryOutcome, JobStatus, LeaseReport},
-    backend::run_outcome::{LOST, SUCCEEDED},
     dashboard::link::{Action, Link},
+    model::run_end::outcome::{LOST, SUCCEEDED},
 };
 
 pub(super) fn health_style(health: Health) -> (&'static str, &'static str) {
@@ -76,6 +76,13 @@ impl View<'_> {
         html! { @if self.has_actions { a.button href=(link) { (action_label(action)) } } }
     }
 
+    /// If this row is an unfinished period of a job that accepts reruns.
+    pub(super) fn rerun_unfinished(self, report: &LeaseReport, row: &JobStatus) -> Option<Markup> {
+        let has_schedule = report.jobs.iter().any(|job| job.job == row.job && is_scheduled(job));
+        let key = row.given_up.as_deref().filter(|_| has_schedule && is_unfinished_period(row))?;
+        Some(self.button(Action::Rerun, &report.name, Some(&row.job), Some(key)))
+    }
+
     pub(super) fn table_head(self, columns: &[&str]) -> Markup {
         html! {
             thead { tr {
@@ -106,6 +113,10 @@ pub(super) fn is_scheduled(job: &JobStatus) -> bool {
     job.schedule.is_some() && !job.retired
 }
 
+pub(super) fn is_unfinished_period(row: &JobStatus) -> bool {
+    row.cause.as_ref().is_some_and(|cause| cause.starts_with("unfinished"))
+}
+
 /// When the job's next occurrence or retry is due.
 pub(super) fn next_run(job: &JobStatus) -> Option<SystemTime> {
     job.next_run.into_iter().chain(job.next_retry.filter(|_| !job.running)).min()
@@ -116,11 +127,15 @@ pub(super) fn job_problem(job: &JobStatus) -> Option<String> {
     let limit = job.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
     match (&job.last_error, &job.given_up) {
         _ if job.retired => None,
+        (error, _) if job.cause.is_some() => {
+            let error = error.as_deref().filter(|_| job.attempts > 0).map(explain);
+            let error = error.map(|it| format!(". Attempt {}{limit} {it}", job.attempts));
+            Some(sentence(job.cause.as_ref()?) + &error.unwrap_or_default())
+        }
         (Some(outcome), _) if job.attempts > 0 && outcome != "retired" => {
             Some(format!("Attempt {}{limit} {}", job.attempts, explain(outcome)))
         }
         (_, Some(key)) => Some(format!("Gave up on {}", name(key))),
-        _ if job.health == Health::Overdue => Some("No replica has started the due run".into()),
         _ if job.backlog > 0 => Some(format!("Earlier occurrences to retry: {}", job.backlog)),
         _ => None,
     }
@@ -130,6 +145,11 @@ pub(super) fn job_problem(job: &JobStatus) -> Option<String> {
 pub(super) fn last_failure(report: &LeaseReport) -> Option<String> {
     let outcome = report.lease.as_ref()?.outcome.as_deref()?;
     (!matches!(outcome, SUCCEEDED | "retired")).then(|| format!("Last run {}", explain(outcome)))
+}
+
+fn sentence(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
 }
 
 fn explain(outcome: &str) -> &str {

@@ -32,9 +32,9 @@ const CASES: &[(Health, &str, &str, Option<&str>)] = &[
     (Overdue, "hung", LIVE, Some("next_at=PAST")),
     (Overdue, "late", "", Some("outcome='succeeded', next_at=PAST")),
     (Overdue, "late-retry", FAILED, Some("outcome='failed: é', retry_at=PAST")),
+    (Overdue, "once", FAILED, Some("unit='work/k', outcome='failed: é', retry_at=PAST")),
     (Failing, "backlog", "", Some("outcome='succeeded', backlog=1")),
     (Failing, "backoff", FAILED, Some(FAILED)),
-    (Failing, "once", FAILED, Some("unit='work/k', outcome='failed: é', retry_at=PAST")),
     (Failing, "plain-failed", FAILED, None),
     (Failing, "plain-lost", "leased_until=PAST, outcome='succeeded'", None),
     (Failing, "retrying", LIVE, Some("attempts=2, max_attempts=2")),
@@ -64,7 +64,7 @@ async fn health_needs_no_replica<D: TestDb>(db: D) {
     rig.state("never-held", "next_at=PAST").await;
     let n = rig.admin.counts(&StatusQuery::new()).await.unwrap();
     let counts = [n.total, n.given_up, n.overdue, n.failing, n.paused, n.running, n.ok];
-    assert_eq!(counts, [23, 3, 6, 8, 1, 2, 3]);
+    assert_eq!(counts, [23, 3, 7, 7, 1, 2, 3]);
     let patient = rig.admin.with_grace_period(Duration::MAX);
     assert_eq!(patient.counts(&StatusQuery::new()).await.unwrap().overdue, 0);
 

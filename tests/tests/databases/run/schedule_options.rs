@@ -39,11 +39,28 @@ async fn unnamed(_ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
     Ok(())
 }
 
+#[fenced_job(lease = "a", cron = "@daily", required = false, starts = since, start_within = delay)]
+async fn late(
+    _ctx: &FenceCtx<Sqlite>,
+    since: Option<String>,
+    delay: Duration,
+) -> Result<(), Error> {
+    Ok(())
+}
+
+#[fenced_job(lease = "a", cron = "@daily", starts = "2027-03-01", start_within = "1m")]
+async fn later(_ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
+    Ok(())
+}
+
 #[test]
 fn options_reach_the_work() {
     let tenant = || Tenant { cron: "0 3 * * *".into(), zone: ZONE };
     let (at_three, minute) = (Work::cron("0 3 * * *", ZONE), Duration::from_mins(1));
+    let bounded = Work::cron("@daily", "UTC").starts("2027-03-01").start_within(minute);
     for (found, expected) in [
+        (late(Some("2027-03-01".into()), minute).work(), bounded.clone().required(false)),
+        (later().work(), bounded),
         (tenant().method(ZONE).work(), at_three.clone().catch_up(2)),
         (fields(tenant()).work(), at_three.clone()),
         (computed(3).work(), at_three),

@@ -138,10 +138,12 @@ async fn an_edit_that_adds_occurrences_runs_them(db: PostgresDb) {
     service.at("01-01 09:00", daily(9), &["12-31 09..01-01 09"]).await;
     service.at("01-01 10:00", cron("0 9,12 * * *"), &[]).await;
     service.at("01-01 12:00", cron("0 9,12 * * *"), &["01-01 09..01-01 12"]).await;
+    service.at("01-01 20:00", cron("0 0 3 * *"), &[]).await;
     service.at("01-03 00:00", cron("0 0 3 * *"), &["01-01 12..01-03 00"]).await;
-    service.at("01-06 12:00", daily(0), &["01-03 00..01-06 00"]).await;
-    let covered = "SELECT due_at - previous_at FROM fenced_job_history WHERE outcome = 'skipped'";
-    assert_eq!(rows(&service.db, covered).await, ["0", "0"], "a rerun must not bill them again");
+    // An edit makes nothing in the past due.
+    service.at("01-06 12:00", daily(0), &[]).await;
+    service.at("01-07 00:00", daily(0), &["01-03 00..01-07 00"]).await;
+    assert!(rows(&service.db, SKIPS).await.is_empty());
 }
 
 async fn an_upgrade_continues_after_the_newest_completion_record(db: PostgresDb) {
@@ -178,8 +180,8 @@ async fn a_clock_that_was_ahead_stops_no_job(db: PostgresDb) {
     service.db.sql("DELETE FROM fenced_job_done").await;
     service.at("01-01 13:00", daily(2), &[]).await;
     service.at("01-02 12:00", daily(2), &["01-01 02..01-02 02"]).await;
-    let rest = ["08-30 02..08-31 02", "09-03 02..09-04 02"];
-    service.at("09-04 12:00", daily(2).catch_up(4), &rest).await;
+    let rest = ["08-29 02..08-30 02", "08-30 02..08-31 02", "09-03 02..09-04 02"];
+    service.at("09-04 12:00", daily(2).catch_up(2), &rest).await;
 }
 
 async fn pruning_while_the_clock_is_ahead_repeats_no_work(db: PostgresDb) {
@@ -225,7 +227,9 @@ async fn a_failing_occurrence_blocks_no_later_one(db: PostgresDb) {
             })
         });
         repeat_once::<PostgresDb>(fence, job.work(work())).await;
-        assert_eq!(health(fence, lease).await == Health::Ok, now == "03 03:00", "{now}");
+        let health = health(fence, lease).await;
+        assert!(health < Health::Paused, "{now}");
+        assert_eq!(health == Health::GivenUp, now == "03 03:00", "{now}");
     }
     assert_eq!(rows(db, RUNS).await, ["failed 1", "succeeded 1", "failed 2", "succeeded 1"]);
     assert_eq!(rows(db, SKIPS).await, ["given_up 2027-01-01T02"]);

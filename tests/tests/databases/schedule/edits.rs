@@ -8,7 +8,7 @@ use super::*;
 conformance! { on postgres:
     a_new_zone_bills_each_month_once,
     a_zone_further_west_leaves_out_no_hour,
-    a_request_repeats_no_period_that_an_edit_took_over,
+    a_request_from_before_an_edit_keeps_its_period,
     days_that_are_missed_after_an_edit_keep_their_periods,
     a_waiting_job_records_its_generation,
 }
@@ -60,24 +60,22 @@ async fn a_zone_further_west_leaves_out_no_hour(db: PostgresDb) {
         let work = Work::cron("@hourly", if hour <= 7 { "UTC" } else { "America/New_York" });
         _ = fence.run(writing::<PostgresDb>(LEASE, work)).await;
     }
-    assert_eq!(rows(&db, HOURS).await[6..], ["1", "6", "1"]);
+    assert_eq!(rows(&db, HOURS).await[6..], ["1", "1", "6"]);
 }
 
-async fn a_request_repeats_no_period_that_an_edit_took_over(db: PostgresDb) {
+async fn a_request_from_before_an_edit_keeps_its_period(db: PostgresDb) {
     let daily = |hour: u32| Work::cron(format!("0 {hour} * * *"), "UTC");
     let (fence, lease) = (start(&db, daily(2)).await, LEASE.parse().unwrap());
     clock::set(&db, "2027-01-01 12:00").await;
     fence.run(writing::<PostgresDb>(LEASE, daily(2))).await.unwrap();
     clock::set(&db, "2027-01-02 12:00").await;
     fence.run(failing::<PostgresDb>(LEASE, daily(2))).await.unwrap_err();
-    let key = fence.admin().trigger(&lease, None, "before the deploy").await.unwrap().work_key;
+    fence.admin().trigger(&lease, None, "before the deploy").await.unwrap();
     tokio::spawn(scheduler(&fence).job(move || writing::<PostgresDb>(LEASE, daily(3))).run());
     for day in 2..=5 {
         clock::set(&db, &format!("2027-01-0{day} 12:00")).await;
-        let hours = &["24", "25", "24", "24", "24"][..day];
+        let hours = &["24", "24", "25", "24", "24"][..day];
         await_rows(&db, HOURS, hours).await;
-        let rerun = fence.admin().rerun(&lease, None, &key, "it had failed").await;
-        assert!(day == 2 || rerun.unwrap_err().to_string().contains("has no period"));
         await_rows(&db, PENDING, &["0"]).await;
         assert_eq!(rows(&db, HOURS).await, hours);
     }
@@ -93,7 +91,7 @@ async fn days_that_are_missed_after_an_edit_keep_their_periods(db: PostgresDb) {
     }
     let periods = "SELECT outcome, (due_at - previous_at) / 3600000000 FROM fenced_job_history \
                    ORDER BY due_at OFFSET 1";
-    assert_eq!(rows(&db, periods).await, ["skipped 0", "skipped 25", "skipped 24", "succeeded 24"]);
+    assert_eq!(rows(&db, periods).await, ["skipped 24", "skipped 24", "succeeded 24", "skipped 0"]);
 }
 
 async fn a_waiting_job_records_its_generation(db: PostgresDb) {

@@ -16,6 +16,7 @@ conformance! { on postgres, mysql, mariadb, sqlite:
     every_run_has_its_outcome,
     a_stale_holder_records_no_success,
     a_skip_is_stored_with_the_acquire,
+    a_revoked_run_records_no_outcome_of_its_own,
 }
 
 mod on_servers {
@@ -102,4 +103,18 @@ where
     })
     .await;
     assert_eq!(rows(&db, RUNS).await.len() as i64, db.fence_token(LEASE).await);
+}
+
+async fn a_revoked_run_records_no_outcome_of_its_own<D: TestDb>(db: D) {
+    let (fence, (end, ended)) = (replica(&db, "a").await, oneshot::channel::<()>());
+    let run: TestJob<D> = job(LEASE, |_| Box::pin(async { Ok(ended.await?) }));
+    let run = fence.start(run).await.unwrap();
+    // The first step of a revocation leaves the owner token.
+    let revoke =
+        format!("UPDATE fenced_job_leases SET leased_until = {}, outcome = 'revoked'", D::EXPIRED);
+    db.sql(revoke).await;
+    end.send(()).unwrap();
+    _ = run.await;
+    fence.released().await;
+    assert_eq!(rows(&db, RUNS).await, ["- 1"]);
 }

@@ -11,6 +11,7 @@ mod races;
 mod requests;
 mod retries;
 mod tenants;
+mod turns;
 mod year;
 
 use std::time::Duration;

@@ -4,6 +4,7 @@ use fence_tests::{
     conformance,
     proxy::{Mode, Proxy, Route},
     servers::ConnectOptionsOf,
+    stepper::Gate,
 };
 
 use super::*;
@@ -14,6 +15,8 @@ conformance! { on postgres, mysql, mariadb:
     a_batch_does_not_pass_an_open_transaction,
     a_contender_does_not_wait_for_a_commit,
     a_withdrawn_request_starts_nothing,
+    a_last_attempt_is_not_given_up_while_it_can_commit,
+    a_plan_from_before_an_expiry_adds_no_attempt,
 }
 
 /// Part of every acquire that counts an attempt.
@@ -93,7 +96,7 @@ where
     ConnectOptionsOf<D::Db>: Route,
 {
     let ((proxy, a), b) = (behind_proxy(&db, Mode::Pass).await, replica(&db, "b").await);
-    let gate = fence_tests::stepper::Gate::new("in a transaction");
+    let gate = Gate::new("in a transaction");
     let inside = gate.clone();
     let old: TestJob<D> = job(LEASE, |ctx| {
         Box::pin(ctx.transaction(async move |_| {
@@ -151,4 +154,41 @@ where
     assert_eq!(rows(&db, RUNS).await, ["succeeded 1"]);
     let report = b.admin().lease(&LEASE.parse().unwrap()).await.unwrap().unwrap();
     assert_eq!((report.health, report.jobs.len()), (Health::Ok, 1));
+}
+
+async fn a_last_attempt_is_not_given_up_while_it_can_commit<D: TestDb>(db: D) {
+    let (a, b) = (replica(&db, "a").await, replica(&db, "b").await);
+    let (gate, work) = (Gate::new("before the commit"), || yearly().required(true).max_attempts(1));
+    let inside = gate.clone();
+    let late: TestJob<D> = job(LEASE, |ctx| {
+        Box::pin(ctx.complete(async move |_| {
+            inside.stop().await;
+            Ok(())
+        }))
+    });
+    let late = tokio::spawn(a.run(late.work(work())));
+    gate.reached().await;
+    db.sql("UPDATE fenced_job_leases SET leased_until = acquired_at").await;
+    repeat_once::<D>(&b, failing::<D>(LEASE, work())).await;
+    gate.open();
+    late.await.unwrap().unwrap();
+    assert_eq!(rows(&db, "SELECT outcome FROM fenced_job_history").await, ["succeeded"]);
+    assert_eq!(rows(&db, "SELECT unit FROM fenced_job_state").await, ["schedule"]);
+}
+
+async fn a_plan_from_before_an_expiry_adds_no_attempt<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let ((proxy, a), b) = (behind_proxy(&db, Mode::Hold).await, replica(&db, "b").await);
+    let work = || Work::once("payout").max_attempts(1);
+    let parked: TestJob<D> = job(LEASE, |_| Box::pin(std::future::pending()));
+    let _crashed = b.start(parked.work(work())).await.unwrap();
+    tokio::join!(repeat_once::<D>(&a, failing::<D>(LEASE, work())), async {
+        sent(&proxy).await;
+        db.sql("UPDATE fenced_job_leases SET leased_until = acquired_at").await;
+        proxy.set(Mode::Pass);
+    });
+    assert_eq!(rows(&db, RUNS).await, ["lost 1"]);
+    assert_eq!(health(&a, LEASE).await, Health::GivenUp);
 }

@@ -135,6 +135,6 @@ fn state() -> String {
             WHEN attempts = 0 OR s.outcome = 'succeeded' OR given_up = work_key \
                 THEN CASE WHEN backlog = 0 THEN 'idle' ELSE 'backoff' END \
             WHEN retry_at <= {NOW} OR attempts = 3 THEN 'due' ELSE 'backoff' END \
-         FROM fenced_job_state s JOIN fenced_job_leases USING (lease_name)"
+         FROM fenced_job_state s JOIN fenced_job_leases USING (lease_name) WHERE unit = 'schedule'"
     )
 }

@@ -112,7 +112,7 @@ bill:succeeded is overdue at token 4
   rerun: wrong rates
 billing is ok at token 1
 crashed:ü is failing at token 3
-export is failing at token 1
+export is overdue at token 1
   export (once) 2022
   attempt 1 failed: disk full
 nightly is ok at token 1

@@ -1,0 +1,1 @@
+../../../fence-runtime/src/model/start_syntax.rs

@@ -1,0 +1,127 @@
+//! Changes to a schedule's state that start nothing, and need none of the job's options.
+
+use super::{
+    INVALID, Update,
+    checkpoint::{LISTED, Status},
+    draft::Draft,
+    snapshot::Snapshot,
+    unfinished::Owed,
+};
+use crate::{
+    error::Error,
+    limits::LONGEST_NOTE,
+    model::{status_names::UnfinishedCause::Retired, work::MAX_CATCH_UP},
+    text::excerpt,
+};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Amendment {
+    /// A scheduler was given the job, and cannot run it because of this error.
+    Reject(String),
+    /// The job is due, and has not started for this reason.
+    Delay(String),
+    /// The job has left a scheduler's list. What was due by then is owed.
+    Leave,
+    /// An operator has retired the job. What it misses is not owed.
+    Retire,
+    /// Gives a key a row of its own. The range was read after the state with this revision.
+    Separate(String, Owed, String),
+    /// Closes these rows, or only the occurrence with this key.
+    Dismiss(Vec<Owed>, Option<String>),
+}
+
+pub(crate) enum Amended {
+    Update(Box<Update>),
+    Unchanged,
+    /// The state has changed, or the result depends on how the current run ends.
+    Later,
+}
+
+pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amended, Error> {
+    let (state, is_running) = (snapshot.state.as_ref(), snapshot.is_running());
+    let (mut draft, mut next_at) = (Draft::load(snapshot)?, state.and_then(|it| it.next_at));
+    match amendment {
+        Amendment::Reject(error) => {
+            let schedule = Some(format!("{INVALID}{}", excerpt(error, LONGEST_NOTE)));
+            if draft.update.schedule == schedule && next_at.is_some() {
+                return Ok(Amended::Unchanged);
+            }
+            draft.revive(snapshot.now);
+            draft.checkpoint.former = draft.stored.as_ref().map(|it| it.text().to_owned());
+            draft.update.schedule = schedule;
+            next_at = Some(next_at.map_or(snapshot.now, |at| at.min(snapshot.now)));
+        }
+        _ if state.is_none() => return Ok(Amended::Unchanged),
+        Amendment::Delay(_) if is_running => return Ok(Amended::Unchanged),
+        Amendment::Delay(why) => draft.checkpoint.waiting = Some(excerpt(why, LONGEST_NOTE)),
+        Amendment::Leave if next_at.is_none() => return Ok(Amended::Unchanged),
+        Amendment::Leave if is_running && draft.checkpoint.required.is_on() => {
+            return Ok(Amended::Later);
+        }
+        Amendment::Leave => {
+            if let Some(schedule) =
+                draft.stored.clone().filter(|_| draft.checkpoint.required.is_on())
+            {
+                draft.assign(&schedule, MAX_CATCH_UP as usize + 1);
+            }
+            draft.list_open();
+            (draft.checkpoint.is_retired_by_operator, next_at) = (false, None);
+        }
+        Amendment::Retire if next_at.is_some() => return Ok(Amended::Unchanged),
+        Amendment::Retire => {
+            draft.list_open();
+            draft.checkpoint.is_retired_by_operator = true;
+        }
+        Amendment::Separate(read, ..) if *read != snapshot.revision() => return Ok(Amended::Later),
+        Amendment::Separate(_, range, key) => draft.split(range, key, true),
+        Amendment::Dismiss(rows, key) => {
+            for owed in rows {
+                draft.split_off(owed, key.as_deref());
+            }
+            let due = draft.finish(draft.stored.as_ref(), None).next_at;
+            let is_valid = state.is_some_and(|it| !it.is_rejected());
+            next_at = next_at.map(|stored| due.filter(|_| is_valid).unwrap_or(stored));
+        }
+    }
+    draft.checkpoint.settle(snapshot.now);
+    let mut update = Update { next_at, ..draft.finish(None, None) };
+    update.clears_attempts &= !is_running && matches!(amendment, Amendment::Dismiss(..));
+    Ok(Amended::Update(Box::new(update)))
+}
+
+impl Draft<'_> {
+    /// Monitors a retired job again. After an operator's `retire`, nothing before `time` is due.
+    pub(super) fn revive(&mut self, time: i64) {
+        let is_by_operator = std::mem::take(&mut self.checkpoint.is_retired_by_operator);
+        if self.snapshot.state.as_ref().is_some_and(|state| state.next_at.is_none()) {
+            self.checkpoint.on_track_at = self.now;
+            if is_by_operator {
+                self.checkpoint.resumed_at = time.min(self.now + 1);
+            }
+        }
+    }
+
+    /// They stay open, because a replica that still has the job retries them.
+    fn list_open(&mut self) {
+        for at in 0..self.checkpoint.entries.len() {
+            let entry = &self.checkpoint.entries[at];
+            if entry.status == Status::Open && entry.token != LISTED {
+                self.list(at, Retired);
+            }
+        }
+    }
+
+    fn split(&mut self, owed: &Owed, key: &str, keeps_it: bool) {
+        let Some([before, it, after]) = owed.split(key) else { return };
+        self.update.unlisted.push(owed.unit().to_string());
+        self.update.listed.extend([before, it.filter(|_| keeps_it), after].into_iter().flatten());
+    }
+
+    fn split_off(&mut self, owed: &Owed, key: Option<&str>) {
+        match key {
+            Some(key) => self.split(owed, key, false),
+            None => self.update.unlisted.push(owed.unit().to_string()),
+        }
+        self.dismiss(key.unwrap_or(&owed.span.last_key));
+    }
+}

@@ -1,0 +1,107 @@
+//! Who goes next when slots or a lease are scarce.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::agenda::JobId;
+use crate::{model::lease::LeaseName, text::excerpt};
+
+/// How many holders of slots a message names.
+const HOLDERS_NAMED: usize = 4;
+
+/// A lane is the index of a list. The requests have the lane after the last list.
+pub(super) struct Slots {
+    total: usize,
+    /// For each lane, who has its slots and since when.
+    held: Vec<Vec<(JobId, Instant)>>,
+    last: usize,
+}
+
+impl Slots {
+    pub(super) fn new(total: usize, lists: usize) -> Self {
+        Self { total, held: vec![Vec::new(); lists + 1], last: 0 }
+    }
+
+    pub(super) fn total(&self) -> usize {
+        self.total
+    }
+
+    pub(super) fn requests(&self) -> usize {
+        self.held.len() - 1
+    }
+
+    /// Only the single list of a scheduler may hold all of several slots.
+    pub(super) fn has_room(&self, lane: usize) -> bool {
+        let is_alone = self.requests() == 1 && lane == 0;
+        let most = if is_alone { self.total } else { (self.total - 1).max(1) };
+        self.held[lane].len() < most && self.held.iter().map(Vec::len).sum::<usize>() < self.total
+    }
+
+    /// Of the lanes that wait, the one with the fewest slots. Equal ones take turns.
+    pub(super) fn next(&self, waits: impl Fn(usize) -> bool) -> Option<usize> {
+        let lanes = (1..=self.held.len()).map(|step| (self.last + step) % self.held.len());
+        lanes.filter(|&it| waits(it) && self.has_room(it)).min_by_key(|&it| self.held[it].len())
+    }
+
+    pub(super) fn take(&mut self, lane: usize, id: &JobId) {
+        self.held[lane].push((id.clone(), Instant::now()));
+        self.last = lane;
+    }
+
+    pub(super) fn free(&mut self, lane: usize, id: &JobId) {
+        if let Some(at) = self.held[lane].iter().position(|it| it.0 == *id) {
+            self.held[lane].swap_remove(at);
+        }
+    }
+
+    /// Names the jobs that have had their slots longest.
+    pub(super) fn holders(&self) -> String {
+        let mut held: Vec<_> = self.held.iter().flatten().collect();
+        held.sort_by_key(|it| it.1);
+        let named = held.iter().take(HOLDERS_NAMED).map(|(id, since)| {
+            format!("{} on {} for {}s", id.1, excerpt(&id.0, 60), since.elapsed().as_secs())
+        });
+        let all = format!("{} of {} slots are held", held.len(), self.total);
+        format!("{all}, by {}", Vec::from_iter(named).join(", "))
+    }
+}
+
+/// A job's name, or `None` for the lease's requests.
+pub(super) type Contender = Option<Arc<str>>;
+
+/// For each lease that was found held, the contenders in the order in which they came.
+#[derive(Default)]
+pub(super) struct Queues(HashMap<LeaseName, VecDeque<(Contender, Instant)>>);
+
+impl Queues {
+    pub(super) fn first(&self, lease: &LeaseName) -> Option<&Contender> {
+        Some(&self.0.get(lease)?.front()?.0)
+    }
+
+    pub(super) fn join(&mut self, lease: &LeaseName, who: Contender) {
+        let queue = self.0.entry(lease.clone()).or_default();
+        match queue.iter_mut().find(|it| it.0 == who) {
+            Some(place) => place.1 = Instant::now(),
+            None => queue.push_back((who, Instant::now())),
+        }
+    }
+
+    pub(super) fn leave(&mut self, lease: &LeaseName, who: &Contender) {
+        if let Some(queue) = self.0.get_mut(lease) {
+            queue.retain(|it| it.0 != *who);
+        }
+    }
+
+    /// Drops those that have not come back, such as a request that another replica took.
+    pub(super) fn expire(&mut self, after: Duration) {
+        self.0.retain(|_, queue| {
+            queue.retain(|it| it.1.elapsed() < after);
+            !queue.is_empty()
+        });
+    }
+}

@@ -1,0 +1,175 @@
+//! No list, batch of requests or job keeps another job from starting.
+
+use std::{
+    future::pending,
+    sync::{Arc, Mutex, mpsc},
+};
+
+use fence_tests::{conformance, log, servers::SqliteDb, stepper::within};
+use tokio::sync::{Semaphore, mpsc::unbounded_channel};
+
+use super::*;
+
+conformance! { on sqlite:
+    a_hanging_list_leaves_a_slot_and_is_named,
+    requests_leave_a_slot,
+    jobs_on_one_lease_take_turns,
+    a_spawned_job_may_block,
+    a_job_that_blocks_the_scheduler_is_named,
+    a_failed_query_is_retried_before_the_next_poll,
+}
+
+const BILLED: &str = "SELECT count(*) FROM effects";
+
+async fn is_logged(part: &str) {
+    eventually(part, async || log::here().iter().any(|it| it.message.contains(part))).await;
+}
+
+async fn a_hanging_list_leaves_a_slot_and_is_named(db: SqliteDb) {
+    log::capture();
+    db.sql(EFFECTS).await;
+    let fence = replica(&db, "web-1").await;
+    let hangs = |n| -> TestJob<SqliteDb> {
+        job(format!("hangs:{n}"), |_| Box::pin(pending())).work(yearly())
+    };
+    fence.pause(&LEASE.parse().unwrap(), "until the slots are taken").await.unwrap();
+    let jobs = scheduler(&fence).concurrency(3).each(async || anyhow::Ok(0..8), hangs);
+    tokio::join!(jobs.job(|| writing::<SqliteDb>(LEASE, yearly())).run(), async {
+        is_logged("2 of 3 slots are held, by closure on hangs:").await;
+        fence.resume(&LEASE.parse().unwrap()).await.unwrap();
+        await_rows(&db, BILLED, &["1"]).await;
+        eventually("the status names the cause", async || {
+            let page = fence.admin().status(&Default::default()).await.unwrap();
+            let causes = page.leases.into_iter().flat_map(|it| it.jobs).flat_map(|it| it.cause);
+            causes.filter(|it| it.starts_with("waiting for a slot on web-1")).count() == 6
+        })
+        .await;
+        fence.shutdown(Duration::ZERO).await;
+    });
+}
+
+async fn requests_leave_a_slot(db: SqliteDb) {
+    db.sql(EFFECTS).await;
+    let (fence, started) = (replica(&db, "a").await, Arc::new(Semaphore::new(0)));
+    let counted = started.clone();
+    let bill = move |n| -> TestJob<SqliteDb> {
+        let started = counted.clone();
+        job(format!("tenant:{n}"), move |ctx| {
+            Box::pin(async move {
+                if ctx.period().is_err() {
+                    started.add_permits(1);
+                    pending::<()>().await;
+                }
+                write::<SqliteDb>(ctx).await
+            })
+        })
+        .work(yearly())
+    };
+    fence.pause(&"tenant:5".parse().unwrap(), "until the requests run").await.unwrap();
+    scheduler(&fence).concurrency(3).each(async || anyhow::Ok(0..6), bill).spawn();
+    await_rows(&db, BILLED, &["5"]).await;
+    for n in 0..5 {
+        fence.admin().trigger(&format!("tenant:{n}").parse().unwrap(), None, "why").await.unwrap();
+    }
+    within("two requests run", started.acquire_many(2)).await.unwrap().forget();
+    fence.resume(&"tenant:5".parse().unwrap()).await.unwrap();
+    await_rows(&db, BILLED, &["6"]).await;
+    assert_eq!(started.available_permits(), 0);
+}
+
+async fn jobs_on_one_lease_take_turns(db: SqliteDb) {
+    let (fence, (started, mut starts)) = (replica(&db, "a").await, unbounded_channel());
+    let (permits, lists) = (Arc::new(Semaphore::new(0)), Arc::new(Mutex::new(vec!["busy"])));
+    let (listed, gate) = (lists.clone(), permits.clone());
+    // Each has a backlog, so it is due again as soon as it ends.
+    let behind = move |name: &'static str| -> TestJob<SqliteDb> {
+        let (started, permits) = (started.clone(), gate.clone());
+        let offset = Duration::from_secs(name.len() as u64);
+        let work = Work::every(HOUR, offset).name(name).catch_up(50).starts("2020-01-01");
+        job(LEASE, move |_| {
+            _ = started.send(name);
+            Box::pin(async move { Ok(permits.acquire().await.map(|permit| permit.forget())?) })
+        })
+        .work(work)
+    };
+    let list = move || std::future::ready(anyhow::Ok(listed.lock().unwrap().clone()));
+    let mut replica = fence.scheduler().each(list, behind).stepped();
+    let mut order = Vec::new();
+    tokio::select! {
+        () = replica.step() => unreachable!(),
+        first = starts.recv() => order.extend(first),
+    }
+    lists.lock().unwrap().push("other");
+    tokio::join!(replica.step(), async {
+        await_rows(&db, "SELECT count(*) FROM fenced_job_state WHERE unit = 'schedule'", &["2"])
+            .await;
+        for _ in 0..12 {
+            permits.add_permits(1);
+            order.extend(within("the next starts", starts.recv()).await);
+        }
+        fence.shutdown(Duration::ZERO).await;
+    });
+    assert!(order.iter().filter(|name| **name == "other").count() >= 4, "{order:?}");
+    assert!(order[1..].iter().filter(|name| **name == "busy").count() >= 4, "{order:?}");
+}
+
+/// Blocks its thread until the sender is dropped.
+fn blocking(blocked: &Arc<Semaphore>, until: &Arc<Mutex<mpsc::Receiver<()>>>) -> TestJob<SqliteDb> {
+    let (blocked, until) = (blocked.clone(), until.clone());
+    job("blocks", move |_| {
+        Box::pin(async move {
+            blocked.add_permits(1);
+            _ = tokio::task::block_in_place(|| until.lock().unwrap().recv());
+            Ok(())
+        })
+    })
+    .work(yearly())
+}
+
+async fn a_spawned_job_may_block(db: SqliteDb) {
+    db.sql(EFFECTS).await;
+    let (fence, (release, until)) = (replica(&db, "a").await, mpsc::channel());
+    let (blocked, until) = (Arc::new(Semaphore::new(0)), Arc::new(Mutex::new(until)));
+    let has_blocked = blocked.clone();
+    fence.pause(&LEASE.parse().unwrap(), "until the other job blocks").await.unwrap();
+    let jobs = scheduler(&fence).job(move || blocking(&blocked, &until));
+    let running = jobs.job(|| writing::<SqliteDb>(LEASE, yearly())).spawn();
+    within("it blocks", has_blocked.acquire()).await.unwrap().forget();
+    fence.resume(&LEASE.parse().unwrap()).await.unwrap();
+    await_rows(&db, BILLED, &["1"]).await;
+    drop(release);
+    assert!(fence.shutdown(HOUR).await.is_empty());
+    running.await.unwrap();
+}
+
+async fn a_job_that_blocks_the_scheduler_is_named(db: SqliteDb) {
+    log::capture();
+    let fence = replica(&db, "a").await;
+    let blocks = || -> TestJob<SqliteDb> {
+        job(LEASE, |_| {
+            Box::pin(async {
+                std::thread::sleep(Duration::from_secs(1));
+                Ok(())
+            })
+        })
+        .work(yearly())
+    };
+    scheduler(&fence).job(blocks).stepped().step().await;
+    let line = log::here().into_iter().find(|it| it.message.contains("blocked the scheduler"));
+    assert_eq!(line.unwrap().field("lease"), Some(LEASE));
+}
+
+async fn a_failed_query_is_retried_before_the_next_poll(db: SqliteDb) {
+    log::capture();
+    db.sql(EFFECTS).await;
+    let fence = replica(&db, "a").await;
+    let fail = "BEGIN SELECT RAISE(ABORT, 'no'); END";
+    db.sql(&format!("CREATE TRIGGER fails BEFORE INSERT ON fenced_job_history {fail}")).await;
+    let jobs = fence.scheduler().poll_interval(HOUR).job(|| writing::<SqliteDb>(LEASE, yearly()));
+    tokio::join!(jobs.run(), async {
+        is_logged("scheduled jobs are delayed").await;
+        db.sql("DROP TRIGGER fails").await;
+        await_rows(&db, BILLED, &["1"]).await;
+        fence.shutdown(HOUR).await;
+    });
+}
