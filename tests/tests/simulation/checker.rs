@@ -1,0 +1,163 @@
+//! Checks what jobs and operators have seen. It knows nothing of schedules or of fence's tables.
+
+use std::collections::BTreeMap;
+
+use crate::history::{End, Setup, TENANTS};
+
+/// Its start and its end, in seconds since 1970.
+pub type Period = (i64, i64);
+
+#[derive(Clone, Debug)]
+pub struct Run {
+    pub tenant: usize,
+    pub key: String,
+    /// `None` in an extra run.
+    pub period: Option<Period>,
+    pub attempt: u32,
+    pub at: i64,
+    pub end: End,
+}
+
+/// A row of the list of unfinished work.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Listed {
+    pub tenant: usize,
+    pub key: String,
+    pub period: Period,
+    pub count: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    pub runs: Vec<Run>,
+    /// The list as it is now, and each row that it has ever had.
+    pub listed: Vec<Listed>,
+    pub ever_listed: Vec<Listed>,
+    pub dismissed: Vec<Listed>,
+    /// The tenant and key of each accepted request, and whether it is meant to repeat work.
+    pub requests: Vec<(usize, String, bool)>,
+    /// The tenant, and the times between which a gap may start.
+    pub excuses: Vec<(usize, Period)>,
+}
+
+macro_rules! ensure {
+    ($condition:expr, $($message:tt)+) => {
+        if !$condition {
+            return Err(format!($($message)+));
+        }
+    };
+}
+pub(crate) use ensure;
+
+impl Facts {
+    fn of(&self, tenant: usize, key: &str) -> impl Iterator<Item = &Run> {
+        self.runs.iter().filter(move |run| run.tenant == tenant && run.key == key)
+    }
+
+    pub fn is_done(&self, tenant: usize, key: &str) -> bool {
+        self.of(tenant, key).any(|run| run.end == End::Succeeds)
+    }
+
+    /// Whether an attempt has failed, and its work is neither done nor dismissed.
+    pub fn owes(&self, tenant: usize) -> bool {
+        self.runs.iter().any(|run| {
+            let is_inside = |it: &Listed| run.period.is_some_and(|own| overlap(own, it.period));
+            run.tenant == tenant
+                && run.period.is_some()
+                && run.end == End::Fails
+                && !self.is_done(tenant, &run.key)
+                && !self.dismissed.iter().any(|it| it.tenant == tenant && is_inside(it))
+        })
+    }
+
+    /// What must hold at every moment.
+    pub fn check(&self, setup: Setup) -> Result<(), String> {
+        let mut periods = BTreeMap::new();
+        let attempted = self.runs.iter().filter_map(|it| Some((it.tenant, &it.key, it.period?)));
+        let listed = self.ever_listed.iter().filter(|it| it.count == 1);
+        for (tenant, key, period) in
+            attempted.chain(listed.map(|it| (it.tenant, &it.key, it.period)))
+        {
+            let first = *periods.entry((tenant, key)).or_insert(period);
+            ensure!(first == period, "{key} had the periods {} and {}", show(first), show(period));
+        }
+        let mut sorted = Vec::from_iter(periods.into_iter().filter(|(_, it)| it.0 != it.1));
+        sorted.sort_by_key(|((tenant, _), period)| (*tenant, *period));
+        for pair in sorted.windows(2).filter(|pair| pair[0].0.0 == pair[1].0.0) {
+            let [((_, one), a), ((_, other), b)] = [pair[0], pair[1]];
+            ensure!(!overlap(a, b), "{one} ({}) overlaps {other} ({})", show(a), show(b));
+        }
+        for (at, run) in self.runs.iter().enumerate() {
+            self.check_run(setup, run, &self.runs[..at])?;
+        }
+        for Listed { tenant, key, period, .. } in &self.listed {
+            let done =
+                self.runs.iter().filter(|it| it.tenant == *tenant && it.end == End::Succeeds);
+            let mut done = done.filter_map(|run| run.period);
+            ensure!(!done.any(|it| overlap(it, *period)), "{key} is listed, and done");
+        }
+        Ok(())
+    }
+
+    fn check_run(&self, setup: Setup, run: &Run, earlier: &[Run]) -> Result<(), String> {
+        let Run { tenant, key, period, attempt, at, .. } = run;
+        let same = || earlier.iter().filter(|it| (&it.tenant, &it.key) == (tenant, key));
+        let count = |ends: &[End]| same().filter(|it| ends.contains(&it.end)).count() as u32;
+        let requests = || self.requests.iter().filter(|it| (&it.0, &it.1) == (tenant, key));
+        let failures = count(&[End::Fails, End::Crashes]);
+        let repeats = requests().filter(|it| it.2).count() as u32;
+        ensure!(count(&[End::Succeeds]) <= repeats, "{key} ran again after its success");
+        ensure!(*attempt <= failures + 1, "{key} had attempt {attempt} after {failures} failures");
+        let most = setup.max_attempts * (requests().count() as u32 + 1);
+        ensure!(failures < most && *attempt <= setup.max_attempts, "{key} had too many attempts");
+        match period {
+            Some((start, end)) => ensure!(start <= end && end <= at, "{key} ran before it was due"),
+            None => ensure!(key.starts_with("request/"), "{key} ran without a period"),
+        }
+        ensure!(
+            period.is_some() || setup.required != Some(true),
+            "a required job had an extra run"
+        );
+        let is_dismissed = self.dismissed.iter().any(|it| (&it.tenant, &it.key) == (tenant, key));
+        let is_wanted = !is_dismissed || run.end != End::Succeeds || requests().count() > 0;
+        ensure!(is_wanted, "{key} ran after it was dismissed");
+        Ok(())
+    }
+
+    /// Once nothing is being tried: every moment of `time` is in a period that is done, listed or
+    /// dismissed.
+    pub fn check_coverage(&self, time: Period) -> Result<(), String> {
+        for tenant in 0..TENANTS {
+            let done = self.runs.iter().filter(|it| it.tenant == tenant && it.end == End::Succeeds);
+            let others = self.listed.iter().chain(&self.dismissed).filter(|it| it.tenant == tenant);
+            let mut periods: Vec<Period> =
+                done.filter_map(|run| run.period).chain(others.map(|it| it.period)).collect();
+            ensure!(!periods.is_empty(), "tenant {tenant} has no period");
+            periods.sort_unstable();
+            let mut reached = time.0;
+            for (start, end) in periods.into_iter().chain([(time.1, i64::MAX)]) {
+                let is_excused = self
+                    .excuses
+                    .iter()
+                    .any(|(of, (from, to))| *of == tenant && (*from..*to).contains(&reached));
+                ensure!(start <= reached || is_excused, "nobody gets {}", show((reached, start)));
+                reached = reached.max(end);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn overlap(a: Period, b: Period) -> bool {
+    a.0.max(b.0) < a.1.min(b.1)
+}
+
+pub fn show((start, end): Period) -> String {
+    let time = |it| jiff::Timestamp::from_second(it).unwrap().strftime("%m-%d %H:%M").to_string();
+    format!("{}..{}", time(start), time(end))
+}
+
+#[test]
+fn a_history_without_runs_fails() {
+    assert_eq!(Facts::default().check_coverage((0, 0)), Err("tenant 0 has no period".into()));
+}

@@ -1,0 +1,110 @@
+//! The jobs of the README and the manual bill each period once under a trigger and a schedule move.
+
+use std::time::Duration;
+
+use fence_runtime::{FenceCtx, FencedJob, LeaseOptions, Start, Work};
+use fence_tests::servers::{TestDb, postgres, sqlite};
+
+use crate::{clock::Settable, service::Service};
+
+#[rustfmt::skip]
+mod readme;
+#[rustfmt::skip]
+mod schedules;
+
+#[test]
+fn the_jobs_are_those_of_the_documents() {
+    for (document, source) in [
+        (include_str!("../../../README.md"), include_str!("documented/readme.rs")),
+        (
+            include_str!("../../../fence-runtime/docs/schedules.md"),
+            include_str!("documented/schedules.rs"),
+        ),
+    ] {
+        let jobs = source[source.find("#[fenced_job").unwrap()..].replace("pub async", "async");
+        assert!(document.contains(&jobs), "{jobs}");
+    }
+}
+
+/// A job, and its options after an edit.
+struct Edited<J>(J, Option<Work>);
+
+impl<J: FencedJob> FencedJob for Edited<J> {
+    type Db = J::Db;
+    type Lease = J::Lease;
+    type Output = J::Output;
+    type Error = J::Error;
+
+    fn name(&self) -> &'static str {
+        self.0.name()
+    }
+
+    fn lease(&self) -> J::Lease {
+        self.0.lease()
+    }
+
+    fn options(&self) -> LeaseOptions {
+        self.0.options()
+    }
+
+    fn work(&self) -> Work {
+        self.1.clone().unwrap_or_else(|| self.0.work())
+    }
+
+    async fn run(
+        self,
+        ctx: &FenceCtx<J::Db, J::Lease>,
+        start: Start,
+    ) -> Result<J::Output, J::Error> {
+        self.0.run(ctx, start).await
+    }
+}
+
+/// Runs a job at each step, and triggers it afterwards. It is `moved` after three steps.
+async fn live<D: Settable, J: FencedJob<Db = D::Db>>(
+    service: &Service<D>,
+    job: impl Fn() -> J + Send + Sync,
+    moved: Work,
+    hours: u64,
+) {
+    let lease = fence_runtime::Lease::lease_name(&job().lease()).unwrap();
+    for step in 0..7 {
+        let edit = (step >= 3).then(|| moved.clone().required(true));
+        let mut replica = service.scheduler().job(|| Edited(job(), edit.clone())).stepped();
+        replica.step().await;
+        _ = service.admin.trigger(&lease, None, "impatience").await;
+        replica.step().await;
+        service.wait(Duration::from_hours(hours)).await;
+    }
+    assert!(service.listed().await.is_empty());
+}
+
+#[tokio::test]
+async fn the_readme_closes_each_day_once() {
+    let service = Service::new(sqlite().await.unwrap()).await;
+    service.db.sql("CREATE TABLE entries (amount int); CREATE TABLE closings (day, entries)").await;
+    let later = Work::every(Duration::from_hours(24), Duration::from_hours(5));
+    live(&service, readme::close_books, later, 12).await;
+    let days = "SELECT group_concat(substr(day, 6, 8), ' ') FROM closings";
+    assert_eq!(service.db.text(days).await.unwrap(), "03-19T03 03-20T03 03-21T03 03-22T05");
+}
+
+#[tokio::test]
+async fn postgres_the_manual_bills_each_period_once() {
+    let Some(db) = postgres().await else { return };
+    let service = Service::new(db).await;
+    let tables = "CREATE TABLE closings (until timestamptz);
+                  CREATE TABLE invoices (tenant bigint, since timestamptz, until timestamptz)";
+    service.db.sql(tables).await;
+    live(&service, schedules::close_books, Work::cron("30 5 * * *", "Europe/Berlin"), 12).await;
+    let days =
+        "SELECT string_agg(to_char(until AT TIME ZONE 'UTC', 'DD HH24'), ', ') FROM closings";
+    assert_eq!(service.db.text(days).await.unwrap(), "20 01, 21 01, 22 04");
+
+    let bill = || schedules::bill(7, "UTC".into());
+    live(&service, bill, Work::cron("30 2 28 * *", "UTC"), 15 * 24).await;
+    let periods = "SELECT string_agg(to_char(since, 'MM-DD..') || to_char(until, 'MM-DD'), ' ') \
+                   FROM invoices";
+    let expected = "03-01..04-01 04-01..05-01 05-01..05-28";
+    assert_eq!(service.db.text(periods).await.unwrap(), expected);
+}

@@ -1,0 +1,118 @@
+//! Histories that once lost or repeated a period. Each starts at 00:30 UTC on Saturday, 03-20.
+
+use fence_tests::{conformance, servers::SqliteDb};
+
+use crate::{
+    assert_holds,
+    checker::show,
+    history::{
+        End::*,
+        Op::{self, *},
+        Schedule::{self, Cron, Every},
+        Setup,
+    },
+    world::World,
+};
+
+conformance! { on sqlite:
+    a_failed_occurrence_keeps_its_period_across_an_edit,
+    a_trigger_and_a_new_length_do_not_overlap,
+    a_rollback_keeps_an_interrupted_period,
+    what_was_never_due_cannot_be_rerun,
+    an_edit_makes_nothing_in_the_past_due,
+    two_schedules_that_alternate_keep_running,
+    an_absence_is_not_billed_after_retire_or_before_starts,
+    a_newer_generation_costs_no_attempt,
+}
+
+const DAY: u32 = 1440;
+
+fn setup(schedule: Schedule, catch_up: u32) -> Setup {
+    let (required, has_history, has_generations) = (None, true, false);
+    Setup { schedule, catch_up, max_attempts: 1, required, has_history, has_generations }
+}
+
+fn utc(expression: &'static str) -> Schedule {
+    Cron(expression, "UTC")
+}
+
+/// The periods that tenant 0 completes before the service recovers.
+async fn billed(db: SqliteDb, setup: Setup, ops: &[Op]) -> Vec<String> {
+    let minutes: u32 = ops.iter().map(|op| if let Wait(minutes) = op { *minutes } else { 0 }).sum();
+    let end = crate::world::START + i64::from(minutes + 5) * 60;
+    let runs = assert_holds(&mut World::new(db).await, setup, ops).await.runs.into_iter();
+    let done = runs.filter(|run| run.tenant == 0 && run.end == Succeeds && run.at < end);
+    done.filter_map(|run| run.period.map(show)).collect()
+}
+
+async fn a_failed_occurrence_keeps_its_period_across_an_edit(db: SqliteDb) {
+    let setup = Setup { max_attempts: 9, ..setup(utc("0 2 * * *"), 1) };
+    let first = [Wait(120), Work(0, Succeeds), Wait(DAY), Work(0, Fails)];
+    let then = [Deploy(0, utc("0 12 * * *")), Rerun(0, 0), Work(0, Succeeds), Wait(600)];
+    let ops = [&first[..], &then, &[Work(0, Succeeds), Wait(DAY), Work(0, Succeeds)]].concat();
+    assert_eq!(
+        billed(db, setup, &ops).await,
+        ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00", "03-21 02:00..03-22 12:00"]
+    );
+}
+
+async fn a_trigger_and_a_new_length_do_not_overlap(db: SqliteDb) {
+    let ops = [Wait(17 * 60), Trigger(0), Deploy(0, Every(24, 17)), Work(0, Succeeds)];
+    let billed = billed(db, setup(Every(12, 0), 0), &ops).await;
+    assert_eq!(billed, ["03-19 12:00..03-20 00:00", "03-20 00:00..03-20 17:00"]);
+}
+
+async fn a_rollback_keeps_an_interrupted_period(db: SqliteDb) {
+    let (often, rarely) = (utc("0 */4 * * *"), utc("0 */12 * * *"));
+    let first = [Wait(240), Work(0, Succeeds), Deploy(0, rarely), Work(0, Succeeds), Wait(480)];
+    let then = [Work(0, ShutsDown), Deploy(0, often), Wait(240), Work(0, Succeeds)];
+    let reruns = [RerunHour(0, 8), RerunHour(0, 4), Work(0, Succeeds)];
+    assert_eq!(
+        billed(db, setup(often, 0), &[&first[..], &then, &reruns].concat()).await,
+        ["03-20 00:00..03-20 04:00", "03-20 04:00..03-20 12:00", "03-20 04:00..03-20 12:00"]
+    );
+}
+
+async fn what_was_never_due_cannot_be_rerun(db: SqliteDb) {
+    let days = [Wait(DAY), Work(0, Succeeds)].repeat(3);
+    let then =
+        [Deploy(0, utc("0 9 * * *")), Work(0, Succeeds), RerunHour(0, 39), Work(0, Succeeds)];
+    assert_eq!(billed(db, setup(utc("0 2 * * *"), 0), &[&days[..], &then].concat()).await.len(), 3);
+}
+
+async fn an_edit_makes_nothing_in_the_past_due(db: SqliteDb) {
+    let weekly = [Wait(3 * DAY), Work(0, Succeeds), Wait(4 * DAY)];
+    let daily = [Deploy(0, utc("0 2 * * *")), Work(0, Succeeds), Wait(120), Work(0, Succeeds)];
+    // At 01:30, the occurrence at 01:00 stands in for the one at 02:00.
+    let earlier = [Wait(DAY - 60), Deploy(0, utc("0 1 * * *")), Work(0, Succeeds)];
+    assert_eq!(
+        billed(db, setup(utc("0 2 * * MON"), 3), &[&weekly[..], &daily, &earlier].concat()).await,
+        ["03-15 02:00..03-22 02:00", "03-22 02:00..03-27 02:00", "03-27 02:00..03-28 01:00"]
+    );
+}
+
+async fn two_schedules_that_alternate_keep_running(db: SqliteDb) {
+    let both = [Deploy(1, utc("0 14 * * *")), Work(1, Succeeds), Wait(120)];
+    let day = [Work(0, Succeeds), Wait(720), Work(1, Succeeds), Wait(720)].repeat(2);
+    assert_eq!(billed(db, setup(utc("0 2 * * *"), 1), &[&both[..], &day].concat()).await.len(), 4);
+}
+
+async fn an_absence_is_not_billed_after_retire_or_before_starts(db: SqliteDb) {
+    let away = [Wait(120), Work(0, Succeeds), List(0, 0, false), Work(0, Succeeds), Wait(5 * DAY)];
+    let back = [Work(0, Succeeds), Wait(DAY), Work(0, Succeeds)];
+    for way in [&[Retire(0), List(0, 0, true)][..], &[Return(0)]] {
+        let (db, ops) =
+            (fence_tests::servers::TestDb::another(&db).await, [&away[..], way, &back].concat());
+        assert_eq!(
+            billed(db, setup(utc("0 2 * * *"), 3), &ops).await,
+            ["03-19 02:00..03-20 02:00", "03-25 02:00..03-26 02:00"]
+        );
+    }
+}
+
+async fn a_newer_generation_costs_no_attempt(db: SqliteDb) {
+    let setup = Setup { has_generations: true, ..setup(utc("0 2 * * *"), 0) };
+    let facts =
+        assert_holds(&mut World::new(db).await, setup, &[Wait(120), Work(0, IsSuperseded)]).await;
+    assert!(facts.is_done(facts.runs[0].tenant, &facts.runs[0].key), "{:?}", facts.runs);
+}

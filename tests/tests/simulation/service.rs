@@ -1,0 +1,134 @@
+//! A service with a settable clock, for tests that drive it by hand.
+
+use std::{
+    sync::{Arc, Mutex, atomic::Ordering::SeqCst},
+    time::Duration,
+};
+
+use fence_runtime::{
+    Admin, Fence, LeaseName, Scheduler, Work,
+    admin::{Health, UnfinishedQuery},
+};
+use fence_tests::{
+    jobs::{Job, job},
+    parked::HOUR,
+};
+
+use crate::{
+    checker::show,
+    clock::{Now, Settable},
+    world::{START, seconds},
+};
+
+pub const LEASE: &str = "bill";
+
+pub type Bill<D> = Job<'static, <D as fence_tests::servers::TestDb>::Db, (), anyhow::Error>;
+
+pub struct Service<D: Settable> {
+    pub db: D,
+    pub fence: Fence<D::Db>,
+    pub admin: Admin<D::Db>,
+    pub pool: sqlx::Pool<D::Db>,
+    now: Now,
+    /// The error of every run, if there is one.
+    pub error: Arc<Mutex<Option<&'static str>>>,
+    billed: Arc<Mutex<Vec<String>>>,
+}
+
+pub fn daily() -> Work {
+    Work::cron("0 2 * * *", "UTC")
+}
+
+pub fn lease() -> LeaseName {
+    LEASE.parse().unwrap()
+}
+
+impl<D: Settable> Service<D> {
+    /// At 00:30 on 03-20, without history.
+    pub async fn new(db: D) -> Self {
+        let now = Now::new(START.into());
+        let pool = db.install(&now).await;
+        db.sync(START).await;
+        let fence = db.builder(pool.clone()).default_ttl(HOUR * 24).build().await.unwrap();
+        let (error, billed) = Default::default();
+        Self { admin: fence.admin(), db, fence, pool, now, error, billed }
+    }
+
+    pub async fn wait(&self, time: Duration) {
+        let seconds = time.as_secs().cast_signed();
+        self.db.sync(self.now.fetch_add(seconds, SeqCst) + seconds).await;
+    }
+
+    pub async fn rewind(&self, time: Duration) {
+        self.now.fetch_sub(time.as_secs().cast_signed(), SeqCst);
+        self.wait(Duration::ZERO).await;
+    }
+
+    pub fn fail(&self, error: Option<&'static str>) {
+        *self.error.lock().unwrap() = error;
+    }
+
+    /// Notes its period when it succeeds.
+    pub fn job(&self, lease: &str, work: Work) -> Bill<D> {
+        let (error, billed) = (*self.error.lock().unwrap(), self.billed.clone());
+        job(lease, move |ctx| {
+            Box::pin(async move {
+                anyhow::ensure!(error.is_none(), error.unwrap_or_default());
+                let period =
+                    ctx.period().map(|it| show((seconds(it.previous()), seconds(it.at()))));
+                billed.lock().unwrap().extend(period);
+                Ok(())
+            })
+        })
+        .work(work)
+    }
+
+    /// The periods that were billed since the last call.
+    pub fn billed(&self) -> Vec<String> {
+        std::mem::take(&mut self.billed.lock().unwrap())
+    }
+
+    pub fn scheduler<'a>(&self) -> Scheduler<'a, D::Db> {
+        self.fence
+            .scheduler()
+            .poll_interval(Duration::from_millis(200))
+            .reload_interval(Duration::ZERO)
+    }
+
+    /// A new replica does all that is due, and stops.
+    pub async fn work(&self, work: &Work) {
+        let mut replica = self.scheduler().job(|| self.job(LEASE, work.clone())).stepped();
+        for _ in 0..3 {
+            self.wait(Duration::from_secs(1)).await;
+            fence_tests::stepper::within("the replica works", replica.step()).await;
+            self.fence.released().await;
+        }
+    }
+
+    /// The lease's health, and the cause of its most urgent job.
+    pub async fn status(&self, lease: &str) -> (Health, String) {
+        let report = self.admin.lease(&lease.parse().unwrap()).await.unwrap().unwrap();
+        let worst = report.jobs.into_iter().min_by_key(|job| (job.health, job.cause.is_none()));
+        (report.health, worst.and_then(|job| job.cause).unwrap_or_default())
+    }
+
+    /// Each row as its period or key, cause, count, attempts and error.
+    pub async fn listed(&self) -> Vec<String> {
+        let (mut query, mut rows, mut units) = (UnfinishedQuery::new().limit(2), Vec::new(), 0);
+        loop {
+            let page = self.admin.unfinished(&query).await.unwrap();
+            for it in page.work {
+                let period = it.period_start.map(seconds).zip(it.period_end.map(seconds));
+                let (what, error) = (period.map_or(it.work_key, show), it.last_error);
+                let row = format!("{what} {} x{} {}", it.cause, it.count, it.attempts);
+                rows.push(error.map_or(row.clone(), |error| format!("{row} {error}")));
+                units += it.count;
+            }
+            let Some(next) = page.next else {
+                assert_eq!(page.total, units);
+                return rows;
+            };
+            query = query.after(next);
+        }
+    }
+}

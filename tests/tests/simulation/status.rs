@@ -1,0 +1,215 @@
+//! Every job has a status that is true, with its cause.
+
+use std::{
+    future::{pending, ready},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use fence_runtime::{
+    Work,
+    admin::{Health, StatusQuery},
+};
+use fence_tests::{
+    conformance,
+    jobs::job,
+    log,
+    parked::HOUR,
+    servers::{SqliteDb, TestDb},
+    stepper::within,
+};
+use tokio::sync::Notify;
+
+use crate::{
+    clock::Settable,
+    service::{Bill, LEASE, Service, daily, lease},
+};
+
+conformance! { on sqlite, postgres, mysql, mariadb:
+    a_run_that_never_finishes_is_overdue,
+    a_job_is_monitored_while_any_replica_lists_it,
+    a_newer_plan_closes_the_one_that_it_replaces,
+}
+
+mod once {
+    use super::*;
+    conformance! { on sqlite:
+        rejected_jobs_show_their_errors,
+        the_history_changes_no_health,
+        requests_leave_no_failure_behind,
+        a_trigger_puts_a_late_job_back_on_track,
+    }
+}
+
+const DAY: Duration = Duration::from_hours(24);
+
+fn hanging<D: Settable>(started: &Arc<Notify>, work: Work) -> Bill<D> {
+    let started = started.clone();
+    job(LEASE, move |_| {
+        started.notify_one();
+        Box::pin(pending())
+    })
+    .work(work)
+}
+
+async fn a_run_that_never_finishes_is_overdue<D: Settable>(db: D) {
+    let (service, started) = (Service::new(db).await, Arc::new(Notify::new()));
+    service.work(&daily()).await;
+    // Each deploy interrupts the run before it.
+    for (hours, is_bounded, cause) in
+        [(2, true, ""), (1, false, "hung"), (0, true, "never finishing")]
+    {
+        service.wait(HOUR * hours).await;
+        let job = || match hanging::<D>(&started, daily()) {
+            job if is_bounded => job.max_runtime(DAY * 9),
+            job => job,
+        };
+        let mut replica = service.scheduler().job(job).stepped();
+        tokio::select! {
+            () = replica.step() => panic!("it has not started"),
+            () = started.notified() => {}
+        }
+        let (health, found) = service.status(LEASE).await;
+        assert_eq!(health, if hours == 0 { Health::Overdue } else { Health::Running }, "{found}");
+        if hours > 0 {
+            service.wait(HOUR * 6).await;
+            let impatient = service.admin.with_hung_after(HOUR * 5).lease(&lease()).await;
+            assert_eq!(impatient.unwrap().unwrap().health == Health::Overdue, !is_bounded);
+            service.wait(HOUR * (if is_bounded { 0 } else { 7 })).await;
+        }
+        assert_eq!(service.status(LEASE).await.1.split(':').next(), Some(cause));
+        drop(replica);
+        service.fence.released().await;
+        service.wait(HOUR * (if is_bounded { 0 } else { 7 })).await;
+    }
+    service.work(&daily()).await;
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+}
+
+async fn a_job_is_monitored_while_any_replica_lists_it<D: Settable>(db: D) {
+    log::capture();
+    let (service, tenants) = (Service::new(db).await, Mutex::new(vec![LEASE, "b", "c"]));
+    let list = || ready(anyhow::Ok(tenants.lock().unwrap().clone()));
+    let mut a = service.scheduler().each(list, |it| service.job(it, daily())).stepped();
+    let mut b = service.scheduler().job(|| service.job(LEASE, daily())).stepped();
+    let names = async |query: StatusQuery| {
+        Vec::from_iter(
+            service.admin.status(&query).await.unwrap().leases.into_iter().map(|it| it.name),
+        )
+    };
+    a.step().await;
+    b.step().await;
+    tenants.lock().unwrap().clear();
+    a.step().await;
+    assert_eq!(names(StatusQuery::new().retired()).await, ["b", LEASE, "c"]);
+    assert!(log::here().iter().any(|it| it.message.starts_with("most jobs have left")));
+
+    b.step().await;
+    service.wait(DAY).await;
+    service.fence.pause(&"c".parse().unwrap(), "why").await.unwrap();
+    assert_eq!(names(StatusQuery::new().retired().health(Health::ALL)).await, ["c", "b"]);
+    assert_eq!(names(StatusQuery::new().paused()).await, ["c"]);
+    let counts = service.admin.counts(&StatusQuery::new()).await.unwrap();
+    assert_eq!((counts.overdue, counts.with_retired_job, counts.with_pause), (1, 2, 1));
+    assert!(service.status(LEASE).await.1.starts_with("not started"));
+    assert!(service.status("b").await.1.starts_with("retired"));
+}
+
+async fn a_newer_plan_closes_the_one_that_it_replaces<D: Settable>(db: D) {
+    let (service, started) = (Service::new(db).await, Arc::new(Notify::new()));
+    let plan = |version: i64| Work::once(format!("plan:{version}")).max_attempts(1);
+    service.fail(Some("wrong"));
+    service.fence.run(service.job(LEASE, plan(1)).generation(1)).await.unwrap_err();
+    assert_eq!(service.listed().await.len(), 1);
+    let second = service.fence.start(hanging::<D>(&started, plan(2)).generation(2)).await.unwrap();
+    service.fail(None);
+    service.fence.run(service.job(LEASE, plan(3)).generation(3)).await.unwrap();
+    within("plan 2 is cancelled", second).await.unwrap_err();
+    service.fence.released().await;
+    service.wait(DAY).await;
+    assert_eq!((service.status(LEASE).await.0, service.listed().await.len()), (Health::Ok, 0));
+}
+
+async fn rejected_jobs_show_their_errors(db: SqliteDb) {
+    let service = Service::new(db).await;
+    let tenants = Mutex::new(vec![("returns", "UTC"), ("leaves", "UTC"), ("stays", "UTC")]);
+    let list = || ready(anyhow::Ok(tenants.lock().unwrap().clone()));
+    let bill = |(lease, zone)| service.job(lease, Work::cron("0 2 * * *", zone).required(true));
+    let replica = service.scheduler().each(list, bill);
+    let replica = replica.job(|| service.job("shared", daily().name("a")));
+    let replica = replica.job(|| service.job("shared", Work::cron("@hourly", "UTC").name("b")));
+    let mut replica = replica.stepped();
+    for list in [
+        vec![("returns", "UTC"), ("leaves", "UTC"), ("stays", "UTC")],
+        vec![("leaves", "UTC"), ("stays", "UTC")],
+        vec![("returns", "Mars"), ("bad\n", "UTC"), ("stays", "UTC"), ("stays", "UTC")],
+    ] {
+        *tenants.lock().unwrap() = list;
+        replica.step().await;
+    }
+    for (lease, part) in [
+        ("returns", "Mars"),
+        ("fence:invalid", "control character"),
+        ("stays", "listed twice"),
+        ("shared", "due at the same local time"),
+    ] {
+        let (health, cause) = service.status(lease).await;
+        assert!(health == Health::Failing && cause.starts_with("rejected"), "{lease}: {cause}");
+        assert!(cause.contains(part), "{cause}");
+    }
+    assert!(service.status("leaves").await.1.starts_with("retired"));
+    service.wait(DAY).await;
+    assert_eq!(service.status("returns").await.0, Health::Overdue);
+
+    *tenants.lock().unwrap() = vec![("returns", "UTC"), ("stays", "UTC")];
+    replica.step().await;
+    for lease in ["returns", "fence:invalid", "stays"] {
+        assert_eq!(service.status(lease).await.0, Health::Ok, "{lease}");
+    }
+}
+
+async fn the_history_changes_no_health(db: SqliteDb) {
+    let service = Service::new(db).await;
+    let with_history = service.db.builder(service.pool.clone()).history(DAY).build().await.unwrap();
+    for (key, error) in [("a", Some("down")), ("b", None), ("c", Some("down")), ("a", None)] {
+        service.fail(error);
+        service.wait(HOUR).await;
+        for (fence, lease) in [(&service.fence, "without"), (&with_history, "with")] {
+            _ = fence.run(service.job(lease, Work::once(key))).await;
+            let expected = if error.is_some() { Health::Failing } else { Health::Ok };
+            assert_eq!(service.status(lease).await.0, expected, "{key} {lease} history");
+        }
+    }
+}
+
+async fn requests_leave_no_failure_behind(db: SqliteDb) {
+    let (service, work) = (Service::new(db).await, daily().catch_up(1).backoff(DAY * 9, DAY * 9));
+    service.work(&work).await;
+    for error in [Some("down"), None] {
+        service.fail(error);
+        service.wait(DAY).await;
+        service.work(&work).await;
+    }
+    assert_eq!(service.status(LEASE).await.0, Health::Failing);
+    service.admin.rerun(&lease(), None, "2027-03-20", "repaired").await.unwrap();
+    service.work(&work).await;
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+
+    service.fail(Some("down"));
+    service.admin.trigger(&lease(), None, "an extra run").await.unwrap();
+    service.work(&work).await;
+    // As by a replica whose plan for that request was outdated.
+    service.db.sql("UPDATE fenced_job_leases SET owner_token = 'late'").await;
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+}
+
+async fn a_trigger_puts_a_late_job_back_on_track(db: SqliteDb) {
+    let (service, work) = (Service::new(db).await, daily().start_within(HOUR));
+    service.work(&work).await;
+    service.wait(DAY * 2).await;
+    service.work(&work).await;
+    assert_eq!(service.status(LEASE).await.0, Health::Overdue);
+    service.admin.trigger(&lease(), None, "why").await.unwrap();
+    service.work(&work).await;
+    assert_eq!((service.billed().len(), service.status(LEASE).await.0), (1, Health::Ok));
+}

@@ -1,0 +1,349 @@
+//! Listing, rerunning and dismissing required work, and the options that decide what is due.
+
+use std::time::Duration;
+
+use fence_runtime::{
+    ErrorKind, Work,
+    admin::{Health, HistoryOutcome, HistoryQuery, StatusQuery},
+};
+use fence_tests::{
+    conformance, log,
+    parked::HOUR,
+    servers::{SqliteDb, TestDb},
+};
+
+use crate::{
+    clock::Settable,
+    service::{LEASE, Service, daily, lease},
+};
+
+conformance! { on sqlite, postgres, mysql, mariadb:
+    given_up_periods_stay_listed_until_they_are_resolved,
+    a_year_of_missed_minutes_is_one_range,
+    once_work_is_listed_when_nobody_retries_it,
+    a_tenant_that_leaves_keeps_its_debt,
+    a_corrected_clock_unlists_the_future,
+}
+
+mod once {
+    use super::*;
+    conformance! { on sqlite:
+        a_success_makes_up_for_work_that_is_not_required,
+        starts_decides_what_is_due,
+        start_within_passes_over_late_work,
+        what_an_older_release_completes_is_not_listed,
+        a_required_job_has_no_extra_run,
+        retiring_hides_no_period,
+        a_paused_job_stores_that_it_is_required,
+        an_older_release_finds_covered_days_settled,
+        a_period_without_required_is_warned_of_once,
+    }
+}
+
+const DAY: Duration = Duration::from_hours(24);
+const NONE: [&str; 0] = [];
+
+async fn given_up_periods_stay_listed_until_they_are_resolved<D: Settable>(db: D) {
+    let (service, work) = (Service::new(db).await, daily().catch_up(1).max_attempts(1));
+    let admin = &service.admin;
+    service.work(&work).await;
+    for error in [Some("no rates: ü"), Some("b"), Some("c"), None] {
+        service.fail(error);
+        service.wait(DAY).await;
+        service.work(&work).await;
+    }
+    assert_eq!(service.billed(), ["03-22 02:00..03-23 02:00"]);
+    assert_eq!(service.status(LEASE).await.0, Health::GivenUp);
+    assert_eq!(admin.counts(&StatusQuery::new()).await.unwrap().unfinished, 3);
+
+    service.fail(Some("again"));
+    admin.rerun(&lease(), None, "2027-03-21", "too early").await.unwrap();
+    service.work(&work).await;
+    service.wait(DAY * 400).await;
+    service.fence.prune().await.unwrap();
+    admin.retire(&lease(), None, "it dismisses nothing").await.unwrap();
+    let listed = [
+        "03-19 02:00..03-20 02:00 given_up x1 1 failed: no rates: ü",
+        "03-20 02:00..03-21 02:00 given_up x1 2 failed: again",
+        "03-21 02:00..03-22 02:00 given_up x1 1 failed: c",
+    ];
+    assert_eq!(service.listed().await, listed);
+
+    service.fail(None);
+    service.work(&work).await;
+    admin.rerun(&lease(), None, "2027-03-21", "repaired").await.unwrap();
+    service.work(&work).await;
+    assert_eq!(service.billed(), ["03-20 02:00..03-21 02:00"]);
+    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_state").await, 3);
+
+    for (job, key, why) in [
+        (None, "2027-03-2", "ambiguous"),
+        (None, "2027-03-21", "not listed"),
+        (Some("typo"), "2027-03-20", "no job"),
+    ] {
+        let error = admin.dismiss(&lease(), job, Some(key), "why").await.unwrap_err();
+        assert!(error.kind() == ErrorKind::Config && error.to_string().contains(why), "{error}");
+    }
+    admin.rerun(&lease(), None, "2027-03-20", "it is deleted with its work").await.unwrap();
+    assert_eq!(admin.dismiss(&lease(), None, Some("2027-03-20"), "written off").await.unwrap(), 1);
+    service.work(&work).await;
+    assert_eq!((service.listed().await, service.billed()), (vec![listed[2].into()], vec![]));
+    assert_eq!(service.status(LEASE).await.0, Health::GivenUp);
+    for count in [1, 0] {
+        assert_eq!(admin.dismiss(&lease(), None, None, "the rest").await.unwrap(), count);
+    }
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+    let dismissals = HistoryQuery::new().outcomes(&[HistoryOutcome::Dismiss]);
+    let entries = admin.history(&dismissals).await.unwrap().entries;
+    let keys = Vec::from_iter(entries.iter().map(|it| it.work_key.as_deref()));
+    assert_eq!(keys, [None, Some("2027-03-20T02:00:00")]);
+}
+
+async fn a_year_of_missed_minutes_is_one_range<D: Settable>(db: D) {
+    let (service, work) =
+        (Service::new(db).await, Work::cron("* * * * *", "Europe/Berlin").required(true));
+    service.work(&work).await;
+    service.wait(DAY * 365).await;
+    service.work(&work).await;
+    assert_eq!(service.billed(), ["03-19 00:29..03-19 00:30"]);
+    assert_eq!(service.listed().await, ["03-20 00:30..03-19 00:29 missed x525599 0"]);
+
+    service.admin.rerun(&lease(), None, "2027-10-31T02:30:00+2", "one").await.unwrap();
+    service.work(&work).await;
+    assert_eq!(service.billed(), ["10-31 01:29..10-31 01:30"]);
+    service.admin.dismiss(&lease(), None, Some("2027-03-20T01:32"), "another").await.unwrap();
+    let listed = [
+        "03-20 00:32..10-31 01:29 missed x324057 0",
+        "10-31 01:30..03-19 00:29 missed x201539 0",
+        "03-20 00:30..03-20 00:31 missed x1 0",
+    ];
+    assert_eq!(service.listed().await, listed);
+    service
+        .admin
+        .rerun(&lease(), None, "2027-12-24T18:00", "it goes with its range")
+        .await
+        .unwrap();
+    assert_eq!(service.admin.dismiss(&lease(), None, None, "all").await.unwrap(), 525_597);
+    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_requests").await, 0);
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+}
+
+async fn once_work_is_listed_when_nobody_retries_it<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    let run = async |lease: &str, work: Work| service.fence.run(service.job(lease, work)).await;
+    service.fail(Some("declined"));
+    run(LEASE, Work::once("payout 1").max_attempts(5)).await.unwrap_err();
+    run(LEASE, Work::once("payout 12").max_attempts(1)).await.unwrap_err();
+    run("optional", Work::once("a").max_attempts(5).required(false)).await.unwrap_err();
+    assert_eq!(service.listed().await, ["payout 12 given_up x1 1 failed: declined"]);
+    service.admin.dismiss(&lease(), None, Some("payout 12"), "why").await.unwrap();
+    assert_eq!(service.status(LEASE).await.0, Health::Failing);
+
+    service.wait(DAY * 100).await;
+    assert_eq!(service.status("optional").await.0, Health::Failing);
+    service.fence.prune().await.unwrap();
+    assert_eq!(service.listed().await, ["payout 1 not_retried x1 1 failed: declined"]);
+    assert_eq!(service.status(LEASE).await.0, Health::Overdue);
+    service.fail(None);
+    run(LEASE, Work::once("payout 1").max_attempts(5)).await.unwrap();
+    assert_eq!((service.listed().await.len(), service.status(LEASE).await.0), (0, Health::Ok));
+}
+
+async fn a_tenant_that_leaves_keeps_its_debt<D: Settable>(db: D) {
+    let (service, tenants) = (Service::new(db).await, std::sync::Mutex::new(vec![LEASE]));
+    let list = || std::future::ready(anyhow::Ok(tenants.lock().unwrap().clone()));
+    let work = daily().catch_up(3).backoff(HOUR, HOUR);
+    let mut replica = service.scheduler().each(list, |it| service.job(it, work.clone())).stepped();
+    replica.step().await;
+    service.fail(Some("declined"));
+    service.wait(DAY).await;
+    replica.step().await;
+    service.admin.rerun(&lease(), None, "2027-03-20", "it fails once").await.unwrap();
+    replica.step().await;
+
+    tenants.lock().unwrap().clear();
+    for _ in 0..2 {
+        replica.step().await;
+        service.wait(Duration::from_secs(1)).await;
+    }
+    assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 retired x1 1 failed: declined"]);
+    let report = service.admin.lease(&lease()).await.unwrap().unwrap();
+    assert_eq!((report.health, report.jobs.len()), (Health::GivenUp, 2));
+    assert!(report.jobs[0].retired && report.jobs[0].requests.is_empty());
+
+    service.fail(None);
+    tenants.lock().unwrap().push(LEASE);
+    service.wait(HOUR).await;
+    replica.step().await;
+    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00"]);
+    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_state").await, 1);
+}
+
+async fn a_corrected_clock_unlists_the_future<D: Settable>(db: D) {
+    let (service, work) = (Service::new(db).await, daily().required(true));
+    for days in [0, 1, 4] {
+        service.wait(DAY * days).await;
+        service.work(&work).await;
+    }
+    assert_eq!((service.billed().len(), service.listed().await.len()), (2, 3));
+    service.rewind(DAY * 3).await;
+    service.work(&work).await;
+    assert_eq!(service.listed().await, NONE);
+    // The last period before those that ran early ends where they start.
+    for _ in 0..4 {
+        service.wait(DAY).await;
+        service.work(&Work::cron("0 20 * * *", "UTC").catch_up(1)).await;
+    }
+    let ends = ["03-20 02", "03-21 02", "03-22 02", "03-22 20", "03-23 02", "03-24 02", "03-24 20"];
+    let mut periods =
+        Vec::from_iter(ends.windows(2).map(|it| format!("{}:00..{}:00", it[0], it[1])));
+    periods.remove(4);
+    assert_eq!(service.billed()[..5], periods);
+    assert_eq!(service.listed().await, NONE);
+}
+
+async fn a_success_makes_up_for_work_that_is_not_required(db: SqliteDb) {
+    let (service, work) =
+        (Service::new(db).await, daily().catch_up(1).max_attempts(1).required(false));
+    service.work(&work).await;
+    for (error, days, health) in [(Some("down"), 1, Health::GivenUp), (None, 5, Health::Ok)] {
+        service.fail(error);
+        service.wait(DAY * days).await;
+        service.work(&work).await;
+        assert_eq!((service.status(LEASE).await.0, service.listed().await.len()), (health, 0));
+    }
+}
+
+async fn starts_decides_what_is_due(db: SqliteDb) {
+    let service = Service::new(db).await;
+    // Midnight in Tokyo is 15:00 UTC on the day before.
+    let work = Work::cron("0 0 * * *", "Asia/Tokyo").catch_up(1);
+    service.work(&work.clone().starts("2027-03-18")).await;
+    assert_eq!(service.billed(), ["03-17 15:00..03-18 15:00", "03-18 15:00..03-19 15:00"]);
+    assert_eq!(service.listed().await, ["03-16 15:00..03-17 15:00 missed x1 0"]);
+    service.admin.dismiss(&lease(), None, None, "why").await.unwrap();
+
+    for (days, periods) in [(0, 0), (4, 0), (1, 1)] {
+        service.wait(DAY * days).await;
+        service.work(&work.clone().starts("2027-03-24 09:00:00+00")).await;
+        assert_eq!((service.billed().len(), service.status(LEASE).await.0), (periods, Health::Ok));
+    }
+    service.work(&work.starts("next week")).await;
+    let (health, cause) = service.status(LEASE).await;
+    assert!(health == Health::Failing && cause.contains("\"next week\") is not a time"), "{cause}");
+}
+
+async fn start_within_passes_over_late_work(db: SqliteDb) {
+    let work = daily().required(true).start_within(HOUR * 2).backoff(HOUR, HOUR);
+    let service = Service::new(db).await;
+    // Late; in time but failing; too late for the retry; in time.
+    for (hours, error) in [(0, None), (4, None), (23, Some("down")), (1, None), (23, None)] {
+        service.fail(error);
+        service.wait(HOUR * hours).await;
+        service.work(&work).await;
+    }
+    let listed = [
+        "03-19 02:00..03-20 02:00 too_late x1 0",
+        "03-20 02:00..03-21 02:00 too_late x1 1 failed: down",
+    ];
+    assert_eq!(service.listed().await, listed);
+    service.admin.rerun(&lease(), None, "2027-03-20", "it is not too late").await.unwrap();
+    service.work(&work).await;
+    assert_eq!(service.billed(), ["03-21 02:00..03-22 02:00", "03-19 02:00..03-20 02:00"]);
+}
+
+async fn what_an_older_release_completes_is_not_listed(db: SqliteDb) {
+    let (service, work) = (Service::new(db).await, daily().required(true));
+    for days in [0, 3] {
+        service.wait(DAY * days).await;
+        service.work(&work).await;
+    }
+    assert_eq!(service.listed().await.len(), 2);
+    service.fence.run(service.job(LEASE, Work::once("2027-03-20T02:00:00"))).await.unwrap();
+    assert_eq!(service.listed().await, ["03-20 02:00..03-21 02:00 missed x1 0"]);
+    service.fence.prune().await.unwrap();
+    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_state").await, 2);
+}
+
+async fn a_required_job_has_no_extra_run(db: SqliteDb) {
+    let service = Service::new(db).await;
+    service.work(&daily()).await;
+    // It was requested before the job became required.
+    service.admin.trigger(&lease(), None, "why").await.unwrap();
+    service.work(&daily().required(true)).await;
+    let report = service.admin.lease(&lease()).await.unwrap().unwrap();
+    assert!(report.jobs[0].requests.is_empty() && report.lease.unwrap().outcome.is_none());
+    let error = service.admin.trigger(&lease(), None, "why").await.unwrap_err();
+    assert!(error.to_string().contains("nothing is due"), "{error}");
+}
+
+async fn a_period_without_required_is_warned_of_once(db: SqliteDb) {
+    log::capture();
+    let service = Service::new(db).await;
+    let every = || Work::every(DAY, Duration::ZERO);
+    for (name, work, warnings) in
+        [("a", every(), 1), ("b", every().required(false), 0), ("c", every().catch_up(1), 0)]
+    {
+        let before = log::here().len();
+        for tenant in 0..2 {
+            let job = service.job(&format!("{name}{tenant}"), work.clone().name(name));
+            service.fence.run(job).await.unwrap();
+        }
+        let lines = log::here().into_iter().skip(before);
+        assert_eq!(lines.filter(|it| it.message.contains("`required = true`")).count(), warnings);
+    }
+}
+
+async fn retiring_hides_no_period(db: SqliteDb) {
+    let (service, work) = (Service::new(db).await, daily().required(true).max_attempts(1));
+    service.work(&work).await;
+    service.fail(Some("down"));
+    service.wait(DAY).await;
+    // No scheduler has given it up yet.
+    service.fence.run(service.job(LEASE, work)).await.unwrap_err();
+    for _ in 0..2 {
+        service.admin.retire(&lease(), None, "why").await.unwrap();
+    }
+    assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 retired x1 1 lost"]);
+}
+
+async fn a_paused_job_stores_that_it_is_required(db: SqliteDb) {
+    let (service, tenants) = (Service::new(db).await, std::sync::Mutex::new(vec![LEASE]));
+    service.work(&daily()).await;
+    service.fence.pause(&lease(), "why").await.unwrap();
+    service.wait(DAY).await;
+    let list = || std::future::ready(anyhow::Ok(tenants.lock().unwrap().clone()));
+    let mut replica =
+        service.scheduler().each(list, |it| service.job(it, daily().required(true))).stepped();
+    replica.step().await;
+    tenants.lock().unwrap().clear();
+    replica.step().await;
+    assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 retired x1 0"]);
+}
+
+/// Release 549b891 runs every occurrence after `settled_at` that has no entry and is not `early`.
+async fn an_older_release_finds_covered_days_settled(db: SqliteDb) {
+    let (service, weekly) = (Service::new(db).await, Work::cron("0 2 * * SAT", "UTC"));
+    let stored = async || service.db.text("SELECT checkpoint FROM fenced_job_state").await.unwrap();
+    let day = |day: i64| (crate::world::START + 5400 + (day - 20) * 86_400) * 1_000_000;
+    let (backoff, error) = (DAY * 3, Some("down"));
+    for (days, work, error) in
+        [(0, weekly.clone(), None), (1, weekly, error), (4, daily(), error), (1, daily(), None)]
+    {
+        service.fail(error);
+        service.wait(DAY * days).await;
+        service.work(&work.catch_up(3).backoff(backoff, backoff)).await;
+    }
+    assert_eq!(service.billed(), ["03-20 02:00..03-25 02:00"]);
+    assert!(
+        stored().await.contains(&format!("early {} {}", day(20) + 1, day(24))),
+        "{}",
+        stored().await
+    );
+    for days in [2, 1] {
+        service.wait(DAY * days).await;
+        service.work(&daily().catch_up(3)).await;
+    }
+    assert!(stored().await.starts_with(&format!("settled {} ", day(28) - 1)), "{}", stored().await);
+    assert!(!stored().await.contains("early"), "{}", stored().await);
+}

@@ -1,0 +1,394 @@
+//! Plays a history with real fences and schedulers, and collects the facts.
+
+use std::{
+    future::{pending, ready},
+    sync::{Arc, Mutex, atomic::Ordering::SeqCst},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use fence_runtime::{
+    Admin, ErrorKind, Fence, LeaseName, Stepped, Work,
+    admin::{Health, UnfinishedQuery},
+};
+use fence_tests::{
+    jobs::{Job, job},
+    parked::HOUR,
+    stepper::within,
+};
+use sqlx::Pool;
+use tokio::sync::Notify;
+
+use crate::{
+    checker::{Facts, Listed, Run, ensure},
+    clock::{Now, Settable},
+    history::{End, Op, REPLICAS, Schedule, Setup, TENANTS},
+};
+
+/// Saturday, 2027-03-20 00:30 UTC: a week before Berlin's clocks change.
+pub const START: i64 = 1_805_502_600;
+const BACKOFF: Duration = Duration::from_secs(300);
+
+/// What the jobs and lists of all replicas read and write.
+struct Stage {
+    setup: Setup,
+    name: String,
+    schedules: [Schedule; REPLICAS],
+    lists: [[bool; TENANTS]; REPLICAS],
+    starts: [Option<SystemTime>; TENANTS],
+    end: End,
+    facts: Facts,
+}
+
+pub struct World<D: Settable> {
+    pub db: D,
+    pool: Pool<D::Db>,
+    now: Now,
+    /// Without and with history, for each replica.
+    fences: Vec<[Fence<D::Db>; 2]>,
+    schedulers: [Option<Stepped<'static, D::Db>>; REPLICAS],
+    generation: i64,
+    stage: Arc<Mutex<Option<Stage>>>,
+    hangs: Arc<Notify>,
+    plays: u32,
+}
+
+pub fn seconds(time: SystemTime) -> i64 {
+    time.duration_since(UNIX_EPOCH).unwrap().as_secs().cast_signed()
+}
+
+impl Schedule {
+    pub fn work(self) -> Work {
+        match self {
+            Self::Cron(expression, zone) => Work::cron(expression, zone),
+            Self::Every(period, offset) => Work::every(HOUR * period, HOUR * offset),
+        }
+    }
+}
+
+impl<D: Settable> World<D> {
+    pub async fn new(db: D) -> Self {
+        let now = Now::new(START.into());
+        let pool = db.install(&now).await;
+        let (fences, schedulers, stage, hangs) = Default::default();
+        let mut world =
+            Self { db, pool, now, fences, schedulers, generation: 0, stage, hangs, plays: 0 };
+        world.pass(0).await;
+        for _ in 0..REPLICAS {
+            world.fences.push([world.fence(false).await, world.fence(true).await]);
+        }
+        world
+    }
+
+    pub async fn fence(&self, has_history: bool) -> Fence<D::Db> {
+        let builder = self.db.builder(self.pool.clone()).default_ttl(HOUR).fenced_connections(1);
+        let builder = if has_history { builder.history(HOUR * 24 * 5) } else { builder };
+        builder.build().await.unwrap()
+    }
+
+    pub fn now(&self) -> i64 {
+        self.now.load(SeqCst)
+    }
+
+    pub async fn pass(&self, seconds: i64) {
+        self.db.sync(self.now.fetch_add(seconds, SeqCst) + seconds).await;
+    }
+
+    fn stage<T>(&self, change: impl FnOnce(&mut Stage) -> T) -> T {
+        change(self.stage.lock().unwrap().as_mut().unwrap())
+    }
+
+    fn fence_of(&self, replica: usize) -> &Fence<D::Db> {
+        &self.fences[replica][usize::from(self.stage(|it| it.setup.has_history))]
+    }
+
+    fn admin(&self) -> Admin<D::Db> {
+        self.fence_of(0).admin()
+    }
+
+    fn lease(&self, tenant: usize) -> LeaseName {
+        self.stage(|it| format!("{}:{tenant}", it.name)).parse().unwrap()
+    }
+
+    /// Plays the operations, lets the service recover, and then resolves what is unfinished.
+    pub async fn play(&mut self, setup: Setup, ops: &[Op]) -> Result<Facts, String> {
+        self.reset(setup).await;
+        for op in [Op::Work(0, End::Succeeds)].iter().chain(ops) {
+            self.apply(*op).await?;
+        }
+        let (schedule, end) = (self.stage(|it| it.schedules[0]), self.now());
+        for tenant in 0..TENANTS {
+            self.apply(Op::Pause(tenant, false)).await?;
+            self.apply(Op::List(0, tenant, true)).await?;
+        }
+        self.apply(Op::Deploy(0, schedule)).await?;
+        // Long enough for the first period after any edit.
+        let days = if matches!(schedule, Schedule::Cron("0 2 * * MON", _)) { 11 } else { 3 };
+        for minutes in [70, 10, days * 1440] {
+            self.apply(Op::Wait(minutes)).await?;
+            self.apply(Op::Work(0, End::Succeeds)).await?;
+        }
+        self.check_recovery((START, end)).await?;
+
+        let listed = self.stage(|it| it.facts.listed.clone());
+        for tenant in 0..TENANTS {
+            if let Some(first) = listed.iter().find(|it| it.tenant == tenant) {
+                ensure!(self.rerun(tenant, &first.key).await, "{} cannot be rerun", first.key);
+                self.apply(Op::Work(0, End::Succeeds)).await?;
+                let is_done = self.stage(|it| it.facts.is_done(tenant, &first.key));
+                ensure!(is_done, "the rerun of {} did not run", first.key);
+                self.admin().dismiss(&self.lease(tenant), None, None, "the rest").await.unwrap();
+                self.stage(|Stage { facts, .. }| {
+                    facts
+                        .dismissed
+                        .extend(facts.listed.iter().filter(|it| it.tenant == tenant).cloned());
+                });
+            }
+        }
+        if !listed.is_empty() {
+            self.observe().await?;
+            ensure!(self.stage(|it| it.facts.listed.is_empty()), "dismissed work is still listed");
+            self.check_recovery((START, end)).await?;
+        }
+        Ok(self.stage(|it| it.facts.clone()))
+    }
+
+    async fn reset(&mut self, setup: Setup) {
+        (self.schedulers, self.plays) = (Default::default(), self.plays + 1);
+        let tables = ["leases", "done", "state", "requests", "history", "generations"];
+        self.db.sql(tables.map(|it| format!("DELETE FROM fenced_job_{it};")).concat()).await;
+        self.pass(START - self.now()).await;
+        *self.stage.lock().unwrap() = Some(Stage {
+            setup,
+            // A fence remembers the tokens of a name.
+            name: format!("play{}", self.plays),
+            schedules: [setup.schedule; REPLICAS],
+            lists: [[true; TENANTS]; REPLICAS],
+            starts: [None; TENANTS],
+            end: End::Succeeds,
+            facts: Facts::default(),
+        });
+    }
+
+    /// Health is ok exactly when nothing is listed.
+    async fn check_recovery(&self, time: (i64, i64)) -> Result<(), String> {
+        let (setup, facts) = self.stage(|it| (it.setup, it.facts.clone()));
+        if setup.is_required() {
+            facts.check_coverage(time)?;
+        }
+        for tenant in 0..TENANTS {
+            let report = self.admin().lease(&self.lease(tenant)).await.unwrap().unwrap();
+            let is_listed = facts.listed.iter().any(|it| it.tenant == tenant);
+            ensure!(setup.is_required() || !is_listed, "work is listed that is not required");
+            ensure!((report.health == Health::Ok) != is_listed, "the status is {report:#?}");
+            ensure!(report.jobs[0].requests.is_empty(), "a request is pending: {report:#?}");
+        }
+        Ok(())
+    }
+
+    async fn apply(&mut self, op: Op) -> Result<(), String> {
+        self.pass(1).await;
+        let (admin, now) = (self.admin(), self.now());
+        match op {
+            Op::Wait(minutes) => self.pass(i64::from(minutes) * 60).await,
+            Op::Work(replica, end) => {
+                self.work(replica, end).await;
+                return self.observe().await;
+            }
+            Op::Deploy(replica, schedule) | Op::Edit(replica, schedule) => {
+                self.stage(|it| it.schedules[replica] = schedule);
+                self.schedulers[replica].take_if(|_| matches!(op, Op::Deploy(..)));
+            }
+            Op::List(replica, tenant, is_in) => self.stage(|it| it.lists[replica][tenant] = is_in),
+            Op::Return(tenant) => self.stage(|it| {
+                it.lists.iter_mut().for_each(|list| list[tenant] = true);
+                it.starts[tenant] = Some(UNIX_EPOCH + Duration::from_secs(now.cast_unsigned()));
+                it.facts.excuses.push((tenant, (0, now)));
+            }),
+            Op::Pause(tenant, true) => {
+                self.fence_of(0).pause(&self.lease(tenant), "why").await.unwrap()
+            }
+            Op::Pause(tenant, false) => self.fence_of(0).resume(&self.lease(tenant)).await.unwrap(),
+            Op::Trigger(tenant) => match admin.trigger(&self.lease(tenant), None, "why").await {
+                Ok(request) => {
+                    self.stage(|it| it.facts.requests.push((tenant, request.work_key, false)))
+                }
+                Err(error) => assert_eq!(error.kind(), ErrorKind::Config, "{error}"),
+            },
+            Op::Rerun(tenant, nth) => {
+                let key = self.stage(|Stage { facts, .. }| {
+                    let runs = facts.runs.iter().filter(|it| it.tenant == tenant).map(|it| &it.key);
+                    let listed = facts.ever_listed.iter().filter(|it| it.tenant == tenant);
+                    let keys = runs
+                        .filter(|it| !it.starts_with("request/"))
+                        .chain(listed.map(|it| &it.key));
+                    std::collections::BTreeSet::from_iter(keys).into_iter().nth_back(nth).cloned()
+                });
+                self.rerun(tenant, &key.unwrap_or_default()).await;
+            }
+            Op::RerunHour(tenant, hours) => {
+                let hour = jiff::Timestamp::from_second(now - i64::from(hours) * 3600).unwrap();
+                self.rerun(tenant, &hour.to_string()[..13]).await;
+            }
+            Op::Dismiss(tenant, nth) => {
+                self.observe().await?;
+                let listed = self.stage(|it| it.facts.listed.clone());
+                let singles = listed.into_iter().filter(|it| it.tenant == tenant && it.count == 1);
+                if let Some(row) = singles.into_iter().nth(nth) {
+                    admin.dismiss(&self.lease(tenant), None, Some(&row.key), "why").await.unwrap();
+                    self.stage(|it| it.facts.dismissed.push(row));
+                }
+            }
+            Op::Retire(tenant) => {
+                admin.retire(&self.lease(tenant), None, "why").await.unwrap();
+                self.stage(|it| it.facts.excuses.push((tenant, (0, now))));
+            }
+            Op::Prune => self.fence_of(0).prune().await.unwrap(),
+        }
+        Ok(())
+    }
+
+    /// Returns whether the request is accepted.
+    async fn rerun(&self, tenant: usize, text: &str) -> bool {
+        match self.admin().rerun(&self.lease(tenant), None, text, "why").await {
+            Ok(request) => self.stage(|Stage { facts, .. }| {
+                let repeats = facts.is_done(tenant, &request.work_key);
+                facts.requests.push((tenant, request.work_key, repeats));
+                true
+            }),
+            Err(error) if error.kind() == ErrorKind::Config => false,
+            Err(error) => panic!("{error}"),
+        }
+    }
+
+    /// Reads the list and the health, and checks all that is known so far.
+    async fn observe(&self) -> Result<(), String> {
+        let page = self.admin().unfinished(&UnfinishedQuery::new().limit(1000)).await.unwrap();
+        let listed = Vec::from_iter(page.work.into_iter().map(|it| Listed {
+            tenant: it.lease.rsplit(':').next().unwrap().parse().unwrap(),
+            period: (seconds(it.period_start.unwrap()), seconds(it.period_end.unwrap())),
+            key: it.work_key,
+            count: it.count,
+        }));
+        let owing = self.stage(|Stage { facts, setup, .. }| {
+            let new = Vec::from_iter(listed.iter().filter(|it| !facts.ever_listed.contains(it)));
+            facts.ever_listed.extend(new.into_iter().cloned());
+            facts.listed = listed;
+            let owing = (0..TENANTS).filter(|tenant| setup.is_required() && facts.owes(*tenant));
+            facts.check(*setup).map(|()| Vec::from_iter(owing))
+        })?;
+        for tenant in owing {
+            let report = self.admin().lease(&self.lease(tenant)).await.unwrap().unwrap();
+            ensure!(report.health < Health::Paused, "work is owed, but the status is {report:#?}");
+        }
+        Ok(())
+    }
+
+    /// Steps a replica until its requests are carried out, or a run hangs.
+    async fn work(&mut self, replica: usize, end: End) {
+        self.stage(|it| it.end = end);
+        let mut scheduler = self.schedulers[replica].take().unwrap_or_else(|| self.start(replica));
+        let steps = async {
+            for _ in 0..5 {
+                let requests = self.db.int("SELECT count(*) FROM fenced_job_requests").await;
+                scheduler.step().await;
+                if requests == 0 {
+                    break;
+                }
+                // A request can outdate a plan, whose lease is then released in the background.
+                self.fence_of(replica).released().await;
+                self.pass(1).await;
+            }
+        };
+        let hangs = tokio::select! {
+            () = within("a replica works", steps) => false,
+            () = self.hangs.notified() => true,
+        };
+        let fence = self.fence_of(replica).clone();
+        match end {
+            _ if !hangs => self.schedulers[replica] = Some(scheduler),
+            End::Crashes => {
+                // While its lease has another owner, the dropped run can record nothing.
+                let lease = self.lease(self.stage(|it| it.facts.runs.last().unwrap().tenant));
+                let row = format!("WHERE lease_name = '{lease}'");
+                let owner =
+                    self.db.text(format!("SELECT owner_token FROM fenced_job_leases {row}"));
+                let owner = owner.await.unwrap();
+                let set =
+                    |it: &str| format!("UPDATE fenced_job_leases SET owner_token = '{it}' {row}");
+                self.db.sql(set("none")).await;
+                drop(scheduler);
+                fence.released().await;
+                self.db.sql(set(&owner)).await;
+            }
+            End::ShutsDown => {
+                tokio::join!(fence.shutdown(Duration::ZERO), async move { scheduler.step().await });
+                let has_history = self.stage(|it| it.setup.has_history);
+                self.fences[replica][usize::from(has_history)] = self.fence(has_history).await;
+            }
+            _ => {
+                (self.generation, self.schedulers) = (self.generation + 1, Default::default());
+                Box::pin(self.work((replica + 1) % REPLICAS, End::Succeeds)).await;
+                drop(scheduler);
+            }
+        }
+        within("leases are released", fence.released()).await;
+    }
+
+    fn start(&self, replica: usize) -> Stepped<'static, D::Db> {
+        let (stage, listing) = (self.stage.clone(), self.stage.clone());
+        let (now, hangs, generation) = (self.now.clone(), self.hangs.clone(), self.generation);
+        // As from a table, a replica learns of an edit at its next reload.
+        let list = move || {
+            let stage = listing.lock().unwrap();
+            let Stage { lists, schedules, starts, .. } = stage.as_ref().unwrap();
+            let tenants = (0..TENANTS).filter(|tenant| lists[replica][*tenant]);
+            ready(anyhow::Ok(Vec::from_iter(
+                tenants.map(|it| (it, schedules[replica], starts[it])),
+            )))
+        };
+        let bill = move |(tenant, schedule, starts): (usize, Schedule, Option<SystemTime>)| {
+            let (setup, name) =
+                stage.lock().unwrap().as_ref().map(|it| (it.setup, it.name.clone())).unwrap();
+            let (stage, now, hangs) = (stage.clone(), now.clone(), hangs.clone());
+            let job: Job<'static, D::Db, (), anyhow::Error> =
+                job(format!("{name}:{tenant}"), move |ctx| {
+                    Box::pin(async move {
+                        let period =
+                            ctx.period().ok().map(|it| (seconds(it.previous()), seconds(it.at())));
+                        let (key, attempt) =
+                            (ctx.work_key().unwrap().to_owned(), ctx.attempt().unwrap());
+                        let end =
+                            stage.lock().unwrap().as_mut().map(|Stage { end, facts, .. }| {
+                                facts.runs.push(Run {
+                                    tenant,
+                                    key,
+                                    period,
+                                    attempt,
+                                    at: now.load(SeqCst),
+                                    end: *end,
+                                });
+                                *end
+                            });
+                        match end.unwrap() {
+                            End::Succeeds if tenant == 0 => ctx.complete(async |_| Ok(())).await,
+                            End::Succeeds => Ok(()),
+                            End::Fails => anyhow::bail!("the bank is closed"),
+                            _ => {
+                                hangs.notify_one();
+                                pending().await
+                            }
+                        }
+                    })
+                });
+            let work = schedule.work().catch_up(setup.catch_up).max_attempts(setup.max_attempts);
+            let work = setup.required.into_iter().fold(work.starts(starts), Work::required);
+            let job = job.work(work.backoff(BACKOFF, BACKOFF));
+            if setup.has_generations { job.generation(generation) } else { job }
+        };
+        let scheduler = self.fence_of(replica).scheduler().concurrency(1).each(list, bill);
+        scheduler
+            .poll_interval(Duration::from_millis(200))
+            .reload_interval(Duration::ZERO)
+            .stepped()
+    }
+}
