@@ -4,7 +4,7 @@ use fence_tests::{
     conformance,
     proxy::{Mode, Proxy, Route},
     servers::ConnectOptionsOf,
-    stepper::Gate,
+    stepper::{Gate, Task},
 };
 
 use super::*;
@@ -13,6 +13,7 @@ conformance! { on postgres, mysql, mariadb:
     an_outdated_plan_starts_nothing,
     a_lost_response_costs_no_attempt,
     a_batch_does_not_pass_an_open_transaction,
+    a_batch_does_not_wait_for_a_takeover,
     a_contender_does_not_wait_for_a_commit,
     a_withdrawn_request_starts_nothing,
     a_last_attempt_is_not_given_up_while_it_can_commit,
@@ -116,6 +117,26 @@ where
     gate.open();
     old.await.unwrap().unwrap();
     await_rows(&db, "SELECT count(*) FROM effects", &["1"]).await;
+}
+
+/// After waiting, it would take the lease from its new holder.
+async fn a_batch_does_not_wait_for_a_takeover<D: TestDb>(db: D) {
+    db.sql(EFFECTS).await;
+    let a = replica(&db, "a").await;
+    for lease in ["taken", "free"] {
+        a.run(fence_tests::jobs::token_of(lease)).await.unwrap();
+    }
+    let mut takeover = db.session("takeover").await;
+    takeover
+        .ok("BEGIN; UPDATE fenced_job_leases SET fence_token = 2 WHERE lease_name = 'taken'")
+        .await;
+    let bill = |lease| move || writing::<D>(lease, yearly());
+    let jobs = scheduler(&a).job(bill("taken")).job(bill("free"));
+    let jobs = Task::start("a", db.view(), jobs.run());
+    tokio::select! {
+        _ = jobs.blocked() => panic!("the batch waits"),
+        () = await_rows(&db, "SELECT lease FROM effects", &["free"]) => {}
+    }
 }
 
 /// A commit that waits for a standby keeps the lease, state and history rows locked.
