@@ -34,7 +34,7 @@ fn cron(tenant: &str) -> &'static str {
     if tenant.starts_with("idle") { "17 3 29 2 *" } else { "*/2 * * * * *" }
 }
 
-/// Fails for the tenant `fails-on-<holder>`, and hangs for `hangs-on-<holder>`.
+/// Fails for `fails-on-<holder>` and `owed-on-<holder>`, and hangs for `hangs-on-<holder>`.
 #[fenced_job(
     lease = "billing:{tenant}", ttl = "1h",
     cron = cron(tenant), tz = "UTC", catch_up = 100, backoff = "100ms..100ms"
@@ -46,7 +46,7 @@ async fn bill<DB: Backend>(
 ) -> Result<()> {
     let Service { holder, admin } = service;
     match tenant.strip_suffix(holder) {
-        Some("fails-on-") => {
+        Some("fails-on-" | "owed-on-") => {
             admin.pause(ctx.lease_name(), "leaves the retry to the other version").await?;
             bail!("the bank's reply: ü");
         }
@@ -91,7 +91,8 @@ async fn schedule<DB: Backend>(fence: Fence<DB>, holder: &str, tenants: &[&str])
 
 async fn operate<DB: Backend>(admin: Admin<DB>, action: &str, tenant: &str) -> Result<()> {
     let lease = LeaseName::new(format!("billing:{tenant}"))?;
-    let Some(job) = admin.lease(&lease).await?.and_then(|mut report| report.jobs.pop()) else {
+    let report = admin.lease(&lease).await?;
+    let Some((health, job)) = report.and_then(|mut it| Some((it.health, it.jobs.pop()?))) else {
         bail!("{lease} has no job");
     };
     match action {
@@ -99,6 +100,8 @@ async fn operate<DB: Backend>(admin: Admin<DB>, action: &str, tenant: &str) -> R
             let error = job.last_error.unwrap_or_default();
             println!("{} after attempt {}, {error}", job.health, job.attempts);
         }
+        "health" => println!("{health}"),
+        "retire" => admin.retire(&lease, None, "test").await?,
         "resume" => admin.resume(&lease, "test").await?,
         "trigger" => drop(admin.trigger(&lease, None, "test").await?),
         "rerun" => {
