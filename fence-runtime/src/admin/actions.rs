@@ -101,12 +101,13 @@ impl<DB: Backend> Admin<DB> {
     /// Stops reporting a removed or renamed job, or dismisses given-up work. It also deletes the
     /// job's pending requests. `None` means all jobs of the lease.
     ///
-    /// This does not stop a job: a replica that still schedules it revives it. If a schedule has
-    /// given-up work and is not overdue, only that work is dismissed, so that an outage is still
-    /// reported. A second call retires the schedule.
+    /// This does not stop a job: a replica that still schedules it revives it. If a schedule that
+    /// is not required has given-up work and is not overdue, only that work is dismissed, so that
+    /// an outage is still reported. A second call retires the schedule.
     ///
-    /// The periods of a required job stay [unfinished](Self::unfinished) until you
-    /// [`dismiss`](Self::dismiss) them. If a retired job returns, it does not catch up.
+    /// Required periods stay [unfinished](Self::unfinished) until you [`dismiss`](Self::dismiss)
+    /// them. So does required `once` work, if the call covers a schedule. If a retired job returns,
+    /// it does not catch up.
     pub async fn retire(
         &self,
         lease: &LeaseName,
@@ -123,21 +124,27 @@ impl<DB: Backend> Admin<DB> {
         }
         let action = self.action(lease, HistoryOutcome::Retire, reason);
         let action = Action { job: job.map(str::to_owned), ..action };
-        let statements = actions::retire(&self.tables, clock, &action);
-        self.write("retiring was not confirmed", lease, statements).await?;
+        let mut schedules = Vec::new();
         if clock.has_schedules {
-            for row in self.read(requests::schedules(&self.tables, lease)).await? {
-                if job.is_none_or(|job| job == row.job) {
-                    self.note_retired(StateKey::schedule(lease, &row.job.into())).await?;
-                }
-            }
+            let rows = self.read(requests::schedules(&self.tables, lease)).await?.into_iter();
+            let rows = rows.filter(|row| job.is_none_or(|job| job == row.job));
+            schedules.extend(rows.map(|row| StateKey::schedule(lease, &row.job.into())));
+        }
+        // Also before, because retiring overwrites the latest error.
+        for key in &schedules {
+            self.note_retired(key.clone()).await?;
+        }
+        let statements = actions::retire(&self.tables, clock, &action, !schedules.is_empty());
+        self.write("retiring was not confirmed", lease, statements).await?;
+        for key in schedules {
+            self.note_retired(key).await?;
         }
         info!(target: TARGET, %lease, job, reason, "job retired");
         Ok(())
     }
 
     async fn note_retired(&self, key: StateKey) -> Result<(), Error> {
-        let failed = "the job is retired, but its open work may not be listed; repeat this";
+        let failed = "retiring was not completed, and open work may not be listed; repeat this";
         for _ in 0..TRIES {
             let snapshot = self.snapshot(&key).await?;
             // A damaged state must not prevent its job's retirement.

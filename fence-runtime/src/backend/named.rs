@@ -1,7 +1,8 @@
 //! Named, constant statements, and the lists in which they are sent.
 //!
 //! In a statement, `$name` is a parameter. Braces are filled in once for each fence: `{leases}` is
-//! a table, `{micros x}` and `{bytes x}` read a column, and the rest are [`Sql::WORDS`].
+//! a table, `{micros x}` and `{bytes x}` read a column, `{is_required_work}` tests a state row, and
+//! the rest are [`Sql::WORDS`].
 
 use std::{
     collections::HashMap,
@@ -84,6 +85,7 @@ fn translate<P: Sql>(word: &str, tables: &Tables) -> String {
         (Some(("micros", column)), _) => P::micros(column),
         (Some(("bytes", column)), _) => P::bytewise(column),
         (_, Some((_, sql))) => (*sql).to_owned(),
+        _ if word == "is_required_work" => super::unfinished::is_required_work(""),
         _ if word.starts_with("fence_") => tables.name(word),
         _ => tables.name(&format!("fenced_job_{word}")),
     }

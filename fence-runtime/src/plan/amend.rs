@@ -67,7 +67,12 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
             draft.list_open();
             (draft.checkpoint.is_retired_by_operator, next_at) = (false, None);
         }
-        Amendment::Retire if next_at.is_some() => return Ok(Amended::Unchanged),
+        // Stores the latest error with its occurrence.
+        Amendment::Retire if next_at.is_some() => {
+            if draft.current().is_none_or(|entry| entry.error.is_none()) {
+                return Ok(Amended::Unchanged);
+            }
+        }
         Amendment::Retire => {
             draft.list_open();
             draft.checkpoint.is_retired_by_operator = true;

@@ -107,7 +107,10 @@ impl Draft<'_> {
             self.start_after(starts - 1);
             self.checkpoint.on_track_at = start;
         }
-        self.revive(rules.listed_at.unwrap_or(start + 1));
+        // A job that `run` starts has not been away if only its latest occurrence has passed.
+        let next = self.checkpoint.first_unassigned(schedule).map(|it| it.at);
+        let next = next.filter(|at| schedule.after(*at).is_none_or(|it| it.at > self.now));
+        self.revive(rules.listed_at.unwrap_or(next.unwrap_or(i64::MAX).min(start + 1)));
 
         // Deleting the record of an `every` job's current period repeats that period.
         let current = current.filter(|it| it.at > self.checkpoint.settled_at);

@@ -149,7 +149,8 @@ impl Rules<'_> {
 /// Plans a unit of work that has no schedule.
 pub(crate) fn plan_unit(snapshot: &Snapshot, rules: Rules<'_>, key: &str) -> Plan {
     let attempts = snapshot.state.as_ref().map_or(0, |state| state.attempts);
-    let is_given_up = rules.backs_off && rules.is_exhausted(attempts);
+    let is_dismissed = snapshot.state.as_ref().is_some_and(snapshot::State::is_dismissed);
+    let is_given_up = rules.backs_off && (is_dismissed || rules.is_exhausted(attempts));
     if snapshot.is_running() || (is_given_up && snapshot.may_still_commit()) {
         return Plan::confirm();
     }

@@ -102,6 +102,10 @@ impl State {
         self.outcome.as_deref() == Some(SUCCEEDED)
     }
 
+    pub(super) fn is_dismissed(&self) -> bool {
+        self.given_up.is_some() && self.outcome.as_deref() == Some("retired")
+    }
+
     pub(super) fn is_rejected(&self) -> bool {
         self.schedule.as_ref().is_some_and(|schedule| schedule.starts_with(INVALID))
     }

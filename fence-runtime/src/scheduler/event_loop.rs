@@ -81,7 +81,7 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     cursor: Option<String>,
     /// The lists that are not being loaded, each with the time of its next load and its index.
     sources: Vec<(Instant, usize, Source<'a, DB>)>,
-    /// When a poll last looked for retired jobs, by the database's clock.
+    /// When a poll last looked for retired and rejected jobs, by the database's clock.
     retired_since: Option<i64>,
     pub(super) requests: VecDeque<Request>,
     /// When a request may be tried again; `None` while it runs.

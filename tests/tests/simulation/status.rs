@@ -29,6 +29,7 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     a_run_that_never_finishes_is_overdue,
     a_job_is_monitored_while_any_replica_lists_it,
     a_newer_plan_closes_the_one_that_it_replaces,
+    a_replica_that_runs_a_job_clears_its_rejection,
 }
 
 mod once {
@@ -212,4 +213,14 @@ async fn a_trigger_puts_a_late_job_back_on_track(db: SqliteDb) {
     service.admin.trigger(&lease(), None, "why").await.unwrap();
     service.work(&work).await;
     assert_eq!((service.billed().len(), service.status(LEASE).await.0), (1, Health::Ok));
+}
+
+async fn a_replica_that_runs_a_job_clears_its_rejection<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    let mut valid = service.scheduler().job(|| service.job(LEASE, daily())).stepped();
+    valid.step().await;
+    service.work(&Work::cron("0 2 * * *", "Mars")).await;
+    assert_eq!(service.status(LEASE).await.0, Health::Failing);
+    valid.step().await;
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
 }

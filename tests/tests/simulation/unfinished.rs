@@ -23,6 +23,7 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     once_work_is_listed_when_nobody_retries_it,
     a_tenant_that_leaves_keeps_its_debt,
     a_corrected_clock_unlists_the_future,
+    only_an_operator_closes_once_work,
 }
 
 mod once {
@@ -34,6 +35,7 @@ mod once {
         what_an_older_release_completes_is_not_listed,
         a_required_job_has_no_extra_run,
         retiring_hides_no_period,
+        retiring_a_live_job_loses_no_period,
         a_paused_job_stores_that_it_is_required,
         an_older_release_finds_covered_days_settled,
         a_period_without_required_is_warned_of_once,
@@ -304,7 +306,7 @@ async fn retiring_hides_no_period(db: SqliteDb) {
     for _ in 0..2 {
         service.admin.retire(&lease(), None, "why").await.unwrap();
     }
-    assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 retired x1 1 lost"]);
+    assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 retired x1 1 failed: down"]);
 }
 
 async fn a_paused_job_stores_that_it_is_required(db: SqliteDb) {
@@ -346,4 +348,36 @@ async fn an_older_release_finds_covered_days_settled(db: SqliteDb) {
     }
     assert!(stored().await.starts_with(&format!("settled {} ", day(28) - 1)), "{}", stored().await);
     assert!(!stored().await.contains("early"), "{}", stored().await);
+}
+
+async fn only_an_operator_closes_once_work<D: Settable>(db: D) {
+    let (service, payout) = (Service::new(db).await, Work::once("payout").max_attempts(5));
+    service.work(&daily().name("bill")).await;
+    service.fail(Some("declined"));
+    service.fence.run(service.job(LEASE, payout.clone())).await.unwrap_err();
+    service.wait(HOUR).await;
+    service.admin.retire(&lease(), None, "the tenant has left").await.unwrap();
+    assert_eq!(service.listed().await, ["payout not_retried x1 1 failed: declined"]);
+
+    service.admin.dismiss(&lease(), None, Some("payout"), "paid by hand").await.unwrap();
+    service.fail(None);
+    let (fence, job) = (&service.fence, || service.job(LEASE, payout.clone()));
+    tokio::select! {
+        biased;
+        () = fence.repeat(HOUR, job) => unreachable!(),
+        () = fence.released() => {}
+    }
+    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_done").await, 0);
+    assert_eq!((service.listed().await.len(), service.status(LEASE).await.0), (0, Health::Ok));
+}
+
+async fn retiring_a_live_job_loses_no_period(db: SqliteDb) {
+    let service = Service::new(db).await;
+    for hours in [0, 2, 24, 72] {
+        service.wait(HOUR * hours).await;
+        _ = service.fence.run(service.job(LEASE, daily().catch_up(3))).await;
+        service.admin.retire(&lease(), None, "why").await.unwrap();
+    }
+    // It was away before the last run.
+    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"]);
 }

@@ -86,7 +86,13 @@ pub(crate) fn find_job<P: Sql>(tables: &Tables, lease: &LeaseName, job: &str) ->
 }
 
 /// Dismissed work gets the outcome `retired` and keeps its attempts, so that it does not run again.
-pub(crate) fn retire<P: Sql>(tables: &Tables, clock: Clock, action: &Action) -> Write<P> {
+/// With `keeps_required`, required `once` work is left as it is.
+pub(crate) fn retire<P: Sql>(
+    tables: &Tables,
+    clock: Clock,
+    action: &Action,
+    keeps_required: bool,
+) -> Write<P> {
     let Clock { now, overdue_before, has_schedules, .. } = clock;
     let (leases, state) = (tables.leases(), tables.state());
     let (lease, scope) = (scope::<P>(&action.lease, None), action.scope::<P>());
@@ -111,7 +117,7 @@ pub(crate) fn retire<P: Sql>(tables: &Tables, clock: Clock, action: &Action) -> 
         let scope = format!("{scope} AND {}", action.is_new::<P>(tables));
         let values = values!(
             lease: action.lease, job: action.job, action: action.id, now: now,
-            overdue_before: overdue_before,
+            overdue_before: overdue_before, keeps_required: i64::from(keeps_required),
         );
         sql = sql
             .and(&[DISMISS_REQUESTS, DISMISS], &values)

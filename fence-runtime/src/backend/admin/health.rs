@@ -152,7 +152,7 @@ pub(super) fn of_job<P: Sql>(Clock { now, overdue_before, hung_before, .. }: Clo
             OR s.schedule LIKE '{INVALID}%' THEN {FAILING} \
          WHEN l.paused IS NOT NULL THEN {PAUSED} WHEN {is_running} THEN {RUNNING} ELSE {OK} END",
         by_lease::<P>(&self::has_failed::<P>("l.", now), now),
-        is_required_work("s")
+        is_required_work("s.")
     );
     Job { is_running, is_hung, is_exhausted, outcome, retry_at, health }
 }

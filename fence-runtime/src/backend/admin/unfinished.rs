@@ -49,7 +49,7 @@ impl Filter {
                 OR ({} AND {} <= {OVERDUE})) AND {}",
             state_with_leases::<P>(tables),
             self.names.on::<P>(tables, "s.lease_name", None),
-            is_required_work("s"),
+            is_required_work("s."),
             health::of_job::<P>(clock).health,
             is_listed(tables)
         );

@@ -77,7 +77,7 @@ impl Table {
                  OR (unit LIKE 'unfinished/%' OR unit LIKE 'work/%') AND EXISTS (SELECT 1 \
                  FROM {done} d WHERE d.lease_name = {row}.lease_name \
                  AND d.work_key = {row}.work_key))",
-                unfinished::is_required_work(row)
+                unfinished::is_required_work(&format!("{row}."))
             ),
         }
     }

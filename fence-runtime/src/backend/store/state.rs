@@ -26,7 +26,8 @@ statements! {
 
     FIND_RETIRED = "
         SELECT lease_name, job FROM {state}
-        WHERE unit = 'schedule' AND next_at IS NULL AND updated_at >= $since";
+        WHERE unit = 'schedule' AND (next_at IS NULL OR schedule LIKE $invalid)
+            AND updated_at >= $since";
 }
 
 pub(super) fn key(StateKey { lease, job, unit }: &StateKey) -> Values {
@@ -42,12 +43,14 @@ pub(crate) async fn read<P: Sql>(
     link.read(list).await?.rows_with("now_us").map(snapshot).collect()
 }
 
-/// The lease and the name of each job that was retired since this time. It reads the whole table.
+/// The lease and the name of each job that was retired or rejected since this time. It reads the
+/// whole table.
 pub(crate) async fn retired<P: Sql>(
     link: &mut Link<'_, P>,
     since: i64,
 ) -> sqlx::Result<Vec<(String, String)>> {
-    let find = FIND_RETIRED.inline::<P>(link.tables, &values!(since: since));
+    let values = values!(since: since, invalid: format!("{}%", crate::plan::INVALID));
+    let find = FIND_RETIRED.inline::<P>(link.tables, &values);
     let rows = link.read(List::text(find)).await?.into_rows();
     rows.iter().map(|row| Ok((row.text("lease_name")?, row.text("job")?))).collect()
 }

@@ -156,9 +156,10 @@ statements! {
         SET revision = $revision, updated_at = {now}, given_up = COALESCE($key, given_up)
         WHERE lease_name = $lease AND job = $job AND unit = 'schedule'";
 
-    /// An operator's `dismiss` of `once` work.
+    /// An operator's `dismiss` of `once` work. It is not retried, even if attempts are left.
     pub(crate) DISMISS_WORK = "
-        UPDATE {state} SET revision = $action, updated_at = {now}, outcome = 'retired'
+        UPDATE {state}
+        SET revision = $action, updated_at = {now}, outcome = 'retired', given_up = work_key
         WHERE lease_name = $lease AND job = $job AND unit = $unit AND revision = $planned_from";
 
     /// An operator's `retire`, for one job or with NULL for all. It does nothing if `$action` is
@@ -179,6 +180,7 @@ statements! {
                 THEN 'retired' ELSE outcome END,
             given_up = CASE WHEN unit <> 'schedule' THEN given_up END
         WHERE lease_name = $lease AND ($job IS NULL OR job = $job) AND unit NOT LIKE 'unfinished%'
+            AND NOT ($keeps_required = 1 AND {is_required_work})
             AND NOT EXISTS (SELECT 1 FROM {history} h
                 WHERE h.lease_name = $lease AND h.fence_token = 0 AND h.id = $action)";
 

@@ -83,11 +83,9 @@ pub(super) fn changes(row: &StateKey, update: &Update, revision: &str) -> List {
 }
 
 /// Whether a state row counts the attempts at required `once` work. That has no second row. Without
-/// a retry time, a row only numbers the runs in the history.
-pub(crate) fn is_required_work(row: &str) -> String {
-    format!(
-        "({row}.unit LIKE 'work/_%' AND {row}.retry_at IS NOT NULL AND {row}.checkpoint IS NULL)"
-    )
+/// a retry time, a row only numbers the runs in the history. `s` is a prefix, such as `s.`.
+pub(crate) fn is_required_work(s: &str) -> String {
+    format!("({s}unit LIKE 'work/_%' AND {s}retry_at IS NOT NULL AND {s}checkpoint IS NULL)")
 }
 
 /// The `unit` that lists a key.
