@@ -106,8 +106,8 @@ impl<DB: Backend> Admin<DB> {
     /// an outage is still reported. A second call retires the schedule.
     ///
     /// Required periods stay [unfinished](Self::unfinished) until you [`dismiss`](Self::dismiss)
-    /// them. So does required `once` work, if the call covers a schedule. If a retired job returns,
-    /// it does not catch up.
+    /// them. On a lease with a schedule, so does required `once` work, unless you name its job.
+    /// If a retired job returns, it does not catch up.
     pub async fn retire(
         &self,
         lease: &LeaseName,
@@ -134,7 +134,8 @@ impl<DB: Backend> Admin<DB> {
         for key in &schedules {
             self.note_retired(key.clone()).await?;
         }
-        let statements = actions::retire(&self.tables, clock, &action, !schedules.is_empty());
+        let keeps_required = job.is_none() && !schedules.is_empty();
+        let statements = actions::retire(&self.tables, clock, &action, keeps_required);
         self.write("retiring was not confirmed", lease, statements).await?;
         for key in schedules {
             self.note_retired(key).await?;

@@ -46,7 +46,8 @@ impl Start {
             }
         };
         let out_of_range = || invalid("`starts` must be a time from 1970 to 4999".into());
-        micros.filter(|micros| *micros < TOO_LATE).map(|it| it.max(0)).ok_or_else(out_of_range)
+        // 0 means that the option is not set.
+        micros.filter(|micros| *micros < TOO_LATE).map(|it| it.max(1)).ok_or_else(out_of_range)
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fence_runtime::{
     ErrorKind, Work,
-    admin::{Health, HistoryOutcome, HistoryQuery, StatusQuery},
+    admin::{Health, HistoryOutcome, HistoryQuery, StatusQuery, UnfinishedQuery},
 };
 use fence_tests::{
     conformance, log,
@@ -36,6 +36,7 @@ mod once {
         a_required_job_has_no_extra_run,
         retiring_hides_no_period,
         retiring_a_live_job_loses_no_period,
+        the_epoch_is_a_start_like_any_other,
         a_paused_job_stores_that_it_is_required,
         an_older_release_finds_covered_days_settled,
         a_period_without_required_is_warned_of_once,
@@ -380,4 +381,11 @@ async fn retiring_a_live_job_loses_no_period(db: SqliteDb) {
     }
     // It was away before the last run.
     assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"]);
+}
+
+async fn the_epoch_is_a_start_like_any_other(db: SqliteDb) {
+    let service = Service::new(db).await;
+    service.work(&daily().required(true).starts(std::time::UNIX_EPOCH)).await;
+    let listed = service.admin.unfinished(&UnfinishedQuery::new()).await.unwrap();
+    assert_eq!(listed.work[0].work_key, "1970-01-01T02:00:00");
 }

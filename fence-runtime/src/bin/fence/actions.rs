@@ -85,7 +85,8 @@ pub(crate) async fn run(admin: &AnyAdmin, action: &Action) -> Result<Report> {
                 done("dismissed", format!("Dismissed the given-up work of {lease}. {rest}."))
             } else {
                 let jobs = job.as_deref().unwrap_or("the jobs");
-                done("retired", format!("Retired {jobs} of {lease}."))
+                let dropped = "Periods that were neither started nor listed are dropped";
+                done("retired", format!("Retired {jobs} of {lease}. {dropped}."))
             }
         }
     };
