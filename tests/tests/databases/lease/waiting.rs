@@ -319,10 +319,15 @@ async fn an_error_that_ends_a_connection_does_not_end_it<D: TestDb>(db: D) {
         let error =
             within("its time is over", fence.run(token_of(lease).wait(wait))).await.unwrap_err();
         assert!(begin.elapsed() >= wait, "{lease}: after {:?}", begin.elapsed());
+        // The server may not yet have rolled back the previous try, which has locked the row.
+        if error.is_contended() {
+            return false;
+        }
         assert!(matches!(&error, RunError::Fence(error) if error.as_sqlx().is_some()), "{error}");
         assert!(error.to_string().contains(&format!("refused with {lease}")), "{error}");
+        true
     });
-    futures_util::future::join_all(runs).await;
+    assert!(futures_util::future::join_all(runs).await.contains(&true));
     refuse_no_more(&db).await;
     // None of the runs has acquired its lease, and each lease is free.
     for lease in &leases {

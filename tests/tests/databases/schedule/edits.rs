@@ -72,6 +72,9 @@ async fn a_request_from_before_an_edit_keeps_its_period(db: PostgresDb) {
     fence.run(failing::<PostgresDb>(LEASE, daily(2))).await.unwrap_err();
     fence.admin().trigger(&lease, None, "before the deploy").await.unwrap();
     tokio::spawn(scheduler(&fence).job(move || writing::<PostgresDb>(LEASE, daily(3))).run());
+    // The request can finish first. On the next day, the former schedule would still be due.
+    let stored = "SELECT schedule FROM fenced_job_state WHERE unit = 'schedule'";
+    await_rows(&db, stored, &["0 3 * * * UTC"]).await;
     for day in 2..=5 {
         clock::set(&db, &format!("2027-01-0{day} 12:00")).await;
         let hours = &["24", "24", "25", "24", "24"][..day];
