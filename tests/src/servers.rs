@@ -255,8 +255,10 @@ fn run_id() -> u32 {
     *RUN.get_or_init(|| RandomState::new().hash_one(std::process::id()) as u32 & 0x7fff_ffff)
 }
 
-/// A test that takes longer than this hangs.
-const TEST_LIMIT: Duration = Duration::from_secs(300);
+/// A test that takes longer than this hangs. Long runs by hand get a second more for each round.
+fn test_limit() -> Duration {
+    Duration::from_secs(300 + crate::rounds())
+}
 
 /// Opens the database and runs a test body on it, on a runtime of its own. What
 /// [`conformance!`](crate::conformance) expands to.
@@ -278,12 +280,12 @@ async fn rounds_on<'t, D: TestDb>(
         let Some(db) = open().await else { return };
         let view = db.view().clone();
         let test =
-            AssertUnwindSafe(tokio::time::timeout(TEST_LIMIT, body(db))).catch_unwind().await;
+            AssertUnwindSafe(tokio::time::timeout(test_limit(), body(db))).catch_unwind().await;
         let witness = witness::take();
         match test {
             Ok(Ok(())) => return,
             Ok(Err(_)) => {
-                panic!("the test did not end within {TEST_LIMIT:?}\n{}", view.describe().await)
+                panic!("the test did not end within {:?}\n{}", test_limit(), view.describe().await)
             }
             Err(_)
                 if round < witness::ROUNDS

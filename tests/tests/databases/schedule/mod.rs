@@ -82,8 +82,16 @@ async fn rows(db: &impl TestDb, sql: &str) -> Vec<String> {
 }
 
 async fn await_rows(db: &impl TestDb, sql: &str, expected: &[&str]) {
-    eventually(&format!("{sql} gives {expected:?}"), async || rows(db, sql).await == expected)
-        .await;
+    let seen = std::sync::Mutex::new(Vec::new());
+    let gives = async || {
+        let rows = rows(db, sql).await;
+        if *seen.lock().unwrap() != rows {
+            println!("{sql} gives {rows:?}");
+        }
+        seen.lock().unwrap().clone_from(&rows);
+        rows == expected
+    };
+    eventually(&format!("{sql} gives {expected:?}"), gives).await;
 }
 
 async fn health<DB: Backend>(fence: &Fence<DB>, lease: &str) -> Health {
