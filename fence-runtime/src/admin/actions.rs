@@ -20,7 +20,7 @@ use crate::{
             health::Clock,
             requests,
         },
-        leases, optional, state,
+        done, leases, optional, state,
         transitions::{self, Change},
     },
     error::{Error, ErrorKind},
@@ -105,9 +105,9 @@ impl<DB: Backend> Admin<DB> {
     /// is not required has given-up work and is not overdue, only that work is dismissed, so that
     /// an outage is still reported. A second call retires the schedule.
     ///
-    /// Required periods stay [unfinished](Self::unfinished) until you [`dismiss`](Self::dismiss)
-    /// them. On a lease with a schedule, so does required `once` work, unless you name its job.
-    /// If a retired job returns, it does not catch up.
+    /// Required periods that are due stay [unfinished](Self::unfinished) until you
+    /// [`dismiss`](Self::dismiss) them. On a lease with a schedule, so does required `once` work,
+    /// unless you name its job. If a retired job returns, it does not catch up.
     pub async fn retire(
         &self,
         lease: &LeaseName,
@@ -130,7 +130,7 @@ impl<DB: Backend> Admin<DB> {
             let rows = rows.filter(|row| job.is_none_or(|job| job == row.job));
             schedules.extend(rows.map(|row| StateKey::schedule(lease, &row.job.into())));
         }
-        // Also before, because retiring overwrites the latest error.
+        // Also before, because retiring overwrites the latest error and the due time.
         for key in &schedules {
             self.note_retired(key.clone()).await?;
         }
@@ -147,7 +147,12 @@ impl<DB: Backend> Admin<DB> {
     async fn note_retired(&self, key: StateKey) -> Result<(), Error> {
         let failed = "retiring was not completed, and open work may not be listed; repeat this";
         for _ in 0..TRIES {
-            let snapshot = self.snapshot(&key).await?;
+            let mut snapshot = self.snapshot(&key).await?;
+            // The job may have done its work under a new name.
+            let done = self.ask(failed, [key.lease.clone()], |link, lease| {
+                Box::pin(done::completions(link, lease))
+            });
+            snapshot.completions.extend(done.await?.into_iter().flatten());
             // A damaged state must not prevent its job's retirement.
             let Ok(Amended::Update(update)) = amend(&snapshot, &Amendment::Retire) else {
                 return Ok(());

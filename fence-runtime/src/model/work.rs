@@ -229,17 +229,11 @@ impl Work {
         }
         let starts = self.starts.as_ref().zip(schedule.as_ref());
         let starts = starts.map_or(Ok(0), |(starts, schedule)| starts.resolve(schedule))?;
-        let required = match (self.required, &self.kind) {
-            (Some(true), Kind::Unnamed) => {
-                let message = "`required` requires `once`, `cron` or `every`: add one";
-                return Err(Error::new(ErrorKind::Config, message));
-            }
-            (Some(true), _) => Required::Explicitly,
-            (Some(false), _) => Required::No,
-            (None, Kind::Once(..)) if retry.is_set() => Required::ByDefault,
-            (None, _) if catch_up > 0 => Required::ByDefault,
-            (None, _) => Required::Unset,
-        };
+        if matches!((self.required, &self.kind), (Some(true), Kind::Unnamed)) {
+            let message = "`required` requires `once`, `cron` or `every`: add one";
+            return Err(Error::new(ErrorKind::Config, message));
+        }
+        let required = self.requirement();
         let job = match &self.name {
             Some(name) => check_job(name).map(|()| name.clone())?,
             None => default_name(path),
@@ -257,6 +251,17 @@ impl Work {
             needs_state,
             fixed_period,
         })
+    }
+
+    /// Known even if the work is invalid.
+    pub(crate) fn requirement(&self) -> Required {
+        match (self.required, &self.kind) {
+            (Some(true), _) => Required::Explicitly,
+            (Some(false), _) => Required::No,
+            (None, Kind::Once(..)) if self.retry.is_set() => Required::ByDefault,
+            (None, _) if self.catch_up > 0 => Required::ByDefault,
+            (None, _) => Required::Unset,
+        }
     }
 
     /// Replaces the schedule with one of its occurrences. The run reports any error.

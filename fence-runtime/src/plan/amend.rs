@@ -4,25 +4,30 @@ use super::{
     INVALID, Update,
     checkpoint::{LISTED, Status},
     draft::Draft,
-    snapshot::Snapshot,
+    snapshot::{Snapshot, State},
     unfinished::Owed,
 };
 use crate::{
     error::Error,
     limits::LONGEST_NOTE,
-    model::{status_names::UnfinishedCause::Retired, work::MAX_CATCH_UP},
+    model::{
+        status_names::UnfinishedCause::Retired,
+        work::{MAX_CATCH_UP, Required},
+    },
     text::excerpt,
 };
+
+const NEVER_RAN: &str = "it has left its list and never ran; retire it once that is settled: ";
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Amendment {
     /// A scheduler was given the job, and cannot run it because of this error.
-    Reject(String),
+    Reject { error: String, is_required: bool },
     /// The job is due, and has not started for this reason.
     Delay(String),
     /// The job has left a scheduler's list. What was due by then is owed.
     Leave,
-    /// An operator has retired the job. What it misses is not owed.
+    /// Before and after an operator retires the job. What it misses from then on is not owed.
     Retire,
     /// Gives a key a row of its own. The range was read after the state with this revision.
     Separate(String, Owed, String),
@@ -40,14 +45,20 @@ pub(crate) enum Amended {
 pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amended, Error> {
     let (state, is_running) = (snapshot.state.as_ref(), snapshot.is_running());
     let (mut draft, mut next_at) = (Draft::load(snapshot)?, state.and_then(|it| it.next_at));
+    let is_required = draft.checkpoint.required.is_on();
+    let is_rejected = state.is_some_and(State::is_rejected);
     match amendment {
-        Amendment::Reject(error) => {
+        Amendment::Reject { error, is_required } => {
             let schedule = Some(format!("{INVALID}{}", excerpt(error, LONGEST_NOTE)));
             if draft.update.schedule == schedule && next_at.is_some() {
                 return Ok(Amended::Unchanged);
             }
             draft.revive(snapshot.now);
             draft.checkpoint.former = draft.stored.as_ref().map(|it| it.text().to_owned());
+            if draft.stored.is_none() {
+                draft.checkpoint.required =
+                    if *is_required { Required::ByDefault } else { Required::No };
+            }
             draft.update.schedule = schedule;
             next_at = Some(next_at.map_or(snapshot.now, |at| at.min(snapshot.now)));
         }
@@ -55,21 +66,28 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
         Amendment::Delay(_) if is_running => return Ok(Amended::Unchanged),
         Amendment::Delay(why) => draft.checkpoint.waiting = Some(excerpt(why, LONGEST_NOTE)),
         Amendment::Leave if next_at.is_none() => return Ok(Amended::Unchanged),
-        Amendment::Leave if is_running && draft.checkpoint.required.is_on() => {
-            return Ok(Amended::Later);
+        Amendment::Leave if is_running && is_required => return Ok(Amended::Later),
+        // Without a schedule, no periods can be listed. So it stays until an operator retires it.
+        Amendment::Leave if is_required && draft.stored.is_none() && is_rejected => {
+            let error = draft.update.schedule.as_ref().and_then(|it| it.strip_prefix(INVALID));
+            let Some(error) = error.filter(|error| !error.starts_with(NEVER_RAN)) else {
+                return Ok(Amended::Unchanged);
+            };
+            let error = excerpt(format_args!("{NEVER_RAN}{error}"), LONGEST_NOTE);
+            draft.update.schedule = Some(format!("{INVALID}{error}"));
         }
         Amendment::Leave => {
-            if let Some(schedule) =
-                draft.stored.clone().filter(|_| draft.checkpoint.required.is_on())
-            {
-                draft.assign(&schedule, MAX_CATCH_UP as usize + 1);
-            }
+            draft.assign_owed();
             draft.list_open();
             (draft.checkpoint.is_retired_by_operator, next_at) = (false, None);
         }
-        // Stores the latest error with its occurrence.
+        // Stores what is due, and the latest error with its occurrence.
         Amendment::Retire if next_at.is_some() => {
-            if draft.current().is_none_or(|entry| entry.error.is_none()) {
+            let frontier = draft.checkpoint.frontier();
+            draft.assign_owed();
+            if draft.checkpoint.frontier() == frontier
+                && draft.current().is_none_or(|entry| entry.error.is_none())
+            {
                 return Ok(Amended::Unchanged);
             }
         }
@@ -84,8 +102,7 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
                 draft.split_off(owed, key.as_deref());
             }
             let due = draft.finish(draft.stored.as_ref(), None).next_at;
-            let is_valid = state.is_some_and(|it| !it.is_rejected());
-            next_at = next_at.map(|stored| due.filter(|_| is_valid).unwrap_or(stored));
+            next_at = next_at.map(|stored| due.filter(|_| !is_rejected).unwrap_or(stored));
         }
     }
     draft.checkpoint.settle(snapshot.now);
@@ -103,6 +120,13 @@ impl Draft<'_> {
             if is_by_operator {
                 self.checkpoint.resumed_at = time.min(self.now + 1);
             }
+        }
+    }
+
+    /// Gives a period to each occurrence of a required job that is due.
+    fn assign_owed(&mut self) {
+        if let Some(schedule) = self.stored.clone().filter(|_| self.checkpoint.required.is_on()) {
+            self.assign(&schedule, MAX_CATCH_UP as usize + 1);
         }
     }
 

@@ -12,7 +12,7 @@ use crate::{
     error::Error,
     model::{
         schedule::Schedule,
-        status_names::UnfinishedCause::{self, GivenUp, Missed, TooLate},
+        status_names::UnfinishedCause::{self, GivenUp, Missed, Retired, TooLate},
         work::Required,
     },
 };
@@ -108,7 +108,8 @@ impl Draft<'_> {
             self.checkpoint.on_track_at = start;
         }
         // A job that `run` starts has not been away if only its latest occurrence has passed.
-        let next = self.checkpoint.first_unassigned(schedule).map(|it| it.at);
+        let untried = self.checkpoint.open().find(|it| it.attempts == 0).map(|it| it.times.at);
+        let next = untried.or(self.checkpoint.first_unassigned(schedule).map(|it| it.at));
         let next = next.filter(|at| schedule.after(*at).is_none_or(|it| it.at > self.now));
         self.revive(rules.listed_at.unwrap_or(next.unwrap_or(i64::MAX).min(start + 1)));
 
@@ -137,6 +138,9 @@ impl Draft<'_> {
         };
         let delay = u128::try_from(self.now - entry.times.at).unwrap_or(0);
         let deadline = rules.policy.start_within.filter(|limit| delay > limit.as_micros());
+        if entry.attempts == 0 && entry.times.at < self.checkpoint.resumed_at {
+            return Some((Retired, "an operator had retired the job".into()));
+        }
         match (is_outdated, deadline) {
             (true, _) if entry.attempts == 0 => Some((Missed, MISSED.into())),
             (true, _) => Some((GivenUp, "it was still failing when a later one was due".into())),

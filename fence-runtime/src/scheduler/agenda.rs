@@ -9,7 +9,7 @@ use tracing::{error, warn};
 
 use super::{
     TARGET,
-    source::{Factory, List, Listed, NAMELESS},
+    source::{Factory, Invalid, List, Listed, NAMELESS},
 };
 use crate::{
     backend::Backend,
@@ -107,8 +107,11 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         let has_panic = errors.iter().any(|(id, _)| id.is_none());
         let of_list = LeaseName::new(NAMELESS).ok();
         let of_list = of_list.map(|lease| Arc::new((lease, format!("list {}", source + 1).into())));
-        let invalid: HashMap<JobId, String> = (errors.into_iter())
-            .filter_map(|(id, error)| Some((id.or_else(|| of_list.clone())?, error.to_string())))
+        let invalid: HashMap<JobId, Amendment> = (errors.into_iter())
+            .filter_map(|(job, error)| {
+                let (id, is_required) = job.or_else(|| Some((of_list.clone()?, false)))?;
+                Some((id, Amendment::Reject { error: error.to_string(), is_required }))
+            })
             .filter(|(id, _)| !self.entries.contains_key(id))
             .collect();
         missing.retain(|id| !self.entries.contains_key(id));
@@ -121,7 +124,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         }
         missing.extend(invalid.keys().cloned());
         self.amendments.extend(left.into_iter().map(|id| (id, Amendment::Leave)));
-        self.amendments.extend(invalid.into_iter().map(|(id, why)| (id, Amendment::Reject(why))));
+        self.amendments.extend(invalid);
     }
 
     fn add(
@@ -129,7 +132,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         source: usize,
         Listed { id, settings, factory }: Listed<'a, DB>,
         seen: &SeenLeases,
-    ) -> Result<(), (Option<JobId>, Error)> {
+    ) -> Result<(), Invalid> {
         let reload = self.reloads;
         let Some(entry) = self.entries.get_mut(&id) else {
             let entry = Entry {
@@ -157,7 +160,8 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
                 id.1
             );
             let second = Arc::new((id.0.clone(), format!("{} (listed twice)", id.1).into()));
-            return Err((Some(second), Error::new(ErrorKind::Config, message).of_lease(&id.0)));
+            let error = Error::new(ErrorKind::Config, message).of_lease(&id.0);
+            return Err((Some((second, false)), error));
         }
         (entry.factory, entry.reload) = (factory, reload);
         if std::mem::replace(&mut entry.settings, settings) != settings {
@@ -167,9 +171,15 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         Ok(())
     }
 
-    /// Sets when to plan a job again, unless it has left its list.
+    /// Sets when to plan a job again. If it has left its list, it is retired again: the plan or the
+    /// run that has just ended may have revived it.
     pub(super) fn set_due(&mut self, id: JobId, due: i64) {
-        let Some(entry) = self.entries.get_mut(&id) else { return };
+        let Some(entry) = self.entries.get_mut(&id) else {
+            if !self.missing.iter().any(|missing| missing.contains(&id)) {
+                self.amendments.entry(id).or_insert(Amendment::Leave);
+            }
+            return;
+        };
         let due = if std::mem::take(&mut entry.is_edited) { NEW } else { due };
         if let Some(before) = entry.due.replace(due) {
             self.queues[entry.source].remove(&(before, entry.rank, id.clone()));

@@ -72,7 +72,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                     candidates.push(Candidate { id, list, due, is_new, job, body });
                 }
                 Err(error) => {
-                    self.agenda.amendments.insert(id.clone(), Amendment::Reject(error.to_string()));
+                    let is_required = factory.misconfigured().is_some_and(|it| it.1);
+                    let rejection = Amendment::Reject { error: error.to_string(), is_required };
+                    self.agenda.amendments.insert(id.clone(), rejection);
                     self.reject(id, &error);
                 }
             }

@@ -135,7 +135,7 @@ async fn amend_apart<DB: Backend>(
     }
     let mut is_done = Vec::new();
     for (key, mut amendment) in amendments.iter().cloned() {
-        if let Amendment::Reject(text) | Amendment::Delay(text) = &mut amendment {
+        if let Amendment::Reject { error: text, .. } | Amendment::Delay(text) = &mut amendment {
             *text = text.replace(|c: char| !c.is_ascii(), "?");
         }
         // A job that is still invalid is reported again at the next reload.

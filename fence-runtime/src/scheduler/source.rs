@@ -51,8 +51,9 @@ pub(super) type Body<'a> = Box<dyn FnOnce(Holding, bool) -> BoxFuture<'a, bool> 
 pub(super) trait MakeJob<'a, DB: Backend>: Send + Sync {
     /// The job's identity, and a hash of the settings that decide when it is due.
     fn identify(&self) -> Result<(JobId, u64), Error>;
-    /// Where the status shows that the job is invalid. `None` if making it panics.
-    fn misconfigured(&self) -> Option<JobId>;
+    /// Where the status shows that the job is invalid, and whether it is required there. `None` if
+    /// making it panics.
+    fn misconfigured(&self) -> Option<(JobId, bool)>;
     fn make(&self, shared: &Arc<Shared<DB>>) -> Result<(Prepared, Body<'a>), Error>;
 }
 
@@ -62,7 +63,8 @@ pub(super) struct Listed<'a, DB: Backend> {
     pub(super) factory: Factory<'a, DB>,
 }
 
-pub(super) type List<'a, DB> = Vec<Result<Listed<'a, DB>, (Option<JobId>, Error)>>;
+pub(super) type Invalid = (Option<(JobId, bool)>, Error);
+pub(super) type List<'a, DB> = Vec<Result<Listed<'a, DB>, Invalid>>;
 
 pub(super) fn erase<'a, T, I, E, F, J>(
     mut list: impl FnMut() -> F + Send + 'a,
@@ -121,11 +123,13 @@ where
         })
     }
 
-    fn misconfigured(&self) -> Option<JobId> {
+    fn misconfigured(&self) -> Option<(JobId, bool)> {
         let id = contained(|| {
             let job = self.1(self.0.clone());
-            let lease = job.lease().lease_name().or_else(|_| LeaseName::new(NAMELESS))?;
-            Ok(Arc::new((lease, job.work().job_name(job.name()))))
+            let (lease, work) = (job.lease().lease_name(), job.work());
+            let is_required = lease.is_ok() && work.requirement().is_on();
+            let lease = lease.or_else(|_| LeaseName::new(NAMELESS))?;
+            Ok((Arc::new((lease, work.job_name(job.name()))), is_required))
         });
         id.ok()
     }

@@ -2,7 +2,10 @@
 
 use std::{
     future::{pending, ready},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
@@ -11,6 +14,7 @@ use fence_runtime::{
     admin::{Health, StatusQuery},
 };
 use fence_tests::{
+    app::eventually,
     conformance,
     jobs::job,
     log,
@@ -32,10 +36,16 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     a_replica_that_runs_a_job_clears_its_rejection,
 }
 
+mod on_one_server {
+    use super::*;
+    conformance! { on postgres: a_late_plan_does_not_revive_a_tenant_that_has_left }
+}
+
 mod once {
     use super::*;
     conformance! { on sqlite:
         rejected_jobs_show_their_errors,
+        a_required_tenant_that_was_never_valid_stays_rejected,
         the_history_changes_no_health,
         requests_leave_no_failure_behind,
         a_trigger_puts_a_late_job_back_on_track,
@@ -222,5 +232,57 @@ async fn a_replica_that_runs_a_job_clears_its_rejection<D: Settable>(db: D) {
     service.work(&Work::cron("0 2 * * *", "Mars")).await;
     assert_eq!(service.status(LEASE).await.0, Health::Failing);
     valid.step().await;
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+}
+
+async fn a_late_plan_does_not_revive_a_tenant_that_has_left<D: Settable>(db: D) {
+    log::capture();
+    let (name, is_listed) = (log::lease("tenant"), AtomicBool::new(true));
+    let fence = db.builder(db.pool_as("replica", 4)).build().await.unwrap();
+    let list = || ready(anyhow::Ok(is_listed.load(SeqCst).then_some(&name)));
+    let bill = |name: &String| -> Bill<D> { job(name, |_| Box::pin(pending())).work(daily()) };
+    let replica = fence.scheduler().reload_interval(Duration::from_millis(20)).each(list, bill);
+    let has = async |condition: &str| {
+        let count = format!("SELECT count(*) FROM fenced_job_state WHERE {condition}");
+        eventually(condition, async || db.int(count.clone()).await == 1).await;
+    };
+    let retirements =
+        || log::about(&name).iter().filter(|it| it.message.contains("retired")).count();
+    tokio::join!(replica.poll_interval(Duration::from_millis(20)).run(), async {
+        has("next_at IS NOT NULL").await;
+        is_listed.store(false, SeqCst);
+        has("next_at IS NULL").await;
+        eventually("that is logged", async || retirements() > 0).await;
+        let revision = db.text("SELECT revision FROM fenced_job_state").await.unwrap();
+
+        let mut lock = db.session("lock").await;
+        lock.ok("BEGIN; SELECT 1 FROM fenced_job_state FOR UPDATE").await;
+        is_listed.store(true, SeqCst);
+        db.view().blocked_as("replica").await;
+        let before = retirements();
+        is_listed.store(false, SeqCst);
+        eventually("it finds the job retired", async || retirements() > before).await;
+        lock.ok("COMMIT").await;
+        has(&format!("next_at IS NULL AND revision <> '{revision}'")).await;
+        fence.shutdown(Duration::ZERO).await;
+    });
+}
+
+async fn a_required_tenant_that_was_never_valid_stays_rejected(db: SqliteDb) {
+    let (service, tenants) = (Service::new(db).await, Mutex::new(vec![(LEASE, 1), ("cache", 0)]));
+    let list = || ready(anyhow::Ok(tenants.lock().unwrap().clone()));
+    let bill = |(lease, count)| service.job(lease, Work::cron("0 2 * * *", "Mars").catch_up(count));
+    let mut replica = service.scheduler().each(list, bill).stepped();
+    replica.step().await;
+    service.wait(DAY).await;
+    tenants.lock().unwrap().clear();
+    replica.step().await;
+    assert_eq!(service.status("cache").await.0, Health::Ok);
+    let (health, cause) = service.status(LEASE).await;
+    assert_eq!(health, Health::Overdue);
+    assert!(cause.contains("has left its list") && cause.contains("Mars"), "{cause}");
+
+    service.admin.retire(&lease(), None, "billed by hand").await.unwrap();
+    replica.step().await;
     assert_eq!(service.status(LEASE).await.0, Health::Ok);
 }

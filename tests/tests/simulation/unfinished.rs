@@ -36,6 +36,8 @@ mod once {
         a_required_job_has_no_extra_run,
         retiring_hides_no_period,
         retiring_a_live_job_loses_no_period,
+        retiring_an_overdue_job_lists_its_periods,
+        retiring_a_renamed_job_lists_nothing_that_is_done,
         the_epoch_is_a_start_like_any_other,
         a_paused_job_stores_that_it_is_required,
         an_older_release_finds_covered_days_settled,
@@ -64,7 +66,10 @@ async fn given_up_periods_stay_listed_until_they_are_resolved<D: Settable>(db: D
     service.work(&work).await;
     service.wait(DAY * 400).await;
     service.fence.prune().await.unwrap();
-    admin.retire(&lease(), None, "it dismisses nothing").await.unwrap();
+    service.rewind(DAY * 400).await;
+    for _ in 0..2 {
+        admin.retire(&lease(), None, "it dismisses nothing").await.unwrap();
+    }
     let listed = [
         "03-19 02:00..03-20 02:00 given_up x1 1 failed: no rates: ü",
         "03-20 02:00..03-21 02:00 given_up x1 2 failed: again",
@@ -319,9 +324,12 @@ async fn a_paused_job_stores_that_it_is_required(db: SqliteDb) {
     let mut replica =
         service.scheduler().each(list, |it| service.job(it, daily().required(true))).stepped();
     replica.step().await;
+    // No plan has seen the second period.
+    service.wait(DAY).await;
     tenants.lock().unwrap().clear();
     replica.step().await;
-    assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 retired x1 0"]);
+    let listed = ["03-19 02:00..03-20 02:00 retired x1 0", "03-20 02:00..03-21 02:00 retired x1 0"];
+    assert_eq!(service.listed().await, listed);
 }
 
 /// Release 549b891 runs every occurrence after `settled_at` that has no entry and is not `early`.
@@ -381,6 +389,56 @@ async fn retiring_a_live_job_loses_no_period(db: SqliteDb) {
     }
     // It was away before the last run.
     assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"]);
+
+    // The run comes a little after its occurrence, and after the operator.
+    let work = daily().catch_up(3);
+    _ = service.fence.run(service.job(LEASE, work.clone())).await;
+    service.wait(DAY).await;
+    service.admin.retire(&lease(), None, "why").await.unwrap();
+    service.fence.run(service.job(LEASE, work)).await.unwrap();
+    assert_eq!(service.billed(), ["03-24 02:00..03-25 02:00"]);
+    assert_eq!(service.listed().await, NONE);
+}
+
+async fn retiring_an_overdue_job_lists_its_periods(db: SqliteDb) {
+    let (service, work) = (Service::new(db).await, daily().catch_up(3));
+    let mut stalled = service.scheduler().job(|| service.job("live", work.clone())).stepped();
+    stalled.step().await;
+    service.work(&work).await;
+    service.wait(DAY * 2).await;
+    for lease in [LEASE, "live"] {
+        service.admin.retire(&lease.parse().unwrap(), None, "why").await.unwrap();
+    }
+    let periods = ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"];
+    let listed = periods.map(|period| format!("{period} retired x1 0"));
+    assert_eq!(service.listed().await, [listed.clone(), listed.clone()].concat());
+
+    // A replica that had the job all along still does them. One to which it returns does not.
+    stalled.step().await;
+    assert_eq!(service.billed(), periods);
+    service.work(&work).await;
+    assert_eq!((service.billed().len(), service.listed().await), (0, listed.to_vec()));
+    service.admin.rerun(&lease(), None, "2027-03-21", "it was due").await.unwrap();
+    service.work(&work).await;
+    service.wait(DAY).await;
+    service.work(&work).await;
+    assert_eq!(service.billed(), [periods[1], "03-21 02:00..03-22 02:00"]);
+    assert_eq!(service.admin.dismiss(&lease(), None, None, "the rest").await.unwrap(), 1);
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+}
+
+async fn retiring_a_renamed_job_lists_nothing_that_is_done(db: SqliteDb) {
+    let (mut service, work) = (Service::new(db).await, daily().catch_up(3));
+    for name in ["old", "new"] {
+        service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+        service.work(&work.clone().name(name)).await;
+        service.wait(DAY).await;
+        service.work(&work.clone().name(name)).await;
+    }
+    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+    // Once the completion records are pruned, they hide no row.
+    service.db.sql("DELETE FROM fenced_job_done").await;
+    assert_eq!((service.billed().len(), service.listed().await), (2, Vec::new()));
 }
 
 async fn the_epoch_is_a_start_like_any_other(db: SqliteDb) {

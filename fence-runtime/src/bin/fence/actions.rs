@@ -85,8 +85,7 @@ pub(crate) async fn run(admin: &AnyAdmin, action: &Action) -> Result<Report> {
                 done("dismissed", format!("Dismissed the given-up work of {lease}. {rest}."))
             } else {
                 let jobs = job.as_deref().unwrap_or("the jobs");
-                let dropped = "Periods that were neither started nor listed are dropped";
-                done("retired", format!("Retired {jobs} of {lease}. {dropped}."))
+                done("retired", format!("Retired {jobs} of {lease}."))
             }
         }
     };
