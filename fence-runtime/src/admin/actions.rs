@@ -101,13 +101,13 @@ impl<DB: Backend> Admin<DB> {
     /// Stops reporting a removed or renamed job, or dismisses given-up work. It also deletes the
     /// job's pending requests. `None` means all jobs of the lease.
     ///
-    /// This does not stop a job: a replica that still schedules it revives it. If a schedule that
-    /// is not required has given-up work and is not overdue, only that work is dismissed, so that
-    /// an outage is still reported. A second call retires the schedule.
+    /// This does not stop a job: a replica that still schedules it revives it. If a schedule has
+    /// given-up work and is not overdue, it stays monitored, so that an outage is still reported.
+    /// A second call retires it.
     ///
     /// Required periods that are due stay [unfinished](Self::unfinished) until you
     /// [`dismiss`](Self::dismiss) them. On a lease with a schedule, so does required `once` work,
-    /// unless you name its job. If a retired job returns, it does not catch up.
+    /// unless you name its job. If a retired job returns to a scheduler, it does not catch up.
     pub async fn retire(
         &self,
         lease: &LeaseName,
@@ -130,7 +130,7 @@ impl<DB: Backend> Admin<DB> {
             let rows = rows.filter(|row| job.is_none_or(|job| job == row.job));
             schedules.extend(rows.map(|row| StateKey::schedule(lease, &row.job.into())));
         }
-        // Also before, because retiring overwrites the latest error and the due time.
+        // First list what is owed: retiring overwrites the latest error and the due time.
         for key in &schedules {
             self.note_retired(key.clone()).await?;
         }
@@ -167,8 +167,9 @@ impl<DB: Backend> Admin<DB> {
                     if error.as_sqlx().is_some_and(optional::is_unusable::<DB::Protocol>) =>
                 {
                     let grant = format!("GRANT INSERT ON {}", self.tables.state());
-                    warn!(target: TARGET, lease = %key.lease, "{error}. It needs `{grant}`");
-                    return Ok(());
+                    let message =
+                        format!("listing the job's unfinished work needs `{grant}`: {error}");
+                    return Err(Error::new(ErrorKind::Schema, message).of_lease(&key.lease));
                 }
                 saved => return saved.map(drop).map_err(|error| error.of_lease(&key.lease)),
             }

@@ -17,6 +17,9 @@ use crate::{
     text::excerpt,
 };
 
+/// A replica with an outdated list revives a job that an operator has retired. If it drops the job
+/// within this many microseconds, the operator's retirement still counts.
+const RETIREMENT_HOLDS: i64 = 3_600_000_000;
 const NEVER_RAN: &str = "it has left its list and never ran; retire it once that is settled: ";
 
 #[derive(Clone, Debug, PartialEq)]
@@ -45,19 +48,23 @@ pub(crate) enum Amended {
 pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amended, Error> {
     let (state, is_running) = (snapshot.state.as_ref(), snapshot.is_running());
     let (mut draft, mut next_at) = (Draft::load(snapshot)?, state.and_then(|it| it.next_at));
-    let is_required = draft.checkpoint.required.is_on();
+    let was_required = draft.checkpoint.required.is_on();
     let is_rejected = state.is_some_and(State::is_rejected);
     match amendment {
         Amendment::Reject { error, is_required } => {
             let schedule = Some(format!("{INVALID}{}", excerpt(error, LONGEST_NOTE)));
-            if draft.update.schedule == schedule && next_at.is_some() {
+            // The options of its last valid schedule still apply to that schedule's periods.
+            let becomes_required = *is_required || (was_required && draft.stored.is_some());
+            if (&draft.update.schedule, was_required) == (&schedule, becomes_required)
+                && next_at.is_some()
+            {
                 return Ok(Amended::Unchanged);
             }
             draft.revive(snapshot.now);
             draft.checkpoint.former = draft.stored.as_ref().map(|it| it.text().to_owned());
-            if draft.stored.is_none() {
+            if becomes_required != was_required {
                 draft.checkpoint.required =
-                    if *is_required { Required::ByDefault } else { Required::No };
+                    if was_required { Required::No } else { Required::ByDefault };
             }
             draft.update.schedule = schedule;
             next_at = Some(next_at.map_or(snapshot.now, |at| at.min(snapshot.now)));
@@ -66,9 +73,9 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
         Amendment::Delay(_) if is_running => return Ok(Amended::Unchanged),
         Amendment::Delay(why) => draft.checkpoint.waiting = Some(excerpt(why, LONGEST_NOTE)),
         Amendment::Leave if next_at.is_none() => return Ok(Amended::Unchanged),
-        Amendment::Leave if is_running && is_required => return Ok(Amended::Later),
+        Amendment::Leave if is_running && was_required => return Ok(Amended::Later),
         // Without a schedule, no periods can be listed. So it stays until an operator retires it.
-        Amendment::Leave if is_required && draft.stored.is_none() && is_rejected => {
+        Amendment::Leave if was_required && draft.stored.is_none() && is_rejected => {
             let error = draft.update.schedule.as_ref().and_then(|it| it.strip_prefix(INVALID));
             let Some(error) = error.filter(|error| !error.starts_with(NEVER_RAN)) else {
                 return Ok(Amended::Unchanged);
@@ -79,21 +86,22 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
         Amendment::Leave => {
             draft.assign_owed();
             draft.list_open();
-            (draft.checkpoint.is_retired_by_operator, next_at) = (false, None);
+            draft.checkpoint.retired_at.take_if(|at| snapshot.now - *at > RETIREMENT_HOLDS);
+            next_at = None;
         }
-        // Stores what is due, and the latest error with its occurrence.
         Amendment::Retire if next_at.is_some() => {
             let frontier = draft.checkpoint.frontier();
             draft.assign_owed();
-            if draft.checkpoint.frontier() == frontier
-                && draft.current().is_none_or(|entry| entry.error.is_none())
-            {
+            draft.list_open();
+            let is_unchanged =
+                draft.checkpoint.frontier() == frontier && draft.update.listed.is_empty();
+            if is_unchanged && draft.current().is_none_or(|entry| entry.error.is_none()) {
                 return Ok(Amended::Unchanged);
             }
         }
         Amendment::Retire => {
             draft.list_open();
-            draft.checkpoint.is_retired_by_operator = true;
+            draft.checkpoint.retired_at = Some(snapshot.now);
         }
         Amendment::Separate(read, ..) if *read != snapshot.revision() => return Ok(Amended::Later),
         Amendment::Separate(_, range, key) => draft.split(range, key, true),
@@ -114,12 +122,12 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
 impl Draft<'_> {
     /// Monitors a retired job again. After an operator's `retire`, nothing before `time` is due.
     pub(super) fn revive(&mut self, time: i64) {
-        let is_by_operator = std::mem::take(&mut self.checkpoint.is_retired_by_operator);
         if self.snapshot.state.as_ref().is_some_and(|state| state.next_at.is_none()) {
             self.checkpoint.on_track_at = self.now;
-            if is_by_operator {
+            if self.checkpoint.retired_at.is_some() {
                 self.checkpoint.resumed_at = time.min(self.now + 1);
             }
+            self.checkpoint.retired_at.take_if(|at| *at < time);
         }
     }
 

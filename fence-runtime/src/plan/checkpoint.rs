@@ -13,7 +13,7 @@
 //! former <schedule>
 //! waiting <text>
 //! bounded
-//! retired
+//! retired <at>
 //! ```
 //!
 //! Readers ignore other lines. Release 549b891 knows only the first four, and drops the rest when
@@ -57,7 +57,8 @@ pub(super) struct Checkpoint {
     /// Why a due occurrence has not started.
     pub(super) waiting: Option<String>,
     pub(super) has_max_runtime: bool,
-    pub(super) is_retired_by_operator: bool,
+    /// When an operator retired the job.
+    pub(super) retired_at: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -155,7 +156,7 @@ impl Checkpoint {
                 "former" => parsed.former = rest(1),
                 "waiting" => parsed.waiting = rest(1),
                 "bounded" => parsed.has_max_runtime = true,
-                "retired" => parsed.is_retired_by_operator = true,
+                "retired" => parsed.retired_at = Some(int(1).unwrap_or(0)),
                 other => {
                     let Some(status) = Status::ALL.into_iter().find(|it| it.word() == other) else {
                         continue;
@@ -246,8 +247,10 @@ impl fmt::Display for Checkpoint {
         writeln!(f, "rules {edited_at} {starts} {resumed_at} {on_track_at} {required}")?;
         self.former.iter().try_for_each(|schedule| writeln!(f, "former {schedule}"))?;
         self.waiting.iter().try_for_each(|note| writeln!(f, "waiting {note}"))?;
-        let flags = [("bounded", self.has_max_runtime), ("retired", self.is_retired_by_operator)];
-        flags.into_iter().filter(|it| it.1).try_for_each(|(word, _)| writeln!(f, "{word}"))
+        if self.has_max_runtime {
+            writeln!(f, "bounded")?;
+        }
+        self.retired_at.iter().try_for_each(|at| writeln!(f, "retired {at}"))
     }
 }
 
@@ -261,7 +264,7 @@ mod tests {
                     open 10 20 30 2 25 -1 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\n\
                     error 2027-10-31T02:00:00+2 failed: no rates\n\
                     span 1 5 20 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\nspan 20 40 40  \n\
-                    rules 1 2 3 4 2\nformer every 1d\nwaiting for a slot\nbounded\nretired\n";
+                    rules 1 2 3 4 2\nformer every 1d\nwaiting for a slot\nbounded\nretired 5\n";
         let parsed = Checkpoint::parse(&format!("{text}later 1 2\n")).unwrap();
         assert_eq!(parsed.to_string(), text);
         assert!(text.contains(BOUNDED) && text.contains(RULES));

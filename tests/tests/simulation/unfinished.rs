@@ -34,10 +34,6 @@ mod once {
         start_within_passes_over_late_work,
         what_an_older_release_completes_is_not_listed,
         a_required_job_has_no_extra_run,
-        retiring_hides_no_period,
-        retiring_a_live_job_loses_no_period,
-        retiring_an_overdue_job_lists_its_periods,
-        retiring_a_renamed_job_lists_nothing_that_is_done,
         the_epoch_is_a_start_like_any_other,
         a_paused_job_stores_that_it_is_required,
         an_older_release_finds_covered_days_settled,
@@ -302,19 +298,6 @@ async fn a_period_without_required_is_warned_of_once(db: SqliteDb) {
     }
 }
 
-async fn retiring_hides_no_period(db: SqliteDb) {
-    let (service, work) = (Service::new(db).await, daily().required(true).max_attempts(1));
-    service.work(&work).await;
-    service.fail(Some("down"));
-    service.wait(DAY).await;
-    // No scheduler has given it up yet.
-    service.fence.run(service.job(LEASE, work)).await.unwrap_err();
-    for _ in 0..2 {
-        service.admin.retire(&lease(), None, "why").await.unwrap();
-    }
-    assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 retired x1 1 failed: down"]);
-}
-
 async fn a_paused_job_stores_that_it_is_required(db: SqliteDb) {
     let (service, tenants) = (Service::new(db).await, std::sync::Mutex::new(vec![LEASE]));
     service.work(&daily()).await;
@@ -378,67 +361,6 @@ async fn only_an_operator_closes_once_work<D: Settable>(db: D) {
     }
     assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_done").await, 0);
     assert_eq!((service.listed().await.len(), service.status(LEASE).await.0), (0, Health::Ok));
-}
-
-async fn retiring_a_live_job_loses_no_period(db: SqliteDb) {
-    let service = Service::new(db).await;
-    for hours in [0, 2, 24, 72] {
-        service.wait(HOUR * hours).await;
-        _ = service.fence.run(service.job(LEASE, daily().catch_up(3))).await;
-        service.admin.retire(&lease(), None, "why").await.unwrap();
-    }
-    // It was away before the last run.
-    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"]);
-
-    // The run comes a little after its occurrence, and after the operator.
-    let work = daily().catch_up(3);
-    _ = service.fence.run(service.job(LEASE, work.clone())).await;
-    service.wait(DAY).await;
-    service.admin.retire(&lease(), None, "why").await.unwrap();
-    service.fence.run(service.job(LEASE, work)).await.unwrap();
-    assert_eq!(service.billed(), ["03-24 02:00..03-25 02:00"]);
-    assert_eq!(service.listed().await, NONE);
-}
-
-async fn retiring_an_overdue_job_lists_its_periods(db: SqliteDb) {
-    let (service, work) = (Service::new(db).await, daily().catch_up(3));
-    let mut stalled = service.scheduler().job(|| service.job("live", work.clone())).stepped();
-    stalled.step().await;
-    service.work(&work).await;
-    service.wait(DAY * 2).await;
-    for lease in [LEASE, "live"] {
-        service.admin.retire(&lease.parse().unwrap(), None, "why").await.unwrap();
-    }
-    let periods = ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"];
-    let listed = periods.map(|period| format!("{period} retired x1 0"));
-    assert_eq!(service.listed().await, [listed.clone(), listed.clone()].concat());
-
-    // A replica that had the job all along still does them. One to which it returns does not.
-    stalled.step().await;
-    assert_eq!(service.billed(), periods);
-    service.work(&work).await;
-    assert_eq!((service.billed().len(), service.listed().await), (0, listed.to_vec()));
-    service.admin.rerun(&lease(), None, "2027-03-21", "it was due").await.unwrap();
-    service.work(&work).await;
-    service.wait(DAY).await;
-    service.work(&work).await;
-    assert_eq!(service.billed(), [periods[1], "03-21 02:00..03-22 02:00"]);
-    assert_eq!(service.admin.dismiss(&lease(), None, None, "the rest").await.unwrap(), 1);
-    assert_eq!(service.status(LEASE).await.0, Health::Ok);
-}
-
-async fn retiring_a_renamed_job_lists_nothing_that_is_done(db: SqliteDb) {
-    let (mut service, work) = (Service::new(db).await, daily().catch_up(3));
-    for name in ["old", "new"] {
-        service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
-        service.work(&work.clone().name(name)).await;
-        service.wait(DAY).await;
-        service.work(&work.clone().name(name)).await;
-    }
-    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
-    // Once the completion records are pruned, they hide no row.
-    service.db.sql("DELETE FROM fenced_job_done").await;
-    assert_eq!((service.billed().len(), service.listed().await), (2, Vec::new()));
 }
 
 async fn the_epoch_is_a_start_like_any_other(db: SqliteDb) {

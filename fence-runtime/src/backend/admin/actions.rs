@@ -8,6 +8,7 @@ use crate::{
     backend::{
         List,
         transitions::{DISMISS, DISMISS_REQUESTS},
+        unfinished::is_required_work,
         values,
     },
     model::{lease::LeaseName, status_names::HistoryOutcome},
@@ -97,19 +98,21 @@ pub(crate) fn retire<P: Sql>(
     let (leases, state) = (tables.leases(), tables.state());
     let (lease, scope) = (scope::<P>(&action.lease, None), action.scope::<P>());
     let until = P::micros("leased_until");
-    let not_of_another_job = match &action.job {
-        Some(job) => format!(
-            " AND owner_token NOT IN (SELECT owner_token FROM {state} \
-             WHERE {lease} AND job <> {} AND owner_token IS NOT NULL)",
-            P::key(job)
-        ),
-        None => String::new(),
+    let kept = match &action.job {
+        Some(job) => Some(format!("job <> {}", P::key(job))),
+        None => keeps_required.then(|| is_required_work("")),
     };
+    let not_kept = kept.map_or_else(String::new, |kept| {
+        format!(
+            " AND owner_token NOT IN (SELECT owner_token FROM {state} \
+             WHERE {lease} AND {kept} AND owner_token IS NOT NULL)"
+        )
+    });
     // In the order in which a run locks the rows.
     let mut sql = List::text(format!(
         "UPDATE {leases}{} SET outcome = 'retired', \
             ended_at = CASE WHEN {until} > 0 THEN leased_until ELSE ended_at END \
-         WHERE {lease} AND {until} <= {now} AND {}{not_of_another_job}",
+         WHERE {lease} AND {until} <= {now} AND {}{not_kept}",
         P::force_index("PRIMARY"),
         health::has_failed::<P>("", now)
     ));

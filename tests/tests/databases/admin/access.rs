@@ -72,6 +72,12 @@ async fn a_missing_privilege_never_looks_healthy<D: TestDb>(db: D) {
     grant("INSERT, DELETE", "requests").await;
     admin.trigger(&name("a"), None, "why").await.unwrap();
     admin.retire(&name("a"), None, "why").await.unwrap();
+    rig.lease("b", "").await;
+    rig.state("b", "next_at=PAST").await;
+    let owed = "settled 0 \nopen 1 2 3 0 0 0 key every 1d\nrules 0 0 0 0 2\n";
+    rig.db.sql(format!("UPDATE fenced_job_state SET checkpoint = '{owed}'")).await;
+    assert_fails(admin.retire(&name("b"), None, "why").await, ErrorKind::Schema, "GRANT INSERT");
+    assert_eq!(rig.report("b").await.health, Health::Overdue);
     if D::NAME == "postgres" {
         rig.db.sql("ALTER TABLE fenced_job_state ENABLE ROW LEVEL SECURITY").await;
         assert_fails(admin.counts(&all).await, ErrorKind::Schema, "row-level security");
