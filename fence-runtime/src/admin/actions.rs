@@ -20,7 +20,7 @@ use crate::{
             health::Clock,
             requests,
         },
-        done, leases, optional, state,
+        leases, optional, state,
         transitions::{self, Change},
     },
     error::{Error, ErrorKind},
@@ -101,9 +101,9 @@ impl<DB: Backend> Admin<DB> {
     /// Stops reporting a removed or renamed job, or dismisses given-up work. It also deletes the
     /// job's pending requests. `None` means all jobs of the lease.
     ///
-    /// This does not stop a job: a replica that still schedules it revives it. If a schedule has
-    /// given-up work and is not overdue, it stays monitored, so that an outage is still reported.
-    /// A second call retires it.
+    /// This does not stop a job: a replica that still schedules it revives it. If a schedule that
+    /// is not required has given-up work and is not overdue, only that work is dismissed, so that
+    /// an outage is still reported. A second call retires the schedule.
     ///
     /// Required periods that are due stay [unfinished](Self::unfinished) until you
     /// [`dismiss`](Self::dismiss) them. On a lease with a schedule, so does required `once` work,
@@ -130,7 +130,7 @@ impl<DB: Backend> Admin<DB> {
             let rows = rows.filter(|row| job.is_none_or(|job| job == row.job));
             schedules.extend(rows.map(|row| StateKey::schedule(lease, &row.job.into())));
         }
-        // First list what is owed: retiring overwrites the latest error and the due time.
+        // Also before: the statements below overwrite the latest error and the due time.
         for key in &schedules {
             self.note_retired(key.clone()).await?;
         }
@@ -149,10 +149,11 @@ impl<DB: Backend> Admin<DB> {
         for _ in 0..TRIES {
             let mut snapshot = self.snapshot(&key).await?;
             // The job may have done its work under a new name.
-            let done = self.ask(failed, [key.lease.clone()], |link, lease| {
-                Box::pin(done::completions(link, lease))
-            });
-            snapshot.completions.extend(done.await?.into_iter().flatten());
+            let found =
+                self.ask(failed, [key.clone()], |link, key| Box::pin(state::read_lease(link, key)));
+            let (completions, others) = found.await?.pop().unwrap_or_default();
+            snapshot.completions.extend(completions);
+            snapshot.others = others;
             // A damaged state must not prevent its job's retirement.
             let Ok(Amended::Update(update)) = amend(&snapshot, &Amendment::Retire) else {
                 return Ok(());

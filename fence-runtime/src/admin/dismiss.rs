@@ -55,9 +55,11 @@ impl<DB: Backend> Admin<DB> {
         }
         let count = match work_key {
             Some(text) => {
-                let (job, key) =
-                    choose(&rows, text, clock.now).map_err(|it| rejected(lease, it))?;
-                self.dismiss_job(lease, &job, Some(&key), reason).await.map(|()| 1)?
+                let matches = choose(&rows, text, clock.now).map_err(|it| rejected(lease, it))?;
+                for (job, key) in &matches {
+                    self.dismiss_job(lease, job, Some(key), reason).await?;
+                }
+                matches.len() as u64
             }
             None => {
                 while let Some(row) = self.listed(lease, job, None).await?.0.first() {
@@ -120,8 +122,12 @@ fn lists(row: &UnfinishedRow, key: &str) -> bool {
     row.key == key || row.owed.as_ref().is_some_and(|owed| owed.period_of(key).is_some())
 }
 
-/// The job and the key that an operator means.
-fn choose(rows: &[UnfinishedRow], text: &str, now: i64) -> Result<(String, String), String> {
+/// The key that an operator means, with each job that lists it: a renamed job has two names.
+fn choose(
+    rows: &[UnfinishedRow],
+    text: &str,
+    now: i64,
+) -> Result<BTreeSet<(String, String)>, String> {
     let mut matches = BTreeSet::new();
     for row in rows {
         let span = row.owed.as_ref().map(|owed| &owed.span);
@@ -137,9 +143,13 @@ fn choose(rows: &[UnfinishedRow], text: &str, now: i64) -> Result<(String, Strin
         matches.retain(|(_, key)| key == text);
     }
     let quoted = quoted(text, 100);
-    if matches.len() > 1 || text.is_empty() {
-        let keys = list(matches.iter().map(|(_, key)| key.as_str()));
-        return Err(format!("{quoted} is ambiguous: name the job and a full key, such as {keys}"));
+    let keys = BTreeSet::from_iter(matches.iter().map(|(_, key)| key.as_str()));
+    if keys.len() > 1 || text.is_empty() {
+        let keys = list(keys.into_iter());
+        return Err(format!("{quoted} is ambiguous: give a full key, such as {keys}"));
     }
-    matches.pop_first().ok_or_else(|| format!("{quoted} is not listed as unfinished"))
+    if keys.is_empty() {
+        return Err(format!("{quoted} is not listed as unfinished"));
+    }
+    Ok(matches)
 }

@@ -89,17 +89,16 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
             draft.checkpoint.retired_at.take_if(|at| snapshot.now - *at > RETIREMENT_HOLDS);
             next_at = None;
         }
-        Amendment::Retire if next_at.is_some() => {
-            let frontier = draft.checkpoint.frontier();
-            draft.assign_owed();
-            draft.list_open();
-            let is_unchanged =
-                draft.checkpoint.frontier() == frontier && draft.update.listed.is_empty();
-            if is_unchanged && draft.current().is_none_or(|entry| entry.error.is_none()) {
+        // Stores the latest error with its occurrence. The operator's statement does the rest.
+        Amendment::Retire if next_at.is_some() && !was_required => {
+            if draft.current().is_none_or(|entry| entry.error.is_none()) {
                 return Ok(Amended::Unchanged);
             }
         }
         Amendment::Retire => {
+            if next_at.take().is_some() {
+                draft.assign_owed();
+            }
             draft.list_open();
             draft.checkpoint.retired_at = Some(snapshot.now);
         }
@@ -134,6 +133,7 @@ impl Draft<'_> {
     /// Gives a period to each occurrence of a required job that is due.
     fn assign_owed(&mut self) {
         if let Some(schedule) = self.stored.clone().filter(|_| self.checkpoint.required.is_on()) {
+            self.meet_twins(&schedule, self.now);
             self.assign(&schedule, MAX_CATCH_UP as usize + 1);
         }
     }

@@ -43,8 +43,13 @@ pub(crate) fn plan_schedule(
     let is_registered = !has_new_rules
         && state.is_some_and(|it| it.next_at.is_some() && it.schedule == draft.update.schedule);
     let registration = (!is_registered && !needs_lock).then(|| draft.finish(Some(schedule), None));
-    // A request may have completed an occurrence of the backlog.
+    let is_taken_back = state.zip(snapshot.lease.as_ref()).is_some_and(|(state, lease)| {
+        state.owner.as_ref() != Some(&lease.owner)
+            && draft.checkpoint.open().any(|it| Some(it.times.at) < rules.listed_at)
+    });
+    // A request may have completed an occurrence of the backlog, or a twin may have closed it.
     let is_unusual = is_reset
+        || is_taken_back
         || !is_registered
         || !draft.update.skips.is_empty()
         || state.is_some_and(|state| state.backlog > 0);
@@ -85,6 +90,7 @@ impl Draft<'_> {
         let current = schedule.interval().and_then(|_| schedule.latest(self.now));
         let start = current.as_ref().map_or(self.now, |it| it.at - 1);
         let starts = Some(rules.policy.starts).filter(|starts| (1..=self.now).contains(starts));
+        self.meet_twins(schedule, rules.listed_at.unwrap_or(start + 1));
         if self.snapshot.state.is_none() {
             let done = self.snapshot.completions.iter().filter_map(|it| schedule.find(&it.key));
             match done.filter(|it| it.at <= self.now).max_by_key(|it| it.at) {

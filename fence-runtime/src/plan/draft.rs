@@ -20,14 +20,17 @@ pub(super) struct Draft<'a> {
     pub(super) checkpoint: Checkpoint,
     /// The last valid schedule, unless this build cannot read it.
     pub(super) stored: Option<Schedule>,
+    /// See [`twins`](super::twins).
+    pub(super) twins: Vec<Checkpoint>,
     pub(super) update: Update,
 }
 
 impl<'a> Draft<'a> {
     /// The stored state, with the end of its latest attempt and the known completions applied.
     pub(super) fn load(snapshot: &'a Snapshot) -> Result<Self, Error> {
-        let (checkpoint, update) = (Checkpoint::default(), Update::default());
-        let mut draft = Self { snapshot, now: snapshot.now, checkpoint, stored: None, update };
+        let (checkpoint, twins, update) = Default::default();
+        let mut draft =
+            Self { snapshot, now: snapshot.now, checkpoint, stored: None, twins, update };
         let Some(state) = &snapshot.state else {
             draft.start_after(snapshot.now);
             return Ok(draft);

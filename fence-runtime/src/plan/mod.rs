@@ -24,6 +24,7 @@ mod periods;
 pub(crate) mod request;
 mod schedule_edit;
 pub(crate) mod snapshot;
+mod twins;
 pub(crate) mod unfinished;
 
 pub(crate) use catch_up::plan_schedule;
@@ -41,7 +42,7 @@ pub(crate) struct Plan {
     pub(crate) is_changed: bool,
     /// The state of a new, edited or revived schedule before anything starts.
     pub(crate) registration: Option<Update>,
-    /// Completion records that the state does not mention could change this plan.
+    /// Further completion records, or the lease's other schedules, could change this plan.
     pub(crate) needs_completions: bool,
 }
 

@@ -166,7 +166,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Assigns one occurrence. Returns the index of its entry, unless its key is already done.
+    /// Assigns one occurrence. Returns the index of its entry, unless it is already closed.
     pub(super) fn add(
         &mut self,
         schedule: &Schedule,
@@ -197,6 +197,7 @@ impl Draft<'_> {
         if let (Some(completion), Status::Open) = (completion, status) {
             self.complete(at, completion);
         }
+        self.leave_to_twin(at);
         (self.checkpoint.entries[at].status == Status::Open).then_some(at)
     }
 
@@ -215,7 +216,7 @@ impl Draft<'_> {
             let done = self.snapshot.completions.iter().filter_map(|it| schedule.find(&it.key));
             let mut done: Vec<Occurrence> = done.collect();
             done.sort_by_key(|it| it.at);
-            let mut rest = Some(range);
+            let mut rest = self.rest_of(range, schedule);
             for occurrence in done {
                 if let Some([before, _, after]) =
                     rest.as_ref().and_then(|it| it.split(&occurrence.key))

@@ -64,6 +64,8 @@ pub(crate) struct Snapshot {
     pub(crate) state: Option<State>,
     /// Includes the record of the state's `work_key`, if there is one.
     pub(crate) completions: Vec<Completion>,
+    /// The `schedule`, `checkpoint` and `next_at` of the lease's other schedules, if they were read.
+    pub(crate) others: Vec<State>,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -8,11 +8,10 @@ use tracing::{error, info, warn};
 use super::prepared::{Caller, Prepared};
 use crate::{
     backend::{
-        Backend, done, optional, state,
+        Backend, optional, state,
         transitions::{self, Change},
     },
     error::{Error, ErrorKind},
-    model::lease::LeaseName,
     plan::{
         Idle, Plan, Skip, Step, Update,
         amend::{self, Amended, Amendment},
@@ -56,11 +55,12 @@ pub(crate) async fn decide<DB: Backend>(
         .filter(|&at| plans[at].as_ref().is_ok_and(|plan| plan.needs_completions))
         .collect();
     if !unsure.is_empty() {
-        let leases: Arc<[LeaseName]> = unsure.iter().map(|&at| jobs[at].name.clone()).collect();
+        let keys: Arc<[StateKey]> = unsure.iter().map(|&at| jobs[at].state_key()).collect();
         let found =
-            shared.ask(NOT_READ, leases, |link, leases| Box::pin(done::completions(link, leases)));
-        for (at, completions) in unsure.into_iter().zip(found.await?) {
+            shared.ask(NOT_READ, keys, |link, keys| Box::pin(state::read_lease(link, keys)));
+        for (at, (completions, others)) in unsure.into_iter().zip(found.await?) {
             snapshots[at].completions.extend(completions);
+            snapshots[at].others = others;
             plans[at] = jobs[at].plan(&snapshots[at]);
         }
     }

@@ -9,6 +9,7 @@ mod clock;
 mod documented;
 mod faults;
 mod history;
+mod rename;
 mod retire;
 mod service;
 mod status;

@@ -3,11 +3,7 @@
 use std::{future::ready, sync::Mutex, time::Duration};
 
 use fence_runtime::{Work, admin::Health};
-use fence_tests::{
-    conformance,
-    parked::HOUR,
-    servers::{SqliteDb, TestDb},
-};
+use fence_tests::{conformance, parked::HOUR, servers::SqliteDb};
 
 use crate::{
     clock::Settable,
@@ -18,7 +14,7 @@ conformance! { on sqlite:
     retiring_hides_no_period,
     retiring_a_live_job_loses_no_period,
     retiring_an_overdue_job_lists_its_periods,
-    retiring_a_renamed_job_lists_nothing_that_is_done,
+    one_call_retires_a_job_that_owes_a_period,
     a_stale_list_does_not_undo_a_retirement,
     a_job_that_becomes_required_and_invalid_is_owed,
 }
@@ -91,18 +87,17 @@ async fn retiring_an_overdue_job_lists_its_periods(db: SqliteDb) {
     assert_eq!(service.status(LEASE).await.0, Health::Ok);
 }
 
-async fn retiring_a_renamed_job_lists_nothing_that_is_done(db: SqliteDb) {
-    let (mut service, work) = (Service::new(db).await, daily().catch_up(3));
-    for name in ["old", "new"] {
-        service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
-        service.work(&work.clone().name(name)).await;
-        service.wait(DAY).await;
-        service.work(&work.clone().name(name)).await;
-    }
-    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
-    // Once the completion records are pruned, they hide no row.
-    service.db.sql("DELETE FROM fenced_job_done").await;
-    assert_eq!((service.billed().len(), service.listed().await), (2, Vec::new()));
+async fn one_call_retires_a_job_that_owes_a_period(db: SqliteDb) {
+    let (service, work) = (Service::new(db).await, daily().catch_up(1).max_attempts(1));
+    service.work(&work).await;
+    service.fail(Some("down"));
+    service.wait(DAY).await;
+    service.work(&work).await;
+    service.admin.retire(&lease(), None, "it has left").await.unwrap();
+    service.fail(None);
+    service.wait(DAY * 3).await;
+    service.work(&work).await;
+    assert_eq!((service.billed().len(), service.listed().await.len()), (0, 1));
 }
 
 async fn a_stale_list_does_not_undo_a_retirement(db: SqliteDb) {

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     backend::{Identity, Leases, Link, List, Note, Row, Sql, Values, statements, values},
-    model::{lease::LeaseName, run_end::outcome::SUCCEEDED},
+    model::run_end::outcome::SUCCEEDED,
     plan::snapshot::Completion,
 };
 
@@ -36,7 +36,7 @@ statements! {
     FIND_DONE = "SELECT fence_token FROM {done} WHERE lease_name = $lease AND work_key = $work";
 
     /// The newest records whose keys are times.
-    READ_COMPLETIONS = "
+    pub(super) READ_COMPLETIONS = "
         SELECT work_key AS done_key, fence_token AS done_token, {micros done_at} AS done_us
         FROM {done}
         WHERE lease_name = $lease AND work_key < ':' AND work_key LIKE '____-__-__T__:__:__%'
@@ -69,16 +69,6 @@ pub(crate) async fn record<P: Leases>(link: &mut Link<'_, P>, id: &Identity) -> 
         true => leases::await_replication(link, &id.name).await.map(|()| true),
         false => Ok(false),
     }
-}
-
-/// For each lease, the records that a plan considers.
-pub(crate) async fn completions<P: Sql>(
-    link: &mut Link<'_, P>,
-    leases: &[LeaseName],
-) -> sqlx::Result<Vec<Vec<Completion>>> {
-    let list = leases.iter().map(|it| List::of(&[READ_COMPLETIONS], &values!(lease: it))).collect();
-    let response = link.read(list).await?;
-    response.of(&[READ_COMPLETIONS]).map(|it| it.rows.iter().map(decode).collect()).collect()
 }
 
 pub(super) fn decode<P: Sql>(row: &Row<P>) -> sqlx::Result<Completion> {

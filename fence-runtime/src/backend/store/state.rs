@@ -1,9 +1,9 @@
 //! Reads `fenced_job_state`. Its writes are in [`transitions`](super::transitions).
 
-use super::done;
+use super::done::{self, READ_COMPLETIONS};
 use crate::{
     backend::{Link, List, Row, Sql, Values, statements, values},
-    plan::snapshot::{LeaseState, Snapshot, State, StateKey},
+    plan::snapshot::{Completion, LeaseState, Snapshot, State, StateKey},
 };
 
 statements! {
@@ -24,6 +24,10 @@ statements! {
         SELECT attempts FROM {state} WHERE lease_name = $lease AND job = $job AND unit = $unit
             AND owner_token = $owner AND COALESCE(work_key, '') = COALESCE($key, '')";
 
+    READ_OTHERS = "
+        SELECT schedule, checkpoint, next_at FROM {state}
+        WHERE lease_name = $lease AND job <> $job AND unit = 'schedule'";
+
     FIND_RETIRED = "
         SELECT lease_name, job FROM {state}
         WHERE unit = 'schedule' AND (next_at IS NULL OR schedule LIKE $invalid)
@@ -41,6 +45,24 @@ pub(crate) async fn read<P: Sql>(
 ) -> sqlx::Result<Vec<Snapshot>> {
     let list = keys.iter().map(|it| List::of(&[READ_STATE], &key(it))).collect();
     link.read(list).await?.rows_with("now_us").map(snapshot).collect()
+}
+
+/// For each key, the newest completion records and the other schedules of its lease.
+pub(crate) async fn read_lease<P: Sql>(
+    link: &mut Link<'_, P>,
+    keys: &[StateKey],
+) -> sqlx::Result<Vec<(Vec<Completion>, Vec<State>)>> {
+    let list = keys.iter().map(|it| List::of(&[READ_COMPLETIONS, READ_OTHERS], &key(it))).collect();
+    let other = |row: &Row<P>| -> sqlx::Result<State> {
+        let (schedule, checkpoint) = (row.opt_text("schedule")?, row.opt_text("checkpoint")?);
+        Ok(State { schedule, checkpoint, next_at: row.opt_int("next_at")?, ..State::default() })
+    };
+    let (response, mut found) = (link.read(list).await?, Vec::new());
+    for (done, others) in response.of(&[READ_COMPLETIONS]).zip(response.of(&[READ_OTHERS])) {
+        let done: sqlx::Result<_> = done.rows.iter().map(done::decode).collect();
+        found.push((done?, others.rows.iter().map(other).collect::<sqlx::Result<_>>()?));
+    }
+    Ok(found)
 }
 
 /// The lease and the name of each job that was retired or rejected since this time. It reads the

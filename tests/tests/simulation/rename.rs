@@ -1,0 +1,109 @@
+//! A required job gets another name, and keeps its lease and its schedule.
+
+use std::time::Duration;
+
+use fence_runtime::{Work, admin::Health};
+use fence_tests::{
+    conformance,
+    servers::{SqliteDb, TestDb},
+};
+
+use crate::{
+    clock::Settable,
+    service::{LEASE, Service, daily, lease},
+};
+
+conformance! { on sqlite, postgres, mysql, mariadb: a_dismissed_period_stays_dismissed }
+
+mod once {
+    use super::*;
+    conformance! { on sqlite:
+        a_period_is_listed_under_one_name,
+        a_period_that_both_names_list_is_dismissed_once,
+        a_retired_job_stays_retired,
+        retiring_both_names_loses_nothing,
+    }
+}
+
+const DAY: Duration = Duration::from_hours(24);
+
+fn bill(name: &str) -> Work {
+    daily().catch_up(1).max_attempts(1).name(name)
+}
+
+/// After some days, a new process has the job under this name.
+async fn deploy<D: Settable>(service: &mut Service<D>, days: u32, name: &str) {
+    service.wait(DAY * days).await;
+    service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    service.work(&bill(name)).await;
+}
+
+async fn units<D: Settable>(service: &Service<D>) -> u64 {
+    service.admin.unfinished(&Default::default()).await.unwrap().total
+}
+
+async fn a_dismissed_period_stays_dismissed<D: Settable>(db: D) {
+    let mut service = Service::new(db).await;
+    deploy(&mut service, 0, "old").await;
+    deploy(&mut service, 1, "old").await;
+    // The second time, the rename is rolled back.
+    for (days, before, after) in [(1, "old", "new"), (1, "new", "old"), (300, "old", "new")] {
+        service.fail(Some("down"));
+        deploy(&mut service, days, before).await;
+        let count = service.admin.dismiss(&lease(), None, None, "by hand").await.unwrap();
+        service.fail(None);
+        deploy(&mut service, 0, after).await;
+        assert_eq!((count, units(&service).await), (days.into(), 0));
+    }
+    deploy(&mut service, 1, "new").await;
+    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "01-16 02:00..01-17 02:00"]);
+}
+
+async fn a_period_is_listed_under_one_name(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    for (days, name) in [(0, "old"), (1, "old"), (400, "new")] {
+        deploy(&mut service, days, name).await;
+    }
+    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+    // Once the completion records are pruned, they hide no row.
+    service.db.sql("DELETE FROM fenced_job_done").await;
+    assert_eq!((service.billed().len(), units(&service).await), (3, 398));
+}
+
+async fn a_period_that_both_names_list_is_dismissed_once(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    for (days, name) in [(0, "old"), (1, "old"), (0, "new")] {
+        deploy(&mut service, days, name).await;
+    }
+    service.fail(Some("down"));
+    service.wait(DAY).await;
+    service.work(&bill("new").max_attempts(2)).await;
+    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+    deploy(&mut service, 0, "new").await;
+    assert_eq!(units(&service).await, 2);
+    service.admin.dismiss(&lease(), None, Some("2027-03-21"), "by hand").await.unwrap();
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+}
+
+async fn a_retired_job_stays_retired(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    deploy(&mut service, 0, "old").await;
+    deploy(&mut service, 1, "old").await;
+    service.admin.retire(&lease(), None, "the tenant has left").await.unwrap();
+    deploy(&mut service, 5, "new").await;
+    deploy(&mut service, 1, "new").await;
+    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-25 02:00..03-26 02:00"]);
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+}
+
+async fn retiring_both_names_loses_nothing(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    for (days, name) in [(0, "old"), (1, "old"), (1, "new")] {
+        deploy(&mut service, days, name).await;
+    }
+    service.wait(DAY).await;
+    service.admin.retire(&lease(), None, "the tenant has left").await.unwrap();
+    let listed = service.listed().await;
+    assert!(!listed.is_empty(), "{listed:?}");
+    assert!(listed.iter().all(|it| it.starts_with("03-21 02:00..03-22 02:00")), "{listed:?}");
+}
