@@ -36,6 +36,14 @@ impl Sql for Pg {
         ("microsecond", "interval '1 microsecond'"),
         ("moment", "statement_timestamp()"),
         ("released", "'epoch'"),
+        // A cached plan must use an index even if it is made while its table is empty. The job's
+        // own statements and deferred triggers get the previous setting back.
+        (
+            "use_indexes",
+            "set_config('fence.seqscan', current_setting('enable_seqscan'), true), \
+             set_config('enable_seqscan', 'off', true)",
+        ),
+        ("restore_planner", "set_config('enable_seqscan', current_setting('fence.seqscan'), true)"),
         ("primary", ""),
         ("fence_index", ""),
         ("fence_lock", " FOR KEY SHARE"),

@@ -3,8 +3,6 @@
 //! The row lock gives a fenced transaction its server-side ID, which proves before COMMIT that it
 //! is still the same transaction. A read has no such ID, and leaves a cursor that ends with it.
 
-use std::time::Duration;
-
 use sqlx::Postgres;
 use sqlx_core::transaction::TransactionManager;
 
@@ -30,16 +28,19 @@ use crate::{
 type Depth = <Postgres as sqlx::Database>::TransactionManager;
 
 statements! {
-    /// PostgreSQL 15 would count each value of a `SET LOCAL` as another statement.
-    SET_LOCAL = "SELECT set_config($setting, $value, true)";
+    USE_INDEXES = "SELECT {use_indexes}";
 
-    /// A cached plan must use an index even if it is made while its table is empty. The job's own
-    /// statements and deferred triggers get the previous setting back.
-    USE_INDEXES = "
-        SELECT set_config('fence.seqscan', current_setting('enable_seqscan'), true),
-            set_config('enable_seqscan', 'off', true)";
+    /// The same, and sets the timeouts that are not NULL for this transaction. PostgreSQL 15 would
+    /// count each value of a `SET LOCAL` as another statement.
+    SET_LIMITS = "
+        SELECT {use_indexes}, concat(
+            CASE WHEN $idle <> '' THEN
+                set_config('idle_in_transaction_session_timeout', $idle, true) END,
+            CASE WHEN $stall <> '' THEN set_config('tcp_user_timeout', $stall, true) END,
+            CASE WHEN $lock <> '' THEN set_config('lock_timeout', $lock, true) END,
+            CASE WHEN $statement <> '' THEN set_config('statement_timeout', $statement, true) END)";
 
-    RESTORE_PLANNER = "SELECT set_config('enable_seqscan', current_setting('fence.seqscan'), true)";
+    RESTORE_PLANNER = "SELECT {restore_planner}";
 
     /// The fencing check. It tests the expiry before the lock, because a rejected check must not
     /// take it, and after the lock, because the wait may have been long. `$setting` names the lease
@@ -51,13 +52,19 @@ statements! {
         SELECT CASE WHEN count(*) = 0 THEN 'fence: the lease is not held' END::int,
             txid_current() AS xid, pg_backend_pid() AS session,
             set_config($setting, $lease, true), set_config('fence.committed', $mark, false),
-            set_config('enable_seqscan', current_setting('fence.seqscan'), true)
+            {restore_planner}
         FROM held WHERE leased_until > {clock}";
 
     PROVE = "
         SELECT CASE WHEN txid_current_if_assigned() IS DISTINCT FROM $xid
                 THEN 'fence: this is another transaction' END::int,
             $mark AS mark, current_setting('default_transaction_read_only') AS read_only";
+
+    PROVE_AND_USE_INDEXES = "
+        SELECT CASE WHEN txid_current_if_assigned() IS DISTINCT FROM $xid
+                THEN 'fence: this is another transaction' END::int,
+            $mark AS mark, current_setting('default_transaction_read_only') AS read_only,
+            {use_indexes}";
 
     CHECK_SESSION = "
         SELECT $mark AS mark, current_setting('default_transaction_read_only') AS read_only,
@@ -88,10 +95,8 @@ impl Transactions for Pg {
         let values = values!(..id.values(), mark: mark, setting: protect::setting(link.tables));
         let list = (link.session.restore())
             .and_text(format!("BEGIN ISOLATION LEVEL {} READ WRITE", opening.isolation.level()))
-            .then(set_idle_limit(link, opening.idle_limit))
-            .then(set_local("lock_timeout", opening.lock_limit))
-            .then(set_local("statement_timeout", opening.statement_limit))
-            .and(&[USE_INDEXES, GUARD], &values)
+            .then(set_limits(link, opening))
+            .and(&[GUARD], &values)
             .and_if(opening.receipt, &[WRITE_RECEIPT], &values);
         let found = match send(link, &list, "ROLLBACK").await {
             (_, Err(error)) if has_raised(&error, "the lease is not held") => return Ok(None),
@@ -109,11 +114,14 @@ impl Transactions for Pg {
         }
         // The savepoint keeps the job's writes if the job has deallocated the statements.
         let values = values!(mark: mark, xid: link.session.xid);
-        let mut list = List::text("SAVEPOINT fence_proof").and(&[PROVE], &values);
-        if let LeaseAfter::Released = lease {
-            list = list.and(&[USE_INDEXES], &values).and_text("RELEASE fence_proof");
-            list = list.then(done::complete(id)).and(&[RESTORE_PLANNER], &values);
-        }
+        let list = List::text("SAVEPOINT fence_proof");
+        let list = match lease {
+            LeaseAfter::Released => (list.and(&[PROVE_AND_USE_INDEXES], &values))
+                .and_text("RELEASE fence_proof")
+                .then(done::complete(id))
+                .and(&[RESTORE_PLANNER], &values),
+            _ => list.and(&[PROVE], &values),
+        };
         let undo = "ROLLBACK TO fence_proof; RELEASE fence_proof";
         match confirm(send(link, &list.and_text("COMMIT"), undo).await, mark) {
             Ok(reusable) => End::committed().reusable(reusable),
@@ -160,13 +168,16 @@ impl Transactions for Pg {
     }
 
     async fn begin_read(link: &mut Link<'_, Pg>, id: &Identity) -> sqlx::Result<Values> {
+        let stall = link.session.settings.ends_stalled_clients.then_some(STALL_LIMIT);
+        let limits = ([IDLE_LIMIT].into_iter().chain(stall))
+            .map(|it| List::text(format!("SET LOCAL {it} = {}", milliseconds(READ_IDLE_LIMIT))));
         // The lease is read in a transaction of its own, so that a long read blocks no migration.
         // Without the last query, SET TRANSACTION READ WRITE would undo READ ONLY.
         let list = (link.session.restore())
             .and_text("BEGIN ISOLATION LEVEL READ COMMITTED")
             .and(&[USE_INDEXES, CHECK_SERVER], &id.values())
             .and_text("END; BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
-            .then(set_idle_limit(link, READ_IDLE_LIMIT))
+            .then(limits.collect())
             .and_text("DECLARE fence_read CURSOR FOR SELECT 1; SELECT 1");
         let (found, result) = send(link, &list, "ROLLBACK").await;
         result?;
@@ -205,16 +216,16 @@ fn why_refused(error: &sqlx::Error) -> &'static str {
     }
 }
 
-fn set_idle_limit(link: &Link<'_, Pg>, limit: Duration) -> List {
-    let limit = Some(limit).filter(|limit| *limit != link.session.settings.idle_limit);
-    let stall = limit.filter(|_| link.session.settings.ends_stalled_clients);
-    set_local(IDLE_LIMIT, limit).then(set_local(STALL_LIMIT, stall))
-}
-
-/// Sets a timeout for this transaction only.
-fn set_local(name: &str, limit: Option<Duration>) -> List {
-    let values = limit.map(|limit| values!(setting: name, value: milliseconds(limit).to_string()));
-    values.map(|values| List::of(&[SET_LOCAL], &values)).unwrap_or_default()
+fn set_limits(link: &Link<'_, Pg>, opening: &Opening) -> List {
+    let (lock, statement) = (opening.lock_limit, opening.statement_limit);
+    let idle = Some(opening.idle_limit).filter(|idle| *idle != link.session.settings.idle_limit);
+    let stall = idle.filter(|_| link.session.settings.ends_stalled_clients);
+    if idle.or(lock).or(statement).is_none() {
+        return List::of(&[USE_INDEXES], &Values::default());
+    }
+    let [idle, stall, lock, statement] =
+        [idle, stall, lock, statement].map(|limit| limit.map(|it| milliseconds(it).to_string()));
+    List::of(&[SET_LIMITS], &values!(idle: idle, stall: stall, lock: lock, statement: statement))
 }
 
 /// Checks that the response belongs to the message that ends this transaction. Returns whether the
