@@ -60,7 +60,10 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
             {
                 return Ok(Amended::Unchanged);
             }
+            // The replica's list may be outdated, so an operator's retirement is kept for `Leave`.
+            let retired_at = draft.checkpoint.retired_at;
             draft.revive(snapshot.now);
+            draft.checkpoint.retired_at = retired_at;
             draft.checkpoint.former = draft.stored.as_ref().map(|it| it.text().to_owned());
             if becomes_required != was_required {
                 draft.checkpoint.required =
@@ -133,7 +136,7 @@ impl Draft<'_> {
     /// Gives a period to each occurrence of a required job that is due.
     fn assign_owed(&mut self) {
         if let Some(schedule) = self.stored.clone().filter(|_| self.checkpoint.required.is_on()) {
-            self.meet_twins(&schedule, self.now);
+            self.meet_twins(&schedule);
             self.assign(&schedule, MAX_CATCH_UP as usize + 1);
         }
     }

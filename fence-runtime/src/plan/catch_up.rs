@@ -52,7 +52,8 @@ pub(crate) fn plan_schedule(
         || is_taken_back
         || !is_registered
         || !draft.update.skips.is_empty()
-        || state.is_some_and(|state| state.backlog > 0);
+        || state.is_some_and(|state| state.backlog > 0)
+        || draft.checkpoint.open().any(|entry| entry.attempts > 0 && entry.time <= snapshot.now);
     let step = draft.choose(rules, schedule);
     let update = match &step {
         Step::Start { occurrence: Some(it), .. } => draft.finish(Some(schedule), Some(&it.key)),
@@ -90,8 +91,11 @@ impl Draft<'_> {
         let current = schedule.interval().and_then(|_| schedule.latest(self.now));
         let start = current.as_ref().map_or(self.now, |it| it.at - 1);
         let starts = Some(rules.policy.starts).filter(|starts| (1..=self.now).contains(starts));
-        self.meet_twins(schedule, rules.listed_at.unwrap_or(start + 1));
+        self.meet_twins(schedule);
         if self.snapshot.state.is_none() {
+            self.inherit_gap(schedule, rules.listed_at);
+        }
+        if self.snapshot.state.is_none() && self.checkpoint.resumed_at == 0 {
             let done = self.snapshot.completions.iter().filter_map(|it| schedule.find(&it.key));
             match done.filter(|it| it.at <= self.now).max_by_key(|it| it.at) {
                 Some(newest) => {

@@ -64,9 +64,12 @@ pub(crate) struct Snapshot {
     pub(crate) state: Option<State>,
     /// Includes the record of the state's `work_key`, if there is one.
     pub(crate) completions: Vec<Completion>,
-    /// The `schedule`, `checkpoint` and `next_at` of the lease's other schedules, if they were read.
-    pub(crate) others: Vec<State>,
+    /// Empty unless they were read.
+    pub(crate) others: Others,
 }
+
+/// The lease's other schedules: each job's name, with `schedule`, `checkpoint` and `next_at`.
+pub(crate) type Others = Vec<(Arc<str>, State)>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseState {

@@ -7,6 +7,7 @@ use super::{
     INVALID,
     checkpoint::{Checkpoint, DISMISSED, Entry, LISTED, Status},
     draft::Draft,
+    snapshot::State,
     unfinished::Owed,
 };
 use crate::model::schedule::Schedule;
@@ -20,23 +21,41 @@ impl Checkpoint {
 }
 
 impl Draft<'_> {
-    /// Finds the job's twins among the lease's other schedules, if those were read.
-    pub(super) fn meet_twins(&mut self, schedule: &Schedule, listed_at: i64) {
-        for other in &self.snapshot.others {
-            let Some(twin) = other.checkpoint.as_deref().and_then(Checkpoint::parse) else {
-                continue;
-            };
+    /// The lease's other jobs with this schedule, if they were read, and whether each is retired.
+    fn find_twins(&self, schedule: &Schedule) -> Vec<(Checkpoint, bool)> {
+        let twin = |(_, other): &(_, State)| {
+            let twin = Checkpoint::parse(other.checkpoint.as_ref()?)?;
             let valid = other.schedule.as_ref().filter(|it| !it.starts_with(INVALID));
-            if valid.or(twin.former.as_ref()).is_none_or(|text| text != schedule.text()) {
-                continue;
-            }
-            if self.snapshot.state.is_none() && other.next_at.is_none() && twin.retired_at.is_some()
-            {
-                self.checkpoint.resumed_at = listed_at.min(self.now + 1);
-            }
-            self.twins.extend(twin.required.is_on().then_some(twin));
-        }
+            (valid.or(twin.former.as_ref())? == schedule.text())
+                .then_some((twin, other.next_at.is_none()))
+        };
+        self.snapshot.others.iter().filter_map(twin).collect()
+    }
+
+    pub(super) fn meet_twins(&mut self, schedule: &Schedule) {
+        let twins = self.find_twins(schedule).into_iter().map(|(twin, _)| twin);
+        self.twins = twins.filter(|twin| twin.required.is_on()).collect();
         (0..self.checkpoint.entries.len()).for_each(|at| self.leave_to_twin(at));
+    }
+
+    /// For a new job: keeps the gap from an operator's `retire`, if nothing has been done since.
+    /// Under `run`, retiring the old name usually precedes the first run, and leaves no gap.
+    pub(super) fn inherit_gap(&mut self, schedule: &Schedule, listed_at: Option<i64>) {
+        let twins = self.find_twins(schedule);
+        let is_away = twins.iter().all(|(it, is_retired)| *is_retired && it.retired_at.is_some());
+        let gaps = twins.into_iter().filter_map(|(twin, _)| match is_away {
+            true => Some((twin.retired_at?, listed_at?.min(self.now + 1), twin)),
+            false => Some((twin.resumed_at, twin.resumed_at, twin)),
+        });
+        let done_at = self.snapshot.completions.iter().map(|it| it.done_at).fold(0, i64::max);
+        if let Some((_, end, twin)) = gaps.filter(|it| it.0 > done_at).max_by_key(|it| it.0) {
+            // With these spans, it can rerun what the old name has listed.
+            let spans = Vec::from_iter(twin.spans.into_iter().filter(|span| span.last < end));
+            let settled_at = spans.last().map_or(end - 1, |span| span.last);
+            let checkpoint = &mut self.checkpoint;
+            (checkpoint.spans, checkpoint.gaps) = (spans, twin.gaps);
+            (checkpoint.settled_at, checkpoint.resumed_at) = (settled_at, end);
+        }
     }
 
     /// Closes an open occurrence if a twin has.

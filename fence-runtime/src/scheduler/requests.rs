@@ -17,6 +17,7 @@ use crate::{
         amend::Amendment,
         request::{Request, Verdict},
         snapshot::{Snapshot, StateKey},
+        unfinished::Owed,
     },
     run::{
         CountedRun,
@@ -87,20 +88,18 @@ pub(super) async fn carry_out<DB: Backend>(
 ) -> Result<Tried, Error> {
     let _counted = CountedRun::new(shared.clone());
     let (mut job, body) = factory.make(&shared)?;
-    let (schedule, key) = (job.state_key(), request.work_key.clone());
-    let snapshot = read(&shared, schedule.clone()).await?;
-    let failed = "the job's unfinished work could not be read";
-    let owed = shared.ask(failed, (schedule.clone(), key.clone()), |link, (job, key)| {
-        Box::pin(unfinished::read(link, job, key))
-    });
-    let owed = owed.await?;
-    // Its success deletes only a row of its own.
-    if let Some(range) = owed.iter().find(|it| it.count > 1 && it.period_of(&key).is_some()) {
-        let separate = Amendment::Separate(snapshot.revision(), range.clone(), key.to_string());
-        if tracking::amend(&shared, &[(schedule, separate)]).await? != [true] {
+    let (schedule, key) = (job.state_key(), &request.work_key);
+    let found = shared
+        .ask(NOT_READ, [schedule.clone()], |link, job| Box::pin(state::read_lease(link, job)));
+    // A renamed job keeps its list under the old name.
+    for (other, _) in found.await?.into_iter().flat_map(|(_, others)| others) {
+        if separate(&shared, StateKey::schedule(&request.lease, &other), key).await?.is_none() {
             return Ok(Tried::Again(Some(Duration::ZERO)));
         }
     }
+    let Some((snapshot, owed)) = separate(&shared, schedule, key).await? else {
+        return Ok(Tried::Again(Some(Duration::ZERO)));
+    };
     job.request = match request.judge(&job.policy, &snapshot, &owed)? {
         Verdict::Run(occurrence) => Some((request.clone(), occurrence)),
         Verdict::Wait => return Ok(Tried::Again(None)),
@@ -125,6 +124,28 @@ pub(super) async fn carry_out<DB: Backend>(
     Ok(Tried::Again(None))
 }
 
+/// Takes a key out of the job's range, because a success closes only a row of its own. Returns what
+/// it has read, or `None` if the state has changed meanwhile.
+async fn separate<DB: Backend>(
+    shared: &Shared<DB>,
+    job: StateKey,
+    key: &Arc<str>,
+) -> Result<Option<(Snapshot, Vec<Owed>)>, Error> {
+    let snapshot = read(shared, job.clone()).await?;
+    let owed = shared.ask(NOT_READ, (job.clone(), key.clone()), |link, (job, key)| {
+        Box::pin(unfinished::read(link, job, key))
+    });
+    let owed = owed.await?;
+    if let Some(range) = owed.iter().find(|it| it.count > 1 && it.period_of(key).is_some()) {
+        let separate = Amendment::Separate(snapshot.revision(), range.clone(), key.to_string());
+        if tracking::amend(shared, &[(job, separate)]).await? != [true] {
+            return Ok(None);
+        }
+    }
+    Ok(Some((snapshot, owed)))
+}
+
+const NOT_READ: &str = "the job's unfinished work could not be read";
 const NOT_DELETED: &str = "a finished request could not be deleted";
 
 /// Deletes a request that cannot run, unless it is running.

@@ -22,6 +22,9 @@ mod once {
         a_period_that_both_names_list_is_dismissed_once,
         a_retired_job_stays_retired,
         retiring_both_names_loses_nothing,
+        retiring_the_old_name_leaves_no_gap,
+        a_retry_notices_a_dismissal_under_the_old_name,
+        the_new_name_reruns_a_period_of_the_old_names_range,
     }
 }
 
@@ -86,14 +89,65 @@ async fn a_period_that_both_names_list_is_dismissed_once(db: SqliteDb) {
 }
 
 async fn a_retired_job_stays_retired(db: SqliteDb) {
+    // It returns under the new name, or shortly before the rename.
+    for returns in ["new", "old"] {
+        let mut service = Service::new(db.another().await).await;
+        deploy(&mut service, 0, "old").await;
+        deploy(&mut service, 1, "old").await;
+        service.wait(DAY).await;
+        service.admin.retire(&lease(), None, "the tenant has left").await.unwrap();
+        for (days, name) in [(4, returns), (0, "new"), (1, "new")] {
+            deploy(&mut service, days, name).await;
+        }
+        assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-25 02:00..03-26 02:00"]);
+        service.admin.rerun(&lease(), Some("new"), "2027-03-21", "it was due").await.unwrap();
+        deploy(&mut service, 0, "new").await;
+        assert_eq!(service.billed(), ["03-20 02:00..03-21 02:00"]);
+        assert_eq!(units(&service).await, 0);
+    }
+}
+
+async fn retiring_the_old_name_leaves_no_gap(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    deploy(&mut service, 0, "a").await;
+    deploy(&mut service, 1, "a").await;
+    service.admin.retire(&lease(), Some("a"), "renamed").await.unwrap();
+    service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    service.wait(DAY).await;
+    service.fence.run(service.job(LEASE, bill("b"))).await.unwrap();
+    deploy(&mut service, 1, "c").await;
+    assert_eq!(service.billed().len(), 3);
+}
+
+async fn a_retry_notices_a_dismissal_under_the_old_name(db: SqliteDb) {
+    let (mut service, work) = (Service::new(db).await, bill("new").max_attempts(2));
+    for (days, name) in [(0, "old"), (1, "old"), (0, "new")] {
+        deploy(&mut service, days, name).await;
+    }
+    service.fail(Some("down"));
+    service.wait(DAY).await;
+    service.work(&work).await;
+    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+    service.admin.dismiss(&lease(), None, Some("2027-03-21"), "by hand").await.unwrap();
+    service.fail(None);
+    service.wait(DAY / 24).await;
+    service.work(&work).await;
+    assert_eq!((service.billed().len(), service.status(LEASE).await.0), (1, Health::Ok));
+}
+
+async fn the_new_name_reruns_a_period_of_the_old_names_range(db: SqliteDb) {
     let mut service = Service::new(db).await;
     deploy(&mut service, 0, "old").await;
     deploy(&mut service, 1, "old").await;
-    service.admin.retire(&lease(), None, "the tenant has left").await.unwrap();
-    deploy(&mut service, 5, "new").await;
-    deploy(&mut service, 1, "new").await;
-    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-25 02:00..03-26 02:00"]);
-    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+    service.fail(Some("down"));
+    deploy(&mut service, 300, "old").await;
+    service.fail(None);
+    deploy(&mut service, 0, "new").await;
+    assert_eq!((service.billed().len(), units(&service).await), (1, 300));
+    service.admin.rerun(&lease(), Some("new"), "2027-04-02", "repaired").await.unwrap();
+    deploy(&mut service, 0, "new").await;
+    assert_eq!(service.billed(), ["04-01 02:00..04-02 02:00"]);
+    assert_eq!(units(&service).await, 299);
 }
 
 async fn retiring_both_names_loses_nothing(db: SqliteDb) {

@@ -16,6 +16,7 @@ conformance! { on sqlite:
     retiring_an_overdue_job_lists_its_periods,
     one_call_retires_a_job_that_owes_a_period,
     a_stale_list_does_not_undo_a_retirement,
+    a_rejection_does_not_undo_a_retirement,
     a_job_that_becomes_required_and_invalid_is_owed,
 }
 
@@ -126,6 +127,22 @@ async fn a_stale_list_does_not_undo_a_retirement(db: SqliteDb) {
     tenants.lock().unwrap().push("later");
     replica.step().await;
     assert_eq!(service.billed().len(), 2);
+}
+
+async fn a_rejection_does_not_undo_a_retirement(db: SqliteDb) {
+    let (service, zone) = (Service::new(db).await, Mutex::new(Some("Mars")));
+    service.work(&daily().catch_up(1)).await;
+    let list = || ready(anyhow::Ok(*zone.lock().unwrap()));
+    let bill = |zone| service.job(LEASE, Work::cron("0 2 * * *", zone).catch_up(1));
+    let mut replica = service.scheduler().each(list, bill).stepped();
+    replica.step().await;
+    service.admin.retire(&lease(), None, "why").await.unwrap();
+    for (time, listed) in [(HOUR / 60, Some("Mars")), (HOUR / 60, None), (DAY * 3, Some("UTC"))] {
+        service.wait(time).await;
+        *zone.lock().unwrap() = listed;
+        replica.step().await;
+    }
+    assert_eq!((service.billed().len(), service.listed().await.len()), (0, 0));
 }
 
 async fn a_job_that_becomes_required_and_invalid_is_owed(db: SqliteDb) {

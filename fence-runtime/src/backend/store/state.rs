@@ -3,7 +3,7 @@
 use super::done::{self, READ_COMPLETIONS};
 use crate::{
     backend::{Link, List, Row, Sql, Values, statements, values},
-    plan::snapshot::{Completion, LeaseState, Snapshot, State, StateKey},
+    plan::snapshot::{Completion, LeaseState, Others, Snapshot, State, StateKey},
 };
 
 statements! {
@@ -25,7 +25,7 @@ statements! {
             AND owner_token = $owner AND COALESCE(work_key, '') = COALESCE($key, '')";
 
     READ_OTHERS = "
-        SELECT schedule, checkpoint, next_at FROM {state}
+        SELECT job, schedule, checkpoint, next_at FROM {state}
         WHERE lease_name = $lease AND job <> $job AND unit = 'schedule'";
 
     FIND_RETIRED = "
@@ -51,11 +51,12 @@ pub(crate) async fn read<P: Sql>(
 pub(crate) async fn read_lease<P: Sql>(
     link: &mut Link<'_, P>,
     keys: &[StateKey],
-) -> sqlx::Result<Vec<(Vec<Completion>, Vec<State>)>> {
+) -> sqlx::Result<Vec<(Vec<Completion>, Others)>> {
     let list = keys.iter().map(|it| List::of(&[READ_COMPLETIONS, READ_OTHERS], &key(it))).collect();
-    let other = |row: &Row<P>| -> sqlx::Result<State> {
+    let other = |row: &Row<P>| {
         let (schedule, checkpoint) = (row.opt_text("schedule")?, row.opt_text("checkpoint")?);
-        Ok(State { schedule, checkpoint, next_at: row.opt_int("next_at")?, ..State::default() })
+        let next_at = row.opt_int("next_at")?;
+        Ok((row.text("job")?.into(), State { schedule, checkpoint, next_at, ..State::default() }))
     };
     let (response, mut found) = (link.read(list).await?, Vec::new());
     for (done, others) in response.of(&[READ_COMPLETIONS]).zip(response.of(&[READ_OTHERS])) {

@@ -91,7 +91,8 @@ fn describe(action: Action) -> (&'static str, &'static str) {
         Action::Retire => (
             "Retire this job?",
             "This dismisses given-up work, or stops reporting a job that was removed, and deletes \
-             its pending requests. A replica that still schedules the job keeps running it.",
+             its pending requests. Required periods stay listed. A replica that still schedules \
+             the job keeps running it.",
         ),
     }
 }
