@@ -112,7 +112,10 @@ impl<D: Settable> World<D> {
     /// Plays the operations, lets the service recover, and then resolves what is unfinished.
     pub async fn play(&mut self, setup: Setup, ops: &[Op]) -> Result<Facts, String> {
         self.reset(setup).await;
-        for op in [Op::Work(0, End::Succeeds)].iter().chain(ops) {
+        self.apply(Op::Work(0, End::Succeeds)).await?;
+        // The jobs exist from now on.
+        let start = self.now();
+        for op in ops {
             self.apply(*op).await?;
         }
         let (schedule, end) = (self.stage(|it| it.schedules[0]), self.now());
@@ -127,7 +130,7 @@ impl<D: Settable> World<D> {
             self.apply(Op::Wait(minutes)).await?;
             self.apply(Op::Work(0, End::Succeeds)).await?;
         }
-        self.check_recovery((START, end)).await?;
+        self.check_recovery((start, end)).await?;
 
         let listed = self.stage(|it| it.facts.listed.clone());
         for tenant in 0..TENANTS {
@@ -147,7 +150,7 @@ impl<D: Settable> World<D> {
         if !listed.is_empty() {
             self.observe().await?;
             ensure!(self.stage(|it| it.facts.listed.is_empty()), "dismissed work is still listed");
-            self.check_recovery((START, end)).await?;
+            self.check_recovery((start, end)).await?;
         }
         Ok(self.stage(|it| it.facts.clone()))
     }
