@@ -211,6 +211,7 @@ fn definition(kind: i16, function: &str, setting: &str, columns: &BTreeSet<&Stri
 
 /// Also reads triggers elsewhere whose message names the table, unless they belong to a table of
 /// that name in another schema. Uses `tgqual` because `pg_get_triggerdef` would lock the table.
+/// Older servers write `ROW` there for `ROWEXPR`.
 async fn read_triggers(conn: &mut PgConnection, tree: &[Oid], to: &mut Table) -> sqlx::Result<()> {
     let triggers = sqlx::query(
         "WITH RECURSIVE namesakes(id) AS (
@@ -223,8 +224,8 @@ async fn read_triggers(conn: &mut PgConnection, tree: &[Oid], to: &mut Table) ->
                         JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid
                        WHERE classid = t.tableoid AND objid = t.oid AND refobjid = tgrelid) AS used,
                 ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = tgrelid
-                         AND strpos(tgqual, format('ROWEXPR :args ({VAR :varno 1 :varattno %s ',
-                                                   attnum)) > 0) AS compared,
+                         AND strpos(replace(tgqual, '{ROWEXPR ', '{ROW '), format(
+                             '{ROW :args ({VAR :varno 1 :varattno %s ', attnum)) > 0) AS compared,
                 tgenabled NOT IN ('O', 'A') AS disabled,
                 NOT EXISTS (SELECT FROM pg_depend
                              WHERE classid = t.tableoid AND objid = t.oid AND deptype = 'P') AS own
