@@ -1,8 +1,10 @@
 //! Checks what jobs and operators have seen. It knows nothing of schedules or of fence's tables.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::history::{End, Setup, TENANTS};
+
+pub const TTL: Duration = Duration::from_secs(3600);
 
 /// Its start and its end, in seconds since 1970.
 pub type Period = (i64, i64);
@@ -38,6 +40,8 @@ pub struct Facts {
     pub requests: Vec<(usize, String, bool)>,
     /// The tenant, and the times between which a gap may start.
     pub excuses: Vec<(usize, Period)>,
+    /// When each newer generation was deployed.
+    pub generations: Vec<i64>,
 }
 
 macro_rules! ensure {
@@ -109,7 +113,13 @@ impl Facts {
         ensure!(count(&[End::Succeeds]) <= repeats, "{key} ran again after its success");
         ensure!(*attempt <= failures + 1, "{key} had attempt {attempt} after {failures} failures");
         let most = setup.max_attempts * (requests().count() as u32 + 1);
-        ensure!(failures < most && *attempt <= setup.max_attempts, "{key} had too many attempts");
+        // Until its lease expires, a crashed run looks alive, so a newer generation interrupts it.
+        let is_interrupted = |run: &&Run| {
+            let held = run.at..=run.at + TTL.as_secs().cast_signed();
+            run.end == End::Crashes && self.generations.iter().any(|at| held.contains(at))
+        };
+        let counted = failures - same().filter(is_interrupted).count() as u32;
+        ensure!(counted < most && *attempt <= setup.max_attempts, "{key} had too many attempts");
         match period {
             Some((start, end)) => ensure!(start <= end && end <= at, "{key} ran before it was due"),
             None => ensure!(key.starts_with("request/"), "{key} ran without a period"),

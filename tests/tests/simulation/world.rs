@@ -7,7 +7,7 @@ use std::{
 };
 
 use fence_runtime::{
-    Admin, ErrorKind, Fence, LeaseName, Stepped, Work,
+    Admin, Backend, ErrorKind, Fence, LeaseName, Stepped, Work,
     admin::{Health, UnfinishedQuery},
 };
 use fence_tests::{
@@ -19,7 +19,7 @@ use sqlx::Pool;
 use tokio::sync::Notify;
 
 use crate::{
-    checker::{Facts, Listed, Run, ensure},
+    checker::{Facts, Listed, Run, TTL, ensure},
     clock::{Now, Settable},
     history::{End, Op, REPLICAS, Schedule, Setup, TENANTS},
 };
@@ -56,6 +56,18 @@ pub fn seconds(time: SystemTime) -> i64 {
     time.duration_since(UNIX_EPOCH).unwrap().as_secs().cast_signed()
 }
 
+/// Keeps polling a scheduler whose run hangs: a query in flight may hold SQLite's write lock.
+async fn beside<DB: Backend>(scheduler: &mut Stepped<'static, DB>, action: impl Future) {
+    let polling = async {
+        scheduler.step().await;
+        pending::<()>().await;
+    };
+    tokio::select! {
+        () = polling => {}
+        _ = action => {}
+    }
+}
+
 impl Schedule {
     pub fn work(self) -> Work {
         match self {
@@ -80,7 +92,7 @@ impl<D: Settable> World<D> {
     }
 
     pub async fn fence(&self, has_history: bool) -> Fence<D::Db> {
-        let builder = self.db.builder(self.pool.clone()).default_ttl(HOUR).fenced_connections(1);
+        let builder = self.db.builder(self.pool.clone()).default_ttl(TTL).fenced_connections(1);
         let builder = if has_history { builder.history(HOUR * 24 * 5) } else { builder };
         builder.build().await.unwrap()
     }
@@ -318,7 +330,7 @@ impl<D: Settable> World<D> {
                 let owner = owner.await.unwrap();
                 let set =
                     |it: &str| format!("UPDATE fenced_job_leases SET owner_token = '{it}' {row}");
-                self.db.sql(set("none")).await;
+                beside(&mut scheduler, self.db.sql(set("none"))).await;
                 drop(scheduler);
                 fence.released().await;
                 self.db.sql(set(&owner)).await;
@@ -330,7 +342,10 @@ impl<D: Settable> World<D> {
             }
             _ => {
                 (self.generation, self.schedulers) = (self.generation + 1, Default::default());
-                Box::pin(self.work((replica + 1) % REPLICAS, End::Succeeds)).await;
+                let now = self.now();
+                self.stage(|it| it.facts.generations.push(now));
+                let other = Box::pin(self.work((replica + 1) % REPLICAS, End::Succeeds));
+                beside(&mut scheduler, other).await;
                 drop(scheduler);
             }
         }
