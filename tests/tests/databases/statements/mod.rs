@@ -3,7 +3,14 @@
 mod prepared;
 mod statistics;
 
-use std::{ops::Range, time::Duration};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use fence_runtime::{Error, Fence, TxOptions, Work};
 use fence_tests::{app::eventually, jobs::job, parked::HOUR, servers::TestDb};
@@ -13,8 +20,11 @@ use futures_util::future::join_all;
 /// value: names, timeouts and the sizes of their batches.
 async fn run_tenants<D: TestDb>(fence: &Fence<D::Db>, tenants: Range<u64>) {
     let name = |kind: &str, n: u64| format!("{kind}:{n}{}", ["", " a", " é"][n as usize % 3]);
+    let started = Arc::new(AtomicUsize::new(0));
     let tenant = |kind: &str, n: u64| {
+        let started = started.clone();
         job(name(kind, n), move |ctx| {
+            started.fetch_add(1, Relaxed);
             Box::pin(async move {
                 ctx.read().await?.close().await?;
                 ctx.progress(&format!("tenant {n}")).await?;
@@ -40,7 +50,12 @@ async fn run_tenants<D: TestDb>(fence: &Fence<D::Db>, tenants: Range<u64>) {
     }
     let yearly = |n| tenant("yearly", n).work(crate::schedule::yearly().backoff(HOUR, HOUR));
     let list = || std::future::ready(Ok::<_, Error>(tenants.clone()));
+    let before = started.load(Relaxed);
     let all_ended = async {
+        // They run in any order, and thousands take longer than one wait.
+        for count in (before..).take(tenants.clone().count()) {
+            eventually("another tenant starts", async || started.load(Relaxed) > count).await;
+        }
         for n in tenants.clone() {
             eventually("the tenant has run", async || {
                 let status = fence.inspect(&name("yearly", n).parse().unwrap()).await.unwrap();
