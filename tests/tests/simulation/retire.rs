@@ -22,7 +22,9 @@ conformance! { on sqlite:
 
 mod sql {
     use super::*;
-    conformance! { on sqlite, postgres, mysql, mariadb: an_error_on_the_lease_alone_keeps_work_listed }
+    conformance! { on sqlite, postgres, mysql, mariadb:
+        an_error_on_the_lease_alone_keeps_work_listed,
+    }
 }
 
 const DAY: Duration = Duration::from_hours(24);
