@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use super::values::{at, clean};
 use crate::{backend::LeaseRow, model::run_end::outcome::LOST};
 
-/// The state of a lease. Its label and notes are cut after 500 characters, and control characters
-/// become spaces.
+/// The state of a lease. Its label and notes are cut after 500 characters, control characters
+/// become spaces, and passwords in connection strings are masked.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -32,7 +32,7 @@ pub struct LeaseStatus {
     /// The outcome of the latest finished run, if any:
     /// * `succeeded`, which is final once [`FenceCtx::complete`](crate::FenceCtx::complete) has
     ///   committed;
-    /// * `failed: …`, `panicked: …` or `unknown: …`, with the first line of the cause;
+    /// * `failed: …`, `panicked: …` or `unknown: …`, with 490 characters of the cause;
     /// * `dropped`, by its caller or by a shutdown;
     /// * `lost`: the lease expired because the run took too long or its process ended;
     /// * `revoked`, or `superseded` by a newer generation, whatever the job did afterwards;

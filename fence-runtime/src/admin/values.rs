@@ -2,7 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::{limits::LONGEST_NOTE, text::excerpt};
+use crate::{
+    limits::LONGEST_NOTE,
+    text::{excerpt, hide_passwords},
+};
 
 /// 9999-12-30, near the end of what RFC 3339 can express.
 const LAST: i64 = 253_402_128_000_000_000;
@@ -21,7 +24,7 @@ pub(super) fn since_1970(time: SystemTime) -> i64 {
 
 /// SQL by hand, or an older release, may have written any text.
 pub(super) fn clean(text: String) -> String {
-    excerpt(text, LONGEST_NOTE)
+    excerpt(hide_passwords(&text), LONGEST_NOTE)
 }
 
 #[cfg(feature = "serde")]

@@ -10,7 +10,7 @@ use tracing::{debug, error, info, warn};
 use crate::{
     model::lease::LeaseName,
     run::{PANICS_WHEN_SHOWN, Panic, error::RunError, message_of},
-    text::excerpt,
+    text::error_line,
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -72,7 +72,7 @@ fn write<T, E: fmt::Display>(
     }
 }
 
-/// A job's error may be huge, or contain control characters.
+/// A job's error may be huge, or contain control characters or a password.
 fn bounded(error: impl fmt::Display) -> String {
-    excerpt(format_args!("{error:#}"), 4000)
+    error_line(error, 4000)
 }

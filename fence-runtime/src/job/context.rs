@@ -17,7 +17,7 @@ use crate::{
         period::Period,
     },
     state::shared::Shared,
-    text::first_line,
+    text::{first_line, hide_passwords},
     tx::{
         fenced::{FencedTx, TxOptions},
         read::ReadTx,
@@ -389,7 +389,10 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         if self.shared.seen.earlier_loss(&self.term).is_some() {
             self.check().await?;
         }
-        let note = (id.clone(), first_line(text, LONGEST_NOTE));
+        let note = (
+            id.clone(),
+            first_line(hide_passwords(&first_line(text, 2 * LONGEST_NOTE)), LONGEST_NOTE),
+        );
         let noted = self
             .shared
             .ask("the progress note could not be stored", note, |link, (id, text)| {

@@ -31,7 +31,7 @@ pub trait FencedJob: Send + Sized {
     type Lease: Lease;
     /// What the job returns when it succeeds.
     type Output: Send;
-    /// The job's error. The first line of its message is stored in the lease row.
+    /// The job's error. Its message is stored in the lease row, up to 490 characters.
     type Error: fmt::Display + Send;
 
     /// The job's name, for log lines.

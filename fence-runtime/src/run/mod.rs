@@ -197,16 +197,16 @@ fn note_of<T, E: fmt::Display>(judged: &Result<Result<T, RunError<E>>, Panic>) -
         Ok(Ok(_)) => outcome::SUCCEEDED.into(),
         Ok(Err(RunError::Lost { .. })) => outcome::LOST.into(),
         Ok(Err(RunError::Stopped { .. })) => outcome::DROPPED.into(),
-        Ok(Err(error @ RunError::Unknown { .. })) => format!("unknown: {}", first_line(error)),
-        Ok(Err(error)) => format!("failed: {}", first_line(error)),
-        Err(panic) => format!("panicked: {}", first_line(message_of(panic))),
+        Ok(Err(error @ RunError::Unknown { .. })) => format!("unknown: {}", cause(error)),
+        Ok(Err(error)) => format!("failed: {}", cause(error)),
+        Err(panic) => format!("panicked: {}", cause(message_of(panic))),
     }
 }
 
-/// The first line that is not empty, as far as the column has room for it. The text of a job's
-/// error is the user's code: it may be endless, or panic.
-fn first_line(reason: impl fmt::Display) -> String {
-    let line = || text::first_line(reason, LONGEST_NOTE - "panicked: ".len());
+/// As much as the column has room for. The text of a job's error is the user's code: it may be
+/// endless, or panic.
+fn cause(reason: impl fmt::Display) -> String {
+    let line = || text::error_line(reason, LONGEST_NOTE - "panicked: ".len());
     catch_unwind(AssertUnwindSafe(line)).unwrap_or_else(|_| PANICS_WHEN_SHOWN.into())
 }
 

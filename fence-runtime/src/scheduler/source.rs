@@ -30,7 +30,7 @@ use crate::{
     },
     state::shared::Shared,
     telemetry,
-    text::excerpt,
+    text::error_line,
 };
 
 /// The lease under which the status shows jobs without a valid lease name.
@@ -81,7 +81,7 @@ where
     Box::new(move || {
         let job = job.clone();
         Box::pin(list().map(move |items| {
-            let items = items.map_err(|error| excerpt(format_args!("{error:#}"), LONGEST_NOTE))?;
+            let items = items.map_err(|error| error_line(error, LONGEST_NOTE))?;
             Ok(items.into_iter().map(|item| Arc::new((item, job.clone())) as _).collect())
         }))
     })
@@ -94,7 +94,7 @@ pub(super) async fn load<'a, DB: Backend>(
     let factories = match timeout(LIST_TIMEOUT, loading).await {
         Ok(Ok(factories)) => factories?,
         Ok(Err(panic)) => {
-            return Err(format!("it panicked: {}", excerpt(message_of(&panic), LONGEST_NOTE)));
+            return Err(format!("it panicked: {}", error_line(message_of(&panic), LONGEST_NOTE)));
         }
         Err(_) => return Err(format!("it timed out after {LIST_TIMEOUT:?}")),
     };
@@ -200,7 +200,7 @@ fn unscheduled(job: &str) -> Error {
 
 fn contained<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|panic| {
-        let cause = excerpt(message_of(&panic), LONGEST_NOTE);
+        let cause = error_line(message_of(&panic), LONGEST_NOTE);
         Err(Error::new(
             ErrorKind::Config,
             format!("the function that makes the job panicked: {cause}"),

@@ -62,7 +62,8 @@ async fn it_tells_how_the_last_run_ended<D: TestDb>(db: D) {
     };
 
     for (says, noted) in [
-        ("no such file\nand more", "failed: no such file"),
+        ("no such file\nand more", "failed: no such file and more"),
+        ("no mysql://app:secret@db/app", "failed: no mysql://app:***@db/app"),
         ("\n\tno\tsuch file: 'ü' \\ \"€\"", "failed: no such file: 'ü' \\ \"€\""),
         ("", "failed: "),
     ] {

@@ -2,6 +2,20 @@
 
 use std::fmt::{self, Write};
 
+mod passwords;
+
+pub(crate) use passwords::hide_passwords;
+
+/// How many characters of an error are read. A password is masked before the text is cut.
+const LONGEST_ERROR: usize = 10_000;
+
+/// All lines of an error as one, without passwords. With its `…`, it has at most `most` characters.
+pub(crate) fn error_line(error: impl fmt::Display, most: usize) -> String {
+    let text = excerpt(format_args!("{error:#}"), LONGEST_ERROR);
+    let text = hide_passwords(&Vec::from_iter(text.split_whitespace()).join(" "));
+    if text.chars().count() > most { excerpt(text, most - 1) } else { text }
+}
+
 /// The first line that is not blank, with at most `most` characters.
 pub(crate) fn first_line(text: impl fmt::Display, most: usize) -> String {
     let mut line = Bounded { text: String::new(), left: most, is_first_line: true };
@@ -55,4 +69,24 @@ impl Write for Bounded {
 /// Control characters, Unicode's line separators, and overrides of the writing direction.
 fn controls_display(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_keeps_its_lines_and_loses_its_passwords() {
+        for (error, stored) in [
+            ("503: {\n  \"code\": 7\r\n}\n", "503: { \"code\": 7 }"),
+            ("no postgres://u:secret@db/x: down", "no postgres://u:***@db/x: down"),
+            ("a://u:s/e@c:ret@db b://:é@db", "a://u:***@db b://:***@db"),
+            ("db?Password=secret&a=1 password='a b' c", "db?Password=***&a=1 password='***' c"),
+            ("{\"a\":\"password=password=x\"}", "{\"a\":\"password=***\"}"),
+            ("https://db:443/@a https://db/a:b@c", "https://db:443/@a https://db/a:b@c"),
+        ] {
+            assert_eq!(error_line(error, 100), stored);
+        }
+        assert_eq!(error_line("a://u:secret@db/name", 10), "a://u:***…");
+    }
 }
