@@ -27,7 +27,8 @@ pub enum ErrorKind {
     /// [`FenceCtx::complete`](crate::FenceCtx::complete) has already committed and released the
     /// lease. This call wrote nothing.
     Completed,
-    /// An operator has [paused](crate::Fence::pause) the lease: the job was not started.
+    /// An operator has paused the [lease](crate::Fence::pause) or the
+    /// [job](crate::Admin::pause_job): the job was not started.
     Paused,
     /// The fence is [shutting down](crate::Fence::shutdown). The job was not started, or was
     /// dropped at the end of the grace period.

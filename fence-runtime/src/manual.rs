@@ -27,6 +27,9 @@ pub mod history {}
 #[doc = include_str!("../docs/hosting.md")]
 pub mod hosting {}
 
+#[doc = include_str!("../docs/incidents.md")]
+pub mod incidents {}
+
 #[doc = include_str!("../docs/methods.md")]
 pub mod methods {}
 

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use fence_runtime::{
     LeaseName,
-    admin::{HistoryOutcome, HistoryQuery, StatusQuery},
+    admin::{HistoryOutcome, HistoryQuery, Selector, StatusQuery},
 };
 use fence_tests::servers::{MariaDb, MySqlDb, PostgresDb, SqliteDb, TestDb};
 
 /// Each has a schedule and five runs. One lease in 1,000 is failing, and one run in 199 failed.
-const LEASES: usize = 200_000;
+const LEASES: usize = 100_000;
 /// Leases in one statement.
 const BATCH: usize = 2000;
 const FAR: &str = "4000000000000000";
@@ -21,6 +21,7 @@ const FAR: &str = "4000000000000000";
 enum Query {
     Status(StatusQuery),
     Counts,
+    Jobs,
     History(HistoryQuery),
 }
 
@@ -35,8 +36,8 @@ async fn all() {
     measure("SQLite", SqliteDb::open().await).await;
 }
 
-fn queries(leases: usize) -> [(&'static str, Query); 12] {
-    use Query::{Counts, History, Status};
+fn queries(leases: usize) -> [(&'static str, Query); 13] {
+    use Query::{Counts, History, Jobs, Status};
     let (status, history) = (StatusQuery::new, HistoryQuery::new);
     let middle = format!("tenant:{}", 1_000_000 + leases / 2);
     let halfway = UNIX_EPOCH + Duration::from_micros(leases as u64 * 5 / 2);
@@ -51,6 +52,7 @@ fn queries(leases: usize) -> [(&'static str, Query); 12] {
         ("runs, failures", History(history().outcomes(HistoryOutcome::FAILURES))),
         ("full scan: attention", Status(status().attention())),
         ("full scan: counts", Counts),
+        ("full scan: jobs", Jobs),
         ("full scan: no such name", Status(status().search("none"))),
         ("full scan: no such job", History(history().job("none"))),
     ]
@@ -65,12 +67,13 @@ async fn measure<D: TestDb>(name: &str, db: Option<D>) {
     println!("| median, ms | a tenth | {LEASES} leases | ratio |\n|---|---|---|---|");
     for ((title, few), (_, many)) in queries(LEASES / 10).into_iter().zip(queries(LEASES)) {
         let (mut times, started) = ([Vec::new(), Vec::new()], Instant::now());
-        while started.elapsed() < Duration::from_millis(400) {
+        while times[0].len() < 5 || started.elapsed() < Duration::from_millis(400) {
             for ((admin, query), times) in admins.iter().zip([&few, &many]).zip(&mut times) {
                 let started = Instant::now();
                 match query {
                     Query::Status(query) => _ = admin.status(query).await.unwrap(),
                     Query::Counts => _ = admin.counts(&StatusQuery::new()).await.unwrap(),
+                    Query::Jobs => _ = admin.jobs(&Selector::all()).await.unwrap(),
                     Query::History(query) => _ = admin.history(query).await.unwrap(),
                 }
                 times.push(started.elapsed().as_secs_f64() * 1000.0);

@@ -2,7 +2,7 @@
 //! jobs are due together.
 //!
 //! `cargo bench -p fence-tests --bench scheduler [-- PART…]`, with the parts `idle`, `postgres`,
-//! `mysql`, `mariadb`, `sqlite`, `delayed` and `durable`. For `durable`, set
+//! `mysql`, `mariadb`, `sqlite`, `delayed`, `durable`, `retry` and `paused`. For `durable`, set
 //! `FENCE_TEST_POSTGRES_URL` to a server that has `fsync = on` and its data on a disk.
 
 mod runner;
@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use fence_runtime::{Error, Fence, Work};
+use fence_runtime::{Error, Fence, Work, admin::Selector};
 use fence_tests::{
     jobs::{job, token_of},
     parked::HOUR,
@@ -54,6 +54,13 @@ fn main() {
         if wanted("durable") {
             direct(durable().await).await;
             delayed(durable().await).await;
+        }
+        if wanted("retry") {
+            retry(PostgresDb::open().await).await;
+            retry(MySqlDb::open().await).await;
+        }
+        if wanted("paused") {
+            paused().await;
         }
         if wanted("delayed") {
             delayed(PostgresDb::open().await).await;
@@ -125,6 +132,82 @@ async fn idle() {
     let seen = sorted(seen.into_iter().skip(10));
     println!("start after the due time: median {:.0} ms, p99 {:.0} ms", seen[50], seen[98]);
     fence.shutdown(HOUR).await;
+}
+
+async fn paused() {
+    let Some(db) = PostgresDb::open().await else { return };
+    let (proxy, through) = Proxy::before(&db, "bench").await;
+    let fence = fence::<sqlx::Postgres>(&tuned(through)).await;
+    fence.admin().pause_unknown_job("bill", "benchmark").await.unwrap();
+    let work = Work::every(HOUR, Duration::ZERO).name("bill");
+    let tenant = move |n: usize| token_of(format!("tenant:{n}")).work(work.clone());
+    tokio::spawn(fence.scheduler().each(|| tenants(JOBS), tenant).run());
+    while db.int("SELECT count(*) FROM fenced_job_state").await < JOBS as i64 {
+        sleep(Duration::from_millis(500)).await;
+    }
+    sleep(Duration::from_secs(1)).await;
+    let sent = proxy.statements();
+    sleep(Duration::from_secs(20)).await;
+    let rate = (proxy.statements() - sent) as f64 / 20.0;
+    println!("a paused job with {JOBS} due tenants: {rate:.1} statements/s");
+    fence.shutdown(HOUR).await;
+}
+
+/// Retries four missed periods of each tenant, beside a job that is due every second.
+async fn retry<D: TestDb<Db: Statements>>(db: Option<D>)
+where
+    for<'c> &'c mut <D::Db as Database>::Connection: Executor<'c, Database = D::Db>,
+{
+    let Some(db) = db else { return };
+    tables(&db).await;
+    let (pool, year) = (tuned(db.options("bench")), HOUR * 24 * 365);
+    for round in 0..ROUNDS {
+        let (base, fence) = (burst::<D::Db>(&pool, JOBS, 1).await, fence::<D::Db>(&pool).await);
+        let ((finished, mut ends), (started, mut delays)) =
+            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let work = Work::every(year, Duration::ZERO).name(format!("bill {round}")).required(true);
+        let work = work.starts(SystemTime::now() - 5 * year);
+        let tenant = move |n: usize| {
+            let finished = finished.clone();
+            job(format!("retried:{round}:{n}"), move |ctx| {
+                Box::pin(async move {
+                    ctx.complete(async |tx| tx.terminal(<D::Db>::update(n)).await).await?;
+                    Ok::<_, Error>(finished.send(()))
+                })
+            })
+            .work(work.clone())
+        };
+        let other = move || {
+            let started = started.clone();
+            job("other", move |ctx| {
+                _ = started.send(ctx.period().unwrap().at().elapsed().unwrap_or_default());
+                Box::pin(async { Ok::<_, Error>(()) })
+            })
+            .work(Work::cron("* * * * * *", "UTC"))
+        };
+        let scheduler = fence.scheduler().concurrency(AT_ONCE).job(other);
+        tokio::spawn(scheduler.each(|| tenants(JOBS / 4), tenant).run());
+        for _ in 0..JOBS / 4 {
+            ends.recv().await;
+        }
+        while delays.try_recv().is_ok() {}
+        let (begin, selector) = (Instant::now(), Selector::all().job(format!("bill {round}")));
+        let retried = fence.admin().retry(&selector, "benchmark", |_| ()).await.unwrap();
+        assert_eq!(retried.requested, JOBS as u64);
+        let stored = begin.elapsed();
+        for _ in 0..JOBS {
+            ends.recv().await;
+        }
+        let (took, latest) = (begin.elapsed(), std::iter::from_fn(|| delays.try_recv().ok()).max());
+        println!(
+            "{}: retry {:.2} × the burst, {:.0} periods/s, stored in {stored:.1?}; the other job \
+             was up to {latest:.0?} late",
+            db.product(),
+            base.div_duration_f64(took),
+            JOBS as f64 / took.as_secs_f64()
+        );
+        fence.shutdown(HOUR).await;
+    }
 }
 
 async fn tenants(count: usize) -> Result<std::ops::Range<usize>, Error> {

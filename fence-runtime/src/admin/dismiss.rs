@@ -1,12 +1,12 @@
 //! Closes unfinished work without running it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use tracing::info;
 
 use super::{
-    Admin, HistoryOutcome,
-    actions::{TARGET, list, rejected, unknown_job},
+    Admin, HistoryOutcome, Selector, UnfinishedWork,
+    actions::{BATCH, TARGET, TRIES, list, rejected, unknown_job},
     occurrences::candidates,
     queries::check_filters,
 };
@@ -15,21 +15,20 @@ use crate::{
         Backend,
         admin::{
             actions::Action,
-            unfinished::{self, UnfinishedRow},
+            unfinished::{self, Dismissal, UnfinishedRow},
         },
+        state,
         transitions::Change,
     },
     error::{Error, ErrorKind},
     model::{lease::LeaseName, schedule::Schedule},
     plan::{
         amend::{Amended, Amendment, amend},
-        snapshot::StateKey,
+        snapshot::{Snapshot, StateKey},
     },
     text::quoted,
 };
 
-/// How often a change is tried while runs keep changing the job's state.
-pub(super) const TRIES: usize = 50;
 const NOT_CONFIRMED: &str = "the dismissal was not confirmed; it is safe to repeat";
 
 impl<DB: Backend> Admin<DB> {
@@ -45,89 +44,138 @@ impl<DB: Backend> Admin<DB> {
         work_key: Option<&str>,
         reason: &str,
     ) -> Result<u64, Error> {
+        let selector = self.select_unfinished(lease, job, work_key).await?;
+        self.dismiss_selected(&selector, reason, |_| ()).await.map_err(|it| it.of_lease(lease))
+    }
+
+    /// Returns what [`dismiss`](Self::dismiss) would close, or its error.
+    pub async fn select_unfinished(
+        &self,
+        lease: &LeaseName,
+        job: Option<&str>,
+        work_key: Option<&str>,
+    ) -> Result<Selector, Error> {
         check_filters(job.into_iter().chain(work_key))?;
-        let (clock, report) = self.prepare(lease, reason).await?;
-        let (rows, total) = self.listed(lease, job, work_key).await?;
+        let clock = &self.require_schedules("unfinished work").await?;
+        let report = self.known(clock, lease).await?;
         if let Some(job) = job
             && !self.has_job(lease, job).await?
         {
             return Err(unknown_job(lease, job, report.jobs.iter().map(|it| it.job.as_str())));
         }
-        let count = match work_key {
-            Some(text) => {
-                let matches = choose(&rows, text, clock.now).map_err(|it| rejected(lease, it))?;
-                for (job, key) in &matches {
-                    self.dismiss_job(lease, job, Some(key), reason).await?;
-                }
-                matches.len() as u64
-            }
-            None => {
-                while let Some(row) = self.listed(lease, job, None).await?.0.first() {
-                    self.dismiss_job(lease, &row.position[1], None, reason).await?;
-                }
-                total
-            }
-        };
-        info!(target: TARGET, %lease, job, work_key, count, reason, "unfinished work dismissed");
-        Ok(count)
+        let selector = job.into_iter().fold(Selector::all().lease(lease), Selector::job);
+        let Some(text) = work_key else { return Ok(selector) };
+        let key = choose(&self.listed(lease, job, text).await?, text, clock.now);
+        Ok(selector.key(key.map_err(|why| rejected(lease, why))?))
     }
 
-    async fn dismiss_job(
+    /// As [`dismiss`](Self::dismiss), for all selected work. It commits in batches, and calls
+    /// `progress` with the number of units so far. It is safe to cancel and to repeat.
+    pub async fn dismiss_selected(
         &self,
-        lease: &LeaseName,
-        job: &str,
-        key: Option<&str>,
+        selector: &Selector,
         reason: &str,
-    ) -> Result<(), Error> {
-        let action = |work_key: Option<&str>| Action {
-            job: Some(job.to_owned()),
-            work_key: work_key.map(str::to_owned),
-            ..self.action(lease, HistoryOutcome::Dismiss, reason)
-        };
-        let schedule = StateKey::schedule(lease, &job.into());
-        let (mut left, mut tries) = (u64::MAX, 0);
+        mut progress: impl FnMut(u64) + Send,
+    ) -> Result<u64, Error> {
+        let clock = &self.prepare_selected(selector, "an action", reason).await?;
+        let (mut after, mut count, mut tries) = (None, 0, 0);
         while tries < TRIES {
-            // In this order: the rows change only together with the schedule's revision.
-            let snapshot = self.snapshot(&schedule).await?;
-            let (mut rows, total) = self.listed(lease, Some(job), key).await?;
-            rows.retain(|row| key.is_none_or(|key| lists(row, key)));
-            if rows.is_empty() {
-                return Ok(());
-            }
-            (tries, left) = (if total < left { 0 } else { tries + 1 }, total);
-            for row in rows.iter().filter(|row| row.owed.is_none()) {
-                let write = unfinished::dismiss_work(&self.tables, &action(Some(&row.key)), row);
-                self.write(NOT_CONFIRMED, lease, write).await?;
-            }
-            let owed = Vec::from_iter(rows.into_iter().filter_map(|row| row.owed));
-            let keys = Vec::from_iter(owed.iter().map(|it| {
-                (key.unwrap_or(&it.key).to_owned(), key.unwrap_or(&it.span.last_key).to_owned())
-            }));
-            let dismissal = Amendment::Dismiss(owed, key.map(str::to_owned));
-            if !keys.is_empty()
-                && let Amended::Update(update) = amend(&snapshot, &dismissal)?
-            {
-                let change = Change::new(schedule.clone(), &snapshot, *update);
-                let write = unfinished::dismiss_periods(&self.tables, &action(key), &change, &keys);
-                self.write(NOT_CONFIRMED, lease, write).await?;
+            let mut next = after.clone();
+            let rows = self.rows_after(clock, selector, &mut next, BATCH).await?;
+            if rows.iter().any(|row| !UnfinishedWork::parts(row, selector).is_empty()) {
+                // In this order: the rows change only together with the schedule's revision.
+                let snapshots = self.snapshots(&rows).await?;
+                let rows = self.rows_after(clock, selector, &mut after.clone(), BATCH).await?;
+                let units = self.dismiss_rows(&rows, &snapshots, selector, reason).await?;
+                (count, tries) = (count + units, if units > 0 { 0 } else { tries + 1 });
+                progress(count);
+            } else if next.is_some() {
+                after = next;
+            } else {
+                let (lease, job) = (selector.0.names.lease.as_deref(), selector.0.job.as_deref());
+                info!(target: TARGET, lease, job, count, reason, "unfinished work dismissed");
+                return Ok(count);
             }
         }
-        let message = "the job's state keeps changing, or its `schedule` row is missing: pause the \
-                       lease or start the job, then repeat this";
-        Err(Error::new(ErrorKind::Database, message).of_lease(lease))
+        let message = "a job's state keeps changing, or its `schedule` row is missing: pause or \
+                       start the job, then repeat this";
+        Err(Error::new(ErrorKind::Database, message))
     }
+
+    /// The state of each row's schedule.
+    async fn snapshots(&self, rows: &[UnfinishedRow]) -> Result<Vec<(StateKey, Snapshot)>, Error> {
+        let mut keys: Vec<StateKey> = rows.iter().map(schedule_of).collect::<Result<_, _>>()?;
+        keys.dedup();
+        let read = self.ask("the jobs' state could not be read", keys.clone(), |link, keys| {
+            Box::pin(state::read(link, keys))
+        });
+        Ok(keys.into_iter().zip(read.await?).collect())
+    }
+
+    /// In one transaction. Returns the number of units whose rows were still as they were read.
+    async fn dismiss_rows(
+        &self,
+        rows: &[UnfinishedRow],
+        snapshots: &[(StateKey, Snapshot)],
+        selector: &Selector,
+        reason: &str,
+    ) -> Result<u64, Error> {
+        let (mut dismissals, mut units) = (Vec::new(), HashMap::new());
+        let is_one_change = |a: &UnfinishedRow, b: &UnfinishedRow| {
+            a.position[..2] == b.position[..2] && a.owed.is_some() && b.owed.is_some()
+        };
+        for rows in rows.chunk_by(is_one_change) {
+            let key = schedule_of(&rows[0])?;
+            let work =
+                Vec::from_iter(rows.iter().flat_map(|it| UnfinishedWork::parts(it, selector)));
+            let owed =
+                rows.iter().flat_map(|row| &row.owed).map(|it| (it.clone(), selector.parts(it)));
+            let periods = Amendment::Dismiss(owed.filter(|it| !it.1.is_empty()).collect());
+            let dismissal = match snapshots.iter().find(|it| it.0 == key) {
+                _ if rows[0].owed.is_none() => Dismissal::Work(&rows[0]),
+                Some((_, snapshot)) if !work.is_empty() => {
+                    let amended =
+                        amend(snapshot, &periods).map_err(|it| it.of_lease(&key.lease))?;
+                    let Amended::Update(update) = amended else { continue };
+                    let keys = work.iter().map(|it| (it.work_key.clone(), it.last_key.clone()));
+                    Dismissal::Periods(
+                        Change::new(key.clone(), snapshot, *update).into(),
+                        keys.collect(),
+                    )
+                }
+                _ => continue,
+            };
+            let actions = Vec::from_iter(work.iter().map(|it| self.dismissal(&key, it, reason)));
+            let count: u64 = work.iter().map(|it| it.count).sum();
+            units.extend(actions.first().map(|first| (first.id.clone(), count)));
+            dismissals.push((dismissal, actions));
+        }
+        let stored = self.execute(NOT_CONFIRMED, unfinished::dismiss(&self.tables, &dismissals));
+        Ok(stored.await?.iter().filter_map(|id| units.get(id)).sum())
+    }
+
+    fn dismissal(&self, key: &StateKey, work: &UnfinishedWork, reason: &str) -> Action {
+        let reason = match work.count {
+            1 => reason.to_owned(),
+            count => format!("{count} periods, through {}: {reason}", work.last_key),
+        };
+        let (job, work_key) = (Some(work.job.clone()), Some(work.work_key.clone()));
+        Action { job, work_key, ..self.action(&key.lease, HistoryOutcome::Dismiss, &reason) }
+    }
+}
+
+fn schedule_of(
+    UnfinishedRow { position: [lease, job, _], .. }: &UnfinishedRow,
+) -> Result<StateKey, Error> {
+    Ok(StateKey::schedule(&LeaseName::new(lease.clone())?, &job.as_str().into()))
 }
 
 fn lists(row: &UnfinishedRow, key: &str) -> bool {
     row.key == key || row.owed.as_ref().is_some_and(|owed| owed.period_of(key).is_some())
 }
 
-/// The key that an operator means, with each job that lists it: a renamed job has two names.
-fn choose(
-    rows: &[UnfinishedRow],
-    text: &str,
-    now: i64,
-) -> Result<BTreeSet<(String, String)>, String> {
+/// The key that an operator means.
+fn choose(rows: &[UnfinishedRow], text: &str, now: i64) -> Result<String, String> {
     let mut matches = BTreeSet::new();
     for row in rows {
         let span = row.owed.as_ref().map(|owed| &owed.span);
@@ -136,20 +184,15 @@ fn choose(
         let keys = keys.into_iter().flatten().chain([row.key.clone()]);
         // `payout:1` does not mean `payout:12`.
         let keys = keys.filter(|key| key == text || (row.owed.is_some() && key.starts_with(text)));
-        matches
-            .extend(keys.filter(|key| lists(row, key)).map(|key| (row.position[1].clone(), key)));
+        matches.extend(keys.filter(|key| lists(row, key)));
     }
-    if matches.iter().any(|(_, key)| key == text) {
-        matches.retain(|(_, key)| key == text);
+    if matches.contains(text) {
+        return Ok(text.to_owned());
     }
     let quoted = quoted(text, 100);
-    let keys = BTreeSet::from_iter(matches.iter().map(|(_, key)| key.as_str()));
-    if keys.len() > 1 || text.is_empty() {
-        let keys = list(keys.into_iter());
+    if matches.len() > 1 || text.is_empty() {
+        let keys = list(matches.iter().map(String::as_str));
         return Err(format!("{quoted} is ambiguous: give a full key, such as {keys}"));
     }
-    if keys.is_empty() {
-        return Err(format!("{quoted} is not listed as unfinished"));
-    }
-    Ok(matches)
+    matches.pop_first().ok_or_else(|| format!("{quoted} is not listed as unfinished"))
 }

@@ -65,7 +65,7 @@ impl HistoryQuery {
         self
     }
 
-    /// Only a trigger or rerun and its runs.
+    /// Only a request and its runs.
     pub fn request_id(mut self, id: impl Into<String>) -> Self {
         self.filter.request_id = Some(id.into());
         self
@@ -115,7 +115,7 @@ pub struct HistoryPage {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct HistoryEntry {
-    /// The lease name.
+    /// The lease name. For the pause of a job it is `fence:pause:` and the job's name, if any.
     pub lease: String,
     /// The job's name. `None` for an action on the whole lease.
     pub job: Option<String>,
@@ -127,7 +127,7 @@ pub struct HistoryEntry {
     pub fence_token: Option<i64>,
     /// The replica, or the actor of an action.
     pub holder: String,
-    /// The trigger or rerun that the entry belongs to.
+    /// The trigger, rerun or retry that the entry belongs to.
     pub request_id: Option<String>,
     /// When the occurrence was due.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]

@@ -18,24 +18,39 @@ mod doctor;
 mod fence;
 mod generations;
 mod history;
+mod jobs;
 mod lease_status;
 mod occurrences;
+mod pauses;
+mod periods;
 mod queries;
 mod report;
 mod requests;
+mod retire;
+mod retry;
 mod revoke;
+mod selector;
 mod status;
+mod summary;
 mod unfinished;
 mod values;
 
-pub use crate::model::status_names::{Health, HistoryOutcome, RequestKind, UnfinishedCause};
+pub use crate::model::status_names::{
+    Health, HistoryOutcome, Obstacle, RequestKind, UnfinishedCause,
+};
 pub use builder::AdminBuilder;
 pub use doctor::Diagnosis;
 pub use history::{HistoryEntry, HistoryPage, HistoryQuery};
+pub use jobs::{JobSummary, JobsPage, MAX_JOBS};
 pub use lease_status::LeaseStatus;
+pub use periods::{PeriodCounts, RecentPeriods};
 pub use report::{Counts, JobStatus, LeaseReport, Request, StatusPage};
+pub use requests::PastOccurrence;
+pub use retry::{PendingRetries, Retried};
 pub use revoke::Revocation;
+pub use selector::Selector;
 pub use status::StatusQuery;
+pub use summary::{ErrorCount, UnfinishedSummary};
 pub use unfinished::{UnfinishedPage, UnfinishedQuery, UnfinishedWork};
 
 /// How late work may be before it is [overdue](Health::Overdue), by default.

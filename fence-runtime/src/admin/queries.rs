@@ -60,7 +60,7 @@ impl<DB: Backend> Admin<DB> {
         self.execute(failed, write).await.map_err(|error| error.of_lease(lease))
     }
 
-    async fn execute<T>(
+    pub(super) async fn execute<T>(
         &self,
         failed: &'static str,
         write: Write<DB::Protocol, T>,

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use super::{Health, LeaseStatus, RequestKind};
+use super::{Health, LeaseStatus, Obstacle, RequestKind};
 
 /// A page of [`Admin::status`](super::Admin::status).
 #[derive(Clone, Debug)]
@@ -34,6 +34,8 @@ pub struct LeaseReport {
     pub health: Health,
     /// Holder, progress and latest outcome. `None` if the lease table has no row for it.
     pub lease: Option<LeaseStatus>,
+    /// Why one of its jobs, or everything, is [paused](super::Admin::pause_job).
+    pub job_pause: Option<String>,
     /// Its schedules, then other unfinished work: the 20 most urgent of each.
     pub jobs: Vec<JobStatus>,
     /// How many more there are.
@@ -54,7 +56,7 @@ pub struct JobStatus {
     pub cause: Option<String>,
     /// For example `every 1d offset 3h` or `30 2 * * * Europe/Berlin`. `None` for other work.
     pub schedule: Option<String>,
-    /// The trigger or rerun, if this work belongs to one.
+    /// The request, if this work belongs to one.
     pub request_id: Option<String>,
     /// No replica is expected to run the schedule any more.
     pub retired: bool,
@@ -81,22 +83,26 @@ pub struct JobStatus {
     pub skipped: Option<String>,
     /// The key of the work that was given up last, until the next success.
     pub given_up: Option<String>,
-    /// The schedule's pending triggers and reruns: the oldest 100.
+    /// Why no scheduler would carry out a request now.
+    pub obstacle: Option<Obstacle>,
+    /// Whether a [trigger](super::Admin::trigger) would start a run now.
+    pub accepts_trigger: bool,
+    /// The schedule's pending requests: the oldest 100.
     pub requests: Vec<Request>,
 }
 
-/// A stored trigger or rerun, which one replica's scheduler carries out.
+/// A stored trigger, rerun or retry, which one replica's scheduler carries out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Request {
-    /// Its UUID. The history entries of its runs have it as `request_id`.
+    /// Its ID. The history entries of its runs have it as `request_id`.
     pub id: String,
     /// The lease name.
     pub lease: String,
     /// The job's name.
     pub job: String,
-    /// Trigger or rerun.
+    /// What it is for.
     pub kind: RequestKind,
     /// The occurrence's key, or `request/<id>` for an extra run.
     pub work_key: String,
@@ -132,7 +138,7 @@ pub struct Counts {
     pub running: u64,
     /// [`Health::Ok`].
     pub ok: u64,
-    /// The leases that are paused, whatever their health.
+    /// The leases that are paused or have a paused job, whatever their health.
     pub with_pause: u64,
     /// The leases with a retired job, whatever their health.
     pub with_retired_job: u64,

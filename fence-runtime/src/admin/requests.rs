@@ -1,10 +1,12 @@
 //! Triggers and reruns: stored requests that one replica's scheduler carries out.
 
+use std::time::SystemTime;
+
 use tracing::info;
 use uuid::Uuid;
 
 use super::{
-    Admin, HistoryOutcome, Request, RequestKind,
+    Admin, HistoryOutcome, HistoryQuery, Request, RequestKind, Selector, UnfinishedQuery,
     actions::{TARGET, check_reason, list, rejected, unknown_job},
     occurrences::{self, SUGGESTIONS},
     queries::check_filters,
@@ -27,6 +29,27 @@ use crate::{
         unfinished::Owed,
     },
 };
+
+/// The result of [`Admin::occurrence`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct PastOccurrence {
+    /// The job's name.
+    pub job: String,
+    /// The full key.
+    pub work_key: String,
+    /// Where its period starts.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub period_start: SystemTime,
+    /// Where its period ends, which is when it became due.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub period_end: SystemTime,
+    /// A completion record or the history shows a success. Both are pruned in time.
+    pub has_succeeded: bool,
+    /// What is known of it, for an operator to read.
+    pub last_outcome: String,
+}
 
 /// The job that a request is for.
 struct Target<'a> {
@@ -67,7 +90,8 @@ impl<DB: Backend> Admin<DB> {
     }
 
     /// Requests another run of a past occurrence, with its original period. `work_key` is its key,
-    /// or a unique prefix such as `2027-03-02`. `job` may be `None` if the lease has one.
+    /// or a unique prefix such as `2027-03-02`. `job` may be `None` if the lease has one. It also
+    /// repeats work that is done; [`retry`](Self::retry) does not.
     ///
     /// An occurrence that was never due, or is waiting for its first run, is an error. If an equal
     /// request is pending, that one is returned.
@@ -79,12 +103,58 @@ impl<DB: Backend> Admin<DB> {
         reason: &str,
     ) -> Result<Request, Error> {
         check_reason(lease, "a rerun", reason)?;
+        let (target, key, times) = self.resolve(lease, job, work_key).await?;
+        self.store(target, RequestKind::Rerun, Some((key, times)), reason).await
+    }
+
+    /// Returns the occurrence that [`rerun`](Self::rerun) would run, or its error.
+    pub async fn occurrence(
+        &self,
+        lease: &LeaseName,
+        job: Option<&str>,
+        work_key: &str,
+    ) -> Result<PastOccurrence, Error> {
+        let (Target { row, snapshot, .. }, key, times) = self.resolve(lease, job, work_key).await?;
+        let entries = HistoryQuery::new().lease(lease).work_key(&key);
+        let entries = self.history(&entries).await?.entries;
+        let has_succeeded = self.is_done(lease, &key).await?
+            || entries.iter().any(|it| it.outcome == HistoryOutcome::Succeeded);
+        let listed = UnfinishedQuery::from(Selector::all().lease(lease).key(&key));
+        let listed = self.unfinished(&listed).await?.work.pop();
+        let latest = snapshot.state.as_ref().filter(|it| it.work_key.as_ref() == Some(&key));
+        let recorded = entries
+            .into_iter()
+            .find(|it| !it.outcome.is_action() || it.outcome == HistoryOutcome::Dismiss);
+        let with = |what: String, detail: Option<String>| {
+            detail.map_or(what.clone(), |it| format!("{what}: {it}"))
+        };
+        let last_outcome = match (listed, recorded, latest.and_then(|it| it.outcome.clone())) {
+            _ if has_succeeded => HistoryOutcome::Succeeded.to_string(),
+            (Some(work), ..) => with(format!("unfinished, {}", work.cause), work.last_error),
+            (_, Some(entry), _) => with(entry.outcome.to_string(), entry.detail),
+            (.., Some(outcome)) => clean(outcome),
+            _ if Ledger::new(&snapshot, &[])?.is_required() => {
+                "unknown; it is not listed as unfinished, so it may have succeeded".into()
+            }
+            _ => HistoryOutcome::Unknown.to_string(),
+        };
+        let (period_start, period_end) = (at(times.previous), at(times.at));
+        let (job, work_key) = (row.job, key);
+        Ok(PastOccurrence { job, work_key, period_start, period_end, has_succeeded, last_outcome })
+    }
+
+    async fn resolve<'a>(
+        &self,
+        lease: &'a LeaseName,
+        job: Option<&str>,
+        work_key: &str,
+    ) -> Result<(Target<'a>, String, Times), Error> {
         check_filters([work_key])?;
         let target = self.target(lease, job, "a rerun").await?;
         let select =
             requests::recorded(&self.tables, lease, &target.row.job, work_key, SUGGESTIONS);
         let recorded = self.read(select).await?;
-        let (listed, _) = self.listed(lease, Some(&target.row.job), Some(work_key)).await?;
+        let listed = self.listed(lease, Some(&target.row.job), work_key).await?;
         let owed: Vec<Owed> = listed.into_iter().filter_map(|row| row.owed).collect();
         let ledger = Ledger::new(&target.snapshot, &owed).map_err(|error| error.of_lease(lease))?;
         let (listed, now) = (owed.iter().map(|it| it.key.clone()), target.snapshot.now);
@@ -101,9 +171,7 @@ impl<DB: Backend> Admin<DB> {
                 "is still waiting for its first run: check that the lease is not paused and that a \
                  replica runs the job"
             }
-            (_, Some(times)) => {
-                return self.store(target, RequestKind::Rerun, Some((key, times)), reason).await;
-            }
+            (_, Some(times)) => return Ok((target, key, times)),
             (Found::Replaced, _) => {
                 "has no period, because the schedule changed: rerun the one before or after it"
             }
@@ -118,7 +186,7 @@ impl<DB: Backend> Admin<DB> {
         job: Option<&str>,
         feature: &str,
     ) -> Result<Target<'a>, Error> {
-        let clock = self.require_schedules(feature).await?;
+        let clock = &self.require_schedules(feature).await?;
         let rows = self.read(requests::schedules(&self.tables, lease)).await?;
         if rows.is_empty() {
             self.known(clock, lease).await?;
@@ -149,6 +217,7 @@ impl<DB: Backend> Admin<DB> {
         let entry = match kind {
             RequestKind::Trigger => HistoryOutcome::Trigger,
             RequestKind::Rerun => HistoryOutcome::Rerun,
+            RequestKind::Retry => HistoryOutcome::Retry,
         };
         let action = Action { job: Some(row.job.clone()), ..self.action(lease, entry, reason) };
         let new = RequestRow {

@@ -2,7 +2,7 @@
 
 use super::{
     Admin, Counts, DEFAULT_PAGE_SIZE, Health, JobStatus, LeaseReport, LeaseStatus, MAX_PAGE_SIZE,
-    Request, StatusPage,
+    Obstacle, Request, StatusPage,
     queries::{check_filters, invalid_cursor},
     values::{at, clean, micros},
 };
@@ -17,7 +17,12 @@ use crate::{
     },
     error::Error,
     model::{lease::LeaseName, run_end::outcome::SUCCEEDED},
-    plan::{INVALID, snapshot::Unit, waiting_note},
+    plan::{
+        INVALID,
+        lookup::Ledger,
+        snapshot::{Snapshot, State, Unit},
+        waiting_note,
+    },
 };
 
 /// Selects leases for [`Admin::status`] and [`Admin::counts`].
@@ -48,6 +53,16 @@ impl StatusQuery {
         self
     }
 
+    /// Only leases with a schedule or unfinished work of the job with this name.
+    pub fn job(mut self, job: impl Into<String>) -> Self {
+        self.names.with_job = Some(job.into());
+        self
+    }
+
+    pub(super) fn named(names: NameFilter) -> Self {
+        Self { names, ..Self::default() }
+    }
+
     /// Only leases with one of these values, ordered by health and then by name. An empty list
     /// is no filter.
     pub fn health(mut self, health: &[Health]) -> Self {
@@ -55,7 +70,7 @@ impl StatusQuery {
         self
     }
 
-    /// Only leases that are paused, whatever their health.
+    /// Only leases that are paused or have a paused job, whatever their health.
     pub fn paused(mut self) -> Self {
         self.names.is_paused = true;
         self
@@ -132,8 +147,10 @@ impl<DB: Backend> Admin<DB> {
 
     async fn page(&self, query: &StatusQuery) -> Result<StatusPage, Error> {
         let StatusQuery { names, health, after, limit } = query;
-        check_filters([&names.prefix, &names.search].into_iter().chain(after))?;
-        let (clock, limit) = (self.clock_for(names).await?, limit.unwrap_or(DEFAULT_PAGE_SIZE));
+        check_filters(
+            [&names.prefix, &names.search].into_iter().chain(after).chain(&names.with_job),
+        )?;
+        let (clock, limit) = (&self.clock_for(names).await?, limit.unwrap_or(DEFAULT_PAGE_SIZE));
         let mut found = if health.is_empty() {
             self.read(status::names(&self.tables, clock, names, after.as_deref(), limit + 1))
                 .await?
@@ -154,13 +171,15 @@ impl<DB: Backend> Admin<DB> {
 
     /// Returns one lease with its jobs, or `None` if it was never acquired, paused or scheduled.
     pub async fn lease(&self, lease: &LeaseName) -> Result<Option<LeaseReport>, Error> {
-        Ok(self.reports(self.clock().await?, vec![lease.as_str().to_owned()]).await?.pop())
+        Ok(self.reports(&self.clock().await?, vec![lease.as_str().to_owned()]).await?.pop())
     }
 
     /// Counts the leases that match the query, by health. It ignores the query's health filter.
     pub async fn counts(&self, query: &StatusQuery) -> Result<Counts, Error> {
-        check_filters([&query.names.prefix, &query.names.search])?;
-        let clock = self.clock_for(&query.names).await?;
+        check_filters(
+            [&query.names.prefix, &query.names.search].into_iter().chain(&query.names.with_job),
+        )?;
+        let clock = &self.clock_for(&query.names).await?;
         let rows = self.read(status::counts(&self.tables, clock, &query.names)).await?;
         let facts = self.read(status::facts(&self.tables, clock, &query.names)).await?;
         let [with_pause, with_retired_job, unfinished] = facts.first().copied().unwrap_or_default();
@@ -187,19 +206,20 @@ impl<DB: Backend> Admin<DB> {
         let (now, has_schedules) = self.probe().await?;
         let [overdue_before, hung_before] =
             [self.grace_period, self.hung_after].map(|age| now - micros(age));
-        Ok(Clock { now, overdue_before, hung_before, has_schedules })
+        let pauses = self.read(status::pauses(&self.tables)).await?.into_iter().collect();
+        Ok(Clock { now, overdue_before, hung_before, has_schedules, pauses })
     }
 
     async fn clock_for(&self, names: &NameFilter) -> Result<Clock, Error> {
-        match names.has_retired_job {
-            true => self.require_schedules("listing retired jobs").await,
+        match names.has_retired_job || names.with_job.is_some() {
+            true => self.require_schedules("listing leases by their jobs").await,
             false => self.clock().await,
         }
     }
 
     pub(super) async fn reports(
         &self,
-        clock: Clock,
+        clock: &Clock,
         names: Vec<String>,
     ) -> Result<Vec<LeaseReport>, Error> {
         if names.is_empty() {
@@ -218,7 +238,9 @@ impl<DB: Backend> Admin<DB> {
             let own = lease.as_ref().map(|(health, _)| *health);
             let is_held = lease.as_ref().is_some_and(|(_, row)| row.remaining_us > 0);
             let status = |job| JobStatus::read(job, &mut pending, clock, is_held);
+            let paused = jobs.iter().find_map(|job| clock.pauses.of(&job.job));
             Some(LeaseReport {
+                job_pause: paused.or(clock.pauses.of_all()).cloned().map(clean),
                 now: at(clock.now),
                 name,
                 health: jobs.iter().map(|job| job.health).chain(own).min()?,
@@ -238,10 +260,11 @@ fn health_cursor(cursor: &str) -> Result<(Health, &str), Error> {
 }
 
 /// See [`JobStatus::cause`].
-fn cause(row: &JobRow, unit: &Unit, clock: Clock, is_held: bool) -> Option<String> {
+fn cause(row: &JobRow, unit: &Unit, clock: &Clock, is_held: bool) -> Option<String> {
     let has_ended_badly = row.outcome.as_ref().is_some_and(|outcome| outcome != SUCCEEDED);
     let is_retried = row.retry_at.is_some_and(|at| at >= clock.overdue_before);
-    let waiting = row.checkpoint.as_deref().and_then(waiting_note);
+    let is_due = row.next_at.is_some_and(|at| at < clock.now);
+    let waiting = row.checkpoint.as_deref().filter(|_| is_due).and_then(waiting_note);
     Some(match (unit, row.schedule.as_ref().and_then(|it| it.strip_prefix(INVALID))) {
         (Unit::Unfinished(key), _) => format!("unfinished: {key}"),
         (Unit::Range(key), _) => format!("unfinished: {} periods from {key}", row.backlog + 1),
@@ -257,8 +280,23 @@ fn cause(row: &JobRow, unit: &Unit, clock: Clock, is_held: bool) -> Option<Strin
     })
 }
 
+/// See [`JobStatus::accepts_trigger`].
+fn accepts_trigger(row: &JobRow, now: i64) -> bool {
+    let state = State {
+        schedule: row.schedule.clone(),
+        checkpoint: row.checkpoint.clone(),
+        work_key: row.work_key.clone(),
+        outcome: row.outcome.clone(),
+        ..State::default()
+    };
+    let snapshot = Snapshot { now, state: Some(state), ..Snapshot::default() };
+    row.obstacle.is_none()
+        && !row.is_running
+        && Ledger::new(&snapshot, &[]).is_ok_and(|ledger| ledger.accepts_trigger())
+}
+
 impl JobStatus {
-    fn read(row: JobRow, pending: &mut Vec<Request>, clock: Clock, is_held: bool) -> Self {
+    fn read(row: JobRow, pending: &mut Vec<Request>, clock: &Clock, is_held: bool) -> Self {
         let unit = Unit::parse(&row.unit);
         let (is_schedule, cause) = (unit == Unit::Schedule, cause(&row, &unit, clock, is_held));
         let retired = is_schedule && row.next_at.is_none();
@@ -267,6 +305,12 @@ impl JobStatus {
         let exhausted = row.work_key.clone().filter(|_| row.is_exhausted);
         Self {
             requests: pending.extract_if(.., is_own).collect(),
+            accepts_trigger: is_schedule && accepts_trigger(&row, clock.now),
+            obstacle: if matches!(unit, Unit::Work(_)) {
+                Some(Obstacle::Once)
+            } else {
+                row.obstacle
+            },
             job: row.job,
             health: row.health,
             cause: cause.map(clean),

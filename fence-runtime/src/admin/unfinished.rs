@@ -3,29 +3,42 @@
 use std::time::SystemTime;
 
 use super::{
-    Admin, DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE, UnfinishedCause,
+    Admin, DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE, Obstacle, Selector, UnfinishedCause,
     queries::{check_filters, invalid_cursor},
     values::{at, clean},
 };
 use crate::{
     backend::{
         Backend,
-        admin::unfinished::{self, Filter, UnfinishedRow},
+        admin::{
+            health::Clock,
+            unfinished::{self, Filter, UnfinishedRow},
+        },
     },
     error::Error,
     model::lease::LeaseName,
+    plan::unfinished::Owed,
 };
+
+/// A row's lease, job and unit.
+pub(super) type Position = [String; 3];
 
 /// Separates the parts of a cursor. No name has a control character.
 const SEPARATOR: &str = "\t";
 
-/// Selects work for [`Admin::unfinished`].
+/// Selects a page of [`Admin::unfinished`]. For more filters, convert it from a [`Selector`].
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct UnfinishedQuery {
-    filter: Filter,
+    selector: Selector,
     after: Option<String>,
     limit: Option<usize>,
+}
+
+impl From<Selector> for UnfinishedQuery {
+    fn from(selector: Selector) -> Self {
+        Self { selector, ..Self::default() }
+    }
 }
 
 impl UnfinishedQuery {
@@ -36,25 +49,25 @@ impl UnfinishedQuery {
 
     /// Only this lease.
     pub fn lease(mut self, lease: &LeaseName) -> Self {
-        self.filter.lease = Some(lease.as_str().to_owned());
+        self.selector = self.selector.lease(lease);
         self
     }
 
     /// Only lease names that begin with this text.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
-        self.filter.names.prefix = prefix.into();
+        self.selector = self.selector.prefix(prefix);
         self
     }
 
     /// Only lease names that contain this text, ignoring ASCII case.
     pub fn search(mut self, text: impl Into<String>) -> Self {
-        self.filter.names.search = text.into();
+        self.selector = self.selector.search(text);
         self
     }
 
     /// Only jobs with this name.
     pub fn job(mut self, job: impl Into<String>) -> Self {
-        self.filter.job = Some(job.into());
+        self.selector = self.selector.job(job);
         self
     }
 
@@ -110,10 +123,12 @@ pub struct UnfinishedWork {
     pub period_end: Option<SystemTime>,
     /// Why it is listed.
     pub cause: UnfinishedCause,
-    /// The attempts so far, with those of reruns that were given up.
+    /// The attempts so far, with those of retries and reruns that were given up.
     pub attempts: u64,
     /// How the latest attempt ended: `failed: …`, `lost` and so on.
     pub last_error: Option<String>,
+    /// Why no scheduler would run a retry of it now.
+    pub obstacle: Option<Obstacle>,
     /// When it was listed or last attempted.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub updated_at: SystemTime,
@@ -122,29 +137,55 @@ pub struct UnfinishedWork {
 impl<DB: Backend> Admin<DB> {
     /// Returns a page of [unfinished work](crate::manual::unfinished). It needs no history.
     pub async fn unfinished(&self, query: &UnfinishedQuery) -> Result<UnfinishedPage, Error> {
-        let UnfinishedQuery { filter, after, limit } = query;
-        check_filters(
-            [&filter.names.prefix, &filter.names.search]
-                .into_iter()
-                .chain(&filter.job)
-                .chain(after),
-        )?;
+        let UnfinishedQuery { selector, after, limit } = query;
+        selector.check().and(check_filters(after))?;
         let position = after.as_deref().map(|cursor| {
-            Vec::from_iter(cursor.split(SEPARATOR)).try_into().map_err(|_| invalid_cursor(cursor))
+            let parts = Vec::from_iter(cursor.split(SEPARATOR).map(str::to_owned));
+            parts.try_into().map_err(|_| invalid_cursor(cursor))
         });
-        let (position, limit) = (position.transpose()?, limit.unwrap_or(DEFAULT_PAGE_SIZE));
-        let clock = self.require_schedules("unfinished work").await?;
-        let mut rows =
-            self.read(unfinished::page(&self.tables, clock, filter, position, limit + 1)).await?;
-        let total = self.read(unfinished::total(&self.tables, clock, filter)).await?;
+        let (mut after, limit) = (position.transpose()?, limit.unwrap_or(DEFAULT_PAGE_SIZE));
+        let (clock, mut work) = (&self.require_schedules("unfinished work").await?, Vec::new());
+        loop {
+            let rows = self.rows_after(clock, selector, &mut after, limit - work.len()).await?;
+            work.extend(rows.iter().flat_map(|row| UnfinishedWork::parts(row, selector)));
+            if after.is_none() || work.len() >= limit {
+                break;
+            }
+        }
+        let (total, next) =
+            (self.total(clock, selector).await?, after.map(|it| it.join(SEPARATOR)));
+        Ok(UnfinishedPage { now: at(clock.now), total, work, next })
+    }
+
+    /// Returns the rows that follow a position, and advances that. It becomes `None` at the end.
+    pub(super) async fn rows_after(
+        &self,
+        clock: &Clock,
+        Selector(filter): &Selector,
+        after: &mut Option<Position>,
+        limit: usize,
+    ) -> Result<Vec<UnfinishedRow>, Error> {
+        let page = unfinished::page(&self.tables, clock, filter, after.as_ref(), limit + 1);
+        let mut rows = self.read(page).await?;
         let has_more = rows.len() > limit;
         rows.truncate(limit);
-        Ok(UnfinishedPage {
-            now: at(clock.now),
-            total: total.iter().sum(),
-            next: rows.last().filter(|_| has_more).map(|row| row.position.join(SEPARATOR)),
-            work: rows.into_iter().map(UnfinishedWork::read).collect(),
-        })
+        *after = rows.last().filter(|_| has_more).map(|row| row.position.clone());
+        Ok(rows)
+    }
+
+    /// The database counts the units, except in ranges of which a part may be selected.
+    pub(super) async fn total(&self, clock: &Clock, selector: &Selector) -> Result<u64, Error> {
+        let only = |is_range| Selector(Filter { is_range, ..selector.0.clone() });
+        let whole = only(selector.selects_work().then_some(false));
+        let mut total =
+            self.read(unfinished::total(&self.tables, clock, &whole.0)).await?.iter().sum();
+        let (ranges, mut after, mut has_more) = (only(Some(true)), None, selector.selects_work());
+        while has_more {
+            let rows = self.rows_after(clock, &ranges, &mut after, MAX_PAGE_SIZE).await?;
+            let parts = rows.iter().flat_map(|row| UnfinishedWork::parts(row, selector));
+            (total, has_more) = (total + parts.map(|it| it.count).sum::<u64>(), after.is_some());
+        }
+        Ok(total)
     }
 
     /// The first page of a lease's rows that may list a key with this prefix.
@@ -152,21 +193,25 @@ impl<DB: Backend> Admin<DB> {
         &self,
         lease: &LeaseName,
         job: Option<&str>,
-        key_prefix: Option<&str>,
-    ) -> Result<(Vec<UnfinishedRow>, u64), Error> {
-        let [lease, job, key_prefix] =
-            [Some(lease.as_str()), job, key_prefix].map(|text| text.map(str::to_owned));
-        let filter = Filter { lease, job, key_prefix, ..Filter::default() };
-        let clock = self.require_schedules("unfinished work").await?;
-        let rows = self.read(unfinished::page(&self.tables, clock, &filter, None, MAX_PAGE_SIZE));
-        let total = self.read(unfinished::total(&self.tables, clock, &filter));
-        Ok((rows.await?, total.await?.iter().sum()))
+        key_prefix: &str,
+    ) -> Result<Vec<UnfinishedRow>, Error> {
+        let selector = job.into_iter().fold(Selector::all().lease(lease), Selector::job);
+        let clock = &self.require_schedules("unfinished work").await?;
+        self.rows_after(clock, &selector.key_prefix(key_prefix), &mut None, MAX_PAGE_SIZE).await
     }
 }
 
 impl UnfinishedWork {
-    fn read(row: UnfinishedRow) -> Self {
-        let ([lease, job, _], owed) = (row.position, row.owed.as_ref());
+    /// What a selector takes of a row.
+    pub(super) fn parts(row: &UnfinishedRow, selector: &Selector) -> Vec<Self> {
+        match &row.owed {
+            Some(owed) => selector.parts(owed).iter().map(|it| Self::read(row, Some(it))).collect(),
+            None => vec![Self::read(row, None)],
+        }
+    }
+
+    fn read(row: &UnfinishedRow, owed: Option<&Owed>) -> Self {
+        let [lease, job, _] = row.position.clone();
         let of_once = match row.is_given_up {
             true => UnfinishedCause::GivenUp,
             false => UnfinishedCause::NotRetried,
@@ -174,14 +219,15 @@ impl UnfinishedWork {
         Self {
             lease,
             job,
+            work_key: owed.map_or(&row.key, |it| &it.key).clone(),
             last_key: owed.map_or(&row.key, |it| &it.span.last_key).clone(),
-            work_key: row.key,
             count: owed.map_or(1, |it| it.count.unsigned_abs()),
             period_start: owed.map(|it| at(it.span.previous)),
             period_end: owed.map(|it| at(it.span.last)),
             cause: owed.map_or(of_once, |it| it.cause),
             attempts: row.attempts,
-            last_error: row.error.map(clean),
+            last_error: row.error.clone().map(clean),
+            obstacle: row.obstacle,
             updated_at: at(row.updated_at),
         }
     }

@@ -141,6 +141,7 @@ impl Renewal {
 #[derive(Clone, Debug)]
 pub(crate) struct Wanted {
     pub(crate) claim: Claim,
+    pub(crate) job: Arc<str>,
     /// As last read.
     pub(crate) token: i64,
     pub(crate) ttl: Duration,

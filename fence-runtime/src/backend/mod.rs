@@ -56,6 +56,7 @@ pub(crate) use session::{Purpose, SessionSettings, Sessions, WrongServer, check_
 pub(crate) use setup::{Problems, Setup};
 pub(crate) use sql::{Link, Sql, now};
 use sql::{Query, fetch, has_raised, hex, is_plain};
+use store::history;
 pub(crate) use store::{
     done, generations, leases, optional, prune, receipts, requests, state, transitions, unfinished,
 };

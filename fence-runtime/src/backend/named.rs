@@ -2,7 +2,7 @@
 //!
 //! In a statement, `$name` is a parameter. Braces are filled in once for each fence: `{leases}` is
 //! a table, `{micros x}` and `{bytes x}` read a column, `{is_required_work}` tests a state row, and
-//! the rest are [`Sql::WORDS`].
+//! `{lease_key}` is [`Sql::LEASE_KEY`]. The rest are in [`leases`], or are [`Sql::WORDS`].
 
 use std::{
     collections::HashMap,
@@ -57,6 +57,7 @@ impl Statement {
 
     fn parse<P: Sql>(self, tables: &Tables) -> Template {
         let sql = self.sql.replace("{lease_columns}", leases::COLUMNS);
+        let sql = sql.replace("{job_pause}", leases::JOB_PAUSE);
         let sql = sql.split_whitespace().collect::<Vec<_>>().join(" ");
         let parts = sql.split('{').map(|part| match part.split_once('}') {
             Some((word, rest)) => translate::<P>(word, tables) + rest,
@@ -85,6 +86,7 @@ fn translate<P: Sql>(word: &str, tables: &Tables) -> String {
         (Some(("micros", column)), _) => P::micros(column),
         (Some(("bytes", column)), _) => P::bytewise(column),
         (_, Some((_, sql))) => (*sql).to_owned(),
+        _ if word == "lease_key" => P::LEASE_KEY.to_owned(),
         _ if word == "is_required_work" => super::unfinished::is_required_work(""),
         _ if word.starts_with("fence_") => tables.name(word),
         _ => tables.name(&format!("fenced_job_{word}")),

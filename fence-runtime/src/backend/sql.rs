@@ -57,6 +57,12 @@ pub trait Sql: Driver {
     fn to_integer(number: &str) -> String {
         format!("CAST({number} AS BIGINT)")
     }
+    /// The integer that follows the first `marker` in a text, or NULL without that marker.
+    fn number_after(column: &str, marker: &str) -> String {
+        let (length, marker) = (marker.len(), Self::key(marker));
+        let start = format!("NULLIF(INSTR({column}, {marker}), 0) + {length}");
+        Self::to_integer(&format!("SUBSTR({column}, {start}, 20)"))
+    }
     /// Whether a name contains the text, ignoring ASCII case.
     fn contains(column: &str, text: &str) -> String;
     /// A hint that follows a table's name.

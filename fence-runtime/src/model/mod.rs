@@ -9,6 +9,7 @@ mod date_time;
 pub(crate) mod fault;
 pub(crate) mod lease;
 pub(crate) mod name_rules;
+pub(crate) mod pauses;
 pub(crate) mod period;
 pub(crate) mod protect;
 pub(crate) mod retry;

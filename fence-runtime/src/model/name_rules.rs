@@ -14,7 +14,7 @@ pub const MAX_NAME_BYTES: usize = 190;
 /// The longest job name. The migrations and `fence-macros` have this limit too.
 pub(super) const MAX_JOB_BYTES: usize = 100;
 
-pub(super) fn check_job(name: &str) -> Result<(), Error> {
+pub(crate) fn check_job(name: &str) -> Result<(), Error> {
     broken_rule(name, MAX_JOB_BYTES)
         .map_or(Ok(()), |rule| Err(invalid("job name", name, &format!(" {rule}"))))
 }

@@ -40,7 +40,8 @@ macro_rules! named {
             type Err = Error;
 
             fn from_str(text: &str) -> Result<Self, Error> {
-                Self::ALL.iter().copied().find(|it| it.as_str() == text).ok_or_else(|| {
+                let name = text.trim().to_ascii_lowercase().replace(['-', ' '], "_");
+                Self::ALL.iter().copied().find(|it| it.as_str() == name).ok_or_else(|| {
                     let (text, valid) = (quoted(text, 40), [$($text),*].join(", "));
                     Error::new(ErrorKind::Config, format!("{text} is unknown: use one of {valid}"))
                 })
@@ -59,7 +60,7 @@ named! {
         Overdue = "overdue",
         /// An attempt failed or was lost and no retry has succeeded yet, or the job is invalid.
         Failing = "failing",
-        /// An operator has paused the lease.
+        /// An operator has paused the lease, its job, or everything.
         Paused = "paused",
         /// A run holds the lease.
         Running = "running",
@@ -117,6 +118,8 @@ named! {
         Retire = "retire",
         /// The action [`dismiss`](crate::admin::Admin::dismiss).
         Dismiss = "dismiss",
+        /// The action [`retry`](crate::admin::Admin::retry).
+        Retry = "retry",
     }
 }
 
@@ -145,6 +148,8 @@ named! {
         Trigger = "trigger",
         /// Run a past occurrence again.
         Rerun = "rerun",
+        /// Run an occurrence if it is still unfinished.
+        Retry = "retry",
     }
 }
 
@@ -161,5 +166,35 @@ named! {
         Retired = "retired",
         /// It is `once` work that failed, and no retry has started within the grace period.
         NotRetried = "not_retried",
+    }
+}
+
+named! {
+    /// Why no scheduler would run a [retry](crate::admin::Admin::retry) now.
+    Obstacle {
+        /// It is `once` work, whose arguments only the service has. No retry is stored.
+        Once = "once",
+        /// The job is retired on this lease. No retry is stored.
+        Retired = "retired",
+        /// The schedulers reject the job as invalid.
+        Rejected = "rejected",
+        /// The service starts the job with `run` or `repeat`, which ignore requests.
+        NoScheduler = "no_scheduler",
+        /// The lease, the job or everything is paused.
+        Paused = "paused",
+    }
+}
+
+impl Obstacle {
+    /// The cause and the fix, to follow a number of units.
+    #[must_use]
+    pub fn advice(self) -> &'static str {
+        match self {
+            Self::Once => "cannot be retried: it is `once` work. Run it from the service",
+            Self::Retired => "cannot be retried: the job is retired. Schedule it again first",
+            Self::Rejected => "must wait: the job is rejected as invalid. Fix its options",
+            Self::NoScheduler => "must wait: no scheduler has the job. Add it to one",
+            Self::Paused => "must wait: the job or its lease is paused. Resume it",
+        }
     }
 }

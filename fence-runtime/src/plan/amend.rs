@@ -34,8 +34,8 @@ pub(crate) enum Amendment {
     Retire,
     /// Gives a key a row of its own. The range was read after the state with this revision.
     Separate(String, Owed, String),
-    /// Closes these rows, or only the occurrence with this key.
-    Dismiss(Vec<Owed>, Option<String>),
+    /// Closes these parts of each row.
+    Dismiss(Vec<(Owed, Vec<Owed>)>),
 }
 
 pub(crate) enum Amended {
@@ -106,10 +106,15 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
             draft.checkpoint.retired_at = Some(snapshot.now);
         }
         Amendment::Separate(read, ..) if *read != snapshot.revision() => return Ok(Amended::Later),
-        Amendment::Separate(_, range, key) => draft.split(range, key, true),
-        Amendment::Dismiss(rows, key) => {
-            for owed in rows {
-                draft.split_off(owed, key.as_deref());
+        Amendment::Separate(_, range, key) => {
+            let single = range.with_key(key);
+            draft.take_out(range, single.as_slice());
+            draft.update.listed.extend(single);
+        }
+        Amendment::Dismiss(rows) => {
+            for (owed, parts) in rows {
+                draft.take_out(owed, parts);
+                parts.iter().for_each(|part| draft.dismiss(&part.span.last_key));
             }
             let due = draft.finish(draft.stored.as_ref(), None).next_at;
             next_at = next_at.map(|stored| due.filter(|_| !is_rejected).unwrap_or(stored));
@@ -151,17 +156,8 @@ impl Draft<'_> {
         }
     }
 
-    fn split(&mut self, owed: &Owed, key: &str, keeps_it: bool) {
-        let Some([before, it, after]) = owed.split(key) else { return };
+    fn take_out(&mut self, owed: &Owed, parts: &[Owed]) {
         self.update.unlisted.push(owed.unit().to_string());
-        self.update.listed.extend([before, it.filter(|_| keeps_it), after].into_iter().flatten());
-    }
-
-    fn split_off(&mut self, owed: &Owed, key: Option<&str>) {
-        match key {
-            Some(key) => self.split(owed, key, false),
-            None => self.update.unlisted.push(owed.unit().to_string()),
-        }
-        self.dismiss(key.unwrap_or(&owed.span.last_key));
+        self.update.listed.extend(owed.without(parts));
     }
 }

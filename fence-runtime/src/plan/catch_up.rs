@@ -81,7 +81,11 @@ impl Draft<'_> {
         (checkpoint.former, checkpoint.waiting) = (None, None);
         checkpoint.has_max_runtime = rules.has_max_runtime;
         self.update.schedule = Some(schedule.text().to_owned());
-        is_new
+        // A service may also `run` a job that its scheduler has.
+        let was_direct = checkpoint.is_direct;
+        checkpoint.is_direct = rules.listed_at.is_none()
+            && (was_direct || rules.is_repeated || self.snapshot.state.is_none());
+        is_new || (was_direct && !checkpoint.is_direct)
     }
 
     /// Finds where a job continues that is new, was retired, or whose clock was corrected. Returns

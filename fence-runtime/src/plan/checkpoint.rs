@@ -13,7 +13,9 @@
 //! former <schedule>
 //! waiting <text>
 //! bounded
+//! direct
 //! retired <at>
+//! succeeded <at>
 //! ```
 //!
 //! Readers ignore other lines. Release 549b891 knows only the first four, and drops the rest when
@@ -25,6 +27,10 @@ use crate::model::{period::Times, work::Required};
 
 /// Occurs in the checkpoint of a job with `max_runtime`.
 pub(crate) const BOUNDED: &str = "\nbounded\n";
+/// Occurs in the checkpoint of a job that no scheduler has.
+pub(crate) const DIRECT: &str = "\ndirect\n";
+/// Precedes the time of the latest success before the current attempt. Only reports read it.
+pub(crate) const SUCCEEDED_AT: &str = "\nsucceeded ";
 /// Occurs in a checkpoint unless release 549b891 wrote it.
 pub(crate) const RULES: &str = "\nrules ";
 
@@ -57,6 +63,8 @@ pub(super) struct Checkpoint {
     /// Why a due occurrence has not started.
     pub(super) waiting: Option<String>,
     pub(super) has_max_runtime: bool,
+    /// The service starts the job with `run` or `repeat`.
+    pub(super) is_direct: bool,
     /// When an operator retired the job.
     pub(super) retired_at: Option<i64>,
 }
@@ -156,6 +164,7 @@ impl Checkpoint {
                 "former" => parsed.former = rest(1),
                 "waiting" => parsed.waiting = rest(1),
                 "bounded" => parsed.has_max_runtime = true,
+                "direct" => parsed.is_direct = true,
                 "retired" => parsed.retired_at = Some(int(1).unwrap_or(0)),
                 other => {
                     let Some(status) = Status::ALL.into_iter().find(|it| it.word() == other) else {
@@ -250,7 +259,12 @@ impl fmt::Display for Checkpoint {
         if self.has_max_runtime {
             writeln!(f, "bounded")?;
         }
-        self.retired_at.iter().try_for_each(|at| writeln!(f, "retired {at}"))
+        if self.is_direct {
+            writeln!(f, "direct")?;
+        }
+        self.retired_at.iter().try_for_each(|at| writeln!(f, "retired {at}"))?;
+        let done = self.entries.iter().filter(|entry| entry.status == Status::Done);
+        done.map(|entry| entry.time).max().iter().try_for_each(|at| writeln!(f, "succeeded {at}"))
     }
 }
 
@@ -264,10 +278,11 @@ mod tests {
                     open 10 20 30 2 25 -1 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\n\
                     error 2027-10-31T02:00:00+2 failed: no rates\n\
                     span 1 5 20 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\nspan 20 40 40  \n\
-                    rules 1 2 3 4 2\nformer every 1d\nwaiting for a slot\nbounded\nretired 5\n";
+                    rules 1 2 3 4 2\nformer every 1d\nwaiting for a slot\nbounded\ndirect\n\
+                    retired 5\n";
         let parsed = Checkpoint::parse(&format!("{text}later 1 2\n")).unwrap();
         assert_eq!(parsed.to_string(), text);
-        assert!(text.contains(BOUNDED) && text.contains(RULES));
+        assert!([BOUNDED, DIRECT, RULES].iter().all(|line| text.contains(line)));
         let times = parsed.entry("2027-10-31T02:00:00+2").unwrap().times;
         assert_eq!(times, Times { previous: 10, at: 20, next: 30 });
         for damaged in ["", "settled x ", "settled 1 \ndone 1", "settled 9223372036854775807 "] {

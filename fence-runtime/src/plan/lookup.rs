@@ -152,6 +152,15 @@ impl<'a> Ledger<'a> {
         })
     }
 
+    /// Whether a trigger would find something to run.
+    pub(crate) fn accepts_trigger(&self) -> bool {
+        self.allows_extra_runs() || self.latest_unfinished().is_some()
+    }
+
+    pub(crate) fn is_required(&self) -> bool {
+        self.draft.checkpoint.required.is_on()
+    }
+
     pub(crate) fn allows_extra_runs(&self) -> bool {
         self.draft.checkpoint.required != Required::Explicitly
     }

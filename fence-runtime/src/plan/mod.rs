@@ -28,7 +28,7 @@ mod twins;
 pub(crate) mod unfinished;
 
 pub(crate) use catch_up::plan_schedule;
-pub(crate) use checkpoint::{BOUNDED, RULES, Span, waiting_note};
+pub(crate) use checkpoint::{BOUNDED, DIRECT, RULES, SUCCEEDED_AT, Span, waiting_note};
 
 /// The `checkpoint` of `once` work that is not required.
 const OPTIONAL: &str = "optional";
@@ -136,6 +136,7 @@ pub(crate) struct Rules<'a> {
     pub(crate) max_attempts: Option<i64>,
     /// False for `run`, which starts at once, even if the work was given up.
     pub(crate) backs_off: bool,
+    pub(crate) is_repeated: bool,
     pub(crate) has_max_runtime: bool,
     /// Since when a scheduler has had the job with this schedule.
     pub(crate) listed_at: Option<i64>,

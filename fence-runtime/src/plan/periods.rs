@@ -218,11 +218,9 @@ impl Draft<'_> {
             done.sort_by_key(|it| it.at);
             let mut rest = self.rest_of(range, schedule);
             for occurrence in done {
-                if let Some([before, _, after]) =
-                    rest.as_ref().and_then(|it| it.split(&occurrence.key))
-                {
-                    self.update.listed.extend(before);
-                    rest = after;
+                if let Some(range) = rest.take_if(|it| it.period_of(&occurrence.key).is_some()) {
+                    self.update.listed.extend(range.between(0, occurrence.at - 1));
+                    rest = range.after(occurrence.at);
                 }
             }
             self.update.listed.extend(rest);

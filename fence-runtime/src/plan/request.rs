@@ -1,6 +1,8 @@
-//! A trigger or a rerun, and what a scheduler does with it.
+//! A trigger, a rerun or a retry, and what a scheduler does with it.
 
 use std::sync::Arc;
+
+use uuid::Uuid;
 
 use super::{
     Chosen,
@@ -13,23 +15,40 @@ use crate::{
     model::{
         lease::LeaseName,
         period::Times,
+        status_names::RequestKind,
         work::{Policy, Required},
     },
 };
 
-/// A stored trigger or rerun.
+/// Starts the ID of a retry. It sorts after the UUIDs of other requests.
+pub(crate) const RETRY: &str = "retry-";
+
+/// All operators give the retry of an occurrence the same ID, so it is stored once. Those of one
+/// job and lease sort together, oldest first.
+pub(crate) fn retry_id(lease: &str, job: &str, due_at: i64) -> String {
+    let hash = Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("{lease}\n{job}").as_bytes());
+    format!("{RETRY}{:024x}-{due_at:018}", hash.as_u128() >> 32)
+}
+
+/// Sorts after all retries of the job and lease that this ID is for.
+pub(crate) fn after_retries_like(id: &str) -> String {
+    format!("{}.", id.rsplit_once('-').filter(|it| it.0.len() > RETRY.len()).map_or(id, |it| it.0))
+}
+
+/// A stored request.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) id: String,
     pub(crate) lease: LeaseName,
     pub(crate) job: Arc<str>,
-    pub(crate) is_rerun: bool,
+    pub(crate) kind: RequestKind,
     /// It is a rerun of work that was done when it was requested. Any other request is dropped if a
     /// retry completes its work first.
     pub(crate) repeats: bool,
     pub(crate) work_key: Arc<str>,
     /// What `Admin` found for the key. See [`Ledger::find`].
     pub(crate) recorded: Times,
+    pub(crate) requested_at: i64,
     /// Since when its job has been retired.
     pub(crate) retired_at: Option<i64>,
 }
@@ -55,6 +74,10 @@ impl Request {
         if self.is_extra() {
             let is_allowed = policy.required != Required::Explicitly;
             return Ok(if is_allowed { Verdict::Run(None) } else { Verdict::Cancel(NO_EXTRA_RUN) });
+        }
+        let is_listed = owed.iter().any(|it| it.period_of(&self.work_key).is_some());
+        if self.kind == RequestKind::Retry && !is_listed {
+            return Ok(Verdict::Cancel("its work is no longer unfinished"));
         }
         Ok(match Ledger::new(snapshot, owed)?.find(&self.work_key, Some(self.recorded)) {
             Found::Assigned(chosen) => Verdict::Run(Some(chosen)),

@@ -77,11 +77,8 @@ impl Draft<'_> {
             let first_open = twin.open().map(|it| it.times.at).min().unwrap_or(i64::MAX);
             for span in twin.spans.iter().filter(|span| span.schedule == schedule.text()) {
                 let through = span.last.min(first_open - 1).min(range.span.last);
-                if span.previous <= range.span.previous
-                    && let Some([_, _, after]) =
-                        schedule.latest(through).and_then(|it| range.split(&it.key))
-                {
-                    range = after?;
+                if span.previous <= range.span.previous {
+                    range = range.after(through)?;
                 }
             }
         }

@@ -13,7 +13,7 @@ use crate::{
         lease::{FenceToken, OwnerToken},
         work::PieceOfWork,
     },
-    plan::attempt::Attempt,
+    plan::{attempt::Attempt, snapshot::LeaseState},
     state::shared::{Shared, is_lost_answer},
 };
 
@@ -22,6 +22,17 @@ pub(crate) struct Startable {
     pub(crate) job: Prepared,
     pub(crate) attempt: Arc<Attempt>,
     pub(crate) token: i64,
+}
+
+/// Whether [`acquire_batch`] can take the lease. It knows no takeovers, generations or floors.
+pub(crate) fn can_batch<DB: Backend>(
+    shared: &Shared<DB>,
+    job: &Prepared,
+    lease: &LeaseState,
+) -> bool {
+    lease.is_released
+        && job.settings.generation.is_none()
+        && lease.token >= shared.seen.highest_token(&job.name)
 }
 
 /// The jobs must have different leases. `None`: another run came first, or the plan is outdated.
@@ -34,7 +45,7 @@ pub(crate) async fn acquire_batch<DB: Backend>(
     let want = |Startable { job, attempt, token }: &Startable| {
         let (name, attempt) = (job.name.clone(), Some(attempt.clone()));
         let claim = Claim { name, owner: OwnerToken::fresh(), attempt };
-        Wanted { claim, token: *token, ttl: job.settings.ttl }
+        Wanted { claim, job: job.policy.job.clone(), token: *token, ttl: job.settings.ttl }
     };
     let wanted: Arc<[Wanted]> = jobs.iter().map(want).collect();
     let about = (shared.clone(), jobs.clone(), wanted.clone());

@@ -10,6 +10,7 @@ use crate::{
     model::{
         lease::{Lease, LeaseName, Settings},
         period::Times,
+        status_names::RequestKind,
         work::{Key, Policy, Required, Work, WorkQuery},
     },
     plan::{
@@ -22,7 +23,7 @@ use crate::{
     state::{name_cache::Pinned, shared::Shared},
 };
 
-/// How often a trigger or a rerun is tried, unless the job has `max_attempts`.
+/// How often a request is tried, unless the job has `max_attempts`.
 const REQUEST_ATTEMPTS: i64 = 3;
 
 /// What starts a run. It decides whether the run waits for the job's backoff.
@@ -132,6 +133,7 @@ impl Prepared {
                 None => max_attempts,
             },
             backs_off: self.caller != Caller::Run && self.has_backoff(),
+            is_repeated: self.caller == Caller::Repeat,
             has_max_runtime: self.settings.max_runtime.is_some(),
             listed_at: self.listed_at,
         }
@@ -168,7 +170,7 @@ impl Prepared {
         Attempt { state: self.state_key(), planned: Some(planned), done_key: None, ..unplanned }
     }
 
-    pub(super) fn attempt(
+    pub(crate) fn attempt(
         &self,
         snapshot: &Snapshot,
         update: Update,
@@ -239,7 +241,7 @@ impl Prepared {
             attempt: number.map(|number| number.try_into().unwrap_or(u32::MAX)),
             may_need_required: period.is_some() && self.policy.required == Required::Unset,
             period: period.or_else(|| self.policy.fixed_period.clone()),
-            rerun_id: request.filter(|it| it.is_rerun).map(|it| it.id.clone()),
+            rerun_id: request.filter(|it| it.kind == RequestKind::Rerun).map(|it| it.id.clone()),
         }
     }
 }

@@ -183,7 +183,7 @@ pub(super) fn log_skips(StateKey { lease, job, .. }: &StateKey, update: &Update)
         let count: i64 = update.listed.iter().map(|owed| owed.count).sum();
         warn!(
             target: TARGET, %lease, job, first = first.key, count,
-            "required work is unfinished until you rerun or dismiss it; see `fence unfinished`"
+            "required work is unfinished until you retry or dismiss it; see `fence unfinished`"
         );
     }
 }

@@ -164,8 +164,12 @@ pub(super) async fn try_acquire<DB: Backend>(
             let Claim { name, owner, attempt, .. } = claim;
             let (settings, work) = (&job.settings, job.query(attempt.as_deref()));
             let (sent, holder) = (Instant::now(), &shared.holder);
-            let asked = leases::acquire(link, claim, *floor, settings, holder, work.as_ref());
-            let asked = asked.await?;
+            let (job_name, wanted) = (&job.policy.job, work.as_ref());
+            let asked = leases::acquire(link, claim, *floor, settings, holder, job_name, wanted);
+            let asked = match asked.await? {
+                Ok(asked) => asked,
+                Err(reason) => return Ok(Ok(Acquired::Paused(excerpt(reason, LONGEST_NOTE)))),
+            };
             if asked.is_none() && settings.generation.is_some() {
                 let recorded = generations::read(link, name).await?;
                 if recorded.map(|recorded| recorded.generation) != settings.generation {

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use super::{
     TARGET,
@@ -14,9 +14,11 @@ use super::{
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
-    model::lease::LeaseName,
+    limits::LONGEST_NOTE,
+    model::{lease::LeaseName, pauses::Pauses},
     plan::amend::Amendment,
     state::{lease_registry::SeenLeases, name_cache::Pinned},
+    text::excerpt,
 };
 
 /// The lease and the job's name.
@@ -25,6 +27,8 @@ pub(super) type JobId = Arc<(LeaseName, Arc<str>)>;
 /// The due time of a job that is new or edited. It is planned even if every slot is busy, so that
 /// it is registered before its first occurrence.
 pub(super) const NEW: i64 = i64::MIN;
+/// The due time of a job that is due and paused. It costs no query until the pauses change.
+const PARKED: i64 = i64::MAX - 1;
 /// How many invalid jobs one reload logs.
 const ERRORS_LOGGED: usize = 10;
 
@@ -37,6 +41,7 @@ pub(super) struct Agenda<'a, DB: Backend> {
     missing: Vec<HashSet<JobId>>,
     /// What is still to be stored about jobs that do not run.
     pub(super) amendments: HashMap<JobId, Amendment>,
+    pauses: Pauses,
     turn: usize,
     reloads: u64,
 }
@@ -76,6 +81,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             queues: vec![BTreeSet::new(); sources],
             missing: vec![HashSet::new(); sources],
             amendments: HashMap::new(),
+            pauses: Pauses::default(),
             turn: 0,
             reloads: 0,
         }
@@ -238,6 +244,28 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         all.into_iter().for_each(|id| self.replan(id));
     }
 
+    pub(super) fn is_paused(&self, id: &JobId) -> bool {
+        self.pauses.of(&id.1).is_some()
+    }
+
+    /// Logs each change once, however many leases a job has.
+    pub(super) fn set_pauses(&mut self, pauses: Pauses, now: i64) {
+        let before = std::mem::replace(&mut self.pauses, pauses);
+        let name = |job: &str| if job.is_empty() { "(all)".into() } else { excerpt(job, 100) };
+        for (job, reason) in self.pauses.iter().filter(|it| before.of_own(it.0).is_none()) {
+            let reason = excerpt(reason, LONGEST_NOTE);
+            info!(target: TARGET, job = name(job), reason, "not starting a paused job");
+        }
+        for (job, _) in before.iter().filter(|it| self.pauses.of_own(it.0).is_none()) {
+            info!(target: TARGET, job = name(job), "starting a resumed job again");
+        }
+        if before != self.pauses {
+            let parked = self.queues.iter().flatten().filter(|it| it.0 == PARKED);
+            let parked = Vec::from_iter(parked.map(|it| it.2.clone()));
+            parked.into_iter().for_each(|id| self.set_due(id, now));
+        }
+    }
+
     /// The earliest due time of each list.
     pub(super) fn first_due(&self) -> impl Iterator<Item = Option<i64>> {
         self.queues.iter().map(|queue| Some(queue.first()?.0))
@@ -245,6 +273,14 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
 
     /// Takes a job that is new, or due in a list that `has_room`. The lists take turns.
     pub(super) fn take(&mut self, now: i64, has_room: &[bool]) -> Option<Taken<'a, DB>> {
+        for list in 0..self.queues.len() {
+            while let Some((due, _, id)) = self.queues[list].first()
+                && (NEW + 1..=now).contains(due)
+                && self.is_paused(id)
+            {
+                self.set_due(id.clone(), PARKED);
+            }
+        }
         let mut order = (1..=self.queues.len()).map(|step| (self.turn + step) % self.queues.len());
         self.turn = order.find(|&at| {
             self.queues[at].first().is_some_and(|it| it.0 == NEW || (has_room[at] && it.0 <= now))

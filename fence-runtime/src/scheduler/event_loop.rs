@@ -1,11 +1,7 @@
 //! The scheduler's loop. Jobs and queries are futures that end with an event, so none blocks
 //! another.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};
@@ -14,13 +10,14 @@ use tracing::{error, warn};
 use super::{
     Scheduler, TARGET,
     agenda::{Agenda, JobId},
+    inbox::{Inbox, REFILL_DELAY, cursor_after},
     launch::{Candidate, Decisions, Ready},
     requests::{self, Polled, Tried},
     source::{self, List, Source},
     turns::{Contender, Queues, Slots},
 };
 use crate::{
-    backend::Backend,
+    backend::{Backend, requests::Cursor},
     error::Error,
     keeper::Holding,
     limits::jittered,
@@ -67,7 +64,7 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     /// For each list.
     pub(super) ready: Vec<VecDeque<Ready<'a>>>,
     pub(super) slots: Slots,
-    queues: Queues,
+    pub(super) queues: Queues,
     pub(super) is_amending: bool,
     pub(super) is_planning: bool,
     pub(super) acquires: usize,
@@ -78,14 +75,12 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     /// `None` while a poll is in flight.
     next_poll: Option<Instant>,
     /// Where the next poll continues. Without a cursor, it first checks the tables.
-    cursor: Option<String>,
+    cursor: Option<Cursor>,
     /// The lists that are not being loaded, each with the time of its next load and its index.
     sources: Vec<(Instant, usize, Source<'a, DB>)>,
     /// When a poll last looked for retired and rejected jobs, by the database's clock.
     retired_since: Option<i64>,
-    pub(super) requests: VecDeque<Request>,
-    /// When a request may be tried again; `None` while it runs.
-    pub(super) tried: HashMap<String, Option<Instant>>,
+    pub(super) inbox: Inbox,
     last_error: Option<Instant>,
     pub(super) last_shortage: Option<Instant>,
     pub(super) poll_interval: Duration,
@@ -113,8 +108,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             next_poll: Some(now),
             cursor: None,
             sources: sources.into_iter().enumerate().map(|(at, it)| (now, at, it)).collect(),
-            requests: VecDeque::new(),
-            tried: HashMap::new(),
+            inbox: Inbox::default(),
             retired_since: None,
             last_shortage: None,
             last_error: None,
@@ -127,7 +121,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let shared = self.shared.clone();
         prune::background::start(&shared);
         while !shared.stopping.has_begun() {
-            let wake = self.refresh(Some(Instant::now())).into_iter().chain(self.dispatch()).min();
+            let planning = self.dispatch();
+            let wake = self.refresh(Some(Instant::now())).into_iter().chain(planning).min();
             tokio::select! {
                 Some(event) = self.runs.next() => self.handle(event),
                 Some(event) = self.queries.next() => self.handle(event),
@@ -147,7 +142,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     /// Loads the lists and polls once, without waiting for a timer, and does all that follows.
     #[cfg(feature = "testing")]
     pub(super) async fn step(&mut self) {
-        self.tried.retain(|_, time| time.is_none());
+        self.inbox.tried.retain(|_, time| time.is_none());
         self.refresh(None);
         while let Some(event) = self.queries.next().await {
             self.handle(event);
@@ -193,7 +188,16 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             return None;
         }
         self.launch();
+        if self.inbox.refills > 0 && self.slots.has_room(self.slots.requests()) {
+            self.inbox.refills -= u8::from(self.poll_soon(REFILL_DELAY));
+        }
         self.plan()
+    }
+
+    /// Returns whether that makes the next poll earlier.
+    fn poll_soon(&mut self, delay: Duration) -> bool {
+        let soon = Instant::now() + delay;
+        self.next_poll.as_mut().filter(|at| **at > soon).map(|at| *at = soon).is_some()
     }
 
     pub(super) fn isolated(
@@ -231,7 +235,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     }
 
     /// The step by which the delay of a job grows that cannot start.
-    fn delay_step(&self) -> Duration {
+    pub(super) fn delay_step(&self) -> Duration {
         self.poll_interval.min(RETRY_DELAY)
     }
 
@@ -267,7 +271,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
 
     pub(super) fn go_offline(&mut self, error: &Error) {
         self.is_online = false;
-        self.next_poll = self.next_poll.map(|at| at.min(Instant::now() + RETRY_DELAY));
+        self.poll_soon(RETRY_DELAY);
         telemetry::scheduler_failed();
         if self.last_error.is_none_or(|at| at.elapsed() >= ERROR_INTERVAL) {
             self.last_error = Some(Instant::now());
@@ -308,6 +312,10 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             }
             Event::NotStarted(list, id, why) => {
                 self.slots.free(list, &id);
+                // The pause may be of the whole job, and newer than the latest poll.
+                if matches!(why, RunError::Paused(_)) && !self.agenda.is_paused(&id) {
+                    self.poll_soon(REFILL_DELAY);
+                }
                 match why {
                     RunError::Fence(error) => return self.reject(id, &error),
                     RunError::Contended(_) => self.queues.join(&id.0, Some(id.1.clone())),
@@ -316,15 +324,17 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 self.postpone(id);
             }
             Event::Requested(request, tried) => self.requested(request, tried),
-            Event::Cancelled(request) => drop(self.tried.remove(&request.id)),
+            Event::Cancelled(request) => drop(self.inbox.tried.remove(&request.id)),
         }
     }
 
     fn polled(&mut self, polled: Polled) {
-        self.next_poll = Some(Instant::now() + self.poll_interval);
-        (self.is_online, self.cursor) = (true, Some(polled.cursor()));
+        let interval =
+            if polled.pauses.is_empty() { self.poll_interval } else { self.delay_step() };
+        self.next_poll = Some(Instant::now() + interval);
+        (self.is_online, self.cursor) = (true, Some(cursor_after(&polled.requests)));
         self.set_clock(polled.now, polled.received);
-        self.tried.retain(|_, time| time.is_none_or(|time| time > polled.received));
+        self.agenda.set_pauses(polled.pauses, polled.now);
         if polled.retired.is_some() || self.retired_since.is_none() {
             self.retired_since = Some(polled.now);
         }
@@ -335,51 +345,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         }
         let longest = self.delay_step() * LONGEST_DELAY.into();
         self.queues.expire(RETRY_DELAY.max(longest * 2));
-        self.requests = polled.requests.into();
+        self.receive(polled.requests, polled.received);
         self.cancel_orphans();
         self.report_shortage();
         self.amend();
-    }
-
-    /// Starts the next request, if it is this scheduler's and may be tried.
-    pub(super) fn start_request(&mut self) {
-        let Some(request) = self.requests.pop_front() else { return };
-        let id = Arc::new((request.lease.clone(), request.job.clone()));
-        let factory = self.agenda.factory(&id).filter(|_| !self.tried.contains_key(&request.id));
-        let Some(factory) = factory.cloned() else { return };
-        // Requests for one lease would only contend with each other.
-        self.requests.retain(|other| other.lease != request.lease);
-        if self.has_turn(&request.lease, None, false) {
-            self.tried.insert(request.id.clone(), None);
-            self.slots.take(self.slots.requests(), &id);
-            let (shared, is_spawned) = (self.shared.clone(), self.spawn.is_some());
-            let run = requests::carry_out(shared, factory, request.clone(), is_spawned);
-            self.runs.push(self.isolated(Box::pin(run.map(|it| Event::Requested(request, it)))));
-        }
-    }
-
-    fn requested(&mut self, Request { id, lease, job, .. }: Request, tried: Result<Tried, Error>) {
-        let job = Arc::new((lease, job));
-        self.slots.free(self.slots.requests(), &job);
-        let delay = match tried {
-            Ok(Tried::Contended) => {
-                self.queues.join(&job.0, None);
-                self.tried.remove(&id);
-                return;
-            }
-            Ok(Tried::Again(delay)) => delay.unwrap_or(self.poll_interval),
-            Err(error) => {
-                error!(
-                    target: TARGET, lease = %job.0, job = &*job.1, request = id,
-                    "not started: {error}"
-                );
-                telemetry::start_failed(&job.1);
-                Duration::MAX
-            }
-        };
-        let longest = self.delay_step() * LONGEST_DELAY.into();
-        self.tried.insert(id, Some(Instant::now() + delay.min(longest)));
-        self.give_way(&job.0, None);
-        self.agenda.wake(job);
     }
 }

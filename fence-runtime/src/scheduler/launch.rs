@@ -19,7 +19,7 @@ use crate::{
     run::{
         CountedRun,
         acquire::acquire,
-        batch::{Startable, acquire_batch},
+        batch::{Startable, acquire_batch, can_batch},
         prepared::Prepared,
         tracking::{Decision, decide},
     },
@@ -152,6 +152,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     ) {
         let (Candidate { id, job, .. }, lease) = (&candidate, snapshot.lease.unwrap_or_default());
         let (misses, has_generation) = (self.agenda.misses(id), job.settings.generation.is_some());
+        if self.agenda.is_paused(id) {
+            return self.agenda.set_due(candidate.id, candidate.due);
+        }
         if lease.is_paused && misses == 0 {
             info!(target: TARGET, lease = %id.0, job = &*id.1, "not started: the lease is paused");
         }
@@ -164,10 +167,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         if self.ready[candidate.list].len() >= 2 * BATCH {
             return self.agenda.set_due(candidate.id, candidate.due);
         }
-        let is_plain = lease.is_released
-            && !has_generation
-            && misses < BATCH_MISSES
-            && lease.token >= self.shared.seen.highest_token(&job.name);
+        let is_plain = misses < BATCH_MISSES && can_batch(&self.shared, job, &lease);
         let batched = attempt.filter(|_| is_plain).map(|attempt| (attempt, lease.token));
         self.ready[candidate.list].push_back(Ready { candidate, batched, planned: Instant::now() });
     }
@@ -179,7 +179,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             && batch.len() < BATCH
             && let Some(lane) = self.slots.next(|lane| match self.ready.get(lane) {
                 Some(ready) => !ready.is_empty(),
-                None => !self.requests.is_empty(),
+                None => self.next_request().is_some(),
             })
         {
             let ready = self.ready.get_mut(lane).and_then(VecDeque::pop_front);
@@ -188,6 +188,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 continue;
             };
             if self.agenda.factory(&candidate.id).is_none()
+                || (self.agenda.is_paused(&candidate.id) && !candidate.is_new)
                 || batch.iter().any(|other| other.job.name == candidate.job.name)
             {
                 self.agenda.set_due(candidate.id, candidate.due);

@@ -20,6 +20,7 @@ use crate::{backend::Backend, fence::Fence, job::FencedJob, state::shared::Share
 
 mod agenda;
 mod event_loop;
+mod inbox;
 mod launch;
 mod reports;
 mod requests;
@@ -45,7 +46,7 @@ impl<DB: Backend> Fence<DB> {
 }
 
 /// Runs jobs when they are due by the database's clock, retries them with a backoff that all
-/// replicas share, and carries out triggers and reruns. See [Schedules](crate::manual::schedules).
+/// replicas share, and carries out requests. See [Schedules](crate::manual::schedules).
 #[must_use = "call `spawn()` or `run().await`"]
 pub struct Scheduler<'a, DB: Backend> {
     shared: Arc<Shared<DB>>,
@@ -90,13 +91,13 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     ///
     /// Raise [`fenced_connections`](crate::FenceBuilder::fenced_connections) with it, or jobs wait
     /// for each other's transactions. Of several slots, neither one of several lists nor the
-    /// triggers and reruns get all.
+    /// requests of operators get all.
     pub fn concurrency(mut self, jobs: usize) -> Self {
         self.concurrency = jobs.max(1);
         self
     }
 
-    /// How often the scheduler reads the database's clock and looks for triggers and reruns: 1 ms
+    /// How often the scheduler reads the database's clock and looks for requests and pauses: 1 ms
     /// to a day. Default: 1 s. Occurrences start on time whatever this is.
     ///
     /// A due job whose lease is held or paused is checked again after one to ten intervals,

@@ -73,12 +73,12 @@ impl<DB: Backend> EventLoop<'_, DB> {
     /// Cancels the requests of jobs that no replica has revived in two of its reloads.
     pub(super) fn cancel_orphans(&mut self) {
         let before = self.before(self.reload_interval * 2);
-        for request in &self.requests {
+        for request in &self.inbox.queue {
             if request.retired_at.is_some_and(|at| at < before)
                 && !self.agenda.contains(&Arc::new((request.lease.clone(), request.job.clone())))
-                && !self.tried.contains_key(&request.id)
+                && !self.inbox.tried.contains_key(&request.id)
             {
-                self.tried.insert(request.id.clone(), None);
+                self.inbox.tried.insert(request.id.clone(), None);
                 let (shared, request) = (self.shared.clone(), request.clone());
                 self.queries.push(Box::pin(async move {
                     // After an error, the next poll finds it again.

@@ -35,6 +35,10 @@ impl Slots {
         self.held.len() - 1
     }
 
+    pub(super) fn has_request_on(&self, lease: &LeaseName) -> bool {
+        self.held[self.requests()].iter().any(|(id, _)| id.0 == *lease)
+    }
+
     /// Only the single list of a scheduler may hold all of several slots.
     pub(super) fn has_room(&self, lane: usize) -> bool {
         let is_alone = self.requests() == 1 && lane == 0;

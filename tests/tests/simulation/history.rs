@@ -51,6 +51,12 @@ pub enum Op {
     /// Every replica lists a tenant, with `starts` set to now.
     Return(usize),
     Pause(usize, bool),
+    /// Of the job on all its leases.
+    PauseJob(bool),
+    /// Of all that is listed, or of the nth row's first key if that is much.
+    Retry(usize),
+    /// Of a tenant's work, or with 2 of all.
+    DismissAll(usize),
     Trigger(usize),
     /// Of the key that was the nth latest to be run or listed.
     Rerun(usize, usize),
@@ -101,7 +107,7 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
     let mut ops = Vec::new();
     for _ in 0..rng.u8(4..14) {
         let (replica, tenant) = (rng.usize(..REPLICAS), rng.usize(..TENANTS));
-        ops.extend(match rng.u8(..20) {
+        ops.extend(match rng.u8(..25) {
             0..3 => Some(Op::Deploy(replica, rng.choice(schedules).unwrap())),
             3..5 => Some(Op::Edit(replica, rng.choice(schedules).unwrap())),
             5..7 => Some(Op::List(replica, tenant, rng.u8(..3) == 0)),
@@ -113,6 +119,9 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
             14 => Some(Op::Dismiss(tenant, rng.usize(..3))),
             15 => Some(Op::Retire(tenant)),
             16 => Some(Op::Prune),
+            17 => Some(Op::PauseJob(rng.u8(..3) > 0)),
+            18..21 => Some(Op::Retry(rng.usize(..3))),
+            21 => Some(Op::DismissAll(rng.usize(..=TENANTS))),
             _ => None,
         });
         let minutes = rng.choice([0, 10, 70, 300, 780, 1440, 1440, 1440, 3000, 12_000]).unwrap();

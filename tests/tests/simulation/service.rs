@@ -7,7 +7,7 @@ use std::{
 
 use fence_runtime::{
     Admin, Fence, LeaseName, Scheduler, Work,
-    admin::{Health, UnfinishedQuery},
+    admin::{Health, JobSummary, Selector, UnfinishedQuery},
 };
 use fence_tests::{
     jobs::{Job, job},
@@ -21,6 +21,7 @@ use crate::{
 };
 
 pub const LEASE: &str = "bill";
+pub const DAY: Duration = Duration::from_hours(24);
 
 pub type Bill<D> = Job<'static, <D as fence_tests::servers::TestDb>::Db, (), anyhow::Error>;
 
@@ -37,6 +38,15 @@ pub struct Service<D: Settable> {
 
 pub fn daily() -> Work {
     Work::cron("0 2 * * *", "UTC")
+}
+
+/// A required job that has one attempt.
+pub fn billing() -> Work {
+    daily().name("bill").required(true).max_attempts(1)
+}
+
+pub fn bill() -> Selector {
+    Selector::all().job("bill")
 }
 
 pub fn lease() -> LeaseName {
@@ -103,6 +113,35 @@ impl<D: Settable> Service<D> {
             fence_tests::stepper::within("the replica works", replica.step()).await;
             self.fence.released().await;
         }
+    }
+
+    /// The same for a job on the leases `t0`, `t1` and so on.
+    pub async fn work_for(&self, tenants: usize, work: &Work) {
+        let job = |tenant| self.job(&format!("t{tenant}"), work.clone());
+        let mut replica = self.scheduler().each(async || anyhow::Ok(0..tenants), job).stepped();
+        for _ in 0..3 {
+            self.wait(Duration::from_secs(1)).await;
+            fence_tests::stepper::within("the replica works", replica.step()).await;
+            self.fence.released().await;
+        }
+    }
+
+    /// Three tenants have given up 03-20 and 03-21, and have done 03-22.
+    pub async fn after_outage(db: D) -> Self {
+        let service = Self::new(db).await;
+        for error in [None, Some("503 for order 10001"), Some("503 for order 10002"), None] {
+            service.fail(error);
+            service.work_for(3, &billing()).await;
+            service.wait(DAY).await;
+        }
+        service.rewind(DAY).await;
+        assert_eq!(service.billed().len(), 3);
+        service
+    }
+
+    /// The row of the job `bill`.
+    pub async fn summary(&self) -> JobSummary {
+        self.admin.jobs(&bill()).await.unwrap().jobs.remove(0)
     }
 
     /// The lease's health, and the cause of its most urgent job.

@@ -100,7 +100,7 @@ async fn given_up_periods_stay_listed_until_they_are_resolved<D: Settable>(db: D
     let dismissals = HistoryQuery::new().outcomes(&[HistoryOutcome::Dismiss]);
     let entries = admin.history(&dismissals).await.unwrap().entries;
     let keys = Vec::from_iter(entries.iter().map(|it| it.work_key.as_deref()));
-    assert_eq!(keys, [None, Some("2027-03-20T02:00:00")]);
+    assert_eq!(keys, [Some("2027-03-22T02:00:00"), Some("2027-03-20T02:00:00")]);
 }
 
 async fn a_year_of_missed_minutes_is_one_range<D: Settable>(db: D) {

@@ -8,7 +8,7 @@ use std::{
 
 use fence_runtime::{
     Admin, Backend, ErrorKind, Fence, LeaseName, Stepped, Work,
-    admin::{Health, UnfinishedQuery},
+    admin::{Health, Selector, UnfinishedQuery},
 };
 use fence_tests::{
     jobs::{Job, job},
@@ -26,6 +26,7 @@ use crate::{
 
 /// Saturday, 2027-03-20 00:30 UTC: a week before Berlin's clocks change.
 pub const START: i64 = 1_805_502_600;
+const JOB: &str = "bill";
 const BACKOFF: Duration = Duration::from_secs(300);
 
 /// What the jobs and lists of all replicas read and write.
@@ -36,6 +37,7 @@ struct Stage {
     lists: [[bool; TENANTS]; REPLICAS],
     starts: [Option<SystemTime>; TENANTS],
     end: End,
+    is_paused: bool,
     facts: Facts,
 }
 
@@ -135,6 +137,7 @@ impl<D: Settable> World<D> {
             self.apply(Op::Pause(tenant, false)).await?;
             self.apply(Op::List(0, tenant, true)).await?;
         }
+        self.apply(Op::PauseJob(false)).await?;
         self.apply(Op::Deploy(0, schedule)).await?;
         // Long enough for the first period after any edit.
         let days = if matches!(schedule, Schedule::Cron("0 2 * * MON", _)) { 11 } else { 3 };
@@ -180,6 +183,7 @@ impl<D: Settable> World<D> {
             lists: [[true; TENANTS]; REPLICAS],
             starts: [None; TENANTS],
             end: End::Succeeds,
+            is_paused: false,
             facts: Facts::default(),
         });
     }
@@ -190,6 +194,11 @@ impl<D: Settable> World<D> {
         if setup.is_required() {
             facts.check_coverage(time)?;
         }
+        let job = self.admin().jobs(&Selector::all()).await.unwrap().jobs.remove(0);
+        let owing =
+            (0..TENANTS).filter(|tenant| facts.listed.iter().any(|it| it.tenant == *tenant));
+        let sums = (facts.listed.iter().map(|it| it.count).sum(), (TENANTS - owing.count()) as u64);
+        ensure!((job.unfinished, job.ok) == sums, "the job's row is {job:#?}");
         for tenant in 0..TENANTS {
             let report = self.admin().lease(&self.lease(tenant)).await.unwrap().unwrap();
             let is_listed = facts.listed.iter().any(|it| it.tenant == tenant);
@@ -206,7 +215,12 @@ impl<D: Settable> World<D> {
         match op {
             Op::Wait(minutes) => self.pass(i64::from(minutes) * 60).await,
             Op::Work(replica, end) => {
+                let runs = self.stage(|it| it.facts.runs.len());
                 self.work(replica, end).await;
+                ensure!(
+                    self.stage(|it| !it.is_paused || it.facts.runs.len() == runs),
+                    "a paused job ran"
+                );
                 return self.observe().await;
             }
             Op::Deploy(replica, schedule) | Op::Edit(replica, schedule) => {
@@ -223,6 +237,41 @@ impl<D: Settable> World<D> {
                 self.fence_of(0).pause(&self.lease(tenant), "why").await.unwrap()
             }
             Op::Pause(tenant, false) => self.fence_of(0).resume(&self.lease(tenant)).await.unwrap(),
+            Op::PauseJob(is_paused) => {
+                self.stage(|it| it.is_paused = is_paused);
+                match is_paused {
+                    true => admin.pause_job(JOB, "why").await.unwrap(),
+                    false => _ = admin.resume_job(JOB, "why").await.unwrap(),
+                }
+            }
+            Op::Retry(nth) => {
+                self.observe().await?;
+                let (mut listed, mut selector) =
+                    (self.stage(|it| it.facts.listed.clone()), Selector::all());
+                if listed.iter().map(|it| it.count).sum::<u64>() > 8 {
+                    let key = listed[nth % listed.len()].key.clone();
+                    listed.retain(|it| it.key == key);
+                    selector = selector.key(key);
+                }
+                admin.retry(&selector, "why", |_| ()).await.unwrap();
+                let requests = listed.into_iter().map(|it| (it.tenant, it.key, false));
+                self.stage(|it| it.facts.requests.extend(requests));
+            }
+            Op::DismissAll(tenant) => {
+                self.observe().await?;
+                let (mut listed, mut selector) =
+                    (self.stage(|it| it.facts.listed.clone()), Selector::all());
+                if tenant < TENANTS {
+                    listed.retain(|it| it.tenant == tenant);
+                    selector = selector.lease(&self.lease(tenant));
+                }
+                let count = admin.dismiss_selected(&selector, "why", |_| ()).await.unwrap();
+                ensure!(
+                    count == listed.iter().map(|it| it.count).sum::<u64>(),
+                    "{count} were dismissed"
+                );
+                self.stage(|it| it.facts.dismissed.extend(listed));
+            }
             Op::Trigger(tenant) => match admin.trigger(&self.lease(tenant), None, "why").await {
                 Ok(request) => {
                     self.stage(|it| it.facts.requests.push((tenant, request.work_key, false)))
@@ -400,7 +449,7 @@ impl<D: Settable> World<D> {
                 });
             let work = schedule.work().catch_up(setup.catch_up).max_attempts(setup.max_attempts);
             let work = setup.required.into_iter().fold(work.starts(starts), Work::required);
-            let job = job.work(work.backoff(BACKOFF, BACKOFF));
+            let job = job.work(work.name(JOB).backoff(BACKOFF, BACKOFF));
             if setup.has_generations { job.generation(generation) } else { job }
         };
         let scheduler = self.fence_of(replica).scheduler().concurrency(1).each(list, bill);

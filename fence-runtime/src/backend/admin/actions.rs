@@ -3,6 +3,8 @@
 use super::{
     Select, Sql, Tables, Write,
     health::{self, Clock},
+    status::state_with_leases,
+    unfinished::Filter,
 };
 use crate::{
     backend::{
@@ -86,22 +88,49 @@ pub(crate) fn find_job<P: Sql>(tables: &Tables, lease: &LeaseName, job: &str) ->
     Select { sql: format!("SELECT 1 FROM {state} WHERE {scope} LIMIT 1"), decode: |_| Ok(()) }
 }
 
+/// Whether any lease has a state row of this job.
+pub(crate) fn find_name<P: Sql>(tables: &Tables, job: &str) -> Select<P, ()> {
+    let sql = format!("SELECT 1 FROM {} WHERE job = {} LIMIT 1", tables.state(), P::key(job));
+    Select { sql, decode: |_| Ok(()) }
+}
+
+/// The leases and jobs that `retire` would change, in order.
+pub(crate) fn unretired<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    filter: &Filter,
+    (lease, job): &(String, String),
+    limit: usize,
+) -> Select<P, (String, String)> {
+    let (lease, job) = (P::key(lease), P::key(job));
+    let sql = format!(
+        "SELECT DISTINCT s.lease_name AS lease_name, s.job AS job FROM {} WHERE {} AND {} \
+         AND (s.unit = 'schedule' AND s.next_at IS NOT NULL OR s.unit LIKE 'work/%' AND NOT {}) \
+         AND s.lease_name >= {lease} AND (s.lease_name, s.job) > ({lease}, {job}) \
+         ORDER BY 1, 2 LIMIT {limit}",
+        state_with_leases::<P>(tables),
+        filter.scope::<P>(tables, clock),
+        health::is_listed(tables),
+        is_required_work("s.")
+    );
+    Select { sql, decode: |row| Ok((row.text("lease_name")?, row.text("job")?)) }
+}
+
 /// Dismissed work gets the outcome `retired` and keeps its attempts, so that it does not run again.
 /// With `keeps_required`, required `once` work is left as it is.
 pub(crate) fn retire<P: Sql>(
     tables: &Tables,
-    clock: Clock,
+    clock: &Clock,
     action: &Action,
     keeps_required: bool,
 ) -> Write<P> {
-    let Clock { now, overdue_before, has_schedules, .. } = clock;
+    let &Clock { now, overdue_before, has_schedules, .. } = clock;
     let (leases, state) = (tables.leases(), tables.state());
     let (lease, scope) = (scope::<P>(&action.lease, None), action.scope::<P>());
     let until = P::micros("leased_until");
-    let kept = match &action.job {
-        Some(job) => Some(format!("job <> {}", P::key(job))),
-        None => keeps_required.then(|| is_required_work("")),
-    };
+    let others = action.job.iter().map(|job| format!("job <> {}", P::key(job)));
+    let kept = others.chain(keeps_required.then(|| is_required_work("")));
+    let kept = kept.reduce(|others, required| format!("({others} OR {required})"));
     let not_kept = kept.map_or_else(String::new, |kept| {
         format!(
             " AND owner_token NOT IN (SELECT owner_token FROM {state} \

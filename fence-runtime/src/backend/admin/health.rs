@@ -2,26 +2,30 @@
 //!
 //! They use only stored times and the database's clock, so they hold when no replica is running.
 
-use super::{Row, Sql, Tables, invalid};
+use super::{Row, Sql, Tables, invalid, join};
 use crate::{
     backend::unfinished::is_required_work,
-    model::status_names::Health,
-    plan::{BOUNDED, INVALID, RULES},
+    model::{
+        pauses::Pauses,
+        status_names::{Health, Obstacle},
+    },
+    plan::{BOUNDED, DIRECT, INVALID, RULES},
 };
 
 /// The moment that a report describes.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct Clock {
     pub(crate) now: i64,
     pub(crate) overdue_before: i64,
     /// A scheduled run without `max_runtime` that started before this counts as hung.
     pub(crate) hung_before: i64,
     pub(crate) has_schedules: bool,
+    pub(crate) pauses: Pauses,
 }
 
 const GIVEN_UP: u8 = Health::GivenUp as u8;
 pub(super) const OVERDUE: u8 = Health::Overdue as u8;
-const FAILING: u8 = Health::Failing as u8;
+pub(super) const FAILING: u8 = Health::Failing as u8;
 const PAUSED: u8 = Health::Paused as u8;
 const RUNNING: u8 = Health::Running as u8;
 pub(super) const OK: u8 = Health::Ok as u8;
@@ -61,7 +65,7 @@ pub(super) fn has_failed<P: Sql>(l: &str, now: i64) -> String {
 /// The health of `l` itself. A state row reports the failures of its own runs. One that has changed
 /// since the latest run ended is taken to cover that run: an acquire that starts nothing replaces
 /// the owner, and a request's row is deleted.
-pub(super) fn of_lease<P: Sql>(tables: &Tables, clock: Clock) -> String {
+pub(super) fn of_lease<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     let mut failing = has_failed::<P>("l.", clock.now);
     if clock.has_schedules {
         let (until, ended) = (P::micros("l.leased_until"), P::micros("l.ended_at"));
@@ -73,29 +77,70 @@ pub(super) fn of_lease<P: Sql>(tables: &Tables, clock: Clock) -> String {
             clock.now
         );
     }
-    by_lease::<P>(&failing, clock.now)
+    by_lease::<P>(&failing, &is_lease_paused(clock), clock.now)
 }
 
-fn by_lease<P: Sql>(is_failing: &str, now: i64) -> String {
+fn by_lease<P: Sql>(is_failing: &str, is_paused: &str, now: i64) -> String {
     format!(
-        "CASE WHEN {is_failing} THEN {FAILING} WHEN l.paused IS NOT NULL THEN {PAUSED} \
+        "CASE WHEN {is_failing} THEN {FAILING} WHEN {is_paused} THEN {PAUSED} \
          WHEN {} > {now} THEN {RUNNING} ELSE {OK} END",
         P::micros("l.leased_until")
     )
 }
 
-/// A cheap test that passes every lease row whose health is not `Ok`.
-pub(super) fn is_notable_lease<P: Sql>() -> String {
-    let until = P::micros("l.leased_until");
-    format!("(l.paused IS NOT NULL OR l.outcome <> 'succeeded' OR {until} > 0)")
+pub(super) fn is_lease_paused(clock: &Clock) -> String {
+    clock.pauses.of_all().map_or("l.paused IS NOT NULL", |_| "1 = 1").to_owned()
 }
 
-/// A cheap test that passes every state row that is given up, overdue or failing.
-pub(super) fn is_notable_job(clock: Clock) -> String {
+/// Whether the job of `s` is paused as a whole.
+pub(super) fn is_job_paused<P: Sql>(Clock { pauses, .. }: &Clock) -> String {
+    match pauses.of_all() {
+        Some(_) => "1 = 1".to_owned(),
+        None if pauses.is_empty() => "1 = 0".to_owned(),
+        None => format!("s.job IN ({})", join(pauses.iter().map(|(job, _)| P::key(job)))),
+    }
+}
+
+pub(super) fn is_paused<P: Sql>(clock: &Clock) -> String {
+    format!("(l.paused IS NOT NULL OR {})", is_job_paused::<P>(clock))
+}
+
+/// The [`Obstacle`] for requests to the job and lease of `s`, or -1. `s` can also be a request.
+pub(super) fn obstacle<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+    use Obstacle::{NoScheduler, Paused, Rejected, Retired};
+    let [retired, rejected, direct, paused] =
+        [Retired, Rejected, NoScheduler, Paused].map(|it| it as u8);
+    format!(
+        "COALESCE((SELECT CASE WHEN t.next_at IS NULL THEN {retired} \
+            WHEN t.schedule LIKE '{INVALID}%' THEN {rejected} \
+            WHEN t.checkpoint LIKE {} THEN {direct} WHEN {} THEN {paused} ELSE -1 END \
+         FROM {} t WHERE t.lease_name = s.lease_name AND t.job = s.job AND t.unit = 'schedule'), \
+         {retired})",
+        P::key(&format!("%{DIRECT}%")),
+        is_paused::<P>(clock),
+        tables.state()
+    )
+}
+
+pub(super) fn decode_obstacle<P: Sql>(row: &Row<P>) -> Result<Option<Obstacle>, sqlx::Error> {
+    let number = row.int("obstacle")?;
+    Ok(Obstacle::ALL.iter().copied().find(|it| *it as i64 == number))
+}
+
+/// A cheap test that passes every lease row whose health is not `Ok`.
+pub(super) fn is_notable_lease<P: Sql>(clock: &Clock) -> String {
+    let until = P::micros("l.leased_until");
+    format!("({} OR l.outcome <> 'succeeded' OR {until} > 0)", is_lease_paused(clock))
+}
+
+/// A cheap test that passes every state row that is given up, overdue or failing, or whose job is
+/// paused.
+pub(super) fn is_notable_job<P: Sql>(clock: &Clock) -> String {
     format!(
         "(s.given_up IS NOT NULL OR s.backlog > 0 OR s.next_at < {} OR s.outcome <> 'succeeded' \
-         OR (s.outcome IS NULL AND s.attempts > 0) OR s.schedule LIKE '{INVALID}%')",
-        clock.overdue_before
+         OR (s.outcome IS NULL AND s.attempts > 0) OR s.schedule LIKE '{INVALID}%' OR {})",
+        clock.overdue_before,
+        is_job_paused::<P>(clock)
     )
 }
 
@@ -103,13 +148,18 @@ pub(super) fn is_notable_job(clock: Clock) -> String {
 pub(super) struct Job {
     pub(super) is_running: String,
     pub(super) is_hung: String,
+    /// Also if its health is `GivenUp`.
+    pub(super) is_overdue: String,
+    pub(super) has_failed: String,
     pub(super) is_exhausted: String,
     pub(super) outcome: String,
     pub(super) retry_at: String,
     pub(super) health: String,
 }
 
-pub(super) fn of_job<P: Sql>(Clock { now, overdue_before, hung_before, .. }: Clock) -> Job {
+pub(super) fn of_job<P: Sql>(clock: &Clock) -> Job {
+    let (&Clock { now, overdue_before, hung_before, .. }, is_paused) =
+        (clock, is_paused::<P>(clock));
     let (until, acquired) = (P::micros("l.leased_until"), P::micros("l.acquired_at"));
     let is_open = "s.outcome IS NULL AND l.owner_token = s.owner_token";
     let is_running = format!("(({is_open} AND {until} > {now}) IS TRUE)");
@@ -142,17 +192,20 @@ pub(super) fn of_job<P: Sql>(Clock { now, overdue_before, hung_before, .. }: Clo
     let is_late = format!(
         "(s.next_at < {overdue_before} OR {retry_at} < {overdue_before}) AND NOT {is_catching_up}"
     );
+    let is_overdue = format!(
+        "((s.unit = 'schedule' AND s.next_at IS NOT NULL OR {}) AND NOT {is_paused} \
+         AND ({is_late} OR {is_hung}))",
+        is_required_work("s.")
+    );
     let health = format!(
         "CASE WHEN NOT {IS_TRACKED} THEN {} \
          WHEN {IS_RETIRED} THEN CASE WHEN {is_running} THEN {RUNNING} ELSE {OK} END \
          WHEN s.given_up IS NOT NULL OR {is_exhausted} THEN {GIVEN_UP} \
-         WHEN (s.unit = 'schedule' OR {}) AND l.paused IS NULL AND ({is_late} OR {is_hung}) \
-            THEN {OVERDUE} \
+         WHEN {is_overdue} THEN {OVERDUE} \
          WHEN s.backlog > 0 OR {has_failed} OR (s.attempts > 1 AND {is_running}) \
             OR s.schedule LIKE '{INVALID}%' THEN {FAILING} \
-         WHEN l.paused IS NOT NULL THEN {PAUSED} WHEN {is_running} THEN {RUNNING} ELSE {OK} END",
-        by_lease::<P>(&self::has_failed::<P>("l.", now), now),
-        is_required_work("s.")
+         WHEN {is_paused} THEN {PAUSED} WHEN {is_running} THEN {RUNNING} ELSE {OK} END",
+        by_lease::<P>(&self::has_failed::<P>("l.", now), &is_paused, now)
     );
-    Job { is_running, is_hung, is_exhausted, outcome, retry_at, health }
+    Job { is_running, is_hung, is_overdue, has_failed, is_exhausted, outcome, retry_at, health }
 }

@@ -12,7 +12,10 @@ use crate::error::{Error, ErrorKind};
 pub(crate) mod actions;
 pub(crate) mod health;
 pub(crate) mod history;
+pub(crate) mod jobs;
+pub(crate) mod periods;
 pub(crate) mod requests;
+pub(crate) mod retries;
 pub(crate) mod status;
 pub(crate) mod unfinished;
 

@@ -43,7 +43,7 @@ pub(crate) fn pending<P: Sql>(tables: &Tables, names: &[String]) -> Select<P, Re
     let sql = format!(
         "SELECT {0} FROM (SELECT {0}, ROW_NUMBER() OVER (PARTITION BY r.lease_name, r.job \
             ORDER BY r.requested_at, r.id) AS place FROM {1} r \
-            WHERE r.lease_name IN ({2}) AND r.kind IN ('trigger', 'rerun')) r \
+            WHERE r.lease_name IN ({2}) AND r.kind IN ('trigger', 'rerun', 'retry')) r \
          WHERE r.place <= {LISTED} ORDER BY r.place",
         columns("r", COLUMNS),
         tables.requests(),

@@ -3,25 +3,55 @@
 use super::{
     Select, Sql, Tables, columns,
     health::{self, Clock, IS_RETIRED, Job, is_listed},
-    join, keys, unfinished, up_to_prefix,
+    join, keys, starts_with, unfinished, up_to_prefix,
 };
-use crate::{backend::LeaseRow, model::status_names::Health};
+use crate::{
+    backend::LeaseRow,
+    model::{
+        pauses::RULE,
+        status_names::{Health, Obstacle},
+    },
+};
 
 /// How many schedules, and how many other units of work, are listed for a lease.
 const JOBS_LISTED: usize = 20;
-/// On MySQL, an acquire that did not succeed leaves a row with token 0.
-const IS_USED: &str = "(l.fence_token > 0 OR l.paused IS NOT NULL)";
+
+/// On MySQL, an acquire that did not succeed leaves a row with token 0. The pause of a job has a
+/// row that is no lease.
+fn is_used<P: Sql>() -> String {
+    let is_rule = starts_with::<P>(P::LEASE_KEY, RULE);
+    format!("((l.fence_token > 0 OR l.paused IS NOT NULL) AND NOT ({is_rule}))")
+}
+
+/// The names and reasons for [`Pauses`](crate::model::pauses::Pauses).
+pub(crate) fn pauses<P: Sql>(tables: &Tables) -> Select<P, (String, String)> {
+    let sql = format!(
+        "SELECT l.lease_name AS name, {} AS reason FROM {} l WHERE {} AND l.paused IS NOT NULL",
+        P::bytewise("l.paused"),
+        tables.leases(),
+        starts_with::<P>(P::LEASE_KEY, RULE)
+    );
+    Select { sql, decode: |row| Ok((row.text("name")?, row.text("reason")?)) }
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NameFilter {
     pub(crate) prefix: String,
     pub(crate) search: String,
+    pub(crate) lease: Option<String>,
+    pub(crate) with_job: Option<String>,
     pub(crate) is_paused: bool,
     pub(crate) has_retired_job: bool,
 }
 
 impl NameFilter {
-    pub(super) fn on<P: Sql>(&self, tables: &Tables, column: &str, after: Option<&str>) -> String {
+    pub(super) fn on<P: Sql>(
+        &self,
+        tables: &Tables,
+        clock: &Clock,
+        column: &str,
+        after: Option<&str>,
+    ) -> String {
         // Of two lower bounds, SQLite would seek to only one.
         let mut sql = match after.filter(|after| **after >= *self.prefix) {
             Some(after) => format!("{column} > {}", P::key(after)),
@@ -32,25 +62,35 @@ impl NameFilter {
         if !self.search.is_empty() {
             sql += &format!(" AND {}", P::contains(column, &self.search));
         }
-        if self.is_paused {
-            let leases = tables.leases();
-            sql += &format!(
-                " AND {column} IN (SELECT lease_name FROM {leases} WHERE paused IS NOT NULL)"
-            );
+        sql.extend(self.lease.iter().map(|lease| format!(" AND {column} = {}", P::key(lease))));
+        let with_job =
+            |test: &str| format!("SELECT lease_name FROM {} s WHERE {test}", tables.state());
+        if self.is_paused && clock.pauses.of_all().is_none() {
+            let mut paused =
+                format!("SELECT lease_name FROM {} WHERE paused IS NOT NULL", tables.leases());
+            if clock.has_schedules && !clock.pauses.is_empty() {
+                let test = format!("{} AND NOT {IS_RETIRED}", health::is_job_paused::<P>(clock));
+                paused = format!("SELECT lease_name FROM ({paused} UNION {}) p", with_job(&test));
+            }
+            sql += &format!(" AND {column} IN ({paused})");
         }
-        if self.has_retired_job {
-            let state = tables.state();
-            sql +=
-                &format!(" AND {column} IN (SELECT lease_name FROM {state} s WHERE {IS_RETIRED})");
+        let job = self.with_job.iter().map(|job| format!("s.job = {}", P::key(job)));
+        for test in job.chain(self.has_retired_job.then(|| IS_RETIRED.to_owned())) {
+            sql += &format!(" AND {column} IN ({})", with_job(&test));
         }
         sql
     }
 
     /// The matching lease rows, to follow `FROM`.
-    fn leases<P: Sql>(&self, tables: &Tables, after: Option<&str>) -> String {
+    pub(super) fn leases<P: Sql>(
+        &self,
+        tables: &Tables,
+        clock: &Clock,
+        after: Option<&str>,
+    ) -> String {
         let (index, matches) =
-            (P::force_index("PRIMARY"), self.on::<P>(tables, P::LEASE_KEY, after));
-        format!("{} l{index} WHERE {IS_USED} AND {matches}", tables.leases())
+            (P::force_index("PRIMARY"), self.on::<P>(tables, clock, P::LEASE_KEY, after));
+        format!("{} l{index} WHERE {} AND {matches}", tables.leases(), is_used::<P>())
     }
 }
 
@@ -62,12 +102,12 @@ pub(super) fn state_with_leases<P: Sql>(tables: &Tables) -> String {
 /// Names in byte order.
 pub(crate) fn names<P: Sql>(
     tables: &Tables,
-    clock: Clock,
+    clock: &Clock,
     filter: &NameFilter,
     after: Option<&str>,
     limit: usize,
 ) -> Select<P, (Option<Health>, String)> {
-    let (key, leases) = (P::LEASE_KEY, filter.leases::<P>(tables, after));
+    let (key, leases) = (P::LEASE_KEY, filter.leases::<P>(tables, clock, after));
     let mut sql = format!("SELECT {key} AS name FROM {leases} ORDER BY 1 LIMIT {limit}");
     if clock.has_schedules {
         sql = format!(
@@ -75,29 +115,29 @@ pub(crate) fn names<P: Sql>(
              (SELECT DISTINCT s.lease_name AS name FROM {} s WHERE {} ORDER BY 1 LIMIT {limit}) b \
              ORDER BY 1 LIMIT {limit}",
             tables.state(),
-            filter.on::<P>(tables, "s.lease_name", after)
+            filter.on::<P>(tables, clock, "s.lease_name", after)
         );
     }
     Select { sql, decode: |row| Ok((None, row.text("name")?)) }
 }
 
 /// A table of `name` and `health`. Unless `with_ok`, it lacks most healthy leases.
-fn ranked<P: Sql>(tables: &Tables, clock: Clock, filter: &NameFilter, with_ok: bool) -> String {
+fn ranked<P: Sql>(tables: &Tables, clock: &Clock, filter: &NameFilter, with_ok: bool) -> String {
     let only = |test: String| if with_ok { String::new() } else { format!(" AND {test}") };
     let mut rows = format!(
         "SELECT {} AS name, {} AS health FROM {}{}",
         P::LEASE_KEY,
         health::of_lease::<P>(tables, clock),
-        filter.leases::<P>(tables, None),
-        only(health::is_notable_lease::<P>())
+        filter.leases::<P>(tables, clock, None),
+        only(health::is_notable_lease::<P>(clock))
     );
     if clock.has_schedules {
         rows += &format!(
             " UNION ALL SELECT s.lease_name, {} FROM {} WHERE {}{} AND {}",
             health::of_job::<P>(clock).health,
             state_with_leases::<P>(tables),
-            filter.on::<P>(tables, "s.lease_name", None),
-            only(health::is_notable_job(clock)),
+            filter.on::<P>(tables, clock, "s.lease_name", None),
+            only(health::is_notable_job::<P>(clock)),
             is_listed(tables)
         );
     }
@@ -107,7 +147,7 @@ fn ranked<P: Sql>(tables: &Tables, clock: Clock, filter: &NameFilter, with_ok: b
 /// Names ordered by health.
 pub(crate) fn by_health<P: Sql>(
     tables: &Tables,
-    clock: Clock,
+    clock: &Clock,
     filter: &NameFilter,
     wanted: &[Health],
     after: Option<(Health, &str)>,
@@ -127,7 +167,7 @@ pub(crate) fn by_health<P: Sql>(
 /// The number of leases of each health but `Ok`. The rows without a health add up to the total.
 pub(crate) fn counts<P: Sql>(
     tables: &Tables,
-    clock: Clock,
+    clock: &Clock,
     filter: &NameFilter,
 ) -> Select<P, (Option<Health>, u64)> {
     let mut sql = format!(
@@ -135,15 +175,16 @@ pub(crate) fn counts<P: Sql>(
          UNION ALL SELECT NULL, COUNT(*) FROM {}",
         ranked::<P>(tables, clock, filter, false),
         health::OK,
-        filter.leases::<P>(tables, None)
+        filter.leases::<P>(tables, clock, None)
     );
     if clock.has_schedules {
         // A job with an owner token has held its lease, so the lease row is counted above.
         sql += &format!(
             " UNION ALL SELECT NULL, COUNT(DISTINCT s.lease_name) FROM {} \
-             WHERE s.owner_token IS NULL AND {} AND {IS_USED} IS NOT TRUE",
+             WHERE s.owner_token IS NULL AND {} AND {} IS NOT TRUE",
             state_with_leases::<P>(tables),
-            filter.on::<P>(tables, "s.lease_name", None)
+            filter.on::<P>(tables, clock, "s.lease_name", None),
+            is_used::<P>()
         );
     }
     Select { sql, decode: |row| Ok((health::decode(row).ok(), row.count("n")?)) }
@@ -152,22 +193,27 @@ pub(crate) fn counts<P: Sql>(
 /// The number of leases that are paused, of those with a retired job, and of unfinished units.
 pub(crate) fn facts<P: Sql>(
     tables: &Tables,
-    clock: Clock,
+    clock: &Clock,
     filter: &NameFilter,
 ) -> Select<P, [u64; 3]> {
     let (mut retired, mut unfinished) = ("0".to_owned(), "0".to_owned());
     if clock.has_schedules {
-        let (state, matches) = (tables.state(), filter.on::<P>(tables, "s.lease_name", None));
+        let (state, matches) =
+            (tables.state(), filter.on::<P>(tables, clock, "s.lease_name", None));
         retired = format!(
             "SELECT COUNT(DISTINCT s.lease_name) FROM {state} s WHERE {IS_RETIRED} AND {matches}"
         );
-        let filter = unfinished::Filter { names: filter.clone(), ..Default::default() };
+        let filter = unfinished::Filter {
+            job: filter.with_job.clone(),
+            names: filter.clone(),
+            ..Default::default()
+        };
         unfinished = unfinished::total::<P>(tables, clock, &filter).sql;
     }
     let sql = format!(
-        "SELECT (SELECT COUNT(*) FROM {} AND l.paused IS NOT NULL) AS paused, \
+        "SELECT (SELECT COUNT(*) FROM {}) AS paused, \
             ({retired}) AS retired, ({unfinished}) AS unfinished",
-        filter.leases::<P>(tables, None)
+        NameFilter { is_paused: true, ..filter.clone() }.leases::<P>(tables, clock, None)
     );
     Select {
         sql,
@@ -177,7 +223,7 @@ pub(crate) fn facts<P: Sql>(
 
 pub(crate) fn leases<P: Sql>(
     tables: &Tables,
-    clock: Clock,
+    clock: &Clock,
     names: &[String],
 ) -> Select<P, (Health, LeaseRow)> {
     let each = |names: &str, suffix: &str, read: fn(&str) -> String| {
@@ -185,14 +231,15 @@ pub(crate) fn leases<P: Sql>(
     };
     let sql = format!(
         "SELECT {} AS health, {} - {} AS remaining_us, fence_token, {}, {} FROM {} l \
-         WHERE l.lease_name IN ({}) AND {IS_USED}",
+         WHERE l.lease_name IN ({}) AND {}",
         health::of_lease::<P>(tables, clock),
         P::micros("leased_until"),
         clock.now,
         each("lease_name owner_token holder progress outcome paused", "", P::bytewise),
         each("leased_until acquired_at renewed_at ended_at succeeded_at", "_us", P::micros),
         tables.leases(),
-        keys::<P>(names)
+        keys::<P>(names),
+        is_used::<P>()
     );
     Select { sql, decode: |row| Ok((health::decode(row)?, LeaseRow::decode(row)?)) }
 }
@@ -213,8 +260,8 @@ pub(crate) struct JobRow {
     pub(crate) max_attempts: Option<u64>,
     pub(crate) retry_at: Option<i64>,
     pub(crate) outcome: Option<String>,
-    /// Only if the job is late.
     pub(crate) checkpoint: Option<String>,
+    pub(crate) obstacle: Option<Obstacle>,
     pub(crate) is_running: bool,
     pub(crate) is_hung: bool,
     pub(crate) is_exhausted: bool,
@@ -222,21 +269,21 @@ pub(crate) struct JobRow {
     pub(crate) of_lease: u64,
 }
 
-pub(crate) fn jobs<P: Sql>(tables: &Tables, clock: Clock, names: &[String]) -> Select<P, JobRow> {
-    let Job { is_running, is_hung, is_exhausted, outcome, retry_at, health } =
+pub(crate) fn jobs<P: Sql>(tables: &Tables, clock: &Clock, names: &[String]) -> Select<P, JobRow> {
+    let Job { is_running, is_hung, is_exhausted, outcome, retry_at, health, .. } =
         health::of_job::<P>(clock);
-    let (now, is_listed) = (clock.now, is_listed(tables));
+    let (obstacle, is_listed) = (health::obstacle::<P>(tables, clock), is_listed(tables));
     let computed =
-        "health outcome given_up retry_at checkpoint is_running is_hung is_exhausted of_lease";
-    let stored =
-        "lease_name job unit schedule next_at backlog skipped work_key attempts max_attempts";
+        "health outcome given_up retry_at obstacle is_running is_hung is_exhausted of_lease";
+    let stored = "lease_name job unit schedule checkpoint next_at backlog skipped work_key \
+                  attempts max_attempts";
     let sql = format!(
         "SELECT {}, {} FROM (SELECT j.*, COUNT(*) OVER (PARTITION BY j.lease_name) AS of_lease, \
             ROW_NUMBER() OVER (PARTITION BY j.lease_name, j.is_other \
                 ORDER BY j.health, j.job, j.unit) AS place \
             FROM (SELECT {}, s.unit <> 'schedule' AS is_other, {health} AS health, \
                 {outcome} AS outcome, s.given_up AS given_up, {retry_at} AS retry_at, \
-                CASE WHEN s.next_at < {now} THEN s.checkpoint END AS checkpoint, \
+                {obstacle} AS obstacle, \
                 CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running, \
                 CASE WHEN {is_hung} THEN 1 ELSE 0 END AS is_hung, \
                 CASE WHEN {is_exhausted} THEN 1 ELSE 0 END AS is_exhausted \
@@ -267,6 +314,7 @@ pub(crate) fn jobs<P: Sql>(tables: &Tables, clock: Clock, names: &[String]) -> S
                 retry_at: row.opt_int("retry_at")?,
                 outcome: row.opt_text("outcome")?,
                 checkpoint: row.opt_text("checkpoint")?,
+                obstacle: health::decode_obstacle(row)?,
                 is_hung: row.int("is_hung")? != 0,
                 is_running: row.int("is_running")? != 0,
                 is_exhausted: row.int("is_exhausted")? != 0,

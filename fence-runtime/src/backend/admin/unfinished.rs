@@ -15,17 +15,23 @@ use crate::{
         unfinished::{decode, is_required_work},
         values,
     },
-    model::status_names::Health,
+    model::status_names::{Health, Obstacle},
     plan::{snapshot::Unit, unfinished::Owed},
 };
 
+/// A range that may have a matching occurrence matches as a whole.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Filter {
     pub(crate) names: NameFilter,
-    pub(crate) lease: Option<String>,
     pub(crate) job: Option<String>,
-    /// A range always matches.
+    pub(crate) key: Option<String>,
     pub(crate) key_prefix: Option<String>,
+    /// A time in the period.
+    pub(crate) at: Option<i64>,
+    /// Leaves out rows that have changed since.
+    pub(crate) as_of: Option<i64>,
+    /// Only ranges, or none.
+    pub(crate) is_range: Option<bool>,
 }
 
 pub(crate) struct UnfinishedRow {
@@ -37,33 +43,51 @@ pub(crate) struct UnfinishedRow {
     pub(crate) attempts: u64,
     pub(crate) error: Option<String>,
     pub(crate) is_given_up: bool,
+    pub(crate) obstacle: Option<Obstacle>,
     /// `None` for `once` work.
     pub(crate) owed: Option<Owed>,
 }
 
+/// Whether `s` is unfinished work, if it [`is_listed`].
+pub(super) fn is_unfinished<P: Sql>(clock: &Clock) -> String {
+    let (is_required, health) = (is_required_work("s."), health::of_job::<P>(clock).health);
+    format!("(s.unit LIKE 'unfinished%' OR ({is_required} AND {health} <= {OVERDUE}))")
+}
+
 impl Filter {
+    /// Tests the lease and the job of `s`.
+    pub(super) fn scope<P: Sql>(&self, tables: &Tables, clock: &Clock) -> String {
+        let job = self.job.as_ref().map(|job| format!(" AND s.job = {}", P::key(job)));
+        self.names.on::<P>(tables, clock, "s.lease_name", None) + &job.unwrap_or_default()
+    }
+
+    /// Further conditions on the key of `s`, and on the period between these expressions.
+    pub(super) fn work<P: Sql>(&self, start: &str, end: &str) -> String {
+        let key = self.key.iter().map(|key| format!("s.work_key = {}", P::key(key)));
+        let prefix = self.key_prefix.iter().map(|it| starts_with::<P>("s.work_key", it));
+        let keys = key.chain(prefix).map(|test| format!(" AND (s.work_key IS NULL OR {test})"));
+        keys.chain(self.at.map(|at| format!(" AND {end} > {at} AND {start} <= {at}"))).collect()
+    }
+
     /// To follow `FROM`.
-    fn rows<P: Sql>(&self, tables: &Tables, clock: Clock) -> String {
-        let mut sql = format!(
-            "{} WHERE s.unit <> 'schedule' AND {} AND (s.unit LIKE 'unfinished%' \
-                OR ({} AND {} <= {OVERDUE})) AND {}",
+    pub(super) fn rows<P: Sql>(&self, tables: &Tables, clock: &Clock) -> String {
+        let as_of = self.as_of.map(|time| format!(" AND s.updated_at <= {time}"));
+        let is_range = self.is_range.map(|it| if it { "> 0" } else { "= 0" });
+        format!(
+            "{} WHERE s.unit <> 'schedule' AND {} AND {} AND {}{}{}{}",
             state_with_leases::<P>(tables),
-            self.names.on::<P>(tables, "s.lease_name", None),
-            is_required_work("s."),
-            health::of_job::<P>(clock).health,
-            is_listed(tables)
-        );
-        for (column, value) in [("lease_name", &self.lease), ("job", &self.job)] {
-            sql.extend(value.iter().map(|value| format!(" AND s.{column} = {}", P::key(value))));
-        }
-        let matches = self.key_prefix.iter().map(|it| starts_with::<P>("s.work_key", it));
-        sql.extend(matches.map(|matches| format!(" AND (s.work_key IS NULL OR {matches})")));
-        sql
+            self.scope::<P>(tables, clock),
+            is_unfinished::<P>(clock),
+            is_listed(tables),
+            self.work::<P>(&P::number_after("s.checkpoint", " "), "s.settled_at"),
+            as_of.unwrap_or_default(),
+            is_range.map(|test| format!(" AND s.backlog {test}")).unwrap_or_default()
+        )
     }
 }
 
 /// The number of units. A range counts as its occurrences.
-pub(crate) fn total<P: Sql>(tables: &Tables, clock: Clock, filter: &Filter) -> Select<P, u64> {
+pub(crate) fn total<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<P, u64> {
     let sum = P::to_integer("COALESCE(SUM(s.backlog + 1), 0)");
     let sql = format!("SELECT {sum} AS n FROM {}", filter.rows::<P>(tables, clock));
     Select { sql, decode: |row| row.count("n") }
@@ -71,24 +95,25 @@ pub(crate) fn total<P: Sql>(tables: &Tables, clock: Clock, filter: &Filter) -> S
 
 pub(crate) fn page<P: Sql>(
     tables: &Tables,
-    clock: Clock,
+    clock: &Clock,
     filter: &Filter,
-    after: Option<[&str; 3]>,
+    after: Option<&[String; 3]>,
     limit: usize,
 ) -> Select<P, UnfinishedRow> {
     let Job { outcome, health, .. } = health::of_job::<P>(clock);
     let after = after.map(|position| {
-        let [lease, job, unit] = position.map(P::key);
+        let [lease, job, unit] = position.each_ref().map(|part| P::key(part));
         format!(
             " AND s.lease_name >= {lease} \
              AND (s.lease_name, s.job, s.unit) > ({lease}, {job}, {unit})"
         )
     });
     let sql = format!(
-        "SELECT {}, {}, {outcome} AS outcome, {health} AS health FROM {}{} \
+        "SELECT {}, {}, {outcome} AS outcome, {health} AS health, {} AS obstacle FROM {}{} \
          ORDER BY s.lease_name, s.job, s.unit LIMIT {limit}",
         columns("s", "lease_name job unit revision updated_at work_key attempts"),
         columns("s", "schedule checkpoint settled_at backlog given_up skipped"),
+        health::obstacle::<P>(tables, clock),
         filter.rows::<P>(tables, clock),
         after.unwrap_or_default()
     );
@@ -108,50 +133,67 @@ pub(crate) fn page<P: Sql>(
                 attempts: row.count("attempts")?,
                 error: row.opt_text("outcome")?,
                 is_given_up: health::decode(row)? == Health::GivenUp,
+                obstacle: match owed {
+                    Some(_) => health::decode_obstacle(row)?,
+                    None => Some(Obstacle::Once),
+                },
                 owed,
             })
         },
     }
 }
 
-/// Stores the change, and deletes the pending requests from each first key to its last.
-pub(crate) fn dismiss_periods<P: Sql>(
+/// What one revision of a state row dismisses.
+pub(crate) enum Dismissal<'a> {
+    /// With the first and the last key of each part, whose pending requests are deleted.
+    Periods(Box<Change>, Vec<(String, String)>),
+    /// It does nothing if the work was attempted again since it was read.
+    Work(&'a UnfinishedRow),
+}
+
+/// Each dismissal has its history entries, of which the first names the revision. Returns the IDs
+/// of those first entries whose dismissal has taken effect.
+pub(crate) fn dismiss<P: Sql>(
     tables: &Tables,
-    action: &Action,
-    change: &Change,
-    dismissed: &[(String, String)],
-) -> Write<P> {
-    let (single, ranges): (Vec<_>, Vec<_>) = dismissed.iter().partition(|it| it.0 == it.1);
-    let single = Vec::from_iter(single.into_iter().map(|it| it.0.clone()).chain([String::new()]));
-    let mut matches = format!("work_key IN ({})", keys::<P>(&single));
-    for (first, last) in ranges {
-        matches += &format!(" OR work_key BETWEEN {} AND {}", P::key(first), P::key(last));
+    dismissals: &[(Dismissal<'_>, Vec<Action>)],
+) -> Write<P, String> {
+    let (state, history, mut sql) = (tables.state(), tables.history(), List::default());
+    for (dismissal, actions) in dismissals {
+        let Some(first) = actions.first() else { continue };
+        let (scope, id) = (first.scope::<P>(), P::key(&first.id));
+        sql = match dismissal {
+            Dismissal::Periods(change, parts) => {
+                let scope = format!("{scope} AND ({})", has_key_in::<P>(parts));
+                sql.then(change.list(&first.id, "", None))
+                    .and_text(format!(
+                        "DELETE FROM {state} WHERE {scope} AND unit LIKE 'request/%'"
+                    ))
+                    .and_text(format!("DELETE FROM {} WHERE {scope}", tables.requests()))
+            }
+            Dismissal::Work(UnfinishedRow { position: [lease, job, unit], revision, .. }) => {
+                let values = values!(
+                    lease: lease, job: job, unit: unit, action: first.id, planned_from: revision,
+                );
+                sql.and(&[DISMISS_WORK], &values)
+            }
+        };
+        let is_stored = format!("EXISTS (SELECT 1 FROM {state} WHERE {scope} AND revision = {id})");
+        for action in actions {
+            sql = sql.and_text(format!("{} AND {is_stored}", action.insert::<P>(tables, None)));
+        }
+        sql = sql.and_text(format!(
+            "SELECT id AS recorded FROM {history} WHERE {scope} AND fence_token = 0 AND id = {id}"
+        ));
     }
-    let scope = format!("{} AND ({matches})", action.scope::<P>());
-    let sql = change
-        .list(&action.id, "", None)
-        .and_text(format!("DELETE FROM {} WHERE {scope} AND unit LIKE 'request/%'", tables.state()))
-        .and_text(format!("DELETE FROM {} WHERE {scope}", tables.requests()));
-    recorded(tables, action, sql)
+    // PostgreSQL's durable transaction returns a row of its own.
+    Write { sql: sql.durable(true), decode: |row| Ok(row.text("recorded").unwrap_or_default()) }
 }
 
-/// Does nothing if the work was attempted again since it was read.
-pub(crate) fn dismiss_work<P: Sql>(
-    tables: &Tables,
-    action: &Action,
-    row: &UnfinishedRow,
-) -> Write<P> {
-    let [lease, job, unit] = &row.position;
-    let values =
-        values!(lease: lease, job: job, unit: unit, action: action.id, planned_from: row.revision);
-    recorded(tables, action, List::of(&[DISMISS_WORK], &values))
-}
-
-/// Adds the history entry, if a row has got the action's ID as its revision.
-fn recorded<P: Sql>(tables: &Tables, action: &Action, sql: List) -> Write<P> {
-    let (insert, scope) = (action.insert::<P>(tables, None), action.scope::<P>());
-    let (state, id) = (tables.state(), P::key(&action.id));
-    let insert =
-        format!("{insert} AND EXISTS (SELECT 1 FROM {state} WHERE {scope} AND revision = {id})");
-    Write { sql: sql.and_text(insert).durable(true), decode: |_| Ok(()) }
+fn has_key_in<P: Sql>(parts: &[(String, String)]) -> String {
+    let (single, ranges): (Vec<_>, Vec<_>) = parts.iter().partition(|it| it.0 == it.1);
+    let single = Vec::from_iter(single.into_iter().map(|it| it.0.clone()).chain([String::new()]));
+    let ranges = ranges
+        .into_iter()
+        .map(|it| format!(" OR work_key BETWEEN {} AND {}", P::key(&it.0), P::key(&it.1)));
+    format!("work_key IN ({}){}", keys::<P>(&single), String::from_iter(ranges))
 }

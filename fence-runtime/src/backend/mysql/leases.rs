@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use super::My;
 use crate::backend::{
-    Identity, Leases, Link, List, Renewal, Response, Statement, hex,
-    leases::{Acquire, READ_LEASE},
-    statements, values,
+    Identity, Leases, Link, List, Renewal, Response, Statement, hex, leases::Acquire, statements,
+    values,
 };
 
 statements! {
@@ -23,11 +22,16 @@ statements! {
         SELECT COUNT(*) INTO @fence_done FROM {done}
         WHERE lease_name = $lease AND work_key = @fence_work";
 
+    /// As a subquery of a locking read, it could skip or lock the rule's row.
+    CHECK_PAUSE = "
+        SELECT MAX(paused) INTO @fence_pause FROM {leases}
+        WHERE lease_name IN ($rule, 'fence:pause:')";
+
     LOCK_EXPIRED = "
         SELECT COUNT(*) INTO @fence_found FROM {leases} FORCE INDEX (uq_fence)
         WHERE lease_name = $lease AND leased_until <= {now} AND paused IS NULL
             AND fence_token >= $floor AND ($work IS NULL OR @fence_done = 0)
-        FOR UPDATE SKIP LOCKED";
+            AND @fence_pause IS NULL FOR UPDATE SKIP LOCKED";
 
     /// Columns are assigned from left to right, so `leased_until` follows those that read it.
     ACQUIRE = "
@@ -39,6 +43,10 @@ statements! {
         WHERE lease_name = IF(@fence_found, $lease, NULL) AND leased_until <= {now}
             AND ($work IS NULL OR @fence_done = 0)";
 
+    READ_ACQUIRED = "
+        SELECT {lease_columns}, {bytes @fence_pause} AS job_pause FROM {leases}
+        WHERE lease_name = $lease";
+
     READ_WORK = "
         SELECT @fence_work AS work_key, MAX(fence_token) AS done_token, MAX(done_at) AS done_at_us
         FROM {done} WHERE lease_name = $lease AND work_key = @fence_work";
@@ -48,7 +56,7 @@ statements! {
     TAKE = "
         SELECT COUNT(*) INTO @fence_found FROM {leases} FORCE INDEX (uq_fence)
         WHERE lease_name = $lease AND fence_token = $token AND leased_until = 0 AND paused IS NULL
-        FOR UPDATE SKIP LOCKED;
+            AND @fence_pause IS NULL FOR UPDATE SKIP LOCKED;
         UPDATE {leases} FORCE INDEX (PRIMARY)
         SET owner_token = $owner, fence_token = fence_token + 1, holder = $holder, progress = NULL,
             leased_until = {now} + $ttl, acquired_at = {now}, renewed_at = {now}
@@ -110,6 +118,7 @@ impl Leases for My {
     // For each row, `FIND_IN_SET` searches the list of all rows of the batch.
     const BATCH: usize = 1000;
     const TAKE: Statement = TAKE;
+    const BEFORE_TAKE: &'static [Statement] = &[CHECK_PAUSE];
     const RELEASE_ALONE: &'static [Statement] = &[FIND_OWN, RELEASE_FOUND];
     const RELEASE_IN_BATCH: &'static [Statement] = &[FIND_OWN, LOCK_FOUND, RELEASE_FOUND];
     const RAISE: &'static [Statement] = &[RAISE_TOKEN];
@@ -117,10 +126,17 @@ impl Leases for My {
 
     async fn acquire(link: &mut Link<'_, My>, acquire: Acquire) -> sqlx::Result<Response<My>> {
         let own: &[Statement] = match acquire.has_work {
-            true => {
-                &[NAME_WORK, CHECK_WORK, LOCK_EXPIRED, CHECK_WORK, ACQUIRE, READ_LEASE, READ_WORK]
-            }
-            false => &[LOCK_EXPIRED, ACQUIRE, READ_LEASE],
+            true => &[
+                CHECK_PAUSE,
+                NAME_WORK,
+                CHECK_WORK,
+                LOCK_EXPIRED,
+                CHECK_WORK,
+                ACQUIRE,
+                READ_ACQUIRED,
+                READ_WORK,
+            ],
+            false => &[CHECK_PAUSE, LOCK_EXPIRED, ACQUIRE, READ_ACQUIRED],
         };
         let response = link.write(acquire.around(own)).await?;
         if response.row_with("lease_name").is_some() || acquire.floor > 0 {

@@ -13,12 +13,15 @@ use crate::backend::{
 };
 
 statements! {
-    /// The routine is in migration 1. It takes no floor, so an error undoes its work.
+    /// The routine is in migration 1. It takes no floor, so an error undoes its work. `OFFSET 0`
+    /// keeps the subqueries apart, so that the pause is tested before the call.
     ACQUIRE = "
         SELECT *, CASE WHEN fence_token <= $floor AND owner_token = $owner
             THEN 'fence: the token was set back' END::int
-        FROM {fence_acquire_v1}(
-            $lease, $owner, $ttl * {microsecond}, $holder, $work, $period, $offset)";
+        FROM (SELECT {job_pause} AS job_pause OFFSET 0) p LEFT JOIN LATERAL (
+            SELECT * FROM {fence_acquire_v1}(
+                $lease, $owner, $ttl * {microsecond}, $holder, $work, $period, $offset)
+            WHERE job_pause IS NULL OFFSET 0) a ON true";
 
     TAKE = "
         UPDATE {leases} SET owner_token = $owner, fence_token = fence_token + 1, holder = $holder,
@@ -26,7 +29,8 @@ statements! {
             renewed_at = {clock}, progress = NULL
         WHERE lease_name = (
             SELECT lease_name FROM {leases} WHERE lease_name = $lease AND fence_token = $token
-                AND leased_until = 'epoch' AND paused IS NULL FOR UPDATE SKIP LOCKED)";
+                AND leased_until = 'epoch' AND paused IS NULL AND {job_pause} IS NULL
+            FOR UPDATE SKIP LOCKED)";
 
     CHECK_GENERATION = "
         SELECT CASE WHEN count(*) = 0 THEN 'fence: the generation changed' END::int

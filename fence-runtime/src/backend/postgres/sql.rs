@@ -79,6 +79,11 @@ impl Sql for Pg {
         format!("(date_part('epoch', {column}) * 1000000)::bigint")
     }
 
+    fn number_after(column: &str, marker: &str) -> String {
+        let pattern = text(&format!("{marker}(-?[0-9]{{1,18}})"));
+        format!("pg_catalog.substring({column}, {pattern})::bigint")
+    }
+
     fn contains(column: &str, part: &str) -> String {
         format!("strpos(lower({column}), {}) > 0", text(&part.to_ascii_lowercase()))
     }

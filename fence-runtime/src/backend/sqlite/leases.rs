@@ -18,11 +18,14 @@ statements! {
             || $work AS work_key) w
         LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = w.work_key";
 
+    READ_PAUSE = "SELECT {job_pause} AS job_pause";
+
     ACQUIRE = "
         INSERT INTO {leases}
             (lease_name, owner_token, fence_token, leased_until, holder, acquired_at, renewed_at)
         SELECT $lease, $owner, 1, {now} + $ttl, $holder, {now}, {now}
-        WHERE $floor = 0 OR $floor <= (SELECT fence_token FROM {leases} WHERE lease_name = $lease)
+        WHERE {job_pause} IS NULL AND ($floor = 0
+            OR $floor <= (SELECT fence_token FROM {leases} WHERE lease_name = $lease))
         ON CONFLICT (lease_name) DO UPDATE
         SET owner_token = $owner, fence_token = fence_token + 1, holder = $holder, progress = NULL,
             leased_until = {now} + $ttl, acquired_at = {now}, renewed_at = {now},
@@ -35,7 +38,8 @@ statements! {
         UPDATE {leases}
         SET owner_token = $owner, fence_token = fence_token + 1, holder = $holder, progress = NULL,
             leased_until = {now} + $ttl, acquired_at = {now}, renewed_at = {now}
-        WHERE lease_name = $lease AND fence_token = $token AND leased_until = 0 AND paused IS NULL";
+        WHERE lease_name = $lease AND fence_token = $token AND leased_until = 0 AND paused IS NULL
+            AND {job_pause} IS NULL";
 
     /// RAISE works only in a trigger, so this fails by violating NOT NULL.
     CHECK_GENERATION = "
@@ -60,8 +64,10 @@ impl Leases for Lite {
     const CHECK_GENERATION: (Statement, &'static str) = (CHECK_GENERATION, "generations.pending");
 
     async fn acquire(link: &mut Link<'_, Lite>, mut it: Acquire) -> sqlx::Result<Response<Lite>> {
-        let own: &[Statement] =
-            if it.has_work { &[ACQUIRE, READ_WORK, READ_LEASE] } else { &[ACQUIRE, READ_LEASE] };
+        let own: &[Statement] = match it.has_work {
+            true => &[ACQUIRE, READ_PAUSE, READ_WORK, READ_LEASE],
+            false => &[ACQUIRE, READ_PAUSE, READ_LEASE],
+        };
         if it.has_work {
             // Work that is done needs no write lock.
             let found = link.read(List::of(&own[1..], &it.values)).await?;
@@ -81,7 +87,7 @@ impl Leases for Lite {
         let is_unavailable = lease_in(&found)?.is_some_and(|row| {
             is_done || row.leased_until_us > 0 || row.paused.is_some() || row.token < it.floor
         });
-        if is_unavailable { Ok(found) } else { Err(busy) }
+        if is_unavailable || found.text("job_pause")?.is_some() { Ok(found) } else { Err(busy) }
     }
 
     async fn renew(

@@ -66,7 +66,7 @@ statements! {
         FROM {requests} WHERE id = $request{or_skip}";
 }
 
-pub(super) fn period(times: Option<Times>) -> Values {
+pub(crate) fn period(times: Option<Times>) -> Values {
     values!(
         previous: times.map(|it| it.previous), due: times.map(|it| it.at),
         next: times.map(|it| it.next),

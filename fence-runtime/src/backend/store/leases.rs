@@ -10,6 +10,7 @@ use crate::{
     },
     model::{
         lease::{LeaseName, Settings},
+        pauses::{AFTER_RULES, RULE, rule_of},
         run_end::RunEnd,
         work::{Key, WorkQuery, end_of_key},
     },
@@ -23,12 +24,17 @@ pub(crate) const COLUMNS: &str = "
     {micros ended_at} AS ended_at_us, {micros succeeded_at} AS succeeded_at_us,
     {bytes outcome} AS outcome, {bytes paused} AS paused";
 
+/// `{job_pause}`: why the job, whose [rule](crate::model::pauses) is `$rule`, may not start.
+pub(crate) const JOB_PAUSE: &str = "
+    (SELECT MAX(r.paused) FROM {leases} r WHERE r.lease_name IN ($rule, 'fence:pause:'))";
+
 statements! {
     pub(crate) READ_LEASE = "SELECT {lease_columns} FROM {leases} WHERE lease_name = $lease";
 
     /// On MySQL, an acquire that did not succeed leaves a row with token 0.
     READ_LEASES = "
-        SELECT {lease_columns} FROM {leases} WHERE fence_token > 0 OR paused IS NOT NULL
+        SELECT {lease_columns} FROM {leases} l WHERE (fence_token > 0 OR paused IS NOT NULL)
+            AND NOT ({lease_key} >= $rules AND {lease_key} < $after_rules)
         ORDER BY lease_name";
 
     pub(crate) CREATE_LEASE = "
@@ -69,6 +75,8 @@ pub trait Leases: Sql + Errors {
     /// Acquires a released lease that still has `$token`. It locks the row as a takeover does, and
     /// skips it if it is locked.
     const TAKE: Statement;
+    /// Precedes the [`TAKE`](Self::TAKE) of one job's leases, if that cannot read `{job_pause}`.
+    const BEFORE_TAKE: &'static [Statement] = &[];
     /// Releases one lease. It may wait for the lock on its own row, but not on another run's.
     const RELEASE_ALONE: &'static [Statement] = &[RELEASE];
     /// Releases a lease of a batch, unless its row is locked.
@@ -80,8 +88,8 @@ pub trait Leases: Sql + Errors {
     /// Makes the commit wait for the synchronous standbys, although nothing changes.
     const AWAIT_REPLICATION: Option<Statement> = None;
 
-    /// See [`acquire`]. The response has the lease's row afterwards, and if there is work, the
-    /// columns `work_key`, `done_token` and `done_at_us`.
+    /// See [`acquire`]. The response has `job_pause`, the lease's row afterwards, and with
+    /// work the columns `work_key`, `done_token` and `done_at_us`.
     fn acquire(link: &mut Link<'_, Self>, acquire: Acquire) -> impl Query<Response<Self>>;
     /// Renews each lease for its TTL, and returns the results in the same order. A locked row is
     /// skipped, so that it does not delay the others.
@@ -107,15 +115,16 @@ impl Acquire {
 /// after the row's lock, because the run that did it may have just ended.
 ///
 /// Changes nothing if the new token would not be above `floor`. `None`: there is no row, or the
-/// run's generation is not the recorded one.
+/// run's generation is not the recorded one. The inner error is the reason why the job is paused.
 pub(crate) async fn acquire<P: Leases>(
     link: &mut Link<'_, P>,
     claim: &Claim,
     floor: i64,
     &Settings { ttl, generation, .. }: &Settings,
     holder: &str,
+    job: &str,
     work: Option<&WorkQuery>,
-) -> sqlx::Result<Option<Asked>> {
+) -> sqlx::Result<Result<Option<Asked>, String>> {
     // With a period, the key is the period's start by the database's clock, followed by `$work`.
     let (key, period, offset) = match work.map(|work| &work.key) {
         None => (None, None, 0),
@@ -126,7 +135,7 @@ pub(crate) async fn acquire<P: Leases>(
     };
     let values = values!(
         lease: claim.name, owner: claim.owner, holder: holder, ttl: ttl, floor: floor,
-        generation: generation, work: key, period: period, offset: offset,
+        generation: generation, work: key, period: period, offset: offset, rule: rule_of(job),
     );
     let before = List::default().and_if(generation.is_some(), &[P::CHECK_GENERATION.0], &values);
     let mut after = List::default().and_if(generation.is_some(), &[generations::CLAIM], &values);
@@ -137,17 +146,20 @@ pub(crate) async fn acquire<P: Leases>(
     }
     let acquire = Acquire { values, floor, has_work: work.is_some(), before, after };
     let response = match P::acquire(link, acquire).await {
-        Err(error) if has_raised(&error, P::CHECK_GENERATION.1) => return Ok(None),
+        Err(error) if has_raised(&error, P::CHECK_GENERATION.1) => return Ok(Ok(None)),
         response => response?,
     };
-    let Some(row) = lease_in(&response)? else { return Ok(None) };
-    Ok(Some(Asked {
+    if let Some(reason) = response.text("job_pause")? {
+        return Ok(Err(reason));
+    }
+    let Some(row) = lease_in(&response)? else { return Ok(Ok(None)) };
+    Ok(Ok(Some(Asked {
         row,
         work: response.text("work_key")?,
         done_token: response.int("done_token")?,
         done_at_us: response.int("done_at_us")?,
         attempt: response.int("attempts")?,
-    }))
+    })))
 }
 
 /// Acquires released leases for planned attempts. For each lease that it gets, it returns the index
@@ -159,10 +171,16 @@ pub(crate) async fn take_all<P: Leases>(
 ) -> sqlx::Result<Vec<(usize, bool)>> {
     let mut order: Vec<usize> = (0..wanted.len()).collect();
     order.sort_by_key(|&at| &wanted[at].claim.name);
+    let mut last_job = None;
     let list = List::from_iter(order.iter().map(|&at| {
-        let Wanted { claim: claim @ Claim { name, owner, .. }, token, ttl } = &wanted[at];
-        let values = values!(lease: name, owner: owner, token: token, ttl: ttl, holder: holder);
-        List::of(&[P::TAKE], &values).then(transitions::start(claim, holder))
+        let Wanted { claim: claim @ Claim { name, owner, .. }, job, token, ttl } = &wanted[at];
+        let values = values!(
+            lease: name, owner: owner, token: token, ttl: ttl, holder: holder, rule: rule_of(job),
+        );
+        List::default()
+            .and_if(last_job.replace(job) != Some(job), P::BEFORE_TAKE, &values)
+            .and(&[P::TAKE], &values)
+            .then(transitions::start(claim, holder))
     }));
     let response = link.write(list.durable(true)).await?;
     let results = order.into_iter().zip(response.of(&[P::TAKE]));
@@ -207,7 +225,8 @@ pub(crate) async fn select<P: Sql>(
     link: &mut Link<'_, P>,
     name: Option<&LeaseName>,
 ) -> sqlx::Result<Vec<LeaseRow>> {
-    let list = List::of(&[name.map_or(READ_LEASES, |_| READ_LEASE)], &values!(lease: name));
+    let values = values!(lease: name, rules: RULE, after_rules: AFTER_RULES);
+    let list = List::of(&[name.map_or(READ_LEASES, |_| READ_LEASE)], &values);
     link.read_primary(list).await?.rows_with("lease_name").map(LeaseRow::decode).collect()
 }
 
@@ -262,5 +281,6 @@ pub(crate) async fn raise<P: Leases>(
 }
 
 pub(crate) fn lease_in<P: Sql>(response: &Response<P>) -> sqlx::Result<Option<LeaseRow>> {
-    response.row_with("lease_name").map(LeaseRow::decode).transpose()
+    let has_row = response.int("fence_token")?.is_some();
+    response.row_with("lease_name").filter(|_| has_row).map(LeaseRow::decode).transpose()
 }

@@ -7,7 +7,7 @@ use crate::{
 };
 
 statements! {
-    READ_STATE = "
+    pub(super) READ_STATE = "
         SELECT {now} AS now_us, l.fence_token, l.owner_token AS lease_owner,
             {micros l.leased_until} AS until_us, length(l.paused) AS is_paused,
             CASE WHEN l.outcome IN ('lost', 'revoked', 'superseded') THEN 1 END AS was_lost,
@@ -78,7 +78,7 @@ pub(crate) async fn retired<P: Sql>(
     rows.iter().map(|row| Ok((row.text("lease_name")?, row.text("job")?))).collect()
 }
 
-fn snapshot<P: Sql>(row: &Row<P>) -> sqlx::Result<Snapshot> {
+pub(super) fn snapshot<P: Sql>(row: &Row<P>) -> sqlx::Result<Snapshot> {
     let mut snapshot = Snapshot { now: row.int("now_us")?, ..Snapshot::default() };
     if let Some(token) = row.opt_int("fence_token")? {
         let until = row.int("until_us")?;

@@ -80,9 +80,11 @@ statements! {
                 WHERE l.lease_name = $lease AND l.owner_token = $owner)
             AND (SELECT 1 FROM {requests} WHERE id = $request) IS NULL";
 
+    /// As after a failure, `retry_at - backoff` is when the attempt ended.
     SUCCEED = "
         UPDATE {state}
         SET revision = $revision, updated_at = {now}, outcome = 'succeeded', given_up = NULL,
+            retry_at = {now} + backoff,
             next_at = CASE WHEN next_at IS NOT NULL THEN $next_at END
         WHERE lease_name = $lease AND job = $job AND unit = $unit AND owner_token = $owner";
 
@@ -95,6 +97,8 @@ statements! {
     SUCCEED_REQUESTED = "
         UPDATE {state}
         SET revision = $revision, updated_at = {now}, given_up = NULLIF(given_up, $key),
+            retry_at = CASE WHEN work_key = $key OR outcome = 'succeeded'
+                THEN {now} + backoff ELSE retry_at END,
             outcome = CASE WHEN work_key = $key THEN 'succeeded' ELSE outcome END
         WHERE lease_name = $lease AND job = $job AND unit = 'schedule'";
 

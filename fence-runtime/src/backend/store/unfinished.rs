@@ -14,7 +14,7 @@
 
 use super::state;
 use crate::{
-    backend::{Link, List, Note, Row, Sql, response::invalid, statements, values},
+    backend::{List, Note, Row, Sql, response::invalid, statements, values},
     plan::{
         Span, Update,
         snapshot::{StateKey, Unit},
@@ -54,9 +54,11 @@ statements! {
         WHERE job = $job AND unit = $listed AND COALESCE(outcome, '') <> 'retired'
             AND lease_name = (SELECT r.lease_name FROM {requests} r WHERE r.id = $request)";
 
-    READ_UNFINISHED = "
-        SELECT schedule, checkpoint, settled_at, backlog, given_up, skipped, attempts, outcome
-        FROM {state} s WHERE lease_name = $lease AND job = $job AND unit LIKE 'unfinished%'
+    /// The rows that may list a key: its own, and all ranges. A renamed job keeps its list under
+    /// the old name, so they can be of any job.
+    pub(super) READ_UNFINISHED = "
+        SELECT job, schedule, checkpoint, settled_at, backlog, given_up, skipped, attempts, outcome
+        FROM {state} s WHERE lease_name = $lease AND unit LIKE 'unfinished%'
             AND (work_key IS NULL OR work_key = $key)
             AND COALESCE(outcome, '') <> 'retired' AND NOT EXISTS (SELECT 1 FROM {done} d
                 WHERE d.lease_name = s.lease_name AND d.work_key = s.work_key)";
@@ -91,17 +93,6 @@ pub(crate) fn is_required_work(s: &str) -> String {
 /// The `unit` that lists a key.
 pub(super) fn unit_of(key: &str) -> String {
     Unit::Unfinished(key.to_owned()).to_string()
-}
-
-/// The rows that may list a key: its own, and the job's ranges.
-pub(crate) async fn read<P: Sql>(
-    link: &mut Link<'_, P>,
-    job: &StateKey,
-    key: &str,
-) -> sqlx::Result<Vec<Owed>> {
-    let values = values!(..state::key(job), key: key);
-    let response = link.read(List::of(&[READ_UNFINISHED], &values)).await?;
-    response.rows_with("backlog").map(decode).collect()
 }
 
 pub(crate) fn decode<P: Sql>(row: &Row<P>) -> sqlx::Result<Owed> {

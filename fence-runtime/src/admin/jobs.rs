@@ -1,0 +1,154 @@
+//! A row for each job, however many leases it has.
+
+use std::{collections::BTreeMap, time::SystemTime};
+
+use super::{
+    Admin, Health, Selector,
+    values::{at, clean},
+};
+use crate::{
+    backend::{
+        Backend,
+        admin::jobs::{self, JobPart},
+    },
+    error::{Error, ErrorKind},
+};
+
+/// The most job names that [`Admin::jobs`] reports. More are an error.
+pub const MAX_JOBS: usize = 10_000;
+
+/// The result of [`Admin::jobs`].
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct JobsPage {
+    /// The database's time.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub now: SystemTime,
+    /// False if the schedule tables are not migrated yet. No lease then belongs to a job.
+    pub has_schedules: bool,
+    /// Why [everything is paused](Admin::pause_all), if it is.
+    pub paused: Option<String>,
+    /// The jobs, the most urgent first and retired ones last.
+    pub jobs: Vec<JobSummary>,
+}
+
+/// A job on all its leases. Each lease counts under the health that this job has there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct JobSummary {
+    /// The job's name. The database keeps none for a job without a schedule, except with its
+    /// unfinished work. `None` stands for the leases of such jobs.
+    pub job: Option<String>,
+    /// The most urgent health on any of its leases.
+    pub health: Health,
+    /// Why the job is [paused](Admin::pause_job) by its name, if it is.
+    pub pause: Option<String>,
+    /// All its leases: the sum of the six values of health.
+    pub leases: u64,
+    /// [`Health::GivenUp`].
+    pub given_up: u64,
+    /// [`Health::Overdue`].
+    pub overdue: u64,
+    /// [`Health::Failing`].
+    pub failing: u64,
+    /// [`Health::Paused`].
+    pub paused: u64,
+    /// [`Health::Running`].
+    pub running: u64,
+    /// [`Health::Ok`].
+    pub ok: u64,
+    /// The leases on which it is overdue, including those that count as given up.
+    pub late: u64,
+    /// The leases on which it is paused, whatever their health.
+    pub with_pause: u64,
+    /// The leases on which it is retired, whatever their health.
+    pub retired: u64,
+    /// Its units of [unfinished work](Admin::unfinished).
+    pub unfinished: u64,
+    /// Its pending triggers, reruns and retries.
+    pub requests: u64,
+    /// When the oldest of them was stored.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub oldest_request: Option<SystemTime>,
+    /// The earliest time at which an occurrence or its retry is due.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub next_run: Option<SystemTime>,
+    /// The latest success on any lease. `None` for a named job without a schedule.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub last_success: Option<SystemTime>,
+}
+
+impl<DB: Backend> Admin<DB> {
+    /// Returns a row for each selected job. A key or a time in the selector is ignored.
+    pub async fn jobs(&self, selector: &Selector) -> Result<JobsPage, Error> {
+        selector.check()?;
+        let (clock, mut parts) = (&self.clock().await?, BTreeMap::<_, Vec<_>>::new());
+        for select in jobs::parts(&self.tables, clock, &selector.0, MAX_JOBS + 1) {
+            for part in self.read(select).await? {
+                parts.entry(part.job.clone()).or_default().push(part);
+            }
+        }
+        if parts.len() - usize::from(parts.contains_key("")) > MAX_JOBS {
+            let message = format!("there are more than {MAX_JOBS} jobs: select some of them");
+            return Err(Error::new(ErrorKind::Config, message));
+        }
+        let is_selected = |job: &String| selector.0.job.as_ref().is_none_or(|only| only == job);
+        for (job, _) in clock.pauses.iter().filter(|it| !it.0.is_empty() && is_selected(it.0)) {
+            parts.entry(job.clone()).or_default();
+        }
+        let mut jobs = Vec::from_iter(parts.into_iter().map(|(job, parts)| {
+            let job = Some(job).filter(|job| !job.is_empty());
+            let pause = job.as_ref().and_then(|job| clock.pauses.of_own(job)).cloned().map(clean);
+            JobSummary::sum(job, pause, &parts)
+        }));
+        jobs.sort_by_key(|it| (it.health.min(Health::Running), it.is_retired(), it.job.is_none()));
+        let paused = clock.pauses.of_all().cloned().map(clean);
+        Ok(JobsPage { now: at(clock.now), has_schedules: clock.has_schedules, paused, jobs })
+    }
+}
+
+impl JobSummary {
+    fn sum(job: Option<String>, pause: Option<String>, parts: &[JobPart]) -> Self {
+        let sum = |field: fn(&JobPart) -> u64| parts.iter().map(field).sum::<u64>();
+        let counted = || parts.iter().filter_map(|part| part.health);
+        let of = |health: Health| counted().filter(|it| it.0 == health).map(|it| it.1).sum::<u64>();
+        let all: u64 = counted().map(|it| it.1).sum();
+        let leases = sum(|it| it.schedules).max(all);
+        let least = if pause.is_some() { Health::Paused } else { Health::Ok };
+        Self {
+            job,
+            health: counted().map(|it| it.0).fold(least, Health::min),
+            pause,
+            leases,
+            given_up: of(Health::GivenUp),
+            overdue: of(Health::Overdue),
+            failing: of(Health::Failing),
+            paused: of(Health::Paused),
+            running: of(Health::Running),
+            ok: leases - all + of(Health::Ok),
+            late: sum(|it| it.late),
+            with_pause: sum(|it| it.with_pause),
+            retired: sum(|it| it.retired),
+            unfinished: sum(|it| it.unfinished),
+            requests: sum(|it| it.requests),
+            oldest_request: parts.iter().filter_map(|it| it.requested_at).min().map(at),
+            next_run: parts.iter().filter_map(|it| it.next_at).min().map(at),
+            last_success: parts.iter().filter_map(|it| it.succeeded_at).max().map(at),
+        }
+    }
+
+    /// The number of its leases with this health.
+    #[must_use]
+    pub fn count(&self, health: Health) -> u64 {
+        [self.given_up, self.overdue, self.failing, self.paused, self.running, self.ok]
+            [health as usize]
+    }
+
+    /// Whether it is retired on all its leases.
+    #[must_use]
+    pub fn is_retired(&self) -> bool {
+        self.leases > 0 && self.retired == self.leases
+    }
+}

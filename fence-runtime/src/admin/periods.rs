@@ -1,0 +1,105 @@
+//! How a job's latest periods went, over all its leases.
+
+use std::iter::successors;
+
+use super::{Admin, Selector};
+use crate::{
+    backend::{
+        Backend,
+        admin::periods::{self, KeyCount, KeyState},
+    },
+    error::Error,
+    model::schedule::Schedule,
+};
+
+/// How many past periods are reported.
+const PERIODS: usize = 14;
+
+/// The result of [`Admin::recent_periods`].
+#[derive(Clone, Debug, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct RecentPeriods {
+    /// The schedule that most of the job's leases have.
+    pub schedule: Option<String>,
+    /// Whether some have another one. Their work counts under the nearest key before its own.
+    pub has_other_schedules: bool,
+    /// Up to 14 occurrences of that schedule, oldest first, from the first that has any work.
+    pub periods: Vec<PeriodCounts>,
+}
+
+/// The work of one occurrence on all leases. What is in none of the counts has not started, was
+/// dismissed or skipped, or has a completion record that was [pruned](crate::manual::retention).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct PeriodCounts {
+    /// The occurrence's key.
+    pub work_key: String,
+    /// It has succeeded.
+    pub done: u64,
+    /// It is running.
+    pub running: u64,
+    /// It is a job's latest attempt, which has failed, and it is not listed as unfinished.
+    pub failed: u64,
+    /// It is listed as unfinished, and is not running.
+    pub unfinished: u64,
+}
+
+impl<DB: Backend> Admin<DB> {
+    /// Counts how the latest periods of a job went. It needs no history.
+    pub async fn recent_periods(&self, job: &str) -> Result<RecentPeriods, Error> {
+        let selector = Selector::all().job(job);
+        selector.check()?;
+        let (clock, filter) = (&self.require_schedules("a job's periods").await?, &selector.0);
+        let schedules = self.read(periods::schedules(&self.tables, clock, filter)).await?;
+        let Some(schedule) = schedules.first().and_then(|it| Schedule::parse(&it.0).ok()) else {
+            return Ok(RecentPeriods::default());
+        };
+        // Leases in a zone further east may have reached the next key.
+        let past = successors(schedule.after(clock.now), |it| schedule.latest(it.at - 1));
+        let period = |key: String| PeriodCounts { work_key: key, ..PeriodCounts::default() };
+        let mut periods = Vec::from_iter(past.take(PERIODS + 1).map(|it| period(it.key)));
+        periods.sort_by(|a, b| a.work_key.cmp(&b.work_key));
+        let first = periods.first().map(|it| it.work_key.clone()).unwrap_or_default();
+        for select in periods::keys(&self.tables, clock, filter, &first).into_iter().rev() {
+            self.read(select).await?.iter().for_each(|count| add(&mut periods, count));
+        }
+        periods.pop_if(|next| next.total() == 0);
+        let start = periods.iter().position(|it| it.total() > 0).unwrap_or(periods.len());
+        Ok(RecentPeriods {
+            schedule: Some(schedule.text().to_owned()),
+            has_other_schedules: schedules.len() > 1,
+            periods: periods.split_off(start.max(periods.len().saturating_sub(PERIODS))),
+        })
+    }
+}
+
+/// Unfinished work must be added before that which is being retried.
+fn add(periods: &mut [PeriodCounts], count: &KeyCount) {
+    let KeyCount { key, last_key, schedule, state, leases } = count;
+    let is_own = |text: &String| Schedule::parse(text).is_ok_and(|it| it.find(key).is_some());
+    let [first, end] = [key, last_key].map(|key| periods.partition_point(|it| it.work_key <= *key));
+    let matching = periods.get_mut(first.saturating_sub(1)..end).unwrap_or_default();
+    for period in matching.iter_mut().filter(|_| schedule.as_ref().is_none_or(is_own)) {
+        match state {
+            KeyState::Done => period.done += leases,
+            KeyState::Running => period.running += leases,
+            KeyState::Failed => period.failed += leases,
+            KeyState::Unfinished => period.unfinished += leases,
+            KeyState::Retrying => {
+                let moved = period.unfinished.min(*leases);
+                (period.unfinished, period.running) =
+                    (period.unfinished - moved, period.running + moved);
+            }
+        }
+    }
+}
+
+impl PeriodCounts {
+    /// The sum of the four counts.
+    #[must_use]
+    pub fn total(&self) -> u64 {
+        self.done + self.running + self.failed + self.unfinished
+    }
+}

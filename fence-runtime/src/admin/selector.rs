@@ -1,0 +1,135 @@
+//! Which jobs and work a query or an action is about.
+
+use std::time::SystemTime;
+
+use super::{Admin, HistoryQuery, StatusQuery, queries::check_filters, values::since_1970};
+use crate::{
+    backend::{
+        Backend,
+        admin::{actions, unfinished::Filter},
+    },
+    error::{Error, ErrorKind},
+    model::lease::LeaseName,
+    plan::unfinished::Owed,
+    text::quoted,
+};
+
+/// Selects jobs and their unfinished work, for listing and for acting. All its filters must match.
+///
+/// ```
+/// use fence_runtime::admin::Selector;
+///
+/// let november = Selector::all().job("bill").prefix("tenant:").key_prefix("2026-12-01");
+/// ```
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct Selector(pub(super) Filter);
+
+impl Selector {
+    /// Everything.
+    pub fn all() -> Self {
+        Self::default()
+    }
+
+    /// Only the job with this name, on any lease.
+    pub fn job(mut self, job: impl Into<String>) -> Self {
+        self.0.job = Some(job.into());
+        self
+    }
+
+    /// Only this lease.
+    pub fn lease(mut self, lease: &LeaseName) -> Self {
+        self.0.names.lease = Some(lease.as_str().to_owned());
+        self
+    }
+
+    /// Only lease names that begin with this text.
+    pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.0.names.prefix = prefix.into();
+        self
+    }
+
+    /// Only lease names that contain this text, ignoring ASCII case.
+    pub fn search(mut self, text: impl Into<String>) -> Self {
+        self.0.names.search = text.into();
+        self
+    }
+
+    /// Only the work with exactly this key.
+    pub fn key(mut self, key: impl Into<String>) -> Self {
+        self.0.key = Some(key.into());
+        self
+    }
+
+    /// Only work keys that begin with this text. An occurrence's key is the *end* of its period.
+    pub fn key_prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.0.key_prefix = Some(prefix.into());
+        self
+    }
+
+    /// Only occurrences whose period has this time. A period includes its start, but not its end.
+    pub fn at(mut self, time: SystemTime) -> Self {
+        self.0.at = Some(since_1970(time));
+        self
+    }
+
+    /// Leaves out work that was listed or attempted after this time. Pass the `now` of the list
+    /// that an operator has confirmed, so that an action touches nothing that they did not see.
+    pub fn as_of(mut self, time: SystemTime) -> Self {
+        self.0.as_of = Some(since_1970(time));
+        self
+    }
+
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let Filter { names, job, key, key_prefix, .. } = &self.0;
+        let optional = [job, key, key_prefix].into_iter().flatten();
+        check_filters([&names.prefix, &names.search].into_iter().chain(optional))
+    }
+
+    /// Whether it can select a part of a range.
+    pub(super) fn selects_work(&self) -> bool {
+        self.0.key.is_some() || self.0.key_prefix.is_some() || self.0.at.is_some()
+    }
+
+    /// The selected parts of a row, in order.
+    pub(super) fn parts(&self, owed: &Owed) -> Vec<Owed> {
+        let Filter { key, key_prefix, at, .. } = &self.0;
+        let part = key.as_ref().map_or(Some(owed.clone()), |key| owed.with_key(key));
+        match (at.map_or(part.clone(), |at| part?.containing(at)), key_prefix) {
+            (Some(part), Some(prefix)) => part.with_prefix(prefix),
+            (part, _) => Vec::from_iter(part),
+        }
+    }
+}
+
+impl<DB: Backend> Admin<DB> {
+    /// Whether the database knows a job with this name. It knows one without a schedule only while
+    /// that has unfinished work, a pause, or an entry in the history.
+    pub async fn knows_job(&self, job: &str) -> Result<bool, Error> {
+        check_filters([job])?;
+        let clock = self.clock().await?;
+        if job.is_empty() || clock.pauses.of_own(job).is_some() || !clock.has_schedules {
+            return Ok(!job.is_empty() && clock.pauses.of_own(job).is_some());
+        }
+        Ok(!self.read(actions::find_name(&self.tables, job)).await?.is_empty()
+            || !self.history(&HistoryQuery::new().job(job).limit(1)).await?.entries.is_empty())
+    }
+
+    /// Rejects a job or lease name that matches nothing, because it is probably mistyped.
+    pub(super) async fn check_names(&self, selector: &Selector) -> Result<(), Error> {
+        selector.check()?;
+        let Filter { names, job, .. } = &selector.0;
+        let given = [names.lease.as_deref().unwrap_or_default(), &names.prefix, &names.search];
+        let leases = StatusQuery::named(names.clone()).limit(1);
+        let message = match (job, given.into_iter().find(|text| !text.is_empty())) {
+            (Some(job), _) if !self.knows_job(job).await? => {
+                format!("there is no job {}: check its name", quoted(job, 100))
+            }
+            (_, Some(name)) if self.status(&leases).await?.leases.is_empty() => {
+                format!("no lease matches {}: check the name", quoted(name, 190))
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::new(ErrorKind::Config, message))
+    }
+}

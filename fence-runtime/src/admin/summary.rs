@@ -1,0 +1,83 @@
+//! Unfinished work, grouped by its error.
+
+use std::{cmp::Reverse, collections::BTreeMap, time::SystemTime};
+
+use super::{
+    Admin, MAX_PAGE_SIZE, Obstacle, Selector, UnfinishedCause, UnfinishedWork, values::at,
+};
+use crate::{backend::Backend, error::Error};
+
+/// How many pages of the list a summary examines, and how many groups it keeps.
+const PAGES: usize = 20;
+const GROUPS: usize = 1000;
+
+/// The result of [`Admin::unfinished_summary`]. The groups cover the first 20,000 rows of the list.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct UnfinishedSummary {
+    /// The database's time, for [`Selector::as_of`].
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub now: SystemTime,
+    /// All selected units.
+    pub total: u64,
+    /// Up to 1,000 groups, the largest first.
+    pub errors: Vec<ErrorCount>,
+    /// How many units have each obstacle to a retry.
+    pub obstacles: BTreeMap<Obstacle, u64>,
+}
+
+/// Units with one cause, whose errors differ only in IDs and in parts of their lease names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct ErrorCount {
+    /// Why they are listed.
+    pub cause: UnfinishedCause,
+    /// The first unit's error. `None` if they were not attempted.
+    pub error: Option<String>,
+    /// The number of units.
+    pub count: u64,
+}
+
+impl<DB: Backend> Admin<DB> {
+    /// Counts [unfinished work](crate::manual::unfinished), and groups it by error.
+    pub async fn unfinished_summary(
+        &self,
+        selector: &Selector,
+    ) -> Result<UnfinishedSummary, Error> {
+        selector.check()?;
+        let clock = &self.require_schedules("unfinished work").await?;
+        let (mut groups, mut obstacles, mut after) = (BTreeMap::new(), BTreeMap::new(), None);
+        for _ in 0..PAGES {
+            let rows = self.rows_after(clock, selector, &mut after, MAX_PAGE_SIZE).await?;
+            for work in rows.iter().flat_map(|row| UnfinishedWork::parts(row, selector)) {
+                let UnfinishedWork { lease, cause, last_error: error, count, obstacle, .. } = work;
+                obstacle.into_iter().for_each(|it| *obstacles.entry(it).or_insert(0) += count);
+                let key = (cause, error.as_ref().map(|error| pattern(error, &lease)));
+                if groups.len() < GROUPS || groups.contains_key(&key) {
+                    groups.entry(key).or_insert(ErrorCount { cause, error, count: 0 }).count +=
+                        count;
+                }
+            }
+            if after.is_none() {
+                break;
+            }
+        }
+        let mut errors = Vec::from_iter(groups.into_values());
+        errors.sort_by_key(|group| Reverse(group.count));
+        let total = self.total(clock, selector).await?;
+        Ok(UnfinishedSummary { now: at(clock.now), total, errors, obstacles })
+    }
+}
+
+/// The words of an error, without IDs. A short number, such as an HTTP status, is no ID.
+fn pattern(error: &str, lease: &str) -> String {
+    let is_separator = |c: char| !c.is_alphanumeric() && !matches!(c, '-' | '_');
+    let is_id = |word: &str| {
+        (word.len() > 3 && word.contains(|c: char| c.is_ascii_digit()))
+            || lease.split(is_separator).any(|part| part == word)
+    };
+    let words = error.split(is_separator).filter(|word| !word.is_empty() && !is_id(word));
+    Vec::from_iter(words).join(" ")
+}

@@ -1,0 +1,81 @@
+//! Stores retries of unfinished work, and counts those that are pending.
+
+use super::{
+    Select, Sql, Tables, Write,
+    actions::Action,
+    health::{self, Clock, Job},
+    keys,
+    status::state_with_leases,
+    unfinished::Filter,
+};
+use crate::{
+    backend::{List, Note, history::period, statements, values},
+    model::period::Times,
+    plan::request::{RETRY, retry_id},
+};
+
+statements! {
+    REQUEST_RETRY = "
+        INSERT{ignore} INTO {requests} (id, lease_name, job, kind, work_key,
+            previous_at, due_at, next_at, reason, requested_at)
+        SELECT $request, $lease, $job, 'retry', $key, $previous, $due, $next, $reason, $time
+        FROM (SELECT 1 AS n) n WHERE (SELECT 1 FROM {done} d
+            WHERE d.lease_name = $lease AND d.work_key = $key) IS NULL{or_skip}";
+
+    /// Only if this operator has stored the request.
+    LOG_RETRY = "
+        INSERT{ignore} INTO {history} (lease_name, fence_token, id, job, work_key, holder,
+            request_id, outcome, detail, due_at, started_at, kept_until)
+        SELECT lease_name, 0, $action, job, work_key, $actor,
+            id, 'retry', reason, due_at, {now}, {now} + $retention
+        FROM {requests} WHERE id = $request AND requested_at = $time{or_skip}";
+}
+
+/// Each action names a job and a key. Returns how many of the requests are new.
+pub(crate) fn store<P: Sql>(tables: &Tables, now: i64, work: &[(Action, Times)]) -> Write<P, u64> {
+    let (mut sql, mut ids) = (List::default(), Vec::new());
+    for (Action { id, lease, job, work_key, actor, reason, retention, .. }, times) in work {
+        let request = retry_id(lease.as_str(), job.as_deref().unwrap_or_default(), times.at);
+        let values = values!(
+            ..period(Some(*times)), request: request, lease: lease, job: job, key: work_key,
+            reason: Note(reason), time: now, action: id, actor: Note(actor), retention: retention,
+        );
+        sql = sql.and(&[REQUEST_RETRY, LOG_RETRY], &values);
+        ids.push(request);
+    }
+    let count = format!(
+        "SELECT COUNT(*) AS n FROM {} WHERE id IN ({}) AND requested_at = {now}",
+        tables.requests(),
+        keys::<P>(&ids)
+    );
+    Write { sql: sql.and_text(count), decode: |row| row.count("n") }
+}
+
+/// The number of pending retries, of those with an obstacle, and of those that are running or wait
+/// for their backoff.
+pub(crate) fn pending<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    filter: &Filter,
+) -> Select<P, [u64; 3]> {
+    let Job { is_running, retry_at, .. } = health::of_job::<P>(clock);
+    let scope = filter.scope::<P>(tables, clock) + &filter.work::<P>("s.previous_at", "s.due_at");
+    let attempts = Filter { at: None, ..filter.clone() }.work::<P>("", "");
+    let sql = format!(
+        "SELECT COUNT(*) AS pending, COUNT(NULLIF({}, -1)) AS blocked, \
+            (SELECT COUNT(*) FROM {} WHERE s.unit LIKE 'request/{RETRY}%' AND {}{attempts} \
+                AND ({is_running} OR {retry_at} > {})) AS active \
+         FROM {} s LEFT JOIN {} l ON l.lease_name = s.lease_name \
+         WHERE s.kind = 'retry' AND {scope}",
+        health::obstacle::<P>(tables, clock),
+        state_with_leases::<P>(tables),
+        filter.scope::<P>(tables, clock),
+        clock.now,
+        tables.requests(),
+        tables.leases()
+    );
+    Select {
+        sql,
+        decode: |row| Ok([row.count("pending")?, row.count("blocked")?, row.count("active")?]),
+    }
+}
