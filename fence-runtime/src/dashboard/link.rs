@@ -4,6 +4,8 @@
 use maud::Render;
 use serde::{Deserialize, Serialize};
 
+use crate::{admin::Selector, error::Error, model::lease::LeaseName};
+
 #[derive(Clone, Default, Deserialize, Serialize)]
 pub(super) struct Link {
     pub(super) asset: Option<String>,
@@ -12,14 +14,18 @@ pub(super) struct Link {
     pub(super) history: Option<Entries>,
     /// A date in UTC that limits the history.
     pub(super) day: Option<String>,
+    /// This, `search` or `after` selects the list of leases.
     pub(super) health: Option<String>,
     pub(super) search: Option<String>,
     /// The cursor of a later page.
     pub(super) after: Option<String>,
     /// GET shows the action's confirmation, POST performs it.
     pub(super) action: Option<Action>,
+    /// Without a lease, this selects the job on all its leases.
     pub(super) job: Option<String>,
     pub(super) key: Option<String>,
+    /// The action is about every job.
+    pub(super) all: Option<bool>,
     /// The result of the action that redirected here. No free text, because anyone can write a URL.
     pub(super) done: Option<Notice>,
 }
@@ -40,6 +46,8 @@ pub(super) enum Action {
     Rerun,
     Revoke,
     Retire,
+    Retry,
+    Dismiss,
 }
 
 #[derive(Clone, Copy, Deserialize, Serialize)]
@@ -51,11 +59,43 @@ pub(super) enum Notice {
     Revoked,
     Draining,
     Retired,
+    JobPaused,
+    JobResumed,
+    Retried,
+    NotRetried,
+    Dismissed,
+    PartlyDismissed,
 }
 
 impl Link {
     pub(super) fn lease(name: &str) -> Self {
         Self { lease: Some(name.to_owned()), ..Self::default() }
+    }
+
+    pub(super) fn job(name: &str) -> Self {
+        Self { job: Some(name.to_owned()), ..Self::default() }
+    }
+
+    /// The list of all leases, or of a job's.
+    pub(super) fn leases(job: Option<&str>) -> Self {
+        Self { search: Some(String::new()), job: job.map(str::to_owned), ..Self::default() }
+    }
+
+    pub(super) fn lists_leases(&self) -> bool {
+        self.health.is_some() || self.search.is_some() || self.after.is_some()
+    }
+
+    /// The page of what an action is about.
+    pub(super) fn subject(&self) -> Self {
+        let page = self.lease.as_deref().map(Self::lease);
+        page.or_else(|| self.job.as_deref().map(Self::job)).unwrap_or_default()
+    }
+
+    /// The work that it names.
+    pub(super) fn selector(&self) -> Result<Selector, Error> {
+        let lease = self.lease.clone().map(LeaseName::new).transpose()?;
+        let selector = lease.iter().fold(Selector::all(), Selector::lease);
+        Ok(self.key.iter().fold(self.job.iter().fold(selector, Selector::job), Selector::key))
     }
 
     /// A cleared date field submits an empty text.

@@ -7,10 +7,12 @@ use axum::{Router, middleware::from_fn, routing::get};
 
 use crate::{admin::Admin, backend::Backend};
 
+mod actions;
 mod assets;
 mod guards;
 mod handlers;
 mod link;
+mod metrics;
 mod pages;
 mod source;
 
@@ -35,7 +37,8 @@ impl Dashboard {
         Self { source: Arc::new(admin), has_actions: false }
     }
 
-    /// Lets every visitor pause, resume, trigger, rerun, revoke and retire. Default: off.
+    /// Lets every visitor pause, resume, retry, dismiss, trigger, rerun, revoke and retire.
+    /// Default: off.
     pub fn actions(mut self, enabled: bool) -> Self {
         self.has_actions = enabled;
         self
@@ -55,9 +58,20 @@ impl Dashboard {
         self.routes().route_layer(from_fn(guards::local_host))
     }
 
+    /// Returns a router with the single route `/metrics`: [gauges](crate::manual::monitoring) for
+    /// Prometheus, which it reads from the database. They show job names, but no lease or error.
+    pub fn metrics_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        Router::new().route("/metrics", get(metrics::show)).with_state(self.clone())
+    }
+
+    /// As [`local_router`](Self::local_router), with `/metrics` behind the same check.
+    pub fn local_router_with_metrics(self) -> Router {
+        self.metrics_router().merge(self.routes()).route_layer(from_fn(guards::local_host))
+    }
+
     fn routes(self) -> Router {
         Router::new()
-            .route("/", get(handlers::show).post(handlers::act))
+            .route("/", get(handlers::show).post(actions::act))
             .route_layer(from_fn(guards::same_origin))
             .with_state(self)
     }

@@ -7,10 +7,11 @@ use futures_util::future::BoxFuture;
 use super::link::{Action, Notice};
 use crate::{
     admin::{
-        Admin, Counts, HistoryPage, HistoryQuery, LeaseReport, Revocation, StatusPage, StatusQuery,
+        Admin, Counts, HistoryPage, HistoryQuery, JobsPage, LeaseReport, PastOccurrence,
+        RecentPeriods, Revocation, Selector, StatusPage, StatusQuery, UnfinishedSummary,
     },
     backend::Backend,
-    error::Error,
+    error::{Error, ErrorKind},
     model::lease::LeaseName,
 };
 
@@ -22,9 +23,13 @@ type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
 /// A confirmed action.
 pub(super) struct Command {
     pub(super) action: Action,
-    pub(super) lease: LeaseName,
+    /// Without it, the action is about a job, or without that too about every job.
+    pub(super) lease: Option<LeaseName>,
     pub(super) job: Option<String>,
     pub(super) key: String,
+    pub(super) selector: Selector,
+    /// How many units the confirmation has shown.
+    pub(super) shown: u64,
     pub(super) reason: String,
     pub(super) actor: Option<String>,
 }
@@ -34,6 +39,16 @@ pub(super) trait Source: Send + Sync {
     fn counts<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, Counts>;
     fn lease<'a>(&'a self, lease: &'a LeaseName) -> Reply<'a, Option<LeaseReport>>;
     fn history<'a>(&'a self, query: &'a HistoryQuery) -> Reply<'a, HistoryPage>;
+    fn jobs<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage>;
+    fn knows_job<'a>(&'a self, job: &'a str) -> Reply<'a, bool>;
+    fn periods<'a>(&'a self, job: &'a str) -> Reply<'a, RecentPeriods>;
+    fn unfinished<'a>(&'a self, selector: &'a Selector) -> Reply<'a, UnfinishedSummary>;
+    fn occurrence<'a>(
+        &'a self,
+        lease: &'a LeaseName,
+        job: Option<&'a str>,
+        key: &'a str,
+    ) -> Reply<'a, PastOccurrence>;
     fn perform(&self, command: Command) -> Reply<'static, Notice>;
 }
 
@@ -54,26 +69,76 @@ impl<DB: Backend> Source for Admin<DB> {
         Box::pin(self.history(query))
     }
 
+    fn jobs<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage> {
+        Box::pin(self.jobs(selector))
+    }
+
+    fn knows_job<'a>(&'a self, job: &'a str) -> Reply<'a, bool> {
+        Box::pin(self.knows_job(job))
+    }
+
+    fn periods<'a>(&'a self, job: &'a str) -> Reply<'a, RecentPeriods> {
+        Box::pin(self.recent_periods(job))
+    }
+
+    fn unfinished<'a>(&'a self, selector: &'a Selector) -> Reply<'a, UnfinishedSummary> {
+        Box::pin(self.unfinished_summary(selector))
+    }
+
+    fn occurrence<'a>(
+        &'a self,
+        lease: &'a LeaseName,
+        job: Option<&'a str>,
+        key: &'a str,
+    ) -> Reply<'a, PastOccurrence> {
+        Box::pin(self.occurrence(lease, job, key))
+    }
+
     fn perform(&self, command: Command) -> Reply<'static, Notice> {
         let admin = command.actor.as_ref().map_or_else(|| self.clone(), |it| self.with_actor(it));
-        Box::pin(async move {
-            let Command { action, lease, job, key, reason, .. } = &command;
-            let job = job.as_deref();
-            match action {
-                Action::Pause => admin.pause(lease, reason).await.and(Ok(Notice::Paused)),
-                Action::Resume => admin.resume(lease, reason).await.and(Ok(Notice::Resumed)),
-                Action::Retire => admin.retire(lease, job, reason).await.and(Ok(Notice::Retired)),
-                Action::Trigger => {
-                    admin.trigger(lease, job, reason).await.and(Ok(Notice::Requested))
-                }
-                Action::Rerun => {
-                    admin.rerun(lease, job, key, reason).await.and(Ok(Notice::Requested))
-                }
-                Action::Revoke => match admin.revoke(lease, REVOKE_WAIT, reason).await? {
-                    Revocation::Complete { .. } => Ok(Notice::Revoked),
-                    Revocation::Draining { .. } => Ok(Notice::Draining),
-                },
-            }
-        })
+        Box::pin(async move { perform(&admin, &command).await })
+    }
+}
+
+async fn perform<DB: Backend>(admin: &Admin<DB>, command: &Command) -> Result<Notice, Error> {
+    let Command { action, lease, job, key, selector, shown, reason, .. } = command;
+    match (action, lease, job.as_deref()) {
+        (Action::Retry, _, Some(_)) => {
+            let retried = admin.retry(selector, reason, |_| ()).await?;
+            Ok(if retried.obstacles.is_empty() { Notice::Retried } else { Notice::NotRetried })
+        }
+        (Action::Dismiss, _, Some(_)) => {
+            let count = admin.dismiss_selected(selector, reason, |_| ()).await?;
+            Ok(if count < *shown { Notice::PartlyDismissed } else { Notice::Dismissed })
+        }
+        (Action::Pause, Some(lease), _) => admin.pause(lease, reason).await.and(Ok(Notice::Paused)),
+        (Action::Pause, None, Some(job)) => {
+            admin.pause_job(job, reason).await.and(Ok(Notice::JobPaused))
+        }
+        (Action::Pause, None, None) => admin.pause_all(reason).await.and(Ok(Notice::JobPaused)),
+        (Action::Resume, Some(lease), _) => {
+            admin.resume(lease, reason).await.and(Ok(Notice::Resumed))
+        }
+        (Action::Resume, None, Some(job)) => {
+            admin.resume_job(job, reason).await.and(Ok(Notice::JobResumed))
+        }
+        (Action::Resume, None, None) => admin.resume_all(reason).await.and(Ok(Notice::JobResumed)),
+        (Action::Retire, Some(lease), job) => {
+            admin.retire(lease, job, reason).await.and(Ok(Notice::Retired))
+        }
+        (Action::Retire, None, Some(_)) => {
+            admin.retire_selected(selector, reason, |_| ()).await.and(Ok(Notice::Retired))
+        }
+        (Action::Trigger, Some(lease), job) => {
+            admin.trigger(lease, job, reason).await.and(Ok(Notice::Requested))
+        }
+        (Action::Rerun, Some(lease), job) => {
+            admin.rerun(lease, job, key, reason).await.and(Ok(Notice::Requested))
+        }
+        (Action::Revoke, Some(lease), _) => match admin.revoke(lease, REVOKE_WAIT, reason).await? {
+            Revocation::Complete { .. } => Ok(Notice::Revoked),
+            Revocation::Draining { .. } => Ok(Notice::Draining),
+        },
+        _ => Err(Error::new(ErrorKind::Config, "this action needs a lease or a job")),
     }
 }

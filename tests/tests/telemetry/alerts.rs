@@ -9,7 +9,7 @@ use crate::MANUAL;
 
 /// A test in which `alert` fires at the given minutes, and not at the others.
 fn case(alert: &str, series: &str, values: &str, minutes: &[(u32, bool)]) -> Value {
-    let expr = format!(r#"count(ALERTS{{alertname="{alert}",job_name="bill"}}) or vector(0)"#);
+    let expr = format!(r#"count(ALERTS{{alertname="{alert}",job_name=~"bill|"}}) or vector(0)"#);
     let checks = minutes.iter().map(|(minute, fires)| {
         let samples = [json!({ "labels": "{}", "value": u8::from(*fires) })];
         json!({ "expr": expr, "eval_time": format!("{minute}m"), "exp_samples": samples })
@@ -23,15 +23,28 @@ fn case(alert: &str, series: &str, values: &str, minutes: &[(u32, bool)]) -> Val
 }
 
 fn cases() -> Vec<Value> {
-    let success = r#"fence_last_success_timestamp_seconds{job_name="bill"}"#;
     let succeeded = r#"fence_runs_total{job_name="bill",outcome="succeeded"}"#;
-    let overdue = [(25 * 60, false), (27 * 60, true)];
     let mut cases = vec![
-        case("FenceJobOverdue", success, "1+0x1700", &overdue),
-        // The replica is gone after ten minutes.
-        case("FenceJobOverdue", success, "1+0x10", &overdue),
         case("FenceJobFailing", succeeded, "1+1x30", &[(5, false), (25, false)]),
+        // A restart of the dashboard, and then its end.
+        case(
+            "FenceStatusUnknown",
+            "fence_jobs",
+            "1+0x9 stale _x3 1+0x20 stale",
+            &[(10, false), (15, false), (30, false), (50, true)],
+        ),
     ];
+    for (alert, gauge) in [("FenceWorkUnfinished", "unfinished"), ("FenceJobOverdue", "overdue")] {
+        let series = format!(r#"fence_job_{gauge}{{job_name="bill"}}"#);
+        // It keeps firing through a missed scrape at minute 20, and a restart from minute 29.
+        let minutes = [(5, false), (15, true), (20, true), (30, true), (35, true), (50, false)];
+        cases.push(case(
+            alert,
+            &series,
+            "0+0x9 9+0x9 stale 9+0x7 stale _x3 9+0x9 0+0x20",
+            &minutes,
+        ));
+    }
     for (alert, metric, labels) in [
         ("FenceJobFailing", "runs", r#",outcome="failed""#),
         ("FenceJobFailing", "runs", r#",outcome="panicked""#),
@@ -45,6 +58,13 @@ fn cases() -> Vec<Value> {
         // In the second series, the event precedes the first scrape.
         for values in ["0+0x20 1+0x30", "_x20 1+0x30"] {
             cases.push(case(alert, &series, values, &[(10, false), (25, true), (45, false)]));
+        }
+        // An old event is not new after a missed scrape, or after a restart.
+        for values in
+            ["0 1+0x98 stale 1+0x60", "0 1+0x98 stale _x30 1+0x30", "0 1+0x98 stale 0+0x60"]
+        {
+            let minutes = [100, 105, 115, 120, 135, 145].map(|minute| (minute, false));
+            cases.push(case(alert, &series, values, &minutes));
         }
     }
     cases

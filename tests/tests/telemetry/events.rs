@@ -90,6 +90,8 @@ async fn runs_are_counted_by_job_and_outcome() {
     let emitted = page.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split(' ').next());
     let words = MANUAL.split(|c: char| !c.is_ascii_lowercase() && c != '_');
     let documented = words.filter(|word| word.starts_with("fence_") && *word != "fence_runtime");
+    // Those come from the database.
+    let documented = documented.filter(|word| !word.starts_with("fence_job"));
     assert_eq!(BTreeSet::from_iter(emitted), BTreeSet::from_iter(documented));
 }
 

@@ -1,57 +1,58 @@
 //! The form that explains an action and takes its reason.
 
-use std::time::SystemTime;
+use std::time::UNIX_EPOCH;
 
-use maud::html;
+use maud::{Markup, html};
 
 use super::{
     Page, Refresh, View,
-    format::{name, utc},
-    widgets::action_label,
+    format::{count, name, utc},
+    widgets::{action_label, errors},
 };
 use crate::{
-    admin::LeaseReport,
+    admin::{JobSummary, LeaseReport, PastOccurrence, UnfinishedSummary},
     dashboard::link::{Action, Link},
+    error::Error,
     limits::LONGEST_NOTE,
 };
 
-pub(crate) fn page(
-    view: View<'_>,
-    action: Action,
-    report: &LeaseReport,
-    succeeded: Option<SystemTime>,
-) -> Page {
-    let (question, effect) = describe(action);
-    let (link, lease) = (view.link, report.lease.as_ref());
-    let revoked = lease.filter(|_| action == Action::Revoke);
+/// What the operator must know to decide.
+#[derive(Default)]
+pub(crate) struct Facts {
+    pub(crate) lease: Option<LeaseReport>,
+    pub(crate) job: Option<JobSummary>,
+    pub(crate) occurrence: Option<Result<PastOccurrence, Error>>,
+    pub(crate) work: Option<UnfinishedSummary>,
+}
+
+pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
+    let (link, report) = (view.link, facts.lease.as_ref());
+    let (question, effect) = describe(action, link);
     let is_request = matches!(action, Action::Trigger | Action::Rerun);
-    let is_risky = matches!(action, Action::Rerun | Action::Revoke);
+    let is_risky = matches!(action, Action::Rerun | Action::Revoke | Action::Dismiss);
+    let is_paused = |it: &LeaseReport| {
+        it.job_pause.is_some() || it.lease.as_ref().is_some_and(|lease| lease.paused.is_some())
+    };
     let main = html! {
         form.card.confirm method="post" action=(link) {
             h1 { (question) }
-            dl {
-                dt { "Lease" } dd { (name(&report.name)) }
-                @if let Some(job) = &link.job { dt { "Job" } dd { (name(job)) } }
-                @if let Some(key) = &link.key { dt { "Occurrence" } dd { (name(key)) } }
-                @if let Some(lease) = revoked {
-                    dt { "Holder" }
-                    dd {
-                        (lease.holder) ", token " (lease.fence_token)
-                        input type="hidden" name="token" value=(lease.fence_token);
-                    }
-                }
-            }
+            (subject(link, action, facts))
+            @if let Some(work) = &facts.work { (errors(work)) }
             p.callout.(if is_risky { "warn" } else { "plain" }) { (effect) }
-            @if let Some(time) = succeeded {
-                p.callout.bad {
-                    b { "It has already succeeded" } " on " (utc(time, "%a %-d %b at %H:%M UTC."))
+            @match &facts.occurrence {
+                Some(Ok(found)) if found.has_succeeded => {
+                    p.callout.bad { b { "It has already succeeded." } }
                 }
+                Some(Err(error)) => { p.callout.bad { (error) } }
+                _ => {}
             }
-            @if is_request && lease.is_some_and(|lease| lease.paused.is_some()) {
-                p.callout.held { "The lease is paused, so the run waits until it is resumed." }
-            }
-            @if is_request && report.jobs.iter().any(|job| !job.requests.is_empty()) {
-                p.callout.busy { "This lease already has a pending trigger or rerun." }
+            @if let Some(report) = report.filter(|_| is_request) {
+                @if is_paused(report) {
+                    p.callout.held { "The lease is paused, so the run waits until it is resumed." }
+                }
+                @if report.jobs.iter().any(|job| !job.requests.is_empty()) {
+                    p.callout.busy { "This lease already has a pending request." }
+                }
             }
             label {
                 span { "Reason " span.muted { "(optional, kept in the history)" } }
@@ -59,15 +60,80 @@ pub(crate) fn page(
             }
             .row {
                 button.button.bad[is_risky] { (action_label(action)) }
-                a.button href=(Link::lease(&report.name)) { "Cancel" }
+                a.button href=(link.subject()) { "Cancel" }
             }
         }
     };
     Page { title: question.into(), main, refresh: Refresh::Never }
 }
 
-fn describe(action: Action) -> (&'static str, &'static str) {
+/// What the action is about. Its hidden fields limit the action to that.
+fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
+    let occurrence = facts.occurrence.as_ref().and_then(|it| it.as_ref().ok());
+    let revoked = facts.lease.iter().flat_map(|it| &it.lease).find(|_| action == Action::Revoke);
+    html! {
+        dl {
+            @if let Some(lease) = &link.lease { dt { "Lease" } dd { (name(lease)) } }
+            @if let Some(job) = &link.job { dt { "Job" } dd { (name(job)) } }
+            @if let Some(job) = facts.job.as_ref().filter(|_| facts.work.is_none()) {
+                dt { "Leases" } dd { (count(job.leases - job.retired)) }
+            }
+            @if let Some(key) = occurrence.map(|it| &it.work_key).or(link.key.as_ref()) {
+                dt { "Occurrence" } dd { (name(key)) }
+            }
+            @if let Some(it) = occurrence {
+                dt { "Period" }
+                dd { (utc(it.period_start, "%F %T")) " to " (utc(it.period_end, "%F %T UTC")) }
+                dt { "Last outcome" } dd { (it.last_outcome) }
+            }
+            @if let Some(lease) = revoked {
+                dt { "Holder" }
+                dd {
+                    (lease.holder) ", token " (lease.fence_token)
+                    input type="hidden" name="token" value=(lease.fence_token);
+                }
+            }
+            @if let Some(work) = &facts.work {
+                dt { "Unfinished" }
+                dd {
+                    (count(work.total))
+                    @if action == Action::Dismiss {
+                        @let time = work.now.duration_since(UNIX_EPOCH).unwrap_or_default();
+                        input type="hidden" name="as_of" value=(time.as_micros());
+                        input type="hidden" name="shown" value=(work.total);
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
+    let (of_many, of_job) = (link.lease.is_none(), link.job.is_some());
     match action {
+        Action::Pause if of_many => (
+            if of_job { "Pause this job?" } else { "Pause every job?" },
+            "No replica starts a run on any lease, including future ones, until this is resumed. \
+             Runs in progress continue.",
+        ),
+        Action::Resume if of_many => (
+            if of_job { "Resume this job?" } else { "Resume every job?" },
+            "Replicas start due runs again. Other pauses stay.",
+        ),
+        Action::Retire if of_many => (
+            "Retire this job?",
+            "This stops reporting a job that was removed or renamed, on all its leases. Required \
+             work stays listed. If the job returns, it does not catch up.",
+        ),
+        Action::Retry => (
+            "Retry this work?",
+            "The schedulers run each period that is still unfinished. Nothing that is done runs \
+             again.",
+        ),
+        Action::Dismiss => (
+            "Dismiss this work?",
+            "It is closed without running, and its pending retries are deleted.",
+        ),
         Action::Pause => (
             "Pause this lease?",
             "No replica starts its jobs until it is resumed. A run in progress continues.",

@@ -11,13 +11,20 @@ use super::{
     widgets::{empty, is_scheduled, outcome_badge, outcome_style},
 };
 use crate::{
-    admin::{HistoryEntry, HistoryOutcome, HistoryPage, LeaseReport},
+    admin::{HistoryEntry, HistoryOutcome, HistoryPage, LeaseReport, Obstacle},
     dashboard::link::{Action, Entries, Link},
     error::Error,
+    model::pauses::RULE,
 };
 
 pub(crate) fn page(view: View<'_>, history: &Result<HistoryPage, Error>) -> Page {
-    let main = html! { h1 { "History" } (section(view, history, None, &[])) };
+    let main = html! {
+        h1 {
+            "History"
+            @if let Some(job) = &view.link.job { " of " a href=(Link::job(job)) { (name(job)) } }
+        }
+        (section(view, history, None, &[]))
+    };
     let refresh = history.as_ref().map_or(Refresh::Never, |page| Refresh::Live(page.now));
     Page { title: "History".into(), main, refresh }
 }
@@ -70,6 +77,7 @@ fn filters(link: &Link) -> Markup {
                 }
             }
             @if let Some(lease) = &link.lease { input type="hidden" name="lease" value=(lease); }
+            @if let Some(job) = &link.job { input type="hidden" name="job" value=(job); }
             input #search type="date" name="day" value=[&link.day] max="9998-12-31"
                 aria-label="Only this day, in UTC";
         }
@@ -83,7 +91,12 @@ fn row(
     report: Option<&LeaseReport>,
     runs: &[Run<'_>],
 ) -> Markup {
-    let (link, started) = (Link::lease(&entry.lease), utc(entry.started_at, "%FT%T%.3fZ"));
+    let (link, subject) = match entry.lease.strip_prefix(RULE) {
+        Some("") => (Link::default(), "All jobs"),
+        Some(job) => (Link::job(job), job),
+        None => (Link::lease(&entry.lease), entry.lease.as_str()),
+    };
+    let started = utc(entry.started_at, "%FT%T%.3fZ");
     // The script matches rows by ID, and the timeline links to them.
     let id = match (report, entry.fence_token) {
         (Some(_), Some(token)) => format!("run-{token}"),
@@ -99,7 +112,7 @@ fn row(
         tr id=(id) {
             td.state { (outcome_badge(entry.outcome)) }
             td {
-                @if report.is_none() { div { a.name href=(link) { (name(&entry.lease)) } } }
+                @if report.is_none() { div { a.name href=(link) { (name(subject)) } } }
                 @if let Some(key) = &entry.work_key { code { (name(key)) } }
                 small { (about.into_iter().flatten().collect::<Vec<_>>().join(" · ")) }
                 @if let Some(old) = run.and_then(|run| run.taken_from) {
@@ -140,5 +153,9 @@ fn can_rerun(entry: &HistoryEntry, report: &LeaseReport) -> bool {
     !entry.outcome.is_action()
         && entry.outcome != HistoryOutcome::Running
         && entry.work_key.as_ref().is_some_and(|key| !key.starts_with("request/"))
-        && report.jobs.iter().any(|job| is_scheduled(job) && Some(&job.job) == entry.job.as_ref())
+        && report.jobs.iter().any(|job| {
+            is_scheduled(job)
+                && job.obstacle.is_none_or(|it| it == Obstacle::Paused)
+                && Some(&job.job) == entry.job.as_ref()
+        })
 }

@@ -7,13 +7,12 @@ use super::{
     format::{count, duration, label, moment, name, relative},
     history, timeline,
     widgets::{
-        health_badge, health_style, is_scheduled, is_unfinished_period, job_problem, last_failure,
-        next_run,
+        health_badge, health_style, is_unfinished_period, job_problem, last_failure, next_run,
     },
 };
 use crate::{
     admin::{Health, HistoryPage, JobStatus, LeaseReport},
-    dashboard::link::{Action, Entries},
+    dashboard::link::{Action, Entries, Link},
     error::Error,
 };
 
@@ -40,6 +39,9 @@ pub(crate) fn page(
             }
         }
         @if let Some(reason) = paused { p.callout.held { b { "Paused: " } (reason) } }
+        @if let Some(reason) = &report.job_pause {
+            p.callout.held { b { "Job paused: " } (reason) }
+        }
         (facts(report))
         @if !report.jobs.is_empty() {
             section.card #jobs aria-label="Jobs" {
@@ -108,7 +110,7 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
                 @else { (health_badge(job.health)) }
             }
             td {
-                span.name { (name(&job.job)) }
+                a.name href=(Link::job(&job.job)) { (name(&job.job)) }
                 small { (job.schedule.as_deref().unwrap_or(kind)) }
                 @if let Some(problem) = job_problem(job) {
                     p.note.(health_style(job.health.min(Health::Failing)).0) { (problem) }
@@ -128,11 +130,10 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
             }
             td data-label="Next run" { (moment(next_run(job), report.now, "none")) }
             td.action {
-                @if is_scheduled(job) { (button(Action::Trigger)) }
-                (view.rerun_unfinished(report, job).unwrap_or_default())
-                @if job.health <= Health::Overdue && !is_unfinished_period(job) {
-                    (button(Action::Retire))
-                }
+                @if job.accepts_trigger { (button(Action::Trigger)) }
+                (view.repair(report, job).unwrap_or_default())
+                @if is_unfinished_period(job) { (button(Action::Dismiss)) }
+                @else if job.health <= Health::Overdue { (button(Action::Retire)) }
             }
         }
     }

@@ -12,8 +12,11 @@ use super::{
 pub(super) mod confirm;
 mod format;
 pub(super) mod history;
+pub(super) mod job;
+pub(super) mod jobs;
 pub(super) mod lease;
-pub(super) mod overview;
+pub(super) mod leases;
+mod periods;
 mod timeline;
 mod widgets;
 
@@ -88,6 +91,7 @@ impl Page {
 
     fn navigation(&self, view: View<'_>) -> Markup {
         let is_history = view.link.lease.is_none() && view.link.history.is_some();
+        let is_lease = !is_history && (view.link.lease.is_some() || view.link.lists_leases());
         let history = Link { history: Some(Entries::All), ..Link::default() };
         html! {
             nav aria-label="Main" {
@@ -95,7 +99,8 @@ impl Page {
                     img src=(assets::url("icon")) alt="" width="24" height="24";
                     "fence"
                 }
-                a href="?" aria-current=[(!is_history).then_some("true")] { "Jobs" }
+                a href="?" aria-current=[(!is_history && !is_lease).then_some("true")] { "Jobs" }
+                a href=(Link::leases(None)) aria-current=[is_lease.then_some("true")] { "Leases" }
                 a href=(history) aria-current=[is_history.then_some("true")] { "History" }
                 small #updated {
                     @if let Refresh::Live(now) = self.refresh {
@@ -119,5 +124,11 @@ fn notice(notice: Notice) -> (&'static str, &'static str) {
             "The holder cannot begin another transaction, but one that is open may still commit.",
         ),
         Notice::Retired => ("good", "The job was retired, or its given-up work was dismissed."),
+        Notice::JobPaused => ("held", "The pause has begun. Runs in progress continue."),
+        Notice::JobResumed => ("good", "The pause has ended. Other pauses stay."),
+        Notice::Retried => ("busy", "The retries were requested."),
+        Notice::NotRetried => ("warn", "No scheduler can run some of the retries now."),
+        Notice::Dismissed => ("good", "The work was dismissed."),
+        Notice::PartlyDismissed => ("warn", "Work that had changed meanwhile was not dismissed."),
     }
 }

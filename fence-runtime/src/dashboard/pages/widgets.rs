@@ -6,10 +6,10 @@ use maud::{Markup, html};
 
 use super::{
     View,
-    format::{label, name},
+    format::{count, label, name},
 };
 use crate::{
-    admin::{Health, HistoryOutcome, JobStatus, LeaseReport},
+    admin::{Health, HistoryOutcome, JobStatus, LeaseReport, Obstacle, UnfinishedSummary},
     dashboard::link::{Action, Link},
     model::run_end::outcome::{LOST, SUCCEEDED},
 };
@@ -51,6 +51,46 @@ pub(super) fn empty(title: &str, hint: Markup) -> Markup {
     html! { .empty { h2 { (title) } p.muted { (hint) } } }
 }
 
+/// A link for each health, with its number of leases. `Paused` has all that are paused.
+pub(super) fn tiles(list: &Link, is_shown: bool, total: u64, of: impl Fn(Health) -> u64) -> Markup {
+    html! {
+        nav.counts aria-label="Leases by status" {
+            @for health in [None].into_iter().chain(Health::ALL.iter().copied().map(Some)) {
+                @let (tone, text) = health.map_or(("", "All"), health_style);
+                @let link = Link { health: health.map(|it| it.to_string()), ..list.clone() };
+                @let number = health.map_or(total, &of);
+                @let is_current = is_shown && link.health == list.health;
+                a.card href=(link) aria-current=[is_current.then_some("true")] {
+                    (text) b class=(if number == 0 { "plain" } else { tone }) { (count(number)) }
+                }
+            }
+        }
+    }
+}
+
+/// The commonest errors, and what would stop a retry.
+pub(super) fn errors(work: &UnfinishedSummary) -> Markup {
+    let shown = &work.errors[..work.errors.len().min(5)];
+    let rest = work.total.saturating_sub(shown.iter().map(|it| it.count).sum());
+    html! {
+        ul.errors {
+            @for group in shown {
+                li {
+                    b { (count(group.count)) }
+                    span {
+                        (group.error.as_deref().unwrap_or("not attempted"))
+                        small { (label(group.cause.as_str())) }
+                    }
+                }
+            }
+            @if rest > 0 { li { b { (count(rest)) } span.muted { "others" } } }
+        }
+        @for (obstacle, units) in &work.obstacles {
+            p.callout.warn { b { (count(*units)) } " " (obstacle.advice()) "." }
+        }
+    }
+}
+
 pub(super) fn action_label(action: Action) -> &'static str {
     match action {
         Action::Pause => "Pause",
@@ -59,6 +99,8 @@ pub(super) fn action_label(action: Action) -> &'static str {
         Action::Rerun => "Rerun",
         Action::Revoke => "Revoke",
         Action::Retire => "Retire",
+        Action::Retry => "Retry",
+        Action::Dismiss => "Dismiss",
     }
 }
 
@@ -72,15 +114,41 @@ impl View<'_> {
         key: Option<&str>,
     ) -> Markup {
         let (job, key) = (job.map(str::to_owned), key.map(str::to_owned));
-        let link = Link { action: Some(action), job, key, ..Link::lease(lease) };
-        html! { @if self.has_actions { a.button href=(link) { (action_label(action)) } } }
+        self.action(action, Link { job, key, ..Link::lease(lease) }, action_label(action))
     }
 
-    /// If this row is an unfinished period of a job that accepts reruns.
-    pub(super) fn rerun_unfinished(self, report: &LeaseReport, row: &JobStatus) -> Option<Markup> {
-        let has_schedule = report.jobs.iter().any(|job| job.job == row.job && is_scheduled(job));
-        let key = row.given_up.as_deref().filter(|_| has_schedule && is_unfinished_period(row))?;
-        Some(self.button(Action::Rerun, &report.name, Some(&row.job), Some(key)))
+    pub(super) fn action(self, action: Action, subject: Link, text: &str) -> Markup {
+        let link = Link { action: Some(action), ..subject };
+        html! { @if self.has_actions { a.button href=(link) { (text) } } }
+    }
+
+    /// The action that makes up for this row's failure, if a scheduler can run it.
+    pub(super) fn repair(self, report: &LeaseReport, row: &JobStatus) -> Option<Markup> {
+        let (action, key) = match row.given_up.as_deref() {
+            _ if row.obstacle.is_some_and(|it| it != Obstacle::Paused) => return None,
+            _ if is_unfinished_period(row) => (Action::Retry, None),
+            // That of required work has a row of its own.
+            Some(key) if is_scheduled(row) && !row.running => {
+                let is_listed = |it: &JobStatus| it.job == row.job && is_unfinished_period(it);
+                (Action::Rerun, Some(Some(key).filter(|_| !report.jobs.iter().any(is_listed))?))
+            }
+            _ => return None,
+        };
+        Some(self.button(action, &report.name, Some(&row.job), key))
+    }
+
+    pub(super) fn search(self) -> Markup {
+        let Link { health, job, search, .. } = self.link;
+        html! {
+            form.end role="search" {
+                @for (name, value) in [("health", health), ("job", job)] {
+                    @if let Some(value) = value { input type="hidden" name=(name) value=(value); }
+                }
+                input #search type="search" name="search" value=[search] maxlength="190"
+                    placeholder="Search jobs and leases" aria-label="Search jobs and leases"
+                    aria-keyshortcuts="/" autocomplete="off" spellcheck="false";
+            }
+        }
     }
 
     pub(super) fn table_head(self, columns: &[&str]) -> Markup {

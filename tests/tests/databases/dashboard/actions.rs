@@ -114,9 +114,12 @@ async fn the_overview_offers_no_rerun_while_a_retry_is_pending() {
             max_attempts = 2, outcome = 'failed: no funds'",
     )
     .await;
-    get(&app, "/").await.shows(200, &["Attempt 1 of 2 failed: no funds", "Run now"]).lacks("Rerun");
+    get(&app, "/?search=")
+        .await
+        .shows(200, &["Attempt 1 of 2 failed: no funds", "Run now"])
+        .lacks("Rerun");
     db.sql("UPDATE fenced_job_state SET attempts = 2").await;
-    let form = get(&app, &get(&app, "/").await.links("Rerun")[0]).await;
+    let form = get(&app, &get(&app, "/?search=").await.links("Rerun")[0]).await;
     form.shows(200, &["Run this occurrence again?"]).lacks("already succeeded");
 }
 

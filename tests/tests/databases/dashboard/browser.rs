@@ -2,8 +2,11 @@
 
 use std::{
     process::Stdio,
-    sync::{Arc, Mutex},
-    time::Duration,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::{Duration, SystemTime},
 };
 
 use axum::Router;
@@ -75,8 +78,8 @@ async fn an_operator_searches_pauses_and_reruns() {
     browser.click("a[href*=resume]", "Resume this lease?").await;
     browser.click("button", "was resumed").await;
 
-    // Two clicks from the overview.
-    browser.client.goto(&format!("{url}/")).await.unwrap();
+    browser.client.goto(&format!("{url}/?search=")).await.unwrap();
+    browser.click("a.name[href*=birch]", "Timeline").await;
     browser.click("a[href*=birch][href*=rerun]", "It has already succeeded").await;
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_history WHERE outcome = 'rerun'").await, 0);
     browser.click("button", "was requested").await;
@@ -87,7 +90,7 @@ async fn an_operator_searches_pauses_and_reruns() {
     scheduler.abort();
 
     // The page refreshes by itself. A link keeps the focus when its row moves to the top.
-    browser.click(".brand", "3 of 3").await;
+    browser.click(".top a[href*=search]", "3 of 3").await;
     browser.run("document.querySelector('a.name[href*=cedar]').focus()").await;
     fence.pause(&"billing:cedar".parse().unwrap(), "audit").await.unwrap();
     browser.shows("Paused: audit").await;
@@ -105,6 +108,62 @@ async fn an_operator_searches_pauses_and_reruns() {
     browser.refresh_now().await;
     browser.shows("server does not respond").await;
     browser.until(is_grey).await;
+    browser.client.close().await.unwrap();
+}
+
+/// It fails for two tenants, in all but the latest of three periods, until the bank is open.
+#[fenced_job(
+    lease = "invoices:{tenant}", every = "365d", ttl = "1h", starts = *since, catch_up = 2,
+    max_attempts = 1
+)]
+async fn invoice(
+    ctx: &FenceCtx<Sqlite>,
+    tenant: u8,
+    since: SystemTime,
+    is_open: Arc<AtomicBool>,
+) -> anyhow::Result<()> {
+    let is_latest = ctx.period()?.next() > SystemTime::now();
+    anyhow::ensure!(is_open.load(SeqCst) || is_latest || tenant == 0, "503 for tenant {tenant}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outage_is_seen_and_repaired_in_three_clicks() {
+    let _machine = witness::whole_machine().await;
+    let Some(browser) = Browser::start().await else { return };
+    let (db, is_open) = (SqliteDb::open().await.unwrap(), Arc::new(AtomicBool::new(false)));
+    let (fence, bank) = (db.fence().await, is_open.clone());
+    let since = SystemTime::now() - Duration::from_hours(3 * 365 * 24);
+    let job = move |tenant| invoice(tenant, since, bank.clone());
+    let scheduler = fence.scheduler().each(async || anyhow::Ok(0..3), job);
+    let scheduler = scheduler.poll_interval(Duration::from_millis(50)).spawn();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let dashboard = Dashboard::new(fence.admin()).actions(true).local_router();
+    tokio::spawn(axum::serve(listener, dashboard).into_future());
+    let done = || db.int("SELECT count(*) FROM fenced_job_done");
+    let listed = || db.int("SELECT count(*) FROM fenced_job_state WHERE unit LIKE 'unfinished%'");
+    eventually("the outage", || async { (done().await, listed().await) == (5, 4) }).await;
+    is_open.store(true, SeqCst);
+
+    let bars = |expected: &str| {
+        format!(
+            "[...document.querySelectorAll('.periods a')].map(it => it.title.split(': ')[1])
+                .join('|') === '{expected}'"
+        )
+    };
+    browser.client.goto(&url).await.unwrap();
+    browser.shows("2 given up").await;
+    browser.click("a.name", "503 for tenant").await;
+    browser.until(&bars("2 unfinished, 1 done|2 unfinished, 1 done|3 done")).await;
+    browser.until("document.querySelectorAll('.errors li').length === 1").await;
+    browser.click("a[href*=retry]", "Retry this work?").await;
+    browser.click("button", "were requested").await;
+    eventually("the retries", || async { done().await == 9 }).await;
+    browser.refresh_now().await;
+    browser.until(&bars("3 done|3 done|3 done")).await;
+    browser.until("!document.getElementById('unfinished')").await;
+    scheduler.abort();
     browser.client.close().await.unwrap();
 }
 

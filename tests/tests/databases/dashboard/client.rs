@@ -106,3 +106,15 @@ pub(super) async fn add_overdue_job(db: &SqliteDb, lease: &str) {
     ))
     .await;
 }
+
+/// Gives the daily job of a lease a period of 1970 that it has given up.
+pub(super) async fn add_unfinished(db: &SqliteDb, lease: &str, day: i64, error: &str) {
+    let (key, at) = (format!("1970-01-{:02}T00:00:00Z/P1D", day + 1), day * 86_400_000_000);
+    db.sql(format!(
+        "INSERT INTO fenced_job_state (lease_name, job, unit, revision, updated_at, schedule,
+            checkpoint, settled_at, given_up, skipped, work_key, attempts, outcome)
+         VALUES ('{lease}', 'bill', 'unfinished/{key}', '', {day}, 'every 1d',
+            'given_up 0 {at} {at}', {at}, '{key}', '{key}', '{key}', 1, '{error}')"
+    ))
+    .await;
+}

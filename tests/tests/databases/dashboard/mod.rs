@@ -4,4 +4,5 @@ mod actions;
 #[cfg(unix)]
 mod browser;
 mod client;
+mod jobs;
 mod pages;

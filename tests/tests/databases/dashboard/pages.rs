@@ -23,8 +23,8 @@ async fn problems_come_first_and_the_pages_list_each_lease_once() {
           WHERE lease_name = 't116'",
     )
     .await;
-    let mut page = get(&app, "/").await;
-    let order = ["(3) Jobs", "t119", "no funds", "bank closed", "page 2", "pod-1", "50 of 120"];
+    let mut page = get(&app, "/?search=").await;
+    let order = ["(3) Leases", "t119", "no funds", "bank closed", "page 2", "pod-1", "50 of 120"];
     let mut listed = page.shows(200, &order).links(LEASE_LINK);
     assert_eq!(get(&app, &page.links("Failing")[0]).await.links(LEASE_LINK), ["/?lease=t118"]);
     while let Some(next) = page.links("Next page").pop() {
@@ -114,10 +114,15 @@ async fn names_and_errors_stay_text() {
          VALUES ('{x}', 1, '1', '{x}', '{x}', '{x}', 1, 'failed', '{x}', 9e15)"
     ))
     .await;
-    let mut urls = get(&app, "/").await.links(LEASE_LINK);
-    urls.extend(get(&app, &urls[0]).await.links("action="));
+    let mut urls = get(&app, "/?search=").await.links(LEASE_LINK);
+    urls.push(get(&app, "/").await.links(LEASE_LINK).remove(0));
+    for page in urls.clone() {
+        urls.extend(get(&app, &page).await.links("action="));
+    }
     urls.extend(["/".into(), "/?history=all".into()]);
-    urls.extend(["search", "lease", "health", "after"].map(|name| format!("/?{name}={encoded}")));
+    urls.extend(
+        ["search", "lease", "job", "health", "after"].map(|name| format!("/?{name}={encoded}")),
+    );
     for url in urls {
         let page = get(&app, &url).await;
         // Only the value of a hidden input keeps the override of the writing direction.

@@ -1,0 +1,126 @@
+//! Confirms and performs an action.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use axum::{
+    Extension, Form,
+    extract::{Query, State},
+    http::StatusCode,
+    response::{Html, IntoResponse, Redirect, Response},
+};
+use serde::Deserialize;
+
+use super::{
+    Actor, Dashboard,
+    handlers::Failure,
+    link::{Action, Link},
+    pages::{self, Page, View, confirm::Facts},
+    source::Command,
+};
+use crate::{error::ErrorKind, model::lease::LeaseName};
+
+#[derive(Deserialize)]
+pub(super) struct Confirmation {
+    #[serde(default)]
+    reason: String,
+    /// The token of the run that the operator agreed to revoke.
+    token: Option<i64>,
+    /// When the work that the operator agreed to dismiss was read, in microseconds since 1970.
+    as_of: Option<u64>,
+    #[serde(default)]
+    shown: u64,
+}
+
+pub(super) async fn act(
+    State(dashboard): State<Dashboard>,
+    Query(link): Query<Link>,
+    actor: Option<Extension<Actor>>,
+    Form(form): Form<Confirmation>,
+) -> Response {
+    match dashboard.perform(&link, form, actor.map(|Extension(Actor(name))| name)).await {
+        Ok(next) => Redirect::to(&next.url()).into_response(),
+        Err(Failure(status, cause)) => {
+            let title = match status.is_server_error() {
+                true => "The action may or may not have taken effect",
+                false => "Nothing was changed",
+            };
+            let view = View { link: &link, has_actions: dashboard.has_actions };
+            (status, Html(Page::error(title, &cause, &link.subject()).render(view))).into_response()
+        }
+    }
+}
+
+impl Dashboard {
+    pub(super) async fn confirmation(&self, view: View<'_>) -> Result<Page, Failure> {
+        let (link, mut facts) = (view.link, Facts::default());
+        let action = self.allowed(link)?;
+        if let Some(lease) = link.lease.clone().map(LeaseName::new).transpose()? {
+            facts.lease = Some(self.report(&lease).await?);
+            if let (Action::Rerun, Some(key)) = (action, &link.key) {
+                facts.occurrence =
+                    match self.source.occurrence(&lease, link.job.as_deref(), key).await {
+                        Err(error) if error.kind() != ErrorKind::Config => return Err(error.into()),
+                        found => Some(found),
+                    };
+            }
+        } else if let Some(job) = &link.job {
+            facts.job = self.job(job).await?.jobs.pop();
+        }
+        if matches!(action, Action::Retry | Action::Dismiss) {
+            facts.work = Some(self.source.unfinished(&link.selector()?).await?);
+        }
+        Ok(pages::confirm::page(view, action, &facts))
+    }
+
+    /// Returns the page to show next.
+    async fn perform(
+        &self,
+        link: &Link,
+        form: Confirmation,
+        actor: Option<String>,
+    ) -> Result<Link, Failure> {
+        let (action, lease) =
+            (self.allowed(link)?, link.lease.clone().map(LeaseName::new).transpose()?);
+        if let Some((token, lease)) = form.token.zip(lease.as_ref())
+            && self.report(lease).await?.lease.is_some_and(|now| now.fence_token != token)
+        {
+            let message = format!("The run with token {token} has ended. Check the lease again.");
+            return Err(Failure(StatusCode::CONFLICT, message));
+        }
+        let reason = match form.reason.trim() {
+            "" => "from the dashboard".to_owned(),
+            reason => reason.to_owned(),
+        };
+        let as_of = form.as_of.and_then(|it| UNIX_EPOCH.checked_add(Duration::from_micros(it)));
+        let selector = as_of.into_iter().fold(link.selector()?, |it, time| it.as_of(time));
+        let (job, key) = (link.job.clone(), link.key.clone().unwrap_or_default());
+        let command =
+            Command { action, lease, job, key, selector, shown: form.shown, reason, actor };
+        // In a task, so that a closed tab does not separate an action from its history entry.
+        let notice = tokio::spawn(self.source.perform(command))
+            .await
+            .map_err(|error| Failure(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))??;
+        Ok(Link { done: Some(notice), ..link.subject() })
+    }
+
+    fn allowed(&self, link: &Link) -> Result<Action, Failure> {
+        if !self.has_actions {
+            let message = "This dashboard is read-only. Enable actions with `Dashboard::actions`, \
+                           or with `fence dashboard --actions`.";
+            return Err(Failure(StatusCode::FORBIDDEN, message.into()));
+        }
+        let has_subject = |action: &Action| match action {
+            Action::Trigger | Action::Rerun | Action::Revoke => link.lease.is_some(),
+            Action::Retry | Action::Dismiss => link.job.is_some(),
+            Action::Retire => link.lease.is_some() || link.job.is_some(),
+            Action::Pause | Action::Resume => {
+                link.lease.is_some() || link.job.is_some() || link.all == Some(true)
+            }
+        };
+        link.action.filter(has_subject).ok_or_else(|| {
+            let message =
+                "The request lacks an action, a lease or a job. Use the dashboard's form.";
+            Failure(StatusCode::BAD_REQUEST, message.into())
+        })
+    }
+}

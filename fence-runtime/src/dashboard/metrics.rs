@@ -1,0 +1,63 @@
+//! Gauges by job in the text format of Prometheus. They come from the database, so a deploy or the
+//! end of all replicas changes none of them.
+
+use std::time::UNIX_EPOCH;
+
+use axum::{
+    extract::State,
+    http::{StatusCode, header::CONTENT_TYPE},
+    response::{IntoResponse, Response},
+};
+
+use super::{Dashboard, handlers::in_time};
+use crate::admin::{Health, JobSummary, JobsPage, Selector};
+
+/// The name, the description, and the value if the job has one.
+type Gauge = (&'static str, &'static str, fn(&JobSummary) -> Option<u64>);
+
+const GAUGES: [Gauge; 5] = [
+    ("unfinished", "Units of required work that are unfinished.", |it| Some(it.unfinished)),
+    ("overdue", "Leases on which the job is overdue.", |it| Some(it.late)),
+    ("paused", "Leases on which the job is paused.", |it| Some(it.with_pause)),
+    ("pending_requests", "Triggers, reruns and retries that are pending.", |it| Some(it.requests)),
+    ("last_success_timestamp_seconds", "Unix time of the latest success on any lease.", |it| {
+        Some(it.last_success?.duration_since(UNIX_EPOCH).ok()?.as_secs())
+    }),
+];
+
+/// An error has no gauges, so that an unknown state does not look healthy.
+pub(super) async fn show(State(dashboard): State<Dashboard>) -> Response {
+    let selector = Selector::all();
+    let cause = match in_time(async { Ok(dashboard.source.jobs(&selector).await?) }).await {
+        Ok(page) if page.has_schedules => {
+            let kind = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+            return (kind, render(&page)).into_response();
+        }
+        Ok(_) => "the schedule tables are missing: run `fence migrate`\n",
+        Err(_) => "the database could not be read: `fence jobs` shows why\n",
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, cause).into_response()
+}
+
+fn render(JobsPage { jobs, .. }: &JobsPage) -> String {
+    let header = |name: &str, about: &str| format!("# HELP {name} {about}\n# TYPE {name} gauge\n");
+    let label = |job: &JobSummary| {
+        let name = job.job.as_deref().unwrap_or("(no schedule)");
+        let name = name.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+        format!("job_name=\"{name}\"")
+    };
+    let mut text = header("fence_jobs", "Jobs that the database knows.");
+    text += &format!("fence_jobs {}\n", jobs.len());
+    for (name, about, value) in GAUGES {
+        text += &header(&format!("fence_job_{name}"), about);
+        for (job, value) in jobs.iter().filter_map(|job| Some((job, value(job)?))) {
+            text += &format!("fence_job_{name}{{{}}} {value}\n", label(job));
+        }
+    }
+    text += &header("fence_job_leases", "Leases of the job, by health.");
+    for (job, health) in jobs.iter().flat_map(|job| Health::ALL.iter().map(move |it| (job, it))) {
+        let (job, leases) = (label(job), job.count(*health));
+        text += &format!("fence_job_leases{{{job},health=\"{health}\"}} {leases}\n");
+    }
+    text
+}

@@ -1,0 +1,100 @@
+//! A row for each job, the most urgent first.
+
+use maud::{Markup, html};
+
+use super::{
+    Page, Refresh, View,
+    format::{count, moment, name},
+    widgets::{health_badge, health_style},
+};
+use crate::{
+    admin::{Health, JobSummary, JobsPage},
+    dashboard::link::{Action, Link},
+};
+
+pub(crate) fn page(view: View<'_>, page: &JobsPage) -> Page {
+    let all = Link { all: Some(true), ..Link::default() };
+    let main = html! {
+        .row { h1 { "Jobs" } (view.search()) }
+        @if let Some(reason) = &page.paused {
+            p.callout.held { b { "Everything is paused: " } (reason) }
+        }
+        (table(view, page))
+        .row {
+            small { "Times are in UTC" }
+            .end {
+                @if page.paused.is_some() { (view.action(Action::Resume, all, "Resume all")) }
+                @else { (view.action(Action::Pause, all, "Pause all")) }
+            }
+        }
+    };
+    let title = match page.jobs.iter().filter(|job| job.health.needs_attention()).count() {
+        0 => "Jobs".into(),
+        number => format!("({}) Jobs", count(number as u64)),
+    };
+    Page { title, main, refresh: Refresh::Live(page.now) }
+}
+
+pub(super) fn table(view: View<'_>, page: &JobsPage) -> Markup {
+    let columns = ["Status", "Job", "Leases", "Unfinished", "Last success", "Next run"];
+    html! {
+        section.card #jobs {
+            table.list {
+                (view.table_head(&columns))
+                tbody { @for job in &page.jobs { (row(view, page, job)) } }
+            }
+        }
+    }
+}
+
+pub(super) fn badge(job: &JobSummary) -> Markup {
+    match job.is_retired() && job.health == Health::Ok {
+        true => html! { span.badge.plain { "Retired" } },
+        false => health_badge(job.health),
+    }
+}
+
+pub(super) fn next_run(page: &JobsPage, job: &JobSummary) -> Markup {
+    match job.leases > 0 && job.with_pause == job.leases {
+        true => html! { span.muted { "paused" } },
+        false => moment(job.next_run, page.now, "none"),
+    }
+}
+
+fn row(view: View<'_>, page: &JobsPage, job: &JobSummary) -> Markup {
+    let link = job.job.as_deref().map_or_else(|| Link::leases(None), Link::job);
+    let parts = Health::ALL.iter().map(|it| (health_style(*it), job.count(*it)));
+    let parts = Vec::from_iter(parts.filter(|it| it.1 > 0));
+    let text = parts.iter().map(|((_, text), n)| format!("{} {}", count(*n), text.to_lowercase()));
+    // A single lease among thousands must still be visible.
+    let widths = Vec::from_iter(parts.iter().map(|it| (it.1 * 100 / job.leases.max(1)).max(3)));
+    html! {
+        tr id=(link) {
+            td.state { (badge(job)) }
+            td {
+                a.name href=(link) { (name(job.job.as_deref().unwrap_or("Without a schedule"))) }
+                @if let Some(reason) = &job.pause { p.note.short.held { "Paused: " (reason) } }
+                @if job.requests > 0 { p.note.busy { "Pending requests: " (count(job.requests)) } }
+            }
+            td.wide data-label="Leases" {
+                svg.share viewBox={ "0 0 " (widths.iter().sum::<u64>().max(1)) " 1" }
+                    preserveAspectRatio="none" aria-hidden="true" {
+                    @for (at, ((tone, _), _)) in parts.iter().enumerate() {
+                        rect.(tone) x=(widths[..at].iter().sum::<u64>()) width=(widths[at])
+                            height="1" {}
+                    }
+                }
+                small { (Vec::from_iter(text).join(" · ")) }
+            }
+            td data-label="Unfinished" {
+                @if job.unfinished > 0 { b.figure.bad { (count(job.unfinished)) } }
+                @else { span.muted { "0" } }
+            }
+            td data-label="Last success" { (moment(job.last_success, page.now, "none")) }
+            td data-label="Next run" { (next_run(page, job)) }
+            td.action {
+                @if job.pause.is_some() { (view.action(Action::Resume, link, "Resume")) }
+            }
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The pages of jobs, their actions, and the gauges.
+
+use fence_runtime::dashboard::Dashboard;
+use fence_tests::servers::TestDb;
+
+use super::client::{add_overdue_job, add_unfinished, get, post, send, with_leases};
+
+const CHANGES: &str = "SELECT count(*) FROM fenced_job_history";
+
+#[tokio::test]
+async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown() {
+    let (db, _, app) = with_leases(&["a", "b", "plain"]).await;
+    for lease in ["a", "b"] {
+        add_overdue_job(&db, lease).await;
+        add_unfinished(&db, lease, 1, "failed: postgres://u:secret@db/x is down").await;
+    }
+    let jobs = get(&app, "/").await;
+    jobs.shows(200, &["(1) Jobs", "bill", "2 given up", "Without a schedule", "1 ok"]);
+    assert_eq!(get(&app, "/?search=BIL").await.links("class=\"name\""), ["/?job=bill"]);
+    let job = get(&app, &jobs.links("bill")[0]).await;
+    job.shows(200, &["Unfinished: ", "<b>2</b>", "postgres://u:***@db/x"]).lacks("secret");
+    get(&app, &job.links("Given up")[0])
+        .await
+        .shows(200, &["Leases of ", "2 of 2"])
+        .lacks("secret");
+
+    let dismiss = &job.links("Dismiss")[0];
+    get(&app, dismiss).await.shows(200, &["Dismiss this work?", "name=\"as_of\"", "is down"]);
+    add_unfinished(&db, "a", 2, "failed: later").await;
+    let after = post(&app, dismiss, "as_of=1&shown=2").await;
+    after.shows(200, &["was dismissed", "<b>1</b>", "later"]).lacks("is down");
+    post(&app, &job.links("Retire")[0], "").await.shows(200, &["retired on 2"]).lacks(">Retry<");
+}
+
+#[tokio::test]
+async fn paused_leases_are_counted_whatever_their_health() {
+    let (db, _, app) = with_leases(&["a", "b"]).await;
+    db.sql("UPDATE fenced_job_leases SET outcome = 'failed: no funds'").await;
+    post(&app, "/?lease=a&action=pause", "").await;
+    let leases = get(&app, "/").await;
+    leases.shows(200, &["Failing<b class=\"bad\">2", "Paused<b class=\"held\">1"]);
+    get(&app, &leases.links("Paused<b")[0]).await.shows(200, &["1 of 1"]);
+
+    let all = post(&app, "/?action=pause&all=true", "reason=upgrade").await;
+    all.shows(200, &["Everything is paused: ", "upgrade"]);
+    get(&app, "/?health=paused").await.shows(200, &["2 of 2"]);
+    post(&app, &all.links("Resume all")[0], "").await.shows(200, &[]).lacks("Everything is");
+    get(&app, "/?history=all").await.shows(200, &["All jobs"]).lacks(">fence:pause");
+}
+
+#[tokio::test]
+async fn the_actions_on_jobs_have_the_same_guards() {
+    let (db, fence, app) = with_leases(&["a"]).await;
+    add_overdue_job(&db, "a").await;
+    add_unfinished(&db, "a", 1, "failed").await;
+    let read_only = Dashboard::new(fence.admin()).router();
+    get(&read_only, "/?job=bill").await.shows(200, &["Unfinished"]).lacks("action=");
+    for action in ["retry", "dismiss", "pause", "resume", "retire"] {
+        let url = &format!("/?job=bill&action={action}");
+        get(&app, url).await.shows(200, &["<form"]);
+        post(&read_only, url, "").await.shows(403, &["read-only"]);
+        assert_eq!(
+            send(&app, url, &[("sec-fetch-site", "cross-site")], Some("")).await.status,
+            403
+        );
+        for vague in [format!("/?action={action}"), format!("/?job=bil&action={action}")] {
+            post(&app, &vague, "").await.shows(400, &["Nothing was changed"]);
+        }
+    }
+    get(&app, "/?job=bil").await.shows(404, &["no job"]);
+    assert_eq!(db.int(CHANGES).await, 0);
+}
+
+#[tokio::test]
+async fn a_button_appears_only_where_it_can_work() {
+    let (db, _, app) = with_leases(&["a"]).await;
+    add_overdue_job(&db, "a").await;
+    db.sql("UPDATE fenced_job_state SET next_at = 9e15, work_key = 'k', outcome = 'succeeded'")
+        .await;
+    get(&app, "/?search=").await.shows(200, &["OK"]).lacks("action=");
+    for (lines, is_offered) in
+        [("0 0 0 0 1", true), ("0 0 0 0 2", false), ("0 0 0 0 1\ndirect", false)]
+    {
+        let checkpoint = format!("settled 9000000000000000 \nrules {lines}\n");
+        db.sql(format!("UPDATE fenced_job_state SET checkpoint = '{checkpoint}'")).await;
+        assert_eq!(get(&app, "/?lease=a").await.html.contains("Run now"), is_offered, "{lines}");
+    }
+}
+
+#[tokio::test]
+async fn the_gauges_need_no_replica() {
+    let (db, fence, _) = with_leases(&["a"]).await;
+    add_overdue_job(&db, "a").await;
+    add_unfinished(&db, "a", 1, "failed").await;
+    db.sql(
+        r#"UPDATE fenced_job_state SET job = 'b"\';
+           UPDATE fenced_job_state SET outcome = 'succeeded', retry_at = 9e6, backoff = 2e6
+            WHERE unit = 'schedule'"#,
+    )
+    .await;
+    let app = Dashboard::new(fence.admin()).metrics_router();
+    let expected = [
+        "\nfence_jobs 1\n",
+        r#"fence_job_unfinished{job_name="b\"\\"} 1"#,
+        r#"fence_job_overdue{job_name="b\"\\"} 1"#,
+        r#"fence_job_last_success_timestamp_seconds{job_name="b\"\\"} 7"#,
+        r#"fence_job_leases{job_name="b\"\\",health="given_up"} 1"#,
+    ];
+    get(&app, "/metrics").await.shows(200, &expected);
+    for table in ["state", "leases"] {
+        db.sql(format!("DROP TABLE fenced_job_{table}")).await;
+        get(&app, "/metrics").await.shows(503, &[]).lacks("fence_job");
+    }
+}
