@@ -2,6 +2,7 @@
 
 mod actions;
 mod doctor;
+mod incident;
 mod on_call;
 mod reading;
 mod setup;

@@ -35,6 +35,8 @@ async fn did_it_run_why_not_and_run_it_again<D: TestDb>(db: D) {
     recorded("succeeded").await;
     fence(db.url(), "history billing", 0).has(&["succeeded", "rerun", "rates"]);
     fence(db.url(), "status billing --check", 0).has(&["1 ok"]);
+    let again = fence(db.url(), &format!("rerun tenant:7:billing {} -m twice", &day[..7]), 4);
+    again.has(&[keys[0].as_str().unwrap(), "Period", "it had succeeded"]);
     scheduler.abort();
 }
 

@@ -26,6 +26,7 @@ async fn a_reader_sees_an_outage_and_its_history<D: TestDb>(db: D) {
     fence(url, "status --check", 1).has(&["billing", "2 leases: 1 overdue, 1 ok"]).lacks("audit");
     fence(url, "status --check --grace 3h", 0);
     fence(url, "status audit --check", 0);
+    fence(url, "jobs", 0).has(&["1 overdue, 1 ok"]);
     fence(url, "history billing --failed", 0).has(&["1d 2h ago", "bank closed", "web-1"]);
     fence(url, "pause billing -m test", 3);
     fence(url, "status billing", 0).has(&["30 2 * * * UTC"]).lacks("Paused");
@@ -43,6 +44,8 @@ async fn format_2_is_readable_and_reports_what_is_unknown<D: TestDb>(db: D) {
     let leases = fence(&reader.url, "status --json", 0).each("leases", "name");
     assert_eq!(leases.len() as i64, db.int("SELECT count(*) FROM fenced_job_leases").await);
     fence(&reader.url, "status --check", 3).has(&["unknown", "fence migrate"]);
+    fence(&reader.url, "jobs", 0).has(&["(no schedule)", "fence migrate"]);
+    fence(db.url(), "pause --all -m test", 0).has(&["no history table"]);
     fence(&reader.url, "history", 3).has(&["fence migrate"]);
     fence(db.url(), "doctor", 0).has(&["fenced_job_state. To use schedules", "fence migrate"]);
     fence(db.url(), "raise-floor new 5 --create -y -m test", 0).has(&["no history table"]);
@@ -75,12 +78,32 @@ async fn history_selects_days_in_a_zone() {
         (&format!("--on {}", recent.strftime("%A")), &["new"]),
         ("--since 4d --until yesterday", &["new"]),
         ("--until 2026-03-30T00:29+02:00", &[]),
-        ("--job other", &[]),
+        ("--job bill --outcome failed,given-up", &["new", "old"]),
+        ("--outcome skipped", &[]),
     ] {
         let shown = fence(db.url(), &format!("history --json {filter}"), 0);
         assert_eq!(shown.each("entries", "detail"), expected);
     }
-    for invalid in ["--on someday", "--on 9999-12-31", "--since 1h --until 2h", "-n 0", "--tz x"] {
+    for (option, time, expected) in [
+        ("--since", "4d 2h ago", "new"),
+        ("--until", "Sun 2026-03-29 22:30:01 UTC", "old"),
+        ("--until", "Mon 2026-03-30 00:30:01 CEST", "old"),
+        ("--since", "2026-03-30 00:30:01 CEST", "new"),
+        ("--on", "Mon 2026-03-30 00:30:00 CEST", "old"),
+    ] {
+        let output = command(db.url(), "history --tz Europe/Berlin").args([option, time]).output();
+        let text = String::from_utf8(output.unwrap().stdout).unwrap();
+        let errors = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("    ")));
+        assert_eq!(errors, [expected], "{time}");
+    }
+    for invalid in [
+        "--job other",
+        "--on someday",
+        "--on 9999-12-31",
+        "--since 1h --until 2h",
+        "-n 0",
+        "--tz x",
+    ] {
         fence(db.url(), &format!("history {invalid}"), 2);
     }
 }
@@ -119,6 +142,25 @@ async fn stored_text_shows_no_control_character_or_password() {
 }
 
 #[tokio::test]
+async fn an_env_file_names_the_database_unless_one_is_given() {
+    let (db, folder) = (migrated().await, tempfile::tempdir().unwrap());
+    let run = |file: String, url: Option<&str>| {
+        std::fs::write(folder.path().join(".env"), file).unwrap();
+        let mut jobs = command("", "jobs");
+        jobs.current_dir(&folder)
+            .env_remove("DATABASE_URL")
+            .envs(url.map(|it| ("DATABASE_URL", it)));
+        let output = jobs.output().unwrap();
+        assert!(!String::from_utf8(output.stderr).unwrap().contains(PASSWORD));
+        output.status.code().unwrap()
+    };
+    assert_eq!(run(format!("\u{feff}# app\r\nexport DATABASE_URL=\"{}\"\r\n", db.url()), None), 0);
+    assert_eq!(run(format!("DATABASE_URL={}\nKEY=a {PASSWORD}\n", db.url()), None), 0);
+    assert_eq!(run("FENCE_TABLE_PREFIX=other_\n".into(), Some(db.url())), 0);
+    assert_eq!(run(format!("KEY=a {PASSWORD}\n"), None), 2);
+}
+
+#[tokio::test]
 async fn the_dashboard_is_served_on_loopback_and_checks_the_host() {
     let db = migrated().await;
     db.sql(schedule("billing", now())).await;
@@ -128,12 +170,14 @@ async fn the_dashboard_is_served_on_loopback_and_checks_the_host() {
     BufReader::new(server.stdout.take().unwrap()).read_line(&mut line).await.unwrap();
     let address = line.split('/').nth(2).unwrap();
     assert!(address.starts_with("127.0.0.1:") && line.contains("read-only"), "{line}");
-    for (host, is_served) in [(address, true), ("other.example", false)] {
+    let hosts = [(address, true), ("other.example", false)];
+    for ((host, is_served), path) in hosts.into_iter().flat_map(|it| [(it, "/"), (it, "/metrics")])
+    {
         let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
-        let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).await.unwrap();
-        assert_eq!(response.contains("billing"), is_served, "{response}");
+        assert_eq!(response.contains("bill"), is_served, "{response}");
     }
 }

@@ -1,137 +1,102 @@
-//! The commands that change a lease or its jobs.
-
-use std::io::{self, IsTerminal, Write};
+//! The commands that act on one lease only.
 
 use fence_runtime::{
     LeaseName, Revocation,
-    admin::{Health, LeaseReport, Request, StatusQuery, UnfinishedQuery},
+    admin::{Health, LeaseReport, PastOccurrence, Request, StatusQuery},
 };
+use jiff::tz::TimeZone;
 use serde_json::json;
 
 use crate::{
-    args::{Action, JobTarget, RevokeArgs, Target},
+    action_args::{Action, JobTarget, RevokeArgs, Target},
     database::{AnyAdmin, call},
     exit::{Exit, Result},
-    output::{Report, count, log},
-    suggest::unknown_lease,
+    output::{Report, log, table},
+    prompt::confirm,
+    suggest::{known_lease, unknown_lease},
+    time::Clock,
 };
 
-pub(crate) async fn run(admin: &AnyAdmin, action: &Action) -> Result<Report> {
-    let Target { lease, reason, yes } = match action {
-        Action::Pause(target) | Action::Resume(target) => target,
-        Action::Trigger(job) | Action::Retire(job) => &job.target,
-        Action::Rerun { job, .. } | Action::Dismiss { job, .. } => &job.target,
-        Action::Revoke(revoke) | Action::RaiseFloor { revoke, .. } => &revoke.target,
-    };
-    let name = &LeaseName::new(lease.clone())?;
-    let before = call!(admin, lease(name))?;
-    if before.is_none() && !matches!(action, Action::RaiseFloor { create: true, .. }) {
-        let mut failure = unknown_lease(admin, lease).await;
-        if matches!(action, Action::RaiseFloor { .. }) {
-            failure.message += " If a restore has lost it, add --create.";
-        }
-        return Err(failure);
-    }
-    let is_recorded = call!(admin, status(&StatusQuery::new().limit(1)))?.has_schedules;
-    let row = before.as_ref().and_then(|report| report.lease.as_ref());
-    let holder = row.filter(|row| row.remaining.is_some()).map(|row| row.holder.as_str());
-    if !yes && let Some(effect) = effect(action, lease, holder) {
-        confirm(&effect).await?;
-    }
-
-    let done = |result: &str, line| Report::new([line], json!({"lease": lease, "result": result}));
+pub(crate) async fn run(admin: &AnyAdmin, action: &Action, zone: &TimeZone) -> Result<Report> {
     let report = match action {
-        Action::Pause(_) => {
-            call!(admin, pause(name, reason))?;
-            let run =
-                holder.map(|it| format!(" The run on {it} continues; `fence revoke` ends it."));
-            done("paused", format!("Paused {lease}.{}", run.unwrap_or_default()))
+        Action::Trigger(JobTarget { target, job }) => {
+            let (name, before) = &known_lease(admin, &target.lease).await?;
+            requested(&call!(admin, trigger(name, job.as_deref(), &target.reason))?, before)
         }
-        Action::Resume(_) if row.is_none_or(|row| row.paused.is_none()) => {
-            done("unchanged", format!("{lease} is not paused."))
-        }
-        Action::Resume(_) => {
-            call!(admin, resume(name, reason))?;
-            done("resumed", format!("Resumed {lease}."))
-        }
-        Action::Trigger(JobTarget { job, .. }) => {
-            requested(&call!(admin, trigger(name, job.as_deref(), reason))?, before.as_ref())
-        }
-        Action::Rerun { job: JobTarget { job, .. }, key } => {
-            requested(&call!(admin, rerun(name, job.as_deref(), key, reason))?, before.as_ref())
-        }
-        Action::Dismiss { job: JobTarget { job, .. }, key } => {
-            let units = call!(admin, dismiss(name, job.as_deref(), key.as_deref(), reason))?;
-            let line = format!("Dismissed {} of work of {lease}.", count(units as usize, "unit"));
-            Report::new([line], json!({ "lease": lease, "result": "dismissed", "count": units }))
-        }
-        Action::Revoke(RevokeArgs { wait, .. }) => {
+        Action::Rerun { job, key } => rerun(admin, job, key, zone).await?,
+        Action::Revoke(RevokeArgs { target: Target { lease, reason, yes }, wait }) => {
+            let (name, before) = &known_lease(admin, lease).await?;
+            if !yes {
+                confirm(&format!("This revokes {lease}. {}.", loser(Some(before)))).await?;
+            }
             revoked(lease, call!(admin, revoke(name, *wait, reason))?)
         }
-        Action::RaiseFloor { revoke: RevokeArgs { wait, .. }, floor, .. } => {
+        Action::RaiseFloor { revoke: RevokeArgs { target, wait }, floor, create } => {
+            let Target { lease, reason, yes } = target;
+            let name = &LeaseName::new(lease.clone())?;
+            let before = call!(admin, lease(name))?;
+            if before.is_none() && !create {
+                let mut failure = unknown_lease(admin, lease).await;
+                failure.message += " If a restore has lost it, add --create.";
+                return Err(failure);
+            }
+            if !yes {
+                let effect =
+                    format!("This revokes {lease} and raises its token to at least {floor}");
+                confirm(&format!("{effect}. {}.", loser(before.as_ref()))).await?;
+            }
             revoked(lease, call!(admin, create_with_floor(name, *floor, *wait, reason))?)
         }
-        Action::Retire(JobTarget { job, .. }) => {
-            call!(admin, retire(name, job.as_deref(), reason))?;
-            if is_recorded
-                && call!(admin, unfinished(&UnfinishedQuery::new().lease(name)))?.total > 0
-            {
-                log("warning: required work stays unfinished until you run `fence dismiss`");
-            }
-            let mut jobs = call!(admin, lease(name))?.into_iter().flat_map(|after| after.jobs);
-            if jobs.any(|it| it.next_run.is_some() && job.as_ref().is_none_or(|job| *job == it.job))
-            {
-                let rest = "Its schedule is still monitored; repeat the command to retire that too";
-                done("dismissed", format!("Dismissed the given-up work of {lease}. {rest}."))
-            } else {
-                let jobs = job.as_deref().unwrap_or("the jobs");
-                done("retired", format!("Retired {jobs} of {lease}."))
-            }
-        }
     };
-    if !is_recorded {
+    Ok(recorded(admin, report).await)
+}
+
+/// Warns if the action that led to this report is not in the history.
+pub(crate) async fn recorded(admin: &AnyAdmin, report: Report) -> Report {
+    if call!(admin, status(&StatusQuery::new().limit(1))).is_ok_and(|page| !page.has_schedules) {
         log("warning: there is no history table to record this in: run `fence migrate`");
     }
+    report
+}
+
+pub(crate) fn holder(report: &LeaseReport) -> Option<&str> {
+    report.lease.as_ref().filter(|row| row.remaining.is_some()).map(|row| row.holder.as_str())
+}
+
+fn loser(report: Option<&LeaseReport>) -> String {
+    let holder = report.and_then(holder);
+    holder.map_or("No run holds it".into(), |it| format!("The run on {it} loses it"))
+}
+
+async fn rerun(admin: &AnyAdmin, job: &JobTarget, key: &str, zone: &TimeZone) -> Result<Report> {
+    let JobTarget { target: Target { lease, reason, yes }, job } = job;
+    let (name, before) = &known_lease(admin, lease).await?;
+    let found = call!(admin, occurrence(name, job.as_deref(), key))?;
+    let PastOccurrence { job, work_key, period_start, period_end, last_outcome, .. } = &found;
+    let period = Clock { now: before.now, zone }.range(*period_start, *period_end);
+    let fields = [("Work key", work_key), ("Period", &period), ("Last outcome", last_outcome)];
+    table(fields.map(|(label, value)| [label.to_owned(), value.clone()]))
+        .iter()
+        .for_each(|it| log(it));
+    if found.has_succeeded {
+        log("warning: it had succeeded, so a rerun repeats its effects. `fence retry` never does");
+    }
+    if !yes {
+        confirm(&format!("This runs {job} on {lease} again for that period.")).await?;
+    }
+    let mut report = requested(&call!(admin, rerun(name, Some(job), work_key, reason))?, before);
+    report.json["occurrence"] = json!(found);
     Ok(report)
 }
 
-/// What to confirm, if the action cannot be undone.
-fn effect(action: &Action, lease: &str, holder: Option<&str>) -> Option<String> {
-    let held = holder.map_or("No run holds it".into(), |it| format!("The run on {it} loses it"));
-    match action {
-        Action::Rerun { key, .. } => {
-            Some(format!("This runs {key} of {lease} again, even if it has succeeded."))
-        }
-        Action::Dismiss { key, .. } => {
-            let work = key.as_deref().unwrap_or("all unfinished work");
-            Some(format!("This closes {work} of {lease} without running it."))
-        }
-        Action::Revoke(_) => Some(format!("This revokes {lease}. {held}.")),
-        Action::RaiseFloor { floor, .. } => {
-            Some(format!("This revokes {lease} and raises its token to at least {floor}. {held}."))
-        }
-        _ => None,
-    }
-}
-
-async fn confirm(effect: &str) -> Result<()> {
-    log(effect);
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        let message = "nothing was changed, because there is no terminal to confirm on: add --yes";
-        return Err(Exit::NotConfirmed.because(message));
-    }
-    let _ = write!(io::stderr(), "Continue? [y/N] ");
-    match tokio::task::spawn_blocking(|| io::stdin().lines().next()).await {
-        Ok(Some(Ok(line))) if matches!(&*line.trim().to_lowercase(), "y" | "yes") => Ok(()),
-        _ => Err(Exit::NotConfirmed.because("not confirmed; nothing was changed")),
-    }
-}
-
-fn requested(request: &Request, before: Option<&LeaseReport>) -> Report {
+fn requested(request: &Request, before: &LeaseReport) -> Report {
     let Request { lease, job, kind, work_key, .. } = request;
-    if before.and_then(|it| it.lease.as_ref()).is_some_and(|it| it.paused.is_some()) {
+    let mut schedules = before.jobs.iter().filter(|it| it.job == *job && it.schedule.is_some());
+    if before.lease.as_ref().is_some_and(|it| it.paused.is_some()) {
         log("warning: the lease is paused, so the request waits for `fence resume`");
-    } else if before.is_some_and(|it| it.health == Health::Overdue) {
+    } else if let Some(obstacle) = schedules.find_map(|it| it.obstacle) {
+        log(&format!("warning: the request {}", obstacle.advice()));
+    } else if before.health == Health::Overdue {
         log("warning: the lease is overdue; check that a replica is running");
     }
     let lines = [

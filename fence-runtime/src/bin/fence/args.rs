@@ -1,22 +1,26 @@
 //! The commands and their options. The doc comments are the help text.
 
-use std::{num::NonZeroUsize, time::Duration};
+use std::{net::SocketAddr, num::NonZeroUsize, time::Duration};
 
 use clap::{Args, Parser, Subcommand};
-use fence_runtime::admin::Health;
+use fence_runtime::admin::{Health, HistoryOutcome};
 use jiff::tz::TimeZone;
 
-use crate::time::parse_duration;
+use crate::{
+    action_args::{Action, JobAction},
+    time::parse_duration,
+};
 
 const EXAMPLES: &str = "\
 Examples:
-  fence status billing                              Did it run?
+  fence jobs                                        How is each job doing?
+  fence unfinished --job bill                       What is missing, and why?
+  fence retry --job bill --wait -m 'bank is back'   Run what is missing
+  fence pause --job bill -m 'wrong prices'          Stop a job for all tenants
   fence history billing --failed --on tuesday       Why did it fail?
-  fence unfinished billing                          What is missing?
-  fence rerun billing 2027-03-02 -m 'bank is back'  Run it again
 
 Exit codes:
-  0 success, 1 a check found a problem, 2 invalid argument or unknown name,
+  0 success, 1 a check or a retry failed, 2 invalid argument or unknown name,
   3 database or other error, 4 not confirmed, 5 a transaction is still open";
 
 /// Inspect and control fenced jobs
@@ -32,7 +36,7 @@ pub(crate) struct Cli {
 #[derive(Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// postgres://…, mysql://… or sqlite:PATH
+    /// postgres://…, mysql://… or sqlite:PATH; by default from the file .env
     #[arg(long, global = true, env = "DATABASE_URL", hide_env_values = true, value_name = "URL")]
     pub(crate) database_url: Option<String>,
     /// The schema of fence's tables; on MySQL, a database
@@ -59,12 +63,16 @@ pub(crate) struct Global {
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Show health, last success and next run, with problems first
+    /// Show a row for each job, over all its leases
+    Jobs(JobsArgs),
+    /// Show each lease's health, last success and next run, with problems first
     Status(StatusArgs),
     /// List runs, skipped occurrences and actions, newest first
     History(HistoryArgs),
     /// List required work that was given up or missed
     Unfinished(UnfinishedArgs),
+    #[command(flatten)]
+    JobAction(JobAction),
     #[command(flatten)]
     Action(Action),
     /// Create or upgrade fence's tables
@@ -73,25 +81,58 @@ pub(crate) enum Command {
     Protect(ProtectArgs),
     /// Check the server, the tables and this role's privileges
     Doctor(DoctorArgs),
-    /// Serve the dashboard on 127.0.0.1
+    /// Serve the dashboard and /metrics on 127.0.0.1
     Dashboard(DashboardArgs),
     /// Print a completion script
     Completions { shell: clap_complete::Shell },
 }
 
 #[derive(Args)]
-pub(crate) struct StatusArgs {
-    /// A lease name, or part of one
-    pub(crate) lease: Option<String>,
-    /// Exit with 1 if a job is overdue or given up, or work is unfinished
-    #[arg(long)]
-    pub(crate) check: bool,
+pub(crate) struct Thresholds {
     /// How late a job may be before it is overdue
     #[arg(long, default_value = "5m", value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) grace: Duration,
     /// How long a scheduled run without max_runtime may last before it is overdue
     #[arg(long, default_value = "12h", value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) hung_after: Duration,
+}
+
+#[derive(Args)]
+pub(crate) struct JobsArgs {
+    /// A job name, or part of one
+    pub(crate) name: Option<String>,
+    /// Only this job
+    #[arg(long, conflicts_with = "name")]
+    pub(crate) job: Option<String>,
+    /// Only lease names that begin with this text
+    #[arg(long)]
+    pub(crate) prefix: Option<String>,
+    #[command(flatten)]
+    pub(crate) thresholds: Thresholds,
+}
+
+#[derive(Args)]
+pub(crate) struct WorkFilter {
+    /// Only work keys that begin with this text; a period's key is its end
+    #[arg(long)]
+    pub(crate) key: Option<String>,
+    /// Only the periods that contain this time, such as 2026-11-15
+    #[arg(long, value_name = "TIME")]
+    pub(crate) at: Option<String>,
+}
+
+#[derive(Args)]
+pub(crate) struct StatusArgs {
+    /// A lease name or part of one, or a job name
+    pub(crate) lease: Option<String>,
+    /// Exit with 1 if a job is overdue or given up, or work is unfinished
+    #[arg(long)]
+    pub(crate) check: bool,
+    /// Only leases with this job
+    #[arg(long)]
+    pub(crate) job: Option<String>,
+    #[command(flatten)]
+    pub(crate) thresholds: Thresholds,
     /// Only paused leases, whatever their health
     #[arg(long)]
     pub(crate) paused: bool,
@@ -107,7 +148,7 @@ pub(crate) struct StatusArgs {
 
 #[derive(Args)]
 pub(crate) struct HistoryArgs {
-    /// A lease name, or part of one
+    /// A lease name or part of one, or a job name
     pub(crate) lease: Option<String>,
     /// Only this job
     #[arg(long)]
@@ -115,6 +156,9 @@ pub(crate) struct HistoryArgs {
     /// Only work that failed, panicked, was lost or given up, or has an unknown outcome
     #[arg(long)]
     pub(crate) failed: bool,
+    /// Only these outcomes, such as given_up,skipped
+    #[arg(long, value_delimiter = ',', conflicts_with = "failed")]
+    pub(crate) outcome: Vec<HistoryOutcome>,
     /// Only work keys that begin with this text
     #[arg(long)]
     pub(crate) key: Option<String>,
@@ -133,11 +177,16 @@ pub(crate) struct HistoryArgs {
 
 #[derive(Args)]
 pub(crate) struct UnfinishedArgs {
-    /// A lease name, or part of one
+    /// A lease name or part of one, or a job name
     pub(crate) lease: Option<String>,
     /// Only this job
     #[arg(long)]
     pub(crate) job: Option<String>,
+    /// Only lease names that begin with this text
+    #[arg(long)]
+    pub(crate) prefix: Option<String>,
+    #[command(flatten)]
+    pub(crate) filter: WorkFilter,
     /// How late the retry of once work may be before it is listed
     #[arg(long, default_value = "5m", value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) grace: Duration,
@@ -159,74 +208,6 @@ impl Limit {
     pub(crate) fn get(&self) -> usize {
         if self.all { usize::MAX } else { self.limit.get() }
     }
-}
-
-#[derive(Subcommand)]
-pub(crate) enum Action {
-    /// Stop all replicas from starting a lease's jobs; a running job continues
-    Pause(Target),
-    /// End a pause
-    Resume(Target),
-    /// Run a scheduled job now
-    Trigger(JobTarget),
-    /// Run a past occurrence again, even if it succeeded
-    Rerun {
-        #[command(flatten)]
-        job: JobTarget,
-        /// A work key from `fence history`, or a unique prefix such as 2027-03-02
-        key: String,
-    },
-    /// Close unfinished work without running it
-    Dismiss {
-        #[command(flatten)]
-        job: JobTarget,
-        /// A work key from `fence unfinished`, or a unique prefix; by default all of the lease
-        key: Option<String>,
-    },
-    /// Take a lease from its holder
-    Revoke(RevokeArgs),
-    /// Revoke a lease and raise its fencing token, after a restore
-    RaiseFloor {
-        #[command(flatten)]
-        revoke: RevokeArgs,
-        /// The highest token that your rows and external systems have seen
-        floor: i64,
-        /// Create the lease if the restore has lost it
-        #[arg(long)]
-        create: bool,
-    },
-    /// Stop reporting a removed job, or one that was given up
-    Retire(JobTarget),
-}
-
-#[derive(Args)]
-pub(crate) struct Target {
-    /// The full lease name
-    pub(crate) lease: String,
-    /// Why; it appears in the history
-    #[arg(long, short = 'm')]
-    pub(crate) reason: String,
-    /// Do not ask for confirmation
-    #[arg(long, short)]
-    pub(crate) yes: bool,
-}
-
-#[derive(Args)]
-pub(crate) struct JobTarget {
-    #[command(flatten)]
-    pub(crate) target: Target,
-    /// The job, if the lease has several
-    #[arg(long)]
-    pub(crate) job: Option<String>,
-}
-
-#[derive(Args)]
-pub(crate) struct RevokeArgs {
-    #[command(flatten)]
-    pub(crate) target: Target,
-    /// How long to wait for the holder's open transactions
-    #[arg(long, default_value = "30s", value_parser = parse_duration, value_name = "DURATION")]
-    pub(crate) wait: Duration,
 }
 
 #[derive(Args)]
@@ -290,4 +271,9 @@ pub(crate) struct DashboardArgs {
     /// Allow actions, for every user of this machine
     #[arg(long)]
     pub(crate) actions: bool,
+    /// Also serve /metrics, and nothing else, at an address such as 0.0.0.0:9464
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) metrics_address: Option<SocketAddr>,
+    #[command(flatten)]
+    pub(crate) thresholds: Thresholds,
 }

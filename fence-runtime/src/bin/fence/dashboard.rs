@@ -14,16 +14,28 @@ use crate::{
 };
 
 pub(crate) async fn serve(admin: &AnyAdmin, args: DashboardArgs, as_json: bool) -> Result<Exit> {
-    let DashboardArgs { port, actions } = args;
+    let DashboardArgs { port, actions, metrics_address, thresholds } = args;
     let failed = |error| {
         Exit::Failed.because(format!("could not serve on port {port}: {error}. Try --port 0"))
     };
-    let router = each!(admin, it => Dashboard::new(it.clone()).actions(actions).local_router());
+    let dashboard =
+        each!(admin.with(&thresholds), it => Dashboard::new(it.clone()).actions(actions));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(failed)?;
     let url = format!("http://{}/", listener.local_addr().map_err(failed)?);
     let mode = if actions { "with actions" } else { "read-only" };
-    let line = format!("Serving the dashboard at {url} ({mode}). Press Ctrl-C to stop.");
-    Report::new([line], json!({ "url": url })).print(as_json)?;
+    let mut metrics_url = format!("{url}metrics");
+    if let Some(address) = metrics_address {
+        let failed = |error| Exit::Failed.because(format!("could not serve at {address}: {error}"));
+        let listener = TcpListener::bind(address).await.map_err(failed)?;
+        metrics_url = format!("http://{}/metrics", listener.local_addr().map_err(failed)?);
+        tokio::spawn(axum::serve(listener, dashboard.metrics_router()).into_future());
+    }
+    let lines = [
+        format!("Serving the dashboard at {url} ({mode}). Press Ctrl-C to stop."),
+        format!("Gauges for Prometheus are at {metrics_url}"),
+    ];
+    Report::new(lines, json!({ "url": url, "metrics_url": metrics_url })).print(as_json)?;
+    let router = dashboard.local_router_with_metrics();
     tokio::select! {
         served = axum::serve(listener, router) => served.map_err(failed)?,
         Ok(()) = ctrl_c() => {}

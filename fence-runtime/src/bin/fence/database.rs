@@ -16,7 +16,7 @@ use sqlx::{
 use url::Url;
 
 use crate::{
-    args::Global,
+    args::{Global, Thresholds},
     exit::{Exit, Failure, Result},
 };
 
@@ -55,6 +55,12 @@ macro_rules! call {
 
 pub(crate) use {call, each};
 
+impl AnyAdmin {
+    pub(crate) fn with(&self, Thresholds { grace, hung_after }: &Thresholds) -> Self {
+        each!(map self, it => it.with_grace_period(*grace).with_hung_after(*hung_after))
+    }
+}
+
 /// Options of a [`FenceBuilder`].
 #[derive(Clone, Default)]
 pub(crate) struct Setup {
@@ -73,7 +79,9 @@ impl<'a> Database<'a> {
     /// Does not connect yet.
     pub(crate) fn new(options: &'a Global, creates_file: bool) -> Result<Self> {
         let Some(url) = options.database_url.as_deref().filter(|url| !url.is_empty()) else {
-            return Err(Exit::Usage.because("no database: set DATABASE_URL or --database-url"));
+            return Err(Exit::Usage.because(
+                "no database: set DATABASE_URL, in .env if you like, or give --database-url",
+            ));
         };
         let timeout = options.connect_timeout;
         let pool = match url.split_once(':').unwrap_or_default().0 {

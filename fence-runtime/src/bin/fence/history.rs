@@ -14,7 +14,7 @@ use crate::{
     database::{AnyAdmin, call},
     exit::{Exit, Result},
     output::{Report, table},
-    suggest::unknown_lease,
+    suggest::lease_or_job,
     time::{Clock, duration},
 };
 
@@ -22,13 +22,11 @@ use crate::{
 const FEW_LEASES: usize = 20;
 
 pub(crate) async fn run(admin: &AnyAdmin, args: HistoryArgs, zone: &TimeZone) -> Result<Report> {
-    let search = args.lease.as_deref().unwrap_or_default();
+    let (search, job) = lease_or_job(admin, args.lease.as_deref(), args.job.as_deref()).await?;
     let matching = call!(admin, status(&StatusQuery::new().search(search).limit(FEW_LEASES)))?;
-    if matching.leases.is_empty() && !search.is_empty() {
-        return Err(unknown_lease(admin, search).await);
-    }
     let clock = Clock { now: matching.now, zone };
-    let (query, limit) = (query(&args, &clock)?, args.limit.get());
+    let (query, limit) =
+        (job.into_iter().fold(query(&args, &clock)?, HistoryQuery::job), args.limit.get());
     let exact = match LeaseName::new(search.to_owned()) {
         Ok(name) => call!(admin, lease(&name))?,
         Err(_) => None,
@@ -69,11 +67,10 @@ fn query(args: &HistoryArgs, clock: &Clock<'_>) -> Result<HistoryQuery> {
     if since.zip(until).is_some_and(|(since, until)| since >= until) {
         return Err(Exit::Usage.because("--since must be before --until. For one day, use --on"));
     }
-    let outcomes = if args.failed { HistoryOutcome::FAILURES } else { &[] };
+    let outcomes = if args.failed { HistoryOutcome::FAILURES } else { &args.outcome };
     let mut query = HistoryQuery::new().outcomes(outcomes);
     query = since.into_iter().fold(query, HistoryQuery::since);
     query = until.into_iter().fold(query, HistoryQuery::until);
-    query = args.job.iter().fold(query, HistoryQuery::job);
     Ok(args.key.iter().fold(query, HistoryQuery::work_key_prefix))
 }
 

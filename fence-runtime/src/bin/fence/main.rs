@@ -1,34 +1,45 @@
 //! The `fence` command. The manual's page `command_line` describes it.
 
+mod action_args;
 mod actions;
 mod args;
+mod bulk;
 mod dashboard;
 mod database;
 mod exit;
 mod history;
+mod jobs;
 mod output;
+#[path = "../../text/passwords.rs"]
+mod passwords;
+mod pause;
+mod prompt;
+mod retire;
 mod setup;
 mod status;
 mod suggest;
 mod time;
 mod unfinished;
+mod wait;
 mod warnings;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
+use jiff::tz::TimeZone;
 
 use crate::{
+    action_args::JobAction,
     args::{Cli, Command, MigrateArgs},
     database::{AnyAdmin, Database, call},
     exit::{Exit, Failure, Result, hint},
-    output::{log, print},
+    output::{Report, log, print},
 };
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     warnings::show();
-    let result = match Cli::try_parse() {
+    let result = match parse() {
         Ok(cli) => Box::pin(run(cli)).await,
         Err(error) if error.use_stderr() => {
             error.to_string().lines().for_each(log);
@@ -44,16 +55,37 @@ async fn main() -> ExitCode {
     ExitCode::from(exit as u8)
 }
 
+/// Reads `.env` only if no database is given, so that its other variables apply to no other one.
+fn parse() -> std::result::Result<Cli, clap::Error> {
+    let cli = Cli::try_parse()?;
+    if cli.global.database_url.is_some() {
+        return Ok(cli);
+    }
+    match dotenvy::from_path(".env") {
+        // The error quotes the line, which may have a password.
+        Err(dotenvy::Error::LineParse(..)) => {
+            log("warning: .env has an invalid line, and the rest is ignored: quote its value");
+        }
+        Err(error) if !error.not_found() => log(&format!("warning: cannot read .env: {error}")),
+        _ => {}
+    }
+    Cli::try_parse()
+}
+
 async fn run(Cli { command, global }: Cli) -> Result<Exit> {
     let creates_file = matches!(command, Command::Migrate(MigrateArgs { create: true, .. }));
     let (db, zone) = (Database::new(&global, creates_file), &global.tz);
     let report = match command {
+        Command::Jobs(args) => with(db?, async |it| jobs::run(it, args, zone).await).await,
         Command::Status(args) => with(db?, async |it| status::run(it, args, zone).await).await,
         Command::History(args) => with(db?, async |it| history::run(it, args, zone).await).await,
         Command::Unfinished(args) => {
             with(db?, async |it| unfinished::run(it, args, zone).await).await
         }
-        Command::Action(action) => with(db?, async |it| actions::run(it, &action).await).await,
+        Command::Action(action) => {
+            with(db?, async |it| actions::run(it, &action, zone).await).await
+        }
+        Command::JobAction(action) => with(db?, async |it| act(it, &action, zone).await).await,
         Command::Migrate(args) => setup::migrate(&db?, args).await,
         Command::Protect(args) => setup::protect(&db?, args).await,
         Command::Doctor(args) => setup::doctor(&db?, args).await,
@@ -68,6 +100,18 @@ async fn run(Cli { command, global }: Cli) -> Result<Exit> {
         }
     };
     report?.print(global.json)
+}
+
+async fn act(admin: &AnyAdmin, action: &JobAction, zone: &TimeZone) -> Result<Report> {
+    match action {
+        JobAction::Retry(args) => bulk::retry(admin, args, zone).await,
+        JobAction::Dismiss { work, work_key } => {
+            bulk::dismiss(admin, work, work_key.as_deref(), zone).await
+        }
+        JobAction::Pause { target, force } => pause::pause(admin, target, *force).await,
+        JobAction::Resume(target) => pause::resume(admin, target).await,
+        JobAction::Retire(selection) => retire::run(admin, selection, zone).await,
+    }
 }
 
 async fn with<T>(db: Database<'_>, command: impl AsyncFnOnce(&AnyAdmin) -> Result<T>) -> Result<T> {

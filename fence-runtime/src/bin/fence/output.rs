@@ -5,7 +5,10 @@ use std::io::{self, Write};
 use comfy_table::{Table, presets::NOTHING};
 use serde_json::Value;
 
-use crate::exit::{Exit, Result};
+use crate::{
+    exit::{Exit, Result},
+    passwords::hide_passwords,
+};
 
 /// The result of a command in both formats.
 pub(crate) struct Report {
@@ -69,6 +72,10 @@ pub(crate) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+pub(crate) fn units(number: u64) -> String {
+    count(number as usize, "unit") + " of work"
+}
+
 /// The escapes are JSON's, so a line of JSON keeps its meaning.
 fn clean(line: &str) -> String {
     let mut cleaned = String::with_capacity(line.len());
@@ -80,18 +87,4 @@ fn clean(line: &str) -> String {
         }
     }
     cleaned
-}
-
-/// A job's error may quote a URL with a password.
-fn hide_passwords(line: &str) -> String {
-    let hide = |(index, rest): (usize, &str)| {
-        let authority = rest.split(['/', ' ', '"']).next().unwrap_or_default();
-        match (authority.find(':'), authority.rfind('@')) {
-            (Some(colon), Some(at)) if index > 0 && colon < at => {
-                format!("{}:***{}", &rest[..colon], &rest[at..])
-            }
-            _ => rest.to_owned(),
-        }
-    };
-    line.split("://").enumerate().map(hide).collect::<Vec<_>>().join("://")
 }

@@ -9,36 +9,30 @@ use serde_json::json;
 
 use crate::{
     args::StatusArgs,
-    database::{AnyAdmin, call, each},
+    database::{AnyAdmin, call},
     exit::{Exit, Result},
     output::{Report, count, table},
-    suggest::unknown_lease,
+    suggest::lease_or_job,
     time::{Clock, duration},
 };
 
 const LONGEST_SUMMARY: usize = 80;
-const NO_SCHEDULES: &str = "whether jobs are overdue is unknown, because the schedule \
-                            tables are missing: run `fence migrate`";
+pub(crate) const NO_SCHEDULES: &str = "whether jobs are overdue is unknown, because the schedule \
+     tables are missing: run `fence migrate`";
 
 pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> Result<Report> {
-    let admin =
-        &each!(map admin, it => it.with_grace_period(args.grace).with_hung_after(args.hung_after));
-    let search = args.lease.as_deref().unwrap_or_default();
+    let admin = &admin.with(&args.thresholds);
+    let (search, job) = lease_or_job(admin, args.lease.as_deref(), args.job.as_deref()).await?;
     let health = match &*args.health {
         [] if args.check => &[Health::GivenUp, Health::Overdue],
         [] => Health::ALL,
         chosen => chosen,
     };
     let mut query = StatusQuery::new().search(search).health(health);
+    query = job.into_iter().fold(query, StatusQuery::job);
     query = if args.paused { query.paused() } else { query };
     query = if args.retired { query.retired() } else { query };
     let counts = call!(admin, counts(&query))?;
-    if counts.total == 0
-        && !search.is_empty()
-        && call!(admin, status(&StatusQuery::new().search(search).limit(1)))?.leases.is_empty()
-    {
-        return Err(unknown_lease(admin, search).await);
-    }
     let (mut leases, limit) = (Vec::new(), args.limit.get());
     let (has_schedules, has_more) = loop {
         query = query.limit(limit - leases.len());
@@ -69,8 +63,8 @@ pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> 
             sections.push(table([header].into_iter().chain(rows)));
         }
         let more = if has_more { " Use --all to list the rest." } else { "" };
-        let none =
-            (counts.total == 0 && (args.paused || args.retired)).then_some("No lease matches.");
+        let none = (counts.total == 0 && (args.paused || args.retired || job.is_some()))
+            .then_some("No lease matches.");
         sections.push(vec![none.map_or_else(|| totals(&counts), str::to_owned) + more]);
     }
     if counts.unfinished > 0 {
@@ -101,10 +95,18 @@ fn totals(counts: &Counts) -> String {
         0 => String::new(),
         leases => format!(" {leases} with a retired job."),
     };
+    let paused = match counts.with_pause {
+        leases if leases > counts.paused => format!(" {leases} paused in all."),
+        _ => String::new(),
+    };
     match counts.total as usize {
         0 => "No leases yet.".to_owned(),
         total => {
-            format!("{}: {}.{retired}", count(total, "lease"), Vec::from_iter(parts).join(", "))
+            format!(
+                "{}: {}.{paused}{retired}",
+                count(total, "lease"),
+                Vec::from_iter(parts).join(", ")
+            )
         }
     }
 }
@@ -134,6 +136,7 @@ fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
         job.filter(|job| job.retired).map(|job| format!("{} is retired", job.job)),
         job.filter(|job| !job.retired).and_then(|job| job.cause.clone()),
         lease.paused.as_ref().map(|reason| format!("paused: {reason}")),
+        report.job_pause.as_ref().map(|reason| format!("job paused: {reason}")),
         is_held.then(|| format!("{} started {}", lease.holder, clock.relative(lease.acquired_at))),
         lease.progress.clone().filter(|_| is_held),
         job.filter(|job| job.cause.is_none())
@@ -150,6 +153,7 @@ type Field = (&'static str, Option<String>);
 fn details(report: &LeaseReport, clock: &Clock<'_>) -> Vec<String> {
     let mut fields =
         vec![("Lease", Some(report.name.clone())), ("Health", Some(report.health.to_string()))];
+    fields.push(("Job paused", report.job_pause.clone()));
     match &report.lease {
         Some(lease) => fields.extend(lease_fields(lease, clock)),
         None => fields.push(("Last run", Some("never".to_owned()))),

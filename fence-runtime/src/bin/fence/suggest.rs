@@ -1,6 +1,9 @@
-//! Suggests a lease for a mistyped name.
+//! Checks the names of leases and jobs, and suggests one for a mistyped name.
 
-use fence_runtime::admin::{MAX_PAGE_SIZE, StatusQuery};
+use fence_runtime::{
+    LeaseName,
+    admin::{LeaseReport, MAX_PAGE_SIZE, Selector, StatusQuery},
+};
 use strsim::osa_distance;
 
 use crate::{
@@ -9,6 +12,60 @@ use crate::{
 };
 
 const MOST_PAGES: usize = 20;
+
+pub(crate) async fn known_lease(admin: &AnyAdmin, typed: &str) -> Result<(LeaseName, LeaseReport)> {
+    let name = LeaseName::new(typed.to_owned())?;
+    if let Some(report) = call!(admin, lease(&name))? {
+        return Ok((name, report));
+    }
+    let mut failure = unknown_lease(admin, typed).await;
+    if call!(admin, knows_job(typed)).unwrap_or(false) {
+        failure.message += &format!(" For the job with that name, use --job {typed:?}.");
+    }
+    Err(failure)
+}
+
+pub(crate) async fn known_job<'t>(admin: &AnyAdmin, typed: &'t str) -> Result<&'t str> {
+    if call!(admin, knows_job(typed))? {
+        return Ok(typed);
+    }
+    let jobs = call!(admin, jobs(&Selector::all()))?.jobs.into_iter().filter_map(|it| it.job);
+    let closest = jobs.map(|job| (osa_distance(&job, typed), job)).min();
+    let fix = match closest.filter(|(distance, _)| *distance <= (typed.len() / 2).min(4)) {
+        Some((_, job)) => format!("Did you mean {job:?}?"),
+        None => "`fence jobs` lists those with a schedule or unfinished work.".to_owned(),
+    };
+    Err(Exit::Usage.because(format!("the database knows no job {typed:?}. {fix}")))
+}
+
+/// An empty prefix is an error too: in a script, it is a variable that was not set.
+pub(crate) async fn known_prefix<'t>(admin: &AnyAdmin, typed: &'t str) -> Result<&'t str> {
+    let page = call!(admin, status(&StatusQuery::new().prefix(typed).limit(1)))?;
+    if typed.is_empty() || page.leases.is_empty() {
+        return Err(Exit::Usage.because(format!("{typed:?} is not the prefix of any lease name")));
+    }
+    Ok(typed)
+}
+
+/// Returns the text to search lease names for, and a job's name. A text that is in no lease name
+/// may be a job's.
+pub(crate) async fn lease_or_job<'t>(
+    admin: &AnyAdmin,
+    text: Option<&'t str>,
+    job: Option<&'t str>,
+) -> Result<(&'t str, Option<&'t str>)> {
+    if let Some(job) = job {
+        known_job(admin, job).await?;
+    }
+    let (text, leases) = (text.unwrap_or_default(), StatusQuery::new().limit(1));
+    if text.is_empty() || !call!(admin, status(&leases.clone().search(text)))?.leases.is_empty() {
+        return Ok((text, job));
+    }
+    if job.is_none() && call!(admin, knows_job(text))? {
+        return Ok(("", Some(text)));
+    }
+    Err(unknown_lease(admin, text).await)
+}
 
 pub(crate) async fn unknown_lease(admin: &AnyAdmin, typed: &str) -> Failure {
     let containing = StatusQuery::new().search(typed).limit(2);

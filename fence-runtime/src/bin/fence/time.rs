@@ -62,7 +62,9 @@ impl Clock<'_> {
 
     /// The start of a day and of the next.
     pub(crate) fn parse_day(&self, text: &str) -> Result<(SystemTime, SystemTime)> {
-        let day = self.named_day(text).or_else(|| text.parse().ok());
+        let day = self.named_day(text).or_else(|| text.parse().ok()).or_else(|| {
+            Some(self.zone.to_datetime(self.as_printed(text)?.try_into().ok()?).date())
+        });
         let bounds =
             |day: Date| self.local(day.into()).zip(self.local(day.tomorrow().ok()?.into()));
         day.and_then(bounds).ok_or_else(|| {
@@ -74,12 +76,36 @@ impl Clock<'_> {
     pub(crate) fn parse_time(&self, text: &str) -> Result<SystemTime> {
         let exact = text.parse::<Timestamp>().ok().and_then(|it| it.try_into().ok());
         let local = || self.named_day(text).map(DateTime::from).or_else(|| text.parse().ok());
-        let age = || self.now.checked_sub(parse_duration(text).ok()?);
-        exact.or_else(|| self.local(local()?)).or_else(age).ok_or_else(|| {
+        let age = || match text.trim_end_matches(" ago") {
+            "now" => Some(self.now),
+            age => self.now.checked_sub(parse_duration(age).ok()?),
+        };
+        let time = exact.or_else(|| self.local(local()?)).or_else(age);
+        time.or_else(|| self.as_printed(text)).ok_or_else(|| {
             let fix =
                 "use yesterday, a weekday, 2027-03-02, 2027-03-02T14:00, or an age such as 12h";
             Exit::Usage.because(format!("{text:?} is not a time: {fix}"))
         })
+    }
+
+    /// The inverse of [`absolute`](Self::absolute), with or without its weekday and its zone.
+    fn as_printed(&self, text: &str) -> Option<SystemTime> {
+        let words =
+            Vec::from_iter(text.split_whitespace().skip_while(|it| self.named_day(it).is_some()));
+        let time: DateTime = words.get(..2)?.join("T").parse().ok()?;
+        let zone = match words[2..] {
+            [] => return self.local(time),
+            ["UTC"] => &TimeZone::UTC,
+            [_] => self.zone,
+            _ => return None,
+        };
+        // The abbreviation decides in a repeated hour.
+        let readings = zone.to_ambiguous_timestamp(time);
+        let mut readings = [readings.earlier(), readings.later()].into_iter().flatten();
+        let has_name = |it: &Timestamp| {
+            ZonedDateTime::new(*it, zone.clone()).strftime("%Z").to_string() == words[2]
+        };
+        readings.find(has_name)?.try_into().ok()
     }
 
     /// A weekday means the latest one, including today.

@@ -1,51 +1,97 @@
 //! `unfinished`.
 
-use fence_runtime::admin::{StatusQuery, UnfinishedQuery, UnfinishedWork};
+use fence_runtime::admin::{
+    Selector, StatusQuery, UnfinishedQuery, UnfinishedSummary, UnfinishedWork,
+};
 use jiff::tz::TimeZone;
 use serde_json::json;
 
 use crate::{
-    args::UnfinishedArgs,
+    args::{UnfinishedArgs, WorkFilter},
     database::{AnyAdmin, call, each},
     exit::Result,
-    output::{Report, count, table},
-    suggest::unknown_lease,
+    output::{Report, table, units},
+    suggest::{known_prefix, lease_or_job},
     time::Clock,
 };
 
+/// How many groups of errors the text shows.
+const ERRORS: usize = 10;
+
 pub(crate) async fn run(admin: &AnyAdmin, args: UnfinishedArgs, zone: &TimeZone) -> Result<Report> {
     let admin = &each!(map admin, it => it.with_grace_period(args.grace));
-    let search = args.lease.as_deref().unwrap_or_default();
-    if !search.is_empty()
-        && call!(admin, status(&StatusQuery::new().search(search).limit(1)))?.leases.is_empty()
-    {
-        return Err(unknown_lease(admin, search).await);
+    let (search, job) = lease_or_job(admin, args.lease.as_deref(), args.job.as_deref()).await?;
+    let mut selector = job.into_iter().fold(Selector::all().search(search), Selector::job);
+    if let Some(prefix) = &args.prefix {
+        selector = selector.prefix(known_prefix(admin, prefix).await?);
     }
-    let mut query =
-        args.job.iter().fold(UnfinishedQuery::new().search(search), UnfinishedQuery::job);
-    let (mut work, limit) = (Vec::new(), args.limit.get());
-    let (total, now, has_more) = loop {
+    let selector = narrow(admin, selector, &args.filter, zone).await?;
+    let (mut report, summary) = list(admin, &selector, args.limit.get(), zone).await?;
+    if summary.total > 0 {
+        let more = if report.json["more"] == true { " Use --all to list the rest." } else { "" };
+        report
+            .lines
+            .push(format!("Run it with `fence retry`, or close it with `fence dismiss`.{more}"));
+    }
+    Ok(report)
+}
+
+pub(crate) async fn narrow(
+    admin: &AnyAdmin,
+    selector: Selector,
+    WorkFilter { key, at }: &WorkFilter,
+    zone: &TimeZone,
+) -> Result<Selector> {
+    let selector = key.iter().fold(selector, Selector::key_prefix);
+    let Some(time) = at else { return Ok(selector) };
+    let now = call!(admin, status(&StatusQuery::new().limit(1)))?.now;
+    Ok(selector.at(Clock { now, zone }.parse_time(time)?))
+}
+
+/// The first rows, and then the errors of all.
+pub(crate) async fn list(
+    admin: &AnyAdmin,
+    selector: &Selector,
+    limit: usize,
+    zone: &TimeZone,
+) -> Result<(Report, UnfinishedSummary)> {
+    let summary = call!(admin, unfinished_summary(selector))?;
+    let UnfinishedSummary { now, total, errors, obstacles, .. } = &summary;
+    let (mut query, mut work) = (UnfinishedQuery::from(selector.clone()), Vec::new());
+    let has_more = loop {
         query = query.limit(limit - work.len());
         let page = call!(admin, unfinished(&query))?;
         work.extend(page.work);
         match page.next {
             Some(next) if work.len() < limit => query = query.after(next),
-            next => break (page.total, page.now, next.is_some()),
+            next => break next.is_some(),
         }
     };
     let mut lines = vec!["No work is unfinished.".to_owned()];
-    if !work.is_empty() {
+    if *total > 0 {
         let header = ["LEASE", "JOB", "WORK KEY", "PERIOD", "CAUSE", "TRIES", "LAST ERROR"];
-        let rows = work.iter().map(|it| row(it, &Clock { now, zone }));
+        let rows = work.iter().map(|it| row(it, &Clock { now: *now, zone }));
         lines = table([header.map(String::from)].into_iter().chain(rows));
-        let more = if has_more { " Use --all to list the rest." } else { "" };
-        lines.extend([
-            String::new(),
-            format!("{} of work unfinished.{more}", count(total as usize, "unit")),
-            "Run a period with `fence rerun LEASE KEY`, or close it with `fence dismiss`.".into(),
-        ]);
+        lines.extend(has_more.then(|| "…".to_owned()));
+        lines.extend([String::new(), format!("{} unfinished:", units(*total))]);
+        lines.extend(groups(&summary));
+        let obstacles = obstacles.iter();
+        lines.extend(obstacles.map(|(it, count)| format!("{} {}.", units(*count), it.advice())));
     }
-    Ok(Report::new(lines, json!({ "total": total, "work": work, "more": has_more })))
+    let json = json!({
+        "total": total, "work": work, "more": has_more, "errors": errors, "obstacles": obstacles,
+    });
+    Ok((Report::new(lines, json), summary))
+}
+
+fn groups(UnfinishedSummary { total, errors, .. }: &UnfinishedSummary) -> Vec<String> {
+    let shown = &errors[..errors.len().min(ERRORS)];
+    let rest = total.saturating_sub(shown.iter().map(|it| it.count).sum());
+    let rows = shown.iter().map(|it| (it.count, it.cause.as_str(), it.error.as_deref()));
+    let rows = rows.chain((rest > 0).then_some((rest, "others", None)));
+    table(rows.map(|(count, cause, error)| {
+        [format!("{count:>7}"), cause.to_owned(), error.unwrap_or_default().to_owned()]
+    }))
 }
 
 fn row(work: &UnfinishedWork, clock: &Clock<'_>) -> [String; 7] {

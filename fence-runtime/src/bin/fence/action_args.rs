@@ -1,0 +1,154 @@
+//! The commands that change something, and their options. The doc comments are the help text.
+
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, Subcommand};
+
+use crate::{args::WorkFilter, time::parse_duration};
+
+#[derive(Subcommand)]
+pub(crate) enum JobAction {
+    /// Run unfinished work again; what is done is never repeated
+    Retry(RetryArgs),
+    /// Close unfinished work without running it
+    Dismiss {
+        #[command(flatten)]
+        work: WorkSelection,
+        /// One work key of the lease, or a unique prefix of it
+        #[arg(value_name = "KEY", conflicts_with_all = ["key", "at", "prefix"])]
+        work_key: Option<String>,
+    },
+    /// Stop all replicas from starting a job, a lease's jobs, or any; running ones continue
+    Pause {
+        #[command(flatten)]
+        target: PauseArgs,
+        /// Accept a job name that the database does not know
+        #[arg(long, requires = "job")]
+        force: bool,
+    },
+    /// End a pause
+    Resume(PauseArgs),
+    /// Stop reporting a job that was removed or renamed, or given-up work of a lease
+    Retire(Selection),
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Action {
+    /// Run a scheduled job now
+    Trigger(JobTarget),
+    /// Run a past occurrence again, even if it succeeded
+    Rerun {
+        #[command(flatten)]
+        job: JobTarget,
+        /// A work key from `fence history`, or a unique prefix such as 2027-03-02
+        key: String,
+    },
+    /// Take a lease from its holder
+    Revoke(RevokeArgs),
+    /// Revoke a lease and raise its fencing token, after a restore
+    RaiseFloor {
+        #[command(flatten)]
+        revoke: RevokeArgs,
+        /// The highest token that your rows and external systems have seen
+        floor: i64,
+        /// Create the lease if the restore has lost it
+        #[arg(long)]
+        create: bool,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct Target {
+    /// The full lease name
+    pub(crate) lease: String,
+    /// Why; it appears in the history
+    #[arg(long, short = 'm')]
+    pub(crate) reason: String,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct JobTarget {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// The job, if the lease has several
+    #[arg(long)]
+    pub(crate) job: Option<String>,
+}
+
+#[derive(Args)]
+pub(crate) struct RevokeArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// How long to wait for the holder's open transactions
+    #[arg(long, default_value = "30s", value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) wait: Duration,
+}
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("subject").required(true).args(["lease", "job", "all"]))]
+pub(crate) struct PauseArgs {
+    /// The full name of one lease
+    pub(crate) lease: Option<String>,
+    /// This job on all leases, including future ones
+    #[arg(long)]
+    pub(crate) job: Option<String>,
+    /// Every job
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Why; it appears in the history
+    #[arg(long, short = 'm')]
+    pub(crate) reason: String,
+    /// Accepted for scripts; this command never asks
+    #[arg(long, short, hide = true)]
+    yes: bool,
+}
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("subject").required(true).multiple(true))]
+pub(crate) struct Selection {
+    /// The full name of one lease
+    #[arg(group = "subject")]
+    pub(crate) lease: Option<String>,
+    /// Only this job
+    #[arg(long, group = "subject")]
+    pub(crate) job: Option<String>,
+    /// Only lease names that begin with this text
+    #[arg(long, group = "subject")]
+    pub(crate) prefix: Option<String>,
+    /// Why; it appears in the history
+    #[arg(long, short = 'm', required_unless_present = "dry_run")]
+    pub(crate) reason: Option<String>,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+    /// Only show what is selected
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct WorkSelection {
+    #[command(flatten)]
+    pub(crate) selection: Selection,
+    /// The work of every job
+    #[arg(long, group = "subject", conflicts_with_all = ["lease", "job", "prefix"])]
+    all: bool,
+    #[command(flatten)]
+    pub(crate) filter: WorkFilter,
+}
+
+#[derive(Args)]
+pub(crate) struct RetryArgs {
+    #[command(flatten)]
+    pub(crate) work: WorkSelection,
+    /// Wait for the retries, and exit with 1 unless all selected work is done
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// Stop waiting when no scheduler has worked on them for this long
+    #[arg(long, default_value = "5m", value_parser = parse_duration, value_name = "DURATION")]
+    #[arg(requires = "wait")]
+    pub(crate) timeout: Duration,
+}

@@ -1,0 +1,135 @@
+//! `retry` and `dismiss`.
+
+use fence_runtime::admin::{Obstacle, Selector, UnfinishedSummary};
+use jiff::tz::TimeZone;
+use serde_json::json;
+
+use crate::{
+    action_args::{RetryArgs, Selection, WorkSelection},
+    database::{AnyAdmin, call},
+    exit::{Exit, Result},
+    output::{Report, log, units},
+    prompt::{Progress, confirm},
+    suggest::{known_job, known_lease, known_prefix},
+    unfinished::{self, narrow},
+    wait::wait,
+};
+
+/// How many rows the confirmation shows.
+const PREVIEW: usize = 10;
+
+/// An unknown name is an error.
+pub(crate) async fn select(admin: &AnyAdmin, args: &Selection) -> Result<Selector> {
+    let mut selector = Selector::all();
+    if let Some(lease) = &args.lease {
+        selector = selector.lease(&known_lease(admin, lease).await?.0);
+    }
+    if let Some(job) = &args.job {
+        selector = selector.job(known_job(admin, job).await?);
+    }
+    if let Some(prefix) = &args.prefix {
+        selector = selector.prefix(known_prefix(admin, prefix).await?);
+    }
+    Ok(selector)
+}
+
+/// Shows the selected work. The inner error is the report of a command that ends here.
+async fn preview(
+    admin: &AnyAdmin,
+    selector: &Selector,
+    args: &Selection,
+    zone: &TimeZone,
+) -> Result<std::result::Result<UnfinishedSummary, Report>> {
+    let (mut report, summary) = unfinished::list(admin, selector, PREVIEW, zone).await?;
+    if args.dry_run {
+        report.json["result"] = json!("dry_run");
+        return Ok(Err(report));
+    }
+    report.lines.iter().filter(|_| summary.total > 0).for_each(|line| log(line));
+    Ok(Ok(summary))
+}
+
+pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -> Result<Report> {
+    let WorkSelection { selection, filter, .. } = &args.work;
+    let selector = &narrow(admin, select(admin, selection).await?, filter, zone).await?;
+    let total = match preview(admin, selector, selection, zone).await? {
+        Ok(summary) => summary.total,
+        Err(report) => return Ok(report),
+    };
+    let (reason, mut retried) = (selection.reason.as_deref().unwrap_or(""), Default::default());
+    if total > 0 {
+        if !selection.yes {
+            confirm(&format!("This retries {}.", units(total))).await?;
+        }
+        let mut progress = Progress::new("requesting", total);
+        retried = call!(admin, retry(selector, reason, |done| progress.set(done)))?;
+    }
+    let mut lines = vec![match (total, retried.already_pending) {
+        (0, _) => "No selected work is unfinished.".to_owned(),
+        (_, 0) => format!("Requested a retry of {}.", units(retried.requested)),
+        (_, more) => format!("Requested a retry of {}; {more} had one.", units(retried.requested)),
+    }];
+    let obstacles = retried.obstacles.iter();
+    lines.extend(obstacles.map(|(it, count)| format!("{} {}.", units(*count), it.advice())));
+    let mut json = json!(retried);
+    json["result"] = json!("requested");
+    let stored = retried.requested + retried.already_pending;
+    if !args.wait {
+        let paused = retried.obstacles.get(&Obstacle::Paused).copied().unwrap_or(0);
+        if stored > paused {
+            lines.push("The schedulers run them. `fence jobs` shows how many are pending.".into());
+            warn_if_late(admin, selector).await;
+        }
+        return Ok(Report::new(lines, json));
+    }
+    lines.iter().for_each(|line| log(line));
+    let pending = wait(admin, selector, stored, args.timeout).await?;
+    let (mut report, left) = unfinished::list(admin, selector, PREVIEW, zone).await?;
+    if pending > 0 {
+        report.lines.push(format!("Retries that are still pending: {pending}."));
+    }
+    json["result"] = json!(if left.total == 0 { "succeeded" } else { "unfinished" });
+    (json["unfinished"], json["pending"]) = (json!(left.total), json!(pending));
+    json["errors"] = json!(left.errors);
+    Ok(Report::new(report.lines, json).exit_if(left.total > 0, Exit::CheckFailed))
+}
+
+async fn warn_if_late(admin: &AnyAdmin, selector: &Selector) {
+    if call!(admin, jobs(selector)).is_ok_and(|page| page.jobs.iter().any(|job| job.late > 0)) {
+        log("warning: the job is overdue; check that a replica is running");
+    }
+}
+
+pub(crate) async fn dismiss(
+    admin: &AnyAdmin,
+    WorkSelection { selection, filter, .. }: &WorkSelection,
+    work_key: Option<&str>,
+    zone: &TimeZone,
+) -> Result<Report> {
+    let Selection { lease, job, reason, yes, .. } = selection;
+    let selector = match lease.as_ref().filter(|_| selection.prefix.is_none()) {
+        Some(lease) => {
+            let (name, _) = &known_lease(admin, lease).await?;
+            call!(admin, select_unfinished(name, job.as_deref(), work_key))?
+        }
+        None => select(admin, selection).await?,
+    };
+    let selector = narrow(admin, selector, filter, zone).await?;
+    let UnfinishedSummary { total, now, .. } =
+        match preview(admin, &selector, selection, zone).await? {
+            Ok(summary) => summary,
+            Err(report) => return Ok(report),
+        };
+    if total > 0 && !yes {
+        confirm(&format!("This closes {} without running it.", units(total))).await?;
+    }
+    let (shown, reason) = (&selector.as_of(now), reason.as_deref().unwrap_or(""));
+    let mut progress = Progress::new("dismissing", total);
+    let count = call!(admin, dismiss_selected(shown, reason, |done| progress.set(done)))?;
+    if count < total {
+        progress.log("warning: some work has changed since it was shown: see `fence unfinished`");
+    }
+    let of = lease.as_ref().or(job.as_ref()).map(|name| format!(" of {name}")).unwrap_or_default();
+    let json = json!({ "lease": lease, "job": job, "result": "dismissed", "count": count });
+    Ok(Report::new([format!("Dismissed {}{of}.", units(count))], json))
+}

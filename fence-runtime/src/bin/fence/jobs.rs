@@ -1,0 +1,71 @@
+//! `jobs`.
+
+use fence_runtime::admin::{Health, JobSummary, JobsPage, Selector};
+use jiff::tz::TimeZone;
+use serde_json::json;
+
+use crate::{
+    args::JobsArgs,
+    database::{AnyAdmin, call},
+    exit::Result,
+    output::{Report, count, table},
+    status::NO_SCHEDULES,
+    suggest::{known_job, known_prefix},
+    time::Clock,
+};
+
+pub(crate) async fn run(admin: &AnyAdmin, args: JobsArgs, zone: &TimeZone) -> Result<Report> {
+    let (admin, mut selector) = (&admin.with(&args.thresholds), Selector::all());
+    if let Some(job) = &args.job {
+        selector = selector.job(known_job(admin, job).await?);
+    }
+    if let Some(prefix) = &args.prefix {
+        selector = selector.prefix(known_prefix(admin, prefix).await?);
+    }
+    let mut page = call!(admin, jobs(&selector))?;
+    if let Some(name) = &args.name {
+        let matches = |job: &String| job.to_lowercase().contains(&name.to_lowercase());
+        page.jobs.retain(|it| it.job.as_ref().is_some_and(matches));
+        if page.jobs.is_empty() {
+            known_job(admin, name).await?;
+        }
+    }
+    Ok(Report::new(lines(&page, zone), json!(page)))
+}
+
+pub(crate) fn lines(page: &JobsPage, zone: &TimeZone) -> Vec<String> {
+    let header = ["JOB", "HEALTH", "LEASES", "UNFINISHED", "LAST SUCCESS", "NEXT RUN", "DETAIL"];
+    let rows = page.jobs.iter().map(|job| row(job, &Clock { now: page.now, zone }));
+    let mut lines = match page.jobs.is_empty() {
+        true => vec!["No job has a schedule or unfinished work.".to_owned()],
+        false => table([header.map(String::from)].into_iter().chain(rows)),
+    };
+    lines.extend(page.paused.iter().map(|reason| format!("Everything is paused: {reason}")));
+    lines.extend((!page.has_schedules).then(|| format!("note: {NO_SCHEDULES}")));
+    lines
+}
+
+fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
+    let health = Health::ALL.iter().map(|it| (job.count(*it), it.as_str().replace('_', " ")));
+    let health = health.filter(|it| it.0 > 0).map(|(number, name)| format!("{number} {name}"));
+    let requests = count(job.requests as usize, "request");
+    let details = [
+        job.pause.as_ref().map(|reason| format!("paused: {reason}")),
+        (job.pause.is_none() && job.with_pause > job.paused)
+            .then(|| format!("{} paused", job.with_pause)),
+        (job.late > job.overdue).then(|| format!("{} overdue", job.late)),
+        (job.retired > 0).then(|| format!("{} retired", job.retired)),
+        job.oldest_request.map(|at| format!("{requests} pending, oldest {}", clock.relative(at))),
+    ];
+    let is_gone = job.is_retired() && job.health == Health::Ok;
+    let next = job.next_run.map_or("-".to_owned(), |time| clock.relative(time));
+    [
+        job.job.clone().unwrap_or("(no schedule)".into()),
+        if is_gone { "retired".into() } else { job.health.to_string() },
+        health.reduce(|all, next| format!("{all}, {next}")).unwrap_or("-".into()),
+        job.unfinished.to_string(),
+        job.last_success.map_or("-".to_owned(), |time| clock.relative(time)),
+        if job.leases > 0 && job.with_pause == job.leases { "paused".into() } else { next },
+        Vec::from_iter(details.into_iter().flatten()).join("; "),
+    ]
+}

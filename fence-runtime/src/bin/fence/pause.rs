@@ -1,0 +1,89 @@
+//! `pause` and `resume`.
+
+use fence_runtime::admin::Selector;
+use serde_json::json;
+
+use crate::{
+    action_args::PauseArgs,
+    actions::{holder, recorded},
+    database::{AnyAdmin, call},
+    exit::Result,
+    output::{Report, count, log},
+    suggest::{known_job, known_lease},
+};
+
+pub(crate) async fn pause(admin: &AnyAdmin, args: &PauseArgs, force: bool) -> Result<Report> {
+    let PauseArgs { lease, job, reason, .. } = args;
+    let runs = "Runs in progress continue; `fence revoke` ends one.";
+    let line = match (lease, job) {
+        (Some(lease), _) => {
+            let (name, before) = &known_lease(admin, lease).await?;
+            call!(admin, pause(name, reason))?;
+            let run = |it| format!(" The run on {it} continues; `fence revoke` ends it.");
+            format!("Paused {lease}.{}", holder(before).map(run).unwrap_or_default())
+        }
+        (None, Some(job)) => {
+            if !force && let Err(mut failure) = known_job(admin, job).await {
+                failure.message += " To pause that name anyway, add --force.";
+                return Err(failure);
+            }
+            call!(admin, pause_unknown_job(job, reason))?;
+            format!("Paused {job} on all its leases, including future ones. {runs}")
+        }
+        (None, None) => {
+            call!(admin, pause_all(reason))?;
+            format!("Paused every job. {runs}")
+        }
+    };
+    Ok(recorded(admin, report(args, "paused", line)).await)
+}
+
+pub(crate) async fn resume(admin: &AnyAdmin, args: &PauseArgs) -> Result<Report> {
+    let PauseArgs { lease, job, reason, .. } = args;
+    let (subject, was_paused) = match (lease, job) {
+        (Some(lease), _) => {
+            let (name, before) = &known_lease(admin, lease).await?;
+            let was_paused = before.lease.as_ref().is_some_and(|row| row.paused.is_some());
+            if was_paused {
+                call!(admin, resume(name, reason))?;
+            }
+            if before.job_pause.is_some() {
+                log("warning: its job, or everything, is paused too: see `fence jobs`");
+            }
+            (lease.as_str(), was_paused)
+        }
+        (None, Some(job)) => {
+            known_job(admin, job).await?;
+            (job.as_str(), call!(admin, resume_job(job, reason))?)
+        }
+        (None, None) => ("everything", call!(admin, resume_all(reason))?),
+    };
+    if lease.is_none() {
+        warn_of_other_pauses(admin, job.as_deref()).await;
+    }
+    let report = match (was_paused, lease) {
+        (true, _) => report(args, "resumed", format!("Resumed {subject}.")),
+        (false, Some(_)) => report(args, "unchanged", format!("{subject} is not paused itself.")),
+        (false, None) => report(args, "unchanged", format!("There is no pause of {subject}.")),
+    };
+    Ok(recorded(admin, report).await)
+}
+
+/// The action has succeeded, so an error here must not fail the command.
+async fn warn_of_other_pauses(admin: &AnyAdmin, job: Option<&str>) {
+    let selector = job.into_iter().fold(Selector::all(), Selector::job);
+    let Ok(page) = call!(admin, jobs(&selector)) else { return };
+    let leases: u64 = page.jobs.iter().map(|it| it.with_pause).sum();
+    if page.paused.is_some() {
+        log("warning: everything is still paused: run `fence resume --all`");
+    } else if page.jobs.iter().any(|it| it.pause.is_some()) {
+        log("warning: some jobs have a pause of their own: see `fence jobs`");
+    } else if leases > 0 {
+        let leases = count(leases as usize, "lease");
+        log(&format!("warning: still paused: {leases}. See `fence status --paused`"));
+    }
+}
+
+fn report(PauseArgs { lease, job, all, .. }: &PauseArgs, result: &str, line: String) -> Report {
+    Report::new([line], json!({ "lease": lease, "job": job, "all": all, "result": result }))
+}

@@ -1,0 +1,72 @@
+//! `retire`.
+
+use fence_runtime::admin::{Selector, UnfinishedQuery};
+use jiff::tz::TimeZone;
+use serde_json::json;
+
+use crate::{
+    action_args::Selection,
+    actions::recorded,
+    bulk::select,
+    database::{AnyAdmin, call},
+    exit::Result,
+    jobs,
+    output::{Report, count, log},
+    prompt::{Progress, confirm},
+    suggest::known_lease,
+};
+
+pub(crate) async fn run(admin: &AnyAdmin, args: &Selection, zone: &TimeZone) -> Result<Report> {
+    let (selector, reason) = (&select(admin, args).await?, args.reason.as_deref().unwrap_or(""));
+    if let Some(lease) = args.lease.as_ref().filter(|_| !args.dry_run) {
+        let report = of_lease(admin, lease, args.job.as_deref(), reason).await?;
+        warn_of_unfinished(admin, selector).await;
+        return Ok(recorded(admin, report).await);
+    }
+    let mut page = call!(admin, jobs(selector))?;
+    page.jobs.retain(|it| it.job.is_some() || args.lease.is_some());
+    let preview = jobs::lines(&page, zone);
+    if args.dry_run {
+        return Ok(Report::new(preview, json!({ "result": "dry_run", "jobs": page.jobs })));
+    }
+    preview.iter().for_each(|line| log(line));
+    let total: u64 = page.jobs.iter().map(|it| it.leases - it.retired).sum();
+    if !args.yes {
+        confirm(&format!(
+            "This stops reporting the above on {}. If it returns, it does not catch up.",
+            count(total as usize, "lease")
+        ))
+        .await?;
+    }
+    let mut progress = Progress::new("retiring", total);
+    let retired = call!(admin, retire_selected(selector, reason, |done| progress.set(done)))?;
+    drop(progress);
+    warn_of_unfinished(admin, selector).await;
+    let jobs = args.job.as_deref().unwrap_or("the jobs");
+    let line = format!("Retired {jobs} on {}.", count(retired as usize, "lease"));
+    Ok(Report::new([line], json!({ "job": args.job, "result": "retired", "count": retired })))
+}
+
+async fn of_lease(
+    admin: &AnyAdmin,
+    lease: &str,
+    job: Option<&str>,
+    reason: &str,
+) -> Result<Report> {
+    let (name, _) = &known_lease(admin, lease).await?;
+    call!(admin, retire(name, job, reason))?;
+    let done = |result: &str, line| Report::new([line], json!({"lease": lease, "result": result}));
+    let mut jobs = call!(admin, lease(name))?.into_iter().flat_map(|after| after.jobs);
+    if jobs.any(|it| it.next_run.is_some() && job.is_none_or(|job| job == it.job)) {
+        let rest = "Its schedule is still monitored; repeat the command to retire that too";
+        return Ok(done("dismissed", format!("Dismissed the given-up work of {lease}. {rest}.")));
+    }
+    Ok(done("retired", format!("Retired {} of {lease}.", job.unwrap_or("the jobs"))))
+}
+
+async fn warn_of_unfinished(admin: &AnyAdmin, selector: &Selector) {
+    let query = UnfinishedQuery::from(selector.clone()).limit(1);
+    if call!(admin, unfinished(&query)).is_ok_and(|page| page.total > 0) {
+        log("warning: required work stays unfinished until you run `fence dismiss`");
+    }
+}

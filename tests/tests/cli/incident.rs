@@ -1,0 +1,165 @@
+//! The incidents of the manual's page `incidents`, with two real replicas.
+
+use std::{
+    process::Stdio,
+    sync::{Arc, Mutex},
+    time::{Duration, SystemTime},
+};
+
+use fence_runtime::{Backend, Fence, FenceCtx, fenced_job};
+use fence_tests::{app::eventually, conformance, servers::TestDb};
+use tokio::task::JoinHandle;
+
+use crate::support::{PASSWORD, command, fence};
+
+conformance! { on postgres, mysql: an_outage_is_repaired_with_one_command }
+conformance! { on sqlite: waiting_ends_when_nothing_can_run, a_job_is_paused_written_off_and_retired }
+
+const YEAR: Duration = Duration::from_hours(365 * 24);
+
+#[derive(Default)]
+struct Bank {
+    /// Tenants below this fail, except in their latest period.
+    failing: u32,
+    tenants: u32,
+    invoices: Vec<(u32, SystemTime)>,
+}
+
+type Shared = Arc<Mutex<Bank>>;
+
+#[fenced_job(
+    lease = "tenant:{tenant}", every = "365d", starts = *since, catch_up = 3, max_attempts = 1,
+    ttl = "1h"
+)]
+async fn bill<DB: Backend>(
+    ctx: &FenceCtx<DB>,
+    tenant: u32,
+    since: SystemTime,
+    bank: Shared,
+) -> anyhow::Result<()> {
+    let (period, mut bank) = (ctx.period()?, bank.lock().unwrap());
+    anyhow::ensure!(
+        tenant >= bank.failing || period.next() > SystemTime::now(),
+        "https://app:{PASSWORD}@bank/{tenant} returned {{\n  \"status\": 503\n}}"
+    );
+    bank.invoices.push((tenant, period.at()));
+    Ok(())
+}
+
+fn replica<DB: Backend>(fence: &Fence<DB>, bank: &Shared) -> JoinHandle<()> {
+    let (since, list, bank) = (SystemTime::now() - 4 * YEAR, bank.clone(), bank.clone());
+    let tenants = move || std::future::ready(anyhow::Ok(0..list.lock().unwrap().tenants));
+    let scheduler = fence.scheduler().each(tenants, move |it| bill(it, since, bank.clone()));
+    let often = Duration::from_millis(50);
+    scheduler.poll_interval(often).reload_interval(often).spawn()
+}
+
+/// Four of six tenants lack three of their four periods.
+async fn outage<D: TestDb>(db: &D) -> (Fence<D::Db>, Shared, JoinHandle<()>) {
+    let service = db.fence().await;
+    let bank = Arc::new(Mutex::new(Bank { failing: 4, tenants: 6, invoices: Vec::new() }));
+    let replica = replica(&service, &bank);
+    let rows = "SELECT count(*) + (SELECT count(*) FROM fenced_job_done) FROM fenced_job_state \
+                WHERE unit LIKE 'unfinished%'";
+    eventually("all periods are tried", async || db.int(rows).await == 24).await;
+    (service, bank, replica)
+}
+
+/// Without blocking the replicas, which share the test's runtime.
+async fn run(db: &impl TestDb, arguments: &'static str, code: i32, parts: &'static [&str]) {
+    let url = db.url().to_owned();
+    let run = move || _ = fence(&url, arguments, code).has(parts);
+    tokio::task::spawn_blocking(run).await.unwrap();
+}
+
+async fn an_outage_is_repaired_with_one_command<D: TestDb>(db: D) {
+    let (_service, bank, _replica) = outage(&db).await;
+    let stored = format!("SELECT count(*) FROM fenced_job_state WHERE outcome LIKE '%{PASSWORD}%'");
+    assert_eq!(db.int(stored).await, 0);
+    run(&db, "jobs", 0, &["bill", "4 given up, 2 ok  12"]).await;
+    let grouped =
+        &["     12  given_up  failed: https://app:***@bank/0 returned { \"status\": 503 }"];
+    run(&db, "unfinished --job bill", 0, grouped).await;
+    run(&db, "unfinished bill --at 730d", 0, &["4 units of work unfinished"]).await;
+    run(&db, "retry --job bill --dry-run", 0, &["12 units"]).await;
+    run(&db, "retry --job bill -m why", 4, &["12 units", "add --yes"]).await;
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_history").await, 0);
+
+    bank.lock().unwrap().failing = 1;
+    run(&db, "retry --job bill -y -m why --wait", 1, &["3 units of work unfinished"]).await;
+    bank.lock().unwrap().failing = 0;
+    let _other = replica(&db.fence().await, &bank);
+    let retry = || run(&db, "retry --job bill -y -m why --wait", 0, &["No work is unfinished"]);
+    tokio::join!(retry(), retry());
+    retry().await;
+    run(&db, "status --check", 0, &["6 ok"]).await;
+    let mut invoices = bank.lock().unwrap().invoices.clone();
+    let all = invoices.len();
+    invoices.sort();
+    invoices.dedup();
+    assert_eq!((all, invoices.len()), (24, 24));
+}
+
+async fn waiting_ends_when_nothing_can_run<D: TestDb>(db: D) {
+    let (service, bank, replica) = outage(&db).await;
+    service.shutdown(Duration::from_secs(60)).await;
+    replica.await.unwrap();
+    let stalled = &["no scheduler has started a retry", "still pending: 3"];
+    run(&db, "retry tenant:1 -y -m why --wait --timeout 0s", 1, stalled).await;
+    run(&db, "jobs", 0, &["3 requests pending"]).await;
+    run(&db, "pause --all -m why", 0, &[]).await;
+    run(&db, "retry --all -y -m why --wait", 1, &["9 units of work; 3 had one", "is paused"]).await;
+
+    // An interrupted command leaves its requests to the schedulers.
+    run(&db, "resume --all -m why", 0, &["Resumed everything"]).await;
+    let mut waiting = command(db.url(), "retry --all -y -m why --wait");
+    let mut waiting = waiting.stderr(Stdio::null()).spawn().unwrap();
+    waiting.kill().and(waiting.wait()).unwrap();
+    bank.lock().unwrap().failing = 0;
+    let _replica = self::replica(&db.fence().await, &bank);
+    eventually("the retries run", async || bank.lock().unwrap().invoices.len() == 24).await;
+}
+
+async fn a_job_is_paused_written_off_and_retired<D: TestDb>(db: D) {
+    let (service, bank, replica) = outage(&db).await;
+    for mistyped in [
+        "retry --job bil -y -m why",
+        "dismiss --job bil -y -m why",
+        "retire --job bil -y -m why",
+        "pause --job bil -m why",
+        "resume --job bil -m why",
+        "history --job bil",
+        "unfinished --job bil",
+        "jobs blil",
+    ] {
+        run(&db, mistyped, 2, &[r#"Did you mean "bill"?"#]).await;
+    }
+    for vague in ["dismiss -y -m why", "dismiss --prefix= -y -m why", "pause -m why", "retire -m x"]
+    {
+        run(&db, vague, 2, &[]).await;
+    }
+    run(&db, "pause bill -m why", 2, &["use --job"]).await;
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_history").await, 0);
+
+    run(&db, "pause tenant:0 -m own", 0, &[]).await;
+    run(&db, "status --health given-up", 0, &["1 paused in all"]).await;
+    run(&db, "pause --job bill -m prices", 0, &["including future ones"]).await;
+    bank.lock().unwrap().tenants = 7;
+    let registered = "SELECT count(*) FROM fenced_job_state WHERE unit = 'schedule'";
+    eventually("a tenant is added", async || db.int(registered).await == 7).await;
+    run(&db, "jobs", 0, &["4 given up, 3 paused", "paused: prices"]).await;
+    run(&db, "status tenant:6", 0, &["Job paused", "never"]).await;
+    run(&db, "resume --job bill -m why", 0, &["still paused: 1 lease"]).await;
+    eventually("it is billed", async || bank.lock().unwrap().invoices.len() == 16).await;
+
+    run(&db, "dismiss --job bill -m why", 4, &["12 units"]).await;
+    run(&db, "dismiss --job bill --at 730d -y -m why", 0, &["Dismissed 4 units"]).await;
+    run(&db, "history bill --outcome dismiss,paused", 0, &["dismiss", "prices"]).await;
+    service.shutdown(Duration::from_secs(60)).await;
+    replica.await.unwrap();
+    run(&db, "retire --job bill -m why", 4, &["on 7 leases"]).await;
+    run(&db, "retire --job bill -y -m why", 0, &["on 7 leases", "stays unfinished"]).await;
+    run(&db, "retry --job bill -y -m why", 0, &["8 units of work cannot be retried"]).await;
+    run(&db, "dismiss --all -y -m why", 0, &["Dismissed 8 units"]).await;
+    run(&db, "jobs", 0, &["bill  retired"]).await;
+}
