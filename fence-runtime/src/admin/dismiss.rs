@@ -15,7 +15,7 @@ use crate::{
         Backend,
         admin::{
             actions::Action,
-            unfinished::{self, Dismissal, UnfinishedRow},
+            unfinished::{self, Dismissal, Filter, UnfinishedRow},
         },
         state,
         transitions::Change,
@@ -34,6 +34,7 @@ const NOT_CONFIRMED: &str = "the dismissal was not confirmed; it is safe to repe
 impl<DB: Backend> Admin<DB> {
     /// Closes [unfinished work](crate::manual::unfinished) of a lease without running it, and
     /// returns the number of units. Its pending requests are deleted; a later `rerun` still works.
+    /// Work that is running is left alone.
     ///
     /// `work_key` is a key or a unique prefix, also of one occurrence in a range. It is an error if
     /// that is not listed. Without it, all unfinished work is dismissed. `job` limits it to a job.
@@ -78,6 +79,7 @@ impl<DB: Backend> Admin<DB> {
         mut progress: impl FnMut(u64) + Send,
     ) -> Result<u64, Error> {
         let clock = &self.prepare_selected(selector, "an action", reason).await?;
+        let selector = &Selector(Filter { is_idle: true, ..selector.0.clone() });
         let (mut after, mut count, mut tries) = (None, 0, 0);
         while tries < TRIES {
             let mut next = after.clone();
@@ -140,6 +142,7 @@ impl<DB: Backend> Admin<DB> {
                     let keys = work.iter().map(|it| (it.work_key.clone(), it.last_key.clone()));
                     Dismissal::Periods(
                         Change::new(key.clone(), snapshot, *update).into(),
+                        snapshot.lease.as_ref().map(|lease| lease.token),
                         keys.collect(),
                     )
                 }

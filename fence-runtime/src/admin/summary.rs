@@ -36,6 +36,8 @@ pub struct ErrorCount {
     pub cause: UnfinishedCause,
     /// The first unit's error. `None` if they were not attempted.
     pub error: Option<String>,
+    /// Whether the errors of other units differ from that one.
+    pub varies: bool,
     /// The number of units.
     pub count: u64,
 }
@@ -56,8 +58,10 @@ impl<DB: Backend> Admin<DB> {
                 obstacle.into_iter().for_each(|it| *obstacles.entry(it).or_insert(0) += count);
                 let key = (cause, error.as_ref().map(|error| pattern(error, &lease)));
                 if groups.len() < GROUPS || groups.contains_key(&key) {
-                    groups.entry(key).or_insert(ErrorCount { cause, error, count: 0 }).count +=
-                        count;
+                    let first = ErrorCount { cause, error: error.clone(), varies: false, count: 0 };
+                    let group = groups.entry(key).or_insert(first);
+                    group.varies |= group.error != error;
+                    group.count += count;
                 }
             }
             if after.is_none() {

@@ -27,8 +27,8 @@ pub(super) struct Confirmation {
     token: Option<i64>,
     /// When the work that the operator agreed to dismiss was read, in microseconds since 1970.
     as_of: Option<u64>,
-    #[serde(default)]
-    shown: u64,
+    /// How many units the operator saw.
+    shown: Option<u64>,
 }
 
 pub(super) async fn act(
@@ -87,6 +87,12 @@ impl Dashboard {
             let message = format!("The run with token {token} has ended. Check the lease again.");
             return Err(Failure(StatusCode::CONFLICT, message));
         }
+        if let Some(shown) = form.shown.filter(|_| action == Action::Retry)
+            && self.source.unfinished(&link.selector()?).await?.total > shown
+        {
+            let message = "More work is unfinished than the form showed. Check the job again.";
+            return Err(Failure(StatusCode::CONFLICT, message.into()));
+        }
         let reason = match form.reason.trim() {
             "" => "from the dashboard".to_owned(),
             reason => reason.to_owned(),
@@ -94,8 +100,16 @@ impl Dashboard {
         let as_of = form.as_of.and_then(|it| UNIX_EPOCH.checked_add(Duration::from_micros(it)));
         let selector = as_of.into_iter().fold(link.selector()?, |it, time| it.as_of(time));
         let (job, key) = (link.job.clone(), link.key.clone().unwrap_or_default());
-        let command =
-            Command { action, lease, job, key, selector, shown: form.shown, reason, actor };
+        let command = Command {
+            action,
+            lease,
+            job,
+            key,
+            selector,
+            shown: form.shown.unwrap_or(0),
+            reason,
+            actor,
+        };
         // In a task, so that a closed tab does not separate an action from its history entry.
         let notice = tokio::spawn(self.source.perform(command))
             .await

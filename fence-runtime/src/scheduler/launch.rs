@@ -153,6 +153,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let (Candidate { id, job, .. }, lease) = (&candidate, snapshot.lease.unwrap_or_default());
         let (misses, has_generation) = (self.agenda.misses(id), job.settings.generation.is_some());
         if self.agenda.is_paused(id) {
+            self.give_way(&id.0, Some(id.1.clone()));
             return self.agenda.set_due(candidate.id, candidate.due);
         }
         if lease.is_paused && misses == 0 {

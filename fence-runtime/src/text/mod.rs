@@ -83,6 +83,8 @@ mod tests {
             ("a://u:s/e@c:ret@db b://:é@db", "a://u:***@db b://:***@db"),
             ("db?Password=secret&a=1 password='a b' c", "db?Password=***&a=1 password='***' c"),
             ("{\"a\":\"password=password=x\"}", "{\"a\":\"password=***\"}"),
+            (r#"password="a b" "password=\"c\"""#, r#"password="***" "password=\"***\"""#),
+            (r#"{"a":"password=","b":"a://u:1?c@db"}"#, r#"{"a":"password=","b":"a://u:***@db"}"#),
             ("https://db:443/@a https://db/a:b@c", "https://db:443/@a https://db/a:b@c"),
         ] {
             assert_eq!(error_line(error, 100), stored);

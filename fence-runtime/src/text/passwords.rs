@@ -15,7 +15,7 @@ fn hide_in_url(rest: &str) -> String {
     let url = rest.split(|c: char| c.is_whitespace() || c == '"').next().unwrap_or_default();
     let login = url.rsplit_once('@').and_then(|(login, _)| login.split_once(':'));
     // People leave `/` unescaped in passwords, but `host:443/@name` has none.
-    let is_port = |text: &str| text.split_once(['/', '?']).is_some_and(|it| is_number(it.0));
+    let is_port = |text: &str| text.split_once('/').is_some_and(|it| is_number(it.0));
     match login.filter(|(user, password)| !user.contains('/') && !is_port(password)) {
         Some((user, password)) => {
             format!("{user}:{MASK}{}", &rest[user.len() + 1 + password.len()..])
@@ -32,8 +32,12 @@ fn hide_keywords(text: &str) -> String {
     let (mut hidden, mut copied) = (String::new(), 0);
     for (at, _) in text.to_ascii_lowercase().match_indices(KEYWORD) {
         let (start, value) = (at + KEYWORD.len(), &text[at + KEYWORD.len()..]);
-        let (start, end) = match value.strip_prefix('\'') {
-            Some(quoted) => (start + 1, quoted.find(['\'', '"', '\\'])),
+        // A quote that ends a JSON string is followed by one of these.
+        let is_open = |quote: &&str| {
+            value.strip_prefix(*quote).is_some_and(|it| !it.starts_with([',', '}', ']', ':']))
+        };
+        let (start, end) = match ["'", "\"", "\\\""].into_iter().find(is_open) {
+            Some(quote) => (start + quote.len(), value[quote.len()..].find(['\'', '"', '\\'])),
             None => (start, value.find([' ', '&', ';', '"', '\\'])),
         };
         if start >= copied && end != Some(0) {

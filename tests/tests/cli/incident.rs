@@ -134,8 +134,14 @@ async fn a_job_is_paused_written_off_and_retired<D: TestDb>(db: D) {
     ] {
         run(&db, mistyped, 2, &[r#"Did you mean "bill"?"#]).await;
     }
-    for vague in ["dismiss -y -m why", "dismiss --prefix= -y -m why", "pause -m why", "retire -m x"]
-    {
+    for vague in [
+        "dismiss -y -m why",
+        "dismiss --prefix= -y -m why",
+        "dismiss --job bill --key= -y -m why",
+        "retire tenant:1 --prefix tenant:2 -m why",
+        "pause -m why",
+        "retire -m x",
+    ] {
         run(&db, vague, 2, &[]).await;
     }
     run(&db, "pause bill -m why", 2, &["use --job"]).await;

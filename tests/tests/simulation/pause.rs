@@ -19,7 +19,7 @@ conformance! { on sqlite, postgres, mysql, mariadb:
 
 mod once {
     use super::*;
-    conformance! { on sqlite: a_pause_is_logged_once }
+    conformance! { on sqlite: a_pause_is_logged_once, a_paused_job_gives_up_its_turn }
 }
 
 async fn the_acquire_checks_the_pause<D: Settable>(db: D) {
@@ -124,4 +124,20 @@ async fn a_pause_is_logged_once<D: Settable>(db: D) {
     service.admin.resume_job("logged once", "why").await.unwrap();
     replica.step().await;
     assert_eq!(service.billed().len(), 5);
+}
+
+async fn a_paused_job_gives_up_its_turn<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    let other = Work::cron("0 3 * * *", "UTC").name("other");
+    let jobs = service.fence.scheduler().job(|| service.job("a", billing()));
+    let mut replica = jobs.job(|| service.job("a", other.clone())).stepped();
+    replica.step().await;
+    service.wait(DAY / 12).await;
+    service.db.sql("UPDATE fenced_job_leases SET leased_until = 9e15").await;
+    replica.step().await;
+    service.admin.pause_job("bill", "it waits for the lease").await.unwrap();
+    service.db.sql("UPDATE fenced_job_leases SET leased_until = 0").await;
+    service.wait(DAY / 12).await;
+    replica.step().await;
+    assert_eq!(service.billed(), ["03-19 03:00..03-20 03:00"]);
 }

@@ -1,5 +1,7 @@
 //! Pages of unfinished work, and its dismissal.
 
+use uuid::Uuid;
+
 use super::{
     Select, Sql, Tables, Write,
     actions::Action,
@@ -11,7 +13,8 @@ use super::{
 use crate::{
     backend::{
         List,
-        transitions::{Change, DISMISS_WORK},
+        leases::AWAIT_ACQUIRE,
+        transitions::{Change, DISMISS_WORK, OUTDATE},
         unfinished::{decode, is_required_work},
         values,
     },
@@ -30,6 +33,8 @@ pub(crate) struct Filter {
     pub(crate) at: Option<i64>,
     /// Leaves out rows that have changed since.
     pub(crate) as_of: Option<i64>,
+    /// Leaves out work that is running.
+    pub(crate) is_idle: bool,
     /// Only ranges, or none.
     pub(crate) is_range: Option<bool>,
 }
@@ -73,14 +78,22 @@ impl Filter {
     pub(super) fn rows<P: Sql>(&self, tables: &Tables, clock: &Clock) -> String {
         let as_of = self.as_of.map(|time| format!(" AND s.updated_at <= {time}"));
         let is_range = self.is_range.map(|it| if it { "> 0" } else { "= 0" });
+        let is_idle = format!(
+            " AND NOT EXISTS (SELECT 1 FROM {} q WHERE {} > {} AND q.lease_name = s.lease_name \
+             AND q.work_key = s.work_key AND q.owner_token = l.owner_token AND q.outcome IS NULL)",
+            tables.state(),
+            P::micros("l.leased_until"),
+            clock.now
+        );
         format!(
-            "{} WHERE s.unit <> 'schedule' AND {} AND {} AND {}{}{}{}",
+            "{} WHERE s.unit <> 'schedule' AND {} AND {} AND {}{}{}{}{}",
             state_with_leases::<P>(tables),
             self.scope::<P>(tables, clock),
             is_unfinished::<P>(clock),
             is_listed(tables),
             self.work::<P>(&P::number_after("s.checkpoint", " "), "s.settled_at"),
             as_of.unwrap_or_default(),
+            if self.is_idle { &is_idle } else { "" },
             is_range.map(|test| format!(" AND s.backlog {test}")).unwrap_or_default()
         )
     }
@@ -145,8 +158,9 @@ pub(crate) fn page<P: Sql>(
 
 /// What one revision of a state row dismisses.
 pub(crate) enum Dismissal<'a> {
-    /// With the first and the last key of each part, whose pending requests are deleted.
-    Periods(Box<Change>, Vec<(String, String)>),
+    /// With the lease's token as it was read, and the first and the last key of each part. It does
+    /// nothing if a run has started since.
+    Periods(Box<Change>, Option<i64>, Vec<(String, String)>),
     /// It does nothing if the work was attempted again since it was read.
     Work(&'a UnfinishedRow),
 }
@@ -162,13 +176,9 @@ pub(crate) fn dismiss<P: Sql>(
         let Some(first) = actions.first() else { continue };
         let (scope, id) = (first.scope::<P>(), P::key(&first.id));
         sql = match dismissal {
-            Dismissal::Periods(change, parts) => {
-                let scope = format!("{scope} AND ({})", has_key_in::<P>(parts));
-                sql.then(change.list(&first.id, "", None))
-                    .and_text(format!(
-                        "DELETE FROM {state} WHERE {scope} AND unit LIKE 'request/%'"
-                    ))
-                    .and_text(format!("DELETE FROM {} WHERE {scope}", tables.requests()))
+            Dismissal::Periods(change, token, _) => {
+                let values = values!(lease: first.lease, job: first.job, token: token, revision: Uuid::new_v4().to_string());
+                sql.and(&[AWAIT_ACQUIRE, OUTDATE], &values).then(change.list(&first.id, "", None))
             }
             Dismissal::Work(UnfinishedRow { position: [lease, job, unit], revision, .. }) => {
                 let values = values!(
@@ -181,9 +191,15 @@ pub(crate) fn dismiss<P: Sql>(
         for action in actions {
             sql = sql.and_text(format!("{} AND {is_stored}", action.insert::<P>(tables, None)));
         }
-        sql = sql.and_text(format!(
-            "SELECT id AS recorded FROM {history} WHERE {scope} AND fence_token = 0 AND id = {id}"
-        ));
+        let entry = format!("FROM {history} WHERE {scope} AND fence_token = 0 AND id = {id}");
+        if let Dismissal::Periods(.., parts) = dismissal {
+            let keys = has_key_in::<P>(parts);
+            let rows = format!("{scope} AND ({keys}) AND EXISTS (SELECT 1 {entry})");
+            sql = sql
+                .and_text(format!("DELETE FROM {state} WHERE {rows} AND unit LIKE 'request/%'"))
+                .and_text(format!("DELETE FROM {} WHERE {rows}", tables.requests()));
+        }
+        sql = sql.and_text(format!("SELECT id AS recorded {entry}"));
     }
     // PostgreSQL's durable transaction returns a row of its own.
     Write { sql: sql.durable(true), decode: |row| Ok(row.text("recorded").unwrap_or_default()) }

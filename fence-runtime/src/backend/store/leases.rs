@@ -57,6 +57,11 @@ statements! {
         UPDATE {leases}{primary} SET progress = $progress WHERE lease_name = $lease
             AND owner_token = $owner AND fence_token = $token AND leased_until > {clock}";
 
+    /// Waits for an acquire in flight, and makes later ones skip the row. It passes a fenced
+    /// transaction, as a renewal does.
+    pub(crate) AWAIT_ACQUIRE = "
+        UPDATE {leases}{primary} SET holder = holder WHERE lease_name = $lease";
+
     PAUSE = "UPDATE {leases}{primary} SET paused = $reason WHERE lease_name = $lease";
 
     /// MySQL assigns from left to right, so `leased_until` comes last.
@@ -163,7 +168,7 @@ pub(crate) async fn acquire<P: Leases>(
 }
 
 /// Acquires released leases for planned attempts. For each lease that it gets, it returns the index
-/// and whether the plan was still current.
+/// and whether the plan was still current, and its request still pending.
 pub(crate) async fn take_all<P: Leases>(
     link: &mut Link<'_, P>,
     wanted: &[Wanted],
@@ -185,8 +190,13 @@ pub(crate) async fn take_all<P: Leases>(
     let response = link.write(list.durable(true)).await?;
     let results = order.into_iter().zip(response.of(&[P::TAKE]));
     let results = results.zip(response.of(&[transitions::START, transitions::START_FIRST]));
-    let taken = results.filter(|((_, take), _)| take.changed > 0);
-    Ok(taken.map(|((at, _), start)| (at, start.changed > 0)).collect())
+    let mut withdrawals = response.of(&[transitions::WITHDRAW]);
+    let taken = results.filter_map(|((at, take), start)| {
+        let is_request = wanted[at].claim.attempt.as_ref().is_some_and(|it| it.request.is_some());
+        let is_withdrawn = is_request && withdrawals.next().is_none_or(|it| it.changed > 0);
+        (take.changed > 0).then_some((at, start.changed > 0 && !is_withdrawn))
+    });
+    Ok(taken.collect())
 }
 
 /// Releases leases, and records how their runs ended. Returns false for a row that was locked.

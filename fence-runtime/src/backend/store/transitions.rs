@@ -74,7 +74,7 @@ statements! {
 
     /// Undoes the start of a request that is no longer pending, and leaves its row to pruning. In a
     /// DELETE, InnoDB would lock what the subqueries read.
-    WITHDRAW = "
+    pub(super) WITHDRAW = "
         UPDATE {state} SET outcome = 'retired', attempts = 0, work_key = NULL, owner_token = NULL
         WHERE job = $job AND unit = $unit AND lease_name = (SELECT l.lease_name FROM {leases} l
                 WHERE l.lease_name = $lease AND l.owner_token = $owner)
@@ -159,6 +159,13 @@ statements! {
         UPDATE {state}
         SET revision = $revision, updated_at = {now}, given_up = COALESCE($key, given_up)
         WHERE lease_name = $lease AND job = $job AND unit = 'schedule'";
+
+    /// A request starts without changing its schedule's revision. This changes it, if the lease was
+    /// acquired since it had `$token`.
+    pub(crate) OUTDATE = "
+        UPDATE {state} SET revision = $revision
+        WHERE job = $job AND unit = 'schedule' AND lease_name = (SELECT l.lease_name FROM {leases} l
+            WHERE l.lease_name = $lease AND l.fence_token <> COALESCE($token, 0))";
 
     /// An operator's `dismiss` of `once` work. It is not retried, even if attempts are left.
     pub(crate) DISMISS_WORK = "

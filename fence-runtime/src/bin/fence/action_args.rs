@@ -116,7 +116,7 @@ pub(crate) struct Selection {
     #[arg(long, group = "subject")]
     pub(crate) job: Option<String>,
     /// Only lease names that begin with this text
-    #[arg(long, group = "subject")]
+    #[arg(long, group = "subject", conflicts_with = "lease")]
     pub(crate) prefix: Option<String>,
     /// Why; it appears in the history
     #[arg(long, short = 'm', required_unless_present = "dry_run")]

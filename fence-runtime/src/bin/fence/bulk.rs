@@ -1,6 +1,6 @@
 //! `retry` and `dismiss`.
 
-use fence_runtime::admin::{Obstacle, Selector, UnfinishedSummary};
+use fence_runtime::admin::{Obstacle, Selector, UnfinishedQuery, UnfinishedSummary};
 use jiff::tz::TimeZone;
 use serde_json::json;
 
@@ -52,15 +52,24 @@ async fn preview(
 pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -> Result<Report> {
     let WorkSelection { selection, filter, .. } = &args.work;
     let selector = &narrow(admin, select(admin, selection).await?, filter, zone).await?;
-    let total = match preview(admin, selector, selection, zone).await? {
-        Ok(summary) => summary.total,
-        Err(report) => return Ok(report),
+    // More work may be listed while the operator reads.
+    let total = loop {
+        let total = match preview(admin, selector, selection, zone).await? {
+            Ok(summary) => summary.total,
+            Err(report) => return Ok(report),
+        };
+        if total == 0 || selection.yes {
+            break total;
+        }
+        confirm(&format!("This retries {}.", units(total))).await?;
+        let all = UnfinishedQuery::from(selector.clone()).limit(1);
+        if call!(admin, unfinished(&all))?.total <= total {
+            break total;
+        }
+        log("warning: more work has become unfinished meanwhile");
     };
     let (reason, mut retried) = (selection.reason.as_deref().unwrap_or(""), Default::default());
     if total > 0 {
-        if !selection.yes {
-            confirm(&format!("This retries {}.", units(total))).await?;
-        }
         let mut progress = Progress::new("requesting", total);
         retried = call!(admin, retry(selector, reason, |done| progress.set(done)))?;
     }
@@ -107,7 +116,7 @@ pub(crate) async fn dismiss(
     zone: &TimeZone,
 ) -> Result<Report> {
     let Selection { lease, job, reason, yes, .. } = selection;
-    let selector = match lease.as_ref().filter(|_| selection.prefix.is_none()) {
+    let selector = match lease {
         Some(lease) => {
             let (name, _) = &known_lease(admin, lease).await?;
             call!(admin, select_unfinished(name, job.as_deref(), work_key))?
@@ -127,9 +136,10 @@ pub(crate) async fn dismiss(
     let mut progress = Progress::new("dismissing", total);
     let count = call!(admin, dismiss_selected(shown, reason, |done| progress.set(done)))?;
     if count < total {
-        progress.log("warning: some work has changed since it was shown: see `fence unfinished`");
+        progress.log("warning: some work is running or has changed: see `fence unfinished`");
     }
     let of = lease.as_ref().or(job.as_ref()).map(|name| format!(" of {name}")).unwrap_or_default();
     let json = json!({ "lease": lease, "job": job, "result": "dismissed", "count": count });
-    Ok(Report::new([format!("Dismissed {}{of}.", units(count))], json))
+    let line = format!("Dismissed {}{of}.", units(count));
+    Ok(Report::new([line], json).exit_if(count < total, Exit::CheckFailed))
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::{
     args::{UnfinishedArgs, WorkFilter},
     database::{AnyAdmin, call, each},
-    exit::Result,
+    exit::{Exit, Result},
     output::{Report, table, units},
     suggest::{known_prefix, lease_or_job},
     time::Clock,
@@ -42,6 +42,9 @@ pub(crate) async fn narrow(
     WorkFilter { key, at }: &WorkFilter,
     zone: &TimeZone,
 ) -> Result<Selector> {
+    if key.as_deref() == Some("") {
+        return Err(Exit::Usage.because("--key is empty: give the start of a work key, or omit it"));
+    }
     let selector = key.iter().fold(selector, Selector::key_prefix);
     let Some(time) = at else { return Ok(selector) };
     let now = call!(admin, status(&StatusQuery::new().limit(1)))?.now;
@@ -87,11 +90,12 @@ pub(crate) async fn list(
 fn groups(UnfinishedSummary { total, errors, .. }: &UnfinishedSummary) -> Vec<String> {
     let shown = &errors[..errors.len().min(ERRORS)];
     let rest = total.saturating_sub(shown.iter().map(|it| it.count).sum());
-    let rows = shown.iter().map(|it| (it.count, it.cause.as_str(), it.error.as_deref()));
-    let rows = rows.chain((rest > 0).then_some((rest, "others", None)));
-    table(rows.map(|(count, cause, error)| {
-        [format!("{count:>7}"), cause.to_owned(), error.unwrap_or_default().to_owned()]
-    }))
+    let rows = shown.iter().map(|it| {
+        let similar = if it.varies { " (and similar)" } else { "" };
+        (it.count, it.cause.as_str(), it.error.clone().unwrap_or_default() + similar)
+    });
+    let rows = rows.chain((rest > 0).then(|| (rest, "others", String::new())));
+    table(rows.map(|(count, cause, error)| [format!("{count:>7}"), cause.to_owned(), error]))
 }
 
 fn row(work: &UnfinishedWork, clock: &Clock<'_>) -> [String; 7] {

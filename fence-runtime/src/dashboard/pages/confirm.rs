@@ -100,8 +100,8 @@ fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
                     @if action == Action::Dismiss {
                         @let time = work.now.duration_since(UNIX_EPOCH).unwrap_or_default();
                         input type="hidden" name="as_of" value=(time.as_micros());
-                        input type="hidden" name="shown" value=(work.total);
                     }
+                    input type="hidden" name="shown" value=(work.total);
                 }
             }
         }

@@ -84,7 +84,7 @@ fn row(view: View<'_>, page: &JobsPage, job: &JobSummary) -> Markup {
                             height="1" {}
                     }
                 }
-                small { (Vec::from_iter(text).join(" · ")) }
+                small { (Vec::from_iter(text).join(", ")) }
             }
             td data-label="Unfinished" {
                 @if job.unfinished > 0 { b.figure.bad { (count(job.unfinished)) } }

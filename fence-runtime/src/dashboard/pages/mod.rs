@@ -129,6 +129,8 @@ fn notice(notice: Notice) -> (&'static str, &'static str) {
         Notice::Retried => ("busy", "The retries were requested."),
         Notice::NotRetried => ("warn", "No scheduler can run some of the retries now."),
         Notice::Dismissed => ("good", "The work was dismissed."),
-        Notice::PartlyDismissed => ("warn", "Work that had changed meanwhile was not dismissed."),
+        Notice::PartlyDismissed => {
+            ("warn", "Work that is running or has changed was not dismissed.")
+        }
     }
 }

@@ -79,7 +79,10 @@ pub(super) fn errors(work: &UnfinishedSummary) -> Markup {
                     b { (count(group.count)) }
                     span {
                         (group.error.as_deref().unwrap_or("not attempted"))
-                        small { (label(group.cause.as_str())) }
+                        small {
+                            (label(group.cause.as_str()))
+                            @if group.varies { " · one of several similar errors" }
+                        }
                     }
                 }
             }

@@ -1,5 +1,6 @@
 //! Storing triggers and reruns.
 
+use fence_runtime::admin::Selector;
 use fence_tests::{
     app::eventually,
     proxy::{Proxy, Route},
@@ -14,10 +15,11 @@ fence_tests::conformance! { on postgres, sqlite, mysql, mariadb:
 }
 
 mod servers {
-    use super::{a_retry_repeats_no_finished_request, two_operators_store_one_request};
+    use super::*;
     fence_tests::conformance! { on postgres, mysql, mariadb:
         a_retry_repeats_no_finished_request,
         two_operators_store_one_request,
+        a_dismissal_spares_a_retry_that_is_starting,
     }
 }
 
@@ -73,6 +75,32 @@ async fn two_operators_store_one_request<D: TestDb>(db: D) {
     first.ok(format!("INSERT INTO fenced_job_requests VALUES ({row}); COMMIT")).await;
     assert_eq!(second.await.unwrap().unwrap().id, "first");
     assert_eq!(rig.count("requests").await, 1);
+}
+
+async fn a_dismissal_spares_a_retry_that_is_starting<D: TestDb>(db: D) {
+    let rig = Rig::new(db).await;
+    rig.lease("a", "").await;
+    rig.state("a", "").await;
+    for key in ["k", "l"] {
+        let keys = format!("unit='unfinished/{key}', work_key='{key}', given_up='{key}'");
+        rig.state("a", &format!("{keys}, skipped='{key}', checkpoint='missed 1 2 3'")).await;
+    }
+    rig.admin.retry(&Selector::all().key("k"), "why", |_| ()).await.unwrap();
+    // As an acquire does.
+    let future = if D::NAME == "postgres" { "'2200-01-01'" } else { "7000000000000000" };
+    let mut acquire = rig.db.session("acquire").await;
+    let take = format!("fence_token = 2, owner_token = 'new', leased_until = {future}");
+    acquire.ok(format!("BEGIN; UPDATE fenced_job_leases SET {take}")).await;
+    let start = "INSERT INTO fenced_job_state (lease_name, job, unit, revision, updated_at, \
+                 work_key, owner_token) VALUES ('a', 'bill', 'request/r', '', 1, 'k', 'new')";
+    acquire.ok(start).await;
+    let admin = Admin::builder(rig.db.pool_as("operator", 1)).build().await.unwrap();
+    let dismissal = tokio::spawn(async move { admin.dismiss(&name("a"), None, None, "why").await });
+    rig.db.view().blocked_as("operator").await;
+    acquire.ok("COMMIT").await;
+    assert_eq!(dismissal.await.unwrap().unwrap(), 1);
+    let left = "SELECT count(*) FROM fenced_job_state WHERE work_key = 'k'";
+    assert_eq!((rig.db.int(left).await, rig.count("requests").await), (2, 1));
 }
 
 #[tokio::test]

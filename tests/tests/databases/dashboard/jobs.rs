@@ -27,6 +27,7 @@ async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown() {
     let dismiss = &job.links("Dismiss")[0];
     get(&app, dismiss).await.shows(200, &["Dismiss this work?", "name=\"as_of\"", "is down"]);
     add_unfinished(&db, "a", 2, "failed: later").await;
+    post(&app, &job.links("Retry")[0], "shown=2").await.shows(409, &["Nothing was changed"]);
     let after = post(&app, dismiss, "as_of=1&shown=2").await;
     after.shows(200, &["was dismissed", "<b>1</b>", "later"]).lacks("is down");
     post(&app, &job.links("Retire")[0], "").await.shows(200, &["retired on 2"]).lacks(">Retry<");

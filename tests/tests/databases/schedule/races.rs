@@ -173,6 +173,7 @@ where
     eventually("it has acquired", async || db.fence_token(LEASE).await > token).await;
     a.released().await;
     assert_eq!(rows(&db, RUNS).await, ["succeeded 1"]);
+    assert_eq!(db.int("SELECT count(*) FROM effects").await, 1);
     let report = b.admin().lease(&LEASE.parse().unwrap()).await.unwrap().unwrap();
     assert_eq!((report.health, report.jobs.len()), (Health::Ok, 1));
 }
