@@ -11,10 +11,13 @@ use super::{
 use crate::{
     backend::{
         Backend,
-        admin::{actions::Action, retries},
+        admin::{
+            actions::Action,
+            retries::{self, Retry},
+        },
     },
     error::Error,
-    model::{lease::LeaseName, period::Times},
+    model::lease::LeaseName,
 };
 
 /// The result of [`Admin::retry`], in units of work.
@@ -81,7 +84,8 @@ impl<DB: Backend> Admin<DB> {
                     for (key, times) in part.occurrences().take_while(move |_| is_stored) {
                         let action = self.action(&lease, HistoryOutcome::Retry, reason);
                         let (job, work_key) = (Some(job.clone()), Some(key));
-                        batch.push((Action { job, work_key, ..action }, times));
+                        let action = Action { job, work_key, ..action };
+                        batch.push(Retry { action, times, is_in_range: owed.count > 1 });
                         if batch.len() == BATCH {
                             self.store_retries(clock.now, &mut batch, &mut retried).await?;
                             progress(retried.requested + retried.already_pending);
@@ -103,7 +107,7 @@ impl<DB: Backend> Admin<DB> {
     async fn store_retries(
         &self,
         now: i64,
-        batch: &mut Vec<(Action, Times)>,
+        batch: &mut Vec<Retry>,
         retried: &mut Retried,
     ) -> Result<(), Error> {
         if !batch.is_empty() {

@@ -73,8 +73,8 @@ impl Selector {
         self
     }
 
-    /// Leaves out work that was listed or given up again after this time. Pass the `now` of the list
-    /// that an operator has confirmed, so that an action touches nothing that they did not see.
+    /// Leaves out work that was listed or given up after this time. Pass the `now` of the list that
+    /// an operator has confirmed, so that an action touches nothing that they did not see.
     pub fn as_of(mut self, time: SystemTime) -> Self {
         self.0.as_of = Some(since_1970(time));
         self

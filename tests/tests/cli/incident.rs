@@ -13,7 +13,10 @@ use tokio::task::JoinHandle;
 use crate::support::{PASSWORD, command, fence};
 
 conformance! { on postgres, mysql: an_outage_is_repaired_with_one_command }
-conformance! { on sqlite: waiting_ends_when_nothing_can_run, a_job_is_paused_written_off_and_retired }
+conformance! { on sqlite:
+    waiting_ends_when_nothing_can_run,
+    a_job_is_paused_written_off_and_retired,
+}
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 

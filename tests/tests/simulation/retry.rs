@@ -128,11 +128,16 @@ async fn parts_of_ranges_are_listed_retried_and_dismissed<D: Settable>(db: D) {
     assert_eq!(entry.work_key.unwrap(), "2027-03-22T00:00:00");
     assert_eq!(entry.detail.unwrap(), "24 periods, through 2027-03-22T23:00:00: holiday");
 
+    // An older release has completed one, and has left its range as it was.
+    let record = "SELECT lease_name, '2027-03-21T23:00:00', fence_token, done_at, kept_until \
+                  FROM fenced_job_done WHERE lease_name = 't0'";
+    let columns = "lease_name, work_key, fence_token, done_at, kept_until";
+    service.db.sql(format!("INSERT INTO fenced_job_done ({columns}) {record} LIMIT 1")).await;
     let evening = bill().key_prefix("2027-03-21T2").prefix("t0");
     assert_eq!(admin.retry(&evening, "why", |_| ()).await.unwrap().requested, 4);
     service.work_for(2, &work).await;
     let billed = service.billed();
-    assert_eq!((billed.len(), &*billed[0]), (4, "03-21 19:00..03-21 20:00"));
+    assert_eq!((billed.len(), &*billed[0]), (3, "03-21 19:00..03-21 20:00"));
     assert_eq!(service.total(bill()).await, 2 * 215 - 4);
     // More than one batch.
     assert_eq!(admin.retry(&bill(), "why", |_| ()).await.unwrap().requested, 2 * 215 - 4);

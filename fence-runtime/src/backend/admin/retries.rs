@@ -15,12 +15,14 @@ use crate::{
 };
 
 statements! {
+    /// `$single` is NULL for a key of a range. If an older release has completed that, only a
+    /// request takes it off the list.
     REQUEST_RETRY = "
         INSERT{ignore} INTO {requests} (id, lease_name, job, kind, work_key,
             previous_at, due_at, next_at, reason, requested_at)
         SELECT $request, $lease, $job, 'retry', $key, $previous, $due, $next, $reason, $time
         FROM (SELECT 1 AS n) n WHERE (SELECT 1 FROM {done} d
-            WHERE d.lease_name = $lease AND d.work_key = $key) IS NULL{or_skip}";
+            WHERE d.lease_name = $lease AND d.work_key = $single) IS NULL{or_skip}";
 
     /// Only if this operator has stored the request.
     LOG_RETRY = "
@@ -31,14 +33,23 @@ statements! {
         FROM {requests} WHERE id = $request AND requested_at = $time{or_skip}";
 }
 
-/// Each action names a job and a key. Returns how many of the requests are new.
-pub(crate) fn store<P: Sql>(tables: &Tables, now: i64, work: &[(Action, Times)]) -> Write<P, u64> {
+/// The retry of one occurrence. The action names its job and its key.
+pub(crate) struct Retry {
+    pub(crate) action: Action,
+    pub(crate) times: Times,
+    pub(crate) is_in_range: bool,
+}
+
+/// Returns how many of the requests are new.
+pub(crate) fn store<P: Sql>(tables: &Tables, now: i64, work: &[Retry]) -> Write<P, u64> {
     let (mut sql, mut ids) = (List::default(), Vec::new());
-    for (Action { id, lease, job, work_key, actor, reason, retention, .. }, times) in work {
+    for Retry { action, times, is_in_range } in work {
+        let Action { id, lease, job, work_key, actor, reason, retention, .. } = action;
         let request = retry_id(lease.as_str(), job.as_deref().unwrap_or_default(), times.at);
         let values = values!(
             ..period(Some(*times)), request: request, lease: lease, job: job, key: work_key,
             reason: Note(reason), time: now, action: id, actor: Note(actor), retention: retention,
+            single: work_key.as_ref().filter(|_| !is_in_range),
         );
         sql = sql.and(&[REQUEST_RETRY, LOG_RETRY], &values);
         ids.push(request);

@@ -177,7 +177,8 @@ pub(crate) fn dismiss<P: Sql>(
         let (scope, id) = (first.scope::<P>(), P::key(&first.id));
         sql = match dismissal {
             Dismissal::Periods(change, token, _) => {
-                let values = values!(lease: first.lease, job: first.job, token: token, revision: Uuid::new_v4().to_string());
+                let (Action { lease, job, .. }, revision) = (first, Uuid::new_v4().to_string());
+                let values = values!(lease: lease, job: job, token: token, revision: revision);
                 sql.and(&[AWAIT_ACQUIRE, OUTDATE], &values).then(change.list(&first.id, "", None))
             }
             Dismissal::Work(UnfinishedRow { position: [lease, job, unit], revision, .. }) => {

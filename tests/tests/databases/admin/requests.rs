@@ -83,7 +83,8 @@ async fn a_dismissal_spares_a_retry_that_is_starting<D: TestDb>(db: D) {
     rig.state("a", "").await;
     for key in ["k", "l"] {
         let keys = format!("unit='unfinished/{key}', work_key='{key}', given_up='{key}'");
-        rig.state("a", &format!("{keys}, skipped='{key}', checkpoint='missed 1 2 3'")).await;
+        let period = "checkpoint='missed 1 2 3', settled_at=2";
+        rig.state("a", &format!("{keys}, skipped='{key}', {period}")).await;
     }
     rig.admin.retry(&Selector::all().key("k"), "why", |_| ()).await.unwrap();
     // As an acquire does.
