@@ -49,7 +49,8 @@ pub struct PendingRetries {
 impl<DB: Backend> Admin<DB> {
     /// Requests another run of the selected [unfinished work](crate::manual::unfinished), with its
     /// original periods. Work that is done by then does not run, so it is safe to repeat this, to
-    /// cancel it, and to call it twice at once.
+    /// cancel it, and to call it twice at once. The work of a renamed job runs under its new name,
+    /// once the old one is retired.
     ///
     /// It returns once the requests are stored; the schedulers carry them out. Each gets the job's
     /// `max_attempts`, or else three. `progress` is called with the number of units so far.
@@ -76,7 +77,7 @@ impl<DB: Backend> Admin<DB> {
                     continue;
                 }
                 ranges.1.extend((owed.count > 1).then_some(owed.span.first..=owed.span.last));
-                let [lease, job, _] = row.position;
+                let ([lease, ..], job) = (row.position, row.heir);
                 let lease = LeaseName::new(lease)?;
                 for part in selector.parts(owed) {
                     retried.count(row.obstacle, part.count.unsigned_abs());

@@ -80,6 +80,11 @@ impl Selector {
         self
     }
 
+    /// Removes the filters on keys and times.
+    pub fn any_work(self) -> Self {
+        Self(Filter { names: self.0.names, job: self.0.job, ..Filter::default() })
+    }
+
     pub(super) fn check(&self) -> Result<(), Error> {
         let Filter { names, job, key, key_prefix, .. } = &self.0;
         let optional = [job, key, key_prefix].into_iter().flatten();

@@ -174,7 +174,7 @@ named! {
     Obstacle {
         /// It is `once` work, whose arguments only the service has. No retry is stored.
         Once = "once",
-        /// The job is retired on this lease. No retry is stored.
+        /// The job is retired on this lease, and has no new name there. No retry is stored.
         Retired = "retired",
         /// The schedulers reject the job as invalid.
         Rejected = "rejected",

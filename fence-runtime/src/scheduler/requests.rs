@@ -15,7 +15,7 @@ use crate::{
     },
     error::Error,
     keeper::Holding,
-    model::pauses::Pauses,
+    model::{pauses::Pauses, status_names::RequestKind},
     plan::{
         Plan, Step,
         amend::Amendment,
@@ -92,7 +92,8 @@ pub(super) async fn carry_out<DB: Backend>(
     let Some(Context { schedule, attempts, owed }) = context(&shared, &request).await? else {
         return Ok(Tried::Advanced);
     };
-    let own = owed.into_iter().filter(|it| it.0 == *request.job).map(|it| it.1);
+    let is_retry = request.kind == RequestKind::Retry;
+    let own = owed.into_iter().filter(|it| is_retry || it.0 == *request.job).map(|it| it.1);
     job.request = match request.judge(&job.policy, &schedule, &Vec::from_iter(own))? {
         Verdict::Run(occurrence) => Some((request.clone(), occurrence)),
         Verdict::Wait => return Ok(Tried::Again(None)),

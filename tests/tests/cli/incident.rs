@@ -134,6 +134,7 @@ async fn a_job_is_paused_written_off_and_retired<D: TestDb>(db: D) {
         "history --job bil",
         "unfinished --job bil",
         "jobs blil",
+        "pause --job app::jobs::bill -m why",
     ] {
         run(&db, mistyped, 2, &[r#"Did you mean "bill"?"#]).await;
     }
@@ -161,6 +162,8 @@ async fn a_job_is_paused_written_off_and_retired<D: TestDb>(db: D) {
     run(&db, "resume --job bill -m why", 0, &["still paused: 1 lease"]).await;
     eventually("it is billed", async || bank.lock().unwrap().invoices.len() == 16).await;
 
+    run(&db, "dismiss --job bill --key 2026-13 -m why", 0, &["another key or time: 12 units"])
+        .await;
     run(&db, "dismiss --job bill -m why", 4, &["12 units"]).await;
     run(&db, "dismiss --job bill --at 730d -y -m why", 0, &["Dismissed 4 units"]).await;
     run(&db, "history bill --outcome dismiss,paused", 0, &["dismiss", "prices"]).await;
@@ -171,4 +174,5 @@ async fn a_job_is_paused_written_off_and_retired<D: TestDb>(db: D) {
     run(&db, "retry --job bill -y -m why", 0, &["8 units of work cannot be retried"]).await;
     run(&db, "dismiss --all -y -m why", 0, &["Dismissed 8 units"]).await;
     run(&db, "jobs", 0, &["bill  retired"]).await;
+    run(&db, "pause --job bill -m why", 0, &["pause its new name too"]).await;
 }

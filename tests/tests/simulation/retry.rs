@@ -19,6 +19,7 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     parts_of_ranges_are_listed_retried_and_dismissed,
     what_no_scheduler_would_run_says_so,
     a_job_is_retired_on_all_its_leases,
+    a_renamed_job_retries_the_work_of_its_old_name,
 }
 
 mod once {
@@ -242,4 +243,28 @@ async fn a_trigger_goes_before_retries<D: Settable>(db: D) {
     let replica = service.scheduler().concurrency(1).each(async || anyhow::Ok(0..2), job);
     replica.stepped().step().await;
     assert_eq!(service.billed()[0], "03-29 23:00..03-30 00:00");
+}
+
+async fn a_renamed_job_retries_the_work_of_its_old_name<D: Settable>(db: D) {
+    let mut service = Service::after_outage(db).await;
+    service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    let (admin, renamed) = (&service.admin, billing().name("invoice"));
+    service.work_for(2, &renamed).await;
+    admin.retire_selected(&bill(), "renamed", |_| ()).await.unwrap();
+    admin.pause_job("bill", "it concerns the old name only").await.unwrap();
+    let retried = admin.retry(&bill(), "why", |_| ()).await.unwrap();
+    assert_eq!((retried.requested, retried.obstacles), (4, [(Obstacle::Retired, 2)].into()));
+    admin.dismiss_selected(&bill().prefix("t1").at(time(0)), "why", |_| ()).await.unwrap();
+    assert_eq!(admin.pending_retries(&bill()).await.unwrap().total, 3);
+    for _ in 0..2 {
+        service.work_for(2, &renamed).await;
+        assert_eq!(admin.retry(&bill(), "again", |_| ()).await.unwrap().requested, 0);
+    }
+    let mut billed = service.billed();
+    billed.sort();
+    assert_eq!(billed, [FIRST, SECOND, SECOND]);
+    assert_eq!(
+        (service.total(Selector::all()).await, service.status("t0").await.0),
+        (2, Health::Ok)
+    );
 }

@@ -93,11 +93,15 @@ pub(super) fn is_lease_paused(clock: &Clock) -> String {
 }
 
 /// Whether the job of `s` is paused as a whole.
-pub(super) fn is_job_paused<P: Sql>(Clock { pauses, .. }: &Clock) -> String {
+pub(super) fn is_job_paused<P: Sql>(clock: &Clock) -> String {
+    has_pause::<P>(clock, "s.job")
+}
+
+fn has_pause<P: Sql>(Clock { pauses, .. }: &Clock, job: &str) -> String {
     match pauses.of_all() {
         Some(_) => "1 = 1".to_owned(),
         None if pauses.is_empty() => "1 = 0".to_owned(),
-        None => format!("s.job IN ({})", join(pauses.iter().map(|(job, _)| P::key(job)))),
+        None => format!("{job} IN ({})", join(pauses.iter().map(|(job, _)| P::key(job)))),
     }
 }
 
@@ -105,19 +109,32 @@ pub(super) fn is_paused<P: Sql>(clock: &Clock) -> String {
     format!("(l.paused IS NOT NULL OR {})", is_job_paused::<P>(clock))
 }
 
-/// The [`Obstacle`] for requests to the job and lease of `s`, or -1. `s` can also be a request.
-pub(super) fn obstacle<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+/// The job that retries the work of `s`. If its own is retired, that is the lease's job with the
+/// same schedule, which the planner takes for its new name.
+pub(super) fn heir(tables: &Tables) -> String {
+    format!(
+        "COALESCE((SELECT MIN(n.job) FROM {0} o, {0} n \
+         WHERE o.lease_name = s.lease_name AND o.job = s.job AND o.unit = 'schedule' \
+            AND o.next_at IS NULL AND n.lease_name = s.lease_name AND n.unit = 'schedule' \
+            AND n.schedule = o.schedule AND n.next_at IS NOT NULL), s.job)",
+        tables.state()
+    )
+}
+
+/// The [`Obstacle`] for requests to this job on the lease of `s`, or -1. `s` can be a request.
+pub(super) fn obstacle<P: Sql>(tables: &Tables, clock: &Clock, job: &str) -> String {
     use Obstacle::{NoScheduler, Paused, Rejected, Retired};
     let [retired, rejected, direct, paused] =
         [Retired, Rejected, NoScheduler, Paused].map(|it| it as u8);
     format!(
         "COALESCE((SELECT CASE WHEN t.next_at IS NULL THEN {retired} \
             WHEN t.schedule LIKE '{INVALID}%' THEN {rejected} \
-            WHEN t.checkpoint LIKE {} THEN {direct} WHEN {} THEN {paused} ELSE -1 END \
-         FROM {} t WHERE t.lease_name = s.lease_name AND t.job = s.job AND t.unit = 'schedule'), \
+            WHEN t.checkpoint LIKE {} THEN {direct} \
+            WHEN l.paused IS NOT NULL OR {} THEN {paused} ELSE -1 END \
+         FROM {} t WHERE t.lease_name = s.lease_name AND t.job = {job} AND t.unit = 'schedule'), \
          {retired})",
         P::key(&format!("%{DIRECT}%")),
-        is_paused::<P>(clock),
+        has_pause::<P>(clock, "t.job"),
         tables.state()
     )
 }

@@ -70,17 +70,25 @@ pub(crate) fn pending<P: Sql>(
     filter: &Filter,
 ) -> Select<P, [u64; 3]> {
     let Job { is_running, retry_at, .. } = health::of_job::<P>(clock);
-    let scope = filter.scope::<P>(tables, clock) + &filter.work::<P>("s.previous_at", "s.due_at");
+    let mut scope = filter.names.on::<P>(tables, clock, "s.lease_name", None);
+    // The retries of a retired job are stored under its new name.
+    scope.extend(filter.job.as_deref().map(P::key).map(|job| {
+        format!(
+            " AND (s.job = {job} OR EXISTS (SELECT 1 FROM {} o WHERE o.lease_name = s.lease_name \
+             AND o.job = {job} AND o.unit = 'schedule' AND o.next_at IS NULL))",
+            tables.state()
+        )
+    }));
+    let requests = filter.work::<P>("s.previous_at", "s.due_at");
     let attempts = Filter { at: None, ..filter.clone() }.work::<P>("", "");
     let sql = format!(
         "SELECT COUNT(*) AS pending, COUNT(NULLIF({}, -1)) AS blocked, \
-            (SELECT COUNT(*) FROM {} WHERE s.unit LIKE 'request/{RETRY}%' AND {}{attempts} \
+            (SELECT COUNT(*) FROM {} WHERE s.unit LIKE 'request/{RETRY}%' AND {scope}{attempts} \
                 AND ({is_running} OR {retry_at} > {})) AS active \
          FROM {} s LEFT JOIN {} l ON l.lease_name = s.lease_name \
-         WHERE s.kind = 'retry' AND {scope}",
-        health::obstacle::<P>(tables, clock),
+         WHERE s.kind = 'retry' AND {scope}{requests}",
+        health::obstacle::<P>(tables, clock, "s.job"),
         state_with_leases::<P>(tables),
-        filter.scope::<P>(tables, clock),
         clock.now,
         tables.requests(),
         tables.leases()

@@ -48,6 +48,8 @@ pub(crate) struct UnfinishedRow {
     pub(crate) attempts: u64,
     pub(crate) error: Option<String>,
     pub(crate) is_given_up: bool,
+    /// The job that would retry it.
+    pub(crate) heir: String,
     pub(crate) obstacle: Option<Obstacle>,
     /// `None` for `once` work.
     pub(crate) owed: Option<Owed>,
@@ -114,6 +116,7 @@ pub(crate) fn page<P: Sql>(
     limit: usize,
 ) -> Select<P, UnfinishedRow> {
     let Job { outcome, health, .. } = health::of_job::<P>(clock);
+    let heir = health::heir(tables);
     let after = after.map(|position| {
         let [lease, job, unit] = position.each_ref().map(|part| P::key(part));
         format!(
@@ -122,11 +125,11 @@ pub(crate) fn page<P: Sql>(
         )
     });
     let sql = format!(
-        "SELECT {}, {}, {outcome} AS outcome, {health} AS health, {} AS obstacle FROM {}{} \
-         ORDER BY s.lease_name, s.job, s.unit LIMIT {limit}",
+        "SELECT {}, {}, {outcome} AS outcome, {health} AS health, {} AS obstacle, \
+            {heir} AS heir FROM {}{} ORDER BY s.lease_name, s.job, s.unit LIMIT {limit}",
         columns("s", "lease_name job unit revision updated_at work_key attempts"),
         columns("s", "schedule checkpoint settled_at backlog given_up skipped"),
-        health::obstacle::<P>(tables, clock),
+        health::obstacle::<P>(tables, clock, &heir),
         filter.rows::<P>(tables, clock),
         after.unwrap_or_default()
     );
@@ -146,6 +149,7 @@ pub(crate) fn page<P: Sql>(
                 attempts: row.count("attempts")?,
                 error: row.opt_text("outcome")?,
                 is_given_up: health::decode(row)? == Health::GivenUp,
+                heir: row.text("heir")?,
                 obstacle: match owed {
                     Some(_) => health::decode_obstacle(row)?,
                     None => Some(Obstacle::Once),
@@ -194,8 +198,9 @@ pub(crate) fn dismiss<P: Sql>(
         }
         let entry = format!("FROM {history} WHERE {scope} AND fence_token = 0 AND id = {id}");
         if let Dismissal::Periods(.., parts) = dismissal {
-            let keys = has_key_in::<P>(parts);
-            let rows = format!("{scope} AND ({keys}) AND EXISTS (SELECT 1 {entry})");
+            // Of any job: a renamed one retries its old name's work.
+            let (lease, keys) = (P::key(first.lease.as_str()), has_key_in::<P>(parts));
+            let rows = format!("lease_name = {lease} AND ({keys}) AND EXISTS (SELECT 1 {entry})");
             sql = sql
                 .and_text(format!("DELETE FROM {state} WHERE {rows} AND unit LIKE 'request/%'"))
                 .and_text(format!("DELETE FROM {} WHERE {rows}", tables.requests()));

@@ -45,7 +45,7 @@ async fn preview(
         report.json["result"] = json!("dry_run");
         return Ok(Err(report));
     }
-    report.lines.iter().filter(|_| summary.total > 0).for_each(|line| log(line));
+    report.lines.iter().for_each(|line| log(line));
     Ok(Ok(summary))
 }
 
@@ -74,7 +74,7 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
         retried = call!(admin, retry(selector, reason, |done| progress.set(done)))?;
     }
     let mut lines = vec![match (total, retried.already_pending) {
-        (0, _) => "No selected work is unfinished.".to_owned(),
+        (0, _) => "Nothing was requested.".to_owned(),
         (_, 0) => format!("Requested a retry of {}.", units(retried.requested)),
         (_, more) => format!("Requested a retry of {}; {more} had one.", units(retried.requested)),
     }];

@@ -62,7 +62,10 @@ fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
     [
         job.job.clone().unwrap_or("(no schedule)".into()),
         if is_gone { "retired".into() } else { job.health.to_string() },
-        health.reduce(|all, next| format!("{all}, {next}")).unwrap_or("-".into()),
+        health
+            .filter(|_| !is_gone)
+            .reduce(|all, next| format!("{all}, {next}"))
+            .unwrap_or("-".into()),
         job.unfinished.to_string(),
         job.last_success.map_or("-".to_owned(), |time| clock.relative(time)),
         if job.leases > 0 && job.with_pause == job.leases { "paused".into() } else { next },

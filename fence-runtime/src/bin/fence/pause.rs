@@ -28,6 +28,10 @@ pub(crate) async fn pause(admin: &AnyAdmin, args: &PauseArgs, force: bool) -> Re
                 return Err(failure);
             }
             call!(admin, pause_unknown_job(job, reason))?;
+            let rows = call!(admin, jobs(&Selector::all().job(job)));
+            if rows.is_ok_and(|page| page.jobs.iter().any(|it| it.is_retired())) {
+                log("warning: this job is retired. If it was renamed, pause its new name too");
+            }
             format!("Paused {job} on all its leases, including future ones. {runs}")
         }
         (None, None) => {

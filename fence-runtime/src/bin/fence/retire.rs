@@ -25,18 +25,19 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &Selection, zone: &TimeZone) -> 
     }
     let mut page = call!(admin, jobs(selector))?;
     page.jobs.retain(|it| it.job.is_some() || args.lease.is_some());
-    let preview = jobs::lines(&page, zone);
+    let total: u64 = page.jobs.iter().map(|it| it.leases - it.retired).sum();
+    let mut preview = jobs::lines(&page, zone);
+    preview.push(format!(
+        "This stops reporting the above on {}. If it returns, it does not catch up. It stops no \
+         job: a replica that still schedules it revives it.",
+        count(total as usize, "lease")
+    ));
     if args.dry_run {
         return Ok(Report::new(preview, json!({ "result": "dry_run", "jobs": page.jobs })));
     }
     preview.iter().for_each(|line| log(line));
-    let total: u64 = page.jobs.iter().map(|it| it.leases - it.retired).sum();
     if !args.yes {
-        confirm(&format!(
-            "This stops reporting the above on {}. If it returns, it does not catch up.",
-            count(total as usize, "lease")
-        ))
-        .await?;
+        confirm("Retire it only if it was removed or renamed.").await?;
     }
     let mut progress = Progress::new("retiring", total);
     let retired = call!(admin, retire_selected(selector, reason, |done| progress.set(done)))?;
@@ -67,6 +68,8 @@ async fn of_lease(
 async fn warn_of_unfinished(admin: &AnyAdmin, selector: &Selector) {
     let query = UnfinishedQuery::from(selector.clone()).limit(1);
     if call!(admin, unfinished(&query)).is_ok_and(|page| page.total > 0) {
-        log("warning: required work stays unfinished until you run `fence dismiss`");
+        log(
+            "warning: required work stays unfinished until you `fence retry` or `fence dismiss` it",
+        );
     }
 }

@@ -30,8 +30,10 @@ pub(crate) async fn known_job<'t>(admin: &AnyAdmin, typed: &'t str) -> Result<&'
         return Ok(typed);
     }
     let jobs = call!(admin, jobs(&Selector::all()))?.jobs.into_iter().filter_map(|it| it.job);
-    let closest = jobs.map(|job| (osa_distance(&job, typed), job)).min();
-    let fix = match closest.filter(|(distance, _)| *distance <= (typed.len() / 2).min(4)) {
+    // Some log lines have the path of the job's function.
+    let name = typed.rsplit("::").next().unwrap_or(typed);
+    let closest = jobs.map(|job| (osa_distance(&job, name), job)).min();
+    let fix = match closest.filter(|(distance, _)| *distance <= (name.len() / 2).min(4)) {
         Some((_, job)) => format!("Did you mean {job:?}?"),
         None => "`fence jobs` lists those with a schedule or unfinished work.".to_owned(),
     };

@@ -71,6 +71,14 @@ pub(crate) async fn list(
         }
     };
     let mut lines = vec!["No work is unfinished.".to_owned()];
+    if *total == 0 {
+        // A mistyped key or time must not read as an all-clear.
+        let all = UnfinishedQuery::from(selector.clone().any_work()).limit(1);
+        if let others @ 1.. = call!(admin, unfinished(&all))?.total {
+            let others = format!("Unfinished with another key or time: {}.", units(others));
+            lines = vec![format!("No unfinished work matches. {others}")];
+        }
+    }
     if *total > 0 {
         let header = ["LEASE", "JOB", "WORK KEY", "PERIOD", "CAUSE", "TRIES", "LAST ERROR"];
         let rows = work.iter().map(|it| row(it, &Clock { now: *now, zone }));
