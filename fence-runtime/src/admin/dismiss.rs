@@ -140,11 +140,12 @@ impl<DB: Backend> Admin<DB> {
                         amend(snapshot, &periods).map_err(|it| it.of_lease(&key.lease))?;
                     let Amended::Update(update) = amended else { continue };
                     let keys = work.iter().map(|it| (it.work_key.clone(), it.last_key.clone()));
-                    Dismissal::Periods(
-                        Change::new(key.clone(), snapshot, *update).into(),
-                        snapshot.lease.as_ref().map(|lease| lease.token),
-                        keys.collect(),
-                    )
+                    Dismissal::Periods {
+                        change: Change::new(key.clone(), snapshot, *update).into(),
+                        token: snapshot.lease.as_ref().map(|lease| lease.token),
+                        parts: keys.collect(),
+                        heir: &rows[0].heir,
+                    }
                 }
                 _ => continue,
             };

@@ -142,8 +142,12 @@ async fn parts_of_ranges_are_listed_retried_and_dismissed<D: Settable>(db: D) {
     assert_eq!(service.total(bill()).await, 2 * 215 - 4);
     // More than one batch.
     assert_eq!(admin.retry(&bill(), "why", |_| ()).await.unwrap().requested, 2 * 215 - 4);
+    // The request of another job has a key inside a range.
+    let other = "'other', 't1', 'sync', 'rerun', '2027-03-25T05:30:00', 1, 1, 1, 'why', 1";
+    service.db.sql(format!("INSERT INTO fenced_job_requests VALUES ({other})")).await;
     assert_eq!(admin.dismiss_selected(&bill(), "why", |_| ()).await.unwrap(), 2 * 215 - 4);
     assert_eq!(service.summary().await.requests, 0);
+    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_requests").await, 1);
 }
 
 async fn a_dismissal_spares_what_the_operator_has_not_seen<D: Settable>(db: D) {
@@ -252,6 +256,18 @@ async fn a_renamed_job_retries_the_work_of_its_old_name<D: Settable>(db: D) {
     service.work_for(2, &renamed).await;
     admin.retire_selected(&bill(), "renamed", |_| ()).await.unwrap();
     admin.pause_job("bill", "it concerns the old name only").await.unwrap();
+    let rows = admin.lease(&"t0".parse().unwrap()).await.unwrap().unwrap().jobs;
+    assert!(rows.iter().filter(|it| it.schedule.is_none()).all(|it| it.obstacle.is_none()));
+
+    // A failure belongs to the listed period, and not to the new name.
+    service.fail(Some("under the new name"));
+    admin.retry(&bill().prefix("t1").at(time(0)), "why", |_| ()).await.unwrap();
+    service.work_for(2, &renamed).await;
+    assert!(service.listed().await[2].ends_with("x1 2 failed: under the new name"));
+    let new = admin.jobs(&Selector::all().job("invoice")).await.unwrap().jobs.remove(0);
+    assert_eq!(new.health, Health::Ok);
+
+    service.fail(None);
     let retried = admin.retry(&bill(), "why", |_| ()).await.unwrap();
     assert_eq!((retried.requested, retried.obstacles), (4, [(Obstacle::Retired, 2)].into()));
     admin.dismiss_selected(&bill().prefix("t1").at(time(0)), "why", |_| ()).await.unwrap();

@@ -74,8 +74,10 @@ pub(crate) fn pending<P: Sql>(
     // The retries of a retired job are stored under its new name.
     scope.extend(filter.job.as_deref().map(P::key).map(|job| {
         format!(
-            " AND (s.job = {job} OR EXISTS (SELECT 1 FROM {} o WHERE o.lease_name = s.lease_name \
-             AND o.job = {job} AND o.unit = 'schedule' AND o.next_at IS NULL))",
+            " AND (s.job = {job} OR EXISTS (SELECT 1 FROM {0} o, {0} n \
+             WHERE o.lease_name = s.lease_name AND o.job = {job} AND o.unit = 'schedule' \
+                AND o.next_at IS NULL AND n.lease_name = s.lease_name AND n.job = s.job \
+                AND n.unit = 'schedule' AND n.schedule = o.schedule))",
             tables.state()
         )
     }));

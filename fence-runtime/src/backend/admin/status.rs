@@ -272,7 +272,9 @@ pub(crate) struct JobRow {
 pub(crate) fn jobs<P: Sql>(tables: &Tables, clock: &Clock, names: &[String]) -> Select<P, JobRow> {
     let Job { is_running, is_hung, is_exhausted, outcome, retry_at, health, .. } =
         health::of_job::<P>(clock);
-    let (obstacle, is_listed) = (health::obstacle::<P>(tables, clock, "s.job"), is_listed(tables));
+    let heir = health::heir(tables);
+    let job = format!("CASE WHEN s.unit LIKE 'unfinished%' THEN {heir} ELSE s.job END");
+    let (obstacle, is_listed) = (health::obstacle::<P>(tables, clock, &job), is_listed(tables));
     let computed =
         "health outcome given_up retry_at obstacle is_running is_hung is_exhausted of_lease";
     let stored = "lease_name job unit schedule checkpoint next_at backlog skipped work_key \

@@ -162,9 +162,15 @@ pub(crate) fn page<P: Sql>(
 
 /// What one revision of a state row dismisses.
 pub(crate) enum Dismissal<'a> {
-    /// With the lease's token as it was read, and the first and the last key of each part. It does
-    /// nothing if a run has started since.
-    Periods(Box<Change>, Option<i64>, Vec<(String, String)>),
+    /// It does nothing if a run has started since the lease had `token`.
+    Periods {
+        change: Box<Change>,
+        token: Option<i64>,
+        /// The first and the last key of each.
+        parts: Vec<(String, String)>,
+        /// The job that would retry them.
+        heir: &'a str,
+    },
     /// It does nothing if the work was attempted again since it was read.
     Work(&'a UnfinishedRow),
 }
@@ -180,7 +186,7 @@ pub(crate) fn dismiss<P: Sql>(
         let Some(first) = actions.first() else { continue };
         let (scope, id) = (first.scope::<P>(), P::key(&first.id));
         sql = match dismissal {
-            Dismissal::Periods(change, token, _) => {
+            Dismissal::Periods { change, token, .. } => {
                 let (Action { lease, job, .. }, revision) = (first, Uuid::new_v4().to_string());
                 let values = values!(lease: lease, job: job, token: token, revision: revision);
                 sql.and(&[AWAIT_ACQUIRE, OUTDATE], &values).then(change.list(&first.id, "", None))
@@ -197,10 +203,13 @@ pub(crate) fn dismiss<P: Sql>(
             sql = sql.and_text(format!("{} AND {is_stored}", action.insert::<P>(tables, None)));
         }
         let entry = format!("FROM {history} WHERE {scope} AND fence_token = 0 AND id = {id}");
-        if let Dismissal::Periods(.., parts) = dismissal {
-            // Of any job: a renamed one retries its old name's work.
-            let (lease, keys) = (P::key(first.lease.as_str()), has_key_in::<P>(parts));
-            let rows = format!("lease_name = {lease} AND ({keys}) AND EXISTS (SELECT 1 {entry})");
+        if let Dismissal::Periods { change, parts, heir, .. } = dismissal {
+            let [lease, job, heir] = [first.lease.as_str(), &change.key.job, heir].map(P::key);
+            let rows = format!(
+                "lease_name = {lease} AND job IN ({job}, {heir}) AND ({}) \
+                 AND EXISTS (SELECT 1 {entry})",
+                has_key_in::<P>(parts)
+            );
             sql = sql
                 .and_text(format!("DELETE FROM {state} WHERE {rows} AND unit LIKE 'request/%'"))
                 .and_text(format!("DELETE FROM {} WHERE {rows}", tables.requests()));

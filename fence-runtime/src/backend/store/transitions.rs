@@ -19,7 +19,10 @@ use super::{
 };
 use crate::{
     backend::{Claim, Identity, Link, List, Note, Sql, Values, statements, values},
-    model::run_end::{RunEnd, Verdict},
+    model::{
+        run_end::{RunEnd, Verdict},
+        status_names::RequestKind,
+    },
     plan::{
         Update,
         attempt::Attempt,
@@ -301,7 +304,10 @@ pub(crate) enum Closing<'a> {
 }
 
 pub(crate) fn close_request(request: &Request, closing: Closing<'_>) -> List {
-    let is_undone = matches!(closing, Closing::GivenUp(_)) && !request.is_extra();
+    // The work of a retry is listed, possibly under a former name of the job.
+    let is_undone = matches!(closing, Closing::GivenUp(_))
+        && !request.is_extra()
+        && request.kind != RequestKind::Retry;
     let values = values!(
         ..revised(&request.state_key()), request: request.id,
         key: is_undone.then_some(&request.work_key), listed: unfinished::unit_of(&request.work_key),

@@ -48,10 +48,11 @@ statements! {
     pub(super) FINISH = "
         DELETE FROM {state} WHERE lease_name = $lease AND job = $job AND unit = $listed";
 
-    /// Adds the attempts of a request that is given up. Repeating it changes nothing.
+    /// Adds the attempts of a request that is given up, also under a former name of the job.
+    /// Repeating it changes nothing.
     pub(super) ADD_ATTEMPTS = "
         UPDATE {state} SET attempts = attempts + $attempts, outcome = $error, updated_at = {now}
-        WHERE job = $job AND unit = $listed AND COALESCE(outcome, '') <> 'retired'
+        WHERE unit = $listed AND COALESCE(outcome, '') <> 'retired'
             AND lease_name = (SELECT r.lease_name FROM {requests} r WHERE r.id = $request)";
 
     /// The rows that may list a key: its own, and all ranges. A renamed job keeps its list under
