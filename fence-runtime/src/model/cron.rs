@@ -23,7 +23,7 @@ use jiff::{
 
 use crate::{
     error::{Error, ErrorKind},
-    model::{cron_syntax, date_time, schedule::Occurrence},
+    model::{cron_syntax, date_time, schedule::Occurrence, searches::Searches},
 };
 
 /// The cache is emptied when it has this many schedules.
@@ -39,6 +39,8 @@ pub(crate) struct Cron {
     pattern: croner::Cron,
     is_hourly: bool,
     days: OnceLock<Box<[u64]>>,
+    forward: Searches,
+    backward: Searches,
 }
 
 /// The time between two clock changes.
@@ -82,7 +84,8 @@ impl Cron {
         let (expression, pattern) = cron_syntax::expression(expression)?;
         let text = format!("{expression} {}", zone.iana_name().unwrap_or("UTC"));
         let is_hourly = pattern.pattern.hours.values().len() == 24;
-        Ok(Self { text, zone, pattern, is_hourly, days: OnceLock::new() })
+        let (days, forward, backward) = Default::default();
+        Ok(Self { text, zone, pattern, is_hourly, days, forward, backward })
     }
 
     pub(super) fn latest(&self, mut until: i64) -> Option<Occurrence> {
@@ -199,11 +202,13 @@ impl Cron {
     }
 
     fn match_from(&self, local: i64) -> Option<i64> {
-        seconds(self.pattern.find_next_occurrence(&civil(local)?, true).ok()?)
+        let search = || seconds(self.pattern.find_next_occurrence(&civil(local)?, true).ok()?);
+        self.forward.find(local, search)
     }
 
     fn match_until(&self, local: i64) -> Option<i64> {
-        seconds(self.pattern.find_previous_occurrence(&civil(local)?, true).ok()?)
+        let search = || seconds(self.pattern.find_previous_occurrence(&civil(local)?, true).ok()?);
+        self.backward.find(local, search)
     }
 }
 

@@ -17,6 +17,8 @@ pub(crate) mod run_end;
 pub(crate) mod schedule;
 #[cfg(all(test, feature = "cron"))]
 mod schedule_tests;
+#[cfg(feature = "cron")]
+mod searches;
 pub(crate) mod start;
 mod start_syntax;
 pub(crate) mod status_names;
