@@ -125,7 +125,7 @@ async fn the_service_serves_its_dashboard_and_the_metrics_of_live_replicas() {
     let metrics = get("/metrics").await;
     assert!(!metrics.contains(&format!("replica={killed:?}")), "{metrics}");
     assert_eq!(metrics.matches("# TYPE fence_runs_total").count(), 1, "{metrics}");
-    assert!(get("/").await.contains("alba"));
+    assert!(get("/").await.contains("?job=") && get("/?search=").await.contains("alba"));
 
     let pid = Pid::from_raw(service.id().unwrap().cast_signed()).unwrap();
     kill_process(pid, Signal::INT).unwrap();

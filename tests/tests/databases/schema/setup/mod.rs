@@ -81,7 +81,14 @@ pub(super) async fn works<DB: Backend<Connection: Migrate>>(fence: &Fence<DB>, w
             Box::pin(async move {
                 ctx.progress("it's working").await?;
                 let before = observer.inspect(ctx.lease_name()).await?.unwrap();
-                ctx.transaction(async |_| Ok::<_, Error>(())).await?;
+                // With a `busy_timeout` of zero, it does not wait for a slow renewal.
+                eventually("a transaction", async || {
+                    let error = ctx.transaction(async |_| Ok::<_, Error>(())).await.err();
+                    let is_busy = |error: &Error| error.to_string().contains("`busy_timeout`");
+                    assert!(error.as_ref().is_none_or(is_busy), "{error:?}");
+                    error.is_none()
+                })
+                .await;
                 eventually("a renewal", async || {
                     observer.inspect(ctx.lease_name()).await.unwrap().unwrap().renewed_at
                         > before.renewed_at
