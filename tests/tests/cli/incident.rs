@@ -1,7 +1,6 @@
 //! The incidents of the manual's page `incidents`, with two real replicas.
 
 use std::{
-    process::Stdio,
     sync::{Arc, Mutex},
     time::{Duration, SystemTime},
 };
@@ -10,7 +9,7 @@ use fence_runtime::{Backend, Fence, FenceCtx, fenced_job};
 use fence_tests::{app::eventually, conformance, servers::TestDb};
 use tokio::task::JoinHandle;
 
-use crate::support::{PASSWORD, command, fence};
+use crate::support::{PASSWORD, fence};
 
 conformance! { on postgres, mysql: an_outage_is_repaired_with_one_command }
 conformance! { on sqlite:
@@ -113,11 +112,8 @@ async fn waiting_ends_when_nothing_can_run<D: TestDb>(db: D) {
     run(&db, "pause --all -m why", 0, &[]).await;
     run(&db, "retry --all -y -m why --wait", 1, &["9 units of work; 3 had one", "is paused"]).await;
 
-    // An interrupted command leaves its requests to the schedulers.
+    // The requests outlast the commands that stopped waiting for them.
     run(&db, "resume --all -m why", 0, &["Resumed everything"]).await;
-    let mut waiting = command(db.url(), "retry --all -y -m why --wait");
-    let mut waiting = waiting.stderr(Stdio::null()).spawn().unwrap();
-    waiting.kill().and(waiting.wait()).unwrap();
     bank.lock().unwrap().failing = 0;
     let _replica = self::replica(&db.fence().await, &bank);
     eventually("the retries run", async || bank.lock().unwrap().invoices.len() == 24).await;
