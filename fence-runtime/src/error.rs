@@ -12,7 +12,8 @@ const LONGEST_CAUSE: usize = 2000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// A name, duration or other option is invalid, or unsupported on this database.
+    /// A name, duration or other option is invalid, or unsupported on this database. Also a step
+    /// whose name or result cannot be recorded or read.
     Config,
     /// The lease table or a server setting is wrong. If one statement fixes it, the message
     /// includes that statement.
@@ -30,8 +31,8 @@ pub enum ErrorKind {
     /// An operator has paused the [lease](crate::Fence::pause) or the
     /// [job](crate::Admin::pause_job): the job was not started.
     Paused,
-    /// The fence is [shutting down](crate::Fence::shutdown). The job was not started, or was
-    /// dropped at the end of the grace period.
+    /// The fence is [shutting down](crate::Fence::shutdown). The job or a step was not started,
+    /// or the job was dropped at the end of the grace period.
     ShuttingDown,
     /// A terminal write changed no row, or an unexpected number of rows. Its transaction can only
     /// be rolled back.

@@ -60,6 +60,9 @@ pub mod service {}
 #[doc = include_str!("../docs/side_effects.md")]
 pub mod side_effects {}
 
+#[doc = include_str!("../docs/steps.md")]
+pub mod steps {}
+
 #[doc = include_str!("../docs/still_compiles.md")]
 pub mod still_compiles {}
 

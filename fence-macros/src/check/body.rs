@@ -61,7 +61,8 @@ fn refuse_transactions(body: TokenStream, context: &Ident) -> TokenStream {
         out.push(match token {
             TokenTree::Group(group) => {
                 let inner = refuse_transactions(group.stream(), context);
-                let is_closure = calls(&out, context, &["transaction", "complete"]);
+                let is_closure = calls(&out, context, &["transaction", "complete"])
+                    || cfg!(feature = "steps") && calls(&out, context, &["step", "batches"]);
                 regroup(&group, if is_closure { refuse_in_closure(inner) } else { inner })
             }
             token => token,
@@ -97,9 +98,8 @@ fn refuse_in_closure(closure: TokenStream) -> TokenStream {
     if let (Some(open), Some(close)) = (bars.next(), bars.next())
         && let Some(TokenTree::Ident(transaction)) = tokens.get(open + 1).cloned()
     {
-        let is = |at: usize, word: &str| is_word(tokens.get(at), word);
         let body: TokenStream = tokens[close + 1..].iter().cloned().collect();
-        if !is(0, "async")
+        if !tokens[..open].iter().any(|token| is_word(Some(token), "async"))
             && is_future(&tokens[close + 1..])
             && mentions(body.clone(), &transaction)
         {

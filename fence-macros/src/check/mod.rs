@@ -4,3 +4,4 @@ pub(crate) mod body;
 pub(crate) mod pool_writes;
 mod queries;
 pub(crate) mod raw_handles;
+pub(crate) mod warnings;

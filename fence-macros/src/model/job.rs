@@ -5,7 +5,7 @@ use quote::ToTokens;
 use syn::{Signature, Type};
 
 use crate::{
-    check::{body, pool_writes},
+    check::{body, pool_writes, warnings},
     diag::Errors,
     function::{
         item::Item,
@@ -41,6 +41,8 @@ impl Job {
         let Some((context, returns)) = check(&item.sig, errors) else {
             return Err(item.into_token_stream());
         };
+        let has_periods = matches!(options.work, Some(Work::Cron(_) | Work::Every { .. }));
+        warnings::add(&mut item, &options.krate, has_periods);
         body::refuse_in_job(&mut item);
         pool_writes::refuse(&mut item, &options.krate);
         let mut params = Params::without_context(&item.sig);

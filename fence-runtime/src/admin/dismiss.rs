@@ -15,6 +15,7 @@ use crate::{
         Backend,
         admin::{
             actions::Action,
+            steps::{self, StepRow},
             unfinished::{self, Dismissal, Filter, UnfinishedRow},
         },
         state,
@@ -25,6 +26,7 @@ use crate::{
     plan::{
         amend::{Amended, Amendment, amend},
         snapshot::{Snapshot, StateKey},
+        tries_with_steps,
     },
     text::quoted,
 };
@@ -33,8 +35,8 @@ const NOT_CONFIRMED: &str = "the dismissal was not confirmed; it is safe to repe
 
 impl<DB: Backend> Admin<DB> {
     /// Closes [unfinished work](crate::manual::unfinished) of a lease without running it, and
-    /// returns the number of units. Its pending requests are deleted; a later `rerun` still works.
-    /// Work that is running is left alone.
+    /// returns the number of units. Its pending requests and the records of its steps are deleted;
+    /// a later `rerun` still works. Work that is running is left alone.
     ///
     /// `work_key` is a key or a unique prefix, also of one occurrence in a range. It is an error if
     /// that is not listed. Without it, all unfinished work is dismissed. `job` limits it to a job.
@@ -123,6 +125,7 @@ impl<DB: Backend> Admin<DB> {
         reason: &str,
     ) -> Result<u64, Error> {
         let (mut dismissals, mut units) = (Vec::new(), HashMap::new());
+        let (steps, heirs) = self.steps_of(rows).await?;
         let is_one_change = |a: &UnfinishedRow, b: &UnfinishedRow| {
             a.position[..2] == b.position[..2] && a.owed.is_some() && b.owed.is_some()
         };
@@ -152,10 +155,55 @@ impl<DB: Backend> Admin<DB> {
             let actions = Vec::from_iter(work.iter().map(|it| self.dismissal(&key, it, reason)));
             let count: u64 = work.iter().map(|it| it.count).sum();
             units.extend(actions.first().map(|first| (first.id.clone(), count)));
-            dismissals.push((dismissal, actions));
+            let is_dismissed = |step: &&String| {
+                rows.iter().any(|row| match &row.owed {
+                    Some(owed) => {
+                        selector.parts(owed).iter().any(|it| it.period_of(step).is_some())
+                    }
+                    None => row.key == **step,
+                })
+            };
+            let with_steps =
+                steps.get(key.lease.as_str()).into_iter().flatten().filter(is_dismissed);
+            dismissals.push((dismissal, actions, with_steps.cloned().collect()));
         }
-        let stored = self.execute(NOT_CONFIRMED, unfinished::dismiss(&self.tables, &dismissals));
+        let stored =
+            self.execute(NOT_CONFIRMED, unfinished::dismiss(&self.tables, &dismissals, &heirs));
         Ok(stored.await?.iter().filter_map(|id| units.get(id)).sum())
+    }
+
+    /// For the lease of each row, the work keys that have steps. A schedule that still tries a key
+    /// keeps them, when only a request for it or the job's former name is dismissed. It is returned
+    /// with lease, job and key unless it knows of them.
+    async fn steps_of(
+        &self,
+        rows: &[UnfinishedRow],
+    ) -> Result<(HashMap<String, Vec<String>>, Vec<[String; 3]>), Error> {
+        let leases = BTreeSet::from_iter(rows.iter().map(|row| row.position[0].clone()));
+        let steps = self.latest_steps(&Vec::from_iter(leases)).await?;
+        if steps.is_none() && rows.iter().any(|row| row.has_steps) {
+            let message = format!(
+                "dismissing work deletes its steps: run `GRANT SELECT, DELETE ON {} TO …`",
+                self.tables.steps()
+            );
+            return Err(Error::new(ErrorKind::Schema, message));
+        }
+        let (steps, mut keys) = (steps.unwrap_or_default(), HashMap::<_, Vec<_>>::new());
+        let leases = Vec::from_iter(steps.iter().map(|step| step.lease.clone()));
+        let mut heirs = Vec::new();
+        if leases.is_empty() {
+            return Ok((keys, heirs));
+        }
+        let schedules = self.read(steps::checkpoints(&self.tables, &leases)).await?;
+        for StepRow { lease, work_key, .. } in steps {
+            let mut schedules = schedules.iter().filter(|[of, ..]| *of == lease);
+            match schedules.find_map(|[_, job, it]| Some((job, tries_with_steps(it, &work_key)?))) {
+                Some((_, true)) => {}
+                Some((job, false)) => heirs.push([lease, job.clone(), work_key]),
+                None => keys.entry(lease).or_default().push(work_key),
+            }
+        }
+        Ok((keys, heirs))
     }
 
     fn dismissal(&self, key: &StateKey, work: &UnfinishedWork, reason: &str) -> Action {

@@ -6,7 +6,7 @@ use crate::{
     backend::{
         Backend, Migrations, Problems, Tables,
         doctor::{self, ConnectionLimit, Diagnostics},
-        optional::{GENERATIONS, HISTORY, REQUESTS, STATE},
+        optional::{GENERATIONS, HISTORY, REQUESTS, STATE, STEPS},
     },
     connection::{connector::close, pool::LEASE_CONNECTIONS, timeout::answered},
     error::Error,
@@ -92,7 +92,7 @@ async fn risks<DB: Backend>(
     let Some(tables) = tables else { return Ok(()) };
     found.note_others(&doctor::other_lease_tables::<DB::Protocol>(conn, tables).await?);
     if DB::Protocol::has_column(conn, tables, "fenced_job_leases", "lease_name").await? {
-        for table in [GENERATIONS, STATE, REQUESTS, HISTORY] {
+        for table in [GENERATIONS, STATE, REQUESTS, HISTORY, STEPS] {
             let unusable = table.check::<DB::Protocol>(conn, tables).await?.err();
             found.warnings.extend(unusable.map(|error| error.to_string()));
         }

@@ -31,6 +31,7 @@ mod retry;
 mod revoke;
 mod selector;
 mod status;
+mod steps;
 mod summary;
 mod unfinished;
 mod values;
@@ -50,6 +51,7 @@ pub use retry::{PendingRetries, Retried};
 pub use revoke::Revocation;
 pub use selector::Selector;
 pub use status::StatusQuery;
+pub use steps::StepStatus;
 pub use summary::{ErrorCount, UnfinishedSummary};
 pub use unfinished::{UnfinishedPage, UnfinishedQuery, UnfinishedWork};
 

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use super::{Health, LeaseStatus, Obstacle, RequestKind};
+use super::{Health, LeaseStatus, Obstacle, RequestKind, StepStatus};
 
 /// A page of [`Admin::status`](super::Admin::status).
 #[derive(Clone, Debug)]
@@ -54,7 +54,8 @@ pub struct JobStatus {
     /// Why it is overdue, or does not run. It starts with `rejected`, `retired`, `unfinished`,
     /// `hung`, `never finishing`, `waiting` or `not started`.
     pub cause: Option<String>,
-    /// For example `every 1d offset 3h` or `30 2 * * * Europe/Berlin`. `None` for other work.
+    /// For example `every 1d offset 3h`, `30 2 * * * Europe/Berlin` or `continuous`. `None` for
+    /// other work.
     pub schedule: Option<String>,
     /// The request, if this work belongs to one.
     pub request_id: Option<String>,
@@ -77,6 +78,8 @@ pub struct JobStatus {
     pub next_retry: Option<SystemTime>,
     /// How the latest attempt ended, unless it succeeded: `failed: …`, `lost` and so on.
     pub last_error: Option<String>,
+    /// The latest recorded step of that work. It needs SELECT on `fenced_job_steps`.
+    pub last_step: Option<StepStatus>,
     /// How many other occurrences wait for a retry.
     pub backlog: u64,
     /// The key of the occurrence that was skipped last.

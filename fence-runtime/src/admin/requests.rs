@@ -23,6 +23,7 @@ use crate::{
     error::Error,
     model::{lease::LeaseName, period::Times, schedule::Schedule},
     plan::{
+        CONTINUOUS,
         lookup::{Found, Ledger},
         request::NO_EXTRA_RUN,
         snapshot::{Snapshot, StateKey, Unit},
@@ -192,6 +193,10 @@ impl<DB: Backend> Admin<DB> {
             self.known(clock, lease).await?;
         }
         let row = choose(lease, rows, job)?;
+        if row.schedule == CONTINUOUS {
+            let why = format!("job {:?} is continuous: to restart it, revoke its lease", row.job);
+            return Err(rejected(lease, why));
+        }
         let schedule = Schedule::parse(&row.schedule).map_err(|error| error.of_lease(lease))?;
         let snapshot = self.snapshot(&StateKey::schedule(lease, &row.job.as_str().into())).await?;
         Ok(Target { lease, row, schedule, snapshot })

@@ -20,6 +20,8 @@ use crate::{
     model::lease::LeaseName,
 };
 
+const NOT_CONFIRMED: &str = "not all retries were confirmed; it is safe to repeat this";
+
 /// The result of [`Admin::retry`], in units of work.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -53,7 +55,9 @@ impl<DB: Backend> Admin<DB> {
     /// once the old one is retired.
     ///
     /// It returns once the requests are stored; the schedulers carry them out. Each gets the job's
-    /// `max_attempts`, or else three. `progress` is called with the number of units so far.
+    /// `max_attempts`, or else three. `once` work gets them if a scheduler still has it in its
+    /// list, and is unlisted while it is tried. `progress` is called with the number of units so
+    /// far.
     pub async fn retry(
         &self,
         selector: &Selector,
@@ -65,12 +69,20 @@ impl<DB: Backend> Admin<DB> {
         // A scheduler splits a range while this reads on, and its parts must not count twice.
         let mut ranges: (Vec<String>, Vec<RangeInclusive<i64>>) = Default::default();
         loop {
+            let mut once = Vec::new();
             for row in self.rows_after(clock, selector, &mut after, MAX_PAGE_SIZE).await? {
                 if ranges.0 != row.position[..2] {
                     ranges = (row.position[..2].to_vec(), Vec::new());
                 }
                 let Some(owed) = &row.owed else {
                     retried.count(row.obstacle, 1);
+                    if row.obstacle != Some(Obstacle::Once) {
+                        let [lease, job, _] = row.position.clone();
+                        let action =
+                            self.action(&LeaseName::new(lease)?, HistoryOutcome::Retry, reason);
+                        let (job, work_key) = (Some(job), Some(row.key.clone()));
+                        once.push((row, Action { job, work_key, ..action }));
+                    }
                     continue;
                 };
                 if ranges.1.iter().any(|range| range.contains(&owed.span.first)) {
@@ -94,6 +106,11 @@ impl<DB: Backend> Admin<DB> {
                     }
                 }
             }
+            for work in once.chunks(BATCH) {
+                let stored = self.execute(NOT_CONFIRMED, retries::store_once(&self.tables, work));
+                retried.add(work.len(), &stored.await?);
+                progress(retried.requested + retried.already_pending);
+            }
             if after.is_none() {
                 break;
             }
@@ -112,11 +129,8 @@ impl<DB: Backend> Admin<DB> {
         retried: &mut Retried,
     ) -> Result<(), Error> {
         if !batch.is_empty() {
-            let failed = "not all retries were confirmed; it is safe to repeat this";
-            let stored = self.execute(failed, retries::store(&self.tables, now, batch)).await?;
-            let new: u64 = stored.iter().sum();
-            retried.requested += new;
-            retried.already_pending += (batch.len() as u64).saturating_sub(new);
+            let stored = self.execute(NOT_CONFIRMED, retries::store(&self.tables, now, batch));
+            retried.add(batch.len(), &stored.await?);
             batch.clear();
         }
         Ok(())
@@ -127,13 +141,20 @@ impl<DB: Backend> Admin<DB> {
     pub async fn pending_retries(&self, selector: &Selector) -> Result<PendingRetries, Error> {
         selector.check()?;
         let clock = &self.require_schedules("a retry").await?;
-        let counts = self.read(retries::pending(&self.tables, clock, &selector.0)).await?;
-        let [total, blocked, active] = counts.first().copied().unwrap_or_default();
+        let mut counts = self.read(retries::pending(&self.tables, clock, &selector.0)).await?;
+        counts.extend(self.read(retries::pending_once(&self.tables, clock, &selector.0)).await?);
+        let [total, blocked, active] = [0, 1, 2].map(|at| counts.iter().map(|it| it[at]).sum());
         Ok(PendingRetries { total, blocked, active })
     }
 }
 
 impl Retried {
+    fn add(&mut self, units: usize, stored: &[u64]) {
+        let new: u64 = stored.iter().sum();
+        self.requested += new;
+        self.already_pending += (units as u64).saturating_sub(new);
+    }
+
     fn count(&mut self, obstacle: Option<Obstacle>, units: u64) {
         obstacle.into_iter().for_each(|it| *self.obstacles.entry(it).or_insert(0) += units);
     }

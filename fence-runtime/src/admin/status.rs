@@ -1,8 +1,10 @@
 //! Pages and counts of leases with their jobs.
 
+use std::collections::{BTreeSet, HashMap};
+
 use super::{
     Admin, Counts, DEFAULT_PAGE_SIZE, Health, JobStatus, LeaseReport, LeaseStatus, MAX_PAGE_SIZE,
-    Obstacle, Request, StatusPage,
+    Obstacle, Request, StatusPage, StepStatus,
     queries::{check_filters, invalid_cursor},
     values::{at, clean, micros},
 };
@@ -13,14 +15,16 @@ use crate::{
             health::Clock,
             requests,
             status::{self, JobRow, NameFilter},
+            steps::StepRow,
         },
     },
     error::Error,
     model::{lease::LeaseName, run_end::outcome::SUCCEEDED},
     plan::{
-        INVALID,
+        CONTINUOUS, HAS_STEPS, INVALID,
         lookup::Ledger,
         snapshot::{Snapshot, State, Unit},
+        unit::SCHEDULED,
         waiting_note,
     },
 };
@@ -232,12 +236,17 @@ impl<DB: Backend> Admin<DB> {
             let rows = self.read(requests::pending(&self.tables, &names)).await?;
             pending = rows.into_iter().map(Request::read).collect();
         }
+        let is_open =
+            |job: &&JobRow| job.work_key.is_some() && job.outcome.as_deref() != Some(SUCCEEDED);
+        let open = BTreeSet::from_iter(jobs.iter().filter(is_open).map(|job| job.lease.clone()));
+        let steps = self.latest_steps(&Vec::from_iter(open)).await?.unwrap_or_default();
+        let steps = HashMap::from_iter(steps.iter().map(|it| ((&*it.lease, &*it.work_key), it)));
         let reports = names.into_iter().filter_map(|name| {
             let lease = leases.extract_if(.., |(_, row)| row.name == name).next();
             let jobs: Vec<_> = jobs.extract_if(.., |job| job.lease == name).collect();
             let own = lease.as_ref().map(|(health, _)| *health);
             let is_held = lease.as_ref().is_some_and(|(_, row)| row.remaining_us > 0);
-            let status = |job| JobStatus::read(job, &mut pending, clock, is_held);
+            let status = |job| JobStatus::read(job, &mut pending, &steps, clock, is_held);
             let paused = jobs.iter().find_map(|job| clock.pauses.of(&job.job));
             Some(LeaseReport {
                 job_pause: paused.or(clock.pauses.of_all()).cloned().map(clean),
@@ -259,6 +268,12 @@ fn health_cursor(cursor: &str) -> Result<(Health, &str), Error> {
     parsed.ok_or_else(|| invalid_cursor(cursor))
 }
 
+/// Whether it is listed, and has used steps or is a scheduler's `once` work.
+fn is_unfinished_unit(row: &JobRow) -> bool {
+    let is_scheduled = row.skipped.as_deref() == Some(SCHEDULED) && row.checkpoint.is_none();
+    row.health <= Health::Overdue && (is_scheduled || row.schedule.as_deref() == Some(HAS_STEPS))
+}
+
 /// See [`JobStatus::cause`].
 fn cause(row: &JobRow, unit: &Unit, clock: &Clock, is_held: bool) -> Option<String> {
     let has_ended_badly = row.outcome.as_ref().is_some_and(|outcome| outcome != SUCCEEDED);
@@ -270,7 +285,11 @@ fn cause(row: &JobRow, unit: &Unit, clock: &Clock, is_held: bool) -> Option<Stri
         (Unit::Range(key), _) => format!("unfinished: {} periods from {key}", row.backlog + 1),
         (Unit::Schedule, _) if row.next_at.is_none() => "retired: no replica schedules it".into(),
         (_, Some(error)) => format!("rejected: {error}"),
+        _ if is_unfinished_unit(row) => format!("unfinished: {}", row.work_key.as_ref()?),
         _ if row.health != Health::Overdue => return waiting,
+        _ if row.schedule.as_deref() == Some(CONTINUOUS) && !is_held => {
+            "not started: no replica keeps the continuous job running".into()
+        }
         _ if row.is_hung => "hung: its run has lasted too long, and has no `max_runtime`".into(),
         _ if row.is_running || (has_ended_badly && is_retried && waiting.is_none()) => {
             "never finishing: two occurrences have passed without a success".into()
@@ -296,21 +315,28 @@ fn accepts_trigger(row: &JobRow, now: i64) -> bool {
 }
 
 impl JobStatus {
-    fn read(row: JobRow, pending: &mut Vec<Request>, clock: &Clock, is_held: bool) -> Self {
+    fn read(
+        row: JobRow,
+        pending: &mut Vec<Request>,
+        steps: &HashMap<(&str, &str), &StepRow>,
+        clock: &Clock,
+        is_held: bool,
+    ) -> Self {
         let unit = Unit::parse(&row.unit);
         let (is_schedule, cause) = (unit == Unit::Schedule, cause(&row, &unit, clock, is_held));
         let retired = is_schedule && row.next_at.is_none();
         let has_succeeded = row.outcome.as_deref() == Some(SUCCEEDED);
         let is_own = |it: &mut Request| is_schedule && it.lease == row.lease && it.job == row.job;
         let exhausted = row.work_key.clone().filter(|_| row.is_exhausted);
+        let key = row.work_key.as_deref().filter(|_| !has_succeeded);
+        let step = key.and_then(|key| steps.get(&(&*row.lease, key)));
+        let has_periods = is_schedule && row.schedule.as_deref() != Some(CONTINUOUS);
+        let is_listed_request = matches!(unit, Unit::Request(_)) && is_unfinished_unit(&row);
         Self {
+            last_step: step.map(|step| StepStatus::read(step)),
             requests: pending.extract_if(.., is_own).collect(),
-            accepts_trigger: is_schedule && accepts_trigger(&row, clock.now),
-            obstacle: if matches!(unit, Unit::Work(_)) {
-                Some(Obstacle::Once)
-            } else {
-                row.obstacle
-            },
+            accepts_trigger: has_periods && accepts_trigger(&row, clock.now),
+            obstacle: if is_listed_request { Some(Obstacle::Once) } else { row.obstacle },
             job: row.job,
             health: row.health,
             cause: cause.map(clean),
@@ -318,7 +344,7 @@ impl JobStatus {
             request_id: if let Unit::Request(id) = unit { Some(id) } else { None },
             retired,
             running: row.is_running,
-            next_run: row.next_at.filter(|_| is_schedule).map(at),
+            next_run: row.next_at.filter(|_| has_periods).map(at),
             work_key: row.work_key,
             attempts: if has_succeeded { 0 } else { row.attempts },
             max_attempts: row.max_attempts,

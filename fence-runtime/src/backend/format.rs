@@ -4,7 +4,7 @@ use super::{Conn, Migrations, Tables};
 use crate::error::{Error, ErrorKind};
 
 /// The format that this release writes.
-const FORMAT: u64 = 5;
+const FORMAT: u64 = 6;
 /// Precedes the number in the schema's note. Formats 1 and 2 have no note.
 const NOTE: &str = "fence: oldest compatible format ";
 

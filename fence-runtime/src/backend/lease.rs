@@ -1,6 +1,9 @@
 //! A lease as the database knows it, and the results of queries about it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use super::{Driver, Row, Values, values};
 use crate::{
@@ -21,6 +24,8 @@ pub struct Identity {
     /// What its run does, if that is to be done once.
     pub(crate) work: Option<PieceOfWork>,
     pub(crate) attempt: Option<Arc<Attempt>>,
+    /// Set once the run has read its steps, with the attempt that it stored for them, if any.
+    pub(crate) steps: Arc<OnceLock<Option<Arc<Attempt>>>>,
 }
 
 impl Identity {
@@ -29,7 +34,23 @@ impl Identity {
     }
 
     pub(crate) fn claim(&self) -> Claim {
-        Claim { name: self.name.clone(), owner: self.owner, attempt: self.attempt.clone() }
+        let attempt = self.attempt.as_ref().or(self.attempt_for_steps()).cloned();
+        Claim { name: self.name.clone(), owner: self.owner, attempt }
+    }
+
+    pub(super) fn attempt_for_steps(&self) -> Option<&Arc<Attempt>> {
+        self.steps.get()?.as_ref()
+    }
+
+    /// Whether its work is known to have used steps, in this run or an earlier one.
+    pub(crate) fn has_steps(&self) -> bool {
+        self.steps.get().is_some() || self.attempt.as_ref().is_some_and(|it| it.has_steps)
+    }
+
+    /// For a rerun, this is not the key of its completion record.
+    pub(super) fn work_key(&self) -> Option<&Arc<str>> {
+        let planned = self.attempt.as_ref().and_then(|it| it.work_key.as_ref());
+        planned.or(self.work.as_ref().map(|work| &work.key))
     }
 
     pub(crate) fn error(&self, kind: ErrorKind, message: impl Into<String>) -> Error {

@@ -58,7 +58,8 @@ pub(crate) use sql::{Link, Sql, now};
 use sql::{Query, fetch, has_raised, hex, is_plain};
 use store::history;
 pub(crate) use store::{
-    done, generations, leases, optional, prune, receipts, requests, state, transitions, unfinished,
+    done, generations, leases, optional, prune, receipts, requests, state, steps, transitions,
+    unfinished,
 };
 pub(crate) use tables::Tables;
 pub(crate) use transaction::{

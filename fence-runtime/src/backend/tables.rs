@@ -81,6 +81,10 @@ impl Tables {
         self.name("fenced_job_history")
     }
 
+    pub(crate) fn steps(&self) -> String {
+        self.name("fenced_job_steps")
+    }
+
     pub(crate) fn migrations(&self) -> String {
         self.name("fenced_job_migrations")
     }

@@ -2,7 +2,7 @@
 
 use std::{future::Future, time::Duration};
 
-use super::{Identity, Link, List, Query, Sql, Values};
+use super::{Identity, Link, List, Query, Sql, Values, done, steps::Record};
 
 /// The isolation level of a fenced transaction. Fencing works at every level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -46,12 +46,26 @@ pub struct Opening {
 }
 
 /// What a fenced transaction leaves of the lease when it is committed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum LeaseAfter {
-    /// With its time to live, where the commit renews the lease.
-    Held(Duration),
+    /// With its time to live, where the commit renews the lease; and with the record of a step.
+    Held(Duration, Option<Record>),
     /// The commit releases the lease too.
     Released,
+}
+
+impl LeaseAfter {
+    /// What fence writes before COMMIT.
+    pub(super) fn writes(&self, id: &Identity, mark: &str) -> List {
+        match self {
+            Self::Held(_, record) => record.iter().map(|it| it.write(id, mark)).collect(),
+            Self::Released => done::complete(id),
+        }
+    }
+
+    pub(crate) fn record(&self) -> Option<&Record> {
+        if let Self::Held(_, record) = self { record.as_ref() } else { None }
+    }
 }
 
 /// How a transaction ended.
@@ -162,7 +176,7 @@ pub trait Transactions: Sql {
         link: &mut Link<'_, Self>,
         id: &Identity,
         mark: &str,
-        lease: LeaseAfter,
+        lease: &LeaseAfter,
     ) -> impl Future<Output = End> + Send;
     /// Rolls back in whatever state the connection is. [`Outcome::Unknown`]: something had ended
     /// the transaction before, and may have committed it.

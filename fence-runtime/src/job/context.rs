@@ -7,10 +7,7 @@ use sqlx::Execute;
 use crate::{
     backend::{Backend, LeaseAfter, LeaseRow, leases},
     error::{Error, ErrorKind},
-    keeper::{
-        held_lease::{Ended, Term},
-        loss::Loss,
-    },
+    keeper::{held_lease::Term, loss::Loss},
     limits::LONGEST_NOTE,
     model::{
         lease::{FenceToken, LeaseName, OwnerToken, Untyped},
@@ -28,16 +25,25 @@ use crate::{
 /// The context of a running job, and its only access to the database. It lives as long as the run.
 /// You cannot construct it, clone it or move it out of the job.
 pub struct FenceCtx<DB: Backend, L = Untyped> {
-    shared: Arc<Shared<DB>>,
+    pub(super) shared: Arc<Shared<DB>>,
     term: Arc<Term>,
     lease: L,
+    #[cfg(feature = "steps")]
+    pub(super) records: super::records::Records,
     /// Leases of which one is a subtype of the other are different leases.
     invariant: PhantomData<fn(L) -> L>,
 }
 
 impl<DB: Backend, L> FenceCtx<DB, L> {
     pub(crate) fn new(shared: Arc<Shared<DB>>, term: Arc<Term>, lease: L) -> Self {
-        Self { shared, term, lease, invariant: PhantomData }
+        Self {
+            shared,
+            term,
+            lease,
+            #[cfg(feature = "steps")]
+            records: Default::default(),
+            invariant: PhantomData,
+        }
     }
 
     /// The typed lease.
@@ -107,8 +113,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         self.term.info.attempt
     }
 
-    /// The ID of the rerun request that this run carries out. Add it to the `step` of an
-    /// [idempotency key](Self::idempotency_key) to repeat an external effect on purpose.
+    /// The ID of the rerun request that this run carries out. Add it to the name of an
+    /// [idempotency key](Self::work_idempotency_key) to repeat an external effect on purpose.
     #[must_use]
     pub fn rerun_id(&self) -> Option<&str> {
         self.term.info.rerun_id.as_deref()
@@ -159,7 +165,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         &self,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        self.committed(body, LeaseAfter::Held(self.term.settings.ttl))
+        self.committed(body, LeaseAfter::Held(self.term.settings.ttl, None))
     }
 
     /// Runs the job's last [`transaction`](Self::transaction). Its commit atomically releases the
@@ -203,22 +209,11 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ) -> impl Future<Output = Result<T, E>> {
         let intent = self.intends_to_write();
         async move {
-            let mut tx = self.begin_to_write(intent).await?;
-            // Dropped before `tx`, which then notes a more exact reason if SQL has run.
-            let mut intent =
-                Intent(Some((&self.term, "its closure was dropped before it had ended")));
-            let done = body(&mut tx).await;
-            intent.0 = None;
-            match done {
-                Ok(value) => {
-                    tx.commit_and(lease).await?;
-                    Ok(value)
-                }
-                Err(error) => {
-                    tx.rollback().await;
-                    Err(error)
-                }
-            }
+            let mut open = self.open(intent).await?;
+            let done = body(&mut open.tx).await;
+            let (tx, value) = open.unless_failed(done).await?;
+            tx.commit_and(lease).await?;
+            Ok(value)
         }
     }
 
@@ -338,7 +333,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// grace period, after which the job is dropped.
     ///
     /// A job with `once`, `every` or `cron` must return an error if it stops early, because `Ok`
-    /// records its [work](crate::Work) as done.
+    /// records its [work](crate::Work) as done. [Steps](crate::manual::steps) do that for you.
     ///
     /// ```no_run
     /// # use fence_runtime::{Backend, Error, FenceCtx};
@@ -410,59 +405,51 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         }
     }
 
-    /// Derives an idempotency key for an external service, such as a payment provider.
+    /// Derives an idempotency key for an external service, such as a payment provider, from the
+    /// lease name, the [work key](Self::work_key) and `name`.
     ///
-    /// The key depends only on the lease name and `step`, so a new owner that repeats a step sends
-    /// the same key. `step` must therefore identify the unit of work: `"payout:2026-11:4711"`, not
-    /// `"payout"`. If staging and production share an account, include the environment too.
+    /// Every attempt at one unit of work gets the same key, and so does a rerun. The next period
+    /// gets another. If staging and production share an account, put the environment into `name`.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`] if the job has no `once`, `every` or `cron`.
+    pub fn work_idempotency_key(&self, name: &str) -> Result<String, Error> {
+        let (lease, work) = (self.lease_name().as_str(), self.required_work_key()?);
+        Ok(uuid_of(&format!("fence-work/{}/{lease}/{}/{work}/{name}", lease.len(), work.len())))
+    }
+
+    /// Derives an idempotency key from the lease name and `step` alone, for a job without a work
+    /// key. Other jobs need [`work_idempotency_key`](Self::work_idempotency_key).
+    ///
+    /// All runs get the same key, so `step` must identify the unit of work: `"invoice:4711"`, not
+    /// `"invoice"`. In a `cron` or `every` job, a literal causes a warning at compile time.
     #[must_use]
     pub fn idempotency_key(&self, step: &str) -> String {
+        #[cfg(feature = "testing")]
+        self.shared.injectors.note_key(&self.term, step);
         let name = self.lease_name().as_str();
         // The length keeps ("a", "bc") and ("ab", "c") apart.
-        let key = format!("fence/{}/{name}/{step}", name.len());
-        uuid::Uuid::new_v5(&uuid::Uuid::NAMESPACE_URL, key.as_bytes()).to_string()
+        uuid_of(&format!("fence/{}/{name}/{step}", name.len()))
     }
 
-    /// The job wants to write something. If the transaction cannot begin, or its future is dropped
-    /// before or never awaited, the run is no success, whatever the job makes of it.
-    fn intends_to_write(&self) -> Intent<'_> {
-        let why = "it was never awaited, was dropped before it was open, or could not be opened";
-        Intent(Some((&self.term, why)))
-    }
-
-    async fn begin_to_write(&self, mut intent: Intent<'_>) -> Result<FencedTx<'_, DB, L>, Error> {
-        let begun = self.begin().await;
-        // What was refused has been noted already, with its reason.
-        let refused = |error: &Error| {
-            matches!(error.kind(), ErrorKind::Lost | ErrorKind::Completed | ErrorKind::RolledBack)
-        };
-        if begun.as_ref().map_or_else(refused, |_| true) {
-            intent.0 = None;
-        }
-        begun
+    pub(super) fn required_work_key(&self) -> Result<&str, Error> {
+        let message = "the job has no work key: give it the option `once`, `every` or `cron`";
+        self.work_key().ok_or_else(|| self.term.id.error(ErrorKind::Config, message))
     }
 
     pub(crate) fn term(&self) -> &Arc<Term> {
         &self.term
     }
 
-    fn lose(&self, loss: Loss) -> Error {
+    pub(super) fn lose(&self, loss: Loss) -> Error {
         let error = loss.error(&self.term.id, "");
         self.term.lose(loss);
         error
     }
 }
 
-/// A write that the job wants to make. Dropped before it is taken out, the transaction counts as
-/// [abandoned](Ended::abandoned).
-struct Intent<'c>(Option<(&'c Term, &'static str)>);
-
-impl Drop for Intent<'_> {
-    fn drop(&mut self) {
-        if let Some((term, why)) = self.0 {
-            term.set_last(Ended::abandoned(why));
-        }
-    }
+fn uuid_of(text: &str) -> String {
+    uuid::Uuid::new_v5(&uuid::Uuid::NAMESPACE_URL, text.as_bytes()).to_string()
 }
 
 impl<DB: Backend, L> fmt::Debug for FenceCtx<DB, L> {

@@ -12,6 +12,13 @@ use crate::{
 };
 
 pub(crate) mod context;
+mod intent;
+#[cfg(feature = "steps")]
+mod records;
+#[cfg(feature = "steps")]
+mod steps;
+#[cfg(feature = "steps")]
+mod stored_value;
 
 /// A job that a [`Fence`](crate::Fence) can run. It does nothing until then.
 ///

@@ -3,7 +3,10 @@
 
 use std::{
     borrow::Cow,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
@@ -23,6 +26,9 @@ use crate::{
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::term";
+
+/// See [`Term::cut_short`].
+pub(crate) const CUT_SHORT: &str = "a shutdown has stopped one of the job's steps";
 
 /// How a transaction with something to commit ended, as its run is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +68,7 @@ pub(crate) struct Term {
     pub(crate) has_lost_acquire: bool,
     /// Set by the first loss: whether a newer generation caused it.
     pub(crate) is_outdated: OnceLock<bool>,
+    is_cut_short: AtomicBool,
     started: Instant,
     clock: Mutex<Clock>,
     last_poll: Mutex<Instant>,
@@ -135,6 +142,7 @@ impl Term {
             info: RunInfo::default(),
             has_lost_acquire: false,
             is_outdated: OnceLock::new(),
+            is_cut_short: false.into(),
             started: sent,
             clock: Mutex::new(clock),
             last_poll: Mutex::new(Instant::now()),
@@ -149,6 +157,16 @@ impl Term {
     /// Notes how the run ended, or would if it ended now.
     pub(crate) fn set_outcome(&self, outcome: RunEnd) {
         *lock(&self.outcome) = Some(outcome);
+    }
+
+    /// Keeps the run from completing its work, whatever the job makes of a step that was not run.
+    #[cfg(feature = "steps")]
+    pub(crate) fn cut_short(&self) {
+        self.is_cut_short.store(true, SeqCst);
+    }
+
+    pub(crate) fn is_cut_short(&self) -> bool {
+        self.is_cut_short.load(SeqCst)
     }
 
     /// How the run ended, if its job was started.
@@ -470,6 +488,7 @@ impl Term {
             token: FenceToken::from_database(7).expect("a token"),
             work: None,
             attempt: None,
+            steps: Arc::default(),
         };
         let ttl = Duration::from_secs(30);
         let settings = Settings::new(options, &Untyped::new("a"), ttl).expect("settings");

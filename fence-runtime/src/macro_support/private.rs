@@ -61,6 +61,16 @@ pub fn untyped(name: &'static str) -> Untyped {
     Untyped::new(name)
 }
 
+/// The macro names this to warn about a literal idempotency key in a scheduled job.
+#[deprecated = "this idempotency key is the same in every period, so only the first period has an \
+                effect: use `ctx.work_idempotency_key(…)?`"]
+pub const fn constant_key() {}
+
+/// The macro names this to warn about a nested transaction that cannot be committed.
+#[deprecated = "this nested transaction is dropped without a commit, which undoes its writes: use \
+                `tx.with_transaction(async |inner| …)`"]
+pub const fn dropped_transaction() {}
+
 /// The value of `cron` or `tz`.
 pub fn text<T: AsRef<str> + ?Sized>(value: &T) -> String {
     value.as_ref().to_owned()

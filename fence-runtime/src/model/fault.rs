@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-/// A moment in a run. Fenced transactions and reads are numbered separately, from 1, in the order
-/// in which the job begins them.
+/// A moment in a run. Fenced transactions, reads and effects are numbered separately, from 1, in
+/// the order in which the job begins them. A step, a batch and the record of an effect are each a
+/// fenced transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Point {
@@ -24,6 +25,10 @@ pub enum Point {
     /// The job's body has returned. Unless it called `ctx.complete`, its work is not yet recorded
     /// as done.
     End,
+    /// The lease is checked, and the job is about to run this effect.
+    BeforeEffect(u32),
+    /// This effect has happened, and is not recorded yet.
+    AfterEffect(u32),
 }
 
 /// What goes wrong at a [`Point`].
@@ -51,6 +56,8 @@ impl fmt::Display for Point {
             Self::Commit(n) => write!(f, "at the commit of transaction {n}"),
             Self::AfterTransaction(n) => write!(f, "after transaction {n}"),
             Self::End => f.write_str("at the end of the job"),
+            Self::BeforeEffect(n) => write!(f, "before effect {n}"),
+            Self::AfterEffect(n) => write!(f, "after effect {n}"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Validates lease names, work keys and job names.
+//! Validates lease names, work keys, job names and step names.
 
 use std::borrow::Cow;
 
@@ -17,6 +17,12 @@ pub(super) const MAX_JOB_BYTES: usize = 100;
 pub(crate) fn check_job(name: &str) -> Result<(), Error> {
     broken_rule(name, MAX_JOB_BYTES)
         .map_or(Ok(()), |rule| Err(invalid("job name", name, &format!(" {rule}"))))
+}
+
+#[cfg(feature = "steps")]
+pub(crate) fn check_step(name: &str) -> Result<(), Error> {
+    broken_rule(name, MAX_NAME_BYTES)
+        .map_or(Ok(()), |rule| Err(invalid("step name", name, &format!(" {rule}"))))
 }
 
 /// Validates a lease name or a work key. The error calls it `what`.

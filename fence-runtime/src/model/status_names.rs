@@ -56,9 +56,12 @@ named! {
         /// Work has used up its `max_attempts`, or a required period is unfinished.
         GivenUp = "given_up",
         /// An occurrence or a retry has not started within the grace period, two occurrences have
-        /// passed without a success, or a run seems to hang. A paused lease is never overdue.
+        /// passed without a success, a run seems to hang, or a continuous job is down. A paused
+        /// lease is never overdue.
         Overdue = "overdue",
-        /// An attempt failed or was lost and no retry has succeeded yet, or the job is invalid.
+        /// An attempt failed or was lost and no retry has succeeded yet, or the job is invalid. A
+        /// job without stored attempts, or without a work key, is running again once its next run
+        /// has lasted ten seconds and renewed its lease.
         Failing = "failing",
         /// An operator has paused the lease, its job, or everything.
         Paused = "paused",
@@ -164,7 +167,8 @@ named! {
         TooLate = "too_late",
         /// Its job was retired, for example because its tenant left the list.
         Retired = "retired",
-        /// It is `once` work that failed, and no retry has started within the grace period.
+        /// It is `once` work, or a request with steps, that failed, and no retry has started within
+        /// the grace period.
         NotRetried = "not_retried",
     }
 }
@@ -172,7 +176,8 @@ named! {
 named! {
     /// Why no scheduler would run a [retry](crate::admin::Admin::retry) now.
     Obstacle {
-        /// It is `once` work, whose arguments only the service has. No retry is stored.
+        /// It is `once` work that no scheduler has run, or a rerun or trigger that stopped between
+        /// its steps. No retry is stored.
         Once = "once",
         /// The job is retired on this lease, and has no new name there. No retry is stored.
         Retired = "retired",
@@ -190,7 +195,10 @@ impl Obstacle {
     #[must_use]
     pub fn advice(self) -> &'static str {
         match self {
-            Self::Once => "cannot be retried: it is `once` work. Run it from the service",
+            Self::Once => {
+                "cannot be retried: no scheduler has it. Run `once` work from the service, and \
+                 a period with `rerun`"
+            }
             Self::Retired => "cannot be retried: the job is retired. Schedule it again first",
             Self::Rejected => "must wait: the job is rejected as invalid. Fix its options",
             Self::NoScheduler => "must wait: no scheduler has the job. Add it to one",

@@ -20,6 +20,7 @@ use crate::{
 };
 
 pub(crate) const MAX_CATCH_UP: u32 = 100;
+const CONTINUOUS_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// A unit of work that must be done only once, as set by the options `once`, `every` or `cron`. A
 /// lease alone prevents overlapping runs, but lets one replica repeat what another has finished.
@@ -48,6 +49,7 @@ pub struct Work {
     required: Option<bool>,
     starts: Option<Start>,
     start_within: Option<Duration>,
+    is_continuous: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -61,9 +63,9 @@ enum Kind {
     },
     #[cfg(feature = "cron")]
     Cron(super::cron::Source),
-    /// The key and period of an occurrence that a test chose, or the error message.
+    /// The occurrence that a test chose, or the error message.
     #[cfg(feature = "testing")]
-    Fixed(Result<(Arc<str>, Period), String>),
+    Fixed(Result<(Schedule, super::schedule::Occurrence), String>),
 }
 
 impl Work {
@@ -77,6 +79,7 @@ impl Work {
             required: None,
             starts: None,
             start_within: None,
+            is_continuous: false,
         }
     }
 
@@ -137,7 +140,8 @@ impl Work {
     /// Otherwise the job's next success makes up for it.
     ///
     /// By default, work is required with [`catch_up`](Self::catch_up) above 0, and `once` work with
-    /// [`backoff`](Self::backoff) or [`max_attempts`](Self::max_attempts). After `required(true)`,
+    /// [`backoff`](Self::backoff) or [`max_attempts`](Self::max_attempts), or under the scheduler.
+    /// Work that has used [steps](crate::manual::steps) is always required. After `required(true)`,
     /// a trigger never starts an extra run. It requires `once`, `every` or `cron`.
     #[must_use]
     pub const fn required(mut self, is_required: bool) -> Self {
@@ -190,7 +194,7 @@ impl Work {
 
     /// Validates the schedule and the options. `path` is the job's `FencedJob::name`.
     pub(crate) fn policy(&self, path: &'static str) -> Result<Policy, Error> {
-        let Self { catch_up, retry, start_within, .. } = *self;
+        let Self { catch_up, retry, start_within, is_continuous, .. } = *self;
         let schedule = match &self.kind {
             Kind::Unnamed | Kind::Once(..) => None,
             Kind::Every { period, offset } => Some(Schedule::every(*period, *offset)?),
@@ -201,12 +205,17 @@ impl Work {
         };
         let fixed_period = match &self.kind {
             #[cfg(feature = "testing")]
-            Kind::Fixed(Ok((_, period))) => Some(period.clone()),
+            Kind::Fixed(Ok((schedule, it))) => Some(schedule.period(schedule.times(it.at))),
             #[cfg(feature = "testing")]
             Kind::Fixed(Err(message)) => return Err(Error::new(ErrorKind::Config, message)),
             _ => None,
         };
         retry.check()?;
+        if is_continuous && (retry.max_attempts.is_some() || !matches!(self.kind, Kind::Unnamed)) {
+            let message = "a continuous job is never done or given up: remove `once`, `every`, \
+                           `cron` and `max_attempts`";
+            return Err(Error::new(ErrorKind::Config, message));
+        }
         if catch_up > MAX_CATCH_UP {
             let message = format!("`catch_up` ({catch_up}) must be at most {MAX_CATCH_UP}");
             return Err(Error::new(ErrorKind::Config, message));
@@ -249,6 +258,7 @@ impl Work {
             starts,
             start_within,
             needs_state,
+            is_continuous,
             fixed_period,
         })
     }
@@ -278,9 +288,26 @@ impl Work {
             if times.is_empty() || times.next == times.at {
                 return Err("the occurrence's year is out of range".into());
             }
-            Ok((chosen.key.into(), schedule.period(times)))
+            Ok((schedule, chosen))
         });
         Self { kind: Kind::Fixed(fixed), catch_up: 0, starts: None, start_within: None, ..self }
+    }
+
+    /// The occurrence after a [`fixed`](Self::fixed) one.
+    #[cfg(feature = "testing")]
+    pub(crate) fn next_occurrence(self) -> Option<Self> {
+        let Kind::Fixed(Ok((schedule, chosen))) = &self.kind else { return None };
+        Some(Self { kind: Kind::Fixed(Ok((schedule.clone(), schedule.after(chosen.at)?))), ..self })
+    }
+
+    /// For [`Scheduler::continuous`](crate::Scheduler::continuous).
+    pub(crate) fn continuous(mut self) -> Self {
+        self.retry.backoff.get_or_insert(CONTINUOUS_BACKOFF);
+        Self { is_continuous: true, ..self }
+    }
+
+    pub(crate) fn is_once(&self) -> bool {
+        matches!(self.kind, Kind::Once(..))
     }
 
     /// As [`Policy::job`], also for a job with invalid options.
@@ -306,8 +333,8 @@ impl Work {
             Kind::Cron(_) => Ok(None),
             #[cfg(feature = "testing")]
             Kind::Fixed(fixed) => {
-                let (key, _) = fixed.map_err(|message| Error::new(ErrorKind::Config, message))?;
-                Ok(Some(WorkQuery { key: Key::Named(key), kept: None }))
+                let (_, it) = fixed.map_err(|message| Error::new(ErrorKind::Config, message))?;
+                Ok(Some(WorkQuery { key: Key::Named(it.key.into()), kept: None }))
             }
             Kind::Once(key, _) => {
                 let key = key.checked("work key")?;
@@ -345,6 +372,7 @@ pub(crate) struct Policy {
     pub(crate) start_within: Option<Duration>,
     /// Whether the job cannot run without `fenced_job_state`.
     pub(crate) needs_state: bool,
+    pub(crate) is_continuous: bool,
     /// Set by the test kit. The work is then a `once` key without a schedule.
     pub(crate) fixed_period: Option<Period>,
 }

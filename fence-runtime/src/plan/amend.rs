@@ -50,6 +50,7 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
     let (mut draft, mut next_at) = (Draft::load(snapshot)?, state.and_then(|it| it.next_at));
     let was_required = draft.checkpoint.required.is_on();
     let is_rejected = state.is_some_and(State::is_rejected);
+    let has_steps = draft.checkpoint.open().any(|it| it.has_steps && it.token != LISTED);
     match amendment {
         Amendment::Reject { error, is_required } => {
             let schedule = Some(format!("{INVALID}{}", excerpt(error, LONGEST_NOTE)));
@@ -75,8 +76,9 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
         _ if state.is_none() => return Ok(Amended::Unchanged),
         Amendment::Delay(_) if is_running => return Ok(Amended::Unchanged),
         Amendment::Delay(why) => draft.checkpoint.waiting = Some(excerpt(why, LONGEST_NOTE)),
-        Amendment::Leave if next_at.is_none() => return Ok(Amended::Unchanged),
-        Amendment::Leave if is_running && was_required => return Ok(Amended::Later),
+        // The run that was going on when it left may have used steps since.
+        Amendment::Leave if next_at.is_none() && !has_steps => return Ok(Amended::Unchanged),
+        Amendment::Leave if is_running && (was_required || has_steps) => return Ok(Amended::Later),
         // Without a schedule, no periods can be listed. So it stays until an operator retires it.
         Amendment::Leave if was_required && draft.stored.is_none() && is_rejected => {
             let error = draft.update.schedule.as_ref().and_then(|it| it.strip_prefix(INVALID));

@@ -24,6 +24,25 @@ pub(crate) struct Attempt {
     pub(crate) history: Option<Duration>,
     /// The renewal connection may not write these tables. The lease must still be released.
     pub(crate) is_unwritable: AtomicBool,
+    /// Its state row shows that an earlier attempt has used steps.
+    pub(crate) has_steps: bool,
+}
+
+impl Attempt {
+    pub(crate) fn unplanned(state: StateKey, key: Option<Arc<str>>) -> Self {
+        Self {
+            state,
+            planned: None,
+            update: Update::default(),
+            work_key: key.clone(),
+            done_key: key,
+            occurrence: None,
+            request: None,
+            history: None,
+            is_unwritable: false.into(),
+            has_steps: false,
+        }
+    }
 }
 
 #[derive(Debug)]

@@ -8,6 +8,7 @@
 //! early <from> <through>
 //! open|done|given_up|moved <previous> <at> <next> <attempts> <time> <token> <key> <schedule>
 //! error <key> <text>
+//! steps <key>
 //! span <previous> <first> <last> <last key> <schedule>
 //! rules <edited> <starts> <resumed> <on track> <required: 0, 1 by default, 2 explicitly>
 //! former <schedule>
@@ -82,6 +83,8 @@ pub(super) struct Entry {
     pub(super) token: i64,
     /// How its latest attempt ended.
     pub(super) error: Option<String>,
+    /// A run has used steps for it, which makes it required.
+    pub(super) has_steps: bool,
 }
 
 pub(super) const LISTED: i64 = -1;
@@ -127,6 +130,17 @@ pub(super) fn number(text: &str) -> Option<i64> {
     text.parse::<i64>().ok().filter(|number| number.unsigned_abs() < 1 << 60)
 }
 
+/// What a run inserts before [`RULES`] when it uses steps for this occurrence.
+pub(crate) fn steps_line(key: &str) -> String {
+    format!("\nsteps {key}")
+}
+
+/// If a stored checkpoint still tries this occurrence: whether it has used steps for it.
+pub(crate) fn tries_with_steps(checkpoint: &str, key: &str) -> Option<bool> {
+    let is_tried = |entry: &&Entry| entry.status == Status::Open && entry.token != LISTED;
+    Checkpoint::parse(checkpoint)?.entry(key).filter(is_tried).map(|entry| entry.has_steps)
+}
+
 /// The note that a scheduler has left in a stored checkpoint.
 pub(crate) fn waiting_note(checkpoint: &str) -> Option<String> {
     Checkpoint::parse(checkpoint)?.waiting
@@ -145,6 +159,9 @@ impl Checkpoint {
                 "gap" => parsed.gaps.push((int(1)?, int(2)?)),
                 "early" => parsed.early.push((int(1)?, int(2)?)),
                 "error" => parsed.entry_mut(fields.get(1)?)?.error = rest(2),
+                "steps" => {
+                    parsed.entry_mut(fields.get(1)?).into_iter().for_each(|it| it.has_steps = true)
+                }
                 "span" => parsed.spans.push(Span {
                     previous: int(1)?,
                     first: int(2)?,
@@ -179,6 +196,7 @@ impl Checkpoint {
                         key: word(7)?,
                         schedule: word(8)?,
                         error: None,
+                        has_steps: false,
                     });
                 }
             }
@@ -238,7 +256,9 @@ impl fmt::Display for Checkpoint {
                 writeln!(f, "{word} {from} {to}")?;
             }
         }
-        for Entry { status, key, schedule, times, attempts, time, token, error } in &self.entries {
+        for Entry { status, key, schedule, times, attempts, time, token, error, has_steps } in
+            &self.entries
+        {
             let (Times { previous, at, next }, word) = (times, status.word());
             writeln!(
                 f,
@@ -246,6 +266,9 @@ impl fmt::Display for Checkpoint {
             )?;
             if let Some(error) = error.as_ref().filter(|_| *status == Status::Open) {
                 writeln!(f, "error {key} {error}")?;
+            }
+            if *has_steps && *status != Status::Done {
+                writeln!(f, "steps {key}")?;
             }
         }
         for Span { previous, first, last, last_key, schedule } in &self.spans {
@@ -276,7 +299,7 @@ mod tests {
     fn the_stored_text_stays_readable() {
         let text = "settled 10 \ngap 0 11\nearly 50 60\n\
                     open 10 20 30 2 25 -1 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\n\
-                    error 2027-10-31T02:00:00+2 failed: no rates\n\
+                    error 2027-10-31T02:00:00+2 failed: no rates\nsteps 2027-10-31T02:00:00+2\n\
                     span 1 5 20 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\nspan 20 40 40  \n\
                     rules 1 2 3 4 2\nformer every 1d\nwaiting for a slot\nbounded\ndirect\n\
                     retired 5\n";

@@ -105,14 +105,14 @@ impl<'a> Draft<'a> {
         self.skip(&entry, attempts, why);
         self.list(at, cause);
         // Its health already shows it, and must be good once that is resolved.
-        if attempts > 0 || self.checkpoint.required.is_on() {
+        if attempts > 0 || entry.has_steps || self.checkpoint.required.is_on() {
             self.checkpoint.on_track_at = self.checkpoint.on_track_at.max(entry.times.at);
         }
     }
 
     pub(super) fn list(&mut self, at: usize, cause: UnfinishedCause) {
         let entry = &mut self.checkpoint.entries[at];
-        if !self.checkpoint.required.is_on() || entry.times.is_empty() {
+        if !entry.has_steps && (!self.checkpoint.required.is_on() || entry.times.is_empty()) {
             return;
         }
         let owed = Owed::of(entry, cause);
@@ -126,7 +126,7 @@ impl<'a> Draft<'a> {
 
     pub(super) fn dismiss(&mut self, key: &str) {
         if let Some(entry) = self.checkpoint.entry_mut(key).filter(|it| it.status != Status::Done) {
-            (entry.status, entry.token) = (Status::GivenUp, DISMISSED);
+            (entry.status, entry.token, entry.has_steps) = (Status::GivenUp, DISMISSED, false);
         }
         self.update.given_up.take_if(|given_up| given_up == key);
     }

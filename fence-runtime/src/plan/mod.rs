@@ -4,20 +4,15 @@
 //! independently. Only [`periods`] gives an occurrence its period, and only [`lookup`] finds it
 //! again.
 
-use self::{
-    snapshot::{Completion, Snapshot},
-    unfinished::Owed,
-};
-use crate::model::{
-    period::Times,
-    work::{Policy, Required},
-};
+use self::{snapshot::Completion, unfinished::Owed};
+use crate::model::{period::Times, work::Policy};
 
 pub(crate) mod amend;
 pub(crate) mod attempt;
 mod catch_up;
 mod checkpoint;
 mod clock_jump;
+mod continuous;
 mod draft;
 pub(crate) mod lookup;
 mod periods;
@@ -26,12 +21,16 @@ mod schedule_edit;
 pub(crate) mod snapshot;
 mod twins;
 pub(crate) mod unfinished;
+pub(crate) mod unit;
 
 pub(crate) use catch_up::plan_schedule;
-pub(crate) use checkpoint::{BOUNDED, DIRECT, RULES, SUCCEEDED_AT, Span, waiting_note};
+pub(crate) use checkpoint::{
+    BOUNDED, DIRECT, RULES, SUCCEEDED_AT, Span, steps_line, tries_with_steps, waiting_note,
+};
+pub(crate) use continuous::{CONTINUOUS, STABLE_AFTER, plan_continuous};
 
-/// The `checkpoint` of `once` work that is not required.
-const OPTIONAL: &str = "optional";
+/// The `schedule` of `once` work or of a request that has used steps.
+pub(crate) const HAS_STEPS: &str = "steps";
 /// Starts the `schedule` of a job that a scheduler has rejected. The error follows.
 pub(crate) const INVALID: &str = "invalid: ";
 
@@ -146,30 +145,4 @@ impl Rules<'_> {
     fn is_exhausted(&self, attempts: i64) -> bool {
         self.max_attempts.is_some_and(|max| attempts >= max)
     }
-}
-
-/// Plans a unit of work that has no schedule.
-pub(crate) fn plan_unit(snapshot: &Snapshot, rules: Rules<'_>, key: &str) -> Plan {
-    let attempts = snapshot.state.as_ref().map_or(0, |state| state.attempts);
-    let is_dismissed = snapshot.state.as_ref().is_some_and(snapshot::State::is_dismissed);
-    let is_given_up = rules.backs_off && (is_dismissed || rules.is_exhausted(attempts));
-    if snapshot.is_running() || (is_given_up && snapshot.may_still_commit()) {
-        return Plan::confirm();
-    }
-    let checkpoint = (rules.policy.required == Required::No).then(|| OPTIONAL.to_owned());
-    let mut update = Update { checkpoint, ..Update::default() };
-    let step = if is_given_up {
-        update.given_up = Some(key.to_owned());
-        if snapshot.state.as_ref().is_some_and(|state| state.given_up.is_none()) {
-            let (key, why) = (key.to_owned(), exhausted(attempts));
-            update.skips.push(Skip { key, times: None, attempts, why });
-        }
-        Step::Wait { until: None, why: Idle::GivenUp }
-    } else if rules.backs_off && snapshot.retry_at() > snapshot.now {
-        Step::Wait { until: Some(snapshot.retry_at()), why: Idle::Backoff }
-    } else {
-        Step::Start { attempt: attempts.saturating_add(1), occurrence: None }
-    };
-    let is_changed = !update.skips.is_empty();
-    Plan::new(step, update, is_changed)
 }

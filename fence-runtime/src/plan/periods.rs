@@ -120,6 +120,7 @@ impl Entry {
             time: 0,
             token: 0,
             error: None,
+            has_steps: false,
         }
     }
 

@@ -20,6 +20,14 @@ pub(crate) enum Unit {
 }
 
 impl Unit {
+    pub(crate) fn once_key(&self) -> Option<&str> {
+        if let Self::Work(key) = self {
+            Some(key.as_str()).filter(|key| !key.is_empty())
+        } else {
+            None
+        }
+    }
+
     pub(crate) fn parse(text: &str) -> Self {
         match text.split_once('/') {
             None if text == "schedule" => Self::Schedule,
@@ -107,7 +115,7 @@ impl State {
         self.outcome.as_deref() == Some(SUCCEEDED)
     }
 
-    pub(super) fn is_dismissed(&self) -> bool {
+    pub(crate) fn is_dismissed(&self) -> bool {
         self.given_up.is_some() && self.outcome.as_deref() == Some("retired")
     }
 
@@ -150,11 +158,15 @@ impl Snapshot {
         self.attempt_expiry().is_some_and(|until| until > self.now)
     }
 
-    /// When the latest attempt may be retried. The delay of a lost run starts at its expiry.
+    /// When the latest attempt ended. A lost run ends at its expiry.
+    pub(super) fn attempt_end(&self) -> i64 {
+        let ended = self.state.as_ref().map_or(0, |it| it.retry_at.saturating_sub(it.backoff));
+        ended.max(self.attempt_expiry().unwrap_or(0))
+    }
+
+    /// When the latest attempt may be retried.
     pub(super) fn retry_at(&self) -> i64 {
-        let Some(state) = &self.state else { return 0 };
-        let ended = state.retry_at.saturating_sub(state.backoff);
-        let ended = ended.max(self.attempt_expiry().unwrap_or(0));
+        let (Some(state), ended) = (&self.state, self.attempt_end()) else { return 0 };
         match ended > self.now.saturating_add(CLOCK_TOLERANCE) {
             true => 0,
             false => ended.saturating_add(state.backoff),

@@ -1,14 +1,17 @@
-//! Deletes expired completion records, history and attempt counts, one page at a time.
+//! Deletes expired completion records, history, attempt counts and steps, one page at a time.
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 use tracing::debug;
 
 use crate::{
     backend::{
         Backend, optional,
-        prune::{Page, Position, Table, dependents, expired_attempts, expired_completions},
+        prune::{
+            Page, Position, Table, dependents, expired_attempts, expired_completions, expired_steps,
+        },
     },
     error::Error,
     limits::FORGET_LIMIT,
@@ -21,7 +24,7 @@ mod completions;
 mod pace;
 
 const FAILED: &str = "expired rows could not be pruned";
-const TABLES: [Table; 3] = [Table::Completions, Table::History, Table::State];
+const TABLES: [Table; 4] = [Table::Completions, Table::History, Table::State, Table::Steps];
 
 /// A pass over one table.
 #[derive(Clone)]
@@ -40,12 +43,15 @@ impl Sweep {
         Self { table, after: None, is_partial: false, lease: None }
     }
 
-    async fn finish<DB: Backend>(mut self, shared: &Shared<DB>) -> Result<(), Error> {
-        self.step(shared).await?;
-        while self.after.is_some() {
+    /// Boxed, because a pass over the completion records includes one over the steps.
+    fn finish<DB: Backend>(mut self, shared: &Shared<DB>) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
             self.step(shared).await?;
-        }
-        Ok(())
+            while self.after.is_some() {
+                self.step(shared).await?;
+            }
+            Ok(())
+        })
     }
 
     /// Prunes the next page, and returns how many of its rows were obsolete.
@@ -54,6 +60,13 @@ impl Sweep {
             let (rows, last) = match self.table {
                 Table::Completions => self.obsolete_completions(shared).await?,
                 Table::History | Table::State => self.obsolete_attempts(shared).await?,
+                Table::Steps => {
+                    shared
+                        .ask(FAILED, self.after.clone(), |link, after| {
+                            Box::pin(expired_steps(link, after.as_ref()))
+                        })
+                        .await?
+                }
             };
             let count = rows.len();
             if count > 0 {
@@ -93,6 +106,8 @@ impl Sweep {
         if records.is_empty() {
             return Ok((Vec::new(), last));
         }
+        // Only its completion record shows that a step's record is obsolete.
+        Self::new(Table::Steps).finish(shared).await?;
         let records = Arc::new(records);
         let state = shared
             .ask(FAILED, records.clone(), |link, records| Box::pin(dependents(link, records)));
@@ -111,6 +126,7 @@ async fn if_usable<DB: Backend, T>(
 ) -> Result<Option<T>, Error> {
     let is_optional = match table {
         Table::Completions => false,
+        Table::Steps => true,
         Table::History => shared.history.is_none(),
         Table::State => !matches!(*shared.state_table.borrow(), Some((true, _))),
     };
@@ -142,7 +158,7 @@ pub(crate) async fn lease<DB: Backend>(shared: &Shared<DB>, name: &LeaseName) {
         return;
     }
     let sweep = Sweep { lease: Some(name.clone()), ..Sweep::new(Table::Completions) };
-    if let Ok(Err(error)) = timeout(FORGET_LIMIT, Box::pin(sweep.finish(shared))).await {
+    if let Ok(Err(error)) = timeout(FORGET_LIMIT, sweep.finish(shared)).await {
         debug!(
             target: "fence_runtime::shared",
             lease = %name, %error, "pruning failed; a later run retries"

@@ -65,6 +65,7 @@ pub(crate) async fn acquire_batch<DB: Backend>(
                     token,
                     work: attempt.done_key.clone().map(|key| PieceOfWork { key, kept }),
                     attempt: Some(attempt.clone()),
+                    steps: Arc::default(),
                 };
                 let mut term = Term::new(id, job.settings, job.path, sent, job.settings.ttl);
                 term.info = job.info(Some(attempt), number, attempt.done_key.clone());

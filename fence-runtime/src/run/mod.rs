@@ -26,7 +26,7 @@ use crate::{
     job::{FencedJob, Start, context::FenceCtx},
     keeper::{
         Holding,
-        held_lease::{Ended, Term},
+        held_lease::{CUT_SHORT, Ended, Term},
         loss::Loss,
     },
     limits::{LONGEST_NOTE, RUN_RELEASE_LIMIT, SETTLE_LIMIT},
@@ -279,6 +279,10 @@ fn judge<T, E>(term: &Term, result: Option<Result<T, E>>) -> Result<T, RunError<
     // After a commit at the end of the job, the loss of the lease changes nothing.
     let is_done = outcome == Some(Outcome::Committed) && !term.was_refused();
     let result = match result {
+        Some(Ok(_)) if term.is_cut_short() && !term.is_completed() && term.unknown().is_none() => {
+            let message = format!("the job returned Ok, but {CUT_SHORT}; the next run continues");
+            return Err(RunError::Uncommitted(id.error(ErrorKind::ShuttingDown, message)));
+        }
         Some(Ok(value)) if is_done => return Ok(value),
         result => result,
     };

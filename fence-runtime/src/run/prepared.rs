@@ -14,11 +14,12 @@ use crate::{
         work::{Key, Policy, Required, Work, WorkQuery},
     },
     plan::{
-        Chosen, Plan, Rules, Update,
+        Chosen, HAS_STEPS, Plan, Rules, Update,
         attempt::{Attempt, Planned, RunInfo},
-        plan_schedule, plan_unit,
+        plan_continuous, plan_schedule,
         request::Request,
         snapshot::{Snapshot, StateKey, Unit},
+        unit,
     },
     state::{name_cache::Pinned, shared::Shared},
 };
@@ -107,10 +108,10 @@ impl Prepared {
     }
 
     pub(crate) fn state_key(&self) -> StateKey {
-        match (&self.request, &self.policy.schedule) {
+        match (&self.request, self.policy.schedule.is_some() || self.policy.is_continuous) {
             (Some((request, _)), _) => request.state_key(),
-            (None, Some(_)) => StateKey { unit: Unit::Schedule, ..self.unit_key() },
-            (None, None) => self.unit_key(),
+            (None, true) => StateKey { unit: Unit::Schedule, ..self.unit_key() },
+            (None, false) => self.unit_key(),
         }
     }
 
@@ -140,26 +141,22 @@ impl Prepared {
     }
 
     pub(crate) fn plan(&self, snapshot: &Snapshot) -> Result<Plan, Error> {
-        match self.policy.schedule.as_ref().filter(|_| self.request.is_none()) {
-            Some(schedule) => plan_schedule(snapshot, self.rules(), schedule)
-                .map_err(|error| error.of_lease(&self.name)),
-            None => Ok(plan_unit(snapshot, self.rules(), &self.fixed_key().unwrap_or_default())),
-        }
+        let (rules, key) = (self.rules(), self.fixed_key().unwrap_or_default());
+        let plan = match (&self.request, &self.policy.schedule) {
+            (None, Some(schedule)) => plan_schedule(snapshot, rules, schedule),
+            (None, None) if self.policy.is_continuous => plan_continuous(snapshot, rules),
+            (None, None) if self.caller == Caller::Scheduler => {
+                Ok(unit::plan_item(snapshot, rules, &key))
+            }
+            _ => Ok(unit::plan(snapshot, rules, &key)),
+        };
+        plan.map_err(|error| error.of_lease(&self.name))
     }
 
     /// For a job that only needs its history row.
     pub(super) fn unplanned_attempt(&self) -> Attempt {
-        Attempt {
-            state: self.unit_key(),
-            planned: None,
-            update: Update::default(),
-            work_key: self.fixed_key(),
-            done_key: self.fixed_key(),
-            occurrence: None,
-            request: None,
-            history: self.history,
-            is_unwritable: false.into(),
-        }
+        let (update, history) = (unit::options(&self.policy), self.history);
+        Attempt { update, history, ..Attempt::unplanned(self.unit_key(), self.fixed_key()) }
     }
 
     /// For [`Step::Confirm`](crate::plan::Step::Confirm). No row has its revision.
@@ -177,18 +174,22 @@ impl Prepared {
         number: i64,
         occurrence: Option<Chosen>,
     ) -> Attempt {
+        let state = self.state_key();
+        let forgiven =
+            unit::forgiven(snapshot).filter(|_| state.unit != Unit::Schedule).unwrap_or(0);
         let planned = Some(Planned {
             revision: snapshot.revision(),
             number,
-            max_attempts: self.rules().max_attempts,
+            max_attempts: self.rules().max_attempts.map(|most| most.saturating_add(forgiven)),
             backoff: if self.has_backoff() {
-                self.policy.retry.delay(number)
+                self.policy.retry.delay(number.saturating_sub(forgiven))
             } else {
                 Duration::ZERO
             },
         });
-        let mut attempt =
-            Attempt { state: self.state_key(), planned, update, ..self.unplanned_attempt() };
+        let has_steps =
+            snapshot.state.as_ref().is_some_and(|it| it.schedule.as_deref() == Some(HAS_STEPS));
+        let mut attempt = Attempt { state, planned, update, has_steps, ..self.unplanned_attempt() };
         if let Some(Chosen { key, .. }) = &occurrence {
             attempt.work_key = Some(key.as_str().into());
             (attempt.done_key, attempt.occurrence) = (attempt.work_key.clone(), occurrence);

@@ -232,6 +232,7 @@ pub(super) async fn try_acquire<DB: Backend>(
                     token,
                     work,
                     attempt: attempt.clone(),
+                    steps: Arc::default(),
                 };
                 let mut term = Term::new(id, *settings, job.path, sent, row.remaining());
                 (term.info, term.has_lost_acquire) = (info, *has_lost_acquire);

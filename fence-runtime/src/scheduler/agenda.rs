@@ -21,8 +21,13 @@ use crate::{
     text::excerpt,
 };
 
-/// The lease and the job's name.
-pub(super) type JobId = Arc<(LeaseName, Arc<str>)>;
+/// The lease, the job's name, and the key of `once` work.
+pub(super) type JobId = Arc<(LeaseName, Arc<str>, Option<Arc<str>>)>;
+
+/// For a job that has a schedule's state row.
+pub(super) fn schedule_id(lease: &LeaseName, job: &str) -> JobId {
+    Arc::new((lease.clone(), job.into(), None))
+}
 
 /// The due time of a job that is new or edited. It is planned even if every slot is busy, so that
 /// it is registered before its first occurrence.
@@ -41,6 +46,8 @@ pub(super) struct Agenda<'a, DB: Backend> {
     missing: Vec<HashSet<JobId>>,
     /// What is still to be stored about jobs that do not run.
     pub(super) amendments: HashMap<JobId, Amendment>,
+    /// The `once` work that waits for an operator's `retry`.
+    pub(super) given_up: HashSet<JobId>,
     pauses: Pauses,
     turn: usize,
     reloads: u64,
@@ -81,6 +88,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             queues: vec![BTreeSet::new(); sources],
             missing: vec![HashSet::new(); sources],
             amendments: HashMap::new(),
+            given_up: HashSet::new(),
             pauses: Pauses::default(),
             turn: 0,
             reloads: 0,
@@ -107,12 +115,14 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             if let Some(due) = entry.due {
                 self.queues[source].remove(&(due, entry.rank, id.clone()));
             }
-            missing.insert(id);
+            // `once` work leaves its list when it is finished, and has no schedule to retire.
+            self.given_up.remove(&id);
+            missing.extend(id.2.is_none().then_some(id));
         }
         // A panic hides which job it is of, so any missing job may still be listed.
         let has_panic = errors.iter().any(|(id, _)| id.is_none());
         let of_list = LeaseName::new(NAMELESS).ok();
-        let of_list = of_list.map(|lease| Arc::new((lease, format!("list {}", source + 1).into())));
+        let of_list = of_list.map(|lease| schedule_id(&lease, &format!("list {}", source + 1)));
         let invalid: HashMap<JobId, Amendment> = (errors.into_iter())
             .filter_map(|(job, error)| {
                 let (id, is_required) = job.or_else(|| Some((of_list.clone()?, false)))?;
@@ -162,10 +172,11 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         if entry.source != source || entry.reload == reload {
             let message = format!(
                 "the job `{}` is listed twice for this lease, and only the first runs. Give each \
-                 item its own lease, as in \"tenant:{{tenant}}\", or each job its own `name`",
+                 item its own lease, as in \"tenant:{{tenant}}\", or its own `once` key, or each \
+                 job its own `name`",
                 id.1
             );
-            let second = Arc::new((id.0.clone(), format!("{} (listed twice)", id.1).into()));
+            let second = schedule_id(&id.0, &format!("{} (listed twice)", id.1));
             let error = Error::new(ErrorKind::Config, message).of_lease(&id.0);
             return Err((Some((second, false)), error));
         }
@@ -181,7 +192,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
     /// run that has just ended may have revived it.
     pub(super) fn set_due(&mut self, id: JobId, due: i64) {
         let Some(entry) = self.entries.get_mut(&id) else {
-            if !self.missing.iter().any(|missing| missing.contains(&id)) {
+            if id.2.is_none() && !self.missing.iter().any(|missing| missing.contains(&id)) {
                 self.amendments.entry(id).or_insert(Amendment::Leave);
             }
             return;
@@ -211,6 +222,10 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
 
     pub(super) fn misses(&self, id: &JobId) -> u8 {
         self.entries.get(id).map_or(0, |entry| entry.misses)
+    }
+
+    pub(super) fn list_of(&self, id: &JobId) -> Option<usize> {
+        self.entries.get(id).map(|entry| entry.source)
     }
 
     pub(super) fn contains(&self, id: &JobId) -> bool {
@@ -306,7 +321,9 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
     pub(super) fn delay(&mut self, id: JobId, why: &str) {
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.is_delayed = true;
-            self.amendments.entry(id).or_insert_with(|| Amendment::Delay(why.to_owned()));
+            if id.2.is_none() {
+                self.amendments.entry(id).or_insert_with(|| Amendment::Delay(why.to_owned()));
+            }
         }
     }
 }

@@ -22,7 +22,11 @@ use crate::{
     keeper::Holding,
     limits::jittered,
     model::lease::LeaseName,
-    plan::{amend::Amendment, request::Request, snapshot::CLOCK_TOLERANCE},
+    plan::{
+        amend::Amendment,
+        request::Request,
+        snapshot::{CLOCK_TOLERANCE, StateKey},
+    },
     prune,
     run::error::{NotStarted, RunError},
     state::shared::Shared,
@@ -78,7 +82,7 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     cursor: Option<Cursor>,
     /// The lists that are not being loaded, each with the time of its next load and its index.
     sources: Vec<(Instant, usize, Source<'a, DB>)>,
-    /// When a poll last looked for retired and rejected jobs, by the database's clock.
+    /// When a poll last looked for retired, rejected and retried jobs, by the database's clock.
     retired_since: Option<i64>,
     pub(super) inbox: Inbox,
     last_error: Option<Instant>,
@@ -89,7 +93,8 @@ pub(super) struct EventLoop<'a, DB: Backend> {
 
 impl<'a, DB: Backend> EventLoop<'a, DB> {
     pub(super) fn new(scheduler: Scheduler<'a, DB>, spawn: Option<Spawn<'a, DB>>) -> Self {
-        let Scheduler { shared, sources, concurrency, poll_interval, reload_interval } = scheduler;
+        let Scheduler { shared, sources, continuous, concurrency, poll_interval, reload_interval } =
+            scheduler;
         let now = Instant::now();
         Self {
             shared,
@@ -98,7 +103,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             runs: FuturesUnordered::new(),
             spawn,
             ready: sources.iter().map(|_| VecDeque::new()).collect(),
-            slots: Slots::new(concurrency, sources.len()),
+            slots: Slots::new(concurrency, sources.len(), continuous),
             queues: Queues::default(),
             is_amending: false,
             is_planning: false,
@@ -173,8 +178,11 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         if self.next_poll.take_if(|at| is_due(*at)).is_some() {
             // Another replica's list may differ. A retirement can commit late, hence the overlap.
             let waited = |since: &i64| self.now().abs_diff(*since).into();
-            let since =
-                self.retired_since.filter(|it| self.reload_interval.as_micros() <= waited(it));
+            let interval = match self.agenda.given_up.is_empty() {
+                true => self.reload_interval,
+                false => self.reload_interval.min(RETRY_DELAY),
+            };
+            let since = self.retired_since.filter(|it| interval.as_micros() <= waited(it));
             let since = since.map(|since| since.min(self.now()) - CLOCK_TOLERANCE);
             let poll = requests::poll(self.shared.clone(), self.cursor.take(), since);
             self.queries.push(Box::pin(poll.map(Event::Polled)));
@@ -230,7 +238,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
 
     fn call_first(&mut self, lease: &LeaseName) {
         if let Some(Some(job)) = self.queues.first(lease) {
-            self.agenda.wake(Arc::new((lease.clone(), job.clone())));
+            self.agenda.wake(job.clone());
         }
     }
 
@@ -254,10 +262,12 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     }
 
     /// Delays a job that is due but cannot start. The delay grows, and ends on a whole interval,
-    /// so that such jobs are planned together.
+    /// so that such jobs are planned together. A continuous job must take over without that delay.
     pub(super) fn postpone(&mut self, id: JobId) {
         let interval = i64::try_from(self.delay_step().as_micros()).unwrap_or(1);
-        let intervals = i64::from(self.agenda.miss(&id).min(LONGEST_DELAY));
+        let is_continuous = self.agenda.list_of(&id).is_some_and(|it| self.slots.is_exempt(it));
+        let intervals =
+            i64::from(self.agenda.miss(&id).min(if is_continuous { 1 } else { LONGEST_DELAY }));
         self.agenda.set_due(id, (self.now() / interval + intervals).saturating_mul(interval));
     }
 
@@ -265,7 +275,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     pub(super) fn reject(&mut self, id: JobId, error: &Error) {
         error!(target: TARGET, lease = %id.0, job = &*id.1, "not started: {error}");
         telemetry::start_failed(&id.1);
-        self.give_way(&id.0, Some(id.1.clone()));
+        self.give_way(&id.0, Some(id.clone()));
         self.postpone(id);
     }
 
@@ -307,7 +317,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Event::Acquired(candidates, held) => self.acquired(candidates, held),
             Event::Ran(list, id, due) => {
                 self.slots.free(list, &id);
-                self.give_way(&id.0, Some(id.1.clone()));
+                self.give_way(&id.0, Some(id.clone()));
                 self.agenda.rest(id, due.unwrap_or(0).max(self.now()));
             }
             Event::NotStarted(list, id, why) => {
@@ -318,8 +328,12 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 }
                 match why {
                     RunError::Fence(error) => return self.reject(id, &error),
-                    RunError::Contended(_) => self.queues.join(&id.0, Some(id.1.clone())),
-                    _ => self.give_way(&id.0, Some(id.1.clone())),
+                    RunError::Done(_) if id.2.is_some() => {
+                        self.give_way(&id.0, Some(id.clone()));
+                        return self.agenda.rest(id, i64::MAX);
+                    }
+                    RunError::Contended(_) => self.queues.join(&id.0, Some(id.clone())),
+                    _ => self.give_way(&id.0, Some(id.clone())),
                 }
                 self.postpone(id);
             }
@@ -335,13 +349,14 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         (self.is_online, self.cursor) = (true, Some(cursor_after(&polled.requests)));
         self.set_clock(polled.now, polled.received);
         self.agenda.set_pauses(polled.pauses, polled.now);
-        if polled.retired.is_some() || self.retired_since.is_none() {
+        if polled.changed.is_some() || self.retired_since.is_none() {
             self.retired_since = Some(polled.now);
         }
-        for (lease, job) in polled.retired.into_iter().flatten() {
-            LeaseName::new(lease)
-                .into_iter()
-                .for_each(|lease| self.agenda.replan(Arc::new((lease, job.as_str().into()))));
+        for StateKey { lease, job, unit } in polled.changed.into_iter().flatten() {
+            let id = Arc::new((lease, job, unit.once_key().map(Arc::from)));
+            if id.2.is_none() || self.agenda.given_up.remove(&id) {
+                self.agenda.replan(id);
+            }
         }
         let longest = self.delay_step() * LONGEST_DELAY.into();
         self.queues.expire(RETRY_DELAY.max(longest * 2));

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::Arc,
     time::Duration,
 };
 
@@ -12,6 +11,7 @@ use tracing::error;
 
 use super::{
     TARGET,
+    agenda::schedule_id,
     event_loop::{Event, EventLoop, LONGEST_DELAY},
     requests::{self, Tried},
 };
@@ -81,9 +81,11 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let Some(request) = self.next_request().and_then(|at| self.inbox.queue.remove(at)) else {
             return;
         };
-        let id = Arc::new((request.lease.clone(), request.job.clone()));
+        let id = schedule_id(&request.lease, &request.job);
         let may_start = !self.inbox.tried.contains_key(&request.id) && !self.agenda.is_paused(&id);
-        let Some(factory) = self.agenda.factory(&id).filter(|_| may_start).cloned() else { return };
+        let has_schedule = self.agenda.list_of(&id).is_some_and(|it| !self.slots.is_exempt(it));
+        let factory = self.agenda.factory(&id).filter(|_| may_start && has_schedule);
+        let Some(factory) = factory.cloned() else { return };
         if !self.has_turn(&request.lease, None, false) {
             return self.inbox.queue.retain(|other| other.lease != request.lease);
         }
@@ -95,7 +97,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
     }
 
     pub(super) fn requested(&mut self, request: Request, tried: Result<Tried, Error>) {
-        let (id, job) = (request.id, Arc::new((request.lease, request.job)));
+        let (id, job) = (request.id, schedule_id(&request.lease, &request.job));
         self.slots.free(self.slots.requests(), &job);
         let delay = match tried {
             Ok(Tried::Contended) => {

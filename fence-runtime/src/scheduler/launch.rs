@@ -15,7 +15,7 @@ use crate::{
     backend::Backend,
     error::Error,
     keeper::Holding,
-    plan::{amend::Amendment, attempt::Attempt, snapshot::Snapshot},
+    plan::{Idle, amend::Amendment, attempt::Attempt, snapshot::Snapshot},
     run::{
         CountedRun,
         acquire::acquire,
@@ -122,13 +122,19 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                         planned: Instant::now(),
                     });
                 }
-                Ok(Decision::Wait { until, .. }) => {
+                Ok(Decision::Wait { until, why }) => {
+                    if why == Idle::GivenUp
+                        && candidate.id.2.is_some()
+                        && self.agenda.contains(&candidate.id)
+                    {
+                        self.agenda.given_up.insert(candidate.id.clone());
+                    }
                     let until = until.unwrap_or(i64::MAX);
                     // If the estimate were ahead, the job would be planned in a tight loop.
                     if until <= self.now() {
                         self.set_clock(snapshot.now, Instant::now());
                     }
-                    self.give_way(&candidate.id.0, Some(candidate.id.1.clone()));
+                    self.give_way(&candidate.id.0, Some(candidate.id.clone()));
                     self.agenda.rest(candidate.id, until);
                 }
                 Ok(Decision::Again) => self.retry(candidate),
@@ -153,7 +159,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let (Candidate { id, job, .. }, lease) = (&candidate, snapshot.lease.unwrap_or_default());
         let (misses, has_generation) = (self.agenda.misses(id), job.settings.generation.is_some());
         if self.agenda.is_paused(id) {
-            self.give_way(&id.0, Some(id.1.clone()));
+            self.give_way(&id.0, Some(id.clone()));
             return self.agenda.set_due(candidate.id, candidate.due);
         }
         if lease.is_paused && misses == 0 {
@@ -162,7 +168,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         // A new generation does not wait for the holder, nor for anybody else.
         let is_held = lease.until > snapshot.now;
         let takes_over = has_generation && (candidate.is_new || is_held);
-        if lease.is_paused || !(takes_over || self.has_turn(&id.0, Some(id.1.clone()), is_held)) {
+        if lease.is_paused || !(takes_over || self.has_turn(&id.0, Some(id.clone()), is_held)) {
             return self.postpone(candidate.id);
         }
         if self.ready[candidate.list].len() >= 2 * BATCH {
@@ -283,6 +289,7 @@ async fn run<'a, DB: Backend>(
     };
     let attempt = holding.term().id.attempt.as_ref();
     let next_at = attempt.and_then(|attempt| attempt.update.next_after_success);
+    let next_at = if id.2.is_some() { Some(i64::MAX) } else { next_at };
     let has_succeeded = body(holding, is_spawned).await;
     Event::Ran(list, id, next_at.filter(|_| has_succeeded))
 }

@@ -13,12 +13,14 @@ use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tracing::Instrument;
 
 use self::{
+    continuous::Continuous,
     event_loop::{EventLoop, Spawn},
     source::Source,
 };
 use crate::{backend::Backend, fence::Fence, job::FencedJob, state::shared::Shared};
 
 mod agenda;
+mod continuous;
 mod event_loop;
 mod inbox;
 mod launch;
@@ -32,12 +34,13 @@ const SHORTEST_INTERVAL: Duration = Duration::from_millis(1);
 const LONGEST_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 impl<DB: Backend> Fence<DB> {
-    /// Starts to build a scheduler for jobs with `cron` or `every`. Run the same one on every
-    /// replica. See [Schedules](crate::manual::schedules).
+    /// Starts to build a scheduler for jobs with `cron`, `every` or `once`, and for continuous
+    /// jobs. Run the same one on every replica. See [Schedules](crate::manual::schedules).
     pub fn scheduler<'a>(&self) -> Scheduler<'a, DB> {
         Scheduler {
             shared: self.shared.clone(),
             sources: Vec::new(),
+            continuous: Vec::new(),
             concurrency: 4,
             poll_interval: Duration::from_secs(1),
             reload_interval: Duration::from_secs(60),
@@ -51,6 +54,8 @@ impl<DB: Backend> Fence<DB> {
 pub struct Scheduler<'a, DB: Backend> {
     shared: Arc<Shared<DB>>,
     sources: Vec<Source<'a, DB>>,
+    /// The indexes of the sources that have a continuous job.
+    continuous: Vec<usize>,
     concurrency: usize,
     poll_interval: Duration,
     reload_interval: Duration,
@@ -66,7 +71,24 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
         self.each(|| ready(Ok::<_, Infallible>([()])), move |()| job())
     }
 
-    /// Adds a job for each item of a list, such as a tenant. Each item needs its own lease.
+    /// Adds a job that should always run on one replica, such as an outbox relay. It has no `once`,
+    /// `every`, `cron` or `max_attempts`, and takes no [slot](Self::concurrency).
+    ///
+    /// Whenever it ends, a replica starts it again. It should return `Ok` when
+    /// [`ctx.stopping()`](crate::FenceCtx::stopping) resolves; otherwise a shutdown cancels it
+    /// after the grace period. See [Continuous jobs](crate::manual::schedules#continuous-jobs).
+    pub fn continuous<J>(mut self, job: impl Fn() -> J + Send + Sync + 'a) -> Self
+    where
+        J: FencedJob<Db = DB> + 'a,
+    {
+        self.continuous.push(self.sources.len());
+        self.job(move || Continuous(job()))
+    }
+
+    /// Adds a job for each item of a list. With `cron` or `every`, an item is for example a tenant,
+    /// and needs its own lease. With `once`, it is [open
+    /// work](crate::manual::steps#resume-open-work) such as a payout, which runs until it is done;
+    /// items with different keys may share a lease.
     ///
     /// The list is [reloaded](Self::reload_interval). If that fails, panics or takes more than a
     /// minute, the error is logged and the previous list stays in use. A running job finishes even

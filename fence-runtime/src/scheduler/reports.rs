@@ -1,6 +1,6 @@
 //! Stores and logs why jobs and requests do not run.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::time::Instant;
@@ -8,7 +8,7 @@ use tracing::{info, warn};
 
 use super::{
     TARGET,
-    agenda::JobId,
+    agenda::{JobId, schedule_id},
     event_loop::{ERROR_INTERVAL, Event, EventLoop},
     launch::is_rejection,
     requests,
@@ -75,7 +75,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let before = self.before(self.reload_interval * 2);
         for request in &self.inbox.queue {
             if request.retired_at.is_some_and(|at| at < before)
-                && !self.agenda.contains(&Arc::new((request.lease.clone(), request.job.clone())))
+                && !self.agenda.contains(&schedule_id(&request.lease, &request.job))
                 && !self.inbox.tried.contains_key(&request.id)
             {
                 self.inbox.tried.insert(request.id.clone(), None);

@@ -39,8 +39,8 @@ pub(super) struct Polled {
     pub(super) received: Instant,
     pub(super) pauses: Pauses,
     pub(super) requests: Vec<Request>,
-    /// The leases and names of jobs that were retired lately, if the poll has looked for them.
-    pub(super) retired: Option<Vec<(String, String)>>,
+    /// What others have retired, rejected or retried, if the poll has looked for that.
+    pub(super) changed: Option<Vec<StateKey>>,
 }
 
 /// What one try has come to.
@@ -71,11 +71,11 @@ pub(super) async fn poll<DB: Backend>(
         Box::pin(requests::poll(link, cursor))
     });
     let (now, pauses, requests) = polled.await?;
-    let mut polled = Polled { now, received: Instant::now(), pauses, requests, retired: None };
+    let mut polled = Polled { now, received: Instant::now(), pauses, requests, changed: None };
     if let Some(since) = retired_since {
-        let retired =
-            shared.ask(failed, since, |link, since| Box::pin(state::retired(link, *since)));
-        polled.retired = Some(retired.await?);
+        let changed =
+            shared.ask(failed, since, |link, since| Box::pin(state::changed(link, *since)));
+        polled.changed = Some(changed.await?);
     }
     Ok(polled)
 }
@@ -109,8 +109,11 @@ pub(super) async fn carry_out<DB: Backend>(
         }
         Err(RunError::Done(_)) => Closing::Done,
         Err(RunError::NotDue(NotDue { is_given_up: true, .. })) => {
-            let state = read(&shared, request.state_key()).await?.state;
-            Closing::GivenUp(state.unwrap_or_default().into())
+            let state = read(&shared, request.state_key()).await?.state.unwrap_or_default();
+            if state.is_dismissed() {
+                return cancel(&shared, &request, "an operator has dismissed it").await;
+            }
+            Closing::GivenUp(state.into())
         }
         Err(RunError::NotDue(not_due)) => return Ok(Tried::Again(not_due.due_in)),
         Err(RunError::Contended(_)) => return Ok(Tried::Contended),

@@ -15,7 +15,10 @@ use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{task::coop::consume_budget, time::timeout};
 use tracing::warn;
 
-use super::{TARGET, agenda::JobId};
+use super::{
+    TARGET,
+    agenda::{JobId, schedule_id},
+};
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
@@ -23,7 +26,11 @@ use crate::{
     job::FencedJob,
     keeper::{Holding, held_lease::Term},
     limits::LONGEST_NOTE,
-    model::lease::{Lease, LeaseName},
+    model::{
+        lease::{Lease, LeaseName},
+        schedule::Schedule,
+        work::{Key, Policy, WorkQuery},
+    },
     run::{
         execute, message_of,
         prepared::{Caller, Prepared},
@@ -127,9 +134,9 @@ where
         let id = contained(|| {
             let job = self.1(self.0.clone());
             let (lease, work) = (job.lease().lease_name(), job.work());
-            let is_required = lease.is_ok() && work.requirement().is_on();
+            let is_required = lease.is_ok() && work.requirement().is_on() && !work.is_once();
             let lease = lease.or_else(|_| LeaseName::new(NAMELESS))?;
-            Ok((Arc::new((lease, work.job_name(job.name()))), is_required))
+            Ok((schedule_id(&lease, &work.job_name(job.name())), is_required))
         });
         id.ok()
     }
@@ -139,9 +146,8 @@ where
             let (job, shared) = (self.1(self.0.clone()), shared.clone());
             let lease = job.lease();
             let mut prepared = Prepared::new(&shared, &job, &lease, Caller::Scheduler)?;
-            if prepared.policy.schedule.is_none() {
-                return Err(unscheduled(&prepared.policy.job).of_lease(&prepared.name));
-            }
+            once_key(&prepared.policy, prepared.work.clone())
+                .map_err(|it| it.of_lease(&prepared.name))?;
             // The scheduler tries again by itself, without using up a slot.
             prepared.settings.wait = Duration::ZERO;
             let body: Body<'a> = Box::new(move |holding, is_spawned| {
@@ -181,21 +187,31 @@ fn warn_if_blocked(term: &Term, took: Duration) {
 
 fn identify(job: &impl FencedJob) -> Result<(JobId, u64), Error> {
     let lease = job.lease().lease_name()?;
-    let policy = job.work().policy(job.name()).map_err(|error| error.of_lease(&lease))?;
-    let Some(schedule) = &policy.schedule else {
-        return Err(unscheduled(&policy.job).of_lease(&lease));
-    };
+    let (work, of_lease) = (job.work(), |error: Error| error.of_lease(&lease));
+    let policy = work.policy(job.name()).map_err(of_lease)?;
+    let key = work.query(None).and_then(|query| once_key(&policy, query)).map_err(of_lease)?;
     let mut settings = DefaultHasher::new();
-    (schedule.text(), policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
+    let schedule = policy.schedule.as_ref().map(Schedule::text);
+    (schedule, policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
     (policy.required, policy.starts, policy.start_within).hash(&mut settings);
     job.options().generation.hash(&mut settings);
-    Ok((Arc::new((lease, policy.job)), settings.finish()))
+    Ok((Arc::new((lease, policy.job, key)), settings.finish()))
 }
 
-fn unscheduled(job: &str) -> Error {
-    let message =
-        format!("the job `{job}` has no schedule: give it `cron` or `every`, or use `repeat`");
-    Error::new(ErrorKind::Config, message)
+/// Rejects a job that nothing makes due.
+fn once_key(policy: &Policy, work: Option<WorkQuery>) -> Result<Option<Arc<str>>, Error> {
+    match work.map(|work| work.key) {
+        Some(Key::Named(key)) => Ok(Some(key)),
+        _ if policy.schedule.is_some() || policy.is_continuous => Ok(None),
+        _ => {
+            let message = format!(
+                "the job `{}` has no schedule: give it `cron`, `every` or `once`, or add it with \
+                 `continuous`",
+                policy.job
+            );
+            Err(Error::new(ErrorKind::Config, message))
+        }
+    }
 }
 
 fn contained<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {

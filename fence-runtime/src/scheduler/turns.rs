@@ -2,7 +2,6 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::Arc,
     time::Duration,
 };
 
@@ -19,12 +18,18 @@ pub(super) struct Slots {
     total: usize,
     /// For each lane, who has its slots and since when.
     held: Vec<Vec<(JobId, Instant)>>,
+    /// The lanes of continuous jobs, which need no slot.
+    exempt: Vec<usize>,
     last: usize,
 }
 
 impl Slots {
-    pub(super) fn new(total: usize, lists: usize) -> Self {
-        Self { total, held: vec![Vec::new(); lists + 1], last: 0 }
+    pub(super) fn new(total: usize, lists: usize, exempt: Vec<usize>) -> Self {
+        Self { total, held: vec![Vec::new(); lists + 1], exempt, last: 0 }
+    }
+
+    pub(super) fn is_exempt(&self, lane: usize) -> bool {
+        self.exempt.contains(&lane)
     }
 
     pub(super) fn total(&self) -> usize {
@@ -41,9 +46,10 @@ impl Slots {
 
     /// Only the single list of a scheduler may hold all of several slots.
     pub(super) fn has_room(&self, lane: usize) -> bool {
-        let is_alone = self.requests() == 1 && lane == 0;
+        let is_alone = self.requests() - self.exempt.len() == 1 && lane < self.requests();
         let most = if is_alone { self.total } else { (self.total - 1).max(1) };
-        self.held[lane].len() < most && self.held.iter().map(Vec::len).sum::<usize>() < self.total
+        let is_free = self.held.iter().map(Vec::len).sum::<usize>() < self.total;
+        self.is_exempt(lane) || (self.held[lane].len() < most && is_free)
     }
 
     /// Of the lanes that wait, the one with the fewest slots. Equal ones take turns.
@@ -53,8 +59,10 @@ impl Slots {
     }
 
     pub(super) fn take(&mut self, lane: usize, id: &JobId) {
-        self.held[lane].push((id.clone(), Instant::now()));
-        self.last = lane;
+        if !self.is_exempt(lane) {
+            self.held[lane].push((id.clone(), Instant::now()));
+            self.last = lane;
+        }
     }
 
     pub(super) fn free(&mut self, lane: usize, id: &JobId) {
@@ -75,8 +83,8 @@ impl Slots {
     }
 }
 
-/// A job's name, or `None` for the lease's requests.
-pub(super) type Contender = Option<Arc<str>>;
+/// A job, or `None` for the lease's requests.
+pub(super) type Contender = Option<JobId>;
 
 /// For each lease that was found held, the contenders in the order in which they came.
 #[derive(Default)]

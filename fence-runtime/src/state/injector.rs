@@ -34,8 +34,7 @@ impl Injectors {
     }
 
     pub(crate) async fn before(&self, term: &Term, kind: Kind) -> Hooks {
-        let injector = self.runs().get(&term.id.owner).and_then(Weak::upgrade);
-        let Some(injector) = injector else { return Hooks::default() };
+        let Some(injector) = self.of(term) else { return Hooks::default() };
         let number = injector.update(|state| {
             let begun = if kind == Kind::Fenced { &mut state.fenced } else { &mut state.reads };
             *begun += 1;
@@ -55,6 +54,36 @@ impl Injectors {
         let locks = usize::from(kind != Kind::Read { may_block_writers: false });
         injector.update(|state| state.locks += locks);
         Hooks(Some(Open { injector, inside, after, locks }))
+    }
+
+    /// Returns the effect's number.
+    #[cfg(feature = "steps")]
+    pub(crate) async fn before_effect(&self, term: &Term) -> u32 {
+        let Some(injector) = self.of(term) else { return 0 };
+        let number = injector.update(|state| {
+            state.effects += 1;
+            state.effects
+        });
+        injector.pass(Point::BeforeEffect(number)).await;
+        number
+    }
+
+    #[cfg(feature = "steps")]
+    pub(crate) async fn after_effect(&self, term: &Term, number: u32) {
+        if let Some(injector) = self.of(term) {
+            injector.pass(Point::AfterEffect(number)).await;
+        }
+    }
+
+    /// The run has derived an idempotency key that does not depend on its work key.
+    pub(crate) fn note_key(&self, term: &Term, step: &str) {
+        if let Some(injector) = self.of(term) {
+            injector.update(|state| state.keys.push(step.to_owned()));
+        }
+    }
+
+    fn of(&self, term: &Term) -> Option<Arc<Injector>> {
+        self.runs().get(&term.id.owner).and_then(Weak::upgrade)
     }
 
     fn runs(&self) -> MutexGuard<'_, HashMap<OwnerToken, Weak<Injector>>> {
@@ -80,6 +109,10 @@ struct State {
     possible: Vec<(Fault, Point)>,
     fenced: u32,
     reads: u32,
+    #[cfg(feature = "steps")]
+    effects: u32,
+    /// See [`Injectors::note_key`].
+    keys: Vec<String>,
     /// The open transactions that a takeover would wait for.
     locks: usize,
 }
@@ -108,6 +141,10 @@ impl Injector {
 
     pub(crate) fn possible(&self) -> Vec<(Fault, Point)> {
         self.0.borrow().possible.clone()
+    }
+
+    pub(crate) fn keys(&self) -> Vec<String> {
+        self.0.borrow().keys.clone()
     }
 
     pub(crate) fn was_injected(&self) -> bool {

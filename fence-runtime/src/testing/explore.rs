@@ -37,6 +37,9 @@ pub struct Report {
 /// and calls `check`. `setup` must restore the same data every time; the explorer itself deletes
 /// the completion records that its runs write. `check` fails by returning an error or panicking.
 ///
+/// If a `cron` or `every` job calls [`idempotency_key`](crate::FenceCtx::idempotency_key), its next
+/// period runs once too, and must not get the same key.
+///
 /// See [the manual](crate::manual::testing) for an example and the limits.
 ///
 /// # Errors
@@ -44,25 +47,68 @@ pub struct Report {
 /// failure if the job is skipped, commits no fenced transaction, or does not reach a planned fault.
 pub async fn explore<J: FencedJob>(
     fence: &Fence<J::Db>,
+    setup: impl AsyncFnMut() -> Result<(), BoxDynError>,
+    job: impl FnMut() -> J,
+    check: impl AsyncFnMut() -> Result<(), BoxDynError>,
+) -> Result<Report, Failure> {
+    explore_all(fence, setup, job, check, NextPeriod::Omitted).await
+}
+
+/// As [`explore`], but each scenario covers two consecutive periods of a `cron` or `every` job. The
+/// first has the fault, the second runs undisturbed, and `check` then sees the work of both.
+///
+/// # Errors
+/// As for [`explore`]. It is also a failure if the job has no schedule, the second period fails, or
+/// both get the same key from [`idempotency_key`](crate::FenceCtx::idempotency_key).
+pub async fn explore_periods<J: FencedJob>(
+    fence: &Fence<J::Db>,
+    setup: impl AsyncFnMut() -> Result<(), BoxDynError>,
+    job: impl FnMut() -> J,
+    check: impl AsyncFnMut() -> Result<(), BoxDynError>,
+) -> Result<Report, Failure> {
+    explore_all(fence, setup, job, check, NextPeriod::Checked).await
+}
+
+/// Whether a scenario includes the period after the one with the fault.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NextPeriod {
+    Omitted,
+    /// Only its idempotency keys count, because `setup` and `check` are written for one period.
+    Probed,
+    Checked,
+}
+
+async fn explore_all<J: FencedJob>(
+    fence: &Fence<J::Db>,
     mut setup: impl AsyncFnMut() -> Result<(), BoxDynError>,
     job: impl FnMut() -> J,
     mut check: impl AsyncFnMut() -> Result<(), BoxDynError>,
+    next: NextPeriod,
 ) -> Result<Report, Failure> {
-    let mut runs = Runs { fence, job, name: "", occurrence: None };
-    let mut test = async |scenario| {
+    let mut runs =
+        Runs { fence, job, name: "", occurrence: None, following: None, keys: Vec::new() };
+    let mut test = async |scenario, next| {
         let tested = in_time(Box::pin(async {
             caught("`setup`", setup()).await?.map_err(|e| format!("`setup` failed: {e}"))?;
             let injector = caught("the job", Box::pin(runs.scenario(scenario))).await??;
-            caught("`check`", check()).await?.map_err(|e| format!("`check` failed: {e}"))?;
+            if next != NextPeriod::Omitted {
+                caught("the job", Box::pin(runs.next_period(next))).await??;
+            }
+            if next != NextPeriod::Probed {
+                caught("`check`", check()).await?.map_err(|e| format!("`check` failed: {e}"))?;
+            }
             let reopened = reopen_work(fence, &injector).await;
             reopened.map_err(|e| format!("the completion record could not be deleted: {e}"))?;
-            Ok(injector.possible())
+            Ok((injector.possible(), runs.following.is_some() && !runs.keys.is_empty()))
         }));
         tested.await.map_err(|cause| Failure { job: runs.name, scenario, cause })
     };
-    let scenarios = test(None).await?;
+    let (scenarios, may_repeat_keys) = test(None, next).await?;
+    if may_repeat_keys && next == NextPeriod::Omitted {
+        test(None, NextPeriod::Probed).await?;
+    }
     for scenario in &scenarios {
-        test(Some(*scenario)).await?;
+        test(Some(*scenario), next).await?;
     }
     Ok(Report { scenarios })
 }
@@ -74,6 +120,10 @@ struct Runs<'a, DB: Backend, F> {
     name: &'static str,
     /// The work of the first run, if the job has a schedule.
     occurrence: Option<Work>,
+    /// The work of the period after that.
+    following: Option<Work>,
+    /// The arguments of `idempotency_key` in the current scenario.
+    keys: Vec<String>,
 }
 
 impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
@@ -87,6 +137,7 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
             options.generation = None;
         }
         let work = self.with_occurrence(job.work()).await?;
+        (self.following, self.keys) = (work.clone().next_occurrence(), Vec::new());
         let mut trial = Trial::new(self.fence, options, work, job, plan);
         let injector = trial.injector.clone();
         let diverged = |cause| {
@@ -117,7 +168,29 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
                 }
             }
         }
+        self.keys.extend(injector.keys());
         Ok(injector)
+    }
+
+    async fn next_period(&mut self, next: NextPeriod) -> Result<(), String> {
+        let unscheduled = "`explore_periods` requires a job with `cron` or `every`";
+        let (work, job) = (self.following.clone().ok_or(unscheduled)?, (self.job)());
+        let mut trial = Trial::new(self.fence, job.options(), work, job, None);
+        // A probed period has no data from `setup`, and may fail in any way.
+        let result = caught("the job", trial.finish()).await;
+        if let Some(step) = trial.injector.keys().iter().find(|step| self.keys.contains(step)) {
+            return Err(format!(
+                "two consecutive periods got the same key from `idempotency_key({step:?})`, so the \
+                 second would be ignored as a repeat. Use `work_idempotency_key` or `effect`"
+            ));
+        }
+        match (next, trial.injector.term()) {
+            (NextPeriod::Checked, _) => {
+                result?.map(drop).map_err(|error| format!("the next period failed: {error:#}"))
+            }
+            (_, Some(term)) if !matches!(result, Ok(Ok(_))) => revoke(self.fence, &term).await,
+            _ => Ok(()),
+        }
     }
 
     /// Gives all runs the same occurrence, even if the next one becomes due during the test.
@@ -149,7 +222,10 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
         }
         let work = self.with_occurrence(job.work()).await?;
         revoke(self.fence, first).await?;
-        match Trial::new(self.fence, job.options(), work, job, None).finish().await {
+        let mut trial = Trial::new(self.fence, job.options(), work, job, None);
+        let result = trial.finish().await;
+        self.keys.extend(trial.injector.keys());
+        match result {
             Ok(_) | Err(RunError::Done(_)) => Ok(()),
             Err(error) => Err(format!("the successor could not finish the work: {error:#}")),
         }

@@ -6,6 +6,7 @@
 //! | run a `cron` or `every` job for a chosen date | [`occurrence`] |
 //! | take a job's lease at a chosen moment | [`takeover`] |
 //! | try every fault at every transaction boundary | [`explore`] |
+//! | the same, followed by the job's next period | [`explore_periods`] |
 //!
 //! [The manual](crate::manual::testing) has examples.
 
@@ -17,7 +18,7 @@ mod transaction;
 mod trial;
 
 pub use self::{
-    explore::{Report, explore},
+    explore::{Report, explore, explore_periods},
     failure::Failure,
     occurrence::{ForOccurrence, occurrence},
     takeover::takeover,

@@ -2,7 +2,7 @@
 
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
-use sqlx::{Execute, Executor};
+use sqlx::{Connection, Execute, Executor, Transaction};
 
 use crate::{
     backend::{Backend, Isolation, LeaseAfter, Opening},
@@ -162,12 +162,46 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// `COMMIT AND CHAIN`, is not fenced.
     ///
     /// A nested transaction is a savepoint, as usual in sqlx. Dropping it undoes its own writes,
-    /// and the rest can still commit.
+    /// and the rest can still commit. Prefer [`with_transaction`](Self::with_transaction).
     ///
     /// If the server session ends while the job has this connection, the run loses its lease:
     /// fence cannot interrupt a statement on it.
     pub fn connection(&mut self) -> &mut DB::Connection {
         self.inner.used().lend()
+    }
+
+    /// Lends `part` a [`sqlx::Transaction`], for functions that require one. It is a savepoint of
+    /// this transaction. Its writes are kept if `part` returns `Ok`, and undone otherwise.
+    ///
+    /// ```no_run
+    /// # use fence_runtime::{Error, FenceCtx};
+    /// # use sqlx::{PgTransaction, Postgres};
+    /// # async fn add(_: &mut PgTransaction<'_>, _: i64) -> sqlx::Result<()> { Ok(()) }
+    /// # async fn example(ctx: &FenceCtx<Postgres>) -> sqlx::Result<()> {
+    /// ctx.complete(async |tx| tx.with_transaction(async |inner| add(inner, 7).await).await).await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The error of `part`. [`ErrorKind::Database`](crate::ErrorKind::Database) if the database
+    /// rejects the savepoint.
+    ///
+    /// # Cancel safety
+    /// After a cancellation, the whole transaction can only be rolled back.
+    pub async fn with_transaction<T, E: From<Error>>(
+        &mut self,
+        part: impl AsyncFnOnce(&mut Transaction<'_, DB>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let before = self.inner.poison.replace("a nested transaction failed or was cancelled");
+        let mut nested = self.connection().begin().await.map_err(Error::from)?;
+        let result = part(&mut nested).await;
+        if result.is_ok() {
+            nested.commit().await.map_err(Error::from)?;
+        } else if nested.rollback().await.is_err() {
+            return result;
+        }
+        self.inner.poison = before;
+        result
     }
 
     /// Runs a write that another owner must never overwrite or repeat, such as a completion, a
@@ -247,7 +281,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// the background, and [`Fence::run`](crate::Fence::run) waits for its outcome.
     pub async fn commit(self) -> Result<(), Error> {
         let ttl = self.inner.term().settings.ttl;
-        self.commit_and(LeaseAfter::Held(ttl)).await
+        self.commit_and(LeaseAfter::Held(ttl, None)).await
     }
 
     pub(crate) async fn commit_and(self, lease: LeaseAfter) -> Result<(), Error> {

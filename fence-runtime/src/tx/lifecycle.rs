@@ -20,7 +20,7 @@ use crate::{
     },
     error::{Error, ErrorKind},
     keeper::{
-        held_lease::{Ended, Term, TrackedTx},
+        held_lease::{CUT_SHORT, Ended, Term, TrackedTx},
         loss::Loss,
     },
     state::shared::{Shared, database_error},
@@ -262,7 +262,9 @@ impl<DB: Backend> FencedTransaction<DB> {
 
     /// Must not be dropped half-way.
     pub(crate) async fn commit(mut self, lease: LeaseAfter) -> Result<(), Error> {
-        if let Some(why) = self.poison.or(self.tx.watch.is_silent().then_some(SILENT)) {
+        let is_partial = matches!(lease, LeaseAfter::Released) && self.term().is_cut_short();
+        let silent = self.tx.watch.is_silent().then_some(SILENT);
+        if let Some(why) = self.poison.or(silent).or(is_partial.then_some(CUT_SHORT)) {
             return Err(self.refuse_commit(why).await);
         }
         let (term, idle) = (self.term().clone(), self.idle_for_too_long());
@@ -278,18 +280,21 @@ impl<DB: Backend> FencedTransaction<DB> {
 
         let (sent, limit) = (Instant::now(), self.tx.response_timeout());
         let (mut link, mark) = self.tx.parts();
-        let commit = DB::Protocol::commit(&mut link, &term.id, &mark, lease);
+        let commit = DB::Protocol::commit(&mut link, &term.id, &mark, &lease);
         #[cfg(feature = "testing")]
         let commit = self.hooks.commit(commit);
         let mut end = answered(limit, commit).await.unwrap_or_else(|error| {
             End::lost_answer("the database did not respond to COMMIT", error)
         });
+        let watch = self.tx.watch.clone();
         let mut tracked = self.tx.give_back(end.reusable);
         if end.is_unanswered {
             self.shared.connections.discard_idle();
         }
-        if end.is_unanswered && self.shared.receipts {
-            let found = receipts::look_up(&self.shared, &term.id, &mark).await;
+        if end.is_unanswered && (self.shared.receipts || lease.record().is_some()) {
+            let step = lease.record().filter(|_| !self.shared.receipts);
+            let step = step.map(|record| (record.step.clone(), watch.session.clone()));
+            let found = receipts::look_up(&self.shared, &term.id, &mark, step).await;
             // A receipt tells that the transaction was rolled back, but not why.
             let why = if found.outcome == Outcome::RolledBack { end.why } else { found.why };
             end = End { why, error: end.error, ..found };

@@ -37,7 +37,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(400);
 pub(super) struct Watch<DB: Backend> {
     connections: Arc<Connections<DB>>,
     pub(super) tables: Arc<Tables>,
-    session: Values,
+    pub(super) session: Values,
     interval: Duration,
     is_silent: AtomicBool,
 }

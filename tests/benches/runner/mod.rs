@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fence_runtime::{Backend, Error, Fence, FenceCtx};
+use fence_runtime::{Backend, Error, Fence, FenceCtx, Work};
 use fence_tests::{
     jobs::{Body, job},
     owner::Named,
@@ -74,6 +74,8 @@ pub async fn compare<DB: Backend>(
         let work = job(format!("bench:{number}"), move |ctx| -> Body<'_, (), Error> {
             Box::pin(work(ctx, number * crew.clients, crew.clients, taken))
         });
+        // Steps need a work key.
+        let work = work.work(Work::once(fastrand::u64(..).to_string()));
         runs.push(tokio::spawn(fence.run(work.ttl(Duration::from_secs(600)))));
     }
     let turn = async |variant: &Once<DB>| {

@@ -9,7 +9,7 @@ use crate::{
         pauses::Pauses,
         status_names::{Health, Obstacle},
     },
-    plan::{BOUNDED, DIRECT, INVALID, RULES},
+    plan::{BOUNDED, CONTINUOUS, DIRECT, INVALID, RULES, STABLE_AFTER, unit::SCHEDULED},
 };
 
 /// The moment that a report describes.
@@ -80,10 +80,18 @@ pub(super) fn of_lease<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     by_lease::<P>(&failing, &is_lease_paused(clock), clock.now)
 }
 
+/// The run that holds `l` has renewed it, and started ten seconds ago. A job that loops never ends
+/// with a success, so this makes up for its earlier failure.
+fn has_recovered<P: Sql>(now: i64) -> String {
+    let [until, acquired] = ["l.leased_until", "l.acquired_at"].map(P::micros);
+    format!("({until} > {now} AND {acquired} <= {now} - 10000000 AND l.renewed_at > l.acquired_at)")
+}
+
 fn by_lease<P: Sql>(is_failing: &str, is_paused: &str, now: i64) -> String {
     format!(
-        "CASE WHEN {is_failing} THEN {FAILING} WHEN {is_paused} THEN {PAUSED} \
+        "CASE WHEN {is_failing} AND NOT {} THEN {FAILING} WHEN {is_paused} THEN {PAUSED} \
          WHEN {} > {now} THEN {RUNNING} ELSE {OK} END",
+        has_recovered::<P>(now),
         P::micros("l.leased_until")
     )
 }
@@ -136,6 +144,18 @@ pub(super) fn obstacle<P: Sql>(tables: &Tables, clock: &Clock, job: &str) -> Str
         P::key(&format!("%{DIRECT}%")),
         has_pause::<P>(clock, "t.job"),
         tables.state()
+    )
+}
+
+/// The same for the work of the state row `s`, which may be `once` work.
+pub(super) fn work_obstacle<P: Sql>(tables: &Tables, clock: &Clock, job: &str) -> String {
+    let [once, paused] = [Obstacle::Once, Obstacle::Paused].map(|it| it as u8);
+    format!(
+        "CASE WHEN s.unit NOT LIKE 'work/%' THEN {} \
+         WHEN COALESCE(s.skipped, '') <> '{SCHEDULED}' THEN {once} \
+         WHEN {} THEN {paused} ELSE -1 END",
+        obstacle::<P>(tables, clock, job),
+        is_paused::<P>(clock)
     )
 }
 
@@ -199,15 +219,32 @@ pub(super) fn of_job<P: Sql>(clock: &Clock) -> Job {
     );
     let lacks =
         |line: &str| format!("(s.checkpoint LIKE {}) IS NOT TRUE", P::key(&format!("%{line}%")));
+    let is_continuous = format!("((s.schedule = '{CONTINUOUS}') IS TRUE)");
     let is_hung = format!(
-        "(s.unit = 'schedule' AND {is_running} AND {acquired} < {hung_before} AND {})",
+        "(s.unit = 'schedule' AND {is_running} AND {acquired} < {hung_before} AND {} \
+         AND NOT {is_continuous})",
         lacks(BOUNDED)
     );
     // Release 549b891 leaves `next_at` in the past while a job catches up.
     let is_catching_up =
         format!("({is_running} AND {acquired} >= {overdue_before} AND {})", lacks(RULES));
+    // A continuous job is down since its latest run ended, or since its series of failures began.
+    let ended =
+        format!("CASE WHEN {is_open} AND {until} > 0 THEN {until} ELSE s.retry_at - s.backoff END");
+    let was_up = format!(
+        "({ended} >= {overdue_before} AND (s.backoff = 0 OR s.outcome = 'succeeded' \
+         OR {ended} - s.settled_at >= {STABLE_AFTER})) IS TRUE"
+    );
     let is_late = format!(
-        "(s.next_at < {overdue_before} OR {retry_at} < {overdue_before}) AND NOT {is_catching_up}"
+        "CASE WHEN {is_continuous} THEN s.next_at < {overdue_before} AND NOT {is_running} \
+            AND NOT ({was_up}) \
+         ELSE (s.next_at < {overdue_before} OR {retry_at} < {overdue_before}) \
+            AND NOT {is_catching_up} END"
+    );
+    let is_retrying = format!(
+        "(s.attempts > 1 AND {is_running} AND NOT {is_continuous} \
+         AND NOT (s.unit = 'work/' AND {}))",
+        has_recovered::<P>(now)
     );
     let is_overdue = format!(
         "((s.unit = 'schedule' AND s.next_at IS NOT NULL OR {}) AND NOT {is_paused} \
@@ -219,7 +256,7 @@ pub(super) fn of_job<P: Sql>(clock: &Clock) -> Job {
          WHEN {IS_RETIRED} THEN CASE WHEN {is_running} THEN {RUNNING} ELSE {OK} END \
          WHEN s.given_up IS NOT NULL OR {is_exhausted} THEN {GIVEN_UP} \
          WHEN {is_overdue} THEN {OVERDUE} \
-         WHEN s.backlog > 0 OR {has_failed} OR (s.attempts > 1 AND {is_running}) \
+         WHEN s.backlog > 0 OR {has_failed} OR {is_retrying} \
             OR s.schedule LIKE '{INVALID}%' THEN {FAILING} \
          WHEN {is_paused} THEN {PAUSED} WHEN {is_running} THEN {RUNNING} ELSE {OK} END",
         by_lease::<P>(&self::has_failed::<P>("l.", now), &is_paused, now)

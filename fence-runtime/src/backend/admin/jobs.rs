@@ -6,7 +6,10 @@ use super::{
     status::state_with_leases,
     unfinished::{Filter, is_unfinished},
 };
-use crate::{model::status_names::Health, plan::SUCCEEDED_AT};
+use crate::{
+    model::status_names::Health,
+    plan::{CONTINUOUS, SUCCEEDED_AT},
+};
 
 /// A part of a job's sums. Each query fills the columns that it knows.
 pub(crate) struct JobPart {
@@ -72,7 +75,7 @@ pub(crate) fn parts<P: Sql>(
         &[
             ("schedules", "COUNT(*)"),
             ("retired", "COUNT(*) - COUNT(s.next_at)"),
-            ("next_at", "MIN(s.next_at)"),
+            ("next_at", &format!("MIN(CASE WHEN s.schedule <> '{CONTINUOUS}' THEN s.next_at END)")),
             ("succeeded_at", &succeeded_at),
         ],
         &format!("{} s WHERE s.unit = 'schedule' AND {grouped}", tables.state()),

@@ -17,6 +17,7 @@ pub(crate) mod periods;
 pub(crate) mod requests;
 pub(crate) mod retries;
 pub(crate) mod status;
+pub(crate) mod steps;
 pub(crate) mod unfinished;
 
 /// The database's time, and whether the tables of migration 6 exist.

@@ -1,15 +1,15 @@
 //! Stores retries of unfinished work, and counts those that are pending.
 
 use super::{
-    Select, Sql, Tables, Write,
+    Row, Select, Sql, Tables, Write,
     actions::Action,
     health::{self, Clock, Job},
     keys,
     status::state_with_leases,
-    unfinished::Filter,
+    unfinished::{Filter, UnfinishedRow},
 };
 use crate::{
-    backend::{List, Note, history::period, statements, values},
+    backend::{List, Note, history::period, statements, transitions::RETRY_WORK, values},
     model::period::Times,
     plan::request::{RETRY, retry_id},
 };
@@ -62,6 +62,57 @@ pub(crate) fn store<P: Sql>(tables: &Tables, now: i64, work: &[Retry]) -> Write<
     Write { sql: sql.and_text(count), decode: |row| row.count("n") }
 }
 
+/// Retries `once` work that is still as it was read. Returns how many of the retries are new.
+pub(crate) fn store_once<P: Sql>(
+    tables: &Tables,
+    work: &[(UnfinishedRow, Action)],
+) -> Write<P, u64> {
+    let mut sql = List::default();
+    for (UnfinishedRow { position: [lease, job, unit], revision, .. }, action) in work {
+        let values = values!(
+            lease: lease, job: job, unit: unit, revision: action.id, planned_from: revision,
+        );
+        let (scope, id) = (action.scope::<P>(), P::key(&action.id));
+        let row = format!("{scope} AND unit = {} AND revision = {id}", P::key(unit));
+        let is_stored = format!("EXISTS (SELECT 1 FROM {} WHERE {row})", tables.state());
+        sql = sql
+            .and(&[RETRY_WORK], &values)
+            .and_text(format!("{} AND {is_stored}", action.insert::<P>(tables, None)))
+            .and_text(format!(
+                "SELECT COUNT(*) AS n FROM {} WHERE {scope} AND fence_token = 0 AND id = {id}",
+                tables.history()
+            ));
+    }
+    Write { sql, decode: |row| row.count("n") }
+}
+
+/// As [`pending`], for `once` work. Without `max_attempts`, a retry counts for three attempts.
+pub(crate) fn pending_once<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    filter: &Filter,
+) -> Select<P, [u64; 3]> {
+    let Job { is_running, retry_at, .. } = health::of_job::<P>(clock);
+    let sql = format!(
+        "SELECT COUNT(*) AS pending, COUNT(CASE WHEN {} THEN 1 END) AS blocked, \
+            COUNT(CASE WHEN {is_running} OR {retry_at} > {} THEN 1 END) AS active \
+         FROM {} WHERE s.unit LIKE 'work/%' AND s.settled_at IS NOT NULL AND {}{} AND {} \
+            AND (s.attempts = s.settled_at OR {is_running} \
+                OR s.attempts < COALESCE(s.max_attempts, s.settled_at + 3))",
+        health::is_paused::<P>(clock),
+        clock.now,
+        state_with_leases::<P>(tables),
+        filter.scope::<P>(tables, clock),
+        filter.work::<P>("NULL", "NULL"),
+        health::is_listed(tables)
+    );
+    Select { sql, decode: decode_pending }
+}
+
+fn decode_pending<P: Sql>(row: &Row<P>) -> sqlx::Result<[u64; 3]> {
+    Ok([row.count("pending")?, row.count("blocked")?, row.count("active")?])
+}
+
 /// The number of pending retries, of those with an obstacle, and of those that are running or wait
 /// for their backoff.
 pub(crate) fn pending<P: Sql>(
@@ -95,8 +146,5 @@ pub(crate) fn pending<P: Sql>(
         tables.requests(),
         tables.leases()
     );
-    Select {
-        sql,
-        decode: |row| Ok([row.count("pending")?, row.count("blocked")?, row.count("active")?]),
-    }
+    Select { sql, decode: decode_pending }
 }

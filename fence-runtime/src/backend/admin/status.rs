@@ -274,7 +274,8 @@ pub(crate) fn jobs<P: Sql>(tables: &Tables, clock: &Clock, names: &[String]) -> 
         health::of_job::<P>(clock);
     let heir = health::heir(tables);
     let job = format!("CASE WHEN s.unit LIKE 'unfinished%' THEN {heir} ELSE s.job END");
-    let (obstacle, is_listed) = (health::obstacle::<P>(tables, clock, &job), is_listed(tables));
+    let (obstacle, is_listed) =
+        (health::work_obstacle::<P>(tables, clock, &job), is_listed(tables));
     let computed =
         "health outcome given_up retry_at obstacle is_running is_hung is_exhausted of_lease";
     let stored = "lease_name job unit schedule checkpoint next_at backlog skipped work_key \

@@ -14,12 +14,13 @@ use crate::{
     backend::{
         List,
         leases::AWAIT_ACQUIRE,
+        steps::{FORGET_CLOSED, HAND_OVER, HAND_OVER_PERIOD},
         transitions::{Change, DISMISS_WORK, OUTDATE},
         unfinished::{decode, is_required_work},
         values,
     },
     model::status_names::{Health, Obstacle},
-    plan::{snapshot::Unit, unfinished::Owed},
+    plan::{HAS_STEPS, RULES, snapshot::Unit, steps_line, unfinished::Owed},
 };
 
 /// A range that may have a matching occurrence matches as a whole.
@@ -51,7 +52,9 @@ pub(crate) struct UnfinishedRow {
     /// The job that would retry it.
     pub(crate) heir: String,
     pub(crate) obstacle: Option<Obstacle>,
-    /// `None` for `once` work.
+    /// It is `once` work or a request, and has used steps.
+    pub(crate) has_steps: bool,
+    /// `None` for `once` work and requests.
     pub(crate) owed: Option<Owed>,
 }
 
@@ -129,7 +132,7 @@ pub(crate) fn page<P: Sql>(
             {heir} AS heir FROM {}{} ORDER BY s.lease_name, s.job, s.unit LIMIT {limit}",
         columns("s", "lease_name job unit revision updated_at work_key attempts"),
         columns("s", "schedule checkpoint settled_at backlog given_up skipped"),
-        health::obstacle::<P>(tables, clock, &heir),
+        health::work_obstacle::<P>(tables, clock, &heir),
         filter.rows::<P>(tables, clock),
         after.unwrap_or_default()
     );
@@ -137,9 +140,10 @@ pub(crate) fn page<P: Sql>(
         sql,
         decode: |row| {
             let unit = row.text("unit")?;
-            let (key, owed) = match Unit::parse(&unit) {
-                Unit::Work(key) => (key, None),
-                _ => (row.text("given_up")?, Some(decode(row)?)),
+            let (key, owed, obstacle) = match Unit::parse(&unit) {
+                Unit::Work(key) => (key, None, health::decode_obstacle(row)?),
+                Unit::Request(_) => (row.text("work_key")?, None, Some(Obstacle::Once)),
+                _ => (row.text("given_up")?, Some(decode(row)?), health::decode_obstacle(row)?),
             };
             Ok(UnfinishedRow {
                 position: [row.text("lease_name")?, row.text("job")?, unit],
@@ -150,10 +154,8 @@ pub(crate) fn page<P: Sql>(
                 error: row.opt_text("outcome")?,
                 is_given_up: health::decode(row)? == Health::GivenUp,
                 heir: row.text("heir")?,
-                obstacle: match owed {
-                    Some(_) => health::decode_obstacle(row)?,
-                    None => Some(Obstacle::Once),
-                },
+                obstacle,
+                has_steps: row.opt_text("schedule")?.as_deref() == Some(HAS_STEPS),
                 owed,
             })
         },
@@ -175,14 +177,16 @@ pub(crate) enum Dismissal<'a> {
     Work(&'a UnfinishedRow),
 }
 
-/// Each dismissal has its history entries, of which the first names the revision. Returns the IDs
-/// of those first entries whose dismissal has taken effect.
+/// Each dismissal has its history entries, of which the first names the revision, and those of its
+/// keys that have steps. `heirs` has the lease, job and key of each schedule that takes over steps.
+/// Returns the IDs of the first entries whose dismissal has taken effect.
 pub(crate) fn dismiss<P: Sql>(
     tables: &Tables,
-    dismissals: &[(Dismissal<'_>, Vec<Action>)],
+    dismissals: &[(Dismissal<'_>, Vec<Action>, Vec<String>)],
+    heirs: &[[String; 3]],
 ) -> Write<P, String> {
     let (state, history, mut sql) = (tables.state(), tables.history(), List::default());
-    for (dismissal, actions) in dismissals {
+    for (dismissal, actions, with_steps) in dismissals {
         let Some(first) = actions.first() else { continue };
         let (scope, id) = (first.scope::<P>(), P::key(&first.id));
         sql = match dismissal {
@@ -193,11 +197,19 @@ pub(crate) fn dismiss<P: Sql>(
             }
             Dismissal::Work(UnfinishedRow { position: [lease, job, unit], revision, .. }) => {
                 let values = values!(
-                    lease: lease, job: job, unit: unit, action: first.id, planned_from: revision,
+                    lease: lease, job: job, unit: unit, revision: first.id, planned_from: revision,
                 );
                 sql.and(&[DISMISS_WORK], &values)
             }
         };
+        for key in with_steps {
+            let unit =
+                if let Dismissal::Work(row) = dismissal { &row.position[2] } else { "schedule" };
+            let values = values!(
+                lease: first.lease, job: first.job, unit: unit, revision: first.id, key: key,
+            );
+            sql = sql.and(&[HAND_OVER, FORGET_CLOSED], &values);
+        }
         let is_stored = format!("EXISTS (SELECT 1 FROM {state} WHERE {scope} AND revision = {id})");
         for action in actions {
             sql = sql.and_text(format!("{} AND {is_stored}", action.insert::<P>(tables, None)));
@@ -215,6 +227,13 @@ pub(crate) fn dismiss<P: Sql>(
                 .and_text(format!("DELETE FROM {} WHERE {rows}", tables.requests()));
         }
         sql = sql.and_text(format!("SELECT id AS recorded {entry}"));
+    }
+    for [lease, job, key] in heirs {
+        let values = values!(
+            lease: lease, job: job, revision: Uuid::new_v4().to_string(), rules: RULES,
+            lines: steps_line(key) + RULES,
+        );
+        sql = sql.and(&[HAND_OVER_PERIOD], &values);
     }
     // PostgreSQL's durable transaction returns a row of its own.
     Write { sql: sql.durable(true), decode: |row| Ok(row.text("recorded").unwrap_or_default()) }

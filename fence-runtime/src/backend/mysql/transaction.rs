@@ -13,7 +13,7 @@ use super::{
 };
 use crate::backend::{
     End, Identity, Isolation, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response,
-    Transactions, Values, WrongServer, done, has_raised,
+    Transactions, Values, WrongServer, has_raised,
     receipts::WRITE_RECEIPT,
     response::out_of_step,
     statements,
@@ -110,17 +110,14 @@ impl Transactions for My {
         open(link, list.and_if(opening.receipt, &[WRITE_RECEIPT], &values)).await
     }
 
-    async fn commit(link: &mut Link<'_, My>, id: &Identity, mark: &str, lease: LeaseAfter) -> End {
+    async fn commit(link: &mut Link<'_, My>, id: &Identity, mark: &str, lease: &LeaseAfter) -> End {
         match Depth::get_transaction_depth(link.conn) {
             0 => return End::unknown(NO_TRANSACTION, None),
             1 => {}
             _ => return Self::roll_back(link, mark).await.in_place_of_commit(NESTED, None),
         }
         let values = values!(mark: mark);
-        let mut list = List::of(&[PROVE_ON_PRIMARY], &values);
-        if let LeaseAfter::Released = lease {
-            list = list.then(done::complete(id));
-        }
+        let list = List::of(&[PROVE_ON_PRIMARY], &values).then(lease.writes(id, mark));
         let (found, result) =
             send(link, &list.and_text("COMMIT").and(&[CHECK_SESSION], &values)).await;
         let error = match result.and_then(|()| is_unchanged(&found, mark)) {

@@ -17,6 +17,7 @@ impl Migrations for Pg {
         (4, "format", include_str!("../../../migrations/postgres/0004_format.sql")),
         (5, "generations", include_str!("../../../migrations/postgres/0005_generations.sql")),
         (6, "schedules", include_str!("../../../migrations/postgres/0006_schedules.sql")),
+        (7, "steps", include_str!("../../../migrations/postgres/0007_steps.sql")),
     ];
     const FROM_FORMAT_1: &'static str =
         include_str!("../../../migrations/from_format_1/postgres.sql");

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     backend::{
         End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, Transactions,
-        Values, WrongServer, done, fetch, has_raised,
+        Values, WrongServer, fetch, has_raised,
         receipts::WRITE_RECEIPT,
         response::out_of_step,
         statements,
@@ -106,7 +106,7 @@ impl Transactions for Pg {
         Ok(Some(values!(session: found.int("session")?)))
     }
 
-    async fn commit(link: &mut Link<'_, Pg>, id: &Identity, mark: &str, lease: LeaseAfter) -> End {
+    async fn commit(link: &mut Link<'_, Pg>, id: &Identity, mark: &str, lease: &LeaseAfter) -> End {
         match Depth::get_transaction_depth(link.conn) {
             0 => return End::unknown(NO_TRANSACTION, None),
             1 => {}
@@ -115,12 +115,14 @@ impl Transactions for Pg {
         // The savepoint keeps the job's writes if the job has deallocated the statements.
         let values = values!(mark: mark, xid: link.session.xid);
         let list = List::text("SAVEPOINT fence_proof");
-        let list = match lease {
-            LeaseAfter::Released => (list.and(&[PROVE_AND_USE_INDEXES], &values))
+        let searches_rows = matches!(lease, LeaseAfter::Released)
+            || lease.record().is_some_and(|record| record.replaces_another());
+        let list = match searches_rows {
+            true => (list.and(&[PROVE_AND_USE_INDEXES], &values))
                 .and_text("RELEASE fence_proof")
-                .then(done::complete(id))
+                .then(lease.writes(id, mark))
                 .and(&[RESTORE_PLANNER], &values),
-            _ => list.and(&[PROVE], &values),
+            false => list.and(&[PROVE], &values).then(lease.writes(id, mark)),
         };
         let undo = "ROLLBACK TO fence_proof; RELEASE fence_proof";
         match confirm(send(link, &list.and_text("COMMIT"), undo).await, mark) {

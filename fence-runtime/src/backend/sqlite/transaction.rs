@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     backend::{
-        End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Transactions, Values, done,
+        End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Transactions, Values,
         receipts::WRITE_RECEIPT, statements, transaction::NESTED, values,
     },
     limits::BUSY_COMMIT_LIMIT,
@@ -66,10 +66,10 @@ impl Transactions for Lite {
         link: &mut Link<'_, Lite>,
         id: &Identity,
         mark: &str,
-        lease: LeaseAfter,
+        lease: &LeaseAfter,
     ) -> End {
         let _turn = link.session.turn.take();
-        match commit(link, id, lease).await {
+        match commit(link, id, mark, lease).await {
             Ok(end) => end,
             Err((why, error)) => Self::roll_back(link, mark).await.in_place_of_commit(why, error),
         }
@@ -147,7 +147,8 @@ async fn begin(link: &mut Link<'_, Lite>, statement: &'static str) -> sqlx::Resu
 async fn commit(
     link: &mut Link<'_, Lite>,
     id: &Identity,
-    lease: LeaseAfter,
+    mark: &str,
+    lease: &LeaseAfter,
 ) -> Result<End, Refusal> {
     if !link.session.hooks.is_closed() {
         return Err((ENDED_EARLY, None));
@@ -157,17 +158,19 @@ async fn commit(
         1 => {}
         _ => return Err((NESTED, None)),
     }
-    let renewed = if let LeaseAfter::Held(ttl) = lease { Some(ttl) } else { None };
+    let renewed = if let LeaseAfter::Held(ttl, _) = lease { Some(*ttl) } else { None };
     let proof = List::of(&[PROVE], &values!(..id.values(), ttl: renewed.unwrap_or_default()));
     let not_written = |error| ("its lease could not be written before COMMIT", Some(error));
     // Nobody else can have changed the row in a transaction that was never left.
     if send(link, proof).await.map_err(not_written)?.changed(PROVE) == 0 {
         return Ok(End::unknown(LEFT, None));
     }
-    if renewed.is_none() {
-        let not_written = |error| ("its completion could not be written", Some(error));
-        send(link, done::complete(id)).await.map_err(not_written)?;
-    }
+    let record = if renewed.is_some() {
+        "its step could not be recorded"
+    } else {
+        "its completion could not be written"
+    };
+    send(link, lease.writes(id, mark)).await.map_err(|error| (record, Some(error)))?;
     let (conn, hooks) = (&mut *link.conn, &link.session.hooks);
     if !hooks.open() {
         return Err((ENDED_EARLY, None));

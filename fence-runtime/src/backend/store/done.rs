@@ -4,7 +4,7 @@ use sqlx::error::ErrorKind::{NotNullViolation, UniqueViolation};
 
 use super::{
     leases::{self, RELEASE},
-    transitions,
+    steps, transitions,
 };
 use crate::{
     backend::{Identity, Leases, Link, List, Note, Row, Sql, Values, statements, values},
@@ -51,13 +51,15 @@ fn success(id: &Identity) -> Values {
 /// What the fenced transaction of `ctx.complete` writes before its COMMIT.
 pub(crate) fn complete(id: &Identity) -> List {
     let statements: &[_] = if id.work.is_some() { &[RECORD_DONE, RELEASE] } else { &[RELEASE] };
-    List::of(statements, &success(id)).then(transitions::succeed(id))
+    List::of(statements, &success(id)).then(transitions::succeed(id)).then(steps::forget(id))
 }
 
 /// The same as a transaction of its own, for a job that returned without `ctx.complete`. Returns
 /// whether this run has completed the work. It is safe to repeat.
 pub(crate) async fn record<P: Leases>(link: &mut Link<'_, P>, id: &Identity) -> sqlx::Result<bool> {
-    let list = List::of(&[RECORD_IF_HELD, RELEASE], &success(id)).then(transitions::succeed(id));
+    let list = List::of(&[RECORD_IF_HELD, RELEASE], &success(id))
+        .then(transitions::succeed(id))
+        .then(steps::forget(id));
     let Err(error) = link.write(list.durable(true)).await else { return Ok(true) };
     let kind = error.as_database_error().map(|error| error.kind());
     if !matches!(kind, Some(NotNullViolation | UniqueViolation)) {

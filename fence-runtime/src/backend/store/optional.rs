@@ -18,6 +18,8 @@ pub(crate) const GENERATIONS: Table =
 pub(crate) const STATE: Table = Table::new("fenced_job_state", 6, "schedules and retries");
 pub(crate) const REQUESTS: Table = Table::new("fenced_job_requests", 6, "triggers and reruns");
 pub(crate) const HISTORY: Table = Table::new("fenced_job_history", 6, "history");
+pub(crate) const STEPS: Table =
+    Table::new("fenced_job_steps", 7, "steps").only("SELECT, INSERT, DELETE");
 
 /// Whether a query failed because a table is missing, or this role may not use it.
 pub(crate) fn is_unusable<P: Protocol>(error: &sqlx::Error) -> bool {

@@ -40,6 +40,7 @@ pub(crate) enum Table {
     Completions,
     History,
     State,
+    Steps,
 }
 
 impl Table {
@@ -48,6 +49,7 @@ impl Table {
             Self::Completions => tables.done(),
             Self::History => tables.history(),
             Self::State => tables.state(),
+            Self::Steps => tables.steps(),
         }
     }
 
@@ -56,6 +58,7 @@ impl Table {
             Self::Completions => &["lease_name", "work_key"],
             Self::History => &["started_at", "lease_name", "fence_token", "id"],
             Self::State => &["lease_name", "job", "unit"],
+            Self::Steps => &["lease_name", "work_key", "step"],
         }
     }
 
@@ -67,6 +70,11 @@ impl Table {
                 "kept_until < clock_timestamp()".to_owned()
             }
             Self::Completions | Self::History => format!("kept_until < {now}"),
+            // A run that called no step has completed their work.
+            Self::Steps => format!(
+                "EXISTS (SELECT 1 FROM {done} d WHERE d.lease_name = {row}.lease_name \
+                 AND d.work_key = {row}.work_key AND d.fence_token >= {row}.fence_token)"
+            ),
             // Required work stays until it is done or dismissed.
             Self::State => format!(
                 "((unit LIKE 'work/%' OR unit LIKE 'request/%') \
@@ -168,6 +176,16 @@ pub(crate) async fn expired_attempts<P: Sql>(
         }
     }
     Ok((expired, last))
+}
+
+/// A page of the expired records of steps.
+pub(crate) async fn expired_steps<P: Sql>(
+    link: &mut Link<'_, P>,
+    after: Option<&Position>,
+) -> Result<Page<Position>, sqlx::Error> {
+    let is_expired = Table::Steps.is_expired::<P>(link.tables, "t");
+    let (rows, last) = Table::Steps.read::<P>(link, "ordinal", &is_expired, after).await?;
+    Ok((rows.iter().map(|row| Table::Steps.position(row)).collect::<Result<_, _>>()?, last))
 }
 
 /// A completion record whose retention has ended.

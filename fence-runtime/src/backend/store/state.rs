@@ -1,9 +1,19 @@
 //! Reads `fenced_job_state`. Its writes are in [`transitions`](super::transitions).
+//!
+//! The row of `once` work or of a request has no schedule, and uses these columns otherwise. A plan
+//! that leaves one NULL keeps its value.
+//!
+//! | column | content |
+//! |---|---|
+//! | `schedule` | `steps`, once a run has used steps |
+//! | `skipped` | `scheduled`, once a scheduler has run the work |
+//! | `settled_at` | the number of attempts before an operator's latest `retry` |
 
 use super::done::{self, READ_COMPLETIONS};
 use crate::{
     backend::{Link, List, Row, Sql, Values, statements, values},
-    plan::snapshot::{Completion, LeaseState, Others, Snapshot, State, StateKey},
+    model::lease::LeaseName,
+    plan::snapshot::{Completion, LeaseState, Others, Snapshot, State, StateKey, Unit},
 };
 
 statements! {
@@ -17,7 +27,7 @@ statements! {
         FROM (SELECT 1 AS n) n
         LEFT JOIN {leases} l ON l.lease_name = $lease
         LEFT JOIN {state} s ON s.lease_name = $lease AND s.job = $job AND s.unit = $unit
-        LEFT JOIN {done} d ON d.lease_name = s.lease_name AND d.work_key = s.work_key";
+        LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = COALESCE(s.work_key, $once)";
 
     /// An earlier try with the same owner token may have stored the attempt.
     pub(super) READ_ATTEMPT = "
@@ -28,14 +38,16 @@ statements! {
         SELECT job, schedule, checkpoint, next_at FROM {state}
         WHERE lease_name = $lease AND job <> $job AND unit = 'schedule'";
 
-    FIND_RETIRED = "
-        SELECT lease_name, job FROM {state}
+    FIND_CHANGED = "
+        SELECT lease_name, job, unit FROM {state}
         WHERE unit = 'schedule' AND (next_at IS NULL OR schedule LIKE $invalid)
-            AND updated_at >= $since";
+                AND updated_at >= $since
+            OR unit LIKE 'work/%' AND settled_at IS NOT NULL AND COALESCE(outcome, '') <> 'retired'
+                AND (settled_at = attempts OR given_up IS NULL)";
 }
 
 pub(super) fn key(StateKey { lease, job, unit }: &StateKey) -> Values {
-    values!(lease: lease, job: job, unit: unit.to_string())
+    values!(lease: lease, job: job, unit: unit.to_string(), once: unit.once_key())
 }
 
 /// One snapshot for each key, in order.
@@ -66,16 +78,21 @@ pub(crate) async fn read_lease<P: Sql>(
     Ok(found)
 }
 
-/// The lease and the name of each job that was retired or rejected since this time. It reads the
-/// whole table.
-pub(crate) async fn retired<P: Sql>(
+/// The schedules that were retired or rejected since this time, and the `once` work that an
+/// operator has retried. It reads the whole table.
+pub(crate) async fn changed<P: Sql>(
     link: &mut Link<'_, P>,
     since: i64,
-) -> sqlx::Result<Vec<(String, String)>> {
+) -> sqlx::Result<Vec<StateKey>> {
     let values = values!(since: since, invalid: format!("{}%", crate::plan::INVALID));
-    let find = FIND_RETIRED.inline::<P>(link.tables, &values);
-    let rows = link.read(List::text(find)).await?.into_rows();
-    rows.iter().map(|row| Ok((row.text("lease_name")?, row.text("job")?))).collect()
+    let find = FIND_CHANGED.inline::<P>(link.tables, &values);
+    let mut keys = Vec::new();
+    for row in link.read(List::text(find)).await?.into_rows() {
+        let (job, unit) = (row.text("job")?.into(), Unit::parse(&row.text("unit")?));
+        let lease = LeaseName::new(row.text("lease_name")?);
+        keys.extend(lease.map(|lease| StateKey { lease, job, unit }));
+    }
+    Ok(keys)
 }
 
 pub(super) fn snapshot<P: Sql>(row: &Row<P>) -> sqlx::Result<Snapshot> {

@@ -7,7 +7,11 @@
 //!               └─ replan, give up ──▶ given up, and listed if required ── dismiss
 //! ```
 
-use std::{collections::HashSet, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{
+    collections::HashSet,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use super::{
     done::RECORD_REQUESTED,
@@ -15,6 +19,7 @@ use super::{
     leases::CREATE_LEASE,
     requests::DELETE_REQUEST,
     state,
+    steps::FORGET_CLOSED,
     unfinished::{self, ADD_ATTEMPTS, FINISH},
 };
 use crate::{
@@ -24,10 +29,11 @@ use crate::{
         status_names::RequestKind,
     },
     plan::{
-        Update,
+        CONTINUOUS, RULES, Update,
         attempt::Attempt,
         request::Request,
         snapshot::{Snapshot, State, StateKey, Unit},
+        steps_line,
     },
 };
 
@@ -41,21 +47,25 @@ statements! {
     /// Stores a plan that starts nothing: it may skip occurrences, give up work or retire the job.
     REPLAN = "
         UPDATE {state} SET revision = $revision, updated_at = {now},
-            schedule = $schedule, checkpoint = $checkpoint, settled_at = $settled_at,
-            next_at = $next_at, backlog = $backlog, skipped = $skipped, given_up = $given_up,
+            schedule = COALESCE($schedule, schedule), checkpoint = $checkpoint,
+            settled_at = COALESCE($settled_at, settled_at), next_at = $next_at, backlog = $backlog,
+            skipped = COALESCE($skipped, skipped), given_up = $given_up,
             attempts = COALESCE($attempts, attempts),
             outcome = CASE WHEN $attempts IS NULL THEN outcome END
         WHERE lease_name = $lease AND job = $job AND unit = $unit AND revision = $planned_from";
 
     /// Counts an attempt if `$owner` has the lease, its plan is current and the work is not done.
-    /// Without a plan, `$planned_from` and `$attempts` are NULL. Repeating it changes nothing.
+    /// Without a plan, `$planned_from`, `$attempts` and `$backoff` are NULL, and required work
+    /// stays required. Repeating it changes nothing.
     pub(super) START = "
         UPDATE {state} SET revision = $owner, updated_at = {now},
-            schedule = $schedule, checkpoint = $checkpoint, settled_at = $settled_at,
-            next_at = $next_at, backlog = $backlog, skipped = $skipped, given_up = $given_up,
+            schedule = COALESCE($schedule, schedule), checkpoint = $checkpoint,
+            settled_at = COALESCE($settled_at, settled_at), next_at = $next_at, backlog = $backlog,
+            skipped = COALESCE($skipped, skipped), given_up = $given_up,
             work_key = $key, owner_token = $owner, attempts = COALESCE($attempts, attempts + 1),
             max_attempts = $max_attempts, backoff = COALESCE($backoff, 0),
-            retry_at = {now} + $backoff, outcome = NULL
+            retry_at = {now} + COALESCE($backoff,
+                CASE WHEN retry_at IS NOT NULL AND unit <> 'work/' THEN 0 END), outcome = NULL
         WHERE job = $job AND unit = $unit AND lease_name = (SELECT l.lease_name FROM {leases} l
                 WHERE l.lease_name = $lease AND l.owner_token = $owner)
             AND revision = COALESCE($planned_from, revision) AND COALESCE(owner_token, '') <> $owner
@@ -82,6 +92,28 @@ statements! {
         WHERE job = $job AND unit = $unit AND lease_name = (SELECT l.lease_name FROM {leases} l
                 WHERE l.lease_name = $lease AND l.owner_token = $owner)
             AND (SELECT 1 FROM {requests} WHERE id = $request) IS NULL";
+
+    /// Makes the work required. `$listed` is the row that lists it already, if it is a request's.
+    /// MySQL reads the table of an UPDATE only through a derived table.
+    MARK_STEPS = "
+        UPDATE {state}
+        SET revision = $revision, schedule = 'steps', retry_at = COALESCE(retry_at, {now})
+        WHERE lease_name = $lease AND job = $job AND unit = $unit AND owner_token = $owner
+            AND (SELECT n FROM (SELECT 1 AS n FROM {state} u WHERE u.lease_name = $lease
+                AND u.unit = $listed AND COALESCE(u.outcome, '') <> 'retired' LIMIT 1) p) IS NULL";
+
+    /// The same for an occurrence: its line goes into the checkpoint, before the line `$rules`.
+    MARK_PERIOD_STEPS = "
+        UPDATE {state} SET revision = $revision, checkpoint = REPLACE(checkpoint, $rules, $lines)
+        WHERE job = $job AND unit = 'schedule' AND lease_name = (SELECT l.lease_name FROM {leases} l
+            WHERE l.lease_name = $lease AND l.owner_token = $owner)";
+
+    /// The run takes over the records of an earlier request, or of the job's former name.
+    /// Dismissing that row would delete them.
+    ADOPT_STEPS = "
+        DELETE FROM {state} WHERE work_key = $key AND schedule = 'steps' AND owner_token <> $owner
+            AND lease_name = (SELECT l.lease_name FROM {leases} l{fence_index}
+                WHERE l.lease_name = $lease AND l.fence_token = $token AND l.owner_token = $owner)";
 
     /// As after a failure, `retry_at - backoff` is when the attempt ended.
     SUCCEED = "
@@ -148,13 +180,20 @@ statements! {
     /// Closes the job's latest `once` work, because a newer generation has another key.
     CLOSE_REPLACED = "
         UPDATE {state} SET revision = $revision, updated_at = {now},
-            outcome = 'retired', attempts = 0, given_up = NULL
+            outcome = 'retired', attempts = 0, given_up = NULL, schedule = NULL, settled_at = NULL
         WHERE lease_name = $lease AND job = $job AND unit LIKE 'work/%' AND unit <> $unit
             AND retry_at IS NOT NULL AND COALESCE(outcome, '') <> 'retired'
             AND owner_token = (SELECT l.owner_token FROM {leases} l
                 WHERE l.lease_name = $lease AND l.fence_token = $token)";
 
-    CLOSE_REQUEST = "DELETE FROM {state} WHERE lease_name = $lease AND job = $job AND unit = $unit";
+    FIND_WITH_STEPS = "
+        SELECT unit, work_key FROM {state}
+        WHERE lease_name = $lease AND job = $job AND unit <> $unit AND schedule = 'steps'";
+
+    /// A request that stops between its steps stays, and is listed as unfinished.
+    CLOSE_REQUEST = "
+        DELETE FROM {state} WHERE lease_name = $lease AND job = $job AND unit = $unit
+            AND ($is_done = 1 OR COALESCE(schedule, '') <> 'steps')";
 
     /// Follows every request that ends without a success. `$key` is NULL unless it leaves an
     /// occurrence undone. The new `updated_at` makes the schedule decide the lease's health.
@@ -173,11 +212,19 @@ statements! {
     /// An operator's `dismiss` of `once` work. It is not retried, even if attempts are left.
     pub(crate) DISMISS_WORK = "
         UPDATE {state}
-        SET revision = $action, updated_at = {now}, outcome = 'retired', given_up = work_key
+        SET revision = $revision, updated_at = {now}, outcome = 'retired', given_up = work_key,
+            schedule = NULL
         WHERE lease_name = $lease AND job = $job AND unit = $unit AND revision = $planned_from";
+
+    /// An operator's `retry` of `once` work: `max_attempts` counts from here.
+    pub(crate) RETRY_WORK = "
+        UPDATE {state} SET revision = $revision, settled_at = attempts
+        WHERE lease_name = $lease AND job = $job AND unit = $unit AND revision = $planned_from
+            AND COALESCE(settled_at, -1) <> attempts";
 
     /// An operator's `retire`, for one job or with NULL for all. It does nothing if `$action` is
     /// already in the history. Dismissed work keeps its attempts, so that it does not run again.
+    /// Work with steps stays as it is.
     /// MySQL assigns from left to right, so no column is read after it was set.
     pub(crate) DISMISS = "
         UPDATE {state} SET revision = $action, updated_at = {now},
@@ -195,13 +242,14 @@ statements! {
             given_up = CASE WHEN unit <> 'schedule' THEN given_up END
         WHERE lease_name = $lease AND ($job IS NULL OR job = $job) AND unit NOT LIKE 'unfinished%'
             AND NOT ($keeps_required = 1 AND {is_required_work})
+            AND COALESCE(schedule, '') <> 'steps'
             AND NOT EXISTS (SELECT 1 FROM {history} h
                 WHERE h.lease_name = $lease AND h.fence_token = 0 AND h.id = $action)";
 
     pub(crate) DISMISS_REQUESTS = "
         DELETE FROM {state}
         WHERE lease_name = $lease AND ($job IS NULL OR job = $job) AND unit LIKE 'request/%'
-            AND NOT EXISTS (SELECT 1 FROM {history} h
+            AND COALESCE(schedule, '') <> 'steps' AND NOT EXISTS (SELECT 1 FROM {history} h
                 WHERE h.lease_name = $lease AND h.fence_token = 0 AND h.id = $action)";
 }
 
@@ -245,9 +293,30 @@ pub(super) fn start(claim: &Claim, holder: &str) -> List {
         .then(history::skips(state, &update.skips, &revision, holder, *history))
 }
 
+/// For a transaction that holds the fence's lock, before the run's first step. It stores the `new`
+/// attempt of work that has no state row.
+#[cfg_attr(not(feature = "steps"), allow(dead_code))]
+pub(super) fn mark_steps(id: &Identity, new: Option<&Arc<Attempt>>) -> List {
+    let Some((attempt, key)) = new.or(id.attempt.as_ref()).zip(id.work_key()) else {
+        return List::default();
+    };
+    let values = values!(
+        ..revised(&attempt.state), owner: id.owner, token: id.token, key: key, rules: RULES,
+        lines: steps_line(key) + RULES,
+        listed: attempt.request.as_ref().map(|_| unfinished::unit_of(key)),
+    );
+    start(&Claim { attempt: new.cloned(), ..id.claim() }, "")
+        .and_if(attempt.state.unit != Unit::Schedule, &[MARK_STEPS], &values)
+        .and_if(attempt.occurrence.is_some(), &[MARK_PERIOD_STEPS], &values)
+        .and(&[ADOPT_STEPS], &values)
+}
+
 /// For a transaction that holds the fence's lock and completes the run.
 pub(super) fn succeed(id: &Identity) -> List {
-    let Some(attempt) = id.attempt.as_deref() else { return List::default() };
+    id.attempt.iter().chain(id.attempt_for_steps()).map(|it| succeed_attempt(id, it)).collect()
+}
+
+fn succeed_attempt(id: &Identity, attempt: &Attempt) -> List {
     let listed = attempt.occurrence.as_ref().filter(|it| it.is_listed);
     let values = values!(
         ..revised(&attempt.state), ..attempted(attempt), owner: id.owner, token: id.token,
@@ -266,6 +335,10 @@ pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
     let attempt = claim.attempt.as_deref().filter(|it| !it.is_unwritable.load(Relaxed));
     let Some(attempt) = attempt else { return List::default() };
     let transition = match end.map(RunEnd::verdict) {
+        // It is never done.
+        Some(Verdict::Succeeded) if attempt.update.schedule.as_deref() == Some(CONTINUOUS) => {
+            INTERRUPT
+        }
         Some(Verdict::Succeeded) => SUCCEED_RELEASED,
         Some(Verdict::Failed) => FAIL,
         Some(Verdict::Interrupted) | None => INTERRUPT,
@@ -287,9 +360,14 @@ pub(crate) async fn supersede<P: Sql>(
     token: i64,
 ) -> sqlx::Result<bool> {
     let values = values!(..revised(job), token: token);
-    let is_once = matches!(&job.unit, Unit::Work(key) if !key.is_empty());
-    let list =
-        List::of(&[INTERRUPT_SUPERSEDED], &values).and_if(is_once, &[CLOSE_REPLACED], &values);
+    let mut list = List::of(&[INTERRUPT_SUPERSEDED], &values);
+    if job.unit.once_key().is_some() {
+        list = list.and(&[CLOSE_REPLACED], &values);
+        for row in link.read(List::of(&[FIND_WITH_STEPS], &values)).await?.rows_with("unit") {
+            let closed = values!(..values, unit: row.text("unit")?, key: row.text("work_key")?);
+            list = list.and(&[FORGET_CLOSED], &closed);
+        }
+    }
     Ok(link.write(list).await?.changed(CLOSE_REPLACED) > 0)
 }
 
@@ -311,6 +389,7 @@ pub(crate) fn close_request(request: &Request, closing: Closing<'_>) -> List {
     let values = values!(
         ..revised(&request.state_key()), request: request.id,
         key: is_undone.then_some(&request.work_key), listed: unfinished::unit_of(&request.work_key),
+        is_done: i64::from(matches!(closing, Closing::Done)),
     );
     let list = List::of(&[CLOSE_REQUEST, GIVE_UP], &values);
     let list = match closing {

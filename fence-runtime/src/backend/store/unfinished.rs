@@ -16,7 +16,7 @@ use super::state;
 use crate::{
     backend::{List, Note, Row, Sql, response::invalid, statements, values},
     plan::{
-        Span, Update,
+        HAS_STEPS, Span, Update,
         snapshot::{StateKey, Unit},
         unfinished::Owed,
     },
@@ -85,10 +85,14 @@ pub(super) fn changes(row: &StateKey, update: &Update, revision: &str) -> List {
     reopened.into_iter().chain(unlisted).chain(listed).collect()
 }
 
-/// Whether a state row counts the attempts at required `once` work. That has no second row. Without
-/// a retry time, a row only numbers the runs in the history. `s` is a prefix, such as `s.`.
+/// Whether a state row counts the attempts at required `once` work, or at a request with steps.
+/// These have no second row. Without a retry time, a row only numbers the runs in the history. `s`
+/// is a prefix, such as `s.`.
 pub(crate) fn is_required_work(s: &str) -> String {
-    format!("({s}unit LIKE 'work/_%' AND {s}retry_at IS NOT NULL AND {s}checkpoint IS NULL)")
+    format!(
+        "({s}unit LIKE 'work/_%' AND {s}retry_at IS NOT NULL AND {s}checkpoint IS NULL \
+         OR COALESCE({s}schedule, '') = '{HAS_STEPS}')"
+    )
 }
 
 /// The `unit` that lists a key.

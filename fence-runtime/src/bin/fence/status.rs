@@ -139,6 +139,7 @@ fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
         report.job_pause.as_ref().map(|reason| format!("job paused: {reason}")),
         is_held.then(|| format!("{} started {}", lease.holder, clock.relative(lease.acquired_at))),
         lease.progress.clone().filter(|_| is_held),
+        job.and_then(|job| job.last_step.as_ref()).map(|step| format!("last step {}", step.name)),
         job.filter(|job| job.cause.is_none())
             .and_then(|job| job.given_up.clone())
             .filter(|key| !key.is_empty()),
@@ -189,6 +190,10 @@ fn job_fields(job: &JobStatus, clock: &Clock<'_>) -> Vec<Field> {
         ("Schedule", job.schedule.clone()),
         ("Next run", job.next_run.map(|at| clock.both(at))),
         ("Work key", job.work_key.clone().filter(|key| !key.is_empty())),
+        (
+            "Last step",
+            job.last_step.as_ref().map(|it| format!("{it}, {}", clock.relative(it.recorded_at))),
+        ),
         ("Attempts", (job.attempts > 0).then(|| format!("{}{most}", job.attempts))),
         ("Error", job.last_error.clone()),
         ("Next retry", job.next_retry.map(|at| clock.both(at))),

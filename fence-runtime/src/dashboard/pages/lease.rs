@@ -115,6 +115,11 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
                 @if let Some(problem) = job_problem(job) {
                     p.note.(health_style(job.health.min(Health::Failing)).0) { (problem) }
                 }
+                @if let Some(step) = &job.last_step {
+                    p.note.plain {
+                        "Last step: " (step) ", " (relative(step.recorded_at, report.now))
+                    }
+                }
                 @if let Some(key) = &job.skipped { p.note.plain { "Last skipped: " (name(key)) } }
                 @for request in &job.requests {
                     p.note.busy {

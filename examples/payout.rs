@@ -1,0 +1,85 @@
+//! A payout is killed between its steps. Another process resumes it, and debits nothing twice.
+//!
+//! Run it with `cargo run --example payout`.
+
+use std::{env, fs, path::PathBuf, process, time::Duration};
+
+use fence_runtime::{Fence, FenceCtx, fenced_job};
+use sqlx::{Sqlite, SqlitePool, query, query_scalar, sqlite::SqliteConnectOptions};
+
+const TABLES: &str = "
+    CREATE TABLE payouts (id integer PRIMARY KEY, cents int, receipt text);
+    CREATE TABLE ledger (payout int, cents int);
+    INSERT INTO payouts VALUES (7, 2500, NULL)";
+
+#[fenced_job(lease = "payout:{id}", once = "pay", ttl = "2s", backoff = "1s", max_attempts = 5)]
+async fn pay_out(ctx: &FenceCtx<Sqlite>, bank: Bank, id: i64) -> anyhow::Result<()> {
+    let debit = "INSERT INTO ledger SELECT id, -cents FROM payouts WHERE id = $1 RETURNING -cents";
+    let debit = query_scalar(debit).bind(id);
+    let cents: i64 =
+        ctx.step("debit", async |tx| anyhow::Ok(debit.fetch_one(tx.executor()).await?)).await?;
+    let receipt = ctx.effect("transfer", async |key| bank.transfer(key, cents)).await?;
+    let paid = query("UPDATE payouts SET receipt = $2 WHERE id = $1").bind(id).bind(receipt);
+    ctx.complete(async |tx| tx.terminal(paid).await).await?;
+    Ok(())
+}
+
+/// fence stores no arguments. The service's own table says what is open.
+async fn open_payouts(pool: SqlitePool) -> sqlx::Result<Vec<i64>> {
+    query_scalar("SELECT id FROM payouts WHERE receipt IS NULL").fetch_all(&pool).await
+}
+
+/// A mock bank that keeps a file for each idempotency key.
+#[derive(Clone)]
+struct Bank {
+    transfers: PathBuf,
+    kills_caller: bool,
+}
+
+impl Bank {
+    fn transfer(&self, key: &str, cents: i64) -> anyhow::Result<String> {
+        let is_new = fs::File::create_new(self.transfers.join(key)).is_ok();
+        println!("bank: {} {cents} cents", if is_new { "pays" } else { "has already paid" });
+        if self.kills_caller {
+            process::exit(1);
+        }
+        Ok(format!("receipt {key}"))
+    }
+}
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    const CHILD_DIRECTORY: &str = "PAYOUT_CHILD_DIRECTORY";
+    let (directory, temporary) = match env::var_os(CHILD_DIRECTORY) {
+        Some(directory) => (directory.into(), None),
+        None => tempfile::tempdir().map(|it| (it.path().to_owned(), Some(it)))?,
+    };
+    let bank = Bank { transfers: directory.join("bank"), kills_caller: temporary.is_none() };
+    let options = SqliteConnectOptions::new().filename(directory.join("payouts.db"));
+    let pool = SqlitePool::connect_with(options.create_if_missing(true)).await?;
+    let fence = Fence::builder(pool.clone()).migrate().build().await?;
+    if bank.kills_caller {
+        // As a request handler would, for a quick response.
+        return Ok(fence.start(pay_out(bank, 7)).await?.await?);
+    }
+    sqlx::raw_sql(TABLES).execute(&pool).await?;
+    fs::create_dir(&bank.transfers)?;
+    process::Command::new(env::current_exe()?).env(CHILD_DIRECTORY, &directory).status()?;
+    let status = fence.admin().lease(&"payout:7".parse()?).await?;
+    for step in status.iter().flat_map(|it| &it.jobs).flat_map(|job| &job.last_step) {
+        println!("the process has died; its last step: {step}");
+    }
+
+    let list = pool.clone();
+    fence
+        .scheduler()
+        .each(move || open_payouts(list.clone()), move |id| pay_out(bank.clone(), id))
+        .spawn();
+    while !open_payouts(pool.clone()).await?.is_empty() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    fence.shutdown(Duration::from_secs(5)).await;
+    let debits: i64 = query_scalar("SELECT count(*) FROM ledger").fetch_one(&pool).await?;
+    println!("debits: {debits}, transfers: {}", fs::read_dir(directory.join("bank"))?.count());
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! The latest record of each unit of work that has steps. No query here reads a result.
+
+use super::{Select, Sql, Tables, columns, keys};
+
+/// How many characters of a cursor a report has.
+const CURSOR_SHOWN: usize = 200;
+
+pub(crate) struct StepRow {
+    pub(crate) lease: String,
+    pub(crate) work_key: String,
+    pub(crate) step: String,
+    pub(crate) records: u64,
+    pub(crate) batches: Option<u64>,
+    pub(crate) cursor: Option<String>,
+    pub(crate) is_finished: bool,
+    pub(crate) recorded_at: i64,
+}
+
+pub(crate) fn latest<P: Sql>(tables: &Tables, leases: &[String]) -> Select<P, StepRow> {
+    let (stored, work) = (
+        "lease_name work_key step batches finished recorded_at",
+        "PARTITION BY lease_name, work_key",
+    );
+    let sql = format!(
+        "SELECT {}, r.shown AS shown, r.records AS records FROM (SELECT {}, \
+            SUBSTR(last_cursor, 1, {CURSOR_SHOWN}) AS shown, COUNT(*) OVER ({work}) AS records, \
+            ROW_NUMBER() OVER ({work} ORDER BY ordinal DESC) AS place \
+         FROM {} s WHERE lease_name IN ({})) r WHERE r.place = 1",
+        columns("r", stored),
+        columns("s", stored),
+        tables.steps(),
+        keys::<P>(leases)
+    );
+    Select {
+        sql,
+        decode: |row| {
+            Ok(StepRow {
+                lease: row.text("lease_name")?,
+                work_key: row.text("work_key")?,
+                step: row.text("step")?,
+                records: row.count("records")?,
+                batches: row.opt_int("batches")?.map(i64::unsigned_abs),
+                cursor: row.opt_text("shown")?,
+                is_finished: row.int("finished")? != 0,
+                recorded_at: row.int("recorded_at")?,
+            })
+        },
+    }
+}
+
+/// The lease, the job and the checkpoint of each schedule of these leases that is not retired.
+pub(crate) fn checkpoints<P: Sql>(tables: &Tables, leases: &[String]) -> Select<P, [String; 3]> {
+    let sql = format!(
+        "SELECT lease_name, job, checkpoint FROM {} WHERE lease_name IN ({}) \
+         AND unit = 'schedule' AND next_at IS NOT NULL AND checkpoint IS NOT NULL",
+        tables.state(),
+        keys::<P>(leases)
+    );
+    Select {
+        sql,
+        decode: |row| Ok([row.text("lease_name")?, row.text("job")?, row.text("checkpoint")?]),
+    }
+}

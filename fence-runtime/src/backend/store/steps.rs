@@ -1,0 +1,179 @@
+//! `fenced_job_steps`: the records of steps, batches and effects.
+//!
+//! Before a run reads its records, it [marks](super::transitions::mark_steps) its work as required.
+//! So every record belongs to work that is being tried or is listed, and an operator cannot dismiss
+//! it under a run that has read it.
+#![cfg_attr(not(feature = "steps"), allow(dead_code))]
+
+use std::sync::Arc;
+
+use super::{
+    leases::{self, READ_LEASE},
+    transitions,
+};
+use crate::{
+    backend::{
+        End, Identity, Link, List, Protocol, Row, Sql, Values, is_executing, statements, values,
+    },
+    plan::attempt::Attempt,
+};
+
+statements! {
+    /// Takes the lock of a fenced transaction, so that a stale owner marks nothing.
+    LOCK_HELD = "
+        SELECT l.fence_token AS held FROM {leases} l{fence_index}
+        WHERE l.lease_name = $lease AND l.fence_token = $token AND l.owner_token = $owner
+            {fence_lock}";
+
+    READ_STEPS = "
+        SELECT step, ordinal, result, batches, last_cursor, finished FROM {steps}
+        WHERE lease_name = $lease AND work_key = $key";
+
+    READ_STEP = "
+        SELECT step, ordinal, result, batches, last_cursor, finished, mark FROM {steps}
+        WHERE lease_name = $lease AND work_key = $key AND step = $step";
+
+    /// Fails if the step has a record.
+    RECORD_STEP = "
+        INSERT INTO {steps} (lease_name, work_key, step, ordinal, result, batches, last_cursor,
+            finished, fence_token, mark, recorded_at)
+        VALUES ($lease, $key, $step, $ordinal, $result, $batches, $cursor,
+            $finished, $token, $mark, {now})";
+
+    /// Makes room for the next record, but only if the stored one is of the batch before.
+    PASS_CURSOR = "
+        DELETE FROM {steps}
+        WHERE lease_name = $lease AND work_key = $key AND step = $step AND batches = $batches - 1";
+
+    FORGET_STEPS = "DELETE FROM {steps} WHERE lease_name = $lease AND work_key = $key";
+
+    /// A run that did not know of the records has completed their work. A rerun starts afresh.
+    FORGET_COMPLETED = "
+        DELETE FROM {steps} WHERE lease_name = $lease AND work_key = $key AND fence_token <= (
+            SELECT d.fence_token FROM {done} d WHERE d.lease_name = $lease AND d.work_key = $key)";
+
+    /// A job that still tries dismissed `once` work under another name takes over its records.
+    pub(crate) HAND_OVER = "
+        UPDATE {state} SET schedule = 'steps'
+        WHERE lease_name = $lease AND job <> $job AND unit = $unit AND unit LIKE 'work/%'
+            AND retry_at IS NOT NULL AND COALESCE(outcome, '') <> 'retired'";
+
+    /// The same for a schedule that still tries the key.
+    pub(crate) HAND_OVER_PERIOD = "
+        UPDATE {state} SET revision = $revision, checkpoint = REPLACE(checkpoint, $rules, $lines)
+        WHERE lease_name = $lease AND job = $job AND unit = 'schedule'";
+
+    /// Only if the statement that closes the work has given its state row `$revision`, and the job
+    /// does not still try it under another name.
+    pub(crate) FORGET_CLOSED = "
+        DELETE FROM {steps} WHERE work_key = $key AND lease_name = (SELECT s.lease_name
+            FROM {state} s WHERE s.lease_name = $lease AND s.job = $job AND s.unit = $unit
+                AND s.revision = $revision AND NOT EXISTS (SELECT 1 FROM {state} o
+                    WHERE o.lease_name = $lease AND o.unit LIKE 'work/%' AND o.work_key = $key
+                    AND o.retry_at IS NOT NULL AND COALESCE(o.outcome, '') <> 'retired'))";
+}
+
+#[derive(Clone, Debug)]
+pub struct Record {
+    pub(crate) step: Arc<str>,
+    pub(crate) ordinal: i64,
+    /// The result or the cursor, as JSON.
+    pub(crate) value: Arc<str>,
+    /// How many batches have committed. `None` for other steps.
+    pub(crate) batches: Option<i64>,
+    pub(crate) is_finished: bool,
+}
+
+impl Record {
+    pub(crate) fn replaces_another(&self) -> bool {
+        self.batches > Some(1)
+    }
+
+    /// What its fenced transaction writes before COMMIT.
+    pub(crate) fn write(&self, id: &Identity, mark: &str) -> List {
+        let (result, cursor) = match self.batches {
+            Some(_) => (None, Some(&self.value)),
+            None => (Some(&self.value), None),
+        };
+        let values = values!(
+            ..of_work(id), step: self.step, ordinal: self.ordinal, result: result, cursor: cursor,
+            batches: self.batches, finished: i64::from(self.is_finished), mark: mark,
+        );
+        let list = List::default().and_if(self.replaces_another(), &[PASS_CURSOR], &values);
+        list.and(&[RECORD_STEP], &values)
+    }
+
+    fn decode<P: Sql>(row: &Row<P>) -> sqlx::Result<Self> {
+        let batches = row.opt_int("batches")?;
+        Ok(Self {
+            step: row.text("step")?.into(),
+            ordinal: row.int("ordinal")?,
+            value: row.text(if batches.is_some() { "last_cursor" } else { "result" })?.into(),
+            batches,
+            is_finished: row.int("finished")? != 0,
+        })
+    }
+}
+
+fn of_work(id: &Identity) -> Values {
+    values!(..id.values(), key: id.work_key())
+}
+
+/// Marks the run's work and returns its records, or `None` if the run has lost its lease. A run
+/// whose work has no state row yet needs the `new` attempt. It is safe to repeat.
+pub(crate) async fn load<P: Sql>(
+    link: &mut Link<'_, P>,
+    id: &Identity,
+    new: Option<&Arc<Attempt>>,
+) -> sqlx::Result<Option<Vec<Record>>> {
+    let (values, is_request) =
+        (of_work(id), id.attempt.as_ref().is_some_and(|it| it.request.is_some()));
+    let list = List::of(&[LOCK_HELD], &values)
+        .then(transitions::mark_steps(id, new))
+        .and_if(is_request, &[FORGET_COMPLETED], &values)
+        .and(&[READ_STEPS], &values);
+    let response = link.write(list.durable(true)).await?;
+    response
+        .row_with("held")
+        .map(|_| response.rows_with("step").map(Record::decode).collect())
+        .transpose()
+}
+
+pub(crate) async fn read<P: Sql>(
+    link: &mut Link<'_, P>,
+    id: &Identity,
+    step: &str,
+) -> sqlx::Result<Option<Record>> {
+    let list = List::of(&[READ_STEP], &values!(..of_work(id), step: step));
+    link.read_primary(list).await?.row_with("step").map(Record::decode).transpose()
+}
+
+/// For the transaction that completes the run.
+pub(super) fn forget(id: &Identity) -> List {
+    match id.has_steps() {
+        true => List::of(&[FORGET_STEPS], &of_work(id)),
+        false => List::default(),
+    }
+}
+
+/// How the transaction `mark` of a server `session` ended, or `None` if it may still be open.
+pub(crate) async fn look_up<P: Protocol>(
+    link: &mut Link<'_, P>,
+    id: &Identity,
+    step: &str,
+    mark: &str,
+    session: &Values,
+) -> sqlx::Result<Option<End>> {
+    // On SQLite, the write below waits for it.
+    let has_ended = P::ONE_WRITER || is_executing(link, session).await?.is_none();
+    let values = values!(..of_work(id), step: step);
+    let found = link.write(List::of(&[READ_STEP, READ_LEASE], &values)).await?;
+    if found.text("mark")?.as_deref() == Some(mark) {
+        return leases::await_replication(link, &id.name).await.map(|()| Some(End::committed()));
+    }
+    // Without the lease, a successor or an operator may have replaced or deleted the record.
+    Ok(match leases::lease_in(&found)?.is_some_and(|it| it.is_of(id) && it.remaining_us > 0) {
+        true => has_ended.then(End::rolled_back),
+        false => Some(End::unknown("the response to COMMIT was lost, and then the lease", None)),
+    })
+}

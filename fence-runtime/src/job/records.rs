@@ -1,0 +1,184 @@
+//! What a run knows about its steps: their stored records, and which it has called.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use tokio::sync::OnceCell;
+
+use super::context::FenceCtx;
+use crate::{
+    backend::{
+        Backend,
+        optional::{STATE, STEPS},
+        steps::{self, Record},
+    },
+    error::{Error, ErrorKind},
+    keeper::loss::Loss,
+    model::name_rules::check_step,
+    plan::{
+        attempt::Attempt,
+        snapshot::{StateKey, Unit},
+    },
+    text::quoted,
+};
+
+/// The limits of one unit of work. A run holds its records in memory.
+const MAX_STEPS: usize = 100_000;
+const MAX_STORED_BYTES: usize = 64 << 20;
+
+/// Read at the first step.
+pub(super) type Records = OnceCell<Mutex<Slots>>;
+
+#[derive(Default)]
+pub(super) struct Slots {
+    by_name: HashMap<Arc<str>, Slot>,
+    ordinal: i64,
+    bytes: usize,
+}
+
+#[derive(Default)]
+struct Slot {
+    phase: Phase,
+    /// Until the step is called.
+    stored: Option<Record>,
+    bytes: usize,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Uncalled,
+    Running,
+    /// It failed or was cancelled, but may have committed.
+    Ended,
+    Succeeded,
+}
+
+/// One call of a step. No other call has its name meanwhile.
+pub(super) struct Call<'c> {
+    slots: &'c Mutex<Slots>,
+    name: Arc<str>,
+    pub(super) stored: Option<Record>,
+    ends_as: Phase,
+}
+
+fn lock(slots: &Mutex<Slots>) -> MutexGuard<'_, Slots> {
+    slots.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl<DB: Backend, L> FenceCtx<DB, L> {
+    pub(super) async fn call(&self, name: &Arc<str>) -> Result<Call<'_>, Error> {
+        let (term, key) = (self.term(), self.required_work_key()?);
+        check_step(name).map_err(|error| term.id.named_in(error))?;
+        if term.is_completing() {
+            return Err(term.completed(ErrorKind::RolledBack));
+        }
+        let slots = self.records.get_or_try_init(|| Box::pin(self.load(key))).await?;
+        let (phase, stored) = lock(slots).enter(name).map_err(|why| self.misuse(name, &why))?;
+        let mut call = Call { slots, name: name.clone(), stored, ends_as: Phase::Ended };
+        if phase == Phase::Ended {
+            let (failed, about) = ("the step could not be read", (term.id.clone(), name.clone()));
+            let read = self
+                .shared
+                .ask(failed, about, |link, (id, name)| Box::pin(steps::read(link, id, name)));
+            call.stored = read.await.map_err(|error| term.id.named_in(error))?;
+        }
+        Ok(call)
+    }
+
+    async fn load(&self, key: &str) -> Result<Mutex<Slots>, Error> {
+        let (id, job) = (&self.term().id, self.term().info.job.clone());
+        let has_row = id.attempt.as_ref().is_some_and(|attempt| attempt.work_key.is_some());
+        let state = StateKey { lease: id.name.clone(), job, unit: Unit::Work(key.to_owned()) };
+        let new = (!has_row).then(|| Arc::new(Attempt::unplanned(state, Some(key.into()))));
+        let (failed, about) = ("the job's steps could not be read", (id.clone(), new.clone()));
+        let loaded = self
+            .shared
+            .ask(failed, about, |link, (id, new)| Box::pin(steps::load(link, id, new.as_ref())));
+        let Some(records) = loaded.await.map_err(|error| id.named_in(self.explain(error)))? else {
+            return Err(self.check().await.err().unwrap_or_else(|| self.lose(Loss::Expired)));
+        };
+        id.steps.get_or_init(|| new);
+        let mut slots = Slots::default();
+        for record in records {
+            let bytes = record.value.len();
+            (slots.ordinal, slots.bytes) = (slots.ordinal.max(record.ordinal), slots.bytes + bytes);
+            let name = record.step.clone();
+            slots
+                .by_name
+                .insert(name, Slot { phase: Phase::Uncalled, stored: Some(record), bytes });
+        }
+        Ok(slots.into())
+    }
+
+    /// Names the migration or the privilege that steps need.
+    fn explain(&self, error: Error) -> Error {
+        let explained = [STEPS, STATE].into_iter().find_map(|table| {
+            let cause = error.as_sqlx().filter(|cause| cause.to_string().contains(table.name))?;
+            table.explain::<DB::Protocol>(&self.shared.tables, cause)
+        });
+        explained.unwrap_or(error)
+    }
+
+    pub(super) fn misuse(&self, name: &str, why: &str) -> Error {
+        self.term().id.error(ErrorKind::Config, format!("step {} {why}", quoted(name, 190)))
+    }
+}
+
+impl Slots {
+    /// Returns the step's phase before this call, and its record if this is the first call.
+    fn enter(&mut self, name: &Arc<str>) -> Result<(Phase, Option<Record>), String> {
+        if self.by_name.len() >= MAX_STEPS && !self.by_name.contains_key(name) {
+            return Err(format!("is above the limit of {MAX_STEPS} steps: use `batches`"));
+        }
+        let slot = self.by_name.entry(name.clone()).or_default();
+        let has = match slot.phase {
+            Phase::Running => "is already running",
+            Phase::Succeeded => "has already succeeded",
+            _ => {
+                return Ok((
+                    std::mem::replace(&mut slot.phase, Phase::Running),
+                    slot.stored.take(),
+                ));
+            }
+        };
+        Err(format!("{has} in this run. Give each step its own name, such as `line:{{id}}`"))
+    }
+}
+
+impl Call<'_> {
+    /// The record to commit next.
+    pub(super) fn record(
+        &self,
+        value: Arc<str>,
+        batches: Option<i64>,
+        is_finished: bool,
+    ) -> Result<Record, String> {
+        let Slots { by_name, ordinal, bytes } = &mut *lock(self.slots);
+        let slot = by_name.entry(self.name.clone()).or_default();
+        let total = *bytes - slot.bytes + value.len();
+        if total > MAX_STORED_BYTES {
+            return Err(format!(
+                "takes the results of this work above {MAX_STORED_BYTES} bytes. Store large \
+                 results in a table of your own"
+            ));
+        }
+        (*bytes, slot.bytes, *ordinal) = (total, value.len(), ordinal.saturating_add(1));
+        Ok(Record { step: self.name.clone(), ordinal: *ordinal, value, batches, is_finished })
+    }
+
+    pub(super) fn succeed<T>(mut self, value: T) -> T {
+        self.ends_as = Phase::Succeeded;
+        value
+    }
+}
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        if let Some(slot) = lock(self.slots).by_name.get_mut(&self.name) {
+            slot.phase = self.ends_as;
+        }
+    }
+}
