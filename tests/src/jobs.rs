@@ -146,3 +146,18 @@ impl<DB: Backend, T: Send, E: fmt::Display + Send> FencedJob for Job<'_, DB, T, 
         (self.body)(ctx).await
     }
 }
+
+/// `once` work that records the result `IBAN`, and fails at the cursor 4711 of `<b>lines`.
+pub fn half_done<DB: Backend>(lease: &str) -> Job<'static, DB, (), anyhow::Error> {
+    let job = job(lease, |ctx| {
+        Box::pin(async {
+            ctx.step("debit", async |_| anyhow::Ok("IBAN".to_owned())).await?;
+            let lines = ctx.batches("<b>lines", 0, async |_, after: i64| {
+                anyhow::ensure!(after == 0, "closed");
+                Ok(Some(4711))
+            });
+            lines.await.map(drop)
+        })
+    });
+    job.work(Work::once("pay"))
+}

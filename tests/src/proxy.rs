@@ -341,7 +341,16 @@ async fn pump(
             _ = to.shutdown().await;
             _ = delivered.wait_for(|delivered| *delivered).await;
             // Keep reading: a server that cannot send its answer may abort the request.
-            while let Ok(1..) = from.read(&mut buffer).await {}
+            let drain = async { while let Ok(1..) = from.read(&mut buffer).await {} };
+            // A cut that came with the severing must not close it.
+            let later_cut = async {
+                _ = mode.wait_for(|mode| *mode != Mode::Cut).await;
+                _ = mode.wait_for(|mode| *mode == Mode::Cut).await;
+            };
+            tokio::select! {
+                () = drain => {}
+                () = later_cut => {}
+            }
             return;
         };
         let Ok(length @ 1..) = read else {

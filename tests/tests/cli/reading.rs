@@ -181,3 +181,14 @@ async fn the_dashboard_is_served_on_loopback_and_checks_the_host() {
         assert_eq!(response.contains("bill"), is_served, "{response}");
     }
 }
+
+#[tokio::test]
+async fn status_shows_the_last_step_and_cursor_but_no_result() {
+    let db = sqlite().await.unwrap();
+    db.fence().await.run(fence_tests::jobs::half_done("pay")).await.unwrap_err();
+    for format in ["", "--json"] {
+        fence(db.url(), &format!("status pay {format}"), 0)
+            .has(&["<b>lines", "4711"])
+            .lacks("IBAN");
+    }
+}

@@ -6,9 +6,11 @@
 
 mod checker;
 mod clock;
+mod continuous;
 mod documented;
 mod faults;
 mod history;
+mod items;
 mod jobs;
 mod pause;
 mod rename;
@@ -16,6 +18,8 @@ mod retire;
 mod retry;
 mod service;
 mod status;
+mod step_histories;
+mod steps;
 mod unfinished;
 mod world;
 

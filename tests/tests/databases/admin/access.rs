@@ -1,7 +1,11 @@
 //! Older schemas, table prefixes, missing privileges, and sharing a fence's connections.
 
 use fence_runtime::admin::Health;
-use fence_tests::{app::eventually, jobs::token_of, servers::postgres};
+use fence_tests::{
+    app::eventually,
+    jobs::{half_done, token_of},
+    servers::postgres,
+};
 
 use super::*;
 use crate::schema::upgrade::roles::{create_user, drop_user};
@@ -11,9 +15,10 @@ fence_tests::conformance! { on postgres, sqlite, mysql, mariadb:
 }
 
 mod servers {
-    use super::a_missing_privilege_never_looks_healthy;
+    use super::*;
     fence_tests::conformance! { on postgres, mysql, mariadb:
         a_missing_privilege_never_looks_healthy,
+        steps_need_the_privileges_in_the_manual,
     }
 }
 
@@ -83,6 +88,25 @@ async fn a_missing_privilege_never_looks_healthy<D: TestDb>(db: D) {
         assert_fails(admin.counts(&all).await, ErrorKind::Schema, "row-level security");
     }
     drop_user(&rig.db, &user).await;
+}
+
+async fn steps_need_the_privileges_in_the_manual<D: TestDb>(db: D) {
+    db.fence().await;
+    let grants = [
+        "SELECT, INSERT, UPDATE ON fenced_job_leases",
+        "SELECT, INSERT, DELETE ON fenced_job_done",
+    ];
+    let (user, pool) = create_user(&db, &grants).await;
+    let fence = db.builder(pool).build().await.unwrap();
+    let error = async || fence.run(half_done("pay")).await.unwrap_err().to_string();
+    for (what, table) in [("UPDATE, DELETE", "state"), ("DELETE", "steps")] {
+        let error = error().await;
+        assert!(error.contains(&format!("GRANT SELECT, INSERT, {what} ON")), "{error}");
+        db.sql(format!("GRANT SELECT, INSERT, {what} ON fenced_job_{table} TO {user}")).await;
+    }
+    assert!(error().await.ends_with("closed"));
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_steps").await, 2);
+    drop_user(&db, &user).await;
 }
 
 #[tokio::test]

@@ -188,3 +188,11 @@ async fn an_outage_shows_a_message_until_the_database_is_back() {
     proxy.set(Mode::Pass);
     get(&app, "/").await.shows(200, &["bank closed"]);
 }
+
+#[tokio::test]
+async fn a_lease_shows_its_last_step_and_cursor_but_no_result() {
+    let (_db, fence, app) = with_leases(&[]).await;
+    fence.run(fence_tests::jobs::half_done("pay")).await.unwrap_err();
+    let page = get(&app, "/?lease=pay").await;
+    page.shows(200, &["Last step", "&lt;b&gt;lines", "4711"]).lacks("IBAN");
+}

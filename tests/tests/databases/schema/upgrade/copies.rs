@@ -79,6 +79,7 @@ async fn the_manual_moves_a_service_to_another_schema<D: TestDb>(db: D) {
     let yearly = || token_of("yearly").work(Work::every(year, Duration::ZERO));
     before.run(yearly()).await.unwrap();
     before.admin().trigger(&"yearly".parse().unwrap(), None, "audit").await.unwrap();
+    before.run(fence_tests::jobs::half_done("half")).await.unwrap_err();
     let generations = [("moved", 7, None), ("behind", 7, Some(3)), ("ahead", 3, Some(7))];
     for (lease, in_old, in_new) in generations {
         before.run(token_of(lease).generation(in_old)).await.unwrap();
@@ -91,7 +92,7 @@ async fn the_manual_moves_a_service_to_another_schema<D: TestDb>(db: D) {
         .split("```")
         .find_map(|block| block.strip_prefix("sql\n").filter(|sql| sql.starts_with(heading)));
     db.sql(sql.unwrap().replace("old_home", &old).replace("new_home", &new).repeat(2)).await;
-    for table in ["fenced_job_state", "fenced_job_requests", "fenced_job_history"] {
+    for table in ["state", "steps", "requests", "history"].map(|it| format!("fenced_job_{it}")) {
         let rows = async |schema| db.int(format!("SELECT count(*) FROM {schema}.{table}")).await;
         assert_eq!(rows(&new).await, rows(&old).await.max(1), "{table}");
     }

@@ -1,0 +1,194 @@
+//! Work that has used steps is required, and its records end with it.
+
+use std::sync::{Arc, Mutex};
+
+use fence_runtime::{
+    Work,
+    admin::{Health, Selector},
+};
+use fence_tests::{conformance, jobs::job, parked::HOUR};
+
+use crate::{
+    clock::Settable,
+    service::{Bill, DAY, LEASE, Service, daily, lease},
+};
+
+conformance! { on sqlite, postgres, mysql, mariadb:
+    once_work_with_steps_is_listed_until_dismissed,
+    an_optional_period_with_steps_is_listed_and_resumed,
+    a_rerun_that_stops_half_way_is_listed_and_resumed,
+    a_newer_generation_closes_the_steps_of_another_key,
+    records_do_not_outlive_their_completion_record,
+    a_dismissed_trigger_leaves_the_steps_of_its_period,
+    a_new_name_takes_over_the_steps_of_a_dismissed_one,
+}
+
+pub const RECORDS: &str = "SELECT count(*) FROM fenced_job_steps";
+
+/// How a run ends.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum End {
+    Succeeds,
+    Fails,
+    SucceedsWithoutSteps,
+    FailsWithoutSteps,
+}
+
+/// The work key of each debit.
+#[derive(Clone, Default)]
+pub struct Debits(Arc<Mutex<Vec<String>>>);
+
+impl Debits {
+    pub fn job<D: Settable>(&self, lease: &str, work: Work, end: End) -> Bill<D> {
+        let debits = self.0.clone();
+        let job = job(lease, move |ctx| {
+            Box::pin(async move {
+                if matches!(end, End::Succeeds | End::Fails) {
+                    let debit = ctx.step("debit", async |_| {
+                        debits.lock().unwrap().extend(ctx.work_key().map(str::to_owned));
+                        anyhow::Ok(())
+                    });
+                    debit.await?;
+                }
+                anyhow::ensure!(matches!(end, End::Succeeds | End::SucceedsWithoutSteps), "closed");
+                Ok(())
+            })
+        });
+        job.work(work)
+    }
+
+    /// Those since the last call.
+    pub fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().unwrap())
+    }
+
+    /// A new replica does all that is due, and stops.
+    async fn work<D: Settable>(&self, service: &Service<D>, work: &Work, end: End) {
+        let mut replica =
+            service.scheduler().job(|| self.job::<D>(LEASE, work.clone(), end)).stepped();
+        for _ in 0..3 {
+            service.wait(HOUR / 3600).await;
+            replica.step().await;
+            service.fence.released().await;
+        }
+    }
+}
+
+async fn once_work_with_steps_is_listed_until_dismissed<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let logged = service.db.builder(service.pool.clone()).history(DAY).build().await.unwrap();
+    for (fence, key) in [(&service.fence, "plain"), (&logged, "logged")] {
+        let pay = |end| fence.run(debits.job::<D>(LEASE, Work::once(key).required(false), end));
+        pay(End::Fails).await.unwrap_err();
+        pay(End::FailsWithoutSteps).await.unwrap_err();
+        service.admin.retire(&lease(), None, "it must stay").await.unwrap();
+        service.wait(DAY * 100).await;
+        fence.prune().await.unwrap();
+        let listed = service.listed().await;
+        assert!(
+            listed[0].starts_with(&format!("{key} not_retried"))
+                && listed[0].ends_with("failed: closed")
+        );
+        assert_eq!(service.status(LEASE).await, (Health::Overdue, format!("unfinished: {key}")));
+
+        assert_eq!(service.admin.dismiss(&lease(), None, Some(key), "why").await.unwrap(), 1);
+        assert_eq!((service.db.int(RECORDS).await, service.status(LEASE).await.0), (0, Health::Ok));
+        pay(End::Succeeds).await.unwrap();
+        assert_eq!(debits.take(), [key; 2]);
+    }
+}
+
+async fn an_optional_period_with_steps_is_listed_and_resumed<D: Settable>(db: D) {
+    let (service, debits, work) = (Service::new(db).await, Debits::default(), daily());
+    for end in [End::Succeeds, End::Fails, End::FailsWithoutSteps, End::Fails, End::Succeeds] {
+        debits.work(&service, &work, end).await;
+        service.wait(DAY).await;
+    }
+    service.rewind(DAY).await;
+    let listed = ["03-19 02:00..03-20 02:00", "03-21 02:00..03-22 02:00"];
+    assert_eq!(
+        service.listed().await,
+        listed.map(|it| format!("{it} given_up x1 1 failed: closed"))
+    );
+    assert_eq!(debits.take().len(), 3);
+
+    service.admin.dismiss(&lease(), None, Some("2027-03-22"), "why").await.unwrap();
+    assert_eq!(service.db.int(RECORDS).await, 1);
+    service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap();
+    debits.work(&service, &work, End::Succeeds).await;
+    assert_eq!((debits.take().len(), service.db.int(RECORDS).await), (0, 0));
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+}
+
+async fn a_rerun_that_stops_half_way_is_listed_and_resumed<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let work = daily().max_attempts(1);
+    debits.work(&service, &work, End::Succeeds).await;
+    service.wait(HOUR * 2).await;
+    // The period is completed by a run that does not know of its records.
+    debits.work(&service, &work, End::Fails).await;
+    service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap();
+    debits.work(&service, &work, End::SucceedsWithoutSteps).await;
+    for (end, count, listed) in
+        [(End::Fails, 2, 1), (End::Fails, 0, 1), (End::Succeeds, 0, 0), (End::Succeeds, 1, 0)]
+    {
+        service.admin.rerun(&lease(), None, "2027-03-20", "why").await.unwrap();
+        debits.work(&service, &work, end).await;
+        assert_eq!((debits.take().len(), service.listed().await.len()), (count, listed));
+        assert_eq!(service.db.int(RECORDS).await, listed as i64);
+    }
+}
+
+async fn a_dismissed_trigger_leaves_the_steps_of_its_period<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let work = daily().backoff(HOUR, HOUR);
+    debits.work(&service, &work, End::Fails).await;
+    service.wait(HOUR * 2).await;
+    debits.work(&service, &work, End::FailsWithoutSteps).await;
+    service.admin.trigger(&lease(), None, "why").await.unwrap();
+    debits.work(&service, &work, End::Fails).await;
+    service.wait(HOUR * 2).await;
+    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
+    // The period is given up without a further step, and has become required.
+    service.wait(DAY).await;
+    debits.work(&service, &work, End::SucceedsWithoutSteps).await;
+    assert_eq!(service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap().requested, 1);
+    debits.work(&service, &work, End::Succeeds).await;
+    assert_eq!((debits.take().len(), service.status(LEASE).await.0), (1, Health::Ok));
+}
+
+async fn a_newer_generation_closes_the_steps_of_another_key<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    for (generation, key) in (1..).zip(["a", "a", "b", "a"]) {
+        let job = debits.job::<D>(LEASE, Work::once(key), End::Fails).generation(generation);
+        service.fence.run(job).await.unwrap_err();
+        assert_eq!(service.db.int(RECORDS).await, 1);
+    }
+    assert_eq!(debits.take(), ["a", "b", "a"]);
+}
+
+async fn records_do_not_outlive_their_completion_record<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let fence =
+        service.db.builder(service.pool.clone()).forget_done_after(DAY).build().await.unwrap();
+    let pay = |end| fence.run(debits.job::<D>(LEASE, Work::once("a"), end));
+    pay(End::Fails).await.unwrap_err();
+    pay(End::SucceedsWithoutSteps).await.unwrap();
+    service.wait(DAY * 2).await;
+    for _ in 0..2 {
+        fence.prune().await.unwrap();
+    }
+    pay(End::Succeeds).await.unwrap();
+    assert_eq!(debits.take(), ["a"; 2]);
+}
+
+async fn a_new_name_takes_over_the_steps_of_a_dismissed_one<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let work = Work::once("pay").required(false).backoff(HOUR, HOUR);
+    debits.work(&service, &work.clone().name("old").max_attempts(1), End::Fails).await;
+    debits.work(&service, &work.name("new"), End::FailsWithoutSteps).await;
+    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
+    service.admin.retire(&lease(), None, "it must stay").await.unwrap();
+    service.wait(DAY).await;
+    assert_eq!((service.listed().await.len(), service.db.int(RECORDS).await), (1, 1));
+}

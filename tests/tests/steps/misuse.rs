@@ -1,0 +1,171 @@
+//! Names and results that cannot be recorded, and deploys that change a step.
+
+use std::{collections::HashMap, time::Duration};
+
+use anyhow::bail;
+use fence_runtime::{ErrorKind, RunError};
+use fence_tests::{conformance, servers::SqliteDb};
+use serde::{Deserialize, Serialize};
+
+use super::*;
+
+conformance! { on sqlite:
+    a_step_that_cannot_be_recorded_writes_nothing,
+    a_job_without_a_work_key_has_no_steps,
+    a_deploy_never_repeats_a_recorded_step,
+    the_results_of_one_unit_are_limited,
+    a_swallowed_shutdown_completes_nothing,
+    a_forgotten_step_is_no_success,
+}
+
+fn assert_rejected<T: std::fmt::Debug>(result: Result<T, Error>, part: &str) {
+    let error = result.unwrap_err();
+    let text = error.to_string();
+    assert!(
+        error.kind() == ErrorKind::Config && text.contains(part) && !text.contains("secret"),
+        "{text}"
+    );
+}
+
+async fn returning<T>(ctx: &Ctx<SqliteDb>, name: &str, value: T) -> Result<T, Error>
+where
+    T: Serialize + for<'d> Deserialize<'d>,
+{
+    ctx.step(name, async |tx| add::<SqliteDb>(tx, "ran").await.map(|_| value)).await
+}
+
+async fn a_step_that_cannot_be_recorded_writes_nothing(db: SqliteDb) {
+    let job = payout::<SqliteDb, _>(|ctx| {
+        Box::pin(async {
+            for name in ["", " a", "a\n", &"a".repeat(191)] {
+                assert_rejected(returning(ctx, name, 1).await, "step name");
+            }
+            assert_rejected(returning(ctx, "a", f64::NAN).await, "cannot be read back");
+            assert_rejected(
+                returning(ctx, "a", HashMap::from([((1, 2), 3)])).await,
+                "cannot be stored",
+            );
+            assert_rejected(returning(ctx, "a", "a".repeat(1 << 20)).await, "the limit is 1048576");
+            let (first, second) = tokio::join!(returning(ctx, "a", 1), returning(ctx, "a", 2));
+            assert_eq!(first?, 1);
+            assert_rejected(second, "is already running");
+            assert_rejected(returning(ctx, "a", 3).await, "has already succeeded");
+            ctx.complete(async |_| anyhow::Ok(())).await?;
+            Ok(returning(ctx, "b", 1).await.unwrap_err().kind())
+        })
+    });
+    let error = fence_with_entries(&db).await.run(job).await.unwrap_err();
+    assert!(error.is_uncommitted(), "{error}");
+    assert_eq!(entries(&db).await, ["ran"]);
+}
+
+async fn a_job_without_a_work_key_has_no_steps(db: SqliteDb) {
+    let fence = fence_with_entries(&db).await;
+    let keys = |work| {
+        let job =
+            payout::<SqliteDb, _>(|ctx| Box::pin(async { Ok(ctx.work_idempotency_key("charge")) }));
+        fence.run(job.work(work))
+    };
+    assert_rejected(keys(Work::unnamed()).await.unwrap(), "has no work key");
+    // Other systems have stored such keys, so they never change.
+    assert_eq!(
+        keys(Work::once("2027-01")).await.unwrap().unwrap(),
+        "6127ac2a-f789-5365-9aed-2817bcb329aa"
+    );
+    assert_ne!(
+        keys(Work::once("2027-02")).await.unwrap().unwrap(),
+        "6127ac2a-f789-5365-9aed-2817bcb329aa"
+    );
+
+    let job = payout::<SqliteDb, _>(|ctx| Box::pin(async { Ok(debit::<SqliteDb>(ctx).await?) }));
+    let error = fence.run(job.work(Work::unnamed())).await.unwrap_err().to_string();
+    assert!(error.contains("has no work key"), "{error}");
+}
+
+async fn a_deploy_never_repeats_a_recorded_step(db: SqliteDb) {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Receipt {
+        rate: f64,
+        #[serde(skip)]
+        cached: bool,
+    }
+    const RATE: f64 = 51.248_178_375_505_404;
+    let fence = fence_with_entries(&db).await;
+    let old = payout::<SqliteDb, ()>(|ctx| {
+        Box::pin(async {
+            let receipt = returning(ctx, "a", Receipt { rate: RATE, cached: true }).await?;
+            assert_eq!(receipt, Receipt { rate: RATE, cached: false });
+            returning(ctx, "b", "secret".to_owned()).await?;
+            ctx.batches("c", (), async |_, ()| anyhow::Ok(None)).await?;
+            bail!("a deploy")
+        })
+    });
+    fence.run(old).await.unwrap_err().into_job().unwrap();
+    let new = payout::<SqliteDb, _>(|ctx| {
+        Box::pin(async {
+            assert_rejected(returning(ctx, "c", ()).await, "was recorded by `batches`");
+            assert_rejected(returning(ctx, "b", 1).await, "cannot be read as `i32`");
+            assert_rejected(ctx.batches("b", (), async |_, ()| Ok(None)).await, "without batches");
+            returning(ctx, "added", ()).await?;
+            Ok(returning(ctx, "a", Receipt { rate: 0.0, cached: true }).await?.rate)
+        })
+    });
+    assert_eq!(fence.run(new).await.unwrap(), RATE);
+    assert_eq!(entries(&db).await, ["ran"; 3]);
+}
+
+async fn the_results_of_one_unit_are_limited(db: SqliteDb) {
+    let fence = fence_with_entries(&db).await;
+    for (count, bytes, part) in
+        [(64, 1 << 20, "above 67108864 bytes"), (100_000, 1, "100000 steps")]
+    {
+        db.sql(format!(
+            "DELETE FROM fenced_job_steps;
+             WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {count})
+             INSERT INTO fenced_job_steps SELECT '{LEASE}', 'pay', i, i,
+                printf('%.*c', {bytes}, '1'), NULL, NULL, 1, 1, '', 0 FROM n"
+        ))
+        .await;
+        let job =
+            payout::<SqliteDb, _>(|ctx| Box::pin(async { Ok(returning(ctx, "a", 1).await?) }));
+        let error = fence.run(job).await.unwrap_err().to_string();
+        assert!(error.contains(part), "{error}");
+    }
+    assert_eq!(entries(&db).await, [""; 0]);
+}
+
+async fn a_swallowed_shutdown_completes_nothing(db: SqliteDb) {
+    db.sql(ENTRIES).await;
+    for completes in [false, true] {
+        let fence = db.fence().await;
+        let stopped = fence.clone();
+        let job = payout::<SqliteDb, _>(move |ctx| {
+            Box::pin(async move {
+                let lines = ctx.batches("lines", 0, async |tx, at: i64| {
+                    let fence = stopped.clone();
+                    tokio::spawn(async move { fence.shutdown(Duration::from_secs(60)).await });
+                    ctx.stopping().await;
+                    add::<SqliteDb>(tx, &format!("line {at}")).await.map(|_| Some(at + 1))
+                });
+                assert_eq!(lines.await.unwrap_err().kind(), ErrorKind::ShuttingDown);
+                match completes {
+                    true => ctx.complete(async |_| Ok(())).await,
+                    false => ctx.transaction(async |_| Ok(())).await,
+                }
+            })
+        });
+        let error = fence.run(job.work(Work::once("pay").max_attempts(1))).await.unwrap_err();
+        assert!(error.to_string().contains("a shutdown has stopped"), "{error}");
+        assert_eq!(db.int("SELECT attempts FROM fenced_job_state").await, 0);
+    }
+    assert_eq!(entries(&db).await, ["line 0", "line 1"]);
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_done").await, 0);
+}
+
+async fn a_forgotten_step_is_no_success(db: SqliteDb) {
+    let job = payout::<SqliteDb, _>(|ctx| {
+        drop(ctx.effect("transfer", async |_| anyhow::Ok(())));
+        Box::pin(async { Ok(()) })
+    });
+    assert!(matches!(db.fence().await.run(job).await, Err(RunError::Uncommitted(_))));
+}
