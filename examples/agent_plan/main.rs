@@ -1,4 +1,5 @@
-//! An agent investigates an incident, and its plan is replaced during a slow tool call.
+//! An agent investigates an incident, and its plan is replaced during a slow tool call. The new
+//! plan fails half-way, and resumes without repeating a finished call.
 //!
 //! Run it with `cargo run --example agent_plan`.
 
@@ -8,16 +9,13 @@ mod tools;
 use std::fs;
 
 use agent::{Plan, follow};
-use fence_runtime::Fence;
+use fence_runtime::{Fence, RunError};
 use sqlx::{SqlitePool, sqlite::SqliteConnectOptions};
 use tokio::sync::Barrier;
 
 const TASK: i64 = 42;
-const TABLES: &str = "
-    CREATE TABLE tasks (id integer PRIMARY KEY, version int, step int, summary text);
-    CREATE TABLE tool_results (
-        task int, version int, step int, result text, PRIMARY KEY (task, version, step));
-    INSERT INTO tasks (id) VALUES (42)";
+const TABLES: &str = "CREATE TABLE tasks (id integer PRIMARY KEY, version int, summary text);
+                      INSERT INTO tasks (id) VALUES (42)";
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -25,7 +23,6 @@ async fn main() -> anyhow::Result<()> {
     let directory = temporary.path();
     fs::create_dir(directory.join("sent"))?;
     fs::write(directory.join("web.log"), "GET /cart 200\nPOST /pay 502\nPOST /pay 502\n")?;
-    fs::write(directory.join("db.log"), "checkpoint\ndeadlock on orders\ndeadlock on stock\n")?;
     let [old, new]: [Plan; 2] = serde_json::from_str(include_str!("plans.json"))?;
 
     let options = SqliteConnectOptions::new().filename(directory.join("agent.db"));
@@ -38,7 +35,9 @@ async fn main() -> anyhow::Result<()> {
     let stall = Barrier::new(2);
     let first = async {
         match a.run(follow(TASK, &old, directory, Some(&stall))).await {
-            Err(error) if error.is_lost() => println!("plan 1 has lost the lease"),
+            Err(error) if error.is_lost() => {
+                println!("plan 1 has lost the lease, and its result is rejected")
+            }
             result => result?,
         }
         anyhow::Ok(())
@@ -46,6 +45,10 @@ async fn main() -> anyhow::Result<()> {
     let second = async {
         stall.wait().await;
         println!("plan 2 arrives while plan 1 waits for a tool");
+        if let Err(RunError::Job(_)) = b.run(follow(TASK, &new, directory, None)).await {
+            println!("plan 2 fails, because db.log is missing; it is retried");
+        }
+        fs::write(directory.join("db.log"), "checkpoint\ndeadlock on orders\ndeadlock on stock\n")?;
         b.run(follow(TASK, &new, directory, None)).await?;
         stall.wait().await;
         anyhow::Ok(())
@@ -57,11 +60,9 @@ async fn main() -> anyhow::Result<()> {
         result => result?,
     }
 
-    let state = "SELECT version, step, (SELECT count(*) FROM tool_results), summary FROM tasks";
-    let (version, step, results, summary): (i64, i64, i64, String) =
-        sqlx::query_as(state).fetch_one(&pool).await?;
-    println!("stored: plan {version}, step {step}, {results} tool results");
-    println!("summary: {summary}");
+    let state = sqlx::query_as("SELECT version, summary FROM tasks");
+    let (version, summary): (i64, String) = state.fetch_one(&pool).await?;
+    println!("summary of plan {version}: {summary}");
     println!("messages sent: {}", fs::read_dir(directory.join("sent"))?.count());
     Ok(())
 }

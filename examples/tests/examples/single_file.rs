@@ -1,4 +1,4 @@
-//! `quickstart`, `backfill`, `outbox` and `agent_plan`.
+//! `quickstart`, `backfill`, `payout`, `outbox` and `agent_plan`.
 
 fn output_of(name: &str) -> Vec<String> {
     let output = crate::support::example(name).output().expect("the example starts");
@@ -18,26 +18,40 @@ fn quickstart_closes_the_month_once() {
 #[test]
 fn backfill_resumes_after_a_crash() {
     let expected = [
-        "token 1: converted rows 1 to 100",
-        "token 1: converted rows 101 to 200",
-        "token 1: crashes before saving the cursor",
-        "waiting for the lease to expire",
-        "token 2: converted rows 201 to 300",
-        "token 2: converted rows 301 to 400",
-        "token 2: converted rows 401 to 450",
+        "token 1: converts 100 rows after row 0",
+        "token 1: converts 100 rows after row 100",
+        "token 1: converts 100 rows after row 200",
+        "it has crashed before its commit; waiting for the lease to expire",
+        "token 2: converts 100 rows after row 200",
+        "token 2: converts 100 rows after row 300",
+        "token 2: converts 50 rows after row 400",
+        "token 2: converts 0 rows after row 450",
         "450 of 450 rows were converted exactly once",
     ];
     assert_eq!(output_of("backfill"), expected);
 }
 
 #[test]
+fn payout_resumes_between_its_steps() {
+    let expected = [
+        "bank: pays 2500 cents",
+        "the process has died; its last step: debit (1 recorded)",
+        "bank: has already paid 2500 cents",
+        "debits: 1, transfers: 1",
+    ];
+    assert_eq!(output_of("payout"), expected);
+}
+
+#[test]
 fn outbox_pays_once_despite_a_lost_response() {
     let expected = [
-        "paid invoice 1",
-        "the provider timed out; the next run retries",
-        "paid invoice 2",
-        "paid invoice 3",
-        "4 requests, 3 payments, 11450 cents",
+        "provider: pays 1200 cents",
+        "token 2: paid invoice 1",
+        "provider: pays 350 cents",
+        "provider: has already paid 350 cents",
+        "token 3: paid invoice 2",
+        "provider: pays 9900 cents",
+        "token 3: paid invoice 3",
     ];
     assert_eq!(output_of("outbox"), expected);
 }
@@ -48,17 +62,14 @@ fn agent_plan_keeps_only_the_newer_plans_outcome() {
         "plan 1, step 1: notified support",
         "plan 2 arrives while plan 1 waits for a tool",
         "plan 2, step 1: support was already notified",
+        "plan 2 fails, because db.log is missing; it is retried",
         "plan 2, step 2: db.log has 3 lines",
         "plan 2, step 3: db.log has 2 lines with deadlock",
         "plan 1, step 2: web.log has 2 lines with 502",
-        "  the database rejected its tool result",
-        "  the database rejected its state update",
-        "  the database rejected its final summary",
-        "plan 1 has lost the lease",
+        "plan 1 has lost the lease, and its result is rejected",
         "a retry of plan 1 is skipped",
-        "stored: plan 2, step 3, 4 tool results",
-        "summary: support was already notified; db.log has 3 lines; db.log has 2 lines with \
-         deadlock",
+        "summary of plan 2: support was already notified; db.log has 3 lines; db.log has 2 lines \
+         with deadlock",
         "messages sent: 1",
     ];
     assert_eq!(output_of("agent_plan"), expected);
