@@ -35,6 +35,8 @@ mod escape {
     mod transaction_kept;
     #[path = "transaction-out-of-its-closure.rs"]
     mod transaction_out_of_its_closure;
+    #[path = "transaction-out-of-its-step.rs"]
+    mod transaction_out_of_its_step;
     #[path = "transaction-replaced.rs"]
     mod transaction_replaced;
     #[path = "transaction-returned.rs"]
@@ -137,6 +139,8 @@ mod handles {
     mod function_warnings;
     #[path = "listener.rs"]
     mod listener;
+    #[path = "lossy-calls.rs"]
+    mod lossy_calls;
     #[path = "method-parameters.rs"]
     mod method_parameters;
     #[path = "method-writes.rs"]
@@ -165,6 +169,8 @@ mod handles {
     mod pool_from_a_function;
     #[path = "pool-in-a-constraint.rs"]
     mod pool_in_a_constraint;
+    #[path = "pool-in-a-step.rs"]
+    mod pool_in_a_step;
     #[path = "pool-in-arc.rs"]
     mod pool_in_arc;
     #[path = "pool-in-lazy-lock.rs"]
@@ -431,4 +437,6 @@ mod types {
     mod protection_without_lease;
     #[path = "run-twice.rs"]
     mod run_twice;
+    #[path = "step-result-not-serializable.rs"]
+    mod step_result_not_serializable;
 }

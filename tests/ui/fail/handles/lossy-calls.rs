@@ -1,0 +1,18 @@
+//! These calls lose work without an error, and are warnings.
+
+#![deny(deprecated)]
+
+use fence_runtime::{Error, FenceCtx, fenced_job};
+use sqlx::{Acquire, Sqlite, SqliteTransaction};
+
+async fn add(_: &mut SqliteTransaction<'_>, _key: &str) -> Result<(), Error> {
+    Ok(())
+}
+
+#[fenced_job(lease = "ui:handles", every = "1d")]
+async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
+    let key = ctx.idempotency_key("charge");
+    ctx.complete(async |tx| add(&mut tx.connection().begin().await?, &key).await).await
+}
+
+fn main() {}

@@ -1,0 +1,13 @@
+//! A later attempt could not get this result.
+
+use fence_runtime::{Error, FenceCtx, fenced_job};
+use sqlx::Sqlite;
+
+#[fenced_job(lease = "ui:step-result", once = "pay")]
+async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
+    ctx.step("debit", async |tx| tx.terminal(sqlx::query("DELETE FROM a")).await)
+        .await?;
+    Ok(())
+}
+
+fn main() {}

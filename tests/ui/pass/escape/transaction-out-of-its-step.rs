@@ -1,0 +1,17 @@
+//! `fail/escape/transaction-out-of-its-step.rs` without its mistake.
+
+use fence_runtime::{Error, FenceCtx, fenced_job};
+use sqlx::Sqlite;
+
+#[fenced_job(lease = "ui:step-out", once = "pay")]
+async fn job(ctx: &FenceCtx<Sqlite>) -> Result<bool, Error> {
+    let mut kept = None;
+    ctx.step("debit", async |tx| {
+        kept = Some(tx.fence_token());
+        Ok::<_, Error>(())
+    })
+    .await?;
+    Ok(kept.is_some())
+}
+
+fn main() {}

@@ -1,0 +1,18 @@
+//! `fail/handles/lossy-calls.rs` without its mistake.
+
+#![deny(deprecated)]
+
+use fence_runtime::{Error, FenceCtx, fenced_job};
+use sqlx::{Sqlite, SqliteTransaction};
+
+async fn add(_: &mut SqliteTransaction<'_>, _key: &str) -> Result<(), Error> {
+    Ok(())
+}
+
+#[fenced_job(lease = "ui:handles", every = "1d")]
+async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
+    let key = ctx.work_idempotency_key("charge")?;
+    ctx.complete(async |tx| tx.with_transaction(async |inner| add(inner, &key).await).await).await
+}
+
+fn main() {}

@@ -1,0 +1,19 @@
+//! `fail/handles/pool-in-a-step.rs` without its mistake.
+
+use fence_runtime::{Error, FenceCtx, fenced_job};
+use sqlx::{Sqlite, SqlitePool, query};
+
+struct State(SqlitePool);
+
+#[fenced_job(lease = "ui:handles", once = "pay")]
+async fn job(ctx: &FenceCtx<Sqlite>, state: &State) -> Result<(), Error> {
+    ctx.step("debit", async |tx| {
+        query("SELECT 1").fetch_one(&state.0).await?;
+        query("DELETE FROM holds").execute(tx.executor()).await?;
+        query("DELETE FROM credits").execute(tx.executor()).await?;
+        Ok(())
+    })
+    .await
+}
+
+fn main() {}
