@@ -26,7 +26,7 @@ use crate::{
     plan::{
         amend::{Amended, Amendment, amend},
         snapshot::{Snapshot, StateKey},
-        tries_with_steps,
+        tries_with_steps, uses_steps,
     },
     text::quoted,
 };
@@ -125,7 +125,7 @@ impl<DB: Backend> Admin<DB> {
         reason: &str,
     ) -> Result<u64, Error> {
         let (mut dismissals, mut units) = (Vec::new(), HashMap::new());
-        let (steps, heirs) = self.steps_of(rows).await?;
+        let (steps, heirs) = self.steps_of(rows, snapshots).await?;
         let is_one_change = |a: &UnfinishedRow, b: &UnfinishedRow| {
             a.position[..2] == b.position[..2] && a.owed.is_some() && b.owed.is_some()
         };
@@ -178,10 +178,14 @@ impl<DB: Backend> Admin<DB> {
     async fn steps_of(
         &self,
         rows: &[UnfinishedRow],
+        snapshots: &[(StateKey, Snapshot)],
     ) -> Result<(HashMap<String, Vec<String>>, Vec<[String; 3]>), Error> {
         let leases = BTreeSet::from_iter(rows.iter().map(|row| row.position[0].clone()));
         let steps = self.latest_steps(&Vec::from_iter(leases)).await?;
-        if steps.is_none() && rows.iter().any(|row| row.has_steps) {
+        let mut checkpoints =
+            snapshots.iter().filter_map(|it| it.1.state.as_ref()?.checkpoint.as_deref());
+        if steps.is_none() && (rows.iter().any(|row| row.has_steps) || checkpoints.any(uses_steps))
+        {
             let message = format!(
                 "dismissing work deletes its steps: run `GRANT SELECT, DELETE ON {} TO …`",
                 self.tables.steps()

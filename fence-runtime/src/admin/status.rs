@@ -271,7 +271,9 @@ fn health_cursor(cursor: &str) -> Result<(Health, &str), Error> {
 /// Whether it is listed, and has used steps or is a scheduler's `once` work.
 fn is_unfinished_unit(row: &JobRow) -> bool {
     let is_scheduled = row.skipped.as_deref() == Some(SCHEDULED) && row.checkpoint.is_none();
-    row.health <= Health::Overdue && (is_scheduled || row.schedule.as_deref() == Some(HAS_STEPS))
+    row.health <= Health::Overdue
+        && !row.is_hung
+        && (is_scheduled || row.schedule.as_deref() == Some(HAS_STEPS))
 }
 
 /// See [`JobStatus::cause`].
@@ -288,7 +290,10 @@ fn cause(row: &JobRow, unit: &Unit, clock: &Clock, is_held: bool) -> Option<Stri
         _ if is_unfinished_unit(row) => format!("unfinished: {}", row.work_key.as_ref()?),
         _ if row.health != Health::Overdue => return waiting,
         _ if row.schedule.as_deref() == Some(CONTINUOUS) && !is_held => {
-            "not started: no replica keeps the continuous job running".into()
+            match has_ended_badly && row.attempts > 1 {
+                true => "not started: it keeps failing".into(),
+                false => "not started: no replica runs the continuous job".into(),
+            }
         }
         _ if row.is_hung => "hung: its run has lasted too long, and has no `max_runtime`".into(),
         _ if row.is_running || (has_ended_badly && is_retried && waiting.is_none()) => {

@@ -8,7 +8,7 @@
 //! early <from> <through>
 //! open|done|given_up|moved <previous> <at> <next> <attempts> <time> <token> <key> <schedule>
 //! error <key> <text>
-//! steps <key>
+//! steps [<key>]
 //! span <previous> <first> <last> <last key> <schedule>
 //! rules <edited> <starts> <resumed> <on track> <required: 0, 1 by default, 2 explicitly>
 //! former <schedule>
@@ -64,6 +64,8 @@ pub(super) struct Checkpoint {
     /// Why a due occurrence has not started.
     pub(super) waiting: Option<String>,
     pub(super) has_max_runtime: bool,
+    /// A run has used steps, for any occurrence.
+    pub(super) uses_steps: bool,
     /// The service starts the job with `run` or `repeat`.
     pub(super) is_direct: bool,
     /// When an operator retired the job.
@@ -141,6 +143,11 @@ pub(crate) fn tries_with_steps(checkpoint: &str, key: &str) -> Option<bool> {
     Checkpoint::parse(checkpoint)?.entry(key).filter(is_tried).map(|entry| entry.has_steps)
 }
 
+/// Whether the job of a stored checkpoint has ever used steps.
+pub(crate) fn uses_steps(checkpoint: &str) -> bool {
+    Checkpoint::parse(checkpoint).is_some_and(|it| it.uses_steps)
+}
+
 /// The note that a scheduler has left in a stored checkpoint.
 pub(crate) fn waiting_note(checkpoint: &str) -> Option<String> {
     Checkpoint::parse(checkpoint)?.waiting
@@ -160,7 +167,9 @@ impl Checkpoint {
                 "early" => parsed.early.push((int(1)?, int(2)?)),
                 "error" => parsed.entry_mut(fields.get(1)?)?.error = rest(2),
                 "steps" => {
-                    parsed.entry_mut(fields.get(1)?).into_iter().for_each(|it| it.has_steps = true)
+                    parsed.uses_steps = true;
+                    let entry = fields.get(1).and_then(|key| parsed.entry_mut(key));
+                    entry.into_iter().for_each(|it| it.has_steps = true);
                 }
                 "span" => parsed.spans.push(Span {
                     previous: int(1)?,
@@ -279,6 +288,9 @@ impl fmt::Display for Checkpoint {
         writeln!(f, "rules {edited_at} {starts} {resumed_at} {on_track_at} {required}")?;
         self.former.iter().try_for_each(|schedule| writeln!(f, "former {schedule}"))?;
         self.waiting.iter().try_for_each(|note| writeln!(f, "waiting {note}"))?;
+        if self.uses_steps {
+            writeln!(f, "steps")?;
+        }
         if self.has_max_runtime {
             writeln!(f, "bounded")?;
         }
@@ -301,8 +313,8 @@ mod tests {
                     open 10 20 30 2 25 -1 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\n\
                     error 2027-10-31T02:00:00+2 failed: no rates\nsteps 2027-10-31T02:00:00+2\n\
                     span 1 5 20 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\nspan 20 40 40  \n\
-                    rules 1 2 3 4 2\nformer every 1d\nwaiting for a slot\nbounded\ndirect\n\
-                    retired 5\n";
+                    rules 1 2 3 4 2\nformer every 1d\nwaiting for a slot\nsteps\nbounded\n\
+                    direct\nretired 5\n";
         let parsed = Checkpoint::parse(&format!("{text}later 1 2\n")).unwrap();
         assert_eq!(parsed.to_string(), text);
         assert!([BOUNDED, DIRECT, RULES].iter().all(|line| text.contains(line)));

@@ -25,7 +25,8 @@ pub(crate) mod unit;
 
 pub(crate) use catch_up::plan_schedule;
 pub(crate) use checkpoint::{
-    BOUNDED, DIRECT, RULES, SUCCEEDED_AT, Span, steps_line, tries_with_steps, waiting_note,
+    BOUNDED, DIRECT, RULES, SUCCEEDED_AT, Span, steps_line, tries_with_steps, uses_steps,
+    waiting_note,
 };
 pub(crate) use continuous::{CONTINUOUS, STABLE_AFTER, plan_continuous};
 

@@ -76,7 +76,7 @@ pub(crate) struct Snapshot {
     pub(crate) others: Others,
 }
 
-/// The lease's other schedules: each job's name, with `schedule`, `checkpoint` and `next_at`.
+/// The same unit under the lease's other jobs: each job's name, with a part of its row.
 pub(crate) type Others = Vec<(Arc<str>, State)>;
 
 #[derive(Clone, Debug, Default)]

@@ -34,7 +34,7 @@ impl Draft<'_> {
 
     pub(super) fn meet_twins(&mut self, schedule: &Schedule) {
         let twins = self.find_twins(schedule).into_iter().map(|(twin, _)| twin);
-        self.twins = twins.filter(|twin| twin.required.is_on()).collect();
+        self.twins = twins.filter(|twin| twin.required.is_on() || twin.uses_steps).collect();
         (0..self.checkpoint.entries.len()).for_each(|at| self.leave_to_twin(at));
     }
 
@@ -58,12 +58,14 @@ impl Draft<'_> {
         }
     }
 
-    /// Closes an open occurrence if a twin has.
+    /// Closes an open occurrence if a twin has. With steps it must be finished or listed, or their
+    /// records would stay.
     pub(super) fn leave_to_twin(&mut self, at: usize) {
         let Checkpoint { entries, on_track_at, .. } = &mut self.checkpoint;
         let entry = &mut entries[at];
         if entry.status == Status::Open
             && entry.token != LISTED
+            && !entry.has_steps
             && self.twins.iter().any(|twin| twin.has_closed(entry))
         {
             (entry.status, entry.token) = (Status::GivenUp, DISMISSED);

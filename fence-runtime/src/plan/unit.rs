@@ -28,7 +28,12 @@ pub(crate) fn plan_item(snapshot: &Snapshot, rules: Rules<'_>, key: &str) -> Pla
         let step = Step::Wait { until: None, why: Idle::Done(completion.clone()) };
         return Plan::new(step, Update::default(), false);
     }
-    let mut plan = plan(snapshot, rules, key);
+    // A dismissal outlasts a rename of the job. Otherwise its steps would run again.
+    let is_new = snapshot.state.as_ref().is_none_or(|it| it.outcome.as_deref() == Some("retired"));
+    if is_new && snapshot.others.iter().any(|(_, other)| other.is_dismissed()) {
+        return Plan::new(Step::Wait { until: None, why: Idle::GivenUp }, Update::default(), false);
+    }
+    let mut plan = Plan { needs_completions: is_new, ..plan(snapshot, rules, key) };
     plan.update.skipped = Some(SCHEDULED.to_owned());
     plan.is_changed |= snapshot.state.as_ref().is_some_and(|state| state.skipped.is_none());
     plan

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -10,7 +9,8 @@ use crate::{
     backend::{
         Backend, optional,
         prune::{
-            Page, Position, Table, dependents, expired_attempts, expired_completions, expired_steps,
+            Page, Position, Table, dependents, expired_attempts, expired_completions,
+            expired_steps, forget_steps,
         },
     },
     error::Error,
@@ -24,7 +24,7 @@ mod completions;
 mod pace;
 
 const FAILED: &str = "expired rows could not be pruned";
-const TABLES: [Table; 4] = [Table::Completions, Table::History, Table::State, Table::Steps];
+const TABLES: [Table; 4] = [Table::Completions, Table::History, Table::Steps, Table::State];
 
 /// A pass over one table.
 #[derive(Clone)]
@@ -43,15 +43,12 @@ impl Sweep {
         Self { table, after: None, is_partial: false, lease: None }
     }
 
-    /// Boxed, because a pass over the completion records includes one over the steps.
-    fn finish<DB: Backend>(mut self, shared: &Shared<DB>) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
+    async fn finish<DB: Backend>(mut self, shared: &Shared<DB>) -> Result<(), Error> {
+        self.step(shared).await?;
+        while self.after.is_some() {
             self.step(shared).await?;
-            while self.after.is_some() {
-                self.step(shared).await?;
-            }
-            Ok(())
-        })
+        }
+        Ok(())
     }
 
     /// Prunes the next page, and returns how many of its rows were obsolete.
@@ -106,9 +103,11 @@ impl Sweep {
         if records.is_empty() {
             return Ok((Vec::new(), last));
         }
-        // Only its completion record shows that a step's record is obsolete.
-        Self::new(Table::Steps).finish(shared).await?;
         let records = Arc::new(records);
+        // Only its completion record shows that a step's record is obsolete.
+        let steps = shared
+            .ask(FAILED, records.clone(), |link, records| Box::pin(forget_steps(link, records)));
+        if_usable(shared, Table::Steps, steps).await?;
         let state = shared
             .ask(FAILED, records.clone(), |link, records| Box::pin(dependents(link, records)));
         let state = if_usable(shared, Table::State, state).await?;

@@ -128,7 +128,9 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     };
     let is_error = matches!(judged, Ok(Err(RunError::Job(_) | RunError::Uncommitted(_))));
     let has_stopped_early = is_error && shared.stopping.has_begun();
-    term.set_outcome(RunEnd { outcome: note_of(&judged), has_stopped_early });
+    let is_between_steps = has_stopped_early && term.is_cut_short();
+    let outcome = if is_between_steps { outcome::DROPPED.to_owned() } else { note_of(&judged) };
+    term.set_outcome(RunEnd { outcome, has_stopped_early });
     report.finish();
     release(shared, holding).await;
     judged

@@ -316,9 +316,12 @@ impl<DB: Backend> FencedTransaction<DB> {
                 Err(term.id.error(ErrorKind::RolledBack, message).because(end.error))
             }
             Outcome::Unknown => {
+                let advice = match lease.record() {
+                    Some(_) => "a retry of its step commits only if it was not",
+                    None => "read its rows before you retry",
+                };
                 let message = format!(
-                    "whether the transaction was committed is unknown: {}{hint}; read its rows \
-                     before you retry",
+                    "whether the transaction was committed is unknown: {}{hint}; {advice}",
                     end.why
                 );
                 let error = Error::new(ErrorKind::Unknown, message).because(end.error);

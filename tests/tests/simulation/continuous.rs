@@ -91,7 +91,7 @@ async fn it_runs_on_one_replica_and_is_handed_over<D: Settable>(db: D) {
     b.shutdown(DAY).await;
     assert_eq!((health().await, started.len()), (Health::Ok, 0));
     service.wait(HOUR / 6).await;
-    let down = "not started: no replica keeps the continuous job running".to_owned();
+    let down = "not started: no replica runs the continuous job".to_owned();
     assert_eq!(service.status(LEASE).await, (Health::Overdue, down));
     service.admin.retire(&lease(), None, "it was removed").await.unwrap();
     assert_eq!(health().await, Health::Ok);
@@ -111,6 +111,7 @@ async fn a_crash_loop_backs_off_and_becomes_overdue<D: Settable>(db: D) {
     }
     let failing = [1, 1, 2, 2, 3, 4, 5].map(|attempts| format!("{attempts} failing"));
     assert_eq!(seen, [&failing[..], &["6 overdue".to_owned()]].concat());
+    assert_eq!(service.status(LEASE).await.1, "not started: it keeps failing");
 
     // A job that returns at once does not spin.
     service.fail(None);

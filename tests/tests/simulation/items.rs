@@ -21,6 +21,9 @@ use crate::{
 conformance! { on sqlite, postgres, mysql, mariadb:
     replicas_share_the_backoff_of_items_on_one_lease,
     an_operator_retries_a_given_up_item,
+    a_new_generation_resumes_every_item_of_a_lease,
+    a_corrected_item_leaves_no_rejection,
+    a_hung_item_is_overdue,
 }
 
 mod once {
@@ -154,4 +157,51 @@ async fn a_handler_does_not_unlist_a_failed_item<D: Settable>(db: D) {
     logged.run(payouts.job::<D>(1)).await.unwrap_err();
     service.wait(HOUR).await;
     assert_eq!(service.listed().await, ["payout:1 not_retried x1 2 failed: closed"]);
+}
+
+async fn a_new_generation_resumes_every_item_of_a_lease<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    for (generation, id, end) in [(1, 1, End::Fails), (2, 2, End::Succeeds), (2, 1, End::Succeeds)]
+    {
+        let job = || {
+            debits.job::<D>(LEASE, Work::once(format!("payout:{id}")), end).generation(generation)
+        };
+        work(&service, &mut service.scheduler().job(job).stepped()).await;
+        service.wait(HOUR).await;
+        assert_eq!(service.listed().await.len(), usize::from((generation, id) != (2, 1)));
+    }
+    assert_eq!(debits.take(), ["payout:1", "payout:2"]);
+}
+
+async fn a_corrected_item_leaves_no_rejection<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    for (ttl, health) in [(Duration::ZERO, Health::Overdue), (DAY, Health::Ok)] {
+        let job = || debits.job::<D>(LEASE, Work::once("pay"), End::Succeeds).ttl(ttl);
+        work(&service, &mut service.scheduler().job(job).stepped()).await;
+        service.wait(HOUR).await;
+        assert_eq!(service.status(LEASE).await.0, health);
+    }
+}
+
+async fn a_hung_item_is_overdue<D: Settable>(db: D) {
+    let service = &Service::new(db).await;
+    let job = || {
+        let job = fence_tests::jobs::job(LEASE, |_| {
+            Box::pin(std::future::pending::<anyhow::Result<()>>())
+        });
+        job.work(Work::once("pay"))
+    };
+    let is_hung = async {
+        let started = "SELECT count(*) FROM fenced_job_state";
+        fence_tests::app::eventually("it starts", async || service.db.int(started).await == 1)
+            .await;
+        service.wait(HOUR * 13).await;
+        let (health, cause) = service.status(LEASE).await;
+        assert!(health == Health::Overdue && cause.starts_with("hung"), "{health} {cause}");
+        assert_eq!(service.listed().await, [""; 0]);
+    };
+    tokio::select! {
+        () = service.scheduler().job(job).run() => unreachable!(),
+        () = is_hung => {}
+    }
 }

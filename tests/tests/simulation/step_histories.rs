@@ -51,7 +51,8 @@ struct Book {
 
 struct Play<'a, D: Settable> {
     service: &'a Service<D>,
-    fence: &'a Fence<D::Db>,
+    fence: Fence<D::Db>,
+    has_history: bool,
     lease: String,
     book: Arc<Mutex<Book>>,
     options: fn(Work) -> Work,
@@ -149,8 +150,7 @@ impl<D: Settable> Play<'_, D> {
                 let requested = self.keys("SELECT work_key FROM fenced_job_requests").await;
                 let mut book = self.book.lock().unwrap();
                 for key in listed.difference(&kept) {
-                    // A dismissal is of one name of a job.
-                    if book.debited.remove(key) && !requested.contains(key) && self.renames == 0 {
+                    if book.debited.remove(key) && !requested.contains(key) {
                         book.dismissed.insert(key.clone());
                     }
                 }
@@ -158,7 +158,7 @@ impl<D: Settable> Play<'_, D> {
             Op::Retire => admin.retire(lease, None, "why").await.unwrap(),
             Op::Rename => {
                 self.renames += 1;
-                self.book.lock().unwrap().dismissed.clear();
+                self.fence = deploy(service, self.has_history).await;
                 self.apply_boxed(Op::Work(End::FailsWithoutSteps)).await;
                 let former = Selector::all().job(format!("sync{}", self.renames - 1));
                 admin.retire_selected(&former, "renamed", |_| ()).await.unwrap();
@@ -170,6 +170,11 @@ impl<D: Settable> Play<'_, D> {
     async fn apply_boxed(&mut self, op: Op) {
         Box::pin(self.apply(op)).await;
     }
+}
+
+async fn deploy<D: Settable>(service: &Service<D>, has_history: bool) -> Fence<D::Db> {
+    let builder = service.db.builder(service.pool.clone()).default_ttl(DAY);
+    if has_history { builder.history(DAY) } else { builder }.build().await.unwrap()
 }
 
 fn random_op(rng: &mut fastrand::Rng) -> Op {
@@ -195,7 +200,6 @@ fn random_op(rng: &mut fastrand::Rng) -> Op {
 
 async fn random_histories_debit_once<D: Settable>(db: D) {
     let (service, mut rng) = (&Service::new(db).await, fence_tests::seeded_rng());
-    let builder = || service.db.builder(service.pool.clone()).default_ttl(DAY);
     let options: [fn(Work) -> Work; 3] =
         [|it| it, |it| it.max_attempts(1), |it| it.max_attempts(2).required(false)];
     let mut debits = 0;
@@ -203,12 +207,12 @@ async fn random_histories_debit_once<D: Settable>(db: D) {
         let tables = ["leases", "done", "state", "requests", "history", "steps"];
         service.db.sql(tables.map(|it| format!("DELETE FROM fenced_job_{it};")).concat()).await;
         let (has_history, option) = (rng.bool(), rng.usize(..3));
-        let fence = if has_history { builder().history(DAY) } else { builder() };
-        let fence = &fence.build().await.unwrap();
+        let fence = deploy(service, has_history).await;
         let (lease, book, options) = (format!("play{round}"), Arc::default(), options[option]);
         let mut play = Play {
             service,
             fence,
+            has_history,
             lease,
             book,
             options,

@@ -17,10 +17,20 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     once_work_with_steps_is_listed_until_dismissed,
     an_optional_period_with_steps_is_listed_and_resumed,
     a_rerun_that_stops_half_way_is_listed_and_resumed,
-    a_newer_generation_closes_the_steps_of_another_key,
+    a_newer_generation_leaves_replaced_steps_to_pruning,
     records_do_not_outlive_their_completion_record,
+    a_period_that_two_names_list_keeps_its_steps_until_both_are_dismissed,
+    a_job_that_is_retired_before_its_first_step_stays_monitored,
     a_dismissed_trigger_leaves_the_steps_of_its_period,
     a_new_name_takes_over_the_steps_of_a_dismissed_one,
+}
+
+mod once {
+    use super::*;
+    conformance! { on sqlite:
+        a_dismissal_outlasts_a_rename,
+        a_dismissal_holds_for_a_name_whose_attempts_were_retired,
+    }
 }
 
 pub const RECORDS: &str = "SELECT count(*) FROM fenced_job_steps";
@@ -64,12 +74,15 @@ impl Debits {
 
     /// A new replica does all that is due, and stops.
     async fn work<D: Settable>(&self, service: &Service<D>, work: &Work, end: End) {
-        let mut replica =
-            service.scheduler().job(|| self.job::<D>(LEASE, work.clone(), end)).stepped();
+        // One fence would reject a second name for a schedule.
+        let fence =
+            service.db.builder(service.pool.clone()).default_ttl(DAY).build().await.unwrap();
+        let scheduler = fence.scheduler().poll_interval(HOUR / 18_000);
+        let mut replica = scheduler.job(|| self.job::<D>(LEASE, work.clone(), end)).stepped();
         for _ in 0..3 {
             service.wait(HOUR / 3600).await;
             replica.step().await;
-            service.fence.released().await;
+            fence.released().await;
         }
     }
 }
@@ -157,14 +170,18 @@ async fn a_dismissed_trigger_leaves_the_steps_of_its_period<D: Settable>(db: D) 
     assert_eq!((debits.take().len(), service.status(LEASE).await.0), (1, Health::Ok));
 }
 
-async fn a_newer_generation_closes_the_steps_of_another_key<D: Settable>(db: D) {
+async fn a_newer_generation_leaves_replaced_steps_to_pruning<D: Settable>(db: D) {
     let (service, debits) = (Service::new(db).await, Debits::default());
     for (generation, key) in (1..).zip(["a", "a", "b", "a"]) {
         let job = debits.job::<D>(LEASE, Work::once(key), End::Fails).generation(generation);
         service.fence.run(job).await.unwrap_err();
-        assert_eq!(service.db.int(RECORDS).await, 1);
     }
-    assert_eq!(debits.take(), ["a", "b", "a"]);
+    assert_eq!(debits.take(), ["a", "b"]);
+    for (days, records) in [(29, 2), (100, 1)] {
+        service.wait(DAY * days).await;
+        service.fence.prune().await.unwrap();
+        assert_eq!((service.db.int(RECORDS).await, service.listed().await.len()), (records, 1));
+    }
 }
 
 async fn records_do_not_outlive_their_completion_record<D: Settable>(db: D) {
@@ -191,4 +208,67 @@ async fn a_new_name_takes_over_the_steps_of_a_dismissed_one<D: Settable>(db: D) 
     service.admin.retire(&lease(), None, "it must stay").await.unwrap();
     service.wait(DAY).await;
     assert_eq!((service.listed().await.len(), service.db.int(RECORDS).await), (1, 1));
+}
+
+async fn a_period_that_two_names_list_keeps_its_steps_until_both_are_dismissed<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let [old, new] = [daily().name("old"), daily().name("new").max_attempts(1)];
+    for work in [&old, &new] {
+        debits.work(&service, work, End::Fails).await;
+    }
+    service.wait(HOUR * 2).await;
+    for work in [&old, &new] {
+        debits.work(&service, work, End::Fails).await;
+    }
+    service.admin.retire_selected(&Selector::all().job("old"), "why", |_| ()).await.unwrap();
+    assert_eq!((service.listed().await.len(), debits.take().len()), (2, 1));
+    for (job, records) in [("old", 1), ("new", 0)] {
+        assert_eq!(service.admin.dismiss(&lease(), Some(job), None, "why").await.unwrap(), 1);
+        assert_eq!(service.db.int(RECORDS).await, records);
+    }
+}
+
+async fn a_dismissal_outlasts_a_rename<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    for (number, work) in [Work::once("pay"), daily()].into_iter().enumerate() {
+        let [old, new] =
+            ["old", "new"].map(|it| work.clone().name(format!("{it}{number}")).max_attempts(1));
+        debits.work(&service, &old, End::Fails).await;
+        service.wait(DAY).await;
+        debits.work(&service, &old, End::Fails).await;
+        assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
+        let new = if number == 0 { new } else { new.starts("2027-03-21") };
+        debits.work(&service, &new, End::Succeeds).await;
+        assert_eq!(debits.take().len(), 1);
+    }
+}
+
+async fn a_job_that_is_retired_before_its_first_step_stays_monitored<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    debits.work(&service, &daily().name("sync"), End::Fails).await;
+    service.wait(HOUR * 2).await;
+    let mut other = service.db.session("other").await;
+    let job = job(LEASE, |ctx| {
+        Box::pin(async move {
+            // As when its tenant leaves.
+            other.ok("UPDATE fenced_job_state SET next_at = NULL").await;
+            ctx.step("debit", async |_| anyhow::Ok(())).await?;
+            Err::<(), _>(anyhow::anyhow!("closed"))
+        })
+    });
+    service.fence.run(job.work(daily().name("sync"))).await.unwrap_err();
+    service.wait(HOUR).await;
+    assert_eq!(service.status(LEASE).await.0, Health::Overdue);
+}
+
+async fn a_dismissal_holds_for_a_name_whose_attempts_were_retired<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let named = |name| Work::once("pay").required(false).name(name);
+    debits.work(&service, &named("old").max_attempts(1), End::Fails).await;
+    debits.work(&service, &named("new"), End::FailsWithoutSteps).await;
+    service.admin.retire(&lease(), None, "why").await.unwrap();
+    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
+    service.wait(DAY).await;
+    debits.work(&service, &named("new"), End::Succeeds).await;
+    assert_eq!(debits.take(), ["pay"]);
 }

@@ -156,7 +156,8 @@ async fn a_swallowed_shutdown_completes_nothing(db: SqliteDb) {
         });
         let error = fence.run(job.work(Work::once("pay").max_attempts(1))).await.unwrap_err();
         assert!(error.to_string().contains("a shutdown has stopped"), "{error}");
-        assert_eq!(db.int("SELECT attempts FROM fenced_job_state").await, 0);
+        let given_back = "SELECT attempts FROM fenced_job_state WHERE outcome = 'dropped'";
+        assert_eq!(db.int(given_back).await, 0);
     }
     assert_eq!(entries(&db).await, ["line 0", "line 1"]);
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_done").await, 0);

@@ -221,8 +221,8 @@ pub(super) fn of_job<P: Sql>(clock: &Clock) -> Job {
         |line: &str| format!("(s.checkpoint LIKE {}) IS NOT TRUE", P::key(&format!("%{line}%")));
     let is_continuous = format!("((s.schedule = '{CONTINUOUS}') IS TRUE)");
     let is_hung = format!(
-        "(s.unit = 'schedule' AND {is_running} AND {acquired} < {hung_before} AND {} \
-         AND NOT {is_continuous})",
+        "((s.unit = 'schedule' OR COALESCE(s.skipped, '') = '{SCHEDULED}') AND {is_running} \
+         AND {acquired} < {hung_before} AND {} AND NOT {is_continuous})",
         lacks(BOUNDED)
     );
     // Release 549b891 leaves `next_at` in the past while a job catches up.

@@ -60,8 +60,11 @@ pub(crate) struct UnfinishedRow {
 
 /// Whether `s` is unfinished work, if it [`is_listed`].
 pub(super) fn is_unfinished<P: Sql>(clock: &Clock) -> String {
-    let (is_required, health) = (is_required_work("s."), health::of_job::<P>(clock).health);
-    format!("(s.unit LIKE 'unfinished%' OR ({is_required} AND {health} <= {OVERDUE}))")
+    let health::Job { health, is_hung, .. } = health::of_job::<P>(clock);
+    format!(
+        "(s.unit LIKE 'unfinished%' OR ({} AND {health} <= {OVERDUE} AND NOT {is_hung}))",
+        is_required_work("s.")
+    )
 }
 
 impl Filter {
@@ -202,14 +205,6 @@ pub(crate) fn dismiss<P: Sql>(
                 sql.and(&[DISMISS_WORK], &values)
             }
         };
-        for key in with_steps {
-            let unit =
-                if let Dismissal::Work(row) = dismissal { &row.position[2] } else { "schedule" };
-            let values = values!(
-                lease: first.lease, job: first.job, unit: unit, revision: first.id, key: key,
-            );
-            sql = sql.and(&[HAND_OVER, FORGET_CLOSED], &values);
-        }
         let is_stored = format!("EXISTS (SELECT 1 FROM {state} WHERE {scope} AND revision = {id})");
         for action in actions {
             sql = sql.and_text(format!("{} AND {is_stored}", action.insert::<P>(tables, None)));
@@ -225,6 +220,14 @@ pub(crate) fn dismiss<P: Sql>(
             sql = sql
                 .and_text(format!("DELETE FROM {state} WHERE {rows} AND unit LIKE 'request/%'"))
                 .and_text(format!("DELETE FROM {} WHERE {rows}", tables.requests()));
+        }
+        for key in with_steps {
+            let unit =
+                if let Dismissal::Work(row) = dismissal { &row.position[2] } else { "schedule" };
+            let values = values!(
+                lease: first.lease, job: first.job, unit: unit, revision: first.id, key: key,
+            );
+            sql = sql.and(&[HAND_OVER, FORGET_CLOSED], &values);
         }
         sql = sql.and_text(format!("SELECT id AS recorded {entry}"));
     }

@@ -5,12 +5,17 @@
 
 use std::collections::BTreeSet;
 
-use super::unfinished;
-use crate::backend::{Link, List, Row, Sql, Tables, statement::Dialect, statements, values};
+use super::{steps::FORGET_COMPLETED, unfinished};
+use crate::{
+    backend::{Link, List, Row, Sql, Tables, statement::Dialect, statements, values},
+    plan::HAS_STEPS,
+};
 
 /// Rows in a page.
 pub(crate) const PAGE: usize = 500;
 const DAY: i64 = 86_400_000_000;
+/// How long the steps of work that a generation has replaced are kept. Its state row stays longer.
+const REPLACED_KEPT: i64 = 30 * DAY;
 /// How long the attempts of work that is not required are kept after the last one.
 const ATTEMPTS_KEPT: i64 = 90 * DAY;
 /// A lease that was not acquired for this long is dormant.
@@ -70,10 +75,14 @@ impl Table {
                 "kept_until < clock_timestamp()".to_owned()
             }
             Self::Completions | Self::History => format!("kept_until < {now}"),
-            // A run that called no step has completed their work.
+            // A run that called no step has completed their work, or a generation has replaced it.
             Self::Steps => format!(
-                "EXISTS (SELECT 1 FROM {done} d WHERE d.lease_name = {row}.lease_name \
-                 AND d.work_key = {row}.work_key AND d.fence_token >= {row}.fence_token)"
+                "(EXISTS (SELECT 1 FROM {done} d WHERE d.lease_name = {row}.lease_name \
+                 AND d.work_key = {row}.work_key AND d.fence_token >= {row}.fence_token) \
+                 OR EXISTS (SELECT 1 FROM {} s WHERE s.lease_name = {row}.lease_name \
+                 AND s.work_key = {row}.work_key AND s.schedule = '{HAS_STEPS}' \
+                 AND s.outcome = 'retired' AND s.updated_at < {now} - {REPLACED_KEPT}))",
+                tables.state()
             ),
             // Required work stays until it is done or dismissed.
             Self::State => format!(
@@ -186,6 +195,26 @@ pub(crate) async fn expired_steps<P: Sql>(
     let is_expired = Table::Steps.is_expired::<P>(link.tables, "t");
     let (rows, last) = Table::Steps.read::<P>(link, "ordinal", &is_expired, after).await?;
     Ok((rows.iter().map(|row| Table::Steps.position(row)).collect::<Result<_, _>>()?, last))
+}
+
+/// Deletes the steps that these records make obsolete.
+pub(crate) async fn forget_steps<P: Sql>(
+    link: &mut Link<'_, P>,
+    records: &[Expired],
+) -> Result<(), sqlx::Error> {
+    let leases = BTreeSet::from_iter(records.iter().map(|record| P::key(&record.lease)));
+    let find = format!(
+        "SELECT DISTINCT lease_name, work_key FROM {} WHERE lease_name IN ({})",
+        link.tables.steps(),
+        Vec::from_iter(leases).join(", ")
+    );
+    for row in link.read(List::text(find)).await?.into_rows() {
+        let (lease, key) = (row.text("lease_name")?, row.text("work_key")?);
+        if records.iter().any(|record| record.lease == lease && record.key == key) {
+            link.write(List::of(&[FORGET_COMPLETED], &values!(lease: lease, key: key))).await?;
+        }
+    }
+    Ok(())
 }
 
 /// A completion record whose retention has ended.

@@ -35,8 +35,8 @@ statements! {
             AND owner_token = $owner AND COALESCE(work_key, '') = COALESCE($key, '')";
 
     READ_OTHERS = "
-        SELECT job, schedule, checkpoint, next_at FROM {state}
-        WHERE lease_name = $lease AND job <> $job AND unit = 'schedule'";
+        SELECT job, schedule, checkpoint, next_at, given_up, outcome FROM {state}
+        WHERE lease_name = $lease AND job <> $job AND unit = $unit";
 
     FIND_CHANGED = "
         SELECT lease_name, job, unit FROM {state}
@@ -59,16 +59,23 @@ pub(crate) async fn read<P: Sql>(
     link.read(list).await?.rows_with("now_us").map(snapshot).collect()
 }
 
-/// For each key, the newest completion records and the other schedules of its lease.
+/// For each key, the newest completion records and the rows of its unit under the lease's other
+/// jobs.
 pub(crate) async fn read_lease<P: Sql>(
     link: &mut Link<'_, P>,
     keys: &[StateKey],
 ) -> sqlx::Result<Vec<(Vec<Completion>, Others)>> {
     let list = keys.iter().map(|it| List::of(&[READ_COMPLETIONS, READ_OTHERS], &key(it))).collect();
     let other = |row: &Row<P>| {
-        let (schedule, checkpoint) = (row.opt_text("schedule")?, row.opt_text("checkpoint")?);
-        let next_at = row.opt_int("next_at")?;
-        Ok((row.text("job")?.into(), State { schedule, checkpoint, next_at, ..State::default() }))
+        let state = State {
+            schedule: row.opt_text("schedule")?,
+            checkpoint: row.opt_text("checkpoint")?,
+            next_at: row.opt_int("next_at")?,
+            given_up: row.opt_text("given_up")?,
+            outcome: row.opt_text("outcome")?,
+            ..State::default()
+        };
+        Ok((row.text("job")?.into(), state))
     };
     let (response, mut found) = (link.read(list).await?, Vec::new());
     for (done, others) in response.of(&[READ_COMPLETIONS]).zip(response.of(&[READ_OTHERS])) {

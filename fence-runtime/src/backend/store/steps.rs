@@ -48,7 +48,7 @@ statements! {
     FORGET_STEPS = "DELETE FROM {steps} WHERE lease_name = $lease AND work_key = $key";
 
     /// A run that did not know of the records has completed their work. A rerun starts afresh.
-    FORGET_COMPLETED = "
+    pub(super) FORGET_COMPLETED = "
         DELETE FROM {steps} WHERE lease_name = $lease AND work_key = $key AND fence_token <= (
             SELECT d.fence_token FROM {done} d WHERE d.lease_name = $lease AND d.work_key = $key)";
 
@@ -63,14 +63,17 @@ statements! {
         UPDATE {state} SET revision = $revision, checkpoint = REPLACE(checkpoint, $rules, $lines)
         WHERE lease_name = $lease AND job = $job AND unit = 'schedule'";
 
-    /// Only if the statement that closes the work has given its state row `$revision`, and the job
-    /// does not still try it under another name.
+    /// Only if the dismissal has given its state row `$revision`, and no other row still tries or
+    /// lists the key, as under another name of the job.
     pub(crate) FORGET_CLOSED = "
         DELETE FROM {steps} WHERE work_key = $key AND lease_name = (SELECT s.lease_name
             FROM {state} s WHERE s.lease_name = $lease AND s.job = $job AND s.unit = $unit
                 AND s.revision = $revision AND NOT EXISTS (SELECT 1 FROM {state} o
-                    WHERE o.lease_name = $lease AND o.unit LIKE 'work/%' AND o.work_key = $key
-                    AND o.retry_at IS NOT NULL AND COALESCE(o.outcome, '') <> 'retired'))";
+                    WHERE o.lease_name = $lease AND o.work_key = $key
+                    AND COALESCE(o.outcome, '') <> 'retired'
+                    AND (o.unit LIKE 'work/%' AND o.retry_at IS NOT NULL OR o.schedule = 'steps'
+                        OR o.unit LIKE 'unfinished/%' AND (SELECT 1 FROM {done} d
+                            WHERE d.lease_name = $lease AND d.work_key = $key) IS NULL)))";
 }
 
 #[derive(Clone, Debug)]

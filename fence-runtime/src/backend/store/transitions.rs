@@ -19,7 +19,6 @@ use super::{
     leases::CREATE_LEASE,
     requests::DELETE_REQUEST,
     state,
-    steps::FORGET_CLOSED,
     unfinished::{self, ADD_ATTEMPTS, FINISH},
 };
 use crate::{
@@ -34,6 +33,7 @@ use crate::{
         request::Request,
         snapshot::{Snapshot, State, StateKey, Unit},
         steps_line,
+        unit::SCHEDULED,
     },
 };
 
@@ -85,6 +85,11 @@ statements! {
             AND (SELECT 1 FROM {done} d
                 WHERE d.lease_name = $lease AND d.work_key = $done_key) IS NULL{or_skip}";
 
+    /// An item has no schedule, so nothing else would end its job's rejection.
+    END_REJECTION = "
+        DELETE FROM {state} WHERE lease_name = $lease AND job = $job AND unit = 'schedule'
+            AND schedule LIKE 'invalid: %' AND checkpoint NOT LIKE '%former %'";
+
     /// Undoes the start of a request that is no longer pending, and leaves its row to pruning. In a
     /// DELETE, InnoDB would lock what the subqueries read.
     pub(super) WITHDRAW = "
@@ -100,11 +105,16 @@ statements! {
         SET revision = $revision, schedule = 'steps', retry_at = COALESCE(retry_at, {now})
         WHERE lease_name = $lease AND job = $job AND unit = $unit AND owner_token = $owner
             AND (SELECT n FROM (SELECT 1 AS n FROM {state} u WHERE u.lease_name = $lease
-                AND u.unit = $listed AND COALESCE(u.outcome, '') <> 'retired' LIMIT 1) p) IS NULL";
+                AND u.unit = $listed AND COALESCE(u.outcome, '') <> 'retired'
+                AND (SELECT 1 FROM {done} d WHERE d.lease_name = $lease AND d.work_key = $key)
+                    IS NULL LIMIT 1) p) IS NULL";
 
-    /// The same for an occurrence: its line goes into the checkpoint, before the line `$rules`.
+    /// The same for an occurrence: its line goes into the checkpoint, before the line `$rules`. A
+    /// job that was retired during its run is monitored until it leaves again, which lists the
+    /// work.
     MARK_PERIOD_STEPS = "
-        UPDATE {state} SET revision = $revision, checkpoint = REPLACE(checkpoint, $rules, $lines)
+        UPDATE {state} SET revision = $revision, checkpoint = REPLACE(checkpoint, $rules, $lines),
+            next_at = CASE WHEN next_at IS NULL AND owner_token = $owner THEN {now} ELSE next_at END
         WHERE job = $job AND unit = 'schedule' AND lease_name = (SELECT l.lease_name FROM {leases} l
             WHERE l.lease_name = $lease AND l.owner_token = $owner)";
 
@@ -177,18 +187,15 @@ statements! {
             AND owner_token = (SELECT l.owner_token FROM {leases} l WHERE l.lease_name = $lease
                 AND l.fence_token = $token AND l.outcome = 'superseded')";
 
-    /// Closes the job's latest `once` work, because a newer generation has another key.
+    /// Closes the job's latest `once` work, because a newer generation has another key. Its steps
+    /// stay, in case it runs again. The items of a scheduler do not replace each other.
     CLOSE_REPLACED = "
         UPDATE {state} SET revision = $revision, updated_at = {now},
-            outcome = 'retired', attempts = 0, given_up = NULL, schedule = NULL, settled_at = NULL
+            outcome = 'retired', attempts = 0, given_up = NULL, settled_at = NULL
         WHERE lease_name = $lease AND job = $job AND unit LIKE 'work/%' AND unit <> $unit
-            AND retry_at IS NOT NULL AND COALESCE(outcome, '') <> 'retired'
+            AND retry_at IS NOT NULL AND COALESCE(outcome, '') <> 'retired' AND skipped IS NULL
             AND owner_token = (SELECT l.owner_token FROM {leases} l
                 WHERE l.lease_name = $lease AND l.fence_token = $token)";
-
-    FIND_WITH_STEPS = "
-        SELECT unit, work_key FROM {state}
-        WHERE lease_name = $lease AND job = $job AND unit <> $unit AND schedule = 'steps'";
 
     /// A request that stops between its steps stays, and is listed as unfinished.
     CLOSE_REQUEST = "
@@ -287,6 +294,7 @@ pub(super) fn start(claim: &Claim, holder: &str) -> List {
     List::default()
         .and_if(plan.is_none_or(|plan| !plan.revision.is_empty()), &[START], &values)
         .and_if(plan.is_none_or(|plan| plan.revision.is_empty()), &[START_FIRST], &values)
+        .and_if(update.skipped.as_deref() == Some(SCHEDULED), &[END_REJECTION], &values)
         .and_if(attempt.request.is_some(), &[WITHDRAW], &values)
         .and_if(history.is_some(), &[LOG_START], &values)
         .then(unfinished::changes(state, update, &revision))
@@ -360,14 +368,9 @@ pub(crate) async fn supersede<P: Sql>(
     token: i64,
 ) -> sqlx::Result<bool> {
     let values = values!(..revised(job), token: token);
-    let mut list = List::of(&[INTERRUPT_SUPERSEDED], &values);
-    if job.unit.once_key().is_some() {
-        list = list.and(&[CLOSE_REPLACED], &values);
-        for row in link.read(List::of(&[FIND_WITH_STEPS], &values)).await?.rows_with("unit") {
-            let closed = values!(..values, unit: row.text("unit")?, key: row.text("work_key")?);
-            list = list.and(&[FORGET_CLOSED], &closed);
-        }
-    }
+    let is_once = job.unit.once_key().is_some();
+    let list =
+        List::of(&[INTERRUPT_SUPERSEDED], &values).and_if(is_once, &[CLOSE_REPLACED], &values);
     Ok(link.write(list).await?.changed(CLOSE_REPLACED) > 0)
 }
 

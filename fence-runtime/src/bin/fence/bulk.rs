@@ -130,7 +130,8 @@ pub(crate) async fn dismiss(
             Err(report) => return Ok(report),
         };
     if total > 0 && !yes {
-        confirm(&format!("This closes {} without running it.", units(total))).await?;
+        let steps = "Steps that it has committed stay committed, and a later run repeats them.";
+        confirm(&format!("This closes {} without running it. {steps}", units(total))).await?;
     }
     let (shown, reason) = (&selector.as_of(now), reason.as_deref().unwrap_or(""));
     let mut progress = Progress::new("dismissing", total);

@@ -31,7 +31,7 @@ use jiff::tz::TimeZone;
 use crate::{
     action_args::JobAction,
     args::{Cli, Command, MigrateArgs},
-    database::{AnyAdmin, Database, call},
+    database::{AnyAdmin, Database, call, each},
     exit::{Exit, Failure, Result, hint},
     output::{Report, log, print},
 };
@@ -105,7 +105,8 @@ async fn run(Cli { command, global }: Cli) -> Result<Exit> {
 async fn act(admin: &AnyAdmin, action: &JobAction, zone: &TimeZone) -> Result<Report> {
     match action {
         JobAction::Retry(args) => bulk::retry(admin, args, zone).await,
-        JobAction::Dismiss { work, work_key } => {
+        JobAction::Dismiss { work, work_key, grace } => {
+            let admin = &each!(map admin, it => it.with_grace_period(*grace));
             bulk::dismiss(admin, work, work_key.as_deref(), zone).await
         }
         JobAction::Pause { target, force } => pause::pause(admin, target, *force).await,

@@ -106,6 +106,22 @@ async fn steps_need_the_privileges_in_the_manual<D: TestDb>(db: D) {
     }
     assert!(error().await.ends_with("closed"));
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_steps").await, 2);
+
+    // An operator who cannot delete the steps of a period does not dismiss it.
+    let daily =
+        fence_runtime::Work::every(std::time::Duration::from_hours(24 * 365), Default::default());
+    fence.run(half_done("sync").work(daily.max_attempts(1))).await.unwrap_err();
+    let admin = db.fence().await.admin();
+    admin
+        .retire_selected(&fence_runtime::admin::Selector::all().lease(&name("sync")), "why", |_| ())
+        .await
+        .unwrap();
+    db.sql(format!("REVOKE SELECT ON fenced_job_steps FROM {user}")).await;
+    for table in ["requests", "history"] {
+        db.sql(format!("GRANT SELECT, INSERT, DELETE ON fenced_job_{table} TO {user}")).await;
+    }
+    let dismissed = fence.admin().dismiss(&name("sync"), None, None, "why").await;
+    assert_fails(dismissed, ErrorKind::Schema, "deletes its steps");
     drop_user(&db, &user).await;
 }
 
