@@ -16,9 +16,9 @@ pub(crate) enum Part {
 /// What the placeholders of a template refer to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PlaceholderKind {
-    /// `{tenant_id}`
+    /// `{tenant_id}`, `{tenant.id}`
     Parameters,
-    /// `{tenant_id}`, and `{self.config.region}`.
+    /// The same, and `{self.config.region}`.
     Method,
     /// `{tenant_id}`, and `{0}` of a tuple struct.
     Fields,
@@ -38,7 +38,10 @@ impl PlaceholderKind {
 
     fn read(self, placeholder: &str) -> Option<String> {
         match self {
-            Self::Method if fields_of_self(placeholder).is_some() => Some(placeholder.to_owned()),
+            Self::Method | Self::Parameters if placeholder.contains('.') => {
+                let (root, _) = path(placeholder)?;
+                (root != "self" || matches!(self, Self::Method)).then(|| placeholder.to_owned())
+            }
             Self::Fields
                 if placeholder
                     .parse::<u8>()
@@ -51,9 +54,11 @@ impl PlaceholderKind {
     }
 }
 
-/// The fields in a placeholder such as `self.config.region`.
-pub(crate) fn fields_of_self(placeholder: &str) -> Option<Vec<Member>> {
-    placeholder.strip_prefix("self.")?.split('.').map(|field| syn::parse_str(field).ok()).collect()
+/// The parameter or `self` that a placeholder starts with, and the fields after it.
+pub(crate) fn path(placeholder: &str) -> Option<(String, Vec<Member>)> {
+    let mut words = placeholder.split('.');
+    let root = plain(&Ident::parse_any.parse_str(words.next()?).ok()?);
+    Some((root, words.map(|field| syn::parse_str(field).ok()).collect::<Option<_>>()?))
 }
 
 /// Parses a name or a template. Callers put "lease name" in front of the error message.
@@ -174,6 +179,7 @@ mod tests {
                 vec![text("tenant:"), placeholder("tenant_id"), text(":billing")],
             ),
             ("{a}", vec![placeholder("a")]),
+            ("{a.b.0}", vec![placeholder("a.b.0")]),
             ("{ a }:{b}", vec![placeholder("a"), text(":"), placeholder("b")]),
             ("{type}:{r#fn}", vec![placeholder("type"), text(":"), placeholder("fn")]),
             ("{{{a}}}", vec![text("{"), placeholder("a"), text("}")]),
@@ -212,8 +218,8 @@ mod tests {
                  `{tenant_id}`",
             ),
             (
-                "a:{b.c}",
-                "has the invalid placeholder `{b.c}`: use the name of a parameter, such as \
+                "a:{b.c()}",
+                "has the invalid placeholder `{b.c()}`: use the name of a parameter, such as \
                  `{tenant_id}`",
             ),
             (

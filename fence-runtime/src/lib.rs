@@ -151,6 +151,8 @@ pub use job::context::FenceCtx;
 pub use job::{BoxJob, FencedJob, Start};
 pub use limits::{DEFAULT_TTL, MAX_TTL, MIN_TTL};
 pub use macro_support::raw_handle::RawHandle;
+#[cfg(feature = "cron")]
+pub use model::cron_schedule::CronSchedule;
 pub use model::lease::{
     FenceToken, Lease, LeaseName, LeaseOptions, MAX_NAME_BYTES, OnLost, OwnerToken, Untyped,
 };

@@ -54,12 +54,13 @@ fn with_arguments(job: &Job, value: &Expr) -> (TokenStream, TokenStream) {
     (quote!(#receiver #(#parameters)*), expression::replace_self(value.to_token_stream(), &this))
 }
 
-/// The stored argument, or the field of the receiver, that a placeholder names.
+/// The stored argument, or its or the receiver's field, that a placeholder names.
 fn place(job: &Job, placeholder: &str, span: Span) -> Option<TokenStream> {
     let (arguments, params) = (arguments(job, span), &job.params.list);
-    let (at, mut fields) = match names::fields_of_self(placeholder) {
-        Some(fields) => (params.len(), fields),
-        None => (params.iter().position(|param| param.is_named(placeholder))?, Vec::new()),
+    let (root, mut fields) = names::path(placeholder)?;
+    let at = match root == "self" && !fields.is_empty() {
+        true => params.len(),
+        false => params.iter().position(|param| param.is_named(&root))?,
     };
     for field in &mut fields {
         match field {

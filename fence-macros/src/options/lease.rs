@@ -101,7 +101,7 @@ impl Name {
 
     /// Whether the name of a parameter is one of its placeholders.
     pub(crate) fn uses(&self, parameter: &str) -> bool {
-        self.placeholders().any(|placeholder| placeholder == parameter)
+        self.roots().any(|root| root == parameter)
     }
 
     /// Checks that every placeholder is a parameter behind the context.
@@ -111,26 +111,26 @@ impl Name {
             .iter()
             .filter_map(|param| Some(names::plain(param.ident.as_ref()?)))
             .collect();
-        for placeholder in
-            self.placeholders().filter(|placeholder| params.binds_inside(placeholder))
-        {
+        for placeholder in self.roots().filter(|root| params.binds_inside(root)) {
             let message = format!(
                 "`{{{placeholder}}}` is bound inside a pattern: make it a separate parameter"
             );
             errors.push(&self.literal, message);
-            known.push(placeholder.to_owned());
+            known.push(placeholder);
         }
-        // The compiler checks the fields of `self`.
-        let fields = self.placeholders().filter(|name| names::fields_of_self(name).is_some());
-        known.extend(fields.map(str::to_owned));
         self.check(&known, "parameter of this job", "add it after the context", errors);
     }
 }
 
 impl Name {
-    fn placeholders(&self) -> impl Iterator<Item = &str> {
+    /// What the placeholders start with, except for `self`. The compiler checks their fields.
+    fn roots(&self) -> impl Iterator<Item = String> {
         self.parts.iter().filter_map(|part| {
-            if let Part::Placeholder(name) = part { Some(&**name) } else { None }
+            let Part::Placeholder(name) = part else { return None };
+            match names::path(name) {
+                Some((root, fields)) => (root != "self" || fields.is_empty()).then_some(root),
+                None => Some(name.clone()),
+            }
         })
     }
 
@@ -163,11 +163,11 @@ impl Name {
     /// message: what the known names are, and how to add one.
     pub(crate) fn check(&self, known: &[String], what: &str, add: &str, errors: &mut Errors) {
         let known: Vec<&str> = known.iter().map(String::as_str).collect();
-        for name in self.placeholders().filter(|name| !known.contains(name)) {
+        for name in self.roots().filter(|name| !known.contains(&name.as_str())) {
             let meant = if known.is_empty() {
                 format!("; {add}")
             } else {
-                diag::did_you_mean(name, &known)
+                diag::did_you_mean(&name, &known)
             };
             errors.push(&self.literal, format!("`{{{name}}}` is not a {what}{meant}"));
         }

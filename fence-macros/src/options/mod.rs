@@ -30,6 +30,8 @@ pub(crate) mod schedule;
 mod start_syntax;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "cron")]
+mod zone_names;
 
 const JOB_OPTIONS: &[&str] = &[
     "lease",

@@ -218,7 +218,10 @@ fn check_text(Entry { key, value }: &Entry, is_method: bool, errors: &mut Errors
         #[cfg(feature = "cron")]
         Some(text) if key == "cron" => super::cron_syntax::expression(&text).err(),
         #[cfg(feature = "cron")]
-        Some(text) => super::cron_syntax::zone(&text).err(),
+        Some(text) => {
+            let bundled = jiff::tz::TimeZoneDatabase::bundled();
+            super::zone_names::find([&bundled, jiff::tz::db()], &text).err()
+        }
         _ => None,
     };
     if let Some(mistake) = mistake {

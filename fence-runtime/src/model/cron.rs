@@ -23,7 +23,7 @@ use jiff::{
 
 use crate::{
     error::{Error, ErrorKind},
-    model::{cron_syntax, date_time, schedule::Occurrence, searches::Searches},
+    model::{cron_syntax, date_time, schedule::Occurrence, searches::Searches, zones},
 };
 
 /// The cache is emptied when it has this many schedules.
@@ -37,6 +37,8 @@ pub(crate) struct Cron {
     pub(super) text: String,
     pub(super) zone: TimeZone,
     pattern: croner::Cron,
+    /// With `L-n`, the pattern matches this many days after an occurrence.
+    days_early: u8,
     is_hourly: bool,
     days: OnceLock<Box<[u64]>>,
     forward: Searches,
@@ -70,7 +72,7 @@ impl Cron {
         if let Some(cron) = cache().get(source) {
             return Ok(cron.clone());
         }
-        let cron = cron_syntax::zone(&source.1).and_then(|zone| Self::new(&source.0, zone));
+        let cron = zones::zone(&source.1).and_then(|zone| Self::new(&source.0, zone));
         let cron = Arc::new(cron.map_err(|message| Error::new(ErrorKind::Config, message))?);
         let mut cache = cache();
         if cache.len() >= CACHED {
@@ -81,11 +83,11 @@ impl Cron {
     }
 
     pub(super) fn new(expression: &str, zone: TimeZone) -> Result<Self, String> {
-        let (expression, pattern) = cron_syntax::expression(expression)?;
+        let (expression, pattern, days_early) = cron_syntax::expression(expression)?;
         let text = format!("{expression} {}", zone.iana_name().unwrap_or("UTC"));
         let is_hourly = pattern.pattern.hours.values().len() == 24;
         let (days, forward, backward) = Default::default();
-        Ok(Self { text, zone, pattern, is_hourly, days, forward, backward })
+        Ok(Self { text, zone, pattern, days_early, is_hourly, days, forward, backward })
     }
 
     pub(super) fn latest(&self, mut until: i64) -> Option<Occurrence> {
@@ -202,13 +204,56 @@ impl Cron {
     }
 
     fn match_from(&self, local: i64) -> Option<i64> {
-        let search = || seconds(self.pattern.find_next_occurrence(&civil(local)?, true).ok()?);
-        self.forward.find(local, search)
+        self.forward.find(local, || self.search(local, croner::Cron::find_next_occurrence))
     }
 
     fn match_until(&self, local: i64) -> Option<i64> {
-        let search = || seconds(self.pattern.find_previous_occurrence(&civil(local)?, true).ok()?);
-        self.backward.find(local, search)
+        self.backward.find(local, || self.search(local, croner::Cron::find_previous_occurrence))
+    }
+
+    fn search(
+        &self,
+        local: i64,
+        find: fn(&croner::Cron, &DateTime, bool) -> Result<DateTime, croner::CronError>,
+    ) -> Option<i64> {
+        let early = i64::from(self.days_early) * date_time::DAY;
+        Some(seconds(find(&self.pattern, &civil(local + early)?, true).ok()?)? - early)
+    }
+
+    pub(super) fn describe(&self) -> String {
+        // croner would say "every 45 minutes" for a step that restarts each hour.
+        let it = &self.pattern.pattern;
+        let parts = [
+            (&it.seconds, 60),
+            (&it.minutes, 60),
+            (&it.hours, 24),
+            (&it.days, 0),
+            (&it.months, 12),
+            (&it.days_of_week, 7),
+        ];
+        let fields = Vec::from_iter(self.pattern.as_str().split_whitespace());
+        let listed = fields.iter().zip(&parts[parts.len().saturating_sub(fields.len())..]).map(
+            |(field, (part, count))| {
+                let values = part.values();
+                let step = field.rsplit_once('/').map(|(_, step)| step.parse().unwrap_or(0));
+                match step.is_some_and(|step: usize| step * values.len() != *count)
+                    && !part.has_modifiers()
+                {
+                    true => {
+                        "+".repeat(field.starts_with('+').into())
+                            + &Vec::from_iter(values.iter().map(u16::to_string)).join(",")
+                    }
+                    false => (*field).to_owned(),
+                }
+            },
+        );
+        let listed = Vec::from_iter(listed).join(" ").parse::<croner::Cron>();
+        let words = listed.as_ref().unwrap_or(&self.pattern).describe();
+        match self.days_early {
+            0 => words,
+            1 => words.replace("on the last day", "on the day before the last day"),
+            days => words.replace("on the last day", &format!("{days} days before the last day")),
+        }
     }
 }
 

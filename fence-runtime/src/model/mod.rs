@@ -3,7 +3,11 @@
 #[cfg(feature = "cron")]
 mod cron;
 #[cfg(feature = "cron")]
+pub(crate) mod cron_schedule;
+#[cfg(feature = "cron")]
 mod cron_syntax;
+#[cfg(all(test, feature = "cron"))]
+mod cron_syntax_tests;
 mod date_time;
 #[cfg(feature = "testing")]
 pub(crate) mod fault;
@@ -23,3 +27,7 @@ pub(crate) mod start;
 mod start_syntax;
 pub(crate) mod status_names;
 pub(crate) mod work;
+#[cfg(feature = "cron")]
+mod zone_names;
+#[cfg(feature = "cron")]
+mod zones;

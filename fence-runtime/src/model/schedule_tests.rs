@@ -9,10 +9,11 @@ use jiff::{
 
 use super::{
     cron::Cron,
-    cron_syntax, date_time,
+    date_time,
     period::Times,
     schedule::{Occurrence, Schedule},
     work::Work,
+    zone_names, zones,
 };
 
 const HOUR: i64 = 3_600_000_000;
@@ -55,6 +56,10 @@ const CASES: &str = "\
 
     0 0 L * * UTC @ 2028-02-01T00:00Z
     2028-02-29T00:00:00 @ 2028-02-29T00:00Z
+
+    0 12 L-1 * * UTC @ 2028-01-30T12:00Z
+    2028-02-28T12:00:00 @ 2028-02-28T12:00Z
+    2028-03-30T12:00:00 @ 2028-03-30T12:00Z
 
     0 0 29 2 +MON UTC @ 2027-01-01T00:00Z
     2044-02-29T00:00:00 @ 2044-02-29T00:00Z
@@ -100,6 +105,10 @@ fn text_is_canonical_and_parses_again() {
         ("@Monthly utc", "0 0 1 * * UTC"),
         ("@weekly UTC", "0 0 * * 0 UTC"),
         (" 0  0\t3 ? * mon-fri\n europe/berlin", "0 0 3 ? * MON-FRI Europe/Berlin"),
+        ("0 0/5 22-2 ? * FRI-MON * UTC", "0 0-59/5 22-23,0-2 ? * FRI-SAT,SUN-MON UTC"),
+        ("0 3 L-02 * ? * UTC", "0 3 L-2 * ? UTC"),
+        ("0 0 3 ? * 1-7 UTC", "0 0 3 ? * SUN-SAT UTC"),
+        ("0 3 * * FRI-SUN UTC", "0 3 * * FRI-SUN UTC"),
         ("0 3 * * 7 UTC", "0 3 * * 7 UTC"),
         ("every 24h offset 5400s", "every 1d offset 90m"),
     ] {
@@ -121,22 +130,32 @@ fn mistakes_name_their_fix() {
         (cron(""), "has 0 fields: write `minute hour"),
         (cron("0 0 30 2 *"), "never fires"),
         (cron("0 0 15 * +MON#1"), "never fires"),
-        (cron("0/15 * * * *"), "write `0-59/15`"),
+        (cron("H/15 * * * *"), "Jenkins derives a minute"),
+        (cron("0 0 L-28 * *"), "up to 27 days"),
+        (cron("0 0 L-1 * +MON"), "no other day"),
+        (cron("0 0 1,L-1 * *"), "no other day"),
+        (cron("0 0 28-3/2 * *"), "list the days"),
+        (cron("0 0 0/2 * *"), "invalid day `0/2`"),
+        (cron("0/90 * * * *"), "minute field restarts after 60"),
+        (cron("0 0 * * 1/2"), "write `MON-SUN/2` or `MON-SAT/2`"),
+        (cron(&format!("{} * * * *", ["9-8/2"; 9].join(","))), "once its ranges are split"),
         (cron("0 24 * * *"), "invalid hour `24`: use 0-23"),
         (cron("*/90 * * * *"), "minute field restarts after 60"),
-        (cron("0 0 3 ? * 2"), "MON in Quartz and TUE in crontab"),
-        (cron("0 0 3 * * 1-5"), "SUN in Quartz and MON in crontab"),
-        (cron("0 3 ? * 6L"), "FRI in Quartz and SAT in crontab"),
-        (cron("0 3 1-7 * mon"), "write `+MON`"),
-        (cron("0 0 3 * * * 2027"), "remove the last field"),
-        (cron("0 3 * * ? *"), "remove the last field"),
+        (cron("0 0 3 ? * 2"), "`0 0 3 ? * MON` for Quartz, or `0 0 3 ? * TUE` for crontab"),
+        (cron("0 3 ? * 6L *"), "`0 3 ? * FRI#L` for Quartz, or `0 3 ? * SAT#L` for crontab"),
+        (cron("0 3 1-7 * mon"), "write `0 3 1-7 * +MON`; for either, use two jobs"),
+        (cron("0 3 2,9 * MON"), "`0 3 2,9 * *` and `0 3 1,3-8,10-31 * +MON`"),
+        (cron("0 6 +13 * *"), "invalid day `+13`"),
+        (cron("0 0 3 * * * 2027"), "the year `2027`"),
         (cron("0 3 * * * Europe/Berlin"), "move it to `tz`"),
         (cron("CRON_TZ=UTC 0 3 * * *"), "move it to `tz`"),
         (cron("@every 5m"), "`every` for an interval"),
         (cron("0 3 * * \u{1b}"), "character '\\u{1b}'"),
         (cron(&"1,".repeat(200)), "has 400 bytes"),
         (zone("new york"), "write \"America/New_York\""),
-        (zone("+02:00"), "use an IANA name"),
+        (zone("+05:30"), "use an IANA name"),
+        (zone("Europe/Cordoba"), "use an IANA name"),
+        (zone("central"), "\"Canada/Central\" or \"US/Central\""),
         (zone(""), "use an IANA name"),
         (zone("Etc/Unknown"), "not a known time zone"),
         (zone("localtime"), "differ between replicas"),
@@ -161,7 +180,11 @@ fn mistakes_name_their_fix() {
 
 #[test]
 fn zones_need_no_system_database() {
-    let zone = cron_syntax::zone_in(&TimeZoneDatabase::none(), "Europe/Berlin").unwrap();
+    let zone = zone_names::find(
+        [&TimeZoneDatabase::none(), &TimeZoneDatabase::bundled()],
+        "Europe/Berlin",
+    )
+    .unwrap();
     assert_eq!(zone.to_offset("2027-07-01T00:00Z".parse().unwrap()).seconds(), 7200);
 }
 
@@ -174,9 +197,9 @@ fn searches_agree_across_clock_changes() {
     for (zone, round) in zones.split(' ').flat_map(|zone| (0..60).map(move |n| (zone, n))) {
         let minute = rng.choice(["0", "30", "59", "*/20", "15,45"]).unwrap();
         let hour = rng.choice(["*", "0", "1", "2", "3", "23", "1-3", "*/2"]).unwrap();
-        let days = rng.choice(["* * *", "* * *", "* * SUN", "L * *"]).unwrap();
+        let days = rng.choice(["* * *", "* * *", "* * SUN", "L * *", "L-3 * *"]).unwrap();
         let schedule = Schedule::parse(&format!("{minute} {hour} {days} {zone}")).unwrap();
-        let zone = cron_syntax::zone(zone).unwrap();
+        let zone = zones::zone(zone).unwrap();
         let changes = zone.following("2011-12-01T00:00Z".parse().unwrap());
         let change = changes.take(if round < 15 { 1 } else { rng.usize(1..80) }).last().unwrap();
         let from = change.timestamp().as_microsecond() - rng.i64(0..3 * HOUR);

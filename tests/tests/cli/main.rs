@@ -1,6 +1,7 @@
 //! Runs the `fence` command against real databases: `cargo test --workspace --test cli`.
 
 mod actions;
+mod cron;
 mod doctor;
 mod incident;
 mod on_call;

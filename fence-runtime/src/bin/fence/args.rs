@@ -54,7 +54,7 @@ pub(crate) struct Global {
     pub(crate) connect_timeout: Duration,
     /// The zone of dates and times, such as Europe/Berlin
     #[arg(long, global = true, env = "FENCE_TZ", hide_env_values = true, default_value = "UTC")]
-    #[arg(value_parser = TimeZone::get)]
+    #[arg(value_parser = crate::cron::parse_zone)]
     pub(crate) tz: TimeZone,
     /// Print one JSON object
     #[arg(long, global = true)]
@@ -83,8 +83,23 @@ pub(crate) enum Command {
     Doctor(DoctorArgs),
     /// Serve the dashboard and /metrics on 127.0.0.1
     Dashboard(DashboardArgs),
+    /// Describe a cron expression and list its next times in --tz; needs no database
+    Cron(CronArgs),
     /// Print a completion script
     Completions { shell: clap_complete::Shell },
+}
+
+#[derive(Args)]
+pub(crate) struct CronArgs {
+    /// In quotes, such as '30 2 * * MON-FRI'
+    pub(crate) expression: String,
+    /// How many times to list
+    #[arg(long, short = 'n', default_value_t = 5)]
+    #[arg(value_parser = clap::value_parser!(u16).range(..=1000))]
+    pub(crate) count: u16,
+    /// List the times after this one, such as 2027-03-27T12:00Z; by default after now
+    #[arg(long, value_name = "TIME")]
+    pub(crate) after: Option<jiff::Timestamp>,
 }
 
 #[derive(Args)]

@@ -4,6 +4,7 @@ mod action_args;
 mod actions;
 mod args;
 mod bulk;
+mod cron;
 mod dashboard;
 mod database;
 mod exit;
@@ -86,6 +87,7 @@ async fn run(Cli { command, global }: Cli) -> Result<Exit> {
             with(db?, async |it| actions::run(it, &action, zone).await).await
         }
         Command::JobAction(action) => with(db?, async |it| act(it, &action, zone).await).await,
+        Command::Cron(args) => cron::run(args, zone),
         Command::Migrate(args) => setup::migrate(&db?, args).await,
         Command::Protect(args) => setup::protect(&db?, args).await,
         Command::Doctor(args) => setup::doctor(&db?, args).await,

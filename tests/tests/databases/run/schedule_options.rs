@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, FenceCtx, FencedJob, Work, fenced_job};
+use fence_runtime::{Error, FenceCtx, FencedJob, Lease, Work, fenced_job};
 use sqlx::Sqlite;
 
 const ZONE: &str = "Asia/Tokyo";
@@ -21,6 +21,11 @@ impl Tenant {
 
 #[fenced_job(lease = "a", cron = tenant.cron, tz = tenant.zone)]
 async fn fields(_ctx: &FenceCtx<Sqlite>, tenant: Tenant) -> Result<(), Error> {
+    Ok(())
+}
+
+#[fenced_job(lease = "a:{tenant.zone}:{ids.1}", once = "{tenant.cron}")]
+async fn templates(_ctx: &FenceCtx<Sqlite>, tenant: &Tenant, ids: (u8, u8)) -> Result<(), Error> {
     Ok(())
 }
 
@@ -69,4 +74,12 @@ fn options_reach_the_work() {
     ] {
         assert_eq!(format!("{found:?}"), format!("{expected:?}"));
     }
+}
+
+#[test]
+fn templates_take_fields_of_parameters() {
+    let tenant = Tenant { cron: "key".into(), zone: ZONE };
+    let job = templates(&tenant, (1, 2));
+    assert_eq!(job.lease().lease_name().unwrap().as_str(), "a:Asia/Tokyo:2");
+    assert!(format!("{:?}", job.work()).contains("key"));
 }

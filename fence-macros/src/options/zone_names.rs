@@ -1,0 +1,1 @@
+../../../fence-runtime/src/model/zone_names.rs
