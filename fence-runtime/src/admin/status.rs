@@ -295,6 +295,7 @@ fn cause(row: &JobRow, unit: &Unit, clock: &Clock, is_held: bool) -> Option<Stri
                 false => "not started: no replica runs the continuous job".into(),
             }
         }
+        (Unit::Work(_), _) if row.is_hung => "hung: its run has lasted too long".into(),
         _ if row.is_hung => "hung: its run has lasted too long, and has no `max_runtime`".into(),
         _ if row.is_running || (has_ended_badly && is_retried && waiting.is_none()) => {
             "never finishing: two occurrences have passed without a success".into()

@@ -14,6 +14,12 @@ use crate::model::schedule::Schedule;
 
 impl Checkpoint {
     fn has_closed(&self, Entry { key, schedule, times, .. }: &Entry) -> bool {
+        if !self.required.is_on() {
+            // It lists only periods with steps.
+            let is_closed =
+                |it: &Entry| it.status != Status::Open && matches!(it.token, LISTED | DISMISSED);
+            return self.entry(key).is_some_and(is_closed);
+        }
         let spans = self.spans.iter().filter(|span| span.schedule == *schedule);
         self.entry(key).is_none_or(|entry| entry.status != Status::Open)
             && spans.filter_map(|it| it.period_of(key)).any(|it| it.previous <= times.previous)
@@ -75,7 +81,7 @@ impl Draft<'_> {
 
     /// What is left of a range after the periods at its start that a twin has closed.
     pub(super) fn rest_of(&self, mut range: Owed, schedule: &Schedule) -> Option<Owed> {
-        for twin in &self.twins {
+        for twin in self.twins.iter().filter(|twin| twin.required.is_on()) {
             let first_open = twin.open().map(|it| it.times.at).min().unwrap_or(i64::MAX);
             for span in twin.spans.iter().filter(|span| span.schedule == schedule.text()) {
                 let through = span.last.min(first_open - 1).min(range.span.last);

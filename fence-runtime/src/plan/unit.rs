@@ -28,15 +28,20 @@ pub(crate) fn plan_item(snapshot: &Snapshot, rules: Rules<'_>, key: &str) -> Pla
         let step = Step::Wait { until: None, why: Idle::Done(completion.clone()) };
         return Plan::new(step, Update::default(), false);
     }
-    // A dismissal outlasts a rename of the job. Otherwise its steps would run again.
-    let is_new = snapshot.state.as_ref().is_none_or(|it| it.outcome.as_deref() == Some("retired"));
-    if is_new && snapshot.others.iter().any(|(_, other)| other.is_dismissed()) {
-        return Plan::new(Step::Wait { until: None, why: Idle::GivenUp }, Update::default(), false);
-    }
-    let mut plan = Plan { needs_completions: is_new, ..plan(snapshot, rules, key) };
+    let mut plan = plan_once(snapshot, rules, key);
     plan.update.skipped = Some(SCHEDULED.to_owned());
     plan.is_changed |= snapshot.state.as_ref().is_some_and(|state| state.skipped.is_none());
     plan
+}
+
+/// A dismissal outlasts a rename of the job. Otherwise its steps would run again.
+pub(crate) fn plan_once(snapshot: &Snapshot, rules: Rules<'_>, key: &str) -> Plan {
+    let is_new = snapshot.state.as_ref().is_none_or(|it| it.outcome.as_deref() == Some("retired"));
+    let is_unsure = is_new && rules.backs_off && snapshot.completion(key).is_none();
+    if is_unsure && snapshot.others.iter().any(|(_, other)| other.is_dismissed()) {
+        return Plan::new(Step::Wait { until: None, why: Idle::GivenUp }, Update::default(), false);
+    }
+    Plan { needs_completions: is_unsure, ..plan(snapshot, rules, key) }
 }
 
 pub(crate) fn plan(snapshot: &Snapshot, rules: Rules<'_>, key: &str) -> Plan {

@@ -148,6 +148,7 @@ impl Prepared {
             (None, None) if self.caller == Caller::Scheduler => {
                 Ok(unit::plan_item(snapshot, rules, &key))
             }
+            (None, None) if !key.is_empty() => Ok(unit::plan_once(snapshot, rules, &key)),
             _ => Ok(unit::plan(snapshot, rules, &key)),
         };
         plan.map_err(|error| error.of_lease(&self.name))

@@ -136,7 +136,13 @@ where
             let (lease, work) = (job.lease().lease_name(), job.work());
             let is_required = lease.is_ok() && work.requirement().is_on() && !work.is_once();
             let lease = lease.or_else(|_| LeaseName::new(NAMELESS))?;
-            Ok((schedule_id(&lease, &work.job_name(job.name())), is_required))
+            // The start of a valid item ends a rejection under the job's own name.
+            let note = if work.is_once() && work.clone().query(None).is_err() {
+                " (invalid key)"
+            } else {
+                ""
+            };
+            Ok((schedule_id(&lease, &format!("{}{note}", work.job_name(job.name()))), is_required))
         });
         id.ok()
     }

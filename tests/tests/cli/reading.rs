@@ -191,5 +191,6 @@ async fn status_shows_the_last_step_and_cursor_but_no_result() {
             .has(&["<b>lines", "4711"])
             .lacks("IBAN");
     }
-    fence(db.url(), "dismiss pay -y -m cancelled --grace 0s", 0).has(&["Dismissed 1 unit"]);
+    fence(db.url(), "dismiss pay -y -m cancelled --grace 0s", 2);
+    fence(db.url(), "dismiss pay pay -y -m cancelled --grace 0s", 0).has(&["Dismissed 1 unit"]);
 }

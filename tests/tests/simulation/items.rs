@@ -31,6 +31,7 @@ mod once {
     conformance! { on sqlite:
         finished_items_leave_no_state_and_no_noise,
         a_handler_does_not_unlist_a_failed_item,
+        a_valid_item_hides_no_invalid_one,
     }
 }
 
@@ -204,4 +205,18 @@ async fn a_hung_item_is_overdue<D: Settable>(db: D) {
         () = service.scheduler().job(job).run() => unreachable!(),
         () = is_hung => {}
     }
+}
+
+async fn a_valid_item_hides_no_invalid_one<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    for keys in [vec![""], vec!["valid"]] {
+        let (list, job) = (
+            move || ready(anyhow::Ok(keys.clone())),
+            |key| debits.job::<D>(LEASE, Work::once(key), End::Succeeds),
+        );
+        work(&service, &mut service.scheduler().each(list, job).stepped()).await;
+        service.wait(HOUR).await;
+        assert_eq!(service.status(LEASE).await.0, Health::Overdue);
+    }
+    assert_eq!(debits.take(), ["valid"]);
 }

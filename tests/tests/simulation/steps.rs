@@ -29,6 +29,8 @@ mod once {
     use super::*;
     conformance! { on sqlite:
         a_dismissal_outlasts_a_rename,
+        repeat_honours_a_dismissal_under_another_name,
+        a_required_name_runs_what_an_optional_one_gave_up,
         a_dismissal_holds_for_a_name_whose_attempts_were_retired,
     }
 }
@@ -271,4 +273,33 @@ async fn a_dismissal_holds_for_a_name_whose_attempts_were_retired<D: Settable>(d
     service.wait(DAY).await;
     debits.work(&service, &named("new"), End::Succeeds).await;
     assert_eq!(debits.take(), ["pay"]);
+}
+
+async fn repeat_honours_a_dismissal_under_another_name<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let pay =
+        |name| debits.job::<D>(LEASE, Work::once("pay").name(name).max_attempts(1), End::Fails);
+    service.fence.run(pay("old")).await.unwrap_err();
+    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
+    let (polled, mut polls) = tokio::sync::watch::channel(0);
+    let job = || {
+        polled.send_modify(|polls| *polls += 1);
+        pay("new")
+    };
+    tokio::select! {
+        _ = service.fence.repeat(HOUR / 3_600_000, job) => unreachable!(),
+        _ = polls.wait_for(|polls| *polls > 2) => {}
+    }
+    assert_eq!(debits.take(), ["pay"]);
+}
+
+async fn a_required_name_runs_what_an_optional_one_gave_up<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let old = daily().name("old").max_attempts(1);
+    for end in [End::Succeeds, End::Succeeds, End::FailsWithoutSteps] {
+        service.wait(DAY).await;
+        debits.work(&service, &old, end).await;
+    }
+    debits.work(&service, &daily().name("new").required(true), End::Succeeds).await;
+    assert_eq!(debits.take(), ["2027-03-21T02:00:00", "2027-03-22T02:00:00"]);
 }

@@ -17,8 +17,9 @@ pub(crate) enum JobAction {
         /// One work key of the lease, or a unique prefix of it
         #[arg(value_name = "KEY", conflicts_with_all = ["key", "at", "prefix"])]
         work_key: Option<String>,
-        /// How late the retry of once work may be before it is listed
+        /// How late the retry of this once work must be; needs a KEY
         #[arg(long, default_value = "5m", value_parser = parse_duration, value_name = "DURATION")]
+        #[arg(requires = "work_key")]
         grace: Duration,
     },
     /// Stop all replicas from starting a job, a lease's jobs, or any; running ones continue
