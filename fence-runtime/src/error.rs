@@ -104,6 +104,17 @@ impl Error {
         self
     }
 
+    /// The cause alone if it is a violated constraint, and otherwise the whole error.
+    #[cfg(feature = "sea-orm")]
+    pub(crate) fn into_violation(mut self) -> sqlx::Error {
+        let is_certain = !self.is_unknown();
+        let violation = self.0.source.take_if(|source| {
+            let kind = source.as_database_error().map(|cause| cause.kind());
+            is_certain && kind.is_some_and(|kind| kind != sqlx::error::ErrorKind::Other)
+        });
+        violation.unwrap_or_else(|| self.into())
+    }
+
     /// The category of this error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {

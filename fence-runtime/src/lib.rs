@@ -62,25 +62,11 @@
 //! time only makes a worker give up early. Side effects and writes through other connections are
 //! not fenced. [`manual::guarantee`] has the details and the other exceptions.
 //!
-//! # Glossary
-//!
-//! | term | meaning |
-//! |---|---|
-//! | lease | a name that one run at a time, its *holder* or *owner*, may hold |
-//! | TTL | how long a lease lasts without renewal |
-//! | takeover | acquiring an expired or released lease; it raises the [`FenceToken`] and sets a new [`OwnerToken`] |
-//! | contended | another run holds the lease |
-//! | lost | this run no longer holds the lease |
-//! | fenced transaction | a transaction that checks the token and locks the lease until it ends |
-//! | terminal write | a write that no other owner may repeat or overwrite |
-//! | completion record | the row that records a unit of [`Work`] as done |
-//! | keeper | the thread that renews and releases leases |
-//! | receipt | a row by which a commit's outcome can be looked up |
-//!
 //! # Where to look
 //!
 //! | task | see |
 //! |---|---|
+//! | learn the terms, and how to run a job | [`manual::concepts`] |
 //! | define a job | [`fenced_job`](macro@fenced_job), [`FencedJob`] |
 //! | give a lease a type | [`Lease`](macro@Lease) |
 //! | set up a fence | [`FenceBuilder`], [`migrate`] |
@@ -92,6 +78,7 @@
 //! | repeat a job, stop a service | [`Fence::repeat`], [`Fence::shutdown`] |
 //! | read and write in a job | [`FenceCtx`], [`FencedTx`], [`ReadTx`] |
 //! | make a terminal write | [`terminal_write`](macro@terminal_write), [`FencedTx::terminal`], [`Written`] |
+//! | use SeaORM in a job | [`manual::transactions`] |
 //! | resolve unknown commits | [`FenceBuilder::receipts`] |
 //! | inspect, pause or stop jobs | [`Fence::leases`], [`Fence::pause`], [`Fence::revoke`] |
 //! | check health, read the history, rerun a job | [`Admin`], [`manual::history`] |
@@ -166,6 +153,8 @@ pub use scheduler::Scheduler;
 #[doc(hidden)]
 pub use scheduler::Stepped;
 pub use tx::fenced::{FencedTx, TxOptions};
+#[cfg(feature = "sea-orm")]
+pub use tx::orm::{OrmBackend, OrmConnection, OrmTransaction, OrmWrite};
 pub use tx::read::ReadTx;
 pub use tx::returning::{Returning, ReturningQuery};
 pub use tx::terminal_write::{Terminal, Written};

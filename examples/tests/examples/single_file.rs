@@ -1,4 +1,4 @@
-//! `quickstart`, `backfill`, `payout`, `outbox` and `agent_plan`.
+//! `quickstart`, `backfill`, `payout`, `outbox`, `sea_orm` and `agent_plan`.
 
 fn output_of(name: &str) -> Vec<String> {
     let output = crate::support::example(name).output().expect("the example starts");
@@ -73,4 +73,10 @@ fn agent_plan_keeps_only_the_newer_plans_outcome() {
         "messages sent: 1",
     ];
     assert_eq!(output_of("agent_plan"), expected);
+}
+
+#[test]
+fn sea_orm_bills_once_through_a_takeover() {
+    let expected = ["the stalled run is rejected: true", "invoice 1 for 2026-01, token 3"];
+    assert_eq!(output_of("sea_orm"), expected);
 }

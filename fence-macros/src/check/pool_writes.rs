@@ -9,6 +9,7 @@ use syn::{LitStr, Path};
 use crate::{
     check::{
         body::{FINISHERS, finished_query, first_name, is_punct, is_shadowed, mentions, regroup},
+        orm_calls,
         queries::{Effect, Scope, WRITES},
     },
     function::{item::Item, params::ends},
@@ -49,7 +50,7 @@ impl Checks {
                     out.push(token.clone());
                 }
                 (TokenTree::Group(group), _) => {
-                    self.found |= self.push_group(&mut out, group, tokens.get(at + 1), &scope);
+                    self.found |= self.push_group(&mut out, group, &tokens[at + 1..], &scope);
                 }
                 _ => out.push(token.clone()),
             }
@@ -63,7 +64,7 @@ impl Checks {
         &mut self,
         out: &mut Vec<TokenTree>,
         group: &Group,
-        next: Option<&TokenTree>,
+        next: &[TokenTree],
         scope: &Scope,
     ) -> bool {
         if may_be_a_pool(group) && writes(out) || is_reference_to_place(group) && executes(out) {
@@ -81,12 +82,17 @@ impl Checks {
         };
 
         let inner = self.insert(group.stream(), scope.nested());
+        if orm_calls::writes_through_argument(&method, group, next) {
+            out.push(regroup(group, executor_in_place(group, inner, "pass")));
+            return true;
+        }
         if query.is_some_and(is_write) && may_be_a_pool(group) {
             out.push(regroup(group, executor_in_place(group, inner, check)));
             return true;
         }
         out.push(regroup(group, inner));
-        let begins = ["begin", "begin_with", "try_begin"].contains(&&*method);
+        let begins = ["begin", "begin_with", "try_begin"].contains(&&*method)
+            || orm_calls::writes_through_receiver(&method, next);
         let sends_write =
             runs && query.is_none() && self.argument(group, scope).is_some_and(is_write);
         if !begins && !sends_write {
@@ -94,7 +100,9 @@ impl Checks {
         }
         let dot = out.len() - 3;
         if let Some(at) = place(&out[..dot]) {
-            if is_name(&out[at..dot], self.lent.as_ref()) || is_never_awaited(&out[..at], next) {
+            if is_name(&out[at..dot], self.lent.as_ref())
+                || is_never_awaited(&out[..at], next.first())
+            {
                 return false;
             }
             let call = out.split_off(at);
@@ -170,7 +178,7 @@ fn receiver(call: &[TokenTree], check: &str) -> TokenStream {
 }
 
 /// The index of `state`, if the tokens end in `state.pool`.
-fn place(place: &[TokenTree]) -> Option<usize> {
+pub(super) fn place(place: &[TokenTree]) -> Option<usize> {
     let length = place.iter().rev().enumerate().take_while(|(at, token)| match token {
         TokenTree::Ident(name) => at % 2 == 0 && name != "await",
         // A tuple's field.

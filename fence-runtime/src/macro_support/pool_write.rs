@@ -87,6 +87,11 @@ impl<DB: sqlx::Database> Pooled for sqlx::Pool<DB> {
     type Pool = Self;
 }
 
+#[cfg(feature = "sea-orm")]
+impl Pooled for sea_orm::DatabaseConnection {
+    type Pool = Self;
+}
+
 impl<P: Pooled + ?Sized> Pooled for &P {
     type Pool = P::Pool;
 }
@@ -111,5 +116,9 @@ impl<P: Pooled, F> Pooled for std::sync::LazyLock<P, F> {
             write, use `tx.terminal(query)`",
     note = "to write to another database, move the write to a separate function; to bypass the \
             fence on purpose, use `fence.unfenced(\"reason\")`"
+)]
+#[cfg_attr(
+    feature = "sea-orm",
+    diagnostic::on_unimplemented(note = "with SeaORM, use `tx.orm()` or `read.orm()`")
 )]
 pub trait Lends {}

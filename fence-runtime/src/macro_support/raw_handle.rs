@@ -28,7 +28,8 @@ use crate::{
 /// A raw handle is a compile error as a parameter of a `#[fenced_job]` or `#[terminal_write]`, and
 /// as a field of a `#[derive(Lease)]` struct. The check looks through references, `Deref`, `Box`,
 /// `Rc`, `Arc`, `Option`, `Result`, `Vec`, maps, slices, arrays, tuples, and the cells and locks of
-/// std and tokio. It already covers sqlx's own handles.
+/// std and tokio. It already covers sqlx's own handles, and SeaORM's with the feature
+/// `sea-orm`.
 ///
 /// The check cannot see the fields of a struct. Implement this trait for your types that hold a
 /// pool:
@@ -97,6 +98,17 @@ mod sqlite {
     impl RawHandle for SqliteConnection {}
     impl RawHandle for SqliteConnectOptions {}
     impl RawHandle for LockedSqliteHandle<'_> {}
+}
+
+#[cfg(feature = "sea-orm")]
+mod orm {
+    use super::RawHandle;
+
+    impl RawHandle for sea_orm::ConnectOptions {}
+    impl RawHandle for sea_orm::DatabaseConnection {}
+    impl RawHandle for sea_orm::DatabaseConnectionType {}
+    impl RawHandle for sea_orm::DatabaseExecutor<'_> {}
+    impl RawHandle for sea_orm::DatabaseTransaction {}
 }
 
 /// What writes under the lease of its own run, or proves that this was done. A function has one:
@@ -256,7 +268,16 @@ stages! {
     Other 17: [T: Deref<Target: Fenced> + ?Sized];
 }
 
-impl<T: ?Sized> Probe<T, 18> {
+#[cfg(feature = "sea-orm")]
+stages! {
+    Raw 18: [T: sea_orm::ConnectionTrait + ?Sized];
+    Raw 19: [T: sea_orm::TransactionTrait + ?Sized];
+    Raw 20: [T: Deref<Target: sea_orm::ConnectionTrait> + ?Sized];
+}
+
+const LAST_STAGE: usize = if cfg!(feature = "sea-orm") { 21 } else { 18 };
+
+impl<T: ?Sized> Probe<T, LAST_STAGE> {
     /// Nothing we know of.
     #[must_use]
     pub fn fence_verdict(&self) -> Verdict<T, Clean> {
@@ -317,6 +338,10 @@ pub fn admit<T: ?Sized, Answer: Admissible<T> + OneLease<T>>(_: Verdict<T, Answe
     label = "bypasses the fence",
     note = "in a job, use `ctx.transaction(async |tx| …)` or `ctx.read()`",
     note = "in a terminal write, use `tx.terminal(query)` or `tx.executor()`"
+)]
+#[cfg_attr(
+    feature = "sea-orm",
+    diagnostic::on_unimplemented(note = "with SeaORM, use `tx.orm()` or `read.orm()`")
 )]
 pub trait Admissible<T: ?Sized> {}
 

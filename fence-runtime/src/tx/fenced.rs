@@ -104,7 +104,7 @@ impl TxOptions {
 /// [`FenceCtx::transaction`](crate::FenceCtx::transaction), which commits for you.
 #[must_use = "a fenced transaction that is dropped writes nothing: `commit` it"]
 pub struct FencedTx<'c, DB: Backend, L = Untyped> {
-    inner: FencedTransaction<DB>,
+    pub(super) inner: FencedTransaction<DB>,
     lease: &'c L,
     /// Leases of which one is a subtype of the other are different leases.
     invariant: PhantomData<fn(L) -> L>,
@@ -232,7 +232,8 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// A [terminal write](Self::terminal) with a `RETURNING` clause. [`Returning::fetch_one`] and
     /// [`Returning::fetch_all`] run it, and return its rows with the proof.
     ///
-    /// See [`manual::returning`](crate::manual::returning) for examples, and for MySQL and MariaDB.
+    /// See [Returning rows](crate::manual::transactions#returning-rows) for examples, and for MySQL
+    /// and MariaDB.
     pub fn terminal_returning<Q: ReturningQuery<DB>>(&mut self, query: Q) -> Returning<'_, DB, Q> {
         Returning::new(&mut self.inner, query)
     }

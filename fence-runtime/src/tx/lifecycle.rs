@@ -1,18 +1,16 @@
-//! A transaction on one of the fence's own connections: fenced begin, commit and rollback.
+//! Begins, commits and rolls back a fenced transaction.
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::FutureExt;
 use sqlx::{AssertSqlSafe, Executor};
-use sqlx_core::transaction::TransactionManager;
-use tokio::{runtime::Handle, task::JoinSet, time::Instant};
+use tokio::{runtime::Handle, time::Instant};
 
 #[cfg(feature = "testing")]
 use crate::state::injector::{Hooks, Kind};
 use crate::{
     backend::{
-        Backend, Driver, End, Errors, Identity, LeaseAfter, Link, NO_TRANSACTION, Opening, Outcome,
-        Transactions, leases, new_mark,
+        Backend, Driver, End, Errors, Identity, Isolation, LeaseAfter, NO_TRANSACTION, Opening,
+        Outcome, Transactions, leases, new_mark,
     },
     connection::{
         pool::Connection,
@@ -27,122 +25,9 @@ use crate::{
     tx::{
         receipts,
         silence::{SILENT, Watch},
+        transaction::Transaction,
     },
 };
-
-/// An open transaction, fenced or read-only. Dropped, its connection is closed, and the database
-/// rolls back.
-pub(crate) struct Transaction<DB: Backend> {
-    /// `None` only while the value is being consumed.
-    open: Option<(Connection<DB>, TrackedTx)>,
-    mark: String,
-    pub(super) watch: Arc<Watch<DB>>,
-    /// Watches the connection while the job has direct access to it.
-    lent: Option<JoinSet<()>>,
-}
-
-impl<DB: Backend> Transaction<DB> {
-    pub(super) fn new(
-        conn: Connection<DB>,
-        tracked: TrackedTx,
-        mark: String,
-        watch: Arc<Watch<DB>>,
-    ) -> Self {
-        Self { open: Some((conn, tracked)), mark, watch, lent: None }
-    }
-
-    fn open(&mut self) -> &mut (Connection<DB>, TrackedTx) {
-        self.open.as_mut().expect("a transaction is whole until it is consumed")
-    }
-
-    pub(crate) fn executor(&mut self) -> impl Executor<'_, Database = DB> {
-        #[cfg(any(feature = "mysql", feature = "postgres"))]
-        let watch = self.watch.clone();
-        self.lent = None;
-        let executor = DB::Protocol::executor(&mut self.open().0);
-        #[cfg(any(feature = "mysql", feature = "postgres"))]
-        let executor = super::executor::Watched(executor, watch);
-        executor
-    }
-
-    /// A statement on the bare connection cannot be made to fail, so silence ends the whole run.
-    pub(crate) fn lend(&mut self) -> &mut DB::Connection {
-        if !DB::Protocol::ONE_WRITER && self.lent.is_none() {
-            let (term, runtime) = (self.term().clone(), self.runtime());
-            let lost = self.watch.clone().silence(None).map(move |()| term.lose(Loss::Silent));
-            self.lent.insert(JoinSet::new()).spawn_on(lost, &runtime);
-        }
-        &mut self.open().0
-    }
-
-    /// What a database needs to end the transaction.
-    pub(crate) fn parts(&mut self) -> (Link<'_, DB::Protocol>, String) {
-        self.lent = None;
-        let (conn, _) = self.open.as_mut().expect("a transaction is whole until it is consumed");
-        (conn.link(&self.watch.tables), self.mark.clone())
-    }
-
-    pub(crate) fn tracked(&mut self) -> &mut TrackedTx {
-        &mut self.open().1
-    }
-
-    pub(crate) fn term(&self) -> &Arc<Term> {
-        self.open.as_ref().expect("a transaction is whole until it is consumed").1.term()
-    }
-
-    pub(crate) fn runtime(&mut self) -> Handle {
-        self.open().0.runtime().clone()
-    }
-
-    pub(crate) fn response_timeout(&mut self) -> Duration {
-        self.open().0.response_timeout()
-    }
-
-    /// Gives a reusable connection back, and closes any other. The caller notes how the transaction
-    /// ended.
-    pub(crate) fn give_back(mut self, reusable: bool) -> TrackedTx {
-        let open = self.open.take();
-        let (conn, tracked) = open.expect("a transaction is whole until it is consumed");
-        if reusable {
-            conn.finished();
-        }
-        tracked
-    }
-
-    async fn roll_back(mut self) -> (End, TrackedTx) {
-        self.tracked().ending();
-        if self.watch.is_silent() {
-            return (End::unconfirmed(), self.give_back(false));
-        }
-        let limit = self.response_timeout();
-        let (mut link, mark) = self.parts();
-        let rolled_back = answered(limit, DB::Protocol::roll_back(&mut link, &mark));
-        let end = rolled_back.await.unwrap_or_else(|_| End::unconfirmed());
-        let tracked = self.give_back(end.reusable);
-        (end, tracked)
-    }
-}
-
-impl<DB: Backend> Drop for Transaction<DB> {
-    fn drop(&mut self) {
-        let Some((mut conn, mut tracked)) = self.open.take() else { return };
-        if !DB::Protocol::ONE_WRITER {
-            return drop(conn);
-        }
-        // The rollback is only queued, which needs no runtime: other connections can write as soon
-        // as the statement has ended that is running now.
-        DB::TransactionManager::start_rollback(&mut conn);
-        // Noted now and not in the background, where another transaction may have been committed by
-        // then.
-        tracked.dropped();
-        tracked.ending();
-        conn.runtime().clone().spawn(async move {
-            conn.close().await;
-            // The open transaction blocks renewals until the connection is closed.
-            drop(tracked);
-        });
-    }
-}
 
 const IN_PART: &str = "whether part of the transaction was committed is unknown";
 
@@ -154,6 +39,8 @@ pub(crate) struct FencedTransaction<DB: Backend> {
     pub(crate) savepoints: u32,
     /// Why the transaction can only be rolled back.
     pub(crate) poison: Option<&'static str>,
+    #[cfg_attr(not(feature = "sea-orm"), allow(dead_code))]
+    pub(super) isolation: Isolation,
     idle_limit: Duration,
     /// When the job last had the connection.
     used: Instant,
@@ -234,6 +121,7 @@ impl<DB: Backend> FencedTransaction<DB> {
     }
 
     pub(crate) fn runtime(&mut self) -> Handle {
+        self.used = self.tx.last_lent().unwrap_or(self.used);
         self.tx.runtime()
     }
 
@@ -247,7 +135,8 @@ impl<DB: Backend> FencedTransaction<DB> {
 
     /// The transaction's limit, if the server may have ended it for standing idle.
     pub(crate) fn idle_for_too_long(&self) -> Option<Duration> {
-        let is_too_long = !DB::Protocol::ONE_WRITER && self.used.elapsed() >= self.idle_limit;
+        let used = self.tx.last_lent().unwrap_or(self.used);
+        let is_too_long = !DB::Protocol::ONE_WRITER && used.elapsed() >= self.idle_limit;
         is_too_long.then_some(self.idle_limit)
     }
 
@@ -264,7 +153,8 @@ impl<DB: Backend> FencedTransaction<DB> {
     pub(crate) async fn commit(mut self, lease: LeaseAfter) -> Result<(), Error> {
         let is_partial = matches!(lease, LeaseAfter::Released) && self.term().is_cut_short();
         let silent = self.tx.watch.is_silent().then_some(SILENT);
-        if let Some(why) = self.poison.or(silent).or(is_partial.then_some(CUT_SHORT)) {
+        let poison = self.poison.or(self.tx.reclaim());
+        if let Some(why) = poison.or(silent).or(is_partial.then_some(CUT_SHORT)) {
             return Err(self.refuse_commit(why).await);
         }
         let (term, idle) = (self.term().clone(), self.idle_for_too_long());
@@ -405,6 +295,7 @@ async fn begin_on<DB: Backend>(
         shared,
         savepoints: 0,
         poison: None,
+        isolation: opening.isolation,
         idle_limit,
         used,
         #[cfg(feature = "testing")]

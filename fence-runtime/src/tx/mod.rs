@@ -6,8 +6,11 @@ pub(crate) mod fenced;
 pub(crate) mod lifecycle;
 #[cfg(feature = "query-macros")]
 mod mapped_query;
+#[cfg(feature = "sea-orm")]
+pub(crate) mod orm;
 pub(crate) mod read;
 pub(crate) mod receipts;
 pub(crate) mod returning;
 mod silence;
 pub(crate) mod terminal_write;
+mod transaction;

@@ -19,8 +19,8 @@ use crate::{
     keeper::held_lease::{Term, TrackedTx},
     state::shared::{Shared, database_error},
     tx::{
-        lifecycle::Transaction,
         silence::{SILENT, Watch},
+        transaction::Transaction,
     },
 };
 
@@ -30,7 +30,7 @@ use crate::{
 /// transaction detects. Dropping a `ReadTx` ends it and closes its connection.
 #[must_use = "open a read to read from it"]
 pub struct ReadTx<'c, DB: Backend> {
-    tx: Transaction<DB>,
+    pub(super) tx: Transaction<DB>,
     context: PhantomData<&'c ()>,
     #[cfg(feature = "testing")]
     hooks: Hooks,

@@ -66,8 +66,9 @@ impl Written {
 /// [`FencedTx::terminal`](crate::FencedTx::terminal).
 #[must_use = "a terminal write does nothing until it is awaited"]
 pub struct Terminal<'t, DB: Backend> {
-    write: PendingWrite<'t, DB>,
-    statement: Result<Statement<DB>, Error>,
+    pub(super) write: PendingWrite<'t, DB>,
+    /// `None`: there is nothing to send, as for an insert of no rows.
+    pub(super) statement: Option<Result<Statement<DB>, Error>>,
 }
 
 /// A terminal write that has not succeeded yet. Its transaction cannot commit until it has.
@@ -117,7 +118,7 @@ impl<DB: Database> Execute<'_, DB> for Statement<DB> {
 
 impl<'t, DB: Backend> Terminal<'t, DB> {
     pub(crate) fn new<'q>(tx: &'t mut FencedTransaction<DB>, query: impl Execute<'q, DB>) -> Self {
-        Self { write: PendingWrite::new(tx), statement: statement(query) }
+        Self { write: PendingWrite::new(tx), statement: Some(statement(query)) }
     }
 
     /// Sets the required number of affected rows: `.rows(1..=1)` for exactly one, or `.rows(0..)`
@@ -128,7 +129,15 @@ impl<'t, DB: Backend> Terminal<'t, DB> {
     }
 
     async fn write(mut self) -> Result<Written, Error> {
-        let (_, written) = self.write.run(self.statement, false).await?;
+        let written = match self.statement {
+            Some(statement) => self.write.run(statement, false).await?.1,
+            None if self.write.rows.contains(&0) => Written { rows: 0, last_insert_id: None },
+            None => {
+                let message = "the terminal write has no row or column to write; this transaction \
+                               can only be rolled back";
+                return Err(self.write.tx.term().id.error(ErrorKind::Unwritten, message));
+            }
+        };
         self.write.succeed();
         Ok(written)
     }

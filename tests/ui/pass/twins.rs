@@ -191,6 +191,8 @@ mod handles {
     mod pool_options;
     #[path = "pool-renamed.rs"]
     mod pool_renamed;
+    #[path = "sea-orm.rs"]
+    mod sea_orm_connections;
     #[path = "terminal-connection.rs"]
     mod terminal_connection;
     #[path = "terminal-executor.rs"]

@@ -119,7 +119,7 @@ impl Transactions for Lite {
     }
 
     async fn end_read(link: &mut Link<'_, Lite>, mark: &str) -> End {
-        let intact = Depth::get_transaction_depth(link.conn) == 1
+        let intact = depth(link.conn).await == 1
             && link.conn.execute("RELEASE SAVEPOINT fence_read").await.is_ok();
         let reusable = Self::roll_back(link, mark).await.reusable;
         match intact {

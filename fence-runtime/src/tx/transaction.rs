@@ -1,0 +1,184 @@
+//! A transaction on one of the fence's own connections, and the ways to lend that connection.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::FutureExt;
+use sqlx::Executor;
+use sqlx_core::transaction::TransactionManager;
+use tokio::{runtime::Handle, task::JoinSet, time::Instant};
+
+#[cfg(feature = "sea-orm")]
+use super::orm::{Access, OrmConnection};
+use super::silence::Watch;
+use crate::{
+    backend::{Backend, Driver, End, Link, Transactions},
+    connection::{pool::Connection, timeout::answered},
+    keeper::{
+        held_lease::{Term, TrackedTx},
+        loss::Loss,
+    },
+};
+
+const WHOLE: &str = "a transaction is whole until it is consumed";
+
+/// An open transaction, fenced or read-only. Dropped, its connection is closed, and the database
+/// rolls back.
+pub(crate) struct Transaction<DB: Backend> {
+    /// `None` only while the value is being consumed.
+    tracked: Option<TrackedTx>,
+    /// Also `None` while SeaORM's handles have it.
+    conn: Option<Connection<DB>>,
+    mark: String,
+    pub(super) watch: Arc<Watch<DB>>,
+    /// Watches the connection while the job has direct access to it.
+    lent: Option<JoinSet<()>>,
+    #[cfg(feature = "sea-orm")]
+    orm: Option<OrmConnection<DB>>,
+    /// Why SeaORM's handles have left the connection in an unknown state.
+    broken: Option<&'static str>,
+}
+
+impl<DB: Backend> Transaction<DB> {
+    pub(super) fn new(
+        conn: Connection<DB>,
+        tracked: TrackedTx,
+        mark: String,
+        watch: Arc<Watch<DB>>,
+    ) -> Self {
+        Self {
+            tracked: Some(tracked),
+            conn: Some(conn),
+            mark,
+            watch,
+            lent: None,
+            #[cfg(feature = "sea-orm")]
+            orm: None,
+            broken: None,
+        }
+    }
+
+    fn conn(&mut self) -> &mut Connection<DB> {
+        self.reclaim();
+        self.conn.as_mut().expect(WHOLE)
+    }
+
+    /// Gives the connection to SeaORM's handles, until it is needed here again.
+    #[cfg(feature = "sea-orm")]
+    pub(super) fn orm(&mut self, access: Access) -> &OrmConnection<DB> {
+        self.lent = None;
+        let (conn, watch) = (&mut self.conn, &self.watch);
+        self.orm.get_or_insert_with(|| {
+            OrmConnection::new(conn.take().expect(WHOLE), watch.clone(), access)
+        })
+    }
+
+    /// Returns why the transaction can only be rolled back, if SeaORM's handles are the reason.
+    pub(super) fn reclaim(&mut self) -> Option<&'static str> {
+        #[cfg(feature = "sea-orm")]
+        if let Some(orm) = self.orm.take() {
+            let (conn, broken) = orm.close();
+            (self.conn, self.broken) = (conn, self.broken.or(broken));
+        }
+        self.broken
+    }
+
+    /// When SeaORM's handles last had the connection, if they still have it.
+    pub(super) fn last_lent(&self) -> Option<Instant> {
+        #[cfg(feature = "sea-orm")]
+        if let Some(orm) = &self.orm {
+            return Some(orm.last_used());
+        }
+        None
+    }
+
+    pub(crate) fn executor(&mut self) -> impl Executor<'_, Database = DB> {
+        #[cfg(any(feature = "mysql", feature = "postgres"))]
+        let watch = self.watch.clone();
+        self.lent = None;
+        let executor = DB::Protocol::executor(self.conn());
+        #[cfg(any(feature = "mysql", feature = "postgres"))]
+        let executor = super::executor::Watched(executor, watch);
+        executor
+    }
+
+    /// A statement on the bare connection cannot be made to fail, so silence ends the whole run.
+    pub(crate) fn lend(&mut self) -> &mut DB::Connection {
+        if !DB::Protocol::ONE_WRITER && self.lent.is_none() {
+            let (term, runtime) = (self.term().clone(), self.runtime());
+            let lost = self.watch.clone().silence(None).map(move |()| term.lose(Loss::Silent));
+            self.lent.insert(JoinSet::new()).spawn_on(lost, &runtime);
+        }
+        self.conn()
+    }
+
+    /// What a database needs to end the transaction.
+    pub(crate) fn parts(&mut self) -> (Link<'_, DB::Protocol>, String) {
+        self.lent = None;
+        self.reclaim();
+        (self.conn.as_mut().expect(WHOLE).link(&self.watch.tables), self.mark.clone())
+    }
+
+    pub(crate) fn tracked(&mut self) -> &mut TrackedTx {
+        self.tracked.as_mut().expect(WHOLE)
+    }
+
+    pub(crate) fn term(&self) -> &Arc<Term> {
+        self.tracked.as_ref().expect(WHOLE).term()
+    }
+
+    pub(crate) fn runtime(&mut self) -> Handle {
+        self.conn().runtime().clone()
+    }
+
+    pub(crate) fn response_timeout(&mut self) -> Duration {
+        self.conn().response_timeout()
+    }
+
+    /// Gives a reusable connection back, and closes any other. The caller notes how the transaction
+    /// ended.
+    pub(crate) fn give_back(mut self, reusable: bool) -> TrackedTx {
+        let is_intact = self.reclaim().is_none();
+        let (conn, tracked) = self.conn.take().zip(self.tracked.take()).expect(WHOLE);
+        if reusable && is_intact {
+            conn.finished();
+        }
+        tracked
+    }
+
+    pub(super) async fn roll_back(mut self) -> (End, TrackedTx) {
+        self.tracked().ending();
+        if self.watch.is_silent() {
+            return (End::unconfirmed(), self.give_back(false));
+        }
+        let limit = self.response_timeout();
+        let (mut link, mark) = self.parts();
+        let rolled_back = answered(limit, DB::Protocol::roll_back(&mut link, &mark));
+        let end = rolled_back.await.unwrap_or_else(|_| End::unconfirmed());
+        let tracked = self.give_back(end.reusable);
+        (end, tracked)
+    }
+}
+
+impl<DB: Backend> Drop for Transaction<DB> {
+    fn drop(&mut self) {
+        self.reclaim();
+        let Some((mut conn, mut tracked)) = self.conn.take().zip(self.tracked.take()) else {
+            return;
+        };
+        if !DB::Protocol::ONE_WRITER {
+            return drop(conn);
+        }
+        // The rollback is only queued, which needs no runtime: other connections can write as soon
+        // as the statement has ended that is running now.
+        DB::TransactionManager::start_rollback(&mut conn);
+        // Noted now and not in the background, where another transaction may have been committed by
+        // then.
+        tracked.dropped();
+        tracked.ending();
+        conn.runtime().clone().spawn(async move {
+            conn.close().await;
+            // The open transaction blocks renewals until the connection is closed.
+            drop(tracked);
+        });
+    }
+}

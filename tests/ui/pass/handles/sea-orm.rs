@@ -1,0 +1,27 @@
+//! A job reads through SeaORM's connection, and writes through its transaction.
+
+use fence_runtime::{FenceCtx, fenced_job};
+use sea_orm::{ActiveModelBehavior, ConnectionTrait, DatabaseConnection, DbErr, EntityTrait};
+use sqlx::Sqlite;
+
+struct Billing {
+    db: DatabaseConnection,
+}
+
+impl Billing {
+    #[fenced_job(lease = "ui:field")]
+    async fn field<A>(&self, ctx: &FenceCtx<Sqlite>, model: A) -> Result<(), DbErr>
+    where
+        A: ActiveModelBehavior + Send,
+    {
+        A::Entity::find().all(&self.db).await?;
+        let mut tx = ctx.begin().await?;
+        let db = tx.orm();
+        model.delete(db).await?;
+        A::Entity::delete_many().exec(db).await?;
+        db.execute_unprepared("DELETE FROM bills").await?;
+        Ok(tx.commit().await?)
+    }
+}
+
+fn main() {}
