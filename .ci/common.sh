@@ -65,13 +65,11 @@ tools() {
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends gcc libc6-dev >/dev/null
   fi
-  local program
-  for program in pgbouncer faketime; do
-    command -v $program >/dev/null && continue
-    [ "$(id -u)" = 0 ] || { echo "no $program, and only root can install it"; exit 1; }
+  if ! command -v faketime >/dev/null; then
+    [ "$(id -u)" = 0 ] || { echo "no faketime, and only root can install it"; exit 1; }
     apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install -y -qq --no-install-recommends $program >/dev/null
-  done
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends faketime >/dev/null
+  fi
   command -v cargo >/dev/null || { echo "no cargo: install Rust first"; exit 1; }
   local part
   for part in fmt clippy; do
@@ -108,7 +106,8 @@ default_images() {
   FENCE_TEST_POSTGRES_IMAGE=$(.ci/images.sh postgres)
   FENCE_TEST_MYSQL_IMAGE=$(.ci/images.sh mysql)
   FENCE_TEST_MARIADB_IMAGE=$(.ci/images.sh mariadb)
-  export FENCE_TEST_POSTGRES_IMAGE FENCE_TEST_MYSQL_IMAGE FENCE_TEST_MARIADB_IMAGE
+  FENCE_TEST_PGBOUNCER=${FENCE_TEST_PGBOUNCER:-$(.ci/images.sh pgbouncer)}
+  export FENCE_TEST_POSTGRES_IMAGE FENCE_TEST_MYSQL_IMAGE FENCE_TEST_MARIADB_IMAGE FENCE_TEST_PGBOUNCER
 }
 
 # tests [CARGO ARGUMENTS…]: continues after a failure. At the end it lists each failure with the

@@ -1,6 +1,7 @@
 #!/bin/bash
 # images.sh postgres|mysql|mariadb|IMAGE: provides the Docker image of a test server and prints its
-# name. A bare name means the default version; the last `case` lists the other images.
+# name. `images.sh pgbouncer` unpacks that program instead, and prints its path.
+# A bare name means the default version; the last `case` lists the other images.
 #
 # An existing image that this script did not build, such as the official one, is used as it is.
 # Otherwise the image is built without a container registry: from the Debian archive that apt is
@@ -133,6 +134,22 @@ innodb() {
   say "$tag built"
 }
 
+# Debian 12 has PgBouncer 1.18, which does not track prepared statements. This one runs on the
+# libraries of its own release.
+pgbouncer() {
+  local root=$work/pgbouncer loader
+  if [ ! -x "$root/pgbouncer" ]; then
+    prepare
+    aptx trixie update -qq
+    tools='' unpack trixie "$root" pgbouncer
+    loader=$(echo "$root"/usr/lib/*/ld-linux*)
+    printf '#!/bin/sh\nexec "%s" --library-path "%s" "%s" "$@"\n' \
+      "$loader" "${loader%/*}" "$root/usr/sbin/pgbouncer" >"$root/pgbouncer"
+    chmod +x "$root/pgbouncer"
+  fi
+  echo "$root/pgbouncer"
+}
+
 # usable TAG: it is there, and not of an older version of these files (FENCE_CI_REFRESH=1 makes it anew all the same)
 usable() {
   local label
@@ -156,6 +173,7 @@ prepare() {
 
 # Candidates in order of preference: Debian release, image, conda-forge packages if any.
 case ${1:-} in
+  pgbouncer) pgbouncer; exit 0 ;;
   postgres) candidates=('sid postgres:18' 'trixie postgres:17') ;;
   postgres:18) candidates=('sid postgres:18') ;;
   postgres:12) candidates=('trixie postgres:12 postgresql=12 tzdata') ;;
@@ -165,7 +183,7 @@ case ${1:-} in
   mariadb | mariadb:11.8) candidates=('trixie mariadb:11.8' 'sid mariadb:11.8') ;;
   mariadb:10.11) candidates=('bookworm mariadb:10.11') ;;
   *:*) usable "$1" || docker pull -q "$1" >&2; echo "$1"; exit 0 ;;
-  *) say "usage: images.sh postgres|mysql|mariadb|IMAGE"; exit 2 ;;
+  *) say "usage: images.sh postgres|mysql|mariadb|pgbouncer|IMAGE"; exit 2 ;;
 esac
 for candidate in "${candidates[@]}"; do
   read -r suite tag conda <<<"$candidate"

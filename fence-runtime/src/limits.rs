@@ -154,3 +154,6 @@ const _: () = assert!(fits(BUSY_COMMIT_LIMIT.saturating_add(BUSY_LIMIT), ANSWER_
 // The keeper tries more than once within the shortest time that it gives a statement.
 #[cfg(feature = "sqlite")]
 const _: () = assert!(fits(KEEPER_BUSY_LIMIT, LEAST_CONNECT_LIMIT));
+
+/// How long `build` waits for a second server connection of a pooler while it holds one.
+pub(crate) const POOLER_PROBE_LIMIT: Duration = Duration::from_secs(2);

@@ -8,10 +8,9 @@ mod runner;
 
 use std::time::Duration;
 
-use fence_runtime::Fence;
 use fence_tests::{
     proxy::{Mode, Proxy, Route},
-    servers::{ConnectOptionsOf, MariaDb, MySqlDb, PostgresDb, SqliteDb, TestDb},
+    servers::{ConnectOptionsOf, MariaDb, MySqlDb, PooledDb, PostgresDb, SqliteDb, TestDb},
 };
 use runner::{
     CREWS, compare, once,
@@ -29,11 +28,12 @@ fn main() {
             "|---|---|---|---|".to_owned(),
         ];
         table.extend(server("PostgreSQL", PostgresDb::open().await).await);
+        table.extend(server("PostgreSQL through PgBouncer", PooledDb::open().await).await);
         table.extend(server("MySQL", MySqlDb::open().await).await);
         table.extend(server("MariaDB", MariaDb::open().await).await);
         if let Some(db) = SqliteDb::open().await {
             db.sql(TABLES).await;
-            let ratios = measure::<SqliteDb>("SQLite (WAL)", db.options("bench")).await;
+            let ratios = measure(&db, "SQLite (WAL)", db.options("bench")).await;
             table.push(format!("| SQLite | {} | – |", ratios.join(" | ")));
         }
         println!("\n{}", table.join("\n"));
@@ -50,13 +50,14 @@ where
     db.sql(TABLES).await;
     let (proxy, far_away) = Proxy::before(&db, "bench").await;
     proxy.set(Mode::Delay(DISTANCE));
-    let mut ratios = measure::<D>(name, db.options("bench")).await;
-    ratios.extend(measure::<D>(&format!("{name}, behind a network"), far_away).await.pop());
+    let mut ratios = measure(&db, name, db.options("bench")).await;
+    ratios.extend(measure(&db, &format!("{name}, behind a network"), far_away).await.pop());
     Some(format!("| {name} | {} |", ratios.join(" | ")))
 }
 
 /// The ratio for each crew.
 async fn measure<D: TestDb<Db: Statements>>(
+    db: &D,
     title: &str,
     options: ConnectOptionsOf<D::Db>,
 ) -> Vec<String>
@@ -64,7 +65,7 @@ where
     for<'c> &'c mut <D::Db as Database>::Connection: Executor<'c, Database = D::Db>,
 {
     let pool = PoolOptions::new().max_connections(8).connect_lazy_with(options.clone());
-    let fence = Fence::builder(pool.clone()).fenced_connections(8).migrate().build();
+    let fence = db.builder(pool.clone()).fenced_connections(8).build();
     let fence = fence.await.expect("a fence");
     let transaction = once(|ctx, client| {
         Box::pin(

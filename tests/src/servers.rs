@@ -10,8 +10,9 @@
 //!    stderr.
 //!
 //! `FENCE_TEST_REQUIRE=all` (or a list such as `postgres,sqlite`) turns a skip into a failure.
-//! SQLite needs nothing: a file in a temporary directory. PgBouncer, before PostgreSQL, needs the
-//! program `pgbouncer`; workers whose clock is wrong need the package `faketime`.
+//! SQLite needs nothing: a file in a temporary directory. PgBouncer, before PostgreSQL, needs
+//! `pgbouncer` 1.21 or later, or its path in `FENCE_TEST_PGBOUNCER`; workers whose clock is wrong
+//! need the package `faketime`.
 //!
 //! A database here is a type that implements [`TestDb`]; another one needs a file beside
 //! `postgres.rs`, its name in [`DATABASES`] and a line in [`conformance!`](crate::conformance).
@@ -84,6 +85,11 @@ pub trait TestDb: Sized + Send + Sync + 'static {
         false
     }
 
+    /// Whether pools and fences go through PgBouncer.
+    fn is_pooled(&self) -> bool {
+        false
+    }
+
     /// As [`NAME`](Self::NAME), but `mariadb` on MariaDB.
     fn product(&self) -> &'static str {
         if self.is_mariadb() { "mariadb" } else { Self::NAME }
@@ -104,7 +110,13 @@ pub trait TestDb: Sized + Send + Sync + 'static {
 
     /// A fence over this pool, with the tables in place once it is built.
     fn builder(&self, pool: Pool<Self::Db>) -> FenceBuilder<Self::Db> {
-        Fence::builder(pool).migrate()
+        self.verifier(pool).migrate()
+    }
+
+    /// A fence over this pool that does not migrate.
+    fn verifier(&self, pool: Pool<Self::Db>) -> FenceBuilder<Self::Db> {
+        let builder = Fence::builder(pool);
+        if self.is_pooled() { builder.transaction_pooler() } else { builder }
     }
 
     /// A connection of its own, outside every pool.

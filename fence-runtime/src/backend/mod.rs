@@ -52,7 +52,7 @@ pub(crate) use named::{List, Statement};
 pub(crate) use probe::Probe;
 pub(crate) use receipts::{FORGET_AT_ONCE, Receipts};
 pub(crate) use response::{Response, Row};
-pub(crate) use session::{Purpose, SessionSettings, Sessions, WrongServer, check_depth};
+pub(crate) use session::{Pooler, Purpose, SessionSettings, Sessions, WrongServer, check_depth};
 pub(crate) use setup::{Problems, Setup};
 pub(crate) use sql::{Link, Sql, now};
 use sql::{Query, fetch, has_raised, hex, is_plain};

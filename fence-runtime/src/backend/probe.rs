@@ -61,10 +61,36 @@ pub trait Probe: Driver {
         other: &mut Conn<Self>,
     ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send;
 
-    /// Do two connections show a pooler in transaction mode? Harms none of its other clients.
+    /// Do two connections show a pooler in transaction mode? Harms none of its other clients. With
+    /// `may_pin`, a pooler that pins a session at its first SET counts as one in session mode.
     fn shares_sessions(
         _conn: &mut Conn<Self>,
         _other: &mut Conn<Self>,
+        _may_pin: bool,
+    ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
+        async { Ok(false) }
+    }
+
+    /// Does the server see prepared statements under sqlx's names, which all clients use? Runs in a
+    /// transaction.
+    fn sees_statement_names(
+        _conn: &mut Conn<Self>,
+    ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
+        async { Ok(false) }
+    }
+
+    /// The command with which the last statement of [`Purpose::Hooks`](super::Purpose::Hooks) has
+    /// changed its session, if any.
+    fn session_command(
+        _conn: &mut Conn<Self>,
+        _id: u64,
+    ) -> impl Future<Output = Result<Option<String>, sqlx::Error>> + Send {
+        async { Ok(None) }
+    }
+
+    /// Has a client changed the search path of this server session?
+    fn has_own_path(
+        _conn: &mut Conn<Self>,
     ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
         async { Ok(false) }
     }

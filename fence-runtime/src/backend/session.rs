@@ -17,8 +17,22 @@ pub enum Purpose {
     Renewal,
     /// Lease queries, in which only fence's SQL runs.
     Leases,
-    /// Fenced transactions and reads. The session cannot write outside a fenced transaction.
+    /// Fenced transactions and reads. Unless it goes through a transaction pooler, the session
+    /// cannot write outside a fenced transaction.
     Jobs(SessionSettings),
+    /// Runs the pool's hooks under this random ID, by which another connection finds their SQL.
+    Hooks(u64),
+}
+
+/// What is between the fence and a PostgreSQL server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Pooler {
+    #[default]
+    None,
+    /// It does not pass start-up options, so the settings are made with `SET`.
+    Session,
+    /// Each transaction may get another server session, so nothing may stay in one.
+    Transaction,
 }
 
 /// The settings of job connections.
@@ -30,8 +44,7 @@ pub struct SessionSettings {
     pub(crate) checks_clients: bool,
     /// The server can end a connection whose client has stopped reading.
     pub(crate) ends_stalled_clients: bool,
-    /// A pooler does not pass start-up options, so the settings are made with `SET`.
-    pub(crate) session_pooler: bool,
+    pub(crate) pooler: Pooler,
 }
 
 /// Sets up connections.

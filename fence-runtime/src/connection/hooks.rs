@@ -53,7 +53,7 @@ impl<DB: Backend> Hooked<DB> {
     }
 
     /// Runs `after_release` in the background.
-    pub(super) fn release(&mut self, limit: Duration) {
+    pub(crate) fn release(&mut self, limit: Duration) {
         if let Some(mut conn) = self.conn.take() {
             let returned = answered(limit, conn.return_to_pool());
             self.releasing = Some(tokio::spawn(async move { drop(returned.await) }));
@@ -62,7 +62,7 @@ impl<DB: Backend> Hooked<DB> {
 
     /// Runs `before_acquire` after a [`release`](Self::release). If that hook rejects the
     /// connection, a new one with `options` replaces it. False: it was closed on release.
-    pub(super) async fn acquire(&mut self, options: Options<DB>) -> Result<bool, sqlx::Error> {
+    pub(crate) async fn acquire(&mut self, options: Options<DB>) -> Result<bool, sqlx::Error> {
         self.released().await;
         if self.pool.size() == 0 {
             return Ok(false);
@@ -77,7 +77,8 @@ impl<DB: Backend> Hooked<DB> {
         self.releasing.as_ref().is_some_and(|task| !task.is_finished())
     }
 
-    async fn released(&mut self) {
+    /// Waits for `after_release`.
+    pub(crate) async fn released(&mut self) {
         if let Some(releasing) = &mut self.releasing {
             let _ = releasing.await;
             self.releasing = None;
@@ -88,7 +89,7 @@ impl<DB: Backend> Hooked<DB> {
         self.conn.take().expect(HELD).detach()
     }
 
-    pub(super) async fn close(mut self) {
+    pub(crate) async fn close(mut self) {
         self.released().await;
         if let Some(conn) = self.conn.take().or_else(|| self.pool.try_acquire()) {
             // The connection is gone afterwards, whatever the result.

@@ -6,7 +6,7 @@ use sqlx::Pool;
 
 use super::{Fence, startup};
 use crate::{
-    backend::{Backend, Driver, Options, Tables},
+    backend::{Backend, Driver, Options, Pooler, Probe, Tables},
     connection::connector::OptionsSource,
     error::{Error, ErrorKind},
     limits::{ANSWER_LIMIT, DEFAULT_TTL, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT},
@@ -38,6 +38,7 @@ impl<DB: Backend> Fence<DB> {
             direct: None,
             job_connections: JOB_CONNECTIONS,
             session_pooler: false,
+            transaction_pooler: false,
             response_timeout: ANSWER_LIMIT,
             protect: Vec::new(),
             unprotect: Vec::new(),
@@ -60,7 +61,8 @@ pub struct FenceBuilder<DB: Backend> {
     pub(super) history: Option<Duration>,
     pub(super) direct: Option<OptionsSource<DB>>,
     pub(crate) job_connections: usize,
-    pub(super) session_pooler: bool,
+    session_pooler: bool,
+    transaction_pooler: bool,
     pub(super) response_timeout: Duration,
     pub(super) protect: Vec<Protect>,
     pub(super) unprotect: Vec<Protect>,
@@ -69,6 +71,7 @@ pub struct FenceBuilder<DB: Backend> {
 type Migrate<DB> = for<'c> fn(
     &'c mut <DB as sqlx::Database>::Connection,
     &'c Tables,
+    bool,
     bool,
 ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'c>>;
 
@@ -130,6 +133,17 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
+    /// Works through a PostgreSQL pooler in transaction mode: fence keeps no setting, lock or
+    /// statement in a server session. Prefer [`direct`](Self::direct) if the server is reachable,
+    /// because this mode [lacks one safeguard](crate::manual::guarantee).
+    ///
+    /// [`build`](Self::build) rejects an [unsuitable pooler](crate::manual::hosting), a hook that
+    /// needs a session, and MySQL and MariaDB. No effect on SQLite.
+    pub fn transaction_pooler(mut self) -> Self {
+        self.transaction_pooler = true;
+        self
+    }
+
     /// How long fence waits for the response to a lease query, BEGIN, COMMIT or ROLLBACK before it
     /// closes the connection: 100 ms to 60 s. Default: 30 s. A COMMIT that times out is
     /// [unknown](ErrorKind::Unknown). The timeout does not apply to a job's own statements.
@@ -166,15 +180,16 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// the lookup fails too. Default: off.
     ///
     /// Each fenced transaction writes a row to `fenced_job_receipts`, which is deleted when the run
-    /// ends. [Unknown commits](crate::manual::side_effects) shows a bounded retry loop.
+    /// ends. [Unknown commits](crate::manual::transactions#unknown-commits) shows a bounded retry
+    /// loop.
     pub fn receipts(mut self) -> Self {
         self.receipts = true;
         self
     }
 
     /// Minimum retention of new completion records of `once` jobs, by the database's clock. After
-    /// it, the record is [pruned](crate::manual::retention), and the work can run again. Default:
-    /// for ever.
+    /// it, the record is [pruned](crate::manual::operations#retention), and the work can run again.
+    /// Default: for ever.
     pub fn forget_done_after(mut self, time: Duration) -> Self {
         self.done_kept = Some(time);
         self
@@ -221,8 +236,8 @@ impl<DB: Backend> FenceBuilder<DB> {
     where
         DB::Connection: sqlx::migrate::Migrate,
     {
-        self.migrate = Some(|conn, tables, create_schema| {
-            Box::pin(crate::migrate::run::<DB>(conn, tables, create_schema))
+        self.migrate = Some(|conn, tables, create_schema, is_pooled| {
+            Box::pin(crate::migrate::run::<DB>(conn, tables, create_schema, is_pooled))
         });
         self
     }
@@ -247,6 +262,19 @@ impl<DB: Backend> FenceBuilder<DB> {
         self.check()?;
         let shared = Box::pin(startup::start(self)).await?;
         Ok(Fence { shared: Arc::new(shared) })
+    }
+
+    pub(super) fn pooler(&self) -> Pooler {
+        match (self.session_pooler, self.transaction_pooler) {
+            _ if !DB::Protocol::HAS_POOLERS => Pooler::None,
+            (_, true) => Pooler::Transaction,
+            (true, _) => Pooler::Session,
+            _ => Pooler::None,
+        }
+    }
+
+    pub(super) fn is_pooled(&self) -> bool {
+        self.pooler() == Pooler::Transaction
     }
 
     /// Refuses what needs no database to be wrong.
@@ -275,6 +303,18 @@ impl<DB: Backend> FenceBuilder<DB> {
         }
         if !(MIN_RESPONSE_TIMEOUT..=MAX_RESPONSE_TIMEOUT).contains(&self.response_timeout) {
             return wrong("`response_timeout` must be between 100 ms and 60 s");
+        }
+        if self.transaction_pooler && (self.session_pooler || self.direct.is_some()) {
+            return wrong(
+                "`.transaction_pooler()` excludes `.session_pooler()` and `.direct(options)`: keep \
+                 one of them",
+            );
+        }
+        if self.transaction_pooler && !self.is_pooled() && !DB::Protocol::ONE_WRITER {
+            return wrong(
+                "`.transaction_pooler()` works only on PostgreSQL: bypass the proxy with \
+                 `.direct(options)`",
+            );
         }
         if self.pool.is_closed() {
             return wrong("the pool is closed: build the fence over one that is open");

@@ -13,6 +13,7 @@ use crate::{
 
 pub(crate) mod builder;
 mod home;
+mod pooler;
 mod protect;
 mod prune;
 mod repeat;

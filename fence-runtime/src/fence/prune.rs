@@ -6,7 +6,7 @@ impl<DB: Backend> Fence<DB> {
     /// Deletes the expired history and completion records of all leases now, in small batches.
     ///
     /// A service does this in the background. Call it in a program that exits within a minute,
-    /// such as one that cron starts. See [Retention](crate::manual::retention).
+    /// such as one that cron starts. See [Retention](crate::manual::operations#retention).
     ///
     /// # Errors
     /// [`ErrorKind::Database`](crate::ErrorKind::Database).

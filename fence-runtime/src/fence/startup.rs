@@ -10,6 +10,7 @@ use tokio::{
 use super::{
     builder::FenceBuilder,
     home::{self, Home},
+    pooler,
     protect::{Plan, Rules},
 };
 use crate::{
@@ -82,7 +83,7 @@ impl<DB: Backend> Startup<DB> {
         let (direct, renewal) = (builder.direct.clone(), builder.keeper_options.clone());
         let mut connector =
             Connector::new(builder.pool.clone(), direct, renewal, builder.response_timeout);
-        connector.rejects_poolers = true;
+        connector.rejects_poolers = !builder.is_pooled();
         let limit = connector.acquire_timeout().max(LEAST_BUILD_LIMIT);
         let connected = connector.retry(|limit| connector.connect(Purpose::Setup, limit)).await;
         let mut conn =
@@ -91,7 +92,7 @@ impl<DB: Backend> Startup<DB> {
         let settings = answered(limit, DB::Protocol::session_settings(&mut conn));
         let settings = SessionSettings {
             idle_limit: idle_limit(builder.default_ttl),
-            session_pooler: builder.session_pooler,
+            pooler: builder.pooler(),
             ..settings.await.flatten().map_err(not_checked::<DB>)?
         };
         let connections = Connections::new(connector, settings, builder.job_connections);
@@ -107,11 +108,19 @@ impl<DB: Backend> Startup<DB> {
     ) -> Result<Tables, Error> {
         let FenceBuilder { schema, table_prefix, migrate, .. } = builder;
         let Self { conn, connections, rules, .. } = self;
-        let (connector, limit) = (&connections.connector, self.limit);
+        let (connector, limit, is_pooled) =
+            (&connections.connector, self.limit, builder.is_pooled());
         // Before migrating: a transaction pooler would keep the migration lock.
         if DB::Protocol::HAS_POOLERS {
-            match reject_pooler(connections, conn, limit).await {
-                Ok(()) => problems.check(check_job_connection(connections, conn, limit).await)?,
+            let checked = match is_pooled {
+                true => pooler::check(connections, conn, schema.is_some(), limit).await,
+                false => pooler::reject(connections, conn, limit).await,
+            };
+            match checked {
+                Ok(()) => {
+                    let checked = check_job_connection(connections, conn, is_pooled, limit);
+                    problems.check(checked.await)?;
+                }
                 Err(error) => problems.add(error)?,
             }
         }
@@ -121,7 +130,8 @@ impl<DB: Backend> Startup<DB> {
         self.tables = Some(tables.clone());
         problems.check(DB::Protocol::check_options(&connector.options(Purpose::Setup)))?;
         if let Some(migrate) = migrate {
-            let migrated = migrate(owner.as_mut().unwrap_or(conn), &tables, schema.is_some());
+            let conn_of_owner = owner.as_mut().unwrap_or(conn);
+            let migrated = migrate(conn_of_owner, &tables, schema.is_some(), is_pooled);
             in_time::<DB, _>(MIGRATION_LIMIT, migrated).await?;
             if is_new {
                 let marked = answered(limit, DB::Protocol::mark_leases(conn, &tables));
@@ -144,7 +154,7 @@ impl<DB: Backend> Startup<DB> {
         }
         // After `verify`, which names the server settings that would break these checks.
         if !DB::Protocol::HAS_POOLERS && problems.is_empty() {
-            check_job_connection(connections, conn, limit).await?;
+            check_job_connection(connections, conn, is_pooled, limit).await?;
         }
         if builder.keeper_options.is_some() {
             problems.check(check_renewal(connector, conn, &tables, limit).await)?;
@@ -152,10 +162,12 @@ impl<DB: Backend> Startup<DB> {
         // Last, so that a service that cannot start leaves its tables writable.
         #[cfg(feature = "migrate")]
         if migrate.is_some() {
-            let installed = super::protect::install(connector, conn, &tables, rules, limit);
+            let installed =
+                super::protect::install(connector, conn, &tables, rules, is_pooled, limit);
             in_time::<DB, _>(MIGRATION_LIMIT, installed).await?;
         }
-        let plan = in_time::<DB, _>(limit, Plan::read::<DB>(conn, &tables, rules)).await;
+        let plan =
+            in_time::<DB, _>(limit, Plan::read_via::<DB>(conn, &tables, rules, is_pooled)).await;
         problems.check(plan.and_then(Plan::verify))?;
         Ok(tables)
     }
@@ -165,10 +177,12 @@ pub(super) async fn protection_sql<DB: Backend>(
     builder: FenceBuilder<DB>,
 ) -> Result<Vec<String>, Error> {
     let Startup { mut conn, limit, connections, rules, .. } = Startup::connect(&builder).await?;
-    let (connector, FenceBuilder { schema, table_prefix, .. }) = (&connections.connector, builder);
+    let (connector, is_pooled) = (&connections.connector, builder.is_pooled());
+    let FenceBuilder { schema, table_prefix, .. } = builder;
     let home = home::find(connector, &mut conn, schema.as_deref(), &table_prefix, false);
     let tables = in_time::<DB, _>(limit, home).await?.tables;
-    let plan = in_time::<DB, _>(limit, Plan::read::<DB>(&mut conn, &tables, &rules)).await;
+    let plan =
+        in_time::<DB, _>(limit, Plan::read_via::<DB>(&mut conn, &tables, &rules, is_pooled)).await;
     close(conn).await;
     Ok(plan?.changes.into_iter().map(|change| change.sql).collect())
 }
@@ -180,7 +194,7 @@ async fn in_time<DB: Backend, T>(
     answered(limit, step).await.map_err(not_checked::<DB>)?
 }
 
-fn not_checked<DB: Backend>(error: sqlx::Error) -> Error {
+pub(super) fn not_checked<DB: Backend>(error: sqlx::Error) -> Error {
     database_error::<DB>(&format!("a start-up query to {} failed", DB::Protocol::NAME), error)
 }
 
@@ -192,32 +206,20 @@ fn not_connected<DB: Backend>(
     let address = DB::Protocol::address(&connector.options(purpose));
     let with = if matches!(purpose, Purpose::Renewal) { " with `keeper_options`" } else { "" };
     let doing = format!("could not connect to {} ({address}){with}", DB::Protocol::NAME);
-    database_error::<DB>(&doing, error.into())
-}
-
-/// Uses no job connection, whose settings would reach the pooler's other clients.
-async fn reject_pooler<DB: Backend>(
-    connections: &Arc<Connections<DB>>,
-    other: &mut DB::Connection,
-    limit: Duration,
-) -> Result<(), Error> {
-    let mut conn = connections.take(User::LeaseQuery).await.map_err(not_checked::<DB>)?;
-    let is_pooled = answered(limit, DB::Protocol::shares_sessions(&mut conn, other)).await;
-    if is_pooled.flatten().map_err(not_checked::<DB>)? {
-        return Err(Error::new(
-            ErrorKind::Config,
-            "the connections go through a pooler in transaction mode, and fence needs sessions of \
-             its own. Keep the pool as it is, and give fence the server's address with \
-             `.direct(options)`",
-        ));
+    match sqlx::Error::from(error) {
+        error if DB::Protocol::is_of_pooler(&error) => {
+            let fix = "add the parameter to the pooler's `ignore_startup_parameters`, or remove it \
+                       from the connect options";
+            Error::database(format!("{doing}; {fix}"), error)
+        }
+        error => database_error::<DB>(&doing, error),
     }
-    conn.close().await;
-    Ok(())
 }
 
 async fn check_job_connection<DB: Backend>(
     connections: &Arc<Connections<DB>>,
     other: &mut DB::Connection,
+    is_pooled: bool,
     limit: Duration,
 ) -> Result<(), Error> {
     answered(limit, check_depth::<DB::Protocol>(other))
@@ -236,7 +238,12 @@ async fn check_job_connection<DB: Backend>(
         false => database_error::<DB>("could not open a job connection", error),
     };
     let mut conn = connections.take(User::Run(OwnerToken::fresh())).await.map_err(failed)?;
-    if !answered(limit, DB::Protocol::has_settings(&mut conn)).await.flatten().map_err(failed)? {
+    if !is_pooled
+        && !answered(limit, DB::Protocol::has_settings(&mut conn))
+            .await
+            .flatten()
+            .map_err(failed)?
+    {
         return Err(pooled());
     }
     // Not kept, so that `build` never needs more than two connections.

@@ -27,15 +27,18 @@ const OPTIONAL_MIGRATION_RETRY_LIMIT: Duration = Duration::from_secs(5);
 const TARGET: &str = "fence_runtime::migrate";
 
 /// The caller verifies the tables afterwards. After an error it closes the connection.
+/// `is_pooled`: the connection goes through a transaction pooler.
 pub(crate) async fn run<DB: Backend<Connection: Migrate>>(
     conn: &mut DB::Connection,
     tables: &Tables,
     create_schema: bool,
+    is_pooled: bool,
 ) -> Result<(), Error> {
     let mut runner = Runner::<DB> {
         conn,
         tables,
         create_schema,
+        is_pooled,
         format: Format::default(),
         locked: false,
         repeat_all: false,
@@ -59,6 +62,8 @@ struct Runner<'a, DB: Backend> {
     conn: &'a mut DB::Connection,
     tables: &'a Tables,
     create_schema: bool,
+    /// No lock outlasts a transaction, so all steps of an attempt share one.
+    is_pooled: bool,
     /// As last read.
     format: Format,
     locked: bool,
@@ -91,6 +96,9 @@ impl<DB: Backend<Connection: Migrate>> Runner<'_, DB> {
     }
 
     async fn attempt(&mut self) -> Result<(), sqlx::Error> {
+        if self.is_pooled {
+            return self.attempt_in_one_transaction().await;
+        }
         let mut pending = self.pending().await?;
         if !pending.is_empty() && !self.locked {
             DB::Protocol::lock_migrations(self.conn, self.tables).await?;
@@ -98,6 +106,25 @@ impl<DB: Backend<Connection: Migrate>> Runner<'_, DB> {
             (self.locked, self.repeat_all) = (true, false);
             pending = self.pending().await?;
         }
+        self.apply_all(&pending).await
+    }
+
+    async fn attempt_in_one_transaction(&mut self) -> Result<(), sqlx::Error> {
+        // sqlx sends a query in two messages, which must reach the same server session.
+        self.execute("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+        let is_current = self.pending().await?.is_empty();
+        self.execute(DB::Protocol::ROLLBACK_STEP).await?;
+        if is_current {
+            return Ok(());
+        }
+        DB::Protocol::begin_locked_step(self.conn).await?;
+        self.repeat_all = false;
+        let pending = self.pending().await?;
+        self.apply_all(&pending).await?;
+        self.execute(DB::Protocol::COMMIT_STEP).await
+    }
+
+    async fn apply_all(&mut self, pending: &[Migration]) -> Result<(), sqlx::Error> {
         if pending.is_empty() {
             return Ok(());
         }
@@ -106,7 +133,7 @@ impl<DB: Backend<Connection: Migrate>> Runner<'_, DB> {
             self.apply(&conversion::<DB>(self.tables).sql).await?;
             info!(target: TARGET, table = self.tables.leases(), "converted from format 1");
         }
-        for migration in &pending {
+        for migration in pending {
             self.apply(migration.sql.as_str()).await?;
             self.record(migration).await?;
             debug!(target: TARGET, version = migration.version, "applied a migration");
@@ -149,17 +176,17 @@ impl<DB: Backend<Connection: Migrate>> Runner<'_, DB> {
         if self.has_records().await? {
             return Ok(());
         }
-        self.execute(DB::Protocol::BEGIN_STEP).await?;
+        self.delimit(DB::Protocol::BEGIN_STEP).await?;
         if self.create_schema && !self.format.usable && !self.format.unconverted {
             self.conn.create_schema_if_not_exists(self.tables.parts().0).await?;
         }
         self.conn.ensure_migrations_table(&self.tables.migrations()).await?;
-        self.execute(DB::Protocol::COMMIT_STEP).await
+        self.delimit(DB::Protocol::COMMIT_STEP).await
     }
 
     async fn apply(&mut self, file: &str) -> Result<(), sqlx::Error> {
         for part in script::parts(file) {
-            self.execute(DB::Protocol::BEGIN_STEP).await?;
+            self.delimit(DB::Protocol::BEGIN_STEP).await?;
             let needed = match part.only_if {
                 Some(script::Condition { table, column, exists }) => {
                     DB::Protocol::has_column(self.conn, self.tables, table, column).await? == exists
@@ -169,17 +196,22 @@ impl<DB: Backend<Connection: Migrate>> Runner<'_, DB> {
             if needed {
                 self.execute(part.sql).await?;
             }
-            self.execute(DB::Protocol::COMMIT_STEP).await?;
+            self.delimit(DB::Protocol::COMMIT_STEP).await?;
         }
         Ok(())
     }
 
     async fn record(&mut self, migration: &Migration) -> Result<(), sqlx::Error> {
-        self.execute(DB::Protocol::BEGIN_STEP).await?;
+        self.delimit(DB::Protocol::BEGIN_STEP).await?;
         self.execute(&DB::Protocol::delete_record(self.tables, migration.version)).await?;
         // Inserts the record without running the SQL.
         self.conn.skip(&self.tables.migrations(), migration).await?;
-        self.execute(DB::Protocol::COMMIT_STEP).await
+        self.delimit(DB::Protocol::COMMIT_STEP).await
+    }
+
+    /// Begins or commits a step, unless the steps share a transaction.
+    async fn delimit(&mut self, sql: &str) -> Result<(), sqlx::Error> {
+        if self.is_pooled { Ok(()) } else { self.execute(sql).await }
     }
 
     async fn execute(&mut self, sql: &str) -> Result<(), sqlx::Error> {

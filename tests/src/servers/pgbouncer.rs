@@ -1,123 +1,76 @@
-//! PostgreSQL behind PgBouncer in transaction mode: the pool goes through PgBouncer, the fence and
-//! the test's own queries do not.
+//! PostgreSQL behind PgBouncer in transaction mode.
 
 use std::{
     collections::BTreeMap,
     net::TcpStream,
+    path::PathBuf,
     process::{Child, Command, Stdio},
     sync::Mutex,
     time::{Duration, Instant},
 };
 
-use fence_runtime::{Fence, FenceBuilder};
-use sqlx::{PgConnection, PgPool, Pool, Postgres, postgres::PgConnectOptions};
+use sqlx::postgres::PgConnectOptions;
 
 use super::{
-    PostgresDb, TestDb,
+    PostgresDb,
     container::{free_port, in_path},
-    postgres, run_id, skip,
+    run_id, skip,
 };
-use crate::stepper::{Answer, Answers, Session, View};
 
 /// What `FENCE_TEST_REQUIRE` may name.
 const NAME: &str = "pgbouncer";
+const PROGRAM: &str = "FENCE_TEST_PGBOUNCER";
+/// Fewer server connections than one fence opens. Rotating them exposes any use of a session.
+const SETTINGS: &str = "
+    listen_addr = 127.0.0.1
+    unix_socket_dir =
+    auth_type = any
+    pool_mode = transaction
+    default_pool_size = 4
+    server_round_robin = 1
+    max_prepared_statements = 200
+    max_client_conn = 1000
+    ignore_startup_parameters = extra_float_digits";
 
-/// A PostgreSQL database of one test, behind PgBouncer.
-pub struct PooledDb {
-    direct: PostgresDb,
-    options: PgConnectOptions,
-    pool: PgPool,
-}
+/// Opens a [`PostgresDb`] whose pools, URL and fences go through PgBouncer. The test's own queries
+/// and sessions do not.
+pub enum PooledDb {}
 
 impl PooledDb {
     /// A fresh database, or `None` after reporting a skip.
-    pub async fn open() -> Option<Self> {
-        let direct = PostgresDb::open().await?;
-        let port = match bouncer(&direct.options("pgbouncer"), "") {
-            Ok(port) => port,
+    pub async fn open() -> Option<PostgresDb> {
+        let db = PostgresDb::open().await?;
+        match bouncer(&db.direct(NAME), "") {
+            Ok(port) => Some(db.behind(port)),
             Err(why) => {
-                skip(NAME, &why, "install the program `pgbouncer`");
-                return None;
+                skip(NAME, &why, &format!("install PgBouncer 1.21 or later, or set {PROGRAM}"));
+                None
             }
-        };
-        // Not through PgBouncer, because a migration takes a session lock.
-        drop(direct.fence().await);
-        let options =
-            direct.options("pool").host("127.0.0.1").port(port).statement_cache_capacity(0);
-        let pool = postgres::pool(&options, "pool", 10);
-        Some(Self { direct, options, pool })
-    }
-
-    /// The same database, without PgBouncer.
-    pub fn direct(&self) -> &PostgresDb {
-        &self.direct
-    }
-
-    /// Connect options for another PgBouncer with these settings.
-    ///
-    /// # Panics
-    /// If it does not start.
-    pub fn through_one_with(&self, settings: &'static str) -> PgConnectOptions {
-        let port = bouncer(&self.direct.options("pgbouncer"), settings).expect("a PgBouncer");
-        self.options.clone().port(port)
+        }
     }
 }
 
-impl TestDb for PooledDb {
-    type Db = Postgres;
-
-    const NAME: &'static str = PostgresDb::NAME;
-    const EXPIRED: &'static str = PostgresDb::EXPIRED;
-    const PID: &'static str = PostgresDb::PID;
-    const ACQUIRE: &'static str = PostgresDb::ACQUIRE;
-    const COMMIT: &'static str = PostgresDb::COMMIT;
-
-    async fn another(&self) -> Self {
-        Self::open().await.expect("the server is running")
+impl PostgresDb {
+    /// Connect options for a PgBouncer that also has these settings.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn through_pgbouncer(&self, settings: &'static str) -> PgConnectOptions {
+        let port = bouncer(&self.direct(NAME), settings).expect("a PgBouncer");
+        self.direct("pool").host("127.0.0.1").port(port)
     }
+}
 
-    fn url(&self) -> &str {
-        self.direct.url()
-    }
-
-    fn options(&self, who: &str) -> PgConnectOptions {
-        self.options.clone().application_name(who)
-    }
-
-    fn pool(&self) -> &Pool<Postgres> {
-        &self.pool
-    }
-
-    fn pool_as(&self, who: &str, size: u32) -> Pool<Postgres> {
-        postgres::pool(&self.options, who, size)
-    }
-
-    fn builder(&self, pool: Pool<Postgres>) -> FenceBuilder<Postgres> {
-        Fence::builder(pool).direct(self.direct.options("fence"))
-    }
-
-    async fn connect(&self, who: &str) -> PgConnection {
-        self.direct.connect(who).await
-    }
-
-    async fn run(connection: &mut PgConnection, sql: &str) -> Answer {
-        PostgresDb::run(connection, sql).await
-    }
-
-    async fn read(answers: Answers<'_, Postgres>) -> Answer {
-        PostgresDb::read(answers).await
-    }
-
-    async fn session(&self, who: &str) -> Session {
-        self.direct.session(who).await
-    }
-
-    fn view(&self) -> &View {
-        self.direct.view()
-    }
-
-    async fn try_sql(&self, sql: impl AsRef<str> + Send) -> Answer {
-        self.direct.try_sql(sql).await
+fn program() -> Result<PathBuf, String> {
+    let named = std::env::var_os(PROGRAM).map(PathBuf::from);
+    let program = named.or_else(|| in_path(NAME)).ok_or("no `pgbouncer` command in PATH")?;
+    let output = Command::new(&program).arg("--version").output().map_err(|e| e.to_string())?;
+    let output = String::from_utf8_lossy(&output.stdout);
+    let version = output.split_whitespace().nth(1).unwrap_or_default();
+    let numbers: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
+    match numbers[..] >= [1, 21][..] {
+        true => Ok(program),
+        false => Err(format!("PgBouncer {version} does not track prepared statements")),
     }
 }
 
@@ -131,16 +84,14 @@ fn bouncer(server: &PgConnectOptions, settings: &'static str) -> Result<u16, Str
 }
 
 fn start(server: &PgConnectOptions, settings: &str) -> Result<(u16, Child), String> {
-    let program = in_path("pgbouncer").ok_or("no `pgbouncer` command in PATH")?;
+    let program = program()?;
     let port = free_port(999)?;
     let url = sqlx::ConnectOptions::to_url_lossy(server);
     let path =
         std::env::temp_dir().join(format!("fence-tests-pgbouncer-{:08x}-{port}.ini", run_id()));
     let text = format!(
-        "[databases]\n* = host={} port={} user={} password={}\n[pgbouncer]\nlisten_addr = \
-         127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = \
-         transaction\ndefault_pool_size = 20\nmax_client_conn = 1000\napplication_name_add_host \
-         = 0\nignore_startup_parameters = extra_float_digits\n{settings}\n",
+        "[databases]\n* = host={} port={} user={} password={}\n[pgbouncer]\nlisten_port = {port}\n\
+         {SETTINGS}\n{settings}\n",
         server.get_host(),
         server.get_port(),
         server.get_username(),

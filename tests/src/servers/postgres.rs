@@ -33,6 +33,8 @@ pub struct PostgresDb {
     name: String,
     url: String,
     options: PgConnectOptions,
+    /// The port of the PgBouncer through which pools and fences connect.
+    pooler: Option<u16>,
     pool: PgPool,
     view: View,
 }
@@ -58,7 +60,27 @@ impl PostgresDb {
         let options = server.options.clone().database(&name);
         let pool = pool(&options, "pool", 10);
         let view = View::postgres(connect(&options, "view").await);
-        Some(Self { url: with_database(&server.url, &name), name, options, pool, view })
+        Some(Self {
+            url: with_database(&server.url, &name),
+            name,
+            options,
+            pooler: None,
+            pool,
+            view,
+        })
+    }
+
+    pub(super) fn behind(mut self, port: u16) -> Self {
+        self.pooler = Some(port);
+        self.url =
+            format!("postgres://{}@127.0.0.1:{port}/{}", self.options.get_username(), self.name);
+        self.pool = self.pool_as("pool", 10);
+        self
+    }
+
+    /// As [`options`](TestDb::options), but never through PgBouncer.
+    pub fn direct(&self, who: &str) -> PgConnectOptions {
+        self.options.clone().application_name(who)
     }
 
     /// The server's major version.
@@ -85,7 +107,12 @@ impl TestDb for PostgresDb {
     }
 
     fn options(&self, who: &str) -> PgConnectOptions {
-        self.options.clone().application_name(who)
+        let direct = self.direct(who);
+        self.pooler.into_iter().fold(direct, |options, port| options.host("127.0.0.1").port(port))
+    }
+
+    fn is_pooled(&self) -> bool {
+        self.pooler.is_some()
     }
 
     fn pool(&self) -> &Pool<Postgres> {
@@ -93,7 +120,7 @@ impl TestDb for PostgresDb {
     }
 
     fn pool_as(&self, who: &str, size: u32) -> Pool<Postgres> {
-        pool(&self.options, who, size)
+        pool(&self.options(who), who, size)
     }
 
     async fn connect(&self, who: &str) -> PgConnection {

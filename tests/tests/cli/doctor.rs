@@ -142,9 +142,12 @@ async fn postgres_server_settings_a_standby_and_a_slow_network() {
 #[tokio::test]
 async fn a_transaction_pooler() {
     let Some(db) = PooledDb::open().await else { return };
-    let url = db.options("doctor").to_url_lossy();
-    fence(url.as_str(), "doctor", 1).has(&["pooler in transaction mode", "1 error,"]);
-    fence(url.as_str(), "status", 0);
+    let url = db.url();
+    fence(url, "migrate --transaction-pooler", 0);
+    fence(url, "doctor", 1).has(&["pooler in transaction mode", "1 error,"]);
+    fence(url, "migrate", 2).has(&["use --transaction-pooler"]);
+    fence(url, "doctor --transaction-pooler", 0);
+    fence(url, "status", 0);
 }
 
 #[tokio::test]

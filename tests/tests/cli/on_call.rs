@@ -1,4 +1,4 @@
-//! The three questions of the manual's page `operations`, with a real scheduler.
+//! The three questions of the manual's page `incidents`, with a real scheduler.
 
 use std::time::{Duration, SystemTime};
 

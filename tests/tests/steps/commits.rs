@@ -12,7 +12,7 @@ use fence_tests::{
 
 use super::*;
 
-conformance! { on postgres, mysql, mariadb:
+conformance! { on postgres, pgbouncer, mysql, mariadb:
     a_step_has_the_round_trips_of_a_transaction,
     a_commit_that_arrives_late_is_waited_for,
     a_lost_commit_is_unknown_once_the_lease_is_lost,

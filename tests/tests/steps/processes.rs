@@ -23,15 +23,20 @@ use tokio::{
 
 use super::*;
 
-conformance! { on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
     every_debit_and_line_exists_once,
-    a_control_without_steps_debits_twice,
+}
+
+mod control {
+    fence_tests::conformance! { on sqlite: a_control_without_steps_debits_twice }
+    use super::a_control_without_steps_debits_twice;
 }
 
 const TTL: Duration = Duration::from_secs(2);
 const LINES: i64 = 2;
 /// The bank's port, the worker's number, and whether it uses steps.
 const SETTINGS: &str = "FENCE_TEST_PAYOUTS";
+const POOLED: &str = "FENCE_TEST_PAYOUTS_POOLED";
 
 async fn every_debit_and_line_exists_once<D: TestDb>(db: D) {
     let keys = pay_out(&db, 200, true).await;
@@ -73,8 +78,10 @@ impl Worker {
             url.push(if url.contains('?') { '&' } else { '?' });
             url += if D::NAME == "mysql" { "ssl-mode=disabled" } else { "sslmode=disable" };
         }
+        let is_pooled = db.is_pooled();
         let start = Box::new(move || {
             let mut worker = process("processes::a_worker", &url);
+            worker.envs(is_pooled.then_some((POOLED, "1")));
             worker.env(SETTINGS, &settings).stdout(Stdio::null()).spawn().unwrap()
         });
         Self {
@@ -194,7 +201,11 @@ async fn work<D: TestDb>(url: &str) {
     let bank = Bank { port: port.parse().unwrap(), worker: number.parse().unwrap() };
     let (pool, has_steps) = (Pool::<D::Db>::connect_lazy(url).unwrap(), has_steps == "true");
     let fence = loop {
-        match Fence::builder(pool.clone()).default_ttl(TTL).build().await {
+        let mut builder = Fence::builder(pool.clone()).default_ttl(TTL);
+        if std::env::var_os(POOLED).is_some() {
+            builder = builder.transaction_pooler();
+        }
+        match builder.build().await {
             Ok(fence) => break fence,
             Err(_) => sleep(TTL / 20).await,
         }

@@ -32,6 +32,23 @@ impl Migrations for Pg {
         conn.execute("COMMIT").await.map(drop)
     }
 
+    /// sqlx derives the key in this way, and does not expose it.
+    #[cfg(feature = "migrate")]
+    async fn lock_migration_step(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
+        let database: String = conn.fetch_one("SELECT current_database()").await?.try_get(0)?;
+        let checksum = crc::Crc::<u32>::new(&crc::CRC_32_ISO_HDLC).checksum(database.as_bytes());
+        let sql = format!("SELECT pg_advisory_xact_lock({})", 0x3d32_ad9e * i64::from(checksum));
+        conn.execute(AssertSqlSafe(sql)).await.map(drop)
+    }
+
+    #[cfg(feature = "migrate")]
+    async fn begin_locked_step(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
+        let begin = format!("{}; SET LOCAL lock_timeout = 0", Self::BEGIN_STEP);
+        conn.execute(AssertSqlSafe(begin)).await?;
+        Self::lock_migration_step(conn).await?;
+        conn.execute("SET LOCAL lock_timeout = '50ms'").await.map(drop)
+    }
+
     #[cfg(feature = "migrate")]
     async fn unlock_migrations(conn: &mut PgConnection, _: &Tables) -> Result<(), sqlx::Error> {
         Ok(sqlx::migrate::Migrate::unlock(conn).await?)

@@ -14,6 +14,7 @@ mod doctor;
 mod errors;
 mod leases;
 mod migrations;
+mod pooled;
 mod probe;
 mod protect;
 mod receipts;

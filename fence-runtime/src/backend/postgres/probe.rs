@@ -1,19 +1,30 @@
 //! Search path, supported settings and poolers on PostgreSQL.
 
-use std::time::Duration;
-
-use sqlx::{AssertSqlSafe, Executor, PgConnection, Row, postgres::PgRow};
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, postgres::PgRow};
 
 use super::{
     super::{
         Probe, SessionSettings,
         probe::{HOME, Place},
     },
-    Pg, STALL_LIMIT, text,
+    Pg, STALL_LIMIT,
+    errors::is_unprepared,
+    text,
 };
+use crate::limits::POOLER_PROBE_LIMIT;
 
-/// How long a server that is not busy takes at most to show that a pooler is in the way.
-const POOLER_PROBE_LIMIT: Duration = Duration::from_secs(2);
+/// Matches SQL that changes a session, except for the settings that PgBouncer keeps for each
+/// client.
+const SESSION_COMMAND: &str = concat!(
+    r"(?i)(?:^|;)\s*set\s+(?!(?:session\s+)?(?:local|transaction|constraints|time\s*zone|names|",
+    r"application_name|client_encoding|datestyle|intervalstyle|standard_conforming_strings)\M)",
+    r"[\w.]+|(?:^|;)\s*(?:listen|load|prepare|create\s+temp)|set_config|pg_(?:try_)?advisory_lock"
+);
+
+/// The `application_name` under which the hooks are tried. A pooler passes it to the server.
+pub(super) fn hook_name(id: u64) -> String {
+    format!("fence hooks {id:x}")
+}
 
 impl Probe for Pg {
     const HAS_POOLERS: bool = true;
@@ -82,9 +93,11 @@ impl Probe for Pg {
     async fn shares_sessions(
         conn: &mut PgConnection,
         other: &mut PgConnection,
+        may_pin: bool,
     ) -> Result<bool, sqlx::Error> {
-        // A pooler that pins a session at its first SET is as good as one in session mode.
-        conn.execute("SET fence.probe = on").await?;
+        if may_pin {
+            conn.execute("SET fence.probe = on").await?;
+        }
         let first = backend(conn).await?;
         if backend(conn).await? != first {
             return Ok(true);
@@ -93,6 +106,38 @@ impl Probe for Pg {
         let is_shared = backend(other).await? == first || backend(conn).await? != first;
         other.execute("ROLLBACK").await?;
         Ok(is_shared)
+    }
+
+    /// A pooler that tracks prepared statements renames them. Without a cache, sqlx names none.
+    async fn sees_statement_names(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
+        let sql = "SELECT EXISTS (SELECT FROM pg_prepared_statements \
+                   WHERE statement = current_query() AND starts_with(name, 'sqlx'))";
+        match sqlx::query_scalar(sql).fetch_one(&mut *conn).await {
+            Ok(is_seen) => conn.clear_cached_statements().await.map(|()| is_seen),
+            Err(error) if is_unprepared(&error) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn session_command(
+        conn: &mut PgConnection,
+        id: u64,
+    ) -> Result<Option<String>, sqlx::Error> {
+        // A role that the hook has set may not see the sessions of the login role.
+        let sql = format!(
+            "SET LOCAL ROLE NONE; DO 'BEGIN PERFORM pg_stat_clear_snapshot(); END'; \
+             SELECT btrim(command, E'; \\t\\r\\n') FROM pg_stat_activity, \
+                substring(query COLLATE \"C\", {}) command \
+             WHERE application_name = {} AND command IS NOT NULL",
+            text(SESSION_COMMAND),
+            text(&hook_name(id))
+        );
+        conn.fetch_all(AssertSqlSafe(sql)).await?.first().map(|row| row.try_get(0)).transpose()
+    }
+
+    async fn has_own_path(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
+        let sql = "SELECT setting <> reset_val FROM pg_settings WHERE name = 'search_path'";
+        conn.fetch_one(sql).await?.try_get(0)
     }
 
     async fn has_settings(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {

@@ -6,7 +6,7 @@ use sqlx::{Executor, PgConnection, Row, postgres::PgConnectOptions};
 
 use super::{
     super::{
-        List, Purpose, SessionSettings, Sessions,
+        List, Pooler, Purpose, SessionSettings, Sessions, has_raised,
         session::{is_started, start_inside},
     },
     IDLE_LIMIT, Pg, STALL_LIMIT,
@@ -15,7 +15,7 @@ use super::{
 };
 
 /// How often PostgreSQL looks, in the middle of a statement, whether its client is still there.
-const CLIENT_CHECK_PAUSE: Duration = Duration::from_millis(300);
+pub(super) const CLIENT_CHECK_PAUSE: Duration = Duration::from_millis(300);
 
 /// The state of a connection.
 #[derive(Default)]
@@ -32,6 +32,11 @@ pub struct Session {
 }
 
 impl Session {
+    /// The server session lasts for one transaction.
+    pub(super) fn is_pooled(&self) -> bool {
+        self.settings.pooler == Pooler::Transaction
+    }
+
     /// SQL that goes before BEGIN. It commits by itself, so a job's ROLLBACK cannot undo it.
     pub(super) fn restore(&mut self) -> List {
         match std::mem::take(&mut self.is_stale) {
@@ -45,9 +50,10 @@ impl Sessions for Pg {
     /// Start-up options are safer than `SET`, because RESET and DISCARD ALL return to them.
     fn options(options: PgConnectOptions, purpose: Purpose) -> PgConnectOptions {
         match purpose {
-            Purpose::Jobs(settings) if !settings.session_pooler => {
+            Purpose::Jobs(settings) if settings.pooler == Pooler::None => {
                 options.options(parameters(&settings))
             }
+            Purpose::Hooks(id) => options.application_name(&super::probe::hook_name(id)),
             _ => options,
         }
     }
@@ -67,8 +73,12 @@ impl Sessions for Pg {
         conn: &mut PgConnection,
         settings: &SessionSettings,
     ) -> Result<Session, sqlx::Error> {
+        let session = Session { settings: *settings, ..Session::default() };
+        if session.is_pooled() {
+            return start_inside::<Self>(conn, String::new()).await.map(|()| session);
+        }
         start_inside::<Self>(conn, format!("SET fence.session = on; {}", apply(settings))).await?;
-        Ok(Session { settings: *settings, prepared: Some(HashSet::new()), ..Session::default() })
+        Ok(Session { prepared: Some(HashSet::new()), ..session })
     }
 
     async fn resume_session(
@@ -78,6 +88,9 @@ impl Sessions for Pg {
     ) -> Result<bool, sqlx::Error> {
         if !is_started::<Self>(conn) {
             *session = Self::start_session(conn, settings).await?;
+            return Ok(true);
+        }
+        if session.is_pooled() {
             return Ok(true);
         }
         // Checked once for each connection, so that later runs pay no round trip.
@@ -90,7 +103,7 @@ impl Sessions for Pg {
     }
 
     fn is_full(error: &sqlx::Error) -> bool {
-        code_of(error).as_deref() == Some("53300")
+        code_of(error).as_deref() == Some("53300") || has_raised(error, "(max_client_conn)")
     }
 
     /// A standby rejects `BEGIN READ WRITE` as an unsupported feature.
@@ -117,7 +130,7 @@ fn parameters(settings: &SessionSettings) -> Vec<(&'static str, String)> {
 
 /// Overrides what the pool's hooks may have set.
 fn apply(settings: &SessionSettings) -> String {
-    let statement = |(name, value): (&str, String)| match settings.session_pooler {
+    let statement = |(name, value): (&str, String)| match settings.pooler == Pooler::Session {
         true => format!("SET {name} = {value}"),
         false => format!("RESET {name}"),
     };

@@ -9,7 +9,7 @@ use sqlx_core::transaction::TransactionManager;
 use super::{
     IDLE_LIMIT, Pg, STALL_LIMIT,
     errors::{ABORTED, IDLE, NO_SUCH_CURSOR, OUTSIDE, code_of, is_in_doubt, is_refusal},
-    milliseconds, protect,
+    milliseconds, pooled, protect,
     sql::send,
 };
 use crate::{
@@ -44,18 +44,19 @@ statements! {
 
     /// The fencing check. It tests the expiry before the lock, because a rejected check must not
     /// take it, and after the lock, because the wait may have been long. `$setting` names the lease
-    /// to triggers. `fence.committed` stays set only if this transaction commits.
+    /// to triggers. `fence.committed` stays set only if this transaction commits, and never
+    /// behind a transaction pooler.
     GUARD = "
         WITH held AS MATERIALIZED (
             SELECT leased_until FROM {leases} WHERE lease_name = $lease AND owner_token = $owner
                 AND fence_token = $token AND leased_until > {clock} FOR KEY SHARE)
         SELECT CASE WHEN count(*) = 0 THEN 'fence: the lease is not held' END::int,
             txid_current() AS xid, pg_backend_pid() AS session,
-            set_config($setting, $lease, true), set_config('fence.committed', $mark, false),
-            {restore_planner}
+            set_config($setting, $lease, true),
+            set_config('fence.committed', $mark, $is_pooled = 1), {restore_planner}
         FROM held WHERE leased_until > {clock}";
 
-    PROVE = "
+    pub(super) PROVE = "
         SELECT CASE WHEN txid_current_if_assigned() IS DISTINCT FROM $xid
                 THEN 'fence: this is another transaction' END::int,
             $mark AS mark, current_setting('default_transaction_read_only') AS read_only";
@@ -74,14 +75,16 @@ statements! {
         SELECT pg_is_in_recovery()::int AS is_standby, pg_backend_pid() AS session,
             (SELECT fence_token FROM {leases} WHERE lease_name = $lease) AS token";
 
-    /// The session of another role shows no wait event, and counts as executing.
+    /// The session of another role shows no wait event, and counts as executing. With `$began`, a
+    /// session counts as gone once it has left the transaction that began then.
     FIND_SESSION = "
         SELECT (wait_event_type IS DISTINCT FROM 'Client')::int AS is_executing
-        FROM pg_stat_get_activity($session::int) WHERE pid <> pg_backend_pid()";
+        FROM pg_stat_get_activity($session::int) WHERE pid <> pg_backend_pid()
+            AND ($began IS NULL OR (state = 'idle' OR {micros xact_start} <> $began) IS NOT TRUE)";
 }
 
-const ENDED_EARLY: &str = "the job's own COMMIT or ROLLBACK had ended the transaction, and later \
-    writes may have been committed without fencing";
+pub(super) const ENDED_EARLY: &str = "the job's own COMMIT or ROLLBACK had ended the transaction, \
+    and later writes may have been committed without fencing";
 
 impl Transactions for Pg {
     const TELLS_EARLY_COMMITS: bool = true;
@@ -92,9 +95,12 @@ impl Transactions for Pg {
         mark: &str,
         opening: &Opening,
     ) -> sqlx::Result<Option<Values>> {
-        let values = values!(..id.values(), mark: mark, setting: protect::setting(link.tables));
+        let (setting, is_pooled) = (protect::setting(link.tables), link.session.is_pooled());
+        let values =
+            values!(..id.values(), mark: mark, setting: setting, is_pooled: i64::from(is_pooled));
         let list = (link.session.restore())
             .and_text(format!("BEGIN ISOLATION LEVEL {} READ WRITE", opening.isolation.level()))
+            .then(pooled::begin(link.session))
             .then(set_limits(link, opening))
             .and(&[GUARD], &values)
             .and_if(opening.receipt, &[WRITE_RECEIPT], &values);
@@ -103,7 +109,7 @@ impl Transactions for Pg {
             (found, result) => result.map(|()| found)?,
         };
         link.session.xid = found.int("xid")?.ok_or_else(out_of_step)?;
-        Ok(Some(values!(session: found.int("session")?)))
+        session_in(&found).map(Some)
     }
 
     async fn commit(link: &mut Link<'_, Pg>, id: &Identity, mark: &str, lease: &LeaseAfter) -> End {
@@ -125,7 +131,7 @@ impl Transactions for Pg {
             false => list.and(&[PROVE], &values).then(lease.writes(id, mark)),
         };
         let undo = "ROLLBACK TO fence_proof; RELEASE fence_proof";
-        match confirm(send(link, &list.and_text("COMMIT"), undo).await, mark) {
+        match confirm(send(link, &list.and_text("COMMIT"), undo).await, link, mark) {
             Ok(reusable) => End::committed().reusable(reusable),
             // The server ends an idle session before it reads what comes next, here the COMMIT.
             Err(error) if code_of(&error).as_deref() == Some(IDLE) => {
@@ -135,7 +141,7 @@ impl Transactions for Pg {
             Err(error) if is_in_doubt(&error) => {
                 End::unknown("the server could not determine the result of COMMIT", error)
             }
-            Err(error) => match (Self::roll_back(link, mark).await, why_refused(&error)) {
+            Err(error) => match (after_refusal(link, mark).await, why_refused(&error)) {
                 // The connection may be another one, with other prepared statements.
                 (_, ENDED_EARLY) => End::unknown(ENDED_EARLY, error),
                 (rolled_back, why) => rolled_back.in_place_of_commit(why, error),
@@ -143,7 +149,8 @@ impl Transactions for Pg {
         }
     }
 
-    async fn roll_back(Link { conn, tables, .. }: &mut Link<'_, Pg>, mark: &str) -> End {
+    async fn roll_back(link: &mut Link<'_, Pg>, mark: &str) -> End {
+        let Link { conn, tables, session } = link;
         if Depth::get_transaction_depth(conn) == 0 {
             return End::unknown(NO_TRANSACTION, None);
         }
@@ -152,6 +159,9 @@ impl Transactions for Pg {
             if Depth::rollback(conn).await.is_err() && Depth::rollback(conn).await.is_err() {
                 return End::unconfirmed();
             }
+        }
+        if session.is_pooled() {
+            return pooled::roll_back(link, mark).await;
         }
         for echo in [format!("{mark}/1"), format!("{mark}/2")] {
             let check = CHECK_SESSION.inline::<Pg>(tables, &values!(mark: echo));
@@ -180,12 +190,13 @@ impl Transactions for Pg {
             .and(&[USE_INDEXES, CHECK_SERVER], &id.values())
             .and_text("END; BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
             .then(limits.collect())
+            .then(pooled::begin(link.session))
             .and_text("DECLARE fence_read CURSOR FOR SELECT 1; SELECT 1");
         let (found, result) = send(link, &list, "ROLLBACK").await;
         result?;
         let is_behind = found.int("token")? < Some(id.token.get());
         WrongServer::check(found.int("is_standby")? == Some(1), is_behind)?;
-        Ok(values!(session: found.int("session")?))
+        session_in(&found)
     }
 
     /// By ROLLBACK: a COMMIT would send notifications and create large objects, which a read-only
@@ -193,11 +204,11 @@ impl Transactions for Pg {
     async fn end_read(link: &mut Link<'_, Pg>, mark: &str) -> End {
         let check = CHECK_SESSION.inline::<Pg>(link.tables, &values!(mark: mark));
         let list = List::text(format!("FETCH fence_read; {check}; ROLLBACK"));
-        match confirm(send(link, &list, "ROLLBACK").await, mark) {
+        match confirm(send(link, &list, "ROLLBACK").await, link, mark) {
             Ok(reusable) => End::rolled_back().reusable(reusable),
             Err(error) if !is_refusal(&error) => End::unknown("the connection failed", error),
             Err(error) => {
-                let reusable = Self::roll_back(link, mark).await.reusable;
+                let reusable = after_refusal(link, mark).await.reusable;
                 End::unknown(why_refused(&error), error).reusable(reusable)
             }
         }
@@ -209,7 +220,20 @@ impl Transactions for Pg {
     }
 }
 
-fn why_refused(error: &sqlx::Error) -> &'static str {
+/// Ends a transaction whose last message the server has rejected. That may have ended it already.
+async fn after_refusal(link: &mut Link<'_, Pg>, mark: &str) -> End {
+    match link.session.is_pooled() {
+        true => pooled::discard(link, mark).await,
+        false => Pg::roll_back(link, mark).await,
+    }
+}
+
+/// The values of `FIND_SESSION`.
+fn session_in(begun: &Response<Pg>) -> sqlx::Result<Values> {
+    Ok(values!(session: begun.int("session")?, began: begun.int("began")?))
+}
+
+pub(super) fn why_refused(error: &sqlx::Error) -> &'static str {
     match code_of(error).as_deref() {
         Some(NO_SUCH_CURSOR | OUTSIDE) => ENDED_EARLY,
         _ if has_raised(error, "fence: this is another transaction") => ENDED_EARLY,
@@ -220,7 +244,9 @@ fn why_refused(error: &sqlx::Error) -> &'static str {
 
 fn set_limits(link: &Link<'_, Pg>, opening: &Opening) -> List {
     let (lock, statement) = (opening.lock_limit, opening.statement_limit);
-    let idle = Some(opening.idle_limit).filter(|idle| *idle != link.session.settings.idle_limit);
+    let is_set =
+        !link.session.is_pooled() && opening.idle_limit == link.session.settings.idle_limit;
+    let idle = (!is_set).then_some(opening.idle_limit);
     let stall = idle.filter(|_| link.session.settings.ends_stalled_clients);
     if idle.or(lock).or(statement).is_none() {
         return List::of(&[USE_INDEXES], &Values::default());
@@ -232,9 +258,14 @@ fn set_limits(link: &Link<'_, Pg>, opening: &Opening) -> List {
 
 /// Checks that the response belongs to the message that ends this transaction. Returns whether the
 /// connection can be reused: it may have failed after the last result.
-fn confirm((found, result): (Response<Pg>, sqlx::Result<()>), mark: &str) -> sqlx::Result<bool> {
-    match found.is_complete() && found.text("mark")?.as_deref() == Some(mark) {
-        true => Ok(result.is_ok() && found.text("read_only")?.as_deref() == Some("on")),
-        false => result.and(Err(out_of_step())),
+fn confirm(
+    (found, result): (Response<Pg>, sqlx::Result<()>),
+    link: &Link<'_, Pg>,
+    mark: &str,
+) -> sqlx::Result<bool> {
+    if !found.is_complete() || found.text("mark")?.as_deref() != Some(mark) {
+        return result.and(Err(out_of_step()));
     }
+    let is_intact = link.session.is_pooled() || found.text("read_only")?.as_deref() == Some("on");
+    Ok(result.is_ok() && is_intact)
 }

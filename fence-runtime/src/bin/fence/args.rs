@@ -48,6 +48,9 @@ pub(crate) struct Global {
     /// The URL leads to a PostgreSQL pooler in session mode
     #[arg(long, global = true)]
     pub(crate) session_pooler: bool,
+    /// The URL leads to a PostgreSQL pooler in transaction mode
+    #[arg(long, global = true, conflicts_with = "session_pooler")]
+    pub(crate) transaction_pooler: bool,
     /// How long to try to connect
     #[arg(long, global = true, default_value = "5s", value_parser = parse_duration)]
     #[arg(value_name = "DURATION")]

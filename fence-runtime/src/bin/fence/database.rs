@@ -152,6 +152,9 @@ impl<'a> Database<'a> {
         if self.options.session_pooler {
             builder = builder.session_pooler();
         }
+        if self.options.transaction_pooler {
+            builder = builder.transaction_pooler();
+        }
         if setup.migrate {
             builder = builder.migrate();
         }

@@ -46,6 +46,7 @@ pub(crate) fn hint(message: &str) -> Option<String> {
         ("`Protect::schema", "--table-schema"),
         ("allow_cascades", "--allow-cascades"),
         ("`.session_pooler()", "--session-pooler"),
+        ("`.transaction_pooler()` if", "--transaction-pooler"),
         ("`.direct(", "the server's own URL"),
     ]
     .into_iter()

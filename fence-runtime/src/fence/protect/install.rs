@@ -16,31 +16,34 @@ use crate::{
 };
 
 /// Retries a locked table for `limit`. After an error the caller closes the connection, which
-/// releases the migration lock.
+/// releases the migration lock. If the connection `is_pooled`, each change takes that lock.
 pub(in crate::fence) async fn install<DB: Backend>(
     connector: &Connector<DB>,
     conn: &mut DB::Connection,
     tables: &Tables,
     rules: &Rules,
+    is_pooled: bool,
     limit: Duration,
 ) -> Result<(), Error> {
-    if Plan::read::<DB>(conn, tables, rules).await?.changes.is_empty() {
+    if Plan::read_via::<DB>(conn, tables, rules, is_pooled).await?.changes.is_empty() {
         return Ok(());
     }
     let deadline = Instant::now() + limit;
     let failed = |error| database_error::<DB>("could not update the protected tables", error);
-    DB::Protocol::lock_migrations(conn, tables).await.map_err(failed)?;
-    let mut login = None;
+    if !is_pooled {
+        DB::Protocol::lock_migrations(conn, tables).await.map_err(failed)?;
+    }
+    let (mut login, unlocked) = (None, is_pooled.then_some((tables, rules)));
     // Read again: another replica may have done the work meanwhile.
-    for change in Plan::read::<DB>(conn, tables, rules).await?.changes {
-        let mut result = retry::<DB>(conn, &change, deadline).await;
+    for change in Plan::read_via::<DB>(conn, tables, rules, is_pooled).await?.changes {
+        let mut result = retry::<DB>(conn, &change, unlocked, deadline).await;
         // As for fence's tables, the login role does what the role from `after_connect` may not.
         if DB::Protocol::QUALIFIES_NAMES && result.as_ref().is_err_and(DB::Protocol::is_denied) {
             if login.is_none() {
                 login = connector.connect_plain(Purpose::Setup, limit).await.ok();
             }
             if let Some(login) = &mut login {
-                result = retry::<DB>(login, &change, deadline).await;
+                result = retry::<DB>(login, &change, unlocked, deadline).await;
             }
         }
         let Err(error) = result.map_err(|error| explain::<DB>(&change, error)) else {
@@ -52,7 +55,7 @@ pub(in crate::fence) async fn install<DB: Backend>(
             continue;
         }
         // SQLite has no migration lock, so another replica may have made this change.
-        let now = Plan::read::<DB>(conn, tables, rules).await;
+        let now = Plan::read_via::<DB>(conn, tables, rules, is_pooled).await;
         if !now.is_ok_and(|now| now.changes.iter().all(|it| it.action != change.action)) {
             return Err(error);
         }
@@ -60,17 +63,21 @@ pub(in crate::fence) async fn install<DB: Backend>(
     if let Some(login) = login {
         close(login).await;
     }
-    DB::Protocol::unlock_migrations(conn, tables).await.map_err(failed)
+    if !is_pooled {
+        DB::Protocol::unlock_migrations(conn, tables).await.map_err(failed)?;
+    }
+    Ok(())
 }
 
 async fn retry<DB: Backend>(
     conn: &mut DB::Connection,
     change: &Change,
+    unlocked: Option<(&Tables, &Rules)>,
     deadline: Instant,
 ) -> Result<(), sqlx::Error> {
     loop {
         let attempted = Instant::now();
-        let Err(error) = apply::<DB>(conn, change).await else { return Ok(()) };
+        let Err(error) = apply::<DB>(conn, change, unlocked).await else { return Ok(()) };
         // Fails on SQLite if no transaction is open.
         let _ = DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await;
         if !DB::Protocol::is_contention(&error) || Instant::now() >= deadline {
@@ -82,12 +89,25 @@ async fn retry<DB: Backend>(
     }
 }
 
-async fn apply<DB: Backend>(conn: &mut DB::Connection, change: &Change) -> Result<(), sqlx::Error> {
+/// `unlocked`: the change was planned without the migration lock, from these tables and rules.
+async fn apply<DB: Backend>(
+    conn: &mut DB::Connection,
+    change: &Change,
+    unlocked: Option<(&Tables, &Rules)>,
+) -> Result<(), sqlx::Error> {
     let begin = DB::Protocol::begin_ddl(change.table.as_deref());
-    for sql in [&begin, &change.sql, DB::Protocol::COMMIT_STEP] {
-        DB::Protocol::executor(conn).execute(AssertSqlSafe(sql)).await?;
+    DB::Protocol::executor(conn).execute(AssertSqlSafe(begin)).await?;
+    let mut is_needed = true;
+    if let Some((tables, rules)) = unlocked {
+        DB::Protocol::lock_migration_step(conn).await?;
+        // `build` reads the plan again at its end, and reports an error then.
+        let now = Plan::read::<DB>(conn, tables, rules).await;
+        is_needed = now.is_ok_and(|now| now.changes.iter().any(|it| it.sql == change.sql));
     }
-    Ok(())
+    if is_needed {
+        DB::Protocol::executor(conn).execute(AssertSqlSafe(&*change.sql)).await?;
+    }
+    DB::Protocol::executor(conn).execute(DB::Protocol::COMMIT_STEP).await.map(drop)
 }
 
 fn explain<DB: Backend>(change: &Change, error: sqlx::Error) -> Error {

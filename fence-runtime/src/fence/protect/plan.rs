@@ -1,11 +1,12 @@
 //! Compares the builder's protections with the triggers in the database.
 
+use sqlx::Executor;
 use tracing::warn;
 
 use super::{Rules, TARGET};
 use crate::{
     backend::{
-        Backend, Tables,
+        Backend, Driver, Tables,
         protect::{Installed, Protection, Support, Table, Trigger},
     },
     error::{Error, ErrorKind},
@@ -34,13 +35,31 @@ pub(crate) struct Change {
 }
 
 impl Plan {
+    /// As [`read`](Self::read). If the connection `is_pooled`, a transaction keeps the two messages
+    /// of each query on one server session.
+    pub(in crate::fence) async fn read_via<DB: Backend>(
+        conn: &mut DB::Connection,
+        tables: &Tables,
+        rules: &Rules,
+        is_pooled: bool,
+    ) -> Result<Self, Error> {
+        if !is_pooled {
+            return Self::read::<DB>(conn, tables, rules).await;
+        }
+        let begin = DB::Protocol::executor(conn).execute("BEGIN ISOLATION LEVEL READ COMMITTED");
+        begin.await.map_err(not_read::<DB>)?;
+        let plan = Self::read::<DB>(conn, tables, rules).await;
+        let ended = DB::Protocol::executor(conn).execute("ROLLBACK").await;
+        plan.and_then(|plan| ended.map(|_| plan).map_err(not_read::<DB>))
+    }
+
     /// Fails on every difference that `.migrate()` must not resolve by itself.
     pub(in crate::fence) async fn read<DB: Backend>(
         conn: &mut DB::Connection,
         tables: &Tables,
         rules: &Rules,
     ) -> Result<Self, Error> {
-        let failed = |error| database_error::<DB>("could not check the protected tables", error);
+        let failed = not_read::<DB>;
         let mut plan = Self::default();
         if !rules.added.is_empty() {
             match DB::Protocol::support(conn, tables).await.map_err(failed)? {
@@ -266,4 +285,8 @@ fn drop_all<'a>(triggers: impl Iterator<Item = &'a Installed>) -> Option<String>
 fn unprotected(rule: &Rule, why: &str) -> Error {
     let table = quoted(&rule.scope.table, MAX_NAME_BYTES);
     Error::new(ErrorKind::Schema, format!("cannot protect table {table}: {why}"))
+}
+
+fn not_read<DB: Backend>(error: sqlx::Error) -> Error {
+    database_error::<DB>("could not check the protected tables", error)
 }

@@ -8,6 +8,7 @@ mod hooks;
 mod pooler;
 mod scarcity;
 mod silence;
+mod transaction_pooler;
 mod writers;
 
 use fence_runtime::{Error, Fence, RunError};

@@ -1,16 +1,16 @@
-//! PgBouncer in transaction mode: the pool of the service connects through it, the fence directly
-//! to PostgreSQL. No setting and no transaction of the fence may reach another client of PgBouncer.
+//! No setting, lock or transaction of a fence reaches another client of PgBouncer, whether the
+//! fence bypasses it or goes through it.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-use fence_runtime::{Error, ErrorKind, Fence, FenceCtx, TxOptions};
+use fence_runtime::{Error, ErrorKind, Fence, FenceBuilder, FenceCtx, TxOptions};
 use fence_tests::{
     app::{RUNS, count, insert, on},
     conformance,
     cut::cut,
     jobs::{job, token_of},
     owner::Named,
-    servers::{PooledDb, PostgresDb, TestDb},
+    servers::{PostgresDb, TestDb},
     stepper::LIMIT,
 };
 use futures_util::{StreamExt, future::join_all};
@@ -28,16 +28,26 @@ conformance! { on pgbouncer:
 const IGNORES_OPTIONS: &str = "ignore_startup_parameters = extra_float_digits,options";
 const LEASE: &str = "admin:reconciliation";
 
-async fn in_the_way_of_the_fence_it_is_refused(db: PooledDb) {
-    let ignoring = PgPoolOptions::new().connect_lazy_with(db.through_one_with(IGNORES_OPTIONS));
+/// A fence that bypasses PgBouncer, and one that goes through it. Their pool goes through it.
+fn both_modes(db: &PostgresDb) -> [FenceBuilder<Postgres>; 2] {
+    let bypassing = Fence::builder(db.pool_as("fence", 2)).direct(db.direct("direct"));
+    [bypassing.migrate(), db.builder(db.pool_as("fence", 2))]
+}
+
+async fn in_the_way_of_the_fence_it_is_refused(db: PostgresDb) {
+    db.fence().await;
+    let ignoring = PgPoolOptions::new().connect_lazy_with(db.through_pgbouncer(IGNORES_OPTIONS));
     for pool in [db.pool_as("a", 1), ignoring] {
         let error = Fence::builder(pool).build().await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Config, "{error}");
-        assert!(error.to_string().contains(".direct(options)"), "{error}");
+        for fix in [".direct(options)", ".transaction_pooler()"] {
+            assert!(error.to_string().contains(fix), "{error}");
+        }
     }
     // The keeper may connect through PgBouncer, because each of its statements is a transaction of
     // its own.
-    let fence = Fence::builder(db.direct().pool_as("a", 1))
+    let fence = Fence::builder(db.pool_as("a", 1))
+        .direct(db.direct("a"))
         .keeper_options(db.options("keeper"))
         .build()
         .await
@@ -45,9 +55,9 @@ async fn in_the_way_of_the_fence_it_is_refused(db: PooledDb) {
     fence.run(token_of(LEASE)).await.unwrap();
 }
 
-async fn a_transaction_pooler_is_rejected_before_migrating(db: PooledDb) {
-    for settings in ["", "server_round_robin = 1", "default_pool_size = 1"] {
-        let pool = PgPoolOptions::new().connect_lazy_with(db.through_one_with(settings));
+async fn a_transaction_pooler_is_rejected_before_migrating(db: PostgresDb) {
+    for settings in ["", "server_round_robin = 0", "default_pool_size = 1"] {
+        let pool = PgPoolOptions::new().connect_lazy_with(db.through_pgbouncer(settings));
         let builder = || Fence::builder(pool.clone()).table_prefix("new_").migrate();
         for builder in [builder(), builder().session_pooler()] {
             let error = builder.build().await.unwrap_err();
@@ -59,13 +69,13 @@ async fn a_transaction_pooler_is_rejected_before_migrating(db: PooledDb) {
     }
 }
 
-async fn a_session_pooler_works_after_opting_in(db: PooledDb) {
+async fn a_session_pooler_works_after_opting_in(db: PostgresDb) {
     db.sql(RUNS).await;
     let pool = PgPoolOptions::new()
         .after_release(|conn, _| {
             Box::pin(async { Ok(on::<PostgresDb>(conn, "DISCARD ALL").await.is_ok()) })
         })
-        .connect_lazy_with(db.through_one_with("pool_mode = session"));
+        .connect_lazy_with(db.through_pgbouncer("pool_mode = session"));
     let builder = || Fence::builder(pool.clone()).table_prefix("new_").migrate();
     let error = builder().build().await.unwrap_err();
     assert!(error.to_string().contains("`.session_pooler()`"), "{error}");
@@ -88,9 +98,9 @@ async fn a_session_pooler_works_after_opting_in(db: PooledDb) {
 }
 
 /// Clients that together hold every connection that PgBouncer has to the server.
-async fn clients(db: &PooledDb) -> Vec<PgConnection> {
+async fn clients(db: &PostgresDb) -> Vec<PgConnection> {
     let mut clients = Vec::new();
-    for n in 0..12 {
+    for n in 0..4 {
         let mut client = db.options(&format!("client {n}")).connect().await.unwrap();
         on::<PostgresDb>(&mut client, "BEGIN").await.unwrap();
         clients.push(client);
@@ -98,9 +108,15 @@ async fn clients(db: &PooledDb) -> Vec<PgConnection> {
     clients
 }
 
-async fn no_setting_reaches_another_client(db: PooledDb) {
+async fn no_setting_reaches_another_client(db: PostgresDb) {
     db.sql(RUNS).await;
-    let fence = db.fence_as("a").await;
+    for builder in both_modes(&db) {
+        let invoices = fence_runtime::Protect::table("runs").lease("other").columns(["status"]);
+        nothing_stays(&db, builder.protect(invoices).build().await.unwrap()).await;
+    }
+}
+
+async fn nothing_stays(db: &PostgresDb, fence: Fence<Postgres>) {
     let endings = [
         "commit",
         "rollback",
@@ -116,7 +132,7 @@ async fn no_setting_reaches_another_client(db: PooledDb) {
         let mut expirer = db.connect("expirer").await;
         let limit = std::time::Duration::from_secs(77);
         let options = TxOptions::new().idle_limit(limit).lock_limit(limit).statement_limit(limit);
-        let lease = format!("{LEASE}:{ending}");
+        let lease = format!("{LEASE}:{ending}:{}", fastrand::u64(..));
         let name = lease.clone();
         let run = fence.run(job(lease, move |ctx| {
             Box::pin(async move {
@@ -153,7 +169,7 @@ async fn no_setting_reaches_another_client(db: PooledDb) {
             })
         }));
         _ = run.await;
-        let mut clients = clients(&db).await;
+        let mut clients = clients(db).await;
         for client in &mut clients {
             let said = "SELECT concat_ws(' ',
                                current_setting('transaction_read_only'),
@@ -161,24 +177,30 @@ async fn no_setting_reaches_another_client(db: PooledDb) {
                                current_setting('idle_in_transaction_session_timeout'),
                                current_setting('lock_timeout'),
                                current_setting('statement_timeout'),
-                               current_setting('fence.committed', true),
+                               NULLIF(current_setting('fence.committed', true), ''),
+                               (SELECT string_agg(name, ' ') FROM pg_settings
+                                 WHERE source = 'session' AND name NOT IN (
+                                    'application_name', 'DateStyle', 'TimeZone')),
+                               (SELECT min(name) FROM pg_prepared_statements WHERE from_sql),
+                               (SELECT min(name) FROM pg_cursors),
+                               (SELECT min(mode) FROM pg_locks
+                                 WHERE pid = pg_backend_pid() AND locktype = 'advisory'),
                                txid_current_if_assigned())";
             let said = on::<PostgresDb>(&mut *client, said).await.unwrap().text();
             assert_eq!(said.as_deref(), Some("off off 0 0 0"), "after {ending}");
+        }
+        for client in &mut clients {
             on::<PostgresDb>(&mut *client, "COMMIT").await.unwrap();
             // The connection is not inside a transaction of another client, and it can write.
             on::<PostgresDb>(&mut *client, "INSERT INTO runs VALUES (99, '', 0)").await.unwrap();
-            assert_eq!(count(&db, 99).await, 1, "after {ending}");
+            assert_eq!(count(db, 99).await, 1, "after {ending}");
             on::<PostgresDb>(&mut *client, "DELETE FROM runs WHERE run_id > 1").await.unwrap();
         }
     }
 }
 
-async fn eight_builders_migrate_at_once(db: PooledDb) {
-    db.sql("DROP TABLE fenced_job_leases, fenced_job_receipts, fenced_job_migrations").await;
-    let builders = (0..8).map(|n| {
-        tokio::spawn(db.builder(db.pool_as(&format!("replica {n}"), 2)).migrate().build())
-    });
+async fn eight_builders_migrate_at_once(db: PostgresDb) {
+    let builders = (0..4).flat_map(|_| both_modes(&db)).map(|it| tokio::spawn(it.build()));
     for built in join_all(builders).await {
         built.unwrap().unwrap().run(token_of(LEASE).wait(LIMIT)).await.unwrap();
     }
@@ -186,10 +208,16 @@ async fn eight_builders_migrate_at_once(db: PooledDb) {
 
 /// Runs many jobs, most of which do not end well, while another client of PgBouncer writes
 /// all the time.
-async fn an_unrelated_writer_is_never_refused(db: PooledDb) {
-    const JOBS: i64 = 140;
+async fn an_unrelated_writer_is_never_refused(db: PostgresDb) {
     db.sql(RUNS).await;
-    let fence = db.fence_as("jobs").await;
+    for builder in both_modes(&db) {
+        write_beside(&db, builder.build().await.unwrap()).await;
+        db.sql("DELETE FROM runs WHERE run_id <> 1").await;
+    }
+}
+
+async fn write_beside(db: &PostgresDb, fence: Fence<Postgres>) {
+    const JOBS: i64 = 140;
     let ended = AtomicBool::new(false);
     let writer = async {
         let pool = db.pool_as("writer", 4);
@@ -208,7 +236,6 @@ async fn an_unrelated_writer_is_never_refused(db: PooledDb) {
         futures_util::stream::iter(1..=JOBS)
             .for_each_concurrent(8, |n| {
                 let fence = fence.clone();
-                let db = &db;
                 async move {
                     let run = fence.run(
                         job(format!("{LEASE}:{}", n % 8), move |ctx| Box::pin(ends(ctx, n)))
@@ -220,10 +247,12 @@ async fn an_unrelated_writer_is_never_refused(db: PooledDb) {
                         _ => _ = run.await,
                     }
                     if n % 100 == 0 {
-                        // Ends all connections of the fence, whatever they are doing.
-                        for pid in db.view().pids("fence").await {
-                            db.view().terminate(pid).await;
-                        }
+                        // Ends the connections that bypass PgBouncer, whatever they are doing.
+                        db.sql(
+                            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+                              WHERE application_name = 'direct' AND datname = current_database()",
+                        )
+                        .await;
                     }
                 }
             })

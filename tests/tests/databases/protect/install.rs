@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 
 use super::*;
 
-conformance! { on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
     replicas_install_together,
     printed_sql_protects_a_running_format_2_service,
     build_reports_unknown_names_and_later_migrations,
@@ -42,7 +42,7 @@ async fn replicas_install_together<D: TestDb>(db: D) {
 async fn printed_sql_protects_a_running_format_2_service<D: TestDb>(db: D) {
     load(&db, 2).await;
     db.sql(INVOICES).await;
-    let unaware = Fence::builder(db.pool().clone()).build().await.unwrap();
+    let unaware = db.verifier(db.pool().clone()).build().await.unwrap();
     let mut owner = open_transaction(&db, &unaware).await;
     owner.ok(Act::Terminal(PAY.into())).await;
     owner.ok(Act::Commit).await;
@@ -111,7 +111,7 @@ async fn replacing_and_removing_are_explicit<D: TestDb>(db: D) {
     db.fence().await;
     assert_rejected(db.try_sql(PAY).await);
 
-    let mistyped = Fence::builder(db.pool().clone()).unprotect(new.clone()).migrate();
+    let mistyped = db.verifier(db.pool().clone()).unprotect(new.clone()).migrate();
     assert!(super::warns(mistyped, "matches no trigger").await);
 
     let replacing = || verifying(&db, new.clone()).unprotect(invoices());
@@ -123,7 +123,7 @@ async fn replacing_and_removing_are_explicit<D: TestDb>(db: D) {
     assert_rejected(fenced::<D>(&fence, ONE, PAY).await);
     fenced::<D>(&fence, "billing", PAY).await.unwrap();
 
-    let removing = || Fence::builder(db.pool().clone()).unprotect(new.clone());
+    let removing = || db.verifier(db.pool().clone()).unprotect(new.clone());
     assert_build_fails(removing(), "drop the trigger").await;
     removing().migrate().build().await.unwrap();
     db.sql(format!("{PAY}; DROP TABLE invoices")).await;

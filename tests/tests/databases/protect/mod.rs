@@ -35,7 +35,7 @@ fn invoices() -> Protect {
 }
 
 fn verifying<D: TestDb>(db: &D, protection: Protect) -> FenceBuilder<D::Db> {
-    Fence::builder(db.pool().clone()).protect(protection)
+    db.verifier(db.pool().clone()).protect(protection)
 }
 
 async fn protect<D: TestDb>(db: &D, protection: Protect) -> Fence<D::Db> {

@@ -12,7 +12,7 @@ use sqlx::Pool;
 
 use super::*;
 
-conformance! { on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
     every_route_is_rejected_and_its_control_lands,
     savepoints_keep_the_lease_and_no_ending_leaks_it,
     another_fence_with_the_same_lease_name_is_rejected,

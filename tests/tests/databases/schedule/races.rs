@@ -9,7 +9,7 @@ use fence_tests::{
 
 use super::*;
 
-conformance! { on postgres, mysql, mariadb:
+conformance! { on postgres, pgbouncer, mysql, mariadb:
     an_outdated_plan_starts_nothing,
     a_lost_response_costs_no_attempt,
     a_batch_does_not_pass_an_open_transaction,

@@ -4,7 +4,7 @@ use fence_tests::{conformance, log};
 
 use super::*;
 
-conformance! { on postgres, mysql, mariadb, sqlite:
+conformance! { on postgres, pgbouncer, mysql, mariadb, sqlite:
     replicas_back_off_together_and_give_up,
     a_crash_counts_and_a_deploy_does_not,
 }

@@ -30,7 +30,7 @@ mod on_a_server {
 }
 
 mod on_postgres {
-    fence_tests::conformance! { on postgres:
+    fence_tests::conformance! { on postgres, pgbouncer:
         a_statement_that_takes_too_long_is_ended,
         a_holder_that_stops_reading_keeps_nobody_waiting,
     }

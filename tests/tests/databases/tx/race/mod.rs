@@ -114,6 +114,16 @@ macro_rules! server_matrix {
 
 server_matrix! { postgres = PostgresDb, mysql = MySqlDb, mariadb = MariaDb }
 
+race_matrix! { in_turn pgbouncer = PooledDb in server [
+    waits_on_changed_target,
+    waits_on_target_of_the_next_owner,
+    takeover_before_guard,
+    takeover_between_guard_and_write,
+    takeover_between_write_and_commit,
+    renewed_between_write_and_commit,
+    revoked_between_write_and_commit,
+] }
+
 race_matrix! {
     postgres = PostgresDb
     on [read_committed ReadCommitted, repeatable_read RepeatableRead,

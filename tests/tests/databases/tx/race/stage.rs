@@ -125,7 +125,7 @@ impl<D: TestDb> Stage<D> {
         options: LeaseOptions,
     ) -> Self {
         db.sql(TABLES).await;
-        let b = Fence::builder(db.pool_as("b", 10)).holder("b").build().await.unwrap();
+        let b = db.verifier(db.pool_as("b", 10)).holder("b").build().await.unwrap();
         let a = Owner::start_on::<D>(a, "a", LEASE, options, db.view())
             .await
             .expect("the lease is free");

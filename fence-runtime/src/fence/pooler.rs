@@ -1,0 +1,128 @@
+//! Checks that a pooler is absent, or fit for `.transaction_pooler()`.
+
+use std::{sync::Arc, time::Duration};
+
+use sqlx::Executor;
+
+use super::startup::not_checked;
+use crate::{
+    backend::{Backend, Driver, Probe, Purpose},
+    connection::{
+        connector::Connector,
+        pool::{Connections, User},
+        timeout::answered,
+    },
+    error::{Error, ErrorKind},
+    limits::POOLER_PROBE_LIMIT,
+};
+
+/// Uses no job connection, whose settings would reach the pooler's other clients.
+pub(super) async fn reject<DB: Backend>(
+    connections: &Arc<Connections<DB>>,
+    conn: &mut DB::Connection,
+    limit: Duration,
+) -> Result<(), Error> {
+    match shares_sessions(connections, conn, true, limit).await? {
+        true => Err(Error::new(
+            ErrorKind::Config,
+            "the connections go through a pooler in transaction mode. Give fence the server's \
+             address with `.direct(options)`, or add `.transaction_pooler()` if only the pooler \
+             is reachable",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Checks the pooler and the pool's hooks. No check depends on a session, so they also pass without
+/// a pooler.
+pub(super) async fn check<DB: Backend>(
+    connections: &Arc<Connections<DB>>,
+    conn: &mut DB::Connection,
+    has_schema: bool,
+    limit: Duration,
+) -> Result<(), Error> {
+    let wrong = |message: &str| Err(Error::new(ErrorKind::Config, message));
+    let found = match answered(limit, inspect(&connections.connector, conn)).await.flatten() {
+        Err(error) if error.to_string().contains("statement pooling") => {
+            return wrong("the pooler runs in statement mode: set `pool_mode = transaction`");
+        }
+        found => found.map_err(not_checked::<DB>)?,
+    };
+    if let Some((hook, command)) = found.hook {
+        return wrong(&format!(
+            "the pool's `{hook}` hook needs a session for {command:?}, and behind a transaction \
+             pooler it would change the session of other clients. Remove it, and use `ALTER ROLE \
+             … SET` or `SET LOCAL` in each transaction"
+        ));
+    }
+    if found.has_own_path && !has_schema {
+        return wrong(
+            "a client has changed `search_path` in a session of the pooler, so replicas could \
+             choose different lease tables. Name the schema with `.schema(\"…\")`",
+        );
+    }
+    if found.sees_names && shares_sessions(connections, conn, false, limit).await? {
+        return wrong(
+            "the pooler does not track prepared statements. Use PgBouncer 1.21 or later with \
+             `max_prepared_statements` above 0, or add `statement-cache-capacity=0` to the URL",
+        );
+    }
+    Ok(())
+}
+
+struct Findings {
+    /// The name of a hook that changes its session, and its command.
+    hook: Option<(&'static str, String)>,
+    has_own_path: bool,
+    sees_names: bool,
+}
+
+/// The open transaction keeps the hooks on another server session, where their SQL stays visible.
+async fn inspect<DB: Backend>(
+    connector: &Connector<DB>,
+    conn: &mut DB::Connection,
+) -> sqlx::Result<Findings> {
+    DB::Protocol::executor(conn).execute("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+    let has_own_path = DB::Protocol::has_own_path(conn).await?;
+    let hook = session_hook(connector, conn).await?;
+    let sees_names = DB::Protocol::sees_statement_names(conn).await?;
+    DB::Protocol::executor(conn).execute("ROLLBACK").await?;
+    Ok(Findings { hook, has_own_path, sees_names })
+}
+
+/// Runs each hook once. A hook that fails, or gets no server connection in time, is not checked.
+async fn session_hook<DB: Backend>(
+    connector: &Connector<DB>,
+    conn: &mut DB::Connection,
+) -> sqlx::Result<Option<(&'static str, String)>> {
+    let id = fastrand::u64(..);
+    let Ok(mut hooked) = connector.connect(Purpose::Hooks(id), POOLER_PROBE_LIMIT).await else {
+        return Ok(None);
+    };
+    let mut found = DB::Protocol::session_command(conn, id).await?.map(|it| ("after_connect", it));
+    if found.is_none() {
+        hooked.release(POOLER_PROBE_LIMIT);
+        hooked.released().await;
+        found = DB::Protocol::session_command(conn, id).await?.map(|it| ("after_release", it));
+    }
+    if found.is_none() {
+        let acquired = async { hooked.acquire(connector.options(Purpose::Hooks(id))).await };
+        let _ = answered(POOLER_PROBE_LIMIT, acquired).await;
+        found = DB::Protocol::session_command(conn, id).await?.map(|it| ("before_acquire", it));
+    }
+    let _ = answered(POOLER_PROBE_LIMIT, hooked.close()).await;
+    Ok(found)
+}
+
+async fn shares_sessions<DB: Backend>(
+    connections: &Arc<Connections<DB>>,
+    other: &mut DB::Connection,
+    may_pin: bool,
+    limit: Duration,
+) -> Result<bool, Error> {
+    let mut conn = connections.take(User::LeaseQuery).await.map_err(not_checked::<DB>)?;
+    let is_shared = answered(limit, DB::Protocol::shares_sessions(&mut conn, other, may_pin)).await;
+    let is_shared = is_shared.flatten().map_err(not_checked::<DB>)?;
+    conn.close().await;
+    Ok(is_shared)
+}
