@@ -1,4 +1,7 @@
-//! Each folder of a crate uses only the folders before it, and lines stay short.
+//! Each folder of a crate uses only the folders before it, lines stay short, and links resolve.
+
+#[path = "layout/links.rs"]
+mod links;
 
 use std::{
     collections::BTreeSet,
