@@ -65,6 +65,8 @@ struct Entry<'a, DB: Backend> {
     due: Option<i64>,
     /// A plan from that time is outdated.
     is_edited: bool,
+    /// A request has ended since it was taken, so its plan may have read an outdated state.
+    is_outdated: bool,
     /// Its status says that it waits for a slot.
     is_delayed: bool,
     /// How often in a row it was due but could not start.
@@ -160,6 +162,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
                 rank: fastrand::u32(..),
                 due: None,
                 is_edited: false,
+                is_outdated: false,
                 is_delayed: false,
                 misses: 0,
                 _pinned: seen.pin(&id.0),
@@ -205,9 +208,10 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
     }
 
     /// As [`set_due`](Self::set_due), for a job that has run or has nothing to do.
-    pub(super) fn rest(&mut self, id: JobId, due: i64) {
+    pub(super) fn rest(&mut self, id: JobId, mut due: i64) {
         if let Some(entry) = self.entries.get_mut(&id) {
             (entry.misses, entry.is_delayed) = (0, false);
+            due = if entry.is_outdated { NEW } else { due };
             self.amendments.remove(&id);
         }
         self.set_due(id, due);
@@ -245,6 +249,14 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
     }
 
     /// The same; if it is being planned or run, as soon as that ends.
+    pub(super) fn outdate(&mut self, id: JobId) {
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.is_outdated = true;
+            self.wake(id);
+        }
+    }
+
+    /// As [`outdate`](Self::outdate), and a plan that is under way starts nothing.
     pub(super) fn replan(&mut self, id: JobId) {
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.is_edited = true;
@@ -302,7 +314,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         })?;
         let (due, _, id) = self.queues[self.turn].pop_first()?;
         let entry = self.entries.get_mut(&id)?;
-        entry.due = None;
+        (entry.due, entry.is_outdated) = (None, false);
         let listed_at = *entry.listed_at.get_or_insert(now);
         Some(Taken { id, list: self.turn, due, listed_at, factory: entry.factory.clone() })
     }

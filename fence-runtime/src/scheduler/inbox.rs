@@ -126,6 +126,6 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let longest = self.delay_step() * LONGEST_DELAY.into();
         self.inbox.tried.insert(id, Some(Instant::now() + delay.min(longest)));
         self.give_way(&job.0, None);
-        self.agenda.wake(job);
+        self.agenda.outdate(job);
     }
 }

@@ -204,7 +204,8 @@ async fn requests_leave_no_failure_behind(db: SqliteDb) {
     assert_eq!(service.status(LEASE).await.0, Health::Failing);
     service.admin.rerun(&lease(), None, "2027-03-20", "repaired").await.unwrap();
     service.work(&work).await;
-    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+    let report = service.admin.lease(&lease()).await.unwrap().unwrap();
+    assert_eq!(report.health, Health::Ok, "{report:#?}");
 
     service.fail(Some("down"));
     service.admin.trigger(&lease(), None, "an extra run").await.unwrap();
