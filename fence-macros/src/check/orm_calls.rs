@@ -10,12 +10,19 @@ pub(super) fn writes_through_argument(method: &str, arguments: &Group, next: &[T
     let is_write = ["insert", "update", "update_without_returning", "save", "delete", "exec"]
         .contains(&method)
         || method.starts_with("exec_with");
+    is_write && is_awaited(next) && may_be_a_connection(arguments)
+}
+
+/// A check would keep the compiler from inferring the type of a variable or a call, as in
+/// `cache.save(item.into())`. So those are checked only if they are named like a connection.
+fn may_be_a_connection(arguments: &Group) -> bool {
     let is_prefix = |token: &TokenTree| is_punct(Some(token), '&') || is_punct(Some(token), '*');
-    is_write && is_awaited(next) && {
-        let argument: Vec<TokenTree> =
-            arguments.stream().into_iter().skip_while(is_prefix).collect();
-        place(&argument) == Some(0)
-    }
+    let mut tokens: Vec<TokenTree> = arguments.stream().into_iter().skip_while(is_prefix).collect();
+    let call = tokens.pop_if(|last| matches!(last, TokenTree::Group(it) if it.stream().is_empty()));
+    let is_named = tokens.iter().map(TokenTree::to_string).any(|name| {
+        matches!(name.rsplit('_').next(), Some("db" | "database" | "conn" | "connection" | "pool"))
+    });
+    place(&tokens) == Some(0) && (is_named || call.is_none() && tokens.len() > 1)
 }
 
 /// `state.db.transaction(…).await`.

@@ -34,9 +34,11 @@ pub trait Probe: Driver {
         async { Ok(None) }
     }
 
-    /// `schema` if it is given, else the session's search path, current schema first.
+    /// `schema` if it is given, else the session's search path, current schema first. If the
+    /// connection `is_pooled`, the default path: the session may have another client's.
     fn places(
         _conn: &mut Conn<Self>,
+        _is_pooled: bool,
         _schema: Option<&str>,
         _prefix: &str,
     ) -> impl Future<Output = Result<Vec<Place>, sqlx::Error>> + Send {

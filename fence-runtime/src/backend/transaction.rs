@@ -187,6 +187,12 @@ pub trait Transactions: Sql {
     fn begin_read(link: &mut Link<'_, Self>, id: &Identity) -> impl Query<Values>;
     /// Ends a read. [`Outcome::Unknown`]: it was no longer the transaction that was opened.
     fn end_read(link: &mut Link<'_, Self>, mark: &str) -> impl Future<Output = End> + Send;
+    /// Whether a job's write after the end of its transaction would be committed.
+    fn can_write_outside(_session: &Self::Session) -> bool {
+        false
+    }
+    /// Rejects further writes on such a session, if the driver has ended the transaction.
+    fn contain(_link: &mut Link<'_, Self>) {}
     /// Selects `is_executing` of the server session that `begin` or `begin_read` returned.
     fn find_session(_session: &Values) -> List {
         List::default()

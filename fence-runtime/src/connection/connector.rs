@@ -23,7 +23,7 @@ use super::{
     timeout::{answered, no_answer, unpanicked},
 };
 use crate::{
-    backend::{Backend, Options, Purpose, SessionOf, Sessions, options_of},
+    backend::{Backend, Options, Pooler, Purpose, SessionOf, Sessions, options_of},
     limits::{CONNECT_RETRY_DELAY, DISCONNECT_LIMIT, LONGEST_GRACE, jittered},
 };
 
@@ -36,8 +36,8 @@ pub(crate) type OptionsSource<DB> = Arc<dyn Fn() -> Options<DB> + Send + Sync>;
 pub(crate) struct Connector<DB: Backend> {
     pub(crate) pool: Pool<DB>,
     pub(crate) response_timeout: Duration,
-    /// `build` rejects a transaction pooler. An `Admin` without a fence works through one.
-    pub(crate) rejects_poolers: bool,
+    /// What `build` verifies. `None`: an `Admin` without a fence, which works through any pooler.
+    pub(crate) pooler: Option<Pooler>,
     direct: Option<OptionsSource<DB>>,
     renewal: Option<OptionsSource<DB>>,
     /// Decided by the first renewal connection.
@@ -64,7 +64,7 @@ impl<DB: Backend> Connector<DB> {
         Self {
             pool,
             response_timeout,
-            rejects_poolers: false,
+            pooler: None,
             direct,
             renewal,
             renewal_runs_hook: OnceLock::new(),
@@ -88,7 +88,8 @@ impl<DB: Backend> Connector<DB> {
     pub(crate) fn session(&self, purpose: Purpose) -> SessionOf<DB> {
         // `keeper_options` may lead through any pooler.
         let is_unchecked = matches!(purpose, Purpose::Renewal) && self.renewal.is_some();
-        DB::Protocol::own_session(purpose, self.rejects_poolers && !is_unchecked)
+        let has_sessions = self.pooler.is_some_and(|it| it != Pooler::Transaction);
+        DB::Protocol::own_session(purpose, has_sessions && !is_unchecked)
     }
 
     /// One attempt to connect.

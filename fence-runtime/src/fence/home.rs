@@ -7,7 +7,7 @@ use tracing::warn;
 
 use crate::{
     backend::{
-        Backend, Driver, Probe, Purpose, Tables,
+        Backend, Driver, Pooler, Probe, Purpose, Tables,
         probe::{Place, is_used, mark_home},
     },
     connection::connector::{Connector, close},
@@ -35,7 +35,8 @@ pub(super) async fn find<DB: Backend>(
     if let Some(tables) = DB::Protocol::only_place(conn, schema, prefix).await? {
         return Ok(Home { tables, owner: None, is_new: false });
     }
-    let path = DB::Protocol::places(conn, schema, prefix).await.map_err(failed::<DB>)?;
+    let is_pooled = connector.pooler == Some(Pooler::Transaction);
+    let path = DB::Protocol::places(conn, is_pooled, schema, prefix).await.map_err(failed::<DB>)?;
     if let Some(place) = path.first().filter(|place| place.is_marked && place.has_leases)
         && (schema.is_some() || used::<DB>(conn, place, prefix).await.unwrap_or(false))
     {
@@ -43,7 +44,8 @@ pub(super) async fn find<DB: Backend>(
     }
     let plain = connector.retry(|limit| connector.connect_plain(Purpose::Setup, limit)).await;
     let mut plain = plain.map_err(|error| failed::<DB>(error.into()))?;
-    let plain_path = DB::Protocol::places(&mut plain, None, prefix).await.map_err(failed::<DB>)?;
+    let plain_path =
+        DB::Protocol::places(&mut plain, is_pooled, None, prefix).await.map_err(failed::<DB>)?;
     let is_moved = schema.is_none() && current(&path) != current(&plain_path);
     let place = match plain_path.iter().find(|place| place.has_leases) {
         Some(old) if is_moved && !old.is_marked && current(&path) != Some(&old.schema) => {
@@ -70,7 +72,7 @@ pub(super) async fn find<DB: Backend>(
     if migrates && !place.has_leases {
         // If the hook's role may not create tables, the login role does.
         mark_home::<DB::Protocol>(conn, &tables, schema.is_some()).await;
-        let now = DB::Protocol::places(conn, Some(&place.schema), prefix).await;
+        let now = DB::Protocol::places(conn, is_pooled, Some(&place.schema), prefix).await;
         is_marked = now.map_err(failed::<DB>)?.iter().any(|place| place.is_marked);
     }
     if migrates && !is_marked && !plain_path.is_empty() {

@@ -57,8 +57,8 @@ pub(super) async fn check<DB: Backend>(
     }
     if found.has_own_path && !has_schema {
         return wrong(
-            "a client has changed `search_path` in a session of the pooler, so replicas could \
-             choose different lease tables. Name the schema with `.schema(\"…\")`",
+            "a client has changed `search_path` in a session of the pooler, so the schema of \
+             the lease table is ambiguous. Name the schema with `.schema(\"…\")`",
         );
     }
     if found.sees_names && shares_sessions(connections, conn, false, limit).await? {

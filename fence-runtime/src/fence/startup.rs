@@ -83,7 +83,7 @@ impl<DB: Backend> Startup<DB> {
         let (direct, renewal) = (builder.direct.clone(), builder.keeper_options.clone());
         let mut connector =
             Connector::new(builder.pool.clone(), direct, renewal, builder.response_timeout);
-        connector.rejects_poolers = !builder.is_pooled();
+        connector.pooler = Some(builder.pooler());
         let limit = connector.acquire_timeout().max(LEAST_BUILD_LIMIT);
         let connected = connector.retry(|limit| connector.connect(Purpose::Setup, limit)).await;
         let mut conn =

@@ -159,7 +159,8 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// Such a function must not end the transaction. After a raw COMMIT or ROLLBACK, or a cancelled
     /// nested `begin()`, the database rejects further writes and [`commit`](Self::commit) fails.
     /// SQL that starts and commits another writable transaction, such as a repeated
-    /// `COMMIT AND CHAIN`, is not fenced.
+    /// `COMMIT AND CHAIN`, is not fenced. Behind a transaction pooler, those further writes
+    /// [can be committed](crate::manual::guarantee#behind-a-transaction-pooler).
     ///
     /// A nested transaction is a savepoint, as usual in sqlx. Dropping it undoes its own writes,
     /// and the rest can still commit. Prefer [`with_transaction`](Self::with_transaction).

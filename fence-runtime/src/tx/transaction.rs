@@ -62,10 +62,21 @@ impl<DB: Backend> Transaction<DB> {
         self.conn.as_mut().expect(WHOLE)
     }
 
+    /// The connection, for statements of the job.
+    fn for_job(&mut self) -> &mut Connection<DB> {
+        self.reclaim();
+        let conn = self.conn.as_mut().expect(WHOLE);
+        DB::Protocol::contain(&mut conn.link(&self.watch.tables));
+        conn
+    }
+
     /// Gives the connection to SeaORM's handles, until it is needed here again.
     #[cfg(feature = "sea-orm")]
     pub(super) fn orm(&mut self, access: Access) -> &OrmConnection<DB> {
         self.lent = None;
+        if self.orm.is_none() {
+            self.for_job();
+        }
         let (conn, watch) = (&mut self.conn, &self.watch);
         self.orm.get_or_insert_with(|| {
             OrmConnection::new(conn.take().expect(WHOLE), watch.clone(), access)
@@ -95,7 +106,7 @@ impl<DB: Backend> Transaction<DB> {
         #[cfg(any(feature = "mysql", feature = "postgres"))]
         let watch = self.watch.clone();
         self.lent = None;
-        let executor = DB::Protocol::executor(self.conn());
+        let executor = DB::Protocol::executor(self.for_job());
         #[cfg(any(feature = "mysql", feature = "postgres"))]
         let executor = super::executor::Watched(executor, watch);
         executor
@@ -108,7 +119,7 @@ impl<DB: Backend> Transaction<DB> {
             let lost = self.watch.clone().silence(None).map(move |()| term.lose(Loss::Silent));
             self.lent.insert(JoinSet::new()).spawn_on(lost, &runtime);
         }
-        self.conn()
+        self.for_job()
     }
 
     /// What a database needs to end the transaction.
@@ -147,13 +158,19 @@ impl<DB: Backend> Transaction<DB> {
 
     pub(super) async fn roll_back(mut self) -> (End, TrackedTx) {
         self.tracked().ending();
-        if self.watch.is_silent() {
-            return (End::unconfirmed(), self.give_back(false));
-        }
-        let limit = self.response_timeout();
+        let (is_silent, limit) = (self.watch.is_silent(), self.response_timeout());
         let (mut link, mark) = self.parts();
-        let rolled_back = answered(limit, DB::Protocol::roll_back(&mut link, &mark));
-        let end = rolled_back.await.unwrap_or_else(|_| End::unconfirmed());
+        // Behind a pooler, a transaction that the job has ended itself also looks silent.
+        let unanswered = match DB::Protocol::can_write_outside(link.session) {
+            true => End::unknown("the transaction is gone, or its connection went silent", None),
+            false => End::unconfirmed(),
+        };
+        let end = match is_silent {
+            true => unanswered,
+            false => answered(limit, DB::Protocol::roll_back(&mut link, &mark))
+                .await
+                .unwrap_or(unanswered),
+        };
         let tracked = self.give_back(end.reusable);
         (end, tracked)
     }

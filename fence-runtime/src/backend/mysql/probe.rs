@@ -31,6 +31,7 @@ impl Probe for My {
 
     async fn places(
         conn: &mut MySqlConnection,
+        _is_pooled: bool,
         schema: Option<&str>,
         prefix: &str,
     ) -> Result<Vec<Place>, sqlx::Error> {

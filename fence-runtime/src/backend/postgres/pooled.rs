@@ -1,13 +1,19 @@
 //! What replaces session state behind a pooler in transaction mode.
 //!
-//! Such a session is not read-only, so a write after the job's own COMMIT or ROLLBACK is committed.
-//! A rollback therefore has to prove its transaction, as a commit does.
+//! Such a session is not read-only, so a write outside the fenced transaction is committed. A
+//! rollback therefore has to prove its transaction, as a commit does.
+
+use futures_util::FutureExt;
+use sqlx::{PgConnection, SqlStr};
+use sqlx_core::transaction::TransactionManager;
 
 use super::{
-    Pg, milliseconds,
+    Pg,
+    errors::is_refusal,
+    milliseconds,
     session::{CLIENT_CHECK_PAUSE, Session},
     sql::send,
-    transaction::{ENDED_EARLY, PROVE, why_refused},
+    transaction::{CHECK_SESSION, Depth, ENDED_EARLY},
 };
 use crate::backend::{End, Link, List, statements, values};
 
@@ -16,10 +22,10 @@ statements! {
     BEGIN_POOLED = "
         SELECT {micros transaction_timestamp()} AS began, CASE WHEN $check <> '' THEN
             set_config('client_connection_check_interval', $check, true) END";
-
-    /// A read has no ID.
-    CHECK_OUTCOME = "SELECT $mark AS mark, txid_status(NULLIF($xid, 0)) AS status";
 }
+
+/// More than the errors that statements which were dropped half-way can leave on a connection.
+const TRIES: usize = 4;
 
 /// Follows BEGIN.
 pub(super) fn begin(session: &Session) -> List {
@@ -28,36 +34,39 @@ pub(super) fn begin(session: &Session) -> List {
     List::default().and_if(session.is_pooled(), &[BEGIN_POOLED], &values)
 }
 
-/// Rolls back, and reports an unknown outcome if the job had left its transaction.
-pub(super) async fn roll_back(link: &mut Link<'_, Pg>, mark: &str) -> End {
-    let mut has_left = false;
-    // The first try may only receive the error of a statement that was dropped half-way.
-    for echo in [format!("{mark}/1"), format!("{mark}/2")] {
-        let values = values!(mark: echo, xid: link.session.xid);
-        let list = List::text("SAVEPOINT fence_proof").and(&[PROVE], &values).and_text("ROLLBACK");
+/// Follows the fencing check. Unlike a query, this savepoint also identifies a failed transaction.
+pub(super) fn begun(session: &Session) -> List {
+    if session.is_pooled() { List::text("SAVEPOINT fence_begun") } else { List::default() }
+}
+
+/// Rolls back. Unless the transaction `is_proven`, the job may have left it, and the outcome is
+/// then unknown.
+pub(super) async fn roll_back(link: &mut Link<'_, Pg>, mark: &str, is_proven: bool) -> End {
+    let undo = if is_proven { "ROLLBACK" } else { "ROLLBACK TO fence_begun; ROLLBACK" };
+    for echo in (0..TRIES).map(|number| format!("{mark}/{number}")) {
+        let list = List::text(undo).and(&[CHECK_SESSION], &values!(mark: echo));
         match send(link, &list, "ROLLBACK").await {
             (found, Ok(())) if found.text("mark").is_ok_and(|it| it == Some(echo)) => {
                 return End::rolled_back().reusable(true);
             }
-            (_, Ok(())) => return End::unconfirmed(),
-            (_, Err(error)) => has_left |= why_refused(&error) == ENDED_EARLY,
+            (_, Err(error)) if is_refusal(&error) => {}
+            _ => return End::unconfirmed(),
         }
     }
-    let end = discard(link, mark).await;
-    if has_left { End::unknown(ENDED_EARLY, None).reusable(end.reusable) } else { end }
+    End::unknown(ENDED_EARLY, None)
 }
 
-/// Ends a failed transaction. It may be a later one, which the job has begun after its own COMMIT.
-pub(super) async fn discard(link: &mut Link<'_, Pg>, mark: &str) -> End {
-    let echo = format!("{mark}/3");
-    let values = values!(mark: echo, xid: link.session.xid);
-    let list = List::text("ROLLBACK").and(&[CHECK_OUTCOME], &values);
-    let (found, result) = send(link, &list, "ROLLBACK").await;
-    let has =
-        |column: &str, value: &str| found.text(column).is_ok_and(|it| it.as_deref() == Some(value));
-    match (result.is_ok() && has("mark", &echo), has("status", "committed")) {
-        (false, _) => End::unconfirmed(),
-        (_, true) => End::unknown(ENDED_EARLY, None).reusable(true),
-        (_, false) => End::rolled_back().reusable(true),
+/// sqlx rolls a failed or cancelled nested `begin()` back twice, and so ends the fenced
+/// transaction. This queues a read-only one in its place, which fails the proof.
+pub(super) fn contain(conn: &mut PgConnection) {
+    for _ in 0..TRIES {
+        if Depth::get_transaction_depth(conn) > 0 {
+            return;
+        }
+        // The first poll queues the statement. Dropping the future would queue its ROLLBACK.
+        let mut begin = Box::pin(Depth::begin(conn, Some(SqlStr::from_static("BEGIN READ ONLY"))));
+        if begin.as_mut().now_or_never().is_none() {
+            std::mem::forget(begin);
+        }
     }
 }

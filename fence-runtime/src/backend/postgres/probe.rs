@@ -16,14 +16,16 @@ use crate::limits::POOLER_PROBE_LIMIT;
 /// Matches SQL that changes a session, except for the settings that PgBouncer keeps for each
 /// client.
 const SESSION_COMMAND: &str = concat!(
-    r"(?i)(?:^|;)\s*set\s+(?!(?:session\s+)?(?:local|transaction|constraints|time\s*zone|names|",
+    r"(?i)(?:^|;)(?:\s|/\*[^*]*\*/|--[^\n]*\n)*set\s+",
+    r"(?!(?:session\s+)?(?:local|transaction|constraints|time\s*zone|names|",
     r"application_name|client_encoding|datestyle|intervalstyle|standard_conforming_strings)\M)",
-    r"[\w.]+|(?:^|;)\s*(?:listen|load|prepare|create\s+temp)|set_config|pg_(?:try_)?advisory_lock"
+    r#"[\w."]+|(?:^|;)\s*(?:listen|load|prepare|create\s+temp)|"#,
+    r"set_config|pg_(?:try_)?advisory_lock"
 );
 
 /// The `application_name` under which the hooks are tried. A pooler passes it to the server.
 pub(super) fn hook_name(id: u64) -> String {
-    format!("fence hooks {id:x}")
+    format!("fence hooks {id:016x}")
 }
 
 impl Probe for Pg {
@@ -31,6 +33,7 @@ impl Probe for Pg {
 
     async fn places(
         conn: &mut PgConnection,
+        is_pooled: bool,
         schema: Option<&str>,
         prefix: &str,
     ) -> Result<Vec<Place>, sqlx::Error> {
@@ -42,9 +45,10 @@ impl Probe for Pg {
                  WHERE n.nspname = p.name AND c.relname = '{prefix}{table}')"
             )
         };
+        let reset = if is_pooled { "SET LOCAL search_path TO DEFAULT; " } else { "" };
         let sql = format!(
-            "SELECT p.name::text, {}, {} FROM unnest({path}) WITH ORDINALITY p (name, place) \
-             ORDER BY p.place",
+            "{reset}SELECT p.name::text, {}, {} FROM unnest({path}) \
+             WITH ORDINALITY p (name, place) ORDER BY p.place",
             has("fenced_job_leases"),
             has(HOME)
         );
@@ -128,7 +132,7 @@ impl Probe for Pg {
             "SET LOCAL ROLE NONE; DO 'BEGIN PERFORM pg_stat_clear_snapshot(); END'; \
              SELECT btrim(command, E'; \\t\\r\\n') FROM pg_stat_activity, \
                 substring(query COLLATE \"C\", {}) command \
-             WHERE application_name = {} AND command IS NOT NULL",
+             WHERE starts_with(application_name, {}) AND command IS NOT NULL",
             text(SESSION_COMMAND),
             text(&hook_name(id))
         );

@@ -25,7 +25,7 @@ use crate::{
     limits::READ_IDLE_LIMIT,
 };
 
-type Depth = <Postgres as sqlx::Database>::TransactionManager;
+pub(super) type Depth = <Postgres as sqlx::Database>::TransactionManager;
 
 statements! {
     USE_INDEXES = "SELECT {use_indexes}";
@@ -56,7 +56,7 @@ statements! {
             set_config('fence.committed', $mark, $is_pooled = 1), {restore_planner}
         FROM held WHERE leased_until > {clock}";
 
-    pub(super) PROVE = "
+    PROVE = "
         SELECT CASE WHEN txid_current_if_assigned() IS DISTINCT FROM $xid
                 THEN 'fence: this is another transaction' END::int,
             $mark AS mark, current_setting('default_transaction_read_only') AS read_only";
@@ -67,7 +67,7 @@ statements! {
             $mark AS mark, current_setting('default_transaction_read_only') AS read_only,
             {use_indexes}";
 
-    CHECK_SESSION = "
+    pub(super) CHECK_SESSION = "
         SELECT $mark AS mark, current_setting('default_transaction_read_only') AS read_only,
             current_setting('fence.committed', true) AS committed";
 
@@ -103,7 +103,8 @@ impl Transactions for Pg {
             .then(pooled::begin(link.session))
             .then(set_limits(link, opening))
             .and(&[GUARD], &values)
-            .and_if(opening.receipt, &[WRITE_RECEIPT], &values);
+            .and_if(opening.receipt, &[WRITE_RECEIPT], &values)
+            .then(pooled::begun(link.session));
         let found = match send(link, &list, "ROLLBACK").await {
             (_, Err(error)) if has_raised(&error, "the lease is not held") => return Ok(None),
             (found, result) => result.map(|()| found)?,
@@ -131,7 +132,9 @@ impl Transactions for Pg {
             false => list.and(&[PROVE], &values).then(lease.writes(id, mark)),
         };
         let undo = "ROLLBACK TO fence_proof; RELEASE fence_proof";
-        match confirm(send(link, &list.and_text("COMMIT"), undo).await, link, mark) {
+        let sent = send(link, &list.and_text("COMMIT"), undo).await;
+        let is_proven = sent.0.text("mark").is_ok_and(|it| it.as_deref() == Some(mark));
+        match confirm(sent, link, mark) {
             Ok(reusable) => End::committed().reusable(reusable),
             // The server ends an idle session before it reads what comes next, here the COMMIT.
             Err(error) if code_of(&error).as_deref() == Some(IDLE) => {
@@ -141,7 +144,7 @@ impl Transactions for Pg {
             Err(error) if is_in_doubt(&error) => {
                 End::unknown("the server could not determine the result of COMMIT", error)
             }
-            Err(error) => match (after_refusal(link, mark).await, why_refused(&error)) {
+            Err(error) => match (after_refusal(link, mark, is_proven).await, why_refused(&error)) {
                 // The connection may be another one, with other prepared statements.
                 (_, ENDED_EARLY) => End::unknown(ENDED_EARLY, error),
                 (rolled_back, why) => rolled_back.in_place_of_commit(why, error),
@@ -161,7 +164,7 @@ impl Transactions for Pg {
             }
         }
         if session.is_pooled() {
-            return pooled::roll_back(link, mark).await;
+            return pooled::roll_back(link, mark, false).await;
         }
         for echo in [format!("{mark}/1"), format!("{mark}/2")] {
             let check = CHECK_SESSION.inline::<Pg>(tables, &values!(mark: echo));
@@ -208,9 +211,19 @@ impl Transactions for Pg {
             Ok(reusable) => End::rolled_back().reusable(reusable),
             Err(error) if !is_refusal(&error) => End::unknown("the connection failed", error),
             Err(error) => {
-                let reusable = after_refusal(link, mark).await.reusable;
+                let reusable = after_refusal(link, mark, true).await.reusable;
                 End::unknown(why_refused(&error), error).reusable(reusable)
             }
+        }
+    }
+
+    fn can_write_outside(session: &Self::Session) -> bool {
+        session.is_pooled()
+    }
+
+    fn contain(link: &mut Link<'_, Pg>) {
+        if link.session.is_pooled() {
+            pooled::contain(link.conn);
         }
     }
 
@@ -221,9 +234,9 @@ impl Transactions for Pg {
 }
 
 /// Ends a transaction whose last message the server has rejected. That may have ended it already.
-async fn after_refusal(link: &mut Link<'_, Pg>, mark: &str) -> End {
-    match link.session.is_pooled() {
-        true => pooled::discard(link, mark).await,
+async fn after_refusal(link: &mut Link<'_, Pg>, mark: &str, is_proven: bool) -> End {
+    match link.session.is_pooled() && is_proven {
+        true => pooled::roll_back(link, mark, true).await,
         false => Pg::roll_back(link, mark).await,
     }
 }
@@ -233,7 +246,7 @@ fn session_in(begun: &Response<Pg>) -> sqlx::Result<Values> {
     Ok(values!(session: begun.int("session")?, began: begun.int("began")?))
 }
 
-pub(super) fn why_refused(error: &sqlx::Error) -> &'static str {
+fn why_refused(error: &sqlx::Error) -> &'static str {
     match code_of(error).as_deref() {
         Some(NO_SUCH_CURSOR | OUTSIDE) => ENDED_EARLY,
         _ if has_raised(error, "fence: this is another transaction") => ENDED_EARLY,

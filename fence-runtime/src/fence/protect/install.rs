@@ -100,9 +100,8 @@ async fn apply<DB: Backend>(
     let mut is_needed = true;
     if let Some((tables, rules)) = unlocked {
         DB::Protocol::lock_migration_step(conn).await?;
-        // `build` reads the plan again at its end, and reports an error then.
-        let now = Plan::read::<DB>(conn, tables, rules).await;
-        is_needed = now.is_ok_and(|now| now.changes.iter().any(|it| it.sql == change.sql));
+        let now = Plan::read::<DB>(conn, tables, rules).await?;
+        is_needed = now.changes.iter().any(|it| it.sql == change.sql);
     }
     if is_needed {
         DB::Protocol::executor(conn).execute(AssertSqlSafe(&*change.sql)).await?;

@@ -15,7 +15,8 @@ use std::{
 use futures_util::{StreamExt, stream, stream::BoxStream};
 use sea_orm::DbErr;
 use sqlx_core::transaction::TransactionManager;
-use tokio::time::Instant;
+use tokio::{runtime::Handle, task::JoinSet, time::Instant};
+use tracing::Instrument;
 
 use super::{
     Access,
@@ -27,6 +28,8 @@ use crate::{backend::Backend, connection::pool::Connection, tx::silence::Watch};
 pub(super) const CLOSED: &str = "the transaction around this nested one was used or ended while \
     it was open: end the nested transaction first";
 
+const UNSETTLED: &str = "a nested SeaORM transaction failed or was cancelled";
+
 /// Identifies a savepoint. `None` is the transaction itself.
 pub(super) type Level = Option<u64>;
 
@@ -34,6 +37,7 @@ pub(super) struct Lender<DB: Backend> {
     turn: tokio::sync::Mutex<()>,
     state: Mutex<State<DB>>,
     watch: Arc<Watch<DB>>,
+    runtime: Handle,
     pub(super) access: Access,
 }
 
@@ -70,6 +74,7 @@ pub(super) enum Control {
 
 impl<DB: Backend> Lender<DB> {
     pub(super) fn new(conn: Connection<DB>, watch: Arc<Watch<DB>>, access: Access) -> Self {
+        let runtime = conn.runtime().clone();
         let state = State {
             conn: Some(conn),
             running: None,
@@ -80,17 +85,17 @@ impl<DB: Backend> Lender<DB> {
             dropped: 0,
             unsettled: 0,
         };
-        Self { turn: tokio::sync::Mutex::new(()), state: state.into(), watch, access }
+        Self { turn: tokio::sync::Mutex::new(()), state: state.into(), watch, runtime, access }
     }
 
     /// Starts a statement whose rows are read later.
     pub(super) async fn stream<T: Send + 'static>(
         self: &Arc<Self>,
         level: Level,
-        send: impl FnOnce(Loan<DB>) -> BoxStream<'static, sqlx::Result<T>>,
+        send: impl FnOnce(Loan<DB>) -> BoxStream<'static, sqlx::Result<T>> + Send + 'static,
     ) -> Result<Running<T>, DbErr> {
-        let _turn = self.turn.lock().await;
-        self.start(level, query_error, send)
+        let lender = self.clone();
+        self.in_turn(async move { lender.start(level, query_error, send) }).await
     }
 
     /// Runs a statement with one result.
@@ -98,14 +103,34 @@ impl<DB: Backend> Lender<DB> {
         self: &Arc<Self>,
         level: Level,
         error: fn(sqlx::Error) -> DbErr,
-        send: impl FnOnce(Loan<DB>) -> F,
+        send: impl FnOnce(Loan<DB>) -> F + Send + 'static,
     ) -> Result<T, DbErr>
     where
         F: Future<Output = sqlx::Result<T>> + Send + 'static,
     {
-        let _turn = self.turn.lock().await;
-        let mut running = self.start(level, error, |conn| stream::once(send(conn)).boxed())?;
-        running.next().await.unwrap_or_else(|| Err(misuse(CLOSED)))
+        let lender = self.clone();
+        let result = self.in_turn(async move {
+            let mut running =
+                lender.start(level, error, |conn| stream::once(send(conn)).boxed())?;
+            running.next().await.unwrap_or_else(|| Err(misuse(CLOSED)))
+        });
+        result.await
+    }
+
+    /// In a task, which ends with this future. A query that the job has stopped polling, as in the
+    /// body of a loop over `buffered`, would otherwise keep its turn for ever.
+    async fn in_turn<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl Future<Output = Result<T, DbErr>> + Send + 'static,
+    ) -> Result<T, DbErr> {
+        let (lender, mut task) = (self.clone(), JoinSet::new());
+        let work = async move {
+            let _turn = lender.turn.lock().await;
+            work.await
+        };
+        task.spawn_on(work.in_current_span(), &self.runtime);
+        let result = task.join_next().await.and_then(Result::ok);
+        result.unwrap_or_else(|| Err(misuse("the driver panicked, or the runtime has shut down")))
     }
 
     /// Returns the ID of the latest savepoint.
@@ -136,6 +161,9 @@ impl<DB: Backend> Lender<DB> {
         let mut state = self.state();
         if state.is_closed {
             return Err(misuse(CLOSED));
+        }
+        if state.unsettled > 0 {
+            return Err(misuse(UNSETTLED));
         }
         if level.is_some_and(|id| !state.open.contains(&id)) {
             return Err(misuse("this nested transaction was rolled back with the one around it"));
@@ -181,7 +209,7 @@ impl<DB: Backend> Lender<DB> {
         let mut state = self.state();
         let broken = match state.unsettled {
             0 => (!state.open.is_empty()).then_some("a nested SeaORM transaction was still open"),
-            _ => Some("a nested SeaORM transaction failed or was cancelled"),
+            _ => Some(UNSETTLED),
         };
         (state.conn.take(), broken)
     }
@@ -206,9 +234,9 @@ impl<DB: Backend> State<DB> {
         self.begun
     }
 
-    /// sqlx sends the rollbacks before the next statement.
+    /// sqlx sends the rollbacks before the next statement. One too many would end the transaction.
     fn roll_back_dropped(&mut self) {
-        let Some(conn) = &mut self.conn else { return };
+        let Some(conn) = self.conn.as_mut().filter(|_| self.unsettled == 0) else { return };
         for _ in 0..std::mem::take(&mut self.dropped) {
             DB::TransactionManager::start_rollback(conn);
         }

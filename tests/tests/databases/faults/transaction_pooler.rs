@@ -29,6 +29,8 @@ conformance! { on pgbouncer:
     a_full_pool_costs_the_lease_and_commits_nothing,
     a_frozen_holder_is_ended,
     a_job_that_leaves_its_transaction_never_gets_a_certain_outcome,
+    a_failed_nested_begin_lets_no_write_through,
+    a_slow_statement_after_a_raw_commit_is_no_certain_rollback,
     a_transaction_that_has_ended_is_gone_although_its_session_is_not,
 }
 
@@ -104,7 +106,7 @@ async fn a_hook_that_needs_a_session_is_rejected(db: PostgresDb) {
         (acquires, ["`before_acquire`", "set_config"]),
         (releases, ["`after_release`", "set session"]),
         (connects("SELECT 1;\n  LISTEN events"), ["`after_connect`", "\"LISTEN\""]),
-        (connects("SET search_path = other"), ["`after_connect`", "SET search_path"]),
+        (connects("/* a */ SET search_path = other"), ["`after_connect`", "SET search_path"]),
     ] {
         // A stall of the machine makes the check give up.
         eventually(parts[1], async || {
@@ -195,6 +197,7 @@ async fn a_job_that_leaves_its_transaction_never_gets_a_certain_outcome(db: Post
         (&[write, "COMMIT"], 1),
         (&["ROLLBACK", write], 1),
         (&["ROLLBACK", write, "BEGIN"], 1),
+        (&["ROLLBACK", write, "BEGIN", "SELECT 1 / 0"], 1),
         (&[write, "COMMIT", "BEGIN", "SELECT 1 / 0"], 1),
     ] {
         for commits in [true, false] {
@@ -213,6 +216,47 @@ async fn a_job_that_leaves_its_transaction_never_gets_a_certain_outcome(db: Post
             assert_eq!(error.is_unknown(), rows > 0, "{case}: {error}");
         }
     }
+}
+
+async fn a_failed_nested_begin_lets_no_write_through(db: PostgresDb) {
+    db.sql(RUNS).await;
+    let ignores_errors = job::<Postgres, _, _>(LEASE, |ctx| {
+        Box::pin(async {
+            let mut tx = ctx.begin().await?;
+            _ = tx.executor().execute("SELECT 1 / 0").await;
+            for run in 2..8 {
+                let write = format!("INSERT INTO runs VALUES ({run}, 'new', 0)");
+                let nested = tx.with_transaction(async |inner| {
+                    _ = PostgresDb::run(inner, &write).await;
+                    Ok::<_, Error>(())
+                });
+                _ = nested.await;
+                _ = PostgresDb::run(tx.connection(), &write).await;
+                _ = on::<PostgresDb>(tx.executor(), write).await;
+            }
+            tx.commit().await
+        })
+    });
+    db.fence().await.run(ignores_errors).await.unwrap_err();
+    assert_eq!(db.int("SELECT count(*) FROM runs").await, 1);
+}
+
+async fn a_slow_statement_after_a_raw_commit_is_no_certain_rollback(db: PostgresDb) {
+    db.sql(RUNS).await;
+    let leaves = job(LEASE, |ctx| {
+        Box::pin(async {
+            let mut tx = ctx.begin().await?;
+            insert::<PostgresDb>(&mut tx, 2).await.unwrap();
+            on::<PostgresDb>(tx.executor(), "COMMIT").await.unwrap();
+            let slow = on::<PostgresDb>(tx.executor(), "SELECT pg_sleep(60)").await;
+            assert!(slow.unwrap_err().to_string().contains("silent"));
+            assert!(tx.commit().await.unwrap_err().is_unknown());
+            Ok::<_, Error>(())
+        })
+    });
+    let run = db.fence().await.run(leaves.ttl(Duration::from_secs(4)).on_lost(OnLost::Signal));
+    assert!(run.await.unwrap_err().is_unknown());
+    assert_eq!(count(&db, 2).await, 1);
 }
 
 /// The lookup of a lost COMMIT and the watch for silent connections both rely on that.

@@ -12,7 +12,7 @@ use fence_tests::{
     servers::{SqliteDb, TestDb},
     stepper::{Gate, within},
 };
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use sea_orm::{
     AccessMode, ActiveValue::Set, IntoActiveModel, IsolationLevel, QueryOrder, SqlErr,
     TransactionSession, TransactionTrait, entity::prelude::*,
@@ -116,6 +116,14 @@ async fn entities_streams_and_reads_work<D: TestDb<Db: OrmBackend>>(db: D) {
             let mut changed = two.into_active_model();
             changed.cents = Set(7);
             assert_eq!(changed.update(orm).await?, Model { id: 2, cents: 7 });
+
+            // The loop's body runs while the buffered queries are not polled.
+            let queries = [1, 2, 1, 2].map(|id| Entity::find_by_id(id).one(orm));
+            let mut found = stream::iter(queries).buffered(4);
+            while found.try_next().await?.is_some() {
+                assert_eq!(Entity::find().count(orm).await?, 2);
+            }
+            drop(found);
 
             let mut rows = Entity::find().order_by_asc(Column::Id).stream(orm).await?;
             assert_eq!(rows.try_next().await?, Some(one));

@@ -22,7 +22,7 @@ async fn generic(_ctx: &FenceCtx<Sqlite>, _db: &impl ConnectionTrait) -> Result<
 }
 
 struct Billing {
-    db: DatabaseConnection,
+    db: Arc<DatabaseConnection>,
 }
 
 impl Billing {
@@ -31,8 +31,8 @@ impl Billing {
     where
         A: ActiveModelBehavior + Send,
     {
-        model.delete(&self.db).await?;
-        A::Entity::delete_many().exec(&self.db).await?;
+        model.delete(&*self.db).await?;
+        A::Entity::delete_many().exec(self.db.as_ref()).await?;
         self.db.execute_unprepared("DELETE FROM bills").await?;
         Ok(())
     }

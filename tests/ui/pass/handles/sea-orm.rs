@@ -24,4 +24,20 @@ impl Billing {
     }
 }
 
+struct Cache;
+
+impl Cache {
+    async fn save(&self, _item: Option<u8>) {}
+}
+
+/// A method that only shares its name with SeaORM's still decides the type of its argument.
+#[fenced_job(lease = "ui:inferred")]
+async fn inferred(_ctx: &FenceCtx<Sqlite>, number: u8) -> Result<(), DbErr> {
+    let item = Default::default();
+    Cache.save(item).await;
+    Cache.save(None).await;
+    Cache.save(number.into()).await;
+    Ok(())
+}
+
 fn main() {}
