@@ -14,6 +14,8 @@ export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-16}
 # Built once and thrown away: half the time, a third of the disk.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0
+# fence has none, and those of its dependencies slow the build and the tests. Overflow checks stay.
+export CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=true
 # Not by a variable: the compiler that trybuild starts would be clippy as well.
 linted=(--config "build.rustc-workspace-wrapper='$PWD/.ci/lint'")
 
@@ -65,11 +67,6 @@ tools() {
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends gcc libc6-dev >/dev/null
   fi
-  if ! command -v faketime >/dev/null; then
-    [ "$(id -u)" = 0 ] || { echo "no faketime, and only root can install it"; exit 1; }
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends faketime >/dev/null
-  fi
   command -v cargo >/dev/null || { echo "no cargo: install Rust first"; exit 1; }
   local part
   for part in fmt clippy; do
@@ -80,13 +77,13 @@ tools() {
   rustc --version
 }
 
-# For the tests of the dashboard and of the alert rules. Prometheus itself is not installed.
-operations_tools() {
+# For the tests of clocks, the dashboard and the alert rules. Prometheus itself is not installed.
+test_tools() {
   local install='env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends'
-  type chromium chromedriver promtool >/dev/null 2>&1 && return
-  [ "$(id -u)" = 0 ] || { echo "no chromium, chromedriver or promtool, and only root can install them"; exit 1; }
+  type faketime chromium chromedriver promtool >/dev/null 2>&1 && return
+  [ "$(id -u)" = 0 ] || { echo "no faketime, chromium, chromedriver or promtool, and only root can install them"; exit 1; }
   apt-get update -qq
-  RUNLEVEL=1 $install -o Dpkg::Options::=--force-unsafe-io chromium chromium-driver fonts-dejavu-core >/dev/null
+  RUNLEVEL=1 $install -o Dpkg::Options::=--force-unsafe-io faketime chromium chromium-driver fonts-dejavu-core >/dev/null
   # From Debian 13 on, promtool has a package of its own.
   command -v promtool >/dev/null || $install promtool >/dev/null 2>&1 || (
     cd "$FENCE_CI_SERVERS"

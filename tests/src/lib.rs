@@ -19,6 +19,8 @@
 pub mod alone;
 pub mod app;
 pub mod cut;
+#[cfg(not(test))]
+pub mod instances;
 pub mod jobs;
 pub mod log;
 pub mod owner;

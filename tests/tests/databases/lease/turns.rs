@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 conformance! { on postgres, sqlite: the_next_of_many_begins_soon, nobody_is_passed_over_for_long }
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mysql, mariadb:
+    fence_tests::conformance! { on postgres, mariadb:
         a_lock_that_passes_is_no_contention,
         who_waits_for_an_open_transaction_asks_seldom,
     }

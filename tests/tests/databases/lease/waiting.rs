@@ -23,7 +23,7 @@ use fence_tests::{
 use sqlx::{Sqlite, sqlite::SqlitePoolOptions};
 use tokio::time::Instant;
 
-conformance! { on postgres, mysql, sqlite:
+conformance! { on postgres, mariadb, sqlite:
     it_starts_when_the_holder_has_ended,
     it_gives_up_in_time_and_says_who_has_it,
     a_holder_that_is_gone_is_followed_when_its_lease_has_expired,
@@ -43,7 +43,7 @@ mod on_one_database {
 }
 
 mod servers {
-    fence_tests::conformance! { on postgres, mysql, mariadb:
+    fence_tests::conformance! { on postgres, mariadb:
         a_connection_that_is_cut_does_not_end_it,
         a_connection_that_the_server_ends_does_not_end_it,
         an_error_that_ends_a_connection_does_not_end_it,

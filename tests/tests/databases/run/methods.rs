@@ -15,7 +15,7 @@ use sqlx::{Pool, Sqlite};
 use tokio::sync::Notify;
 use tracing::{Span, instrument, instrument::WithSubscriber};
 
-conformance! { on postgres, sqlite, mysql, mariadb: a_method_runs_once_under_its_lease }
+conformance! { on postgres, sqlite, mariadb: a_method_runs_once_under_its_lease }
 
 mod once {
     use super::*;

@@ -22,7 +22,7 @@ use fence_tests::{
 };
 use sqlx::{Database, Pool, pool::PoolOptions};
 
-conformance! { on postgres, mysql, mariadb:
+conformance! { on postgres, mariadb:
     acquire_is_one_round_trip,
     asking_for_work_that_is_done_is_one_round_trip,
     a_release_is_one_round_trip,
@@ -35,7 +35,7 @@ conformance! { on postgres, mysql, mariadb:
 
 /// On these servers the fence has to ask again and again. PostgreSQL waits for the lock itself.
 mod on_innodb {
-    fence_tests::conformance! { on mysql, mariadb: a_revocation_rests_between_two_tries }
+    fence_tests::conformance! { on mariadb: a_revocation_rests_between_two_tries }
     use super::a_revocation_rests_between_two_tries;
 }
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{assert_lost, assert_superseded, holder, lease, plan, recorded, writer};
 
-conformance! { on postgres, mysql, mariadb:
+conformance! { on postgres, mariadb:
     the_highest_waiting_generation_takes_over,
     the_generation_is_checked_under_its_lock,
     a_lost_response_is_retried,

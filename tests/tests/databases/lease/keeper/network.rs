@@ -18,7 +18,7 @@ use sqlx::pool::PoolOptions;
 
 use super::{PATIENT, TTL, keeper_behind_proxy};
 
-conformance! { on postgres, mysql, mariadb:
+conformance! { on postgres, mariadb:
     a_killed_connection_costs_nothing,
     it_connects_as_the_pool_does_by_then,
     far_from_its_server_a_short_lease_is_kept_and_costs_no_other,

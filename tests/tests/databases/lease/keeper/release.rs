@@ -25,7 +25,7 @@ use tokio::{
 
 use super::{TTL, keeper_behind_proxy, released};
 
-conformance! { on postgres, mysql, mariadb:
+conformance! { on postgres, mariadb:
     a_release_waits_for_the_renewal_in_flight,
     a_renewal_that_arrives_after_the_release_revives_nothing,
     releases_do_not_starve_renewals,

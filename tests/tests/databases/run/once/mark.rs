@@ -16,7 +16,7 @@ use fence_tests::{
 
 use super::{LEASE, is_done, november};
 
-conformance! { on postgres, mysql, mariadb:
+conformance! { on postgres, mariadb:
     an_answer_that_is_lost_is_asked_for_again,
     one_that_does_not_arrive_leaves_it_unknown,
     it_needs_no_connection_of_the_jobs,

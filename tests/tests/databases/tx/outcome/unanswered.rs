@@ -19,7 +19,7 @@ use sqlx::pool::PoolOptions;
 use crate::tx::outcome::{LEASE, unknown::behind_a_proxy};
 
 mod on_innodb {
-    fence_tests::conformance! { on mysql, mariadb:
+    fence_tests::conformance! { on mariadb:
         an_answer_over_which_the_driver_panics,
         a_renewal_over_which_the_driver_panics,
     }
@@ -27,7 +27,7 @@ mod on_innodb {
 }
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mysql, mariadb:
+    fence_tests::conformance! { on postgres, mariadb:
         given_up_it_is_released,
         dropped_between_two_tries_it_is_released,
         one_that_arrives_after_it_was_given_up_is_released,

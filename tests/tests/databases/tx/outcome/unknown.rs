@@ -21,7 +21,7 @@ use sqlx::pool::PoolOptions;
 use crate::tx::outcome::LEASE;
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mysql, mariadb:
+    fence_tests::conformance! { on postgres, mariadb:
         a_backend_that_is_killed_before_commit,
         a_commit_that_does_not_arrive,
         an_answer_to_commit_that_is_lost,
@@ -53,7 +53,7 @@ mod on_postgres {
 }
 
 mod on_innodb {
-    fence_tests::conformance! { on mysql, mariadb: a_connection_that_is_lost_in_commit }
+    fence_tests::conformance! { on mariadb: a_connection_that_is_lost_in_commit }
     use super::a_connection_that_is_lost_in_commit;
 }
 

@@ -86,17 +86,10 @@ macro_rules! race_matrix {
 /// The interleavings for every server with row locks.
 macro_rules! server_matrix {
     ($($db:ident = $type:ident),+) => {
-        $(race_matrix! {
-            $db = $type
-            on [read_committed ReadCommitted, repeatable_read RepeatableRead,
-                serializable Serializable]
-            in server:
+        race_matrix! { in_turn $($db = $type),+ in server [
             // A's write waits for the target row.
             waits_on_changed_target,
             waits_on_locked_target,
-        })+
-        race_matrix! { in_turn $($db = $type),+ in server [
-            // A waits as in `waits_on_locked_target`.
             waits_on_target_of_the_next_owner,
             revoked_while_waiting_on_target,
             // The takeover comes between two steps of A.

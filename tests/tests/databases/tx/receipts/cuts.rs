@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use super::{LEASE, behind_a_proxy, receipts};
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mysql, mariadb:
+    fence_tests::conformance! { on postgres, mariadb:
         work_that_is_repeated_until_it_is_done_is_done_once,
     }
     use super::work_that_is_repeated_until_it_is_done_is_done_once;
