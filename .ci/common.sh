@@ -14,8 +14,6 @@ export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-16}
 # Built once and thrown away: half the time, a third of the disk.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0
-# fence has none, and those of its dependencies slow the build and the tests. Overflow checks stay.
-export CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=true
 # Not by a variable: the compiler that trybuild starts would be clippy as well.
 linted=(--config "build.rustc-workspace-wrapper='$PWD/.ci/lint'")
 
