@@ -84,7 +84,7 @@ async fn inspect<DB: Backend>(
 ) -> sqlx::Result<Findings> {
     DB::Protocol::executor(conn).execute("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
     let has_own_path = DB::Protocol::has_own_path(conn).await?;
-    let hook = session_hook(connector, conn).await?;
+    let hook = Box::pin(session_hook(connector, conn)).await?;
     let sees_names = DB::Protocol::sees_statement_names(conn).await?;
     DB::Protocol::executor(conn).execute("ROLLBACK").await?;
     Ok(Findings { hook, has_own_path, sees_names })
@@ -96,7 +96,8 @@ async fn session_hook<DB: Backend>(
     conn: &mut DB::Connection,
 ) -> sqlx::Result<Option<(&'static str, String)>> {
     let id = fastrand::u64(..);
-    let Ok(mut hooked) = connector.connect(Purpose::Hooks(id), POOLER_PROBE_LIMIT).await else {
+    let Ok(mut hooked) = Box::pin(connector.connect(Purpose::Hooks(id), POOLER_PROBE_LIMIT)).await
+    else {
         return Ok(None);
     };
     let mut found = DB::Protocol::session_command(conn, id).await?.map(|it| ("after_connect", it));
@@ -106,11 +107,12 @@ async fn session_hook<DB: Backend>(
         found = DB::Protocol::session_command(conn, id).await?.map(|it| ("after_release", it));
     }
     if found.is_none() {
-        let acquired = async { hooked.acquire(connector.options(Purpose::Hooks(id))).await };
+        let acquired =
+            Box::pin(async { hooked.acquire(connector.options(Purpose::Hooks(id))).await });
         let _ = answered(POOLER_PROBE_LIMIT, acquired).await;
         found = DB::Protocol::session_command(conn, id).await?.map(|it| ("before_acquire", it));
     }
-    let _ = answered(POOLER_PROBE_LIMIT, hooked.close()).await;
+    let _ = answered(POOLER_PROBE_LIMIT, Box::pin(hooked.close())).await;
     Ok(found)
 }
 
@@ -120,7 +122,7 @@ async fn shares_sessions<DB: Backend>(
     may_pin: bool,
     limit: Duration,
 ) -> Result<bool, Error> {
-    let mut conn = connections.take(User::LeaseQuery).await.map_err(not_checked::<DB>)?;
+    let mut conn = Box::pin(connections.take(User::LeaseQuery)).await.map_err(not_checked::<DB>)?;
     let is_shared = answered(limit, DB::Protocol::shares_sessions(&mut conn, other, may_pin)).await;
     let is_shared = is_shared.flatten().map_err(not_checked::<DB>)?;
     conn.close().await;

@@ -41,7 +41,7 @@ const BUILD_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shared<DB>, Error> {
     let mut startup = Startup::connect(&builder).await?;
-    let tables = startup.prepare(&builder, &mut Problems::StopAtFirst).await?;
+    let tables = Box::pin(startup.prepare(&builder, &mut Problems::StopAtFirst)).await?;
     let (Startup { conn, connections, .. }, pool) = (startup, builder.pool);
     close(conn).await;
 
@@ -113,7 +113,7 @@ impl<DB: Backend> Startup<DB> {
         // Before migrating: a transaction pooler would keep the migration lock.
         if DB::Protocol::HAS_POOLERS {
             let checked = match is_pooled {
-                true => pooler::check(connections, conn, schema.is_some(), limit).await,
+                true => Box::pin(pooler::check(connections, conn, schema.is_some(), limit)).await,
                 false => pooler::reject(connections, conn, limit).await,
             };
             match checked {
@@ -125,7 +125,13 @@ impl<DB: Backend> Startup<DB> {
             }
         }
 
-        let home = home::find(connector, conn, schema.as_deref(), table_prefix, migrate.is_some());
+        let home = Box::pin(home::find(
+            connector,
+            conn,
+            schema.as_deref(),
+            table_prefix,
+            migrate.is_some(),
+        ));
         let Home { tables, mut owner, is_new } = in_time::<DB, _>(limit, home).await?;
         self.tables = Some(tables.clone());
         problems.check(DB::Protocol::check_options(&connector.options(Purpose::Setup)))?;
@@ -157,14 +163,14 @@ impl<DB: Backend> Startup<DB> {
             check_job_connection(connections, conn, is_pooled, limit).await?;
         }
         if builder.keeper_options.is_some() {
-            problems.check(check_renewal(connector, conn, &tables, limit).await)?;
+            problems.check(Box::pin(check_renewal(connector, conn, &tables, limit)).await)?;
         }
         // Last, so that a service that cannot start leaves its tables writable.
         #[cfg(feature = "migrate")]
         if migrate.is_some() {
             let installed =
                 super::protect::install(connector, conn, &tables, rules, is_pooled, limit);
-            in_time::<DB, _>(MIGRATION_LIMIT, installed).await?;
+            in_time::<DB, _>(MIGRATION_LIMIT, Box::pin(installed)).await?;
         }
         let plan =
             in_time::<DB, _>(limit, Plan::read_via::<DB>(conn, &tables, rules, is_pooled)).await;
@@ -191,7 +197,8 @@ async fn in_time<DB: Backend, T>(
     limit: Duration,
     step: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    answered(limit, step).await.map_err(not_checked::<DB>)?
+    // Boxed, because an unoptimized build keeps several copies of a future on the stack.
+    answered(limit, Box::pin(step)).await.map_err(not_checked::<DB>)?
 }
 
 pub(super) fn not_checked<DB: Backend>(error: sqlx::Error) -> Error {

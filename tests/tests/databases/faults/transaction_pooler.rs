@@ -25,6 +25,7 @@ conformance! { on pgbouncer:
     an_unsuitable_pooler_is_rejected,
     it_works_without_named_statements_and_on_one_server_connection,
     a_hook_that_needs_a_session_is_rejected,
+    build_needs_half_of_a_thread_s_stack,
     a_migration_waits_for_a_direct_one,
     a_full_pool_costs_the_lease_and_commits_nothing,
     a_frozen_holder_is_ended,
@@ -123,6 +124,20 @@ async fn a_hook_that_needs_a_session_is_rejected(db: PostgresDb) {
     options.connect().await.unwrap().execute("SET search_path = other").await.unwrap();
     let error = through(options).build().await.unwrap_err();
     assert!(error.to_string().contains("`search_path`"), "{error}");
+}
+
+/// Unoptimized, as in a user's tests. An overflow ends the whole process.
+async fn build_needs_half_of_a_thread_s_stack(db: PostgresDb) {
+    db.sql(RUNS).await;
+    let options = db.options("a");
+    let build = move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(Box::pin(async {
+            let builder = through(options.clone()).keeper_options(options);
+            builder.protect(Protect::table("runs").lease(LEASE)).build().await.map(drop)
+        }))
+    };
+    std::thread::Builder::new().stack_size(1 << 20).spawn(build).unwrap().join().unwrap().unwrap();
 }
 
 async fn a_migration_waits_for_a_direct_one(db: PostgresDb) {
