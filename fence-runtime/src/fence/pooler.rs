@@ -50,15 +50,16 @@ pub(super) async fn check<DB: Backend>(
     };
     if let Some((hook, command)) = found.hook {
         return wrong(&format!(
-            "the pool's `{hook}` hook needs a session for {command:?}, and behind a transaction \
-             pooler it would change the session of other clients. Remove it, and use `ALTER ROLE \
-             … SET` or `SET LOCAL` in each transaction"
+            "the pool's `{hook}` hook runs {command:?}, which changes sessions that the pooler's \
+             other clients share. Replace the hook, or SeaORM's `set_schema_search_path`, with \
+             `ALTER ROLE … SET` or `SET LOCAL`; then reset the sessions with the pooler's RECONNECT"
         ));
     }
     if found.has_own_path && !has_schema {
         return wrong(
-            "a client has changed `search_path` in a session of the pooler, so the schema of \
-             the lease table is ambiguous. Name the schema with `.schema(\"…\")`",
+            "a client has changed `search_path` in a session of the pooler, so the schema of the \
+             lease table is ambiguous. Reset the sessions with the pooler's RECONNECT, or name the \
+             schema with `.schema(\"…\")`",
         );
     }
     if found.sees_names && shares_sessions(connections, conn, false, limit).await? {
