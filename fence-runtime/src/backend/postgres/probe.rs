@@ -64,11 +64,8 @@ impl Probe for Pg {
 
     /// Not every operating system supports the two settings, so they are tried.
     async fn session_settings(conn: &mut PgConnection) -> Result<SessionSettings, sqlx::Error> {
-        let check = "BEGIN; SET LOCAL client_connection_check_interval = 300; COMMIT";
+        let check = "SELECT set_config('client_connection_check_interval', '300', true)";
         let checks_clients = conn.execute(check).await.is_ok();
-        if !checks_clients {
-            conn.execute("ROLLBACK").await?;
-        }
         // Where the system cannot, the server says so in its log, each time, and shows 0.
         let stall = format!(
             "BEGIN; SET LOCAL {STALL_LIMIT} = 300; SELECT current_setting('{STALL_LIMIT}'); COMMIT"
