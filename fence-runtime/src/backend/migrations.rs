@@ -13,6 +13,8 @@ pub trait Migrations: Driver {
     /// Begins the transaction of one step. DDL queues behind fenced transactions and renewals queue
     /// behind the DDL, so its lock timeout must be short.
     const BEGIN_STEP: &'static str;
+    /// Begins a transaction that only keeps its queries on one session of a transaction pooler.
+    const BEGIN_PINNED: &'static str = "BEGIN ISOLATION LEVEL READ COMMITTED";
     /// Commits a step.
     const COMMIT_STEP: &'static str = "COMMIT";
     /// Ends a step that failed.

@@ -6,7 +6,7 @@ use sqlx::Executor;
 
 use super::startup::not_checked;
 use crate::{
-    backend::{Backend, Driver, Probe, Purpose},
+    backend::{Backend, Driver, Migrations, Probe, Purpose},
     connection::{
         connector::Connector,
         pool::{Connections, User},
@@ -83,11 +83,11 @@ async fn inspect<DB: Backend>(
     connector: &Connector<DB>,
     conn: &mut DB::Connection,
 ) -> sqlx::Result<Findings> {
-    DB::Protocol::executor(conn).execute("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+    DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_PINNED).await?;
     let has_own_path = DB::Protocol::has_own_path(conn).await?;
     let hook = Box::pin(session_hook(connector, conn)).await?;
     let sees_names = DB::Protocol::sees_statement_names(conn).await?;
-    DB::Protocol::executor(conn).execute("ROLLBACK").await?;
+    DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await?;
     Ok(Findings { hook, has_own_path, sees_names })
 }
 

@@ -111,7 +111,7 @@ impl<DB: Backend<Connection: Migrate>> Runner<'_, DB> {
 
     async fn attempt_in_one_transaction(&mut self) -> Result<(), sqlx::Error> {
         // sqlx sends a query in two messages, which must reach the same server session.
-        self.execute("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+        self.execute(DB::Protocol::BEGIN_PINNED).await?;
         let is_current = self.pending().await?.is_empty();
         self.execute(DB::Protocol::ROLLBACK_STEP).await?;
         if is_current {

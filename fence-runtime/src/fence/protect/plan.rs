@@ -6,7 +6,7 @@ use tracing::warn;
 use super::{Rules, TARGET};
 use crate::{
     backend::{
-        Backend, Driver, Tables,
+        Backend, Driver, Migrations, Tables,
         protect::{Installed, Protection, Support, Table, Trigger},
     },
     error::{Error, ErrorKind},
@@ -46,10 +46,10 @@ impl Plan {
         if !is_pooled {
             return Self::read::<DB>(conn, tables, rules).await;
         }
-        let begin = DB::Protocol::executor(conn).execute("BEGIN ISOLATION LEVEL READ COMMITTED");
+        let begin = DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_PINNED);
         begin.await.map_err(not_read::<DB>)?;
         let plan = Self::read::<DB>(conn, tables, rules).await;
-        let ended = DB::Protocol::executor(conn).execute("ROLLBACK").await;
+        let ended = DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await;
         plan.and_then(|plan| ended.map(|_| plan).map_err(not_read::<DB>))
     }
 
