@@ -116,6 +116,9 @@ static MYSQL: Product = Product {
         "--innodb-log-buffer-size=4M",
         "--loose-innodb-redo-log-capacity=32M",
         "--thread-cache-size=100",
+        "--innodb-flush-method=nosync",
+        "--innodb-purge-threads=1",
+        "--innodb-use-native-aio=OFF",
     ],
     server: OnceLock::new(),
 };
@@ -138,6 +141,9 @@ static MARIADB: Product = Product {
     server: OnceLock::new(),
 };
 
+/// For servers that start often: MariaDB takes seconds to generate a key at each start.
+const NO_TLS: &str = "--loose-skip-ssl";
+
 impl InnoDb {
     async fn open(product: &'static Product) -> Option<Self> {
         match server(product) {
@@ -153,7 +159,7 @@ impl InnoDb {
     /// in a container, removed with the database. `None` if there is no server, and then a line
     /// `FENCE-SKIP` has been written.
     pub async fn started_with(&self, options: &'static [&'static str]) -> Option<Self> {
-        match start(self.server.product, String::new(), options) {
+        match start(self.server.product, String::new(), [&[NO_TLS], options].concat()) {
             Ok(server) => {
                 let server = &*Box::leak(Box::new(server));
                 Some(Self::on(server, Some(Arc::new(PrivateServer(server)))).await)
@@ -337,7 +343,11 @@ fn user_prefix(run: u32) -> String {
 /// The server, started by the first test that asks, or why there is none.
 fn server(product: &'static Product) -> Result<&'static Server, &'static str> {
     let url = || std::env::var(product.url).ok().filter(|_| !is_kept()).unwrap_or_default();
-    product.server.get_or_init(|| start(product, url(), &[])).as_ref().map_err(String::as_str)
+    product
+        .server
+        .get_or_init(|| start(product, url(), Vec::new()))
+        .as_ref()
+        .map_err(String::as_str)
 }
 
 /// The variable and the URL of MySQL.
@@ -354,7 +364,7 @@ pub(super) fn start_mariadb() -> Result<(&'static str, String), String> {
 fn start(
     product: &'static Product,
     url: String,
-    options: &'static [&'static str],
+    options: Vec<&'static str>,
 ) -> Result<Server, String> {
     let (ready, started) = mpsc::channel();
     std::thread::Builder::new()
@@ -379,12 +389,13 @@ enum NoServer {
 async fn serve(
     product: &'static Product,
     url: String,
-    options: &'static [&'static str],
+    options: Vec<&'static str>,
     ready: mpsc::Sender<Result<Server, NoServer>>,
 ) {
     let start = async {
         let (url, running) = if url.is_empty() {
-            let (url, running) = in_container(product, options).await.map_err(NoServer::Nowhere)?;
+            let (url, running) =
+                in_container(product, &options).await.map_err(NoServer::Nowhere)?;
             (url, Some(running))
         } else {
             (url, None)
@@ -433,7 +444,7 @@ async fn in_container(
         data: "/var/lib/mysql",
         env: vec![("MYSQL_ROOT_PASSWORD", password.clone())],
         command: [product.command, options].concat(),
-        durable: &["--innodb-flush-log-at-trx-commit=2"],
+        durable: &["--innodb-flush-log-at-trx-commit=2", NO_TLS],
     })
     .await?;
     Ok((format!("mysql://root:{password}@127.0.0.1:{}/mysql", running.port), running))

@@ -293,8 +293,13 @@ async fn in_container() -> Result<(String, Running), String> {
             "synchronous_commit=off",
             "-c",
             "max_connections=600",
+            // Each CREATE and DROP DATABASE scans the buffers and forces a checkpoint.
+            "-c",
+            "shared_buffers=32MB",
+            "-c",
+            "full_page_writes=off",
         ],
-        durable: &["-c", "synchronous_commit=on"],
+        durable: &["-c", "synchronous_commit=on", "-c", "full_page_writes=on"],
     })
     .await?;
     Ok((format!("postgres://postgres:{password}@127.0.0.1:{}/postgres", running.port), running))
