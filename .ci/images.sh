@@ -27,7 +27,8 @@ aptx() {
   echo "deb [signed-by=$keyring] $archive $suite main" >"$d/sources.list"
   apt-get -o Dir::Etc::sourcelist="$d/sources.list" -o Dir::Etc::sourceparts="$d/empty" -o Dir::Etc::preferences=/dev/null \
     -o Dir::Etc::preferencesparts="$d/empty" -o Dir::State::lists="$d/lists" -o Dir::State::status="$d/status" \
-    -o Dir::State::extended_states="$d/ext" -o Dir::Cache="$d/cache" -o APT::Architecture="$arch" -o APT::Default-Release= \
+    -o Dir::State::extended_states="$d/ext" -o Dir::Cache="$d/cache" -o Dir::Cache::srcpkgcache=srcpkgcache.bin \
+    -o APT::Architecture="$arch" -o APT::Default-Release= \
     -o Acquire::Languages=none -o APT::Install-Recommends=false -o APT::Sandbox::User=root "$@"
 }
 
