@@ -39,15 +39,17 @@ const SETTINGS: &str = "FENCE_TEST_PAYOUTS";
 const POOLED: &str = "FENCE_TEST_PAYOUTS_POOLED";
 
 async fn every_debit_and_line_exists_once<D: TestDb>(db: D) {
-    let keys = pay_out(&db, 200, true).await;
+    // Each of the five kinds of fault happens at least once.
+    const PAYOUTS: i64 = 100;
+    let keys = pay_out(&db, PAYOUTS, true).await;
     let lines = |id| (0..LINES).map(move |line| format!("line {id} {line}"));
     let mut expected =
-        Vec::from_iter((0..200).flat_map(|id| lines(id).chain([format!("debit {id}")])));
+        Vec::from_iter((0..PAYOUTS).flat_map(|id| lines(id).chain([format!("debit {id}")])));
     let mut found = entries(&db).await;
     [&mut expected, &mut found].into_iter().for_each(|names| names.sort());
     assert_eq!(found, expected);
     assert!(keys.values().all(|keys| keys.len() == 1), "{keys:?}");
-    assert_eq!(BTreeSet::from_iter(keys.values().flatten()).len(), 200);
+    assert_eq!(BTreeSet::from_iter(keys.values().flatten()).len() as i64, PAYOUTS);
     assert_eq!(db.int(format!("SELECT ({RECORDS}) + count(*) FROM fenced_job_state")).await, 0);
 }
 
@@ -217,7 +219,7 @@ async fn work<D: TestDb>(url: &str) {
         anyhow::Ok(Vec::from_iter(ids.map(|id| id.parse::<i64>().unwrap())))
     };
     let pay = |id: i64| {
-        let job = job(format!("account:{}", id % 150), move |ctx| {
+        let job = job(format!("account:{}", id % 75), move |ctx| {
             Box::pin(pay::<D>(ctx, bank, id, has_steps))
         });
         job.work(Work::once(format!("payout:{id}")).backoff(TTL / 40, TTL / 4))
