@@ -1,5 +1,5 @@
-# Sourced by `compat` and `crates`: calls the compiler with the dependencies that the tests were
-# built with. cargo would compile them again for each set of features. Needs the directory $work.
+# Sourced by `compat-build` and `crates`: calls the compiler with the dependencies that the tests
+# were built with. cargo would compile them again for each set of features. Needs the directory $work.
 # shellcheck shell=bash
 
 # list_artifacts CARGO ARGUMENTS…

@@ -1,5 +1,5 @@
-//! One replica of a service. `.ci/compat` compiles it against the format 2 release and against the
-//! working tree, so it may use only that release's API.
+//! One replica of a service. `.ci/compat-build` compiles it against the format 2 release and
+//! against the working tree, so it may use only that release's API.
 
 use std::{error::Error as StdError, time::Duration};
 

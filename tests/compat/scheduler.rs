@@ -1,5 +1,5 @@
-//! A service with a scheduler, history and a protected table. `.ci/compat` compiles it against the
-//! format 5 release and against the working tree, so it may use only that release's API.
+//! A service with a scheduler, history and a protected table. `.ci/compat-build` compiles it
+//! against the format 5 release and the working tree, so it may use only that release's API.
 //!
 //! Usage: `scheduler URL HOLDER COMMAND [ARGUMENTS…]`
 
