@@ -1,14 +1,9 @@
-//! Compiles fence's generic code once for each database. An unoptimized build shares what a library
-//! has instantiated, so the test binaries do not each compile it again.
+//! Compiles what is generic over the tests' jobs once, as `fence_runtime::instances` does for the
+//! rest.
 
-use std::time::Duration;
-
-use fence_runtime::{
-    Admin, Backend, Error, Fence, FenceCtx, LeaseName,
-    admin::{HistoryQuery, Selector, StatusQuery, UnfinishedQuery},
-};
+use fence_runtime::{Backend, Error, Fence, FenceCtx};
 use futures_util::future::LocalBoxFuture;
-use sqlx::{MySql, Pool, Postgres, Sqlite, migrate::Migrate};
+use sqlx::{MySql, Postgres, Sqlite};
 
 use crate::{
     jobs::{half_done, job, token_of},
@@ -17,34 +12,16 @@ use crate::{
 
 /// Never called.
 pub fn all(
-    pools: (Pool<Postgres>, Pool<MySql>, Pool<Sqlite>),
-) -> [LocalBoxFuture<'static, Result<(), Error>>; 3] {
-    [Box::pin(of(pools.0)), Box::pin(of(pools.1)), Box::pin(of(pools.2))]
+    fences: (Fence<Postgres>, Fence<MySql>, Fence<Sqlite>),
+) -> [LocalBoxFuture<'static, ()>; 3] {
+    [Box::pin(of(fences.0)), Box::pin(of(fences.1)), Box::pin(of(fences.2))]
 }
 
-async fn of<DB: Backend<Connection: Migrate>>(pool: Pool<DB>) -> Result<(), Error> {
-    let fence = Fence::builder(pool.clone()).migrate().build().await?;
-    let (lease, all, time) = (LeaseName::new("")?, Selector::all(), Duration::ZERO);
+async fn of<DB: Backend>(fence: Fence<DB>) {
     _ = fence.run(token_of("")).await;
     _ = fence.run(half_done("")).await;
     _ = fence.run(job("", |ctx| Box::pin(transactions(ctx)))).await;
     fence.scheduler().job(|| half_done("")).run().await;
-    fence.revoke(&lease, time).await?;
-    fence.pause(&lease, "").await?;
-    fence.inspect(&lease).await?;
-    fence.prune().await?;
-    fence.shutdown(time).await;
-
-    let admin = Admin::builder(pool).build().await?;
-    admin.lease(&lease).await?;
-    admin.status(&StatusQuery::new()).await?;
-    admin.history(&HistoryQuery::new()).await?;
-    admin.unfinished(&UnfinishedQuery::new()).await?;
-    admin.jobs(&all).await?;
-    admin.trigger(&lease, None, "").await?;
-    admin.rerun(&lease, None, "", "").await?;
-    admin.dismiss(&lease, None, None, "").await?;
-    admin.retire(&lease, None, "").await.map(drop)
 }
 
 async fn transactions<DB: Backend>(ctx: &FenceCtx<DB, Named>) -> Result<(), Error> {

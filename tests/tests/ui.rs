@@ -84,16 +84,19 @@ fn cases() -> PathBuf {
 }
 
 /// Compiles the cases in a child process, because trybuild takes its settings from the environment.
-/// `CARGO_MANIFEST_DIR` decides which dependencies the cases have: the few of `tests/ui` instead of
-/// those of this package.
+/// The working directory decides which dependencies the cases have: the few of `tests/ui` instead
+/// of those of this package.
 fn compile(cases: &Path, trybuild: Option<&str>) {
     let mut copy = Command::new(env::current_exe().expect("this test"));
     copy.args(["--exact", "misuse_does_not_compile", "--nocapture"]);
-    copy.env(CASES, cases)
-        .env("CARGO_MANIFEST_DIR", Path::new(env!("CARGO_MANIFEST_DIR")).join("ui"));
-    // The cases are never linked, so skip compiling SQLite's C source. The consumer's misuse test
-    // must set the same value, or each suite invalidates the dependencies of the other.
-    copy.env("LIBSQLITE3_SYS_USE_PKG_CONFIG", "1");
+    copy.env(CASES, cases).current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("ui"));
+    // ring is compiled again when these differ, and so is all that depends on it.
+    for (name, _) in env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| name.to_string_lossy().starts_with(it))
+        {
+            copy.env_remove(name);
+        }
+    }
     trybuild.map(|what| copy.env("TRYBUILD", what));
     let output = copy.output().expect("this test runs");
     let said = [output.stdout, output.stderr]

@@ -26,8 +26,13 @@ fn unfenced_writes_do_not_compile() {
 fn trybuild(cases: &Path) -> Command {
     let mut child = Command::new(env::current_exe().unwrap());
     child.args(["--exact", "unfenced_writes_do_not_compile"]).env("MISUSE_CASES", cases);
-    // The cases are never linked, so skip compiling SQLite's C source.
-    child.env("LIBSQLITE3_SYS_USE_PKG_CONFIG", "1");
+    // ring is compiled again when these differ, and so is all that depends on it.
+    for (name, _) in env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| name.to_string_lossy().starts_with(it))
+        {
+            child.env_remove(name);
+        }
+    }
     child
 }
 
