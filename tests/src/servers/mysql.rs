@@ -116,9 +116,6 @@ static MYSQL: Product = Product {
         "--innodb-log-buffer-size=4M",
         "--loose-innodb-redo-log-capacity=32M",
         "--thread-cache-size=100",
-        "--innodb-flush-method=nosync",
-        "--innodb-purge-threads=1",
-        "--innodb-use-native-aio=OFF",
     ],
     server: OnceLock::new(),
 };
@@ -141,6 +138,9 @@ static MARIADB: Product = Product {
     server: OnceLock::new(),
 };
 
+/// Cheaper for short-lived databases. Not for the benchmarks, which are release builds.
+const SMALL_MYSQL: &[&str] =
+    &["--innodb-flush-method=nosync", "--innodb-purge-threads=1", "--innodb-use-native-aio=OFF"];
 /// For servers that start often: MariaDB takes seconds to generate a key at each start.
 const NO_TLS: &str = "--loose-skip-ssl";
 
@@ -434,6 +434,7 @@ async fn in_container(
     options: &[&'static str],
 ) -> Result<(String, Running), String> {
     let password = format!("{:08x}", run_id());
+    let small = if cfg!(debug_assertions) && !product.mariadb { SMALL_MYSQL } else { &[] };
     let running = container::start(Recipe {
         image: product.image,
         variable: product.variable,
@@ -443,7 +444,7 @@ async fn in_container(
         listen: |port| vec!["--bind-address=127.0.0.1".into(), format!("--port={port}")],
         data: "/var/lib/mysql",
         env: vec![("MYSQL_ROOT_PASSWORD", password.clone())],
-        command: [product.command, options].concat(),
+        command: [product.command, small, options].concat(),
         durable: &["--innodb-flush-log-at-trx-commit=2", NO_TLS],
     })
     .await?;

@@ -263,6 +263,12 @@ async fn serve(ready: mpsc::Sender<Result<Server, NoServer>>) {
 
 async fn in_container() -> Result<(String, Running), String> {
     let password = format!("{:08x}", run_id());
+    // Each CREATE and DROP DATABASE scans the buffers and forces a checkpoint. Not for the
+    // benchmarks, which are release builds.
+    let small: &[&str] = match cfg!(debug_assertions) {
+        true => &["-c", "shared_buffers=32MB", "-c", "full_page_writes=off"],
+        false => &[],
+    };
     let running = container::start(Recipe {
         image: "postgres:18",
         variable: "FENCE_TEST_POSTGRES_IMAGE",
@@ -285,20 +291,12 @@ async fn in_container() -> Result<(String, Running), String> {
         ],
         // No data has to survive a crash. Many connections, because several tests at once have 32
         // contenders each.
-        command: vec![
-            "postgres",
-            "-c",
-            "fsync=off",
-            "-c",
-            "synchronous_commit=off",
-            "-c",
-            "max_connections=600",
-            // Each CREATE and DROP DATABASE scans the buffers and forces a checkpoint.
-            "-c",
-            "shared_buffers=32MB",
-            "-c",
-            "full_page_writes=off",
-        ],
+        command: [
+            &["postgres", "-c", "fsync=off", "-c", "synchronous_commit=off"],
+            &["-c", "max_connections=600"][..],
+            small,
+        ]
+        .concat(),
         durable: &["-c", "synchronous_commit=on", "-c", "full_page_writes=on"],
     })
     .await?;
