@@ -39,7 +39,7 @@ const SETTINGS: &str = "FENCE_TEST_PAYOUTS";
 const POOLED: &str = "FENCE_TEST_PAYOUTS_POOLED";
 
 async fn every_debit_and_line_exists_once<D: TestDb>(db: D) {
-    // Each of the five kinds of fault happens at least once.
+    // Each kind of fault happens at least once.
     const PAYOUTS: i64 = 100;
     let keys = pay_out(&db, PAYOUTS, true).await;
     let lines = |id| (0..LINES).map(move |line| format!("line {id} {line}"));
@@ -140,6 +140,11 @@ async fn pay_out<D: TestDb>(
     loop {
         for worker in &mut workers {
             worker.tick().await;
+        }
+        // Holds the last payouts back, so that a frozen worker wakes while there is work.
+        if keys.len() as i64 > payouts - 10 && workers.iter().any(|it| it.frozen_until.is_some()) {
+            sleep(Duration::from_millis(20)).await;
+            continue;
         }
         let Ok(accepted) = timeout(Duration::from_millis(20), bank.accept()).await else {
             let is_called = keys.len() as i64 == payouts;
