@@ -19,7 +19,6 @@
 pub mod alone;
 pub mod app;
 pub mod cut;
-#[cfg(not(test))]
 pub mod instances;
 pub mod jobs;
 pub mod log;

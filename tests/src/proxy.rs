@@ -435,6 +435,3 @@ impl Shared {
         Some(fault)
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -326,7 +326,8 @@ async fn rounds_on<'t, D: TestDb>(
 ///
 /// A test costs several times as much on PostgreSQL or MySQL as on SQLite. Run logic that is the
 /// same for every database `on sqlite`, and what differs only by driver `on postgres, sqlite,
-/// mariadb`. Add `mysql` for SQL and locks, and `sqlite_rollback` where a reader meets a writer.
+/// mariadb`. Add `mysql` for locks and for statements that no other test runs there, and
+/// `sqlite_rollback` where a reader meets a writer.
 #[macro_export]
 macro_rules! conformance {
     (on $($database:ident),+ : $($(#[$meta:meta])* $test:ident),+ $(,)?) => {
@@ -362,7 +363,7 @@ macro_rules! conformance {
 }
 
 /// The URL with another database.
-fn with_database(url: &str, name: &str) -> String {
+pub fn with_database(url: &str, name: &str) -> String {
     let (url, query) = url.split_once('?').map_or((url, None), |(url, query)| (url, Some(query)));
     let authority = url.find("://").map_or(0, |at| at + 3);
     let end = url[authority..].find('/').map_or(url.len(), |at| authority + at);
@@ -378,19 +379,4 @@ pub fn block_on<T>(test: impl Future<Output = T>) -> T {
         .build()
         .expect("a tokio runtime")
         .block_on(test)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::with_database;
-
-    #[test]
-    fn only_the_database_of_a_url_changes() {
-        assert_eq!(
-            with_database("postgres://u:p@h:1/a?sslmode=disable", "b"),
-            "postgres://u:p@h:1/b?sslmode=disable"
-        );
-        assert_eq!(with_database("postgres://h", "b"), "postgres://h/b");
-        assert_eq!(with_database("postgres:///a?host=/run", "b"), "postgres:///b?host=/run");
-    }
 }

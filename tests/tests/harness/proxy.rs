@@ -1,6 +1,12 @@
-use std::time::Instant;
+//! The fault proxy.
 
-use super::*;
+use std::time::{Duration, Instant};
+
+use fence_tests::proxy::{Mode, Proxy};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+};
 
 const SOON: Duration = Duration::from_secs(10);
 const NEVER: Duration = Duration::from_millis(150);

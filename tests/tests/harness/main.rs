@@ -1,6 +1,8 @@
 //! The test harness itself: other tests rely on it when they assert that a session waits, or that a
 //! test has a database of its own.
 
+mod proxy;
+
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::atomic::{AtomicU32, Ordering},
@@ -12,7 +14,7 @@ use fence_tests::{
     conformance,
     owner::{Act, Owner},
     proxy::{Mode, Proxy},
-    servers::{SqliteDb, TestDb, on, postgres},
+    servers::{SqliteDb, TestDb, on, postgres, with_database},
     stepper::{Gate, Task},
     witness::real_time,
 };
@@ -199,4 +201,14 @@ fn a_failure_counts_unless_everything_stood_still() {
     // one of 0.1 ms always does.
     assert_eq!(rounds_of_a_failure(Duration::from_secs(3600)), 1);
     assert_eq!(rounds_of_a_failure(Duration::from_millis(1)), 5);
+}
+
+#[test]
+fn only_the_database_of_a_url_changes() {
+    assert_eq!(
+        with_database("postgres://u:p@h:1/a?sslmode=disable", "b"),
+        "postgres://u:p@h:1/b?sslmode=disable"
+    );
+    assert_eq!(with_database("postgres://h", "b"), "postgres://h/b");
+    assert_eq!(with_database("postgres:///a?host=/run", "b"), "postgres:///b?host=/run");
 }
