@@ -66,19 +66,20 @@ async fn refused<D: TestDb>(db: &D, says: &[&str]) -> Error {
     error
 }
 
-/// Runs the fix that each error names until `build` succeeds. Then the fence must work.
-async fn mended(db: &PostgresDb, what: &str) -> Fence<Postgres> {
-    for _ in 0..4 {
+/// Expects an error with all of `says`, and runs the fix that each error names until `build`
+/// succeeds. Then the fence must work.
+async fn mended(db: &PostgresDb, says: &[&str], what: &str) -> Fence<Postgres> {
+    let mut error = refused(db, says).await;
+    for _ in 0..3 {
+        let fixes = fixes(&error);
+        assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
+        db.sql(&fixes[0]).await;
         match builder(db).build().await {
             Ok(fence) => {
                 works(&fence, what).await;
                 return fence;
             }
-            Err(error) => {
-                let fixes = fixes(&error);
-                assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
-                db.sql(&fixes[0]).await;
-            }
+            Err(next) => error = next,
         }
     }
     panic!("{what}: the fixes lead nowhere");
@@ -105,8 +106,8 @@ async fn a_missing_column(db: PostgresDb) {
     for column in COLUMNS {
         db.sql("DELETE FROM fenced_job_leases").await;
         db.sql(format!("ALTER TABLE fenced_job_leases DROP COLUMN {column}")).await;
-        refused(&db, &["fenced_job_leases", &format!("no column {column}"), "ALTER TABLE"]).await;
-        mended(&db, column).await;
+        mended(&db, &["fenced_job_leases", &format!("no column {column}"), "ALTER TABLE"], column)
+            .await;
     }
 }
 
@@ -132,9 +133,12 @@ async fn a_column_of_another_type(db: PostgresDb) {
         let what = format!("{column} {other}");
         db.sql("DELETE FROM fenced_job_leases").await;
         db.sql(format!("ALTER TABLE fenced_job_leases ALTER COLUMN {column} TYPE {other}")).await;
-        refused(&db, &[&format!("column {column}"), named, "fenced_job_leases", "ALTER TABLE"])
-            .await;
-        mended(&db, &what).await;
+        mended(
+            &db,
+            &[&format!("column {column}"), named, "fenced_job_leases", "ALTER TABLE"],
+            &what,
+        )
+        .await;
     }
     // Milliseconds are precise enough, and `varchar` is as good as `text`.
     for (column, other) in
@@ -159,9 +163,12 @@ async fn a_collation_that_does_not_compare_bytes(db: PostgresDb) {
             "ALTER TABLE fenced_job_leases ALTER COLUMN {column} TYPE text COLLATE any_case"
         ))
         .await;
-        refused(&db, &[&format!("column {column}"), "nondeterministic", "bytes", "COLLATE \"C\""])
-            .await;
-        mended(&db, column).await;
+        mended(
+            &db,
+            &[&format!("column {column}"), "nondeterministic", "bytes", "COLLATE \"C\""],
+            column,
+        )
+        .await;
     }
 }
 
@@ -169,8 +176,7 @@ async fn a_missing_primary_key(db: PostgresDb) {
     migrated(&db).await;
     let drop_key = "ALTER TABLE fenced_job_leases DROP CONSTRAINT fenced_job_leases_pkey";
     db.sql(drop_key).await;
-    refused(&db, &["primary key", "(lease_name)", "found ()", "ADD PRIMARY KEY"]).await;
-    mended(&db, "no key").await;
+    mended(&db, &["primary key", "(lease_name)", "found ()", "ADD PRIMARY KEY"], "no key").await;
     // A key over more columns, or one that is checked only at COMMIT, is not enough.
     for key in ["(lease_name, owner_token)", "(lease_name) DEFERRABLE INITIALLY DEFERRED"] {
         db.sql(drop_key).await;

@@ -51,16 +51,17 @@ async fn unchecked(db: &InnoDb) {
     }
 }
 
-/// Runs the fix that each error names until `build` succeeds. Then the fence must work.
-async fn mended(db: &InnoDb, what: &str) {
-    for _ in 0..4 {
+/// Expects an error with all of `says`, and runs the fix that each error names until `build`
+/// succeeds. Then the fence must work.
+async fn mended(db: &InnoDb, says: &[&str], what: &str) {
+    let mut error = refused(db, says).await;
+    for _ in 0..3 {
+        let fixes = fixes_of(&error);
+        assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
+        db.sql(&fixes[0]).await;
         match Fence::builder(db.pool().clone()).build().await {
             Ok(fence) => return works(&fence, what).await,
-            Err(error) => {
-                let fixes = fixes_of(&error);
-                assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
-                db.sql(&fixes[0]).await;
-            }
+            Err(next) => error = next,
         }
     }
     panic!("{what}: the fixes lead nowhere");
@@ -75,8 +76,8 @@ async fn a_missing_column(db: InnoDb) {
             db.sql("ALTER TABLE fenced_job_leases DROP INDEX uq_fence").await;
         }
         db.sql(format!("ALTER TABLE fenced_job_leases DROP COLUMN {column}")).await;
-        refused(&db, &["fenced_job_leases", &format!("no column {column}"), "ALTER TABLE"]).await;
-        mended(&db, column).await;
+        mended(&db, &["fenced_job_leases", &format!("no column {column}"), "ALTER TABLE"], column)
+            .await;
     }
 }
 
@@ -105,9 +106,12 @@ async fn a_column_of_another_type(db: InnoDb) {
         db.sql("DELETE FROM fenced_job_leases").await;
         db.sql(format!("ALTER TABLE fenced_job_leases MODIFY COLUMN {column} {other}")).await;
         let named = other.split([' ', '(']).next().unwrap();
-        refused(&db, &[&format!("column {column}"), named, "fenced_job_leases", "ALTER TABLE"])
-            .await;
-        mended(&db, &format!("{column} {other}")).await;
+        mended(
+            &db,
+            &[&format!("column {column}"), named, "fenced_job_leases", "ALTER TABLE"],
+            &format!("{column} {other}"),
+        )
+        .await;
     }
     // A larger type for `progress` will do.
     db.sql("ALTER TABLE fenced_job_leases MODIFY COLUMN progress longtext CHARACTER SET utf8mb4")
@@ -124,8 +128,12 @@ async fn a_column_of_another_character_set(db: InnoDb) {
         ("progress", "mediumtext CHARACTER SET ucs2", "ucs2"),
     ] {
         db.sql(format!("ALTER TABLE fenced_job_leases MODIFY COLUMN {column} {other}")).await;
-        refused(&db, &[&format!("column {column}"), set, "utf8mb4", "ALTER TABLE"]).await;
-        mended(&db, &format!("{column} {other}")).await;
+        mended(
+            &db,
+            &[&format!("column {column}"), set, "utf8mb4", "ALTER TABLE"],
+            &format!("{column} {other}"),
+        )
+        .await;
     }
     // The collation does not matter: no statement of fence compares these columns.
     db.sql(
@@ -145,34 +153,33 @@ async fn a_column_that_may_be_null(db: InnoDb) {
         ("renewed_at", "bigint"),
     ] {
         db.sql(format!("ALTER TABLE fenced_job_leases MODIFY COLUMN {column} {kind} NULL")).await;
-        refused(&db, &[&format!("column {column}"), "nullable", "NOT NULL", "ALTER TABLE"]).await;
-        mended(&db, column).await;
+        mended(&db, &[&format!("column {column}"), "nullable", "NOT NULL", "ALTER TABLE"], column)
+            .await;
     }
 }
 
 async fn a_primary_key_that_is_not_right(db: InnoDb) {
     migrated(&db).await;
     db.sql("ALTER TABLE fenced_job_leases DROP PRIMARY KEY").await;
-    refused(&db, &["no key PRIMARY", "(lease_name)", "ADD PRIMARY KEY"]).await;
-    mended(&db, "no key").await;
+    mended(&db, &["no key PRIMARY", "(lease_name)", "ADD PRIMARY KEY"], "no key").await;
     for key in ["(lease_name, owner_token)", "(fence_token)", "(lease_name(50))"] {
         db.sql("DELETE FROM fenced_job_leases").await;
         db.sql(format!("ALTER TABLE fenced_job_leases DROP PRIMARY KEY, ADD PRIMARY KEY {key}"))
             .await;
-        refused(&db, &["key PRIMARY", "(lease_name)", "DROP PRIMARY KEY, ADD PRIMARY KEY"]).await;
-        mended(&db, key).await;
+        mended(&db, &["key PRIMARY", "(lease_name)", "DROP PRIMARY KEY, ADD PRIMARY KEY"], key)
+            .await;
     }
 }
 
 async fn a_guard_key_that_is_not_right(db: InnoDb) {
     migrated(&db).await;
     db.sql("ALTER TABLE fenced_job_leases DROP INDEX uq_fence").await;
-    refused(
+    mended(
         &db,
         &["no key uq_fence", "(lease_name,fence_token,owner_token)", "ADD UNIQUE KEY uq_fence"],
+        "no key",
     )
     .await;
-    mended(&db, "no key").await;
     for key in [
         "UNIQUE KEY uq_fence (lease_name, fence_token)",
         "UNIQUE KEY uq_fence (fence_token, lease_name, owner_token)",
@@ -181,16 +188,16 @@ async fn a_guard_key_that_is_not_right(db: InnoDb) {
         "KEY uq_fence (lease_name, fence_token, owner_token)",
     ] {
         db.sql(format!("ALTER TABLE fenced_job_leases DROP INDEX uq_fence, ADD {key}")).await;
-        refused(
+        mended(
             &db,
             &[
                 "key uq_fence",
                 "(lease_name,fence_token,owner_token)",
                 "DROP INDEX uq_fence, ADD UNIQUE",
             ],
+            key,
         )
         .await;
-        mended(&db, key).await;
     }
 }
 
@@ -200,8 +207,7 @@ async fn a_guard_key_that_nobody_may_use(db: InnoDb) {
     let (hide, show) =
         if db.is_mariadb() { ("IGNORED", "NOT IGNORED") } else { ("INVISIBLE", "VISIBLE") };
     db.sql(format!("ALTER TABLE fenced_job_leases ALTER INDEX uq_fence {hide}")).await;
-    refused(&db, &["uq_fence", "hidden", "ALTER INDEX uq_fence", show]).await;
-    mended(&db, hide).await;
+    mended(&db, &["uq_fence", "hidden", "ALTER INDEX uq_fence", show], hide).await;
     db.sql(format!("ALTER TABLE fenced_job_leases ALTER INDEX uq_fence {show}")).await;
     works(&builder(&db).build().await.unwrap(), show).await;
 }
@@ -212,10 +218,8 @@ async fn an_engine_without_row_locks(db: InnoDb) {
         // A MEMORY table cannot have text columns.
         let progress = if engine == "MEMORY" { "DROP COLUMN progress, " } else { "" };
         db.sql(format!("ALTER TABLE fenced_job_leases {progress}ENGINE = {engine}")).await;
-        refused(&db, &["engine", engine, "ENGINE = InnoDB"]).await;
-        mended(&db, engine).await;
+        mended(&db, &["engine", engine, "ENGINE = InnoDB"], engine).await;
         db.sql(format!("ALTER TABLE fenced_job_done ENGINE = {engine}")).await;
-        refused(&db, &["fenced_job_done", engine, "ENGINE = InnoDB"]).await;
-        mended(&db, engine).await;
+        mended(&db, &["fenced_job_done", engine, "ENGINE = InnoDB"], engine).await;
     }
 }

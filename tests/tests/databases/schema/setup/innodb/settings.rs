@@ -16,7 +16,6 @@ conformance! { on mysql, mariadb:
     whatever_the_session_has_set,
     whatever_the_server_has_set,
     a_server_with_statement_based_replication,
-    a_server_that_only_reads_is_refused,
     a_server_that_is_one_of_several_writers_is_refused,
     limits_beyond_what_the_server_takes,
 }
@@ -162,6 +161,9 @@ async fn whatever_the_server_has_set(db: InnoDb) {
     };
     db.sql(RUNS).await;
     migrated(&db).await;
+    db.sql("SET GLOBAL read_only = 1").await;
+    refused(&db, &["read-only", "primary"]).await;
+    db.sql("SET GLOBAL read_only = 0").await;
     let isolation = if db.is_mariadb() { "tx_isolation" } else { "transaction_isolation" };
     let mut settings: Vec<String> = [
         "autocommit = 0",
@@ -224,15 +226,6 @@ async fn a_server_with_statement_based_replication(db: InnoDb) {
         let fence = builder(&db).build().await.unwrap_or_else(|error| panic!("{format}: {error}"));
         works(&fence, format).await;
     }
-}
-
-async fn a_server_that_only_reads_is_refused(db: InnoDb) {
-    let Some(db) = db.started_with(&[]).await else { return };
-    migrated(&db).await;
-    db.sql("SET GLOBAL read_only = 1").await;
-    refused(&db, &["read-only", "primary"]).await;
-    db.sql("SET GLOBAL read_only = 0").await;
-    works(&builder(&db).build().await.unwrap(), "writable again").await;
 }
 
 async fn a_server_that_is_one_of_several_writers_is_refused(db: InnoDb) {
