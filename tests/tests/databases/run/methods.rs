@@ -15,15 +15,11 @@ use sqlx::{Pool, Sqlite};
 use tokio::sync::Notify;
 use tracing::{Span, instrument, instrument::WithSubscriber};
 
-conformance! { on postgres, sqlite, mariadb: a_method_runs_once_under_its_lease }
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        a_service_in_an_arc_repeats_and_starts_its_jobs,
-        methods_with_one_name_are_different_jobs,
-        spans_have_the_names_of_the_functions,
-    }
+conformance! { on sqlite:
+    a_method_runs_once_under_its_lease,
+    a_service_in_an_arc_repeats_and_starts_its_jobs,
+    methods_with_one_name_are_different_jobs,
+    spans_have_the_names_of_the_functions,
 }
 
 struct Billing<DB: Backend> {

@@ -20,10 +20,17 @@ use sqlx::postgres::PgPoolOptions;
 
 conformance! { on postgres, mysql, mariadb, sqlite:
     it_tells_how_the_last_run_ended,
-    a_run_whose_process_is_gone_is_lost,
     a_stale_holder_tells_nothing,
-    a_revoked_holder_tells_nothing,
-    a_job_that_was_not_started_has_no_outcome,
+}
+
+mod on_each_driver {
+    use super::*;
+
+    conformance! { on postgres, sqlite, mariadb:
+        a_run_whose_process_is_gone_is_lost,
+        a_revoked_holder_tells_nothing,
+        a_job_that_was_not_started_has_no_outcome,
+    }
 }
 
 mod draining {

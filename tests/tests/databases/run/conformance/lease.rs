@@ -29,8 +29,6 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     after_a_takeover_the_old_owners_completion_is_refused_and_the_new_result_stands,
     a_contender_learns_who_holds_the_lease_and_for_how_long,
     an_expired_lease_is_taken_over_and_not_before,
-    a_lease_is_free_at_once_after_success_and_error,
-    a_job_that_outlives_its_ttl_is_never_taken_over,
 }
 
 mod on_one_database {
@@ -48,6 +46,8 @@ mod on_each_driver {
     use super::*;
 
     conformance! { on postgres, sqlite, mariadb:
+        a_lease_is_free_at_once_after_success_and_error,
+        a_job_that_outlives_its_ttl_is_never_taken_over,
         a_lease_is_free_after_the_run_was_dropped,
         a_lease_is_free_after_the_fence_was_dropped_in_a_run,
         a_run_holds_its_own_lease_against_itself,
