@@ -25,7 +25,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
 mod on_each_driver {
     use super::*;
 
-    conformance! { on postgres, sqlite:
+    conformance! { on postgres, sqlite, mariadb:
         blocked_workers_do_not_stop_renewals,
         an_exhausted_pool_does_not_stop_renewals,
         a_closed_pool_does_not_stop_renewals,

@@ -24,6 +24,7 @@ use sqlx::{AssertSqlSafe, Sqlite, sqlite::SqlitePoolOptions};
 conformance! { on postgres, sqlite, mysql, mariadb:
     leases_are_listed_with_who_holds_them,
     revoking_what_nobody_holds_raises_the_token,
+    a_revocation_waits_for_an_open_fenced_transaction,
     nobody_starts_while_a_lease_is_paused,
 }
 
@@ -34,7 +35,6 @@ mod on_each_driver {
         a_lease_that_was_never_acquired_is_not_there,
         revoking_ends_the_holders_term,
         revoking_an_unknown_lease_is_an_error,
-        a_revocation_waits_for_an_open_fenced_transaction,
     }
 }
 

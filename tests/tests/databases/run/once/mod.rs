@@ -30,6 +30,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     work_is_done_once,
     who_asks_for_work_that_is_done_waits_for_nobody,
     a_period_is_done_once,
+    many_replicas_do_each_piece_once,
     old_work_is_forgotten,
     a_clock_that_was_ahead_forgets_no_period,
 }
@@ -40,7 +41,6 @@ mod on_each_driver {
     conformance! { on postgres, sqlite, mariadb:
         work_is_done_with_its_last_transaction,
         who_has_lost_the_lease_has_done_no_work,
-        many_replicas_do_each_piece_once,
     }
 }
 

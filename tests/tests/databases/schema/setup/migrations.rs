@@ -15,6 +15,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     sixteen_builders_migrate_at_once,
     prefixes_are_kept_apart,
     the_printed_migrations_are_what_the_builder_runs,
+    a_table_with_more_columns_is_fine,
     what_was_dropped_is_said_to_be_missing_and_comes_back_by_the_printed_migrations,
 }
 
@@ -23,7 +24,6 @@ mod on_each_driver {
 
     conformance! { on postgres, sqlite, mariadb:
         a_fence_is_built_twice,
-        a_table_with_more_columns_is_fine,
         the_application_may_migrate_too,
     }
 }

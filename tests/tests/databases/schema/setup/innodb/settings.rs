@@ -161,6 +161,7 @@ async fn whatever_the_server_has_set(db: InnoDb) {
     };
     db.sql(RUNS).await;
     migrated(&db).await;
+    // A server that only reads is refused.
     db.sql("SET GLOBAL read_only = 1").await;
     refused(&db, &["read-only", "primary"]).await;
     db.sql("SET GLOBAL read_only = 0").await;
