@@ -42,6 +42,8 @@ impl<DB: Backend> Fence<DB> {
             response_timeout: ANSWER_LIMIT,
             protect: Vec::new(),
             unprotect: Vec::new(),
+            #[cfg(feature = "_unchecked")]
+            unchecked: None,
         }
     }
 }
@@ -66,6 +68,8 @@ pub struct FenceBuilder<DB: Backend> {
     pub(super) response_timeout: Duration,
     pub(super) protect: Vec<Protect>,
     pub(super) unprotect: Vec<Protect>,
+    #[cfg(feature = "_unchecked")]
+    pub(super) unchecked: Option<String>,
 }
 
 type Migrate<DB> = for<'c> fn(

@@ -106,6 +106,10 @@ impl<DB: Backend> Startup<DB> {
         builder: &FenceBuilder<DB>,
         problems: &mut Problems<'_>,
     ) -> Result<Tables, Error> {
+        #[cfg(feature = "_unchecked")]
+        if let Some(tables) = builder.unchecked_tables() {
+            return tables;
+        }
         let FenceBuilder { schema, table_prefix, migrate, .. } = builder;
         let Self { conn, connections, rules, .. } = self;
         let (connector, limit, is_pooled) =

@@ -32,9 +32,14 @@ use crate::stepper::{self, Answer, Answers, Session, View};
 pub enum MySqlDb {}
 
 impl MySqlDb {
-    /// A fresh database, or `None` after reporting a skip.
+    /// An empty database, or `None` after reporting a skip.
     pub async fn open() -> Option<InnoDb> {
         InnoDb::open(&MYSQL).await
+    }
+
+    /// As [`open`](Self::open), with fence's tables.
+    pub async fn migrated() -> Option<InnoDb> {
+        Some(Self::open().await?.with_tables().await)
     }
 }
 
@@ -42,9 +47,14 @@ impl MySqlDb {
 pub enum MariaDb {}
 
 impl MariaDb {
-    /// A fresh database, or `None` after reporting a skip.
+    /// An empty database, or `None` after reporting a skip.
     pub async fn open() -> Option<InnoDb> {
         InnoDb::open(&MARIADB).await
+    }
+
+    /// As [`open`](Self::open), with fence's tables.
+    pub async fn migrated() -> Option<InnoDb> {
+        Some(Self::open().await?.with_tables().await)
     }
 }
 
@@ -60,6 +70,7 @@ pub struct InnoDb {
     view: View,
     server: &'static Server,
     private: Option<Arc<PrivateServer>>,
+    is_migrated: bool,
 }
 
 /// Stops a server when its last database is dropped.
@@ -184,7 +195,30 @@ impl InnoDb {
             server.product.mariadb,
             &server.refreshed,
         );
-        Self { url: with_database(&server.url, &name), name, options, pool, view, server, private }
+        let url = with_database(&server.url, &name);
+        Self { url, name, options, pool, view, server, private, is_migrated: false }
+    }
+
+    async fn with_tables(mut self) -> Self {
+        let tables = self.server.tables.get_or_init(async || self.another().await.tables().await);
+        self.sql(tables.await).await;
+        self.is_migrated = true;
+        self
+    }
+
+    /// Migrates, and returns the SQL that creates those of the tables that a running fence uses.
+    async fn tables(&self) -> String {
+        self.fence().await;
+        let mut tables = String::new();
+        for row in self.sql("SHOW FULL TABLES WHERE Table_type = 'BASE TABLE'").await.values {
+            let name = row[0].as_deref().expect("a name");
+            if !["fenced_job_home", "fenced_job_migrations"].contains(&name) {
+                let shown = self.sql(format!("SHOW CREATE TABLE {name}")).await;
+                tables += shown.values[0][1].as_deref().expect("a definition");
+                tables += ";";
+            }
+        }
+        tables
     }
 
     /// The server's version, such as `[8, 4, 2]`.
@@ -215,6 +249,10 @@ impl TestDb for InnoDb {
 
     fn is_mariadb(&self) -> bool {
         self.server.product.mariadb
+    }
+
+    fn migrated_schema(&self) -> Option<&str> {
+        self.is_migrated.then_some(&self.name)
     }
 
     fn url(&self) -> &str {
@@ -303,6 +341,7 @@ struct Server {
     users: Mutex<HashSet<String>>,
     password: String,
     refreshed: tokio::sync::Mutex<Option<Instant>>,
+    tables: tokio::sync::OnceCell<String>,
 }
 
 enum AdminCommand {
@@ -425,6 +464,7 @@ async fn serve(
         users,
         password,
         refreshed: None.into(),
+        tables: Default::default(),
     }));
     Admin { options, connection, orders: taken, mariadb: product.mariadb }.work().await;
 }

@@ -37,9 +37,17 @@ const SETTINGS: &str = "
 pub enum PooledDb {}
 
 impl PooledDb {
-    /// A fresh database, or `None` after reporting a skip.
+    /// An empty database, or `None` after reporting a skip.
     pub async fn open() -> Option<PostgresDb> {
-        let db = PostgresDb::open().await?;
+        Self::pooled(PostgresDb::open().await?)
+    }
+
+    /// As [`open`](Self::open), with fence's tables.
+    pub async fn migrated() -> Option<PostgresDb> {
+        Self::pooled(PostgresDb::migrated().await?)
+    }
+
+    fn pooled(db: PostgresDb) -> Option<PostgresDb> {
         match bouncer(&db.direct(NAME), "") {
             Ok(port) => Some(db.behind(port)),
             Err(why) => {

@@ -1,7 +1,8 @@
 //! PostgreSQL: a database per test on the server of `FENCE_TEST_POSTGRES_URL` or in a container.
 
+mod admin;
+
 use std::{
-    str::FromStr,
     sync::{
         OnceLock,
         atomic::{AtomicU32, Ordering},
@@ -11,11 +12,15 @@ use std::{
 };
 
 use sqlx::{
-    AssertSqlSafe, ConnectOptions, Connection, PgConnection, PgPool, Pool, Postgres,
+    ConnectOptions, PgConnection, PgPool, Pool, Postgres,
     postgres::{PgConnectOptions, PgPoolOptions},
 };
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{
+    OnceCell,
+    mpsc::{UnboundedSender, unbounded_channel},
+};
 
+use self::admin::{Admin, administer};
 use super::{
     TestDb,
     container::{self, Recipe, Running},
@@ -35,13 +40,32 @@ pub struct PostgresDb {
     options: PgConnectOptions,
     /// The port of the PgBouncer through which pools and fences connect.
     pooler: Option<u16>,
+    is_migrated: bool,
     pool: PgPool,
     view: View,
 }
 
 impl PostgresDb {
-    /// A fresh database, or `None` after reporting a skip.
+    /// An empty database, or `None` after reporting a skip.
     pub async fn open() -> Option<Self> {
+        Self::copy_of(None).await
+    }
+
+    /// As [`open`](Self::open), with fence's tables.
+    pub async fn migrated() -> Option<Self> {
+        static TEMPLATE: OnceCell<String> = OnceCell::const_new();
+        let template = TEMPLATE.get_or_try_init(async || {
+            let db = Self::open().await.ok_or(())?;
+            db.fence().await.shutdown(Duration::ZERO).await;
+            let template = format!("{}template", prefix(run_id()));
+            let keep = AdminCommand::Keep { name: db.name.clone(), template: template.clone() };
+            server().expect("it is running").order(keep).expect("a template");
+            Ok::<_, ()>(template)
+        });
+        Self::copy_of(Some(template.await.ok()?)).await
+    }
+
+    async fn copy_of(template: Option<&str>) -> Option<Self> {
         let server = match server() {
             Ok(server) => server,
             Err(why) => {
@@ -51,7 +75,9 @@ impl PostgresDb {
         };
         static NEXT: AtomicU32 = AtomicU32::new(1);
         let name = format!("{}{}", prefix(run_id()), NEXT.fetch_add(1, Ordering::Relaxed));
-        server.order(AdminCommand::Create(name.clone())).unwrap_or_else(|error| {
+        let create =
+            AdminCommand::Create { name: name.clone(), template: template.map(String::from) };
+        server.order(create).unwrap_or_else(|error| {
             panic!(
                 "no fresh database on the PostgreSQL server of the tests: {error} (the role \
                  needs CREATEDB)"
@@ -65,6 +91,7 @@ impl PostgresDb {
             name,
             options,
             pooler: None,
+            is_migrated: template.is_some(),
             pool,
             view,
         })
@@ -113,6 +140,10 @@ impl TestDb for PostgresDb {
 
     fn is_pooled(&self) -> bool {
         self.pooler.is_some()
+    }
+
+    fn migrated_schema(&self) -> Option<&str> {
+        self.is_migrated.then_some("public")
     }
 
     fn pool(&self) -> &Pool<Postgres> {
@@ -180,7 +211,15 @@ struct Server {
 }
 
 enum AdminCommand {
-    Create(String),
+    Create {
+        name: String,
+        template: Option<String>,
+    },
+    /// Renames a database and closes it to connections, so that it can be copied.
+    Keep {
+        name: String,
+        template: String,
+    },
     Drop(String),
 }
 
@@ -302,126 +341,6 @@ async fn in_container() -> Result<(String, Running), String> {
     .await?;
     Ok((format!("postgres://postgres:{password}@127.0.0.1:{}/postgres", running.port), running))
 }
-
-/// Opens the connection that creates databases, and drops what killed test binaries have left.
-async fn administer(url: &str) -> Result<(PgConnectOptions, PgConnection), sqlx::Error> {
-    if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
-        return Err(sqlx::Error::Configuration(
-            "the URL must begin with postgres:// or postgresql://".into(),
-        ));
-    }
-    let options = PgConnectOptions::from_str(url)?;
-    let mut admin = tokio::time::timeout(Duration::from_secs(20), open_admin(&options))
-        .await
-        .map_err(|_| sqlx::Error::Io(std::io::Error::other("does not answer within 20 s")))??;
-    let names: Vec<String> =
-        sqlx::query_scalar(r"SELECT datname FROM pg_database WHERE datname LIKE 'fence\_test\_%'")
-            .fetch_all(&mut admin)
-            .await?;
-    for name in names {
-        let Some(run) = name.get(11..19).and_then(|run| i32::from_str_radix(run, 16).ok()) else {
-            continue;
-        };
-        // The test binary that made it holds this lock for as long as it runs.
-        let abandoned: bool = sqlx::query_scalar("SELECT pg_try_advisory_lock($1, $2)")
-            .bind(LOCK_CLASS)
-            .bind(run)
-            .fetch_one(&mut admin)
-            .await?;
-        if abandoned {
-            // May fail: another test binary may be dropping it too.
-            _ = drop_database(&mut admin, &name).await;
-            sqlx::query("SELECT pg_advisory_unlock($1, $2)")
-                .bind(LOCK_CLASS)
-                .bind(run)
-                .execute(&mut admin)
-                .await?;
-        }
-    }
-    Ok((options, admin))
-}
-
-/// Ends all connections to a database and drops it.
-async fn drop_database(admin: &mut PgConnection, name: &str) -> Result<(), sqlx::Error> {
-    let has_force = admin.server_version_num() >= Some(130_000);
-    if !has_force {
-        // A pool that reconnects would keep the database in use.
-        let close = format!("ALTER DATABASE {name} ALLOW_CONNECTIONS false");
-        sqlx::raw_sql(AssertSqlSafe(close)).execute(&mut *admin).await?;
-    }
-    // `FORCE` alone checks only every 100 ms whether the connections have ended.
-    for _ in 0..200 {
-        let connected = sqlx::query(
-            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = $1",
-        );
-        if connected.bind(name).execute(&mut *admin).await?.rows_affected() == 0 {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-    let force = if has_force { "WITH (FORCE)" } else { "" };
-    let drop = format!("DROP DATABASE IF EXISTS {name} {force}");
-    sqlx::raw_sql(AssertSqlSafe(drop)).execute(admin).await.map(|_| ())
-}
-
-async fn open_admin(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
-    let mut admin = options.clone().application_name("fence-tests admin").connect().await?;
-    sqlx::query("SELECT pg_advisory_lock_shared($1, $2)")
-        .bind(LOCK_CLASS)
-        .bind(run_id() as i32)
-        .execute(&mut admin)
-        .await?;
-    Ok(admin)
-}
-
-struct Admin {
-    options: PgConnectOptions,
-    connection: PgConnection,
-    orders: UnboundedReceiver<(AdminCommand, mpsc::Sender<Result<(), String>>)>,
-}
-
-impl Admin {
-    async fn work(&mut self) {
-        while let Some((order, done)) = self.orders.recv().await {
-            // The timeout leaves out the queue: each command forces a checkpoint, and on a busy
-            // machine those of all running tests add up to minutes.
-            let result = tokio::time::timeout(Duration::from_secs(60), self.carry_out(order)).await;
-            let result = result.unwrap_or_else(|late| Err(sqlx::Error::Io(late.into())));
-            _ = done.send(result.map_err(|error| error.to_string()));
-        }
-    }
-
-    async fn carry_out(&mut self, order: AdminCommand) -> Result<(), sqlx::Error> {
-        if self.connection.ping().await.is_err() {
-            // A test has restarted the server, or ended every backend of it.
-            self.connection = open_admin(&self.options).await?;
-        }
-        match order {
-            AdminCommand::Create(name) => {
-                let create = format!("CREATE DATABASE {name}");
-                // Copying the template's files past the shared buffers makes CREATE quicker, and
-                // DROP much quicker.
-                let copied = AssertSqlSafe(format!("{create} STRATEGY FILE_COPY"));
-                match sqlx::raw_sql(copied).execute(&mut self.connection).await {
-                    // PostgreSQL before 15 always copies files, and does not know `STRATEGY`.
-                    Err(sqlx::Error::Database(error))
-                        if error.code().is_some_and(|code| code == "42601") =>
-                    {
-                        sqlx::raw_sql(AssertSqlSafe(create))
-                            .execute(&mut self.connection)
-                            .await
-                            .map(drop)
-                    }
-                    other => other.map(drop),
-                }
-            }
-            AdminCommand::Drop(name) => drop_database(&mut self.connection, &name).await,
-        }
-    }
-}
-
-/// The class of the advisory locks that say "this run is alive".
-const LOCK_CLASS: i32 = 0x0066_656e;
 
 fn prefix(run: u32) -> String {
     format!("fence_test_{run:08x}_")

@@ -22,14 +22,14 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::{connecting_with, drop_user, login, new_user, write};
 
-conformance! { on postgres:
+conformance! { empty on postgres:
     build_waits_for_a_late_server,
     direct_options_follow_a_rotated_password,
     a_read_outlives_the_idle_timeout_of_transactions,
 }
 
 mod innodb {
-    fence_tests::conformance! { on mysql, mariadb: the_server_counts_no_aborted_connection }
+    fence_tests::conformance! { empty on mysql, mariadb: the_server_counts_no_aborted_connection }
     use super::the_server_counts_no_aborted_connection;
 }
 

@@ -17,7 +17,7 @@ use sqlx::MySqlPool;
 
 use super::{drop_user, login, new_user};
 
-conformance! { on mysql, mariadb: a_demoted_server_gets_no_write, doctor_names_the_privilege }
+conformance! { empty on mysql, mariadb: a_demoted_server_gets_no_write, doctor_names_the_privilege }
 
 /// The cases share a server of their own. Each uses connections from before the demotion.
 async fn a_demoted_server_gets_no_write(db: InnoDb) {

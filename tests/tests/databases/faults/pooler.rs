@@ -16,7 +16,7 @@ use fence_tests::{
 use futures_util::{StreamExt, future::join_all};
 use sqlx::{ConnectOptions, PgConnection, Postgres, postgres::PgPoolOptions};
 
-conformance! { on pgbouncer:
+conformance! { empty on pgbouncer:
     in_the_way_of_the_fence_it_is_refused,
     a_transaction_pooler_is_rejected_before_migrating,
     a_session_pooler_works_after_opting_in,

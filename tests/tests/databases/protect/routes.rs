@@ -12,7 +12,7 @@ use sqlx::Pool;
 
 use super::*;
 
-conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
+conformance! { empty on postgres, pgbouncer, sqlite, mysql, mariadb:
     every_route_is_rejected_and_its_control_lands,
     savepoints_keep_the_lease_and_no_ending_leaks_it,
     another_fence_with_the_same_lease_name_is_rejected,
@@ -20,7 +20,7 @@ conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
 
 mod servers {
     use super::*;
-    conformance! { on postgres, mysql, mariadb:
+    conformance! { empty on postgres, mysql, mariadb:
         a_stale_owner_cannot_write_in_its_own_transaction,
         triggers_let_renewals_pass_at_every_isolation_level,
         pool_hooks_do_not_erase_the_lease,

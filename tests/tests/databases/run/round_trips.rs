@@ -75,7 +75,7 @@ where
             .unwrap();
         let keeper = direct.through(at_keeper.port());
         let fence =
-            Fence::builder(pool.clone()).keeper_options(keeper).migrate().build().await.unwrap();
+            db.verifier(pool.clone()).keeper_options(keeper).migrate().build().await.unwrap();
         Arc::new(Self { fence, pool, at_pool, at_keeper, db })
     }
 

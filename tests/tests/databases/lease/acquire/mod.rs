@@ -51,7 +51,7 @@ macro_rules! whatever_the_default {
             #[test]
             fn [<$name _ $level _ $test>]() {
                 let level = stringify!($level).replace('_', " ");
-                on($db::open, async |db| $test(db, Some(&level)).await);
+                on($db::migrated, async |db| $test(db, Some(&level)).await);
             }
         }
     };
@@ -121,7 +121,8 @@ async fn fence_with<D: TestDb>(db: &D, who: &str, default: Option<&str>) -> Fenc
         })
     });
     let keeper = db.options(&format!("{who} keeper"));
-    let fence = Fence::builder(pool.connect_lazy_with(db.options(who)))
+    let fence = db
+        .verifier(pool.connect_lazy_with(db.options(who)))
         .keeper_options(keeper)
         .holder(who)
         .migrate();

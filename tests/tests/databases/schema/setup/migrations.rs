@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 
 use crate::schema::setup::{builder, nothing_is_left, works};
 
-conformance! { on postgres, sqlite, mysql, mariadb:
+conformance! { empty on postgres, sqlite, mysql, mariadb:
     sixteen_builders_migrate_at_once,
     prefixes_are_kept_apart,
     the_printed_migrations_are_what_the_builder_runs,
@@ -22,7 +22,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
 mod on_each_driver {
     use super::*;
 
-    conformance! { on postgres, sqlite, mariadb:
+    conformance! { empty on postgres, sqlite, mariadb:
         a_fence_is_built_twice,
         the_application_may_migrate_too,
     }
@@ -35,12 +35,12 @@ mod with_a_rollback_journal {
 }
 
 mod half_done {
-    fence_tests::conformance! { on mysql, mariadb: one_that_was_cut_off_is_run_again }
+    fence_tests::conformance! { empty on mysql, mariadb: one_that_was_cut_off_is_run_again }
     use super::one_that_was_cut_off_is_run_again;
 }
 
 mod schemas {
-    fence_tests::conformance! { on postgres:
+    fence_tests::conformance! { empty on postgres:
         schemas_are_kept_apart,
         a_session_without_a_schema,
         a_schema_that_is_no_plain_name,

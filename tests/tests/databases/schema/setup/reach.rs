@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 
 use crate::schema::setup::{builder, nothing_is_left, works};
 
-conformance! { on postgres:
+conformance! { empty on postgres:
     a_keeper_that_cannot_connect,
     a_keeper_in_a_database_without_the_table,
     a_role_that_does_not_exist,
@@ -25,22 +25,24 @@ conformance! { on postgres:
 }
 
 mod everywhere {
-    fence_tests::conformance! { a_pool_that_is_closed }
+    fence_tests::conformance! { empty: a_pool_that_is_closed }
     use super::a_pool_that_is_closed;
 }
 
 mod elsewhere {
-    fence_tests::conformance! { on postgres, sqlite, sqlite_rollback: a_keeper_in_another_database }
+    fence_tests::conformance! { empty on postgres, sqlite, sqlite_rollback:
+        a_keeper_in_another_database,
+    }
     use super::a_keeper_in_another_database;
 }
 
 mod on_mysql {
-    fence_tests::conformance! { on mysql: a_keeper_on_another_server }
+    fence_tests::conformance! { empty on mysql: a_keeper_on_another_server }
     use super::a_keeper_on_another_server;
 }
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mysql, mariadb: a_server_that_falls_silent }
+    fence_tests::conformance! { empty on postgres, mysql, mariadb: a_server_that_falls_silent }
     use super::a_server_that_falls_silent;
 }
 

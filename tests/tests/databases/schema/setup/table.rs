@@ -9,13 +9,13 @@ use sqlx::{Postgres, Sqlite};
 
 use crate::schema::setup::{builder, fixes, nothing_is_left, works};
 
-conformance! {
+conformance! { empty:
     a_missing_table,
     a_view_in_its_place,
 }
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres:
+    fence_tests::conformance! { empty on postgres:
         a_missing_column,
         a_column_of_another_type,
         a_collation_that_does_not_compare_bytes,

@@ -383,7 +383,7 @@ mod guard {
 mod heartbeat {
     use super::*;
 
-    fence_tests::conformance! { on mysql, mariadb:
+    fence_tests::conformance! { empty on mysql, mariadb:
         waits_for_the_article_s_statement,
         waits_for_a_lock_on_the_row,
         waits_for_a_guard_that_touches_the_row,
@@ -429,7 +429,7 @@ mod heartbeat {
 mod deadlock {
     use super::*;
 
-    fence_tests::conformance! { on mysql, mariadb:
+    fence_tests::conformance! { empty on mysql, mariadb:
         of_the_article_s_statement_with_a_takeover_that_claims,
     }
 

@@ -16,7 +16,7 @@ use fence_tests::{
 
 use super::LEASE;
 
-conformance! { on postgres:
+conformance! { empty on postgres:
     a_receipt_counts_only_once_it_is_replicated,
     a_retried_lease_query_waits_for_replication,
     a_superseded_run_begins_nothing_on_a_lagging_standby,

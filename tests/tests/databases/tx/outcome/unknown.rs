@@ -116,12 +116,8 @@ where
     let proxy = Proxy::to(direct.server()).await.unwrap();
     let pool =
         PoolOptions::new().max_connections(2).connect_lazy_with(direct.through(proxy.port()));
-    let fence = Fence::builder(pool)
-        .keeper_options(db.options("a keeper"))
-        .migrate()
-        .build()
-        .await
-        .unwrap();
+    let fence =
+        db.verifier(pool).keeper_options(db.options("a keeper")).migrate().build().await.unwrap();
     (proxy, fence)
 }
 
@@ -291,7 +287,7 @@ async fn unknown_outranks_lost<D: TestDb>(db: D) {
 
 async fn a_copy_that_is_dropped_half_way(db: PostgresDb) {
     db.sql(RUNS).await;
-    let builder = Fence::builder(db.pool_as("a", 1)).keeper_options(db.options("keeper"));
+    let builder = db.verifier(db.pool_as("a", 1)).keeper_options(db.options("keeper"));
     let fence = builder.fenced_connections(1).migrate().build().await.unwrap();
     for way in ["in", "in, some data", "out", "in, never answered", "in, rolled back"] {
         let result = fence
@@ -379,7 +375,7 @@ where
     let proxy = Proxy::to(direct.server()).await.unwrap();
     let through = direct.through(proxy.port());
     let fence =
-        Fence::builder(db.pool().clone()).keeper_options(through).migrate().build().await.unwrap();
+        db.verifier(db.pool().clone()).keeper_options(through).migrate().build().await.unwrap();
     proxy.set(Mode::Delay(Duration::from_millis(40)));
     let run = fence.run(
         job(LEASE, |ctx| {

@@ -20,6 +20,18 @@ mod server;
 mod sqlite;
 mod stage;
 
+macro_rules! opener {
+    (SqliteDb) => {
+        fence_tests::servers::SqliteDb::open
+    };
+    (SqliteRollbackDb) => {
+        fence_tests::servers::SqliteRollbackDb::open
+    };
+    ($server:ident) => {
+        fence_tests::servers::$server::migrated
+    };
+}
+
 /// Makes the tests `<db>_<level>_<write>_<interleaving>`: one for every interleaving of the module,
 /// isolation level and terminal write, which calls `interleaving(db, level, write)`. `in_turn`: one
 /// test for each level, each with another write. `once`: one test for each level, where the kind of
@@ -74,7 +86,7 @@ macro_rules! race_matrix {
         pastey::paste! {
             #[test]
             fn $($test)+() {
-                fence_tests::servers::on(fence_tests::servers::$type::open, |db| {
+                fence_tests::servers::on(opener!($type), |db| {
                     let (level, write) = (fence_runtime::Isolation::$level, stage::Write::$write);
                     $module::$interleaving(db, level, write)
                 });

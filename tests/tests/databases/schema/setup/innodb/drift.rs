@@ -10,7 +10,7 @@ use fence_tests::{
 use super::{fixes_of, migrated, refused};
 use crate::schema::setup::{builder, works};
 
-conformance! { on mysql, mariadb:
+conformance! { empty on mysql, mariadb:
     a_missing_column,
     a_column_of_another_type,
     a_column_of_another_character_set,

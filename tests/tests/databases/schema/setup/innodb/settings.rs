@@ -12,7 +12,7 @@ use sqlx::{AssertSqlSafe, Executor, MySql, mysql::MySqlPoolOptions};
 use super::{migrated, refused};
 use crate::schema::setup::{builder, works};
 
-conformance! { on mysql, mariadb:
+conformance! { empty on mysql, mariadb:
     whatever_the_session_has_set,
     whatever_the_server_has_set,
     a_server_with_statement_based_replication,
@@ -21,7 +21,7 @@ conformance! { on mysql, mariadb:
 }
 
 mod on_mariadb {
-    fence_tests::conformance! { on mariadb: names_of_tables_in_lower_case }
+    fence_tests::conformance! { empty on mariadb: names_of_tables_in_lower_case }
     use super::names_of_tables_in_lower_case;
 }
 
