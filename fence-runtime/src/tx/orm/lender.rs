@@ -12,10 +12,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use futures_util::{StreamExt, stream, stream::BoxStream};
+use futures_util::{FutureExt, StreamExt, stream, stream::BoxStream};
 use sea_orm::DbErr;
 use sqlx_core::transaction::TransactionManager;
-use tokio::{runtime::Handle, task::JoinSet, time::Instant};
+use tokio::{runtime::Handle, sync::oneshot, task::JoinSet, time::Instant};
 use tracing::Instrument;
 
 use super::{
@@ -124,12 +124,15 @@ impl<DB: Backend> Lender<DB> {
         work: impl Future<Output = Result<T, DbErr>> + Send + 'static,
     ) -> Result<T, DbErr> {
         let (lender, mut task) = (self.clone(), JoinSet::new());
+        let (done, mut result) = oneshot::channel();
         let work = async move {
             let _turn = lender.turn.lock().await;
-            work.await
+            let _ = done.send(work.await);
         };
-        task.spawn_on(work.in_current_span(), &self.runtime);
-        let result = task.join_next().await.and_then(Result::ok);
+        // Boxed, so that tokio's task is compiled once and not for each kind of statement.
+        task.spawn_on(work.in_current_span().boxed(), &self.runtime);
+        task.join_next().await;
+        let result = result.try_recv().ok();
         result.unwrap_or_else(|| Err(misuse("the driver panicked, or the runtime has shut down")))
     }
 
