@@ -108,10 +108,10 @@ impl<DB: Backend> Startup<DB> {
     ) -> Result<Tables, Error> {
         #[cfg(feature = "_unchecked")]
         if let Some(tables) = builder.unchecked_tables() {
-            return tables;
+            return self.protect(builder, tables?, problems).await;
         }
         let FenceBuilder { schema, table_prefix, migrate, .. } = builder;
-        let Self { conn, connections, rules, .. } = self;
+        let Self { conn, connections, .. } = self;
         let (connector, limit, is_pooled) =
             (&connections.connector, self.limit, builder.is_pooled());
         // Before migrating: a transaction pooler would keep the migration lock.
@@ -170,8 +170,21 @@ impl<DB: Backend> Startup<DB> {
             problems.check(Box::pin(check_renewal(connector, conn, &tables, limit)).await)?;
         }
         // Last, so that a service that cannot start leaves its tables writable.
+        self.protect(builder, tables, problems).await
+    }
+
+    /// Installs the triggers of protected tables if requested, and verifies them.
+    async fn protect(
+        &mut self,
+        builder: &FenceBuilder<DB>,
+        tables: Tables,
+        problems: &mut Problems<'_>,
+    ) -> Result<Tables, Error> {
+        let Self { conn, rules, .. } = self;
+        let (limit, is_pooled) = (self.limit, builder.is_pooled());
         #[cfg(feature = "migrate")]
-        if migrate.is_some() {
+        if builder.migrate.is_some() {
+            let connector = &self.connections.connector;
             let installed =
                 super::protect::install(connector, conn, &tables, rules, is_pooled, limit);
             in_time::<DB, _>(MIGRATION_LIMIT, Box::pin(installed)).await?;

@@ -9,7 +9,7 @@ use crate::{
 
 impl<DB: Backend> FenceBuilder<DB> {
     /// Not public API. `build` assumes a suitable server, with current tables in this schema. It
-    /// ignores this if the builder names a schema, a table prefix or tables to protect.
+    /// ignores this if the builder names a schema or a table prefix.
     #[doc(hidden)]
     pub fn __unchecked(mut self, schema: &str) -> Self {
         self.unchecked = Some(schema.to_owned());
@@ -17,10 +17,7 @@ impl<DB: Backend> FenceBuilder<DB> {
     }
 
     pub(super) fn unchecked_tables(&self) -> Option<Result<Tables, Error>> {
-        let is_plain = self.schema.is_none()
-            && self.table_prefix.is_empty()
-            && self.protect.is_empty()
-            && self.unprotect.is_empty();
+        let is_plain = self.schema.is_none() && self.table_prefix.is_empty();
         let schema = self.unchecked.as_deref().filter(|_| is_plain)?;
         Some(Tables::new(DB::Protocol::QUOTE, Some(schema), ""))
     }

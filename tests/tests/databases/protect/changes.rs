@@ -4,7 +4,7 @@ use fence_tests::conformance;
 
 use super::*;
 
-conformance! { empty on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_renamed_column_stays_writable_or_is_reported,
     triggers_on_a_renamed_table_are_reported,
     a_second_lease_for_the_same_write_is_rejected,
@@ -14,7 +14,7 @@ conformance! { empty on postgres, sqlite, mysql, mariadb:
 
 mod keys {
     use super::*;
-    conformance! { empty on postgres, sqlite: build_warns_of_foreign_key_actions }
+    conformance! { on postgres, sqlite: build_warns_of_foreign_key_actions }
 }
 
 fn audit() -> Protect {

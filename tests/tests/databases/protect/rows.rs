@@ -4,7 +4,7 @@ use fence_tests::conformance;
 
 use super::*;
 
-conformance! { empty on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     every_statement_needs_the_lease_of_each_row,
     columns_can_belong_to_different_leases,
     placeholders_are_compared_as_bytes,
