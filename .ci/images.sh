@@ -29,6 +29,7 @@ aptx() {
     -o Dir::Etc::preferencesparts="$d/empty" -o Dir::State::lists="$d/lists" -o Dir::State::status="$d/status" \
     -o Dir::State::extended_states="$d/ext" -o Dir::Cache="$d/cache" -o Dir::Cache::srcpkgcache=srcpkgcache.bin \
     -o APT::Architecture="$arch" -o APT::Default-Release= \
+    -o Acquire::GzipIndexes=false -o Dir::Cache::pkgcache=pkgcache.bin \
     -o Acquire::Languages=none -o APT::Install-Recommends=false -o APT::Sandbox::User=root "$@"
 }
 
