@@ -18,10 +18,12 @@ use tokio::{
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
     sync::{Notify, watch},
-    task::JoinHandle,
 };
 
-use crate::servers::{ConnectOptionsOf, TestDb};
+use crate::{
+    servers::{ConnectOptionsOf, TestDb},
+    task::{JoinHandle, spawn},
+};
 
 /// What the proxy does to the traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,7 +165,7 @@ impl Proxy {
             connections: AtomicU64::new(0),
             open: AtomicU64::new(0),
         });
-        let listener = tokio::spawn(accept(listener, server, Arc::clone(&shared)));
+        let listener = spawn(accept(listener, server, Arc::clone(&shared)));
         Ok(Self { address, shared, listener })
     }
 
@@ -273,7 +275,7 @@ async fn accept(listener: TcpListener, server: String, shared: Arc<Shared>) {
     while let Ok((client, _)) = listener.accept().await {
         shared.connections.fetch_add(1, Ordering::Relaxed);
         let (server, shared) = (server.clone(), Open::new(&shared));
-        tokio::spawn(async move {
+        spawn(async move {
             let shared = &shared.0;
             if *shared.mode.borrow() == Mode::Cut {
                 return;

@@ -18,6 +18,7 @@ use fence_tests::{
     parked::{OFTEN, Parked, renewals, renewed_after, row},
     servers::{self, Machine, TestDb, keep_data},
     stepper::within,
+    task::spawn,
     witness::real_time_without_server,
 };
 
@@ -161,7 +162,7 @@ async fn a_job_with_a_limit_ends_beside_a_server_that_is_gone<D: TestDb>(db: D, 
             std::future::pending::<Result<(), fence_runtime::Error>>().await
         })
     });
-    let run = tokio::spawn(fence.run(stuck.ttl(LONG).max_runtime(TTL)));
+    let run = spawn(fence.run(stuck.ttl(LONG).max_runtime(TTL)));
     within("it has begun", has_begun).await.unwrap();
     machine.kill().await;
     let started = std::time::Instant::now();

@@ -5,6 +5,7 @@ use fence_tests::{
     app::eventually,
     proxy::{Proxy, Route},
     servers::{ConnectOptionsOf, sqlite},
+    task::spawn,
 };
 use sqlx::Pool;
 
@@ -69,7 +70,7 @@ async fn two_operators_store_one_request<D: TestDb>(db: D) {
     let mut first = rig.db.session("first").await;
     first.ok("BEGIN; UPDATE fenced_job_state SET updated_at = updated_at").await;
     let admin = Admin::builder(rig.db.pool_as("second", 1)).build().await.unwrap();
-    let second = tokio::spawn(async move { admin.trigger(&name("a"), None, "why").await });
+    let second = spawn(async move { admin.trigger(&name("a"), None, "why").await });
     rig.db.view().blocked_as("second").await;
     let row = "'first', 'a', 'bill', 'trigger', 'request/first', 1, 1, 1, 'why', 1";
     first.ok(format!("INSERT INTO fenced_job_requests VALUES ({row}); COMMIT")).await;
@@ -96,7 +97,7 @@ async fn a_dismissal_spares_a_retry_that_is_starting<D: TestDb>(db: D) {
                  work_key, owner_token) VALUES ('a', 'bill', 'request/r', '', 1, 'k', 'new')";
     acquire.ok(start).await;
     let admin = Admin::builder(rig.db.pool_as("operator", 1)).build().await.unwrap();
-    let dismissal = tokio::spawn(async move { admin.dismiss(&name("a"), None, None, "why").await });
+    let dismissal = spawn(async move { admin.dismiss(&name("a"), None, None, "why").await });
     rig.db.view().blocked_as("operator").await;
     acquire.ok("COMMIT").await;
     assert_eq!(dismissal.await.unwrap().unwrap(), 1);

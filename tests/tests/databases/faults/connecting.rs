@@ -12,6 +12,7 @@ use fence_tests::{
     jobs::job,
     proxy::Route,
     servers::{InnoDb, PostgresDb, SqliteFile, TestDb},
+    task::spawn,
 };
 use sqlx::{
     pool::PoolOptions,
@@ -47,17 +48,15 @@ async fn build_waits_for_a_late_server(db: PostgresDb) {
         let pool = PgPoolOptions::new().acquire_timeout(Duration::from_secs(seconds));
         Fence::builder(pool.connect_lazy_with(options.clone())).migrate().build()
     };
-    let patient = tokio::spawn(build(60));
+    let patient = spawn(build(60));
     let error = build(2).await.unwrap_err().to_string();
     assert!(error.contains("refused") && error.contains("127.0.0.1"), "{error}");
     assert!(!patient.is_finished());
     let (listener, server) = (socket.listen(16).unwrap(), db.options("a").server());
-    tokio::spawn(async move {
+    spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
             let mut server = TcpStream::connect(&server).await.unwrap();
-            tokio::spawn(
-                async move { tokio::io::copy_bidirectional(&mut client, &mut server).await },
-            );
+            spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
         }
     });
     write::<PostgresDb>(&patient.await.unwrap().unwrap(), "SELECT 1").await.unwrap();

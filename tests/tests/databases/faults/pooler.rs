@@ -12,6 +12,7 @@ use fence_tests::{
     owner::Named,
     servers::{PostgresDb, TestDb},
     stepper::LIMIT,
+    task::spawn,
 };
 use futures_util::{StreamExt, future::join_all};
 use sqlx::{ConnectOptions, PgConnection, Postgres, postgres::PgPoolOptions};
@@ -200,7 +201,7 @@ async fn nothing_stays(db: &PostgresDb, fence: Fence<Postgres>) {
 }
 
 async fn eight_builders_migrate_at_once(db: PostgresDb) {
-    let builders = (0..4).flat_map(|_| both_modes(&db)).map(|it| tokio::spawn(it.build()));
+    let builders = (0..4).flat_map(|_| both_modes(&db)).map(|it| spawn(it.build()));
     for built in join_all(builders).await {
         built.unwrap().unwrap().run(token_of(LEASE).wait(LIMIT)).await.unwrap();
     }

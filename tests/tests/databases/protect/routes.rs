@@ -7,12 +7,13 @@ use fence_tests::{
     conformance,
     jobs::Body,
     parked::{HOUR, OFTEN, renewals},
+    task::spawn,
 };
 use sqlx::Pool;
 
 use super::*;
 
-conformance! { empty on postgres, pgbouncer, sqlite, mysql, mariadb:
+conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
     every_route_is_rejected_and_its_control_lands,
     savepoints_keep_the_lease_and_no_ending_leaks_it,
     another_fence_with_the_same_lease_name_is_rejected,
@@ -20,7 +21,7 @@ conformance! { empty on postgres, pgbouncer, sqlite, mysql, mariadb:
 
 mod servers {
     use super::*;
-    conformance! { empty on postgres, mysql, mariadb:
+    conformance! { on postgres, mysql, mariadb:
         a_stale_owner_cannot_write_in_its_own_transaction,
         triggers_let_renewals_pass_at_every_isolation_level,
         pool_hooks_do_not_erase_the_lease,
@@ -63,7 +64,7 @@ async fn try_routes<D: TestDb>(db: &D, fence: &Fence<D::Db>, table: &str) -> Vec
             answers.push(D::run(&mut tx, &sql).await);
             tx.commit().await?;
             answers.push(D::run(&mut own, &sql).await);
-            answers.push(tokio::spawn(async move { object.write(sql).await }).await.unwrap()?);
+            answers.push(spawn(async move { object.write(sql).await }).await.unwrap()?);
             Ok(answers)
         })
     });

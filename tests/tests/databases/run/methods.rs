@@ -10,6 +10,7 @@ use fence_tests::{
     conformance,
     servers::TestDb,
     stepper::within,
+    task::spawn,
 };
 use sqlx::{Pool, Sqlite};
 use tokio::sync::Notify;
@@ -64,7 +65,7 @@ async fn a_service_in_an_arc_repeats_and_starts_its_jobs(db: impl TestDb<Db = Sq
     db.sql(RUNS).await;
     let (fence, billing) = (db.fence().await, Arc::new(Billing::new(db.pool())));
     let (jobs, service) = (fence.clone(), billing.clone());
-    let repeating = tokio::spawn(async move {
+    let repeating = spawn(async move {
         jobs.repeat(Duration::from_secs(1), || service.invoice(7, "may")).await;
     });
     within("the first run", billing.ran.notified()).await;

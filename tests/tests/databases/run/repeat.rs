@@ -10,6 +10,7 @@ use fence_tests::{
     parked::HOUR,
     servers::TestDb,
     stepper::within,
+    task::spawn,
 };
 use tracing::Level;
 
@@ -34,7 +35,7 @@ async fn nothing_but_a_shutdown_ends_it<D: TestDb>(db: D) {
                     3 => panic!("as a job may"),
                     4 => Err(anyhow::Error::msg(Unspeakable)),
                     _ => {
-                        tokio::spawn(async move { stopping.shutdown(HOUR).await });
+                        spawn(async move { stopping.shutdown(HOUR).await });
                         ctx.stopping().await;
                         Err(anyhow::anyhow!("half-way"))
                     }
@@ -66,7 +67,7 @@ async fn a_pause_is_told_once<D: TestDb>(db: D) {
         runs += 1;
         if runs == 3 {
             let stopping = stopping.clone();
-            tokio::spawn(async move { stopping.shutdown(HOUR).await });
+            spawn(async move { stopping.shutdown(HOUR).await });
         }
         token_of(lease.as_str())
     });
@@ -87,7 +88,7 @@ async fn a_shutdown_ends_its_pause<D: TestDb>(db: D) {
         ran.send(()).unwrap();
         token_of("admin:reconciliation")
     });
-    let jobs = tokio::spawn(jobs);
+    let jobs = spawn(jobs);
     runs.recv().await.unwrap();
     within("both end", async { tokio::join!(fence.shutdown(HOUR), jobs).1 }).await.unwrap();
 }

@@ -2,10 +2,14 @@
 
 use std::{future::pending, sync::Arc};
 
-use fence_tests::{conformance, servers::PostgresDb};
+use fence_tests::{
+    conformance,
+    servers::PostgresDb,
+    task::{JoinHandle, spawn},
+};
 use jiff::{ToSpan, civil::date};
 use sqlx::Postgres;
-use tokio::{sync::Notify, task::JoinHandle};
+use tokio::sync::Notify;
 
 use super::*;
 
@@ -45,7 +49,7 @@ async fn start(db: &PostgresDb, daily: &'static str) -> (Fence<Postgres>, JoinHa
             () = crash.notified() => std::mem::forget(jobs),
         }
     };
-    (fence, tokio::spawn(process))
+    (fence, spawn(process))
 }
 
 async fn each_occurrence_has_one_effect_or_is_recorded(db: PostgresDb) {

@@ -18,6 +18,7 @@ use fence_tests::{
     owner::{FOR_GOOD, Owner},
     servers::{MariaDb, MySqlDb, PostgresDb, SqliteDb, SqliteRollbackDb, TestDb, on},
     stepper::{Gate, Task, within},
+    task::spawn,
 };
 use futures_util::future::join_all;
 use sqlx::pool::PoolOptions;
@@ -168,7 +169,7 @@ async fn cycles_raise_the_token<D: TestDb>(db: D, default: Option<&str>) {
     let tokens = Arc::new(Mutex::new(Vec::with_capacity(cycles)));
     let workers = fences(&db, default, 2).await.into_iter().map(|fence| {
         let tokens = tokens.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             while tokens.lock().unwrap().len() < cycles {
                 let tokens = tokens.clone();
                 let note = job("cycles", move |ctx| {

@@ -10,9 +10,10 @@ use fence_tests::{
     parked::{HOUR, Parked},
     servers::TestDb,
     stepper::{Gate, within},
+    task::{JoinHandle, spawn},
     witness::real_time,
 };
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::time::timeout;
 
 use super::{LEASE, plan, writer};
 
@@ -46,7 +47,7 @@ async fn endless<DB: Backend>(
     if let Some(generation) = generation {
         old = old.generation(generation);
     }
-    let run = tokio::spawn(fence.run(old.ttl(HOUR)));
+    let run = spawn(fence.run(old.ttl(HOUR)));
     gate.reached().await;
     run
 }

@@ -12,6 +12,7 @@ use fence_tests::{
     parked::{HOUR, OFTEN, Parked, renewals, row},
     servers::TestDb,
     stepper::{LIMIT, within},
+    task::spawn,
     witness::real_time,
 };
 use tracing::Level;
@@ -90,7 +91,7 @@ async fn hold_through_a_blockade<D: TestDb>(db: &D) {
                 let workers = tokio::runtime::Handle::current().metrics().num_workers();
                 let blocking = || {
                     let block = block.clone();
-                    tokio::spawn(async move { block() })
+                    spawn(async move { block() })
                 };
                 let blocked: Vec<_> = (0..workers).map(|_| blocking()).collect();
                 block();

@@ -17,6 +17,7 @@ use fence_tests::{
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, TestDb},
     stepper::within,
+    task::spawn,
 };
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -40,7 +41,7 @@ where
     let before = row(&fence, "in flight").await;
     proxy.set_at("SKIP LOCKED", Mode::Hold);
     eventually("a renewal is in flight", async || proxy.mode() == Mode::Hold).await;
-    let ending = tokio::spawn(parked.end());
+    let ending = spawn(parked.end());
     assert!(db.int(released::<D>()).await == 0 && !ending.is_finished());
     proxy.set(Mode::Pass);
     within("the run ends", ending).await.unwrap();
@@ -88,13 +89,13 @@ impl Fork {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let fork = Self { port: listener.local_addr().unwrap().port(), turned: Arc::default() };
         let (turned, server) = (fork.turned.clone(), server.server());
-        tokio::spawn(async move {
+        spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
                 let to = match turned.load(Ordering::Relaxed) {
                     true => server.clone(),
                     false => format!("127.0.0.1:{port}"),
                 };
-                tokio::spawn(async move {
+                spawn(async move {
                     let mut onward = TcpStream::connect(to).await?;
                     tokio::io::copy_bidirectional(&mut client, &mut onward).await
                 });

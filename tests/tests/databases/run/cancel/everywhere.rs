@@ -11,6 +11,7 @@ use fence_tests::{
     jobs::{free_soon, job, token_of},
     servers::TestDb,
     stepper::within,
+    task::spawn,
 };
 use futures_util::FutureExt;
 use sqlx::{Pool, pool::PoolOptions};
@@ -180,7 +181,7 @@ async fn a_runtime_that_is_dropped<D: TestDb>(db: D) {
                 let whole = cut(at, run.as_mut()).await.map(Result::unwrap).is_some();
                 if !whole {
                     // The run must still be alive when its runtime ends.
-                    tokio::spawn(run);
+                    spawn(run);
                 }
                 whole
             })

@@ -15,6 +15,7 @@ use fence_tests::{
     },
     parked::HOUR,
     servers::{PostgresDb, TestDb},
+    task::spawn,
 };
 use sqlx::postgres::PgPoolOptions;
 
@@ -87,7 +88,7 @@ async fn it_tells_how_the_last_run_ended<D: TestDb>(db: D) {
 
     let panics = job(LEASE, |_| Box::pin(async { panic!("as a job may") }));
     let panics = fence.run::<Job<'_, D::Db, (), Error>>(panics);
-    tokio::spawn(panics).await.unwrap_err();
+    spawn(panics).await.unwrap_err();
     assert_eq!(outcome().await, "panicked: as a job may");
     assert_eq!(status::<D>(&fence).await.succeeded_at, succeeded.succeeded_at);
 

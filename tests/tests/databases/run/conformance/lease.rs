@@ -21,6 +21,7 @@ use fence_tests::{
     parked::{HOUR, OFTEN, renewals},
     servers::TestDb,
     stepper::{Gate, LIMIT, Task, within},
+    task::spawn,
     witness::real_time,
 };
 
@@ -231,7 +232,7 @@ async fn a_lease_is_free_after_a_panic_which_goes_on<D: TestDb>(db: D) {
         })
         .ttl(HOUR),
     );
-    let panic = within("the run panics", tokio::spawn(run)).await.unwrap_err().into_panic();
+    let panic = within("the run panics", spawn(run)).await.unwrap_err().into_panic();
     assert_eq!(panic.downcast_ref::<&str>(), Some(&"the job's own words"));
     // The connection of the open transaction was closed, which the server learns a moment later.
     assert_eq!(free_soon(&other, LEASE).await, 2);
@@ -264,7 +265,7 @@ async fn a_lease_is_free_after_the_fence_was_dropped_in_a_run<D: TestDb>(db: D) 
         });
         fence.run(holds.ttl(HOUR).renew(OFTEN))
     };
-    let run = tokio::spawn(run);
+    let run = spawn(run);
     gate.reached().await;
     assert!(other.run(token_of(LEASE)).await.unwrap_err().is_contended());
     // The `Fence` is dropped, but the lease of its run is still renewed and released.
@@ -301,10 +302,10 @@ async fn a_lease_is_released_only_when_the_job_is_gone<D: TestDb>(db: D) {
         .ttl(HOUR)
         .renew(OFTEN),
     );
-    let run = tokio::spawn(run);
+    let run = spawn(run);
     running.await.unwrap();
     let after = job(LEASE, |_| Box::pin(async move { Ok::<_, Error>(gone.load(SeqCst)) }));
-    let after = tokio::spawn(other.run(after.wait(HOUR)));
+    let after = spawn(other.run(after.wait(HOUR)));
     // The job has returned, and its lease is renewed while the destructor runs.
     renewals(&other, LEASE, 5).await;
     go.send(()).unwrap();

@@ -14,6 +14,7 @@ use fence_tests::{
     },
     servers::TestDb,
     stepper::within,
+    task::spawn,
 };
 
 conformance! { on postgres, sqlite, mariadb:
@@ -236,7 +237,7 @@ async fn jobs_are_values<D: TestDb>(db: D) {
         assert_eq!(boxed.lease().0, format!("{LEASE}:{n}"));
         assert_eq!(fence.run(boxed.boxed()).await.unwrap(), format!("{n} 1"));
     }
-    let spawned = tokio::spawn(fence.run(token_of(LEASE).boxed()));
+    let spawned = spawn(fence.run(token_of(LEASE).boxed()));
     assert_eq!(within("the spawned job", spawned).await.unwrap().unwrap(), 1);
 }
 

@@ -12,6 +12,7 @@ use fence_tests::{
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, TestDb},
     stepper::within,
+    task::spawn,
 };
 
 use super::{LEASE, is_done, november};
@@ -89,7 +90,7 @@ async fn nobody_takes_over_while_it_is_made<D: TestDb>(db: D) {
             Ok::<_, Error>(())
         })
     });
-    let run = tokio::spawn(a.run(expires.work(Work::once("2026-11")).ttl(HOUR)));
+    let run = spawn(a.run(expires.work(Work::once("2026-11")).ttl(HOUR)));
     db.view().blocked_as("a").await;
     assert!(b.run(november()).await.unwrap_err().is_contended());
     somebody.ok("ROLLBACK").await;

@@ -21,6 +21,7 @@ use fence_tests::{
     parked::HOUR,
     servers::TestDb,
     stepper::within,
+    task::spawn,
     witness::real_time,
 };
 use futures_util::future::join_all;
@@ -193,7 +194,7 @@ async fn who_has_lost_the_lease_has_done_no_work<D: TestDb>(db: D) {
                 Ok::<_, Error>(())
             })
         });
-        let stale = tokio::spawn(a.run(stale.work(Work::once("2026-11")).ttl(HOUR)));
+        let stale = spawn(a.run(stale.work(Work::once("2026-11")).ttl(HOUR)));
         running.await.unwrap();
         match token {
             1 => drop(db.expire(LEASE).await),

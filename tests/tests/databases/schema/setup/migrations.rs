@@ -6,6 +6,7 @@ use fence_tests::{
     jobs::{job, token_of},
     servers::{PostgresDb, TestDb},
     stepper::Gate,
+    task::spawn,
 };
 use futures_util::future::join_all;
 
@@ -51,7 +52,7 @@ mod schemas {
 }
 
 async fn sixteen_builders_migrate_at_once<D: TestDb>(db: D) {
-    let built = join_all((0..16).map(|_| tokio::spawn(builder(&db).migrate().build()))).await;
+    let built = join_all((0..16).map(|_| spawn(builder(&db).migrate().build()))).await;
     let mut fences = Vec::new();
     for fence in built {
         fences.push(fence.unwrap().unwrap());

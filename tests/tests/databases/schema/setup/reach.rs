@@ -7,6 +7,7 @@ use fence_tests::{
     conformance,
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, InnoDb, MariaDb, PostgresDb, SqliteFile, TestDb},
+    task::spawn,
 };
 use sqlx::{
     pool::PoolOptions,
@@ -73,7 +74,7 @@ fn at(port: u16) -> PgConnectOptions {
 async fn postgres_a_port_that_never_answers() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = silent.local_addr().unwrap().port();
-    let taken = tokio::spawn(async move {
+    let taken = spawn(async move {
         let mut taken = Vec::new();
         loop {
             taken.push(silent.accept().await);
@@ -239,7 +240,7 @@ async fn a_file_that_may_only_be_read(db: SqliteFile) {
 async fn a_file_that_somebody_writes_to_meanwhile(db: SqliteFile) {
     let mut writer = db.session("writer").await;
     writer.ok("BEGIN IMMEDIATE; CREATE TABLE t (n int)").await;
-    let build = tokio::spawn(builder(&db).migrate().build());
+    let build = spawn(builder(&db).migrate().build());
     tokio::time::sleep(Duration::from_millis(100)).await;
     writer.ok("COMMIT").await;
     let fence = fence_tests::stepper::within("build", build).await.unwrap().unwrap();

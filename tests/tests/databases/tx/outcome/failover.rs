@@ -12,6 +12,7 @@ use fence_tests::{
     parked::HOUR,
     servers::{Cluster, Node, PostgresDb, TestDb},
     stepper::Gate,
+    task::spawn,
 };
 
 use super::LEASE;
@@ -84,7 +85,7 @@ async fn a_retried_lease_query_waits_for_replication(_: PostgresDb) {
     });
 
     primary.set_synchronous(true).await;
-    let run = tokio::spawn(fence.run(once.work(Work::once("may")).ttl(HOUR)));
+    let run = spawn(fence.run(once.work(Work::once("may")).ttl(HOUR)));
     let acquire = waits_again(primary, || *started.borrow()).await;
     primary.set_synchronous(false).await;
     gate.reached().await;
@@ -97,7 +98,7 @@ async fn a_retried_lease_query_waits_for_replication(_: PostgresDb) {
 
     primary.set_synchronous(true).await;
     let lease = LeaseName::new(LEASE).unwrap();
-    let revoking = tokio::spawn(async move { fence.revoke(&lease, HOUR).await });
+    let revoking = spawn(async move { fence.revoke(&lease, HOUR).await });
     let revoke = waits_again(primary, || revoking.is_finished()).await;
     primary.set_synchronous(false).await;
     revoking.await.unwrap().unwrap();

@@ -10,6 +10,7 @@ use fence_tests::{
     jobs::{free_soon, job, token_of},
     servers::TestDb,
     stepper::within,
+    task::spawn,
 };
 
 use crate::tx::outcome::LEASE;
@@ -85,7 +86,7 @@ async fn a_runtime_that_is_dropped_under_a_run<D: TestDb>(db: D) {
                 })
                 .ttl(Duration::from_secs(3600)),
             );
-            tokio::spawn(run);
+            spawn(run);
             running.await.unwrap();
             fence
         });

@@ -10,8 +10,8 @@ use fence_tests::{
     owner::Named,
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, TestDb},
+    task::{JoinHandle, spawn},
 };
-use tokio::task::JoinHandle;
 
 use super::{LEASE, behind_a_proxy, receipts};
 
@@ -42,7 +42,7 @@ async fn retry_if_not_committed<D: TestDb>(
 
 /// Lets everything pass again as soon as the proxy has cut something off.
 fn mending(proxy: Arc<Proxy>) -> JoinHandle<()> {
-    tokio::spawn(async move {
+    spawn(async move {
         loop {
             match proxy.mode() {
                 Mode::Pass => {}

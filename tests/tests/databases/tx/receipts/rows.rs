@@ -8,6 +8,7 @@ use fence_tests::{
     conformance,
     jobs::{job, token_of},
     servers::TestDb,
+    task::spawn,
     witness::real_time,
 };
 
@@ -69,7 +70,7 @@ async fn those_of_a_run_that_was_dropped_go_two_terms_later<D: TestDb>(db: D) {
     db.sql(RUNS).await;
     let fence = fence(&db).await;
     let (committed, seen) = tokio::sync::oneshot::channel();
-    let run = tokio::spawn(fence.run(job(LEASE, |ctx| {
+    let run = spawn(fence.run(job(LEASE, |ctx| {
         Box::pin(async move {
             let mut tx = ctx.begin().await?;
             insert::<D>(&mut tx, 2).await.unwrap();
