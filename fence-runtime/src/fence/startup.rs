@@ -107,7 +107,7 @@ impl<DB: Backend> Startup<DB> {
         problems: &mut Problems<'_>,
     ) -> Result<Tables, Error> {
         #[cfg(feature = "_unchecked")]
-        if let Some(tables) = builder.unchecked_tables() {
+        if let (Some(tables), Problems::StopAtFirst) = (builder.unchecked_tables(), &problems) {
             return self.protect(builder, tables?, problems).await;
         }
         let FenceBuilder { schema, table_prefix, migrate, .. } = builder;

@@ -58,7 +58,7 @@ async fn an_outage_fails_the_check_until_its_last_period_is_resolved<D: TestDb>(
     let service = db.builder(db.pool().clone()).default_ttl(Duration::from_hours(1));
     let service = service.build().await.unwrap();
     let since = SystemTime::now() - Duration::from_hours(4 * 365 * 24);
-    // More than one page, and than one batch of the scheduler.
+    // More than the default limit, and than one batch of the scheduler.
     let tenants = service.scheduler().each(async || anyhow::Ok(0..70), |it| invoice(it, since));
     let mut replica = tenants.stepped();
     while db.int("SELECT count(*) FROM fenced_job_done").await < 70 {

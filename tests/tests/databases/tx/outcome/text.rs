@@ -10,7 +10,7 @@ use fence_tests::{
 use std::time::Duration;
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mysql, mariadb:
+    fence_tests::conformance! { empty on postgres, mysql, mariadb:
         where_a_backslash_escapes_nothing_can_be_injected,
     }
     use super::where_a_backslash_escapes_nothing_can_be_injected;
