@@ -1,5 +1,6 @@
-# Sourced by `compat-build` and `crates`: calls the compiler with the dependencies that the tests
-# were built with. cargo would compile them again for each set of features. Needs the directory $work.
+# Sourced by `benches`, `compat-build` and `crates`: calls the compiler with the dependencies that the
+# tests were built with. cargo would compile them again for each set of features, and for a check.
+# Needs the directory $work.
 # shellcheck shell=bash
 
 # list_artifacts CARGO ARGUMENTS…
