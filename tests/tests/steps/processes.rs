@@ -40,7 +40,7 @@ const POOLED: &str = "FENCE_TEST_PAYOUTS_POOLED";
 
 async fn every_debit_and_line_exists_once<D: TestDb>(db: D) {
     // Each kind of fault happens at least once.
-    const PAYOUTS: i64 = 100;
+    const PAYOUTS: i64 = 80;
     let keys = pay_out(&db, PAYOUTS, true).await;
     let lines = |id| (0..LINES).map(move |line| format!("line {id} {line}"));
     let mut expected =

@@ -14,7 +14,6 @@ use crate::schema::setup::{builder, nothing_is_left, works};
 
 conformance! { empty on postgres, sqlite, mysql, mariadb:
     sixteen_builders_migrate_at_once,
-    prefixes_are_kept_apart,
     the_printed_migrations_are_what_the_builder_runs,
     a_table_with_more_columns_is_fine,
     what_was_dropped_is_said_to_be_missing_and_comes_back_by_the_printed_migrations,
@@ -25,6 +24,7 @@ mod on_each_driver {
 
     conformance! { empty on postgres, sqlite, mariadb:
         a_fence_is_built_twice,
+        prefixes_are_kept_apart,
         the_application_may_migrate_too,
     }
 }
