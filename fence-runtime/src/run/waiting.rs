@@ -74,3 +74,29 @@ impl Waiting {
         WAITING_INTERVAL.div_f64(1.0 + turns / TURNS_TO_HALF_AN_INTERVAL)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An answer that is fresh however long the machine stalls.
+    fn just_now() -> Instant {
+        Instant::now() + Duration::from_secs(3600)
+    }
+
+    #[test]
+    fn a_run_asks_more_often_the_more_others_have_passed_it() {
+        let mut waiting = Waiting::new(Duration::MAX);
+        let intervals = [100, 100, 132, 196].map(|token| waiting.interval(token, just_now()));
+        assert_eq!(intervals.map(|it| it.as_millis()), [1000, 1000, 500, 250]);
+    }
+
+    #[test]
+    fn it_asks_seldom_again_once_a_holder_stays() {
+        let mut waiting = Waiting::new(Duration::MAX);
+        waiting.interval(100, just_now());
+        let met = Instant::now() - WAITING_INTERVAL;
+        let intervals = [met, just_now()].map(|asked| waiting.interval(196, asked));
+        assert_eq!(intervals, [WAITING_INTERVAL; 2]);
+    }
+}
