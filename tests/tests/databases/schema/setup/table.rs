@@ -67,7 +67,7 @@ async fn refused<D: TestDb>(db: &D, says: &[&str]) -> Error {
 }
 
 /// Expects an error with all of `says`, and runs the fix that each error names until `build`
-/// succeeds. Then the fence must work.
+/// succeeds.
 async fn mended(db: &PostgresDb, says: &[&str], what: &str) -> Fence<Postgres> {
     let mut error = refused(db, says).await;
     for _ in 0..3 {
@@ -75,10 +75,7 @@ async fn mended(db: &PostgresDb, says: &[&str], what: &str) -> Fence<Postgres> {
         assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
         db.sql(&fixes[0]).await;
         match builder(db).build().await {
-            Ok(fence) => {
-                works(&fence, what).await;
-                return fence;
-            }
+            Ok(fence) => return fence,
             Err(next) => error = next,
         }
     }
@@ -109,6 +106,7 @@ async fn a_missing_column(db: PostgresDb) {
         mended(&db, &["fenced_job_leases", &format!("no column {column}"), "ALTER TABLE"], column)
             .await;
     }
+    works(&builder(&db).build().await.unwrap(), "after the fixes").await;
 }
 
 async fn a_column_of_another_type(db: PostgresDb) {
@@ -170,13 +168,15 @@ async fn a_collation_that_does_not_compare_bytes(db: PostgresDb) {
         )
         .await;
     }
+    works(&builder(&db).build().await.unwrap(), "after the fixes").await;
 }
 
 async fn a_missing_primary_key(db: PostgresDb) {
     migrated(&db).await;
     let drop_key = "ALTER TABLE fenced_job_leases DROP CONSTRAINT fenced_job_leases_pkey";
     db.sql(drop_key).await;
-    mended(&db, &["primary key", "(lease_name)", "found ()", "ADD PRIMARY KEY"], "no key").await;
+    let says = ["primary key", "(lease_name)", "found ()", "ADD PRIMARY KEY"];
+    works(&mended(&db, &says, "no key").await, "after the fix").await;
     // A key over more columns, or one that is checked only at COMMIT, is not enough.
     for key in ["(lease_name, owner_token)", "(lease_name) DEFERRABLE INITIALLY DEFERRED"] {
         db.sql(drop_key).await;

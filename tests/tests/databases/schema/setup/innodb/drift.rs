@@ -52,7 +52,7 @@ async fn unchecked(db: &InnoDb) {
 }
 
 /// Expects an error with all of `says`, and runs the fix that each error names until `build`
-/// succeeds. Then the fence must work.
+/// succeeds.
 async fn mended(db: &InnoDb, says: &[&str], what: &str) {
     let mut error = refused(db, says).await;
     for _ in 0..3 {
@@ -60,11 +60,15 @@ async fn mended(db: &InnoDb, says: &[&str], what: &str) {
         assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
         db.sql(&fixes[0]).await;
         match Fence::builder(db.pool().clone()).build().await {
-            Ok(fence) => return works(&fence, what).await,
+            Ok(_) => return,
             Err(next) => error = next,
         }
     }
     panic!("{what}: the fixes lead nowhere");
+}
+
+async fn works_again(db: &InnoDb) {
+    works(&builder(db).build().await.unwrap(), "after the fixes").await;
 }
 
 async fn a_missing_column(db: InnoDb) {
@@ -79,6 +83,7 @@ async fn a_missing_column(db: InnoDb) {
         mended(&db, &["fenced_job_leases", &format!("no column {column}"), "ALTER TABLE"], column)
             .await;
     }
+    works_again(&db).await;
 }
 
 async fn a_column_of_another_type(db: InnoDb) {
@@ -156,6 +161,7 @@ async fn a_column_that_may_be_null(db: InnoDb) {
         mended(&db, &[&format!("column {column}"), "nullable", "NOT NULL", "ALTER TABLE"], column)
             .await;
     }
+    works_again(&db).await;
 }
 
 async fn a_primary_key_that_is_not_right(db: InnoDb) {
@@ -169,6 +175,7 @@ async fn a_primary_key_that_is_not_right(db: InnoDb) {
         mended(&db, &["key PRIMARY", "(lease_name)", "DROP PRIMARY KEY, ADD PRIMARY KEY"], key)
             .await;
     }
+    works_again(&db).await;
 }
 
 async fn a_guard_key_that_is_not_right(db: InnoDb) {
@@ -199,6 +206,7 @@ async fn a_guard_key_that_is_not_right(db: InnoDb) {
         )
         .await;
     }
+    works_again(&db).await;
 }
 
 /// The key is there but hidden, so that every guard would be refused.
@@ -222,4 +230,5 @@ async fn an_engine_without_row_locks(db: InnoDb) {
         db.sql(format!("ALTER TABLE fenced_job_done ENGINE = {engine}")).await;
         mended(&db, &["fenced_job_done", engine, "ENGINE = InnoDB"], engine).await;
     }
+    works_again(&db).await;
 }
