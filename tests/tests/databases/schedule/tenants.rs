@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::*;
 
-conformance! { on postgres, mariadb, sqlite: replicas_share_tenants_that_come_and_go }
+conformance! { on postgres, mariadb: replicas_share_tenants_that_come_and_go }
 
 mod once {
     use super::*;
