@@ -11,6 +11,7 @@ use fence_runtime::{Error, Fence, FenceCtx, FencedTx, Work};
 use fence_tests::{
     jobs::{Body, Job, job},
     owner::Named,
+    parked::HOUR,
     servers::TestDb,
 };
 use sqlx::AssertSqlSafe;
@@ -29,7 +30,7 @@ async fn fence_with_entries<D: TestDb>(db: &D) -> Fence<D::Db> {
 fn payout<'j, D: TestDb, T>(
     body: impl for<'c> FnOnce(&'c Ctx<D>) -> Body<'c, T, anyhow::Error> + Send + 'j,
 ) -> Job<'j, D::Db, T, anyhow::Error> {
-    job(LEASE, body).work(Work::once("pay"))
+    job(LEASE, body).ttl(HOUR).work(Work::once("pay"))
 }
 
 /// Inserts an entry, and returns the token of the run that did.

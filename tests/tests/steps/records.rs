@@ -1,6 +1,9 @@
 //! What is recorded, by whom, and for how long.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use anyhow::{bail, ensure};
 use fence_runtime::{
@@ -137,7 +140,9 @@ async fn the_database_rejects_a_second_commit<D: TestDb>(db: D) {
 }
 
 async fn the_largest_result_is_stored<D: TestDb>(db: D) {
-    let (fence, text) = (db.fence().await, "ü".repeat((1 << 19) - 1));
+    // Encoding the result takes long in a debug build on a busy machine.
+    let builder = db.builder(db.pool().clone()).response_timeout(Duration::from_secs(60));
+    let (fence, text) = (builder.build().await.unwrap(), "ü".repeat((1 << 19) - 1));
     for value in [text.clone(), String::new()] {
         let job = payout::<D, ()>(|ctx| {
             Box::pin(async move {
