@@ -63,9 +63,10 @@ impl Cluster {
         let cluster = cluster.ok()?;
         // The images of `.ci/images.sh` already have the result of an `initdb`.
         let init = format!(
-            "echo $PGPASSWORD >/nodes/password
-             cp -a /usr/share/pg-template $PGDATA 2>/dev/null ||
-               initdb --no-sync -E UTF8 --locale=C -U postgres -A password --pwfile=/nodes/password
+            "if [ -d /usr/share/pg-template ]; then cp -a /usr/share/pg-template $PGDATA
+             else initdb --no-sync -E UTF8 --locale=C -U postgres -A trust; fi
+             echo \"ALTER ROLE postgres PASSWORD '$PGPASSWORD'\" | postgres --single -F postgres
+             sed -i 's/trust$/password/' $PGDATA/pg_hba.conf
              echo \"{SETTINGS}\" >>$PGDATA/postgresql.conf"
         );
         cluster.primary.shell(&init).await;
