@@ -1,18 +1,21 @@
 //! One term of a lease in this process: until when the lease may be relied on, whether it is lost,
 //! and how the transactions of its job ended.
 
+mod tracked_tx;
+
 use std::{
     borrow::Cow,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::Duration,
 };
 
 use tokio::{sync::watch, time::Instant};
-use tracing::{debug, warn};
+use tracing::warn;
 
+pub(crate) use self::tracked_tx::TrackedTx;
 use crate::{
     backend::{Identity, Outcome},
     error::{Error, ErrorKind},
@@ -351,129 +354,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A transaction as its term keeps track of it, from before it begins until it has ended
-/// completely.
-pub(crate) struct TrackedTx {
-    term: Arc<Term>,
-    is_open: bool,
-    /// When the job left it.
-    left: Option<Turn>,
-    suspends: bool,
-    completes: bool,
-    /// What the run is told if this is dropped before the transaction's end is known.
-    if_dropped: Option<Ended>,
-}
-
-impl TrackedTx {
-    pub(crate) fn beginning(term: Arc<Term>) -> Self {
-        term.transactions.send_modify(|transactions| transactions.beginning_or_ending += 1);
-        Self {
-            term,
-            is_open: false,
-            left: None,
-            suspends: false,
-            completes: false,
-            if_dropped: None,
-        }
-    }
-
-    /// Nobody can take over, or renew, until the transaction ends: the local deadline stands still.
-    pub(crate) fn suspend_deadline(&mut self) {
-        self.suspends = true;
-        lock(&self.term.clock).suspended_by += 1;
-    }
-
-    /// The transaction is in the job's hands. One whose `begin()` was dropped never gets there: it
-    /// is ended in the background.
-    pub(crate) fn handed_over(&mut self) {
-        self.is_open = true;
-        self.term.transactions.send_modify(|transactions| {
-            transactions.beginning_or_ending -= 1;
-            transactions.open += 1;
-        });
-    }
-
-    /// The job leaves the transaction.
-    pub(crate) fn ending(&mut self) {
-        self.left();
-        if std::mem::take(&mut self.is_open) {
-            self.term.transactions.send_modify(|transactions| {
-                transactions.open -= 1;
-                transactions.beginning_or_ending += 1;
-            });
-        }
-    }
-
-    fn left(&mut self) -> Turn {
-        *self.left.get_or_insert_with(|| lock(&self.term.last).next_turn())
-    }
-
-    fn set_ended(&mut self, ended: Ended) {
-        let left = self.left();
-        self.term.set_ended(left, ended);
-    }
-
-    /// The commit that is about to be sent also releases the lease.
-    pub(crate) fn completing(&mut self) {
-        self.completes = true;
-        self.term.transactions.send_modify(|transactions| transactions.completing += 1);
-    }
-
-    /// Where the lease was not released, or nobody knows, it is kept and released as any other.
-    fn stop_completing(&mut self, is_committed: bool) {
-        if std::mem::take(&mut self.completes) {
-            self.term.transactions.send_modify(|transactions| {
-                transactions.completing -= 1;
-                transactions.is_completed |= is_committed;
-            });
-            if is_committed {
-                let Identity { name: lease, token, .. } = &self.term.id;
-                debug!(target: TARGET, %lease, %token, "lease released");
-            }
-        }
-    }
-
-    /// There is something to commit, or it is being committed.
-    pub(crate) fn if_dropped(&mut self, ended: Ended) {
-        self.if_dropped = Some(ended);
-    }
-
-    pub(crate) fn dropped(&mut self) {
-        if let Some(ended) = self.if_dropped.take() {
-            self.set_ended(ended);
-        }
-    }
-
-    pub(crate) fn ended(&mut self, ended: Ended) {
-        self.stop_completing(ended.outcome == Outcome::Committed);
-        self.if_dropped = None;
-        self.set_ended(ended);
-    }
-
-    /// The job has asked for the rollback: noted only if there was something to commit.
-    pub(crate) fn rolled_back(&mut self) {
-        if self.if_dropped.take().is_some() {
-            self.set_ended(Ended::rolled_back());
-        }
-    }
-
-    pub(crate) fn term(&self) -> &Arc<Term> {
-        &self.term
-    }
-}
-
-impl Drop for TrackedTx {
-    fn drop(&mut self) {
-        self.stop_completing(false);
-        self.dropped();
-        if self.suspends {
-            lock(&self.term.clock).suspended_by -= 1;
-        }
-        self.ending();
-        self.term.transactions.send_modify(|transactions| transactions.beginning_or_ending -= 1);
-    }
-}
-
 #[cfg(test)]
 impl Term {
     pub(crate) fn of_a_test() -> Self {
@@ -488,7 +368,7 @@ impl Term {
             token: FenceToken::from_database(7).expect("a token"),
             work: None,
             attempt: None,
-            steps: Arc::default(),
+            steps: Default::default(),
         };
         let ttl = Duration::from_secs(30);
         let settings = Settings::new(options, &Untyped::new("a"), ttl).expect("settings");
