@@ -2,6 +2,7 @@
 
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use sqlx::Execute;
 
 use crate::{
@@ -131,7 +132,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Cancel safety
     /// If cancelled, it finishes in the background and frees its connection.
     pub async fn read(&self) -> Result<ReadTx<'_, DB>, Error> {
-        ReadTx::begin(&self.shared, &self.term).await
+        ReadTx::begin(&self.shared, &self.term).boxed().await
     }
 
     /// Runs `body` in a fenced transaction. Commits if it returns `Ok`, and rolls back otherwise.

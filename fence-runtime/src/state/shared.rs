@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use sqlx::Pool;
 use tokio::{
     sync::watch,
@@ -86,7 +87,7 @@ impl<DB: Backend> Shared<DB> {
         About: Clone + Send + Sync + 'static,
         T: Send + 'static,
     {
-        ask(&self.connections, &self.tables, failed, about, question).await
+        ask(&self.connections, &self.tables, failed, about, question).boxed().await
     }
 
     /// Runs statements that are safe to repeat, as one transaction.

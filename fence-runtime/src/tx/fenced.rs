@@ -2,6 +2,7 @@
 
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use sqlx::{Connection, Execute, Executor, Transaction};
 
 use crate::{
@@ -118,7 +119,8 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
         options: TxOptions,
     ) -> Result<Self, Error> {
         let opening = options.opening(term.settings.ttl, shared.receipts);
-        let inner = FencedTransaction::begin(shared, term, opening).await?;
+        // Boxed, or the compiler checks this large future for `Send` again in each job.
+        let inner = FencedTransaction::begin(shared, term, opening).boxed().await?;
         Ok(Self { inner, lease, invariant: PhantomData })
     }
 
