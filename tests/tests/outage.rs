@@ -45,7 +45,7 @@ macro_rules! outages {
 }
 
 outages! {
-    // The server only is silent or absent in these, so one for each driver is enough.
+    // The first four test the client, so one server for each driver is enough.
     a_server_that_is_paused_for_less_costs_nothing on postgres PostgresDb | mariadb MariaDb,
     a_server_that_is_paused_for_longer_costs_the_lease_and_no_restart
         on postgres PostgresDb | mariadb MariaDb,
