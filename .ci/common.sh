@@ -16,6 +16,7 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-16}
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0
 # Asks rustc's allocator for huge pages, which saves about a tenth of its time in a virtual machine.
 export MALLOC_CONF=${MALLOC_CONF:-thp:always}
+export CC=${CC:-$PWD/.ci/cc}
 # Not by a variable: the compiler that trybuild starts would be clippy as well.
 linted=(--config "build.rustc-workspace-wrapper='$PWD/.ci/lint'")
 

@@ -10,8 +10,8 @@ list_artifacts() {
 }
 
 builds() {
-  grep "\"package_id\":\"[^\"]*${1//_/.}" "$work/artifacts" |
-    grep -o "[^\"]*/lib${1%@*}-[0-9a-f]*\.\(rlib\|so\)"
+  LC_ALL=C grep "\"package_id\":\"[^\"]*${1//_/.}" "$work/artifacts" |
+    LC_ALL=C grep -o "[^\"]*/lib${1%@*}-[0-9a-f]*\.\(rlib\|so\)"
 }
 
 # sqlx's macros have their own builds of some crates. Prefers the one that the runtime links.
@@ -20,6 +20,7 @@ library() {
   files=$(builds "$1") || return
   mapfile -t files <<<"$files"
   for file in "${files[@]}"; do
+    [ "$file" != "${files[-1]}" ] || break
     grep -qF "$(basename "${file##*-}" .rlib)" "$(builds fence_runtime | tail -1)" && break
   done
   echo "$file"
