@@ -26,6 +26,7 @@ use tokio::time::Instant;
 
 conformance! { on postgres, mariadb, sqlite:
     a_holder_that_is_gone_is_followed_when_its_lease_has_expired,
+    each_of_many_has_its_turn,
     no_connection_is_held_between_two_looks,
     a_table_that_is_restored_meanwhile_gives_out_no_token_twice,
 }
@@ -34,7 +35,6 @@ mod on_one_database {
     use super::*;
 
     conformance! { on sqlite:
-        each_of_many_has_its_turn,
         it_starts_when_the_holder_has_ended,
         it_gives_up_in_time_and_says_who_has_it,
         time_to_wait_is_no_time_to_live,

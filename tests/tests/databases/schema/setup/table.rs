@@ -155,7 +155,7 @@ async fn a_collation_that_does_not_compare_bytes(db: PostgresDb) {
         assert!(refused.message.contains("ICU"), "{refused}");
         return;
     }
-    migrated(&db).await;
+    works(&builder(&db).migrate().build().await.unwrap(), "before the changes").await;
     for column in ["lease_name", "owner_token"] {
         db.sql(format!(
             "ALTER TABLE fenced_job_leases ALTER COLUMN {column} TYPE text COLLATE any_case"

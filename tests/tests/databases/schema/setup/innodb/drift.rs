@@ -32,6 +32,10 @@ const COLUMNS: [&str; 8] = [
     "progress",
 ];
 
+async fn with_a_lease(db: &InnoDb) {
+    works(&builder(db).migrate().build().await.unwrap(), "before the changes").await;
+}
+
 /// A table without the checks that keep its columns from being changed.
 async fn unchecked(db: &InnoDb) {
     migrated(db).await;
@@ -125,7 +129,7 @@ async fn a_column_of_another_type(db: InnoDb) {
 }
 
 async fn a_column_of_another_character_set(db: InnoDb) {
-    migrated(&db).await;
+    with_a_lease(&db).await;
     for (column, other, set) in [
         ("holder", "varchar(255) CHARACTER SET latin1 NOT NULL", "latin1"),
         ("holder", "varchar(255) CHARACTER SET utf8mb3 NOT NULL", "utf8"),
@@ -150,7 +154,7 @@ async fn a_column_of_another_character_set(db: InnoDb) {
 }
 
 async fn a_column_that_may_be_null(db: InnoDb) {
-    migrated(&db).await;
+    with_a_lease(&db).await;
     for (column, kind) in [
         ("owner_token", "varbinary(64)"),
         ("fence_token", "bigint"),
@@ -179,7 +183,7 @@ async fn a_primary_key_that_is_not_right(db: InnoDb) {
 }
 
 async fn a_guard_key_that_is_not_right(db: InnoDb) {
-    migrated(&db).await;
+    with_a_lease(&db).await;
     db.sql("ALTER TABLE fenced_job_leases DROP INDEX uq_fence").await;
     mended(
         &db,
@@ -221,7 +225,7 @@ async fn a_guard_key_that_nobody_may_use(db: InnoDb) {
 }
 
 async fn an_engine_without_row_locks(db: InnoDb) {
-    migrated(&db).await;
+    with_a_lease(&db).await;
     for engine in ["MyISAM", "MEMORY"] {
         // A MEMORY table cannot have text columns.
         let progress = if engine == "MEMORY" { "DROP COLUMN progress, " } else { "" };
