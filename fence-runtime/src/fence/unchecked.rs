@@ -9,7 +9,8 @@ use crate::{
     error::Error,
 };
 
-/// What the tests' PostgreSQL server supports. Asking it for each fence would cost a connection.
+/// What the PostgreSQL server supports; all unchecked fences of a process use the same server.
+/// Querying it for each fence would cost a connection.
 static POSTGRES: OnceLock<SessionSettings> = OnceLock::new();
 
 impl<DB: Backend> FenceBuilder<DB> {

@@ -132,6 +132,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Cancel safety
     /// If cancelled, it finishes in the background and frees its connection.
     pub async fn read(&self) -> Result<ReadTx<'_, DB>, Error> {
+        // Boxed, or the compiler checks this large future for `Send` again in each job.
         ReadTx::begin(&self.shared, &self.term).boxed().await
     }
 

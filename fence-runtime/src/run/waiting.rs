@@ -79,7 +79,7 @@ impl Waiting {
 mod tests {
     use super::*;
 
-    /// An answer that is fresh however long the machine stalls.
+    /// A time in the future, so that a stall cannot make it old.
     fn just_now() -> Instant {
         Instant::now() + Duration::from_secs(3600)
     }

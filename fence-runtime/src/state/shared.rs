@@ -87,6 +87,7 @@ impl<DB: Backend> Shared<DB> {
         About: Clone + Send + Sync + 'static,
         T: Send + 'static,
     {
+        // Boxed, or the compiler checks this large future for `Send` again in each job.
         ask(&self.connections, &self.tables, failed, about, question).boxed().await
     }
 

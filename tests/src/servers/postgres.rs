@@ -327,8 +327,11 @@ async fn in_container() -> Result<(String, Running), String> {
         env: vec![
             ("POSTGRES_PASSWORD", password.clone()),
             ("POSTGRES_HOST_AUTH_METHOD", "password".into()),
-            // Huge pages make each new backend a little cheaper.
-            ("GLIBC_TUNABLES", format!("glibc.malloc.hugetlb={}", u8::from(!small.is_empty()))),
+            // Huge pages make each new backend a little cheaper. Not for the benchmarks either.
+            (
+                "GLIBC_TUNABLES",
+                format!("glibc.malloc.hugetlb={}", u8::from(cfg!(debug_assertions))),
+            ),
         ],
         // No data has to survive a crash. Many connections, because several tests at once have 32
         // contenders each.
