@@ -88,7 +88,8 @@ impl<DB: Backend> Admin<DB> {
             let rows = self.rows_after(clock, selector, &mut next, BATCH).await?;
             if rows.iter().any(|row| !UnfinishedWork::parts(row, selector).is_empty()) {
                 // In this order: the rows change only together with the schedule's revision.
-                let snapshots = self.snapshots(&rows).await?;
+                let keys = rows.iter().map(schedule_of).collect::<Result<_, _>>()?;
+                let snapshots = self.snapshots(keys).await?;
                 let rows = self.rows_after(clock, selector, &mut after.clone(), BATCH).await?;
                 let units = self.dismiss_rows(&rows, &snapshots, selector, reason).await?;
                 (count, tries) = (count + units, if units > 0 { 0 } else { tries + 1 });
@@ -106,9 +107,10 @@ impl<DB: Backend> Admin<DB> {
         Err(Error::new(ErrorKind::Database, message))
     }
 
-    /// The state of each row's schedule.
-    async fn snapshots(&self, rows: &[UnfinishedRow]) -> Result<Vec<(StateKey, Snapshot)>, Error> {
-        let mut keys: Vec<StateKey> = rows.iter().map(schedule_of).collect::<Result<_, _>>()?;
+    async fn snapshots(&self, mut keys: Vec<StateKey>) -> Result<Vec<(StateKey, Snapshot)>, Error> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
         keys.dedup();
         let read = self.ask("the jobs' state could not be read", keys.clone(), |link, keys| {
             Box::pin(state::read(link, keys))
@@ -193,21 +195,45 @@ impl<DB: Backend> Admin<DB> {
             return Err(Error::new(ErrorKind::Schema, message));
         }
         let (steps, mut keys) = (steps.unwrap_or_default(), HashMap::<_, Vec<_>>::new());
-        let leases = Vec::from_iter(steps.iter().map(|step| step.lease.clone()));
-        let mut heirs = Vec::new();
-        if leases.is_empty() {
-            return Ok((keys, heirs));
-        }
-        let schedules = self.read(steps::checkpoints(&self.tables, &leases)).await?;
+        let (schedules, mut heirs) = (self.schedules_that_try(&steps).await?, Vec::new());
         for StepRow { lease, work_key, .. } in steps {
-            let mut schedules = schedules.iter().filter(|[of, ..]| *of == lease);
-            match schedules.find_map(|[_, job, it]| Some((job, tries_with_steps(it, &work_key)?))) {
+            let mut schedules = schedules.iter().filter(|(of, _)| of.lease.as_str() == lease);
+            match schedules.find_map(|(of, it)| Some((&of.job, tries_with_steps(it, &work_key)?))) {
                 Some((_, true)) => {}
-                Some((job, false)) => heirs.push([lease, job.clone(), work_key]),
+                Some((job, false)) => heirs.push([lease, job.to_string(), work_key]),
                 None => keys.entry(lease).or_default().push(work_key),
             }
         }
         Ok((keys, heirs))
+    }
+
+    /// The schedules that may still try the work of these steps, with their completion records.
+    async fn schedules_that_try(
+        &self,
+        steps: &[StepRow],
+    ) -> Result<Vec<(StateKey, Snapshot)>, Error> {
+        if steps.is_empty() {
+            return Ok(Vec::new());
+        }
+        let leases = Vec::from_iter(steps.iter().map(|step| step.lease.clone()));
+        let live = self.read(steps::live_schedules(&self.tables, &leases)).await?;
+        let keys = live.iter().map(|[lease, job]| schedule_key(lease, job));
+        let mut schedules = self.snapshots(keys.collect::<Result<_, _>>()?).await?;
+        schedules.retain(|(of, snapshot)| {
+            let mut steps = steps.iter().filter(|step| step.lease == of.lease.as_str());
+            steps.any(|step| tries_with_steps(snapshot, &step.work_key).is_some())
+        });
+        if schedules.is_empty() {
+            return Ok(schedules);
+        }
+        let keys = Vec::from_iter(schedules.iter().map(|(key, _)| key.clone()));
+        let read = self.ask("the jobs' completions could not be read", keys, |link, keys| {
+            Box::pin(state::read_lease(link, keys))
+        });
+        for ((_, snapshot), (completions, _)) in schedules.iter_mut().zip(read.await?) {
+            snapshot.completions.extend(completions);
+        }
+        Ok(schedules)
     }
 
     fn dismissal(&self, key: &StateKey, work: &UnfinishedWork, reason: &str) -> Action {
@@ -220,10 +246,12 @@ impl<DB: Backend> Admin<DB> {
     }
 }
 
-fn schedule_of(
-    UnfinishedRow { position: [lease, job, _], .. }: &UnfinishedRow,
-) -> Result<StateKey, Error> {
-    Ok(StateKey::schedule(&LeaseName::new(lease.clone())?, &job.as_str().into()))
+fn schedule_of(row: &UnfinishedRow) -> Result<StateKey, Error> {
+    schedule_key(&row.position[0], &row.position[1])
+}
+
+fn schedule_key(lease: &str, job: &str) -> Result<StateKey, Error> {
+    Ok(StateKey::schedule(&LeaseName::new(lease.to_owned())?, &job.into()))
 }
 
 fn lists(row: &UnfinishedRow, key: &str) -> bool {

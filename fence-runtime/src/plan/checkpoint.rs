@@ -137,12 +137,6 @@ pub(crate) fn steps_line(key: &str) -> String {
     format!("\nsteps {key}")
 }
 
-/// If a stored checkpoint still tries this occurrence: whether it has used steps for it.
-pub(crate) fn tries_with_steps(checkpoint: &str, key: &str) -> Option<bool> {
-    let is_tried = |entry: &&Entry| entry.status == Status::Open && entry.token != LISTED;
-    Checkpoint::parse(checkpoint)?.entry(key).filter(is_tried).map(|entry| entry.has_steps)
-}
-
 /// Whether the job of a stored checkpoint has ever used steps.
 pub(crate) fn uses_steps(checkpoint: &str) -> bool {
     Checkpoint::parse(checkpoint).is_some_and(|it| it.uses_steps)

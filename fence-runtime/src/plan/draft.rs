@@ -14,6 +14,13 @@ use crate::{
     text::first_line,
 };
 
+/// If a schedule still tries this occurrence: whether it has used steps for it. The stored
+/// checkpoint alone does not tell, because it can show a completed occurrence as open.
+pub(crate) fn tries_with_steps(snapshot: &Snapshot, key: &str) -> Option<bool> {
+    let is_tried = |entry: &&Entry| entry.status == Status::Open && entry.token != LISTED;
+    Draft::load(snapshot).ok()?.checkpoint.entry(key).filter(is_tried).map(|entry| entry.has_steps)
+}
+
 pub(super) struct Draft<'a> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) now: i64,

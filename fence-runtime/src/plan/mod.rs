@@ -25,10 +25,10 @@ pub(crate) mod unit;
 
 pub(crate) use catch_up::plan_schedule;
 pub(crate) use checkpoint::{
-    BOUNDED, DIRECT, RULES, SUCCEEDED_AT, Span, steps_line, tries_with_steps, uses_steps,
-    waiting_note,
+    BOUNDED, DIRECT, RULES, SUCCEEDED_AT, Span, steps_line, uses_steps, waiting_note,
 };
 pub(crate) use continuous::{CONTINUOUS, STABLE_AFTER, plan_continuous};
+pub(crate) use draft::tries_with_steps;
 
 /// The `schedule` of `once` work or of a request that has used steps.
 pub(crate) const HAS_STEPS: &str = "steps";

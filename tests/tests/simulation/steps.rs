@@ -17,6 +17,7 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     once_work_with_steps_is_listed_until_dismissed,
     an_optional_period_with_steps_is_listed_and_resumed,
     a_rerun_that_stops_half_way_is_listed_and_resumed,
+    a_dismissed_rerun_starts_afresh,
     a_newer_generation_leaves_replaced_steps_to_pruning,
     records_do_not_outlive_their_completion_record,
     a_period_that_two_names_list_keeps_its_steps_until_both_are_dismissed,
@@ -28,6 +29,7 @@ conformance! { on sqlite, postgres, mysql, mariadb:
 mod once {
     use super::*;
     conformance! { on sqlite:
+        a_dismissed_rerun_of_an_earlier_period_leaves_no_records,
         a_dismissal_outlasts_a_rename,
         repeat_honours_a_dismissal_under_another_name,
         a_required_name_runs_what_an_optional_one_gave_up,
@@ -152,6 +154,45 @@ async fn a_rerun_that_stops_half_way_is_listed_and_resumed<D: Settable>(db: D) {
         assert_eq!((debits.take().len(), service.listed().await.len()), (count, listed));
         assert_eq!(service.db.int(RECORDS).await, listed as i64);
     }
+}
+
+/// The checkpoint shows a completed period as open until the schedule next changes.
+async fn a_dismissed_rerun_starts_afresh<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let (work, key) = (daily().max_attempts(1), "2027-03-20T02:00:00");
+    for _ in 0..2 {
+        debits.work(&service, &work, End::SucceedsWithoutSteps).await;
+        service.wait(HOUR * 2).await;
+    }
+    for _ in 0..2 {
+        service.admin.rerun(&lease(), None, key, "why").await.unwrap();
+        debits.work(&service, &work, End::Fails).await;
+        assert_eq!(debits.take(), [key]);
+        assert_eq!(service.admin.dismiss(&lease(), None, Some(key), "why").await.unwrap(), 1);
+    }
+    assert_eq!(service.db.int(RECORDS).await, 0);
+}
+
+/// A rerun has completed the period, and the schedule's latest attempt was for another.
+async fn a_dismissed_rerun_of_an_earlier_period_leaves_no_records<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let (work, key) = (daily().catch_up(2).backoff(DAY * 9, DAY * 9), "2027-03-20T02:00:00");
+    for wait in [HOUR * 2, DAY, HOUR] {
+        debits.work(&service, &work, End::FailsWithoutSteps).await;
+        service.wait(wait).await;
+    }
+    let schedule = "fenced_job_state WHERE unit = 'schedule'";
+    service.db.sql(format!("CREATE TABLE earlier AS SELECT * FROM {schedule}")).await;
+    for end in [End::SucceedsWithoutSteps, End::Fails] {
+        service.admin.rerun(&lease(), None, key, "why").await.unwrap();
+        debits.work(&service, &work, end).await;
+    }
+    // As if the replica had stopped before it stored the completion in the checkpoint.
+    let restore = "INSERT INTO fenced_job_state SELECT * FROM earlier";
+    service.db.sql(format!("DELETE FROM {schedule}; {restore}")).await;
+    service.wait(DAY * 10).await;
+    assert_eq!(service.admin.dismiss(&lease(), None, Some(key), "why").await.unwrap(), 1);
+    assert_eq!((debits.take(), service.db.int(RECORDS).await), (vec![key.to_owned()], 0));
 }
 
 async fn a_dismissed_trigger_leaves_the_steps_of_its_period<D: Settable>(db: D) {

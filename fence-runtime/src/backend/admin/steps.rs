@@ -48,16 +48,13 @@ pub(crate) fn latest<P: Sql>(tables: &Tables, leases: &[String]) -> Select<P, St
     }
 }
 
-/// The lease, the job and the checkpoint of each schedule of these leases that is not retired.
-pub(crate) fn checkpoints<P: Sql>(tables: &Tables, leases: &[String]) -> Select<P, [String; 3]> {
+/// The lease and the job of each schedule of these leases that is not retired.
+pub(crate) fn live_schedules<P: Sql>(tables: &Tables, leases: &[String]) -> Select<P, [String; 2]> {
     let sql = format!(
-        "SELECT lease_name, job, checkpoint FROM {} WHERE lease_name IN ({}) \
+        "SELECT lease_name, job FROM {} WHERE lease_name IN ({}) \
          AND unit = 'schedule' AND next_at IS NOT NULL AND checkpoint IS NOT NULL",
         tables.state(),
         keys::<P>(leases)
     );
-    Select {
-        sql,
-        decode: |row| Ok([row.text("lease_name")?, row.text("job")?, row.text("checkpoint")?]),
-    }
+    Select { sql, decode: |row| Ok([row.text("lease_name")?, row.text("job")?]) }
 }
