@@ -327,7 +327,7 @@ async fn in_container() -> Result<(String, Running), String> {
         env: vec![
             ("POSTGRES_PASSWORD", password.clone()),
             ("POSTGRES_HOST_AUTH_METHOD", "password".into()),
-            // Huge pages make each new backend a little cheaper. Not for the benchmarks either.
+            // Huge pages make each new backend a little cheaper. The benchmarks do not use them.
             (
                 "GLIBC_TUNABLES",
                 format!("glibc.malloc.hugetlb={}", u8::from(cfg!(debug_assertions))),
