@@ -26,7 +26,7 @@ use crate::{
     plan::{
         amend::{Amended, Amendment, amend},
         snapshot::{Snapshot, StateKey},
-        tries_with_steps, uses_steps,
+        tried_keys, uses_steps,
     },
     text::quoted,
 };
@@ -138,16 +138,18 @@ impl<DB: Backend> Admin<DB> {
             let owed =
                 rows.iter().flat_map(|row| &row.owed).map(|it| (it.clone(), selector.parts(it)));
             let periods = Amendment::Dismiss(owed.filter(|it| !it.1.is_empty()).collect());
-            let dismissal = match snapshots.iter().find(|it| it.0 == key) {
-                _ if rows[0].owed.is_none() => Dismissal::Work(&rows[0]),
-                Some((_, snapshot)) if !work.is_empty() => {
+            let Some((_, snapshot)) = snapshots.iter().find(|it| it.0 == key) else { continue };
+            let token = snapshot.lease.as_ref().map(|lease| lease.token);
+            let dismissal = match rows[0].owed {
+                None => Dismissal::Work { row: &rows[0], token },
+                Some(_) if !work.is_empty() => {
                     let amended =
                         amend(snapshot, &periods).map_err(|it| it.of_lease(&key.lease))?;
                     let Amended::Update(update) = amended else { continue };
                     let keys = work.iter().map(|it| (it.work_key.clone(), it.last_key.clone()));
                     Dismissal::Periods {
                         change: Change::new(key.clone(), snapshot, *update).into(),
-                        token: snapshot.lease.as_ref().map(|lease| lease.token),
+                        token,
                         parts: keys.collect(),
                         heir: &rows[0].heir,
                     }
@@ -195,45 +197,36 @@ impl<DB: Backend> Admin<DB> {
             return Err(Error::new(ErrorKind::Schema, message));
         }
         let (steps, mut keys) = (steps.unwrap_or_default(), HashMap::<_, Vec<_>>::new());
-        let (schedules, mut heirs) = (self.schedules_that_try(&steps).await?, Vec::new());
-        for StepRow { lease, work_key, .. } in steps {
-            let mut schedules = schedules.iter().filter(|(of, _)| of.lease.as_str() == lease);
-            match schedules.find_map(|(of, it)| Some((&of.job, tries_with_steps(it, &work_key)?))) {
+        let (tried, mut heirs) = (self.tried(&steps).await?, Vec::new());
+        for StepRow { lease, work_key, is_done, .. } in steps {
+            match tried.get(&(lease.clone(), work_key.clone())).filter(|_| !is_done) {
                 Some((_, true)) => {}
-                Some((job, false)) => heirs.push([lease, job.to_string(), work_key]),
+                Some((job, false)) => heirs.push([lease, job.clone(), work_key]),
                 None => keys.entry(lease).or_default().push(work_key),
             }
         }
         Ok((keys, heirs))
     }
 
-    /// The schedules that may still try the work of these steps, with their completion records.
-    async fn schedules_that_try(
+    /// For the leases of these steps, by lease and work key: a job whose schedule still tries the
+    /// key, and whether it has used steps for it.
+    async fn tried(
         &self,
         steps: &[StepRow],
-    ) -> Result<Vec<(StateKey, Snapshot)>, Error> {
+    ) -> Result<HashMap<(String, String), (String, bool)>, Error> {
+        let mut tried = HashMap::new();
         if steps.is_empty() {
-            return Ok(Vec::new());
+            return Ok(tried);
         }
         let leases = Vec::from_iter(steps.iter().map(|step| step.lease.clone()));
         let live = self.read(steps::live_schedules(&self.tables, &leases)).await?;
         let keys = live.iter().map(|[lease, job]| schedule_key(lease, job));
-        let mut schedules = self.snapshots(keys.collect::<Result<_, _>>()?).await?;
-        schedules.retain(|(of, snapshot)| {
-            let mut steps = steps.iter().filter(|step| step.lease == of.lease.as_str());
-            steps.any(|step| tries_with_steps(snapshot, &step.work_key).is_some())
-        });
-        if schedules.is_empty() {
-            return Ok(schedules);
+        for (of, snapshot) in self.snapshots(keys.collect::<Result<_, _>>()?).await? {
+            for (key, has_steps) in tried_keys(&snapshot).map_err(|it| it.of_lease(&of.lease))? {
+                tried.entry((of.lease.to_string(), key)).or_insert((of.job.to_string(), has_steps));
+            }
         }
-        let keys = Vec::from_iter(schedules.iter().map(|(key, _)| key.clone()));
-        let read = self.ask("the jobs' completions could not be read", keys, |link, keys| {
-            Box::pin(state::read_lease(link, keys))
-        });
-        for ((_, snapshot), (completions, _)) in schedules.iter_mut().zip(read.await?) {
-            snapshot.completions.extend(completions);
-        }
-        Ok(schedules)
+        Ok(tried)
     }
 
     fn dismissal(&self, key: &StateKey, work: &UnfinishedWork, reason: &str) -> Action {

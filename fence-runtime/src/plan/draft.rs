@@ -14,11 +14,12 @@ use crate::{
     text::first_line,
 };
 
-/// If a schedule still tries this occurrence: whether it has used steps for it. The stored
+/// The keys that a schedule still tries, and whether it has used steps for each. The stored
 /// checkpoint alone does not tell, because it can show a completed occurrence as open.
-pub(crate) fn tries_with_steps(snapshot: &Snapshot, key: &str) -> Option<bool> {
-    let is_tried = |entry: &&Entry| entry.status == Status::Open && entry.token != LISTED;
-    Draft::load(snapshot).ok()?.checkpoint.entry(key).filter(is_tried).map(|entry| entry.has_steps)
+pub(crate) fn tried_keys(snapshot: &Snapshot) -> Result<Vec<(String, bool)>, Error> {
+    let checkpoint = Draft::load(snapshot)?.checkpoint;
+    let tried = checkpoint.open().filter(|entry| entry.token != LISTED);
+    Ok(tried.map(|entry| (entry.key.clone(), entry.has_steps)).collect())
 }
 
 pub(super) struct Draft<'a> {

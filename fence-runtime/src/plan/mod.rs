@@ -28,7 +28,7 @@ pub(crate) use checkpoint::{
     BOUNDED, DIRECT, RULES, SUCCEEDED_AT, Span, steps_line, uses_steps, waiting_note,
 };
 pub(crate) use continuous::{CONTINUOUS, STABLE_AFTER, plan_continuous};
-pub(crate) use draft::tries_with_steps;
+pub(crate) use draft::tried_keys;
 
 /// The `schedule` of `once` work or of a request that has used steps.
 pub(crate) const HAS_STEPS: &str = "steps";

@@ -18,6 +18,7 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     an_optional_period_with_steps_is_listed_and_resumed,
     a_rerun_that_stops_half_way_is_listed_and_resumed,
     a_dismissed_rerun_starts_afresh,
+    dismissing_a_rerun_deletes_its_pending_requests,
     a_newer_generation_leaves_replaced_steps_to_pruning,
     records_do_not_outlive_their_completion_record,
     a_period_that_two_names_list_keeps_its_steps_until_both_are_dismissed,
@@ -30,6 +31,7 @@ mod once {
     use super::*;
     conformance! { on sqlite:
         a_dismissed_rerun_of_an_earlier_period_leaves_no_records,
+        a_damaged_checkpoint_keeps_the_steps_of_its_period,
         a_dismissal_outlasts_a_rename,
         repeat_honours_a_dismissal_under_another_name,
         a_required_name_runs_what_an_optional_one_gave_up,
@@ -168,7 +170,9 @@ async fn a_dismissed_rerun_starts_afresh<D: Settable>(db: D) {
         service.admin.rerun(&lease(), None, key, "why").await.unwrap();
         debits.work(&service, &work, End::Fails).await;
         assert_eq!(debits.take(), [key]);
+        assert_eq!(service.status(LEASE).await.0, Health::GivenUp);
         assert_eq!(service.admin.dismiss(&lease(), None, Some(key), "why").await.unwrap(), 1);
+        assert_eq!(service.status(LEASE).await.0, Health::Ok);
     }
     assert_eq!(service.db.int(RECORDS).await, 0);
 }
@@ -187,12 +191,62 @@ async fn a_dismissed_rerun_of_an_earlier_period_leaves_no_records<D: Settable>(d
         service.admin.rerun(&lease(), None, key, "why").await.unwrap();
         debits.work(&service, &work, end).await;
     }
+    // More completions than a plan reads, as of another job on the lease.
+    let later = "WITH RECURSIVE m (n) AS (SELECT 1000 UNION SELECT n + 1 FROM m WHERE n < 1200)
+        INSERT INTO fenced_job_done (lease_name, work_key, fence_token, done_at, kept_until)
+        SELECT lease_name, '2027-03-20T03:00:00+' || n, fence_token, done_at, kept_until
+        FROM m, fenced_job_done WHERE work_key = '2027-03-20T02:00:00'";
+    assert_eq!(service.db.sql(later).await.rows, 201);
     // As if the replica had stopped before it stored the completion in the checkpoint.
     let restore = "INSERT INTO fenced_job_state SELECT * FROM earlier";
     service.db.sql(format!("DELETE FROM {schedule}; {restore}")).await;
     service.wait(DAY * 10).await;
     assert_eq!(service.admin.dismiss(&lease(), None, Some(key), "why").await.unwrap(), 1);
     assert_eq!((debits.take(), service.db.int(RECORDS).await), (vec![key.to_owned()], 0));
+}
+
+/// They were meant to continue its steps, and would repeat them.
+async fn dismissing_a_rerun_deletes_its_pending_requests<D: Settable>(db: D) {
+    let (service, debits, lease) = (Service::new(db).await, Debits::default(), &lease());
+    let (work, key) = (daily().max_attempts(1), "2027-03-20T02:00:00");
+    for _ in 0..2 {
+        debits.work(&service, &work, End::SucceedsWithoutSteps).await;
+        service.wait(HOUR * 2).await;
+    }
+    let rerun = async || service.admin.rerun(lease, None, key, "why").await.unwrap();
+    let dismiss = async || service.admin.dismiss(lease, None, Some(key), "why").await.unwrap();
+    rerun().await;
+    debits.work(&service, &work, End::Fails).await;
+    rerun().await;
+    assert_eq!(dismiss().await, 1);
+    debits.work(&service, &work, End::Succeeds).await;
+    assert_eq!(debits.take(), [key]);
+
+    // A request that waits for its retry must not stand in for a new one.
+    let work = daily().backoff(HOUR, HOUR);
+    rerun().await;
+    debits.work(&service, &work, End::Fails).await;
+    service.wait(HOUR * 2).await;
+    assert_eq!(dismiss().await, 1);
+    rerun().await;
+    debits.work(&service, &work, End::Succeeds).await;
+    assert_eq!((debits.take().len(), service.db.int(RECORDS).await), (2, 0));
+}
+
+async fn a_damaged_checkpoint_keeps_the_steps_of_its_period<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let work = daily().backoff(HOUR, HOUR);
+    debits.work(&service, &work, End::Fails).await;
+    service.wait(HOUR * 2).await;
+    debits.work(&service, &work, End::Fails).await;
+    service.admin.trigger(&lease(), None, "why").await.unwrap();
+    debits.work(&service, &work, End::Fails).await;
+    service.wait(HOUR * 2).await;
+    let damage = "UPDATE fenced_job_state SET checkpoint = 'open x' WHERE unit = 'schedule'";
+    service.db.sql(damage).await;
+    let error = service.admin.dismiss(&lease(), None, None, "why").await.unwrap_err();
+    assert!(error.to_string().contains("is damaged"), "{error}");
+    assert_eq!(service.db.int(RECORDS).await, 1);
 }
 
 async fn a_dismissed_trigger_leaves_the_steps_of_its_period<D: Settable>(db: D) {

@@ -15,7 +15,7 @@ use crate::{
         List,
         leases::AWAIT_ACQUIRE,
         steps::{FORGET_CLOSED, HAND_OVER, HAND_OVER_PERIOD},
-        transitions::{Change, DISMISS_WORK, OUTDATE},
+        transitions::{Change, DISMISS_GIVEN_UP, DISMISS_WORK, OUTDATE},
         unfinished::{decode, is_required_work},
         values,
     },
@@ -176,8 +176,9 @@ pub(crate) enum Dismissal<'a> {
         /// The job that would retry them.
         heir: &'a str,
     },
-    /// It does nothing if the work was attempted again since it was read.
-    Work(&'a UnfinishedRow),
+    /// It does nothing if the work was attempted again since it was read. For a request, any run
+    /// since the lease had `token` counts.
+    Work { row: &'a UnfinishedRow, token: Option<i64> },
 }
 
 /// Each dismissal has its history entries, of which the first names the revision, and those of its
@@ -192,17 +193,29 @@ pub(crate) fn dismiss<P: Sql>(
     for (dismissal, actions, with_steps) in dismissals {
         let Some(first) = actions.first() else { continue };
         let (scope, id) = (first.scope::<P>(), P::key(&first.id));
-        sql = match dismissal {
-            Dismissal::Periods { change, token, .. } => {
-                let (Action { lease, job, .. }, revision) = (first, Uuid::new_v4().to_string());
-                let values = values!(lease: lease, job: job, token: token, revision: revision);
-                sql.and(&[AWAIT_ACQUIRE, OUTDATE], &values).then(change.list(&first.id, "", None))
+        let outdate = |unit: &str, token: &Option<i64>| {
+            let (Action { lease, job, .. }, revision) = (first, Uuid::new_v4().to_string());
+            let values =
+                values!(lease: lease, job: job, unit: unit, token: token, revision: revision);
+            List::of(&[AWAIT_ACQUIRE, OUTDATE], &values)
+        };
+        // The dismissed row, and the keys and the other job of the requests to delete.
+        let (unit, requests) = match dismissal {
+            Dismissal::Periods { change, token, parts, heir } => {
+                sql = sql.then(outdate("schedule", token)).then(change.list(&first.id, "", None));
+                ("schedule", Some((parts.clone(), *heir)))
             }
-            Dismissal::Work(UnfinishedRow { position: [lease, job, unit], revision, .. }) => {
+            Dismissal::Work { row, token } => {
+                let UnfinishedRow { position: [lease, job, unit], revision, key, heir, .. } = row;
+                let is_request = matches!(Unit::parse(unit), Unit::Request(_));
+                if is_request {
+                    sql = sql.then(outdate(unit, token));
+                }
                 let values = values!(
                     lease: lease, job: job, unit: unit, revision: first.id, planned_from: revision,
                 );
-                sql.and(&[DISMISS_WORK], &values)
+                sql = sql.and(&[DISMISS_WORK], &values);
+                (&**unit, is_request.then(|| (vec![(key.clone(), key.clone())], &**heir)))
             }
         };
         let is_stored = format!("EXISTS (SELECT 1 FROM {state} WHERE {scope} AND revision = {id})");
@@ -210,20 +223,27 @@ pub(crate) fn dismiss<P: Sql>(
             sql = sql.and_text(format!("{} AND {is_stored}", action.insert::<P>(tables, None)));
         }
         let entry = format!("FROM {history} WHERE {scope} AND fence_token = 0 AND id = {id}");
-        if let Dismissal::Periods { change, parts, heir, .. } = dismissal {
-            let [lease, job, heir] = [first.lease.as_str(), &change.key.job, heir].map(P::key);
+        if let Some((parts, heir)) = requests {
+            let job = first.job.as_deref().unwrap_or_default();
+            let [lease, job, heir] = [first.lease.as_str(), job, heir].map(P::key);
             let rows = format!(
                 "lease_name = {lease} AND job IN ({job}, {heir}) AND ({}) \
                  AND EXISTS (SELECT 1 {entry})",
-                has_key_in::<P>(parts)
+                has_key_in::<P>(&parts)
             );
+            let attempts = format!("unit LIKE 'request/%' AND revision <> {id}");
             sql = sql
-                .and_text(format!("DELETE FROM {state} WHERE {rows} AND unit LIKE 'request/%'"))
+                .and_text(format!("DELETE FROM {state} WHERE {rows} AND {attempts}"))
                 .and_text(format!("DELETE FROM {} WHERE {rows}", tables.requests()));
         }
+        if let (Dismissal::Work { row, .. }, Unit::Request(_)) = (dismissal, Unit::parse(unit)) {
+            let values = values!(
+                lease: first.lease, job: first.job, key: row.key, action: first.id,
+                revision: Uuid::new_v4().to_string(),
+            );
+            sql = sql.and(&[DISMISS_GIVEN_UP], &values);
+        }
         for key in with_steps {
-            let unit =
-                if let Dismissal::Work(row) = dismissal { &row.position[2] } else { "schedule" };
             let values = values!(
                 lease: first.lease, job: first.job, unit: unit, revision: first.id, key: key,
             );

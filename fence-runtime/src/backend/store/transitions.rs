@@ -209,11 +209,11 @@ statements! {
         SET revision = $revision, updated_at = {now}, given_up = COALESCE($key, given_up)
         WHERE lease_name = $lease AND job = $job AND unit = 'schedule'";
 
-    /// A request starts without changing its schedule's revision. This changes it, if the lease was
-    /// acquired since it had `$token`.
+    /// A request starts without changing the revision of another row with its work. This changes
+    /// it, if the lease was acquired since it had `$token`.
     pub(crate) OUTDATE = "
         UPDATE {state} SET revision = $revision
-        WHERE job = $job AND unit = 'schedule' AND lease_name = (SELECT l.lease_name FROM {leases} l
+        WHERE job = $job AND unit = $unit AND lease_name = (SELECT l.lease_name FROM {leases} l
             WHERE l.lease_name = $lease AND l.fence_token <> COALESCE($token, 0))";
 
     /// An operator's `dismiss` of `once` work. It is not retried, even if attempts are left.
@@ -222,6 +222,15 @@ statements! {
         SET revision = $revision, updated_at = {now}, outcome = 'retired', given_up = work_key,
             schedule = NULL
         WHERE lease_name = $lease AND job = $job AND unit = $unit AND revision = $planned_from";
+
+    /// Undoes `GIVE_UP` if the history has the dismissal `$action`, unless the schedule's own
+    /// latest attempt has left the key undone.
+    pub(crate) DISMISS_GIVEN_UP = "
+        UPDATE {state} SET revision = $revision, given_up = NULL
+        WHERE lease_name = $lease AND job = $job AND unit = 'schedule' AND given_up = $key
+            AND (outcome = 'succeeded' OR COALESCE(work_key, '') <> $key)
+            AND EXISTS (SELECT 1 FROM {history} h
+                WHERE h.lease_name = $lease AND h.fence_token = 0 AND h.id = $action)";
 
     /// An operator's `retry` of `once` work: `max_attempts` counts from here.
     pub(crate) RETRY_WORK = "

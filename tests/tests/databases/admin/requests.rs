@@ -21,6 +21,7 @@ mod servers {
         a_retry_repeats_no_finished_request,
         two_operators_store_one_request,
         a_dismissal_spares_a_retry_that_is_starting,
+        a_dismissal_spares_a_rerun_that_is_starting,
     }
 }
 
@@ -88,6 +89,24 @@ async fn a_dismissal_spares_a_retry_that_is_starting<D: TestDb>(db: D) {
         rig.state("a", &format!("{keys}, skipped='{key}', {period}")).await;
     }
     rig.admin.retry(&Selector::all().key("k"), "why", |_| ()).await.unwrap();
+    assert_eq!(dismiss_while_a_request_starts(&rig).await, 1);
+    let left = "SELECT count(*) FROM fenced_job_state WHERE work_key = 'k'";
+    assert_eq!((rig.db.int(left).await, rig.count("requests").await), (2, 1));
+}
+
+/// It continues the steps of an earlier rerun.
+async fn a_dismissal_spares_a_rerun_that_is_starting<D: TestDb>(db: D) {
+    let rig = Rig::new(db).await;
+    rig.lease("a", "").await;
+    rig.state("a", "").await;
+    let failed = "attempts=1, outcome='failed', retry_at=1, given_up='k'";
+    rig.state("a", &format!("unit='request/q', work_key='k', schedule='steps', {failed}")).await;
+    assert_eq!(dismiss_while_a_request_starts(&rig).await, 0);
+    assert_eq!(rig.count("state WHERE schedule = 'steps'").await, 1);
+}
+
+/// The request is for the key `k`.
+async fn dismiss_while_a_request_starts<D: TestDb>(rig: &Rig<D>) -> u64 {
     // As an acquire does.
     let future = if D::NAME == "postgres" { "'2200-01-01'" } else { "7000000000000000" };
     let mut acquire = rig.db.session("acquire").await;
@@ -100,9 +119,7 @@ async fn a_dismissal_spares_a_retry_that_is_starting<D: TestDb>(db: D) {
     let dismissal = spawn(async move { admin.dismiss(&name("a"), None, None, "why").await });
     rig.db.view().blocked_as("operator").await;
     acquire.ok("COMMIT").await;
-    assert_eq!(dismissal.await.unwrap().unwrap(), 1);
-    let left = "SELECT count(*) FROM fenced_job_state WHERE work_key = 'k'";
-    assert_eq!((rig.db.int(left).await, rig.count("requests").await), (2, 1));
+    dismissal.await.unwrap().unwrap()
 }
 
 #[tokio::test]
