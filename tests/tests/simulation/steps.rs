@@ -19,6 +19,7 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     a_rerun_that_stops_half_way_is_listed_and_resumed,
     a_dismissed_rerun_starts_afresh,
     dismissing_a_rerun_deletes_its_pending_requests,
+    deleted_steps_take_the_requests_of_every_name,
     a_newer_generation_leaves_replaced_steps_to_pruning,
     records_do_not_outlive_their_completion_record,
     a_period_that_two_names_list_keeps_its_steps_until_both_are_dismissed,
@@ -31,6 +32,7 @@ mod once {
     use super::*;
     conformance! { on sqlite:
         a_dismissed_rerun_of_an_earlier_period_leaves_no_records,
+        a_dismissed_period_whose_rerun_is_dismissed_is_ok,
         a_damaged_checkpoint_keeps_the_steps_of_its_period,
         a_dismissal_outlasts_a_rename,
         repeat_honours_a_dismissal_under_another_name,
@@ -231,6 +233,42 @@ async fn dismissing_a_rerun_deletes_its_pending_requests<D: Settable>(db: D) {
     rerun().await;
     debits.work(&service, &work, End::Succeeds).await;
     assert_eq!((debits.take().len(), service.db.int(RECORDS).await), (2, 0));
+}
+
+/// The old name is not retired, so nothing shows that the two are one job.
+async fn deleted_steps_take_the_requests_of_every_name<D: Settable>(db: D) {
+    let (service, debits, lease) = (Service::new(db).await, Debits::default(), &lease());
+    let [old, new] = ["old", "new"].map(|it| daily().name(it).max_attempts(1));
+    let key = "2027-03-20T02:00:00";
+    for _ in 0..2 {
+        for work in [&old, &new] {
+            debits.work(&service, work, End::SucceedsWithoutSteps).await;
+        }
+        service.wait(HOUR * 2).await;
+    }
+    service.admin.rerun(lease, Some("old"), key, "why").await.unwrap();
+    debits.work(&service, &old, End::Fails).await;
+    service.admin.rerun(lease, Some("new"), key, "why").await.unwrap();
+    assert_eq!(service.admin.dismiss(lease, Some("old"), None, "why").await.unwrap(), 1);
+    assert_eq!(service.db.int(RECORDS).await, 0);
+    debits.work(&service, &new, End::Succeeds).await;
+    assert_eq!(debits.take(), [key]);
+}
+
+async fn a_dismissed_period_whose_rerun_is_dismissed_is_ok<D: Settable>(db: D) {
+    let (service, debits, lease) = (Service::new(db).await, Debits::default(), &lease());
+    let (work, key) = (daily().max_attempts(1), "2027-03-20T02:00:00");
+    debits.work(&service, &work, End::Fails).await;
+    service.wait(HOUR * 2).await;
+    for is_rerun in [false, true] {
+        if is_rerun {
+            service.admin.rerun(lease, None, key, "why").await.unwrap();
+        }
+        debits.work(&service, &work, End::Fails).await;
+        assert_eq!(service.status(LEASE).await.0, Health::GivenUp);
+        assert_eq!(service.admin.dismiss(lease, None, None, "why").await.unwrap(), 1);
+        assert_eq!(service.status(LEASE).await.0, Health::Ok);
+    }
 }
 
 async fn a_damaged_checkpoint_keeps_the_steps_of_its_period<D: Settable>(db: D) {

@@ -223,18 +223,18 @@ pub(crate) fn dismiss<P: Sql>(
             sql = sql.and_text(format!("{} AND {is_stored}", action.insert::<P>(tables, None)));
         }
         let entry = format!("FROM {history} WHERE {scope} AND fence_token = 0 AND id = {id}");
-        if let Some((parts, heir)) = requests {
-            let job = first.job.as_deref().unwrap_or_default();
-            let [lease, job, heir] = [first.lease.as_str(), job, heir].map(P::key);
-            let rows = format!(
-                "lease_name = {lease} AND job IN ({job}, {heir}) AND ({}) \
-                 AND EXISTS (SELECT 1 {entry})",
-                has_key_in::<P>(&parts)
-            );
+        let lease = P::key(first.lease.as_str());
+        let delete_requests = |which: String| {
+            let rows = format!("lease_name = {lease} AND {which} AND EXISTS (SELECT 1 {entry})");
             let attempts = format!("unit LIKE 'request/%' AND revision <> {id}");
-            sql = sql
+            List::default()
                 .and_text(format!("DELETE FROM {state} WHERE {rows} AND {attempts}"))
-                .and_text(format!("DELETE FROM {} WHERE {rows}", tables.requests()));
+                .and_text(format!("DELETE FROM {} WHERE {rows}", tables.requests()))
+        };
+        if let Some((parts, heir)) = &requests {
+            let [job, heir] = [first.job.as_deref().unwrap_or_default(), heir].map(P::key);
+            let which = format!("job IN ({job}, {heir}) AND ({})", has_key_in::<P>(parts));
+            sql = sql.then(delete_requests(which));
         }
         if let (Dismissal::Work { row, .. }, Unit::Request(_)) = (dismissal, Unit::parse(unit)) {
             let values = values!(
@@ -248,6 +248,14 @@ pub(crate) fn dismiss<P: Sql>(
                 lease: first.lease, job: first.job, unit: unit, revision: first.id, key: key,
             );
             sql = sql.and(&[HAND_OVER, FORGET_CLOSED], &values);
+            // Steps belong to the lease, so a request under any job's name would repeat them.
+            if requests.is_some() {
+                let (steps, key) = (tables.steps(), P::key(key));
+                sql = sql.then(delete_requests(format!(
+                    "work_key = {key} AND NOT EXISTS (SELECT 1 FROM {steps} r \
+                     WHERE r.lease_name = {lease} AND r.work_key = {key})"
+                )));
+            }
         }
         sql = sql.and_text(format!("SELECT id AS recorded {entry}"));
     }

@@ -228,7 +228,7 @@ statements! {
     pub(crate) DISMISS_GIVEN_UP = "
         UPDATE {state} SET revision = $revision, given_up = NULL
         WHERE lease_name = $lease AND job = $job AND unit = 'schedule' AND given_up = $key
-            AND (outcome = 'succeeded' OR COALESCE(work_key, '') <> $key)
+            AND (outcome = 'succeeded' OR attempts = 0 OR COALESCE(work_key, '') <> $key)
             AND EXISTS (SELECT 1 FROM {history} h
                 WHERE h.lease_name = $lease AND h.fence_token = 0 AND h.id = $action)";
 
