@@ -143,7 +143,7 @@ impl Draft<'_> {
     /// Gives a period to each occurrence of a required job that is due.
     fn assign_owed(&mut self) {
         if let Some(schedule) = self.stored.clone().filter(|_| self.checkpoint.required.is_on()) {
-            self.meet_twins(&schedule);
+            self.meet_twins();
             self.assign(&schedule, MAX_CATCH_UP as usize + 1);
         }
     }

@@ -95,7 +95,7 @@ impl Draft<'_> {
         let current = schedule.interval().and_then(|_| schedule.latest(self.now));
         let start = current.as_ref().map_or(self.now, |it| it.at - 1);
         let starts = Some(rules.policy.starts).filter(|starts| (1..=self.now).contains(starts));
-        self.meet_twins(schedule);
+        self.meet_twins();
         if self.snapshot.state.is_none() {
             self.inherit_gap(schedule, rules.listed_at);
         }

@@ -1,5 +1,6 @@
 //! Two jobs with one lease and one schedule share their keys. So they are taken for one job that
-//! was renamed, and neither takes on a period that the other has listed or dismissed.
+//! was renamed, and neither takes on a period that the other has listed or dismissed. That still
+//! holds for the periods of that schedule after either has been given another.
 //!
 //! A period that one still tries is never left to it: each could then rely on the other.
 
@@ -18,7 +19,7 @@ impl Checkpoint {
             // It lists only periods with steps.
             let is_closed =
                 |it: &Entry| it.status != Status::Open && matches!(it.token, LISTED | DISMISSED);
-            return self.entry(key).is_some_and(is_closed);
+            return self.entry(key).filter(|it| it.schedule == *schedule).is_some_and(is_closed);
         }
         let spans = self.spans.iter().filter(|span| span.schedule == *schedule);
         self.entry(key).is_none_or(|entry| entry.status != Status::Open)
@@ -38,8 +39,10 @@ impl Draft<'_> {
         self.snapshot.others.iter().filter_map(twin).collect()
     }
 
-    pub(super) fn meet_twins(&mut self, schedule: &Schedule) {
-        let twins = self.find_twins(schedule).into_iter().map(|(twin, _)| twin);
+    /// Keeps the other jobs whatever their schedules are now: each period names its own.
+    pub(super) fn meet_twins(&mut self) {
+        let others = self.snapshot.others.iter();
+        let twins = others.filter_map(|(_, other)| Checkpoint::parse(other.checkpoint.as_ref()?));
         self.twins = twins.filter(|twin| twin.required.is_on() || twin.uses_steps).collect();
         (0..self.checkpoint.entries.len()).for_each(|at| self.leave_to_twin(at));
     }

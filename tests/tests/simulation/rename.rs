@@ -24,6 +24,7 @@ mod once {
         retiring_both_names_loses_nothing,
         retiring_the_old_name_leaves_no_gap,
         a_retry_notices_a_dismissal_under_the_old_name,
+        a_dismissal_under_the_old_name_outlasts_an_edit,
         the_new_name_reruns_a_period_of_the_old_names_range,
     }
 }
@@ -120,6 +121,17 @@ async fn retiring_the_old_name_leaves_no_gap(db: SqliteDb) {
 }
 
 async fn a_retry_notices_a_dismissal_under_the_old_name(db: SqliteDb) {
+    assert_eq!(retry_after_a_dismissal(db, bill("new")).await, ["03-19 02:00..03-20 02:00"]);
+}
+
+/// The two names no longer have the same schedule.
+async fn a_dismissal_under_the_old_name_outlasts_an_edit(db: SqliteDb) {
+    let moved = Work::cron("0 23 * * *", "UTC").catch_up(1).name("new");
+    let billed = retry_after_a_dismissal(db, moved).await;
+    assert_eq!(billed, ["03-19 02:00..03-20 02:00", "03-21 02:00..03-21 23:00"]);
+}
+
+async fn retry_after_a_dismissal(db: SqliteDb, retried: Work) -> Vec<String> {
     let (mut service, work) = (Service::new(db).await, bill("new").max_attempts(2));
     for (days, name) in [(0, "old"), (1, "old"), (0, "new")] {
         deploy(&mut service, days, name).await;
@@ -131,8 +143,9 @@ async fn a_retry_notices_a_dismissal_under_the_old_name(db: SqliteDb) {
     service.admin.dismiss(&lease(), None, Some("2027-03-21"), "by hand").await.unwrap();
     service.fail(None);
     service.wait(DAY / 24).await;
-    service.work(&work).await;
-    assert_eq!((service.billed().len(), service.status(LEASE).await.0), (1, Health::Ok));
+    service.work(&retried.max_attempts(2)).await;
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+    service.billed()
 }
 
 async fn the_new_name_reruns_a_period_of_the_old_names_range(db: SqliteDb) {

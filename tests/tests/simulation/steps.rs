@@ -38,6 +38,7 @@ mod once {
         repeat_honours_a_dismissal_under_another_name,
         a_required_name_runs_what_an_optional_one_gave_up,
         a_dismissal_holds_for_a_name_whose_attempts_were_retired,
+        a_dismissal_holds_for_a_name_that_returns_with_another_schedule,
     }
 }
 
@@ -406,6 +407,21 @@ async fn a_dismissal_holds_for_a_name_whose_attempts_were_retired<D: Settable>(d
     service.wait(DAY).await;
     debits.work(&service, &named("new"), End::Succeeds).await;
     assert_eq!(debits.take(), ["pay"]);
+}
+
+async fn a_dismissal_holds_for_a_name_that_returns_with_another_schedule<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    for end in [End::SucceedsWithoutSteps, End::Fails] {
+        debits.work(&service, &daily().name("old").starts("2027-03-19"), end).await;
+        service.wait(DAY).await;
+    }
+    service.rewind(DAY).await;
+    debits.work(&service, &daily().name("new"), End::FailsWithoutSteps).await;
+    service.admin.retire(&lease(), None, "why").await.unwrap();
+    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
+    service.wait(HOUR * 2).await;
+    debits.work(&service, &Work::cron("0 23 * * *", "UTC").name("new"), End::Succeeds).await;
+    assert_eq!(debits.take(), ["2027-03-20T02:00:00"]);
 }
 
 async fn repeat_honours_a_dismissal_under_another_name<D: Settable>(db: D) {
