@@ -177,12 +177,22 @@ async fn deploy<D: Settable>(service: &Service<D>, has_history: bool) -> Fence<D
     if has_history { builder.history(DAY) } else { builder }.build().await.unwrap()
 }
 
-fn random_op(rng: &mut fastrand::Rng) -> Op {
+/// A history draws only a few kinds besides waits and runs, so that those often meet.
+fn random_ops(rng: &mut fastrand::Rng) -> Vec<Op> {
+    let kinds = Vec::from_iter((0..rng.u8(3..8)).map(|_| rng.u8(13..24)));
+    let op = |_| {
+        let kind = if rng.bool() { rng.u8(..13) } else { *rng.choice(&kinds).unwrap() };
+        random_op(rng, kind)
+    };
+    (0..20).map(op).collect()
+}
+
+fn random_op(rng: &mut fastrand::Rng, kind: u8) -> Op {
     use End::*;
     let end = rng
         .choice([Succeeds, Fails, Fails, Fails, SucceedsWithoutSteps, FailsWithoutSteps])
         .unwrap();
-    match rng.u8(..24) {
+    match kind {
         0..6 => Op::Wait(rng.choice([HOUR / 6, HOUR * 2, DAY, DAY, DAY * 100]).unwrap()),
         6..13 => Op::Work(end),
         13 => Op::Start(rng.usize(..2), end),
@@ -221,7 +231,7 @@ async fn random_histories_debit_once<D: Settable>(db: D) {
             renames: 0,
         };
         let mut ops = vec![Op::Work(End::Fails), Op::Wait(DAY)];
-        ops.extend((0..rng.u8(8..24)).map(|_| random_op(&mut rng)));
+        ops.extend(random_ops(&mut rng));
         ops.extend([Op::Wait(DAY * 2), Op::Work(End::FailsWithoutSteps), Op::Wait(HOUR * 2)]);
         for op in &ops {
             play.apply(*op).await;
