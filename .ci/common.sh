@@ -43,11 +43,10 @@ step() {
   echo "== done in $((SECONDS - from)) s"
 }
 
-# in_background SCRIPT: runs it mostly on idle processor time, with enough of the rest to end before
-# the tests do. Linux shares the processor between sessions before it looks at the niceness of a
-# process, so the script gets a session with a low priority.
+# in_background NICENESS SCRIPT: runs it mostly on idle processor time. Linux shares the processor
+# between sessions before it looks at the niceness of a process, so the script gets its own session.
 in_background() {
-  setsid nice -n 10 bash -ec "{ echo 10 >/proc/self/autogroup; } 2>/dev/null || true; $1" \
+  setsid nice -n "$1" bash -ec "{ echo $1 >/proc/self/autogroup; } 2>/dev/null || true; $2" \
     >"$FENCE_CI_SERVERS/background-${#background[@]}.log" 2>&1 &
   background+=($!)
 }

@@ -1,5 +1,5 @@
-# Sourced by `benches`, `compat-build` and `crates`: calls the compiler with the dependencies that the
-# tests were built with. cargo would compile them again for each set of features, and for a check.
+# Sourced by the other scripts: finds the dependencies that the tests were built with, and calls the
+# compiler with them. cargo would compile them again for each set of features, and for a check.
 # Needs the directory $work.
 # shellcheck shell=bash
 
@@ -9,9 +9,12 @@ list_artifacts() {
     >"${work:?}/artifacts"
 }
 
+# builds CRATE[@VERSION]
 builds() {
-  LC_ALL=C grep "\"package_id\":\"[^\"]*${1//_/.}" "$work/artifacts" |
-    LC_ALL=C grep -o "[^\"]*/lib${1%@*}-[0-9a-f]*\.\(rlib\|so\)"
+  local name=${1%@*}
+  LC_ALL=C grep -F "/lib$name-" "$work/artifacts" |
+    LC_ALL=C grep "\"package_id\":\"[^\"]*${1#"$name"}" |
+    LC_ALL=C grep -o "[^\"]*/lib$name-[0-9a-f]*\.\(rlib\|so\)"
 }
 
 # sqlx's macros have their own builds of some crates. Prefers the one that the runtime links.
