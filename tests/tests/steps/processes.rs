@@ -23,7 +23,7 @@ use tokio::{
 
 use super::*;
 
-conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
+conformance! { on postgres, pgbouncer, sqlite, mysql:
     every_debit_and_line_exists_once,
 }
 

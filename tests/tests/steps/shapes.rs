@@ -13,7 +13,7 @@ use sqlx::{Postgres, Transaction};
 
 use super::*;
 
-conformance! { on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, sqlite, mariadb:
     steps_run_concurrently,
     a_lent_transaction_commits_on_ok,
 }

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::{LEASE, plan, writer};
 
-conformance! {
+conformance! { on postgres, sqlite, sqlite_rollback, mariadb:
     the_same_fence_cancels_without_a_renewal,
     another_fence_cancels_while_the_new_plan_writes,
 }

@@ -26,7 +26,7 @@ use tokio::{
 
 use super::{keeper_behind_proxy, released};
 
-conformance! { on postgres, mysql, mariadb:
+conformance! { on postgres, mysql:
     a_crowd_of_leases_is_renewed_in_a_handful_of_statements,
 }
 

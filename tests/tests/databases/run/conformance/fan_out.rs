@@ -9,7 +9,7 @@ use futures_util::{
 };
 use sqlx::AssertSqlSafe;
 
-conformance! {
+conformance! { on postgres, sqlite, sqlite_rollback, mariadb:
     join_and_streams_write_everything,
 }
 

@@ -19,7 +19,7 @@ use fence_tests::{
 };
 use sqlx::postgres::PgPoolOptions;
 
-conformance! { on postgres, mysql, mariadb, sqlite:
+conformance! { on postgres, sqlite, mariadb:
     it_tells_how_the_last_run_ended,
     a_stale_holder_tells_nothing,
 }

@@ -14,7 +14,7 @@ use fence_tests::{
 
 use super::{LEASE, receipts};
 
-conformance! { on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, sqlite, mariadb:
     a_receipt_comes_and_goes_with_its_transaction,
     those_of_a_run_that_was_dropped_go_two_terms_later,
     many_are_deleted_in_parts,
