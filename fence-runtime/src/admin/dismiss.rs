@@ -87,6 +87,10 @@ impl<DB: Backend> Admin<DB> {
             let mut next = after.clone();
             let rows = self.rows_after(clock, selector, &mut next, BATCH).await?;
             if rows.iter().any(|row| !UnfinishedWork::parts(row, selector).is_empty()) {
+                if self.stop_other_names(clock, &rows, selector).await? {
+                    tries += 1;
+                    continue;
+                }
                 // In this order: the rows change only together with the schedule's revision.
                 let keys = rows.iter().map(schedule_of).collect::<Result<_, _>>()?;
                 let snapshots = self.snapshots(keys).await?;
@@ -107,7 +111,10 @@ impl<DB: Backend> Admin<DB> {
         Err(Error::new(ErrorKind::Database, message))
     }
 
-    async fn snapshots(&self, mut keys: Vec<StateKey>) -> Result<Vec<(StateKey, Snapshot)>, Error> {
+    pub(super) async fn snapshots(
+        &self,
+        mut keys: Vec<StateKey>,
+    ) -> Result<Vec<(StateKey, Snapshot)>, Error> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
@@ -177,8 +184,8 @@ impl<DB: Backend> Admin<DB> {
     }
 
     /// For the lease of each row, the work keys that have steps. A schedule that still tries a key
-    /// keeps them, when only a request for it or the job's former name is dismissed. It is returned
-    /// with lease, job and key unless it knows of them.
+    /// keeps them, as when only a request for it is dismissed. It is returned with lease, job and
+    /// key unless it knows of them.
     async fn steps_of(
         &self,
         rows: &[UnfinishedRow],
@@ -243,7 +250,7 @@ fn schedule_of(row: &UnfinishedRow) -> Result<StateKey, Error> {
     schedule_key(&row.position[0], &row.position[1])
 }
 
-fn schedule_key(lease: &str, job: &str) -> Result<StateKey, Error> {
+pub(super) fn schedule_key(lease: &str, job: &str) -> Result<StateKey, Error> {
     Ok(StateKey::schedule(&LeaseName::new(lease.to_owned())?, &job.into()))
 }
 

@@ -21,6 +21,7 @@ mod history;
 mod jobs;
 mod lease_status;
 mod occurrences;
+mod other_names;
 mod pauses;
 mod periods;
 mod queries;

@@ -14,6 +14,7 @@ mod items;
 mod jobs;
 mod pause;
 mod rename;
+mod renamed_steps;
 mod retire;
 mod retry;
 mod service;

@@ -242,11 +242,8 @@ async fn random_histories_debit_once<D: Settable>(db: D) {
             debited.is_subset(&listed),
             "{debited:?} are debited, {listed:?} listed; {context}"
         );
-        // A new name may still try what is dismissed under an old one, and then keeps its records.
-        let retire =
-            if play.renames > 0 { &[Op::Retire, Op::Retire, Op::Dismiss][..] } else { &[] };
-        for op in [Op::Dismiss].iter().chain(retire).chain(&[Op::Prune]) {
-            play.apply(*op).await;
+        for op in [Op::Dismiss, Op::Prune] {
+            play.apply(op).await;
         }
         assert_eq!(play.book.lock().unwrap().faults, [""; 0], "{context}");
         assert_eq!(service.db.int(RECORDS).await, 0, "{context}");

@@ -19,13 +19,10 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     a_rerun_that_stops_half_way_is_listed_and_resumed,
     a_dismissed_rerun_starts_afresh,
     dismissing_a_rerun_deletes_its_pending_requests,
-    deleted_steps_take_the_requests_of_every_name,
     a_newer_generation_leaves_replaced_steps_to_pruning,
     records_do_not_outlive_their_completion_record,
-    a_period_that_two_names_list_keeps_its_steps_until_both_are_dismissed,
     a_job_that_is_retired_before_its_first_step_stays_monitored,
     a_dismissed_trigger_leaves_the_steps_of_its_period,
-    a_new_name_takes_over_the_steps_of_a_dismissed_one,
 }
 
 mod once {
@@ -34,11 +31,6 @@ mod once {
         a_dismissed_rerun_of_an_earlier_period_leaves_no_records,
         a_dismissed_period_whose_rerun_is_dismissed_is_ok,
         a_damaged_checkpoint_keeps_the_steps_of_its_period,
-        a_dismissal_outlasts_a_rename,
-        repeat_honours_a_dismissal_under_another_name,
-        a_required_name_runs_what_an_optional_one_gave_up,
-        a_dismissal_holds_for_a_name_whose_attempts_were_retired,
-        a_dismissal_holds_for_a_name_that_returns_with_another_schedule,
     }
 }
 
@@ -82,7 +74,7 @@ impl Debits {
     }
 
     /// A new replica does all that is due, and stops.
-    async fn work<D: Settable>(&self, service: &Service<D>, work: &Work, end: End) {
+    pub async fn work<D: Settable>(&self, service: &Service<D>, work: &Work, end: End) {
         // One fence would reject a second name for a schedule.
         let fence =
             service.db.builder(service.pool.clone()).default_ttl(DAY).build().await.unwrap();
@@ -236,26 +228,6 @@ async fn dismissing_a_rerun_deletes_its_pending_requests<D: Settable>(db: D) {
     assert_eq!((debits.take().len(), service.db.int(RECORDS).await), (2, 0));
 }
 
-/// The old name is not retired, so nothing shows that the two are one job.
-async fn deleted_steps_take_the_requests_of_every_name<D: Settable>(db: D) {
-    let (service, debits, lease) = (Service::new(db).await, Debits::default(), &lease());
-    let [old, new] = ["old", "new"].map(|it| daily().name(it).max_attempts(1));
-    let key = "2027-03-20T02:00:00";
-    for _ in 0..2 {
-        for work in [&old, &new] {
-            debits.work(&service, work, End::SucceedsWithoutSteps).await;
-        }
-        service.wait(HOUR * 2).await;
-    }
-    service.admin.rerun(lease, Some("old"), key, "why").await.unwrap();
-    debits.work(&service, &old, End::Fails).await;
-    service.admin.rerun(lease, Some("new"), key, "why").await.unwrap();
-    assert_eq!(service.admin.dismiss(lease, Some("old"), None, "why").await.unwrap(), 1);
-    assert_eq!(service.db.int(RECORDS).await, 0);
-    debits.work(&service, &new, End::Succeeds).await;
-    assert_eq!(debits.take(), [key]);
-}
-
 async fn a_dismissed_period_whose_rerun_is_dismissed_is_ok<D: Settable>(db: D) {
     let (service, debits, lease) = (Service::new(db).await, Debits::default(), &lease());
     let (work, key) = (daily().max_attempts(1), "2027-03-20T02:00:00");
@@ -335,50 +307,6 @@ async fn records_do_not_outlive_their_completion_record<D: Settable>(db: D) {
     assert_eq!(debits.take(), ["a"; 2]);
 }
 
-async fn a_new_name_takes_over_the_steps_of_a_dismissed_one<D: Settable>(db: D) {
-    let (service, debits) = (Service::new(db).await, Debits::default());
-    let work = Work::once("pay").required(false).backoff(HOUR, HOUR);
-    debits.work(&service, &work.clone().name("old").max_attempts(1), End::Fails).await;
-    debits.work(&service, &work.name("new"), End::FailsWithoutSteps).await;
-    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
-    service.admin.retire(&lease(), None, "it must stay").await.unwrap();
-    service.wait(DAY).await;
-    assert_eq!((service.listed().await.len(), service.db.int(RECORDS).await), (1, 1));
-}
-
-async fn a_period_that_two_names_list_keeps_its_steps_until_both_are_dismissed<D: Settable>(db: D) {
-    let (service, debits) = (Service::new(db).await, Debits::default());
-    let [old, new] = [daily().name("old"), daily().name("new").max_attempts(1)];
-    for work in [&old, &new] {
-        debits.work(&service, work, End::Fails).await;
-    }
-    service.wait(HOUR * 2).await;
-    for work in [&old, &new] {
-        debits.work(&service, work, End::Fails).await;
-    }
-    service.admin.retire_selected(&Selector::all().job("old"), "why", |_| ()).await.unwrap();
-    assert_eq!((service.listed().await.len(), debits.take().len()), (2, 1));
-    for (job, records) in [("old", 1), ("new", 0)] {
-        assert_eq!(service.admin.dismiss(&lease(), Some(job), None, "why").await.unwrap(), 1);
-        assert_eq!(service.db.int(RECORDS).await, records);
-    }
-}
-
-async fn a_dismissal_outlasts_a_rename<D: Settable>(db: D) {
-    let (service, debits) = (Service::new(db).await, Debits::default());
-    for (number, work) in [Work::once("pay"), daily()].into_iter().enumerate() {
-        let [old, new] =
-            ["old", "new"].map(|it| work.clone().name(format!("{it}{number}")).max_attempts(1));
-        debits.work(&service, &old, End::Fails).await;
-        service.wait(DAY).await;
-        debits.work(&service, &old, End::Fails).await;
-        assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
-        let new = if number == 0 { new } else { new.starts("2027-03-21") };
-        debits.work(&service, &new, End::Succeeds).await;
-        assert_eq!(debits.take().len(), 1);
-    }
-}
-
 async fn a_job_that_is_retired_before_its_first_step_stays_monitored<D: Settable>(db: D) {
     let (service, debits) = (Service::new(db).await, Debits::default());
     debits.work(&service, &daily().name("sync"), End::Fails).await;
@@ -395,60 +323,4 @@ async fn a_job_that_is_retired_before_its_first_step_stays_monitored<D: Settable
     service.fence.run(job.work(daily().name("sync"))).await.unwrap_err();
     service.wait(HOUR).await;
     assert_eq!(service.status(LEASE).await.0, Health::Overdue);
-}
-
-async fn a_dismissal_holds_for_a_name_whose_attempts_were_retired<D: Settable>(db: D) {
-    let (service, debits) = (Service::new(db).await, Debits::default());
-    let named = |name| Work::once("pay").required(false).name(name);
-    debits.work(&service, &named("old").max_attempts(1), End::Fails).await;
-    debits.work(&service, &named("new"), End::FailsWithoutSteps).await;
-    service.admin.retire(&lease(), None, "why").await.unwrap();
-    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
-    service.wait(DAY).await;
-    debits.work(&service, &named("new"), End::Succeeds).await;
-    assert_eq!(debits.take(), ["pay"]);
-}
-
-async fn a_dismissal_holds_for_a_name_that_returns_with_another_schedule<D: Settable>(db: D) {
-    let (service, debits) = (Service::new(db).await, Debits::default());
-    for end in [End::SucceedsWithoutSteps, End::Fails] {
-        debits.work(&service, &daily().name("old").starts("2027-03-19"), end).await;
-        service.wait(DAY).await;
-    }
-    service.rewind(DAY).await;
-    debits.work(&service, &daily().name("new"), End::FailsWithoutSteps).await;
-    service.admin.retire(&lease(), None, "why").await.unwrap();
-    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
-    service.wait(HOUR * 2).await;
-    debits.work(&service, &Work::cron("0 23 * * *", "UTC").name("new"), End::Succeeds).await;
-    assert_eq!(debits.take(), ["2027-03-20T02:00:00"]);
-}
-
-async fn repeat_honours_a_dismissal_under_another_name<D: Settable>(db: D) {
-    let (service, debits) = (Service::new(db).await, Debits::default());
-    let pay =
-        |name| debits.job::<D>(LEASE, Work::once("pay").name(name).max_attempts(1), End::Fails);
-    service.fence.run(pay("old")).await.unwrap_err();
-    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
-    let (polled, mut polls) = tokio::sync::watch::channel(0);
-    let job = || {
-        polled.send_modify(|polls| *polls += 1);
-        pay("new")
-    };
-    tokio::select! {
-        _ = service.fence.repeat(HOUR / 3_600_000, job) => unreachable!(),
-        _ = polls.wait_for(|polls| *polls > 2) => {}
-    }
-    assert_eq!(debits.take(), ["pay"]);
-}
-
-async fn a_required_name_runs_what_an_optional_one_gave_up<D: Settable>(db: D) {
-    let (service, debits) = (Service::new(db).await, Debits::default());
-    let old = daily().name("old").max_attempts(1);
-    for end in [End::Succeeds, End::Succeeds, End::FailsWithoutSteps] {
-        service.wait(DAY).await;
-        debits.work(&service, &old, end).await;
-    }
-    debits.work(&service, &daily().name("new").required(true), End::Succeeds).await;
-    assert_eq!(debits.take(), ["2027-03-21T02:00:00", "2027-03-22T02:00:00"]);
 }

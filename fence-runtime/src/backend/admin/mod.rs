@@ -13,6 +13,7 @@ pub(crate) mod actions;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod jobs;
+pub(crate) mod other_names;
 pub(crate) mod periods;
 pub(crate) mod requests;
 pub(crate) mod retries;
