@@ -21,12 +21,12 @@ export CC=${CC:-$PWD/.ci/cc}
 linted=(--config "build.rustc-workspace-wrapper='$PWD/.ci/lint'")
 
 begin=$SECONDS
-engine=theirs background=()
+engine=theirs background=() temporary=("$FENCE_CI_SERVERS")
 clean_up() {
   local code=$? ids job
   for job in "${background[@]}"; do kill -- "-$job" 2>/dev/null || true; done
   .ci/servers down || true
-  rm -rf "$FENCE_CI_SERVERS"
+  rm -rf "${temporary[@]}"
   ids=$(timeout 20 docker ps -aq --filter "label=fence-tests=$FENCE_TEST_LABEL" 2>/dev/null) || true
   # shellcheck disable=SC2086 # a list of ids
   [ -z "$ids" ] || timeout 60 docker rm -f -v $ids >/dev/null 2>&1 || true
