@@ -15,6 +15,7 @@ use crate::{
         Backend,
         admin::{
             actions::Action,
+            health::Clock,
             steps::{self, StepRow},
             unfinished::{self, Dismissal, Filter, UnfinishedRow},
         },
@@ -87,15 +88,11 @@ impl<DB: Backend> Admin<DB> {
             let mut next = after.clone();
             let rows = self.rows_after(clock, selector, &mut next, BATCH).await?;
             if rows.iter().any(|row| !UnfinishedWork::parts(row, selector).is_empty()) {
-                if self.stop_other_names(clock, &rows, selector).await? {
-                    tries += 1;
-                    continue;
-                }
                 // In this order: the rows change only together with the schedule's revision.
                 let keys = rows.iter().map(schedule_of).collect::<Result<_, _>>()?;
                 let snapshots = self.snapshots(keys).await?;
                 let rows = self.rows_after(clock, selector, &mut after.clone(), BATCH).await?;
-                let units = self.dismiss_rows(&rows, &snapshots, selector, reason).await?;
+                let units = self.dismiss_rows(clock, &rows, &snapshots, selector, reason).await?;
                 (count, tries) = (count + units, if units > 0 { 0 } else { tries + 1 });
                 progress(count);
             } else if next.is_some() {
@@ -128,6 +125,7 @@ impl<DB: Backend> Admin<DB> {
     /// In one transaction. Returns the number of units whose rows were still as they were read.
     async fn dismiss_rows(
         &self,
+        clock: &Clock,
         rows: &[UnfinishedRow],
         snapshots: &[(StateKey, Snapshot)],
         selector: &Selector,
@@ -135,6 +133,9 @@ impl<DB: Backend> Admin<DB> {
     ) -> Result<u64, Error> {
         let (mut dismissals, mut units) = (Vec::new(), HashMap::new());
         let (steps, heirs) = self.steps_of(rows, snapshots).await?;
+        if self.stop_other_names(clock, rows, selector).await? {
+            return Ok(0);
+        }
         let is_one_change = |a: &UnfinishedRow, b: &UnfinishedRow| {
             a.position[..2] == b.position[..2] && a.owed.is_some() && b.owed.is_some()
         };

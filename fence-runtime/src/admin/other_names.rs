@@ -8,44 +8,61 @@ use super::{Admin, Selector, dismiss::schedule_key};
 use crate::{
     backend::{
         Backend,
-        admin::{health::Clock, other_names, steps, unfinished::UnfinishedRow},
+        admin::{
+            health::Clock,
+            other_names::{self, Item},
+            steps,
+            unfinished::UnfinishedRow,
+        },
         transitions::Change,
     },
     error::Error,
     plan::{
         amend::{Amended, Amendment, amend},
-        tried_keys,
+        snapshot::{Snapshot, StateKey},
     },
 };
 
 impl<DB: Backend> Admin<DB> {
-    /// Returns whether any job still retried the selected work of these rows. A job that has
-    /// started it since it was read is not stopped, so the caller must read again.
+    /// Returns whether any job still tried the selected work of these rows. The caller must then
+    /// read again: a job that has started the work is not stopped.
     pub(super) async fn stop_other_names(
         &self,
         clock: &Clock,
         rows: &[UnfinishedRow],
         selector: &Selector,
     ) -> Result<bool, Error> {
-        let mut items = self.read(other_names::retried_items(&self.tables, clock, rows)).await?;
-        items.retain(|[lease, job, unit, _]| {
-            of_others(rows, lease, job).any(|row| row.position[2] == *unit)
-        });
-        let schedules = self.without_periods(rows, selector).await?;
-        if items.is_empty() && schedules.is_empty() {
+        if rows.is_empty() {
             return Ok(false);
         }
-        let failed = "nothing was dismissed, but its retries may have stopped; repeat this";
-        self.execute(failed, other_names::stop(&items, &schedules)).await?;
-        Ok(true)
+        let mut items = self.read(other_names::retried_items(&self.tables, clock, rows)).await?;
+        items.retain(|Item { position: [lease, job, unit], .. }| {
+            of_others(rows, lease, job).any(|row| row.position[2] == *unit)
+        });
+        let (mut is_tried, mut changes) = (!items.is_empty(), Vec::new());
+        for (of, snapshot) in self.other_schedules(rows).await? {
+            let owed = of_others(rows, of.lease.as_str(), &of.job).flat_map(|row| &row.owed);
+            let periods =
+                Amendment::Yield(owed.map(|it| (it.clone(), selector.parts(it))).collect());
+            let amended = amend(&snapshot, &periods).map_err(|it| it.of_lease(&of.lease))?;
+            is_tried |= !matches!(amended, Amended::Unchanged);
+            if let Amended::Update(update) = amended {
+                changes.push(Change::new(of, &snapshot, *update));
+            }
+        }
+        items.retain(|item| !item.is_running);
+        if !(items.is_empty() && changes.is_empty()) {
+            let failed = "the work is still listed, but its retries may have stopped; repeat this";
+            self.execute(failed, other_names::stop(&items, &changes)).await?;
+        }
+        Ok(is_tried)
     }
 
-    /// Changes each schedule that still tries a selected period of another job.
-    async fn without_periods(
+    /// The schedules that share a lease with another job's periods among these rows.
+    async fn other_schedules(
         &self,
         rows: &[UnfinishedRow],
-        selector: &Selector,
-    ) -> Result<Vec<Change>, Error> {
+    ) -> Result<Vec<(StateKey, Snapshot)>, Error> {
         let periods = rows.iter().filter(|row| row.owed.is_some());
         let leases = BTreeSet::from_iter(periods.map(|row| row.position[0].clone()));
         if leases.is_empty() {
@@ -54,23 +71,7 @@ impl<DB: Backend> Admin<DB> {
         let live = self.read(steps::live_schedules(&self.tables, &Vec::from_iter(leases))).await?;
         let live = live.iter().filter(|[lease, job]| of_others(rows, lease, job).next().is_some());
         let keys = live.map(|[lease, job]| schedule_key(lease, job)).collect::<Result<_, _>>()?;
-        let mut changes = Vec::new();
-        for (of, snapshot) in self.snapshots(keys).await? {
-            let owed = of_others(rows, of.lease.as_str(), &of.job).flat_map(|row| &row.owed);
-            let selected = Vec::from_iter(owed.flat_map(|it| selector.parts(it)));
-            let running = snapshot.state.as_ref().filter(|_| snapshot.is_running());
-            let running = running.and_then(|state| state.work_key.as_ref());
-            let tried = tried_keys(&snapshot).map_err(|it| it.of_lease(&of.lease))?;
-            let idle = tried.iter().filter(|(key, _)| Some(key) != running);
-            let found = idle.filter_map(|(key, _)| selected.iter().find_map(|it| it.with_key(key)));
-            let found = Vec::from_iter(found.map(|period| (period.clone(), vec![period])));
-            if !found.is_empty()
-                && let Amended::Update(update) = amend(&snapshot, &Amendment::Dismiss(found))?
-            {
-                changes.push(Change::new(of, &snapshot, *update));
-            }
-        }
-        Ok(changes)
+        self.snapshots(keys).await
     }
 }
 

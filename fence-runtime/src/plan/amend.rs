@@ -36,6 +36,8 @@ pub(crate) enum Amendment {
     Separate(String, Owed, String),
     /// Closes these parts of each row.
     Dismiss(Vec<(Owed, Vec<Owed>)>),
+    /// These parts of other jobs' rows are about to be dismissed.
+    Yield(Vec<(Owed, Vec<Owed>)>),
 }
 
 pub(crate) enum Amended {
@@ -118,13 +120,21 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
                 draft.take_out(owed, parts);
                 parts.iter().for_each(|part| draft.dismiss(&part.span.last_key));
             }
-            let due = draft.finish(draft.stored.as_ref(), None).next_at;
-            next_at = next_at.map(|stored| due.filter(|_| !is_rejected).unwrap_or(stored));
         }
+        Amendment::Yield(rows) => match draft.yield_to_twin(rows) {
+            Some(true) => {}
+            Some(false) => return Ok(Amended::Unchanged),
+            None => return Ok(Amended::Later),
+        },
+    }
+    let closes = matches!(amendment, Amendment::Dismiss(_) | Amendment::Yield(_));
+    if closes {
+        let due = draft.finish(draft.stored.as_ref(), None).next_at;
+        next_at = next_at.map(|stored| due.filter(|_| !is_rejected).unwrap_or(stored));
     }
     draft.checkpoint.settle(snapshot.now);
     let mut update = Update { next_at, ..draft.finish(None, None) };
-    update.clears_attempts &= !is_running && matches!(amendment, Amendment::Dismiss(..));
+    update.clears_attempts &= !is_running && closes;
     Ok(Amended::Update(Box::new(update)))
 }
 

@@ -5,6 +5,7 @@ use super::{
     checkpoint::{Checkpoint, DISMISSED, Entry, LISTED, Status},
     clock_jump::BEFORE_REGISTRATION,
     snapshot::{Completion, Snapshot, State, Unit},
+    twins::Twin,
     unfinished::Owed,
 };
 use crate::{
@@ -29,7 +30,7 @@ pub(super) struct Draft<'a> {
     /// The last valid schedule, unless this build cannot read it.
     pub(super) stored: Option<Schedule>,
     /// See [`twins`](super::twins).
-    pub(super) twins: Vec<Checkpoint>,
+    pub(super) twins: Vec<Twin>,
     pub(super) update: Update,
 }
 

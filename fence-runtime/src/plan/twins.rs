@@ -8,49 +8,60 @@ use super::{
     INVALID,
     checkpoint::{Checkpoint, DISMISSED, Entry, LISTED, Status},
     draft::Draft,
-    snapshot::State,
     unfinished::Owed,
 };
 use crate::model::schedule::Schedule;
 
-impl Checkpoint {
+/// Another job of the lease.
+pub(super) struct Twin {
+    checkpoint: Checkpoint,
+    /// Its last valid one.
+    schedule: String,
+    is_retired: bool,
+}
+
+impl Twin {
     fn has_closed(&self, Entry { key, schedule, times, .. }: &Entry) -> bool {
-        if !self.required.is_on() {
+        let (twin, own) = (&self.checkpoint, self.checkpoint.entry(key));
+        let closed = own.filter(|it| {
+            it.status != Status::Open
+                && matches!(it.token, LISTED | DISMISSED)
+                && [&it.schedule, &self.schedule].contains(&schedule)
+        });
+        if !twin.required.is_on() {
             // It lists only periods with steps.
-            let is_closed =
-                |it: &Entry| it.status != Status::Open && matches!(it.token, LISTED | DISMISSED);
-            return self.entry(key).filter(|it| it.schedule == *schedule).is_some_and(is_closed);
+            return closed.is_some();
         }
-        let spans = self.spans.iter().filter(|span| span.schedule == *schedule);
-        self.entry(key).is_none_or(|entry| entry.status != Status::Open)
-            && spans.filter_map(|it| it.period_of(key)).any(|it| it.previous <= times.previous)
+        let spans = twin.spans.iter().filter(|span| span.schedule == *schedule);
+        let mut periods = spans.filter_map(|it| it.period_of(key)).chain(closed.map(|it| it.times));
+        own.is_none_or(|entry| entry.status != Status::Open)
+            && periods.any(|it| it.previous <= times.previous)
     }
 }
 
 impl Draft<'_> {
-    /// The lease's other jobs with this schedule, if they were read, and whether each is retired.
-    fn find_twins(&self, schedule: &Schedule) -> Vec<(Checkpoint, bool)> {
-        let twin = |(_, other): &(_, State)| {
-            let twin = Checkpoint::parse(other.checkpoint.as_ref()?)?;
+    /// Whatever their schedules are now, because each period names its own. Empty unless they were
+    /// read.
+    fn other_jobs(&self) -> impl Iterator<Item = Twin> {
+        self.snapshot.others.iter().filter_map(|(_, other)| {
+            let checkpoint = Checkpoint::parse(other.checkpoint.as_ref()?)?;
             let valid = other.schedule.as_ref().filter(|it| !it.starts_with(INVALID));
-            (valid.or(twin.former.as_ref())? == schedule.text())
-                .then_some((twin, other.next_at.is_none()))
-        };
-        self.snapshot.others.iter().filter_map(twin).collect()
+            let schedule = valid.or(checkpoint.former.as_ref())?.clone();
+            Some(Twin { checkpoint, schedule, is_retired: other.next_at.is_none() })
+        })
     }
 
-    /// Keeps the other jobs whatever their schedules are now: each period names its own.
     pub(super) fn meet_twins(&mut self) {
-        let others = self.snapshot.others.iter();
-        let twins = others.filter_map(|(_, other)| Checkpoint::parse(other.checkpoint.as_ref()?));
-        self.twins = twins.filter(|twin| twin.required.is_on() || twin.uses_steps).collect();
+        let lists = |it: &Twin| it.checkpoint.required.is_on() || it.checkpoint.uses_steps;
+        self.twins = self.other_jobs().filter(lists).collect();
         (0..self.checkpoint.entries.len()).for_each(|at| self.leave_to_twin(at));
     }
 
     /// For a new job: keeps the gap from an operator's `retire`, if nothing has been done since.
     /// Under `run`, retiring the old name usually precedes the first run, and leaves no gap.
     pub(super) fn inherit_gap(&mut self, schedule: &Schedule, listed_at: Option<i64>) {
-        let twins = self.find_twins(schedule);
+        let twins = self.other_jobs().filter(|it| it.schedule == schedule.text());
+        let twins = Vec::from_iter(twins.map(|it| (it.checkpoint, it.is_retired)));
         let is_away = twins.iter().all(|(it, is_retired)| *is_retired && it.retired_at.is_some());
         let gaps = twins.into_iter().filter_map(|(twin, _)| match is_away {
             true => Some((twin.retired_at?, listed_at?.min(self.now + 1), twin)),
@@ -82,9 +93,36 @@ impl Draft<'_> {
         }
     }
 
+    /// Stops trying the periods that are about to be dismissed under a twin. Returns whether it has
+    /// tried any, or `None` if one that has a row of its own is running.
+    pub(super) fn yield_to_twin(&mut self, rows: &[(Owed, Vec<Owed>)]) -> Option<bool> {
+        let running =
+            self.current().filter(|_| self.snapshot.is_running()).map(|it| it.key.clone());
+        let tried = Vec::from_iter(self.checkpoint.open().filter(|it| it.token != LISTED).cloned());
+        let mut has_tried = false;
+        for Entry { key, schedule, times, .. } in tried {
+            let covers = |part: &Owed| {
+                part.span.schedule == schedule
+                    && part.period_of(&key).is_some_and(|it| it.previous <= times.previous)
+            };
+            match rows.iter().find(|(_, parts)| parts.iter().any(covers)) {
+                None => {}
+                Some(_) if running.as_ref() != Some(&key) => {
+                    self.dismiss(&key);
+                    self.checkpoint.on_track_at = times.at.max(self.checkpoint.on_track_at);
+                    has_tried = true;
+                }
+                Some((row, _)) if row.count == 1 => return None,
+                // A range has no steps, so `leave_to_twin` will close it.
+                Some(_) => {}
+            }
+        }
+        Some(has_tried)
+    }
+
     /// What is left of a range after the periods at its start that a twin has closed.
     pub(super) fn rest_of(&self, mut range: Owed, schedule: &Schedule) -> Option<Owed> {
-        for twin in self.twins.iter().filter(|twin| twin.required.is_on()) {
+        for twin in self.twins.iter().map(|it| &it.checkpoint).filter(|it| it.required.is_on()) {
             let first_open = twin.open().map(|it| it.times.at).min().unwrap_or(i64::MAX);
             for span in twin.spans.iter().filter(|span| span.schedule == schedule.text()) {
                 let through = span.last.min(first_open - 1).min(range.span.last);

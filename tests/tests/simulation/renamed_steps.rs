@@ -23,6 +23,8 @@ mod once {
     use super::*;
     conformance! { on sqlite:
         a_dismissal_outlasts_a_rename,
+        a_dismissal_outlasts_an_edit_and_then_a_rename,
+        a_dismissal_spares_another_schedule_with_the_same_key,
         repeat_honours_a_dismissal_under_another_name,
         a_required_name_runs_what_an_optional_one_gave_up,
         a_dismissal_holds_for_a_name_whose_attempts_were_retired,
@@ -118,6 +120,36 @@ async fn a_dismissal_outlasts_a_rename<D: Settable>(db: D) {
         debits.work(&service, &new, End::Succeeds).await;
         assert_eq!(debits.take().len(), 1);
     }
+}
+
+async fn a_dismissal_outlasts_an_edit_and_then_a_rename<D: Settable>(db: D) {
+    for is_required in [false, true] {
+        let (service, debits) = (Service::new(db.another().await).await, Debits::default());
+        let job = |cron, name| Work::cron(cron, "UTC").name(name).required(is_required);
+        let old = job("0 2 * * *", "old").starts("2027-03-19").max_attempts(1);
+        debits.work(&service, &old, End::SucceedsWithoutSteps).await;
+        service.wait(DAY).await;
+        debits.work(&service, &old, End::Fails).await;
+        assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
+        for name in ["old", "new"] {
+            debits.work(&service, &job("0 2 * 1-6 *", name), End::Succeeds).await;
+        }
+        assert_eq!(debits.take(), ["2027-03-20T02:00:00"]);
+    }
+}
+
+/// The month's period is other work than the day's.
+async fn a_dismissal_spares_another_schedule_with_the_same_key<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let report = daily().name("report").starts("2027-03-19").required(true).max_attempts(1);
+    let payout = Work::cron("0 2 19 * *", "UTC").name("payout").starts("2027-03-19");
+    let payout = payout.backoff(HOUR / 6, HOUR / 6);
+    debits.work(&service, &payout, End::FailsWithoutSteps).await;
+    debits.work(&service, &report, End::FailsWithoutSteps).await;
+    assert_eq!(service.admin.dismiss(&lease(), Some("report"), None, "why").await.unwrap(), 1);
+    service.wait(HOUR / 4).await;
+    debits.work(&service, &payout, End::Succeeds).await;
+    assert_eq!(debits.take(), ["2027-03-19T02:00:00"]);
 }
 
 async fn repeat_honours_a_dismissal_under_another_name<D: Settable>(db: D) {
