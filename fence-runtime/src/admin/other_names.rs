@@ -42,9 +42,9 @@ impl<DB: Backend> Admin<DB> {
         let (mut is_tried, mut changes) = (!items.is_empty(), Vec::new());
         for (of, snapshot) in self.other_schedules(rows).await? {
             let owed = of_others(rows, of.lease.as_str(), &of.job).flat_map(|row| &row.owed);
-            let periods =
-                Amendment::Yield(owed.map(|it| (it.clone(), selector.parts(it))).collect());
-            let amended = amend(&snapshot, &periods).map_err(|it| it.of_lease(&of.lease))?;
+            let periods = Amendment::Yield(owed.flat_map(|it| selector.parts(it)).collect());
+            // A job with a damaged state runs nothing.
+            let amended = amend(&snapshot, &periods).unwrap_or(Amended::Unchanged);
             is_tried |= !matches!(amended, Amended::Unchanged);
             if let Amended::Update(update) = amended {
                 changes.push(Change::new(of, &snapshot, *update));

@@ -36,8 +36,8 @@ pub(crate) enum Amendment {
     Separate(String, Owed, String),
     /// Closes these parts of each row.
     Dismiss(Vec<(Owed, Vec<Owed>)>),
-    /// These parts of other jobs' rows are about to be dismissed.
-    Yield(Vec<(Owed, Vec<Owed>)>),
+    /// These periods of other jobs are about to be dismissed.
+    Yield(Vec<Owed>),
 }
 
 pub(crate) enum Amended {
@@ -121,7 +121,7 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
                 parts.iter().for_each(|part| draft.dismiss(&part.span.last_key));
             }
         }
-        Amendment::Yield(rows) => match draft.yield_to_twin(rows) {
+        Amendment::Yield(periods) => match draft.yield_to_twin(periods) {
             Some(true) => {}
             Some(false) => return Ok(Amended::Unchanged),
             None => return Ok(Amended::Later),

@@ -94,30 +94,26 @@ impl Draft<'_> {
     }
 
     /// Stops trying the periods that are about to be dismissed under a twin. Returns whether it has
-    /// tried any, or `None` if one that has a row of its own is running.
-    pub(super) fn yield_to_twin(&mut self, rows: &[(Owed, Vec<Owed>)]) -> Option<bool> {
-        let running =
-            self.current().filter(|_| self.snapshot.is_running()).map(|it| it.key.clone());
-        let tried = Vec::from_iter(self.checkpoint.open().filter(|it| it.token != LISTED).cloned());
-        let mut has_tried = false;
-        for Entry { key, schedule, times, .. } in tried {
-            let covers = |part: &Owed| {
-                part.span.schedule == schedule
-                    && part.period_of(&key).is_some_and(|it| it.previous <= times.previous)
-            };
-            match rows.iter().find(|(_, parts)| parts.iter().any(covers)) {
-                None => {}
-                Some(_) if running.as_ref() != Some(&key) => {
-                    self.dismiss(&key);
-                    self.checkpoint.on_track_at = times.at.max(self.checkpoint.on_track_at);
-                    has_tried = true;
-                }
-                Some((row, _)) if row.count == 1 => return None,
-                // A range has no steps, so `leave_to_twin` will close it.
-                Some(_) => {}
-            }
+    /// tried any, or `None` if one is running.
+    pub(super) fn yield_to_twin(&mut self, dismissed: &[Owed]) -> Option<bool> {
+        let is_dismissed = |Entry { key, schedule, times, .. }: &Entry| {
+            // Another schedule may have the key for other work, as a month has that of a day.
+            dismissed.iter().any(|part| match part.period_of(key) {
+                Some(it) if part.span.schedule == *schedule => it.previous <= times.previous,
+                Some(it) => (it.previous, it.at) == (times.previous, times.at),
+                None => false,
+            })
+        };
+        if self.snapshot.is_running() && self.current().is_some_and(is_dismissed) {
+            return None;
         }
-        Some(has_tried)
+        let tried = self.checkpoint.open().filter(|it| it.token != LISTED && is_dismissed(it));
+        let tried = Vec::from_iter(tried.map(|it| (it.key.clone(), it.times.at)));
+        for (key, at) in &tried {
+            self.dismiss(key);
+            self.checkpoint.on_track_at = self.checkpoint.on_track_at.max(*at);
+        }
+        Some(!tried.is_empty())
     }
 
     /// What is left of a range after the periods at its start that a twin has closed.

@@ -4,7 +4,7 @@ use fence_runtime::{
     Work,
     admin::{Health, Selector},
 };
-use fence_tests::{conformance, parked::HOUR};
+use fence_tests::{conformance, jobs::job, parked::HOUR};
 
 use crate::{
     clock::Settable,
@@ -25,6 +25,9 @@ mod once {
         a_dismissal_outlasts_a_rename,
         a_dismissal_outlasts_an_edit_and_then_a_rename,
         a_dismissal_spares_another_schedule_with_the_same_key,
+        a_dismissal_stops_a_name_that_came_after_an_edit,
+        a_range_is_not_dismissed_while_a_new_name_runs_a_part,
+        another_jobs_damaged_state_prevents_no_dismissal,
         repeat_honours_a_dismissal_under_another_name,
         a_required_name_runs_what_an_optional_one_gave_up,
         a_dismissal_holds_for_a_name_whose_attempts_were_retired,
@@ -150,6 +153,58 @@ async fn a_dismissal_spares_another_schedule_with_the_same_key<D: Settable>(db: 
     service.wait(HOUR / 4).await;
     debits.work(&service, &payout, End::Succeeds).await;
     assert_eq!(debits.take(), ["2027-03-19T02:00:00"]);
+}
+
+async fn a_dismissal_stops_a_name_that_came_after_an_edit<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let job = |cron, name| Work::cron(cron, "UTC").name(name).backoff(HOUR / 6, HOUR / 6);
+    let old = job("0 2 * * *", "old").starts("2027-03-19");
+    debits.work(&service, &old, End::SucceedsWithoutSteps).await;
+    service.wait(DAY).await;
+    for work in [old, job("0 2 * 1-6 *", "old"), job("0 2 * 1-6 *", "new")] {
+        debits.work(&service, &work, End::Fails).await;
+    }
+    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
+    service.wait(HOUR / 4).await;
+    debits.work(&service, &job("0 2 * 1-6 *", "new"), End::Succeeds).await;
+    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_done").await, 1);
+}
+
+async fn a_range_is_not_dismissed_while_a_new_name_runs_a_part<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let named = |name| Work::cron("* * * * *", "UTC").name(name).required(true);
+    for _ in 0..2 {
+        debits.work(&service, &named("old"), End::SucceedsWithoutSteps).await;
+        service.wait(HOUR / 60).await;
+    }
+    let (started, has_started) = tokio::sync::oneshot::channel();
+    let slow = job(LEASE, move |_| {
+        Box::pin(async move {
+            started.send(()).unwrap();
+            std::future::pending::<anyhow::Result<()>>().await
+        })
+    });
+    let dismissal = async {
+        has_started.await.unwrap();
+        service.wait(HOUR * 5).await;
+        service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+        service.admin.dismiss(&lease(), Some("old"), None, "why").await.unwrap_err()
+    };
+    tokio::select! {
+        _ = service.fence.run(slow.work(named("new")).ttl(DAY)) => unreachable!(),
+        error = dismissal => assert!(error.to_string().contains("keeps changing"), "{error}"),
+    }
+}
+
+async fn another_jobs_damaged_state_prevents_no_dismissal<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let bill = daily().name("bill").starts("2027-03-19").required(true).max_attempts(1);
+    for work in [bill, Work::cron("0 5 * * *", "UTC").name("other")] {
+        debits.work(&service, &work, End::FailsWithoutSteps).await;
+    }
+    service.db.sql("UPDATE fenced_job_state SET checkpoint = 'open x' WHERE job = 'other'").await;
+    assert_eq!(service.admin.dismiss(&lease(), Some("bill"), None, "why").await.unwrap(), 1);
 }
 
 async fn repeat_honours_a_dismissal_under_another_name<D: Settable>(db: D) {
