@@ -40,6 +40,8 @@ pub struct Facts {
     pub requests: Vec<(usize, String, bool)>,
     /// The tenant, and the times between which a gap may start.
     pub excuses: Vec<(usize, Period)>,
+    /// The tenant and the time of each new `starts`.
+    pub starts: Vec<(usize, i64)>,
     /// When each newer generation was deployed.
     pub generations: Vec<i64>,
 }
@@ -70,8 +72,19 @@ impl Facts {
                 && run.period.is_some()
                 && run.end == End::Fails
                 && !self.is_done(tenant, &run.key)
+                && !self.is_only_requested(tenant, &run.key)
                 && !self.dismissed.iter().any(|it| it.tenant == tenant && is_inside(it))
         })
+    }
+
+    /// An operator asked for the period, and a new `starts` excluded it before its first run.
+    fn is_only_requested(&self, tenant: usize, key: &str) -> bool {
+        let Some(Run { period: Some((_, end)), at, .. }) = self.of(tenant, key).next() else {
+            return false;
+        };
+        self.requests.iter().any(|it| it.0 == tenant && it.1 == key)
+            && self.starts.iter().any(|(of, starts)| *of == tenant && end < starts && starts <= at)
+            && !self.ever_listed.iter().any(|it| it.tenant == tenant && it.key == key)
     }
 
     /// What must hold at every moment.

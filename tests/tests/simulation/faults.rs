@@ -23,6 +23,7 @@ conformance! { on sqlite:
     two_schedules_that_alternate_keep_running,
     an_absence_is_not_billed_after_retire_or_before_starts,
     a_newer_generation_costs_no_attempt,
+    a_triggered_period_that_starts_excludes_is_not_owed,
 }
 
 const DAY: u32 = 1440;
@@ -115,4 +116,12 @@ async fn a_newer_generation_costs_no_attempt(db: SqliteDb) {
     let facts =
         assert_holds(&mut World::new(db).await, setup, &[Wait(120), Work(0, IsSuperseded)]).await;
     assert!(facts.is_done(facts.runs[0].tenant, &facts.runs[0].key), "{:?}", facts.runs);
+}
+
+async fn a_triggered_period_that_starts_excludes_is_not_owed(db: SqliteDb) {
+    let setup = Setup { max_attempts: 9, ..setup(utc("0 2 * * *"), 1) };
+    let ops = [Wait(120), Trigger(1), Return(1), Wait(DAY), Work(1, Fails), Retire(1)];
+    let facts = assert_holds(&mut World::new(db).await, setup, &ops).await;
+    let ends = facts.runs.iter().filter(|it| it.tenant == 1 && it.key == "2027-03-20T02:00:00");
+    assert_eq!(Vec::from_iter(ends.map(|it| it.end)), [Fails]);
 }

@@ -232,6 +232,7 @@ impl<D: Settable> World<D> {
                 it.lists.iter_mut().for_each(|list| list[tenant] = true);
                 it.starts[tenant] = Some(UNIX_EPOCH + Duration::from_secs(now.cast_unsigned()));
                 it.facts.excuses.push((tenant, (0, now)));
+                it.facts.starts.push((tenant, now));
             }),
             Op::Pause(tenant, true) => {
                 self.fence_of(0).pause(&self.lease(tenant), "why").await.unwrap()
