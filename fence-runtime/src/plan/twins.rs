@@ -10,7 +10,7 @@ use super::{
     draft::Draft,
     unfinished::Owed,
 };
-use crate::model::schedule::Schedule;
+use crate::model::schedule::{Occurrence, Schedule};
 
 /// Another job of the lease.
 pub(super) struct Twin {
@@ -55,6 +55,14 @@ impl Draft<'_> {
         let lists = |it: &Twin| it.checkpoint.required.is_on() || it.checkpoint.uses_steps;
         self.twins = self.other_jobs().filter(lists).collect();
         (0..self.checkpoint.entries.len()).for_each(|at| self.leave_to_twin(at));
+    }
+
+    /// Where a new name continues if the job is required and has never succeeded.
+    pub(super) fn latest_of_twins(&self, schedule: &Schedule) -> Option<Occurrence> {
+        let twins = self.twins.iter().filter(|it| it.checkpoint.required.is_on());
+        let spans = twins.filter_map(|it| it.checkpoint.spans.last());
+        let spans = spans.filter(|span| span.schedule == schedule.text());
+        schedule.find(&spans.max_by_key(|span| span.last)?.last_key)
     }
 
     /// For a new job: keeps the gap from an operator's `retire`, if nothing has been done since.

@@ -21,6 +21,7 @@ mod once {
         a_period_is_listed_under_one_name,
         a_period_that_both_names_list_is_dismissed_once,
         a_retired_job_stays_retired,
+        a_job_that_never_succeeded_leaves_no_gap,
         retiring_both_names_loses_nothing,
         retiring_the_old_name_leaves_no_gap,
         a_retry_notices_a_dismissal_under_the_old_name,
@@ -87,6 +88,23 @@ async fn a_period_that_both_names_list_is_dismissed_once(db: SqliteDb) {
     assert_eq!(units(&service).await, 2);
     service.admin.dismiss(&lease(), None, Some("2027-03-21"), "by hand").await.unwrap();
     assert_eq!(service.status(LEASE).await.0, Health::Ok);
+}
+
+/// No completion record tells the new name where to continue.
+async fn a_job_that_never_succeeded_leaves_no_gap(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    service.fail(Some("down"));
+    for (days, name) in [(0, "old"), (1, "old"), (0, "new")] {
+        deploy(&mut service, days, name).await;
+    }
+    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+    service.fail(None);
+    for _ in 0..2 {
+        service.work(&Work::cron("0 5 * * *", "UTC").catch_up(1).name("new")).await;
+        service.wait(DAY / 4).await;
+    }
+    assert_eq!(service.billed(), ["03-20 02:00..03-21 05:00"]);
+    assert_eq!(units(&service).await, 1);
 }
 
 async fn a_retired_job_stays_retired(db: SqliteDb) {
