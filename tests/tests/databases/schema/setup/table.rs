@@ -54,22 +54,28 @@ async fn migrated<D: TestDb>(db: &D) {
     drop(builder(db).migrate().build().await.unwrap());
 }
 
-/// The error of `build`, which must contain all of `says`.
+/// As [`rejected`]. The doctor must report it too, and no connection may be left.
 async fn refused<D: TestDb>(db: &D, says: &[&str]) -> Error {
+    let error = rejected(db, says).await;
+    super::doctor_reports(db, &error).await;
+    nothing_is_left(db, says[0]).await;
+    error
+}
+
+/// The error of `build`, which must contain all of `says`.
+async fn rejected<D: TestDb>(db: &D, says: &[&str]) -> Error {
     let error = builder(db).build().await.map(drop).expect_err(says[says.len() - 1]);
     assert_eq!(error.kind(), ErrorKind::Schema, "{error}");
     for part in says {
         assert!(error.to_string().contains(part), "{part:?} in {error}");
     }
-    super::doctor_reports(db, &error).await;
-    nothing_is_left(db, says[0]).await;
     error
 }
 
 /// Expects an error with all of `says`, and runs the fix that each error names until `build`
 /// succeeds.
 async fn mended(db: &PostgresDb, says: &[&str], what: &str) -> Fence<Postgres> {
-    let mut error = refused(db, says).await;
+    let mut error = rejected(db, says).await;
     for _ in 0..3 {
         let fixes = fixes(&error);
         assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
@@ -138,6 +144,8 @@ async fn a_column_of_another_type(db: PostgresDb) {
         )
         .await;
     }
+    db.sql("ALTER TABLE fenced_job_leases ALTER COLUMN leased_until TYPE timestamptz(0)").await;
+    refused(&db, &["column leased_until"]).await;
     // Milliseconds are precise enough, and `varchar` is as good as `text`.
     for (column, other) in
         [("leased_until", "timestamptz(3)"), ("lease_name", "varchar(190)"), ("holder", "varchar")]

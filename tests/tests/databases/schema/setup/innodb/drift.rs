@@ -7,7 +7,7 @@ use fence_tests::{
     servers::{InnoDb, TestDb},
 };
 
-use super::{fixes_of, migrated, refused};
+use super::{fixes_of, migrated, refused, rejected};
 use crate::schema::setup::{builder, works};
 
 conformance! { empty on mysql, mariadb:
@@ -58,7 +58,7 @@ async fn unchecked(db: &InnoDb) {
 /// Expects an error with all of `says`, and runs the fix that each error names until `build`
 /// succeeds.
 async fn mended(db: &InnoDb, says: &[&str], what: &str) {
-    let mut error = refused(db, says).await;
+    let mut error = rejected(db, says).await;
     for _ in 0..3 {
         let fixes = fixes_of(&error);
         assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
@@ -122,6 +122,8 @@ async fn a_column_of_another_type(db: InnoDb) {
         )
         .await;
     }
+    db.sql("ALTER TABLE fenced_job_leases MODIFY COLUMN progress blob").await;
+    refused(&db, &["column progress", "blob"]).await;
     // A larger type for `progress` will do.
     db.sql("ALTER TABLE fenced_job_leases MODIFY COLUMN progress longtext CHARACTER SET utf8mb4")
         .await;
@@ -171,6 +173,7 @@ async fn a_column_that_may_be_null(db: InnoDb) {
 async fn a_primary_key_that_is_not_right(db: InnoDb) {
     migrated(&db).await;
     db.sql("ALTER TABLE fenced_job_leases DROP PRIMARY KEY").await;
+    refused(&db, &["no key PRIMARY"]).await;
     mended(&db, &["no key PRIMARY", "(lease_name)", "ADD PRIMARY KEY"], "no key").await;
     for key in ["(lease_name, owner_token)", "(fence_token)", "(lease_name(50))"] {
         db.sql("DELETE FROM fenced_job_leases").await;
