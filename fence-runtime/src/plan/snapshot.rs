@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use super::INVALID;
+use super::{HAS_STEPS, INVALID};
 use crate::model::{lease::LeaseName, run_end::outcome::SUCCEEDED};
 
 /// What a state row is about.
@@ -117,6 +117,11 @@ impl State {
 
     pub(crate) fn is_dismissed(&self) -> bool {
         self.given_up.is_some() && self.outcome.as_deref() == Some("retired")
+    }
+
+    /// For `once` work and requests.
+    pub(crate) fn has_steps(&self) -> bool {
+        self.schedule.as_deref() == Some(HAS_STEPS)
     }
 
     pub(super) fn is_rejected(&self) -> bool {

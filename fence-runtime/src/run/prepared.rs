@@ -14,11 +14,11 @@ use crate::{
         work::{Key, Policy, Required, Work, WorkQuery},
     },
     plan::{
-        Chosen, HAS_STEPS, Plan, Rules, Update,
+        Chosen, Plan, Rules, Update,
         attempt::{Attempt, Planned, RunInfo},
         plan_continuous, plan_schedule,
         request::Request,
-        snapshot::{Snapshot, StateKey, Unit},
+        snapshot::{Snapshot, State, StateKey, Unit},
         unit,
     },
     state::{name_cache::Pinned, shared::Shared},
@@ -188,8 +188,7 @@ impl Prepared {
                 Duration::ZERO
             },
         });
-        let has_steps =
-            snapshot.state.as_ref().is_some_and(|it| it.schedule.as_deref() == Some(HAS_STEPS));
+        let has_steps = snapshot.state.as_ref().is_some_and(State::has_steps);
         let mut attempt = Attempt { state, planned, update, has_steps, ..self.unplanned_attempt() };
         if let Some(Chosen { key, .. }) = &occurrence {
             attempt.work_key = Some(key.as_str().into());

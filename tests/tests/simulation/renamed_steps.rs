@@ -2,7 +2,7 @@
 
 use fence_runtime::{
     Work,
-    admin::{Health, Selector},
+    admin::{Health, HistoryOutcome, HistoryQuery, Selector},
 };
 use fence_tests::{conformance, jobs::job, parked::HOUR};
 
@@ -48,9 +48,14 @@ async fn deleted_steps_take_the_requests_of_every_name<D: Settable>(db: D) {
     }
     service.admin.rerun(lease, Some("old"), key, "why").await.unwrap();
     debits.work(&service, &old, End::Fails).await;
-    service.admin.rerun(lease, Some("new"), key, "why").await.unwrap();
+    let pending = service.admin.rerun(lease, Some("new"), key, "why").await.unwrap();
     assert_eq!(service.admin.dismiss(lease, Some("old"), None, "why").await.unwrap(), 1);
     assert_eq!(service.db.int(RECORDS).await, 0);
+    let history = service.admin.history(&HistoryQuery::default()).await.unwrap().entries;
+    let skipped = history.into_iter().filter(|it| it.outcome == HistoryOutcome::Skipped);
+    let skipped = Vec::from_iter(skipped.map(|it| [it.job, it.request_id, it.detail]));
+    let expected = ["new", &pending.id, "an operator has dismissed it under the job `old`"];
+    assert_eq!(skipped, [expected.map(|it| Some(it.to_owned()))]);
     debits.work(&service, &new, End::Succeeds).await;
     assert_eq!(debits.take(), [key]);
 }

@@ -31,6 +31,8 @@ mod once {
         a_dismissed_rerun_of_an_earlier_period_leaves_no_records,
         a_dismissed_period_whose_rerun_is_dismissed_is_ok,
         a_damaged_checkpoint_keeps_the_steps_of_its_period,
+        a_dismissed_rerun_does_not_hide_one_that_failed_earlier,
+        a_rerun_that_is_deleted_while_it_closes_is_not_given_up,
     }
 }
 
@@ -242,6 +244,40 @@ async fn a_dismissed_period_whose_rerun_is_dismissed_is_ok<D: Settable>(db: D) {
         assert_eq!(service.admin.dismiss(lease, None, None, "why").await.unwrap(), 1);
         assert_eq!(service.status(LEASE).await.0, Health::Ok);
     }
+}
+
+async fn a_dismissed_rerun_does_not_hide_one_that_failed_earlier<D: Settable>(db: D) {
+    let (service, debits, lease) = (Service::new(db).await, Debits::default(), &lease());
+    let (work, keys) = (daily().max_attempts(1), ["2027-03-20T02:00:00", "2027-03-21T02:00:00"]);
+    for wait in [HOUR * 2, DAY, HOUR] {
+        debits.work(&service, &work, End::SucceedsWithoutSteps).await;
+        service.wait(wait).await;
+    }
+    for (key, end) in keys.into_iter().zip([End::FailsWithoutSteps, End::Fails]) {
+        service.admin.rerun(lease, None, key, "why").await.unwrap();
+        debits.work(&service, &work, end).await;
+    }
+    assert_eq!(service.admin.dismiss(lease, None, None, "why").await.unwrap(), 1);
+    let report = service.admin.lease(lease).await.unwrap().unwrap();
+    let given_up = Vec::from_iter(report.jobs.iter().map(|job| job.given_up.as_deref()));
+    assert_eq!((report.health, given_up), (Health::GivenUp, vec![Some(keys[0])]));
+}
+
+async fn a_rerun_that_is_deleted_while_it_closes_is_not_given_up<D: Settable>(db: D) {
+    let (service, debits) = (Service::new(db).await, Debits::default());
+    let work = daily().max_attempts(1);
+    for _ in 0..2 {
+        debits.work(&service, &work, End::SucceedsWithoutSteps).await;
+        service.wait(HOUR * 2).await;
+    }
+    // As a dismissal that commits after the scheduler has read the request.
+    let dismiss = "CREATE TRIGGER dismiss AFTER DELETE ON fenced_job_state
+        WHEN old.unit LIKE 'request/%' BEGIN DELETE FROM fenced_job_requests; END";
+    service.db.sql(dismiss).await;
+    service.admin.rerun(&lease(), None, "2027-03-20", "why").await.unwrap();
+    debits.work(&service, &work, End::FailsWithoutSteps).await;
+    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_requests").await, 0);
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
 }
 
 async fn a_damaged_checkpoint_keeps_the_steps_of_its_period<D: Settable>(db: D) {

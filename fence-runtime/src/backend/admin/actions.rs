@@ -72,6 +72,25 @@ impl Action {
             now = P::NOW
         )
     }
+
+    /// Records that this dismissal cancels those of the `requests` that belong to other jobs.
+    pub(super) fn insert_cancelled<P: Sql>(&self, tables: &Tables, requests: &str) -> String {
+        let (job, retention) = (self.job.as_deref().unwrap_or_default(), self.retention);
+        format!(
+            "INSERT INTO {history} (lease_name, fence_token, id, job, work_key, holder, \
+                request_id, outcome, detail, started_at, ended_at, kept_until) \
+             SELECT lease_name, 0, id, job, work_key, {}, id, 'skipped', {}, {now}, {now}, \
+                {now} + {retention} \
+             FROM {} q WHERE {requests} AND job <> {} AND NOT EXISTS (SELECT 1 FROM {history} h \
+                WHERE h.lease_name = q.lease_name AND h.fence_token = 0 AND h.id = q.id)",
+            P::note(&self.actor),
+            P::note(&format!("an operator has dismissed it under the job `{job}`")),
+            tables.requests(),
+            P::key(job),
+            history = tables.history(),
+            now = P::NOW
+        )
+    }
 }
 
 pub(super) fn scope<P: Sql>(lease: &LeaseName, job: Option<&str>) -> String {

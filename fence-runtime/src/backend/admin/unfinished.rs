@@ -227,7 +227,7 @@ pub(crate) fn dismiss<P: Sql>(
         let delete_requests = |which: String| {
             let rows = format!("lease_name = {lease} AND {which} AND EXISTS (SELECT 1 {entry})");
             let attempts = format!("unit LIKE 'request/%' AND revision <> {id}");
-            List::default()
+            List::text(first.insert_cancelled::<P>(tables, &rows))
                 .and_text(format!("DELETE FROM {state} WHERE {rows} AND {attempts}"))
                 .and_text(format!("DELETE FROM {} WHERE {rows}", tables.requests()))
         };

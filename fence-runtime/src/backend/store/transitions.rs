@@ -203,10 +203,11 @@ statements! {
             AND ($is_done = 1 OR COALESCE(schedule, '') <> 'steps')";
 
     /// Follows every request that ends without a success. `$key` is NULL unless it leaves an
-    /// occurrence undone. The new `updated_at` makes the schedule decide the lease's health.
+    /// occurrence undone, and counts only if no dismissal has deleted the request. The new
+    /// `updated_at` makes the schedule decide the lease's health.
     GIVE_UP = "
-        UPDATE {state}
-        SET revision = $revision, updated_at = {now}, given_up = COALESCE($key, given_up)
+        UPDATE {state} SET revision = $revision, updated_at = {now},
+            given_up = COALESCE((SELECT $key FROM {requests} r WHERE r.id = $request), given_up)
         WHERE lease_name = $lease AND job = $job AND unit = 'schedule'";
 
     /// A request starts without changing the revision of another row with its work. This changes
@@ -394,8 +395,8 @@ pub(crate) enum Closing<'a> {
 }
 
 pub(crate) fn close_request(request: &Request, closing: Closing<'_>) -> List {
-    // The work of a retry is listed, possibly under a former name of the job.
-    let is_undone = matches!(closing, Closing::GivenUp(_))
+    // A request with steps is listed. So is the work of a retry, possibly under a former name.
+    let is_undone = matches!(&closing, Closing::GivenUp(state) if !state.has_steps())
         && !request.is_extra()
         && request.kind != RequestKind::Retry;
     let values = values!(
