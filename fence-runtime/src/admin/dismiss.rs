@@ -104,7 +104,7 @@ impl<DB: Backend> Admin<DB> {
             }
         }
         let message = "a job's state keeps changing, or its `schedule` row is missing: pause or \
-                       start the job, then repeat this";
+                       start the job, or let a renamed job's run end, then repeat this";
         Err(Error::new(ErrorKind::Database, message))
     }
 

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     error::Error,
     model::{
-        schedule::{Occurrence, Schedule},
+        schedule::Schedule,
         status_names::UnfinishedCause::{self, GivenUp, Missed, Retired, TooLate},
         work::Required,
     },
@@ -101,9 +101,8 @@ impl Draft<'_> {
         }
         if self.snapshot.state.is_none() && self.checkpoint.resumed_at == 0 {
             let done = self.snapshot.completions.iter().filter_map(|it| schedule.find(&it.key));
-            let is_past = |it: &Occurrence| it.at <= self.now;
-            let newest = done.filter(is_past).max_by_key(|it| it.at);
-            match newest.or_else(|| self.latest_of_twins(schedule).filter(is_past)) {
+            let newest = done.filter(|it| it.at <= self.now).max_by_key(|it| it.at);
+            match newest {
                 Some(newest) => {
                     (self.checkpoint.settled_at, self.checkpoint.gaps) =
                         (newest.at - 1, Vec::new());
@@ -113,6 +112,7 @@ impl Draft<'_> {
                         false,
                     );
                 }
+                None if self.continue_twin(schedule) => {}
                 None => self.start_after(start),
             }
         }

@@ -10,7 +10,7 @@ use super::{
     draft::Draft,
     unfinished::Owed,
 };
-use crate::model::schedule::{Occurrence, Schedule};
+use crate::model::schedule::Schedule;
 
 /// Another job of the lease.
 pub(super) struct Twin {
@@ -57,12 +57,37 @@ impl Draft<'_> {
         (0..self.checkpoint.entries.len()).for_each(|at| self.leave_to_twin(at));
     }
 
-    /// Where a new name continues if the job is required and has never succeeded.
-    pub(super) fn latest_of_twins(&self, schedule: &Schedule) -> Option<Occurrence> {
-        let twins = self.twins.iter().filter(|it| it.checkpoint.required.is_on());
-        let spans = twins.filter_map(|it| it.checkpoint.spans.last());
-        let spans = spans.filter(|span| span.schedule == schedule.text());
-        schedule.find(&spans.max_by_key(|span| span.last)?.last_key)
+    /// For a new name without a completion record to continue from: takes over the periods of a
+    /// required twin, and tries those that are open. Returns whether there was such a twin.
+    pub(super) fn continue_twin(&mut self, schedule: &Schedule) -> bool {
+        let twins = self.twins.iter().filter(|twin| {
+            let last = twin.checkpoint.spans.last().filter(|span| span.last <= self.now);
+            twin.checkpoint.required.is_on()
+                && last.is_some_and(|it| [&*it.schedule, &twin.schedule].contains(&schedule.text()))
+        });
+        let Some(twin) = twins.map(|it| &it.checkpoint).max_by_key(|it| it.frontier()).cloned()
+        else {
+            return false;
+        };
+        let own = &mut self.checkpoint;
+        (own.spans, own.gaps, own.early) = (twin.spans, twin.gaps, twin.early);
+        (own.settled_at, own.settled_key) = (twin.settled_at, twin.settled_key);
+        (own.edited_at, own.on_track_at) = (twin.edited_at, twin.on_track_at);
+        for (at, entry) in twin.entries.into_iter().enumerate() {
+            let (status, completion) = (entry.status, self.snapshot.completion(&entry.key));
+            let (time, token) = match status {
+                Status::Open => (0, 0),
+                Status::GivenUp => (0, DISMISSED),
+                Status::Done | Status::Moved => (entry.time, entry.token),
+            };
+            let entry = Entry { time, token, attempts: 0, error: None, has_steps: false, ..entry };
+            self.checkpoint.entries.push(entry);
+            if let Some(completion) = completion.filter(|_| status != Status::Moved) {
+                self.complete(at, completion);
+            }
+            self.leave_to_twin(at);
+        }
+        true
     }
 
     /// For a new job: keeps the gap from an operator's `retire`, if nothing has been done since.

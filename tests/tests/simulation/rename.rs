@@ -22,6 +22,10 @@ mod once {
         a_period_that_both_names_list_is_dismissed_once,
         a_retired_job_stays_retired,
         a_job_that_never_succeeded_leaves_no_gap,
+        a_dismissed_period_keeps_its_length,
+        a_failing_period_keeps_its_length,
+        an_edit_just_before_leaves_no_gap,
+        every_failing_period_is_retried,
         retiring_both_names_loses_nothing,
         retiring_the_old_name_leaves_no_gap,
         a_retry_notices_a_dismissal_under_the_old_name,
@@ -105,6 +109,64 @@ async fn a_job_that_never_succeeded_leaves_no_gap(db: SqliteDb) {
     }
     assert_eq!(service.billed(), ["03-20 02:00..03-21 05:00"]);
     assert_eq!(units(&service).await, 1);
+}
+
+/// A new process has the job under this name, at this hour of each day. At 05:00 its attempts are
+/// unlimited, which also reopens a period that was given up.
+async fn deploy_at(service: &mut Service<SqliteDb>, hours: u64, name: &str, hour: u32) {
+    service.wait(Duration::from_hours(hours)).await;
+    service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    let work = Work::cron(format!("0 {hour} * * *"), "UTC").catch_up(3).name(name);
+    service.work(&if hour == 5 { work } else { work.max_attempts(1) }).await;
+}
+
+/// At 06:30 on 03-20, `old` has failed once and has been moved to another hour.
+async fn edited(db: SqliteDb, from: u32, to: u32) -> Service<SqliteDb> {
+    let mut service = Service::new(db).await;
+    service.fail(Some("down"));
+    for (hours, hour) in [(0, from), (6, from), (0, to)] {
+        deploy_at(&mut service, hours, "old", hour).await;
+    }
+    service
+}
+
+async fn a_dismissed_period_keeps_its_length(db: SqliteDb) {
+    let mut service = edited(db, 4, 2).await;
+    deploy_at(&mut service, 24, "old", 2).await;
+    assert_eq!(service.admin.dismiss(&lease(), None, None, "by hand").await.unwrap(), 2);
+    service.fail(None);
+    for hours in [0, 24] {
+        deploy_at(&mut service, hours, "new", 2).await;
+    }
+    assert_eq!(service.billed(), ["03-21 02:00..03-22 02:00"]);
+}
+
+async fn a_failing_period_keeps_its_length(db: SqliteDb) {
+    let mut service = edited(db, 2, 5).await;
+    deploy_at(&mut service, 24, "old", 5).await;
+    service.fail(None);
+    deploy_at(&mut service, 0, "new", 5).await;
+    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 05:00"]);
+}
+
+async fn an_edit_just_before_leaves_no_gap(db: SqliteDb) {
+    let mut service = edited(db, 2, 5).await;
+    service.fail(None);
+    for hours in [0, 24] {
+        deploy_at(&mut service, hours, "new", 5).await;
+    }
+    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 05:00"]);
+}
+
+async fn every_failing_period_is_retried(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    service.fail(Some("down"));
+    for hours in [0, 6, 24] {
+        deploy_at(&mut service, hours, "old", 5).await;
+    }
+    service.fail(None);
+    deploy_at(&mut service, 0, "new", 5).await;
+    assert_eq!(service.billed(), ["03-19 05:00..03-20 05:00", "03-20 05:00..03-21 05:00"]);
 }
 
 async fn a_retired_job_stays_retired(db: SqliteDb) {
