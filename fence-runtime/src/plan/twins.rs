@@ -57,13 +57,15 @@ impl Draft<'_> {
         (0..self.checkpoint.entries.len()).for_each(|at| self.leave_to_twin(at));
     }
 
-    /// For a new name without a completion record to continue from: takes over the periods of a
-    /// required twin, and tries those that are open. Returns whether there was such a twin.
+    /// For a required new name without a completion record to continue from: takes over the periods
+    /// of a required twin, and tries those that are open. Returns whether there was such a twin.
     pub(super) fn continue_twin(&mut self, schedule: &Schedule) -> bool {
         let twins = self.twins.iter().filter(|twin| {
             let last = twin.checkpoint.spans.last().filter(|span| span.last <= self.now);
-            twin.checkpoint.required.is_on()
-                && last.is_some_and(|it| [&*it.schedule, &twin.schedule].contains(&schedule.text()))
+            let has_schedule = !twin.is_retired && twin.schedule == schedule.text();
+            self.checkpoint.required.is_on()
+                && twin.checkpoint.required.is_on()
+                && last.is_some_and(|span| has_schedule || span.schedule == schedule.text())
         });
         let Some(twin) = twins.map(|it| &it.checkpoint).max_by_key(|it| it.frontier()).cloned()
         else {
@@ -73,6 +75,8 @@ impl Draft<'_> {
         (own.spans, own.gaps, own.early) = (twin.spans, twin.gaps, twin.early);
         (own.settled_at, own.settled_key) = (twin.settled_at, twin.settled_key);
         (own.edited_at, own.on_track_at) = (twin.edited_at, twin.on_track_at);
+        own.resumed_at = twin.resumed_at;
+        let frontier = own.frontier();
         for (at, entry) in twin.entries.into_iter().enumerate() {
             let (status, completion) = (entry.status, self.snapshot.completion(&entry.key));
             let (time, token) = match status {
@@ -80,7 +84,11 @@ impl Draft<'_> {
                 Status::GivenUp => (0, DISMISSED),
                 Status::Done | Status::Moved => (entry.time, entry.token),
             };
-            let entry = Entry { time, token, attempts: 0, error: None, has_steps: false, ..entry };
+            let mut entry = Entry { time, token, has_steps: false, ..entry };
+            // Earlier periods keep their attempts, because they may be listed without another.
+            if status != Status::Open || Some(entry.times.at) == frontier {
+                (entry.attempts, entry.error) = (0, None);
+            }
             self.checkpoint.entries.push(entry);
             if let Some(completion) = completion.filter(|_| status != Status::Moved) {
                 self.complete(at, completion);

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Work, admin::Health};
+use fence_runtime::{
+    Work,
+    admin::{Health, Selector},
+};
 use fence_tests::{
     conformance,
     servers::{SqliteDb, TestDb},
@@ -26,6 +29,8 @@ mod once {
         a_failing_period_keeps_its_length,
         an_edit_just_before_leaves_no_gap,
         every_failing_period_is_retried,
+        an_outdated_period_keeps_its_attempts,
+        an_absence_before_an_edit_is_not_billed,
         retiring_both_names_loses_nothing,
         retiring_the_old_name_leaves_no_gap,
         a_retry_notices_a_dismissal_under_the_old_name,
@@ -146,7 +151,7 @@ async fn a_failing_period_keeps_its_length(db: SqliteDb) {
     deploy_at(&mut service, 24, "old", 5).await;
     service.fail(None);
     deploy_at(&mut service, 0, "new", 5).await;
-    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 05:00"]);
+    assert_eq!(service.billed(), ["03-20 02:00..03-21 05:00", "03-19 02:00..03-20 02:00"]);
 }
 
 async fn an_edit_just_before_leaves_no_gap(db: SqliteDb) {
@@ -166,7 +171,36 @@ async fn every_failing_period_is_retried(db: SqliteDb) {
     }
     service.fail(None);
     deploy_at(&mut service, 0, "new", 5).await;
-    assert_eq!(service.billed(), ["03-19 05:00..03-20 05:00", "03-20 05:00..03-21 05:00"]);
+    assert_eq!(service.billed(), ["03-20 05:00..03-21 05:00", "03-19 05:00..03-20 05:00"]);
+}
+
+async fn an_outdated_period_keeps_its_attempts(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    service.fail(Some("down"));
+    for hours in [0, 6, 24] {
+        deploy_at(&mut service, hours, "old", 5).await;
+    }
+    service.fail(None);
+    deploy_at(&mut service, 72, "new", 5).await;
+    let listed = service.listed().await;
+    let [only] = &listed[..] else { panic!("{listed:?}") };
+    assert!(only.contains("given_up") && only.ends_with("failed: down"), "{only}");
+}
+
+async fn an_absence_before_an_edit_is_not_billed(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    service.fail(Some("down"));
+    for hours in [0, 6] {
+        deploy_at(&mut service, hours, "old", 2).await;
+    }
+    service.admin.retire(&lease(), None, "it has left").await.unwrap();
+    service.fail(None);
+    deploy_at(&mut service, 240, "old", 4).await;
+    service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap();
+    for (hours, name) in [(0, "old"), (0, "new"), (24, "new")] {
+        deploy_at(&mut service, hours, name, 4).await;
+    }
+    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-30 04:00..03-31 04:00"]);
 }
 
 async fn a_retired_job_stays_retired(db: SqliteDb) {
