@@ -141,7 +141,7 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
 impl Draft<'_> {
     /// Monitors a retired job again. After an operator's `retire`, nothing before `time` is due.
     pub(super) fn revive(&mut self, time: i64) {
-        if self.snapshot.state.as_ref().is_some_and(|state| state.next_at.is_none()) {
+        if self.is_retired {
             self.checkpoint.on_track_at = self.now;
             if self.checkpoint.retired_at.is_some() {
                 self.checkpoint.resumed_at = time.min(self.now + 1);

@@ -28,7 +28,9 @@ pub(crate) fn plan_schedule(
     let (mut draft, state) = (Draft::load(snapshot)?, snapshot.state.as_ref());
     let was_open = draft.current().is_some_and(|entry| entry.status == Status::Open);
     let has_new_rules = draft.apply(rules, schedule);
-    let is_reset = draft.resume(rules, schedule);
+    let is_registered = !has_new_rules
+        && state.is_some_and(|it| it.next_at.is_some() && it.schedule == draft.update.schedule);
+    let is_reset = draft.resume(rules, schedule, is_registered);
     if let Some(former) = draft.stored.take().filter(|it| it.text() != schedule.text()) {
         draft.edit(&former, schedule, rules);
     }
@@ -40,8 +42,6 @@ pub(crate) fn plan_schedule(
     let needs_lock = was_open
         && snapshot.may_still_commit()
         && draft.current().is_none_or(|entry| entry.status != Status::Open);
-    let is_registered = !has_new_rules
-        && state.is_some_and(|it| it.next_at.is_some() && it.schedule == draft.update.schedule);
     let registration = (!is_registered && !needs_lock).then(|| draft.finish(Some(schedule), None));
     let is_taken_back = state.zip(snapshot.lease.as_ref()).is_some_and(|(state, lease)| {
         state.owner.as_ref() != Some(&lease.owner)
@@ -90,31 +90,17 @@ impl Draft<'_> {
 
     /// Finds where a job continues that is new, was retired, or whose clock was corrected. Returns
     /// whether it has reopened something.
-    fn resume(&mut self, rules: Rules<'_>, schedule: &Schedule) -> bool {
+    fn resume(&mut self, rules: Rules<'_>, schedule: &Schedule, is_registered: bool) -> bool {
         // A new `every` job runs at once. A new `cron` job waits for its first occurrence.
         let current = schedule.interval().and_then(|_| schedule.latest(self.now));
         let start = current.as_ref().map_or(self.now, |it| it.at - 1);
         let starts = Some(rules.policy.starts).filter(|starts| (1..=self.now).contains(starts));
         self.meet_twins();
         if self.snapshot.state.is_none() {
-            self.inherit_gap(schedule, rules.listed_at);
+            self.start_after(start);
         }
-        if self.snapshot.state.is_none() && self.checkpoint.resumed_at == 0 {
-            let done = self.snapshot.completions.iter().filter_map(|it| schedule.find(&it.key));
-            let newest = done.filter(|it| it.at <= self.now).max_by_key(|it| it.at);
-            match newest {
-                Some(newest) => {
-                    (self.checkpoint.settled_at, self.checkpoint.gaps) =
-                        (newest.at - 1, Vec::new());
-                    self.add(
-                        schedule,
-                        Entry::new(schedule, &newest.key, schedule.times(newest.at)),
-                        false,
-                    );
-                }
-                None if self.continue_twin(schedule) => {}
-                None => self.start_after(start),
-            }
+        if !is_registered {
+            self.continue_other_name(rules, schedule);
         }
         let is_reset = self.rewind(schedule, start);
         if let Some(starts) = starts.filter(|_| self.checkpoint.frontier().is_none())

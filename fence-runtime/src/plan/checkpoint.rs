@@ -216,6 +216,14 @@ impl Checkpoint {
         self.entries.iter_mut().find(|entry| entry.key == key)
     }
 
+    /// Replaces an entry with the same key. Returns the index.
+    pub(super) fn insert(&mut self, entry: Entry) -> usize {
+        self.entries.retain(|known| known.key != entry.key);
+        let at = self.entries.partition_point(|known| known.times.at <= entry.times.at);
+        self.entries.insert(at, entry);
+        at
+    }
+
     pub(super) fn open(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(|entry| entry.status == Status::Open)
     }

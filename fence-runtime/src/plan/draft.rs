@@ -29,6 +29,8 @@ pub(super) struct Draft<'a> {
     pub(super) checkpoint: Checkpoint,
     /// The last valid schedule, unless this build cannot read it.
     pub(super) stored: Option<Schedule>,
+    /// No replica had the job until now.
+    pub(super) is_retired: bool,
     /// See [`twins`](super::twins).
     pub(super) twins: Vec<Twin>,
     pub(super) update: Update,
@@ -38,8 +40,16 @@ impl<'a> Draft<'a> {
     /// The stored state, with the end of its latest attempt and the known completions applied.
     pub(super) fn load(snapshot: &'a Snapshot) -> Result<Self, Error> {
         let (checkpoint, twins, update) = Default::default();
-        let mut draft =
-            Self { snapshot, now: snapshot.now, checkpoint, stored: None, twins, update };
+        let is_retired = snapshot.state.as_ref().is_some_and(|state| state.next_at.is_none());
+        let mut draft = Self {
+            snapshot,
+            now: snapshot.now,
+            checkpoint,
+            stored: None,
+            is_retired,
+            twins,
+            update,
+        };
         let Some(state) = &snapshot.state else {
             draft.start_after(snapshot.now);
             return Ok(draft);

@@ -16,6 +16,7 @@ mod continuous;
 mod draft;
 pub(crate) mod lookup;
 mod periods;
+mod rename;
 pub(crate) mod request;
 mod schedule_edit;
 pub(crate) mod snapshot;

@@ -191,10 +191,7 @@ impl Draft<'_> {
             self.checkpoint.early.extend(passed.map(|after| (after + 1, calendar.previous)));
             self.checkpoint.extend(entry.span(), entry.times == calendar);
         }
-        let (entries, status) = (&mut self.checkpoint.entries, entry.status);
-        entries.retain(|known| known.key != entry.key);
-        let at = entries.partition_point(|known| known.times.at <= entry.times.at);
-        entries.insert(at, entry);
+        let (status, at) = (entry.status, self.checkpoint.insert(entry));
         if let (Some(completion), Status::Open) = (completion, status) {
             self.complete(at, completion);
         }

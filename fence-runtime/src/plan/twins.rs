@@ -8,16 +8,17 @@ use super::{
     INVALID,
     checkpoint::{Checkpoint, DISMISSED, Entry, LISTED, Status},
     draft::Draft,
+    snapshot::Snapshot,
     unfinished::Owed,
 };
 use crate::model::schedule::Schedule;
 
 /// Another job of the lease.
 pub(super) struct Twin {
-    checkpoint: Checkpoint,
+    pub(super) checkpoint: Checkpoint,
     /// Its last valid one.
-    schedule: String,
-    is_retired: bool,
+    pub(super) schedule: String,
+    pub(super) is_retired: bool,
 }
 
 impl Twin {
@@ -42,12 +43,14 @@ impl Twin {
 impl Draft<'_> {
     /// Whatever their schedules are now, because each period names its own. Empty unless they were
     /// read.
-    fn other_jobs(&self) -> impl Iterator<Item = Twin> {
+    pub(super) fn other_jobs(&self) -> impl Iterator<Item = Twin> {
         self.snapshot.others.iter().filter_map(|(_, other)| {
-            let checkpoint = Checkpoint::parse(other.checkpoint.as_ref()?)?;
+            let (state, completions) = (Some(other.clone()), self.snapshot.completions.clone());
+            let snapshot = Snapshot { now: self.now, state, completions, ..Snapshot::default() };
+            let Draft { checkpoint, is_retired, .. } = Draft::load(&snapshot).ok()?;
             let valid = other.schedule.as_ref().filter(|it| !it.starts_with(INVALID));
             let schedule = valid.or(checkpoint.former.as_ref())?.clone();
-            Some(Twin { checkpoint, schedule, is_retired: other.next_at.is_none() })
+            Some(Twin { checkpoint, schedule, is_retired })
         })
     }
 
@@ -55,68 +58,6 @@ impl Draft<'_> {
         let lists = |it: &Twin| it.checkpoint.required.is_on() || it.checkpoint.uses_steps;
         self.twins = self.other_jobs().filter(lists).collect();
         (0..self.checkpoint.entries.len()).for_each(|at| self.leave_to_twin(at));
-    }
-
-    /// For a required new name without a completion record to continue from: takes over the periods
-    /// of a required twin, and tries those that are open. Returns whether there was such a twin.
-    pub(super) fn continue_twin(&mut self, schedule: &Schedule) -> bool {
-        let twins = self.twins.iter().filter(|twin| {
-            let last = twin.checkpoint.spans.last().filter(|span| span.last <= self.now);
-            let has_schedule = !twin.is_retired && twin.schedule == schedule.text();
-            self.checkpoint.required.is_on()
-                && twin.checkpoint.required.is_on()
-                && last.is_some_and(|span| has_schedule || span.schedule == schedule.text())
-        });
-        let Some(twin) = twins.map(|it| &it.checkpoint).max_by_key(|it| it.frontier()).cloned()
-        else {
-            return false;
-        };
-        let own = &mut self.checkpoint;
-        (own.spans, own.gaps, own.early) = (twin.spans, twin.gaps, twin.early);
-        (own.settled_at, own.settled_key) = (twin.settled_at, twin.settled_key);
-        (own.edited_at, own.on_track_at) = (twin.edited_at, twin.on_track_at);
-        own.resumed_at = twin.resumed_at;
-        let frontier = own.frontier();
-        for (at, entry) in twin.entries.into_iter().enumerate() {
-            let (status, completion) = (entry.status, self.snapshot.completion(&entry.key));
-            let (time, token) = match status {
-                Status::Open => (0, 0),
-                Status::GivenUp => (0, DISMISSED),
-                Status::Done | Status::Moved => (entry.time, entry.token),
-            };
-            let mut entry = Entry { time, token, has_steps: false, ..entry };
-            // Earlier periods keep their attempts, because they may be listed without another.
-            if status != Status::Open || Some(entry.times.at) == frontier {
-                (entry.attempts, entry.error) = (0, None);
-            }
-            self.checkpoint.entries.push(entry);
-            if let Some(completion) = completion.filter(|_| status != Status::Moved) {
-                self.complete(at, completion);
-            }
-            self.leave_to_twin(at);
-        }
-        true
-    }
-
-    /// For a new job: keeps the gap from an operator's `retire`, if nothing has been done since.
-    /// Under `run`, retiring the old name usually precedes the first run, and leaves no gap.
-    pub(super) fn inherit_gap(&mut self, schedule: &Schedule, listed_at: Option<i64>) {
-        let twins = self.other_jobs().filter(|it| it.schedule == schedule.text());
-        let twins = Vec::from_iter(twins.map(|it| (it.checkpoint, it.is_retired)));
-        let is_away = twins.iter().all(|(it, is_retired)| *is_retired && it.retired_at.is_some());
-        let gaps = twins.into_iter().filter_map(|(twin, _)| match is_away {
-            true => Some((twin.retired_at?, listed_at?.min(self.now + 1), twin)),
-            false => Some((twin.resumed_at, twin.resumed_at, twin)),
-        });
-        let done_at = self.snapshot.completions.iter().map(|it| it.done_at).fold(0, i64::max);
-        if let Some((_, end, twin)) = gaps.filter(|it| it.0 > done_at).max_by_key(|it| it.0) {
-            // With these spans, it can rerun what the old name has listed.
-            let spans = Vec::from_iter(twin.spans.into_iter().filter(|span| span.last < end));
-            let settled_at = spans.last().map_or(end - 1, |span| span.last);
-            let checkpoint = &mut self.checkpoint;
-            (checkpoint.spans, checkpoint.gaps) = (spans, twin.gaps);
-            (checkpoint.settled_at, checkpoint.resumed_at) = (settled_at, end);
-        }
     }
 
     /// Closes an open occurrence if a twin has. With steps it must be finished or listed, or their

@@ -44,6 +44,8 @@ pub struct Facts {
     pub starts: Vec<(usize, i64)>,
     /// When each newer generation was deployed.
     pub generations: Vec<i64>,
+    /// A new name has new attempts.
+    pub renames: u32,
 }
 
 macro_rules! ensure {
@@ -125,7 +127,7 @@ impl Facts {
         let repeats = requests().filter(|it| it.2).count() as u32;
         ensure!(count(&[End::Succeeds]) <= repeats, "{key} ran again after its success");
         ensure!(*attempt <= failures + 1, "{key} had attempt {attempt} after {failures} failures");
-        let most = setup.max_attempts * (requests().count() as u32 + 1);
+        let most = setup.max_attempts * (requests().count() as u32 + self.renames + 1);
         // Until its lease expires, a crashed run looks alive, so a newer generation interrupts it.
         let is_interrupted = |run: &&Run| {
             let held = run.at..=run.at + TTL.as_secs().cast_signed();

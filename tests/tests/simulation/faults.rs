@@ -1,6 +1,9 @@
 //! Histories that once lost or repeated a period. Each starts at 00:30 UTC on Saturday, 03-20.
 
-use fence_tests::{conformance, servers::SqliteDb};
+use fence_tests::{
+    conformance,
+    servers::{SqliteDb, TestDb},
+};
 
 use crate::{
     assert_holds,
@@ -24,6 +27,11 @@ conformance! { on sqlite:
     an_absence_is_not_billed_after_retire_or_before_starts,
     a_newer_generation_costs_no_attempt,
     a_triggered_period_that_starts_excludes_is_not_owed,
+    a_new_name_continues_where_the_former_zone_ended,
+    a_new_name_skips_what_was_dismissed_after_an_absence,
+    a_name_that_returns_continues_after_the_other_names_edit,
+    a_rollback_runs_what_became_due_under_the_other_name,
+    an_edit_starts_after_what_the_old_name_has_listed,
 }
 
 const DAY: u32 = 1440;
@@ -102,8 +110,7 @@ async fn an_absence_is_not_billed_after_retire_or_before_starts(db: SqliteDb) {
     let away = [Wait(120), Work(0, Succeeds), List(0, 0, false), Work(0, Succeeds), Wait(5 * DAY)];
     let back = [Work(0, Succeeds), Wait(DAY), Work(0, Succeeds)];
     for way in [&[Retire(0), List(0, 0, true)][..], &[Return(0)]] {
-        let (db, ops) =
-            (fence_tests::servers::TestDb::another(&db).await, [&away[..], way, &back].concat());
+        let (db, ops) = (db.another().await, [&away[..], way, &back].concat());
         assert_eq!(
             billed(db, setup(utc("0 2 * * *"), 3), &ops).await,
             ["03-19 02:00..03-20 02:00", "03-25 02:00..03-26 02:00"]
@@ -124,4 +131,56 @@ async fn a_triggered_period_that_starts_excludes_is_not_owed(db: SqliteDb) {
     let facts = assert_holds(&mut World::new(db).await, setup, &ops).await;
     let ends = facts.runs.iter().filter(|it| it.tenant == 1 && it.key == "2027-03-20T02:00:00");
     assert_eq!(Vec::from_iter(ends.map(|it| it.end)), [Fails]);
+}
+
+async fn a_new_name_continues_where_the_former_zone_ended(db: SqliteDb) {
+    let edit = [Deploy(0, Cron("0 2 * * *", "America/New_York")), Work(0, Succeeds)];
+    let rename = [Rename("invoice"), Work(0, Succeeds), Wait(DAY + 240), Work(0, Succeeds)];
+    let ops = [&[Wait(120), Work(0, Succeeds)][..], &edit, &rename].concat();
+    for catch_up in [0, 1] {
+        assert_eq!(
+            billed(db.another().await, setup(utc("0 2 * * *"), catch_up), &ops).await,
+            ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 06:00"]
+        );
+    }
+}
+
+async fn a_new_name_skips_what_was_dismissed_after_an_absence(db: SqliteDb) {
+    let away =
+        [Wait(120), Work(0, Succeeds), Retire(0), Wait(3 * DAY), Deploy(0, utc("0 2 * * *"))];
+    let back = [Work(0, Fails), Wait(DAY), Work(0, Fails), Work(0, Fails), DismissAll(0)];
+    let edit = [Deploy(0, utc("0 5 * * *")), Work(0, Fails), Rename("invoice")];
+    let then = [Work(0, Succeeds), Wait(DAY + 180), Work(0, Succeeds)];
+    assert_eq!(
+        billed(db, setup(utc("0 2 * * *"), 3), &[&away[..], &back, &edit, &then].concat()).await,
+        ["03-19 02:00..03-20 02:00", "03-24 02:00..03-25 05:00"]
+    );
+}
+
+async fn a_name_that_returns_continues_after_the_other_names_edit(db: SqliteDb) {
+    let rename = [Wait(120), Work(0, Succeeds), Rename("invoice"), Work(0, Succeeds)];
+    let edit = [Deploy(0, utc("0 15 * * *")), Work(0, Succeeds), Wait(780), Work(0, Succeeds)];
+    let back = [Deploy(0, utc("0 2 * * *")), Work(0, Succeeds), Rename("bill"), Work(0, Succeeds)];
+    let ops = [&rename[..], &edit, &back, &[Wait(2 * DAY - 780), Work(0, Succeeds)]].concat();
+    assert_eq!(
+        billed(db, setup(utc("0 2 * * *"), 3), &ops).await,
+        ["03-19 02:00..03-20 02:00", "03-20 02:00..03-20 15:00", "03-20 15:00..03-22 02:00"]
+    );
+}
+
+/// The old name was retired, but the job was not.
+async fn a_rollback_runs_what_became_due_under_the_other_name(db: SqliteDb) {
+    let rename = [Wait(120), Work(0, Succeeds), Rename("invoice"), Work(0, Succeeds)];
+    let back = [RetireFormerNames, Wait(DAY), Rename("bill"), Work(0, Succeeds)];
+    assert_eq!(
+        billed(db, setup(utc("0 2 * * *"), 0), &[&rename[..], &back].concat()).await,
+        ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"]
+    );
+}
+
+async fn an_edit_starts_after_what_the_old_name_has_listed(db: SqliteDb) {
+    let rename = [Rename("invoice"), Work(0, Succeeds), Wait(DAY), Return(0)];
+    let edit = [Deploy(0, utc("0 2 * * MON")), Work(0, Succeeds), Wait(2 * DAY), Work(0, Succeeds)];
+    let billed = billed(db, setup(utc("0 2 * * *"), 3), &[&rename[..], &edit].concat()).await;
+    assert_eq!(billed, ["03-19 02:00..03-20 02:00", "03-20 02:00..03-22 02:00"]);
 }

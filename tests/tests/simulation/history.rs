@@ -4,6 +4,7 @@ use fastrand::Rng;
 
 pub const REPLICAS: usize = 2;
 pub const TENANTS: usize = 2;
+pub const NAMES: [&str; 3] = ["bill", "invoice", "charge"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Schedule {
@@ -66,6 +67,9 @@ pub enum Op {
     Dismiss(usize, usize),
     Retire(usize),
     Prune,
+    /// The job has this name from the next deploy that keeps its schedule.
+    Rename(&'static str),
+    RetireFormerNames,
 }
 
 impl Setup {
@@ -104,11 +108,11 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
         has_history: rng.bool(),
         has_generations: rng.u8(..4) == 0,
     };
-    let mut ops = Vec::new();
+    let (mut ops, kinds) = (Vec::new(), if rng.bool() { 25 } else { 37 });
     for _ in 0..rng.u8(4..14) {
         let (replica, tenant) = (rng.usize(..REPLICAS), rng.usize(..TENANTS));
-        ops.extend(match rng.u8(..25) {
-            0..3 => Some(Op::Deploy(replica, rng.choice(schedules).unwrap())),
+        ops.extend(match rng.u8(..kinds) {
+            0..3 | 25..28 => Some(Op::Deploy(replica, rng.choice(schedules).unwrap())),
             3..5 => Some(Op::Edit(replica, rng.choice(schedules).unwrap())),
             5..7 => Some(Op::List(replica, tenant, rng.u8(..3) == 0)),
             7 => Some(Op::Return(tenant)),
@@ -122,6 +126,8 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
             17 => Some(Op::PauseJob(rng.u8(..3) > 0)),
             18..21 => Some(Op::Retry(rng.usize(..3))),
             21 => Some(Op::DismissAll(rng.usize(..=TENANTS))),
+            28..35 => Some(Op::Rename(rng.choice(NAMES).unwrap())),
+            35..37 => Some(Op::RetireFormerNames),
             _ => None,
         });
         let minutes = rng.choice([0, 10, 70, 300, 780, 1440, 1440, 1440, 3000, 12_000]).unwrap();

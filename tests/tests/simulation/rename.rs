@@ -32,6 +32,9 @@ mod once {
         an_outdated_period_keeps_its_attempts,
         an_absence_before_an_edit_is_not_billed,
         retiring_both_names_loses_nothing,
+        an_outdated_name_is_not_continued,
+        a_move_to_another_jobs_time_is_no_rename,
+        a_success_needs_no_completion_record,
         retiring_the_old_name_leaves_no_gap,
         a_retry_notices_a_dismissal_under_the_old_name,
         a_dismissal_under_the_old_name_outlasts_an_edit,
@@ -287,4 +290,41 @@ async fn retiring_both_names_loses_nothing(db: SqliteDb) {
     let listed = service.listed().await;
     assert!(!listed.is_empty(), "{listed:?}");
     assert!(listed.iter().all(|it| it.starts_with("03-21 02:00..03-22 02:00")), "{listed:?}");
+}
+
+/// The manual has an operator delete a damaged state.
+async fn an_outdated_name_is_not_continued(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    for (days, name) in [(0, "old"), (1, "old"), (0, "new")] {
+        deploy(&mut service, days, name).await;
+    }
+    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+    deploy(&mut service, 1, "new").await;
+    service.db.sql("DELETE FROM fenced_job_state WHERE job = 'new'").await;
+    deploy(&mut service, 1, "new").await;
+    assert_eq!(service.billed()[1..], ["03-20 02:00..03-21 02:00", "03-21 02:00..03-22 02:00"]);
+}
+
+/// The old name's checkpoint was stored when its last run started.
+async fn a_success_needs_no_completion_record(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    deploy(&mut service, 0, "old").await;
+    service.wait(DAY).await;
+    service.fence.run(service.job(LEASE, bill("old"))).await.unwrap();
+    service.db.sql("DELETE FROM fenced_job_done").await;
+    deploy(&mut service, 0, "new").await;
+    assert_eq!(service.billed().len(), 1);
+}
+
+async fn a_move_to_another_jobs_time_is_no_rename(db: SqliteDb) {
+    for (a, b, last) in [(2, 3, 4), (3, 2, 1)] {
+        let mut service = Service::new(db.another().await).await;
+        let before = [(0, "a", a), (0, "b", b), (6, "a", a), (0, "b", b)];
+        let after = [(0, "a", b), (0, "b", last), (24, "a", b), (0, "b", last)];
+        for (hours, name, hour) in before.into_iter().chain(after) {
+            deploy_at(&mut service, hours, name, hour).await;
+        }
+        let period = |(from, to)| format!("03-20 0{from}:00..03-21 0{to}:00");
+        assert_eq!(service.billed()[2..], [(a, b), (b, last)].map(period));
+    }
 }

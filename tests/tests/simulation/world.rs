@@ -1,7 +1,7 @@
 //! Plays a history with real fences and schedulers, and collects the facts.
 
 use std::{
-    future::{pending, ready},
+    future::pending,
     sync::{Arc, Mutex, atomic::Ordering::SeqCst},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -10,47 +10,30 @@ use fence_runtime::{
     Admin, Backend, ErrorKind, Fence, LeaseName, Stepped, Work,
     admin::{Health, Selector, UnfinishedQuery},
 };
-use fence_tests::{
-    jobs::{Job, job},
-    parked::HOUR,
-    stepper::within,
-};
+use fence_tests::{parked::HOUR, stepper::within};
 use sqlx::Pool;
 use tokio::sync::Notify;
 
 use crate::{
-    checker::{Facts, Listed, Run, TTL, ensure},
+    checker::{Facts, Listed, TTL, ensure},
     clock::{Now, Settable},
-    history::{End, Op, REPLICAS, Schedule, Setup, TENANTS},
+    history::{End, NAMES, Op, REPLICAS, Schedule, Setup, TENANTS},
+    replica::Stage,
 };
 
 /// Saturday, 2027-03-20 00:30 UTC: a week before Berlin's clocks change.
 pub const START: i64 = 1_805_502_600;
-const JOB: &str = "bill";
-const BACKOFF: Duration = Duration::from_secs(300);
-
-/// What the jobs and lists of all replicas read and write.
-struct Stage {
-    setup: Setup,
-    name: String,
-    schedules: [Schedule; REPLICAS],
-    lists: [[bool; TENANTS]; REPLICAS],
-    starts: [Option<SystemTime>; TENANTS],
-    end: End,
-    is_paused: bool,
-    facts: Facts,
-}
 
 pub struct World<D: Settable> {
     pub db: D,
     pool: Pool<D::Db>,
-    now: Now,
+    pub now: Now,
     /// Without and with history, for each replica.
     fences: Vec<[Fence<D::Db>; 2]>,
-    schedulers: [Option<Stepped<'static, D::Db>>; REPLICAS],
-    generation: i64,
-    stage: Arc<Mutex<Option<Stage>>>,
-    hangs: Arc<Notify>,
+    pub schedulers: [Option<Stepped<'static, D::Db>>; REPLICAS],
+    pub generation: i64,
+    pub stage: Arc<Mutex<Option<Stage>>>,
+    pub hangs: Arc<Notify>,
     plays: u32,
 }
 
@@ -99,6 +82,11 @@ impl<D: Settable> World<D> {
         builder.build().await.unwrap()
     }
 
+    pub async fn replace_fence(&mut self, replica: usize) {
+        let has_history = self.stage(|it| it.setup.has_history);
+        self.fences[replica][usize::from(has_history)] = self.fence(has_history).await;
+    }
+
     pub fn now(&self) -> i64 {
         self.now.load(SeqCst)
     }
@@ -107,19 +95,19 @@ impl<D: Settable> World<D> {
         self.db.sync(self.now.fetch_add(seconds, SeqCst) + seconds).await;
     }
 
-    fn stage<T>(&self, change: impl FnOnce(&mut Stage) -> T) -> T {
+    pub fn stage<T>(&self, change: impl FnOnce(&mut Stage) -> T) -> T {
         change(self.stage.lock().unwrap().as_mut().unwrap())
     }
 
-    fn fence_of(&self, replica: usize) -> &Fence<D::Db> {
+    pub fn fence_of(&self, replica: usize) -> &Fence<D::Db> {
         &self.fences[replica][usize::from(self.stage(|it| it.setup.has_history))]
     }
 
-    fn admin(&self) -> Admin<D::Db> {
+    pub fn admin(&self) -> Admin<D::Db> {
         self.fence_of(0).admin()
     }
 
-    fn lease(&self, tenant: usize) -> LeaseName {
+    pub fn lease(&self, tenant: usize) -> LeaseName {
         self.stage(|it| format!("{}:{tenant}", it.name)).parse().unwrap()
     }
 
@@ -145,6 +133,8 @@ impl<D: Settable> World<D> {
             self.apply(Op::Wait(minutes)).await?;
             self.apply(Op::Work(0, End::Succeeds)).await?;
         }
+        self.apply(Op::RetireFormerNames).await?;
+        self.observe().await?;
         self.check_recovery((start, end)).await?;
 
         let listed = self.stage(|it| it.facts.listed.clone());
@@ -182,6 +172,8 @@ impl<D: Settable> World<D> {
             schedules: [setup.schedule; REPLICAS],
             lists: [[true; TENANTS]; REPLICAS],
             starts: [None; TENANTS],
+            names: [NAMES[0]; TENANTS],
+            next_name: NAMES[0],
             end: End::Succeeds,
             is_paused: false,
             facts: Facts::default(),
@@ -194,17 +186,21 @@ impl<D: Settable> World<D> {
         if setup.is_required() {
             facts.check_coverage(time)?;
         }
-        let job = self.admin().jobs(&Selector::all()).await.unwrap().jobs.remove(0);
+        let jobs = self.admin().jobs(&Selector::all()).await.unwrap().jobs;
         let owing =
             (0..TENANTS).filter(|tenant| facts.listed.iter().any(|it| it.tenant == *tenant));
-        let sums = (facts.listed.iter().map(|it| it.count).sum(), (TENANTS - owing.count()) as u64);
-        ensure!((job.unfinished, job.ok) == sums, "the job's row is {job:#?}");
+        let units: u64 = facts.listed.iter().map(|it| it.count).sum();
+        // A former name keeps its list.
+        let is_ok = facts.renames > 0 || jobs[0].ok == (TENANTS - owing.count()) as u64;
+        let is_right = is_ok && units == jobs.iter().map(|it| it.unfinished).sum::<u64>();
+        ensure!(is_right, "the rows of the jobs are {jobs:#?}");
         for tenant in 0..TENANTS {
             let report = self.admin().lease(&self.lease(tenant)).await.unwrap().unwrap();
             let is_listed = facts.listed.iter().any(|it| it.tenant == tenant);
             ensure!(setup.is_required() || !is_listed, "work is listed that is not required");
             ensure!((report.health == Health::Ok) != is_listed, "the status is {report:#?}");
-            ensure!(report.jobs[0].requests.is_empty(), "a request is pending: {report:#?}");
+            let is_idle = report.jobs.iter().all(|it| it.requests.is_empty());
+            ensure!(is_idle, "a request is pending: {report:#?}");
         }
         Ok(())
     }
@@ -228,21 +224,28 @@ impl<D: Settable> World<D> {
                 self.schedulers[replica].take_if(|_| matches!(op, Op::Deploy(..)));
             }
             Op::List(replica, tenant, is_in) => self.stage(|it| it.lists[replica][tenant] = is_in),
-            Op::Return(tenant) => self.stage(|it| {
-                it.lists.iter_mut().for_each(|list| list[tenant] = true);
-                it.starts[tenant] = Some(UNIX_EPOCH + Duration::from_secs(now.cast_unsigned()));
-                it.facts.excuses.push((tenant, (0, now)));
-                it.facts.starts.push((tenant, now));
-            }),
+            Op::Return(tenant) => {
+                self.retire_former_names(tenant).await;
+                self.stage(|it| {
+                    it.lists.iter_mut().for_each(|list| list[tenant] = true);
+                    it.starts[tenant] = Some(UNIX_EPOCH + Duration::from_secs(now.cast_unsigned()));
+                    it.facts.excuses.push((tenant, (0, now)));
+                    it.facts.starts.push((tenant, now));
+                });
+            }
             Op::Pause(tenant, true) => {
                 self.fence_of(0).pause(&self.lease(tenant), "why").await.unwrap()
             }
             Op::Pause(tenant, false) => self.fence_of(0).resume(&self.lease(tenant)).await.unwrap(),
             Op::PauseJob(is_paused) => {
-                self.stage(|it| it.is_paused = is_paused);
-                match is_paused {
-                    true => admin.pause_job(JOB, "why").await.unwrap(),
-                    false => _ = admin.resume_job(JOB, "why").await.unwrap(),
+                let was_paused = self.stage(|it| std::mem::replace(&mut it.is_paused, is_paused));
+                for name in
+                    NAMES.into_iter().filter(|it| is_paused || was_paused || *it == NAMES[0])
+                {
+                    match is_paused {
+                        true => admin.pause_unknown_job(name, "why").await.unwrap(),
+                        false => _ = admin.resume_job(name, "why").await.unwrap(),
+                    }
                 }
             }
             Op::Retry(nth) => {
@@ -273,12 +276,14 @@ impl<D: Settable> World<D> {
                 );
                 self.stage(|it| it.facts.dismissed.extend(listed));
             }
-            Op::Trigger(tenant) => match admin.trigger(&self.lease(tenant), None, "why").await {
-                Ok(request) => {
-                    self.stage(|it| it.facts.requests.push((tenant, request.work_key, false)))
+            Op::Trigger(tenant) => {
+                match admin.trigger(&self.lease(tenant), self.name(tenant), "why").await {
+                    Ok(request) => {
+                        self.stage(|it| it.facts.requests.push((tenant, request.work_key, false)))
+                    }
+                    Err(error) => assert_eq!(error.kind(), ErrorKind::Config, "{error}"),
                 }
-                Err(error) => assert_eq!(error.kind(), ErrorKind::Config, "{error}"),
-            },
+            }
             Op::Rerun(tenant, nth) => {
                 let key = self.stage(|Stage { facts, .. }| {
                     let runs = facts.runs.iter().filter(|it| it.tenant == tenant).map(|it| &it.key);
@@ -308,13 +313,19 @@ impl<D: Settable> World<D> {
                 self.stage(|it| it.facts.excuses.push((tenant, (0, now))));
             }
             Op::Prune => self.fence_of(0).prune().await.unwrap(),
+            Op::Rename(name) => self.stage(|it| it.next_name = name),
+            Op::RetireFormerNames => {
+                for tenant in 0..TENANTS {
+                    self.retire_former_names(tenant).await;
+                }
+            }
         }
         Ok(())
     }
 
     /// Returns whether the request is accepted.
     async fn rerun(&self, tenant: usize, text: &str) -> bool {
-        match self.admin().rerun(&self.lease(tenant), None, text, "why").await {
+        match self.admin().rerun(&self.lease(tenant), self.name(tenant), text, "why").await {
             Ok(request) => self.stage(|Stage { facts, .. }| {
                 let repeats = facts.is_done(tenant, &request.work_key);
                 facts.requests.push((tenant, request.work_key, repeats));
@@ -351,6 +362,7 @@ impl<D: Settable> World<D> {
     /// Steps a replica until its requests are carried out, or a run hangs.
     async fn work(&mut self, replica: usize, end: End) {
         self.stage(|it| it.end = end);
+        self.deploy_names(replica).await;
         let mut scheduler = self.schedulers[replica].take().unwrap_or_else(|| self.start(replica));
         let steps = async {
             for _ in 0..5 {
@@ -387,8 +399,7 @@ impl<D: Settable> World<D> {
             }
             End::ShutsDown => {
                 tokio::join!(fence.shutdown(Duration::ZERO), async move { scheduler.step().await });
-                let has_history = self.stage(|it| it.setup.has_history);
-                self.fences[replica][usize::from(has_history)] = self.fence(has_history).await;
+                self.replace_fence(replica).await;
             }
             _ => {
                 (self.generation, self.schedulers) = (self.generation + 1, Default::default());
@@ -400,63 +411,5 @@ impl<D: Settable> World<D> {
             }
         }
         within("leases are released", fence.released()).await;
-    }
-
-    fn start(&self, replica: usize) -> Stepped<'static, D::Db> {
-        let (stage, listing) = (self.stage.clone(), self.stage.clone());
-        let (now, hangs, generation) = (self.now.clone(), self.hangs.clone(), self.generation);
-        // As from a table, a replica learns of an edit at its next reload.
-        let list = move || {
-            let stage = listing.lock().unwrap();
-            let Stage { lists, schedules, starts, .. } = stage.as_ref().unwrap();
-            let tenants = (0..TENANTS).filter(|tenant| lists[replica][*tenant]);
-            ready(anyhow::Ok(Vec::from_iter(
-                tenants.map(|it| (it, schedules[replica], starts[it])),
-            )))
-        };
-        let bill = move |(tenant, schedule, starts): (usize, Schedule, Option<SystemTime>)| {
-            let (setup, name) =
-                stage.lock().unwrap().as_ref().map(|it| (it.setup, it.name.clone())).unwrap();
-            let (stage, now, hangs) = (stage.clone(), now.clone(), hangs.clone());
-            let job: Job<'static, D::Db, (), anyhow::Error> =
-                job(format!("{name}:{tenant}"), move |ctx| {
-                    Box::pin(async move {
-                        let period =
-                            ctx.period().ok().map(|it| (seconds(it.previous()), seconds(it.at())));
-                        let (key, attempt) =
-                            (ctx.work_key().unwrap().to_owned(), ctx.attempt().unwrap());
-                        let end =
-                            stage.lock().unwrap().as_mut().map(|Stage { end, facts, .. }| {
-                                facts.runs.push(Run {
-                                    tenant,
-                                    key,
-                                    period,
-                                    attempt,
-                                    at: now.load(SeqCst),
-                                    end: *end,
-                                });
-                                *end
-                            });
-                        match end.unwrap() {
-                            End::Succeeds if tenant == 0 => ctx.complete(async |_| Ok(())).await,
-                            End::Succeeds => Ok(()),
-                            End::Fails => anyhow::bail!("the bank is closed"),
-                            _ => {
-                                hangs.notify_one();
-                                pending().await
-                            }
-                        }
-                    })
-                });
-            let work = schedule.work().catch_up(setup.catch_up).max_attempts(setup.max_attempts);
-            let work = setup.required.into_iter().fold(work.starts(starts), Work::required);
-            let job = job.work(work.name(JOB).backoff(BACKOFF, BACKOFF));
-            if setup.has_generations { job.generation(generation) } else { job }
-        };
-        let scheduler = self.fence_of(replica).scheduler().concurrency(1).each(list, bill);
-        scheduler
-            .poll_interval(Duration::from_millis(200))
-            .reload_interval(Duration::ZERO)
-            .stepped()
     }
 }

@@ -35,8 +35,8 @@ statements! {
             AND owner_token = $owner AND COALESCE(work_key, '') = COALESCE($key, '')";
 
     READ_OTHERS = "
-        SELECT job, schedule, checkpoint, next_at, given_up, outcome FROM {state}
-        WHERE lease_name = $lease AND job <> $job AND unit = $unit";
+        SELECT job, schedule, checkpoint, settled_at, next_at, given_up, work_key, attempts, outcome
+        FROM {state} WHERE lease_name = $lease AND job <> $job AND unit = $unit";
 
     FIND_CHANGED = "
         SELECT lease_name, job, unit FROM {state}
@@ -70,8 +70,11 @@ pub(crate) async fn read_lease<P: Sql>(
         let state = State {
             schedule: row.opt_text("schedule")?,
             checkpoint: row.opt_text("checkpoint")?,
+            settled_at: row.opt_int("settled_at")?,
             next_at: row.opt_int("next_at")?,
             given_up: row.opt_text("given_up")?,
+            work_key: row.opt_text("work_key")?,
+            attempts: row.int("attempts")?,
             outcome: row.opt_text("outcome")?,
             ..State::default()
         };
