@@ -82,9 +82,11 @@ pub trait Probe: Driver {
     }
 
     /// The command with which the last statement of [`Purpose::Hooks`](super::Purpose::Hooks) has
-    /// changed its session, if any.
+    /// changed its session, if any. With `hooked`, it also finds a hook that has renamed that
+    /// connection, and restores the name.
     fn session_command(
         _conn: &mut Conn<Self>,
+        _hooked: Option<&mut Conn<Self>>,
         _id: u64,
     ) -> impl Future<Output = Result<Option<String>, sqlx::Error>> + Send {
         async { Ok(None) }

@@ -101,17 +101,20 @@ async fn session_hook<DB: Backend>(
     else {
         return Ok(None);
     };
-    let mut found = DB::Protocol::session_command(conn, id).await?.map(|it| ("after_connect", it));
+    let found = DB::Protocol::session_command(conn, Some(&mut hooked), id).await?;
+    let mut found = found.map(|it| ("after_connect", it));
     if found.is_none() {
         hooked.release(POOLER_PROBE_LIMIT);
         hooked.released().await;
-        found = DB::Protocol::session_command(conn, id).await?.map(|it| ("after_release", it));
+        found =
+            DB::Protocol::session_command(conn, None, id).await?.map(|it| ("after_release", it));
     }
     if found.is_none() {
         let acquired =
             Box::pin(async { hooked.acquire(connector.options(Purpose::Hooks(id))).await });
         let _ = answered(POOLER_PROBE_LIMIT, acquired).await;
-        found = DB::Protocol::session_command(conn, id).await?.map(|it| ("before_acquire", it));
+        found =
+            DB::Protocol::session_command(conn, None, id).await?.map(|it| ("before_acquire", it));
     }
     let _ = answered(POOLER_PROBE_LIMIT, Box::pin(hooked.close())).await;
     Ok(found)

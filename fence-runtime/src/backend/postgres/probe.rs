@@ -23,6 +23,10 @@ const SESSION_COMMAND: &str = concat!(
     r"set_config|pg_(?:try_)?advisory_lock"
 );
 
+/// Matches SQL that changes the name under which the hooks are looked for.
+const RENAMES: &str =
+    r"\mset\s+(?:session\s+)?application_name|set_config\s*\(\s*.application_name";
+
 /// The `application_name` under which the hooks are tried. A pooler passes it to the server.
 pub(super) fn hook_name(id: u64) -> String {
     format!("fence hooks {id:016x}")
@@ -122,18 +126,34 @@ impl Probe for Pg {
 
     async fn session_command(
         conn: &mut PgConnection,
+        hooked: Option<&mut PgConnection>,
         id: u64,
     ) -> Result<Option<String>, sqlx::Error> {
+        let name = hook_name(id);
         // A role that the hook has set may not see the sessions of the login role.
         let sql = format!(
             "SET LOCAL ROLE NONE; DO 'BEGIN PERFORM pg_stat_clear_snapshot(); END'; \
-             SELECT btrim(command, E'; \\t\\r\\n') FROM pg_stat_activity, \
+             SELECT application_name, btrim(command, E'; \\t\\r\\n') FROM pg_stat_activity, \
                 substring(query COLLATE \"C\", {}) command \
-             WHERE starts_with(application_name, {}) AND command IS NOT NULL",
+             WHERE command IS NOT NULL AND (starts_with(application_name, {}) \
+                OR query_start >= now() AND query COLLATE \"C\" ~* {})",
             text(SESSION_COMMAND),
-            text(&hook_name(id))
+            text(&name),
+            text(RENAMES)
         );
-        conn.fetch_all(AssertSqlSafe(sql)).await?.first().map(|row| row.try_get(0)).transpose()
+        let rows = conn.fetch_all(AssertSqlSafe(sql)).await?;
+        // Only now, because this query replaces the hook's in `pg_stat_activity`.
+        let renamed = match hooked {
+            Some(hooked) => restore_name(hooked, &name).await,
+            None => None,
+        };
+        for row in rows {
+            let found: &str = row.try_get(0)?;
+            if found.starts_with(&name) || renamed.as_deref() == Some(found) {
+                return row.try_get(1);
+            }
+        }
+        Ok(None)
     }
 
     async fn has_own_path(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
@@ -145,6 +165,13 @@ impl Probe for Pg {
         let read_only = conn.fetch_one(sqlx::raw_sql("SHOW default_transaction_read_only")).await?;
         Ok(read_only.try_get::<&str, _>(0)? == "on")
     }
+}
+
+/// Returns the `application_name` that the connection had, unless it does not respond in time.
+async fn restore_name(conn: &mut PgConnection, name: &str) -> Option<String> {
+    let sql = format!("SHOW application_name; SET application_name = {}", text(name));
+    let rows = tokio::time::timeout(POOLER_PROBE_LIMIT, conn.fetch_all(AssertSqlSafe(sql))).await;
+    rows.ok()?.ok()?.first()?.try_get(0).ok()
 }
 
 async fn backend(conn: &mut PgConnection) -> Result<i32, sqlx::Error> {

@@ -37,6 +37,7 @@ conformance! { empty on pgbouncer:
 
 const LEASE: &str = "billing";
 const UNTRACKED: &str = "max_prepared_statements = 0";
+const NAMES_ITSELF: &str = "SET application_name = 'mine'";
 const ONE_CONNECTION: &str = "default_pool_size = 1";
 
 fn through(options: PgConnectOptions) -> FenceBuilder<Postgres> {
@@ -88,7 +89,9 @@ async fn it_works_without_named_statements_and_on_one_server_connection(db: Post
 
 async fn a_hook_that_needs_a_session_is_rejected(db: PostgresDb) {
     let builder = |pool: PgPoolOptions| db.builder(pool.connect_lazy_with(db.options("a")));
-    for sql in ["SELECT 1", "SET TIME ZONE 'UTC'", "BEGIN; SET LOCAL work_mem = '8MB'; END"] {
+    for sql in
+        ["SELECT 1", "SET TIME ZONE 'UTC'", NAMES_ITSELF, "BEGIN; SET LOCAL work_mem = '8MB'; END"]
+    {
         builder(connecting_with::<PostgresDb>(sql)).build().await.unwrap();
     }
     let resets = PgPoolOptions::new()
@@ -96,7 +99,7 @@ async fn a_hook_that_needs_a_session_is_rejected(db: PostgresDb) {
     builder(resets).build().await.unwrap().run(token_of(LEASE)).await.unwrap();
 
     let tenant = "SELECT set_config('app.tenant', 'secret', false)";
-    let acquires = PgPoolOptions::new().before_acquire(move |conn, _| {
+    let acquires = connecting_with::<PostgresDb>(NAMES_ITSELF).before_acquire(move |conn, _| {
         Box::pin(async move { sqlx::query(tenant).execute(conn).await.map(|_| true) })
     });
     let releases = PgPoolOptions::new().after_release(|conn, _| {
@@ -107,6 +110,7 @@ async fn a_hook_that_needs_a_session_is_rejected(db: PostgresDb) {
         (acquires, ["`before_acquire`", "set_config"]),
         (releases, ["`after_release`", "set session"]),
         (connects("SELECT 1;\n  LISTEN events"), ["`after_connect`", "\"LISTEN\""]),
+        (connects("SET application_name = 'a'; SET jit = off"), ["`after_connect`", "SET jit"]),
         (connects("/* a */ SET search_path = other"), ["`after_connect`", "SET search_path"]),
     ] {
         // A stall of the machine makes the check give up.

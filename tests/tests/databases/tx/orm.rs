@@ -5,11 +5,12 @@ use fence_runtime::{
     fenced_job, terminal_write,
 };
 use fence_tests::{
+    app::eventually,
     conformance,
     jobs::{Body, free_soon, job},
     owner::Named,
     parked::HOUR,
-    servers::{SqliteDb, TestDb},
+    servers::{PostgresDb, SqliteDb, TestDb},
     stepper::{Gate, within},
     task::spawn,
 };
@@ -33,6 +34,14 @@ mod writes {
 mod misuse {
     use super::*;
     conformance! { on sqlite: misuse_is_an_error }
+}
+
+mod pooled {
+    use super::*;
+    conformance! { on pgbouncer:
+        a_pool_of_sea_orm_works_unless_it_sets_the_search_path,
+        a_failed_begin_lets_no_write_through,
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, DeriveEntityModel)]
@@ -270,5 +279,51 @@ async fn misuse_is_an_error(db: SqliteDb) {
     });
     let error = fence.run(misuses.on_lost(OnLost::Signal)).await.unwrap_err();
     assert!(error.to_string().contains("still open"), "{error}");
+    assert_eq!(ids(&db).await, "");
+}
+
+async fn a_pool_of_sea_orm_works_unless_it_sets_the_search_path(db: PostgresDb) {
+    let build = async |options: &sea_orm::ConnectOptions| {
+        let orm = sea_orm::Database::connect(options.clone()).await.unwrap();
+        Fence::builder(orm.get_postgres_connection_pool().clone())
+            .transaction_pooler()
+            .build()
+            .await
+    };
+    let mut options = sea_orm::ConnectOptions::new(db.url());
+    fence_with_bills(&db).await;
+    let fence = build(&options).await.unwrap();
+    run::<PostgresDb>(&fence, |ctx| {
+        Box::pin(async {
+            ctx.complete(async |tx| tx.terminal_orm(Entity::insert(bill(1))).await).await?;
+            Ok(())
+        })
+    })
+    .await;
+    assert_eq!(ids(&db).await, "1");
+
+    options.set_schema_search_path("public");
+    // A stall of the machine makes the check give up.
+    eventually("the hook is rejected", async || {
+        build(&options).await.is_err_and(|it| it.to_string().contains("set_schema_search_path"))
+    })
+    .await;
+}
+
+/// A pooled session is not read-only, so a write outside the transaction would commit.
+async fn a_failed_begin_lets_no_write_through(db: PostgresDb) {
+    let ignores_errors = job("bills", |ctx| {
+        Box::pin(ctx.transaction(async |tx| {
+            let orm = tx.orm();
+            orm.execute_unprepared("SELECT 1 / 0").await.unwrap_err();
+            for id in 1..4 {
+                add_two(orm, [-id, id + 10]).await.unwrap_err();
+                let error = bill(id).insert(orm).await.unwrap_err();
+                assert!(error.to_string().contains("failed or was cancelled"), "{error}");
+            }
+            Ok::<_, Error>(())
+        }))
+    });
+    fence_with_bills(&db).await.run(ignores_errors).await.unwrap_err();
     assert_eq!(ids(&db).await, "");
 }
