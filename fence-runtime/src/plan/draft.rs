@@ -29,7 +29,7 @@ pub(super) struct Draft<'a> {
     pub(super) checkpoint: Checkpoint,
     /// The last valid schedule, unless this build cannot read it.
     pub(super) stored: Option<Schedule>,
-    /// No replica had the job until now.
+    /// The job has left its list or an operator has retired it, and it has not been revived.
     pub(super) is_retired: bool,
     /// See [`twins`](super::twins).
     pub(super) twins: Vec<Twin>,

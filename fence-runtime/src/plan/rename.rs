@@ -9,21 +9,22 @@ use super::{
 };
 use crate::model::schedule::{Occurrence, Schedule};
 
+/// The name with the highest rank has had the job last.
+fn rank(checkpoint: &Checkpoint, is_retired: bool) -> (Option<i64>, bool, bool) {
+    (checkpoint.frontier(), !is_retired, checkpoint.retired_at.is_none())
+}
+
 impl Draft<'_> {
     /// For a job that is new, returns from retirement, or has a new schedule or new options.
     pub(super) fn continue_other_name(&mut self, rules: Rules<'_>, schedule: &Schedule) {
-        let is_new = self.snapshot.state.is_none();
+        // A job that was only rejected so far has a row, but has never had a schedule.
+        let is_new = self.stored.is_none() && self.checkpoint.spans.is_empty();
+        let registered_at = self.snapshot.state.as_ref().map(|_| self.checkpoint.settled_at);
         let mut names =
             Vec::from_iter(self.other_jobs().filter_map(|it| self.as_name(it, schedule)));
-        // Under `run`, the old name is usually retired before the new one first runs.
-        let was_retired = match is_new {
-            true => rules.listed_at.is_some(),
-            false => self.is_retired && self.checkpoint.retired_at.is_some(),
-        };
-        let is_away = was_retired
-            && names.iter().all(|(it, _)| it.is_retired && it.checkpoint.retired_at.is_some());
-        let rank = |twin: &Twin| (twin.checkpoint.frontier(), !twin.is_retired);
-        let own = (!is_new).then(|| (self.checkpoint.frontier(), !self.is_retired));
+        let is_away = self.is_away(&names, is_new, rules);
+        let own = (!is_new).then(|| rank(&self.checkpoint, self.is_retired));
+        let rank = |twin: &Twin| rank(&twin.checkpoint, twin.is_retired);
         names.retain(|(it, schedule)| Some(rank(it)) > own && !self.is_outdated(it, schedule));
         names.sort_by_key(|(it, _)| (rank(it), it.checkpoint.due_after()));
         if let Some((twin, stored)) = names.pop() {
@@ -31,13 +32,30 @@ impl Draft<'_> {
             self.is_retired = twin.is_retired && (is_new || self.is_retired);
             self.checkpoint.retired_at = twin.checkpoint.retired_at.filter(|_| is_away);
             self.take_over(twin.checkpoint, is_away);
-        } else if let Some(done) = self.newest_done(schedule).filter(|_| is_new) {
+            if let Some(time) = registered_at.filter(|_| is_new) {
+                self.revive(time);
+                self.is_retired = false;
+            }
+        } else if let Some(done) = self.newest_done(schedule).filter(|_| registered_at.is_none()) {
             self.continue_after(schedule, &done);
         }
     }
 
-    /// Another name has the job's stored or new schedule, and its latest period. So two jobs keep
-    /// their own periods when one moves to the other's time.
+    /// Whether an operator has retired the job under all its names, which leaves a gap.
+    fn is_away(&self, names: &[(Twin, Schedule)], is_new: bool, rules: Rules<'_>) -> bool {
+        let retired =
+            names.iter().map(|(it, _)| it.checkpoint.retired_at.filter(|_| it.is_retired));
+        let Some(retired) = retired.collect::<Option<Vec<i64>>>() else { return false };
+        if !is_new {
+            return self.is_retired && self.checkpoint.retired_at.is_some();
+        }
+        // Under `run`, the old name is usually retired before the new one first runs.
+        let done_at = self.snapshot.completions.iter().map(|it| it.done_at).max();
+        rules.listed_at.is_some() && retired.into_iter().max() > done_at
+    }
+
+    /// Returns the job with its schedule if it is another name of this one. It must have this one's
+    /// stored or new schedule, and a common past, because a job may just move to another's time.
     fn as_name(&self, other: Twin, schedule: &Schedule) -> Option<(Twin, Schedule)> {
         let shared = self.stored.iter().chain([schedule]).find(|it| it.text() == other.schedule)?;
         let mut spans = other.checkpoint.spans.iter();
@@ -47,6 +65,7 @@ impl Draft<'_> {
             (None, Some(stored)) if !self.is_retired => {
                 spans.any(|it| it.schedule == stored.text())
             }
+            // Nothing is due that it could lose.
             (None, _) => true,
         };
         is_related.then(|| (other, shared.clone()))
@@ -96,6 +115,7 @@ impl Draft<'_> {
         }
     }
 
+    /// For a job whose earlier runs have left only completion records.
     fn continue_after(&mut self, schedule: &Schedule, done: &Occurrence) {
         let own = &mut self.checkpoint;
         (own.settled_at, own.gaps, own.on_track_at) = (done.at - 1, Vec::new(), self.now);

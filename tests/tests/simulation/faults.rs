@@ -27,10 +27,12 @@ conformance! { on sqlite:
     an_absence_is_not_billed_after_retire_or_before_starts,
     a_newer_generation_costs_no_attempt,
     a_triggered_period_that_starts_excludes_is_not_owed,
+    a_dismissal_leaves_a_crashed_run_that_looks_alive,
     a_new_name_continues_where_the_former_zone_ended,
     a_new_name_skips_what_was_dismissed_after_an_absence,
     a_name_that_returns_continues_after_the_other_names_edit,
     a_rollback_runs_what_became_due_under_the_other_name,
+    a_rollback_catches_up_with_a_tenant_that_had_only_left,
     an_edit_starts_after_what_the_old_name_has_listed,
 }
 
@@ -183,4 +185,19 @@ async fn an_edit_starts_after_what_the_old_name_has_listed(db: SqliteDb) {
     let edit = [Deploy(0, utc("0 2 * * MON")), Work(0, Succeeds), Wait(2 * DAY), Work(0, Succeeds)];
     let billed = billed(db, setup(utc("0 2 * * *"), 3), &[&rename[..], &edit].concat()).await;
     assert_eq!(billed, ["03-19 02:00..03-20 02:00", "03-20 02:00..03-22 02:00"]);
+}
+
+async fn a_rollback_catches_up_with_a_tenant_that_had_only_left(db: SqliteDb) {
+    let rename = [Wait(120), Work(0, Succeeds), Rename("invoice"), Work(0, Succeeds)];
+    let away = [RetireFormerNames, List(0, 0, false), Work(0, Succeeds), Wait(2 * DAY)];
+    let back = [Rename("bill"), List(0, 0, true), Work(0, Succeeds)];
+    let ops = [&rename[..], &away, &back].concat();
+    assert_eq!(billed(db, setup(utc("0 2 * * *"), 3), &ops).await.len(), 3);
+}
+
+async fn a_dismissal_leaves_a_crashed_run_that_looks_alive(db: SqliteDb) {
+    let ops = [Wait(120), Work(0, Fails), Trigger(0), Work(0, Crashes), DismissAll(2)];
+    let facts = assert_holds(&mut World::new(db).await, setup(utc("0 2 * * *"), 1), &ops).await;
+    assert_eq!(facts.dismissed[0].tenant, 1);
+    assert!(facts.is_done(0, &facts.dismissed[0].key) || facts.dismissed.len() > 1, "{facts:?}");
 }

@@ -33,6 +33,8 @@ mod once {
         an_absence_before_an_edit_is_not_billed,
         retiring_both_names_loses_nothing,
         an_outdated_name_is_not_continued,
+        a_success_since_the_retirement_leaves_no_gap,
+        an_absence_ends_with_the_new_names_rejection,
         a_move_to_another_jobs_time_is_no_rename,
         a_success_needs_no_completion_record,
         retiring_the_old_name_leaves_no_gap,
@@ -327,4 +329,33 @@ async fn a_move_to_another_jobs_time_is_no_rename(db: SqliteDb) {
         let period = |(from, to)| format!("03-20 0{from}:00..03-21 0{to}:00");
         assert_eq!(service.billed()[2..], [(a, b), (b, last)].map(period));
     }
+}
+
+async fn a_success_since_the_retirement_leaves_no_gap(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    service.fail(Some("down"));
+    for hours in [0, 6] {
+        deploy_at(&mut service, hours, "old", 5).await;
+    }
+    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+    service.fail(None);
+    service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    service.wait(DAY / 24).await;
+    let new = Work::cron("0 5 * * *", "UTC").catch_up(3).name("new");
+    service.fence.run(service.job(LEASE, new)).await.unwrap();
+    service.db.sql("DELETE FROM fenced_job_state WHERE job = 'new'").await;
+    deploy_at(&mut service, 24, "new", 5).await;
+    assert_eq!(service.billed(), ["03-19 05:00..03-20 05:00", "03-20 05:00..03-21 05:00"]);
+}
+
+async fn an_absence_ends_with_the_new_names_rejection(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    deploy(&mut service, 0, "old").await;
+    deploy(&mut service, 1, "old").await;
+    service.admin.retire(&lease(), None, "the tenant has left").await.unwrap();
+    service.wait(DAY * 5).await;
+    service.work(&Work::cron("0 2 * * *", "Nowhere").catch_up(1).name("new")).await;
+    deploy(&mut service, 1, "new").await;
+    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-25 02:00..03-26 02:00"]);
+    assert_eq!(units(&service).await, 0);
 }

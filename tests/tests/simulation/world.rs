@@ -270,11 +270,8 @@ impl<D: Settable> World<D> {
                     selector = selector.lease(&self.lease(tenant));
                 }
                 let count = admin.dismiss_selected(&selector, "why", |_| ()).await.unwrap();
-                ensure!(
-                    count == listed.iter().map(|it| it.count).sum::<u64>(),
-                    "{count} were dismissed"
-                );
-                self.stage(|it| it.facts.dismissed.extend(listed));
+                let units = self.note_dismissed(listed).await?;
+                ensure!(count == units, "{count} of {units} were dismissed");
             }
             Op::Trigger(tenant) => {
                 match admin.trigger(&self.lease(tenant), self.name(tenant), "why").await {
@@ -305,7 +302,7 @@ impl<D: Settable> World<D> {
                 let singles = listed.into_iter().filter(|it| it.tenant == tenant && it.count == 1);
                 if let Some(row) = singles.into_iter().nth(nth) {
                     admin.dismiss(&self.lease(tenant), None, Some(&row.key), "why").await.unwrap();
-                    self.stage(|it| it.facts.dismissed.push(row));
+                    self.note_dismissed(vec![row]).await?;
                 }
             }
             Op::Retire(tenant) => {
@@ -323,6 +320,23 @@ impl<D: Settable> World<D> {
         Ok(())
     }
 
+    /// Returns the number of units. Running work stays listed, and a crashed run looks alive until
+    /// its lease expires.
+    async fn note_dismissed(&self, mut rows: Vec<Listed>) -> Result<u64, String> {
+        let (listed, since) = (self.list().await, self.now() - TTL.as_secs().cast_signed());
+        let runs = self.stage(|it| it.facts.runs.clone());
+        for Listed { tenant, key, .. } in rows.extract_if(.., |row| listed.contains(row)) {
+            let mut crashed = runs.iter().filter(|it| it.end == End::Crashes && it.at >= since);
+            ensure!(
+                crashed.any(|it| it.tenant == tenant && it.key == key),
+                "{key} is still listed"
+            );
+        }
+        let units = rows.iter().map(|it| it.count).sum();
+        self.stage(|it| it.facts.dismissed.extend(rows));
+        Ok(units)
+    }
+
     /// Returns whether the request is accepted.
     async fn rerun(&self, tenant: usize, text: &str) -> bool {
         match self.admin().rerun(&self.lease(tenant), self.name(tenant), text, "why").await {
@@ -336,15 +350,19 @@ impl<D: Settable> World<D> {
         }
     }
 
-    /// Reads the list and the health, and checks all that is known so far.
-    async fn observe(&self) -> Result<(), String> {
+    async fn list(&self) -> Vec<Listed> {
         let page = self.admin().unfinished(&UnfinishedQuery::new().limit(1000)).await.unwrap();
-        let listed = Vec::from_iter(page.work.into_iter().map(|it| Listed {
+        Vec::from_iter(page.work.into_iter().map(|it| Listed {
             tenant: it.lease.rsplit(':').next().unwrap().parse().unwrap(),
             period: (seconds(it.period_start.unwrap()), seconds(it.period_end.unwrap())),
             key: it.work_key,
             count: it.count,
-        }));
+        }))
+    }
+
+    /// Reads the list and the health, and checks all that is known so far.
+    async fn observe(&self) -> Result<(), String> {
+        let listed = self.list().await;
         let owing = self.stage(|Stage { facts, setup, .. }| {
             let new = Vec::from_iter(listed.iter().filter(|it| !facts.ever_listed.contains(it)));
             facts.ever_listed.extend(new.into_iter().cloned());
