@@ -103,6 +103,7 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
             }
         }
         Amendment::Retire => {
+            draft.agree_with_new_name();
             if next_at.take().is_some() {
                 draft.assign_owed();
             }

@@ -31,9 +31,7 @@ pub(crate) fn plan_schedule(
     let is_registered = !has_new_rules
         && state.is_some_and(|it| it.next_at.is_some() && it.schedule == draft.update.schedule);
     let is_reset = draft.resume(rules, schedule, is_registered);
-    if let Some(former) = draft.stored.take().filter(|it| it.text() != schedule.text()) {
-        draft.edit(&former, schedule, rules);
-    }
+    draft.switch_to(schedule, rules);
     draft.record_covered(schedule);
     draft.assign(schedule, rules.policy.catch_up as usize + 1);
     draft.review(rules);

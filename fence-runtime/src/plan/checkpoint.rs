@@ -12,6 +12,8 @@
 //! span <previous> <first> <last> <last key> <schedule>
 //! rules <edited> <starts> <resumed> <on track> <required: 0, 1 by default, 2 explicitly>
 //! former <schedule>
+//! listed <at>
+//! newer <schedule>
 //! waiting <text>
 //! bounded
 //! direct
@@ -30,6 +32,8 @@ use crate::model::{period::Times, work::Required};
 pub(crate) const BOUNDED: &str = "\nbounded\n";
 /// Occurs in the checkpoint of a job that no scheduler has.
 pub(crate) const DIRECT: &str = "\ndirect\n";
+/// Occurs in the checkpoint of a job whose edit an outdated replica has undone.
+pub(crate) const NEWER: &str = "\nnewer ";
 /// Precedes the time of the latest success before the current attempt. Only reports read it.
 pub(crate) const SUCCEEDED_AT: &str = "\nsucceeded ";
 /// Occurs in a checkpoint unless release 549b891 wrote it.
@@ -61,6 +65,10 @@ pub(super) struct Checkpoint {
     pub(super) required: Required,
     /// The last valid schedule, while the job is rejected.
     pub(super) former: Option<String>,
+    /// Since when the replica that made the latest edit has had its schedule.
+    pub(super) listed_at: Option<i64>,
+    /// That schedule, if a replica that had its own earlier has replaced it.
+    pub(super) newer: Option<String>,
     /// Why a due occurrence has not started.
     pub(super) waiting: Option<String>,
     pub(super) has_max_runtime: bool,
@@ -182,6 +190,8 @@ impl Checkpoint {
                     };
                 }
                 "former" => parsed.former = rest(1),
+                "listed" => parsed.listed_at = int(1),
+                "newer" => parsed.newer = rest(1),
                 "waiting" => parsed.waiting = rest(1),
                 "bounded" => parsed.has_max_runtime = true,
                 "direct" => parsed.is_direct = true,
@@ -289,6 +299,8 @@ impl fmt::Display for Checkpoint {
         let required = u8::from(required.is_on()) + u8::from(required == Required::Explicitly);
         writeln!(f, "rules {edited_at} {starts} {resumed_at} {on_track_at} {required}")?;
         self.former.iter().try_for_each(|schedule| writeln!(f, "former {schedule}"))?;
+        self.listed_at.iter().try_for_each(|at| writeln!(f, "listed {at}"))?;
+        self.newer.iter().try_for_each(|schedule| writeln!(f, "newer {schedule}"))?;
         self.waiting.iter().try_for_each(|note| writeln!(f, "waiting {note}"))?;
         if self.uses_steps {
             writeln!(f, "steps")?;
@@ -315,11 +327,11 @@ mod tests {
                     open 10 20 30 2 25 -1 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\n\
                     error 2027-10-31T02:00:00+2 failed: no rates\nsteps 2027-10-31T02:00:00+2\n\
                     span 1 5 20 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\nspan 20 40 40  \n\
-                    rules 1 2 3 4 2\nformer every 1d\nwaiting for a slot\nsteps\nbounded\n\
-                    direct\nretired 5\n";
+                    rules 1 2 3 4 2\nformer every 1d\nlisted 6\nnewer every 2d\n\
+                    waiting for a slot\nsteps\nbounded\ndirect\nretired 5\n";
         let parsed = Checkpoint::parse(&format!("{text}later 1 2\n")).unwrap();
         assert_eq!(parsed.to_string(), text);
-        assert!([BOUNDED, DIRECT, RULES].iter().all(|line| text.contains(line)));
+        assert!([BOUNDED, DIRECT, NEWER, RULES].iter().all(|line| text.contains(line)));
         let times = parsed.entry("2027-10-31T02:00:00+2").unwrap().times;
         assert_eq!(times, Times { previous: 10, at: 20, next: 30 });
         for damaged in ["", "settled x ", "settled 1 \ndone 1", "settled 9223372036854775807 "] {

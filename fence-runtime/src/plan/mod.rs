@@ -26,7 +26,7 @@ pub(crate) mod unit;
 
 pub(crate) use catch_up::plan_schedule;
 pub(crate) use checkpoint::{
-    BOUNDED, DIRECT, RULES, SUCCEEDED_AT, Span, steps_line, uses_steps, waiting_note,
+    BOUNDED, DIRECT, NEWER, RULES, SUCCEEDED_AT, Span, steps_line, uses_steps, waiting_note,
 };
 pub(crate) use continuous::{CONTINUOUS, STABLE_AFTER, plan_continuous};
 pub(crate) use draft::tried_keys;

@@ -42,12 +42,17 @@ impl Checkpoint {
         self.edited_at.max(self.starts.max(self.resumed_at) - 1)
     }
 
+    /// When this schedule has the last local time that was used as a key. After a move to a zone
+    /// further west, that is still to come.
+    pub(super) fn reached(&self, schedule: &Schedule) -> Option<i64> {
+        let recent = self.spans.iter().rev().take(RECENT_SPANS);
+        recent.filter_map(|span| schedule.reaches(&span.last_key)).max()
+    }
+
     /// The occurrence that gets the next period. It may be in the future.
     pub(super) fn first_unassigned(&self, schedule: &Schedule) -> Option<Occurrence> {
-        // After a move to a zone further west, local times come a second time.
-        let recent = self.spans.iter().rev().take(RECENT_SPANS);
-        let reached = recent.filter_map(|span| schedule.reaches(&span.last_key));
-        let floor = reached.chain(self.frontier()).fold(self.settled_at, i64::max);
+        let floor = self.reached(schedule).max(self.frontier());
+        let floor = floor.map_or(self.settled_at, |at| at.max(self.settled_at));
         let first = schedule.after(floor.max(self.due_after()))?;
         if self.covering(schedule, first.at).is_some() {
             schedule.after(first.at)

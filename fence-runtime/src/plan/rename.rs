@@ -41,6 +41,18 @@ impl Draft<'_> {
         }
     }
 
+    /// For a name that is being retired with an outdated replica's schedule: restores the newer one
+    /// if the job continues with that, so that both names list the same periods.
+    pub(super) fn agree_with_new_name(&mut self) {
+        let (Some(stored), Some(newer)) = (&self.stored, &self.checkpoint.newer) else { return };
+        let is_live =
+            |text: &str| self.other_jobs().any(|it| !it.is_retired && it.schedule == text);
+        if is_live(newer) && !is_live(stored.text()) {
+            self.stored = Schedule::parse(newer).ok();
+            self.update.schedule = self.checkpoint.newer.take();
+        }
+    }
+
     /// Whether an operator has retired the job under all its names, which leaves a gap.
     fn is_away(&self, names: &[(Twin, Schedule)], is_new: bool, rules: Rules<'_>) -> bool {
         let retired =
@@ -57,7 +69,9 @@ impl Draft<'_> {
     /// Returns the job with its schedule if it is another name of this one. It must have this one's
     /// stored or new schedule, and a common past, because a job may just move to another's time.
     fn as_name(&self, other: Twin, schedule: &Schedule) -> Option<(Twin, Schedule)> {
-        let shared = self.stored.iter().chain([schedule]).find(|it| it.text() == other.schedule)?;
+        let texts = [Some(&other.schedule), other.checkpoint.newer.as_ref()];
+        let mut own = self.stored.iter().chain([schedule]);
+        let shared = own.find(|it| texts.iter().flatten().any(|text| *text == it.text()))?;
         let mut spans = other.checkpoint.spans.iter();
         let is_related = match (self.checkpoint.spans.last(), &self.stored) {
             (Some(own), _) => spans

@@ -1,7 +1,8 @@
 //! What a new schedule makes due. Periods stay as they are, so these rules can move work between
 //! occurrences, but neither lose nor repeat it.
 //!
-//! During a deploy, replicas alternate between two schedules, and each change is an edit.
+//! During a deploy, replicas alternate between two schedules, and each change is an edit. The
+//! checkpoint remembers which is newer, because the older one may be the last to be stored.
 
 use super::{
     Rules,
@@ -32,16 +33,41 @@ fn is_resized(former: &Schedule, schedule: &Schedule) -> bool {
 }
 
 impl Draft<'_> {
-    /// Ends the `former` schedule. What it has made due stays due.
-    pub(super) fn edit(&mut self, former: &Schedule, schedule: &Schedule, rules: Rules<'_>) {
+    /// Makes this the job's schedule.
+    pub(super) fn switch_to(&mut self, schedule: &Schedule, rules: Rules<'_>) {
+        let listed_at = rules.listed_at.map_or(self.now, |at| at.min(self.now));
+        let restores = self.checkpoint.newer.as_deref() == Some(schedule.text());
+        let is_outdated = !restores
+            && self.checkpoint.listed_at.is_some_and(|at| listed_at < at && at <= self.now);
+        self.checkpoint.newer.take_if(|_| !is_outdated);
+        let Some(former) = self.stored.take().filter(|it| it.text() != schedule.text()) else {
+            return;
+        };
+        if is_outdated {
+            self.checkpoint.newer.get_or_insert_with(|| former.text().to_owned());
+        } else {
+            self.checkpoint.listed_at = Some(listed_at);
+        }
+        // If the outdated replica is still there, it assigns its occurrences itself.
+        let next = self.checkpoint.first_unassigned(&former);
+        let has_ended = restores && next.is_some_and(|it| it.at > listed_at);
+        if !has_ended && (self.checkpoint.required.is_on() || !is_resized(&former, schedule)) {
+            self.assign(&former, rules.policy.catch_up as usize + 1);
+        }
+        self.edit(&former, schedule, listed_at);
+        // It is not late while it waits for unused local times.
+        if let Some(reached) = self.checkpoint.reached(schedule).filter(|at| *at > self.now) {
+            self.checkpoint.edited_at = reached;
+        }
+    }
+
+    /// Decides from when the new schedule makes occurrences due.
+    fn edit(&mut self, former: &Schedule, schedule: &Schedule, listed_at: i64) {
         let (is_resized, is_required) =
             (is_resized(former, schedule), self.checkpoint.required.is_on());
-        if is_required || !is_resized {
-            self.assign(former, rules.policy.catch_up as usize + 1);
-        }
         let replaced = self.checkpoint.first_unassigned(former).map(|it| former.times(it.at));
         // A replica that had this schedule all along has been waiting for its occurrence.
-        self.checkpoint.edited_at = rules.listed_at.map_or(self.now, |at| at.min(self.now));
+        self.checkpoint.edited_at = listed_at;
         let Some(latest) = schedule.latest(self.now) else { return };
         let times = schedule.times(latest.at);
         let stands_in = replaced.is_some_and(|it| it.at - times.at <= half_period(it, times));

@@ -39,7 +39,7 @@ pub(super) struct Polled {
     pub(super) received: Instant,
     pub(super) pauses: Pauses,
     pub(super) requests: Vec<Request>,
-    /// What others have retired, rejected or retried, if the poll has looked for that.
+    /// What others have retired, rejected, set back or retried, if the poll has looked for that.
     pub(super) changed: Option<Vec<StateKey>>,
 }
 

@@ -19,6 +19,7 @@ mod renamed_steps;
 mod replica;
 mod retire;
 mod retry;
+mod rolling;
 mod service;
 mod status;
 mod step_histories;

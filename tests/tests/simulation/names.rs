@@ -1,12 +1,12 @@
 //! Renames the job in a history as the manual prescribes: no deploy changes both its name and its
-//! schedule, and the former names are retired before the next edit or `starts`.
+//! schedule or `starts`, and the former names are retired before the next such edit.
 
 use fence_runtime::admin::{JobStatus, Selector};
 
 use crate::{
     clock::Settable,
     history::{REPLICAS, Schedule, TENANTS},
-    world::World,
+    world::{World, seconds},
 };
 
 impl Schedule {
@@ -35,9 +35,15 @@ impl<D: Settable> World<D> {
                 continue;
             }
             let job = self.jobs(tenant).await.into_iter().find(|it| it.job == name);
-            if job.and_then(|it| it.schedule).as_ref() != Some(&schedule) {
-                self.retire_former_names(tenant).await;
-            } else if name != next {
+            let is_stored = job.and_then(|it| it.schedule).as_ref() == Some(&schedule);
+            // An outdated replica may have undone the edit.
+            let is_known =
+                is_stored || self.has_stored(tenant, &format!("newer {schedule}\n")).await;
+            let has_starts = match self.stage(|it| it.starts[tenant]) {
+                Some(time) => self.has_stored(tenant, &format!(" {}000000 ", seconds(time))).await,
+                None => true,
+            };
+            if name != next && is_known && has_starts {
                 self.stage(|it| {
                     (it.names[tenant], it.facts.renames) = (next, it.facts.renames + 1)
                 });
@@ -46,8 +52,19 @@ impl<D: Settable> World<D> {
                 for replica in 0..REPLICAS {
                     self.replace_fence(replica).await;
                 }
+            } else if !is_stored {
+                self.retire_former_names(tenant).await;
             }
         }
+    }
+
+    async fn has_stored(&self, tenant: usize, text: &str) -> bool {
+        let (lease, job) = (self.lease(tenant), self.stage(|it| it.names[tenant]));
+        let sql = format!(
+            "SELECT count(*) FROM fenced_job_state WHERE lease_name = '{lease}' AND job = '{job}' \
+             AND checkpoint LIKE '%{text}%'"
+        );
+        self.db.int(sql).await > 0
     }
 
     pub async fn retire_former_names(&self, tenant: usize) {

@@ -13,7 +13,10 @@ use super::done::{self, READ_COMPLETIONS};
 use crate::{
     backend::{Link, List, Row, Sql, Values, statements, values},
     model::lease::LeaseName,
-    plan::snapshot::{Completion, LeaseState, Others, Snapshot, State, StateKey, Unit},
+    plan::{
+        INVALID, NEWER,
+        snapshot::{Completion, LeaseState, Others, Snapshot, State, StateKey, Unit},
+    },
 };
 
 statements! {
@@ -40,8 +43,8 @@ statements! {
 
     FIND_CHANGED = "
         SELECT lease_name, job, unit FROM {state}
-        WHERE unit = 'schedule' AND (next_at IS NULL OR schedule LIKE $invalid)
-                AND updated_at >= $since
+        WHERE unit = 'schedule' AND updated_at >= $since
+                AND (next_at IS NULL OR schedule LIKE $invalid OR checkpoint LIKE $newer)
             OR unit LIKE 'work/%' AND settled_at IS NOT NULL AND COALESCE(outcome, '') <> 'retired'
                 AND (settled_at = attempts OR given_up IS NULL)";
 }
@@ -88,13 +91,13 @@ pub(crate) async fn read_lease<P: Sql>(
     Ok(found)
 }
 
-/// The schedules that were retired or rejected since this time, and the `once` work that an
-/// operator has retried. It reads the whole table.
+/// The schedules that were retired, rejected or set back by an outdated replica since this time,
+/// and the `once` work that an operator has retried. It reads the whole table.
 pub(crate) async fn changed<P: Sql>(
     link: &mut Link<'_, P>,
     since: i64,
 ) -> sqlx::Result<Vec<StateKey>> {
-    let values = values!(since: since, invalid: format!("{}%", crate::plan::INVALID));
+    let values = values!(since: since, invalid: format!("{INVALID}%"), newer: format!("%{NEWER}%"));
     let find = FIND_CHANGED.inline::<P>(link.tables, &values);
     let mut keys = Vec::new();
     for row in link.read(List::text(find)).await?.into_rows() {

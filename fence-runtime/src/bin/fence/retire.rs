@@ -28,8 +28,8 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &Selection, zone: &TimeZone) -> 
     let total: u64 = page.jobs.iter().map(|it| it.leases - it.retired).sum();
     let mut preview = jobs::lines(&page, zone);
     preview.push(format!(
-        "This stops reporting the above on {}. If it returns, it does not catch up. It stops no \
-         job: a replica that still schedules it revives it.",
+        "This stops reporting the above on {}. Unless it continues under a new name, it does not \
+         catch up if it returns. This stops no job: a replica that still schedules it revives it.",
         count(total as usize, "lease")
     ));
     if args.dry_run {

@@ -1,0 +1,105 @@
+//! The last act of an old replica can be to store its schedule again.
+
+use std::time::Duration;
+
+use fence_runtime::{
+    Stepped, Work,
+    admin::{Health, Selector},
+};
+use fence_tests::{
+    conformance,
+    parked::HOUR,
+    servers::{SqliteDb, TestDb},
+    stepper::within,
+};
+
+use crate::{
+    clock::Settable,
+    service::{DAY, LEASE, Service, lease},
+    world::{START, seconds},
+};
+
+conformance! { on sqlite, postgres, mysql, mariadb: the_newer_schedule_is_restored }
+
+mod once {
+    use super::*;
+    conformance! { on sqlite:
+        a_stopped_replicas_schedule_makes_nothing_due,
+        a_new_name_continues_the_newer_schedule,
+        a_zone_further_west_shows_its_next_run,
+    }
+}
+
+const NEWER: &str = "0 12 * * * UTC";
+
+fn bill(name: &str, cron: &str) -> Work {
+    Work::cron(cron, "UTC").name(name).required(true).max_attempts(1)
+}
+
+async fn step<D: Settable>(service: &Service<D>, replica: &mut Stepped<'_, D::Db>) {
+    service.wait(Duration::from_secs(1)).await;
+    within("the replica works", replica.step()).await;
+    service.fence.released().await;
+}
+
+/// At 01:30, the hourly replica has billed 01:00 and has stopped. Returns the daily one.
+async fn deploy<D: Settable>(service: &Service<D>) -> Stepped<'_, D::Db> {
+    let [mut old, mut new] = ["0 * * * *", "0 12 * * *"].map(|cron| {
+        service.scheduler().job(move || service.job(LEASE, bill("old", cron))).stepped()
+    });
+    step(service, &mut old).await;
+    step(service, &mut new).await;
+    service.wait(HOUR).await;
+    step(service, &mut old).await;
+    assert_eq!(service.billed(), ["03-20 00:00..03-20 01:00"]);
+    new
+}
+
+async fn the_newer_schedule_is_restored<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    step(&service, &mut deploy(&service).await).await;
+    let job = service.admin.lease(&lease()).await.unwrap().unwrap().jobs.remove(0);
+    assert_eq!(job.schedule.unwrap(), NEWER);
+}
+
+async fn a_stopped_replicas_schedule_makes_nothing_due(db: SqliteDb) {
+    let service = Service::new(db).await;
+    let mut new = deploy(&service).await;
+    service.wait(HOUR * 11).await;
+    step(&service, &mut new).await;
+    assert_eq!(service.billed(), ["03-20 01:00..03-20 12:00"]);
+    assert_eq!(service.listed().await, [""; 0]);
+}
+
+async fn a_new_name_continues_the_newer_schedule(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    drop(deploy(&service).await);
+    service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    let work = bill("new", "0 12 * * *");
+    service.work(&work).await;
+    service.wait(HOUR * 11).await;
+    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+    assert_eq!(service.listed().await, ["03-20 01:00..03-20 12:00 retired x1 0"]);
+    let retried = service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap();
+    assert_eq!((retried.requested, retried.obstacles.len()), (1, 0));
+    for _ in 0..2 {
+        service.work(&work).await;
+        service.wait(DAY).await;
+    }
+    assert_eq!(service.billed(), ["03-20 01:00..03-20 12:00", "03-20 12:00..03-21 12:00"]);
+}
+
+/// The keys up to 02:00 are used, and New York reaches that time four hours later.
+async fn a_zone_further_west_shows_its_next_run(db: SqliteDb) {
+    let service = Service::new(db).await;
+    for (hours, zone) in [(0, "UTC"), (2, "UTC"), (0, "America/New_York"), (4, "America/New_York")]
+    {
+        service.wait(HOUR * hours).await;
+        service.work(&Work::cron("0 * * * *", zone).name("bill")).await;
+        if zone != "UTC" {
+            let next_run = seconds(service.summary().await.next_run.unwrap());
+            assert_eq!((next_run - START) / 60, 390);
+            assert_eq!(service.status(LEASE).await.0, Health::Ok);
+        }
+    }
+}
