@@ -20,7 +20,7 @@ const SESSION_COMMAND: &str = concat!(
     r"(?!(?:session\s+)?(?:local|transaction|constraints|time\s*zone|names|",
     r"application_name|client_encoding|datestyle|intervalstyle|standard_conforming_strings)\M)",
     r#"[\w."]+|(?:^|;)\s*(?:listen|load|prepare|create\s+temp)|"#,
-    r"set_config|pg_(?:try_)?advisory_lock"
+    r"set_config(?!\s*\(\s*.application_name\M)|pg_(?:try_)?advisory_lock"
 );
 
 /// Matches SQL that changes the name under which the hooks are looked for.

@@ -89,9 +89,14 @@ async fn it_works_without_named_statements_and_on_one_server_connection(db: Post
 
 async fn a_hook_that_needs_a_session_is_rejected(db: PostgresDb) {
     let builder = |pool: PgPoolOptions| db.builder(pool.connect_lazy_with(db.options("a")));
-    for sql in
-        ["SELECT 1", "SET TIME ZONE 'UTC'", NAMES_ITSELF, "BEGIN; SET LOCAL work_mem = '8MB'; END"]
-    {
+    let names_itself = "SELECT set_config('application_name', 'mine', false)";
+    for sql in [
+        names_itself,
+        "SELECT 1",
+        "SET TIME ZONE 'UTC'",
+        NAMES_ITSELF,
+        "BEGIN; SET LOCAL work_mem = '8MB'; END",
+    ] {
         builder(connecting_with::<PostgresDb>(sql)).build().await.unwrap();
     }
     let resets = PgPoolOptions::new()
