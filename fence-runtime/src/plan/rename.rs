@@ -22,12 +22,15 @@ impl Draft<'_> {
         let registered_at = self.snapshot.state.as_ref().map(|_| self.checkpoint.settled_at);
         let mut names =
             Vec::from_iter(self.other_jobs().filter_map(|it| self.as_name(it, schedule)));
-        let is_away = self.is_away(&names, is_new, rules);
+        let is_away = self.is_away(&names, is_new, rules, schedule);
         let own = (!is_new).then(|| rank(&self.checkpoint, self.is_retired));
         let rank = |twin: &Twin| rank(&twin.checkpoint, twin.is_retired);
         names.retain(|(it, schedule)| Some(rank(it)) > own && !self.is_outdated(it, schedule));
         names.sort_by_key(|(it, _)| (rank(it), it.checkpoint.due_after()));
-        if let Some((twin, stored)) = names.pop() {
+        if let Some((mut twin, stored)) = names.pop() {
+            if stored.text() != twin.schedule {
+                twin.checkpoint.take_newer();
+            }
             self.stored = Some(stored);
             self.is_retired = twin.is_retired && (is_new || self.is_retired);
             self.checkpoint.retired_at = twin.checkpoint.retired_at.filter(|_| is_away);
@@ -49,20 +52,27 @@ impl Draft<'_> {
             |text: &str| self.other_jobs().any(|it| !it.is_retired && it.schedule == text);
         if is_live(newer) && !is_live(stored.text()) {
             self.stored = Schedule::parse(newer).ok();
-            self.update.schedule = self.checkpoint.newer.take();
+            self.update.schedule = self.checkpoint.take_newer();
         }
     }
 
     /// Whether an operator has retired the job under all its names, which leaves a gap.
-    fn is_away(&self, names: &[(Twin, Schedule)], is_new: bool, rules: Rules<'_>) -> bool {
+    fn is_away(
+        &self,
+        names: &[(Twin, Schedule)],
+        is_new: bool,
+        rules: Rules<'_>,
+        schedule: &Schedule,
+    ) -> bool {
         let retired =
             names.iter().map(|(it, _)| it.checkpoint.retired_at.filter(|_| it.is_retired));
         let Some(retired) = retired.collect::<Option<Vec<i64>>>() else { return false };
         if !is_new {
             return self.is_retired && self.checkpoint.retired_at.is_some();
         }
+        let own = self.snapshot.completions.iter().filter(|it| schedule.find(&it.key).is_some());
+        let done_at = own.map(|it| it.done_at).max();
         // Under `run`, the old name is usually retired before the new one first runs.
-        let done_at = self.snapshot.completions.iter().map(|it| it.done_at).max();
         rules.listed_at.is_some() && retired.into_iter().max() > done_at
     }
 

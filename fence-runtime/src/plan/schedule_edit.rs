@@ -12,6 +12,12 @@ use super::{
 use crate::model::{period::Times, schedule::Schedule};
 
 impl Checkpoint {
+    /// Returns the schedule that an outdated replica has replaced, and undoes that edit's effect.
+    pub(super) fn take_newer(&mut self) -> Option<String> {
+        self.edited_at = self.edited_at.min(self.listed_at.unwrap_or(i64::MAX));
+        self.newer.take()
+    }
+
     /// The latest occurrence, if it is of another schedule and within half a period of `at`.
     pub(super) fn covering(&self, schedule: &Schedule, at: i64) -> Option<&Entry> {
         let latest = self.latest().filter(|latest| latest.schedule != schedule.text())?;
@@ -44,13 +50,16 @@ impl Draft<'_> {
             return;
         };
         if is_outdated {
-            self.checkpoint.newer.get_or_insert_with(|| former.text().to_owned());
+            // Two outdated replicas would otherwise wake each other for ever.
+            let is_first = self.checkpoint.newer.is_none();
+            self.checkpoint.newer = is_first.then(|| former.text().to_owned());
         } else {
             self.checkpoint.listed_at = Some(listed_at);
         }
-        // If the outdated replica is still there, it assigns its occurrences itself.
+        // This replica has had its schedule all along. One that still has the former assigns its
+        // occurrences itself.
         let next = self.checkpoint.first_unassigned(&former);
-        let has_ended = restores && next.is_some_and(|it| it.at > listed_at);
+        let has_ended = next.is_some_and(|it| it.at > listed_at);
         if !has_ended && (self.checkpoint.required.is_on() || !is_resized(&former, schedule)) {
             self.assign(&former, rules.policy.catch_up as usize + 1);
         }

@@ -33,6 +33,7 @@ mod once {
         an_absence_before_an_edit_is_not_billed,
         retiring_both_names_loses_nothing,
         an_outdated_name_is_not_continued,
+        another_jobs_success_does_not_end_an_absence,
         a_success_since_the_retirement_leaves_no_gap,
         an_absence_ends_with_the_new_names_rejection,
         a_move_to_another_jobs_time_is_no_rename,
@@ -358,4 +359,14 @@ async fn an_absence_ends_with_the_new_names_rejection(db: SqliteDb) {
     deploy(&mut service, 1, "new").await;
     assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-25 02:00..03-26 02:00"]);
     assert_eq!(units(&service).await, 0);
+}
+
+async fn another_jobs_success_does_not_end_an_absence(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    deploy_at(&mut service, 0, "old", 2).await;
+    service.admin.retire(&lease(), None, "it is removed").await.unwrap();
+    for (hours, name, hour) in [(0, "other", 3), (6, "other", 3), (72, "new", 2)] {
+        deploy_at(&mut service, hours, name, hour).await;
+    }
+    assert_eq!(service.billed(), ["03-19 03:00..03-20 03:00"]);
 }

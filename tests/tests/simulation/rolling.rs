@@ -25,7 +25,10 @@ mod once {
     use super::*;
     conformance! { on sqlite:
         a_stopped_replicas_schedule_makes_nothing_due,
+        a_withdrawn_canarys_schedule_makes_nothing_due,
+        outdated_replicas_do_not_wake_each_other,
         a_new_name_continues_the_newer_schedule,
+        a_new_name_does_not_wait_for_the_outdated_zone,
         a_zone_further_west_shows_its_next_run,
     }
 }
@@ -42,13 +45,23 @@ async fn step<D: Settable>(service: &Service<D>, replica: &mut Stepped<'_, D::Db
     service.fence.released().await;
 }
 
+/// They start in this order.
+async fn replicas<D: Settable, const N: usize>(
+    service: &Service<D>,
+    works: [Work; N],
+) -> [Stepped<'_, D::Db>; N] {
+    let start = |work: Work| service.scheduler().job(move || service.job(LEASE, work.clone()));
+    let mut replicas = works.map(|work| start(work).stepped());
+    for replica in &mut replicas {
+        step(service, replica).await;
+    }
+    replicas
+}
+
 /// At 01:30, the hourly replica has billed 01:00 and has stopped. Returns the daily one.
 async fn deploy<D: Settable>(service: &Service<D>) -> Stepped<'_, D::Db> {
-    let [mut old, mut new] = ["0 * * * *", "0 12 * * *"].map(|cron| {
-        service.scheduler().job(move || service.job(LEASE, bill("old", cron))).stepped()
-    });
-    step(service, &mut old).await;
-    step(service, &mut new).await;
+    let works = ["0 * * * *", "0 12 * * *"].map(|cron| bill("old", cron));
+    let [mut old, new] = replicas(service, works).await;
     service.wait(HOUR).await;
     step(service, &mut old).await;
     assert_eq!(service.billed(), ["03-20 00:00..03-20 01:00"]);
@@ -69,6 +82,45 @@ async fn a_stopped_replicas_schedule_makes_nothing_due(db: SqliteDb) {
     step(&service, &mut new).await;
     assert_eq!(service.billed(), ["03-20 01:00..03-20 12:00"]);
     assert_eq!(service.listed().await, [""; 0]);
+}
+
+async fn a_withdrawn_canarys_schedule_makes_nothing_due(db: SqliteDb) {
+    let service = Service::new(db).await;
+    let [mut old] = replicas(&service, [bill("old", "0 12 * * *")]).await;
+    service.work(&bill("old", "0 * * * *")).await;
+    service.wait(HOUR * 12).await;
+    step(&service, &mut old).await;
+    assert_eq!(service.billed(), ["03-19 12:00..03-20 12:00"]);
+    assert_eq!(service.listed().await, [""; 0]);
+}
+
+async fn outdated_replicas_do_not_wake_each_other(db: SqliteDb) {
+    let service = Service::new(db).await;
+    let works = ["0 * * * *", "0 12 * * *", "0 18 * * *"].map(|cron| bill("old", cron));
+    let [mut first, mut second, _] = replicas(&service, works).await;
+    service.wait(HOUR).await;
+    let mut revisions = Vec::new();
+    for _ in 0..3 {
+        step(&service, &mut first).await;
+        step(&service, &mut second).await;
+        revisions.push(service.db.text("SELECT revision FROM fenced_job_state").await);
+    }
+    assert_eq!(revisions[1], revisions[2]);
+}
+
+async fn a_new_name_does_not_wait_for_the_outdated_zone(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    let hourly = |name: &str, zone| Work::cron("0 * * * *", zone).name(name);
+    let works = ["America/New_York", "UTC"].map(|zone| hourly("old", zone));
+    let [mut old, mut new] = replicas(&service, works).await;
+    service.wait(HOUR).await;
+    step(&service, &mut new).await;
+    step(&service, &mut old).await;
+    drop((old, new));
+    service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    service.wait(HOUR).await;
+    service.work(&hourly("new", "UTC")).await;
+    assert_eq!(service.billed(), ["03-20 00:00..03-20 01:00", "03-20 01:00..03-20 02:00"]);
 }
 
 async fn a_new_name_continues_the_newer_schedule(db: SqliteDb) {
