@@ -5,7 +5,7 @@
 //! checkpoint remembers which is newer, because the older one may be the last to be stored.
 
 use super::{
-    Rules,
+    Rules, Skip,
     checkpoint::{Checkpoint, Entry, Status},
     draft::Draft,
 };
@@ -64,9 +64,23 @@ impl Draft<'_> {
             self.assign(&former, rules.policy.catch_up as usize + 1);
         }
         self.edit(&former, schedule, listed_at);
-        // It is not late while it waits for unused local times.
-        if let Some(reached) = self.checkpoint.reached(schedule).filter(|at| *at > self.now) {
-            self.checkpoint.edited_at = reached;
+        self.pass_used_keys(schedule);
+    }
+
+    /// After a move to a zone further west, the job waits for new local times, and is not late.
+    fn pass_used_keys(&mut self, schedule: &Schedule) {
+        let Some(reached) = self.checkpoint.reached(schedule).filter(|at| *at > self.now) else {
+            return;
+        };
+        self.checkpoint.edited_at = reached;
+        let first = schedule.after(self.now).filter(|it| it.at < reached);
+        if let Some((first, next)) = first.zip(self.checkpoint.first_unassigned(schedule)) {
+            let why = format!(
+                "the job's former zone has already reached this local time, so the job continues \
+                 with {}",
+                next.key
+            );
+            self.update.skips.push(Skip { key: first.key, times: None, attempts: 0, why });
         }
     }
 

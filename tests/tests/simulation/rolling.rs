@@ -143,7 +143,8 @@ async fn a_new_name_continues_the_newer_schedule(db: SqliteDb) {
 
 /// The keys up to 02:00 are used, and New York reaches that time four hours later.
 async fn a_zone_further_west_shows_its_next_run(db: SqliteDb) {
-    let service = Service::new(db).await;
+    let mut service = Service::new(db).await;
+    service.fence = service.db.builder(service.pool.clone()).history(DAY).build().await.unwrap();
     for (hours, zone) in [(0, "UTC"), (2, "UTC"), (0, "America/New_York"), (4, "America/New_York")]
     {
         service.wait(HOUR * hours).await;
@@ -154,4 +155,7 @@ async fn a_zone_further_west_shows_its_next_run(db: SqliteDb) {
             assert_eq!(service.status(LEASE).await.0, Health::Ok);
         }
     }
+    let history = service.admin.history(&Default::default()).await.unwrap().entries;
+    let mut details = history.iter().filter_map(|it| it.detail.as_ref());
+    assert!(details.any(|it| it.ends_with("continues with 2027-03-20T03:00:00")), "{history:#?}");
 }
