@@ -79,9 +79,11 @@ impl Draft<'_> {
     /// Returns the job with its schedule if it is another name of this one. It must have this one's
     /// stored or new schedule, and a common past, because a job may just move to another's time.
     fn as_name(&self, other: Twin, schedule: &Schedule) -> Option<(Twin, Schedule)> {
-        let texts = [Some(&other.schedule), other.checkpoint.newer.as_ref()];
-        let mut own = self.stored.iter().chain([schedule]);
-        let shared = own.find(|it| texts.iter().flatten().any(|text| *text == it.text()))?;
+        let newer = other.checkpoint.newer.as_deref();
+        let shared = match other.schedule == schedule.text() || newer == Some(schedule.text()) {
+            true => schedule,
+            false => self.stored.as_ref().filter(|it| it.text() == other.schedule)?,
+        };
         let mut spans = other.checkpoint.spans.iter();
         let is_related = match (self.checkpoint.spans.last(), &self.stored) {
             (Some(own), _) => spans

@@ -8,7 +8,7 @@ use super::{
     INVALID,
     checkpoint::{Checkpoint, DISMISSED, Entry, LISTED, Status},
     draft::Draft,
-    snapshot::Snapshot,
+    snapshot::{Snapshot, State},
     unfinished::Owed,
 };
 use crate::model::schedule::Schedule;
@@ -45,7 +45,10 @@ impl Draft<'_> {
     /// read.
     pub(super) fn other_jobs(&self) -> impl Iterator<Item = Twin> {
         self.snapshot.others.iter().filter_map(|(_, other)| {
-            let (state, completions) = (Some(other.clone()), self.snapshot.completions.clone());
+            // An attempt that has not ended may be interrupted, and then does not count.
+            let attempts = (other.attempts - i64::from(other.outcome.is_none())).max(0);
+            let state = Some(State { attempts, ..other.clone() });
+            let completions = self.snapshot.completions.clone();
             let snapshot = Snapshot { now: self.now, state, completions, ..Snapshot::default() };
             let Draft { checkpoint, is_retired, .. } = Draft::load(&snapshot).ok()?;
             let valid = other.schedule.as_ref().filter(|it| !it.starts_with(INVALID));

@@ -33,6 +33,8 @@ conformance! { on sqlite:
     a_name_that_returns_continues_after_the_other_names_edit,
     a_rollback_runs_what_became_due_under_the_other_name,
     a_rollback_catches_up_with_a_tenant_that_had_only_left,
+    a_returning_name_prefers_its_new_schedule,
+    a_run_that_a_new_name_supersedes_costs_no_attempt,
     an_edit_starts_after_what_the_old_name_has_listed,
 }
 
@@ -200,4 +202,25 @@ async fn a_dismissal_leaves_a_crashed_run_that_looks_alive(db: SqliteDb) {
     let facts = assert_holds(&mut World::new(db).await, setup(utc("0 2 * * *"), 1), &ops).await;
     assert_eq!(facts.dismissed[0].tenant, 1);
     assert!(facts.is_done(0, &facts.dismissed[0].key) || facts.dismissed.len() > 1, "{facts:?}");
+}
+
+/// The other name has the former schedule too, because an outdated replica has undone an edit.
+async fn a_returning_name_prefers_its_new_schedule(db: SqliteDb) {
+    let daily = Edit(0, Cron("0 15 * * *", "Asia/Tokyo"));
+    let edit = [Rename("charge"), Work(0, Fails), daily, Work(0, Fails), Wait(DAY)];
+    let back = [Work(1, Succeeds), Rename("bill"), Work(0, Succeeds), Wait(DAY)];
+    let setup = Setup { max_attempts: 9, ..setup(Cron("0 * * * *", "Asia/Tokyo"), 3) };
+    let facts = assert_holds(&mut World::new(db).await, setup, &[&edit[..], &back].concat()).await;
+    assert_eq!(facts.renames, 4);
+}
+
+/// A new `starts` delays the rename until the second replica works.
+async fn a_run_that_a_new_name_supersedes_costs_no_attempt(db: SqliteDb) {
+    let setup = Setup { has_generations: true, ..setup(utc("0 2 * * *"), 1) };
+    let ops =
+        [Rename("charge"), Return(0), List(0, 1, false), Wait(2 * DAY), Work(0, IsSuperseded)];
+    let facts = assert_holds(&mut World::new(db).await, setup, &ops).await;
+    let is_listed =
+        facts.ever_listed.iter().any(|it| it.tenant == 0 && it.key == facts.runs[0].key);
+    assert!(!is_listed, "{:?}", facts.runs);
 }
