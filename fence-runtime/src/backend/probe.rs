@@ -92,11 +92,11 @@ pub trait Probe: Driver {
         async { Ok(None) }
     }
 
-    /// Has a client changed the search path of this server session?
-    fn has_own_path(
+    /// What clients have set in this server session, unless the pooler keeps it for each client.
+    fn changed_settings(
         _conn: &mut Conn<Self>,
-    ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
-        async { Ok(false) }
+    ) -> impl Future<Output = Result<Vec<String>, sqlx::Error>> + Send {
+        async { Ok(Vec::new()) }
     }
 
     /// Have the settings of a job connection reached the server?

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use sqlx::Executor;
+use tracing::warn;
 
 use super::startup::not_checked;
 use crate::{
@@ -55,11 +56,20 @@ pub(super) async fn check<DB: Backend>(
              `ALTER ROLE … SET` or `SET LOCAL`; then reset the sessions with the pooler's RECONNECT"
         ));
     }
-    if found.has_own_path && !has_schema {
+    if found.settings.iter().any(|it| it == "search_path") && !has_schema {
         return wrong(
             "a client has changed `search_path` in a session of the pooler, so the schema of the \
-             lease table is ambiguous. Reset the sessions with the pooler's RECONNECT, or name the \
-             schema with `.schema(\"…\")`",
+             lease table is ambiguous. Remove any pool hook that sets it, such as SeaORM's \
+             `set_schema_search_path`, and run the pooler's RECONNECT; or name the schema with \
+             `.schema(\"…\")`",
+        );
+    }
+    // No error, because another application may have set them.
+    if !found.settings.is_empty() {
+        warn!(
+            settings = found.settings.join(", "),
+            "a client has changed settings in a session that the pooler's clients share. If a pool \
+             hook sets them, use `ALTER ROLE … SET` or `SET LOCAL` instead"
         );
     }
     if found.sees_names && shares_sessions(connections, conn, false, limit).await? {
@@ -74,7 +84,7 @@ pub(super) async fn check<DB: Backend>(
 struct Findings {
     /// The name of a hook that changes its session, and its command.
     hook: Option<(&'static str, String)>,
-    has_own_path: bool,
+    settings: Vec<String>,
     sees_names: bool,
 }
 
@@ -84,11 +94,11 @@ async fn inspect<DB: Backend>(
     conn: &mut DB::Connection,
 ) -> sqlx::Result<Findings> {
     DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_PINNED).await?;
-    let has_own_path = DB::Protocol::has_own_path(conn).await?;
+    let settings = DB::Protocol::changed_settings(conn).await?;
     let hook = Box::pin(session_hook(connector, conn)).await?;
     let sees_names = DB::Protocol::sees_statement_names(conn).await?;
     DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await?;
-    Ok(Findings { hook, has_own_path, sees_names })
+    Ok(Findings { hook, settings, sees_names })
 }
 
 /// Runs each hook once. A hook that fails, or gets no server connection in time, is not checked.

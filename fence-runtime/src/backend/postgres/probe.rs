@@ -23,9 +23,13 @@ const SESSION_COMMAND: &str = concat!(
     r"set_config(?!\s*\(\s*.application_name\M)|pg_(?:try_)?advisory_lock"
 );
 
-/// Matches SQL that changes the name under which the hooks are looked for.
-const RENAMES: &str =
-    r"\mset\s+(?:session\s+)?application_name|set_config\s*\(\s*.application_name";
+/// Matches the last query of a hook that has renamed its connection. Other replicas have that name
+/// too, so it must match none of fence's own queries, and no setting of a single transaction.
+const RENAMED_HOOK: &str = concat!(
+    r"\mset\s+(?:session\s+)?application_name|set_config\s*\(\s*.application_name|",
+    r"^\s*set\s+(?!\s|local\M|transaction\M|fence\.|default_transaction_read_only)|",
+    r"^\s*select\s+set_config\s*\([^()]*,\s*false\s*\)"
+);
 
 /// The `application_name` under which the hooks are tried. A pooler passes it to the server.
 pub(super) fn hook_name(id: u64) -> String {
@@ -136,10 +140,11 @@ impl Probe for Pg {
              SELECT application_name, btrim(command, E'; \\t\\r\\n') FROM pg_stat_activity, \
                 substring(query COLLATE \"C\", {}) command \
              WHERE command IS NOT NULL AND (starts_with(application_name, {}) \
-                OR query_start >= now() AND query COLLATE \"C\" ~* {})",
+                OR datname = current_database() AND query_start >= now() \
+                    AND query COLLATE \"C\" ~* {})",
             text(SESSION_COMMAND),
             text(&name),
-            text(RENAMES)
+            text(RENAMED_HOOK)
         );
         let rows = conn.fetch_all(AssertSqlSafe(sql)).await?;
         // Only now, because this query replaces the hook's in `pg_stat_activity`.
@@ -156,9 +161,12 @@ impl Probe for Pg {
         Ok(None)
     }
 
-    async fn has_own_path(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
-        let sql = "SELECT setting <> reset_val FROM pg_settings WHERE name = 'search_path'";
-        conn.fetch_one(sql).await?.try_get(0)
+    async fn changed_settings(conn: &mut PgConnection) -> Result<Vec<String>, sqlx::Error> {
+        let sql = "SELECT name FROM pg_settings WHERE source = 'session' AND setting <> reset_val \
+                   AND name NOT IN ('application_name', 'client_encoding', 'DateStyle', \
+                    'IntervalStyle', 'standard_conforming_strings', 'TimeZone', \
+                    'transaction_isolation', 'transaction_read_only')";
+        conn.fetch_all(sql).await?.iter().map(|row| row.try_get(0)).collect()
     }
 
     async fn has_settings(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {

@@ -8,6 +8,7 @@ use fence_tests::{
     app::{RUNS, count, eventually, insert, on},
     conformance,
     jobs::{free_soon, job, token_of},
+    log,
     owner::{Act, Owner},
     parked::HOUR,
     servers::{PostgresDb, TestDb},
@@ -25,6 +26,7 @@ conformance! { empty on pgbouncer:
     an_unsuitable_pooler_is_rejected,
     it_works_without_named_statements_and_on_one_server_connection,
     a_hook_that_needs_a_session_is_rejected,
+    a_setting_that_stays_in_a_session_is_logged,
     build_needs_half_of_a_thread_s_stack,
     a_migration_waits_for_a_direct_one,
     a_full_pool_costs_the_lease_and_commits_nothing,
@@ -42,6 +44,16 @@ const ONE_CONNECTION: &str = "default_pool_size = 1";
 
 fn through(options: PgConnectOptions) -> FenceBuilder<Postgres> {
     Fence::builder(PgPoolOptions::new().connect_lazy_with(options)).transaction_pooler().migrate()
+}
+
+/// Its `after_connect` hook sends two queries.
+fn connecting_with_both(first: &'static str, last: &'static str) -> PgPoolOptions {
+    PgPoolOptions::new().after_connect(move |conn, _| {
+        Box::pin(async move {
+            conn.execute(first).await?;
+            conn.execute(last).await.map(drop)
+        })
+    })
 }
 
 async fn an_unsuitable_pooler_is_rejected(db: PostgresDb) {
@@ -116,6 +128,8 @@ async fn a_hook_that_needs_a_session_is_rejected(db: PostgresDb) {
         (releases, ["`after_release`", "set session"]),
         (connects("SELECT 1;\n  LISTEN events"), ["`after_connect`", "\"LISTEN\""]),
         (connects("SET application_name = 'a'; SET jit = off"), ["`after_connect`", "SET jit"]),
+        (connecting_with_both(NAMES_ITSELF, "SET jit = off"), ["`after_connect`", "SET jit"]),
+        (connecting_with_both(NAMES_ITSELF, tenant), ["`after_connect`", "set_config"]),
         (connects("/* a */ SET search_path = other"), ["`after_connect`", "SET search_path"]),
     ] {
         // A stall of the machine makes the check give up.
@@ -133,6 +147,19 @@ async fn a_hook_that_needs_a_session_is_rejected(db: PostgresDb) {
     options.connect().await.unwrap().execute("SET search_path = other").await.unwrap();
     let error = through(options).build().await.unwrap_err();
     assert!(error.to_string().contains("`search_path`"), "{error}");
+}
+
+/// The server does not show a hook's earlier queries.
+async fn a_setting_that_stays_in_a_session_is_logged(db: PostgresDb) {
+    log::capture();
+    for (first, count) in [("SET TIME ZONE 'Asia/Tokyo'", 0), ("SET work_mem = '9MB'", 1)] {
+        let options = db.through_pgbouncer(ONE_CONNECTION);
+        let pool = connecting_with_both(first, NAMES_ITSELF).connect_lazy_with(options);
+        db.builder(pool).build().await.unwrap();
+        let lines = log::here();
+        let settings = Vec::from_iter(lines.iter().filter_map(|line| line.field("settings")));
+        assert_eq!(settings, vec!["work_mem"; count]);
+    }
 }
 
 /// Unoptimized, as in a user's tests. An overflow ends the whole process.
