@@ -249,6 +249,7 @@ impl Cron {
         );
         let listed = Vec::from_iter(listed).join(" ").parse::<croner::Cron>();
         let words = listed.as_ref().unwrap_or(&self.pattern).describe();
+        let words = words.replace("At every", "Every").replace("in every", "every");
         match self.days_early {
             0 => words,
             1 => words.replace("on the last day", "on the day before the last day"),

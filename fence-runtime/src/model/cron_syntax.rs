@@ -43,7 +43,9 @@ pub(crate) fn expression(text: &str) -> Result<Expression, String> {
             text.len()
         ));
     }
-    parse(&text.to_ascii_uppercase()).map_err(|mistake| format!("`cron` ({text:?}) {mistake}"))
+    let upper = text.to_ascii_uppercase();
+    parse(&upper)
+        .map_err(|mistake| format!("`cron` ({text:?}) {}", stray_text(&upper).unwrap_or(&mistake)))
 }
 
 fn parse(text: &str) -> Result<Expression, String> {
@@ -93,6 +95,22 @@ fn parse(text: &str) -> Result<Expression, String> {
         text if text.len() <= MAX_EXPRESSION_BYTES => Ok((text, cron, early.unwrap_or(0))),
         _ => Err(format!("has more than {MAX_EXPRESSION_BYTES} bytes once its ranges are split")),
     }
+}
+
+/// What is left from a crontab line or from EventBridge, and would be taken for a field.
+fn stray_text(text: &str) -> Option<&'static str> {
+    let is_path = |field: &str| {
+        field.strip_prefix('/').is_some_and(|it| it.starts_with(|c: char| c.is_ascii_alphabetic()))
+    };
+    text.split_whitespace().find_map(|field| match field {
+        _ if field.starts_with("CRON(") => Some("is inside `cron(…)`: write only the fields"),
+        _ if field.starts_with('#') => Some("has a comment: remove it"),
+        _ if is_path(field) => Some("has a command: write only the fields"),
+        _ if field.ends_with(',') => {
+            Some("has a field that ends with a comma: write lists without spaces, such as `1,15`")
+        }
+        _ => None,
+    })
 }
 
 /// The two jobs for "either" never fire on the same day.

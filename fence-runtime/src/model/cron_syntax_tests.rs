@@ -64,6 +64,31 @@ fn both_readings_of_weekday_numbers_mean_what_was_typed() {
     }
 }
 
+#[test]
+fn both_readings_of_a_day_with_a_weekday_mean_what_was_typed() {
+    let mut rng = Rng::with_seed(4);
+    let start: Timestamp = "2027-01-01T00:00Z".parse().unwrap();
+    let dates = |text: &str| {
+        let schedule = CronSchedule::parse(text, "UTC").unwrap();
+        Vec::from_iter(schedule.after(start).map(|it| it.date()).take_while(|it| it.year() == 2027))
+    };
+    let year = dates("0 3 * * *");
+    for _ in 0..30 {
+        let (from, single, weekday) = (rng.i8(1..=25), rng.i8(1..=31), rng.i8(0..7));
+        let to = from + rng.i8(1..=6);
+        let text = format!("0 3 {from}-{to},{single} * {weekday}");
+        let error = expression(&text).unwrap_err();
+        let [both, by_day, rest] = [3, 5, 7].map(|at| dates(error.split('`').nth(at).unwrap()));
+        for date in &year {
+            let is_day = (from..=to).contains(&date.day()) || date.day() == single;
+            let is_weekday = date.weekday().to_sunday_zero_offset() == weekday;
+            let runs = by_day.iter().chain(&rest).filter(|it| *it == date).count();
+            assert_eq!(both.contains(date), is_day && is_weekday, "{text} on {date}");
+            assert_eq!(runs, usize::from(is_day || is_weekday), "{text} on {date}");
+        }
+    }
+}
+
 /// Quartz has no weekday 0, so these are crontab's.
 #[test]
 fn a_zero_settles_the_weekdays_and_is_stored_readably() {
@@ -133,6 +158,7 @@ fn the_hint_for_an_offset_has_that_offset() {
 fn a_schedule_describes_itself_and_lists_its_times() {
     for (text, words, times) in [
         ("30 2 * * *", "At 02:30", "03-28 03:00, 03-29 02:30"),
+        ("*/20 * * * *", "Every 20 minutes", "03-27 13:20, 03-27 13:40"),
         ("*/45 */5 * * *", "0 and 45", "03-27 15:00, 03-27 15:45"),
         ("0 6 L-1 * *", "on the day before the last day", "03-30 06:00, 04-29 06:00"),
         ("0 6 L-4 * *", "4 days before the last day", "04-26 06:00, 05-27 06:00"),

@@ -14,6 +14,7 @@ fn it_lists_times_and_explains_mistakes() {
     let next = &fence(URL, &format!("{berlin} --json"), 0).json()["next"];
     assert_eq!(next.to_string(), r#"["2027-03-28T00:00:00+01:00","2027-03-29T00:00:00+02:00"]"#);
     fence(URL, "cron @daily --tz GMT+8", 2).has(&["Etc/GMT-8"]);
+    fence(URL, "cron @daily --tz -05:00", 2).has(&["Etc/GMT+5"]);
     fence(URL, "cron @daily --tz EST", 2).has(&["daylight saving"]);
     fence(URL, "cron daily", 2).has(&["has 1 field"]);
     fence(URL, "cron @daily -n 1001", 2);

@@ -57,7 +57,7 @@ pub(crate) struct Global {
     pub(crate) connect_timeout: Duration,
     /// The zone of dates and times, such as Europe/Berlin
     #[arg(long, global = true, env = "FENCE_TZ", hide_env_values = true, default_value = "UTC")]
-    #[arg(value_parser = crate::cron::parse_zone)]
+    #[arg(value_parser = crate::cron::parse_zone, allow_hyphen_values = true)]
     pub(crate) tz: TimeZone,
     /// Print one JSON object
     #[arg(long, global = true)]
