@@ -37,7 +37,7 @@ impl<DB: Backend> Admin<DB> {
     /// Required periods that are due stay [unfinished](Self::unfinished) until you
     /// [`dismiss`](Self::dismiss) them. On a lease with a schedule, so does required `once` work,
     /// unless you name its job. So does all work that has used steps. If a retired job returns to a
-    /// scheduler, it does not catch up.
+    /// scheduler, it does not catch up, unless it has continued under another name.
     pub async fn retire(
         &self,
         lease: &LeaseName,
@@ -133,7 +133,8 @@ impl<DB: Backend> Admin<DB> {
             snapshot.completions.extend(completions);
             snapshot.others = others;
             // A damaged state must not prevent its job's retirement.
-            let Ok(Amended::Update(update)) = amend(&snapshot, &Amendment::Retire) else {
+            let Ok(Amended::Update(update)) = amend(&snapshot, &Amendment::Retire(key.job.clone()))
+            else {
                 return Ok(());
             };
             let change = Change { has_lease: true, ..Change::new(key.clone(), &snapshot, *update) };

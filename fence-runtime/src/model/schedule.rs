@@ -103,6 +103,15 @@ impl Schedule {
         }
     }
 
+    /// Whether they differ at most in their zone, which is no part of a key.
+    pub(crate) fn has_keys_of(&self, other: &Self) -> bool {
+        let [own, other] = [self, other].map(|it| match it.text().rsplit_once(' ') {
+            Some((expression, _)) if it.interval().is_none() => expression,
+            _ => it.text(),
+        });
+        own == other
+    }
+
     /// The period of `every`.
     pub(crate) fn interval(&self) -> Option<i64> {
         match self {

@@ -1,5 +1,7 @@
 //! Changes to a schedule's state that start nothing, and need none of the job's options.
 
+use std::sync::Arc;
+
 use super::{
     INVALID, Update,
     checkpoint::{LISTED, Status},
@@ -30,8 +32,8 @@ pub(crate) enum Amendment {
     Delay(String),
     /// The job has left a scheduler's list. What was due by then is owed.
     Leave,
-    /// Before and after an operator retires the job. What it misses from then on is not owed.
-    Retire,
+    /// Before and after an operator retires this job. What it misses from then on is not owed.
+    Retire(Arc<str>),
     /// Gives a key a row of its own. The range was read after the state with this revision.
     Separate(String, Owed, String),
     /// Closes these parts of each row.
@@ -94,17 +96,18 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
             draft.assign_owed();
             draft.list_open();
             draft.checkpoint.retired_at.take_if(|at| snapshot.now - *at > RETIREMENT_HOLDS);
+            draft.checkpoint.left_at = Some(snapshot.now);
             next_at = None;
         }
         // Stores the latest error with its occurrence. The operator's statement does the rest.
-        Amendment::Retire if next_at.is_some() && !was_required => {
+        Amendment::Retire(_) if next_at.is_some() && !was_required => {
             if draft.current().is_none_or(|entry| entry.error.is_none()) {
                 return Ok(Amended::Unchanged);
             }
         }
-        Amendment::Retire => {
+        Amendment::Retire(job) => {
             draft.agree_with_new_name();
-            if next_at.take().is_some() {
+            if next_at.take().is_some() && !draft.leave_to_alias(job) {
                 draft.assign_owed();
             }
             draft.list_open();
@@ -142,6 +145,8 @@ pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amende
 impl Draft<'_> {
     /// Monitors a retired job again. After an operator's `retire`, nothing before `time` is due.
     pub(super) fn revive(&mut self, time: i64) {
+        self.checkpoint.since = self.checkpoint.since.max(Some(time)).min(Some(self.now));
+        self.checkpoint.left_at = None;
         if self.is_retired {
             self.checkpoint.on_track_at = self.now;
             if self.checkpoint.retired_at.is_some() {

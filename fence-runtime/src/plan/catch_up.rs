@@ -30,6 +30,7 @@ pub(crate) fn plan_schedule(
     let has_new_rules = draft.apply(rules, schedule);
     let is_registered = !has_new_rules
         && state.is_some_and(|it| it.next_at.is_some() && it.schedule == draft.update.schedule);
+    let possible_names = draft.possible_names(schedule);
     let is_reset = draft.resume(rules, schedule, is_registered);
     draft.switch_to(schedule, rules);
     draft.record_covered(schedule);
@@ -41,9 +42,11 @@ pub(crate) fn plan_schedule(
         && snapshot.may_still_commit()
         && draft.current().is_none_or(|entry| entry.status != Status::Open);
     let registration = (!is_registered && !needs_lock).then(|| draft.finish(Some(schedule), None));
+    // Another name of the job may have had the lease since.
     let is_taken_back = state.zip(snapshot.lease.as_ref()).is_some_and(|(state, lease)| {
-        state.owner.as_ref() != Some(&lease.owner)
-            && draft.checkpoint.open().any(|it| Some(it.times.at) < rules.listed_at)
+        let may_have_run =
+            |it: &Entry| !lease.owner.is_empty() || Some(it.times.at) < rules.listed_at;
+        state.owner.as_ref() != Some(&lease.owner) && draft.checkpoint.open().any(may_have_run)
     });
     // A request may have completed an occurrence of the backlog, or a twin may have closed it.
     let is_unusual = is_reset
@@ -66,7 +69,7 @@ pub(crate) fn plan_schedule(
     // So may it one that was passed over, which puts the job back on track.
     let is_late = matches!(step, Step::Wait { .. }) && update.next_at <= Some(snapshot.now);
     let needs_completions = (is_unusual || is_late) && snapshot.lease.is_some();
-    Ok(Plan { step, update, is_changed, registration, needs_completions })
+    Ok(Plan { step, update, is_changed, registration, needs_completions, possible_names })
 }
 
 impl Draft<'_> {
@@ -97,9 +100,7 @@ impl Draft<'_> {
         if self.snapshot.state.is_none() {
             self.start_after(start);
         }
-        if !is_registered {
-            self.continue_other_name(rules, schedule);
-        }
+        self.continue_other_name(rules, schedule, is_registered);
         let is_reset = self.rewind(schedule, start);
         if let Some(starts) = starts.filter(|_| self.checkpoint.frontier().is_none())
             && starts <= self.checkpoint.settled_at

@@ -17,6 +17,9 @@
 //! waiting <text>
 //! bounded
 //! direct
+//! alias <job name in hex> <schedule>
+//! since <at>
+//! left <at>
 //! retired <at>
 //! succeeded <at>
 //! ```
@@ -26,6 +29,7 @@
 
 use std::fmt;
 
+use super::aliases::Alias;
 use crate::model::{period::Times, work::Required};
 
 /// Occurs in the checkpoint of a job with `max_runtime`.
@@ -76,6 +80,12 @@ pub(super) struct Checkpoint {
     pub(super) uses_steps: bool,
     /// The service starts the job with `run` or `repeat`.
     pub(super) is_direct: bool,
+    /// Oldest first.
+    pub(super) aliases: Vec<Alias>,
+    /// The latest time at which a replica got the job under this name.
+    pub(super) since: Option<i64>,
+    /// When the job left a scheduler's list, until it returns.
+    pub(super) left_at: Option<i64>,
     /// When an operator retired the job.
     pub(super) retired_at: Option<i64>,
 }
@@ -195,6 +205,9 @@ impl Checkpoint {
                 "waiting" => parsed.waiting = rest(1),
                 "bounded" => parsed.has_max_runtime = true,
                 "direct" => parsed.is_direct = true,
+                "alias" => parsed.aliases.push(Alias { job: word(1)?, schedule: rest(2)? }),
+                "since" => parsed.since = int(1),
+                "left" => parsed.left_at = int(1),
                 "retired" => parsed.retired_at = Some(int(1).unwrap_or(0)),
                 other => {
                     let Some(status) = Status::ALL.into_iter().find(|it| it.word() == other) else {
@@ -311,6 +324,9 @@ impl fmt::Display for Checkpoint {
         if self.is_direct {
             writeln!(f, "direct")?;
         }
+        self.aliases.iter().try_for_each(|it| writeln!(f, "alias {} {}", it.job, it.schedule))?;
+        self.since.iter().try_for_each(|at| writeln!(f, "since {at}"))?;
+        self.left_at.iter().try_for_each(|at| writeln!(f, "left {at}"))?;
         self.retired_at.iter().try_for_each(|at| writeln!(f, "retired {at}"))?;
         let done = self.entries.iter().filter(|entry| entry.status == Status::Done);
         done.map(|entry| entry.time).max().iter().try_for_each(|at| writeln!(f, "succeeded {at}"))
@@ -320,6 +336,7 @@ impl fmt::Display for Checkpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::plan::alias_line;
 
     #[test]
     fn the_stored_text_stays_readable() {
@@ -328,10 +345,15 @@ mod tests {
                     error 2027-10-31T02:00:00+2 failed: no rates\nsteps 2027-10-31T02:00:00+2\n\
                     span 1 5 20 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\nspan 20 40 40  \n\
                     rules 1 2 3 4 2\nformer every 1d\nlisted 6\nnewer every 2d\n\
-                    waiting for a slot\nsteps\nbounded\ndirect\nretired 5\n";
+                    waiting for a slot\nsteps\nbounded\ndirect\n\
+                    alias 6125 every 3d\nsince 3\nleft 4\nretired 5\n";
         let parsed = Checkpoint::parse(&format!("{text}later 1 2\n")).unwrap();
         assert_eq!(parsed.to_string(), text);
-        assert!([BOUNDED, DIRECT, NEWER, RULES].iter().all(|line| text.contains(line)));
+        assert!(
+            [BOUNDED, DIRECT, NEWER, RULES, &alias_line("a%")]
+                .iter()
+                .all(|line| text.contains(line))
+        );
         let times = parsed.entry("2027-10-31T02:00:00+2").unwrap().times;
         assert_eq!(times, Times { previous: 10, at: 20, next: 30 });
         for damaged in ["", "settled x ", "settled 1 \ndone 1", "settled 9223372036854775807 "] {

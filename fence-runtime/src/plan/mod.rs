@@ -4,9 +4,12 @@
 //! independently. Only [`periods`] gives an occurrence its period, and only [`lookup`] finds it
 //! again.
 
+use std::sync::Arc;
+
 use self::{snapshot::Completion, unfinished::Owed};
 use crate::model::{period::Times, work::Policy};
 
+mod aliases;
 pub(crate) mod amend;
 pub(crate) mod attempt;
 mod catch_up;
@@ -24,6 +27,7 @@ mod twins;
 pub(crate) mod unfinished;
 pub(crate) mod unit;
 
+pub(crate) use aliases::alias_line;
 pub(crate) use catch_up::plan_schedule;
 pub(crate) use checkpoint::{
     BOUNDED, DIRECT, NEWER, RULES, SUCCEEDED_AT, Span, steps_line, uses_steps, waiting_note,
@@ -45,11 +49,20 @@ pub(crate) struct Plan {
     pub(crate) registration: Option<Update>,
     /// Further completion records, or the lease's other schedules, could change this plan.
     pub(crate) needs_completions: bool,
+    /// Retired jobs of the lease. The plan could change if one is a former name of this job.
+    pub(crate) possible_names: Vec<Arc<str>>,
 }
 
 impl Plan {
     fn new(step: Step, update: Update, is_changed: bool) -> Self {
-        Self { step, update, is_changed, registration: None, needs_completions: false }
+        Self {
+            step,
+            update,
+            is_changed,
+            registration: None,
+            needs_completions: false,
+            possible_names: Vec::new(),
+        }
     }
 
     fn confirm() -> Self {
@@ -141,6 +154,8 @@ pub(crate) struct Rules<'a> {
     pub(crate) has_max_runtime: bool,
     /// Since when a scheduler has had the job with this schedule.
     pub(crate) listed_at: Option<i64>,
+    /// The other jobs that this process has on the lease. They are not aliases of this one.
+    pub(crate) neighbours: &'a [Arc<str>],
 }
 
 impl Rules<'_> {

@@ -25,6 +25,8 @@ const SPANS_KEPT: usize = 50;
 const RECENT_SPANS: usize = 8;
 
 pub(super) const MISSED: &str = "not started before a later one was due";
+pub(super) const SHARED_KEY: &str = "another job on this lease has completed the same key. Unless \
+                                     the job was renamed, give it a lease of its own";
 
 impl Checkpoint {
     /// The end of the last period.
@@ -186,9 +188,7 @@ impl Draft<'_> {
             (entry.status, entry.times.previous) = (Status::Moved, entry.times.at);
             self.checkpoint.edited_at = self.checkpoint.edited_at.max(entry.times.at);
         } else if is_cron && warns && completion.is_some() {
-            let why = "another job on this lease has completed the same key. Unless the job was \
-                       renamed, give it a lease of its own";
-            self.skip(&entry, 0, why);
+            self.skip(&entry, 0, SHARED_KEY);
         }
         if !entry.times.is_empty() {
             let (calendar, frontier) = (schedule.times(entry.times.at), self.checkpoint.frontier());

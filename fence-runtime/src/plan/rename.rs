@@ -3,45 +3,142 @@
 
 use super::{
     Rules,
+    aliases::Alias,
     checkpoint::{Checkpoint, DISMISSED, Entry, LISTED, Status},
     draft::Draft,
+    periods::SHARED_KEY,
     twins::Twin,
 };
 use crate::model::schedule::{Occurrence, Schedule};
 
 /// The name with the highest rank has had the job last.
-fn rank(checkpoint: &Checkpoint, is_retired: bool) -> (Option<i64>, bool, bool) {
-    (checkpoint.frontier(), !is_retired, checkpoint.retired_at.is_none())
+fn rank(checkpoint: &Checkpoint, is_retired: bool) -> impl Ord + use<> {
+    let used_at = checkpoint.used_at().filter(|_| is_retired);
+    (
+        checkpoint.frontier(),
+        checkpoint.listed_at,
+        !is_retired,
+        used_at,
+        checkpoint.retired_at.is_none(),
+    )
+}
+
+impl Checkpoint {
+    /// The latest time at which a replica is known to have had the job under this name.
+    fn used_at(&self) -> Option<i64> {
+        self.left_at.max(self.since)
+    }
+
+    /// Whether this name had left its list before the other one was last used.
+    fn left_before(&self, other: &Self) -> bool {
+        match self.left_at {
+            Some(at) => Some(at) < other.used_at(),
+            // Older releases do not store the time.
+            None => self.frontier() < other.frontier(),
+        }
+    }
+
+    fn has_succeeded_after(&self, other: &Self) -> bool {
+        let mut done = self.entries.iter().filter(|it| it.status == Status::Done);
+        done.any(|it| Some(it.times.at) > other.frontier())
+    }
+
+    /// Whether this name has assigned the other one's latest occurrence.
+    fn continues(&self, other: &Self) -> bool {
+        other.spans.last().is_some_and(|last| {
+            let mut spans = self.spans.iter().filter(|it| it.schedule == last.schedule);
+            spans.any(|it| (it.first..=it.last).contains(&last.last))
+        })
+    }
 }
 
 impl Draft<'_> {
-    /// For a job that is new, returns from retirement, or has a new schedule or new options.
-    pub(super) fn continue_other_name(&mut self, rules: Rules<'_>, schedule: &Schedule) {
-        // A job that was only rejected so far has a row, but has never had a schedule.
-        let is_new = self.stored.is_none() && self.checkpoint.spans.is_empty();
+    /// A job that is new, returns from retirement, or has a new schedule or new options looks for
+    /// its names. One that `is_registered` follows only its aliases.
+    pub(super) fn continue_other_name(
+        &mut self,
+        rules: Rules<'_>,
+        schedule: &Schedule,
+        is_registered: bool,
+    ) {
+        let is_new = self.is_new();
         let registered_at = self.snapshot.state.as_ref().map(|_| self.checkpoint.settled_at);
-        let mut names =
-            Vec::from_iter(self.other_jobs().filter_map(|it| self.as_name(it, schedule)));
-        let is_away = self.is_away(&names, is_new, rules, schedule);
+        let rejected_at = registered_at.filter(|_| is_new && !self.is_retired);
+        let names =
+            self.other_jobs().filter_map(|it| self.as_name(it, rules, schedule, is_registered));
+        let mut names = Vec::from_iter(names);
+        // A job that is edited may only have left its time to another.
+        let is_edited = !(is_new || self.is_retired || is_registered);
+        for (name, _) in names.iter().filter(|(_, it)| !is_edited || it.has_keys_of(schedule)) {
+            self.checkpoint.add_aliases(name);
+        }
+        self.checkpoint.remove_aliases(rules.neighbours);
+        let retired_at = self.retired_at(&names, rules, schedule);
+        if self.is_retired || is_new {
+            self.checkpoint.retired_at = retired_at;
+        }
         let own = (!is_new).then(|| rank(&self.checkpoint, self.is_retired));
         let rank = |twin: &Twin| rank(&twin.checkpoint, twin.is_retired);
         names.retain(|(it, schedule)| Some(rank(it)) > own && !self.is_outdated(it, schedule));
         names.sort_by_key(|(it, _)| (rank(it), it.checkpoint.due_after()));
         if let Some((mut twin, stored)) = names.pop() {
-            if stored.text() != twin.schedule {
+            if Some(stored.text()) == twin.checkpoint.newer.as_deref() {
                 twin.checkpoint.take_newer();
             }
+            if is_registered && schedule.interval().is_none() {
+                self.warn_of_shared_key(&twin.checkpoint, schedule);
+            }
             self.stored = Some(stored);
+            if !twin.is_retired && (is_new || self.is_retired) {
+                // A replica has undone this retirement. It counts if the tenant leaves soon.
+                let left_at = self.checkpoint.left_at;
+                self.checkpoint.retired_at =
+                    twin.checkpoint.retired_at.filter(|at| Some(*at) > left_at);
+            }
             self.is_retired = twin.is_retired && (is_new || self.is_retired);
-            self.checkpoint.retired_at = twin.checkpoint.retired_at.filter(|_| is_away);
-            self.take_over(twin.checkpoint, is_away);
-            if let Some(time) = registered_at.filter(|_| is_new) {
+            self.take_over(twin.checkpoint, retired_at.is_some());
+            if let Some(time) = rejected_at {
                 self.revive(time);
                 self.is_retired = false;
             }
         } else if let Some(done) = self.newest_done(schedule).filter(|_| registered_at.is_none()) {
             self.continue_after(schedule, &done);
         }
+    }
+
+    /// Two names that are both in use may be two jobs, which then take each other's work.
+    fn warn_of_shared_key(&mut self, other: &Checkpoint, schedule: &Schedule) {
+        let known = self.checkpoint.frontier();
+        let done = other.entries.iter().filter(|it| it.status == Status::Done);
+        for entry in done.filter(|it| Some(it.times.at) > known && it.schedule == schedule.text()) {
+            self.skip(entry, 0, SHARED_KEY);
+        }
+    }
+
+    /// For a name that is being retired: returns whether a name with another schedule still has the
+    /// job, and owes its periods. If none has, this one continues the furthest.
+    pub(super) fn leave_to_alias(&mut self, job: &str) -> bool {
+        let Some(stored) = &self.stored else { return false };
+        let (own, checkpoint) = (Alias::new(job, stored.text()), &self.checkpoint);
+        // After a rollback, or an edit that was undone, an alias has an outdated schedule.
+        let has_moved = |it: &Twin| {
+            (checkpoint.has_had(&it.job) || it.checkpoint.has_had(job))
+                && (checkpoint.spans.is_empty() || it.checkpoint.continues(checkpoint))
+        };
+        let is_name = |it: &Twin| checkpoint.is_alias(&own, it) || has_moved(it);
+        let names = Vec::from_iter(self.other_jobs().filter(is_name));
+        if names.iter().any(|it| !it.is_retired && it.schedule != own.schedule) {
+            return true;
+        }
+        let progress = |it: &Checkpoint| (it.frontier(), it.listed_at);
+        let ahead = names.into_iter().filter(|it| progress(&it.checkpoint) > progress(checkpoint));
+        if let Some(twin) = ahead.max_by_key(|it| rank(&it.checkpoint, it.is_retired)) {
+            self.meet_twins();
+            self.stored = Schedule::parse(&twin.schedule).ok();
+            self.update.schedule = Some(twin.schedule);
+            self.take_over(twin.checkpoint, false);
+        }
+        false
     }
 
     /// For a name that is being retired with an outdated replica's schedule: restores the newer one
@@ -56,45 +153,74 @@ impl Draft<'_> {
         }
     }
 
-    /// Whether an operator has retired the job under all its names, which leaves a gap.
-    fn is_away(
+    /// A job that was only rejected so far has a row, but has never had a schedule.
+    pub(super) fn is_new(&self) -> bool {
+        self.stored.is_none() && self.checkpoint.spans.is_empty()
+    }
+
+    /// When an operator retired the job, which leaves a gap. Retiring a former name does not: each
+    /// name must be retired, or must have left before one that is.
+    fn retired_at(
         &self,
-        names: &[(Twin, Schedule)],
-        is_new: bool,
+        others: &[(Twin, Schedule)],
         rules: Rules<'_>,
         schedule: &Schedule,
-    ) -> bool {
-        let retired =
-            names.iter().map(|(it, _)| it.checkpoint.retired_at.filter(|_| it.is_retired));
-        let Some(retired) = retired.collect::<Option<Vec<i64>>>() else { return false };
-        if !is_new {
-            return self.is_retired && self.checkpoint.retired_at.is_some();
+    ) -> Option<i64> {
+        if !(self.is_retired || self.is_new()) || others.iter().any(|(it, _)| !it.is_retired) {
+            return None;
+        }
+        let names = others.iter().map(|(it, _)| &it.checkpoint);
+        let (retired, left): (Vec<_>, Vec<_>) = names
+            .chain(self.is_retired.then_some(&self.checkpoint))
+            .partition(|it| it.retired_at.is_some());
+        if !left.iter().all(|name| retired.iter().any(|it| name.left_before(it))) {
+            return None;
         }
         let own = self.snapshot.completions.iter().filter(|it| schedule.find(&it.key).is_some());
         let done_at = own.map(|it| it.done_at).max();
+        let has_rested = retired.iter().any(|it| it.retired_at.max(it.left_at) > done_at);
         // Under `run`, the old name is usually retired before the new one first runs.
-        rules.listed_at.is_some() && retired.into_iter().max() > done_at
+        let counts = self.is_retired || (rules.listed_at.is_some() && has_rested);
+        retired.iter().filter_map(|it| it.retired_at).max().filter(|_| counts)
     }
 
-    /// Returns the job with its schedule if it is another name of this one. It must have this one's
-    /// stored or new schedule, and a common past, because a job may just move to another's time.
-    fn as_name(&self, other: Twin, schedule: &Schedule) -> Option<(Twin, Schedule)> {
-        let newer = other.checkpoint.newer.as_deref();
-        let shared = match other.schedule == schedule.text() || newer == Some(schedule.text()) {
-            true => schedule,
-            false => self.stored.as_ref().filter(|it| it.text() == other.schedule)?,
+    /// Returns the job with its schedule if it is another name of this one. It must share this
+    /// one's keys or be known as renamed. It also needs a common past, because a job may just move
+    /// to another's time.
+    fn as_name(
+        &self,
+        other: Twin,
+        rules: Rules<'_>,
+        schedule: &Schedule,
+        is_registered: bool,
+    ) -> Option<(Twin, Schedule)> {
+        let (own, theirs) = (&self.checkpoint, &other.checkpoint);
+        let stored = match theirs.newer.as_deref() == Some(schedule.text()) {
+            true => schedule.clone(),
+            false => Schedule::parse(&other.schedule).ok()?,
         };
-        let mut spans = other.checkpoint.spans.iter();
-        let is_related = match (self.checkpoint.spans.last(), &self.stored) {
-            (Some(own), _) => spans
-                .any(|it| it.schedule == own.schedule && (it.first..=it.last).contains(&own.last)),
+        let is_neighbour = rules.neighbours.contains(&other.job);
+        if !is_neighbour && own.is_alias(&Alias::new(&rules.policy.job, schedule.text()), &other) {
+            return Some((other, stored));
+        }
+        let is_renamed = self.snapshot.former_names.contains(&other.job)
+            || (self.is_retired && theirs.continues(own));
+        let is_candidate = self.stored.iter().chain([schedule]).any(|it| it.has_keys_of(&stored))
+            || (is_renamed && !is_neighbour);
+        let is_related = match (own.frontier(), &self.stored) {
+            _ if theirs.has_had(&rules.policy.job) && schedule.has_keys_of(&stored) => true,
+            // Retiring a name lists what is due, which can put it ahead of the current one.
+            (Some(_), _) if self.is_retired && !own.has_succeeded_after(theirs) => {
+                theirs.continues(own) || own.continues(theirs) || theirs.spans.is_empty()
+            }
+            (Some(_), _) => theirs.continues(own),
             (None, Some(stored)) if !self.is_retired => {
-                spans.any(|it| it.schedule == stored.text())
+                theirs.spans.iter().any(|it| it.schedule == stored.text())
             }
             // Nothing is due that it could lose.
             (None, _) => true,
         };
-        is_related.then(|| (other, shared.clone()))
+        (!is_registered && is_candidate && is_related).then_some((other, stored))
     }
 
     /// A release without this state, or a name whose state was deleted, has come further.
@@ -116,7 +242,7 @@ impl Draft<'_> {
         twin.spans.into_iter().for_each(|span| own.extend(span, false));
         (own.gaps, own.early) = (twin.gaps, twin.early);
         (own.edited_at, own.resumed_at) = (twin.edited_at, twin.resumed_at);
-        own.on_track_at = twin.on_track_at;
+        (own.on_track_at, own.listed_at) = (twin.on_track_at, twin.listed_at);
         if known.is_none() {
             (own.settled_at, own.settled_key) = (twin.settled_at, twin.settled_key);
         }

@@ -4,6 +4,8 @@
 //!
 //! A period that one still tries is never left to it: each could then rely on the other.
 
+use std::sync::Arc;
+
 use super::{
     INVALID,
     checkpoint::{Checkpoint, DISMISSED, Entry, LISTED, Status},
@@ -15,6 +17,7 @@ use crate::model::schedule::Schedule;
 
 /// Another job of the lease.
 pub(super) struct Twin {
+    pub(super) job: Arc<str>,
     pub(super) checkpoint: Checkpoint,
     /// Its last valid one.
     pub(super) schedule: String,
@@ -44,7 +47,7 @@ impl Draft<'_> {
     /// Whatever their schedules are now, because each period names its own. Empty unless they were
     /// read.
     pub(super) fn other_jobs(&self) -> impl Iterator<Item = Twin> {
-        self.snapshot.others.iter().filter_map(|(_, other)| {
+        self.snapshot.others.iter().filter_map(|(job, other)| {
             // An attempt that has not ended may be interrupted, and then does not count.
             let attempts = (other.attempts - i64::from(other.outcome.is_none())).max(0);
             let state = Some(State { attempts, ..other.clone() });
@@ -53,7 +56,7 @@ impl Draft<'_> {
             let Draft { checkpoint, is_retired, .. } = Draft::load(&snapshot).ok()?;
             let valid = other.schedule.as_ref().filter(|it| !it.starts_with(INVALID));
             let schedule = valid.or(checkpoint.former.as_ref())?.clone();
-            Some(Twin { checkpoint, schedule, is_retired })
+            Some(Twin { job: job.clone(), checkpoint, schedule, is_retired })
         })
     }
 

@@ -50,6 +50,7 @@ pub(crate) struct Prepared {
     pub(crate) listed_at: Option<i64>,
     /// No other job on the lease has its name.
     pub(super) has_own_name: bool,
+    neighbours: Vec<Arc<str>>,
     history: Option<Duration>,
     _pinned: Arc<Pinned>,
 }
@@ -84,6 +85,7 @@ impl Prepared {
         let work = work.query(shared.done_kept).map_err(|error| error.of_lease(&name))?;
         let history = shared.history;
         Ok(Self {
+            neighbours: shared.seen.neighbours(&name, &policy.job),
             _pinned: shared.seen.pin(&name).into(),
             name,
             settings,
@@ -137,6 +139,7 @@ impl Prepared {
             is_repeated: self.caller == Caller::Repeat,
             has_max_runtime: self.settings.max_runtime.is_some(),
             listed_at: self.listed_at,
+            neighbours: &self.neighbours,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Reads the state of jobs, plans them, and stores and logs what is skipped.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use tracing::{error, info, warn};
@@ -63,6 +63,7 @@ pub(crate) async fn decide<DB: Backend>(
             snapshots[at].others = others;
             plans[at] = jobs[at].plan(&snapshots[at]);
         }
+        Box::pin(find_former_names(shared, jobs, &mut snapshots, &mut plans)).await?;
     }
     let (mut decisions, mut changes, mut changed) = (Vec::new(), Vec::new(), Vec::new());
     for ((job, snapshot), plan) in jobs.iter().zip(snapshots).zip(plans) {
@@ -82,6 +83,32 @@ pub(crate) async fn decide<DB: Backend>(
         }
     }
     Ok(decisions)
+}
+
+/// Plans a job again if it was renamed while its tenant was away.
+async fn find_former_names<DB: Backend>(
+    shared: &Shared<DB>,
+    jobs: &[&Prepared],
+    snapshots: &mut [Snapshot],
+    plans: &mut [Result<Plan, Error>],
+) -> Result<(), Error> {
+    let mut pairs: BTreeMap<[Arc<str>; 2], Vec<usize>> = BTreeMap::new();
+    for (at, plan) in plans.iter().enumerate() {
+        for name in plan.iter().flat_map(|plan| &plan.possible_names) {
+            pairs.entry([jobs[at].state_key().job, name.clone()]).or_default().push(at);
+        }
+    }
+    for (pair, affected) in pairs {
+        let is_one_job = shared
+            .ask(NOT_READ, pair.clone(), |link, pair| Box::pin(state::is_one_job(link, pair)));
+        if is_one_job.await? {
+            for at in affected {
+                snapshots[at].former_names.push(pair[1].clone());
+                plans[at] = jobs[at].plan(&snapshots[at]);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns for each change whether its row was still as it had been read.

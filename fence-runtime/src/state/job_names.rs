@@ -72,6 +72,10 @@ impl JobNames {
         }
     }
 
+    pub(super) fn others(&self, job: &str) -> Vec<Arc<str>> {
+        self.0.iter().filter(|it| *it.name != *job).map(|it| it.name.clone()).collect()
+    }
+
     fn shared_key(&self, policy: &Policy) -> Option<String> {
         let ours = policy.schedule.as_ref()?;
         self.0.iter().filter(|other| other.name != policy.job).find_map(|other| {

@@ -6,7 +6,7 @@
 
 use std::{
     any::{TypeId, type_name},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -152,6 +152,11 @@ impl SeenLeases {
         }
         let checked = self.leases().entry(name).jobs.check(policy, path);
         checked.map_err(|message| Error::new(ErrorKind::Config, message).of_lease(name))
+    }
+
+    /// The names of the other jobs that this process has had on the lease.
+    pub(crate) fn neighbours(&self, lease: &LeaseName, job: &str) -> Vec<Arc<str>> {
+        self.leases().get(lease).map(|seen| seen.jobs.others(job)).unwrap_or_default()
     }
 
     /// Is it time to delete what is not kept any longer of this lease's work? Asked once, it is not

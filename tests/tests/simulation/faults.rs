@@ -27,6 +27,9 @@ conformance! { on sqlite:
     an_absence_is_not_billed_after_retire_or_before_starts,
     a_newer_generation_costs_no_attempt,
     a_triggered_period_that_starts_excludes_is_not_owed,
+    a_name_that_returns_after_downtime_leaves_no_gap,
+    a_name_is_retired_after_a_rollback_and_an_edit,
+    a_name_is_retired_after_an_undone_edit,
     a_dismissal_leaves_a_crashed_run_that_looks_alive,
     a_new_name_continues_where_the_former_zone_ended,
     a_new_name_skips_what_was_dismissed_after_an_absence,
@@ -195,6 +198,32 @@ async fn a_rollback_catches_up_with_a_tenant_that_had_only_left(db: SqliteDb) {
     let back = [Rename("bill"), List(0, 0, true), Work(0, Succeeds)];
     let ops = [&rename[..], &away, &back].concat();
     assert_eq!(billed(db, setup(utc("0 2 * * *"), 3), &ops).await.len(), 3);
+}
+
+/// Retiring the name during the downtime has put it ahead of the current one.
+async fn a_name_that_returns_after_downtime_leaves_no_gap(db: SqliteDb) {
+    let renames = [Rename("invoice"), Work(0, Succeeds), Rename("bill"), Work(0, Succeeds)];
+    let back = [Wait(DAY), RetireFormerNames, Wait(DAY), Rename("invoice"), Work(0, Succeeds)];
+    assert_eq!(
+        billed(db, setup(utc("0 2 * * *"), 3), &[&renames[..], &back].concat()).await,
+        ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"]
+    );
+}
+
+async fn a_name_is_retired_after_a_rollback_and_an_edit(db: SqliteDb) {
+    let renames = [Rename("invoice"), Work(0, Succeeds), Rename("bill"), Work(0, Succeeds)];
+    let edit = [Deploy(0, utc("0 3 * * *")), Work(0, Succeeds), Wait(DAY), RetireFormerNames];
+    let (setup, ops) = (setup(utc("0 2 * * *"), 9), [&renames[..], &edit].concat());
+    assert_eq!(assert_holds(&mut World::new(db).await, setup, &ops).await.ever_listed, []);
+}
+
+async fn a_name_is_retired_after_an_undone_edit(db: SqliteDb) {
+    let edit = [Deploy(1, Cron("0 */4 * * *", "America/New_York")), Return(1), Work(1, Succeeds)];
+    let rename = [Work(0, Succeeds), Work(1, Succeeds), Rename("invoice"), Work(1, Fails)];
+    let setup = setup(Cron("0 2,14 * * *", "Europe/Berlin"), 1);
+    let facts =
+        assert_holds(&mut World::new(db).await, setup, &[&edit[..], &rename].concat()).await;
+    assert_eq!(facts.renames, 2);
 }
 
 async fn a_dismissal_leaves_a_crashed_run_that_looks_alive(db: SqliteDb) {

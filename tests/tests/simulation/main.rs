@@ -4,6 +4,7 @@
 //! `FENCE_TEST_ROUNDS` histories run on SQLite, and a tenth of that on each server. A failure
 //! prints a shortened history, which can be pasted into `faults.rs`.
 
+mod absences;
 mod checker;
 mod clock;
 mod continuous;
@@ -19,6 +20,7 @@ mod renamed_steps;
 mod replica;
 mod retire;
 mod retry;
+mod rollback;
 mod rolling;
 mod service;
 mod status;

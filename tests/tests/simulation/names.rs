@@ -1,5 +1,5 @@
-//! Renames the job in a history as the manual prescribes: no deploy changes both its name and its
-//! schedule or `starts`, and the former names are retired before the next such edit.
+//! Renames the job in a history as the manual prescribes: only a rollback changes both its name and
+//! its schedule, and the former names are retired before a new `starts`.
 
 use fence_runtime::admin::{JobStatus, Selector};
 
@@ -31,11 +31,13 @@ impl<D: Settable> World<D> {
         let (list, schedule) = self.stage(|it| (it.lists[replica], it.schedules[replica].text()));
         for tenant in (0..TENANTS).filter(|tenant| list[*tenant]) {
             let (name, next) = self.stage(|it| (it.names[tenant], it.next_name));
-            if name == next && self.stage(|it| it.facts.renames == 0) {
+            if name == next {
                 continue;
             }
             let job = self.jobs(tenant).await.into_iter().find(|it| it.job == name);
             let is_stored = job.and_then(|it| it.schedule).as_ref() == Some(&schedule);
+            let hex = String::from_iter(next.bytes().map(|byte| format!("{byte:02x}")));
+            let is_rollback = self.has_stored(tenant, &format!("alias {hex} {schedule}\n")).await;
             // An outdated replica may have undone the edit.
             let is_known =
                 is_stored || self.has_stored(tenant, &format!("newer {schedule}\n")).await;
@@ -43,7 +45,7 @@ impl<D: Settable> World<D> {
                 Some(time) => self.has_stored(tenant, &format!(" {}000000 ", seconds(time))).await,
                 None => true,
             };
-            if name != next && is_known && has_starts {
+            if (is_known || is_rollback) && has_starts {
                 self.stage(|it| {
                     (it.names[tenant], it.facts.renames) = (next, it.facts.renames + 1)
                 });
@@ -52,8 +54,6 @@ impl<D: Settable> World<D> {
                 for replica in 0..REPLICAS {
                     self.replace_fence(replica).await;
                 }
-            } else if !is_stored {
-                self.retire_former_names(tenant).await;
             }
         }
     }

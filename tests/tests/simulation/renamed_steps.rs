@@ -193,6 +193,9 @@ async fn a_range_is_not_dismissed_while_a_new_name_runs_a_part<D: Settable>(db: 
     let dismissal = async {
         has_started.await.unwrap();
         service.wait(HOUR * 5).await;
+        // As an older release stores it. With aliases, the running period is in no range.
+        let older = "UPDATE fenced_job_state SET checkpoint = REPLACE(checkpoint, 'alias ', 'x ')";
+        service.db.sql(older).await;
         service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
         service.admin.dismiss(&lease(), Some("old"), None, "why").await.unwrap_err()
     };

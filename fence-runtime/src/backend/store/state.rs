@@ -9,12 +9,14 @@
 //! | `skipped` | `scheduled`, once a scheduler has run the work |
 //! | `settled_at` | the number of attempts before an operator's latest `retry` |
 
+use std::sync::Arc;
+
 use super::done::{self, READ_COMPLETIONS};
 use crate::{
     backend::{Link, List, Row, Sql, Values, statements, values},
     model::lease::LeaseName,
     plan::{
-        INVALID, NEWER,
+        INVALID, NEWER, alias_line,
         snapshot::{Completion, LeaseState, Others, Snapshot, State, StateKey, Unit},
     },
 };
@@ -40,6 +42,12 @@ statements! {
     READ_OTHERS = "
         SELECT job, schedule, checkpoint, settled_at, next_at, given_up, work_key, attempts, outcome
         FROM {state} WHERE lease_name = $lease AND job <> $job AND unit = $unit";
+
+    FIND_ALIAS = "
+        SELECT job FROM {state} WHERE unit = 'schedule'
+            AND (job = $job AND checkpoint LIKE $other_line
+                OR job = $other AND checkpoint LIKE $line)
+        LIMIT 1";
 
     FIND_CHANGED = "
         SELECT lease_name, job, unit FROM {state}
@@ -89,6 +97,17 @@ pub(crate) async fn read_lease<P: Sql>(
         found.push((done?, others.rows.iter().map(other).collect::<sqlx::Result<_>>()?));
     }
     Ok(found)
+}
+
+/// Whether one of these names has continued the other on any lease. It may read the whole table.
+pub(crate) async fn is_one_job<P: Sql>(
+    link: &mut Link<'_, P>,
+    [job, other]: &[Arc<str>; 2],
+) -> sqlx::Result<bool> {
+    let [line, other_line] = [job, other].map(|it| format!("%{}%", alias_line(it)));
+    let values = values!(job: job, other: other, line: line, other_line: other_line);
+    let find = FIND_ALIAS.inline::<P>(link.tables, &values);
+    Ok(!link.read(List::text(find)).await?.into_rows().is_empty())
 }
 
 /// The schedules that were retired, rejected or set back by an outdated replica since this time,

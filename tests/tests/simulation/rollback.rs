@@ -1,0 +1,118 @@
+//! A job is renamed and then edited, so its two names have different schedules.
+
+use fence_runtime::{Stepped, Work};
+use fence_tests::{
+    conformance,
+    parked::HOUR,
+    servers::{SqliteDb, TestDb},
+    stepper::within,
+};
+
+use crate::service::{LEASE, Service, lease};
+
+conformance! { on sqlite:
+    a_late_retirement_lists_nothing_that_is_billed,
+    retiring_both_names_lists_what_is_due,
+    a_rollback_of_both_releases_continues,
+    both_releases_share_the_periods,
+    a_job_that_reuses_the_old_name_has_its_own_periods,
+    a_job_that_takes_another_jobs_time_has_its_own_periods,
+}
+
+fn at(name: &str, hour: u32) -> Work {
+    Work::cron(format!("0 {hour} * * *"), "UTC").catch_up(9).name(name)
+}
+
+/// After some hours, a new process has this job.
+async fn deploy(service: &mut Service<SqliteDb>, hours: u32, work: Work) {
+    service.wait(HOUR * hours).await;
+    service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    service.work(&work).await;
+}
+
+/// At 16:30 on 03-21, everything up to 15:00 is billed.
+async fn renamed_and_edited(db: SqliteDb, retires: bool) -> Service<SqliteDb> {
+    let mut service = Service::new(db).await;
+    for (hours, name) in [(0, "old"), (2, "old"), (0, "new")] {
+        deploy(&mut service, hours, at(name, 2)).await;
+    }
+    if retires {
+        service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+    }
+    for hours in [0, 38] {
+        deploy(&mut service, hours, at("new", 15)).await;
+    }
+    assert_eq!(service.billed()[2..], ["03-20 15:00..03-21 15:00"]);
+    service
+}
+
+/// The replicas work once an hour.
+async fn run(service: &Service<SqliteDb>, hours: u32, replicas: &mut [Stepped<'_, sqlx::Sqlite>]) {
+    for _ in 0..hours {
+        service.wait(HOUR).await;
+        for replica in &mut *replicas {
+            within("the replica works", replica.step()).await;
+        }
+    }
+}
+
+async fn a_late_retirement_lists_nothing_that_is_billed(db: SqliteDb) {
+    let service = renamed_and_edited(db, false).await;
+    service.wait(HOUR * 12).await;
+    service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+    assert_eq!(service.listed().await, [""; 0]);
+}
+
+async fn retiring_both_names_lists_what_is_due(db: SqliteDb) {
+    for names in [["old", "new"], ["new", "old"]] {
+        let service = renamed_and_edited(db.another().await, false).await;
+        service.wait(HOUR * 24).await;
+        for name in names {
+            service.admin.retire(&lease(), Some(name), "it has left").await.unwrap();
+        }
+        assert_eq!(service.listed().await, ["03-21 15:00..03-22 15:00 retired x1 0"]);
+    }
+}
+
+async fn a_rollback_of_both_releases_continues(db: SqliteDb) {
+    for retires in [true, false] {
+        let mut service = renamed_and_edited(db.another().await, retires).await;
+        for hours in [0, 36] {
+            deploy(&mut service, hours, at("old", 2)).await;
+        }
+        service.admin.retire(&lease(), Some("new"), "rolled back").await.unwrap();
+        assert_eq!(service.billed(), ["03-21 15:00..03-23 02:00"]);
+        assert_eq!(service.listed().await, [""; 0]);
+    }
+}
+
+async fn both_releases_share_the_periods(db: SqliteDb) {
+    let service = renamed_and_edited(db, true).await;
+    let fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    let old = fence.scheduler().job(|| service.job(LEASE, at("old", 2)));
+    let new = service.scheduler().job(|| service.job(LEASE, at("new", 15)));
+    let mut replicas = [new.stepped(), old.stepped()];
+    run(&service, 24, &mut replicas).await;
+    run(&service, 36, &mut replicas[1..]).await;
+    assert_eq!(service.billed(), ["03-21 15:00..03-22 15:00", "03-22 15:00..03-24 02:00"]);
+}
+
+async fn a_job_that_reuses_the_old_name_has_its_own_periods(db: SqliteDb) {
+    let service = renamed_and_edited(db, true).await;
+    let both = service.scheduler().job(|| service.job(LEASE, at("new", 15)));
+    let both = both.job(|| service.job(LEASE, at("old", 2)));
+    run(&service, 24, &mut [both.stepped()]).await;
+    assert_eq!(service.billed(), ["03-21 02:00..03-22 02:00", "03-21 15:00..03-22 15:00"]);
+}
+
+/// They are in two services, so no process shows that they are two jobs.
+async fn a_job_that_takes_another_jobs_time_has_its_own_periods(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    let before = [(0, "a", 2), (2, "a", 2), (0, "b", 2), (0, "a", 15)];
+    for (hours, name, hour) in
+        before.into_iter().chain([(13, "a", 15), (11, "b", 2), (13, "a", 15)])
+    {
+        deploy(&mut service, hours, at(name, hour)).await;
+    }
+    assert_eq!(service.billed()[2..], ["03-20 02:00..03-21 02:00", "03-20 15:00..03-21 15:00"]);
+}
