@@ -67,12 +67,7 @@ impl Draft<'_> {
         let names =
             self.other_jobs().filter_map(|it| self.as_name(it, rules, schedule, is_registered));
         let mut names = Vec::from_iter(names);
-        // A job that is edited may only have left its time to another.
-        let is_edited = !(is_new || self.is_retired || is_registered);
-        for (name, _) in names.iter().filter(|(_, it)| !is_edited || it.has_keys_of(schedule)) {
-            self.checkpoint.add_aliases(name);
-        }
-        self.checkpoint.remove_aliases(rules.neighbours);
+        self.update_aliases(&names, rules, schedule);
         let retired_at = self.retired_at(&names, rules, schedule);
         if self.is_retired || is_new {
             self.checkpoint.retired_at = retired_at;
@@ -85,8 +80,12 @@ impl Draft<'_> {
             if Some(stored.text()) == twin.checkpoint.newer.as_deref() {
                 twin.checkpoint.take_newer();
             }
-            if is_registered && schedule.interval().is_none() {
-                self.warn_of_shared_key(&twin.checkpoint, schedule);
+            if is_registered {
+                self.warn_of_sharing(&twin, schedule);
+                if stored.text() != schedule.text() {
+                    // A name that never gets a period must become overdue.
+                    twin.checkpoint.on_track_at = self.checkpoint.on_track_at;
+                }
             }
             self.stored = Some(stored);
             if !twin.is_retired && (is_new || self.is_retired) {
@@ -107,16 +106,24 @@ impl Draft<'_> {
     }
 
     /// Two names that are both in use may be two jobs, which then take each other's work.
-    fn warn_of_shared_key(&mut self, other: &Checkpoint, schedule: &Schedule) {
+    fn warn_of_sharing(&mut self, Twin { job, checkpoint, .. }: &Twin, schedule: &Schedule) {
         let known = self.checkpoint.frontier();
-        let done = other.entries.iter().filter(|it| it.status == Status::Done);
-        for entry in done.filter(|it| Some(it.times.at) > known && it.schedule == schedule.text()) {
-            self.skip(entry, 0, SHARED_KEY);
+        let done = checkpoint.entries.iter().filter(|it| it.status == Status::Done);
+        for entry in done.filter(|it| Some(it.times.at) > known) {
+            if entry.schedule != schedule.text() {
+                let why = format!(
+                    "the job `{job}` has completed this period. Unless that is another name of \
+                     this job, give one of them a lease of its own"
+                );
+                self.skip(entry, 0, &why);
+            } else if schedule.interval().is_none() {
+                self.skip(entry, 0, SHARED_KEY);
+            }
         }
     }
 
-    /// For a name that is being retired: returns whether a name with another schedule still has the
-    /// job, and owes its periods. If none has, this one continues the furthest.
+    /// For a name that is being retired: returns whether another name of the job owes the periods
+    /// that are due. If none does, this one continues the furthest.
     pub(super) fn leave_to_alias(&mut self, job: &str) -> bool {
         let Some(stored) = &self.stored else { return false };
         let (own, checkpoint) = (Alias::new(job, stored.text()), &self.checkpoint);
@@ -127,14 +134,20 @@ impl Draft<'_> {
         };
         let is_name = |it: &Twin| checkpoint.is_alias(&own, it) || has_moved(it);
         let names = Vec::from_iter(self.other_jobs().filter(is_name));
-        if names.iter().any(|it| !it.is_retired && it.schedule != own.schedule) {
+        let progress = |it: &Checkpoint| (it.frontier(), it.listed_at);
+        let mut live = names.iter().filter(|it| !it.is_retired && it.schedule != own.schedule);
+        if live.any(|it| progress(&it.checkpoint) >= progress(checkpoint)) {
             return true;
         }
-        let progress = |it: &Checkpoint| (it.frontier(), it.listed_at);
         let ahead = names.into_iter().filter(|it| progress(&it.checkpoint) > progress(checkpoint));
         if let Some(twin) = ahead.max_by_key(|it| rank(&it.checkpoint, it.is_retired)) {
+            let schedule = Schedule::parse(&twin.schedule).ok();
+            let next = schedule.as_ref().and_then(|it| twin.checkpoint.first_unassigned(it));
+            if twin.is_retired && next.is_some_and(|it| it.at > self.now) {
+                return true;
+            }
             self.meet_twins();
-            self.stored = Schedule::parse(&twin.schedule).ok();
+            self.stored = schedule;
             self.update.schedule = Some(twin.schedule);
             self.take_over(twin.checkpoint, false);
         }
@@ -200,7 +213,10 @@ impl Draft<'_> {
             false => Schedule::parse(&other.schedule).ok()?,
         };
         let is_neighbour = rules.neighbours.contains(&other.job);
-        if !is_neighbour && own.is_alias(&Alias::new(&rules.policy.job, schedule.text()), &other) {
+        let alias = Alias::new(&rules.policy.job, schedule.text());
+        let may_follow =
+            self.is_retired || schedule.has_keys_of(&stored) || own.follows(&alias, &other);
+        if !is_neighbour && may_follow && own.is_alias(&alias, &other) {
             return Some((other, stored));
         }
         let is_renamed = self.snapshot.former_names.contains(&other.job)

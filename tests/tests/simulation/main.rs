@@ -26,6 +26,7 @@ mod service;
 mod status;
 mod step_histories;
 mod steps;
+mod two_jobs;
 mod unfinished;
 mod world;
 

@@ -1,5 +1,5 @@
 //! Renames the job in a history as the manual prescribes: only a rollback changes both its name and
-//! its schedule, and the former names are retired before a new `starts`.
+//! its schedule, and the former names are retired before that, and before a new `starts`.
 
 use fence_runtime::admin::{JobStatus, Selector};
 
@@ -46,6 +46,9 @@ impl<D: Settable> World<D> {
                 None => true,
             };
             if (is_known || is_rollback) && has_starts {
+                if !is_known {
+                    self.retire_former_names(tenant).await;
+                }
                 self.stage(|it| {
                     (it.names[tenant], it.facts.renames) = (next, it.facts.renames + 1)
                 });

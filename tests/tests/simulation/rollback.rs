@@ -1,6 +1,6 @@
 //! A job is renamed and then edited, so its two names have different schedules.
 
-use fence_runtime::{Stepped, Work};
+use fence_runtime::{Stepped, Work, admin::Health};
 use fence_tests::{
     conformance,
     parked::HOUR,
@@ -14,7 +14,10 @@ conformance! { on sqlite:
     a_late_retirement_lists_nothing_that_is_billed,
     retiring_both_names_lists_what_is_due,
     a_rollback_of_both_releases_continues,
+    a_rollback_continues_although_the_old_name_was_not_retired,
+    an_optional_former_name_does_not_hide_what_is_due,
     both_releases_share_the_periods,
+    a_name_that_loses_every_period_is_overdue,
     a_job_that_reuses_the_old_name_has_its_own_periods,
     a_job_that_takes_another_jobs_time_has_its_own_periods,
 }
@@ -75,8 +78,11 @@ async fn retiring_both_names_lists_what_is_due(db: SqliteDb) {
 }
 
 async fn a_rollback_of_both_releases_continues(db: SqliteDb) {
-    for retires in [true, false] {
-        let mut service = renamed_and_edited(db.another().await, retires).await;
+    for retires_at_once in [true, false] {
+        let mut service = renamed_and_edited(db.another().await, retires_at_once).await;
+        if !retires_at_once {
+            service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
+        }
         for hours in [0, 36] {
             deploy(&mut service, hours, at("old", 2)).await;
         }
@@ -84,6 +90,25 @@ async fn a_rollback_of_both_releases_continues(db: SqliteDb) {
         assert_eq!(service.billed(), ["03-21 15:00..03-23 02:00"]);
         assert_eq!(service.listed().await, [""; 0]);
     }
+}
+
+async fn a_rollback_continues_although_the_old_name_was_not_retired(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    let releases = [(0, "old", 2), (2, "old", 2), (24, "new", 2), (0, "new", 15), (13, "new", 15)];
+    for (hours, name, hour) in releases.into_iter().chain([(0, "old", 2), (36, "old", 2)]) {
+        deploy(&mut service, hours, at(name, hour)).await;
+    }
+    assert_eq!(service.billed()[2..], ["03-21 02:00..03-21 15:00", "03-21 15:00..03-23 02:00"]);
+}
+
+async fn an_optional_former_name_does_not_hide_what_is_due(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    for (hours, name, hour) in [(0, "old", 2), (2, "old", 2), (0, "new", 2), (0, "new", 15)] {
+        deploy(&mut service, hours, at(name, hour).required(hour == 15)).await;
+    }
+    service.wait(HOUR * 13).await;
+    service.admin.retire(&lease(), None, "it has left").await.unwrap();
+    assert_eq!(service.listed().await, ["03-20 02:00..03-20 15:00 retired x1 0"]);
 }
 
 async fn both_releases_share_the_periods(db: SqliteDb) {
@@ -95,6 +120,20 @@ async fn both_releases_share_the_periods(db: SqliteDb) {
     run(&service, 24, &mut replicas).await;
     run(&service, 36, &mut replicas[1..]).await;
     assert_eq!(service.billed(), ["03-21 15:00..03-22 15:00", "03-22 15:00..03-24 02:00"]);
+}
+
+/// The names may be two jobs, which cannot be told from a rollback that never ends.
+async fn a_name_that_loses_every_period_is_overdue(db: SqliteDb) {
+    let service = renamed_and_edited(db, true).await;
+    let builder = service.db.builder(service.pool.clone()).history(HOUR * 100);
+    let fence = builder.build().await.unwrap();
+    let old = fence.scheduler().job(|| service.job(LEASE, at("old", 2)));
+    let new = service.scheduler().job(|| service.job(LEASE, at("new", 15)));
+    run(&service, 72, &mut [new.stepped(), old.stepped()]).await;
+    assert_eq!(service.billed().len(), 3);
+    assert_eq!(service.status(LEASE).await.0, Health::Overdue);
+    let history = service.admin.history(&Default::default()).await.unwrap();
+    assert!(format!("{history:?}").contains("the job `new` has completed this period"));
 }
 
 async fn a_job_that_reuses_the_old_name_has_its_own_periods(db: SqliteDb) {
