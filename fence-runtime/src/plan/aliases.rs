@@ -30,6 +30,14 @@ impl Alias {
     }
 }
 
+/// Another job of the lease, with another schedule.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PossibleName {
+    pub(crate) job: Arc<str>,
+    /// Otherwise it counts only in a rollback.
+    pub(crate) is_retired: bool,
+}
+
 fn hex(job: &str) -> String {
     job.bytes().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -37,6 +45,11 @@ fn hex(job: &str) -> String {
 /// Occurs in the checkpoint of a job that has also had this name.
 pub(crate) fn alias_line(job: &str) -> String {
     format!("\nalias {} ", hex(job))
+}
+
+/// Occurs in the checkpoint of a job that was rolled back from this name.
+pub(crate) fn rollback_line(job: &str) -> String {
+    format!("\nrollback {}\n", hex(job))
 }
 
 impl Checkpoint {
@@ -55,19 +68,29 @@ impl Checkpoint {
 
     /// Whether either job has continued the other. `own` is this one.
     pub(super) fn is_alias(&self, own: &Alias, other: &Twin) -> bool {
-        (other.checkpoint.aliases.contains(own) || self.knows(other))
+        (other.checkpoint.aliases.contains(own) || self.knows(other) || self.shares(own, other))
             && !self.has_parted_from(&other.checkpoint)
     }
 
-    /// Whether a name that is not retired follows an alias with another schedule: each must have
-    /// continued the other, or the alias must have run this one's schedule without it.
+    /// Whether a name that is not retired follows an alias with another schedule: after a rollback,
+    /// or if the alias has run this one's schedule without it.
     pub(super) fn follows(&self, own: &Alias, other: &Twin) -> bool {
         let mut spans = other.checkpoint.spans.iter().filter(|it| it.schedule == own.schedule);
-        other.checkpoint.aliases.contains(own)
-            && (self.knows(other) || spans.any(|it| Some(it.last) > self.frontier()))
+        let was_absent = spans.any(|it| Some(it.last) > self.frontier());
+        self.shares(own, other) || (was_absent && other.checkpoint.aliases.contains(own))
     }
 
-    pub(super) fn has_parted_from(&self, other: &Self) -> bool {
+    fn shares(&self, own: &Alias, other: &Twin) -> bool {
+        self.rollbacks.contains(&hex(&other.job)) || other.checkpoint.rollbacks.contains(&own.job)
+    }
+
+    /// Whether this job has had that name and schedule, in any zone.
+    fn has_replaced(&self, job: &str, schedule: &Schedule) -> bool {
+        let mut aliases = self.aliases.iter().filter(|it| it.job == hex(job));
+        aliases.any(|it| Schedule::parse(&it.schedule).is_ok_and(|it| it.has_keys_of(schedule)))
+    }
+
+    fn has_parted_from(&self, other: &Self) -> bool {
         self.has_run_without(other) && other.has_run_without(self)
     }
 
@@ -96,26 +119,46 @@ impl Draft<'_> {
         rules: Rules<'_>,
         schedule: &Schedule,
     ) {
-        let own = Alias::new(&rules.policy.job, schedule.text());
         let was_retired = self.is_retired && self.checkpoint.retired_at.is_some();
         for (name, stored) in names {
-            let is_rollback = was_retired && name.checkpoint.aliases.contains(&own);
-            if self.is_new() || is_rollback || stored.has_keys_of(schedule) {
+            let has_same_keys = stored.has_keys_of(schedule);
+            let is_rollback = (was_retired
+                && name.checkpoint.has_replaced(&rules.policy.job, schedule))
+                || (!name.is_retired && self.snapshot.former_names.contains(&name.job));
+            if self.is_new() || is_rollback || has_same_keys {
                 self.checkpoint.add_aliases(name);
+            }
+            if is_rollback && !has_same_keys && !self.checkpoint.rollbacks.contains(&hex(&name.job))
+            {
+                self.checkpoint.rollbacks.push(hex(&name.job));
             }
         }
         let parted = self.other_jobs().filter(|it| self.checkpoint.has_parted_from(&it.checkpoint));
         let jobs = parted.map(|it| hex(&it.job)).chain(rules.neighbours.iter().map(|it| hex(it)));
         let jobs = Vec::from_iter(jobs);
-        self.checkpoint.aliases.retain(|alias| !jobs.contains(&alias.job));
+        let Checkpoint { aliases, rollbacks, .. } = &mut self.checkpoint;
+        aliases.retain(|alias| !jobs.contains(&alias.job));
+        rollbacks.retain(|job| aliases.iter().any(|alias| alias.job == *job));
     }
 
-    /// A tenant that was away during a rename and an edit returns with a name and a schedule that
-    /// its lease has never had. Only the aliases on other leases show that it is the same job.
-    pub(super) fn possible_names(&self, schedule: &Schedule) -> Vec<Arc<str>> {
+    /// A lease does not show a rename for a tenant that was away or joined later. Once the
+    /// schedules differ too, only other leases show that it is the same job.
+    pub(super) fn possible_names(
+        &self,
+        rules: Rules<'_>,
+        schedule: &Schedule,
+    ) -> Vec<PossibleName> {
         let is_blank = self.is_new() || (self.is_retired && self.checkpoint.spans.is_empty());
-        let others = is_blank.then(|| self.other_jobs()).into_iter().flatten();
-        let retired = others.filter(|it| it.is_retired && it.schedule != schedule.text());
-        retired.map(|it| it.job).collect()
+        let is_possible = |it: &Twin| match (it.is_retired, self.is_new()) {
+            (true, _) => is_blank,
+            (false, true) => !it.checkpoint.spans.is_empty(),
+            (false, false) => it.checkpoint.has_replaced(&rules.policy.job, schedule),
+        };
+        let others = (is_blank || self.is_retired).then(|| self.other_jobs()).into_iter().flatten();
+        others
+            .filter(|it| it.schedule != schedule.text() && !rules.neighbours.contains(&it.job))
+            .filter(is_possible)
+            .map(|it| PossibleName { job: it.job, is_retired: it.is_retired })
+            .collect()
     }
 }

@@ -30,7 +30,7 @@ pub(crate) fn plan_schedule(
     let has_new_rules = draft.apply(rules, schedule);
     let is_registered = !has_new_rules
         && state.is_some_and(|it| it.next_at.is_some() && it.schedule == draft.update.schedule);
-    let possible_names = draft.possible_names(schedule);
+    let possible_names = draft.possible_names(rules, schedule);
     let is_reset = draft.resume(rules, schedule, is_registered);
     draft.switch_to(schedule, rules);
     draft.record_covered(schedule);

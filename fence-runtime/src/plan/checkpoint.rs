@@ -18,6 +18,7 @@
 //! bounded
 //! direct
 //! alias <job name in hex> <schedule>
+//! rollback <job name in hex>
 //! since <at>
 //! left <at>
 //! retired <at>
@@ -38,6 +39,10 @@ pub(crate) const BOUNDED: &str = "\nbounded\n";
 pub(crate) const DIRECT: &str = "\ndirect\n";
 /// Occurs in the checkpoint of a job whose edit an outdated replica has undone.
 pub(crate) const NEWER: &str = "\nnewer ";
+/// Occurs in the checkpoint of a job that has left a scheduler's list.
+pub(crate) const LEFT: &str = "\nleft ";
+/// Occurs in the checkpoint of a job that an operator has retired.
+pub(crate) const RETIRED: &str = "\nretired ";
 /// Precedes the time of the latest success before the current attempt. Only reports read it.
 pub(crate) const SUCCEEDED_AT: &str = "\nsucceeded ";
 /// Occurs in a checkpoint unless release 549b891 wrote it.
@@ -82,6 +87,8 @@ pub(super) struct Checkpoint {
     pub(super) is_direct: bool,
     /// Oldest first.
     pub(super) aliases: Vec<Alias>,
+    /// The names, in hex, from which this one has taken the job back after an operator's `retire`.
+    pub(super) rollbacks: Vec<String>,
     /// The latest time at which a replica got the job under this name.
     pub(super) since: Option<i64>,
     /// When the job left a scheduler's list, until it returns.
@@ -206,6 +213,7 @@ impl Checkpoint {
                 "bounded" => parsed.has_max_runtime = true,
                 "direct" => parsed.is_direct = true,
                 "alias" => parsed.aliases.push(Alias { job: word(1)?, schedule: rest(2)? }),
+                "rollback" => parsed.rollbacks.push(word(1)?),
                 "since" => parsed.since = int(1),
                 "left" => parsed.left_at = int(1),
                 "retired" => parsed.retired_at = Some(int(1).unwrap_or(0)),
@@ -325,6 +333,7 @@ impl fmt::Display for Checkpoint {
             writeln!(f, "direct")?;
         }
         self.aliases.iter().try_for_each(|it| writeln!(f, "alias {} {}", it.job, it.schedule))?;
+        self.rollbacks.iter().try_for_each(|job| writeln!(f, "rollback {job}"))?;
         self.since.iter().try_for_each(|at| writeln!(f, "since {at}"))?;
         self.left_at.iter().try_for_each(|at| writeln!(f, "left {at}"))?;
         self.retired_at.iter().try_for_each(|at| writeln!(f, "retired {at}"))?;
@@ -336,7 +345,7 @@ impl fmt::Display for Checkpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::alias_line;
+    use crate::plan::{alias_line, rollback_line};
 
     #[test]
     fn the_stored_text_stays_readable() {
@@ -346,11 +355,11 @@ mod tests {
                     span 1 5 20 2027-10-31T02:00:00+2 0 * * * * Europe/Berlin\nspan 20 40 40  \n\
                     rules 1 2 3 4 2\nformer every 1d\nlisted 6\nnewer every 2d\n\
                     waiting for a slot\nsteps\nbounded\ndirect\n\
-                    alias 6125 every 3d\nsince 3\nleft 4\nretired 5\n";
+                    alias 6125 every 3d\nrollback 6125\nsince 3\nleft 4\nretired 5\n";
         let parsed = Checkpoint::parse(&format!("{text}later 1 2\n")).unwrap();
         assert_eq!(parsed.to_string(), text);
         assert!(
-            [BOUNDED, DIRECT, NEWER, RULES, &alias_line("a%")]
+            [BOUNDED, DIRECT, NEWER, RULES, LEFT, RETIRED, &alias_line("a%"), &rollback_line("a%")]
                 .iter()
                 .all(|line| text.contains(line))
         );

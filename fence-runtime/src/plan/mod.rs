@@ -27,10 +27,11 @@ mod twins;
 pub(crate) mod unfinished;
 pub(crate) mod unit;
 
-pub(crate) use aliases::alias_line;
+pub(crate) use aliases::{PossibleName, alias_line, rollback_line};
 pub(crate) use catch_up::plan_schedule;
 pub(crate) use checkpoint::{
-    BOUNDED, DIRECT, NEWER, RULES, SUCCEEDED_AT, Span, steps_line, uses_steps, waiting_note,
+    BOUNDED, DIRECT, LEFT, NEWER, RETIRED, RULES, SUCCEEDED_AT, Span, steps_line, uses_steps,
+    waiting_note,
 };
 pub(crate) use continuous::{CONTINUOUS, STABLE_AFTER, plan_continuous};
 pub(crate) use draft::tried_keys;
@@ -49,8 +50,8 @@ pub(crate) struct Plan {
     pub(crate) registration: Option<Update>,
     /// Further completion records, or the lease's other schedules, could change this plan.
     pub(crate) needs_completions: bool,
-    /// Retired jobs of the lease. The plan could change if one is a former name of this job.
-    pub(crate) possible_names: Vec<Arc<str>>,
+    /// The plan could change if other leases show one of these to be a name of this job.
+    pub(crate) possible_names: Vec<PossibleName>,
 }
 
 impl Plan {

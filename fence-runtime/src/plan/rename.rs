@@ -179,13 +179,16 @@ impl Draft<'_> {
         rules: Rules<'_>,
         schedule: &Schedule,
     ) -> Option<i64> {
-        if !(self.is_retired || self.is_new()) || others.iter().any(|(it, _)| !it.is_retired) {
+        let names = others.iter().filter(|(it, _)| it.is_retired).map(|(it, _)| &it.checkpoint);
+        let names = Vec::from_iter(names.chain(self.is_retired.then_some(&self.checkpoint)));
+        let is_in_use = |it: &Twin| {
+            !it.is_retired && !names.iter().any(|name| name.has_succeeded_after(&it.checkpoint))
+        };
+        if !(self.is_retired || self.is_new()) || others.iter().any(|(it, _)| is_in_use(it)) {
             return None;
         }
-        let names = others.iter().map(|(it, _)| &it.checkpoint);
-        let (retired, left): (Vec<_>, Vec<_>) = names
-            .chain(self.is_retired.then_some(&self.checkpoint))
-            .partition(|it| it.retired_at.is_some());
+        let (retired, left): (Vec<_>, Vec<_>) =
+            names.into_iter().partition(|it| it.retired_at.is_some());
         if !left.iter().all(|name| retired.iter().any(|it| name.left_before(it))) {
             return None;
         }
@@ -214,13 +217,15 @@ impl Draft<'_> {
         };
         let is_neighbour = rules.neighbours.contains(&other.job);
         let alias = Alias::new(&rules.policy.job, schedule.text());
+        // A name that took the job over has also taken the time of its latest edit.
+        let is_replaced = self.is_retired && theirs.listed_at >= own.listed_at;
         let may_follow =
-            self.is_retired || schedule.has_keys_of(&stored) || own.follows(&alias, &other);
+            is_replaced || schedule.has_keys_of(&stored) || own.follows(&alias, &other);
         if !is_neighbour && may_follow && own.is_alias(&alias, &other) {
             return Some((other, stored));
         }
         let is_renamed = self.snapshot.former_names.contains(&other.job)
-            || (self.is_retired && theirs.continues(own));
+            || (is_replaced && theirs.continues(own));
         let is_candidate = self.stored.iter().chain([schedule]).any(|it| it.has_keys_of(&stored))
             || (is_renamed && !is_neighbour);
         let is_related = match (own.frontier(), &self.stored) {

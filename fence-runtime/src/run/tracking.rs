@@ -13,7 +13,7 @@ use crate::{
     },
     error::{Error, ErrorKind},
     plan::{
-        Idle, Plan, Skip, Step, Update,
+        Idle, Plan, PossibleName, Skip, Step, Update,
         amend::{self, Amended, Amendment},
         attempt::Attempt,
         snapshot::{Completion, Snapshot, StateKey},
@@ -85,17 +85,17 @@ pub(crate) async fn decide<DB: Backend>(
     Ok(decisions)
 }
 
-/// Plans a job again if it was renamed while its tenant was away.
+/// Plans a job again if other leases show that it was renamed.
 async fn find_former_names<DB: Backend>(
     shared: &Shared<DB>,
     jobs: &[&Prepared],
     snapshots: &mut [Snapshot],
     plans: &mut [Result<Plan, Error>],
 ) -> Result<(), Error> {
-    let mut pairs: BTreeMap<[Arc<str>; 2], Vec<usize>> = BTreeMap::new();
+    let mut pairs: BTreeMap<(Arc<str>, PossibleName), Vec<usize>> = BTreeMap::new();
     for (at, plan) in plans.iter().enumerate() {
         for name in plan.iter().flat_map(|plan| &plan.possible_names) {
-            pairs.entry([jobs[at].state_key().job, name.clone()]).or_default().push(at);
+            pairs.entry((jobs[at].state_key().job, name.clone())).or_default().push(at);
         }
     }
     for (pair, affected) in pairs {
@@ -103,7 +103,7 @@ async fn find_former_names<DB: Backend>(
             .ask(NOT_READ, pair.clone(), |link, pair| Box::pin(state::is_one_job(link, pair)));
         if is_one_job.await? {
             for at in affected {
-                snapshots[at].former_names.push(pair[1].clone());
+                snapshots[at].former_names.push(pair.1.job.clone());
                 plans[at] = jobs[at].plan(&snapshots[at]);
             }
         }

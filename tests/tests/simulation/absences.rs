@@ -33,6 +33,7 @@ mod once {
         a_rename_just_before_leaving_does_not_undo_a_retirement,
         another_job_does_not_take_over_an_absence,
         retiring_two_former_names_closes_no_period,
+        a_former_name_that_is_not_retired_does_not_undo_a_retirement,
     }
 }
 
@@ -219,6 +220,11 @@ async fn a_rename_just_before_leaving_does_not_undo_a_retirement(db: SqliteDb) {
 async fn retiring_two_former_names_closes_no_period(db: SqliteDb) {
     let ops = [Rename(NAMES[2]), Rename("new"), Edit(15), Leave, DAYS, RetireFormerNames, Return];
     assert_eq!(billed(db, &ops).await.len(), 3);
+}
+
+async fn a_former_name_that_is_not_retired_does_not_undo_a_retirement(db: SqliteDb) {
+    let ops = [Rename("new"), Wait(1440), Leave, RetireJob, DAYS, Return];
+    assert_eq!(billed(db, &ops).await, ["03-20 02:00..03-21 02:00"]);
 }
 
 async fn another_job_does_not_take_over_an_absence(db: SqliteDb) {

@@ -14,6 +14,7 @@ mod history;
 mod items;
 mod jobs;
 mod names;
+mod other_leases;
 mod pause;
 mod rename;
 mod renamed_steps;

@@ -16,6 +16,7 @@ conformance! { on sqlite:
     a_rollback_of_both_releases_continues,
     a_rollback_continues_although_the_old_name_was_not_retired,
     an_optional_former_name_does_not_hide_what_is_due,
+    a_corrected_release_continues_after_a_rollback,
     both_releases_share_the_periods,
     a_name_that_loses_every_period_is_overdue,
     a_job_that_reuses_the_old_name_has_its_own_periods,
@@ -109,6 +110,14 @@ async fn an_optional_former_name_does_not_hide_what_is_due(db: SqliteDb) {
     service.wait(HOUR * 13).await;
     service.admin.retire(&lease(), None, "it has left").await.unwrap();
     assert_eq!(service.listed().await, ["03-20 02:00..03-20 15:00 retired x1 0"]);
+}
+
+async fn a_corrected_release_continues_after_a_rollback(db: SqliteDb) {
+    let mut service = renamed_and_edited(db, true).await;
+    for (hours, name, hour) in [(0, "old", 2), (36, "old", 2), (0, "new", 16), (12, "new", 16)] {
+        deploy(&mut service, hours, at(name, hour)).await;
+    }
+    assert_eq!(service.billed(), ["03-21 15:00..03-23 02:00", "03-23 02:00..03-23 16:00"]);
 }
 
 async fn both_releases_share_the_periods(db: SqliteDb) {

@@ -17,6 +17,7 @@ conformance! { on sqlite:
     jobs_that_shared_a_time_part_when_one_moves,
     a_job_that_returns_at_another_time_has_its_own_periods,
     jobs_that_have_parted_stay_apart_after_an_absence,
+    a_job_that_leaves_just_after_its_move_keeps_its_periods,
 }
 
 const NAMES: [&str; 2] = ["a", "b"];
@@ -72,6 +73,14 @@ async fn a_job_that_returns_at_another_time_has_its_own_periods(db: SqliteDb) {
     day(&service, [None, Some(2)]).await;
     day(&service, [Some(4), Some(2)]).await;
     assert_eq!(day(&service, [Some(4), Some(2)]).await, [[period(23, 4, 4)], [period(23, 2, 2)]]);
+}
+
+async fn a_job_that_leaves_just_after_its_move_keeps_its_periods(db: SqliteDb) {
+    let service = Service::new(db).await;
+    day(&service, [Some(2); 2]).await;
+    work(&service, 0, 4, true).await;
+    day(&service, [None, Some(2)]).await;
+    assert_eq!(day(&service, [Some(4), Some(2)]).await[0], [period(21, 2, 4), period(22, 4, 4)]);
 }
 
 async fn jobs_that_have_parted_stay_apart_after_an_absence(db: SqliteDb) {

@@ -16,7 +16,7 @@ use crate::{
     backend::{Link, List, Row, Sql, Values, statements, values},
     model::lease::LeaseName,
     plan::{
-        INVALID, NEWER, alias_line,
+        INVALID, LEFT, NEWER, PossibleName, RETIRED, alias_line, rollback_line,
         snapshot::{Completion, LeaseState, Others, Snapshot, State, StateKey, Unit},
     },
 };
@@ -43,10 +43,13 @@ statements! {
         SELECT job, schedule, checkpoint, settled_at, next_at, given_up, work_key, attempts, outcome
         FROM {state} WHERE lease_name = $lease AND job <> $job AND unit = $unit";
 
+    // A name that has left a list was not replaced by a deploy.
     FIND_ALIAS = "
-        SELECT job FROM {state} WHERE unit = 'schedule'
-            AND (job = $job AND checkpoint LIKE $other_line
-                OR job = $other AND checkpoint LIKE $line)
+        SELECT n.job AS job FROM {state} n
+        JOIN {state} o ON o.lease_name = n.lease_name AND o.job = $old AND o.unit = 'schedule'
+        WHERE n.job = $new AND n.unit = 'schedule' AND n.checkpoint LIKE $alias
+            AND o.checkpoint NOT LIKE $left
+            AND (o.checkpoint LIKE $retired OR o.checkpoint LIKE $rollback)
         LIMIT 1";
 
     FIND_CHANGED = "
@@ -102,12 +105,22 @@ pub(crate) async fn read_lease<P: Sql>(
 /// Whether one of these names has continued the other on any lease. It may read the whole table.
 pub(crate) async fn is_one_job<P: Sql>(
     link: &mut Link<'_, P>,
-    [job, other]: &[Arc<str>; 2],
+    (job, other): &(Arc<str>, PossibleName),
 ) -> sqlx::Result<bool> {
-    let [line, other_line] = [job, other].map(|it| format!("%{}%", alias_line(it)));
-    let values = values!(job: job, other: other, line: line, other_line: other_line);
-    let find = FIND_ALIAS.inline::<P>(link.tables, &values);
-    Ok(!link.read(List::text(find)).await?.into_rows().is_empty())
+    let renames = other.is_retired.then_some((&other.job, job)).into_iter();
+    for (old, new) in renames.chain([(job, &other.job)]) {
+        let retired = if other.is_retired { "" } else { RETIRED };
+        let [alias, left, retired, rollback] =
+            [&alias_line(old), LEFT, retired, &rollback_line(new)].map(|it| format!("%{it}%"));
+        let values = values!(
+            old: old, new: new, alias: alias, left: left, retired: retired, rollback: rollback
+        );
+        let find = FIND_ALIAS.inline::<P>(link.tables, &values);
+        if !link.read(List::text(find)).await?.into_rows().is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The schedules that were retired, rejected or set back by an outdated replica since this time,
