@@ -65,6 +65,10 @@ pub trait Sql: Driver {
     }
     /// Whether a name contains the text, ignoring ASCII case.
     fn contains(column: &str, text: &str) -> String;
+    /// The UTF-8 bytes of a column in lower-case hexadecimal.
+    fn hex_of(column: &str) -> String {
+        format!("LOWER(HEX({column}))")
+    }
     /// A hint that follows a table's name.
     fn force_index(_index: &str) -> String {
         String::new()

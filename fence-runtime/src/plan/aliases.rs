@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::{
     Rules,
-    checkpoint::{Checkpoint, Status},
+    checkpoint::{ALIAS, Checkpoint, Status},
     draft::Draft,
     twins::Twin,
 };
@@ -44,7 +44,7 @@ fn hex(job: &str) -> String {
 
 /// Occurs in the checkpoint of a job that has also had this name.
 pub(crate) fn alias_line(job: &str) -> String {
-    format!("\nalias {} ", hex(job))
+    format!("{ALIAS}{} ", hex(job))
 }
 
 /// Occurs in the checkpoint of a job that was rolled back from this name.

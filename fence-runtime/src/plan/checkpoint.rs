@@ -33,6 +33,8 @@ use std::fmt;
 use super::aliases::Alias;
 use crate::model::{period::Times, work::Required};
 
+/// Precedes each other name that the job has had.
+pub(crate) const ALIAS: &str = "\nalias ";
 /// Occurs in the checkpoint of a job with `max_runtime`.
 pub(crate) const BOUNDED: &str = "\nbounded\n";
 /// Occurs in the checkpoint of a job that no scheduler has.

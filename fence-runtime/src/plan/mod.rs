@@ -30,8 +30,8 @@ pub(crate) mod unit;
 pub(crate) use aliases::{PossibleName, alias_line, rollback_line};
 pub(crate) use catch_up::plan_schedule;
 pub(crate) use checkpoint::{
-    BOUNDED, DIRECT, LEFT, NEWER, RETIRED, RULES, SUCCEEDED_AT, Span, steps_line, uses_steps,
-    waiting_note,
+    ALIAS, BOUNDED, DIRECT, LEFT, NEWER, RETIRED, RULES, SUCCEEDED_AT, Span, steps_line,
+    uses_steps, waiting_note,
 };
 pub(crate) use continuous::{CONTINUOUS, STABLE_AFTER, plan_continuous};
 pub(crate) use draft::tried_keys;

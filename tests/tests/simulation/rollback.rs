@@ -1,6 +1,9 @@
 //! A job is renamed and then edited, so its two names have different schedules.
 
-use fence_runtime::{Stepped, Work, admin::Health};
+use fence_runtime::{
+    Stepped, Work,
+    admin::{Health, Selector},
+};
 use fence_tests::{
     conformance,
     parked::HOUR,
@@ -8,19 +11,27 @@ use fence_tests::{
     stepper::within,
 };
 
-use crate::service::{LEASE, Service, lease};
+use crate::{
+    clock::Settable,
+    service::{LEASE, Service, lease},
+};
 
-conformance! { on sqlite:
-    a_late_retirement_lists_nothing_that_is_billed,
-    retiring_both_names_lists_what_is_due,
-    a_rollback_of_both_releases_continues,
-    a_rollback_continues_although_the_old_name_was_not_retired,
-    an_optional_former_name_does_not_hide_what_is_due,
-    a_corrected_release_continues_after_a_rollback,
-    both_releases_share_the_periods,
-    a_name_that_loses_every_period_is_overdue,
-    a_job_that_reuses_the_old_name_has_its_own_periods,
-    a_job_that_takes_another_jobs_time_has_its_own_periods,
+conformance! { on sqlite, postgres, mysql, mariadb: a_retry_runs_under_the_name_of_the_rollback }
+
+mod once {
+    use super::*;
+    conformance! { on sqlite:
+        a_late_retirement_lists_nothing_that_is_billed,
+        retiring_both_names_lists_what_is_due,
+        a_rollback_of_both_releases_continues,
+        a_rollback_continues_although_the_old_name_was_not_retired,
+        an_optional_former_name_does_not_hide_what_is_due,
+        a_corrected_release_continues_after_a_rollback,
+        both_releases_share_the_periods,
+        a_name_that_loses_every_period_is_overdue,
+        a_job_that_reuses_the_old_name_has_its_own_periods,
+        a_job_that_takes_another_jobs_time_has_its_own_periods,
+    }
 }
 
 fn at(name: &str, hour: u32) -> Work {
@@ -28,14 +39,14 @@ fn at(name: &str, hour: u32) -> Work {
 }
 
 /// After some hours, a new process has this job.
-async fn deploy(service: &mut Service<SqliteDb>, hours: u32, work: Work) {
+async fn deploy<D: Settable>(service: &mut Service<D>, hours: u32, work: Work) {
     service.wait(HOUR * hours).await;
     service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
     service.work(&work).await;
 }
 
 /// At 16:30 on 03-21, everything up to 15:00 is billed.
-async fn renamed_and_edited(db: SqliteDb, retires: bool) -> Service<SqliteDb> {
+async fn renamed_and_edited<D: Settable>(db: D, retires: bool) -> Service<D> {
     let mut service = Service::new(db).await;
     for (hours, name) in [(0, "old"), (2, "old"), (0, "new")] {
         deploy(&mut service, hours, at(name, 2)).await;
@@ -118,6 +129,21 @@ async fn a_corrected_release_continues_after_a_rollback(db: SqliteDb) {
         deploy(&mut service, hours, at(name, hour)).await;
     }
     assert_eq!(service.billed(), ["03-21 15:00..03-23 02:00", "03-23 02:00..03-23 16:00"]);
+}
+
+/// The first period is in a range, and the second has a row of its own.
+async fn a_retry_runs_under_the_name_of_the_rollback<D: Settable>(db: D) {
+    let mut service = renamed_and_edited(db, true).await;
+    deploy(&mut service, 24 * 105, at("new", 15).catch_up(1)).await;
+    deploy(&mut service, 0, at("old", 2)).await;
+    service.admin.retire(&lease(), Some("new"), "rolled back").await.unwrap();
+    assert_eq!(service.billed().len(), 2);
+    for key in ["2027-03-23T15:00:00", "2027-04-02T15:00:00"] {
+        service.admin.retry(&Selector::all().key(key), "missed", |_| ()).await.unwrap();
+    }
+    service.work(&at("old", 2)).await;
+    assert_eq!(service.billed(), ["03-22 15:00..03-23 15:00", "04-01 15:00..04-02 15:00"]);
+    assert_eq!(service.admin.unfinished(&Selector::all().into()).await.unwrap().total, 101);
 }
 
 async fn both_releases_share_the_periods(db: SqliteDb) {

@@ -9,7 +9,9 @@ use crate::{
         pauses::Pauses,
         status_names::{Health, Obstacle},
     },
-    plan::{BOUNDED, CONTINUOUS, DIRECT, INVALID, RULES, STABLE_AFTER, unit::SCHEDULED},
+    plan::{
+        ALIAS, BOUNDED, CONTINUOUS, DIRECT, INVALID, RETIRED, RULES, STABLE_AFTER, unit::SCHEDULED,
+    },
 };
 
 /// The moment that a report describes.
@@ -118,13 +120,17 @@ pub(super) fn is_paused<P: Sql>(clock: &Clock) -> String {
 }
 
 /// The job that retries the work of `s`. If its own is retired, that is the lease's job with the
-/// same schedule, which the planner takes for its new name.
-pub(super) fn heir(tables: &Tables) -> String {
+/// same schedule, which the planner takes for its new name, or else the one that has continued it.
+pub(super) fn heir<P: Sql>(tables: &Tables) -> String {
+    let [retired, alias] = [RETIRED, &format!("{ALIAS}# @\n")].map(|it| P::key(&format!("%{it}%")));
+    let alias = format!("REPLACE(REPLACE({alias}, '#', {}), '@', o.schedule)", P::hex_of("o.job"));
     format!(
-        "COALESCE((SELECT MIN(n.job) FROM {0} o, {0} n \
+        "COALESCE((SELECT COALESCE(MIN(CASE WHEN n.schedule = o.schedule THEN n.job END), \
+            MIN(n.job)) FROM {0} o, {0} n \
          WHERE o.lease_name = s.lease_name AND o.job = s.job AND o.unit = 'schedule' \
             AND o.next_at IS NULL AND n.lease_name = s.lease_name AND n.unit = 'schedule' \
-            AND n.schedule = o.schedule AND n.next_at IS NOT NULL), s.job)",
+            AND n.next_at IS NOT NULL AND (n.schedule = o.schedule \
+                OR o.checkpoint LIKE {retired} AND n.checkpoint LIKE {alias})), s.job)",
         tables.state()
     )
 }

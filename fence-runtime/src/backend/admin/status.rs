@@ -272,7 +272,7 @@ pub(crate) struct JobRow {
 pub(crate) fn jobs<P: Sql>(tables: &Tables, clock: &Clock, names: &[String]) -> Select<P, JobRow> {
     let Job { is_running, is_hung, is_exhausted, outcome, retry_at, health, .. } =
         health::of_job::<P>(clock);
-    let heir = health::heir(tables);
+    let heir = health::heir::<P>(tables);
     let job = format!("CASE WHEN s.unit LIKE 'unfinished%' THEN {heir} ELSE s.job END");
     let (obstacle, is_listed) =
         (health::work_obstacle::<P>(tables, clock, &job), is_listed(tables));

@@ -122,7 +122,7 @@ pub(crate) fn page<P: Sql>(
     limit: usize,
 ) -> Select<P, UnfinishedRow> {
     let Job { outcome, health, .. } = health::of_job::<P>(clock);
-    let heir = health::heir(tables);
+    let heir = health::heir::<P>(tables);
     let after = after.map(|position| {
         let [lease, job, unit] = position.each_ref().map(|part| P::key(part));
         format!(

@@ -84,6 +84,10 @@ impl Sql for Pg {
         format!("pg_catalog.substring({column}, {pattern})::bigint")
     }
 
+    fn hex_of(column: &str) -> String {
+        format!("encode(convert_to({column}, 'UTF8'), 'hex')")
+    }
+
     fn contains(column: &str, part: &str) -> String {
         format!("strpos(lower({column}), {}) > 0", text(&part.to_ascii_lowercase()))
     }
