@@ -34,8 +34,8 @@ impl Alias {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PossibleName {
     pub(crate) job: Arc<str>,
-    /// Otherwise it counts only in a rollback.
-    pub(crate) is_retired: bool,
+    /// It counts only if it has replaced this job's name, and an operator has confirmed that.
+    pub(crate) needs_rollback: bool,
 }
 
 fn hex(job: &str) -> String {
@@ -72,15 +72,8 @@ impl Checkpoint {
             && !self.has_parted_from(&other.checkpoint)
     }
 
-    /// Whether a name that is not retired follows an alias with another schedule: after a rollback,
-    /// or if the alias has run this one's schedule without it.
-    pub(super) fn follows(&self, own: &Alias, other: &Twin) -> bool {
-        let mut spans = other.checkpoint.spans.iter().filter(|it| it.schedule == own.schedule);
-        let was_absent = spans.any(|it| Some(it.last) > self.frontier());
-        self.shares(own, other) || (was_absent && other.checkpoint.aliases.contains(own))
-    }
-
-    fn shares(&self, own: &Alias, other: &Twin) -> bool {
+    /// Whether either name has taken the job back from the other.
+    pub(super) fn shares(&self, own: &Alias, other: &Twin) -> bool {
         self.rollbacks.contains(&hex(&other.job)) || other.checkpoint.rollbacks.contains(&own.job)
     }
 
@@ -119,12 +112,12 @@ impl Draft<'_> {
         rules: Rules<'_>,
         schedule: &Schedule,
     ) {
-        let was_retired = self.is_retired && self.checkpoint.retired_at.is_some();
+        let was_retired = self.is_former_name();
         for (name, stored) in names {
             let has_same_keys = stored.has_keys_of(schedule);
             let is_rollback = (was_retired
                 && name.checkpoint.has_replaced(&rules.policy.job, schedule))
-                || (!name.is_retired && self.snapshot.former_names.contains(&name.job));
+                || (self.needs_rollback(name) && self.snapshot.former_names.contains(&name.job));
             if self.is_new() || is_rollback || has_same_keys {
                 self.checkpoint.add_aliases(name);
             }
@@ -148,17 +141,28 @@ impl Draft<'_> {
         rules: Rules<'_>,
         schedule: &Schedule,
     ) -> Vec<PossibleName> {
-        let is_blank = self.is_new() || (self.is_retired && self.checkpoint.spans.is_empty());
-        let is_possible = |it: &Twin| match (it.is_retired, self.is_new()) {
-            (true, _) => is_blank,
-            (false, true) => !it.checkpoint.spans.is_empty(),
-            (false, false) => it.checkpoint.has_replaced(&rules.policy.job, schedule),
+        let is_possible = |it: &Twin| match self.is_new() {
+            _ if !self.needs_rollback(it) => true,
+            true => !it.checkpoint.spans.is_empty(),
+            false => it.checkpoint.has_replaced(&rules.policy.job, schedule),
         };
-        let others = (is_blank || self.is_retired).then(|| self.other_jobs()).into_iter().flatten();
+        let others = (self.is_new() || self.is_retired).then(|| self.other_jobs());
         others
+            .into_iter()
+            .flatten()
             .filter(|it| it.schedule != schedule.text() && !rules.neighbours.contains(&it.job))
             .filter(is_possible)
-            .map(|it| PossibleName { job: it.job, is_retired: it.is_retired })
+            .map(|it| PossibleName { needs_rollback: self.needs_rollback(&it), job: it.job })
             .collect()
+    }
+
+    /// A deploy removes a name without its leaving a list, and an operator then retires it.
+    pub(super) fn is_former_name(&self) -> bool {
+        self.is_retired && self.checkpoint.retired_at.is_some() && self.checkpoint.left_at.is_none()
+    }
+
+    /// A rename is enough only for a job without periods, which continues a retired one.
+    fn needs_rollback(&self, other: &Twin) -> bool {
+        !(other.is_retired && self.checkpoint.spans.is_empty())
     }
 }

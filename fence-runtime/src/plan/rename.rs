@@ -195,8 +195,14 @@ impl Draft<'_> {
         let own = self.snapshot.completions.iter().filter(|it| schedule.find(&it.key).is_some());
         let done_at = own.map(|it| it.done_at).max();
         let has_rested = retired.iter().any(|it| it.retired_at.max(it.left_at) > done_at);
-        // Under `run`, the old name is usually retired before the new one first runs.
-        let counts = self.is_retired || (rules.listed_at.is_some() && has_rested);
+        // Under `run`, a name is usually retired before the one that replaces it is called.
+        let counts = match rules.listed_at {
+            Some(_) => self.is_retired || has_rested,
+            None => {
+                self.is_retired
+                    && !retired.iter().any(|it| it.has_succeeded_after(&self.checkpoint))
+            }
+        };
         retired.iter().filter_map(|it| it.retired_at).max().filter(|_| counts)
     }
 
@@ -218,9 +224,8 @@ impl Draft<'_> {
         let is_neighbour = rules.neighbours.contains(&other.job);
         let alias = Alias::new(&rules.policy.job, schedule.text());
         // A name that took the job over has also taken the time of its latest edit.
-        let is_replaced = self.is_retired && theirs.listed_at >= own.listed_at;
-        let may_follow =
-            is_replaced || schedule.has_keys_of(&stored) || own.follows(&alias, &other);
+        let is_replaced = self.is_former_name() && theirs.listed_at >= own.listed_at;
+        let may_follow = is_replaced || schedule.has_keys_of(&stored) || own.shares(&alias, &other);
         if !is_neighbour && may_follow && own.is_alias(&alias, &other) {
             return Some((other, stored));
         }

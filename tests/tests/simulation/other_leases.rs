@@ -7,7 +7,13 @@ use std::{
 };
 
 use fence_runtime::{Stepped, Work, admin::Selector};
-use fence_tests::{conformance, jobs::job, parked::HOUR, servers::SqliteDb, stepper::within};
+use fence_tests::{
+    conformance,
+    jobs::job,
+    parked::HOUR,
+    servers::{SqliteDb, TestDb},
+    stepper::within,
+};
 
 use crate::{
     clock::Settable,
@@ -100,12 +106,17 @@ async fn a_tenant_that_changes_lists_is_no_rename(db: SqliteDb) {
 }
 
 async fn a_shared_time_on_another_lease_is_no_rollback(db: SqliteDb) {
-    let service = Service::new(db).await;
-    for name in ["a", "b"] {
-        Replica::new(&service, name, 2).await.work(&[(0, &[OTHER])]).await;
+    for is_retired in [false, true] {
+        let service = Service::new(db.another().await).await;
+        for name in ["a", "b"] {
+            Replica::new(&service, name, 2).await.work(&[(0, &[OTHER])]).await;
+        }
+        if is_retired {
+            service.admin.retire(&OTHER.parse().unwrap(), None, "it has left").await.unwrap();
+        }
+        for (name, hour) in [("b", 2), ("a", 4)] {
+            Replica::new(&service, name, hour).await.work(&[(0, &[LEASE]), (2, &[LEASE])]).await;
+        }
+        assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-19 04:00..03-20 04:00"]);
     }
-    for (name, hour) in [("b", 2), ("a", 4)] {
-        Replica::new(&service, name, hour).await.work(&[(0, &[LEASE]), (2, &[LEASE])]).await;
-    }
-    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-19 04:00..03-20 04:00"]);
 }

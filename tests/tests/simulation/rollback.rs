@@ -24,7 +24,7 @@ mod once {
         a_late_retirement_lists_nothing_that_is_billed,
         retiring_both_names_lists_what_is_due,
         a_rollback_of_both_releases_continues,
-        a_rollback_continues_although_the_old_name_was_not_retired,
+        a_rollback_under_run_leaves_no_gap,
         an_optional_former_name_does_not_hide_what_is_due,
         a_corrected_release_continues_after_a_rollback,
         both_releases_share_the_periods,
@@ -104,13 +104,17 @@ async fn a_rollback_of_both_releases_continues(db: SqliteDb) {
     }
 }
 
-async fn a_rollback_continues_although_the_old_name_was_not_retired(db: SqliteDb) {
-    let mut service = Service::new(db).await;
-    let releases = [(0, "old", 2), (2, "old", 2), (24, "new", 2), (0, "new", 15), (13, "new", 15)];
-    for (hours, name, hour) in releases.into_iter().chain([(0, "old", 2), (36, "old", 2)]) {
-        deploy(&mut service, hours, at(name, hour)).await;
+/// An external cron first calls the old name after the new one is retired.
+async fn a_rollback_under_run_leaves_no_gap(db: SqliteDb) {
+    let service = renamed_and_edited(db, true).await;
+    service.admin.retire(&lease(), Some("new"), "rolled back").await.unwrap();
+    let fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    for hours in [10, 24] {
+        service.wait(HOUR * hours).await;
+        let run = fence.run(service.job(LEASE, at("old", 2))).await;
+        assert_eq!(run.is_ok(), hours == 24, "{run:?}");
     }
-    assert_eq!(service.billed()[2..], ["03-21 02:00..03-21 15:00", "03-21 15:00..03-23 02:00"]);
+    assert_eq!(service.billed(), ["03-21 15:00..03-23 02:00"]);
 }
 
 async fn an_optional_former_name_does_not_hide_what_is_due(db: SqliteDb) {

@@ -17,6 +17,8 @@ conformance! { on sqlite:
     jobs_that_shared_a_time_part_when_one_moves,
     a_job_that_returns_at_another_time_has_its_own_periods,
     jobs_that_have_parted_stay_apart_after_an_absence,
+    a_job_that_is_away_or_down_during_the_move_keeps_its_periods,
+    a_tenant_that_was_retired_during_the_move_has_two_jobs,
     a_job_that_leaves_just_after_its_move_keeps_its_periods,
 }
 
@@ -81,6 +83,30 @@ async fn a_job_that_leaves_just_after_its_move_keeps_its_periods(db: SqliteDb) {
     work(&service, 0, 4, true).await;
     day(&service, [None, Some(2)]).await;
     assert_eq!(day(&service, [Some(4), Some(2)]).await[0], [period(21, 2, 4), period(22, 4, 4)]);
+}
+
+async fn a_job_that_is_away_or_down_during_the_move_keeps_its_periods(db: SqliteDb) {
+    for leaves in [true, false] {
+        let service = Service::new(db.another().await).await;
+        day(&service, [Some(2); 2]).await;
+        work(&service, 1, 2, leaves).await;
+        for hour in [2, 4] {
+            day(&service, [Some(hour), None]).await;
+        }
+        let expected = [22, 23].map(|day| period(day, 2, 2));
+        assert_eq!(day(&service, [Some(4), Some(2)]).await[1], expected, "{leaves}");
+    }
+}
+
+async fn a_tenant_that_was_retired_during_the_move_has_two_jobs(db: SqliteDb) {
+    let service = Service::new(db).await;
+    day(&service, [Some(2); 2]).await;
+    for at in 0..2 {
+        work(&service, at, 2, true).await;
+    }
+    service.admin.retire(&lease(), None, "it has left").await.unwrap();
+    day(&service, [Some(4), Some(2)]).await;
+    assert_eq!(day(&service, [Some(4), Some(2)]).await, [[period(22, 4, 4)], [period(22, 2, 2)]]);
 }
 
 async fn jobs_that_have_parted_stay_apart_after_an_absence(db: SqliteDb) {

@@ -49,7 +49,8 @@ statements! {
         JOIN {state} o ON o.lease_name = n.lease_name AND o.job = $old AND o.unit = 'schedule'
         WHERE n.job = $new AND n.unit = 'schedule' AND n.checkpoint LIKE $alias
             AND o.checkpoint NOT LIKE $left
-            AND (o.checkpoint LIKE $retired OR o.checkpoint LIKE $rollback)
+            AND ($needs_rollback = 0 OR o.checkpoint LIKE $rollback
+                OR o.checkpoint LIKE $retired AND n.next_at IS NOT NULL)
         LIMIT 1";
 
     FIND_CHANGED = "
@@ -107,13 +108,13 @@ pub(crate) async fn is_one_job<P: Sql>(
     link: &mut Link<'_, P>,
     (job, other): &(Arc<str>, PossibleName),
 ) -> sqlx::Result<bool> {
-    let renames = other.is_retired.then_some((&other.job, job)).into_iter();
+    let renames = (!other.needs_rollback).then_some((&other.job, job)).into_iter();
     for (old, new) in renames.chain([(job, &other.job)]) {
-        let retired = if other.is_retired { "" } else { RETIRED };
         let [alias, left, retired, rollback] =
-            [&alias_line(old), LEFT, retired, &rollback_line(new)].map(|it| format!("%{it}%"));
+            [&alias_line(old), LEFT, RETIRED, &rollback_line(new)].map(|it| format!("%{it}%"));
         let values = values!(
-            old: old, new: new, alias: alias, left: left, retired: retired, rollback: rollback
+            old: old, new: new, alias: alias, left: left, retired: retired, rollback: rollback,
+            needs_rollback: i64::from(other.needs_rollback)
         );
         let find = FIND_ALIAS.inline::<P>(link.tables, &values);
         if !link.read(List::text(find)).await?.into_rows().is_empty() {
