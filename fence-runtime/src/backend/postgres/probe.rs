@@ -108,13 +108,19 @@ impl Probe for Pg {
             conn.execute("SET fence.probe = on").await?;
         }
         let first = backend(conn).await?;
-        if backend(conn).await? != first {
-            return Ok(true);
+        // On a full pooler, one round can get the same backend each time.
+        for _ in 0..4 {
+            if backend(conn).await? != first {
+                return Ok(true);
+            }
+            other.execute("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+            let is_shared = backend(other).await? == first || backend(conn).await? != first;
+            other.execute("ROLLBACK").await?;
+            if is_shared {
+                return Ok(true);
+            }
         }
-        other.execute("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
-        let is_shared = backend(other).await? == first || backend(conn).await? != first;
-        other.execute("ROLLBACK").await?;
-        Ok(is_shared)
+        Ok(false)
     }
 
     /// A pooler that tracks prepared statements renames them. Without a cache, sqlx names none.
