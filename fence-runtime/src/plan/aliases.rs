@@ -129,6 +129,13 @@ impl Draft<'_> {
         let parted = self.other_jobs().filter(|it| self.checkpoint.has_parted_from(&it.checkpoint));
         let jobs = parted.map(|it| hex(&it.job)).chain(rules.neighbours.iter().map(|it| hex(it)));
         let jobs = Vec::from_iter(jobs);
+        let parting = self.other_jobs().find(|it| {
+            it.checkpoint.has_replaced(&rules.policy.job, schedule)
+                && it.checkpoint.has_run_without(&self.checkpoint)
+                && !jobs.contains(&hex(&it.job))
+                && names.iter().all(|(name, _)| name.job != it.job)
+        });
+        self.update.parts_from = parting.map(|it| it.job);
         let Checkpoint { aliases, rollbacks, .. } = &mut self.checkpoint;
         aliases.retain(|alias| !jobs.contains(&alias.job));
         rollbacks.retain(|job| aliases.iter().any(|alias| alias.job == *job));

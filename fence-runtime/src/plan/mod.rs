@@ -123,6 +123,8 @@ pub(crate) struct Update {
     /// The latest attempt did not succeed, but its work needs no retry any more.
     pub(crate) clears_attempts: bool,
     pub(crate) skips: Vec<Skip>,
+    /// A job that has had this one's periods, and now has its own. It is only logged.
+    pub(crate) parts_from: Option<Arc<str>>,
     /// The `unit` of each row of unfinished work to delete, before `listed` is inserted.
     pub(crate) unlisted: Vec<String>,
     /// So are those between these times, which a corrected clock has reopened.

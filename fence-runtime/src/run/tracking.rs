@@ -187,6 +187,13 @@ pub(super) fn log_skips(StateKey { lease, job, .. }: &StateKey, update: &Update)
         }
     }
     let job = &**job;
+    if let Some(other) = update.parts_from.as_deref() {
+        warn!(
+            target: TARGET, %lease, job, other,
+            "these names once shared a schedule, and now count as two jobs. If this is a rollback \
+             to a name that was never retired, their periods overlap"
+        );
+    }
     for group in skips.chunk_by(|a, b| a.why == b.why && a.attempts + b.attempts == 0) {
         match group {
             [Skip { key: work_key, attempts: 0, why, .. }] => {

@@ -19,6 +19,7 @@ conformance! { on postgres:
     a_clock_that_is_behind_repeats_no_work,
     a_failing_occurrence_blocks_no_later_one,
     a_renamed_job_repeats_nothing,
+    an_unconfirmed_rollback_across_an_edit_warns,
     the_scheduler_follows_the_clock_back,
 }
 
@@ -249,6 +250,21 @@ async fn a_renamed_job_repeats_nothing(db: PostgresDb) {
         std::mem::swap(&mut service.fence, &mut other);
     }
     assert_eq!(service.logged(Level::WARN, "another job on this lease"), 1);
+}
+
+async fn an_unconfirmed_rollback_across_an_edit_warns(db: PostgresDb) {
+    let mut service = Service::new(db).await;
+    let mut other = replica(&service.db, "b").await;
+    service.at("01-01 00:00", daily(2).name("old"), &[]).await;
+    service.at("01-01 03:00", daily(2).name("old"), &["12-31 02..01-01 02"]).await;
+    std::mem::swap(&mut service.fence, &mut other);
+    service.at("01-01 04:00", daily(2).name("new"), &[]).await;
+    service.at("01-01 05:00", daily(15).name("new"), &[]).await;
+    service.at("01-01 16:00", daily(15).name("new"), &["01-01 02..01-01 15"]).await;
+    service.fence = other;
+    service.at("01-02 03:00", daily(2).name("old"), &["01-01 02..01-02 02"]).await;
+    service.at("01-03 03:00", daily(2).name("old"), &["01-02 02..01-03 02"]).await;
+    assert_eq!(service.logged(Level::WARN, "count as two jobs"), 1);
 }
 
 async fn the_scheduler_follows_the_clock_back(db: PostgresDb) {
