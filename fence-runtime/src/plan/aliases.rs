@@ -34,7 +34,7 @@ impl Alias {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PossibleName {
     pub(crate) job: Arc<str>,
-    /// It counts only if it has replaced this job's name, and an operator has confirmed that.
+    /// Asks whether a confirmed rename is rolled back. Otherwise any rename counts.
     pub(crate) needs_rollback: bool,
 }
 
@@ -117,7 +117,11 @@ impl Draft<'_> {
             let has_same_keys = stored.has_keys_of(schedule);
             let is_rollback = (was_retired
                 && name.checkpoint.has_replaced(&rules.policy.job, schedule))
-                || (self.needs_rollback(name) && self.snapshot.former_names.contains(&name.job));
+                || self
+                    .snapshot
+                    .former_names
+                    .iter()
+                    .any(|it| it.needs_rollback && it.job == name.job);
             if self.is_new() || is_rollback || has_same_keys {
                 self.checkpoint.add_aliases(name);
             }
@@ -159,7 +163,11 @@ impl Draft<'_> {
             .flatten()
             .filter(|it| it.schedule != schedule.text() && !rules.neighbours.contains(&it.job))
             .filter(is_possible)
-            .map(|it| PossibleName { needs_rollback: self.needs_rollback(&it), job: it.job })
+            .flat_map(|it| {
+                let kinds = (!self.needs_rollback(&it)).then_some(false).into_iter().chain([true]);
+                kinds
+                    .map(move |needs_rollback| PossibleName { job: it.job.clone(), needs_rollback })
+            })
             .collect()
     }
 

@@ -229,7 +229,7 @@ impl Draft<'_> {
         if !is_neighbour && may_follow && own.is_alias(&alias, &other) {
             return Some((other, stored));
         }
-        let is_renamed = self.snapshot.former_names.contains(&other.job)
+        let is_renamed = self.snapshot.former_names.iter().any(|it| it.job == other.job)
             || (is_replaced && theirs.continues(own));
         let is_candidate = self.stored.iter().chain([schedule]).any(|it| it.has_keys_of(&stored))
             || (is_renamed && !is_neighbour);

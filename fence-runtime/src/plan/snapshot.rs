@@ -75,7 +75,7 @@ pub(crate) struct Snapshot {
     /// Empty unless they were read.
     pub(crate) others: Others,
     /// Those of them that another lease shows to be this job. Empty unless they were read.
-    pub(crate) former_names: Vec<Arc<str>>,
+    pub(crate) former_names: Vec<super::PossibleName>,
 }
 
 /// The same unit under the lease's other jobs: each job's name, with a part of its row.

@@ -103,7 +103,7 @@ async fn find_former_names<DB: Backend>(
             .ask(NOT_READ, pair.clone(), |link, pair| Box::pin(state::is_one_job(link, pair)));
         if is_one_job.await? {
             for at in affected {
-                snapshots[at].former_names.push(pair.1.job.clone());
+                snapshots[at].former_names.push(pair.1.clone());
                 plans[at] = jobs[at].plan(&snapshots[at]);
             }
         }

@@ -26,6 +26,7 @@ mod once {
     use super::*;
     conformance! { on sqlite:
         a_rollback_continues_for_a_tenant_that_was_away,
+        a_tenant_returns_to_either_release_of_a_rollback,
         a_tenant_that_changes_lists_is_no_rename,
         a_shared_time_on_another_lease_is_no_rollback,
     }
@@ -95,6 +96,34 @@ async fn a_rollback_continues_for_a_tenant_that_was_away(db: SqliteDb) {
     let service = Service::new(db).await;
     Replica::new(&service, "old", 2).await.work(&[(0, BOTH), (2, BOTH), (0, &[OTHER])]).await;
     rename_edit_and_roll_back(&service, &[OTHER]).await;
+}
+
+async fn a_tenant_returns_to_either_release_of_a_rollback(db: SqliteDb) {
+    for (first, at_once) in [(0, false), (1, false), (0, true)] {
+        let service = Service::new(db.another().await).await;
+        Replica::new(&service, "old", 2).await.work(&[(0, BOTH), (2, BOTH), (0, &[OTHER])]).await;
+        Replica::new(&service, "new", 2).await.work(&[(0, &[OTHER])]).await;
+        service.admin.retire(&OTHER.parse().unwrap(), Some("old"), "renamed").await.unwrap();
+        let mut both =
+            [Replica::new(&service, "new", 15).await, Replica::new(&service, "old", 2).await];
+        for (at, tenants) in [(0, &[OTHER][..]), (1, &[OTHER]), (first, BOTH)] {
+            both[at].work(&[(0, tenants)]).await;
+        }
+        // Plans that are made at once do not see each other's rows.
+        let moved = |from: &str, to: &str| {
+            format!(
+                "UPDATE fenced_job_state SET lease_name = '{to}' WHERE lease_name = '{from}' \
+                 AND job = 'new' AND {at_once}"
+            )
+        };
+        service.db.sql(moved(LEASE, "hidden")).await;
+        both[1 - first].work(&[(0, BOTH)]).await;
+        service.db.sql(moved("hidden", LEASE)).await;
+        both[0].work(&[(13, BOTH)]).await;
+        both[1].work(&[(35, BOTH)]).await;
+        let expected = ["03-20 02:00..03-20 15:00", "03-20 15:00..03-22 02:00"];
+        assert_eq!(service.billed()[1..], expected, "{first} {at_once}");
+    }
 }
 
 async fn a_tenant_that_changes_lists_is_no_rename(db: SqliteDb) {

@@ -50,7 +50,7 @@ statements! {
         WHERE n.job = $new AND n.unit = 'schedule' AND n.checkpoint LIKE $alias
             AND o.checkpoint NOT LIKE $left
             AND ($needs_rollback = 0 OR o.checkpoint LIKE $rollback
-                OR o.checkpoint LIKE $retired AND n.next_at IS NOT NULL)
+                OR o.job = $job AND o.checkpoint LIKE $retired AND n.next_at IS NOT NULL)
         LIMIT 1";
 
     FIND_CHANGED = "
@@ -108,13 +108,12 @@ pub(crate) async fn is_one_job<P: Sql>(
     link: &mut Link<'_, P>,
     (job, other): &(Arc<str>, PossibleName),
 ) -> sqlx::Result<bool> {
-    let renames = (!other.needs_rollback).then_some((&other.job, job)).into_iter();
-    for (old, new) in renames.chain([(job, &other.job)]) {
+    for (old, new) in [(&other.job, job), (job, &other.job)] {
         let [alias, left, retired, rollback] =
             [&alias_line(old), LEFT, RETIRED, &rollback_line(new)].map(|it| format!("%{it}%"));
         let values = values!(
             old: old, new: new, alias: alias, left: left, retired: retired, rollback: rollback,
-            needs_rollback: i64::from(other.needs_rollback)
+            job: job, needs_rollback: i64::from(other.needs_rollback)
         );
         let find = FIND_ALIAS.inline::<P>(link.tables, &values);
         if !link.read(List::text(find)).await?.into_rows().is_empty() {
