@@ -20,18 +20,14 @@ say() { echo "images: $*" >&2; }
 
 # apt with a state of its own: packages of another release, without touching this machine's
 aptx() {
-  local suite=$1 d=$work/apt/$1 source
+  local suite=$1 d=$work/apt/$1
   shift
   mkdir -p "$d"/{lists/partial,cache/archives/partial,pool,empty}
-  # Written only if they change: apt parses all lists again when these are newer than its cache.
-  [ -e "$d/status" ] || : >"$d/status"
-  source="deb [signed-by=$keyring] $archive $suite main"
-  grep -qsxF "$source" "$d/sources.list" || echo "$source" >"$d/sources.list"
+  : >"$d/status"
+  echo "deb [signed-by=$keyring] $archive $suite main" >"$d/sources.list"
   apt-get -o Dir::Etc::sourcelist="$d/sources.list" -o Dir::Etc::sourceparts="$d/empty" -o Dir::Etc::preferences=/dev/null \
     -o Dir::Etc::preferencesparts="$d/empty" -o Dir::State::lists="$d/lists" -o Dir::State::status="$d/status" \
-    -o Dir::State::extended_states="$d/ext" -o Dir::Cache="$d/cache" -o Dir::Cache::srcpkgcache=srcpkgcache.bin \
-    -o APT::Architecture="$arch" -o APT::Default-Release= \
-    -o Acquire::GzipIndexes=false -o Dir::Cache::pkgcache=pkgcache.bin \
+    -o Dir::State::extended_states="$d/ext" -o Dir::Cache="$d/cache" -o APT::Architecture="$arch" -o APT::Default-Release= \
     -o Acquire::Languages=none -o APT::Install-Recommends=false -o APT::Sandbox::User=root "$@"
 }
 

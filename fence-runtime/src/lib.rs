@@ -99,9 +99,6 @@ mod connection;
 pub mod dashboard;
 mod error;
 mod fence;
-#[cfg(all(feature = "_instances", debug_assertions, not(test)))]
-#[doc(hidden)]
-pub mod instances;
 mod job;
 mod keeper;
 mod limits;

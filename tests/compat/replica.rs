@@ -1,4 +1,4 @@
-//! One replica of a service. `.ci/compat-build` compiles it against the format 2 release and
+//! One replica of a service. `.ci/compat` compiles it against the format 2 release and
 //! against the working tree, so it may use only that release's API.
 
 use std::{error::Error as StdError, time::Duration};
@@ -60,7 +60,7 @@ where
 }
 
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn main() {
+async fn main() {
     let [url, command, value] = [1, 2, 3].map(|n| std::env::args().nth(n).unwrap_or_default());
     let reply = match url.split(':').next() {
         Some("sqlite") => serve::<Sqlite>(&url, &command, &value).await,

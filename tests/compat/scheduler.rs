@@ -1,4 +1,4 @@
-//! A service with a scheduler, history and a protected table. `.ci/compat-build` compiles it
+//! A service with a scheduler, history and a protected table. `.ci/compat` compiles it
 //! against the format 5 release and the working tree, so it may use only that release's API.
 //!
 //! Usage: `scheduler URL HOLDER COMMAND [ARGUMENTS…]`
@@ -157,7 +157,7 @@ where
 }
 
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn main() -> Result<()> {
+async fn main() -> Result<()> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let arguments: Vec<String> = std::env::args().collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();

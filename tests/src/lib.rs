@@ -19,7 +19,6 @@
 pub mod alone;
 pub mod app;
 pub mod cut;
-pub mod instances;
 pub mod jobs;
 pub mod log;
 pub mod owner;

@@ -21,7 +21,7 @@ fn read(path: &Path) -> String {
 
 const RUNTIME: &str = "text error limits model plan telemetry backend migrate connection keeper \
                        state prune tx job run fence scheduler admin macro_support testing \
-                       dashboard manual instances";
+                       dashboard manual";
 const MACROS: &str = "diag names function check options model expand snapshots";
 
 /// The modules that code names behind `crate::`, also in a group: `use crate::{a::B, c}`.

@@ -84,19 +84,13 @@ fn cases() -> PathBuf {
 }
 
 /// Compiles the cases in a child process, because trybuild takes its settings from the environment.
-/// The working directory decides which dependencies the cases have: the few of `tests/ui` instead
-/// of those of this package.
+/// `CARGO_MANIFEST_DIR` decides which dependencies the cases have: the few of `tests/ui` instead of
+/// those of this package.
 fn compile(cases: &Path, trybuild: Option<&str>) {
     let mut copy = Command::new(env::current_exe().expect("this test"));
     copy.args(["--exact", "misuse_does_not_compile", "--nocapture"]);
-    copy.env(CASES, cases).current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("ui"));
-    // ring is compiled again when these differ, and so is all that depends on it.
-    for (name, _) in env::vars_os() {
-        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| name.to_string_lossy().starts_with(it))
-        {
-            copy.env_remove(name);
-        }
-    }
+    copy.env(CASES, cases)
+        .env("CARGO_MANIFEST_DIR", Path::new(env!("CARGO_MANIFEST_DIR")).join("ui"));
     trybuild.map(|what| copy.env("TRYBUILD", what));
     let output = copy.output().expect("this test runs");
     let said = [output.stdout, output.stderr]

@@ -3,11 +3,11 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
+use fence_consumer::{AppState, Bank, BankError, PayoutError, Payouts, claim, mark_paid, pay_out};
 use fence_runtime::{
     ErrorKind, FenceCtx, FencedJob, fenced_job,
     testing::{self, Failure, Fault, Point, Report},
 };
-use fence_user::{AppState, Bank, BankError, PayoutError, Payouts, claim, mark_paid, pay_out};
 use sqlx::{Sqlite, SqlitePool};
 
 type Ctx = FenceCtx<Sqlite, Payouts>;

@@ -26,13 +26,6 @@ fn unfenced_writes_do_not_compile() {
 fn trybuild(cases: &Path) -> Command {
     let mut child = Command::new(env::current_exe().unwrap());
     child.args(["--exact", "unfenced_writes_do_not_compile"]).env("MISUSE_CASES", cases);
-    // Omit this in your service. It only keeps cargo from compiling a dependency, ring, again.
-    for (name, _) in env::vars_os() {
-        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| name.to_string_lossy().starts_with(it))
-        {
-            child.env_remove(name);
-        }
-    }
     child
 }
 

@@ -2,8 +2,8 @@
 
 use std::sync::Mutex;
 
+use fence_consumer::{AppState, Bank, BankError, pay_out};
 use fence_runtime::RunError;
-use fence_user::{AppState, Bank, BankError, pay_out};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions};
 
 /// What was paid, by key.

@@ -25,10 +25,6 @@ const TURN: Duration = Duration::from_millis(200);
 
 /// Runs a bench under `cargo bench`, but not under `cargo test --all-targets`.
 pub fn main(bench: impl Future<Output = ()>) {
-    // The constant keeps a debug build, which only lints the benches, from generating their code.
-    if cfg!(debug_assertions) {
-        return;
-    }
     if !std::env::args().any(|argument| argument == "--bench") {
         return;
     }

@@ -1,4 +1,4 @@
-//! The links of the Markdown files, as a reader of the repository follows them. `.ci/crates` checks
+//! The links of the Markdown files, as a reader of the repository follows them. `.ci/docs` checks
 //! them in rustdoc.
 
 use std::{collections::BTreeSet, path::Path};

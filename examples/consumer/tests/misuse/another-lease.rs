@@ -1,6 +1,6 @@
 //! A job that holds another lease marks an invoice as paid.
 
-use fence_user::{PayoutError, mark_paid};
+use fence_consumer::{PayoutError, mark_paid};
 use fence_runtime::{FenceCtx, Lease, fenced_job};
 use sqlx::Sqlite;
 

@@ -1,6 +1,6 @@
 //! A job that takes the handlers' state would have a way past the fence.
 
-use fence_user::{AppState, Payouts, PayoutError};
+use fence_consumer::{AppState, Payouts, PayoutError};
 use fence_runtime::{FenceCtx, fenced_job};
 use sqlx::Sqlite;
 

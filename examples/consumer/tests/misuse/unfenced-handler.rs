@@ -1,6 +1,6 @@
 //! A handler marks an invoice as paid, in a transaction of the pool.
 
-use fence_user::{AppState, PayoutError, mark_paid};
+use fence_consumer::{AppState, PayoutError, mark_paid};
 
 async fn handler(state: &AppState, invoice: i64) -> Result<(), PayoutError> {
     let mut tx = state.fence.unfenced("").begin().await?;

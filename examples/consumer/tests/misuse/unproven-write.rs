@@ -1,6 +1,6 @@
 //! A new terminal write that does not prove that it wrote.
 
-use fence_user::Payouts;
+use fence_consumer::Payouts;
 use fence_runtime::{Error, FencedTx, terminal_write};
 use sqlx::Sqlite;
 

@@ -1,1 +1,0 @@
-//! Only the manifest matters.
