@@ -28,7 +28,6 @@ pub mod proxy;
 pub mod refuse;
 pub mod servers;
 pub mod stepper;
-pub mod task;
 pub mod witness;
 
 /// How many rounds a test with random input or faults runs: 20, or `FENCE_TEST_ROUNDS`.

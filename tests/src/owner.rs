@@ -20,12 +20,14 @@ use fence_runtime::{
     RunError, Start, TxOptions, Work,
 };
 use sqlx::{AssertSqlSafe, Executor};
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::JoinHandle,
+};
 
 use crate::{
     servers::TestDb,
     stepper::{Answer, Done, HasPid, LIMIT, Refused, Step, View, by_name, code_of, within},
-    task::{JoinHandle, spawn},
 };
 
 /// What an [`Owner`] does next. In SQL, `{token}` stands for its fencing token.
@@ -109,7 +111,7 @@ impl Owner {
             acts: taken,
             database: PhantomData,
         };
-        let mut run = spawn(fence.run(job));
+        let mut run = tokio::spawn(fence.run(job));
         let token = within(&format!("{who} acquires {lease:?}"), running).await;
         match token {
             Ok(token) => Ok(Self {

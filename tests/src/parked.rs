@@ -7,14 +7,9 @@ use std::{
 };
 
 use fence_runtime::{Backend, Error, Fence, LeaseName, LeaseStatus, RunError};
-use tokio::sync::watch;
+use tokio::{sync::watch, task::JoinHandle};
 
-use crate::{
-    app::eventually,
-    jobs::job,
-    stepper::within,
-    task::{JoinHandle, spawn},
-};
+use crate::{app::eventually, jobs::job, stepper::within};
 
 /// A time to live so long that no stall can cost the lease.
 pub const HOUR: Duration = Duration::from_secs(3600);
@@ -86,7 +81,8 @@ impl Parked {
             },
         );
         // With `wait`, because another holder may still have the lease.
-        let mut run = spawn(fence.run(parked.ttl(ttl).renew(pace).wait(Duration::from_secs(15))));
+        let mut run =
+            tokio::spawn(fence.run(parked.ttl(ttl).renew(pace).wait(Duration::from_secs(15))));
         let started = async { receiver.wait_for(|seen| seen.token > 0).await.is_ok() };
         let started = within(&format!("{lease:?} is acquired"), started).await;
         if !started {

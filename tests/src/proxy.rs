@@ -18,12 +18,10 @@ use tokio::{
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
     sync::{Notify, watch},
+    task::JoinHandle,
 };
 
-use crate::{
-    servers::{ConnectOptionsOf, TestDb},
-    task::{JoinHandle, spawn},
-};
+use crate::servers::{ConnectOptionsOf, TestDb};
 
 /// What the proxy does to the traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,7 +163,7 @@ impl Proxy {
             connections: AtomicU64::new(0),
             open: AtomicU64::new(0),
         });
-        let listener = spawn(accept(listener, server, Arc::clone(&shared)));
+        let listener = tokio::spawn(accept(listener, server, Arc::clone(&shared)));
         Ok(Self { address, shared, listener })
     }
 
@@ -275,7 +273,7 @@ async fn accept(listener: TcpListener, server: String, shared: Arc<Shared>) {
     while let Ok((client, _)) = listener.accept().await {
         shared.connections.fetch_add(1, Ordering::Relaxed);
         let (server, shared) = (server.clone(), Open::new(&shared));
-        spawn(async move {
+        tokio::spawn(async move {
             let shared = &shared.0;
             if *shared.mode.borrow() == Mode::Cut {
                 return;

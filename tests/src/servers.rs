@@ -14,11 +14,6 @@
 //! `pgbouncer` 1.21 or later, or its path in `FENCE_TEST_PGBOUNCER`; workers whose clock is wrong
 //! need the package `faketime`.
 //!
-//! `open` returns an empty database, on which fences migrate and run all start-up checks. On a
-//! server that costs more than most tests do, so `migrated` returns a database with copies of
-//! the tables that a running fence uses, on which [`TestDb`]'s fences skip both. On PostgreSQL the
-//! template of those copies stays until the next test binary starts.
-//!
 //! A database here is a type that implements [`TestDb`]; another one needs a file beside
 //! `postgres.rs`, its name in [`DATABASES`] and a line in [`conformance!`](crate::conformance).
 
@@ -82,7 +77,7 @@ pub trait TestDb: Sized + Send + Sync + 'static {
     /// A part of the request by which fence commits a fenced transaction, and of no other.
     const COMMIT: &'static str;
 
-    /// An empty database on the same server, or in the same journal mode.
+    /// A second fresh database on the same server, or in the same journal mode.
     fn another(&self) -> impl Future<Output = Self> + Send;
 
     /// Whether the server is MariaDB.
@@ -93,11 +88,6 @@ pub trait TestDb: Sized + Send + Sync + 'static {
     /// Whether pools and fences go through PgBouncer.
     fn is_pooled(&self) -> bool {
         false
-    }
-
-    /// The schema with copies of fence's tables, if the database was opened with them.
-    fn migrated_schema(&self) -> Option<&str> {
-        None
     }
 
     /// As [`NAME`](Self::NAME), but `mariadb` on MariaDB.
@@ -126,7 +116,6 @@ pub trait TestDb: Sized + Send + Sync + 'static {
     /// A fence over this pool that does not migrate.
     fn verifier(&self, pool: Pool<Self::Db>) -> FenceBuilder<Self::Db> {
         let builder = Fence::builder(pool);
-        let builder = self.migrated_schema().into_iter().fold(builder, FenceBuilder::__unchecked);
         if self.is_pooled() { builder.transaction_pooler() } else { builder }
     }
 
@@ -335,62 +324,39 @@ async fn rounds_on<'t, D: TestDb>(
 /// `conformance! { on postgres, sqlite: name, … }` runs them only on the databases that it names.
 /// Use the macro once per module: it creates modules itself.
 ///
-/// On a server, a body gets a [migrated database](crate::servers). A test of what `build` does,
-/// accepts or refuses needs an empty one: `conformance! { empty on postgres, sqlite: name, … }`, or
-/// `empty:` for every database.
-///
-/// A test costs several times as much on PostgreSQL or MySQL as on SQLite. Run logic that is the
-/// same for every database `on sqlite`, and what differs only by driver `on postgres, sqlite,
-/// mariadb`. Add `mysql` for locks and for statements that no other test runs there, and
+/// A test that sends SQL runs on `postgres, sqlite, mysql, mariadb`. Leave a database out only if
+/// it lacks what the test is about: SQLite, for example, has no network connection to cut. Add
 /// `sqlite_rollback` where a reader meets a writer.
 #[macro_export]
 macro_rules! conformance {
-    (on $($database:ident),+ : $($tests:tt)+) => {
-        $crate::conformance! { @each migrated ($($database),+) ($($tests)+) }
+    (on $($database:ident),+ : $($(#[$meta:meta])* $test:ident),+ $(,)?) => {
+        $crate::conformance! { @each ($($database),+) ($($(#[$meta])* $test),+) }
     };
-    (empty on $($database:ident),+ : $($tests:tt)+) => {
-        $crate::conformance! { @each open ($($database),+) ($($tests)+) }
+    (@each ($($database:ident),+) $tests:tt) => {
+        $($crate::conformance! { @on $database $tests })+
     };
-    (empty: $($tests:tt)+) => {
-        $crate::conformance! {
-            empty on postgres, sqlite, sqlite_rollback, mysql, mariadb: $($tests)+
-        }
+    (@on postgres $tests:tt) => { $crate::conformance! { @module postgres PostgresDb $tests } };
+    (@on sqlite $tests:tt) => { $crate::conformance! { @module sqlite SqliteDb $tests } };
+    (@on sqlite_rollback $tests:tt) => {
+        $crate::conformance! { @module sqlite_rollback SqliteRollbackDb $tests }
     };
-    (@each $open:ident ($($database:ident),+) $tests:tt) => {
-        $($crate::conformance! { @on $database $open $tests })+
-    };
-    (@on postgres $open:ident $tests:tt) => {
-        $crate::conformance! { @module postgres PostgresDb $open $tests }
-    };
-    (@on sqlite $open:ident $tests:tt) => {
-        $crate::conformance! { @module sqlite SqliteDb open $tests }
-    };
-    (@on sqlite_rollback $open:ident $tests:tt) => {
-        $crate::conformance! { @module sqlite_rollback SqliteRollbackDb open $tests }
-    };
-    (@on mysql $open:ident $tests:tt) => {
-        $crate::conformance! { @module mysql MySqlDb $open $tests }
-    };
-    (@on mariadb $open:ident $tests:tt) => {
-        $crate::conformance! { @module mariadb MariaDb $open $tests }
-    };
-    (@on pgbouncer $open:ident $tests:tt) => {
-        $crate::conformance! { @module pgbouncer PooledDb $open $tests }
-    };
-    (@module $module:ident $db:ident $open:ident ($($(#[$meta:meta])* $test:ident),+ $(,)?)) => {
+    (@on mysql $tests:tt) => { $crate::conformance! { @module mysql MySqlDb $tests } };
+    (@on mariadb $tests:tt) => { $crate::conformance! { @module mariadb MariaDb $tests } };
+    (@on pgbouncer $tests:tt) => { $crate::conformance! { @module pgbouncer PooledDb $tests } };
+    (@module $module:ident $db:ident ($($(#[$meta:meta])* $test:ident),+)) => {
         mod $module {
             $(
                 $(#[$meta])*
                 #[test]
                 fn $test() {
-                    $crate::servers::on($crate::servers::$db::$open, super::$test);
+                    $crate::servers::on($crate::servers::$db::open, super::$test);
                 }
             )+
         }
     };
     ($($(#[$meta:meta])* $test:ident),+ $(,)?) => {
         $crate::conformance! {
-            on postgres, sqlite, sqlite_rollback, mysql, mariadb: $($(#[$meta])* $test),+
+            @each (postgres, sqlite, sqlite_rollback, mysql, mariadb) ($($(#[$meta])* $test),+)
         }
     };
 }

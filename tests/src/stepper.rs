@@ -25,10 +25,13 @@
 mod answer;
 mod view;
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use sqlx::{MySqlConnection, PgConnection, SqliteConnection};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    task::JoinHandle,
+};
 
 pub use answer::{Answer, Answers, Done, Refused};
 pub(crate) use answer::{
@@ -36,8 +39,6 @@ pub(crate) use answer::{
 };
 pub(crate) use view::by_name;
 pub use view::{View, processes};
-
-use crate::task::{JoinHandle, spawn};
 
 /// How long anything may take that a test expects to happen.
 pub const LIMIT: Duration = Duration::from_secs(60);
@@ -65,7 +66,7 @@ impl Session {
         let pid = pid.unwrap_or_else(|refused| panic!("the pid of {who}: {refused}")).int() as i32;
         let (statements, mut taken) =
             mpsc::unbounded_channel::<(String, oneshot::Sender<Answer>)>();
-        spawn(async move {
+        tokio::spawn(async move {
             while let Some((sql, answer)) = taken.recv().await {
                 _ = answer.send(run_postgres(&mut connection, &sql).await);
             }
@@ -79,7 +80,7 @@ impl Session {
             pid.unwrap_or_else(|refused| panic!("the number of {who}: {refused}")).int() as i32;
         let (statements, mut taken) =
             mpsc::unbounded_channel::<(String, oneshot::Sender<Answer>)>();
-        spawn(async move {
+        tokio::spawn(async move {
             while let Some((sql, answer)) = taken.recv().await {
                 _ = answer.send(run_mysql(&mut connection, &sql).await);
             }
@@ -90,7 +91,7 @@ impl Session {
     pub(crate) fn sqlite(who: &str, mut connection: SqliteConnection) -> Self {
         let (statements, mut taken) =
             mpsc::unbounded_channel::<(String, oneshot::Sender<Answer>)>();
-        spawn(async move {
+        tokio::spawn(async move {
             while let Some((sql, answer)) = taken.recv().await {
                 _ = answer.send(run_sqlite(&mut connection, &sql).await);
             }
@@ -235,7 +236,9 @@ pub struct Task<T> {
 impl<T: Send + 'static> Task<T> {
     /// Starts it. `who` is the name of its connections, for the view of locks.
     pub fn start(who: &str, view: &View, future: impl Future<Output = T> + Send + 'static) -> Self {
-        Self { who: who.into(), view: view.clone(), handle: spawn(future) }
+        // Boxed, so that tokio's task is not compiled anew for each type of future.
+        let future: Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(future);
+        Self { who: who.into(), view: view.clone(), handle: tokio::spawn(future) }
     }
 
     /// Has it ended?

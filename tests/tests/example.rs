@@ -20,7 +20,7 @@ mod support;
 
 use support::{assert_takeover, example, number, result, run};
 
-conformance! { empty on postgres, sqlite, mysql, mariadb: twice_on_one_database }
+conformance! { on postgres, sqlite, mysql, mariadb: twice_on_one_database }
 async fn twice_on_one_database<D: TestDb>(db: D) {
     let [ours, bank] = ["ours", "bank"].map(|side| {
         format!("{}/../examples/tests/fixtures/{side}.csv", env!("CARGO_MANIFEST_DIR"))

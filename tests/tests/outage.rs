@@ -18,15 +18,14 @@ use fence_tests::{
     parked::{OFTEN, Parked, renewals, renewed_after, row},
     servers::{self, Machine, TestDb, keep_data},
     stepper::within,
-    task::spawn,
     witness::real_time_without_server,
 };
 
 /// Like `conformance!`, but each test also gets the [`Machine`] of its server. Each test is a
 /// module, so that tests that run side by side use different servers.
 macro_rules! outages {
-    ($($test:ident $(on $($only:ident $db:ident)|+)?,)+) => {
-        $(outages! { @test $test $($($only $db),+)? })+
+    ($($test:ident $(on $only:ident $db:ident)?,)+) => {
+        $(outages! { @test $test $($only $db)? })+
     };
     (@test $test:ident) => {
         outages! { @test $test postgres PostgresDb, mysql MySqlDb, mariadb MariaDb }
@@ -45,14 +44,11 @@ macro_rules! outages {
 }
 
 outages! {
-    // The first four test the client, so one server for each driver is enough.
-    a_server_that_is_paused_for_less_costs_nothing on postgres PostgresDb | mariadb MariaDb,
-    a_server_that_is_paused_for_longer_costs_the_lease_and_no_restart
-        on postgres PostgresDb | mariadb MariaDb,
-    a_server_that_stays_away_costs_the_lease_and_no_restart
-        on postgres PostgresDb | mariadb MariaDb,
-    a_job_with_a_limit_ends_beside_a_server_that_is_gone on postgres PostgresDb | mariadb MariaDb,
+    a_server_that_is_paused_for_less_costs_nothing,
+    a_server_that_is_paused_for_longer_costs_the_lease_and_no_restart,
     a_server_that_is_killed_and_comes_back_in_time_costs_nothing,
+    a_server_that_stays_away_costs_the_lease_and_no_restart,
+    a_job_with_a_limit_ends_beside_a_server_that_is_gone,
     a_server_that_is_killed_around_a_commit_is_never_said_to_have_done_another_thing,
     a_server_that_is_paused_around_a_commit_is_waited_for,
     a_server_that_is_killed_after_a_run_gives_no_token_twice on postgres PostgresDb,
@@ -165,7 +161,7 @@ async fn a_job_with_a_limit_ends_beside_a_server_that_is_gone<D: TestDb>(db: D, 
             std::future::pending::<Result<(), fence_runtime::Error>>().await
         })
     });
-    let run = spawn(fence.run(stuck.ttl(LONG).max_runtime(TTL)));
+    let run = tokio::spawn(fence.run(stuck.ttl(LONG).max_runtime(TTL)));
     within("it has begun", has_begun).await.unwrap();
     machine.kill().await;
     let started = std::time::Instant::now();

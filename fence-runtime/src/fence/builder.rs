@@ -42,8 +42,6 @@ impl<DB: Backend> Fence<DB> {
             response_timeout: ANSWER_LIMIT,
             protect: Vec::new(),
             unprotect: Vec::new(),
-            #[cfg(feature = "_unchecked")]
-            unchecked: None,
         }
     }
 }
@@ -68,8 +66,6 @@ pub struct FenceBuilder<DB: Backend> {
     pub(super) response_timeout: Duration,
     pub(super) protect: Vec<Protect>,
     pub(super) unprotect: Vec<Protect>,
-    #[cfg(feature = "_unchecked")]
-    pub(super) unchecked: Option<String>,
 }
 
 type Migrate<DB> = for<'c> fn(

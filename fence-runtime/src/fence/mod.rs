@@ -22,8 +22,6 @@ pub(crate) mod run_log;
 pub(crate) mod shutdown;
 pub(crate) mod start;
 pub(crate) mod startup;
-#[cfg(feature = "_unchecked")]
-mod unchecked;
 
 /// Runs [fenced jobs](FencedJob) over one database. Build it once, when the service starts; it is
 /// cheap to clone.

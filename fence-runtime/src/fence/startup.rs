@@ -40,9 +40,13 @@ const LEAST_BUILD_LIMIT: Duration = Duration::from_secs(5);
 const BUILD_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shared<DB>, Error> {
-    let (connections, tables) = set_up(&builder).await?;
+    let mut startup = Startup::connect(&builder).await?;
+    let tables = Box::pin(startup.prepare(&builder, &mut Problems::StopAtFirst)).await?;
+    let (Startup { conn, connections, .. }, pool) = (startup, builder.pool);
+    close(conn).await;
+
     Ok(Shared {
-        pool: builder.pool,
+        pool,
         keeper: Keeper::start(connections.clone(), tables.clone()).await?,
         connections,
         tables: Arc::new(tables),
@@ -62,37 +66,6 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
     })
 }
 
-async fn set_up<DB: Backend>(
-    builder: &FenceBuilder<DB>,
-) -> Result<(Arc<Connections<DB>>, Tables), Error> {
-    #[cfg(feature = "_unchecked")]
-    if let (Some(tables), Some(server)) = (builder.unchecked_tables(), builder.known_server()) {
-        return Ok((connections(builder, connector(builder), server), tables?));
-    }
-    let mut startup = Startup::connect(builder).await?;
-    let tables = Box::pin(startup.prepare(builder, &mut Problems::StopAtFirst)).await?;
-    close(startup.conn).await;
-    Ok((startup.connections, tables))
-}
-
-fn connector<DB: Backend>(builder: &FenceBuilder<DB>) -> Connector<DB> {
-    let (direct, renewal) = (builder.direct.clone(), builder.keeper_options.clone());
-    let mut connector =
-        Connector::new(builder.pool.clone(), direct, renewal, builder.response_timeout);
-    connector.pooler = Some(builder.pooler());
-    connector
-}
-
-fn connections<DB: Backend>(
-    builder: &FenceBuilder<DB>,
-    connector: Connector<DB>,
-    server: SessionSettings,
-) -> Arc<Connections<DB>> {
-    let (idle_limit, pooler) = (idle_limit(builder.default_ttl), builder.pooler());
-    let settings = SessionSettings { idle_limit, pooler, ..server };
-    Connections::new(connector, settings, builder.job_connections)
-}
-
 /// The steps that `build` and `doctor` share.
 pub(crate) struct Startup<DB: Backend> {
     pub(crate) conn: DB::Connection,
@@ -107,17 +80,22 @@ pub(crate) struct Startup<DB: Backend> {
 impl<DB: Backend> Startup<DB> {
     pub(crate) async fn connect(builder: &FenceBuilder<DB>) -> Result<Self, Error> {
         let rules = Rules::new(&builder.protect, &builder.unprotect)?;
-        let connector = connector(builder);
+        let (direct, renewal) = (builder.direct.clone(), builder.keeper_options.clone());
+        let mut connector =
+            Connector::new(builder.pool.clone(), direct, renewal, builder.response_timeout);
+        connector.pooler = Some(builder.pooler());
         let limit = connector.acquire_timeout().max(LEAST_BUILD_LIMIT);
         let connected = connector.retry(|limit| connector.connect(Purpose::Setup, limit)).await;
         let mut conn =
             connected.map_err(|e| not_connected(&connector, Purpose::Setup, e))?.detach();
 
-        let server = answered(limit, DB::Protocol::session_settings(&mut conn));
-        let server = server.await.flatten().map_err(not_checked::<DB>)?;
-        #[cfg(feature = "_unchecked")]
-        builder.remember_server(server);
-        let connections = connections(builder, connector, server);
+        let settings = answered(limit, DB::Protocol::session_settings(&mut conn));
+        let settings = SessionSettings {
+            idle_limit: idle_limit(builder.default_ttl),
+            pooler: builder.pooler(),
+            ..settings.await.flatten().map_err(not_checked::<DB>)?
+        };
+        let connections = Connections::new(connector, settings, builder.job_connections);
 
         Ok(Self { conn, limit, tables: None, connections, rules })
     }
@@ -128,12 +106,8 @@ impl<DB: Backend> Startup<DB> {
         builder: &FenceBuilder<DB>,
         problems: &mut Problems<'_>,
     ) -> Result<Tables, Error> {
-        #[cfg(feature = "_unchecked")]
-        if let (Some(tables), Problems::StopAtFirst) = (builder.unchecked_tables(), &problems) {
-            return self.protect(builder, tables?, problems).await;
-        }
         let FenceBuilder { schema, table_prefix, migrate, .. } = builder;
-        let Self { conn, connections, .. } = self;
+        let Self { conn, connections, rules, .. } = self;
         let (connector, limit, is_pooled) =
             (&connections.connector, self.limit, builder.is_pooled());
         // Before migrating: a transaction pooler would keep the migration lock.
@@ -192,21 +166,8 @@ impl<DB: Backend> Startup<DB> {
             problems.check(Box::pin(check_renewal(connector, conn, &tables, limit)).await)?;
         }
         // Last, so that a service that cannot start leaves its tables writable.
-        self.protect(builder, tables, problems).await
-    }
-
-    /// Installs the triggers of protected tables if requested, and verifies them.
-    async fn protect(
-        &mut self,
-        builder: &FenceBuilder<DB>,
-        tables: Tables,
-        problems: &mut Problems<'_>,
-    ) -> Result<Tables, Error> {
-        let Self { conn, rules, .. } = self;
-        let (limit, is_pooled) = (self.limit, builder.is_pooled());
         #[cfg(feature = "migrate")]
-        if builder.migrate.is_some() {
-            let connector = &self.connections.connector;
+        if migrate.is_some() {
             let installed =
                 super::protect::install(connector, conn, &tables, rules, is_pooled, limit);
             in_time::<DB, _>(MIGRATION_LIMIT, Box::pin(installed)).await?;

@@ -32,14 +32,9 @@ use crate::stepper::{self, Answer, Answers, Session, View};
 pub enum MySqlDb {}
 
 impl MySqlDb {
-    /// An empty database, or `None` after reporting a skip.
+    /// A fresh database, or `None` after reporting a skip.
     pub async fn open() -> Option<InnoDb> {
         InnoDb::open(&MYSQL).await
-    }
-
-    /// As [`open`](Self::open), with fence's tables.
-    pub async fn migrated() -> Option<InnoDb> {
-        Some(Self::open().await?.with_tables().await)
     }
 }
 
@@ -47,14 +42,9 @@ impl MySqlDb {
 pub enum MariaDb {}
 
 impl MariaDb {
-    /// An empty database, or `None` after reporting a skip.
+    /// A fresh database, or `None` after reporting a skip.
     pub async fn open() -> Option<InnoDb> {
         InnoDb::open(&MARIADB).await
-    }
-
-    /// As [`open`](Self::open), with fence's tables.
-    pub async fn migrated() -> Option<InnoDb> {
-        Some(Self::open().await?.with_tables().await)
     }
 }
 
@@ -70,7 +60,6 @@ pub struct InnoDb {
     view: View,
     server: &'static Server,
     private: Option<Arc<PrivateServer>>,
-    is_migrated: bool,
 }
 
 /// Stops a server when its last database is dropped.
@@ -149,12 +138,6 @@ static MARIADB: Product = Product {
     server: OnceLock::new(),
 };
 
-/// Cheaper for short-lived databases. Not for the benchmarks, which are release builds.
-const SMALL_MYSQL: &[&str] =
-    &["--innodb-flush-method=nosync", "--innodb-purge-threads=1", "--innodb-use-native-aio=OFF"];
-/// For servers that start often: MariaDB takes seconds to generate a key at each start.
-const NO_TLS: &str = "--loose-skip-ssl";
-
 impl InnoDb {
     async fn open(product: &'static Product) -> Option<Self> {
         match server(product) {
@@ -170,7 +153,7 @@ impl InnoDb {
     /// in a container, removed with the database. `None` if there is no server, and then a line
     /// `FENCE-SKIP` has been written.
     pub async fn started_with(&self, options: &'static [&'static str]) -> Option<Self> {
-        match start(self.server.product, String::new(), [&[NO_TLS], options].concat()) {
+        match start(self.server.product, String::new(), options) {
             Ok(server) => {
                 let server = &*Box::leak(Box::new(server));
                 Some(Self::on(server, Some(Arc::new(PrivateServer(server)))).await)
@@ -195,30 +178,7 @@ impl InnoDb {
             server.product.mariadb,
             &server.refreshed,
         );
-        let url = with_database(&server.url, &name);
-        Self { url, name, options, pool, view, server, private, is_migrated: false }
-    }
-
-    async fn with_tables(mut self) -> Self {
-        let tables = self.server.tables.get_or_init(async || self.another().await.tables().await);
-        self.sql(tables.await).await;
-        self.is_migrated = true;
-        self
-    }
-
-    /// Migrates, and returns the SQL that creates those of the tables that a running fence uses.
-    async fn tables(&self) -> String {
-        self.fence().await;
-        let mut tables = String::new();
-        for row in self.sql("SHOW FULL TABLES WHERE Table_type = 'BASE TABLE'").await.values {
-            let name = row[0].as_deref().expect("a name");
-            if !["fenced_job_home", "fenced_job_migrations"].contains(&name) {
-                let shown = self.sql(format!("SHOW CREATE TABLE {name}")).await;
-                tables += shown.values[0][1].as_deref().expect("a definition");
-                tables += ";";
-            }
-        }
-        tables
+        Self { url: with_database(&server.url, &name), name, options, pool, view, server, private }
     }
 
     /// The server's version, such as `[8, 4, 2]`.
@@ -249,10 +209,6 @@ impl TestDb for InnoDb {
 
     fn is_mariadb(&self) -> bool {
         self.server.product.mariadb
-    }
-
-    fn migrated_schema(&self) -> Option<&str> {
-        self.is_migrated.then_some(&self.name)
     }
 
     fn url(&self) -> &str {
@@ -341,7 +297,6 @@ struct Server {
     users: Mutex<HashSet<String>>,
     password: String,
     refreshed: tokio::sync::Mutex<Option<Instant>>,
-    tables: tokio::sync::OnceCell<String>,
 }
 
 enum AdminCommand {
@@ -382,11 +337,7 @@ fn user_prefix(run: u32) -> String {
 /// The server, started by the first test that asks, or why there is none.
 fn server(product: &'static Product) -> Result<&'static Server, &'static str> {
     let url = || std::env::var(product.url).ok().filter(|_| !is_kept()).unwrap_or_default();
-    product
-        .server
-        .get_or_init(|| start(product, url(), Vec::new()))
-        .as_ref()
-        .map_err(String::as_str)
+    product.server.get_or_init(|| start(product, url(), &[])).as_ref().map_err(String::as_str)
 }
 
 /// The variable and the URL of MySQL.
@@ -403,7 +354,7 @@ pub(super) fn start_mariadb() -> Result<(&'static str, String), String> {
 fn start(
     product: &'static Product,
     url: String,
-    options: Vec<&'static str>,
+    options: &'static [&'static str],
 ) -> Result<Server, String> {
     let (ready, started) = mpsc::channel();
     std::thread::Builder::new()
@@ -428,13 +379,12 @@ enum NoServer {
 async fn serve(
     product: &'static Product,
     url: String,
-    options: Vec<&'static str>,
+    options: &'static [&'static str],
     ready: mpsc::Sender<Result<Server, NoServer>>,
 ) {
     let start = async {
         let (url, running) = if url.is_empty() {
-            let (url, running) =
-                in_container(product, &options).await.map_err(NoServer::Nowhere)?;
+            let (url, running) = in_container(product, options).await.map_err(NoServer::Nowhere)?;
             (url, Some(running))
         } else {
             (url, None)
@@ -464,7 +414,6 @@ async fn serve(
         users,
         password,
         refreshed: None.into(),
-        tables: Default::default(),
     }));
     Admin { options, connection, orders: taken, mariadb: product.mariadb }.work().await;
 }
@@ -474,7 +423,6 @@ async fn in_container(
     options: &[&'static str],
 ) -> Result<(String, Running), String> {
     let password = format!("{:08x}", run_id());
-    let small = if cfg!(debug_assertions) && !product.mariadb { SMALL_MYSQL } else { &[] };
     let running = container::start(Recipe {
         image: product.image,
         variable: product.variable,
@@ -484,8 +432,8 @@ async fn in_container(
         listen: |port| vec!["--bind-address=127.0.0.1".into(), format!("--port={port}")],
         data: "/var/lib/mysql",
         env: vec![("MYSQL_ROOT_PASSWORD", password.clone())],
-        command: [product.command, small, options].concat(),
-        durable: &["--innodb-flush-log-at-trx-commit=2", NO_TLS],
+        command: [product.command, options].concat(),
+        durable: &["--innodb-flush-log-at-trx-commit=2"],
     })
     .await?;
     Ok((format!("mysql://root:{password}@127.0.0.1:{}/mysql", running.port), running))

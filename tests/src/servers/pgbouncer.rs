@@ -37,17 +37,9 @@ const SETTINGS: &str = "
 pub enum PooledDb {}
 
 impl PooledDb {
-    /// An empty database, or `None` after reporting a skip.
+    /// A fresh database, or `None` after reporting a skip.
     pub async fn open() -> Option<PostgresDb> {
-        Self::pooled(PostgresDb::open().await?)
-    }
-
-    /// As [`open`](Self::open), with fence's tables.
-    pub async fn migrated() -> Option<PostgresDb> {
-        Self::pooled(PostgresDb::migrated().await?)
-    }
-
-    fn pooled(db: PostgresDb) -> Option<PostgresDb> {
+        let db = PostgresDb::open().await?;
         match bouncer(&db.direct(NAME), "") {
             Ok(port) => Some(db.behind(port)),
             Err(why) => {

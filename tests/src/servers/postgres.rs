@@ -15,10 +15,7 @@ use sqlx::{
     ConnectOptions, PgConnection, PgPool, Pool, Postgres,
     postgres::{PgConnectOptions, PgPoolOptions},
 };
-use tokio::sync::{
-    OnceCell,
-    mpsc::{UnboundedSender, unbounded_channel},
-};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use self::admin::{Admin, administer};
 use super::{
@@ -40,32 +37,13 @@ pub struct PostgresDb {
     options: PgConnectOptions,
     /// The port of the PgBouncer through which pools and fences connect.
     pooler: Option<u16>,
-    is_migrated: bool,
     pool: PgPool,
     view: View,
 }
 
 impl PostgresDb {
-    /// An empty database, or `None` after reporting a skip.
+    /// A fresh database, or `None` after reporting a skip.
     pub async fn open() -> Option<Self> {
-        Self::copy_of(None).await
-    }
-
-    /// As [`open`](Self::open), with fence's tables.
-    pub async fn migrated() -> Option<Self> {
-        static TEMPLATE: OnceCell<String> = OnceCell::const_new();
-        let template = TEMPLATE.get_or_try_init(async || {
-            let db = Self::open().await.ok_or(())?;
-            db.fence().await.shutdown(Duration::ZERO).await;
-            let template = format!("{}template", prefix(run_id()));
-            let keep = AdminCommand::Keep { name: db.name.clone(), template: template.clone() };
-            server().expect("it is running").order(keep).expect("a template");
-            Ok::<_, ()>(template)
-        });
-        Self::copy_of(Some(template.await.ok()?)).await
-    }
-
-    async fn copy_of(template: Option<&str>) -> Option<Self> {
         let server = match server() {
             Ok(server) => server,
             Err(why) => {
@@ -75,9 +53,7 @@ impl PostgresDb {
         };
         static NEXT: AtomicU32 = AtomicU32::new(1);
         let name = format!("{}{}", prefix(run_id()), NEXT.fetch_add(1, Ordering::Relaxed));
-        let create =
-            AdminCommand::Create { name: name.clone(), template: template.map(String::from) };
-        server.order(create).unwrap_or_else(|error| {
+        server.order(AdminCommand::Create(name.clone())).unwrap_or_else(|error| {
             panic!(
                 "no fresh database on the PostgreSQL server of the tests: {error} (the role \
                  needs CREATEDB)"
@@ -91,7 +67,6 @@ impl PostgresDb {
             name,
             options,
             pooler: None,
-            is_migrated: template.is_some(),
             pool,
             view,
         })
@@ -140,10 +115,6 @@ impl TestDb for PostgresDb {
 
     fn is_pooled(&self) -> bool {
         self.pooler.is_some()
-    }
-
-    fn migrated_schema(&self) -> Option<&str> {
-        self.is_migrated.then_some("public")
     }
 
     fn pool(&self) -> &Pool<Postgres> {
@@ -211,15 +182,7 @@ struct Server {
 }
 
 enum AdminCommand {
-    Create {
-        name: String,
-        template: Option<String>,
-    },
-    /// Renames a database and closes it to connections, so that it can be copied.
-    Keep {
-        name: String,
-        template: String,
-    },
+    Create(String),
     Drop(String),
 }
 
@@ -302,12 +265,6 @@ async fn serve(ready: mpsc::Sender<Result<Server, NoServer>>) {
 
 async fn in_container() -> Result<(String, Running), String> {
     let password = format!("{:08x}", run_id());
-    // Each CREATE and DROP DATABASE scans the buffers and forces a checkpoint. Not for the
-    // benchmarks, which are release builds.
-    let small: &[&str] = match cfg!(debug_assertions) {
-        true => &["-c", "shared_buffers=32MB", "-c", "full_page_writes=off"],
-        false => &[],
-    };
     let running = container::start(Recipe {
         image: "postgres:18",
         variable: "FENCE_TEST_POSTGRES_IMAGE",
@@ -327,21 +284,19 @@ async fn in_container() -> Result<(String, Running), String> {
         env: vec![
             ("POSTGRES_PASSWORD", password.clone()),
             ("POSTGRES_HOST_AUTH_METHOD", "password".into()),
-            // Huge pages make each new backend a little cheaper. The benchmarks do not use them.
-            (
-                "GLIBC_TUNABLES",
-                format!("glibc.malloc.hugetlb={}", u8::from(cfg!(debug_assertions))),
-            ),
         ],
         // No data has to survive a crash. Many connections, because several tests at once have 32
         // contenders each.
-        command: [
-            &["postgres", "-c", "fsync=off", "-c", "synchronous_commit=off"],
-            &["-c", "max_connections=600"][..],
-            small,
-        ]
-        .concat(),
-        durable: &["-c", "synchronous_commit=on", "-c", "full_page_writes=on"],
+        command: vec![
+            "postgres",
+            "-c",
+            "fsync=off",
+            "-c",
+            "synchronous_commit=off",
+            "-c",
+            "max_connections=600",
+        ],
+        durable: &["-c", "synchronous_commit=on"],
     })
     .await?;
     Ok((format!("postgres://postgres:{password}@127.0.0.1:{}/postgres", running.port), running))

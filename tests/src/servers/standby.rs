@@ -61,12 +61,9 @@ impl Cluster {
         let what_to_do = "start Docker, with host networking";
         let cluster = Self::container().await.map_err(|why| skip("postgres", &why, what_to_do));
         let cluster = cluster.ok()?;
-        // The images of `.ci/images.sh` already have the result of an `initdb`.
         let init = format!(
-            "if [ -d /usr/share/pg-template ]; then cp -a /usr/share/pg-template $PGDATA
-             else initdb --no-sync -E UTF8 --locale=C -U postgres -A trust; fi
-             echo \"ALTER ROLE postgres PASSWORD '$PGPASSWORD'\" | postgres --single -F postgres
-             sed -i 's/trust$/password/' $PGDATA/pg_hba.conf
+            "echo $PGPASSWORD >/nodes/password
+             initdb --no-sync -E UTF8 --locale=C -U postgres -A password --pwfile=/nodes/password
              echo \"{SETTINGS}\" >>$PGDATA/postgresql.conf"
         );
         cluster.primary.shell(&init).await;

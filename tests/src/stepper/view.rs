@@ -15,7 +15,7 @@ use super::{
 };
 
 /// The time between two queries of a view.
-const LOOK: Duration = Duration::from_millis(10);
+const LOOK: Duration = Duration::from_millis(2);
 
 /// What the server says about who waits for whom. Cheap to clone.
 #[derive(Clone)]

@@ -9,7 +9,7 @@ use fence_tests::{
 
 use crate::support::{HOUR, fence, now, schedule};
 
-conformance! { on postgres, sqlite, mariadb: actions_take_effect_and_are_recorded }
+conformance! { on postgres, sqlite, mysql, mariadb: actions_take_effect_and_are_recorded }
 
 async fn actions_take_effect_and_are_recorded<D: TestDb>(db: D) {
     let url = db.url();

@@ -12,7 +12,7 @@ use sqlx::{ConnectOptions, SqlitePool, sqlite::SqliteSynchronous};
 
 use crate::support::{Reader, fence, format_2};
 
-conformance! { empty on mysql, mariadb: broken_innodb_tables_and_a_limited_user }
+conformance! { on mysql, mariadb: broken_innodb_tables_and_a_limited_user }
 
 async fn broken_innodb_tables_and_a_limited_user(db: InnoDb) {
     fence(db.url(), "migrate", 0);

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use fence_runtime::{Backend, FenceCtx, fenced_job};
-use fence_tests::{app::eventually, conformance, servers::TestDb, task::spawn};
+use fence_tests::{app::eventually, conformance, servers::TestDb};
 
 use crate::support::fence;
 
@@ -20,7 +20,7 @@ async fn did_it_run_why_not_and_run_it_again<D: TestDb>(db: D) {
     let builder = db.builder(db.pool().clone()).history(Duration::from_hours(24));
     let service = builder.build().await.unwrap();
     let scheduler = service.scheduler().job(bill::<D::Db>).poll_interval(Duration::from_millis(50));
-    let scheduler = spawn(scheduler.run());
+    let scheduler = tokio::spawn(scheduler.run());
     let recorded = async |outcome: &str| {
         let sql = format!("SELECT count(*) FROM fenced_job_history WHERE outcome = '{outcome}'");
         eventually(outcome, async || db.int(&sql).await == 1).await;
@@ -58,20 +58,19 @@ async fn an_outage_fails_the_check_until_its_last_period_is_resolved<D: TestDb>(
     let service = db.builder(db.pool().clone()).default_ttl(Duration::from_hours(1));
     let service = service.build().await.unwrap();
     let since = SystemTime::now() - Duration::from_hours(4 * 365 * 24);
-    // More than the default limit, and than one batch of the scheduler.
-    let tenants = service.scheduler().each(async || anyhow::Ok(0..70), |it| invoice(it, since));
+    let tenants = service.scheduler().each(async || anyhow::Ok(0..300), |it| invoice(it, since));
     let mut replica = tenants.stepped();
-    while db.int("SELECT count(*) FROM fenced_job_done").await < 70 {
+    while db.int("SELECT count(*) FROM fenced_job_done").await < 300 {
         replica.step().await;
     }
     let check = |code| fence(db.url(), "status --check", code);
-    check(1).has(&["70 given up", "210 units of work unfinished"]);
-    fence(db.url(), "unfinished tenant:69", 0).has(&["given_up", "returned 503", "3 units"]);
+    check(1).has(&["300 given up", "900 units of work unfinished"]);
+    fence(db.url(), "unfinished tenant:299", 0).has(&["given_up", "returned 503", "3 units"]);
     let all = fence(db.url(), "unfinished --all --json", 0);
-    assert_eq!((all.each("work", "lease").len(), &all.json()["total"]), (210, &210.into()));
+    assert_eq!((all.each("work", "lease").len(), &all.json()["total"]), (900, &900.into()));
     fence(db.url(), "unfinished tennant", 2);
 
-    for tenant in 1..70 {
+    for tenant in 1..300 {
         let lease = format!("tenant:{tenant}").parse().unwrap();
         assert_eq!(service.admin().dismiss(&lease, None, None, "why").await.unwrap(), 3);
     }
@@ -84,6 +83,6 @@ async fn an_outage_fails_the_check_until_its_last_period_is_resolved<D: TestDb>(
     fence(db.url(), &format!("rerun tenant:0 {} -y -m why", keys[2].as_str().unwrap()), 0);
     check(1);
     replica.step().await;
-    check(0).has(&["70 ok"]);
+    check(0).has(&["300 ok"]);
     fence(db.url(), "unfinished", 0).has(&["No work is unfinished"]);
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use crate::support::{HOUR, PASSWORD, Reader, command, failure, fence, format_2, now, schedule};
 
-conformance! { empty on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_reader_sees_an_outage_and_its_history,
     format_2_is_readable_and_reports_what_is_unknown,
 }

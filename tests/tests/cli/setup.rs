@@ -7,7 +7,7 @@ use fence_tests::{
 
 use crate::support::{Reader, fence, format_2};
 
-conformance! { empty on postgres, sqlite, mysql, mariadb: printed_and_applied_sql_agree }
+conformance! { on postgres, sqlite, mysql, mariadb: printed_and_applied_sql_agree }
 
 async fn printed_and_applied_sql_agree<D: TestDb>(db: D) {
     let run =

@@ -20,7 +20,7 @@ use fence_tests::{
 };
 use sqlx::{AssertSqlSafe, ConnectOptions};
 
-conformance! { empty:
+conformance! {
     every_test_has_its_own_database,
     answers_are_text_and_errors_have_codes,
     an_owner_is_driven_step_by_step,

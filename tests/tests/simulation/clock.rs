@@ -11,7 +11,6 @@ use std::{
 use fence_tests::{
     proxy::Route,
     servers::{InnoDb, PostgresDb, SqliteDb, TestDb},
-    task::spawn,
 };
 use libsqlite3_sys as sqlite;
 use sqlx::{Pool, mysql::MySqlSslMode, pool::PoolOptions};
@@ -97,9 +96,9 @@ impl Settable for InnoDb {
         let (direct, now) = (self.options("simulated"), now.clone());
         let (listener, server) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), direct.server());
         let through = direct.through(listener.local_addr().unwrap().port());
-        spawn(async move {
+        tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                spawn(forward(client, server.clone(), now.clone()));
+                tokio::spawn(forward(client, server.clone(), now.clone()));
             }
         });
         PoolOptions::new().connect_lazy_with(through.ssl_mode(MySqlSslMode::Disabled))

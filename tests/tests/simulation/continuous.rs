@@ -6,9 +6,7 @@ use fence_runtime::{
     Fence, Work,
     admin::{Health, Selector},
 };
-use fence_tests::{
-    app::eventually, conformance, jobs::job, parked::HOUR, stepper::within, task::spawn,
-};
+use fence_tests::{app::eventually, conformance, jobs::job, parked::HOUR, stepper::within};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
@@ -129,7 +127,7 @@ async fn a_crash_loop_backs_off_and_becomes_overdue<D: Settable>(db: D) {
 async fn a_looping_job_recovers_under_repeat<D: Settable>(db: D) {
     let (service, (runs, mut started)) = (Service::new(db).await, mpsc::unbounded_channel());
     let job = move || relay::<D>("a", runs.clone()).ttl(DAY).renew(Duration::from_millis(50));
-    spawn(service.fence.repeat(SECOND, job));
+    tokio::spawn(service.fence.repeat(SECOND, job));
     drop(within("it starts", started.recv()).await);
     let _running = within("it restarts", started.recv()).await;
     assert_eq!(service.status(LEASE).await.0, Health::Failing);

@@ -16,7 +16,7 @@ use crate::{
     service::{LEASE, Service, daily, lease},
 };
 
-conformance! { on sqlite, postgres, mariadb: a_dismissed_period_stays_dismissed }
+conformance! { on sqlite, postgres, mysql, mariadb: a_dismissed_period_stays_dismissed }
 
 mod once {
     use super::*;

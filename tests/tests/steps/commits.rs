@@ -8,7 +8,6 @@ use fence_tests::{
     parked::HOUR,
     proxy::{Mode, Proxy, Route},
     servers::ConnectOptionsOf,
-    task::spawn,
 };
 
 use super::*;
@@ -79,7 +78,7 @@ where
     ConnectOptionsOf<D::Db>: Route,
 {
     let (proxy, fence) = behind_proxy(&db).await;
-    let run = spawn(fence.run(severed::<D>(&proxy)));
+    let run = tokio::spawn(fence.run(severed::<D>(&proxy)));
     await_lookups(&proxy).await;
     proxy.deliver();
     assert_eq!(run.await.unwrap().unwrap(), 1);
@@ -91,7 +90,7 @@ where
     ConnectOptionsOf<D::Db>: Route,
 {
     let (proxy, fence) = behind_proxy(&db).await;
-    let run = spawn(fence.run(severed::<D>(&proxy)));
+    let run = tokio::spawn(fence.run(severed::<D>(&proxy)));
     await_lookups(&proxy).await;
     let hint = if D::NAME == "mysql" { " FORCE INDEX (PRIMARY)" } else { "" };
     db.sql(format!("UPDATE fenced_job_leases{hint} SET leased_until = {}", D::EXPIRED)).await;

@@ -4,7 +4,7 @@ use std::{collections::HashMap, time::Duration};
 
 use anyhow::bail;
 use fence_runtime::{ErrorKind, RunError};
-use fence_tests::{conformance, servers::SqliteDb, task::spawn};
+use fence_tests::{conformance, servers::SqliteDb};
 use serde::{Deserialize, Serialize};
 
 use super::*;
@@ -143,7 +143,7 @@ async fn a_swallowed_shutdown_completes_nothing(db: SqliteDb) {
             Box::pin(async move {
                 let lines = ctx.batches("lines", 0, async |tx, at: i64| {
                     let fence = stopped.clone();
-                    spawn(async move { fence.shutdown(Duration::from_secs(60)).await });
+                    tokio::spawn(async move { fence.shutdown(Duration::from_secs(60)).await });
                     ctx.stopping().await;
                     add::<SqliteDb>(tx, &format!("line {at}")).await.map(|_| Some(at + 1))
                 });

@@ -23,7 +23,7 @@ use tokio::{
 
 use super::*;
 
-conformance! { on postgres, pgbouncer, sqlite, mysql:
+conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
     every_debit_and_line_exists_once,
 }
 
@@ -40,7 +40,7 @@ const POOLED: &str = "FENCE_TEST_PAYOUTS_POOLED";
 
 async fn every_debit_and_line_exists_once<D: TestDb>(db: D) {
     // Each kind of fault happens at least once.
-    const PAYOUTS: i64 = 80;
+    const PAYOUTS: i64 = 200;
     let keys = pay_out(&db, PAYOUTS, true).await;
     let lines = |id| (0..LINES).map(move |line| format!("line {id} {line}"));
     let mut expected =
@@ -224,7 +224,7 @@ async fn work<D: TestDb>(url: &str) {
         anyhow::Ok(Vec::from_iter(ids.map(|id| id.parse::<i64>().unwrap())))
     };
     let pay = |id: i64| {
-        let job = job(format!("account:{}", id % 75), move |ctx| {
+        let job = job(format!("account:{}", id % 150), move |ctx| {
             Box::pin(pay::<D>(ctx, bank, id, has_steps))
         });
         job.work(Work::once(format!("payout:{id}")).backoff(TTL / 40, TTL / 4))

@@ -14,7 +14,7 @@ use fence_tests::{conformance, jobs::token_of};
 
 use super::*;
 
-conformance! { empty on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_retry_continues_after_the_last_record,
     a_stale_owner_records_nothing,
     the_database_rejects_a_second_commit,

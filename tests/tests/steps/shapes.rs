@@ -7,13 +7,13 @@ use std::sync::{
 
 use anyhow::ensure;
 use fence_runtime::{Lease, Protect, Written, fenced_job, terminal_write};
-use fence_tests::{conformance, servers::PostgresDb, task::spawn};
+use fence_tests::{conformance, servers::PostgresDb};
 use futures_util::future::try_join_all;
 use sqlx::{Postgres, Transaction};
 
 use super::*;
 
-conformance! { on postgres, sqlite, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     steps_run_concurrently,
     a_lent_transaction_commits_on_ok,
 }
@@ -64,7 +64,7 @@ async fn a_spawned_method_writes_a_protected_table(db: PostgresDb) {
     let service = Arc::new(Payouts { calls: 0.into(), prefix: "p".into() });
     let pay = || {
         let (fence, service) = (fence.clone(), service.clone());
-        spawn(async move { fence.run(service.pay("a")).await })
+        tokio::spawn(async move { fence.run(service.pay("a")).await })
     };
     pay().await.unwrap().unwrap_err();
     assert_eq!(pay().await.unwrap().unwrap(), "!");

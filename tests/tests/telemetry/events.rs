@@ -14,7 +14,6 @@ use fence_tests::{
     parked::{HOUR, OFTEN},
     proxy::{Mode, Proxy},
     servers::{PostgresDb, SqliteDb, TestDb, postgres, sqlite},
-    task::spawn,
 };
 use sqlx::Sqlite;
 use tokio::sync::oneshot;
@@ -62,7 +61,7 @@ fn endless(lease: &str) -> TestJob {
 async fn runs_are_counted_by_job_and_outcome() {
     let (_db, fence) = setup().await;
     let bill = |job: TestJob| fence.run(job.work(named("bill")));
-    let running = spawn(bill(endless("tenant:0").renew(OFTEN)));
+    let running = tokio::spawn(bill(endless("tenant:0").renew(OFTEN)));
     rises("renewal_duration_seconds_count", "bill").await;
     assert!(bill(token_of("tenant:0")).await.unwrap_err().is_contended());
     assert_eq!(runs("bill", "failed"), Some(0.0), "`increase` needs a sample before the failure");
@@ -70,7 +69,7 @@ async fn runs_are_counted_by_job_and_outcome() {
     running.abort();
     running.await.unwrap_err();
     bill(failing("tenant:1")).await.unwrap_err();
-    spawn(bill(job("tenant:2", |_| panic!("on purpose")))).await.unwrap_err();
+    tokio::spawn(bill(job("tenant:2", |_| panic!("on purpose")))).await.unwrap_err();
     bill(token_of("")).await.unwrap_err();
     assert_eq!(value("last_success_timestamp_seconds", "bill"), None);
     let before = UNIX_EPOCH.elapsed().unwrap().as_secs_f64();

@@ -117,19 +117,12 @@ impl Admin {
         }
         let admin = &mut self.connection;
         match order {
-            AdminCommand::Create { name, template } => {
-                let template = template.as_deref().unwrap_or("DEFAULT");
+            AdminCommand::Create(name) => {
                 // Copying the template's files past the shared buffers makes CREATE quicker, and
                 // DROP much quicker. Before PostgreSQL 15 it is the only way.
                 let has_strategy = admin.server_version_num() >= Some(150_000);
                 let strategy = if has_strategy { "STRATEGY FILE_COPY" } else { "" };
-                execute(admin, format!("CREATE DATABASE {name} TEMPLATE {template} {strategy}"))
-                    .await
-            }
-            AdminCommand::Keep { name, template } => {
-                refuse_connections(admin, &name).await?;
-                disconnect(admin, &name).await?;
-                execute(admin, format!("ALTER DATABASE {name} RENAME TO {template}")).await
+                execute(admin, format!("CREATE DATABASE {name} {strategy}")).await
             }
             AdminCommand::Drop(name) => drop_database(admin, &name).await,
         }

@@ -10,13 +10,13 @@ use fence_tests::{
 use super::*;
 use crate::schema::upgrade::roles::{create_user, drop_user};
 
-fence_tests::conformance! { empty on postgres, sqlite, mysql, mariadb:
+fence_tests::conformance! { on postgres, sqlite, mysql, mariadb:
     format_2_has_leases_and_actions_until_it_is_migrated,
 }
 
 mod servers {
     use super::*;
-    fence_tests::conformance! { empty on postgres, mysql, mariadb:
+    fence_tests::conformance! { on postgres, mysql, mariadb:
         a_missing_privilege_never_looks_healthy,
         steps_need_the_privileges_in_the_manual,
     }

@@ -5,7 +5,6 @@ use fence_tests::{
     app::eventually,
     proxy::{Proxy, Route},
     servers::{ConnectOptionsOf, sqlite},
-    task::spawn,
 };
 use sqlx::Pool;
 
@@ -71,7 +70,7 @@ async fn two_operators_store_one_request<D: TestDb>(db: D) {
     let mut first = rig.db.session("first").await;
     first.ok("BEGIN; UPDATE fenced_job_state SET updated_at = updated_at").await;
     let admin = Admin::builder(rig.db.pool_as("second", 1)).build().await.unwrap();
-    let second = spawn(async move { admin.trigger(&name("a"), None, "why").await });
+    let second = tokio::spawn(async move { admin.trigger(&name("a"), None, "why").await });
     rig.db.view().blocked_as("second").await;
     let row = "'first', 'a', 'bill', 'trigger', 'request/first', 1, 1, 1, 'why', 1";
     first.ok(format!("INSERT INTO fenced_job_requests VALUES ({row}); COMMIT")).await;
@@ -116,7 +115,7 @@ async fn dismiss_while_a_request_starts<D: TestDb>(rig: &Rig<D>) -> u64 {
                  work_key, owner_token) VALUES ('a', 'bill', 'request/r', '', 1, 'k', 'new')";
     acquire.ok(start).await;
     let admin = Admin::builder(rig.db.pool_as("operator", 1)).build().await.unwrap();
-    let dismissal = spawn(async move { admin.dismiss(&name("a"), None, None, "why").await });
+    let dismissal = tokio::spawn(async move { admin.dismiss(&name("a"), None, None, "why").await });
     rig.db.view().blocked_as("operator").await;
     acquire.ok("COMMIT").await;
     dismissal.await.unwrap().unwrap()

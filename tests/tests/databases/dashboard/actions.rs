@@ -16,7 +16,7 @@ async fn is_paused(db: &SqliteDb) -> bool {
     db.int("SELECT count(paused) FROM fenced_job_leases").await > 0
 }
 
-conformance! { on postgres, sqlite, mariadb: a_lease_is_found_paused_and_resumed }
+conformance! { on postgres, sqlite, mysql, mariadb: a_lease_is_found_paused_and_resumed }
 
 async fn a_lease_is_found_paused_and_resumed<D: TestDb>(db: D) {
     let fence = db.fence().await;

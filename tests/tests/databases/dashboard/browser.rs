@@ -15,7 +15,6 @@ use fence_runtime::{Error, FenceCtx, dashboard::Dashboard, fenced_job};
 use fence_tests::{
     app::eventually,
     servers::{SqliteDb, TestDb, skip},
-    task::spawn,
     witness,
 };
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -51,7 +50,7 @@ async fn an_operator_searches_pauses_and_reruns() {
         .scheduler()
         .each(|| async { Ok::<_, Error>(TENANTS) }, move |tenant| bill(tenant, seen.clone()))
         .poll_interval(Duration::from_millis(50));
-    let scheduler = spawn(scheduler.run());
+    let scheduler = tokio::spawn(scheduler.run());
     let successes =
         || db.int("SELECT count(*) FROM fenced_job_history WHERE outcome = 'succeeded'");
     eventually("the first runs", || async { successes().await == 3 }).await;
@@ -61,7 +60,7 @@ async fn an_operator_searches_pauses_and_reruns() {
     let url = format!("http://{}/ops/jobs", listener.local_addr().unwrap());
     let (stop, stopped) = oneshot::channel::<()>();
     let server = axum::serve(listener, Router::new().nest_service("/ops/jobs", dashboard));
-    spawn(server.with_graceful_shutdown(async { _ = stopped.await }).into_future());
+    tokio::spawn(server.with_graceful_shutdown(async { _ = stopped.await }).into_future());
 
     // The list refreshes between the keys, which go to whatever has the focus.
     browser.client.goto(&url).await.unwrap();
@@ -141,7 +140,7 @@ async fn an_outage_is_seen_and_repaired_in_three_clicks() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
     let dashboard = Dashboard::new(fence.admin()).actions(true).local_router();
-    spawn(axum::serve(listener, dashboard).into_future());
+    tokio::spawn(axum::serve(listener, dashboard).into_future());
     let done = || db.int("SELECT count(*) FROM fenced_job_done");
     let listed = || db.int("SELECT count(*) FROM fenced_job_state WHERE unit LIKE 'unfinished%'");
     eventually("the outage", || async { (done().await, listed().await) == (5, 4) }).await;

@@ -12,7 +12,6 @@ use fence_tests::{
     jobs::job,
     proxy::Route,
     servers::{InnoDb, PostgresDb, SqliteFile, TestDb},
-    task::spawn,
 };
 use sqlx::{
     pool::PoolOptions,
@@ -23,14 +22,14 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::{connecting_with, drop_user, login, new_user, write};
 
-conformance! { empty on postgres:
+conformance! { on postgres:
     build_waits_for_a_late_server,
     direct_options_follow_a_rotated_password,
     a_read_outlives_the_idle_timeout_of_transactions,
 }
 
 mod innodb {
-    fence_tests::conformance! { empty on mysql, mariadb: the_server_counts_no_aborted_connection }
+    fence_tests::conformance! { on mysql, mariadb: the_server_counts_no_aborted_connection }
     use super::the_server_counts_no_aborted_connection;
 }
 
@@ -48,15 +47,17 @@ async fn build_waits_for_a_late_server(db: PostgresDb) {
         let pool = PgPoolOptions::new().acquire_timeout(Duration::from_secs(seconds));
         Fence::builder(pool.connect_lazy_with(options.clone())).migrate().build()
     };
-    let patient = spawn(build(60));
+    let patient = tokio::spawn(build(60));
     let error = build(2).await.unwrap_err().to_string();
     assert!(error.contains("refused") && error.contains("127.0.0.1"), "{error}");
     assert!(!patient.is_finished());
     let (listener, server) = (socket.listen(16).unwrap(), db.options("a").server());
-    spawn(async move {
+    tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
             let mut server = TcpStream::connect(&server).await.unwrap();
-            spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+            tokio::spawn(
+                async move { tokio::io::copy_bidirectional(&mut client, &mut server).await },
+            );
         }
     });
     write::<PostgresDb>(&patient.await.unwrap().unwrap(), "SELECT 1").await.unwrap();

@@ -12,13 +12,12 @@ use fence_tests::{
     proxy::Proxy,
     servers::{InnoDb, TestDb},
     stepper::{Gate, processes},
-    task::spawn,
 };
 use sqlx::MySqlPool;
 
 use super::{drop_user, login, new_user};
 
-conformance! { empty on mysql, mariadb: a_demoted_server_gets_no_write, doctor_names_the_privilege }
+conformance! { on mysql, mariadb: a_demoted_server_gets_no_write, doctor_names_the_privilege }
 
 /// The cases share a server of their own. Each uses connections from before the demotion.
 async fn a_demoted_server_gets_no_write(db: InnoDb) {
@@ -84,7 +83,7 @@ async fn a_completion_record_waits_for_a_primary(db: &InnoDb) {
         })
     });
     let fence = builder.build().await.unwrap();
-    let run = spawn(fence.run(returns.ttl(HOUR).work(Work::once("key"))));
+    let run = tokio::spawn(fence.run(returns.ttl(HOUR).work(Work::once("key"))));
     gate.reached().await;
     db.sql("SET GLOBAL read_only = 1").await;
     let before = proxy.connections();
@@ -102,7 +101,7 @@ async fn a_batch_behind_the_demotion_costs_no_attempt(db: &InnoDb) {
     let (lease, work) = ("batch".parse().unwrap(), crate::schedule::yearly().max_attempts(1));
     fence.pause(&lease, "until it is registered").await.unwrap();
     let scheduler = fence.scheduler().poll_interval(Duration::from_millis(20));
-    spawn(scheduler.job(move || token_of("batch").work(work.clone())).run());
+    tokio::spawn(scheduler.job(move || token_of("batch").work(work.clone())).run());
     let is_one = async |sql: &str| eventually(sql, async || db.int(sql).await == 1).await;
     is_one("SELECT count(*) FROM fenced_job_state").await;
     // The demotion follows the COMMIT of the acquire.

@@ -16,10 +16,10 @@ use sqlx::pool::PoolOptions;
 
 use super::write;
 
-conformance! { empty on postgres, mysql: silent_connections_are_replaced }
+conformance! { on postgres, mysql: silent_connections_are_replaced }
 
 mod innodb {
-    fence_tests::conformance! { empty on mysql, mariadb: a_read_on_a_replica_is_rejected }
+    fence_tests::conformance! { on mysql, mariadb: a_read_on_a_replica_is_rejected }
     use super::a_read_on_a_replica_is_rejected;
 }
 

@@ -13,7 +13,7 @@ use tracing::instrument::WithSubscriber;
 
 use super::{connecting_with, drop_user, new_user};
 
-conformance! { empty on postgres:
+conformance! { on postgres:
     each_hooked_pool_has_its_own_leases,
     existing_tables_stay_in_use_despite_the_hook,
     two_tables_in_use_must_be_named,
@@ -23,7 +23,7 @@ conformance! { empty on postgres:
 }
 
 mod innodb {
-    fence_tests::conformance! { empty on mysql, mariadb:
+    fence_tests::conformance! { on mysql, mariadb:
         a_hook_selects_the_database,
         table_grants_are_enough_to_tell_tenants_apart,
     }

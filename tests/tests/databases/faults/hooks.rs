@@ -20,7 +20,7 @@ use sqlx::{Connection, pool::PoolOptions, postgres::PgPoolOptions};
 
 use super::{connecting_with, write};
 
-conformance! { empty on postgres:
+conformance! { on postgres:
     a_search_path_does_not_reach_another_run,
     before_acquire_runs_once_in_each_runs_task,
     after_release_runs_when_the_run_ends,
@@ -31,7 +31,7 @@ conformance! { empty on postgres:
 }
 
 mod every_driver {
-    fence_tests::conformance! { empty on postgres, mysql, mariadb, sqlite:
+    fence_tests::conformance! { on postgres, mysql, mariadb, sqlite:
         no_hook_makes_a_connection_writable,
     }
     use super::no_hook_makes_a_connection_writable;

@@ -12,12 +12,11 @@ use fence_tests::{
     owner::Named,
     servers::{PostgresDb, TestDb},
     stepper::LIMIT,
-    task::spawn,
 };
 use futures_util::{StreamExt, future::join_all};
 use sqlx::{ConnectOptions, PgConnection, Postgres, postgres::PgPoolOptions};
 
-conformance! { empty on pgbouncer:
+conformance! { on pgbouncer:
     in_the_way_of_the_fence_it_is_refused,
     a_transaction_pooler_is_rejected_before_migrating,
     a_session_pooler_works_after_opting_in,
@@ -201,7 +200,7 @@ async fn nothing_stays(db: &PostgresDb, fence: Fence<Postgres>) {
 }
 
 async fn eight_builders_migrate_at_once(db: PostgresDb) {
-    let builders = (0..4).flat_map(|_| both_modes(&db)).map(|it| spawn(it.build()));
+    let builders = (0..4).flat_map(|_| both_modes(&db)).map(|it| tokio::spawn(it.build()));
     for built in join_all(builders).await {
         built.unwrap().unwrap().run(token_of(LEASE).wait(LIMIT)).await.unwrap();
     }

@@ -16,13 +16,13 @@ use sqlx::{ConnectOptions, pool::PoolOptions};
 
 use super::{drop_user, login, new_user, write};
 
-conformance! { empty on postgres, mysql, mariadb:
+conformance! { on postgres, mysql, mariadb:
     jobs_share_the_connections_that_renewal_leaves,
     renewal_takes_a_connection_back,
 }
 
 mod diagnosis {
-    fence_tests::conformance! { empty on postgres: a_server_that_fills_up_later_is_named }
+    fence_tests::conformance! { on postgres: a_server_that_fills_up_later_is_named }
     use super::a_server_that_fills_up_later_is_named;
 }
 

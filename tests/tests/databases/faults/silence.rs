@@ -17,7 +17,7 @@ use sqlx::{AssertSqlSafe, Executor, pool::PoolOptions};
 
 use super::{drop_user, login, new_user};
 
-conformance! { empty on postgres, mysql, mariadb: silence_fails_an_attempt_and_slowness_does_not }
+conformance! { on postgres, mysql, mariadb: silence_fails_an_attempt_and_slowness_does_not }
 
 const TTL: Duration = Duration::from_secs(5);
 const WAYS: [&str; 5] = ["executor", "one row", "terminal", "read", "connection"];

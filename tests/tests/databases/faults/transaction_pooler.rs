@@ -22,7 +22,7 @@ use sqlx::{
 
 use super::connecting_with;
 
-conformance! { empty on pgbouncer:
+conformance! { on pgbouncer:
     an_unsuitable_pooler_is_rejected,
     it_works_without_named_statements_and_on_one_server_connection,
     a_hook_that_needs_a_session_is_rejected,

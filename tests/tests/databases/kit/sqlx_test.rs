@@ -9,7 +9,7 @@ use fence_tests::{
 
 use super::*;
 
-conformance! { empty on postgres, sqlite, mariadb: the_kit_works_under_sqlx_test }
+conformance! { on postgres, sqlite, mysql, mariadb: the_kit_works_under_sqlx_test }
 
 async fn the_kit_works_under_sqlx_test<D: TestDb>(db: D) {
     let mut child = tokio::process::Command::new(std::env::current_exe().unwrap());

@@ -15,7 +15,7 @@ use fence_tests::{
     servers::TestDb,
 };
 
-conformance! { on postgres, sqlite, mariadb:
+conformance! { on postgres, mysql, mariadb, sqlite:
     a_floor_is_what_the_next_token_is_above,
     a_floor_ends_the_holders_term,
     a_floor_that_makes_no_sense_is_refused,

@@ -15,17 +15,16 @@ use fence_tests::{
     proxy::{Proxy, Route},
     servers::{ConnectOptionsOf, TestDb},
     stepper::within,
-    task::spawn,
     witness::{real_time, whole_machine},
 };
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 // The same code decides on every database when a run asks again.
-conformance! { on sqlite: the_next_of_many_begins_soon, nobody_is_passed_over_for_long }
+conformance! { on postgres, sqlite: the_next_of_many_begins_soon, nobody_is_passed_over_for_long }
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mariadb:
+    fence_tests::conformance! { on postgres, mysql, mariadb:
         a_lock_that_passes_is_no_contention,
         who_waits_for_an_open_transaction_asks_seldom,
     }
@@ -116,7 +115,7 @@ where
     let mut somebody = db.session("somebody").await;
     somebody.ok("BEGIN; SELECT 1 FROM fenced_job_leases FOR UPDATE").await;
     let before = proxy.round_trips();
-    let run = spawn(fence.run(token_of(LEASE)));
+    let run = tokio::spawn(fence.run(token_of(LEASE)));
     // The first question has found the row locked when the second one is answered.
     eventually("it asks again", async || proxy.round_trips() >= before + 2).await;
     somebody.ok("ROLLBACK").await;

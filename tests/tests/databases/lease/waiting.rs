@@ -18,33 +18,32 @@ use fence_tests::{
     refuse::{refuse, refuse_no_more},
     servers::{ConnectOptionsOf, TestDb},
     stepper::{processes, within},
-    task::spawn,
     witness::real_time,
 };
 use sqlx::{Sqlite, sqlite::SqlitePoolOptions};
 use tokio::time::Instant;
 
-conformance! { on postgres, mariadb, sqlite:
+conformance! { on postgres, mysql, sqlite:
+    it_starts_when_the_holder_has_ended,
+    it_gives_up_in_time_and_says_who_has_it,
     a_holder_that_is_gone_is_followed_when_its_lease_has_expired,
     each_of_many_has_its_turn,
     no_connection_is_held_between_two_looks,
     a_table_that_is_restored_meanwhile_gives_out_no_token_twice,
+    time_to_wait_is_no_time_to_live,
 }
 
 mod on_one_database {
     use super::*;
 
     conformance! { on sqlite:
-        it_starts_when_the_holder_has_ended,
-        it_gives_up_in_time_and_says_who_has_it,
-        time_to_wait_is_no_time_to_live,
         a_pool_that_is_closed_ends_it,
         dropped_it_holds_nothing,
     }
 }
 
 mod servers {
-    fence_tests::conformance! { on postgres, mariadb:
+    fence_tests::conformance! { on postgres, mysql, mariadb:
         a_connection_that_is_cut_does_not_end_it,
         a_connection_that_the_server_ends_does_not_end_it,
         an_error_that_ends_a_connection_does_not_end_it,
@@ -148,7 +147,7 @@ async fn a_holder_that_is_gone_is_followed_when_its_lease_has_expired<D: TestDb>
 async fn each_of_many_has_its_turn<D: TestDb>(db: D) {
     let fences = [db.fence_as("a").await, db.fence_as("b").await];
     let a = Owner::start(&db, "first", LEASE).await.unwrap();
-    let waiting = (0..6).map(|n| spawn(fences[n % 2].run(token_of(LEASE).wait(LONG))));
+    let waiting = (0..6).map(|n| tokio::spawn(fences[n % 2].run(token_of(LEASE).wait(LONG))));
     let waiting: Vec<_> = waiting.collect();
     a.end().await.unwrap();
     let mut tokens = Vec::new();
@@ -162,7 +161,7 @@ async fn each_of_many_has_its_turn<D: TestDb>(db: D) {
 async fn no_connection_is_held_between_two_looks<D: TestDb>(db: D) {
     let (fence, pool) = pool_of_one(&db).await;
     let a = Owner::start(&db, "a", LEASE).await.unwrap();
-    let waiting = spawn(fence.run(token_of(LEASE).wait(LONG)));
+    let waiting = tokio::spawn(fence.run(token_of(LEASE).wait(LONG)));
     for _ in 0..20 {
         let mut conn = within("the only connection", pool.acquire()).await.unwrap();
         D::run(&mut conn, "SELECT 1").await.unwrap();
@@ -178,7 +177,7 @@ async fn no_connection_is_held_between_two_looks<D: TestDb>(db: D) {
 async fn a_pool_that_is_closed_ends_it<D: TestDb>(db: D) {
     let (fence, pool) = pool_of_one(&db).await;
     let a = Owner::start(&db, "a", LEASE).await.unwrap();
-    let waiting = spawn(fence.run(token_of(LEASE).wait(LONG)));
+    let waiting = tokio::spawn(fence.run(token_of(LEASE).wait(LONG)));
     within("the pool is closed", pool.close()).await;
     let error = within("the run ends", waiting).await.unwrap().unwrap_err();
     assert!(
@@ -255,7 +254,7 @@ where
     let (proxy, builder) = Proxy::before_pool(&db, 1).await;
     let fence = builder.build().await.unwrap();
     let a = Owner::start(&db, "a", LEASE).await.unwrap();
-    let waiting = spawn(fence.run(token_of(LEASE).wait(LONG)));
+    let waiting = tokio::spawn(fence.run(token_of(LEASE).wait(LONG)));
     for _ in 0..3 {
         let before = proxy.round_trips();
         eventually("it has looked", async || proxy.round_trips() > before).await;
@@ -282,7 +281,7 @@ where
 async fn a_connection_that_the_server_ends_does_not_end_it<D: TestDb>(db: D) {
     let fence = db.fence_as("b").await;
     let a = Owner::start(&db, "a", LEASE).await.unwrap();
-    let waiting = spawn(fence.run(token_of(LEASE).wait(LONG)));
+    let waiting = tokio::spawn(fence.run(token_of(LEASE).wait(LONG)));
     let mut c = db.session("c").await;
     for _ in 0..3 {
         let (lock, unlock) = match D::NAME {
@@ -353,7 +352,7 @@ async fn a_long_write_transaction_does_not_end_it<D: TestDb<Db = Sqlite>>(db: D)
     let fence = impatient(&db).await;
     let mut a = Owner::start(&db, "a", LEASE).await.unwrap();
     a.ok(Begin(TxOptions::new())).await;
-    let waiting = spawn(fence.run(token_of("free").wait(LONG)));
+    let waiting = tokio::spawn(fence.run(token_of("free").wait(LONG)));
     // The file can still be read, so the run sees that the lease is held.
     let RunError::Contended(contended) = fence.run(token_of(LEASE)).await.unwrap_err() else {
         panic!("it is held")
@@ -407,7 +406,7 @@ where
     let fence = builder.response_timeout(Duration::from_secs(6)).build().await.unwrap();
     let a = Owner::start(&db, "a", LEASE).await.unwrap();
     proxy.set_at(D::ACQUIRE, Mode::Swallow);
-    let waiting = spawn(fence.run(token_of(LEASE).wait(LONG)));
+    let waiting = tokio::spawn(fence.run(token_of(LEASE).wait(LONG)));
     // Longer than the limit for an answer and the time to get a connection.
     let error = tokio::time::timeout(Duration::from_secs(75), waiting)
         .await

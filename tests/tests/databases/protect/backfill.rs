@@ -8,7 +8,7 @@ use sqlx::{
 
 use super::*;
 
-conformance! { empty on postgres, sqlite, mysql, mariadb: the_recipe_works_and_leaves_no_bypass }
+conformance! { on postgres, sqlite, mysql, mariadb: the_recipe_works_and_leaves_no_bypass }
 
 const MANUAL: &str = include_str!("../../../../fence-runtime/docs/protected_tables.md");
 

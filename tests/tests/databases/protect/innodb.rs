@@ -5,7 +5,7 @@ use fence_tests::{conformance, servers::InnoDb};
 
 use super::*;
 
-conformance! { empty on mysql, mariadb:
+conformance! { on mysql, mariadb:
     build_reports_writes_that_no_trigger_stops,
     writes_fail_once_the_definer_is_dropped,
     a_restore_without_the_definer_is_reported,

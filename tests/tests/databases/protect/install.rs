@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 
 use super::*;
 
-conformance! { empty on postgres, pgbouncer, sqlite, mysql, mariadb:
+conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
     replicas_install_together,
     printed_sql_protects_a_running_format_2_service,
     build_reports_unknown_names_and_later_migrations,
@@ -20,7 +20,7 @@ conformance! { empty on postgres, pgbouncer, sqlite, mysql, mariadb:
 
 mod servers {
     use super::*;
-    conformance! { empty on postgres, mysql, mariadb:
+    conformance! { on postgres, mysql, mariadb:
         a_busy_table_is_retried_while_writes_and_renewals_pass,
         a_table_in_another_schema_is_protected,
         a_service_role_verifies_and_writes,
@@ -29,7 +29,7 @@ mod servers {
 
 mod timeout {
     use super::*;
-    conformance! { empty on postgres: the_wait_for_a_busy_table_ends }
+    conformance! { on postgres: the_wait_for_a_busy_table_ends }
 }
 
 async fn replicas_install_together<D: TestDb>(db: D) {

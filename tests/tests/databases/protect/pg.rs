@@ -4,7 +4,7 @@ use fence_tests::{app::eventually, conformance, servers::PostgresDb};
 
 use super::*;
 
-conformance! { empty on postgres:
+conformance! { on postgres:
     copy_and_truncate_need_the_lease,
     partitions_are_protected,
     inheriting_tables_are_protected,

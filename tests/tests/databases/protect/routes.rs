@@ -7,7 +7,6 @@ use fence_tests::{
     conformance,
     jobs::Body,
     parked::{HOUR, OFTEN, renewals},
-    task::spawn,
 };
 use sqlx::Pool;
 
@@ -64,7 +63,7 @@ async fn try_routes<D: TestDb>(db: &D, fence: &Fence<D::Db>, table: &str) -> Vec
             answers.push(D::run(&mut tx, &sql).await);
             tx.commit().await?;
             answers.push(D::run(&mut own, &sql).await);
-            answers.push(spawn(async move { object.write(sql).await }).await.unwrap()?);
+            answers.push(tokio::spawn(async move { object.write(sql).await }).await.unwrap()?);
             Ok(answers)
         })
     });

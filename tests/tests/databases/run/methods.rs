@@ -10,17 +10,20 @@ use fence_tests::{
     conformance,
     servers::TestDb,
     stepper::within,
-    task::spawn,
 };
 use sqlx::{Pool, Sqlite};
 use tokio::sync::Notify;
 use tracing::{Span, instrument, instrument::WithSubscriber};
 
-conformance! { on sqlite:
-    a_method_runs_once_under_its_lease,
-    a_service_in_an_arc_repeats_and_starts_its_jobs,
-    methods_with_one_name_are_different_jobs,
-    spans_have_the_names_of_the_functions,
+conformance! { on postgres, sqlite, mysql, mariadb: a_method_runs_once_under_its_lease }
+
+mod once {
+    use super::*;
+    conformance! { on sqlite:
+        a_service_in_an_arc_repeats_and_starts_its_jobs,
+        methods_with_one_name_are_different_jobs,
+        spans_have_the_names_of_the_functions,
+    }
 }
 
 struct Billing<DB: Backend> {
@@ -65,7 +68,7 @@ async fn a_service_in_an_arc_repeats_and_starts_its_jobs(db: impl TestDb<Db = Sq
     db.sql(RUNS).await;
     let (fence, billing) = (db.fence().await, Arc::new(Billing::new(db.pool())));
     let (jobs, service) = (fence.clone(), billing.clone());
-    let repeating = spawn(async move {
+    let repeating = tokio::spawn(async move {
         jobs.repeat(Duration::from_secs(1), || service.invoice(7, "may")).await;
     });
     within("the first run", billing.ran.notified()).await;

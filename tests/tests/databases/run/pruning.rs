@@ -9,7 +9,6 @@ use fence_tests::{
     jobs::token_of,
     parked::{HOUR, Parked},
     servers::{TestDb, postgres, sqlite},
-    task::spawn,
 };
 
 conformance! { on postgres, sqlite, mysql, mariadb:
@@ -140,7 +139,7 @@ async fn a_record_that_is_renewed_after_it_was_read_is_kept() {
     insert(&db, DONE, [expired(&db, "a", "key")]).await;
     let mut tx = db.pool().begin().await.unwrap();
     sqlx::query("UPDATE fenced_job_done SET kept_until = NULL").execute(&mut *tx).await.unwrap();
-    let pruning = spawn(async move { fence.prune().await });
+    let pruning = tokio::spawn(async move { fence.prune().await });
     let waiting = "SELECT count(*) FROM pg_stat_activity \
                    WHERE datname = current_database() AND wait_event_type = 'Lock'";
     eventually("the DELETE waits", async || db.int(waiting).await > 0).await;

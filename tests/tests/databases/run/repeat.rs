@@ -10,7 +10,6 @@ use fence_tests::{
     parked::HOUR,
     servers::TestDb,
     stepper::within,
-    task::spawn,
 };
 use tracing::Level;
 
@@ -35,7 +34,7 @@ async fn nothing_but_a_shutdown_ends_it<D: TestDb>(db: D) {
                     3 => panic!("as a job may"),
                     4 => Err(anyhow::Error::msg(Unspeakable)),
                     _ => {
-                        spawn(async move { stopping.shutdown(HOUR).await });
+                        tokio::spawn(async move { stopping.shutdown(HOUR).await });
                         ctx.stopping().await;
                         Err(anyhow::anyhow!("half-way"))
                     }
@@ -67,7 +66,7 @@ async fn a_pause_is_told_once<D: TestDb>(db: D) {
         runs += 1;
         if runs == 3 {
             let stopping = stopping.clone();
-            spawn(async move { stopping.shutdown(HOUR).await });
+            tokio::spawn(async move { stopping.shutdown(HOUR).await });
         }
         token_of(lease.as_str())
     });
@@ -88,7 +87,7 @@ async fn a_shutdown_ends_its_pause<D: TestDb>(db: D) {
         ran.send(()).unwrap();
         token_of("admin:reconciliation")
     });
-    let jobs = spawn(jobs);
+    let jobs = tokio::spawn(jobs);
     runs.recv().await.unwrap();
     within("both end", async { tokio::join!(fence.shutdown(HOUR), jobs).1 }).await.unwrap();
 }

@@ -22,7 +22,7 @@ use fence_tests::{
 };
 use sqlx::{Database, Pool, pool::PoolOptions};
 
-conformance! { on postgres, mariadb:
+conformance! { on postgres, mysql, mariadb:
     acquire_is_one_round_trip,
     asking_for_work_that_is_done_is_one_round_trip,
     a_release_is_one_round_trip,
@@ -35,7 +35,7 @@ conformance! { on postgres, mariadb:
 
 /// On these servers the fence has to ask again and again. PostgreSQL waits for the lock itself.
 mod on_innodb {
-    fence_tests::conformance! { on mariadb: a_revocation_rests_between_two_tries }
+    fence_tests::conformance! { on mysql, mariadb: a_revocation_rests_between_two_tries }
     use super::a_revocation_rests_between_two_tries;
 }
 
@@ -75,7 +75,7 @@ where
             .unwrap();
         let keeper = direct.through(at_keeper.port());
         let fence =
-            db.verifier(pool.clone()).keeper_options(keeper).migrate().build().await.unwrap();
+            Fence::builder(pool.clone()).keeper_options(keeper).migrate().build().await.unwrap();
         Arc::new(Self { fence, pool, at_pool, at_keeper, db })
     }
 

@@ -14,7 +14,6 @@ use fence_tests::{
     rounds, seeded_rng,
     servers::{ConnectOptionsOf, TestDb},
     stepper::within,
-    task::{JoinHandle, spawn},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use sqlx::Pool;
@@ -22,10 +21,13 @@ use tokio::{
     io::{AsyncBufReadExt, BufReader},
     signal::unix::{SignalKind, signal},
     sync::oneshot,
+    task::JoinHandle,
     time::timeout,
 };
 
 conformance! { on postgres, sqlite, mariadb:
+    jobs_have_time_to_end,
+    who_does_not_end_is_dropped_and_named,
     a_pool_that_was_closed_first,
     a_lease_that_cannot_be_released_does_not_keep_it,
     a_process_that_is_told_to_stop,
@@ -35,8 +37,6 @@ mod on_one_database {
     use super::*;
 
     conformance! { on sqlite:
-        jobs_have_time_to_end,
-        who_does_not_end_is_dropped_and_named,
         a_second_call_may_be_shorter,
         a_job_that_blocks_its_thread_is_named,
         a_job_that_is_always_ready_is_dropped,
@@ -66,7 +66,7 @@ async fn start<DB: Backend>(
         begun.send(()).unwrap();
         body
     });
-    let run = spawn(fence.run(job.ttl(HOUR).on_lost(on_lost)));
+    let run = tokio::spawn(fence.run(job.ttl(HOUR).on_lost(on_lost)));
     within("the job runs", runs).await.unwrap();
     run
 }
@@ -95,7 +95,7 @@ async fn jobs_have_time_to_end<D: TestDb>(db: D) {
     let others = Parked::for_good(&next, "another").await;
     let mut waiting = Box::pin(fence.run(token_of("another").wait(HOUR)));
     assert!(timeout(Duration::from_millis(100), &mut waiting).await.is_err());
-    let waiting = spawn(waiting);
+    let waiting = tokio::spawn(waiting);
     assert!(within("it ends", fence.shutdown(HOUR)).await.is_empty());
     run.await.unwrap().unwrap();
     for run in [waiting.await.unwrap(), fence.run(token_of("one more")).await] {
@@ -208,7 +208,7 @@ where
     // Creates the lease's row, so that the next acquire is a takeover.
     fence.run(token_of(LEASE)).await.unwrap();
     proxy.set_at(D::ACQUIRE, Mode::Hold);
-    let run = spawn(fence.run(token_of(LEASE).ttl(HOUR)));
+    let run = tokio::spawn(fence.run(token_of(LEASE).ttl(HOUR)));
     eventually("it is asked for", async || proxy.mode() == Mode::Hold).await;
     let ended = within("it ends", async {
         tokio::join!(fence.shutdown(HOUR), async { proxy.set(Mode::Pass) }).0
@@ -255,7 +255,7 @@ async fn serve<DB: Backend>(url: &str) {
     let mut told_to_stop = signal(SignalKind::terminate()).unwrap();
     let fence = Fence::builder(Pool::<DB>::connect(url).await.unwrap()).build().await.unwrap();
     let working = fence.clone();
-    spawn(async move {
+    tokio::spawn(async move {
         for round in 0.. {
             let step = job(LEASE, move |ctx| {
                 Box::pin(async move {

@@ -11,7 +11,6 @@ use fence_tests::{
     log,
     servers::{SqliteFile, TestDb},
     stepper::Gate,
-    task::spawn,
 };
 use sqlx::Sqlite;
 use tracing::Level;
@@ -81,7 +80,7 @@ async fn a_failure_is_logged_and_returned(db: SqliteFile) {
     assert!(matches!(&*lines, [line] if line.len() < 5000 && !line.contains('\x1b')));
 
     let panics = job::<_, (), Error>(&lease, |_| Box::pin(async { panic!("a bug") }));
-    assert!(spawn(fence.start(panics).await.unwrap()).await.unwrap_err().is_panic());
+    assert!(tokio::spawn(fence.start(panics).await.unwrap()).await.unwrap_err().is_panic());
     assert_eq!(logged(&lease, Level::ERROR, "a bug").len(), 1);
 }
 

@@ -1,7 +1,7 @@
 //! Which occurrences run after downtime, a schedule edit or a jump of the clock.
 
 use fence_runtime::RunError;
-use fence_tests::{conformance, log, servers::PostgresDb, task::spawn};
+use fence_tests::{conformance, log, servers::PostgresDb};
 use sqlx::Postgres;
 use tracing::Level;
 
@@ -269,7 +269,7 @@ async fn an_unconfirmed_rollback_across_an_edit_warns(db: PostgresDb) {
 
 async fn the_scheduler_follows_the_clock_back(db: PostgresDb) {
     let Service { db, fence, .. } = Service::new(db).await;
-    spawn(scheduler(&fence).job(|| writing::<PostgresDb>(LEASE, every_day(0))).run());
+    tokio::spawn(scheduler(&fence).job(|| writing::<PostgresDb>(LEASE, every_day(0))).run());
     let days = ["2027-01-01", "2031-01-01", "2027-01-02"];
     for (at, day) in days.iter().enumerate() {
         clock::set(&db, &format!("{day} 00:00")).await;

@@ -1,7 +1,7 @@
 //! Schedule edits together with time zones, requests and generations.
 
 use fence_runtime::RunError;
-use fence_tests::{conformance, jobs::token_of, servers::PostgresDb, task::spawn};
+use fence_tests::{conformance, jobs::token_of, servers::PostgresDb};
 
 use super::*;
 
@@ -44,7 +44,7 @@ async fn a_new_zone_bills_each_month_once(db: PostgresDb) {
             .unwrap();
         assert_eq!(months.recv().await, Some((month - 1, month)));
     }
-    spawn(scheduler(&fence).job(move || bill("America/New_York")).run());
+    tokio::spawn(scheduler(&fence).job(move || bill("America/New_York")).run());
     for month in [3, 4] {
         let key = format!("2027-0{month}-01");
         fence.admin().rerun(&LEASE.parse().unwrap(), None, &key, "again").await.unwrap();
@@ -71,7 +71,7 @@ async fn a_request_from_before_an_edit_keeps_its_period(db: PostgresDb) {
     clock::set(&db, "2027-01-02 12:00").await;
     fence.run(failing::<PostgresDb>(LEASE, daily(2))).await.unwrap_err();
     fence.admin().trigger(&lease, None, "before the deploy").await.unwrap();
-    spawn(scheduler(&fence).job(move || writing::<PostgresDb>(LEASE, daily(3))).run());
+    tokio::spawn(scheduler(&fence).job(move || writing::<PostgresDb>(LEASE, daily(3))).run());
     // The request can finish first. On the next day, the former schedule would still be due.
     let stored = "SELECT schedule FROM fenced_job_state WHERE unit = 'schedule'";
     await_rows(&db, stored, &["0 3 * * * UTC"]).await;
@@ -100,7 +100,7 @@ async fn days_that_are_missed_after_an_edit_keep_their_periods(db: PostgresDb) {
 async fn a_waiting_job_records_its_generation(db: PostgresDb) {
     let work = || Work::cron("@daily", "UTC");
     let fence = start(&db, work()).await;
-    spawn(scheduler(&fence).job(move || token_of(LEASE).work(work()).generation(2)).run());
+    tokio::spawn(scheduler(&fence).job(move || token_of(LEASE).work(work()).generation(2)).run());
     await_rows(&db, "SELECT generation FROM fenced_job_generations", &["2"]).await;
     let older = fence.run(token_of(LEASE).generation(1)).await;
     assert!(matches!(older, Err(RunError::Superseded(_))));

@@ -7,7 +7,6 @@ use fence_tests::{
     log,
     proxy::{Proxy, Route},
     servers::ConnectOptionsOf,
-    task::spawn,
 };
 use tokio::sync::oneshot;
 
@@ -29,7 +28,7 @@ async fn every_run_has_its_outcome<D: TestDb>(db: D) {
     let (fence, key) = (replica(&db, "a").await, || Work::once("März's \\"));
     fence.run(failing::<D>(LEASE, key())).await.unwrap_err();
     let panics: TestJob<D> = job(LEASE, |_| Box::pin(async { panic!("as a job may") }));
-    spawn(fence.run(panics.work(key()))).await.unwrap_err();
+    tokio::spawn(fence.run(panics.work(key()))).await.unwrap_err();
     fence.run(token_of(LEASE).work(key())).await.unwrap();
     assert!(fence.run(token_of(LEASE).work(key())).await.unwrap_err().is_done());
     fence.run(token_of(LEASE)).await.unwrap();

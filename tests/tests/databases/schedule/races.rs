@@ -5,7 +5,6 @@ use fence_tests::{
     proxy::{Mode, Proxy, Route},
     servers::ConnectOptionsOf,
     stepper::{Gate, Task},
-    task::spawn,
 };
 
 use super::*;
@@ -56,7 +55,7 @@ where
     db.sql("UPDATE fenced_job_state SET retry_at = 0").await;
     let key = db.text("SELECT work_key FROM fenced_job_state").await.unwrap();
     proxy.set_at(ACQUIRE, Mode::Hold);
-    spawn(scheduler(&a).job(job).run());
+    tokio::spawn(scheduler(&a).job(job).run());
     sent(&proxy).await;
     db.sql(format!(
         "INSERT INTO fenced_job_done (lease_name, work_key, fence_token, done_at) \
@@ -87,7 +86,7 @@ where
 
     db.sql("DELETE FROM fenced_job_history").await;
     proxy.mute_at(ACQUIRE);
-    spawn(scheduler(&fence).job(move || job("in a batch")).run());
+    tokio::spawn(scheduler(&fence).job(move || job("in a batch")).run());
     lose_response().await;
     await_rows(&db, RUNS, &["dropped 1", "succeeded 1"]).await;
 }
@@ -106,10 +105,10 @@ where
             Ok(())
         }))
     });
-    let old = spawn(b.run(old));
+    let old = tokio::spawn(b.run(old));
     gate.reached().await;
     db.sql(format!("UPDATE fenced_job_leases SET leased_until = {}", D::EXPIRED)).await;
-    spawn(scheduler(&a).job(|| writing::<D>(LEASE, yearly())).run());
+    tokio::spawn(scheduler(&a).job(|| writing::<D>(LEASE, yearly())).run());
     sent(&proxy).await;
     proxy.set_at(ACQUIRE, Mode::Pass);
     eventually("it tries again", async || !proxy.is_armed() || db.fence_token(LEASE).await > 1)
@@ -145,7 +144,7 @@ async fn a_contender_does_not_wait_for_a_commit<D: TestDb>(db: D) {
     let (a, b) = (replica(&db, "a").await, replica(&db, "b").await);
     let parked =
         || -> TestJob<D> { job(LEASE, |_| Box::pin(std::future::pending())).work(yearly()) };
-    spawn(a.run(parked().generation(1)));
+    tokio::spawn(a.run(parked().generation(1)));
     await_rows(&db, RUNS, &["- 1"]).await;
     let mut commit = db.session("commit").await;
     commit.ok("BEGIN; UPDATE fenced_job_leases SET progress = 'committing'").await;
@@ -163,7 +162,7 @@ where
     ConnectOptionsOf<D::Db>: Route,
 {
     let ((proxy, a), b) = (behind_proxy(&db, Mode::Pass).await, replica(&db, "b").await);
-    spawn(scheduler(&a).job(|| writing::<D>(LEASE, yearly())).run());
+    tokio::spawn(scheduler(&a).job(|| writing::<D>(LEASE, yearly())).run());
     await_rows(&db, RUNS, &["succeeded 1"]).await;
     let (key, token) = (db.text("SELECT work_key FROM effects").await, db.fence_token(LEASE).await);
     proxy.set_at(ACQUIRE, Mode::Hold);
@@ -189,7 +188,7 @@ async fn a_last_attempt_is_not_given_up_while_it_can_commit<D: TestDb>(db: D) {
             Ok(())
         }))
     });
-    let late = spawn(a.run(late.work(work())));
+    let late = tokio::spawn(a.run(late.work(work())));
     gate.reached().await;
     db.sql("UPDATE fenced_job_leases SET leased_until = acquired_at").await;
     repeat_once::<D>(&b, failing::<D>(LEASE, work())).await;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use fence_tests::{conformance, task::spawn};
+use fence_tests::conformance;
 
 use super::*;
 
@@ -30,7 +30,7 @@ async fn one_replica_carries_out_a_request<D: TestDb>(db: D) {
             })
             .work(yearly())
         });
-        spawn(jobs.run());
+        tokio::spawn(jobs.run());
     }
     await_rows(&db, RUNS, &["succeeded 1"]).await;
     let key = db.text("SELECT work_key FROM effects").await.unwrap();
@@ -65,7 +65,7 @@ async fn a_request_repairs_work_that_was_given_up<D: TestDb>(db: D) {
         })
         .work(yearly().backoff(POLL, POLL).max_attempts(2))
     });
-    spawn(jobs.run());
+    tokio::spawn(jobs.run());
     await_rows(&db, "SELECT count(given_up) FROM fenced_job_state", &["1"]).await;
     let key = fence.admin().trigger(&lease, None, "try").await.unwrap().work_key;
     await_rows(&db, PENDING, &["0"]).await;
@@ -96,7 +96,7 @@ async fn a_rerun_does_not_repeat_a_retry_that_came_first<D: TestDb>(db: D) {
     db.sql(format!("{EFFECTS}; UPDATE fenced_job_requests SET requested_at = requested_at - 1"))
         .await;
     fence.run(job()).await.unwrap();
-    spawn(scheduler(&fence).job(job).run());
+    tokio::spawn(scheduler(&fence).job(job).run());
     await_rows(&db, PENDING, &["0"]).await;
     assert_eq!(db.int("SELECT count(*) FROM effects").await, 1);
 }

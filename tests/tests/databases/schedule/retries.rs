@@ -1,6 +1,6 @@
 //! Attempts and backoff, which all replicas share.
 
-use fence_tests::{conformance, log, task::spawn};
+use fence_tests::{conformance, log};
 
 use super::*;
 
@@ -62,7 +62,7 @@ async fn a_crash_counts_and_a_deploy_does_not<D: TestDb>(db: D) {
             })
             .work(work())
         });
-        let running = spawn(jobs.run());
+        let running = tokio::spawn(jobs.run());
         assert_eq!(fence_tests::stepper::within("it starts", starts.recv()).await, Some(Some(1)));
         (fence, running)
     };

@@ -6,13 +6,13 @@ use std::sync::{
 };
 
 use fence_runtime::{Error, fenced_job};
-use fence_tests::{conformance, log, servers::SqliteDb, task::spawn};
+use fence_tests::{conformance, log, servers::SqliteDb};
 use sqlx::Sqlite;
 use tokio::sync::Semaphore;
 
 use super::*;
 
-conformance! { on postgres, mariadb: replicas_share_tenants_that_come_and_go }
+conformance! { on postgres, mysql, mariadb, sqlite: replicas_share_tenants_that_come_and_go }
 
 mod once {
     use super::*;
@@ -31,7 +31,7 @@ async fn replicas_share_tenants_that_come_and_go<D: TestDb>(db: D) {
         let list = move || std::future::ready(anyhow::Ok(tenants.lock().unwrap().clone()));
         let bill = |n| writing::<D>(&format!("tenant:{n}"), yearly());
         let jobs = scheduler(&replica(&db, who).await).reload_interval(POLL * 5);
-        spawn(jobs.each(list, bill).run());
+        tokio::spawn(jobs.each(list, bill).run());
     }
     let effects = "SELECT count(*), count(DISTINCT lease) FROM effects";
     let active = "SELECT count(next_at) FROM fenced_job_state";
@@ -145,7 +145,7 @@ async fn report(
 async fn jobs_may_borrow_and_be_methods(db: SqliteDb) {
     let (fence, shared) = (db.fence().await, Arc::new(Billing::default()));
     let billing = shared.clone();
-    spawn(async move {
+    tokio::spawn(async move {
         let jobs = fence.scheduler().job(|| report(&billing));
         jobs.each(|| billing.tenants(), |tenant| billing.bill(tenant)).run().await;
     });

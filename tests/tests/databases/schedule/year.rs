@@ -2,14 +2,10 @@
 
 use std::{future::pending, sync::Arc};
 
-use fence_tests::{
-    conformance,
-    servers::PostgresDb,
-    task::{JoinHandle, spawn},
-};
+use fence_tests::{conformance, servers::PostgresDb};
 use jiff::{ToSpan, civil::date};
 use sqlx::Postgres;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, task::JoinHandle};
 
 use super::*;
 
@@ -49,7 +45,7 @@ async fn start(db: &PostgresDb, daily: &'static str) -> (Fence<Postgres>, JoinHa
             () = crash.notified() => std::mem::forget(jobs),
         }
     };
-    (fence, spawn(process))
+    (fence, tokio::spawn(process))
 }
 
 async fn each_occurrence_has_one_effect_or_is_recorded(db: PostgresDb) {

@@ -12,7 +12,7 @@ use sqlx::{Executor, Postgres, postgres::PgPoolOptions};
 
 use super::run_tenants;
 
-conformance! { empty on postgres:
+conformance! { on postgres:
     a_hook_may_deallocate,
     a_job_may_deallocate,
     plans_from_empty_tables_suit_large_ones,

@@ -11,7 +11,7 @@ use fence_tests::{
 
 use super::run_tenants;
 
-conformance! { empty on mysql: runs_add_no_digests }
+conformance! { on mysql: runs_add_no_digests }
 
 /// `texts` lists the server's entries.
 async fn assert_bounded<D: TestDb>(fence: &Fence<D::Db>, texts: impl AsyncFn() -> Vec<String>) {

@@ -16,7 +16,7 @@ use fence_tests::{
 };
 use sqlx::AssertSqlSafe;
 
-conformance! { on postgres, sqlite, sqlite_rollback, mariadb:
+conformance! { on postgres, sqlite, sqlite_rollback, mysql, mariadb:
     the_next_run_may_begin_with_the_last_write,
     what_comes_after_it_is_refused,
     where_it_comes_to_nothing_the_lease_is_kept,
@@ -37,7 +37,7 @@ mod with_deferred_constraints {
 }
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mariadb:
+    fence_tests::conformance! { on postgres, mysql, mariadb:
         a_renewal_that_arrives_after_it_is_no_loss,
         another_transaction_of_the_job_is_still_fenced,
         a_takeover_that_waits_for_it_is_in_nobodys_way,

@@ -12,7 +12,6 @@ use fence_tests::{
     parked::HOUR,
     servers::{PostgresDb, SqliteDb, TestDb},
     stepper::{Gate, within},
-    task::spawn,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use sea_orm::{
@@ -106,7 +105,7 @@ async fn bill_twice<DB: OrmBackend>(ctx: &FenceCtx<DB>, between: Gate) -> Result
 
 async fn a_stale_owner_inserts_nothing<D: TestDb<Db: OrmBackend>>(db: D) {
     let (fence, between) = (fence_with_bills(&db).await, Gate::new("between the writes"));
-    let stale = spawn(fence.run(bill_twice(between.clone())));
+    let stale = tokio::spawn(fence.run(bill_twice(between.clone())));
     between.reached().await;
     assert!(db.expire("bills").await);
     assert_eq!(free_soon(&db.fence().await, "bills").await, 2);

@@ -4,7 +4,7 @@
 //! `SQLX_OFFLINE_DIR` set to that folder, and a `DATABASE_URL` that has the table of [`invoices`].
 
 use fence_runtime::{Error, ErrorKind, FenceCtx, FencedTx, Written, fenced_job, terminal_write};
-use fence_tests::{conformance, servers::TestDb, task::spawn};
+use fence_tests::{conformance, servers::TestDb};
 use sqlx::{MySql, Postgres, Row, Sqlite, query, query_as, query_scalar};
 
 use super::returning::invoices;
@@ -65,7 +65,7 @@ macro_rules! returns_rows {
                 Ok(())
             }
 
-            spawn(invoices(&db).await.run(bill(5))).await.unwrap().unwrap();
+            tokio::spawn(invoices(&db).await.run(bill(5))).await.unwrap().unwrap();
             assert_eq!(db.int("SELECT min(id) FROM invoices").await, 3);
         }
     };

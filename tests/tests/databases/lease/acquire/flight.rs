@@ -249,7 +249,7 @@ async fn stale_retriers_do_not_hide_an_expired_lease<D: Server>(db: D) {
     );
     let (mut looks, mut hidden) = (0, 0);
     // Hundreds of steps, so the timeout of the test applies and not that of one step.
-    while looks < 200 || refusals.load(SeqCst) < 6 * RETRIERS {
+    while looks < 200 || refusals.load(SeqCst) < 50 * RETRIERS {
         looks += 1;
         hidden += usize::from(db.sql(&look).await.values.is_empty());
     }

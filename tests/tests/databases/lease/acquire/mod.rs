@@ -18,7 +18,6 @@ use fence_tests::{
     owner::{FOR_GOOD, Owner},
     servers::{MariaDb, MySqlDb, PostgresDb, SqliteDb, SqliteRollbackDb, TestDb, on},
     stepper::{Gate, Task, within},
-    task::spawn,
 };
 use futures_util::future::join_all;
 use sqlx::pool::PoolOptions;
@@ -52,7 +51,7 @@ macro_rules! whatever_the_default {
             #[test]
             fn [<$name _ $level _ $test>]() {
                 let level = stringify!($level).replace('_', " ");
-                on($db::migrated, async |db| $test(db, Some(&level)).await);
+                on($db::open, async |db| $test(db, Some(&level)).await);
             }
         }
     };
@@ -122,8 +121,7 @@ async fn fence_with<D: TestDb>(db: &D, who: &str, default: Option<&str>) -> Fenc
         })
     });
     let keeper = db.options(&format!("{who} keeper"));
-    let fence = db
-        .verifier(pool.connect_lazy_with(db.options(who)))
+    let fence = Fence::builder(pool.connect_lazy_with(db.options(who)))
         .keeper_options(keeper)
         .holder(who)
         .migrate();
@@ -169,7 +167,7 @@ async fn cycles_raise_the_token<D: TestDb>(db: D, default: Option<&str>) {
     let tokens = Arc::new(Mutex::new(Vec::with_capacity(cycles)));
     let workers = fences(&db, default, 2).await.into_iter().map(|fence| {
         let tokens = tokens.clone();
-        spawn(async move {
+        tokio::spawn(async move {
             while tokens.lock().unwrap().len() < cycles {
                 let tokens = tokens.clone();
                 let note = job("cycles", move |ctx| {

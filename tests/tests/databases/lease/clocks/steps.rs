@@ -24,7 +24,7 @@ use fence_tests::{
 
 use super::LEASE;
 
-conformance! { on postgres, sqlite, mariadb:
+conformance! { on postgres, mysql, mariadb, sqlite:
     back_nobody_takes_over_and_nobody_relies_on_it_for_longer,
     back_a_release_stays_one,
     forward_the_lease_is_free_and_its_holder_refused,

@@ -26,7 +26,7 @@ use tokio::{
 
 use super::LEASE;
 
-conformance! { on postgres, mariadb: a_worker_whose_clock_is_wrong_and_jumps }
+conformance! { on postgres, mysql, mariadb: a_worker_whose_clock_is_wrong_and_jumps }
 
 const TTL: Duration = Duration::from_secs(3);
 const HOUR: i64 = 3600;

@@ -17,12 +17,12 @@ use sqlx::{AssertSqlSafe, Executor, mysql::MySqlPoolOptions};
 use super::LEASE;
 
 mod on_postgres {
-    fence_tests::conformance! { empty on postgres: whatever_the_server_says_the_time_is }
+    fence_tests::conformance! { on postgres: whatever_the_server_says_the_time_is }
     use super::whatever_the_server_says_the_time_is;
 }
 
 mod on_innodb {
-    fence_tests::conformance! { empty on mysql, mariadb: whatever_the_session_says_the_time_is }
+    fence_tests::conformance! { on mysql, mariadb: whatever_the_session_says_the_time_is }
     use super::whatever_the_session_says_the_time_is;
 }
 

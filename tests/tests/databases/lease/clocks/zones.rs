@@ -12,7 +12,7 @@ use sqlx::pool::PoolOptions;
 
 use super::LEASE;
 
-fence_tests::conformance! { empty on postgres, mysql, mariadb: sessions_a_day_apart_agree }
+fence_tests::conformance! { on postgres, mysql, mariadb: sessions_a_day_apart_agree }
 
 /// The time zones of the server that are furthest apart; on PostgreSQL also some with summer time.
 fn zones(db: &impl TestDb) -> &'static [&'static str] {

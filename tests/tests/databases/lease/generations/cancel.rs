@@ -10,14 +10,13 @@ use fence_tests::{
     parked::{HOUR, Parked},
     servers::TestDb,
     stepper::{Gate, within},
-    task::{JoinHandle, spawn},
     witness::real_time,
 };
-use tokio::time::timeout;
+use tokio::{task::JoinHandle, time::timeout};
 
 use super::{LEASE, plan, writer};
 
-conformance! { on postgres, sqlite, sqlite_rollback, mariadb:
+conformance! {
     the_same_fence_cancels_without_a_renewal,
     another_fence_cancels_while_the_new_plan_writes,
 }
@@ -47,7 +46,7 @@ async fn endless<DB: Backend>(
     if let Some(generation) = generation {
         old = old.generation(generation);
     }
-    let run = spawn(fence.run(old.ttl(HOUR)));
+    let run = tokio::spawn(fence.run(old.ttl(HOUR)));
     gate.reached().await;
     run
 }

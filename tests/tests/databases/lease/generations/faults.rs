@@ -10,13 +10,12 @@ use fence_tests::{
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, TestDb},
     stepper::Task,
-    task::spawn,
 };
 use tokio::time::{Instant, timeout};
 
 use super::{assert_lost, assert_superseded, holder, lease, plan, recorded, writer};
 
-conformance! { on postgres, mariadb:
+conformance! { on postgres, mysql, mariadb:
     the_highest_waiting_generation_takes_over,
     the_generation_is_checked_under_its_lock,
     a_lost_response_is_retried,
@@ -42,9 +41,9 @@ mod file {
 async fn the_highest_waiting_generation_takes_over<D: TestDb>(db: D) {
     let (fence, other) = (db.fence().await, db.fence_as("other").await);
     let mut old = writer(&db, &fence, 1).await;
-    let second = spawn(other.run(plan(2)));
+    let second = tokio::spawn(other.run(plan(2)));
     recorded(&fence, 2).await;
-    let third = spawn(other.run(plan(3)));
+    let third = tokio::spawn(other.run(plan(3)));
     assert_superseded(second.await.unwrap(), 3);
     assert!(!third.is_finished());
     old.ok(Act::Commit).await;
@@ -85,7 +84,7 @@ where
     {
         let old = holder(&db, &other, Some(generation - 1)).await;
         proxy.mute_at(request);
-        let run = spawn(fence.run(plan(generation)));
+        let run = tokio::spawn(fence.run(plan(generation)));
         let landed = format!(
             "SELECT count(*) FROM fenced_job_generations
               WHERE generation = {generation} AND pending = {pending}"
@@ -100,7 +99,7 @@ where
 async fn a_crashed_takeover_is_continued_and_times_out_with_an_error<D: TestDb>(db: D) {
     let (fence, other) = (db.fence().await, db.fence_as("other").await);
     let mut old = writer(&db, &fence, 1).await;
-    let crashed = spawn(db.fence_as("crashed").await.run(plan(2)));
+    let crashed = tokio::spawn(db.fence_as("crashed").await.run(plan(2)));
     recorded(&fence, 2).await;
     crashed.abort();
     assert_superseded(other.run(plan(1)).await, 2);
@@ -116,7 +115,7 @@ async fn a_crashed_takeover_is_continued_and_times_out_with_an_error<D: TestDb>(
 async fn a_shutdown_ends_the_takeover<D: TestDb>(db: D) {
     let (fence, other) = (db.fence().await, db.fence_as("other").await);
     let _old = writer(&db, &fence, 1).await;
-    let run = spawn(other.run(plan(2)));
+    let run = tokio::spawn(other.run(plan(2)));
     recorded(&fence, 2).await;
     other.shutdown(Duration::from_secs(60)).await;
     assert!(matches!(run.await.unwrap(), Err(RunError::ShuttingDown(_))));

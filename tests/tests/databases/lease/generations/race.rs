@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use fence_runtime::{Error, OnLost};
 use fence_tests::{
-    app::on, conformance, jobs::job, parked::HOUR, rounds, seeded_rng, servers::TestDb, task::spawn,
+    app::on, conformance, jobs::job, parked::HOUR, rounds, seeded_rng, servers::TestDb,
 };
 use futures_util::future::try_join_all;
 use sqlx::AssertSqlSafe;
@@ -46,7 +46,7 @@ async fn no_generation_commits_after_a_higher_one_has_started<D: TestDb>(db: D) 
             });
             let plan = plan.ttl(HOUR).on_lost(OnLost::Signal).generation(generation);
             let run = fences[rng.usize(..2)].run(plan);
-            runs.push(spawn(async move {
+            runs.push(tokio::spawn(async move {
                 if let Err(error) = run.await {
                     let gave_way = error.is_superseded() || error.is_lost();
                     assert!(gave_way && generation < highest, "{generation}: {error}");

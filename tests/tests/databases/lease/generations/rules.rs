@@ -7,7 +7,6 @@ use fence_tests::{
     owner::Act,
     parked::{HOUR, row},
     servers::TestDb,
-    task::spawn,
 };
 
 use super::{LEASE, assert_lost, assert_superseded, holder, lease, plan, writer};
@@ -101,7 +100,7 @@ async fn an_equal_generation_obeys_wait<D: TestDb>(db: D) {
     let waiting = async || {
         let owner = holder(&db, &fence, Some(1)).await;
         let before = locker().await;
-        let run = spawn(fence.run(plan(1).wait(HOUR)));
+        let run = tokio::spawn(fence.run(plan(1).wait(HOUR)));
         fence_tests::app::eventually("it tries", async || locker().await != before).await;
         (owner, run)
     };

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use fence_runtime::{Error, TxOptions};
+use fence_runtime::{Error, Fence, TxOptions};
 use fence_tests::{
     app::{RUNS, on, status},
     conformance,
@@ -12,7 +12,6 @@ use fence_tests::{
     parked::{HOUR, OFTEN, Parked, renewals, row},
     servers::TestDb,
     stepper::{LIMIT, within},
-    task::spawn,
     witness::real_time,
 };
 use tracing::Level;
@@ -91,7 +90,7 @@ async fn hold_through_a_blockade<D: TestDb>(db: &D) {
                 let workers = tokio::runtime::Handle::current().metrics().num_workers();
                 let blocking = || {
                     let block = block.clone();
-                    spawn(async move { block() })
+                    tokio::spawn(async move { block() })
                 };
                 let blocked: Vec<_> = (0..workers).map(|_| blocking()).collect();
                 block();
@@ -117,8 +116,7 @@ async fn hold_through_a_blockade<D: TestDb>(db: &D) {
 
 async fn an_exhausted_pool_does_not_stop_renewals<D: TestDb>(db: D) {
     drop(db.fence().await);
-    let one = db
-        .verifier(db.pool_as("one", 1))
+    let one = Fence::builder(db.pool_as("one", 1))
         .keeper_options(db.options("one keeper"))
         .build()
         .await

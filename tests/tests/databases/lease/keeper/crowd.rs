@@ -26,7 +26,7 @@ use tokio::{
 
 use super::{keeper_behind_proxy, released};
 
-conformance! { on postgres, mysql:
+conformance! { on postgres, mysql, mariadb:
     a_crowd_of_leases_is_renewed_in_a_handful_of_statements,
 }
 
@@ -35,7 +35,7 @@ where
     ConnectOptionsOf<D::Db>: Route,
 {
     // So many that one statement cannot renew all of them.
-    let leases = if D::NAME == "postgres" { 2_100 } else { 1_050 };
+    let leases = if D::NAME == "postgres" { 2_400 } else { 1_200 };
     const TICK: Duration = Duration::from_millis(1000);
     let _busy = whole_machine().await;
     let (proxy, fence) = keeper_behind_proxy(&db).await;

@@ -35,7 +35,7 @@ where
     log::capture();
     let (proxy, through) = Proxy::before(db, "keeper").await;
     let fence =
-        db.verifier(db.pool().clone()).keeper_options(through).migrate().build().await.unwrap();
+        Fence::builder(db.pool().clone()).keeper_options(through).migrate().build().await.unwrap();
     (proxy, fence)
 }
 

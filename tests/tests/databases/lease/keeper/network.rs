@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, OnLost};
+use fence_runtime::{Error, Fence, OnLost};
 use fence_tests::{
     app::{RUNS, eventually, status},
     conformance,
@@ -18,7 +18,7 @@ use sqlx::pool::PoolOptions;
 
 use super::{PATIENT, TTL, keeper_behind_proxy};
 
-conformance! { on postgres, mariadb:
+conformance! { on postgres, mysql, mariadb:
     a_killed_connection_costs_nothing,
     it_connects_as_the_pool_does_by_then,
     far_from_its_server_a_short_lease_is_kept_and_costs_no_other,
@@ -68,7 +68,7 @@ where
 {
     let (proxy, before) = Proxy::before(&db, "before").await;
     let pool = PoolOptions::<D::Db>::new().max_connections(3).connect_lazy_with(before);
-    let fence = db.verifier(pool.clone()).migrate().build().await.unwrap();
+    let fence = Fence::builder(pool.clone()).migrate().build().await.unwrap();
     db.sql(RUNS).await;
     let writes = async || {
         let write = sqlx::query("UPDATE runs SET fence_token = fence_token + 1");
@@ -190,13 +190,13 @@ where
     const SHORT: Duration = Duration::from_secs(1);
     real_time(&db, SHORT).await;
     let (proxy, fence) = keeper_behind_proxy(&db).await;
-    let connections = proxy.connections();
     proxy.set(Mode::Delay(Duration::from_millis(60)));
     let short = Parked::start(&fence, "short", SHORT).await;
     let long = Parked::renewed_every(&fence, "long", 2 * PATIENT, OFTEN).await;
     renewals(&fence, "short", 5).await;
     renewals(&fence, "long", 5).await;
-    assert_eq!((short.token(), long.token(), proxy.connections()), (1, 1, connections));
+    // The keeper has connected once, and the builder once before it.
+    assert_eq!((short.token(), long.token(), proxy.connections()), (1, 1, 2));
     short.end().await;
     long.end().await;
 }

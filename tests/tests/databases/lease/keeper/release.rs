@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use fence_runtime::Error;
+use fence_runtime::{Error, Fence};
 use fence_tests::{
     app::eventually,
     conformance,
@@ -17,7 +17,6 @@ use fence_tests::{
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, TestDb},
     stepper::within,
-    task::spawn,
 };
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -26,7 +25,7 @@ use tokio::{
 
 use super::{TTL, keeper_behind_proxy, released};
 
-conformance! { on postgres, mariadb:
+conformance! { on postgres, mysql, mariadb:
     a_release_waits_for_the_renewal_in_flight,
     a_renewal_that_arrives_after_the_release_revives_nothing,
     releases_do_not_starve_renewals,
@@ -41,7 +40,7 @@ where
     let before = row(&fence, "in flight").await;
     proxy.set_at("SKIP LOCKED", Mode::Hold);
     eventually("a renewal is in flight", async || proxy.mode() == Mode::Hold).await;
-    let ending = spawn(parked.end());
+    let ending = tokio::spawn(parked.end());
     assert!(db.int(released::<D>()).await == 0 && !ending.is_finished());
     proxy.set(Mode::Pass);
     within("the run ends", ending).await.unwrap();
@@ -62,7 +61,7 @@ where
     let fork = Fork::before(old.port(), db.options("keeper")).await;
     let keeper = direct.through(fork.port);
     let fence =
-        db.verifier(db.pool().clone()).keeper_options(keeper).migrate().build().await.unwrap();
+        Fence::builder(db.pool().clone()).keeper_options(keeper).migrate().build().await.unwrap();
     let parked = Parked::renewed_every(&fence, "late", 4 * TTL, TTL / 2).await;
     old.set_at("SKIP LOCKED", Mode::Hold);
     eventually("a renewal is in flight", async || old.mode() == Mode::Hold).await;
@@ -89,13 +88,13 @@ impl Fork {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let fork = Self { port: listener.local_addr().unwrap().port(), turned: Arc::default() };
         let (turned, server) = (fork.turned.clone(), server.server());
-        spawn(async move {
+        tokio::spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
                 let to = match turned.load(Ordering::Relaxed) {
                     true => server.clone(),
                     false => format!("127.0.0.1:{port}"),
                 };
-                spawn(async move {
+                tokio::spawn(async move {
                     let mut onward = TcpStream::connect(to).await?;
                     tokio::io::copy_bidirectional(&mut client, &mut onward).await
                 });

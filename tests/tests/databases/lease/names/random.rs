@@ -15,7 +15,7 @@ use fence_tests::{
     servers::TestDb,
 };
 
-conformance! { on postgres, sqlite, mariadb:
+conformance! { on postgres, mysql, mariadb, sqlite:
     each_is_refused_or_kept_apart_from_every_other,
 }
 

@@ -11,11 +11,9 @@ use fence_tests::{
     jobs::{free_soon, job, token_of},
     servers::TestDb,
     stepper::within,
-    task::spawn,
 };
 use futures_util::FutureExt;
 use sqlx::{Pool, pool::PoolOptions};
-use tokio::task::block_in_place;
 
 use super::{HOUR, LEASE, everything, transactions};
 
@@ -165,13 +163,13 @@ async fn a_runtime_that_is_dropped<D: TestDb>(db: D) {
     let next = db.fence().await;
     at_every_poll(&db, "a runtime", (&next, db.pool()), LATE, async |at, first| {
         let (options, keeper) = (db.options("a"), db.options("a keeper"));
-        let service = || {
+        let service = std::thread::spawn(move || {
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
                 let pool =
                     PoolOptions::<D::Db>::new().max_connections(1).connect_lazy_with(options);
-                let fence = db.verifier(pool).keeper_options(keeper).build().await.unwrap();
+                let fence = Fence::builder(pool).keeper_options(keeper).build().await.unwrap();
                 let run = fence.run(
                     job(LEASE, move |ctx| Box::pin(everything::<D>(ctx, first)))
                         .ttl(HOUR)
@@ -181,12 +179,12 @@ async fn a_runtime_that_is_dropped<D: TestDb>(db: D) {
                 let whole = cut(at, run.as_mut()).await.map(Result::unwrap).is_some();
                 if !whole {
                     // The run must still be alive when its runtime ends.
-                    spawn(run);
+                    tokio::spawn(run);
                 }
                 whole
             })
-        };
-        block_in_place(|| std::thread::scope(|scope| scope.spawn(service).join().unwrap()))
+        });
+        tokio::task::spawn_blocking(move || service.join()).await.unwrap().unwrap()
     })
     .await;
 }

@@ -19,7 +19,6 @@ use fence_tests::{
     parked::OFTEN,
     servers::TestDb,
     stepper::within,
-    task::spawn,
     witness::real_time,
 };
 use sqlx::AssertSqlSafe;
@@ -97,7 +96,7 @@ async fn blocking_code_in_the_job_is_reported_and_its_later_writes_are_refused<D
         .ttl(TTL)
         .renew(OFTEN),
     );
-    let run = spawn(run);
+    let run = tokio::spawn(run);
     within("the job runs", running).await.unwrap();
     let warned = || {
         log::of_keeper(&lease)

@@ -25,6 +25,7 @@ use fence_tests::{
 conformance! { on postgres, sqlite, mysql, mariadb:
     check_asks_the_database,
     check_says_how_it_was_lost,
+    a_lost_job_is_dropped_and_its_run_says_so,
     progress_is_seen_by_others_and_refused_after_a_takeover,
     progress_is_cut_and_cleaned,
 }
@@ -33,7 +34,6 @@ mod on_one_database {
     use super::*;
 
     conformance! { on sqlite:
-        a_lost_job_is_dropped_and_its_run_says_so,
         a_lost_job_that_wants_a_signal_goes_on,
         remaining_falls_between_renewals_and_never_rises_above_the_ttl,
         an_idempotency_key_is_the_same_for_every_owner,

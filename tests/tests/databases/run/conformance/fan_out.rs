@@ -1,7 +1,7 @@
 //! Concurrent work in one job: the forms that compile, and that everything is written.
 
 use fence_runtime::{Backend, Error, Fence, FenceCtx, fenced_job};
-use fence_tests::{app::RUNS, conformance, servers::TestDb, task::spawn};
+use fence_tests::{app::RUNS, conformance, servers::TestDb};
 use futures_util::{
     StreamExt, TryStreamExt,
     future::{try_join_all, try_select},
@@ -9,7 +9,7 @@ use futures_util::{
 };
 use sqlx::AssertSqlSafe;
 
-conformance! { on postgres, sqlite, sqlite_rollback, mariadb:
+conformance! {
     join_and_streams_write_everything,
 }
 
@@ -47,7 +47,7 @@ async fn join_and_streams_write_everything<D: TestDb>(db: D) {
     db.sql(RUNS).await;
     let fence: Fence<D::Db> = db.fence().await;
     // In a task of its own, so that the whole future must be `Send`.
-    let run = spawn(async move { fence.run(fan_out(&[20, 21, 22, 23, 24, 25])).await });
+    let run = tokio::spawn(async move { fence.run(fan_out(&[20, 21, 22, 23, 24, 25])).await });
     assert_eq!(run.await.unwrap().unwrap(), 19);
     assert_eq!(db.int("SELECT count(*) FROM runs WHERE run_id > 1").await, 19);
 }

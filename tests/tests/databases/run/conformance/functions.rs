@@ -13,7 +13,7 @@ use fence_tests::{
     servers::TestDb,
 };
 
-conformance! { on postgres, sqlite, sqlite_rollback, mariadb:
+conformance! {
     an_attribute_makes_a_job,
     many_jobs_of_one_service_at_once,
 }

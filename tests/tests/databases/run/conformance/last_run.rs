@@ -15,23 +15,15 @@ use fence_tests::{
     },
     parked::HOUR,
     servers::{PostgresDb, TestDb},
-    task::spawn,
 };
 use sqlx::postgres::PgPoolOptions;
 
-conformance! { on postgres, sqlite, mariadb:
+conformance! { on postgres, mysql, mariadb, sqlite:
     it_tells_how_the_last_run_ended,
+    a_run_whose_process_is_gone_is_lost,
     a_stale_holder_tells_nothing,
-}
-
-mod on_each_driver {
-    use super::*;
-
-    conformance! { on postgres, sqlite, mariadb:
-        a_run_whose_process_is_gone_is_lost,
-        a_revoked_holder_tells_nothing,
-        a_job_that_was_not_started_has_no_outcome,
-    }
+    a_revoked_holder_tells_nothing,
+    a_job_that_was_not_started_has_no_outcome,
 }
 
 mod draining {
@@ -88,7 +80,7 @@ async fn it_tells_how_the_last_run_ended<D: TestDb>(db: D) {
 
     let panics = job(LEASE, |_| Box::pin(async { panic!("as a job may") }));
     let panics = fence.run::<Job<'_, D::Db, (), Error>>(panics);
-    spawn(panics).await.unwrap_err();
+    tokio::spawn(panics).await.unwrap_err();
     assert_eq!(outcome().await, "panicked: as a job may");
     assert_eq!(status::<D>(&fence).await.succeeded_at, succeeded.succeeded_at);
 

@@ -21,7 +21,6 @@ use fence_tests::{
     parked::{HOUR, OFTEN, renewals},
     servers::TestDb,
     stepper::{Gate, LIMIT, Task, within},
-    task::spawn,
     witness::real_time,
 };
 
@@ -30,6 +29,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     after_a_takeover_the_old_owners_completion_is_refused_and_the_new_result_stands,
     a_contender_learns_who_holds_the_lease_and_for_how_long,
     an_expired_lease_is_taken_over_and_not_before,
+    a_lease_is_free_at_once_after_success_and_error,
+    a_job_that_outlives_its_ttl_is_never_taken_over,
 }
 
 mod on_one_database {
@@ -47,8 +48,6 @@ mod on_each_driver {
     use super::*;
 
     conformance! { on postgres, sqlite, mariadb:
-        a_lease_is_free_at_once_after_success_and_error,
-        a_job_that_outlives_its_ttl_is_never_taken_over,
         a_lease_is_free_after_the_run_was_dropped,
         a_lease_is_free_after_the_fence_was_dropped_in_a_run,
         a_run_holds_its_own_lease_against_itself,
@@ -232,7 +231,7 @@ async fn a_lease_is_free_after_a_panic_which_goes_on<D: TestDb>(db: D) {
         })
         .ttl(HOUR),
     );
-    let panic = within("the run panics", spawn(run)).await.unwrap_err().into_panic();
+    let panic = within("the run panics", tokio::spawn(run)).await.unwrap_err().into_panic();
     assert_eq!(panic.downcast_ref::<&str>(), Some(&"the job's own words"));
     // The connection of the open transaction was closed, which the server learns a moment later.
     assert_eq!(free_soon(&other, LEASE).await, 2);
@@ -265,7 +264,7 @@ async fn a_lease_is_free_after_the_fence_was_dropped_in_a_run<D: TestDb>(db: D) 
         });
         fence.run(holds.ttl(HOUR).renew(OFTEN))
     };
-    let run = spawn(run);
+    let run = tokio::spawn(run);
     gate.reached().await;
     assert!(other.run(token_of(LEASE)).await.unwrap_err().is_contended());
     // The `Fence` is dropped, but the lease of its run is still renewed and released.
@@ -302,10 +301,10 @@ async fn a_lease_is_released_only_when_the_job_is_gone<D: TestDb>(db: D) {
         .ttl(HOUR)
         .renew(OFTEN),
     );
-    let run = spawn(run);
+    let run = tokio::spawn(run);
     running.await.unwrap();
     let after = job(LEASE, |_| Box::pin(async move { Ok::<_, Error>(gone.load(SeqCst)) }));
-    let after = spawn(other.run(after.wait(HOUR)));
+    let after = tokio::spawn(other.run(after.wait(HOUR)));
     // The job has returned, and its lease is renewed while the destructor runs.
     renewals(&other, LEASE, 5).await;
     go.send(()).unwrap();

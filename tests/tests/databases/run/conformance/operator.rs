@@ -23,19 +23,12 @@ use sqlx::{AssertSqlSafe, Sqlite, sqlite::SqlitePoolOptions};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     leases_are_listed_with_who_holds_them,
+    a_lease_that_was_never_acquired_is_not_there,
+    revoking_ends_the_holders_term,
     revoking_what_nobody_holds_raises_the_token,
+    revoking_an_unknown_lease_is_an_error,
     a_revocation_waits_for_an_open_fenced_transaction,
     nobody_starts_while_a_lease_is_paused,
-}
-
-mod on_each_driver {
-    use super::*;
-
-    conformance! { on postgres, sqlite, mariadb:
-        a_lease_that_was_never_acquired_is_not_there,
-        revoking_ends_the_holders_term,
-        revoking_an_unknown_lease_is_an_error,
-    }
 }
 
 mod with_a_rollback_journal {

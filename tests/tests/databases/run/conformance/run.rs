@@ -14,22 +14,21 @@ use fence_tests::{
     },
     servers::TestDb,
     stepper::within,
-    task::spawn,
 };
 
 conformance! { on postgres, sqlite, mariadb:
+    a_job_that_forgets_to_commit_is_told,
+    a_job_that_rolls_back_has_said_so,
+    a_transaction_without_a_statement_needs_no_commit,
     a_write_that_was_dropped_anywhere_is_not_ok,
     one_that_was_dropped_before_its_first_statement_is_not_ok,
+    a_closure_that_fails_rolls_back,
 }
 
 mod on_one_database {
     use super::*;
 
     conformance! { on sqlite:
-        a_job_that_forgets_to_commit_is_told,
-        a_job_that_rolls_back_has_said_so,
-        a_transaction_without_a_statement_needs_no_commit,
-        a_closure_that_fails_rolls_back,
         the_last_transaction_decides,
         the_jobs_own_error_comes_back,
         ok_after_the_last_commit_stays_ok_though_the_lease_is_lost,
@@ -237,7 +236,7 @@ async fn jobs_are_values<D: TestDb>(db: D) {
         assert_eq!(boxed.lease().0, format!("{LEASE}:{n}"));
         assert_eq!(fence.run(boxed.boxed()).await.unwrap(), format!("{n} 1"));
     }
-    let spawned = spawn(fence.run(token_of(LEASE).boxed()));
+    let spawned = tokio::spawn(fence.run(token_of(LEASE).boxed()));
     assert_eq!(within("the spawned job", spawned).await.unwrap().unwrap(), 1);
 }
 

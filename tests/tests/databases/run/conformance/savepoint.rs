@@ -9,7 +9,7 @@ use fence_tests::{
     servers::TestDb,
 };
 
-conformance! { on postgres, mariadb, sqlite:
+conformance! { on postgres, mysql, mariadb, sqlite:
     a_part_that_fails_is_undone_alone,
     a_part_whose_statement_fails_is_undone_alone,
     a_part_whose_terminal_write_fails_is_undone_alone,

@@ -11,6 +11,8 @@ use sqlx::AssertSqlSafe;
 
 conformance! { on postgres, mysql, mariadb, sqlite:
     a_run_that_bears_another_token_is_not_written_and_the_run_is_not_ok,
+    zero_rows_swallowed_inside_the_transaction_is_not_committed,
+    another_number_of_rows_is_not_written,
     what_is_no_write_is_no_proof,
     a_failed_terminal_write_is_not_committed_over,
     the_proof_says_how_many_rows,
@@ -21,8 +23,6 @@ mod on_one_database {
     use super::*;
 
     conformance! { on sqlite:
-        zero_rows_swallowed_inside_the_transaction_is_not_committed,
-        another_number_of_rows_is_not_written,
         zero_rows_swallowed_outside_the_transaction_is_not_ok,
         a_write_after_zero_rows_is_not_committed,
         zero_rows_may_be_right,

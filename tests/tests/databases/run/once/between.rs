@@ -1,7 +1,7 @@
 //! A run that asks for a piece of work looks twice whether it is done: before it locks the lease's
 //! row, and behind that. The run that does the work ends between the two.
 
-use fence_tests::{conformance, servers::TestDb, stepper::within, task::spawn};
+use fence_tests::{conformance, servers::TestDb, stepper::within};
 
 use super::{LEASE, is_done, november};
 
@@ -45,7 +45,7 @@ async fn work_that_is_done_while_it_is_asked_for<D: TestDb>(db: D) {
     db.sql(slow_view::<D>()).await;
     let mut somebody = db.session("somebody").await;
     somebody.ok(lock).await;
-    let run = spawn(fence.run(november()));
+    let run = tokio::spawn(fence.run(november()));
     match D::NAME {
         "postgres" => drop(db.view().blocked_as("a").await),
         _ => db.view().at_user_lock().await,

@@ -12,12 +12,11 @@ use fence_tests::{
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, TestDb},
     stepper::within,
-    task::spawn,
 };
 
 use super::{LEASE, is_done, november};
 
-conformance! { on postgres, mariadb:
+conformance! { on postgres, mysql, mariadb:
     an_answer_that_is_lost_is_asked_for_again,
     one_that_does_not_arrive_leaves_it_unknown,
     it_needs_no_connection_of_the_jobs,
@@ -90,7 +89,7 @@ async fn nobody_takes_over_while_it_is_made<D: TestDb>(db: D) {
             Ok::<_, Error>(())
         })
     });
-    let run = spawn(a.run(expires.work(Work::once("2026-11")).ttl(HOUR)));
+    let run = tokio::spawn(a.run(expires.work(Work::once("2026-11")).ttl(HOUR)));
     db.view().blocked_as("a").await;
     assert!(b.run(november()).await.unwrap_err().is_contended());
     somebody.ok("ROLLBACK").await;

@@ -21,7 +21,6 @@ use fence_tests::{
     parked::HOUR,
     servers::TestDb,
     stepper::within,
-    task::spawn,
     witness::real_time,
 };
 use futures_util::future::join_all;
@@ -30,19 +29,12 @@ use tokio::time::sleep;
 conformance! { on postgres, sqlite, mysql, mariadb:
     work_is_done_once,
     who_asks_for_work_that_is_done_waits_for_nobody,
+    work_is_done_with_its_last_transaction,
     a_period_is_done_once,
+    who_has_lost_the_lease_has_done_no_work,
     many_replicas_do_each_piece_once,
     old_work_is_forgotten,
     a_clock_that_was_ahead_forgets_no_period,
-}
-
-mod on_each_driver {
-    use super::*;
-
-    conformance! { on postgres, sqlite, mariadb:
-        work_is_done_with_its_last_transaction,
-        who_has_lost_the_lease_has_done_no_work,
-    }
 }
 
 mod on_one_database {
@@ -194,7 +186,7 @@ async fn who_has_lost_the_lease_has_done_no_work<D: TestDb>(db: D) {
                 Ok::<_, Error>(())
             })
         });
-        let stale = spawn(a.run(stale.work(Work::once("2026-11")).ttl(HOUR)));
+        let stale = tokio::spawn(a.run(stale.work(Work::once("2026-11")).ttl(HOUR)));
         running.await.unwrap();
         match token {
             1 => drop(db.expire(LEASE).await),

@@ -1,4 +1,4 @@
-//! Replicas with clocks that are hours apart ask for the same periods, and some are killed.
+//! Sixteen replicas with clocks that are hours apart ask for the same periods, and some are killed.
 
 use std::{
     process::Stdio,
@@ -19,10 +19,10 @@ use fence_tests::{
 use sqlx::{AssertSqlSafe, Executor, IntoArguments, pool::PoolOptions};
 use tokio::{process::Child, time::sleep};
 
-conformance! { on postgres, sqlite: each_period_is_done_once }
+conformance! { on postgres, sqlite, mariadb: each_period_is_done_once }
 
 /// Each of another lease.
-const PERIODS: i64 = 24;
+const PERIODS: i64 = 48;
 const HALF_A_DAY: Duration = Duration::from_secs(12 * 3600);
 const EFFECTS: &str = "SELECT count(*) FROM effects";
 /// The environment variable that tells a replica when the periods begin.
@@ -56,7 +56,7 @@ async fn each_period_is_done_once<D: TestDb>(db: D) {
     let mut running: Vec<Child> = (0..replicas).map(start).collect();
     let (mut rng, mut done) = (seeded_rng(), 0);
     while done < PERIODS {
-        let next = PERIODS.min(done + rng.i64(1..8));
+        let next = PERIODS.min(done + rng.i64(1..12));
         eventually("they go on", async || db.int(EFFECTS).await >= next).await;
         done = db.int(EFFECTS).await;
         sleep(Duration::from_micros(rng.u64(0..5000))).await;

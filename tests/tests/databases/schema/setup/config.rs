@@ -16,7 +16,7 @@ conformance! { on sqlite:
 mod on_each_driver {
     use super::*;
 
-    conformance! { empty on postgres, sqlite, mariadb:
+    conformance! { on postgres, sqlite, mariadb:
         a_schema_or_a_prefix_that_is_no_plain_name_is_refused,
         a_name_that_breaks_a_rule_is_refused_and_nothing_is_sent,
     }

@@ -13,21 +13,15 @@ async fn migrated(db: &InnoDb) {
     drop(builder(db).migrate().build().await.unwrap());
 }
 
-/// As [`rejected`]. The doctor must report it too, and no connection may be left.
-async fn refused(db: &InnoDb, says: &[&str]) -> Error {
-    let error = rejected(db, says).await;
-    super::doctor_reports(db, &error).await;
-    nothing_is_left(db, says[0]).await;
-    error
-}
-
 /// The error of `build`, which must contain all of `says`.
-async fn rejected(db: &InnoDb, says: &[&str]) -> Error {
+async fn refused(db: &InnoDb, says: &[&str]) -> Error {
     let error = builder(db).build().await.map(drop).expect_err(says[says.len() - 1]);
     assert_eq!(error.kind(), ErrorKind::Schema, "{error}");
     for part in says {
         assert!(error.to_string().contains(part), "{part:?} in {error}");
     }
+    super::doctor_reports(db, &error).await;
+    nothing_is_left(db, says[0]).await;
     error
 }
 

@@ -6,27 +6,19 @@ use fence_tests::{
     jobs::{job, token_of},
     servers::{PostgresDb, TestDb},
     stepper::Gate,
-    task::spawn,
 };
 use futures_util::future::join_all;
 
 use crate::schema::setup::{builder, nothing_is_left, works};
 
-conformance! { empty on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     sixteen_builders_migrate_at_once,
+    a_fence_is_built_twice,
+    prefixes_are_kept_apart,
     the_printed_migrations_are_what_the_builder_runs,
     a_table_with_more_columns_is_fine,
+    the_application_may_migrate_too,
     what_was_dropped_is_said_to_be_missing_and_comes_back_by_the_printed_migrations,
-}
-
-mod on_each_driver {
-    use super::*;
-
-    conformance! { empty on postgres, sqlite, mariadb:
-        a_fence_is_built_twice,
-        prefixes_are_kept_apart,
-        the_application_may_migrate_too,
-    }
 }
 
 mod with_a_rollback_journal {
@@ -36,12 +28,12 @@ mod with_a_rollback_journal {
 }
 
 mod half_done {
-    fence_tests::conformance! { empty on mysql, mariadb: one_that_was_cut_off_is_run_again }
+    fence_tests::conformance! { on mysql, mariadb: one_that_was_cut_off_is_run_again }
     use super::one_that_was_cut_off_is_run_again;
 }
 
 mod schemas {
-    fence_tests::conformance! { empty on postgres:
+    fence_tests::conformance! { on postgres:
         schemas_are_kept_apart,
         a_session_without_a_schema,
         a_schema_that_is_no_plain_name,
@@ -52,7 +44,7 @@ mod schemas {
 }
 
 async fn sixteen_builders_migrate_at_once<D: TestDb>(db: D) {
-    let built = join_all((0..16).map(|_| spawn(builder(&db).migrate().build()))).await;
+    let built = join_all((0..16).map(|_| tokio::spawn(builder(&db).migrate().build()))).await;
     let mut fences = Vec::new();
     for fence in built {
         fences.push(fence.unwrap().unwrap());

@@ -7,7 +7,6 @@ use fence_tests::{
     conformance,
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, InnoDb, MariaDb, PostgresDb, SqliteFile, TestDb},
-    task::spawn,
 };
 use sqlx::{
     pool::PoolOptions,
@@ -18,7 +17,7 @@ use tokio::net::TcpListener;
 
 use crate::schema::setup::{builder, nothing_is_left, works};
 
-conformance! { empty on postgres:
+conformance! { on postgres:
     a_keeper_that_cannot_connect,
     a_keeper_in_a_database_without_the_table,
     a_role_that_does_not_exist,
@@ -26,24 +25,22 @@ conformance! { empty on postgres:
 }
 
 mod everywhere {
-    fence_tests::conformance! { empty: a_pool_that_is_closed }
+    fence_tests::conformance! { a_pool_that_is_closed }
     use super::a_pool_that_is_closed;
 }
 
 mod elsewhere {
-    fence_tests::conformance! { empty on postgres, sqlite, sqlite_rollback:
-        a_keeper_in_another_database,
-    }
+    fence_tests::conformance! { on postgres, sqlite, sqlite_rollback: a_keeper_in_another_database }
     use super::a_keeper_in_another_database;
 }
 
 mod on_mysql {
-    fence_tests::conformance! { empty on mysql: a_keeper_on_another_server }
+    fence_tests::conformance! { on mysql: a_keeper_on_another_server }
     use super::a_keeper_on_another_server;
 }
 
 mod on_a_server {
-    fence_tests::conformance! { empty on postgres, mysql, mariadb: a_server_that_falls_silent }
+    fence_tests::conformance! { on postgres, mysql, mariadb: a_server_that_falls_silent }
     use super::a_server_that_falls_silent;
 }
 
@@ -74,7 +71,7 @@ fn at(port: u16) -> PgConnectOptions {
 async fn postgres_a_port_that_never_answers() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = silent.local_addr().unwrap().port();
-    let taken = spawn(async move {
+    let taken = tokio::spawn(async move {
         let mut taken = Vec::new();
         loop {
             taken.push(silent.accept().await);
@@ -240,7 +237,7 @@ async fn a_file_that_may_only_be_read(db: SqliteFile) {
 async fn a_file_that_somebody_writes_to_meanwhile(db: SqliteFile) {
     let mut writer = db.session("writer").await;
     writer.ok("BEGIN IMMEDIATE; CREATE TABLE t (n int)").await;
-    let build = spawn(builder(&db).migrate().build());
+    let build = tokio::spawn(builder(&db).migrate().build());
     tokio::time::sleep(Duration::from_millis(100)).await;
     writer.ok("COMMIT").await;
     let fence = fence_tests::stepper::within("build", build).await.unwrap().unwrap();

@@ -11,7 +11,7 @@ use sqlx::{Postgres, postgres::PgPoolOptions};
 
 use crate::schema::setup::{KEEPER, POOL, builder, fixes, nothing_is_left, works};
 
-fence_tests::conformance! { empty on postgres:
+fence_tests::conformance! { on postgres:
     the_documented_privileges_are_enough,
     each_missing_privilege_is_named,
     a_keeper_of_another_role,

@@ -18,7 +18,7 @@ use sqlx::{
 use crate::schema::setup::works;
 
 mod on_a_server {
-    fence_tests::conformance! { empty on postgres:
+    fence_tests::conformance! { on postgres:
         whatever_the_session_has_set,
         what_the_pool_tells_a_new_connection,
     }

@@ -9,13 +9,13 @@ use sqlx::{Postgres, Sqlite};
 
 use crate::schema::setup::{builder, fixes, nothing_is_left, works};
 
-conformance! { empty:
+conformance! {
     a_missing_table,
     a_view_in_its_place,
 }
 
 mod on_a_server {
-    fence_tests::conformance! { empty on postgres:
+    fence_tests::conformance! { on postgres:
         a_missing_column,
         a_column_of_another_type,
         a_collation_that_does_not_compare_bytes,
@@ -54,35 +54,31 @@ async fn migrated<D: TestDb>(db: &D) {
     drop(builder(db).migrate().build().await.unwrap());
 }
 
-/// As [`rejected`]. The doctor must report it too, and no connection may be left.
-async fn refused<D: TestDb>(db: &D, says: &[&str]) -> Error {
-    let error = rejected(db, says).await;
-    super::doctor_reports(db, &error).await;
-    nothing_is_left(db, says[0]).await;
-    error
-}
-
 /// The error of `build`, which must contain all of `says`.
-async fn rejected<D: TestDb>(db: &D, says: &[&str]) -> Error {
+async fn refused<D: TestDb>(db: &D, says: &[&str]) -> Error {
     let error = builder(db).build().await.map(drop).expect_err(says[says.len() - 1]);
     assert_eq!(error.kind(), ErrorKind::Schema, "{error}");
     for part in says {
         assert!(error.to_string().contains(part), "{part:?} in {error}");
     }
+    super::doctor_reports(db, &error).await;
+    nothing_is_left(db, says[0]).await;
     error
 }
 
-/// Expects an error with all of `says`, and runs the fix that each error names until `build`
-/// succeeds.
-async fn mended(db: &PostgresDb, says: &[&str], what: &str) -> Fence<Postgres> {
-    let mut error = rejected(db, says).await;
-    for _ in 0..3 {
-        let fixes = fixes(&error);
-        assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
-        db.sql(&fixes[0]).await;
+/// Runs the fix that each error names until `build` succeeds. Then the fence must work.
+async fn mended(db: &PostgresDb, what: &str) -> Fence<Postgres> {
+    for _ in 0..4 {
         match builder(db).build().await {
-            Ok(fence) => return fence,
-            Err(next) => error = next,
+            Ok(fence) => {
+                works(&fence, what).await;
+                return fence;
+            }
+            Err(error) => {
+                let fixes = fixes(&error);
+                assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
+                db.sql(&fixes[0]).await;
+            }
         }
     }
     panic!("{what}: the fixes lead nowhere");
@@ -109,10 +105,9 @@ async fn a_missing_column(db: PostgresDb) {
     for column in COLUMNS {
         db.sql("DELETE FROM fenced_job_leases").await;
         db.sql(format!("ALTER TABLE fenced_job_leases DROP COLUMN {column}")).await;
-        mended(&db, &["fenced_job_leases", &format!("no column {column}"), "ALTER TABLE"], column)
-            .await;
+        refused(&db, &["fenced_job_leases", &format!("no column {column}"), "ALTER TABLE"]).await;
+        mended(&db, column).await;
     }
-    works(&builder(&db).build().await.unwrap(), "after the fixes").await;
 }
 
 async fn a_column_of_another_type(db: PostgresDb) {
@@ -137,15 +132,10 @@ async fn a_column_of_another_type(db: PostgresDb) {
         let what = format!("{column} {other}");
         db.sql("DELETE FROM fenced_job_leases").await;
         db.sql(format!("ALTER TABLE fenced_job_leases ALTER COLUMN {column} TYPE {other}")).await;
-        mended(
-            &db,
-            &[&format!("column {column}"), named, "fenced_job_leases", "ALTER TABLE"],
-            &what,
-        )
-        .await;
+        refused(&db, &[&format!("column {column}"), named, "fenced_job_leases", "ALTER TABLE"])
+            .await;
+        mended(&db, &what).await;
     }
-    db.sql("ALTER TABLE fenced_job_leases ALTER COLUMN leased_until TYPE timestamptz(0)").await;
-    refused(&db, &["column leased_until"]).await;
     // Milliseconds are precise enough, and `varchar` is as good as `text`.
     for (column, other) in
         [("leased_until", "timestamptz(3)"), ("lease_name", "varchar(190)"), ("holder", "varchar")]
@@ -163,28 +153,24 @@ async fn a_collation_that_does_not_compare_bytes(db: PostgresDb) {
         assert!(refused.message.contains("ICU"), "{refused}");
         return;
     }
-    works(&builder(&db).migrate().build().await.unwrap(), "before the changes").await;
+    migrated(&db).await;
     for column in ["lease_name", "owner_token"] {
         db.sql(format!(
             "ALTER TABLE fenced_job_leases ALTER COLUMN {column} TYPE text COLLATE any_case"
         ))
         .await;
-        mended(
-            &db,
-            &[&format!("column {column}"), "nondeterministic", "bytes", "COLLATE \"C\""],
-            column,
-        )
-        .await;
+        refused(&db, &[&format!("column {column}"), "nondeterministic", "bytes", "COLLATE \"C\""])
+            .await;
+        mended(&db, column).await;
     }
-    works(&builder(&db).build().await.unwrap(), "after the fixes").await;
 }
 
 async fn a_missing_primary_key(db: PostgresDb) {
     migrated(&db).await;
     let drop_key = "ALTER TABLE fenced_job_leases DROP CONSTRAINT fenced_job_leases_pkey";
     db.sql(drop_key).await;
-    let says = ["primary key", "(lease_name)", "found ()", "ADD PRIMARY KEY"];
-    works(&mended(&db, &says, "no key").await, "after the fix").await;
+    refused(&db, &["primary key", "(lease_name)", "found ()", "ADD PRIMARY KEY"]).await;
+    mended(&db, "no key").await;
     // A key over more columns, or one that is checked only at COMMIT, is not enough.
     for key in ["(lease_name, owner_token)", "(lease_name) DEFERRABLE INITIALLY DEFERRED"] {
         db.sql(drop_key).await;

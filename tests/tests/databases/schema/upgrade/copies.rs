@@ -12,15 +12,15 @@ use sqlx::Postgres;
 
 use super::{assert_continues, assert_migrated, assert_rejected, builder, fixture, load, schema};
 
-conformance! { empty on postgres, mysql, mariadb: the_manual_moves_a_service_to_another_schema }
+conformance! { on postgres, mysql, mariadb: the_manual_moves_a_service_to_another_schema }
 
 mod restored {
-    fence_tests::conformance! { empty on mysql, mariadb: a_dump_opens_under_another_name }
+    fence_tests::conformance! { on mysql, mariadb: a_dump_opens_under_another_name }
     use super::a_dump_opens_under_another_name;
 }
 
 mod routines {
-    fence_tests::conformance! { empty on postgres:
+    fence_tests::conformance! { on postgres:
         a_renamed_schema_is_rejected_and_repaired,
         bare_table_names_must_resolve_to_the_same_schema,
     }

@@ -20,7 +20,7 @@ use sqlx::AssertSqlSafe;
 
 use super::{assert_continues, assert_migrated, builder, load};
 
-conformance! { empty on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     it_continues_after_migrating,
     it_continues_without_migrating,
 }

@@ -9,7 +9,7 @@ use super::{
     schema,
 };
 
-conformance! { empty on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     format_1_is_converted,
     format_1_is_converted_by_hand,
     an_interrupted_conversion_resumes,

@@ -4,13 +4,13 @@ use fence_tests::{conformance, servers::TestDb};
 
 use super::{assert_continues, assert_migrated, assert_rejected, builder, load};
 
-conformance! { empty on postgres, sqlite, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     newer_migrations_are_left_alone,
     an_incompatible_format_is_rejected,
 }
 
 mod servers {
-    fence_tests::conformance! { empty on postgres, mysql, mariadb: wider_columns_are_accepted }
+    fence_tests::conformance! { on postgres, mysql, mariadb: wider_columns_are_accepted }
     use super::wider_columns_are_accepted;
 }
 

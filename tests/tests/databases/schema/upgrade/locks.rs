@@ -12,13 +12,13 @@ use sqlx::migrate::Migrate;
 
 use super::{Log, assert_migrated, builder, load};
 
-conformance! { empty on postgres, mysql, mariadb:
+conformance! { on postgres, mysql, mariadb:
     format_2_is_upgraded_beside_a_fenced_transaction,
     ddl_is_retried_and_lets_renewals_pass,
 }
 
 mod timeouts {
-    fence_tests::conformance! { empty on postgres:
+    fence_tests::conformance! { on postgres:
         a_locked_table_does_not_stop_the_service,
         the_wait_for_another_migration_ignores_session_timeouts,
     }

@@ -13,13 +13,13 @@ use super::{
     pool_with,
 };
 
-conformance! { empty on postgres, mysql, mariadb:
+conformance! { on postgres, mysql, mariadb:
     format_2_privileges_are_enough,
     format_1_needs_a_role_that_may_convert_it,
 }
 
 mod innodb {
-    fence_tests::conformance! { empty on mysql, mariadb:
+    fence_tests::conformance! { on mysql, mariadb:
         the_view_outlives_the_user_who_migrated,
         safe_updates_do_not_stop_an_upgrade_or_a_run,
     }

@@ -12,10 +12,10 @@ use super::{
     roles::{GRANTS, create_user, drop_user},
 };
 
-conformance! { empty on postgres, sqlite, mysql, mariadb: format_2_tables_run_only_plain_every }
+conformance! { on postgres, sqlite, mysql, mariadb: format_2_tables_run_only_plain_every }
 
 mod servers {
-    fence_tests::conformance! { empty on postgres, mysql, mariadb:
+    fence_tests::conformance! { on postgres, mysql, mariadb:
         format_2_privileges_run_only_plain_every,
     }
     use super::format_2_privileges_run_only_plain_every;

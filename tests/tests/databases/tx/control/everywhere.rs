@@ -8,7 +8,7 @@ const RUNS: &str = "
 const WRITE: &str = "UPDATE runs SET status = 'done by a', fence_token = 1 WHERE run_id = 1";
 const STATUS: &str = "SELECT count(*) FROM runs WHERE status = 'done by a' AND fence_token = 1";
 
-conformance! { empty:
+conformance! {
     control_loses_check_outside_the_transaction,
 }
 

@@ -318,11 +318,14 @@ mod control_loses {
     use super::*;
 
     cells! {
-        both CHECK_THEN_WRITE [READ_COMMITTED] [I1upd, I2, I4] => Lost;
-        both CHECK_THEN_WRITE [REPEATABLE_READ] [I1lck, I3] => Lost;
+        both CHECK_THEN_WRITE [READ_COMMITTED] [I1upd, I1lck, I2, I3, I4] => Lost;
+        both CHECK_THEN_WRITE [REPEATABLE_READ] [I1lck, I3, I4] => Lost;
+        mysql CHECK_THEN_WRITE [REPEATABLE_READ] [I1upd, I2] => Lost;
         both EXISTS [READ_COMMITTED] [I3] => Lost;
+        mariadb EXISTS [READ_COMMITTED] [I1lck] => Lost;
         both IN [READ_COMMITTED] [I3] => Lost;
-        both SCALAR [READ_COMMITTED] [I1lck] => Lost;
+        both SCALAR [READ_COMMITTED] [I1lck, I3] => Lost;
+        mysql SCALAR [READ_COMMITTED] [I1upd, I2] => Lost;
         both INSERT_EXISTS [READ_COMMITTED] [I3] => Lost;
     }
 }
@@ -333,24 +336,35 @@ mod control_is_saved {
     use super::*;
 
     cells! {
-        mariadb CHECK_THEN_WRITE [REPEATABLE_READ] [I1upd] => Refused("1020");
-        both CHECK_THEN_WRITE [SERIALIZABLE] [I4] => TakeoverWaits;
-        both EXISTS [REPEATABLE_READ] [I3] => TakeoverWaits;
+        mariadb CHECK_THEN_WRITE [REPEATABLE_READ] [I1upd, I2] => Refused("1020");
+        both CHECK_THEN_WRITE [SERIALIZABLE] [I1lck, I3, I4] => TakeoverWaits;
+        mysql EXISTS [READ_COMMITTED] [I1upd, I1lck, I2] => NothingWritten;
+        mariadb EXISTS [READ_COMMITTED] [I1upd, I2] => Refused("1020");
+        both EXISTS [REPEATABLE_READ, SERIALIZABLE] [I3] => TakeoverWaits;
+        both IN [REPEATABLE_READ, SERIALIZABLE] [I3] => TakeoverWaits;
+        mariadb SCALAR [READ_COMMITTED] [I1upd, I2] => Refused("1020");
+        both SCALAR [REPEATABLE_READ, SERIALIZABLE] [I3] => TakeoverWaits;
         both DELETE_EXISTS [READ_COMMITTED] [I3] => TakeoverWaits;
-        both EXISTS_LOCKED [READ_COMMITTED] [I3] => TakeoverWaits;
+        both EXISTS_LOCKED [READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE] [I3] => TakeoverWaits;
         mysql EXISTS [REPEATABLE_READ] [I5] => NothingWritten;
         mariadb EXISTS [REPEATABLE_READ] [I5] => Refused("1020");
     }
 }
 
-/// The article's statement is safe on InnoDB, even at READ COMMITTED: it also locks the lease row,
-/// which it only reads.
+/// The article's statement is safe on InnoDB, at every isolation level: it also locks the lease
+/// row, which it only reads.
 mod article {
     use super::*;
 
     cells! {
-        both JOIN [READ_COMMITTED] [I1upd, I4] => NothingWritten;
-        both JOIN [READ_COMMITTED] [I3] => TakeoverWaits;
+        mysql JOIN [READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE] [I1upd, I1lck, I2, I4, I5]
+            => NothingWritten;
+        mariadb JOIN [READ_COMMITTED] [I1upd, I1lck, I2, I4, I5] => NothingWritten;
+        mariadb JOIN [REPEATABLE_READ] [I1lck, I4] => NothingWritten;
+        mariadb JOIN [SERIALIZABLE] [I4] => NothingWritten;
+        mariadb JOIN [SERIALIZABLE] [I1lck] => Refused("1020");
+        mariadb JOIN [REPEATABLE_READ, SERIALIZABLE] [I5] => Refused("1020");
+        both JOIN [READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE] [I3] => TakeoverWaits;
     }
 }
 
@@ -359,16 +373,17 @@ mod guard {
     use super::*;
 
     cells! {
-        both ROW_LOCK [READ_COMMITTED] [I4] => TakeoverWaits;
-        both TOUCH [READ_COMMITTED] [I4] => TakeoverWaits;
-        both FENCE [READ_COMMITTED] [I1lck, I3, I4] => TakeoverWaits;
+        both ROW_LOCK [READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE] [I3, I4] => TakeoverWaits;
+        both TOUCH [READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE] [I3, I4] => TakeoverWaits;
+        both FENCE [READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE] [I1lck, I3, I4] => TakeoverWaits;
+        both FENCE [READ_COMMITTED, REPEATABLE_READ] [I1upd] => TakeoverWaits;
     }
 }
 
 mod heartbeat {
     use super::*;
 
-    fence_tests::conformance! { empty on mysql, mariadb:
+    fence_tests::conformance! { on mysql, mariadb:
         waits_for_the_article_s_statement,
         waits_for_a_lock_on_the_row,
         waits_for_a_guard_that_touches_the_row,
@@ -388,13 +403,15 @@ mod heartbeat {
     }
 
     async fn waits(db: InnoDb, form: Form) {
-        let mut stage = Stage::set(db, READ_COMMITTED, form).await;
-        stage.check().await;
-        assert_eq!(stage.a.ok(stage.form.write).await.rows, 1);
-        let mut heartbeat = stage.c.start(HEARTBEAT);
-        heartbeat.blocked_by(&stage.a).await;
-        stage.a.ok("COMMIT").await;
-        assert_eq!(heartbeat.ok().await.rows, 1);
+        for level in [READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE] {
+            let mut stage = Stage::set(db.another().await, level, form).await;
+            stage.check().await;
+            assert_eq!(stage.a.ok(stage.form.write).await.rows, 1);
+            let mut heartbeat = stage.c.start(HEARTBEAT);
+            heartbeat.blocked_by(&stage.a).await;
+            stage.a.ok("COMMIT").await;
+            assert_eq!(heartbeat.ok().await.rows, 1);
+        }
     }
 
     async fn passes_the_lock_on_the_token(db: InnoDb) {
@@ -412,7 +429,7 @@ mod heartbeat {
 mod deadlock {
     use super::*;
 
-    fence_tests::conformance! { empty on mysql, mariadb:
+    fence_tests::conformance! { on mysql, mariadb:
         of_the_article_s_statement_with_a_takeover_that_claims,
     }
 

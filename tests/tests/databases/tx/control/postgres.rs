@@ -222,24 +222,85 @@ macro_rules! cells {
     };
 }
 
-// Each form, each interleaving and each level at least once.
 cells! {
     control_loses_postgres_read_committed_update_from_now_i1upd:
         i1upd(READ_COMMITTED, UPDATE_FROM_NOW);
+    control_loses_postgres_read_committed_update_from_now_i1lck:
+        i1lck(READ_COMMITTED, UPDATE_FROM_NOW);
+    control_loses_postgres_read_committed_update_from_now_i3: i3(READ_COMMITTED, UPDATE_FROM_NOW);
+    control_loses_postgres_repeatable_read_update_from_now_i1lck:
+        i1lck(REPEATABLE_READ, UPDATE_FROM_NOW);
+    control_loses_postgres_repeatable_read_update_from_now_i3: i3(REPEATABLE_READ, UPDATE_FROM_NOW);
     control_loses_postgres_repeatable_read_update_from_now_i5: i5(REPEATABLE_READ, UPDATE_FROM_NOW);
+    control_loses_postgres_serializable_update_from_now_i1lck: i1lck(SERIALIZABLE, UPDATE_FROM_NOW);
     control_loses_postgres_serializable_update_from_now_i3: i3(SERIALIZABLE, UPDATE_FROM_NOW);
+
     control_loses_postgres_read_committed_update_from_statement_timestamp_i1upd:
         i1upd(READ_COMMITTED, UPDATE_FROM_STATEMENT_TIMESTAMP);
+    control_loses_postgres_read_committed_update_from_statement_timestamp_i1lck:
+        i1lck(READ_COMMITTED, UPDATE_FROM_STATEMENT_TIMESTAMP);
+    control_loses_postgres_read_committed_update_from_statement_timestamp_i3:
+        i3(READ_COMMITTED, UPDATE_FROM_STATEMENT_TIMESTAMP);
+
+    control_loses_postgres_read_committed_update_from_clock_timestamp_i1lck:
+        i1lck(READ_COMMITTED, UPDATE_FROM_CLOCK_TIMESTAMP);
+    control_loses_postgres_read_committed_update_from_clock_timestamp_i3:
+        i3(READ_COMMITTED, UPDATE_FROM_CLOCK_TIMESTAMP);
+    control_loses_postgres_repeatable_read_update_from_clock_timestamp_i1lck:
+        i1lck(REPEATABLE_READ, UPDATE_FROM_CLOCK_TIMESTAMP);
+    control_loses_postgres_repeatable_read_update_from_clock_timestamp_i3:
+        i3(REPEATABLE_READ, UPDATE_FROM_CLOCK_TIMESTAMP);
     control_loses_postgres_serializable_update_from_clock_timestamp_i1lck:
         i1lck(SERIALIZABLE, UPDATE_FROM_CLOCK_TIMESTAMP);
+    control_loses_postgres_serializable_update_from_clock_timestamp_i3:
+        i3(SERIALIZABLE, UPDATE_FROM_CLOCK_TIMESTAMP);
+
+    control_loses_postgres_read_committed_exists_i1upd: i1upd(READ_COMMITTED, UPDATE_EXISTS);
+    control_loses_postgres_read_committed_exists_i1lck: i1lck(READ_COMMITTED, UPDATE_EXISTS);
     control_loses_postgres_read_committed_exists_i2: i2(READ_COMMITTED, UPDATE_EXISTS);
     control_loses_postgres_read_committed_exists_i3: i3(READ_COMMITTED, UPDATE_EXISTS);
+    control_loses_postgres_repeatable_read_exists_i1lck: i1lck(REPEATABLE_READ, UPDATE_EXISTS);
+    control_loses_postgres_repeatable_read_exists_i3: i3(REPEATABLE_READ, UPDATE_EXISTS);
+    control_loses_postgres_serializable_exists_i1lck: i1lck(SERIALIZABLE, UPDATE_EXISTS);
+    control_loses_postgres_serializable_exists_i3: i3(SERIALIZABLE, UPDATE_EXISTS);
+
+    control_loses_postgres_read_committed_scalar_i1upd: i1upd(READ_COMMITTED, UPDATE_SCALAR);
+    control_loses_postgres_read_committed_scalar_i1lck: i1lck(READ_COMMITTED, UPDATE_SCALAR);
+    control_loses_postgres_read_committed_scalar_i2: i2(READ_COMMITTED, UPDATE_SCALAR);
+    control_loses_postgres_read_committed_scalar_i3: i3(READ_COMMITTED, UPDATE_SCALAR);
     control_loses_postgres_repeatable_read_scalar_i1lck: i1lck(REPEATABLE_READ, UPDATE_SCALAR);
+    control_loses_postgres_repeatable_read_scalar_i3: i3(REPEATABLE_READ, UPDATE_SCALAR);
+    control_loses_postgres_serializable_scalar_i1lck: i1lck(SERIALIZABLE, UPDATE_SCALAR);
+    control_loses_postgres_serializable_scalar_i3: i3(SERIALIZABLE, UPDATE_SCALAR);
+
+    control_loses_postgres_read_committed_exists_and_token_i1upd:
+        i1upd(READ_COMMITTED, UPDATE_EXISTS_AND_TOKEN);
     control_loses_postgres_read_committed_exists_and_token_i1lck:
         i1lck(READ_COMMITTED, UPDATE_EXISTS_AND_TOKEN);
+    control_loses_postgres_read_committed_exists_and_token_i3:
+        i3(READ_COMMITTED, UPDATE_EXISTS_AND_TOKEN);
+    control_loses_postgres_repeatable_read_exists_and_token_i1lck:
+        i1lck(REPEATABLE_READ, UPDATE_EXISTS_AND_TOKEN);
+    control_loses_postgres_repeatable_read_exists_and_token_i3:
+        i3(REPEATABLE_READ, UPDATE_EXISTS_AND_TOKEN);
+    control_loses_postgres_serializable_exists_and_token_i1lck:
+        i1lck(SERIALIZABLE, UPDATE_EXISTS_AND_TOKEN);
+    control_loses_postgres_serializable_exists_and_token_i3:
+        i3(SERIALIZABLE, UPDATE_EXISTS_AND_TOKEN);
+
+    control_loses_postgres_read_committed_insert_i3: i3(READ_COMMITTED, INSERT_EXISTS);
     control_loses_postgres_repeatable_read_insert_i3: i3(REPEATABLE_READ, INSERT_EXISTS);
+    control_loses_postgres_serializable_insert_i3: i3(SERIALIZABLE, INSERT_EXISTS);
+    control_loses_postgres_read_committed_delete_i1lck: i1lck(READ_COMMITTED, DELETE_EXISTS);
+    control_loses_postgres_repeatable_read_delete_i1lck: i1lck(REPEATABLE_READ, DELETE_EXISTS);
+    control_loses_postgres_serializable_delete_i1lck: i1lck(SERIALIZABLE, DELETE_EXISTS);
+    control_loses_postgres_read_committed_delete_i3: i3(READ_COMMITTED, DELETE_EXISTS);
+    control_loses_postgres_repeatable_read_delete_i3: i3(REPEATABLE_READ, DELETE_EXISTS);
     control_loses_postgres_serializable_delete_i3: i3(SERIALIZABLE, DELETE_EXISTS);
+
     control_loses_postgres_read_committed_check_then_write_i4: i4(READ_COMMITTED, UPDATE_UNCHECKED);
+    control_loses_postgres_repeatable_read_check_then_write_i4:
+        i4(REPEATABLE_READ, UPDATE_UNCHECKED);
     control_loses_postgres_serializable_check_then_write_i4: i4(SERIALIZABLE, UPDATE_UNCHECKED);
 }
 
@@ -255,4 +316,6 @@ async fn is_saved_i1upd(isolation: &str, write: Write) {
 cells! {
     control_is_saved_postgres_repeatable_read_update_from_now_i1upd:
         is_saved_i1upd(REPEATABLE_READ, UPDATE_FROM_NOW);
+    control_is_saved_postgres_serializable_update_from_now_i1upd:
+        is_saved_i1upd(SERIALIZABLE, UPDATE_FROM_NOW);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, Isolation, TxOptions};
+use fence_runtime::{Error, Fence, Isolation, TxOptions};
 use fence_tests::{
     app::{RUNS, complete, insert, on},
     conformance,
@@ -100,7 +100,8 @@ fn settings(db: &impl TestDb) -> &'static str {
 /// The next transaction on the fence's only connection sees the same settings as the one before.
 async fn no_setting_reaches_the_next_user_of_the_connection<D: TestDb>(db: D) {
     db.sql(RUNS).await;
-    let builder = db.verifier(db.pool_as("a", 1)).keeper_options(db.options("keeper")).receipts();
+    let builder =
+        Fence::builder(db.pool_as("a", 1)).keeper_options(db.options("keeper")).receipts();
     let fence = builder.fenced_connections(1).migrate().build().await.unwrap();
     let settings = settings(&db);
     let read = async || {

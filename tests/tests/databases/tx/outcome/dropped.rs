@@ -16,7 +16,7 @@ use fence_tests::{
 
 use crate::tx::outcome::LEASE;
 
-conformance! { on postgres, sqlite, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_begin_that_is_dropped_leaves_nothing_open,
     a_commit_that_is_dropped_goes_on_and_run_knows,
     a_rollback_that_is_dropped_goes_on,
@@ -35,14 +35,14 @@ mod on_a_server {
 }
 
 mod with_sockets {
-    fence_tests::conformance! { on postgres, mariadb:
+    fence_tests::conformance! { on postgres, mysql, mariadb:
         a_commit_that_ends_late_does_not_hide_what_came_after_it,
     }
     use super::a_commit_that_ends_late_does_not_hide_what_came_after_it;
 }
 
 mod on_innodb {
-    fence_tests::conformance! { on mariadb:
+    fence_tests::conformance! { on mysql, mariadb:
         a_statement_goes_on_without_the_transaction_that_was_dropped,
     }
     use super::a_statement_goes_on_without_the_transaction_that_was_dropped;

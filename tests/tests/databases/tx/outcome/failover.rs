@@ -12,12 +12,11 @@ use fence_tests::{
     parked::HOUR,
     servers::{Cluster, Node, PostgresDb, TestDb},
     stepper::Gate,
-    task::spawn,
 };
 
 use super::LEASE;
 
-conformance! { empty on postgres:
+conformance! { on postgres:
     a_receipt_counts_only_once_it_is_replicated,
     a_retried_lease_query_waits_for_replication,
     a_superseded_run_begins_nothing_on_a_lagging_standby,
@@ -85,7 +84,7 @@ async fn a_retried_lease_query_waits_for_replication(_: PostgresDb) {
     });
 
     primary.set_synchronous(true).await;
-    let run = spawn(fence.run(once.work(Work::once("may")).ttl(HOUR)));
+    let run = tokio::spawn(fence.run(once.work(Work::once("may")).ttl(HOUR)));
     let acquire = waits_again(primary, || *started.borrow()).await;
     primary.set_synchronous(false).await;
     gate.reached().await;
@@ -98,7 +97,7 @@ async fn a_retried_lease_query_waits_for_replication(_: PostgresDb) {
 
     primary.set_synchronous(true).await;
     let lease = LeaseName::new(LEASE).unwrap();
-    let revoking = spawn(async move { fence.revoke(&lease, HOUR).await });
+    let revoking = tokio::spawn(async move { fence.revoke(&lease, HOUR).await });
     let revoke = waits_again(primary, || revoking.is_finished()).await;
     primary.set_synchronous(false).await;
     revoking.await.unwrap().unwrap();

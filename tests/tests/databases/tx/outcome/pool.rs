@@ -15,14 +15,14 @@ use sqlx::{Pool, pool::PoolOptions};
 
 use crate::tx::outcome::LEASE;
 
-conformance! { on postgres, mariadb, sqlite:
+conformance! { on postgres, mysql, sqlite:
     a_pool_that_hands_out_transactions_of_others,
     a_pool_that_has_no_connection_left,
     a_pool_that_is_closed_meanwhile,
 }
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mariadb:
+    fence_tests::conformance! { on postgres, mysql, mariadb:
         when_all_are_in_use_the_next_one_waits,
         a_connection_that_the_server_has_ended_is_replaced,
         connections_live_no_longer_than_the_pools,

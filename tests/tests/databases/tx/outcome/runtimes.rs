@@ -10,7 +10,6 @@ use fence_tests::{
     jobs::{free_soon, job, token_of},
     servers::TestDb,
     stepper::within,
-    task::spawn,
 };
 
 use crate::tx::outcome::LEASE;
@@ -86,7 +85,7 @@ async fn a_runtime_that_is_dropped_under_a_run<D: TestDb>(db: D) {
                 })
                 .ttl(Duration::from_secs(3600)),
             );
-            spawn(run);
+            tokio::spawn(run);
             running.await.unwrap();
             fence
         });

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, ErrorKind, RunError};
+use fence_runtime::{Error, ErrorKind, Fence, RunError};
 use fence_tests::{
     app::{RUNS, eventually, insert},
     jobs::{job, token_of},
@@ -19,7 +19,7 @@ use sqlx::pool::PoolOptions;
 use crate::tx::outcome::{LEASE, unknown::behind_a_proxy};
 
 mod on_innodb {
-    fence_tests::conformance! { on mariadb:
+    fence_tests::conformance! { on mysql, mariadb:
         an_answer_over_which_the_driver_panics,
         a_renewal_over_which_the_driver_panics,
     }
@@ -27,7 +27,7 @@ mod on_innodb {
 }
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mariadb:
+    fence_tests::conformance! { on postgres, mysql, mariadb:
         given_up_it_is_released,
         dropped_between_two_tries_it_is_released,
         one_that_arrives_after_it_was_given_up_is_released,
@@ -99,7 +99,7 @@ where
         let ((proxy, through), (keeper, keepers)) =
             (Proxy::before(&db, "a").await, Proxy::before(&db, "keeper").await);
         let pool = PoolOptions::<D::Db>::new().max_connections(2).connect_lazy_with(through);
-        let fence = db.verifier(pool).keeper_options(keepers).migrate().build().await.unwrap();
+        let fence = Fence::builder(pool).keeper_options(keepers).migrate().build().await.unwrap();
         fence.run(token_of(LEASE)).await.unwrap();
         proxy.sever_at(D::ACQUIRE, Mode::Cut);
         let run =
@@ -192,7 +192,7 @@ where
     let ((proxy, through), (keeper, keepers)) =
         (Proxy::before(&db, "a").await, Proxy::before(&db, "keeper").await);
     let pool = PoolOptions::<D::Db>::new().max_connections(2).connect_lazy_with(through);
-    let fence = db.verifier(pool).keeper_options(keepers).migrate().build().await.unwrap();
+    let fence = Fence::builder(pool).keeper_options(keepers).migrate().build().await.unwrap();
     // The keeper has its connection from here on.
     fence.run(token_of(LEASE)).await.unwrap();
     let connections = keeper.connections();
@@ -268,7 +268,7 @@ async fn an_answer_over_which_the_driver_panics(db: InnoDb) {
 async fn a_renewal_over_which_the_driver_panics(db: InnoDb) {
     let (proxy, through) = Proxy::before(&db, "keeper").await;
     let fence =
-        db.verifier(db.pool().clone()).keeper_options(through).migrate().build().await.unwrap();
+        Fence::builder(db.pool().clone()).keeper_options(through).migrate().build().await.unwrap();
     let proxy = std::sync::Arc::new(proxy);
     let inside = proxy.clone();
     let long = job(LEASE, move |ctx| {

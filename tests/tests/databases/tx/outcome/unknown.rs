@@ -21,7 +21,7 @@ use sqlx::pool::PoolOptions;
 use crate::tx::outcome::LEASE;
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mariadb:
+    fence_tests::conformance! { on postgres, mysql, mariadb:
         a_backend_that_is_killed_before_commit,
         a_commit_that_does_not_arrive,
         an_answer_to_commit_that_is_lost,
@@ -53,7 +53,7 @@ mod on_postgres {
 }
 
 mod on_innodb {
-    fence_tests::conformance! { on mariadb: a_connection_that_is_lost_in_commit }
+    fence_tests::conformance! { on mysql, mariadb: a_connection_that_is_lost_in_commit }
     use super::a_connection_that_is_lost_in_commit;
 }
 
@@ -116,8 +116,12 @@ where
     let proxy = Proxy::to(direct.server()).await.unwrap();
     let pool =
         PoolOptions::new().max_connections(2).connect_lazy_with(direct.through(proxy.port()));
-    let fence =
-        db.verifier(pool).keeper_options(db.options("a keeper")).migrate().build().await.unwrap();
+    let fence = Fence::builder(pool)
+        .keeper_options(db.options("a keeper"))
+        .migrate()
+        .build()
+        .await
+        .unwrap();
     (proxy, fence)
 }
 
@@ -287,7 +291,7 @@ async fn unknown_outranks_lost<D: TestDb>(db: D) {
 
 async fn a_copy_that_is_dropped_half_way(db: PostgresDb) {
     db.sql(RUNS).await;
-    let builder = db.verifier(db.pool_as("a", 1)).keeper_options(db.options("keeper"));
+    let builder = Fence::builder(db.pool_as("a", 1)).keeper_options(db.options("keeper"));
     let fence = builder.fenced_connections(1).migrate().build().await.unwrap();
     for way in ["in", "in, some data", "out", "in, never answered", "in, rolled back"] {
         let result = fence
@@ -375,7 +379,7 @@ where
     let proxy = Proxy::to(direct.server()).await.unwrap();
     let through = direct.through(proxy.port());
     let fence =
-        db.verifier(db.pool().clone()).keeper_options(through).migrate().build().await.unwrap();
+        Fence::builder(db.pool().clone()).keeper_options(through).migrate().build().await.unwrap();
     proxy.set(Mode::Delay(Duration::from_millis(40)));
     let run = fence.run(
         job(LEASE, |ctx| {

@@ -20,18 +20,6 @@ mod server;
 mod sqlite;
 mod stage;
 
-macro_rules! opener {
-    (SqliteDb) => {
-        fence_tests::servers::SqliteDb::open
-    };
-    (SqliteRollbackDb) => {
-        fence_tests::servers::SqliteRollbackDb::open
-    };
-    ($server:ident) => {
-        fence_tests::servers::$server::migrated
-    };
-}
-
 /// Makes the tests `<db>_<level>_<write>_<interleaving>`: one for every interleaving of the module,
 /// isolation level and terminal write, which calls `interleaving(db, level, write)`. `in_turn`: one
 /// test for each level, each with another write. `once`: one test for each level, where the kind of
@@ -86,7 +74,7 @@ macro_rules! race_matrix {
         pastey::paste! {
             #[test]
             fn $($test)+() {
-                fence_tests::servers::on(opener!($type), |db| {
+                fence_tests::servers::on(fence_tests::servers::$type::open, |db| {
                     let (level, write) = (fence_runtime::Isolation::$level, stage::Write::$write);
                     $module::$interleaving(db, level, write)
                 });
@@ -98,10 +86,17 @@ macro_rules! race_matrix {
 /// The interleavings for every server with row locks.
 macro_rules! server_matrix {
     ($($db:ident = $type:ident),+) => {
-        race_matrix! { in_turn $($db = $type),+ in server [
+        $(race_matrix! {
+            $db = $type
+            on [read_committed ReadCommitted, repeatable_read RepeatableRead,
+                serializable Serializable]
+            in server:
             // A's write waits for the target row.
             waits_on_changed_target,
             waits_on_locked_target,
+        })+
+        race_matrix! { in_turn $($db = $type),+ in server [
+            // A waits as in `waits_on_locked_target`.
             waits_on_target_of_the_next_owner,
             revoked_while_waiting_on_target,
             // The takeover comes between two steps of A.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Isolation, LeaseOptions, OnLost};
+use fence_runtime::{Fence, Isolation, LeaseOptions, OnLost};
 use fence_tests::{
     jobs::token_of,
     owner::{Act, FOR_GOOD},
@@ -327,8 +327,7 @@ async fn with_a_slow_look(
     .await;
     let options = db.options("a").options([("search_path", "slow,pg_catalog,public")]);
     let pool = PgPoolOptions::new().max_connections(4).connect_lazy_with(options);
-    let fence = db
-        .verifier(pool)
+    let fence = Fence::builder(pool)
         .schema("public")
         .keeper_options(db.options("a keeper"))
         .holder("a")

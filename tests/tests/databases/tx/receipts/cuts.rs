@@ -10,13 +10,13 @@ use fence_tests::{
     owner::Named,
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, TestDb},
-    task::{JoinHandle, spawn},
 };
+use tokio::task::JoinHandle;
 
 use super::{LEASE, behind_a_proxy, receipts};
 
 mod on_a_server {
-    fence_tests::conformance! { on postgres, mariadb:
+    fence_tests::conformance! { on postgres, mysql, mariadb:
         work_that_is_repeated_until_it_is_done_is_done_once,
     }
     use super::work_that_is_repeated_until_it_is_done_is_done_once;
@@ -42,7 +42,7 @@ async fn retry_if_not_committed<D: TestDb>(
 
 /// Lets everything pass again as soon as the proxy has cut something off.
 fn mending(proxy: Arc<Proxy>) -> JoinHandle<()> {
-    spawn(async move {
+    tokio::spawn(async move {
         loop {
             match proxy.mode() {
                 Mode::Pass => {}

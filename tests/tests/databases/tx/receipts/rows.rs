@@ -8,13 +8,12 @@ use fence_tests::{
     conformance,
     jobs::{job, token_of},
     servers::TestDb,
-    task::spawn,
     witness::real_time,
 };
 
 use super::{LEASE, receipts};
 
-conformance! { on postgres, sqlite, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_receipt_comes_and_goes_with_its_transaction,
     those_of_a_run_that_was_dropped_go_two_terms_later,
     many_are_deleted_in_parts,
@@ -22,7 +21,7 @@ conformance! { on postgres, sqlite, mariadb:
 }
 
 async fn fence<D: TestDb>(db: &D) -> Fence<D::Db> {
-    let builder = db.verifier(db.pool().clone()).keeper_options(db.options("keeper"));
+    let builder = Fence::builder(db.pool().clone()).keeper_options(db.options("keeper"));
     builder.receipts().migrate().build().await.unwrap()
 }
 
@@ -70,7 +69,7 @@ async fn those_of_a_run_that_was_dropped_go_two_terms_later<D: TestDb>(db: D) {
     db.sql(RUNS).await;
     let fence = fence(&db).await;
     let (committed, seen) = tokio::sync::oneshot::channel();
-    let run = spawn(fence.run(job(LEASE, |ctx| {
+    let run = tokio::spawn(fence.run(job(LEASE, |ctx| {
         Box::pin(async move {
             let mut tx = ctx.begin().await?;
             insert::<D>(&mut tx, 2).await.unwrap();

@@ -3,7 +3,7 @@
 use fence_runtime::{ErrorKind, Fence};
 use fence_tests::{conformance, servers::TestDb};
 
-conformance! { empty: without_their_table_receipts_are_refused }
+conformance! { without_their_table_receipts_are_refused }
 
 async fn without_their_table_receipts_are_refused<D: TestDb>(db: D) {
     db.fence().await;

@@ -7,10 +7,10 @@ use fence_tests::{
     servers::{InnoDb, TestDb},
 };
 
-use super::{fixes_of, migrated, refused, rejected};
+use super::{fixes_of, migrated, refused};
 use crate::schema::setup::{builder, works};
 
-conformance! { empty on mysql, mariadb:
+conformance! { on mysql, mariadb:
     a_missing_column,
     a_column_of_another_type,
     a_column_of_another_character_set,
@@ -32,10 +32,6 @@ const COLUMNS: [&str; 8] = [
     "progress",
 ];
 
-async fn with_a_lease(db: &InnoDb) {
-    works(&builder(db).migrate().build().await.unwrap(), "before the changes").await;
-}
-
 /// A table without the checks that keep its columns from being changed.
 async fn unchecked(db: &InnoDb) {
     migrated(db).await;
@@ -55,24 +51,19 @@ async fn unchecked(db: &InnoDb) {
     }
 }
 
-/// Expects an error with all of `says`, and runs the fix that each error names until `build`
-/// succeeds.
-async fn mended(db: &InnoDb, says: &[&str], what: &str) {
-    let mut error = rejected(db, says).await;
-    for _ in 0..3 {
-        let fixes = fixes_of(&error);
-        assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
-        db.sql(&fixes[0]).await;
+/// Runs the fix that each error names until `build` succeeds. Then the fence must work.
+async fn mended(db: &InnoDb, what: &str) {
+    for _ in 0..4 {
         match Fence::builder(db.pool().clone()).build().await {
-            Ok(_) => return,
-            Err(next) => error = next,
+            Ok(fence) => return works(&fence, what).await,
+            Err(error) => {
+                let fixes = fixes_of(&error);
+                assert!(fixes.len() == 1 && fixes[0].starts_with("ALTER TABLE"), "{what}: {error}");
+                db.sql(&fixes[0]).await;
+            }
         }
     }
     panic!("{what}: the fixes lead nowhere");
-}
-
-async fn works_again(db: &InnoDb) {
-    works(&builder(db).build().await.unwrap(), "after the fixes").await;
 }
 
 async fn a_missing_column(db: InnoDb) {
@@ -84,10 +75,9 @@ async fn a_missing_column(db: InnoDb) {
             db.sql("ALTER TABLE fenced_job_leases DROP INDEX uq_fence").await;
         }
         db.sql(format!("ALTER TABLE fenced_job_leases DROP COLUMN {column}")).await;
-        mended(&db, &["fenced_job_leases", &format!("no column {column}"), "ALTER TABLE"], column)
-            .await;
+        refused(&db, &["fenced_job_leases", &format!("no column {column}"), "ALTER TABLE"]).await;
+        mended(&db, column).await;
     }
-    works_again(&db).await;
 }
 
 async fn a_column_of_another_type(db: InnoDb) {
@@ -115,15 +105,10 @@ async fn a_column_of_another_type(db: InnoDb) {
         db.sql("DELETE FROM fenced_job_leases").await;
         db.sql(format!("ALTER TABLE fenced_job_leases MODIFY COLUMN {column} {other}")).await;
         let named = other.split([' ', '(']).next().unwrap();
-        mended(
-            &db,
-            &[&format!("column {column}"), named, "fenced_job_leases", "ALTER TABLE"],
-            &format!("{column} {other}"),
-        )
-        .await;
+        refused(&db, &[&format!("column {column}"), named, "fenced_job_leases", "ALTER TABLE"])
+            .await;
+        mended(&db, &format!("{column} {other}")).await;
     }
-    db.sql("ALTER TABLE fenced_job_leases MODIFY COLUMN progress blob").await;
-    refused(&db, &["column progress", "blob"]).await;
     // A larger type for `progress` will do.
     db.sql("ALTER TABLE fenced_job_leases MODIFY COLUMN progress longtext CHARACTER SET utf8mb4")
         .await;
@@ -131,7 +116,7 @@ async fn a_column_of_another_type(db: InnoDb) {
 }
 
 async fn a_column_of_another_character_set(db: InnoDb) {
-    with_a_lease(&db).await;
+    migrated(&db).await;
     for (column, other, set) in [
         ("holder", "varchar(255) CHARACTER SET latin1 NOT NULL", "latin1"),
         ("holder", "varchar(255) CHARACTER SET utf8mb3 NOT NULL", "utf8"),
@@ -139,12 +124,8 @@ async fn a_column_of_another_character_set(db: InnoDb) {
         ("progress", "mediumtext CHARACTER SET ucs2", "ucs2"),
     ] {
         db.sql(format!("ALTER TABLE fenced_job_leases MODIFY COLUMN {column} {other}")).await;
-        mended(
-            &db,
-            &[&format!("column {column}"), set, "utf8mb4", "ALTER TABLE"],
-            &format!("{column} {other}"),
-        )
-        .await;
+        refused(&db, &[&format!("column {column}"), set, "utf8mb4", "ALTER TABLE"]).await;
+        mended(&db, &format!("{column} {other}")).await;
     }
     // The collation does not matter: no statement of fence compares these columns.
     db.sql(
@@ -156,7 +137,7 @@ async fn a_column_of_another_character_set(db: InnoDb) {
 }
 
 async fn a_column_that_may_be_null(db: InnoDb) {
-    with_a_lease(&db).await;
+    migrated(&db).await;
     for (column, kind) in [
         ("owner_token", "varbinary(64)"),
         ("fence_token", "bigint"),
@@ -164,36 +145,34 @@ async fn a_column_that_may_be_null(db: InnoDb) {
         ("renewed_at", "bigint"),
     ] {
         db.sql(format!("ALTER TABLE fenced_job_leases MODIFY COLUMN {column} {kind} NULL")).await;
-        mended(&db, &[&format!("column {column}"), "nullable", "NOT NULL", "ALTER TABLE"], column)
-            .await;
+        refused(&db, &[&format!("column {column}"), "nullable", "NOT NULL", "ALTER TABLE"]).await;
+        mended(&db, column).await;
     }
-    works_again(&db).await;
 }
 
 async fn a_primary_key_that_is_not_right(db: InnoDb) {
     migrated(&db).await;
     db.sql("ALTER TABLE fenced_job_leases DROP PRIMARY KEY").await;
-    refused(&db, &["no key PRIMARY"]).await;
-    mended(&db, &["no key PRIMARY", "(lease_name)", "ADD PRIMARY KEY"], "no key").await;
+    refused(&db, &["no key PRIMARY", "(lease_name)", "ADD PRIMARY KEY"]).await;
+    mended(&db, "no key").await;
     for key in ["(lease_name, owner_token)", "(fence_token)", "(lease_name(50))"] {
         db.sql("DELETE FROM fenced_job_leases").await;
         db.sql(format!("ALTER TABLE fenced_job_leases DROP PRIMARY KEY, ADD PRIMARY KEY {key}"))
             .await;
-        mended(&db, &["key PRIMARY", "(lease_name)", "DROP PRIMARY KEY, ADD PRIMARY KEY"], key)
-            .await;
+        refused(&db, &["key PRIMARY", "(lease_name)", "DROP PRIMARY KEY, ADD PRIMARY KEY"]).await;
+        mended(&db, key).await;
     }
-    works_again(&db).await;
 }
 
 async fn a_guard_key_that_is_not_right(db: InnoDb) {
-    with_a_lease(&db).await;
+    migrated(&db).await;
     db.sql("ALTER TABLE fenced_job_leases DROP INDEX uq_fence").await;
-    mended(
+    refused(
         &db,
         &["no key uq_fence", "(lease_name,fence_token,owner_token)", "ADD UNIQUE KEY uq_fence"],
-        "no key",
     )
     .await;
+    mended(&db, "no key").await;
     for key in [
         "UNIQUE KEY uq_fence (lease_name, fence_token)",
         "UNIQUE KEY uq_fence (fence_token, lease_name, owner_token)",
@@ -202,18 +181,17 @@ async fn a_guard_key_that_is_not_right(db: InnoDb) {
         "KEY uq_fence (lease_name, fence_token, owner_token)",
     ] {
         db.sql(format!("ALTER TABLE fenced_job_leases DROP INDEX uq_fence, ADD {key}")).await;
-        mended(
+        refused(
             &db,
             &[
                 "key uq_fence",
                 "(lease_name,fence_token,owner_token)",
                 "DROP INDEX uq_fence, ADD UNIQUE",
             ],
-            key,
         )
         .await;
+        mended(&db, key).await;
     }
-    works_again(&db).await;
 }
 
 /// The key is there but hidden, so that every guard would be refused.
@@ -222,20 +200,22 @@ async fn a_guard_key_that_nobody_may_use(db: InnoDb) {
     let (hide, show) =
         if db.is_mariadb() { ("IGNORED", "NOT IGNORED") } else { ("INVISIBLE", "VISIBLE") };
     db.sql(format!("ALTER TABLE fenced_job_leases ALTER INDEX uq_fence {hide}")).await;
-    mended(&db, &["uq_fence", "hidden", "ALTER INDEX uq_fence", show], hide).await;
+    refused(&db, &["uq_fence", "hidden", "ALTER INDEX uq_fence", show]).await;
+    mended(&db, hide).await;
     db.sql(format!("ALTER TABLE fenced_job_leases ALTER INDEX uq_fence {show}")).await;
     works(&builder(&db).build().await.unwrap(), show).await;
 }
 
 async fn an_engine_without_row_locks(db: InnoDb) {
-    with_a_lease(&db).await;
+    migrated(&db).await;
     for engine in ["MyISAM", "MEMORY"] {
         // A MEMORY table cannot have text columns.
         let progress = if engine == "MEMORY" { "DROP COLUMN progress, " } else { "" };
         db.sql(format!("ALTER TABLE fenced_job_leases {progress}ENGINE = {engine}")).await;
-        mended(&db, &["engine", engine, "ENGINE = InnoDB"], engine).await;
+        refused(&db, &["engine", engine, "ENGINE = InnoDB"]).await;
+        mended(&db, engine).await;
         db.sql(format!("ALTER TABLE fenced_job_done ENGINE = {engine}")).await;
-        mended(&db, &["fenced_job_done", engine, "ENGINE = InnoDB"], engine).await;
+        refused(&db, &["fenced_job_done", engine, "ENGINE = InnoDB"]).await;
+        mended(&db, engine).await;
     }
-    works_again(&db).await;
 }

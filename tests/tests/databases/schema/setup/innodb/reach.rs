@@ -10,7 +10,7 @@ use sqlx::{MySql, mysql::MySqlPoolOptions};
 use super::{fixes_of, migrated};
 use crate::schema::setup::{KEEPER, POOL, builder, works};
 
-conformance! { empty on mysql, mariadb:
+conformance! { on mysql, mariadb:
     the_documented_privileges_are_enough,
     each_missing_privilege_is_named,
     a_session_without_a_database,

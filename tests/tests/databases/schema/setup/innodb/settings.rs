@@ -12,16 +12,17 @@ use sqlx::{AssertSqlSafe, Executor, MySql, mysql::MySqlPoolOptions};
 use super::{migrated, refused};
 use crate::schema::setup::{builder, works};
 
-conformance! { empty on mysql, mariadb:
+conformance! { on mysql, mariadb:
     whatever_the_session_has_set,
     whatever_the_server_has_set,
     a_server_with_statement_based_replication,
+    a_server_that_only_reads_is_refused,
     a_server_that_is_one_of_several_writers_is_refused,
     limits_beyond_what_the_server_takes,
 }
 
 mod on_mariadb {
-    fence_tests::conformance! { empty on mariadb: names_of_tables_in_lower_case }
+    fence_tests::conformance! { on mariadb: names_of_tables_in_lower_case }
     use super::names_of_tables_in_lower_case;
 }
 
@@ -95,18 +96,23 @@ async fn whatever_the_session_has_set(db: InnoDb) {
         "SET autocommit = 0",
         "SET SESSION TRANSACTION READ ONLY",
         "SET SESSION TRANSACTION READ ONLY; SET autocommit = 0",
-        // Unrelated settings share a fence, because each takes long to build.
-        "SET sql_mode = '', time_zone = '+13:00', lc_messages = 'de_DE'",
-        "SET sql_mode = 'ANSI_QUOTES,PIPES_AS_CONCAT', time_zone = '-12:00', wait_timeout = 77",
-        "SET sql_mode = 'ANSI', foreign_key_checks = 0, unique_checks = 0",
-        "SET sql_mode = 'TRADITIONAL,NO_BACKSLASH_ESCAPES', \
-         innodb_lock_wait_timeout = 1, lock_wait_timeout = 1",
-        "SET max_join_size = 1000, sql_big_selects = 1, sql_mode = \
+        "SET sql_mode = ''",
+        "SET sql_mode = 'ANSI_QUOTES,PIPES_AS_CONCAT'",
+        "SET sql_mode = 'ANSI'",
+        "SET sql_mode = 'TRADITIONAL,NO_BACKSLASH_ESCAPES'",
+        "SET sql_mode = \
          'ONLY_FULL_GROUP_BY,STRICT_ALL_TABLES,PAD_CHAR_TO_FULL_LENGTH,HIGH_NOT_PRECEDENCE'",
-        "SET default_storage_engine = MyISAM, collation_connection = utf8mb4_bin, sql_mode = \
-         'IGNORE_SPACE,REAL_AS_FLOAT,NO_UNSIGNED_SUBTRACTION,NO_AUTO_VALUE_ON_ZERO'",
+        "SET sql_mode = 'IGNORE_SPACE,REAL_AS_FLOAT,NO_UNSIGNED_SUBTRACTION,NO_AUTO_VALUE_ON_ZERO'",
+        "SET time_zone = '+13:00'",
+        "SET time_zone = '-12:00'",
         "SET sql_auto_is_null = 1, div_precision_increment = 0, group_concat_max_len = 4",
+        "SET lc_messages = 'de_DE'",
+        "SET foreign_key_checks = 0, unique_checks = 0",
+        "SET innodb_lock_wait_timeout = 1, lock_wait_timeout = 1",
+        "SET SESSION max_join_size = 1000, sql_big_selects = 1",
+        "SET default_storage_engine = MyISAM, collation_connection = utf8mb4_bin",
         "SET character_set_results = latin1",
+        "SET wait_timeout = 77",
     ];
     let only_here: &[&'static str] = if db.is_mariadb() {
         &[
@@ -156,17 +162,18 @@ async fn whatever_the_server_has_set(db: InnoDb) {
     };
     db.sql(RUNS).await;
     migrated(&db).await;
-    // A server that only reads is refused.
-    db.sql("SET GLOBAL read_only = 1").await;
-    refused(&db, &["read-only", "primary"]).await;
-    db.sql("SET GLOBAL read_only = 0").await;
     let isolation = if db.is_mariadb() { "tx_isolation" } else { "transaction_isolation" };
     let mut settings: Vec<String> = [
         "autocommit = 0",
-        "sql_mode = '', GLOBAL time_zone = '+13:00', GLOBAL sql_auto_is_null = 1",
-        "sql_mode = 'ANSI_QUOTES', GLOBAL sql_safe_updates = 1, GLOBAL group_concat_max_len = 4",
-        "sql_mode = 'NO_BACKSLASH_ESCAPES', GLOBAL default_storage_engine = MyISAM, \
-         GLOBAL innodb_lock_wait_timeout = 1",
+        "sql_mode = ''",
+        "sql_mode = 'ANSI_QUOTES'",
+        "sql_safe_updates = 1",
+        "sql_mode = 'NO_BACKSLASH_ESCAPES'",
+        "time_zone = '+13:00'",
+        "sql_auto_is_null = 1",
+        "group_concat_max_len = 4",
+        "default_storage_engine = MyISAM",
+        "innodb_lock_wait_timeout = 1",
     ]
     .map(String::from)
     .into();
@@ -217,6 +224,15 @@ async fn a_server_with_statement_based_replication(db: InnoDb) {
         let fence = builder(&db).build().await.unwrap_or_else(|error| panic!("{format}: {error}"));
         works(&fence, format).await;
     }
+}
+
+async fn a_server_that_only_reads_is_refused(db: InnoDb) {
+    let Some(db) = db.started_with(&[]).await else { return };
+    migrated(&db).await;
+    db.sql("SET GLOBAL read_only = 1").await;
+    refused(&db, &["read-only", "primary"]).await;
+    db.sql("SET GLOBAL read_only = 0").await;
+    works(&builder(&db).build().await.unwrap(), "writable again").await;
 }
 
 async fn a_server_that_is_one_of_several_writers_is_refused(db: InnoDb) {

@@ -16,7 +16,7 @@ use sqlx::{Connection, Executor, MySql};
 use super::READ_ONLY;
 use crate::tx::escape::stage::{LEASE, Stage, insert};
 
-conformance! { on mariadb:
+conformance! { on mysql, mariadb:
     a_nested_begin_that_is_dropped_half_way,
     a_nested_begin_that_is_never_ended,
     a_statement_that_is_dropped_while_it_is_prepared,
