@@ -70,6 +70,8 @@ pub trait TestDb: Sized + Send + Sync + 'static {
     const NAME: &'static str;
     /// A value of `leased_until`, in SQL, that is in the past by every clock.
     const EXPIRED: &'static str;
+    /// A value of `leased_until`, in SQL, that is in the future by every clock.
+    const UNEXPIRED: &'static str;
     /// SQL that returns a connection's number in the server's views.
     const PID: &'static str;
     /// A part of the request by which fence acquires a lease, and of no other.

@@ -199,6 +199,7 @@ impl TestDb for InnoDb {
 
     const NAME: &'static str = "mysql";
     const EXPIRED: &'static str = "0";
+    const UNEXPIRED: &'static str = "9e15";
     const PID: &'static str = "SELECT connection_id()";
     const ACQUIRE: &'static str = "SET owner_token";
     const COMMIT: &'static str = "/* fence_prove_on_primary */";

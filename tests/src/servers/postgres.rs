@@ -96,6 +96,7 @@ impl TestDb for PostgresDb {
 
     const NAME: &'static str = "postgres";
     const EXPIRED: &'static str = "'epoch'";
+    const UNEXPIRED: &'static str = "'2255-01-01'";
     const PID: &'static str = "SELECT pg_backend_pid()";
     const ACQUIRE: &'static str = "EXECUTE fence_acquire(";
     const COMMIT: &'static str = "SAVEPOINT fence_proof";

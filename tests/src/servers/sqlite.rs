@@ -88,6 +88,7 @@ impl TestDb for SqliteFile {
 
     const NAME: &'static str = "sqlite";
     const EXPIRED: &'static str = "0";
+    const UNEXPIRED: &'static str = "9e15";
     /// SQLite's connections have no numbers.
     const PID: &'static str = "SELECT 0";
     const ACQUIRE: &'static str = "INSERT INTO";

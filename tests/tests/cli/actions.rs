@@ -4,12 +4,24 @@ use fence_runtime::TxOptions;
 use fence_tests::{
     conformance,
     owner::{Act, Owner},
-    servers::{TestDb, postgres, sqlite},
+    servers::{TestDb, sqlite},
 };
 
 use crate::support::{HOUR, fence, now, schedule};
 
-conformance! { on postgres, sqlite, mysql, mariadb: actions_take_effect_and_are_recorded }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    actions_take_effect_and_are_recorded,
+    a_mistyped_lease_changes_nothing,
+    no_terminal_and_no_yes_changes_nothing,
+}
+
+mod servers {
+    use super::*;
+
+    conformance! { on postgres, mysql, mariadb:
+        revoke_reports_an_open_transaction,
+    }
+}
 
 async fn actions_take_effect_and_are_recorded<D: TestDb>(db: D) {
     let url = db.url();
@@ -37,9 +49,7 @@ const CHANGES: &str = "SELECT (SELECT count(*) FROM fenced_job_leases)
 const CONFIRMED: [&str; 3] =
     ["rerun billing 2026-03-02", "revoke billing", "raise-floor billing 9"];
 
-#[tokio::test]
-async fn a_mistyped_lease_changes_nothing() {
-    let db = sqlite().await.unwrap();
+async fn a_mistyped_lease_changes_nothing<D: TestDb>(db: D) {
     fence(db.url(), "migrate", 0);
     db.sql(schedule("billing", now())).await;
     let others = ["pause billing", "resume billing", "trigger billing", "retire billing"];
@@ -52,9 +62,7 @@ async fn a_mistyped_lease_changes_nothing() {
     assert_eq!(db.int(CHANGES).await, 0);
 }
 
-#[tokio::test]
-async fn no_terminal_and_no_yes_changes_nothing() {
-    let db = sqlite().await.unwrap();
+async fn no_terminal_and_no_yes_changes_nothing<D: TestDb>(db: D) {
     fence(db.url(), "migrate", 0);
     db.sql(schedule("billing", now())).await;
     for action in CONFIRMED {
@@ -83,9 +91,7 @@ async fn on_a_terminal_only_yes_confirms() {
     }
 }
 
-#[tokio::test]
-async fn revoke_reports_an_open_transaction() {
-    let Some(db) = postgres().await else { return };
+async fn revoke_reports_an_open_transaction<D: TestDb>(db: D) {
     let mut owner = Owner::start(&db, "web-1", "billing").await.unwrap();
     owner.ok(Act::Progress("3 of 9".into())).await;
     owner.ok(Act::Begin(TxOptions::default())).await;

@@ -11,8 +11,8 @@ use tokio::task::JoinHandle;
 
 use crate::support::{PASSWORD, fence};
 
-conformance! { on postgres, mysql: an_outage_is_repaired_with_one_command }
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
+    an_outage_is_repaired_with_one_command,
     waiting_ends_when_nothing_can_run,
     a_job_is_paused_written_off_and_retired,
 }

@@ -7,8 +7,10 @@ use fence_tests::{app::eventually, conformance, servers::TestDb};
 
 use crate::support::fence;
 
-conformance! { on postgres, mysql: did_it_run_why_not_and_run_it_again }
-conformance! { on sqlite: an_outage_fails_the_check_until_its_last_period_is_resolved }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    did_it_run_why_not_and_run_it_again,
+    an_outage_fails_the_check_until_its_last_period_is_resolved,
+}
 
 #[fenced_job(lease = "tenant:7:billing", every = "365d", max_attempts = 1)]
 async fn bill<DB: Backend>(ctx: &FenceCtx<DB>) -> anyhow::Result<()> {

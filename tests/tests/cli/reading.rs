@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use fence_tests::{
     conformance,
-    servers::{SqliteDb, TestDb, sqlite},
+    servers::{TestDb, sqlite},
 };
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
@@ -13,6 +13,11 @@ use crate::support::{HOUR, PASSWORD, Reader, command, failure, fence, format_2, 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_reader_sees_an_outage_and_its_history,
     format_2_is_readable_and_reports_what_is_unknown,
+    history_selects_days_in_a_zone,
+    many_leases_are_paged_searched_and_suggested,
+    stored_text_shows_no_control_character_or_password,
+    the_dashboard_is_served_on_loopback_and_checks_the_host,
+    status_shows_the_last_step_and_cursor_but_no_result,
 }
 
 async fn a_reader_sees_an_outage_and_its_history<D: TestDb>(db: D) {
@@ -52,15 +57,8 @@ async fn format_2_is_readable_and_reports_what_is_unknown<D: TestDb>(db: D) {
     reader.remove(&db).await;
 }
 
-async fn migrated() -> SqliteDb {
-    let db = sqlite().await.unwrap();
+async fn history_selects_days_in_a_zone<D: TestDb>(db: D) {
     fence(db.url(), "migrate", 0);
-    db
-}
-
-#[tokio::test]
-async fn history_selects_days_in_a_zone() {
-    let db = migrated().await;
     let late: jiff::Timestamp = "2026-03-29T22:30Z".parse().unwrap();
     let recent = jiff::Timestamp::from_microsecond(now() - 72 * HOUR).unwrap();
     for (lease, time, error) in [("eu:billing", late, "old"), ("us:billing", recent, "new")] {
@@ -108,14 +106,14 @@ async fn history_selects_days_in_a_zone() {
     }
 }
 
-#[tokio::test]
-async fn many_leases_are_paged_searched_and_suggested() {
-    let db = migrated().await;
-    db.sql(
-        "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1200)
-         INSERT INTO fenced_job_leases (lease_name, owner_token, fence_token, leased_until)
-         SELECT 'tenant:' || i || ':billing', '', 1, 0 FROM n",
-    )
+async fn many_leases_are_paged_searched_and_suggested<D: TestDb>(db: D) {
+    fence(db.url(), "migrate", 0);
+    let rows = (1..=1200).map(|n| format!("('tenant:{n}:billing', '', 1, {})", D::EXPIRED));
+    db.sql(format!(
+        "INSERT INTO fenced_job_leases (lease_name, owner_token, fence_token, leased_until)
+         VALUES {}",
+        Vec::from_iter(rows).join(", ")
+    ))
     .await;
     db.sql(schedule("tenant:999:billing", now() - HOUR)).await;
     db.sql(failure("tenant:999:billing", now() - HOUR, "bank closed")).await;
@@ -130,9 +128,8 @@ async fn many_leases_are_paged_searched_and_suggested() {
     fence(db.url(), "pause billing -m test", 2).has(&["Several contain"]).lacks("tenant");
 }
 
-#[tokio::test]
-async fn stored_text_shows_no_control_character_or_password() {
-    let db = migrated().await;
+async fn stored_text_shows_no_control_character_or_password<D: TestDb>(db: D) {
+    fence(db.url(), "migrate", 0);
     let name = "a\u{1b}[2J\u{9b}\u{202e}\nb";
     db.sql(schedule(name, now())).await;
     db.sql(failure(name, now(), &format!("no route to amqp://app:{PASSWORD}@queue/"))).await;
@@ -143,7 +140,8 @@ async fn stored_text_shows_no_control_character_or_password() {
 
 #[tokio::test]
 async fn an_env_file_names_the_database_unless_one_is_given() {
-    let (db, folder) = (migrated().await, tempfile::tempdir().unwrap());
+    let (db, folder) = (sqlite().await.unwrap(), tempfile::tempdir().unwrap());
+    fence(db.url(), "migrate", 0);
     let run = |file: String, url: Option<&str>| {
         std::fs::write(folder.path().join(".env"), file).unwrap();
         let mut jobs = command("", "jobs");
@@ -160,9 +158,8 @@ async fn an_env_file_names_the_database_unless_one_is_given() {
     assert_eq!(run(format!("KEY=a {PASSWORD}\n"), None), 2);
 }
 
-#[tokio::test]
-async fn the_dashboard_is_served_on_loopback_and_checks_the_host() {
-    let db = migrated().await;
+async fn the_dashboard_is_served_on_loopback_and_checks_the_host<D: TestDb>(db: D) {
+    fence(db.url(), "migrate", 0);
     db.sql(schedule("billing", now())).await;
     let mut server = tokio::process::Command::from(command(db.url(), "dashboard --port 0"));
     let mut server = server.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
@@ -182,9 +179,7 @@ async fn the_dashboard_is_served_on_loopback_and_checks_the_host() {
     }
 }
 
-#[tokio::test]
-async fn status_shows_the_last_step_and_cursor_but_no_result() {
-    let db = sqlite().await.unwrap();
+async fn status_shows_the_last_step_and_cursor_but_no_result<D: TestDb>(db: D) {
     db.fence().await.run(fence_tests::jobs::half_done("pay")).await.unwrap_err();
     for format in ["", "--json"] {
         fence(db.url(), &format!("status pay {format}"), 0)

@@ -8,33 +8,24 @@ use std::{
 };
 
 use fence_runtime::{Stepped, Work, admin::Selector};
-use fence_tests::{
-    conformance,
-    jobs::job,
-    servers::{SqliteDb, TestDb},
-    stepper::within,
-};
+use fence_tests::{conformance, jobs::job, stepper::within};
 
 use self::Op::*;
 use crate::{checker::show, clock::Settable, service::Service, world::seconds};
 
-conformance! { on sqlite, postgres, mysql, mariadb: an_absence_outlasts_renames_and_an_edit }
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        renames_change_no_bill,
-        a_tenant_returns_in_another_zone,
-        a_name_that_left_earlier_does_not_undo_a_retirement,
-        a_rejected_name_is_retired,
-        a_rollback_catches_up_although_its_name_was_retired_last,
-        a_success_just_before_leaving_does_not_undo_a_retirement,
-        a_tenant_returns_before_the_old_name_is_retired,
-        a_rename_just_before_leaving_does_not_undo_a_retirement,
-        another_job_does_not_take_over_an_absence,
-        retiring_two_former_names_closes_no_period,
-        a_former_name_that_is_not_retired_does_not_undo_a_retirement,
-    }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    an_absence_outlasts_renames_and_an_edit,
+    renames_change_no_bill,
+    a_tenant_returns_in_another_zone,
+    a_name_that_left_earlier_does_not_undo_a_retirement,
+    a_rejected_name_is_retired,
+    a_rollback_catches_up_although_its_name_was_retired_last,
+    a_success_just_before_leaving_does_not_undo_a_retirement,
+    a_tenant_returns_before_the_old_name_is_retired,
+    a_rename_just_before_leaving_does_not_undo_a_retirement,
+    another_job_does_not_take_over_an_absence,
+    retiring_two_former_names_closes_no_period,
+    a_former_name_that_is_not_retired_does_not_undo_a_retirement,
 }
 
 const NAMES: [&str; 3] = ["old", "new", "d'été 100%"];
@@ -149,7 +140,7 @@ async fn billed<D: Settable>(db: D, ops: &[Op]) -> Vec<String> {
 }
 
 /// No deploy changes both the name and the schedule.
-async fn renames_change_no_bill(db: SqliteDb) {
+async fn renames_change_no_bill<D: Settable>(db: D) {
     let mut rng = fence_tests::seeded_rng();
     for _ in 0..fence_tests::rounds().div_ceil(4) {
         let (mut ops, retires_at_once) = (Vec::new(), rng.bool());
@@ -182,52 +173,52 @@ async fn an_absence_outlasts_renames_and_an_edit<D: Settable>(db: D) {
     assert_eq!(billed(db, &ops).await, ["03-20 02:00..03-21 02:00", "03-21 02:00..03-22 03:00"]);
 }
 
-async fn a_tenant_returns_in_another_zone(db: SqliteDb) {
+async fn a_tenant_returns_in_another_zone<D: Settable>(db: D) {
     let ops = [Leave, RetireLease, Rename("new"), Zone("Europe/Berlin"), DAYS, Return, Wait(1440)];
     assert_eq!(billed(db, &ops).await, ["03-23 01:00..03-24 01:00"]);
 }
 
-async fn a_name_that_left_earlier_does_not_undo_a_retirement(db: SqliteDb) {
+async fn a_name_that_left_earlier_does_not_undo_a_retirement<D: Settable>(db: D) {
     let ops = [Leave, Rename("new"), Return, Leave, RetireJob, DAYS, Return];
     assert_eq!(billed(db, &ops).await, [""; 0]);
 }
 
-async fn a_rejected_name_is_retired(db: SqliteDb) {
+async fn a_rejected_name_is_retired<D: Settable>(db: D) {
     let ops = [Zone("Mars"), Rename("new"), Leave, RetireLease, Zone("UTC"), DAYS, Return];
     assert_eq!(billed(db, &ops).await, [""; 0]);
 }
 
-async fn a_rollback_catches_up_although_its_name_was_retired_last(db: SqliteDb) {
+async fn a_rollback_catches_up_although_its_name_was_retired_last<D: Settable>(db: D) {
     let ops = [Rename("new"), Leave, Wait(1440), RetireFormerNames, Rename("old"), DAYS, Return];
     assert_eq!(billed(db, &ops).await.len(), 4);
 }
 
-async fn a_success_just_before_leaving_does_not_undo_a_retirement(db: SqliteDb) {
+async fn a_success_just_before_leaving_does_not_undo_a_retirement<D: Settable>(db: D) {
     let ops = [Wait(1400), RetireLease, Wait(20), Leave, Rename("new"), DAYS, Return];
     assert_eq!(billed(db, &ops).await, ["03-20 02:00..03-21 02:00"]);
 }
 
-async fn a_tenant_returns_before_the_old_name_is_retired(db: SqliteDb) {
+async fn a_tenant_returns_before_the_old_name_is_retired<D: Settable>(db: D) {
     let ops = [Leave, Edit(3), Rename("new"), Return, Wait(1500)];
     assert_eq!(billed(db, &ops).await, ["03-20 02:00..03-21 03:00"]);
 }
 
-async fn a_rename_just_before_leaving_does_not_undo_a_retirement(db: SqliteDb) {
+async fn a_rename_just_before_leaving_does_not_undo_a_retirement<D: Settable>(db: D) {
     let ops = [RetireLease, Rename("new"), Leave, RetireFormerNames, DAYS, Return];
     assert_eq!(billed(db, &ops).await, [""; 0]);
 }
 
-async fn retiring_two_former_names_closes_no_period(db: SqliteDb) {
+async fn retiring_two_former_names_closes_no_period<D: Settable>(db: D) {
     let ops = [Rename(NAMES[2]), Rename("new"), Edit(15), Leave, DAYS, RetireFormerNames, Return];
     assert_eq!(billed(db, &ops).await.len(), 3);
 }
 
-async fn a_former_name_that_is_not_retired_does_not_undo_a_retirement(db: SqliteDb) {
+async fn a_former_name_that_is_not_retired_does_not_undo_a_retirement<D: Settable>(db: D) {
     let ops = [Rename("new"), Wait(1440), Leave, RetireJob, DAYS, Return];
     assert_eq!(billed(db, &ops).await, ["03-20 02:00..03-21 02:00"]);
 }
 
-async fn another_job_does_not_take_over_an_absence(db: SqliteDb) {
+async fn another_job_does_not_take_over_an_absence<D: Settable>(db: D) {
     let (service, listed) = (Service::new(db).await, Mutex::new(None));
     let list = || ready(anyhow::Ok(listed.lock().unwrap().clone()));
     let mut replica = service.scheduler().each(list, |it| service.job(RENAMED, it)).stepped();

@@ -14,15 +14,11 @@ use crate::{
     service::{Bill, DAY, LEASE, Service, daily, lease},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     it_runs_on_one_replica_and_is_handed_over,
     a_crash_loop_backs_off_and_becomes_overdue,
     a_looping_job_recovers_under_repeat,
-}
-
-mod once {
-    use super::*;
-    conformance! { on sqlite: it_replaces_no_schedule_and_has_no_work_key }
+    it_replaces_no_schedule_and_has_no_work_key,
 }
 
 const SECOND: Duration = Duration::from_secs(1);

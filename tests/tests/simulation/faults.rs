@@ -1,13 +1,11 @@
 //! Histories that once lost or repeated a period. Each starts at 00:30 UTC on Saturday, 03-20.
 
-use fence_tests::{
-    conformance,
-    servers::{SqliteDb, TestDb},
-};
+use fence_tests::conformance;
 
 use crate::{
     assert_holds,
     checker::show,
+    clock::Settable,
     history::{
         End::*,
         Op::{self, *},
@@ -17,7 +15,7 @@ use crate::{
     world::World,
 };
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_failed_occurrence_keeps_its_period_across_an_edit,
     a_trigger_and_a_new_length_do_not_overlap,
     a_rollback_keeps_an_interrupted_period,
@@ -53,7 +51,7 @@ fn utc(expression: &'static str) -> Schedule {
 }
 
 /// The periods that tenant 0 completes before the service recovers.
-async fn billed(db: SqliteDb, setup: Setup, ops: &[Op]) -> Vec<String> {
+async fn billed<D: Settable>(db: D, setup: Setup, ops: &[Op]) -> Vec<String> {
     let minutes: u32 = ops.iter().map(|op| if let Wait(minutes) = op { *minutes } else { 0 }).sum();
     let end = crate::world::START + i64::from(minutes + 5) * 60;
     let runs = assert_holds(&mut World::new(db).await, setup, ops).await.runs.into_iter();
@@ -61,7 +59,7 @@ async fn billed(db: SqliteDb, setup: Setup, ops: &[Op]) -> Vec<String> {
     done.filter_map(|run| run.period.map(show)).collect()
 }
 
-async fn a_failed_occurrence_keeps_its_period_across_an_edit(db: SqliteDb) {
+async fn a_failed_occurrence_keeps_its_period_across_an_edit<D: Settable>(db: D) {
     let setup = Setup { max_attempts: 9, ..setup(utc("0 2 * * *"), 1) };
     let first = [Wait(120), Work(0, Succeeds), Wait(DAY), Work(0, Fails)];
     let then = [Deploy(0, utc("0 12 * * *")), Rerun(0, 0), Work(0, Succeeds), Wait(600)];
@@ -72,13 +70,13 @@ async fn a_failed_occurrence_keeps_its_period_across_an_edit(db: SqliteDb) {
     );
 }
 
-async fn a_trigger_and_a_new_length_do_not_overlap(db: SqliteDb) {
+async fn a_trigger_and_a_new_length_do_not_overlap<D: Settable>(db: D) {
     let ops = [Wait(17 * 60), Trigger(0), Deploy(0, Every(24, 17)), Work(0, Succeeds)];
     let billed = billed(db, setup(Every(12, 0), 0), &ops).await;
     assert_eq!(billed, ["03-19 12:00..03-20 00:00", "03-20 00:00..03-20 17:00"]);
 }
 
-async fn a_rollback_keeps_an_interrupted_period(db: SqliteDb) {
+async fn a_rollback_keeps_an_interrupted_period<D: Settable>(db: D) {
     let (often, rarely) = (utc("0 */4 * * *"), utc("0 */12 * * *"));
     let first = [Wait(240), Work(0, Succeeds), Deploy(0, rarely), Work(0, Succeeds), Wait(480)];
     let then = [Work(0, ShutsDown), Deploy(0, often), Wait(240), Work(0, Succeeds)];
@@ -89,14 +87,14 @@ async fn a_rollback_keeps_an_interrupted_period(db: SqliteDb) {
     );
 }
 
-async fn what_was_never_due_cannot_be_rerun(db: SqliteDb) {
+async fn what_was_never_due_cannot_be_rerun<D: Settable>(db: D) {
     let days = [Wait(DAY), Work(0, Succeeds)].repeat(3);
     let then =
         [Deploy(0, utc("0 9 * * *")), Work(0, Succeeds), RerunHour(0, 39), Work(0, Succeeds)];
     assert_eq!(billed(db, setup(utc("0 2 * * *"), 0), &[&days[..], &then].concat()).await.len(), 3);
 }
 
-async fn an_edit_makes_nothing_in_the_past_due(db: SqliteDb) {
+async fn an_edit_makes_nothing_in_the_past_due<D: Settable>(db: D) {
     let weekly = [Wait(3 * DAY), Work(0, Succeeds), Wait(4 * DAY)];
     let daily = [Deploy(0, utc("0 2 * * *")), Work(0, Succeeds), Wait(120), Work(0, Succeeds)];
     // At 01:30, the occurrence at 01:00 stands in for the one at 02:00.
@@ -107,13 +105,13 @@ async fn an_edit_makes_nothing_in_the_past_due(db: SqliteDb) {
     );
 }
 
-async fn two_schedules_that_alternate_keep_running(db: SqliteDb) {
+async fn two_schedules_that_alternate_keep_running<D: Settable>(db: D) {
     let both = [Deploy(1, utc("0 14 * * *")), Work(1, Succeeds), Wait(120)];
     let day = [Work(0, Succeeds), Wait(720), Work(1, Succeeds), Wait(720)].repeat(2);
     assert_eq!(billed(db, setup(utc("0 2 * * *"), 1), &[&both[..], &day].concat()).await.len(), 4);
 }
 
-async fn an_absence_is_not_billed_after_retire_or_before_starts(db: SqliteDb) {
+async fn an_absence_is_not_billed_after_retire_or_before_starts<D: Settable>(db: D) {
     let away = [Wait(120), Work(0, Succeeds), List(0, 0, false), Work(0, Succeeds), Wait(5 * DAY)];
     let back = [Work(0, Succeeds), Wait(DAY), Work(0, Succeeds)];
     for way in [&[Retire(0), List(0, 0, true)][..], &[Return(0)]] {
@@ -125,14 +123,14 @@ async fn an_absence_is_not_billed_after_retire_or_before_starts(db: SqliteDb) {
     }
 }
 
-async fn a_newer_generation_costs_no_attempt(db: SqliteDb) {
+async fn a_newer_generation_costs_no_attempt<D: Settable>(db: D) {
     let setup = Setup { has_generations: true, ..setup(utc("0 2 * * *"), 0) };
     let facts =
         assert_holds(&mut World::new(db).await, setup, &[Wait(120), Work(0, IsSuperseded)]).await;
     assert!(facts.is_done(facts.runs[0].tenant, &facts.runs[0].key), "{:?}", facts.runs);
 }
 
-async fn a_triggered_period_that_starts_excludes_is_not_owed(db: SqliteDb) {
+async fn a_triggered_period_that_starts_excludes_is_not_owed<D: Settable>(db: D) {
     let setup = Setup { max_attempts: 9, ..setup(utc("0 2 * * *"), 1) };
     let ops = [Wait(120), Trigger(1), Return(1), Wait(DAY), Work(1, Fails), Retire(1)];
     let facts = assert_holds(&mut World::new(db).await, setup, &ops).await;
@@ -140,7 +138,7 @@ async fn a_triggered_period_that_starts_excludes_is_not_owed(db: SqliteDb) {
     assert_eq!(Vec::from_iter(ends.map(|it| it.end)), [Fails]);
 }
 
-async fn a_new_name_continues_where_the_former_zone_ended(db: SqliteDb) {
+async fn a_new_name_continues_where_the_former_zone_ended<D: Settable>(db: D) {
     let edit = [Deploy(0, Cron("0 2 * * *", "America/New_York")), Work(0, Succeeds)];
     let rename = [Rename("invoice"), Work(0, Succeeds), Wait(DAY + 240), Work(0, Succeeds)];
     let ops = [&[Wait(120), Work(0, Succeeds)][..], &edit, &rename].concat();
@@ -152,7 +150,7 @@ async fn a_new_name_continues_where_the_former_zone_ended(db: SqliteDb) {
     }
 }
 
-async fn a_new_name_skips_what_was_dismissed_after_an_absence(db: SqliteDb) {
+async fn a_new_name_skips_what_was_dismissed_after_an_absence<D: Settable>(db: D) {
     let away =
         [Wait(120), Work(0, Succeeds), Retire(0), Wait(3 * DAY), Deploy(0, utc("0 2 * * *"))];
     let back = [Work(0, Fails), Wait(DAY), Work(0, Fails), Work(0, Fails), DismissAll(0)];
@@ -164,7 +162,7 @@ async fn a_new_name_skips_what_was_dismissed_after_an_absence(db: SqliteDb) {
     );
 }
 
-async fn a_name_that_returns_continues_after_the_other_names_edit(db: SqliteDb) {
+async fn a_name_that_returns_continues_after_the_other_names_edit<D: Settable>(db: D) {
     let rename = [Wait(120), Work(0, Succeeds), Rename("invoice"), Work(0, Succeeds)];
     let edit = [Deploy(0, utc("0 15 * * *")), Work(0, Succeeds), Wait(780), Work(0, Succeeds)];
     let back = [Deploy(0, utc("0 2 * * *")), Work(0, Succeeds), Rename("bill"), Work(0, Succeeds)];
@@ -176,7 +174,7 @@ async fn a_name_that_returns_continues_after_the_other_names_edit(db: SqliteDb) 
 }
 
 /// The old name was retired, but the job was not.
-async fn a_rollback_runs_what_became_due_under_the_other_name(db: SqliteDb) {
+async fn a_rollback_runs_what_became_due_under_the_other_name<D: Settable>(db: D) {
     let rename = [Wait(120), Work(0, Succeeds), Rename("invoice"), Work(0, Succeeds)];
     let back = [RetireFormerNames, Wait(DAY), Rename("bill"), Work(0, Succeeds)];
     assert_eq!(
@@ -185,14 +183,14 @@ async fn a_rollback_runs_what_became_due_under_the_other_name(db: SqliteDb) {
     );
 }
 
-async fn an_edit_starts_after_what_the_old_name_has_listed(db: SqliteDb) {
+async fn an_edit_starts_after_what_the_old_name_has_listed<D: Settable>(db: D) {
     let rename = [Rename("invoice"), Work(0, Succeeds), Wait(DAY), Return(0)];
     let edit = [Deploy(0, utc("0 2 * * MON")), Work(0, Succeeds), Wait(2 * DAY), Work(0, Succeeds)];
     let billed = billed(db, setup(utc("0 2 * * *"), 3), &[&rename[..], &edit].concat()).await;
     assert_eq!(billed, ["03-19 02:00..03-20 02:00", "03-20 02:00..03-22 02:00"]);
 }
 
-async fn a_rollback_catches_up_with_a_tenant_that_had_only_left(db: SqliteDb) {
+async fn a_rollback_catches_up_with_a_tenant_that_had_only_left<D: Settable>(db: D) {
     let rename = [Wait(120), Work(0, Succeeds), Rename("invoice"), Work(0, Succeeds)];
     let away = [RetireFormerNames, List(0, 0, false), Work(0, Succeeds), Wait(2 * DAY)];
     let back = [Rename("bill"), List(0, 0, true), Work(0, Succeeds)];
@@ -201,7 +199,7 @@ async fn a_rollback_catches_up_with_a_tenant_that_had_only_left(db: SqliteDb) {
 }
 
 /// Retiring the name during the downtime has put it ahead of the current one.
-async fn a_name_that_returns_after_downtime_leaves_no_gap(db: SqliteDb) {
+async fn a_name_that_returns_after_downtime_leaves_no_gap<D: Settable>(db: D) {
     let renames = [Rename("invoice"), Work(0, Succeeds), Rename("bill"), Work(0, Succeeds)];
     let back = [Wait(DAY), RetireFormerNames, Wait(DAY), Rename("invoice"), Work(0, Succeeds)];
     assert_eq!(
@@ -210,14 +208,14 @@ async fn a_name_that_returns_after_downtime_leaves_no_gap(db: SqliteDb) {
     );
 }
 
-async fn a_name_is_retired_after_a_rollback_and_an_edit(db: SqliteDb) {
+async fn a_name_is_retired_after_a_rollback_and_an_edit<D: Settable>(db: D) {
     let renames = [Rename("invoice"), Work(0, Succeeds), Rename("bill"), Work(0, Succeeds)];
     let edit = [Deploy(0, utc("0 3 * * *")), Work(0, Succeeds), Wait(DAY), RetireFormerNames];
     let (setup, ops) = (setup(utc("0 2 * * *"), 9), [&renames[..], &edit].concat());
     assert_eq!(assert_holds(&mut World::new(db).await, setup, &ops).await.ever_listed, []);
 }
 
-async fn a_name_is_retired_after_an_undone_edit(db: SqliteDb) {
+async fn a_name_is_retired_after_an_undone_edit<D: Settable>(db: D) {
     let edit = [Deploy(1, Cron("0 */4 * * *", "America/New_York")), Return(1), Work(1, Succeeds)];
     let rename = [Work(0, Succeeds), Work(1, Succeeds), Rename("invoice"), Work(1, Fails)];
     let setup = setup(Cron("0 2,14 * * *", "Europe/Berlin"), 1);
@@ -226,7 +224,7 @@ async fn a_name_is_retired_after_an_undone_edit(db: SqliteDb) {
     assert_eq!(facts.renames, 2);
 }
 
-async fn a_dismissal_leaves_a_crashed_run_that_looks_alive(db: SqliteDb) {
+async fn a_dismissal_leaves_a_crashed_run_that_looks_alive<D: Settable>(db: D) {
     let ops = [Wait(120), Work(0, Fails), Trigger(0), Work(0, Crashes), DismissAll(2)];
     let facts = assert_holds(&mut World::new(db).await, setup(utc("0 2 * * *"), 1), &ops).await;
     assert_eq!(facts.dismissed[0].tenant, 1);
@@ -234,7 +232,7 @@ async fn a_dismissal_leaves_a_crashed_run_that_looks_alive(db: SqliteDb) {
 }
 
 /// The other name has the former schedule too, because an outdated replica has undone an edit.
-async fn a_returning_name_prefers_its_new_schedule(db: SqliteDb) {
+async fn a_returning_name_prefers_its_new_schedule<D: Settable>(db: D) {
     let daily = Edit(0, Cron("0 15 * * *", "Asia/Tokyo"));
     let edit = [Rename("charge"), Work(0, Fails), daily, Work(0, Fails), Wait(DAY)];
     let back = [Work(1, Succeeds), Rename("bill"), Work(0, Succeeds), Wait(DAY)];
@@ -244,7 +242,7 @@ async fn a_returning_name_prefers_its_new_schedule(db: SqliteDb) {
 }
 
 /// A new `starts` delays the rename until the second replica works.
-async fn a_run_that_a_new_name_supersedes_costs_no_attempt(db: SqliteDb) {
+async fn a_run_that_a_new_name_supersedes_costs_no_attempt<D: Settable>(db: D) {
     let setup = Setup { has_generations: true, ..setup(utc("0 2 * * *"), 1) };
     let ops =
         [Rename("charge"), Return(0), List(0, 1, false), Wait(2 * DAY), Work(0, IsSuperseded)];

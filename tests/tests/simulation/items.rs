@@ -18,21 +18,15 @@ use crate::{
     steps::{Debits, End},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     replicas_share_the_backoff_of_items_on_one_lease,
     an_operator_retries_a_given_up_item,
     a_new_generation_resumes_every_item_of_a_lease,
     a_corrected_item_leaves_no_rejection,
     a_hung_item_is_overdue,
-}
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        finished_items_leave_no_state_and_no_noise,
-        a_handler_does_not_unlist_a_failed_item,
-        a_valid_item_hides_no_invalid_one,
-    }
+    finished_items_leave_no_state_and_no_noise,
+    a_handler_does_not_unlist_a_failed_item,
+    a_valid_item_hides_no_invalid_one,
 }
 
 /// The service's table of open payouts, and how their runs end.

@@ -14,14 +14,10 @@ use crate::{
     world::{START, seconds},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     each_job_has_its_own_sums,
     recent_periods_show_an_outage,
-}
-
-mod once {
-    use super::*;
-    conformance! { on sqlite: an_occurrence_is_described_before_its_rerun }
+    an_occurrence_is_described_before_its_rerun,
 }
 
 async fn each_job_has_its_own_sums<D: Settable>(db: D) {

@@ -7,29 +7,19 @@ use std::{
 };
 
 use fence_runtime::{Stepped, Work, admin::Selector};
-use fence_tests::{
-    conformance,
-    jobs::job,
-    parked::HOUR,
-    servers::{SqliteDb, TestDb},
-    stepper::within,
-};
+use fence_tests::{conformance, jobs::job, parked::HOUR, stepper::within};
 
 use crate::{
     clock::Settable,
     service::{LEASE, Service},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb: a_rollback_continues_for_a_newer_tenant }
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        a_rollback_continues_for_a_tenant_that_was_away,
-        a_tenant_returns_to_either_release_of_a_rollback,
-        a_tenant_that_changes_lists_is_no_rename,
-        a_shared_time_on_another_lease_is_no_rollback,
-    }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    a_rollback_continues_for_a_newer_tenant,
+    a_rollback_continues_for_a_tenant_that_was_away,
+    a_tenant_returns_to_either_release_of_a_rollback,
+    a_tenant_that_changes_lists_is_no_rename,
+    a_shared_time_on_another_lease_is_no_rollback,
 }
 
 /// Its periods are not noted.
@@ -92,13 +82,13 @@ async fn a_rollback_continues_for_a_newer_tenant<D: Settable>(db: D) {
     rename_edit_and_roll_back(&service, BOTH).await;
 }
 
-async fn a_rollback_continues_for_a_tenant_that_was_away(db: SqliteDb) {
+async fn a_rollback_continues_for_a_tenant_that_was_away<D: Settable>(db: D) {
     let service = Service::new(db).await;
     Replica::new(&service, "old", 2).await.work(&[(0, BOTH), (2, BOTH), (0, &[OTHER])]).await;
     rename_edit_and_roll_back(&service, &[OTHER]).await;
 }
 
-async fn a_tenant_returns_to_either_release_of_a_rollback(db: SqliteDb) {
+async fn a_tenant_returns_to_either_release_of_a_rollback<D: Settable>(db: D) {
     for (first, at_once) in [(0, false), (1, false), (0, true)] {
         let service = Service::new(db.another().await).await;
         Replica::new(&service, "old", 2).await.work(&[(0, BOTH), (2, BOTH), (0, &[OTHER])]).await;
@@ -126,7 +116,7 @@ async fn a_tenant_returns_to_either_release_of_a_rollback(db: SqliteDb) {
     }
 }
 
-async fn a_tenant_that_changes_lists_is_no_rename(db: SqliteDb) {
+async fn a_tenant_that_changes_lists_is_no_rename<D: Settable>(db: D) {
     let service = Service::new(db).await;
     Replica::new(&service, "trial", 2).await.work(&[(0, BOTH), (0, &[])]).await;
     Replica::new(&service, "paid", 2).await.work(&[(0, &[OTHER])]).await;
@@ -134,7 +124,7 @@ async fn a_tenant_that_changes_lists_is_no_rename(db: SqliteDb) {
     assert_eq!(service.billed(), ["03-22 15:00..03-23 15:00"]);
 }
 
-async fn a_shared_time_on_another_lease_is_no_rollback(db: SqliteDb) {
+async fn a_shared_time_on_another_lease_is_no_rollback<D: Settable>(db: D) {
     for is_retired in [false, true] {
         let service = Service::new(db.another().await).await;
         for name in ["a", "b"] {

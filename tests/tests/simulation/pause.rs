@@ -11,15 +11,12 @@ use crate::{
     service::{Bill, DAY, Service, bill, billing},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     the_acquire_checks_the_pause,
     a_batch_checks_a_pause_that_no_poll_has_seen,
     a_paused_job_is_reported_and_catches_up,
-}
-
-mod once {
-    use super::*;
-    conformance! { on sqlite: a_pause_is_logged_once, a_paused_job_gives_up_its_turn }
+    a_pause_is_logged_once,
+    a_paused_job_gives_up_its_turn,
 }
 
 async fn the_acquire_checks_the_pause<D: Settable>(db: D) {
@@ -133,10 +130,10 @@ async fn a_paused_job_gives_up_its_turn<D: Settable>(db: D) {
     let mut replica = jobs.job(|| service.job("a", other.clone())).stepped();
     replica.step().await;
     service.wait(DAY / 12).await;
-    service.db.sql("UPDATE fenced_job_leases SET leased_until = 9e15").await;
+    service.db.sql(format!("UPDATE fenced_job_leases SET leased_until = {}", D::UNEXPIRED)).await;
     replica.step().await;
     service.admin.pause_job("bill", "it waits for the lease").await.unwrap();
-    service.db.sql("UPDATE fenced_job_leases SET leased_until = 0").await;
+    service.db.expire("a").await;
     service.wait(DAY / 12).await;
     replica.step().await;
     assert_eq!(service.billed(), ["03-19 03:00..03-20 03:00"]);

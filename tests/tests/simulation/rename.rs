@@ -6,43 +6,36 @@ use fence_runtime::{
     Work,
     admin::{Health, Selector},
 };
-use fence_tests::{
-    conformance,
-    servers::{SqliteDb, TestDb},
-};
+use fence_tests::conformance;
 
 use crate::{
     clock::Settable,
     service::{LEASE, Service, daily, lease},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb: a_dismissed_period_stays_dismissed }
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        a_period_is_listed_under_one_name,
-        a_period_that_both_names_list_is_dismissed_once,
-        a_retired_job_stays_retired,
-        a_job_that_never_succeeded_leaves_no_gap,
-        a_dismissed_period_keeps_its_length,
-        a_failing_period_keeps_its_length,
-        an_edit_just_before_leaves_no_gap,
-        every_failing_period_is_retried,
-        an_outdated_period_keeps_its_attempts,
-        an_absence_before_an_edit_is_not_billed,
-        retiring_both_names_loses_nothing,
-        an_outdated_name_is_not_continued,
-        another_jobs_success_does_not_end_an_absence,
-        a_success_since_the_retirement_leaves_no_gap,
-        an_absence_ends_with_the_new_names_rejection,
-        a_move_to_another_jobs_time_is_no_rename,
-        a_success_needs_no_completion_record,
-        retiring_the_old_name_leaves_no_gap,
-        a_retry_notices_a_dismissal_under_the_old_name,
-        a_dismissal_under_the_old_name_outlasts_an_edit,
-        the_new_name_reruns_a_period_of_the_old_names_range,
-    }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    a_dismissed_period_stays_dismissed,
+    a_period_is_listed_under_one_name,
+    a_period_that_both_names_list_is_dismissed_once,
+    a_retired_job_stays_retired,
+    a_job_that_never_succeeded_leaves_no_gap,
+    a_dismissed_period_keeps_its_length,
+    a_failing_period_keeps_its_length,
+    an_edit_just_before_leaves_no_gap,
+    every_failing_period_is_retried,
+    an_outdated_period_keeps_its_attempts,
+    an_absence_before_an_edit_is_not_billed,
+    retiring_both_names_loses_nothing,
+    an_outdated_name_is_not_continued,
+    another_jobs_success_does_not_end_an_absence,
+    a_success_since_the_retirement_leaves_no_gap,
+    an_absence_ends_with_the_new_names_rejection,
+    a_move_to_another_jobs_time_is_no_rename,
+    a_success_needs_no_completion_record,
+    retiring_the_old_name_leaves_no_gap,
+    a_retry_notices_a_dismissal_under_the_old_name,
+    a_dismissal_under_the_old_name_outlasts_an_edit,
+    the_new_name_reruns_a_period_of_the_old_names_range,
 }
 
 const DAY: Duration = Duration::from_hours(24);
@@ -79,7 +72,7 @@ async fn a_dismissed_period_stays_dismissed<D: Settable>(db: D) {
     assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "01-16 02:00..01-17 02:00"]);
 }
 
-async fn a_period_is_listed_under_one_name(db: SqliteDb) {
+async fn a_period_is_listed_under_one_name<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     for (days, name) in [(0, "old"), (1, "old"), (400, "new")] {
         deploy(&mut service, days, name).await;
@@ -90,7 +83,7 @@ async fn a_period_is_listed_under_one_name(db: SqliteDb) {
     assert_eq!((service.billed().len(), units(&service).await), (3, 398));
 }
 
-async fn a_period_that_both_names_list_is_dismissed_once(db: SqliteDb) {
+async fn a_period_that_both_names_list_is_dismissed_once<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     for (days, name) in [(0, "old"), (1, "old"), (0, "new")] {
         deploy(&mut service, days, name).await;
@@ -106,7 +99,7 @@ async fn a_period_that_both_names_list_is_dismissed_once(db: SqliteDb) {
 }
 
 /// No completion record tells the new name where to continue.
-async fn a_job_that_never_succeeded_leaves_no_gap(db: SqliteDb) {
+async fn a_job_that_never_succeeded_leaves_no_gap<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     service.fail(Some("down"));
     for (days, name) in [(0, "old"), (1, "old"), (0, "new")] {
@@ -124,7 +117,7 @@ async fn a_job_that_never_succeeded_leaves_no_gap(db: SqliteDb) {
 
 /// A new process has the job under this name, at this hour of each day. At 05:00 its attempts are
 /// unlimited, which also reopens a period that was given up.
-async fn deploy_at(service: &mut Service<SqliteDb>, hours: u64, name: &str, hour: u32) {
+async fn deploy_at<D: Settable>(service: &mut Service<D>, hours: u64, name: &str, hour: u32) {
     service.wait(Duration::from_hours(hours)).await;
     service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
     let work = Work::cron(format!("0 {hour} * * *"), "UTC").catch_up(3).name(name);
@@ -132,7 +125,7 @@ async fn deploy_at(service: &mut Service<SqliteDb>, hours: u64, name: &str, hour
 }
 
 /// At 06:30 on 03-20, `old` has failed once and has been moved to another hour.
-async fn edited(db: SqliteDb, from: u32, to: u32) -> Service<SqliteDb> {
+async fn edited<D: Settable>(db: D, from: u32, to: u32) -> Service<D> {
     let mut service = Service::new(db).await;
     service.fail(Some("down"));
     for (hours, hour) in [(0, from), (6, from), (0, to)] {
@@ -141,7 +134,7 @@ async fn edited(db: SqliteDb, from: u32, to: u32) -> Service<SqliteDb> {
     service
 }
 
-async fn a_dismissed_period_keeps_its_length(db: SqliteDb) {
+async fn a_dismissed_period_keeps_its_length<D: Settable>(db: D) {
     let mut service = edited(db, 4, 2).await;
     deploy_at(&mut service, 24, "old", 2).await;
     assert_eq!(service.admin.dismiss(&lease(), None, None, "by hand").await.unwrap(), 2);
@@ -152,7 +145,7 @@ async fn a_dismissed_period_keeps_its_length(db: SqliteDb) {
     assert_eq!(service.billed(), ["03-21 02:00..03-22 02:00"]);
 }
 
-async fn a_failing_period_keeps_its_length(db: SqliteDb) {
+async fn a_failing_period_keeps_its_length<D: Settable>(db: D) {
     let mut service = edited(db, 2, 5).await;
     deploy_at(&mut service, 24, "old", 5).await;
     service.fail(None);
@@ -160,7 +153,7 @@ async fn a_failing_period_keeps_its_length(db: SqliteDb) {
     assert_eq!(service.billed(), ["03-20 02:00..03-21 05:00", "03-19 02:00..03-20 02:00"]);
 }
 
-async fn an_edit_just_before_leaves_no_gap(db: SqliteDb) {
+async fn an_edit_just_before_leaves_no_gap<D: Settable>(db: D) {
     let mut service = edited(db, 2, 5).await;
     service.fail(None);
     for hours in [0, 24] {
@@ -169,7 +162,7 @@ async fn an_edit_just_before_leaves_no_gap(db: SqliteDb) {
     assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 05:00"]);
 }
 
-async fn every_failing_period_is_retried(db: SqliteDb) {
+async fn every_failing_period_is_retried<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     service.fail(Some("down"));
     for hours in [0, 6, 24] {
@@ -180,7 +173,7 @@ async fn every_failing_period_is_retried(db: SqliteDb) {
     assert_eq!(service.billed(), ["03-20 05:00..03-21 05:00", "03-19 05:00..03-20 05:00"]);
 }
 
-async fn an_outdated_period_keeps_its_attempts(db: SqliteDb) {
+async fn an_outdated_period_keeps_its_attempts<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     service.fail(Some("down"));
     for hours in [0, 6, 24] {
@@ -193,7 +186,7 @@ async fn an_outdated_period_keeps_its_attempts(db: SqliteDb) {
     assert!(only.contains("given_up") && only.ends_with("failed: down"), "{only}");
 }
 
-async fn an_absence_before_an_edit_is_not_billed(db: SqliteDb) {
+async fn an_absence_before_an_edit_is_not_billed<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     service.fail(Some("down"));
     for hours in [0, 6] {
@@ -209,7 +202,7 @@ async fn an_absence_before_an_edit_is_not_billed(db: SqliteDb) {
     assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-30 04:00..03-31 04:00"]);
 }
 
-async fn a_retired_job_stays_retired(db: SqliteDb) {
+async fn a_retired_job_stays_retired<D: Settable>(db: D) {
     // It returns under the new name, or shortly before the rename.
     for returns in ["new", "old"] {
         let mut service = Service::new(db.another().await).await;
@@ -228,7 +221,7 @@ async fn a_retired_job_stays_retired(db: SqliteDb) {
     }
 }
 
-async fn retiring_the_old_name_leaves_no_gap(db: SqliteDb) {
+async fn retiring_the_old_name_leaves_no_gap<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     deploy(&mut service, 0, "a").await;
     deploy(&mut service, 1, "a").await;
@@ -240,18 +233,18 @@ async fn retiring_the_old_name_leaves_no_gap(db: SqliteDb) {
     assert_eq!(service.billed().len(), 3);
 }
 
-async fn a_retry_notices_a_dismissal_under_the_old_name(db: SqliteDb) {
+async fn a_retry_notices_a_dismissal_under_the_old_name<D: Settable>(db: D) {
     assert_eq!(retry_after_a_dismissal(db, bill("new")).await, ["03-19 02:00..03-20 02:00"]);
 }
 
 /// The two names no longer have the same schedule.
-async fn a_dismissal_under_the_old_name_outlasts_an_edit(db: SqliteDb) {
+async fn a_dismissal_under_the_old_name_outlasts_an_edit<D: Settable>(db: D) {
     let moved = Work::cron("0 23 * * *", "UTC").catch_up(1).name("new");
     let billed = retry_after_a_dismissal(db, moved).await;
     assert_eq!(billed, ["03-19 02:00..03-20 02:00", "03-21 02:00..03-21 23:00"]);
 }
 
-async fn retry_after_a_dismissal(db: SqliteDb, retried: Work) -> Vec<String> {
+async fn retry_after_a_dismissal<D: Settable>(db: D, retried: Work) -> Vec<String> {
     let (mut service, work) = (Service::new(db).await, bill("new").max_attempts(2));
     for (days, name) in [(0, "old"), (1, "old"), (0, "new")] {
         deploy(&mut service, days, name).await;
@@ -268,7 +261,7 @@ async fn retry_after_a_dismissal(db: SqliteDb, retried: Work) -> Vec<String> {
     service.billed()
 }
 
-async fn the_new_name_reruns_a_period_of_the_old_names_range(db: SqliteDb) {
+async fn the_new_name_reruns_a_period_of_the_old_names_range<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     deploy(&mut service, 0, "old").await;
     deploy(&mut service, 1, "old").await;
@@ -283,7 +276,7 @@ async fn the_new_name_reruns_a_period_of_the_old_names_range(db: SqliteDb) {
     assert_eq!(units(&service).await, 299);
 }
 
-async fn retiring_both_names_loses_nothing(db: SqliteDb) {
+async fn retiring_both_names_loses_nothing<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     for (days, name) in [(0, "old"), (1, "old"), (1, "new")] {
         deploy(&mut service, days, name).await;
@@ -296,7 +289,7 @@ async fn retiring_both_names_loses_nothing(db: SqliteDb) {
 }
 
 /// The manual has an operator delete a damaged state.
-async fn an_outdated_name_is_not_continued(db: SqliteDb) {
+async fn an_outdated_name_is_not_continued<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     for (days, name) in [(0, "old"), (1, "old"), (0, "new")] {
         deploy(&mut service, days, name).await;
@@ -309,7 +302,7 @@ async fn an_outdated_name_is_not_continued(db: SqliteDb) {
 }
 
 /// The old name's checkpoint was stored when its last run started.
-async fn a_success_needs_no_completion_record(db: SqliteDb) {
+async fn a_success_needs_no_completion_record<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     deploy(&mut service, 0, "old").await;
     service.wait(DAY).await;
@@ -319,7 +312,7 @@ async fn a_success_needs_no_completion_record(db: SqliteDb) {
     assert_eq!(service.billed().len(), 1);
 }
 
-async fn a_move_to_another_jobs_time_is_no_rename(db: SqliteDb) {
+async fn a_move_to_another_jobs_time_is_no_rename<D: Settable>(db: D) {
     for (a, b, last) in [(2, 3, 4), (3, 2, 1)] {
         let mut service = Service::new(db.another().await).await;
         let before = [(0, "a", a), (0, "b", b), (6, "a", a), (0, "b", b)];
@@ -332,7 +325,7 @@ async fn a_move_to_another_jobs_time_is_no_rename(db: SqliteDb) {
     }
 }
 
-async fn a_success_since_the_retirement_leaves_no_gap(db: SqliteDb) {
+async fn a_success_since_the_retirement_leaves_no_gap<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     service.fail(Some("down"));
     for hours in [0, 6] {
@@ -349,7 +342,7 @@ async fn a_success_since_the_retirement_leaves_no_gap(db: SqliteDb) {
     assert_eq!(service.billed(), ["03-19 05:00..03-20 05:00", "03-20 05:00..03-21 05:00"]);
 }
 
-async fn an_absence_ends_with_the_new_names_rejection(db: SqliteDb) {
+async fn an_absence_ends_with_the_new_names_rejection<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     deploy(&mut service, 0, "old").await;
     deploy(&mut service, 1, "old").await;
@@ -361,7 +354,7 @@ async fn an_absence_ends_with_the_new_names_rejection(db: SqliteDb) {
     assert_eq!(units(&service).await, 0);
 }
 
-async fn another_jobs_success_does_not_end_an_absence(db: SqliteDb) {
+async fn another_jobs_success_does_not_end_an_absence<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     deploy_at(&mut service, 0, "old", 2).await;
     service.admin.retire(&lease(), None, "it is removed").await.unwrap();

@@ -12,27 +12,21 @@ use crate::{
     steps::{Debits, End, RECORDS},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     deleted_steps_take_the_requests_of_every_name,
     a_dismissal_stops_the_retries_of_a_new_name,
     a_new_name_takes_over_the_steps_of_a_dismissed_one,
     a_period_that_two_names_list_keeps_its_steps_until_both_are_dismissed,
-}
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        a_dismissal_outlasts_a_rename,
-        a_dismissal_outlasts_an_edit_and_then_a_rename,
-        a_dismissal_spares_another_schedule_with_the_same_key,
-        a_dismissal_stops_a_name_that_came_after_an_edit,
-        a_range_is_not_dismissed_while_a_new_name_runs_a_part,
-        another_jobs_damaged_state_prevents_no_dismissal,
-        repeat_honours_a_dismissal_under_another_name,
-        a_required_name_runs_what_an_optional_one_gave_up,
-        a_dismissal_holds_for_a_name_whose_attempts_were_retired,
-        a_dismissal_holds_for_a_name_that_returns_with_another_schedule,
-    }
+    a_dismissal_outlasts_a_rename,
+    a_dismissal_outlasts_an_edit_and_then_a_rename,
+    a_dismissal_spares_another_schedule_with_the_same_key,
+    a_dismissal_stops_a_name_that_came_after_an_edit,
+    a_range_is_not_dismissed_while_a_new_name_runs_a_part,
+    another_jobs_damaged_state_prevents_no_dismissal,
+    repeat_honours_a_dismissal_under_another_name,
+    a_required_name_runs_what_an_optional_one_gave_up,
+    a_dismissal_holds_for_a_name_whose_attempts_were_retired,
+    a_dismissal_holds_for_a_name_that_returns_with_another_schedule,
 }
 
 /// The old name is not retired, so nothing shows that the two are one job.

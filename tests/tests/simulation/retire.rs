@@ -3,14 +3,14 @@
 use std::{future::ready, sync::Mutex, time::Duration};
 
 use fence_runtime::{Work, admin::Health};
-use fence_tests::{conformance, parked::HOUR, servers::SqliteDb};
+use fence_tests::{conformance, parked::HOUR};
 
 use crate::{
     clock::Settable,
     service::{LEASE, Service, daily, lease},
 };
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     retiring_hides_no_period,
     retiring_a_live_job_loses_no_period,
     retiring_an_overdue_job_lists_its_periods,
@@ -18,19 +18,13 @@ conformance! { on sqlite:
     a_stale_list_does_not_undo_a_retirement,
     a_rejection_does_not_undo_a_retirement,
     a_job_that_becomes_required_and_invalid_is_owed,
-}
-
-mod sql {
-    use super::*;
-    conformance! { on sqlite, postgres, mysql, mariadb:
-        an_error_on_the_lease_alone_keeps_work_listed,
-    }
+    an_error_on_the_lease_alone_keeps_work_listed,
 }
 
 const DAY: Duration = Duration::from_hours(24);
 const NONE: [&str; 0] = [];
 
-async fn retiring_hides_no_period(db: SqliteDb) {
+async fn retiring_hides_no_period<D: Settable>(db: D) {
     let (service, work) = (Service::new(db).await, daily().required(true).max_attempts(1));
     service.work(&work).await;
     service.fail(Some("down"));
@@ -43,7 +37,7 @@ async fn retiring_hides_no_period(db: SqliteDb) {
     }
 }
 
-async fn retiring_a_live_job_loses_no_period(db: SqliteDb) {
+async fn retiring_a_live_job_loses_no_period<D: Settable>(db: D) {
     let service = Service::new(db).await;
     for hours in [0, 2, 24, 72] {
         service.wait(HOUR * hours).await;
@@ -63,7 +57,7 @@ async fn retiring_a_live_job_loses_no_period(db: SqliteDb) {
     assert_eq!(service.listed().await, NONE);
 }
 
-async fn retiring_an_overdue_job_lists_its_periods(db: SqliteDb) {
+async fn retiring_an_overdue_job_lists_its_periods<D: Settable>(db: D) {
     let (service, work) = (Service::new(db).await, daily().catch_up(3));
     let mut stalled = service.scheduler().job(|| service.job("live", work.clone())).stepped();
     stalled.step().await;
@@ -90,7 +84,7 @@ async fn retiring_an_overdue_job_lists_its_periods(db: SqliteDb) {
     assert_eq!(service.status(LEASE).await.0, Health::Ok);
 }
 
-async fn one_call_retires_a_job_that_owes_a_period(db: SqliteDb) {
+async fn one_call_retires_a_job_that_owes_a_period<D: Settable>(db: D) {
     let (service, work) = (Service::new(db).await, daily().catch_up(1).max_attempts(1));
     service.work(&work).await;
     service.fail(Some("down"));
@@ -103,7 +97,7 @@ async fn one_call_retires_a_job_that_owes_a_period(db: SqliteDb) {
     assert_eq!((service.billed().len(), service.listed().await.len()), (0, 1));
 }
 
-async fn a_stale_list_does_not_undo_a_retirement(db: SqliteDb) {
+async fn a_stale_list_does_not_undo_a_retirement<D: Settable>(db: D) {
     let (service, tenants) = (Service::new(db).await, Mutex::new(vec!["soon", "later"]));
     let list = || ready(anyhow::Ok(tenants.lock().unwrap().clone()));
     let mut replica =
@@ -131,7 +125,7 @@ async fn a_stale_list_does_not_undo_a_retirement(db: SqliteDb) {
     assert_eq!(service.billed().len(), 2);
 }
 
-async fn a_rejection_does_not_undo_a_retirement(db: SqliteDb) {
+async fn a_rejection_does_not_undo_a_retirement<D: Settable>(db: D) {
     let (service, zone) = (Service::new(db).await, Mutex::new(Some("Mars")));
     service.work(&daily().catch_up(1)).await;
     let list = || ready(anyhow::Ok(*zone.lock().unwrap()));
@@ -147,7 +141,7 @@ async fn a_rejection_does_not_undo_a_retirement(db: SqliteDb) {
     assert_eq!((service.billed().len(), service.listed().await.len()), (0, 0));
 }
 
-async fn a_job_that_becomes_required_and_invalid_is_owed(db: SqliteDb) {
+async fn a_job_that_becomes_required_and_invalid_is_owed<D: Settable>(db: D) {
     let (service, tenants) = (Service::new(db).await, Mutex::new(Some(daily())));
     let list = || ready(anyhow::Ok(tenants.lock().unwrap().clone()));
     let mut replica = service.scheduler().each(list, |it| service.job(LEASE, it)).stepped();

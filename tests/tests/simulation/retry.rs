@@ -14,22 +14,16 @@ use crate::{
     world::START,
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     two_operators_retry_each_period_once,
     parts_of_ranges_are_listed_retried_and_dismissed,
     what_no_scheduler_would_run_says_so,
     a_job_is_retired_on_all_its_leases,
     a_renamed_job_retries_the_work_of_its_old_name,
-}
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        a_retry_that_arrives_late_repeats_nothing,
-        a_dismissal_spares_what_the_operator_has_not_seen,
-        an_unknown_name_changes_nothing,
-        a_trigger_goes_before_retries,
-    }
+    a_retry_that_arrives_late_repeats_nothing,
+    a_dismissal_spares_what_the_operator_has_not_seen,
+    an_unknown_name_changes_nothing,
+    a_trigger_goes_before_retries,
 }
 
 const FIRST: &str = "03-19 02:00..03-20 02:00";

@@ -4,34 +4,25 @@ use fence_runtime::{
     Stepped, Work,
     admin::{Health, Selector},
 };
-use fence_tests::{
-    conformance,
-    parked::HOUR,
-    servers::{SqliteDb, TestDb},
-    stepper::within,
-};
+use fence_tests::{conformance, parked::HOUR, stepper::within};
 
 use crate::{
     clock::Settable,
     service::{LEASE, Service, lease},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb: a_retry_runs_under_the_name_of_the_rollback }
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        a_late_retirement_lists_nothing_that_is_billed,
-        retiring_both_names_lists_what_is_due,
-        a_rollback_of_both_releases_continues,
-        a_rollback_under_run_leaves_no_gap,
-        an_optional_former_name_does_not_hide_what_is_due,
-        a_corrected_release_continues_after_a_rollback,
-        both_releases_share_the_periods,
-        a_name_that_loses_every_period_is_overdue,
-        a_job_that_reuses_the_old_name_has_its_own_periods,
-        a_job_that_takes_another_jobs_time_has_its_own_periods,
-    }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    a_retry_runs_under_the_name_of_the_rollback,
+    a_late_retirement_lists_nothing_that_is_billed,
+    retiring_both_names_lists_what_is_due,
+    a_rollback_of_both_releases_continues,
+    a_rollback_under_run_leaves_no_gap,
+    an_optional_former_name_does_not_hide_what_is_due,
+    a_corrected_release_continues_after_a_rollback,
+    both_releases_share_the_periods,
+    a_name_that_loses_every_period_is_overdue,
+    a_job_that_reuses_the_old_name_has_its_own_periods,
+    a_job_that_takes_another_jobs_time_has_its_own_periods,
 }
 
 fn at(name: &str, hour: u32) -> Work {
@@ -62,7 +53,7 @@ async fn renamed_and_edited<D: Settable>(db: D, retires: bool) -> Service<D> {
 }
 
 /// The replicas work once an hour.
-async fn run(service: &Service<SqliteDb>, hours: u32, replicas: &mut [Stepped<'_, sqlx::Sqlite>]) {
+async fn run<D: Settable>(service: &Service<D>, hours: u32, replicas: &mut [Stepped<'_, D::Db>]) {
     for _ in 0..hours {
         service.wait(HOUR).await;
         for replica in &mut *replicas {
@@ -71,14 +62,14 @@ async fn run(service: &Service<SqliteDb>, hours: u32, replicas: &mut [Stepped<'_
     }
 }
 
-async fn a_late_retirement_lists_nothing_that_is_billed(db: SqliteDb) {
+async fn a_late_retirement_lists_nothing_that_is_billed<D: Settable>(db: D) {
     let service = renamed_and_edited(db, false).await;
     service.wait(HOUR * 12).await;
     service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
     assert_eq!(service.listed().await, [""; 0]);
 }
 
-async fn retiring_both_names_lists_what_is_due(db: SqliteDb) {
+async fn retiring_both_names_lists_what_is_due<D: Settable>(db: D) {
     for names in [["old", "new"], ["new", "old"]] {
         let service = renamed_and_edited(db.another().await, false).await;
         service.wait(HOUR * 24).await;
@@ -89,7 +80,7 @@ async fn retiring_both_names_lists_what_is_due(db: SqliteDb) {
     }
 }
 
-async fn a_rollback_of_both_releases_continues(db: SqliteDb) {
+async fn a_rollback_of_both_releases_continues<D: Settable>(db: D) {
     for retires_at_once in [true, false] {
         let mut service = renamed_and_edited(db.another().await, retires_at_once).await;
         if !retires_at_once {
@@ -105,7 +96,7 @@ async fn a_rollback_of_both_releases_continues(db: SqliteDb) {
 }
 
 /// An external cron first calls the old name after the new one is retired.
-async fn a_rollback_under_run_leaves_no_gap(db: SqliteDb) {
+async fn a_rollback_under_run_leaves_no_gap<D: Settable>(db: D) {
     let service = renamed_and_edited(db, true).await;
     service.admin.retire(&lease(), Some("new"), "rolled back").await.unwrap();
     let fence = service.db.builder(service.pool.clone()).build().await.unwrap();
@@ -117,7 +108,7 @@ async fn a_rollback_under_run_leaves_no_gap(db: SqliteDb) {
     assert_eq!(service.billed(), ["03-21 15:00..03-23 02:00"]);
 }
 
-async fn an_optional_former_name_does_not_hide_what_is_due(db: SqliteDb) {
+async fn an_optional_former_name_does_not_hide_what_is_due<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     for (hours, name, hour) in [(0, "old", 2), (2, "old", 2), (0, "new", 2), (0, "new", 15)] {
         deploy(&mut service, hours, at(name, hour).required(hour == 15)).await;
@@ -127,7 +118,7 @@ async fn an_optional_former_name_does_not_hide_what_is_due(db: SqliteDb) {
     assert_eq!(service.listed().await, ["03-20 02:00..03-20 15:00 retired x1 0"]);
 }
 
-async fn a_corrected_release_continues_after_a_rollback(db: SqliteDb) {
+async fn a_corrected_release_continues_after_a_rollback<D: Settable>(db: D) {
     let mut service = renamed_and_edited(db, true).await;
     for (hours, name, hour) in [(0, "old", 2), (36, "old", 2), (0, "new", 16), (12, "new", 16)] {
         deploy(&mut service, hours, at(name, hour)).await;
@@ -150,7 +141,7 @@ async fn a_retry_runs_under_the_name_of_the_rollback<D: Settable>(db: D) {
     assert_eq!(service.admin.unfinished(&Selector::all().into()).await.unwrap().total, 101);
 }
 
-async fn both_releases_share_the_periods(db: SqliteDb) {
+async fn both_releases_share_the_periods<D: Settable>(db: D) {
     let service = renamed_and_edited(db, true).await;
     let fence = service.db.builder(service.pool.clone()).build().await.unwrap();
     let old = fence.scheduler().job(|| service.job(LEASE, at("old", 2)));
@@ -162,7 +153,7 @@ async fn both_releases_share_the_periods(db: SqliteDb) {
 }
 
 /// The names may be two jobs, which cannot be told from a rollback that never ends.
-async fn a_name_that_loses_every_period_is_overdue(db: SqliteDb) {
+async fn a_name_that_loses_every_period_is_overdue<D: Settable>(db: D) {
     let service = renamed_and_edited(db, true).await;
     let builder = service.db.builder(service.pool.clone()).history(HOUR * 100);
     let fence = builder.build().await.unwrap();
@@ -175,7 +166,7 @@ async fn a_name_that_loses_every_period_is_overdue(db: SqliteDb) {
     assert!(format!("{history:?}").contains("the job `new` has completed this period"));
 }
 
-async fn a_job_that_reuses_the_old_name_has_its_own_periods(db: SqliteDb) {
+async fn a_job_that_reuses_the_old_name_has_its_own_periods<D: Settable>(db: D) {
     let service = renamed_and_edited(db, true).await;
     let both = service.scheduler().job(|| service.job(LEASE, at("new", 15)));
     let both = both.job(|| service.job(LEASE, at("old", 2)));
@@ -184,7 +175,7 @@ async fn a_job_that_reuses_the_old_name_has_its_own_periods(db: SqliteDb) {
 }
 
 /// They are in two services, so no process shows that they are two jobs.
-async fn a_job_that_takes_another_jobs_time_has_its_own_periods(db: SqliteDb) {
+async fn a_job_that_takes_another_jobs_time_has_its_own_periods<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     let before = [(0, "a", 2), (2, "a", 2), (0, "b", 2), (0, "a", 15)];
     for (hours, name, hour) in

@@ -6,12 +6,7 @@ use fence_runtime::{
     Stepped, Work,
     admin::{Health, Selector},
 };
-use fence_tests::{
-    conformance,
-    parked::HOUR,
-    servers::{SqliteDb, TestDb},
-    stepper::within,
-};
+use fence_tests::{conformance, parked::HOUR, stepper::within};
 
 use crate::{
     clock::Settable,
@@ -19,18 +14,14 @@ use crate::{
     world::{START, seconds},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb: the_newer_schedule_is_restored }
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        a_stopped_replicas_schedule_makes_nothing_due,
-        a_withdrawn_canarys_schedule_makes_nothing_due,
-        outdated_replicas_do_not_wake_each_other,
-        a_new_name_continues_the_newer_schedule,
-        a_new_name_does_not_wait_for_the_outdated_zone,
-        a_zone_further_west_shows_its_next_run,
-    }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    the_newer_schedule_is_restored,
+    a_stopped_replicas_schedule_makes_nothing_due,
+    a_withdrawn_canarys_schedule_makes_nothing_due,
+    outdated_replicas_do_not_wake_each_other,
+    a_new_name_continues_the_newer_schedule,
+    a_new_name_does_not_wait_for_the_outdated_zone,
+    a_zone_further_west_shows_its_next_run,
 }
 
 const NEWER: &str = "0 12 * * * UTC";
@@ -75,7 +66,7 @@ async fn the_newer_schedule_is_restored<D: Settable>(db: D) {
     assert_eq!(job.schedule.unwrap(), NEWER);
 }
 
-async fn a_stopped_replicas_schedule_makes_nothing_due(db: SqliteDb) {
+async fn a_stopped_replicas_schedule_makes_nothing_due<D: Settable>(db: D) {
     let service = Service::new(db).await;
     let mut new = deploy(&service).await;
     service.wait(HOUR * 11).await;
@@ -84,7 +75,7 @@ async fn a_stopped_replicas_schedule_makes_nothing_due(db: SqliteDb) {
     assert_eq!(service.listed().await, [""; 0]);
 }
 
-async fn a_withdrawn_canarys_schedule_makes_nothing_due(db: SqliteDb) {
+async fn a_withdrawn_canarys_schedule_makes_nothing_due<D: Settable>(db: D) {
     let service = Service::new(db).await;
     let [mut old] = replicas(&service, [bill("old", "0 12 * * *")]).await;
     service.work(&bill("old", "0 * * * *")).await;
@@ -94,7 +85,7 @@ async fn a_withdrawn_canarys_schedule_makes_nothing_due(db: SqliteDb) {
     assert_eq!(service.listed().await, [""; 0]);
 }
 
-async fn outdated_replicas_do_not_wake_each_other(db: SqliteDb) {
+async fn outdated_replicas_do_not_wake_each_other<D: Settable>(db: D) {
     let service = Service::new(db).await;
     let works = ["0 * * * *", "0 12 * * *", "0 18 * * *"].map(|cron| bill("old", cron));
     let [mut first, mut second, _] = replicas(&service, works).await;
@@ -108,7 +99,7 @@ async fn outdated_replicas_do_not_wake_each_other(db: SqliteDb) {
     assert_eq!(revisions[1], revisions[2]);
 }
 
-async fn a_new_name_does_not_wait_for_the_outdated_zone(db: SqliteDb) {
+async fn a_new_name_does_not_wait_for_the_outdated_zone<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     let hourly = |name: &str, zone| Work::cron("0 * * * *", zone).name(name);
     let works = ["America/New_York", "UTC"].map(|zone| hourly("old", zone));
@@ -123,7 +114,7 @@ async fn a_new_name_does_not_wait_for_the_outdated_zone(db: SqliteDb) {
     assert_eq!(service.billed(), ["03-20 00:00..03-20 01:00", "03-20 01:00..03-20 02:00"]);
 }
 
-async fn a_new_name_continues_the_newer_schedule(db: SqliteDb) {
+async fn a_new_name_continues_the_newer_schedule<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     drop(deploy(&service).await);
     service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
@@ -142,7 +133,7 @@ async fn a_new_name_continues_the_newer_schedule(db: SqliteDb) {
 }
 
 /// The keys up to 02:00 are used, and New York reaches that time four hours later.
-async fn a_zone_further_west_shows_its_next_run(db: SqliteDb) {
+async fn a_zone_further_west_shows_its_next_run<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     service.fence = service.db.builder(service.pool.clone()).history(DAY).build().await.unwrap();
     for (hours, zone) in [(0, "UTC"), (2, "UTC"), (0, "America/New_York"), (4, "America/New_York")]

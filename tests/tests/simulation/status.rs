@@ -13,15 +13,7 @@ use fence_runtime::{
     Work,
     admin::{Health, StatusQuery},
 };
-use fence_tests::{
-    app::eventually,
-    conformance,
-    jobs::job,
-    log,
-    parked::HOUR,
-    servers::{SqliteDb, TestDb},
-    stepper::within,
-};
+use fence_tests::{app::eventually, conformance, jobs::job, log, parked::HOUR, stepper::within};
 use tokio::sync::Notify;
 
 use crate::{
@@ -29,27 +21,21 @@ use crate::{
     service::{Bill, LEASE, Service, daily, lease},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_run_that_never_finishes_is_overdue,
     a_job_is_monitored_while_any_replica_lists_it,
     a_newer_plan_closes_the_one_that_it_replaces,
     a_replica_that_runs_a_job_clears_its_rejection,
+    rejected_jobs_show_their_errors,
+    a_required_tenant_that_was_never_valid_stays_rejected,
+    the_history_changes_no_health,
+    requests_leave_no_failure_behind,
+    a_trigger_puts_a_late_job_back_on_track,
 }
 
-mod on_one_server {
+mod on_a_server {
     use super::*;
-    conformance! { on postgres: a_late_plan_does_not_revive_a_tenant_that_has_left }
-}
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        rejected_jobs_show_their_errors,
-        a_required_tenant_that_was_never_valid_stays_rejected,
-        the_history_changes_no_health,
-        requests_leave_no_failure_behind,
-        a_trigger_puts_a_late_job_back_on_track,
-    }
+    conformance! { on postgres, mysql, mariadb: a_late_plan_does_not_revive_a_tenant_that_has_left }
 }
 
 const DAY: Duration = Duration::from_hours(24);
@@ -141,7 +127,7 @@ async fn a_newer_plan_closes_the_one_that_it_replaces<D: Settable>(db: D) {
     assert_eq!((service.status(LEASE).await.0, service.listed().await.len()), (Health::Ok, 0));
 }
 
-async fn rejected_jobs_show_their_errors(db: SqliteDb) {
+async fn rejected_jobs_show_their_errors<D: Settable>(db: D) {
     let service = Service::new(db).await;
     let tenants = Mutex::new(vec![("returns", "UTC"), ("leaves", "UTC"), ("stays", "UTC")]);
     let list = || ready(anyhow::Ok(tenants.lock().unwrap().clone()));
@@ -179,7 +165,7 @@ async fn rejected_jobs_show_their_errors(db: SqliteDb) {
     }
 }
 
-async fn the_history_changes_no_health(db: SqliteDb) {
+async fn the_history_changes_no_health<D: Settable>(db: D) {
     let service = Service::new(db).await;
     let with_history = service.db.builder(service.pool.clone()).history(DAY).build().await.unwrap();
     for (key, error) in [("a", Some("down")), ("b", None), ("c", Some("down")), ("a", None)] {
@@ -193,7 +179,7 @@ async fn the_history_changes_no_health(db: SqliteDb) {
     }
 }
 
-async fn requests_leave_no_failure_behind(db: SqliteDb) {
+async fn requests_leave_no_failure_behind<D: Settable>(db: D) {
     let (service, work) = (Service::new(db).await, daily().catch_up(1).backoff(DAY * 9, DAY * 9));
     service.work(&work).await;
     for error in [Some("down"), None] {
@@ -215,7 +201,7 @@ async fn requests_leave_no_failure_behind(db: SqliteDb) {
     assert_eq!(service.status(LEASE).await.0, Health::Ok);
 }
 
-async fn a_trigger_puts_a_late_job_back_on_track(db: SqliteDb) {
+async fn a_trigger_puts_a_late_job_back_on_track<D: Settable>(db: D) {
     let (service, work) = (Service::new(db).await, daily().start_within(HOUR));
     service.work(&work).await;
     service.wait(DAY * 2).await;
@@ -269,7 +255,7 @@ async fn a_late_plan_does_not_revive_a_tenant_that_has_left<D: Settable>(db: D) 
     });
 }
 
-async fn a_required_tenant_that_was_never_valid_stays_rejected(db: SqliteDb) {
+async fn a_required_tenant_that_was_never_valid_stays_rejected<D: Settable>(db: D) {
     let (service, tenants) = (Service::new(db).await, Mutex::new(vec![(LEASE, 1), ("cache", 0)]));
     let list = || ready(anyhow::Ok(tenants.lock().unwrap().clone()));
     let bill = |(lease, count)| service.job(lease, Work::cron("0 2 * * *", "Mars").catch_up(count));

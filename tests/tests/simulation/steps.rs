@@ -13,7 +13,7 @@ use crate::{
     service::{Bill, DAY, LEASE, Service, daily, lease},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     once_work_with_steps_is_listed_until_dismissed,
     an_optional_period_with_steps_is_listed_and_resumed,
     a_rerun_that_stops_half_way_is_listed_and_resumed,
@@ -23,17 +23,11 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     records_do_not_outlive_their_completion_record,
     a_job_that_is_retired_before_its_first_step_stays_monitored,
     a_dismissed_trigger_leaves_the_steps_of_its_period,
-}
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        a_dismissed_rerun_of_an_earlier_period_leaves_no_records,
-        a_dismissed_period_whose_rerun_is_dismissed_is_ok,
-        a_damaged_checkpoint_keeps_the_steps_of_its_period,
-        a_dismissed_rerun_does_not_hide_one_that_failed_earlier,
-        a_rerun_that_is_deleted_while_it_closes_is_not_given_up,
-    }
+    a_dismissed_rerun_of_an_earlier_period_leaves_no_records,
+    a_dismissed_period_whose_rerun_is_dismissed_is_ok,
+    a_damaged_checkpoint_keeps_the_steps_of_its_period,
+    a_dismissed_rerun_does_not_hide_one_that_failed_earlier,
+    a_rerun_that_is_deleted_while_it_closes_is_not_given_up,
 }
 
 pub const RECORDS: &str = "SELECT count(*) FROM fenced_job_steps";
@@ -189,9 +183,10 @@ async fn a_dismissed_rerun_of_an_earlier_period_leaves_no_records<D: Settable>(d
         debits.work(&service, &work, end).await;
     }
     // More completions than a plan reads, as of another job on the lease.
-    let later = "WITH RECURSIVE m (n) AS (SELECT 1000 UNION SELECT n + 1 FROM m WHERE n < 1200)
+    let later = "
         INSERT INTO fenced_job_done (lease_name, work_key, fence_token, done_at, kept_until)
-        SELECT lease_name, '2027-03-20T03:00:00+' || n, fence_token, done_at, kept_until
+        WITH RECURSIVE m (n) AS (SELECT 1000 UNION SELECT n + 1 FROM m WHERE n < 1200)
+        SELECT lease_name, concat('2027-03-20T03:00:00+', n), fence_token, done_at, kept_until
         FROM m, fenced_job_done WHERE work_key = '2027-03-20T02:00:00'";
     assert_eq!(service.db.sql(later).await.rows, 201);
     // As if the replica had stopped before it stored the completion in the checkpoint.
@@ -271,8 +266,16 @@ async fn a_rerun_that_is_deleted_while_it_closes_is_not_given_up<D: Settable>(db
         service.wait(HOUR * 2).await;
     }
     // As a dismissal that commits after the scheduler has read the request.
-    let dismiss = "CREATE TRIGGER dismiss AFTER DELETE ON fenced_job_state
-        WHEN old.unit LIKE 'request/%' BEGIN DELETE FROM fenced_job_requests; END";
+    let trigger = "CREATE TRIGGER dismiss AFTER DELETE ON fenced_job_state FOR EACH ROW";
+    let delete = "DELETE FROM fenced_job_requests WHERE old.unit LIKE 'request/%'";
+    let dismiss = match D::NAME {
+        "postgres" => format!(
+            "CREATE FUNCTION dismiss() RETURNS trigger LANGUAGE plpgsql
+               AS $$ BEGIN {delete}; RETURN NULL; END $$;
+             {trigger} EXECUTE FUNCTION dismiss()"
+        ),
+        _ => format!("{trigger} BEGIN {delete}; END"),
+    };
     service.db.sql(dismiss).await;
     service.admin.rerun(&lease(), None, "2027-03-20", "why").await.unwrap();
     debits.work(&service, &work, End::FailsWithoutSteps).await;

@@ -6,39 +6,29 @@ use fence_runtime::{
     ErrorKind, Work,
     admin::{Health, HistoryOutcome, HistoryQuery, StatusQuery, UnfinishedQuery},
 };
-use fence_tests::{
-    conformance, log,
-    parked::HOUR,
-    servers::{SqliteDb, TestDb},
-};
+use fence_tests::{conformance, log, parked::HOUR};
 
 use crate::{
     clock::Settable,
     service::{LEASE, Service, daily, lease},
 };
 
-conformance! { on sqlite, postgres, mysql, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     given_up_periods_stay_listed_until_they_are_resolved,
     a_year_of_missed_minutes_is_one_range,
     once_work_is_listed_when_nobody_retries_it,
     a_tenant_that_leaves_keeps_its_debt,
     a_corrected_clock_unlists_the_future,
     only_an_operator_closes_once_work,
-}
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        a_success_makes_up_for_work_that_is_not_required,
-        starts_decides_what_is_due,
-        start_within_passes_over_late_work,
-        what_an_older_release_completes_is_not_listed,
-        a_required_job_has_no_extra_run,
-        the_epoch_is_a_start_like_any_other,
-        a_paused_job_stores_that_it_is_required,
-        an_older_release_finds_covered_days_settled,
-        a_period_without_required_is_warned_of_once,
-    }
+    a_success_makes_up_for_work_that_is_not_required,
+    starts_decides_what_is_due,
+    start_within_passes_over_late_work,
+    what_an_older_release_completes_is_not_listed,
+    a_required_job_has_no_extra_run,
+    the_epoch_is_a_start_like_any_other,
+    a_paused_job_stores_that_it_is_required,
+    an_older_release_finds_covered_days_settled,
+    a_period_without_required_is_warned_of_once,
 }
 
 const DAY: Duration = Duration::from_hours(24);
@@ -206,7 +196,7 @@ async fn a_corrected_clock_unlists_the_future<D: Settable>(db: D) {
     assert_eq!(service.listed().await, NONE);
 }
 
-async fn a_success_makes_up_for_work_that_is_not_required(db: SqliteDb) {
+async fn a_success_makes_up_for_work_that_is_not_required<D: Settable>(db: D) {
     let (service, work) =
         (Service::new(db).await, daily().catch_up(1).max_attempts(1).required(false));
     service.work(&work).await;
@@ -218,7 +208,7 @@ async fn a_success_makes_up_for_work_that_is_not_required(db: SqliteDb) {
     }
 }
 
-async fn starts_decides_what_is_due(db: SqliteDb) {
+async fn starts_decides_what_is_due<D: Settable>(db: D) {
     let service = Service::new(db).await;
     // Midnight in Tokyo is 15:00 UTC on the day before.
     let work = Work::cron("0 0 * * *", "Asia/Tokyo").catch_up(1);
@@ -237,7 +227,7 @@ async fn starts_decides_what_is_due(db: SqliteDb) {
     assert!(health == Health::Failing && cause.contains("\"next week\") is not a time"), "{cause}");
 }
 
-async fn start_within_passes_over_late_work(db: SqliteDb) {
+async fn start_within_passes_over_late_work<D: Settable>(db: D) {
     let work = daily().required(true).start_within(HOUR * 2).backoff(HOUR, HOUR);
     let service = Service::new(db).await;
     // Late; in time but failing; too late for the retry; in time.
@@ -256,7 +246,7 @@ async fn start_within_passes_over_late_work(db: SqliteDb) {
     assert_eq!(service.billed(), ["03-21 02:00..03-22 02:00", "03-19 02:00..03-20 02:00"]);
 }
 
-async fn what_an_older_release_completes_is_not_listed(db: SqliteDb) {
+async fn what_an_older_release_completes_is_not_listed<D: Settable>(db: D) {
     let (service, work) = (Service::new(db).await, daily().required(true));
     for days in [0, 3] {
         service.wait(DAY * days).await;
@@ -269,7 +259,7 @@ async fn what_an_older_release_completes_is_not_listed(db: SqliteDb) {
     assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_state").await, 2);
 }
 
-async fn a_required_job_has_no_extra_run(db: SqliteDb) {
+async fn a_required_job_has_no_extra_run<D: Settable>(db: D) {
     let service = Service::new(db).await;
     service.work(&daily()).await;
     // It was requested before the job became required.
@@ -281,7 +271,7 @@ async fn a_required_job_has_no_extra_run(db: SqliteDb) {
     assert!(error.to_string().contains("nothing is due"), "{error}");
 }
 
-async fn a_period_without_required_is_warned_of_once(db: SqliteDb) {
+async fn a_period_without_required_is_warned_of_once<D: Settable>(db: D) {
     log::capture();
     let service = Service::new(db).await;
     let every = || Work::every(DAY, Duration::ZERO);
@@ -298,7 +288,7 @@ async fn a_period_without_required_is_warned_of_once(db: SqliteDb) {
     }
 }
 
-async fn a_paused_job_stores_that_it_is_required(db: SqliteDb) {
+async fn a_paused_job_stores_that_it_is_required<D: Settable>(db: D) {
     let (service, tenants) = (Service::new(db).await, std::sync::Mutex::new(vec![LEASE]));
     service.work(&daily()).await;
     service.fence.pause(&lease(), "why").await.unwrap();
@@ -316,7 +306,7 @@ async fn a_paused_job_stores_that_it_is_required(db: SqliteDb) {
 }
 
 /// Release 549b891 runs every occurrence after `settled_at` that has no entry and is not `early`.
-async fn an_older_release_finds_covered_days_settled(db: SqliteDb) {
+async fn an_older_release_finds_covered_days_settled<D: Settable>(db: D) {
     let (service, weekly) = (Service::new(db).await, Work::cron("0 2 * * SAT", "UTC"));
     let stored = async || service.db.text("SELECT checkpoint FROM fenced_job_state").await.unwrap();
     let day = |day: i64| (crate::world::START + 5400 + (day - 20) * 86_400) * 1_000_000;
@@ -363,7 +353,7 @@ async fn only_an_operator_closes_once_work<D: Settable>(db: D) {
     assert_eq!((service.listed().await.len(), service.status(LEASE).await.0), (0, Health::Ok));
 }
 
-async fn the_epoch_is_a_start_like_any_other(db: SqliteDb) {
+async fn the_epoch_is_a_start_like_any_other<D: Settable>(db: D) {
     let service = Service::new(db).await;
     service.work(&daily().required(true).starts(std::time::UNIX_EPOCH)).await;
     let listed = service.admin.unfinished(&UnfinishedQuery::new()).await.unwrap();

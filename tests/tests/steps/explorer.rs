@@ -6,15 +6,13 @@ use std::{
 };
 
 use fence_runtime::testing::{self, Failure, Fault, Point, Report};
-use fence_tests::{conformance, servers::SqliteDb};
+use fence_tests::conformance;
 
 use super::*;
 
-conformance! { on postgres, sqlite, mariadb: steps_survive_every_fault_in_two_periods }
-
-mod bugs {
-    fence_tests::conformance! { on sqlite: it_finds_repeated_debits_and_keys }
-    use super::it_finds_repeated_debits_and_keys;
+conformance! { on postgres, sqlite, mysql, mariadb:
+    steps_survive_every_fault_in_two_periods,
+    it_finds_repeated_debits_and_keys,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -86,7 +84,7 @@ async fn steps_survive_every_fault_in_two_periods<D: TestDb>(db: D) {
     assert!(scenarios.contains(&(Fault::LostResponse, Point::Commit(4))));
 }
 
-async fn it_finds_repeated_debits_and_keys(db: SqliteDb) {
+async fn it_finds_repeated_debits_and_keys<D: TestDb>(db: D) {
     for (bug, periods, expected) in [
         (Bug::DebitWithoutStep, 1, "transaction 1: `check` failed: debitdebitlineline"),
         (Bug::ConstantKey, 1, "same key from `idempotency_key(\"charge\")`"),

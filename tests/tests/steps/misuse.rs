@@ -4,12 +4,12 @@ use std::{collections::HashMap, time::Duration};
 
 use anyhow::bail;
 use fence_runtime::{ErrorKind, RunError};
-use fence_tests::{conformance, servers::SqliteDb};
+use fence_tests::conformance;
 use serde::{Deserialize, Serialize};
 
 use super::*;
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_step_that_cannot_be_recorded_writes_nothing,
     a_job_without_a_work_key_has_no_steps,
     a_deploy_never_repeats_a_recorded_step,
@@ -27,31 +27,35 @@ fn assert_rejected<T: std::fmt::Debug>(result: Result<T, Error>, part: &str) {
     );
 }
 
-async fn returning<T>(ctx: &Ctx<SqliteDb>, name: &str, value: T) -> Result<T, Error>
+async fn returning<D: TestDb, T>(ctx: &Ctx<D>, name: &str, value: T) -> Result<T, Error>
 where
     T: Serialize + for<'d> Deserialize<'d>,
 {
-    ctx.step(name, async |tx| add::<SqliteDb>(tx, "ran").await.map(|_| value)).await
+    ctx.step(name, async |tx| add::<D>(tx, "ran").await.map(|_| value)).await
 }
 
-async fn a_step_that_cannot_be_recorded_writes_nothing(db: SqliteDb) {
-    let job = payout::<SqliteDb, _>(|ctx| {
+async fn a_step_that_cannot_be_recorded_writes_nothing<D: TestDb>(db: D) {
+    let job = payout::<D, _>(|ctx| {
         Box::pin(async {
             for name in ["", " a", "a\n", &"a".repeat(191)] {
-                assert_rejected(returning(ctx, name, 1).await, "step name");
+                assert_rejected(returning::<D, _>(ctx, name, 1).await, "step name");
             }
-            assert_rejected(returning(ctx, "a", f64::NAN).await, "cannot be read back");
+            assert_rejected(returning::<D, _>(ctx, "a", f64::NAN).await, "cannot be read back");
             assert_rejected(
-                returning(ctx, "a", HashMap::from([((1, 2), 3)])).await,
+                returning::<D, _>(ctx, "a", HashMap::from([((1, 2), 3)])).await,
                 "cannot be stored",
             );
-            assert_rejected(returning(ctx, "a", "a".repeat(1 << 20)).await, "the limit is 1048576");
-            let (first, second) = tokio::join!(returning(ctx, "a", 1), returning(ctx, "a", 2));
+            assert_rejected(
+                returning::<D, _>(ctx, "a", "a".repeat(1 << 20)).await,
+                "the limit is 1048576",
+            );
+            let (first, second) =
+                tokio::join!(returning::<D, _>(ctx, "a", 1), returning::<D, _>(ctx, "a", 2));
             assert_eq!(first?, 1);
             assert_rejected(second, "is already running");
-            assert_rejected(returning(ctx, "a", 3).await, "has already succeeded");
+            assert_rejected(returning::<D, _>(ctx, "a", 3).await, "has already succeeded");
             ctx.complete(async |_| anyhow::Ok(())).await?;
-            Ok(returning(ctx, "b", 1).await.unwrap_err().kind())
+            Ok(returning::<D, _>(ctx, "b", 1).await.unwrap_err().kind())
         })
     });
     let error = fence_with_entries(&db).await.run(job).await.unwrap_err();
@@ -59,11 +63,10 @@ async fn a_step_that_cannot_be_recorded_writes_nothing(db: SqliteDb) {
     assert_eq!(entries(&db).await, ["ran"]);
 }
 
-async fn a_job_without_a_work_key_has_no_steps(db: SqliteDb) {
+async fn a_job_without_a_work_key_has_no_steps<D: TestDb>(db: D) {
     let fence = fence_with_entries(&db).await;
     let keys = |work| {
-        let job =
-            payout::<SqliteDb, _>(|ctx| Box::pin(async { Ok(ctx.work_idempotency_key("charge")) }));
+        let job = payout::<D, _>(|ctx| Box::pin(async { Ok(ctx.work_idempotency_key("charge")) }));
         fence.run(job.work(work))
     };
     assert_rejected(keys(Work::unnamed()).await.unwrap(), "has no work key");
@@ -77,12 +80,12 @@ async fn a_job_without_a_work_key_has_no_steps(db: SqliteDb) {
         "6127ac2a-f789-5365-9aed-2817bcb329aa"
     );
 
-    let job = payout::<SqliteDb, _>(|ctx| Box::pin(async { Ok(debit::<SqliteDb>(ctx).await?) }));
+    let job = payout::<D, _>(|ctx| Box::pin(async { Ok(debit::<D>(ctx).await?) }));
     let error = fence.run(job.work(Work::unnamed())).await.unwrap_err().to_string();
     assert!(error.contains("has no work key"), "{error}");
 }
 
-async fn a_deploy_never_repeats_a_recorded_step(db: SqliteDb) {
+async fn a_deploy_never_repeats_a_recorded_step<D: TestDb>(db: D) {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Receipt {
         rate: f64,
@@ -91,61 +94,67 @@ async fn a_deploy_never_repeats_a_recorded_step(db: SqliteDb) {
     }
     const RATE: f64 = 51.248_178_375_505_404;
     let fence = fence_with_entries(&db).await;
-    let old = payout::<SqliteDb, ()>(|ctx| {
+    let old = payout::<D, ()>(|ctx| {
         Box::pin(async {
-            let receipt = returning(ctx, "a", Receipt { rate: RATE, cached: true }).await?;
+            let receipt = returning::<D, _>(ctx, "a", Receipt { rate: RATE, cached: true }).await?;
             assert_eq!(receipt, Receipt { rate: RATE, cached: false });
-            returning(ctx, "b", "secret".to_owned()).await?;
+            returning::<D, _>(ctx, "b", "secret".to_owned()).await?;
             ctx.batches("c", (), async |_, ()| anyhow::Ok(None)).await?;
             bail!("a deploy")
         })
     });
     fence.run(old).await.unwrap_err().into_job().unwrap();
-    let new = payout::<SqliteDb, _>(|ctx| {
+    let new = payout::<D, _>(|ctx| {
         Box::pin(async {
-            assert_rejected(returning(ctx, "c", ()).await, "was recorded by `batches`");
-            assert_rejected(returning(ctx, "b", 1).await, "cannot be read as `i32`");
+            assert_rejected(returning::<D, _>(ctx, "c", ()).await, "was recorded by `batches`");
+            assert_rejected(returning::<D, _>(ctx, "b", 1).await, "cannot be read as `i32`");
             assert_rejected(ctx.batches("b", (), async |_, ()| Ok(None)).await, "without batches");
-            returning(ctx, "added", ()).await?;
-            Ok(returning(ctx, "a", Receipt { rate: 0.0, cached: true }).await?.rate)
+            returning::<D, _>(ctx, "added", ()).await?;
+            Ok(returning::<D, _>(ctx, "a", Receipt { rate: 0.0, cached: true }).await?.rate)
         })
     });
     assert_eq!(fence.run(new).await.unwrap(), RATE);
     assert_eq!(entries(&db).await, ["ran"; 3]);
 }
 
-async fn the_results_of_one_unit_are_limited(db: SqliteDb) {
+async fn the_results_of_one_unit_are_limited<D: TestDb>(db: D) {
     let fence = fence_with_entries(&db).await;
     for (count, bytes, part) in
         [(64, 1 << 20, "above 67108864 bytes"), (100_000, 1, "100000 steps")]
     {
+        let result = match D::NAME {
+            "sqlite" => format!("printf('%.*c', {bytes}, '1')"),
+            _ => format!("repeat('1', {bytes})"),
+        };
+        // Pairs of numbers, because MySQL ends a recursion after 1,000 rows.
         db.sql(format!(
             "DELETE FROM fenced_job_steps;
-             WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {count})
-             INSERT INTO fenced_job_steps SELECT '{LEASE}', 'pay', i, i,
-                printf('%.*c', {bytes}, '1'), NULL, NULL, 1, 1, '', 0 FROM n"
+             INSERT INTO fenced_job_steps
+             WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 399)
+             SELECT '{LEASE}', 'pay', i, i, {result}, NULL, NULL, 1, 1, '', 0
+             FROM (SELECT a.i * 400 + b.i + 1 AS i FROM n a, n b) pairs WHERE i <= {count}"
         ))
         .await;
         let job =
-            payout::<SqliteDb, _>(|ctx| Box::pin(async { Ok(returning(ctx, "a", 1).await?) }));
+            payout::<D, _>(|ctx| Box::pin(async { Ok(returning::<D, _>(ctx, "a", 1).await?) }));
         let error = fence.run(job).await.unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
     assert_eq!(entries(&db).await, [""; 0]);
 }
 
-async fn a_swallowed_shutdown_completes_nothing(db: SqliteDb) {
+async fn a_swallowed_shutdown_completes_nothing<D: TestDb>(db: D) {
     db.sql(ENTRIES).await;
     for completes in [false, true] {
         let fence = db.fence().await;
         let stopped = fence.clone();
-        let job = payout::<SqliteDb, _>(move |ctx| {
+        let job = payout::<D, _>(move |ctx| {
             Box::pin(async move {
                 let lines = ctx.batches("lines", 0, async |tx, at: i64| {
                     let fence = stopped.clone();
                     tokio::spawn(async move { fence.shutdown(Duration::from_secs(60)).await });
                     ctx.stopping().await;
-                    add::<SqliteDb>(tx, &format!("line {at}")).await.map(|_| Some(at + 1))
+                    add::<D>(tx, &format!("line {at}")).await.map(|_| Some(at + 1))
                 });
                 assert_eq!(lines.await.unwrap_err().kind(), ErrorKind::ShuttingDown);
                 match completes {
@@ -163,8 +172,8 @@ async fn a_swallowed_shutdown_completes_nothing(db: SqliteDb) {
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_done").await, 0);
 }
 
-async fn a_forgotten_step_is_no_success(db: SqliteDb) {
-    let job = payout::<SqliteDb, _>(|ctx| {
+async fn a_forgotten_step_is_no_success<D: TestDb>(db: D) {
+    let job = payout::<D, _>(|ctx| {
         drop(ctx.effect("transfer", async |_| anyhow::Ok(())));
         Box::pin(async { Ok(()) })
     });

@@ -28,7 +28,9 @@ conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
 }
 
 mod control {
-    fence_tests::conformance! { on sqlite: a_control_without_steps_debits_twice }
+    fence_tests::conformance! { on postgres, sqlite, mysql, mariadb:
+        a_control_without_steps_debits_twice,
+    }
     use super::a_control_without_steps_debits_twice;
 }
 

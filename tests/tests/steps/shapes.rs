@@ -18,6 +18,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_lent_transaction_commits_on_ok,
 }
 
+/// With a concrete database type, as in a service: the compiler must prove that the job is `Send`.
 mod typed {
     fence_tests::conformance! { on postgres: a_spawned_method_writes_a_protected_table }
     use super::a_spawned_method_writes_a_protected_table;

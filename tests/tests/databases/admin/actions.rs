@@ -5,13 +5,14 @@ use fence_runtime::admin::{
     HistoryOutcome::{Failed, Paused, RaiseFloor, Resumed, Retire, Revoke},
 };
 
-use fence_tests::{jobs::job, servers::sqlite};
+use fence_tests::jobs::job;
 
 use super::*;
 
 fence_tests::conformance! { on postgres, sqlite, mysql, mariadb:
     actions_need_a_known_lease_and_are_recorded,
     retiring_ends_an_alert_and_keeps_attempts,
+    a_fence_with_history_records_runs_and_its_own_actions,
 }
 
 async fn actions_need_a_known_lease_and_are_recorded<D: TestDb>(db: D) {
@@ -88,9 +89,7 @@ async fn retiring_ends_an_alert_and_keeps_attempts<D: TestDb>(db: D) {
     assert_eq!(rig.report("lost").await.health, Health::Failing);
 }
 
-#[tokio::test]
-async fn a_fence_with_history_records_runs_and_its_own_actions() {
-    let Some(db) = sqlite().await else { return };
+async fn a_fence_with_history_records_runs_and_its_own_actions<D: TestDb>(db: D) {
     let (rig, a) = (Rig::new(db).await, name("a"));
     let builder = rig.db.builder(rig.db.pool().clone()).history(Duration::from_secs(7200));
     let fence = builder.build().await.unwrap();

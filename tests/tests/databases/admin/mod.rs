@@ -47,7 +47,7 @@ impl<D: TestDb> Rig<D> {
     /// are an hour apart.
     async fn insert(&self, table: &str, lease: &str, pairs: String) {
         let time = |hours: i64| match (D::NAME, table) {
-            ("postgres", "leases") => format!("now() + interval '{hours} h'"),
+            ("postgres", "leases" | "done") => format!("now() + interval '{hours} h'"),
             _ => (self.now + hours * HOUR).to_string(),
         };
         let pairs = pairs.replace("PAST", &time(-1)).replace("FUTURE", &time(1));

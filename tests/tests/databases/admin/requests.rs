@@ -4,7 +4,7 @@ use fence_runtime::admin::Selector;
 use fence_tests::{
     app::eventually,
     proxy::{Proxy, Route},
-    servers::{ConnectOptionsOf, sqlite},
+    servers::ConnectOptionsOf,
 };
 use sqlx::Pool;
 
@@ -12,6 +12,8 @@ use super::*;
 
 fence_tests::conformance! { on postgres, sqlite, mysql, mariadb:
     a_rerun_keeps_its_period_and_is_stored_once,
+    a_rerun_names_one_past_occurrence,
+    a_trigger_takes_the_latest_occurrence_until_it_is_done,
 }
 
 mod servers {
@@ -121,9 +123,7 @@ async fn dismiss_while_a_request_starts<D: TestDb>(rig: &Rig<D>) -> u64 {
     dismissal.await.unwrap().unwrap()
 }
 
-#[tokio::test]
-async fn a_rerun_names_one_past_occurrence() {
-    let Some(db) = sqlite().await else { return };
+async fn a_rerun_names_one_past_occurrence<D: TestDb>(db: D) {
     let rig = Rig::new(db).await;
     rig.state("daily", "").await;
     rig.state("daily", "job='old', next_at=NULL").await;
@@ -160,9 +160,7 @@ async fn a_rerun_names_one_past_occurrence() {
     assert_eq!(rig.count("requests").await, 5);
 }
 
-#[tokio::test]
-async fn a_trigger_takes_the_latest_occurrence_until_it_is_done() {
-    let Some(db) = sqlite().await else { return };
+async fn a_trigger_takes_the_latest_occurrence_until_it_is_done<D: TestDb>(db: D) {
     let (rig, a) = (Rig::new(db).await, name("a"));
     rig.state("a", "schedule='0 0 29 2 * UTC', settled_at=0").await;
     let key = rig.admin.trigger(&a, None, "why").await.unwrap().work_key;

@@ -2,21 +2,26 @@
 
 use axum::Extension;
 use fence_runtime::dashboard::{Actor, Dashboard};
-use fence_tests::{
-    conformance,
-    jobs::token_of,
-    servers::{SqliteDb, TestDb},
-};
+use fence_tests::{conformance, jobs::token_of, servers::TestDb};
 
 use super::client::{SAME_ORIGIN, add_overdue_job, get, post, send, with_leases};
 
 const PAUSE: &str = "/?lease=a&action=pause";
 
-async fn is_paused(db: &SqliteDb) -> bool {
+async fn is_paused(db: &impl TestDb) -> bool {
     db.int("SELECT count(paused) FROM fenced_job_leases").await > 0
 }
 
-conformance! { on postgres, sqlite, mysql, mariadb: a_lease_is_found_paused_and_resumed }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    a_lease_is_found_paused_and_resumed,
+    it_is_read_only_by_default,
+    only_a_post_from_the_same_origin_acts,
+    the_local_router_rejects_other_hosts,
+    revoking_spares_a_run_that_started_after_the_confirmation,
+    a_job_is_triggered_and_retired_by_the_signed_in_user,
+    the_overview_offers_no_rerun_while_a_retry_is_pending,
+    an_invalid_action_changes_nothing,
+}
 
 async fn a_lease_is_found_paused_and_resumed<D: TestDb>(db: D) {
     let fence = db.fence().await;
@@ -30,9 +35,8 @@ async fn a_lease_is_found_paused_and_resumed<D: TestDb>(db: D) {
     get(&app, "/?history=all").await.shows(200, &["Resumed", "from the dashboard", "bank closed"]);
 }
 
-#[tokio::test]
-async fn it_is_read_only_by_default() {
-    let (db, fence, _) = with_leases(&["a"]).await;
+async fn it_is_read_only_by_default<D: TestDb>(db: D) {
+    let (fence, _) = with_leases(&db, &["a"]).await;
     let app = Dashboard::new(fence.admin()).router();
     post(&app, PAUSE, "").await.shows(403, &["read-only"]);
     get(&app, PAUSE).await.shows(403, &["read-only"]);
@@ -40,9 +44,8 @@ async fn it_is_read_only_by_default() {
     assert!(!is_paused(&db).await);
 }
 
-#[tokio::test]
-async fn only_a_post_from_the_same_origin_acts() {
-    let (db, _, app) = with_leases(&["a"]).await;
+async fn only_a_post_from_the_same_origin_acts<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
     let form = get(&app, PAUSE).await;
     let policy = form.shows(200, &["Pause this lease?"]).headers["content-security-policy"].clone();
     assert!(policy.to_str().unwrap().contains("frame-ancestors 'none'"));
@@ -66,9 +69,8 @@ async fn only_a_post_from_the_same_origin_acts() {
     assert!(is_paused(&db).await);
 }
 
-#[tokio::test]
-async fn the_local_router_rejects_other_hosts() {
-    let (db, fence, _) = with_leases(&["a"]).await;
+async fn the_local_router_rejects_other_hosts<D: TestDb>(db: D) {
+    let (fence, _) = with_leases(&db, &["a"]).await;
     let app = Dashboard::new(fence.admin()).actions(true).local_router();
     for host in ["localhost", "LOCALHOST:9000", "127.0.0.1:7878", "[::1]:7878"] {
         assert_eq!(send(&app, "/", &[("host", host)], None).await.status, 200, "{host}");
@@ -82,10 +84,9 @@ async fn the_local_router_rejects_other_hosts() {
     assert!(!is_paused(&db).await);
 }
 
-#[tokio::test]
-async fn revoking_spares_a_run_that_started_after_the_confirmation() {
-    let (db, _, app) = with_leases(&["a"]).await;
-    db.sql("UPDATE fenced_job_leases SET leased_until = 9e15").await;
+async fn revoking_spares_a_run_that_started_after_the_confirmation<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
+    db.sql(format!("UPDATE fenced_job_leases SET leased_until = {}", D::UNEXPIRED)).await;
     let revoke = &get(&app, "/?lease=a").await.links("Revoke")[0];
     get(&app, revoke).await.shows(200, &["Revoke this lease?", r#"name="token" value="1""#]);
     db.sql("UPDATE fenced_job_leases SET fence_token = 2").await;
@@ -94,9 +95,8 @@ async fn revoking_spares_a_run_that_started_after_the_confirmation() {
     assert_eq!(db.fence_token("a").await, 3);
 }
 
-#[tokio::test]
-async fn a_job_is_triggered_and_retired_by_the_signed_in_user() {
-    let (db, _, app) = with_leases(&[]).await;
+async fn a_job_is_triggered_and_retired_by_the_signed_in_user<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &[]).await;
     add_overdue_job(&db, "a").await;
     let app = app.layer(Extension(Actor("on-call".into())));
     let page = get(&app, "/?lease=a").await;
@@ -105,9 +105,8 @@ async fn a_job_is_triggered_and_retired_by_the_signed_in_user() {
     post(&app, &page.links("Retire")[0], "").await.shows(200, &["Retired"]).lacks("is pending");
 }
 
-#[tokio::test]
-async fn the_overview_offers_no_rerun_while_a_retry_is_pending() {
-    let (db, _, app) = with_leases(&["a"]).await;
+async fn the_overview_offers_no_rerun_while_a_retry_is_pending<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
     add_overdue_job(&db, "a").await;
     db.sql(
         "UPDATE fenced_job_state SET next_at = 9e15, retry_at = 9e15, work_key = 'k', attempts = 1,
@@ -123,9 +122,8 @@ async fn the_overview_offers_no_rerun_while_a_retry_is_pending() {
     form.shows(200, &["Run this occurrence again?"]).lacks("already succeeded");
 }
 
-#[tokio::test]
-async fn an_invalid_action_changes_nothing() {
-    let (db, _, app) = with_leases(&["a"]).await;
+async fn an_invalid_action_changes_nothing<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
     add_overdue_job(&db, "a").await;
     for (url, form) in [
         ("/", ""),

@@ -6,8 +6,7 @@ use axum::{
     http::{HeaderMap, Request},
 };
 use fence_runtime::{Fence, dashboard::Dashboard};
-use fence_tests::servers::{SqliteDb, TestDb};
-use sqlx::Sqlite;
+use fence_tests::servers::TestDb;
 use tower::ServiceExt;
 
 pub(super) const SAME_ORIGIN: &[(&str, &str)] = &[("sec-fetch-site", "same-origin")];
@@ -82,23 +81,23 @@ pub(super) async fn post(app: &Router, url: &str, form: &str) -> Reply {
 }
 
 /// Released leases, and a dashboard with actions.
-pub(super) async fn with_leases(names: &[&str]) -> (SqliteDb, Fence<Sqlite>, Router) {
-    let db = SqliteDb::open().await.unwrap();
+pub(super) async fn with_leases<D: TestDb>(db: &D, names: &[&str]) -> (Fence<D::Db>, Router) {
     let fence = db.fence().await;
     for name in names {
         db.sql(format!(
             "INSERT INTO fenced_job_leases (lease_name, owner_token, fence_token, leased_until)
-             VALUES ({}, 'owner', 1, 0)",
-            SqliteDb::literal(name)
+             VALUES ({}, 'owner', 1, {})",
+            D::literal(name),
+            D::EXPIRED
         ))
         .await;
     }
     let app = Dashboard::new(fence.admin()).actions(true).router();
-    (db, fence, app)
+    (fence, app)
 }
 
 /// Gives a lease a daily job that has been due since 1970.
-pub(super) async fn add_overdue_job(db: &SqliteDb, lease: &str) {
+pub(super) async fn add_overdue_job(db: &impl TestDb, lease: &str) {
     db.sql(format!(
         "INSERT INTO fenced_job_state
             (lease_name, job, unit, revision, updated_at, schedule, next_at)
@@ -108,7 +107,7 @@ pub(super) async fn add_overdue_job(db: &SqliteDb, lease: &str) {
 }
 
 /// Gives the daily job of a lease a period of 1970 that it has given up.
-pub(super) async fn add_unfinished(db: &SqliteDb, lease: &str, day: i64, error: &str) {
+pub(super) async fn add_unfinished(db: &impl TestDb, lease: &str, day: i64, error: &str) {
     let (key, at) = (format!("1970-01-{:02}T00:00:00Z/P1D", day + 1), day * 86_400_000_000);
     db.sql(format!(
         "INSERT INTO fenced_job_state (lease_name, job, unit, revision, updated_at, schedule,

@@ -1,15 +1,22 @@
 //! The pages of jobs, their actions, and the gauges.
 
 use fence_runtime::dashboard::Dashboard;
-use fence_tests::servers::TestDb;
+use fence_tests::{conformance, servers::TestDb};
 
 use super::client::{add_overdue_job, add_unfinished, get, post, send, with_leases};
 
+conformance! { on postgres, sqlite, mysql, mariadb:
+    a_job_is_found_and_its_work_dismissed_as_it_was_shown,
+    paused_leases_are_counted_whatever_their_health,
+    the_actions_on_jobs_have_the_same_guards,
+    a_button_appears_only_where_it_can_work,
+    the_gauges_need_no_replica,
+}
+
 const CHANGES: &str = "SELECT count(*) FROM fenced_job_history";
 
-#[tokio::test]
-async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown() {
-    let (db, _, app) = with_leases(&["a", "b", "plain"]).await;
+async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a", "b", "plain"]).await;
     for lease in ["a", "b"] {
         add_overdue_job(&db, lease).await;
         add_unfinished(&db, lease, 1, "failed: postgres://u:secret@db/x is down").await;
@@ -33,9 +40,8 @@ async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown() {
     post(&app, &job.links("Retire")[0], "").await.shows(200, &["retired on 2"]).lacks(">Retry<");
 }
 
-#[tokio::test]
-async fn paused_leases_are_counted_whatever_their_health() {
-    let (db, _, app) = with_leases(&["a", "b"]).await;
+async fn paused_leases_are_counted_whatever_their_health<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a", "b"]).await;
     db.sql("UPDATE fenced_job_leases SET outcome = 'failed: no funds'").await;
     post(&app, "/?lease=a&action=pause", "").await;
     let leases = get(&app, "/").await;
@@ -49,9 +55,8 @@ async fn paused_leases_are_counted_whatever_their_health() {
     get(&app, "/?history=all").await.shows(200, &["All jobs"]).lacks(">fence:pause");
 }
 
-#[tokio::test]
-async fn the_actions_on_jobs_have_the_same_guards() {
-    let (db, fence, app) = with_leases(&["a"]).await;
+async fn the_actions_on_jobs_have_the_same_guards<D: TestDb>(db: D) {
+    let (fence, app) = with_leases(&db, &["a"]).await;
     add_overdue_job(&db, "a").await;
     add_unfinished(&db, "a", 1, "failed").await;
     let read_only = Dashboard::new(fence.admin()).router();
@@ -72,9 +77,8 @@ async fn the_actions_on_jobs_have_the_same_guards() {
     assert_eq!(db.int(CHANGES).await, 0);
 }
 
-#[tokio::test]
-async fn a_button_appears_only_where_it_can_work() {
-    let (db, _, app) = with_leases(&["a"]).await;
+async fn a_button_appears_only_where_it_can_work<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
     add_overdue_job(&db, "a").await;
     db.sql("UPDATE fenced_job_state SET next_at = 9e15, work_key = 'k', outcome = 'succeeded'")
         .await;
@@ -88,16 +92,16 @@ async fn a_button_appears_only_where_it_can_work() {
     }
 }
 
-#[tokio::test]
-async fn the_gauges_need_no_replica() {
-    let (db, fence, _) = with_leases(&["a"]).await;
+async fn the_gauges_need_no_replica<D: TestDb>(db: D) {
+    let (fence, _) = with_leases(&db, &["a"]).await;
     add_overdue_job(&db, "a").await;
     add_unfinished(&db, "a", 1, "failed").await;
-    db.sql(
-        r#"UPDATE fenced_job_state SET job = 'b"\';
-           UPDATE fenced_job_state SET outcome = 'succeeded', retry_at = 9e6, backoff = 2e6
-            WHERE unit = 'schedule'"#,
-    )
+    let job = D::literal(r#"b"\"#);
+    db.sql(format!(
+        "UPDATE fenced_job_state SET job = {job};
+         UPDATE fenced_job_state SET outcome = 'succeeded', retry_at = 9e6, backoff = 2e6
+          WHERE unit = 'schedule'"
+    ))
     .await;
     let app = Dashboard::new(fence.admin()).metrics_router();
     let expected = [

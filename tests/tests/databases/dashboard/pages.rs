@@ -3,25 +3,46 @@
 use axum::Router;
 use fence_runtime::{Admin, dashboard::Dashboard};
 use fence_tests::{
-    proxy::{Mode, Proxy},
-    servers::{TestDb, postgres},
+    conformance,
+    proxy::{Mode, Proxy, Route},
+    servers::{ConnectOptionsOf, TestDb},
 };
 
 use super::client::{add_overdue_job, get, post, with_leases};
 
+conformance! { on postgres, sqlite, mysql, mariadb:
+    problems_come_first_and_the_pages_list_each_lease_once,
+    many_leases_are_listed_in_the_same_order,
+    the_timeline_marks_a_lost_run_and_its_takeover,
+    any_lease_name_leads_to_its_own_page_and_actions,
+    names_and_errors_stay_text,
+    it_nests_under_any_path_of_a_router_with_state,
+    an_invalid_address_is_not_reported_as_an_outage,
+    without_schedule_tables_it_shows_and_pauses_leases,
+    a_lease_shows_its_last_step_and_cursor_but_no_result,
+}
+
+mod servers {
+    use super::*;
+
+    conformance! { on postgres, mysql, mariadb:
+        an_outage_shows_a_message_until_the_database_is_back,
+    }
+}
+
 const LEASE_LINK: &str = r#"class="name""#;
 
-#[tokio::test]
-async fn problems_come_first_and_the_pages_list_each_lease_once() {
+async fn problems_come_first_and_the_pages_list_each_lease_once<D: TestDb>(db: D) {
     let names: Vec<_> = (0..120).map(|number| format!("t{number:03}")).collect();
-    let (db, _, app) = with_leases(&names.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    let (_, app) = with_leases(&db, &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
     add_overdue_job(&db, "t119").await;
-    db.sql(
+    db.sql(format!(
         "UPDATE fenced_job_leases SET outcome = 'failed: no funds' WHERE lease_name = 't118';
          UPDATE fenced_job_leases SET paused = 'bank closed' WHERE lease_name = 't117';
-         UPDATE fenced_job_leases SET leased_until = 9e15, holder = 'pod-1', progress = 'page 2'
+         UPDATE fenced_job_leases SET leased_until = {}, holder = 'pod-1', progress = 'page 2'
           WHERE lease_name = 't116'",
-    )
+        D::UNEXPIRED
+    ))
     .await;
     let mut page = get(&app, "/?search=").await;
     let order = ["(3) Leases", "t119", "no funds", "bank closed", "page 2", "pod-1", "50 of 120"];
@@ -40,10 +61,9 @@ async fn problems_come_first_and_the_pages_list_each_lease_once() {
 }
 
 /// Beyond 500 leases, a page is put together from two queries.
-#[tokio::test]
-async fn many_leases_are_listed_in_the_same_order() {
+async fn many_leases_are_listed_in_the_same_order<D: TestDb>(db: D) {
     let names: Vec<_> = (1000..1520).map(|number| number.to_string()).collect();
-    let (db, _, app) = with_leases(&names.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    let (_, app) = with_leases(&db, &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
     // A few; then whole pages of them, in a row.
     for paused in [10..13, 70..270] {
         let (first, end) = (&names[paused.start], &names[paused.end]);
@@ -66,9 +86,8 @@ async fn many_leases_are_listed_in_the_same_order() {
     }
 }
 
-#[tokio::test]
-async fn the_timeline_marks_a_lost_run_and_its_takeover() {
-    let (db, _, app) = with_leases(&["a"]).await;
+async fn the_timeline_marks_a_lost_run_and_its_takeover<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
     db.sql(
         "INSERT INTO fenced_job_history (lease_name, fence_token, id, job, holder, started_at,
             ended_at, outcome, detail, kept_until) VALUES
@@ -85,11 +104,10 @@ async fn the_timeline_marks_a_lost_run_and_its_takeover() {
     get(&app, "/?lease=a&day=1970-01-06").await.shows(200, &["no funds"]).lacks("Lost");
 }
 
-#[tokio::test]
-async fn any_lease_name_leads_to_its_own_page_and_actions() {
+async fn any_lease_name_leads_to_its_own_page_and_actions<D: TestDb>(db: D) {
     let mut names = ["..", "a/../b", "/", "100%", "%2F", "a?b#c", "a&action=revoke", "a+b c", "é"];
     names.sort_unstable();
-    let (db, _, app) = with_leases(&names).await;
+    let (_, app) = with_leases(&db, &names).await;
     let links = get(&app, "/").await.links(LEASE_LINK);
     for (at, name) in names.into_iter().enumerate() {
         let pause = &get(&app, &links[at]).await.links("Pause")[0];
@@ -99,19 +117,19 @@ async fn any_lease_name_leads_to_its_own_page_and_actions() {
     }
 }
 
-#[tokio::test]
-async fn names_and_errors_stay_text() {
+async fn names_and_errors_stay_text<D: TestDb>(db: D) {
     let (x, encoded) = ("\"><i>\u{202e}x", "%22%3E%3Ci%3E");
-    let (db, _, app) = with_leases(&[x]).await;
+    let (_, app) = with_leases(&db, &[x]).await;
     add_overdue_job(&db, x).await;
     db.sql(format!(
         "UPDATE fenced_job_leases SET holder = '{x}', progress = '{x}', outcome = '{x}',
-            paused = '{x}', leased_until = 9e15;
+            paused = '{x}', leased_until = {};
          UPDATE fenced_job_state SET job = '{x}', schedule = '{x}', work_key = '{x}', attempts = 1,
             outcome = '{x}', skipped = '{x}';
          INSERT INTO fenced_job_history (lease_name, fence_token, id, job, work_key, holder,
             started_at, outcome, detail, kept_until)
-         VALUES ('{x}', 1, '1', '{x}', '{x}', '{x}', 1, 'failed', '{x}', 9e15)"
+         VALUES ('{x}', 1, '1', '{x}', '{x}', '{x}', 1, 'failed', '{x}', 9e15)",
+        D::UNEXPIRED
     ))
     .await;
     let mut urls = get(&app, "/?search=").await.links(LEASE_LINK);
@@ -130,9 +148,8 @@ async fn names_and_errors_stay_text() {
     }
 }
 
-#[tokio::test]
-async fn it_nests_under_any_path_of_a_router_with_state() {
-    let (_db, fence, _) = with_leases(&["a"]).await;
+async fn it_nests_under_any_path_of_a_router_with_state<D: TestDb>(db: D) {
+    let (fence, _) = with_leases(&db, &["a"]).await;
     let dashboard = Dashboard::new(fence.admin()).actions(true);
     let app = Router::new()
         .nest_service("/ops/{region}/jobs", dashboard.clone().router())
@@ -151,9 +168,8 @@ async fn it_nests_under_any_path_of_a_router_with_state() {
     }
 }
 
-#[tokio::test]
-async fn an_invalid_address_is_not_reported_as_an_outage() {
-    let (_db, _, app) = with_leases(&[]).await;
+async fn an_invalid_address_is_not_reported_as_an_outage<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &[]).await;
     get(&app, "/").await.shows(200, &["No jobs yet"]);
     get(&app, "/?lease=a").await.shows(404, &["no lease"]);
     get(&app, "/?asset=other").await.shows(404, &[]);
@@ -163,9 +179,8 @@ async fn an_invalid_address_is_not_reported_as_an_outage() {
     }
 }
 
-#[tokio::test]
-async fn without_schedule_tables_it_shows_and_pauses_leases() {
-    let (db, _, app) = with_leases(&["a"]).await;
+async fn without_schedule_tables_it_shows_and_pauses_leases<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
     for table in ["state", "requests", "history"] {
         db.sql(format!("DROP TABLE fenced_job_{table}")).await;
     }
@@ -174,12 +189,14 @@ async fn without_schedule_tables_it_shows_and_pauses_leases() {
     page.shows(200, &["was paused", "The history is not available"]);
 }
 
-#[tokio::test]
-async fn an_outage_shows_a_message_until_the_database_is_back() {
-    let Some(db) = postgres().await else { return };
+async fn an_outage_shows_a_message_until_the_database_is_back<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
     db.fence().await.pause(&"a".parse().unwrap(), "bank closed").await.unwrap();
     let (proxy, options) = Proxy::before(&db, "dashboard").await;
-    let admin = Admin::builder(sqlx::PgPool::connect_lazy_with(options)).build().await.unwrap();
+    let admin =
+        Admin::builder(sqlx::Pool::<D::Db>::connect_lazy_with(options)).build().await.unwrap();
     let app = Dashboard::new(admin).router();
     assert_eq!(get(&app, "/").await.shows(200, &[]).headers["cache-control"], "no-store");
     proxy.cut().await;
@@ -189,9 +206,8 @@ async fn an_outage_shows_a_message_until_the_database_is_back() {
     get(&app, "/").await.shows(200, &["bank closed"]);
 }
 
-#[tokio::test]
-async fn a_lease_shows_its_last_step_and_cursor_but_no_result() {
-    let (_db, fence, app) = with_leases(&[]).await;
+async fn a_lease_shows_its_last_step_and_cursor_but_no_result<D: TestDb>(db: D) {
+    let (fence, app) = with_leases(&db, &[]).await;
     fence.run(fence_tests::jobs::half_done("pay")).await.unwrap_err();
     let page = get(&app, "/?lease=pay").await;
     page.shows(200, &["Last step", "&lt;b&gt;lines", "4711"]).lacks("IBAN");

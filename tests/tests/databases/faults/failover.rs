@@ -16,7 +16,7 @@ use sqlx::pool::PoolOptions;
 
 use super::write;
 
-conformance! { on postgres, mysql: silent_connections_are_replaced }
+conformance! { on postgres, mysql, mariadb: silent_connections_are_replaced }
 
 mod innodb {
     fence_tests::conformance! { on mysql, mariadb: a_read_on_a_replica_is_rejected }

@@ -1,4 +1,4 @@
-//! What does not depend on the database.
+//! `testing::explore`: the faults that it injects, and the mistakes that it reports.
 
 use std::{
     cell::{Cell, RefCell},
@@ -17,8 +17,7 @@ use fence_tests::conformance;
 
 use super::*;
 
-conformance! {
-    on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     each_fault_lands_on_its_side_of_the_commit,
     exploring_nothing_is_a_failure,
     a_fault_that_is_not_injected_is_a_failure,

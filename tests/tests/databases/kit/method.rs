@@ -2,13 +2,14 @@
 
 use std::{cell::Cell, time::Duration};
 
-use fence_runtime::fenced_job;
-use fence_tests::{conformance, servers::SqliteDb};
-use sqlx::Sqlite;
+use fence_runtime::{Backend, fenced_job};
+use fence_tests::conformance;
 
 use super::*;
 
-conformance! { on sqlite: a_slow_successor_does_not_warn_the_paused_generation }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    a_slow_successor_does_not_warn_the_paused_generation,
+}
 
 struct Agent {
     delay: Duration,
@@ -16,7 +17,7 @@ struct Agent {
 
 impl Agent {
     #[fenced_job(lease = "kit:agent", generation = 3)]
-    async fn work(&self, ctx: &FenceCtx<Sqlite>, is_slow: bool) -> Result<(), Error> {
+    async fn work<DB: Backend>(&self, ctx: &FenceCtx<DB>, is_slow: bool) -> Result<(), Error> {
         assert!(!ctx.is_lost(), "a renewal has noticed the takeover");
         if is_slow {
             tokio::time::sleep(self.delay).await;
@@ -25,7 +26,7 @@ impl Agent {
     }
 }
 
-async fn a_slow_successor_does_not_warn_the_paused_generation(db: SqliteDb) {
+async fn a_slow_successor_does_not_warn_the_paused_generation<D: TestDb>(db: D) {
     // Longer than a generation's renewal interval.
     let (agent, runs) = (Agent { delay: Duration::from_millis(1500) }, Cell::new(1));
     // Run 5 is the successor of the takeover at the start.

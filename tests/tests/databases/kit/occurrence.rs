@@ -6,15 +6,14 @@ use std::{
 };
 
 use fence_runtime::{
-    Work, fenced_job,
+    Backend, Work, fenced_job,
     testing::{Point, occurrence},
 };
-use fence_tests::{conformance, jobs::token_of, servers::SqliteDb};
-use sqlx::Sqlite;
+use fence_tests::{conformance, jobs::token_of};
 
 use super::*;
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_chosen_occurrence_runs_once,
     a_missing_occurrence_is_an_error,
     every_explored_run_has_the_same_period,
@@ -25,13 +24,13 @@ conformance! { on sqlite:
 type Runs = Mutex<Vec<(String, Option<u32>)>>;
 
 #[fenced_job(lease = "bill", cron = "@monthly", tz = "Asia/Tokyo", catch_up = 2, max_attempts = 2)]
-async fn bill(ctx: &FenceCtx<Sqlite>, runs: &Runs) -> Result<(), Error> {
+async fn bill<DB: Backend>(ctx: &FenceCtx<DB>, runs: &Runs) -> Result<(), Error> {
     let month = ctx.period()?.previous_local().strftime("%Y-%m").to_string();
     runs.lock().unwrap().push((month, ctx.attempt()));
     ctx.complete(async |_| Ok(())).await
 }
 
-async fn a_chosen_occurrence_runs_once(db: SqliteDb) {
+async fn a_chosen_occurrence_runs_once<D: TestDb>(db: D) {
     let fence = db.fence().await;
     let berlin = |expression| Work::cron(expression, "Europe/Berlin");
     let daily = Work::every(Duration::from_hours(24), Duration::from_hours(3));
@@ -42,7 +41,7 @@ async fn a_chosen_occurrence_runs_once(db: SqliteDb) {
         (daily, "2020-02", "2020-02-01T03:00:00Z/P1D", [1440, 1440]),
     ] {
         let run = || {
-            let job = job::<Sqlite, _, Error>(LEASE, |ctx| {
+            let job = job::<D::Db, _, Error>(LEASE, |ctx| {
                 Box::pin(async { Ok((ctx.work_key().unwrap().to_owned(), ctx.period()?)) })
             });
             fence.run(occurrence(job.work(work.clone()), when))
@@ -55,7 +54,7 @@ async fn a_chosen_occurrence_runs_once(db: SqliteDb) {
     }
 }
 
-async fn a_missing_occurrence_is_an_error(db: SqliteDb) {
+async fn a_missing_occurrence_is_an_error<D: TestDb>(db: D) {
     let fence = db.fence().await;
     for (work, when, expected) in [
         (Work::cron("@monthly", "UTC"), "2027-04-02", "the next one is \"2027-05-01T00:00:00\""),
@@ -68,7 +67,7 @@ async fn a_missing_occurrence_is_an_error(db: SqliteDb) {
     }
 }
 
-async fn every_explored_run_has_the_same_period(db: SqliteDb) {
+async fn every_explored_run_has_the_same_period<D: TestDb>(db: D) {
     let (fence, nothing) = (db.fence().await, async || Ok(()));
     let (chosen, latest) = (Runs::default(), Runs::default());
     let april = || occurrence(bill(&chosen), "2020-04");
@@ -82,7 +81,7 @@ async fn every_explored_run_has_the_same_period(db: SqliteDb) {
     }
 }
 
-async fn the_successor_of_a_takeover_has_the_period(db: SqliteDb) {
+async fn the_successor_of_a_takeover_has_the_period<D: TestDb>(db: D) {
     let (fence, runs, point) = (db.fence().await, Runs::default(), Point::BeforeTransaction(1));
     let unwrapped = testing::takeover(&fence, bill(&runs), point, async {}).await.unwrap_err();
     assert!(unwrapped.to_string().contains("`testing::occurrence`"), "{unwrapped}");

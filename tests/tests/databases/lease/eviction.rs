@@ -6,16 +6,15 @@ use fence_runtime::{Error, ErrorKind, RunError, Work};
 use fence_tests::{
     conformance,
     jobs::{job, token_of},
-    servers::{SqliteDb, TestDb},
+    servers::TestDb,
 };
-use sqlx::Sqlite;
 
-conformance! { on sqlite: only_idle_leases_are_forgotten }
+conformance! { on postgres, sqlite, mysql, mariadb: only_idle_leases_are_forgotten }
 
-async fn only_idle_leases_are_forgotten(db: SqliteDb) {
+async fn only_idle_leases_are_forgotten<D: TestDb>(db: D) {
     let (fence, year) = (db.fence().await, Duration::from_hours(365 * 24));
     fence.run(token_of("idle")).await.unwrap();
-    let running = job::<Sqlite, (), Error>("running", |_| Box::pin(pending()));
+    let running = job::<D::Db, (), Error>("running", |_| Box::pin(pending()));
     let scheduled = || token_of("scheduled").work(Work::every(year, Duration::ZERO));
     let flood = async {
         let progress = "SELECT count(*) + count(succeeded_at) FROM fenced_job_leases";

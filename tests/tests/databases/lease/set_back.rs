@@ -24,7 +24,9 @@ conformance! { on postgres, mysql, mariadb, sqlite:
 }
 
 mod draining {
-    fence_tests::conformance! { on postgres: a_floor_waits_for_an_open_fenced_transaction }
+    fence_tests::conformance! { on postgres, mysql, mariadb:
+        a_floor_waits_for_an_open_fenced_transaction,
+    }
     use super::a_floor_waits_for_an_open_fenced_transaction;
 }
 

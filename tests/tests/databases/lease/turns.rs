@@ -20,8 +20,10 @@ use fence_tests::{
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-// The same code decides on every database when a run asks again.
-conformance! { on postgres, sqlite: the_next_of_many_begins_soon, nobody_is_passed_over_for_long }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    the_next_of_many_begins_soon,
+    nobody_is_passed_over_for_long,
+}
 
 mod on_a_server {
     fence_tests::conformance! { on postgres, mysql, mariadb:

@@ -23,7 +23,7 @@ use fence_tests::{
 use sqlx::{Sqlite, sqlite::SqlitePoolOptions};
 use tokio::time::Instant;
 
-conformance! { on postgres, mysql, sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     it_starts_when_the_holder_has_ended,
     it_gives_up_in_time_and_says_who_has_it,
     a_holder_that_is_gone_is_followed_when_its_lease_has_expired,
@@ -31,15 +31,8 @@ conformance! { on postgres, mysql, sqlite:
     no_connection_is_held_between_two_looks,
     a_table_that_is_restored_meanwhile_gives_out_no_token_twice,
     time_to_wait_is_no_time_to_live,
-}
-
-mod on_one_database {
-    use super::*;
-
-    conformance! { on sqlite:
-        a_pool_that_is_closed_ends_it,
-        dropped_it_holds_nothing,
-    }
+    a_pool_that_is_closed_ends_it,
+    dropped_it_holds_nothing,
 }
 
 mod servers {

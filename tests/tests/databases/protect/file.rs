@@ -4,7 +4,12 @@ use fence_tests::{conformance, servers::SqliteDb};
 
 use super::*;
 
-conformance! { on sqlite: replace_needs_recursive_triggers, invalid_protections_change_nothing }
+conformance! { on postgres, sqlite, mysql, mariadb: invalid_protections_change_nothing }
+
+mod replace {
+    use super::*;
+    conformance! { on sqlite: replace_needs_recursive_triggers }
+}
 
 async fn replace_needs_recursive_triggers(db: SqliteDb) {
     db.sql(INVOICES).await;
@@ -16,7 +21,7 @@ async fn replace_needs_recursive_triggers(db: SqliteDb) {
     assert_rejected(fenced::<SqliteDb>(&builder().build().await.unwrap(), ONE, replace).await);
 }
 
-async fn invalid_protections_change_nothing(db: SqliteDb) {
+async fn invalid_protections_change_nothing<D: TestDb>(db: D) {
     db.sql(INVOICES).await;
     let lease = |template: &str| Protect::table("invoices").lease(template);
     for (protection, fragment) in [

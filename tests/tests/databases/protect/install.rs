@@ -24,12 +24,8 @@ mod servers {
         a_busy_table_is_retried_while_writes_and_renewals_pass,
         a_table_in_another_schema_is_protected,
         a_service_role_verifies_and_writes,
+        the_wait_for_a_busy_table_ends,
     }
-}
-
-mod timeout {
-    use super::*;
-    conformance! { on postgres: the_wait_for_a_busy_table_ends }
 }
 
 async fn replicas_install_together<D: TestDb>(db: D) {

@@ -10,7 +10,7 @@ use fence_tests::{
     servers::TestDb,
 };
 
-conformance! { on sqlite: errors_and_statuses_are_short_and_clean }
+conformance! { on postgres, sqlite, mysql, mariadb: errors_and_statuses_are_short_and_clean }
 
 async fn errors_and_statuses_are_short_and_clean<D: TestDb>(db: D) {
     db.sql(RUNS).await;
@@ -28,6 +28,14 @@ async fn errors_and_statuses_are_short_and_clean<D: TestDb>(db: D) {
         ("server's message", write(format!("DELETE FROM \"{text}\"")).await),
     ];
     // An operator's SQL or an older release may have written the row.
+    if D::NAME == "mysql" {
+        // The columns hold less than this text, but `build` accepts wider ones.
+        let wide = "LONGTEXT CHARACTER SET utf8mb4";
+        db.sql(format!(
+            "ALTER TABLE fenced_job_leases MODIFY paused {wide}, MODIFY progress {wide}"
+        ))
+        .await;
+    }
     db.sql(format!("UPDATE fenced_job_leases SET paused = '{text}', progress = '{text}'")).await;
     found.push(("pause", run(token_of("held")).await));
     let status = row(&fence, "held").await;

@@ -11,19 +11,15 @@ use fence_tests::{
     servers::TestDb,
     stepper::within,
 };
-use sqlx::{Pool, Sqlite};
+use sqlx::Pool;
 use tokio::sync::Notify;
 use tracing::{Span, instrument, instrument::WithSubscriber};
 
-conformance! { on postgres, sqlite, mysql, mariadb: a_method_runs_once_under_its_lease }
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        a_service_in_an_arc_repeats_and_starts_its_jobs,
-        methods_with_one_name_are_different_jobs,
-        spans_have_the_names_of_the_functions,
-    }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    a_method_runs_once_under_its_lease,
+    a_service_in_an_arc_repeats_and_starts_its_jobs,
+    methods_with_one_name_are_different_jobs,
+    spans_have_the_names_of_the_functions,
 }
 
 struct Billing<DB: Backend> {
@@ -64,7 +60,7 @@ async fn a_method_runs_once_under_its_lease<D: TestDb>(db: D) {
     assert!(matches!(fence.run(billing.invoice(7, "may")).await, Err(RunError::Done(_))));
 }
 
-async fn a_service_in_an_arc_repeats_and_starts_its_jobs(db: impl TestDb<Db = Sqlite>) {
+async fn a_service_in_an_arc_repeats_and_starts_its_jobs<D: TestDb>(db: D) {
     db.sql(RUNS).await;
     let (fence, billing) = (db.fence().await, Arc::new(Billing::new(db.pool())));
     let (jobs, service) = (fence.clone(), billing.clone());
@@ -82,19 +78,19 @@ struct Reminders;
 
 impl Reminders {
     #[fenced_job(lease = "eu:7", once = "{month}")]
-    async fn invoice(&self, _: &FenceCtx<Sqlite>, month: &str) -> Result<(), Error> {
+    async fn invoice<DB: Backend>(&self, _: &FenceCtx<DB>, month: &str) -> Result<(), Error> {
         Ok(())
     }
 
     #[fenced_job(lease = "span")]
     #[instrument(skip_all)]
-    async fn traced_method(&self, _: &FenceCtx<Sqlite>) -> Result<Span, Error> {
+    async fn traced_method<DB: Backend>(&self, _: &FenceCtx<DB>) -> Result<Span, Error> {
         Ok(Span::current())
     }
 }
 
 /// If both had one name, the second would be skipped as done instead of being reported.
-async fn methods_with_one_name_are_different_jobs(db: impl TestDb<Db = Sqlite>) {
+async fn methods_with_one_name_are_different_jobs<D: TestDb>(db: D) {
     let fence = db.fence().await;
     fence.run(Reminders.invoice("may")).await.unwrap();
     let error = fence.run(Billing::new(db.pool()).invoice(7, "may")).await.unwrap_err().to_string();
@@ -103,17 +99,17 @@ async fn methods_with_one_name_are_different_jobs(db: impl TestDb<Db = Sqlite>) 
 
 #[fenced_job(lease = "span")]
 #[tracing::instrument(skip_all)]
-async fn traced_below(_: &FenceCtx<Sqlite>) -> Result<Span, Error> {
+async fn traced_below<DB: Backend>(_: &FenceCtx<DB>) -> Result<Span, Error> {
     Ok(Span::current())
 }
 
 #[instrument(skip_all)]
 #[fenced_job(lease = "span")]
-async fn traced_above(_: &FenceCtx<Sqlite>) -> Result<Span, Error> {
+async fn traced_above<DB: Backend>(_: &FenceCtx<DB>) -> Result<Span, Error> {
     Ok(Span::current())
 }
 
-async fn spans_have_the_names_of_the_functions(db: impl TestDb<Db = Sqlite>) {
+async fn spans_have_the_names_of_the_functions<D: TestDb>(db: D) {
     use fence_runtime::FencedJob;
 
     let fence = db.fence().await;

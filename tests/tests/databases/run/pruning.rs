@@ -8,13 +8,15 @@ use fence_tests::{
     conformance,
     jobs::token_of,
     parked::{HOUR, Parked},
-    servers::{TestDb, postgres, sqlite},
+    servers::{TestDb, postgres},
 };
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     every_page_of_every_table_is_pruned,
     records_that_a_schedule_needs_are_kept,
     live_and_given_up_work_is_kept,
+    a_run_starts_the_pruning_of_other_leases,
+    an_idle_scheduler_prunes,
 }
 
 const FUTURE: i64 = 1 << 60;
@@ -148,9 +150,7 @@ async fn a_record_that_is_renewed_after_it_was_read_is_kept() {
     assert_eq!(count(&db, "done").await, 1);
 }
 
-#[tokio::test]
-async fn a_run_starts_the_pruning_of_other_leases() {
-    let Some(db) = sqlite().await else { return };
+async fn a_run_starts_the_pruning_of_other_leases<D: TestDb>(db: D) {
     let fence = db.fence().await;
     insert(&db, DONE, ["a", "z"].map(|lease| expired(&db, lease, "key"))).await;
     fence.run(token_of("m").work(Work::every(HOUR, Duration::ZERO))).await.unwrap();
@@ -158,9 +158,7 @@ async fn a_run_starts_the_pruning_of_other_leases() {
     eventually("both are pruned", async || count(&db, "done").await == 1).await;
 }
 
-#[tokio::test]
-async fn an_idle_scheduler_prunes() {
-    let Some(db) = sqlite().await else { return };
+async fn an_idle_scheduler_prunes<D: TestDb>(db: D) {
     let fence = db.fence().await;
     insert(&db, HISTORY, (0..1100).map(|n| format!("'gone', 1, '{n}', '', '', 0, 0"))).await;
     fence.skip_pruning_delay();

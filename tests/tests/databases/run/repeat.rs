@@ -13,7 +13,7 @@ use fence_tests::{
 };
 use tracing::Level;
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     nothing_but_a_shutdown_ends_it,
     a_pause_is_told_once,
     a_shutdown_ends_its_pause,

@@ -25,22 +25,15 @@ use tokio::{
     time::timeout,
 };
 
-conformance! { on postgres, sqlite, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     jobs_have_time_to_end,
     who_does_not_end_is_dropped_and_named,
     a_pool_that_was_closed_first,
     a_lease_that_cannot_be_released_does_not_keep_it,
     a_process_that_is_told_to_stop,
-}
-
-mod on_one_database {
-    use super::*;
-
-    conformance! { on sqlite:
-        a_second_call_may_be_shorter,
-        a_job_that_blocks_its_thread_is_named,
-        a_job_that_is_always_ready_is_dropped,
-    }
+    a_second_call_may_be_shorter,
+    a_job_that_blocks_its_thread_is_named,
+    a_job_that_is_always_ready_is_dropped,
 }
 
 mod on_a_server {

@@ -1,4 +1,4 @@
-//! `fence.start`: a run that outlives its caller. Nothing here depends on the database.
+//! `fence.start`: a run that outlives its caller.
 
 use std::{future::pending, time::Duration};
 
@@ -9,13 +9,12 @@ use fence_tests::{
     cut::cut,
     jobs::{Job, job, token_of},
     log,
-    servers::{SqliteFile, TestDb},
+    servers::TestDb,
     stepper::Gate,
 };
-use sqlx::Sqlite;
 use tracing::Level;
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_run_outlives_its_handle,
     a_run_outlives_a_dropped_start,
     a_run_obeys_shutdown,
@@ -23,12 +22,12 @@ conformance! { on sqlite:
     only_a_dropped_run_logs_a_warning,
 }
 
-fn gated(lease: &str, gate: &Gate) -> Job<'static, Sqlite, u64, Error> {
+fn gated<D: TestDb>(lease: &str, gate: &Gate) -> Job<'static, D::Db, u64, Error> {
     let gate = gate.clone();
     job(lease, move |ctx| {
         Box::pin(async move {
             gate.stop().await;
-            let write = sqlx::query(complete::<SqliteFile>()).bind(ctx.fence_token());
+            let write = sqlx::query(complete::<D>()).bind(ctx.fence_token());
             Ok(ctx.execute(write).await?.rows())
         })
     })
@@ -39,10 +38,10 @@ fn logged(lease: &str, level: Level, part: &str) -> Vec<String> {
     lines.map(|line| line.message).filter(|message| message.contains(part)).collect()
 }
 
-async fn a_run_outlives_its_handle(db: SqliteFile) {
+async fn a_run_outlives_its_handle<D: TestDb>(db: D) {
     db.sql(RUNS).await;
     let (fence, gate) = (db.fence().await, Gate::new("started"));
-    let handle = fence.start(gated("job", &gate)).await.unwrap();
+    let handle = fence.start(gated::<D>("job", &gate)).await.unwrap();
     assert_eq!((handle.lease_name().as_str(), handle.fence_token().get()), ("job", 1));
     assert!(!handle.is_finished());
     drop(handle);
@@ -54,15 +53,15 @@ async fn a_run_outlives_its_handle(db: SqliteFile) {
     assert_eq!(fence.start(token_of("job")).await.unwrap().await.unwrap(), 2);
 }
 
-async fn a_run_outlives_a_dropped_start(db: SqliteFile) {
+async fn a_run_outlives_a_dropped_start<D: TestDb>(db: D) {
     db.sql(RUNS).await;
     let (fence, gate) = (db.fence().await, Gate::new("started"));
-    drop(cut(1, fence.start(gated("job", &gate))).await);
+    drop(cut(1, fence.start(gated::<D>("job", &gate))).await);
     gate.open();
     eventually("the job writes", async || status(&db).await == "done").await;
 }
 
-async fn a_run_obeys_shutdown(db: SqliteFile) {
+async fn a_run_obeys_shutdown<D: TestDb>(db: D) {
     let fence = db.fence().await;
     let endless = job("job", |_| Box::pin(pending::<Result<(), Error>>()));
     let handle = fence.start(endless).await.unwrap();
@@ -71,7 +70,7 @@ async fn a_run_obeys_shutdown(db: SqliteFile) {
     assert!(matches!(fence.start(token_of("job")).await, Err(RunError::ShuttingDown(_))));
 }
 
-async fn a_failure_is_logged_and_returned(db: SqliteFile) {
+async fn a_failure_is_logged_and_returned<D: TestDb>(db: D) {
     log::capture();
     let (fence, lease) = (db.fence().await, log::lease("fails"));
     let fails = job(&lease, |_| Box::pin(async { Err::<(), _>("no bank\x1b".repeat(10_000)) }));
@@ -84,12 +83,12 @@ async fn a_failure_is_logged_and_returned(db: SqliteFile) {
     assert_eq!(logged(&lease, Level::ERROR, "a bug").len(), 1);
 }
 
-async fn only_a_dropped_run_logs_a_warning(db: SqliteFile) {
+async fn only_a_dropped_run_logs_a_warning<D: TestDb>(db: D) {
     log::capture();
     let (fence, gate, lease) = (db.fence().await, Gate::new("started"), log::lease("dropped"));
     fence.run(token_of(&lease)).await.unwrap();
     tokio::select! {
-        ended = fence.run(gated(&lease, &gate)) => panic!("{ended:?}"),
+        ended = fence.run(gated::<D>(&lease, &gate)) => panic!("{ended:?}"),
         () = gate.reached() => {}
     }
     assert_eq!(logged(&lease, Level::WARN, "the run was dropped").len(), 1);

@@ -1,13 +1,15 @@
 //! Which occurrences run after downtime, a schedule edit or a jump of the clock.
 
 use fence_runtime::RunError;
-use fence_tests::{conformance, log, servers::PostgresDb};
-use sqlx::Postgres;
+use fence_tests::{conformance, log};
 use tracing::Level;
 
-use super::*;
+use super::{
+    clock::{Clock, Settable},
+    *,
+};
 
-conformance! { on postgres:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_new_cron_job_waits_for_its_first_occurrence,
     catch_up_runs_the_oldest_first_and_records_the_rest,
     a_moved_job_neither_repeats_a_day_nor_leaves_a_gap,
@@ -23,7 +25,7 @@ conformance! { on postgres:
     the_scheduler_follows_the_clock_back,
 }
 
-const SKIPS: &str = "SELECT outcome, left(work_key, 13) FROM fenced_job_history \
+const SKIPS: &str = "SELECT outcome, substr(work_key, 1, 13) FROM fenced_job_history \
                      WHERE fence_token = 0 ORDER BY work_key";
 
 fn daily(hour: u32) -> Work {
@@ -34,37 +36,37 @@ fn every_day(hour: u32) -> Work {
     Work::every(HOUR * 24, HOUR * hour)
 }
 
-struct Service {
-    db: PostgresDb,
-    fence: Fence<Postgres>,
+struct Service<D: Settable> {
+    db: D,
+    clock: Clock<D>,
+    fence: Fence<D::Db>,
     lease: String,
 }
 
-impl Service {
-    async fn new(db: PostgresDb) -> Self {
+impl<D: Settable> Service<D> {
+    async fn new(db: D) -> Self {
         log::capture();
-        clock::install(&db, "2027-01-01 00:00").await;
-        Self { fence: replica(&db, "a").await, db, lease: log::lease("calendar") }
+        let clock = Clock::install(&db, "2027-01-01 00:00").await;
+        Self { fence: clock.replica(&db, "a").await, db, clock, lease: log::lease("calendar") }
     }
 
     /// Runs all that is due at a time in 2027, and checks the periods as `month-day hour`.
     async fn at(&self, now: &str, work: Work, expected: &[&str]) {
-        clock::set(&self.db, &format!("2027-{now}")).await;
+        self.clock.set(&self.db, &format!("2027-{now}")).await;
         let skipped = loop {
-            if let Err(error) =
-                self.fence.run(writing::<PostgresDb>(&self.lease, work.clone())).await
-            {
+            if let Err(error) = self.fence.run(writing::<D>(&self.lease, work.clone())).await {
                 break error;
             }
         };
         assert!(matches!(skipped, RunError::Done(_) | RunError::NotDue(_)), "{skipped}");
-        let time = |it| format!("to_char(to_timestamp({it}) AT TIME ZONE 'UTC', 'MM-DD HH24')");
-        let sql = format!(
-            "SELECT {} || '..' || {} FROM effects; TRUNCATE effects",
-            time("since"),
-            time("through")
-        );
-        assert_eq!(rows(&self.db, &sql).await, expected, "at {now}");
+        let hour = |second: &str| {
+            jiff::Timestamp::from_second(second.parse().unwrap()).unwrap().strftime("%m-%d %H")
+        };
+        let periods = rows(&self.db, "SELECT since, through FROM effects").await;
+        let periods = periods.iter().map(|row| row.split_once(' ').unwrap());
+        let periods = periods.map(|(since, through)| format!("{}..{}", hour(since), hour(through)));
+        assert_eq!(Vec::from_iter(periods), expected, "at {now}");
+        self.db.sql("DELETE FROM effects").await;
     }
 
     fn logged(&self, level: Level, part: &str) -> usize {
@@ -75,19 +77,19 @@ impl Service {
     }
 }
 
-async fn a_new_cron_job_waits_for_its_first_occurrence(db: PostgresDb) {
+async fn a_new_cron_job_waits_for_its_first_occurrence<D: Settable>(db: D) {
     let service = Service::new(db).await;
-    let early = service.fence.run(writing::<PostgresDb>(&service.lease, daily(2))).await;
+    let early = service.fence.run(writing::<D>(&service.lease, daily(2))).await;
     let Err(RunError::NotDue(early)) = early else { panic!("{early:?}") };
-    assert!((HOUR..HOUR * 2).contains(&early.due_in.unwrap()));
+    assert_eq!(early.due_in, Some(HOUR * 2));
     service.at("01-01 01:55", daily(2), &[]).await;
     // The database remembers the registration.
-    let service = Service { fence: replica(&service.db, "b").await, ..service };
+    let service = Service { fence: service.clock.replica(&service.db, "b").await, ..service };
     service.at("01-01 23:00", daily(2), &["12-31 02..01-01 02"]).await;
     service.at("01-02 02:00", daily(2), &["01-01 02..01-02 02"]).await;
 }
 
-async fn catch_up_runs_the_oldest_first_and_records_the_rest(db: PostgresDb) {
+async fn catch_up_runs_the_oldest_first_and_records_the_rest<D: Settable>(db: D) {
     let (service, work) = (Service::new(db).await, || daily(2).catch_up(1));
     service.at("01-01 00:00", work(), &[]).await;
     service.at("01-04 12:00", work(), &["01-02 02..01-03 02", "01-03 02..01-04 02"]).await;
@@ -101,7 +103,7 @@ async fn catch_up_runs_the_oldest_first_and_records_the_rest(db: PostgresDb) {
     assert_eq!((skips.len(), &*skips[2]), (103, "skipped 2027-01-06T02"));
 }
 
-async fn a_moved_job_neither_repeats_a_day_nor_leaves_a_gap(db: PostgresDb) {
+async fn a_moved_job_neither_repeats_a_day_nor_leaves_a_gap<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     service.at("01-01 00:00", daily(2), &[]).await;
     for work in [daily, every_day] {
@@ -133,7 +135,7 @@ async fn a_moved_job_neither_repeats_a_day_nor_leaves_a_gap(db: PostgresDb) {
     service.at("01-06 03:10", every_day(3).name("b"), &["01-05 03..01-06 03"]).await;
 }
 
-async fn an_edit_that_adds_occurrences_runs_them(db: PostgresDb) {
+async fn an_edit_that_adds_occurrences_runs_them<D: Settable>(db: D) {
     let (service, cron) = (Service::new(db).await, |text: &str| Work::cron(text, "UTC"));
     service.at("01-01 00:00", daily(9), &[]).await;
     service.at("01-01 09:00", daily(9), &["12-31 09..01-01 09"]).await;
@@ -147,15 +149,15 @@ async fn an_edit_that_adds_occurrences_runs_them(db: PostgresDb) {
     assert!(rows(&service.db, SKIPS).await.is_empty());
 }
 
-async fn an_upgrade_continues_after_the_newest_completion_record(db: PostgresDb) {
-    let Service { db, fence, lease } = &Service::new(db).await;
+async fn an_upgrade_continues_after_the_newest_completion_record<D: Settable>(db: D) {
+    let Service { db, clock, fence, lease } = &Service::new(db).await;
     let old_release = async |day: u32| {
         let key = Work::once(format!("2027-01-0{day}T02:00:00Z/P1D"));
         fence.run(fence_tests::jobs::token_of(lease).work(key)).await.unwrap();
     };
     let new_release = async |day: u32| {
-        clock::set(db, &format!("2027-01-0{day} 12:00")).await;
-        repeat_once::<PostgresDb>(fence, writing::<PostgresDb>(lease, every_day(2))).await;
+        clock.set(db, &format!("2027-01-0{day} 12:00")).await;
+        repeat_once::<D>(fence, writing::<D>(lease, every_day(2))).await;
     };
     old_release(1).await;
     new_release(3).await;
@@ -163,14 +165,14 @@ async fn an_upgrade_continues_after_the_newest_completion_record(db: PostgresDb)
     new_release(4).await;
     old_release(5).await;
     new_release(6).await;
-    let days = rows(db, "SELECT left(work_key, 10) FROM effects").await;
+    let days = rows(db, "SELECT substr(work_key, 1, 10) FROM effects").await;
     assert_eq!(days, ["2027-01-03", "2027-01-06"]);
     assert_eq!(rows(db, SKIPS).await, ["skipped 2027-01-02T02"]);
     let warnings = log::about(lease).into_iter().filter(|line| line.message.contains("skipped"));
     assert_eq!(warnings.map(|line| line.level).collect::<Vec<_>>(), [Level::WARN]);
 }
 
-async fn a_clock_that_was_ahead_stops_no_job(db: PostgresDb) {
+async fn a_clock_that_was_ahead_stops_no_job<D: Settable>(db: D) {
     let service = Service::new(db).await;
     service.at("06-01 00:00", daily(2), &[]).await;
     service.at("01-01 00:00", daily(2), &[]).await;
@@ -185,24 +187,24 @@ async fn a_clock_that_was_ahead_stops_no_job(db: PostgresDb) {
     service.at("09-04 12:00", daily(2).catch_up(2), &rest).await;
 }
 
-async fn pruning_while_the_clock_is_ahead_repeats_no_work(db: PostgresDb) {
+async fn pruning_while_the_clock_is_ahead_repeats_no_work<D: Settable>(db: D) {
     let service = Service::new(db).await;
     service.at("01-02 12:00", every_day(2), &["01-01 02..01-02 02"]).await;
     service.at("01-03 12:00", every_day(2), &["01-02 02..01-03 02"]).await;
-    clock::set(&service.db, "2027-06-01 12:00").await;
+    service.clock.set(&service.db, "2027-06-01 12:00").await;
     service.fence.prune().await.unwrap();
     service.at("01-03 13:00", every_day(2), &[]).await;
 
     // The job also runs during this jump, so the record of 3 January is pruned.
     service.at("06-01 12:00", every_day(2), &["05-31 02..06-01 02"]).await;
-    clock::set(&service.db, "2027-09-01 12:00").await;
+    service.clock.set(&service.db, "2027-09-01 12:00").await;
     service.fence.prune().await.unwrap();
     assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_done").await, 1);
     service.at("01-03 14:00", every_day(2), &[]).await;
     service.at("01-04 12:00", every_day(2), &["01-03 02..01-04 02"]).await;
 }
 
-async fn a_clock_that_is_behind_repeats_no_work(db: PostgresDb) {
+async fn a_clock_that_is_behind_repeats_no_work<D: Settable>(db: D) {
     let service = Service::new(db).await;
     for day in 2..8 {
         let period = format!("01-0{} 02..01-0{day} 02", day - 1);
@@ -214,20 +216,20 @@ async fn a_clock_that_is_behind_repeats_no_work(db: PostgresDb) {
     }
 }
 
-async fn a_failing_occurrence_blocks_no_later_one(db: PostgresDb) {
+async fn a_failing_occurrence_blocks_no_later_one<D: Settable>(db: D) {
     let (service, work) = (Service::new(db).await, || daily(2).catch_up(1).backoff(HOUR, HOUR));
-    let Service { db, fence, lease } = &service;
+    let Service { db, clock, fence, lease } = &service;
     service.at("01-01 00:00", work(), &[]).await;
     // Its backoff is over before each of these.
     for now in ["02 03:00", "02 05:00", "02 07:00", "02 07:01", "03 03:00"] {
-        clock::set(db, &format!("2027-01-{now}")).await;
+        clock.set(db, &format!("2027-01-{now}")).await;
         let job = job(lease, |ctx| {
             Box::pin(async {
                 anyhow::ensure!(ctx.period()?.at_local().day() > 1, "a bad row");
-                write::<PostgresDb>(ctx).await
+                write::<D>(ctx).await
             })
         });
-        repeat_once::<PostgresDb>(fence, job.work(work())).await;
+        repeat_once::<D>(fence, job.work(work())).await;
         let health = health(fence, lease).await;
         assert!(health < Health::Paused, "{now}");
         assert_eq!(health == Health::GivenUp, now == "03 03:00", "{now}");
@@ -237,9 +239,9 @@ async fn a_failing_occurrence_blocks_no_later_one(db: PostgresDb) {
     assert_eq!(service.logged(Level::ERROR, "work given up"), 1);
 }
 
-async fn a_renamed_job_repeats_nothing(db: PostgresDb) {
+async fn a_renamed_job_repeats_nothing<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
-    let mut other = replica(&service.db, "b").await;
+    let mut other = service.clock.replica(&service.db, "b").await;
     service.at("01-01 00:00", daily(2).name("old"), &[]).await;
     for (now, period) in
         [("01-01 12:00", "12-31 02..01-01 02"), ("01-02 12:00", "01-01 02..01-02 02")]
@@ -252,9 +254,9 @@ async fn a_renamed_job_repeats_nothing(db: PostgresDb) {
     assert_eq!(service.logged(Level::WARN, "another job on this lease"), 1);
 }
 
-async fn an_unconfirmed_rollback_across_an_edit_warns(db: PostgresDb) {
+async fn an_unconfirmed_rollback_across_an_edit_warns<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
-    let mut other = replica(&service.db, "b").await;
+    let mut other = service.clock.replica(&service.db, "b").await;
     service.at("01-01 00:00", daily(2).name("old"), &[]).await;
     service.at("01-01 03:00", daily(2).name("old"), &["12-31 02..01-01 02"]).await;
     std::mem::swap(&mut service.fence, &mut other);
@@ -267,19 +269,20 @@ async fn an_unconfirmed_rollback_across_an_edit_warns(db: PostgresDb) {
     assert_eq!(service.logged(Level::WARN, "count as two jobs"), 1);
 }
 
-async fn the_scheduler_follows_the_clock_back(db: PostgresDb) {
-    let Service { db, fence, .. } = Service::new(db).await;
-    tokio::spawn(scheduler(&fence).job(|| writing::<PostgresDb>(LEASE, every_day(0))).run());
+async fn the_scheduler_follows_the_clock_back<D: Settable>(db: D) {
+    let Service { db, clock, fence, .. } = Service::new(db).await;
+    tokio::spawn(scheduler(&fence).job(|| writing::<D>(LEASE, every_day(0))).run());
     let days = ["2027-01-01", "2031-01-01", "2027-01-02"];
     for (at, day) in days.iter().enumerate() {
-        clock::set(&db, &format!("{day} 00:00")).await;
-        await_rows(&db, "SELECT left(work_key, 10) FROM effects", &days[..=at]).await;
+        clock.set(&db, &format!("{day} 00:00")).await;
+        await_rows(&db, "SELECT substr(work_key, 1, 10) FROM effects", &days[..=at]).await;
     }
 }
 
 /// Every hour is in the period of one run, or of a record that can be rerun.
-async fn random_edits_and_failures_bill_no_hour_twice(db: PostgresDb) {
-    let (Service { db, fence, .. }, mut rng) = (Service::new(db).await, fence_tests::seeded_rng());
+async fn random_edits_and_failures_bill_no_hour_twice<D: Settable>(db: D) {
+    let (Service { db, clock, fence, .. }, mut rng) =
+        (Service::new(db).await, fence_tests::seeded_rng());
     for round in 0..fence_tests::rounds().div_ceil(7) {
         let (lease, catch_up, mut hours) = (format!("round:{round}"), rng.u32(0..4), [2, 2]);
         let work = if round % 2 == 0 { daily } else { every_day };
@@ -290,18 +293,17 @@ async fn random_edits_and_failures_bill_no_hour_twice(db: PostgresDb) {
                 hours = [hours[1], if rng.bool() { hours[1] } else { rng.u32(..24) }];
             }
             let passed = if step >= 38 { 200 } else { rng.choice([1, 5, 24, 24, 70]).unwrap() };
-            let advance =
-                format!("UPDATE clock SET now = now + interval '{passed} hours' RETURNING now");
+            clock.advance(&db, passed * 60).await;
             let (hour, fails) = (rng.choice(hours).unwrap(), step < 38 && rng.bool());
-            steps.push(format!("{:?} {hour} {fails}", db.text(advance).await));
-            let job = if fails { failing::<PostgresDb> } else { writing::<PostgresDb> };
+            steps.push(format!("+{passed}h {hour} {fails}"));
+            let job = if fails { failing::<D> } else { writing::<D> };
             let work = work(hour).catch_up(catch_up).backoff(HOUR, HOUR).max_attempts(attempts);
             for _ in 0..catch_up + 2 {
-                repeat_once::<PostgresDb>(&fence, job(&lease, work.clone())).await;
+                repeat_once::<D>(&fence, job(&lease, work.clone())).await;
             }
         }
         let periods = format!(
-            "SELECT previous_at / 3600000000, due_at / 3600000000, outcome, work_key \
+            "SELECT previous_at, due_at, outcome, work_key \
              FROM fenced_job_history WHERE lease_name = '{lease}' AND outcome <> 'failed' \
              AND previous_at <> due_at ORDER BY 1, 2"
         );

@@ -1,22 +1,53 @@
-//! A PostgreSQL database whose clock the test sets.
+//! Sets a database's clock to a date and time in UTC. The clock stands still in between.
 
-use fence_tests::servers::{PostgresDb, TestDb};
+#[path = "../../simulation/clock.rs"]
+mod settable;
 
-use super::EFFECTS;
+use std::sync::atomic::Ordering::SeqCst;
 
-/// Affects connections that are opened afterwards. The clock keeps running.
-pub(super) async fn install(db: &PostgresDb, now: &str) {
-    let name = db.text("SELECT current_database()::text").await.unwrap();
-    db.sql(format!(
-        "{EFFECTS}; CREATE TABLE clock AS SELECT '{now}Z'::timestamptz AS now, now() AS since;
-         CREATE FUNCTION public.clock_timestamp() RETURNS timestamptz VOLATILE LANGUAGE plpgsql AS
-           'BEGIN RETURN (SELECT now + (pg_catalog.clock_timestamp() - since) FROM clock); END';
-         ALTER DATABASE {name} SET search_path = public, pg_catalog"
-    ))
-    .await;
+use fence_runtime::Fence;
+use fence_tests::parked::HOUR;
+use jiff::{civil::DateTime, tz::TimeZone};
+use sqlx::Pool;
+
+use self::settable::Now;
+pub(super) use self::settable::Settable;
+use super::{EFFECTS, YEAR};
+
+pub(super) struct Clock<D: Settable> {
+    now: Now,
+    pool: Pool<D::Db>,
 }
 
-/// `now` is in UTC.
-pub(super) async fn set(db: &PostgresDb, now: &str) {
-    db.sql(format!("UPDATE clock SET now = '{now}Z', since = now()")).await;
+impl<D: Settable> Clock<D> {
+    /// Also creates the table `effects`.
+    pub(super) async fn install(db: &D, time: &str) -> Self {
+        db.sql(EFFECTS).await;
+        let now = Now::default();
+        let clock = Self { pool: db.install(&now).await, now };
+        clock.set(db, time).await;
+        clock
+    }
+
+    /// `time` has the form `2027-01-31 09:30`.
+    pub(super) async fn set(&self, db: &D, time: &str) {
+        let time = TimeZone::UTC.to_timestamp(time.parse::<DateTime>().unwrap()).unwrap();
+        self.now.store(time.as_second(), SeqCst);
+        db.sync(time.as_second()).await;
+    }
+
+    pub(super) async fn advance(&self, db: &D, minutes: i64) {
+        db.sync(self.now.fetch_add(minutes * 60, SeqCst) + minutes * 60).await;
+    }
+
+    /// Microseconds since 1970, as fence stores times.
+    pub(super) fn now(&self) -> i64 {
+        self.now.load(SeqCst) * 1_000_000
+    }
+
+    /// A fence with a history, whose connections see this clock.
+    pub(super) async fn replica(&self, db: &D, who: &str) -> Fence<D::Db> {
+        let builder = db.builder(self.pool.clone()).holder(who).default_ttl(HOUR);
+        builder.history(YEAR * 50).build().await.unwrap()
+    }
 }

@@ -20,7 +20,7 @@ conformance! { on postgres, mysql, mariadb, sqlite:
 }
 
 mod on_servers {
-    fence_tests::conformance! { on postgres, mysql: it_adds_no_round_trip }
+    fence_tests::conformance! { on postgres, mysql, mariadb: it_adds_no_round_trip }
     use super::it_adds_no_round_trip;
 }
 

@@ -1,7 +1,4 @@
 //! Schedules, retries, history and the scheduler.
-//!
-//! What a job does at which time is decided in Rust, and tested on PostgreSQL, whose clock a test
-//! can set. The SQL is tested on every database.
 
 mod calendar;
 mod clock;

@@ -6,21 +6,16 @@ use std::sync::{
 };
 
 use fence_runtime::{Error, fenced_job};
-use fence_tests::{conformance, log, servers::SqliteDb};
-use sqlx::Sqlite;
+use fence_tests::{conformance, log};
 use tokio::sync::Semaphore;
 
 use super::*;
 
-conformance! { on postgres, mysql, mariadb, sqlite: replicas_share_tenants_that_come_and_go }
-
-mod once {
-    use super::*;
-    conformance! { on sqlite:
-        no_failure_stops_another_job,
-        it_acquires_only_what_it_can_start,
-        jobs_may_borrow_and_be_methods,
-    }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    replicas_share_tenants_that_come_and_go,
+    no_failure_stops_another_job,
+    it_acquires_only_what_it_can_start,
+    jobs_may_borrow_and_be_methods,
 }
 
 async fn replicas_share_tenants_that_come_and_go<D: TestDb>(db: D) {
@@ -44,7 +39,7 @@ async fn replicas_share_tenants_that_come_and_go<D: TestDb>(db: D) {
     assert_eq!(rows(&db, RUNS).await, ["succeeded 1"; 85]);
 }
 
-async fn no_failure_stops_another_job(db: SqliteDb) {
+async fn no_failure_stops_another_job<D: TestDb>(db: D) {
     log::capture();
     db.sql(EFFECTS).await;
     let (fence, loads) = (replica(&db, "a").await, AtomicUsize::new(0));
@@ -59,16 +54,16 @@ async fn no_failure_stops_another_job(db: SqliteDb) {
     let bill = |n| match n {
         1 => panic!("as a constructor may"),
         2 => job("2", |_| Box::pin(async { panic!("as a job may") })).work(yearly()),
-        3 => failing::<SqliteDb>("3", yearly()),
-        4 => writing::<SqliteDb>(&lease, Work::unnamed()),
-        _ => writing::<SqliteDb>(&lease, yearly()),
+        3 => failing::<D>("3", yearly()),
+        4 => writing::<D>(&lease, Work::unnamed()),
+        _ => writing::<D>(&lease, yearly()),
     };
     fence.pause(&lease.parse().unwrap(), "until the list has failed").await.unwrap();
     let jobs = scheduler(&fence)
         .reload_interval(POLL)
         .each(list, bill)
         .each(std::future::pending::<anyhow::Result<Vec<i32>>>, bill)
-        .job(|| writing::<SqliteDb>("edited", mended.lock().unwrap().clone()));
+        .job(|| writing::<D>("edited", mended.lock().unwrap().clone()));
     tokio::join!(jobs.run(), async {
         eventually("the list fails", async || loads.load(SeqCst) > 3).await;
         fence.resume(&lease.parse().unwrap()).await.unwrap();
@@ -96,9 +91,9 @@ async fn no_failure_stops_another_job(db: SqliteDb) {
     }
 }
 
-async fn it_acquires_only_what_it_can_start(db: SqliteDb) {
+async fn it_acquires_only_what_it_can_start<D: TestDb>(db: D) {
     let (fence, permits) = (replica(&db, "a").await, Arc::new(Semaphore::new(0)));
-    let waits = |n| -> TestJob<SqliteDb> {
+    let waits = |n| -> TestJob<D> {
         let permits = permits.clone();
         let body = async move { Ok(permits.acquire().await.map(|permit| permit.forget())?) };
         job(format!("tenant:{n}"), |_| Box::pin(body)).work(yearly())
@@ -127,22 +122,22 @@ impl Billing {
     }
 
     #[fenced_job(lease = "tenant:{tenant}", every = "365d")]
-    async fn bill(&self, ctx: &FenceCtx<Sqlite>, tenant: i64) -> Result<(), Error> {
+    async fn bill<DB: Backend>(&self, ctx: &FenceCtx<DB>, tenant: i64) -> Result<(), Error> {
         self.runs.fetch_add(1, SeqCst);
         ctx.check().await.map(drop)
     }
 }
 
 #[fenced_job(lease = "report", every = "365d")]
-async fn report(
-    ctx: &FenceCtx<Sqlite>,
+async fn report<DB: Backend>(
+    ctx: &FenceCtx<DB>,
     billing: &Billing,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     billing.runs.fetch_add(1, SeqCst);
     Ok(ctx.check().await.map(drop)?)
 }
 
-async fn jobs_may_borrow_and_be_methods(db: SqliteDb) {
+async fn jobs_may_borrow_and_be_methods<D: TestDb>(db: D) {
     let (fence, shared) = (db.fence().await, Arc::new(Billing::default()));
     let billing = shared.clone();
     tokio::spawn(async move {

@@ -5,12 +5,12 @@ use std::{
     sync::{Arc, Mutex, mpsc},
 };
 
-use fence_tests::{conformance, log, servers::SqliteDb, stepper::within};
+use fence_tests::{conformance, log, stepper::within};
 use tokio::sync::{Semaphore, mpsc::unbounded_channel};
 
 use super::*;
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_hanging_list_leaves_a_slot_and_is_named,
     requests_leave_a_slot,
     jobs_on_one_lease_take_turns,
@@ -25,16 +25,15 @@ async fn is_logged(part: &str) {
     eventually(part, async || log::here().iter().any(|it| it.message.contains(part))).await;
 }
 
-async fn a_hanging_list_leaves_a_slot_and_is_named(db: SqliteDb) {
+async fn a_hanging_list_leaves_a_slot_and_is_named<D: TestDb>(db: D) {
     log::capture();
     db.sql(EFFECTS).await;
     let fence = replica(&db, "web-1").await;
-    let hangs = |n| -> TestJob<SqliteDb> {
-        job(format!("hangs:{n}"), |_| Box::pin(pending())).work(yearly())
-    };
+    let hangs =
+        |n| -> TestJob<D> { job(format!("hangs:{n}"), |_| Box::pin(pending())).work(yearly()) };
     fence.pause(&LEASE.parse().unwrap(), "until the slots are taken").await.unwrap();
     let jobs = scheduler(&fence).concurrency(3).each(async || anyhow::Ok(0..8), hangs);
-    tokio::join!(jobs.job(|| writing::<SqliteDb>(LEASE, yearly())).run(), async {
+    tokio::join!(jobs.job(|| writing::<D>(LEASE, yearly())).run(), async {
         is_logged("2 of 3 slots are held, by closure on hangs:").await;
         fence.resume(&LEASE.parse().unwrap()).await.unwrap();
         await_rows(&db, BILLED, &["1"]).await;
@@ -48,11 +47,11 @@ async fn a_hanging_list_leaves_a_slot_and_is_named(db: SqliteDb) {
     });
 }
 
-async fn requests_leave_a_slot(db: SqliteDb) {
+async fn requests_leave_a_slot<D: TestDb>(db: D) {
     db.sql(EFFECTS).await;
     let (fence, started) = (replica(&db, "a").await, Arc::new(Semaphore::new(0)));
     let counted = started.clone();
-    let bill = move |n| -> TestJob<SqliteDb> {
+    let bill = move |n| -> TestJob<D> {
         let started = counted.clone();
         job(format!("tenant:{n}"), move |ctx| {
             Box::pin(async move {
@@ -60,7 +59,7 @@ async fn requests_leave_a_slot(db: SqliteDb) {
                     started.add_permits(1);
                     pending::<()>().await;
                 }
-                write::<SqliteDb>(ctx).await
+                write::<D>(ctx).await
             })
         })
         .work(yearly())
@@ -77,12 +76,12 @@ async fn requests_leave_a_slot(db: SqliteDb) {
     assert_eq!(started.available_permits(), 0);
 }
 
-async fn jobs_on_one_lease_take_turns(db: SqliteDb) {
+async fn jobs_on_one_lease_take_turns<D: TestDb>(db: D) {
     let (fence, (started, mut starts)) = (replica(&db, "a").await, unbounded_channel());
     let (permits, lists) = (Arc::new(Semaphore::new(0)), Arc::new(Mutex::new(vec!["busy"])));
     let (listed, gate) = (lists.clone(), permits.clone());
     // Each has a backlog, so it is due again as soon as it ends.
-    let behind = move |name: &'static str| -> TestJob<SqliteDb> {
+    let behind = move |name: &'static str| -> TestJob<D> {
         let (started, permits) = (started.clone(), gate.clone());
         let offset = Duration::from_secs(name.len() as u64);
         let work = Work::every(HOUR, offset).name(name).catch_up(50).starts("2020-01-01");
@@ -114,7 +113,10 @@ async fn jobs_on_one_lease_take_turns(db: SqliteDb) {
 }
 
 /// Blocks its thread until the sender is dropped.
-fn blocking(blocked: &Arc<Semaphore>, until: &Arc<Mutex<mpsc::Receiver<()>>>) -> TestJob<SqliteDb> {
+fn blocking<D: TestDb>(
+    blocked: &Arc<Semaphore>,
+    until: &Arc<Mutex<mpsc::Receiver<()>>>,
+) -> TestJob<D> {
     let (blocked, until) = (blocked.clone(), until.clone());
     job("blocks", move |_| {
         Box::pin(async move {
@@ -126,14 +128,14 @@ fn blocking(blocked: &Arc<Semaphore>, until: &Arc<Mutex<mpsc::Receiver<()>>>) ->
     .work(yearly())
 }
 
-async fn a_spawned_job_may_block(db: SqliteDb) {
+async fn a_spawned_job_may_block<D: TestDb>(db: D) {
     db.sql(EFFECTS).await;
     let (fence, (release, until)) = (replica(&db, "a").await, mpsc::channel());
     let (blocked, until) = (Arc::new(Semaphore::new(0)), Arc::new(Mutex::new(until)));
     let has_blocked = blocked.clone();
     fence.pause(&LEASE.parse().unwrap(), "until the other job blocks").await.unwrap();
-    let jobs = scheduler(&fence).job(move || blocking(&blocked, &until));
-    let running = jobs.job(|| writing::<SqliteDb>(LEASE, yearly())).spawn();
+    let jobs = scheduler(&fence).job(move || blocking::<D>(&blocked, &until));
+    let running = jobs.job(|| writing::<D>(LEASE, yearly())).spawn();
     within("it blocks", has_blocked.acquire()).await.unwrap().forget();
     fence.resume(&LEASE.parse().unwrap()).await.unwrap();
     await_rows(&db, BILLED, &["1"]).await;
@@ -142,10 +144,10 @@ async fn a_spawned_job_may_block(db: SqliteDb) {
     running.await.unwrap();
 }
 
-async fn a_job_that_blocks_the_scheduler_is_named(db: SqliteDb) {
+async fn a_job_that_blocks_the_scheduler_is_named<D: TestDb>(db: D) {
     log::capture();
     let fence = replica(&db, "a").await;
-    let blocks = || -> TestJob<SqliteDb> {
+    let blocks = || -> TestJob<D> {
         job(LEASE, |_| {
             Box::pin(async {
                 std::thread::sleep(Duration::from_secs(1));
@@ -159,16 +161,26 @@ async fn a_job_that_blocks_the_scheduler_is_named(db: SqliteDb) {
     assert_eq!(line.unwrap().field("lease"), Some(LEASE));
 }
 
-async fn a_failed_query_is_retried_before_the_next_poll(db: SqliteDb) {
+async fn a_failed_query_is_retried_before_the_next_poll<D: TestDb>(db: D) {
     log::capture();
     db.sql(EFFECTS).await;
     let fence = replica(&db, "a").await;
-    let fail = "BEGIN SELECT RAISE(ABORT, 'no'); END";
-    db.sql(&format!("CREATE TRIGGER fails BEFORE INSERT ON fenced_job_history {fail}")).await;
-    let jobs = fence.scheduler().poll_interval(HOUR).job(|| writing::<SqliteDb>(LEASE, yearly()));
+    let trigger = "CREATE TRIGGER fails BEFORE INSERT ON fenced_job_history FOR EACH ROW";
+    db.sql(match D::NAME {
+        "postgres" => format!(
+            "CREATE FUNCTION fails() RETURNS trigger LANGUAGE plpgsql
+               AS $$ BEGIN RAISE 'no'; END $$;
+             {trigger} EXECUTE FUNCTION fails()"
+        ),
+        "sqlite" => format!("{trigger} BEGIN SELECT RAISE(ABORT, 'no'); END"),
+        _ => format!("{trigger} SIGNAL SQLSTATE '45000'"),
+    })
+    .await;
+    let jobs = fence.scheduler().poll_interval(HOUR).job(|| writing::<D>(LEASE, yearly()));
     tokio::join!(jobs.run(), async {
         is_logged("scheduled jobs are delayed").await;
-        db.sql("DROP TRIGGER fails").await;
+        let table = if D::NAME == "postgres" { "ON fenced_job_history" } else { "" };
+        db.sql(format!("DROP TRIGGER fails {table}")).await;
         await_rows(&db, BILLED, &["1"]).await;
         fence.shutdown(HOUR).await;
     });

@@ -2,18 +2,20 @@
 
 use std::{future::pending, sync::Arc};
 
-use fence_tests::{conformance, servers::PostgresDb};
+use fence_tests::conformance;
 use jiff::{ToSpan, civil::date};
-use sqlx::Postgres;
 use tokio::{sync::Notify, task::JoinHandle};
 
-use super::*;
+use super::{
+    clock::{Clock, Settable},
+    *,
+};
 
-conformance! { on postgres: each_occurrence_has_one_effect_or_is_recorded }
+// A crash here leaks the scheduler's future. On SQLite that can keep the file's write lock, which a
+// real crash would release; the simulation covers crashes there.
+conformance! { on postgres, mysql, mariadb: each_occurrence_has_one_effect_or_is_recorded }
 
-const NOW: &str = "date_part('epoch', public.clock_timestamp()) * 1000000";
-
-fn work(lease: &str, cron: &str, crash: Arc<Notify>) -> TestJob<PostgresDb> {
+fn work<D: TestDb>(lease: &str, cron: &str, crash: Arc<Notify>) -> TestJob<D> {
     job(lease, move |ctx| {
         Box::pin(async move {
             let at = ctx.period()?.at_local();
@@ -23,22 +25,26 @@ fn work(lease: &str, cron: &str, crash: Arc<Notify>) -> TestJob<PostgresDb> {
             }
             anyhow::ensure!(ctx.attempt() > Some(1) || at.day() != 13, "a passing failure");
             anyhow::ensure!(at.date() != date(2027, 11, 11), "a bad day");
-            write::<PostgresDb>(ctx).await
+            write::<D>(ctx).await
         })
     })
     .work(Work::cron(cron, "Europe/Berlin").catch_up(2).max_attempts(3))
 }
 
 /// The task ends at a shutdown or a crash. After a crash, nothing is released.
-async fn start(db: &PostgresDb, daily: &'static str) -> (Fence<Postgres>, JoinHandle<()>) {
-    let fence = replica(db, "replica").await;
+async fn start<D: Settable>(
+    db: &D,
+    clock: &Clock<D>,
+    daily: &'static str,
+) -> (Fence<D::Db>, JoinHandle<()>) {
+    let fence = clock.replica(db, "replica").await;
     let jobs = fence.clone();
     let process = async move {
         let crash = Arc::new(Notify::new());
         let jobs = scheduler(&jobs)
             .concurrency(1)
-            .job(|| work("daily", daily, crash.clone()))
-            .job(|| work("monthly", "30 2 1 * *", crash.clone()));
+            .job(|| work::<D>("daily", daily, crash.clone()))
+            .job(|| work::<D>("monthly", "30 2 1 * *", crash.clone()));
         let mut jobs = Box::pin(jobs.run());
         tokio::select! {
             () = &mut jobs => {}
@@ -48,9 +54,9 @@ async fn start(db: &PostgresDb, daily: &'static str) -> (Fence<Postgres>, JoinHa
     (fence, tokio::spawn(process))
 }
 
-async fn each_occurrence_has_one_effect_or_is_recorded(db: PostgresDb) {
-    clock::install(&db, "2026-12-31 12:00").await;
-    let (mut replicas, mut daily) = (Vec::<(Fence<Postgres>, JoinHandle<()>)>::new(), "30 2 * * *");
+async fn each_occurrence_has_one_effect_or_is_recorded<D: Settable>(db: D) {
+    let clock = Clock::install(&db, "2026-12-31 12:00").await;
+    let (mut replicas, mut daily) = (Vec::<(Fence<D::Db>, JoinHandle<()>)>::new(), "30 2 * * *");
     let (mut crashes, mut unexpired) = (0, 0);
     let outages = [date(2027, 2, 10)..date(2027, 2, 12), date(2027, 5, 27)..date(2027, 6, 4)];
     for day in date(2026, 12, 31).series(1.day()).take(366) {
@@ -72,28 +78,28 @@ async fn each_occurrence_has_one_effect_or_is_recorded(db: PostgresDb) {
             replicas.remove(0).0.shutdown(HOUR).await;
         }
         if day.day() == 20 {
-            db.sql(
-                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-                 WHERE datname = current_database() AND application_name LIKE '%replica'",
-            )
-            .await;
+            let connections = db.view().pids("simulated").await;
+            assert!(!connections.is_empty());
+            for pid in connections {
+                db.view().terminate(pid).await;
+            }
         }
         for time in times {
-            clock::set(&db, &format!("{day} {time}")).await;
+            clock.set(&db, &format!("{day} {time}")).await;
             let settled = async {
                 loop {
                     let crashed = replicas.extract_if(.., |(_, task)| task.is_finished()).count();
                     (crashes, unexpired) = (crashes + crashed, unexpired + crashed);
                     while replicas.len() < 3 {
-                        replicas.push(start(&db, daily).await);
+                        replicas.push(start(&db, &clock, daily).await);
                     }
-                    let state = rows(&db, &state()).await;
+                    let state = rows(&db, &state(&clock)).await;
                     let count = |what| state.iter().filter(|it| *it == what).count();
                     if count("idle") == 2 {
                         break;
                     }
                     if state.len() == 2 && count("due") == 0 && count("held") == unexpired {
-                        db.sql("UPDATE clock SET now = now + interval '70 minutes'").await;
+                        clock.advance(&db, 70).await;
                         unexpired = 0;
                     }
                     tokio::time::sleep(POLL / 4).await;
@@ -109,32 +115,36 @@ async fn each_occurrence_has_one_effect_or_is_recorded(db: PostgresDb) {
     let days = date(2027, 1, 1).series(1.day()).take(365).map(|day| day.to_string());
     let (missed, ran): (Vec<_>, Vec<_>) = days.partition(|day| missing.contains(&&day[5..]));
     let effects = |lease| {
-        format!("SELECT left(work_key, 10) FROM effects WHERE lease = '{lease}' ORDER BY 1")
+        format!("SELECT substr(work_key, 1, 10) FROM effects WHERE lease = '{lease}' ORDER BY 1")
     };
     assert_eq!(rows(&db, &effects("daily")).await, ran);
     let months: Vec<_> = (1..=12).map(|month| format!("2027-{month:02}-01")).collect();
     assert_eq!(rows(&db, &effects("monthly")).await, months);
     let recorded = "FROM fenced_job_history WHERE fence_token = 0 AND previous_at < due_at";
     assert_eq!(
-        rows(&db, &format!("SELECT left(work_key, 10) {recorded} ORDER BY 1")).await,
+        rows(&db, &format!("SELECT substr(work_key, 1, 10) {recorded} ORDER BY 1")).await,
         missed
     );
     let seams = format!(
-        "SELECT DISTINCT since - lag(through, 1, since) OVER (PARTITION BY lease ORDER BY through) \
-         FROM (SELECT lease, since, through FROM effects UNION ALL \
-            SELECT lease_name, previous_at / 1000000, due_at / 1000000 {recorded}) periods"
+        "SELECT DISTINCT since - coalesce(lag(through) \
+            OVER (PARTITION BY lease ORDER BY through), since) \
+         FROM (SELECT lease, since * 1000000 AS since, through * 1000000 AS through FROM effects \
+            UNION ALL SELECT lease_name, previous_at, due_at {recorded}) periods"
     );
     assert_eq!(rows(&db, &seams).await, ["0"], "periods neither overlap nor leave a gap");
 }
 
 /// What each job waits for: its run, a replica, time to pass, or nothing.
-fn state() -> String {
+fn state<D: Settable>(clock: &Clock<D>) -> String {
+    let now = clock.now();
+    let lease_time =
+        if D::NAME == "postgres" { "public.clock_timestamp()" } else { &now.to_string() };
     format!(
-        "SELECT CASE WHEN leased_until > public.clock_timestamp() THEN 'held' \
-            WHEN next_at <= {NOW} THEN 'due' \
+        "SELECT CASE WHEN leased_until > {lease_time} THEN 'held' \
+            WHEN next_at <= {now} THEN 'due' \
             WHEN attempts = 0 OR s.outcome = 'succeeded' OR given_up = work_key \
                 THEN CASE WHEN backlog = 0 THEN 'idle' ELSE 'backoff' END \
-            WHEN retry_at <= {NOW} OR attempts = 3 THEN 'due' ELSE 'backoff' END \
+            WHEN retry_at <= {now} OR attempts = 3 THEN 'due' ELSE 'backoff' END \
          FROM fenced_job_state s JOIN fenced_job_leases USING (lease_name) WHERE unit = 'schedule'"
     )
 }

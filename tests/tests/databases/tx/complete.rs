@@ -21,12 +21,7 @@ conformance! { on postgres, sqlite, sqlite_rollback, mysql, mariadb:
     what_comes_after_it_is_refused,
     where_it_comes_to_nothing_the_lease_is_kept,
     a_job_that_goes_on_after_it_loses_nothing,
-}
-
-mod on_one_database {
-    use super::*;
-
-    conformance! { on sqlite: a_job_that_goes_on_after_it_has_no_limit }
+    a_job_that_goes_on_after_it_has_no_limit,
 }
 
 mod with_deferred_constraints {

@@ -19,7 +19,7 @@ use sea_orm::{
     TransactionSession, TransactionTrait, entity::prelude::*,
 };
 
-conformance! { on postgres, pgbouncer, sqlite, mariadb:
+conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
     a_stale_owner_inserts_nothing,
     entities_streams_and_reads_work,
     nested_transactions_are_savepoints,
@@ -30,6 +30,7 @@ mod writes {
     conformance! { on postgres, sqlite, mysql, mariadb: terminal_writes_count_their_rows }
 }
 
+/// The value that the driver cannot bind is specific to SQLite.
 mod misuse {
     use super::*;
     conformance! { on sqlite: misuse_is_an_error }

@@ -12,11 +12,12 @@ use fence_tests::{
 };
 use sqlx::{FromRow, query, query_scalar};
 
-conformance! { on postgres, sqlite, mariadb: rows_come_with_a_proof_or_not_at_all }
+conformance! { on postgres, sqlite, mysql, mariadb: the_last_insert_id_is_never_stale }
 
-mod everywhere {
+/// MySQL has no `RETURNING`.
+mod with_returning {
     use super::*;
-    conformance! { on postgres, sqlite, mysql, mariadb: the_last_insert_id_is_never_stale }
+    conformance! { on postgres, sqlite, mariadb: rows_come_with_a_proof_or_not_at_all }
 }
 
 mod on_mariadb {

@@ -16,16 +16,10 @@ use tokio::{task::JoinHandle, time::timeout};
 
 use super::{LEASE, plan, writer};
 
-conformance! {
+conformance! { on postgres, sqlite, sqlite_rollback, mysql, mariadb:
     the_same_fence_cancels_without_a_renewal,
     another_fence_cancels_while_the_new_plan_writes,
-}
-
-mod batches {
-    fence_tests::conformance! { on postgres:
-        a_successors_renewal_does_not_count_for_the_old_holder,
-    }
-    use super::a_successors_renewal_does_not_count_for_the_old_holder;
+    a_successors_renewal_does_not_count_for_the_old_holder,
 }
 
 /// Runs until it is dropped, with or without an open transaction.

@@ -19,16 +19,8 @@ conformance! { on postgres, mysql, mariadb:
     the_highest_waiting_generation_takes_over,
     the_generation_is_checked_under_its_lock,
     a_lost_response_is_retried,
-}
-
-mod interrupted {
-    fence_tests::conformance! { on postgres:
-        a_crashed_takeover_is_continued_and_times_out_with_an_error,
-        a_shutdown_ends_the_takeover,
-    }
-    use super::{
-        a_crashed_takeover_is_continued_and_times_out_with_an_error, a_shutdown_ends_the_takeover,
-    };
+    a_crashed_takeover_is_continued_and_times_out_with_an_error,
+    a_shutdown_ends_the_takeover,
 }
 
 mod file {

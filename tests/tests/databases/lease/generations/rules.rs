@@ -18,6 +18,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     an_operator_resets_a_huge_generation,
 }
 
+/// Only PostgreSQL's `xmax` shows that a waiting run has tried to acquire.
 mod waiting {
     fence_tests::conformance! { on postgres:
         an_equal_generation_obeys_wait,

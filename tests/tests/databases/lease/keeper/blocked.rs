@@ -20,22 +20,10 @@ use super::PATIENT;
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_long_fenced_transaction_is_not_lost_by_itself,
-}
-
-mod on_each_driver {
-    use super::*;
-
-    conformance! { on postgres, sqlite, mariadb:
-        blocked_workers_do_not_stop_renewals,
-        an_exhausted_pool_does_not_stop_renewals,
-        a_closed_pool_does_not_stop_renewals,
-    }
-}
-
-mod on_one_database {
-    use super::*;
-
-    conformance! { on sqlite: a_blocked_current_thread_runtime_does_not_stop_renewals }
+    blocked_workers_do_not_stop_renewals,
+    an_exhausted_pool_does_not_stop_renewals,
+    a_closed_pool_does_not_stop_renewals,
+    a_blocked_current_thread_runtime_does_not_stop_renewals,
 }
 
 /// The test for which SQLite's journal mode makes a difference.

@@ -22,24 +22,10 @@ conformance! { on postgres, mysql, mariadb:
     a_killed_connection_costs_nothing,
     it_connects_as_the_pool_does_by_then,
     far_from_its_server_a_short_lease_is_kept_and_costs_no_other,
-}
-
-mod on_each_server_driver {
-    use super::*;
-
-    conformance! { on postgres, mariadb:
-        a_network_that_swallows_everything_is_noticed_by_the_deadline,
-        replies_that_are_dropped_twice_in_a_row_cost_nothing,
-    }
-}
-
-mod on_one_server {
-    use super::*;
-
-    conformance! { on mariadb:
-        a_job_that_watches_is_signalled_once_and_goes_on,
-        a_lease_in_a_hurry_does_not_wait_for_a_dead_connection,
-    }
+    a_network_that_swallows_everything_is_noticed_by_the_deadline,
+    replies_that_are_dropped_twice_in_a_row_cost_nothing,
+    a_job_that_watches_is_signalled_once_and_goes_on,
+    a_lease_in_a_hurry_does_not_wait_for_a_dead_connection,
 }
 
 async fn a_killed_connection_costs_nothing<D: TestDb>(db: D) {

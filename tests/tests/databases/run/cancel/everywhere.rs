@@ -17,7 +17,7 @@ use sqlx::{Pool, pool::PoolOptions};
 
 use super::{HOUR, LEASE, everything, transactions};
 
-conformance! { on postgres, sqlite, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_job_that_is_dropped,
     a_run_that_is_dropped,
     a_run_with_receipts_that_is_dropped,

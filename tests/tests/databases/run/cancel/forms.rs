@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 
 use super::{HOUR, LEASE};
 
-conformance! { on postgres, sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     abort_timeout_select_and_a_join_set,
     a_lease_is_free_only_when_the_job_is_gone_completely,
     a_job_that_drops_parts_of_itself_goes_on,

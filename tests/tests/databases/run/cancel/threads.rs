@@ -29,7 +29,7 @@ use super::{HOUR, LEASE};
 /// The keeper reports a job that was not polled for longer than this.
 const TTL: Duration = Duration::from_secs(4);
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_blocking_thread_outlives_its_job_and_holds_nothing,
     blocking_code_in_the_job_is_reported_and_its_later_writes_are_refused,
 }

@@ -28,18 +28,11 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_lost_job_is_dropped_and_its_run_says_so,
     progress_is_seen_by_others_and_refused_after_a_takeover,
     progress_is_cut_and_cleaned,
-}
-
-mod on_one_database {
-    use super::*;
-
-    conformance! { on sqlite:
-        a_lost_job_that_wants_a_signal_goes_on,
-        remaining_falls_between_renewals_and_never_rises_above_the_ttl,
-        an_idempotency_key_is_the_same_for_every_owner,
-        an_idempotency_key_is_unambiguous,
-        the_context_says_what_it_holds,
-    }
+    a_lost_job_that_wants_a_signal_goes_on,
+    remaining_falls_between_renewals_and_never_rises_above_the_ttl,
+    an_idempotency_key_is_the_same_for_every_owner,
+    an_idempotency_key_is_unambiguous,
+    the_context_says_what_it_holds,
 }
 
 mod on_a_file {

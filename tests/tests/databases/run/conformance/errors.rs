@@ -15,7 +15,7 @@ use fence_tests::{
 };
 use sqlx::Executor;
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_job_may_return_anyhow,
     a_job_may_return_sqlx_errors,
     a_job_may_return_its_own_enum,

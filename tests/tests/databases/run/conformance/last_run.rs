@@ -211,7 +211,7 @@ mod unanswered {
 
     use super::{LEASE, TestDb, status, token_of};
 
-    fence_tests::conformance! { on postgres, mysql: an_unused_acquisition_has_no_outcome }
+    fence_tests::conformance! { on postgres, mysql, mariadb: an_unused_acquisition_has_no_outcome }
 
     async fn an_unused_acquisition_has_no_outcome<D: TestDb>(db: D)
     where

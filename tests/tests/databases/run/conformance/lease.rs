@@ -31,28 +31,14 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     an_expired_lease_is_taken_over_and_not_before,
     a_lease_is_free_at_once_after_success_and_error,
     a_job_that_outlives_its_ttl_is_never_taken_over,
-}
-
-mod on_one_database {
-    use super::*;
-
-    conformance! { on sqlite:
-        a_run_may_wait_until_the_lease_is_released,
-        a_wait_that_ends_in_vain_says_contended,
-        a_lease_is_free_after_a_panic_which_goes_on,
-        a_lease_is_released_only_when_the_job_is_gone,
-    }
-}
-
-mod on_each_driver {
-    use super::*;
-
-    conformance! { on postgres, sqlite, mariadb:
-        a_lease_is_free_after_the_run_was_dropped,
-        a_lease_is_free_after_the_fence_was_dropped_in_a_run,
-        a_run_holds_its_own_lease_against_itself,
-        jobs_of_other_leases_run_inside,
-    }
+    a_run_may_wait_until_the_lease_is_released,
+    a_wait_that_ends_in_vain_says_contended,
+    a_lease_is_free_after_a_panic_which_goes_on,
+    a_lease_is_released_only_when_the_job_is_gone,
+    a_lease_is_free_after_the_run_was_dropped,
+    a_lease_is_free_after_the_fence_was_dropped_in_a_run,
+    a_run_holds_its_own_lease_against_itself,
+    jobs_of_other_leases_run_inside,
 }
 
 mod with_a_rollback_journal {

@@ -19,19 +19,12 @@ use fence_tests::{
     witness::real_time,
 };
 
-conformance! { on postgres, sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_job_that_takes_too_long_is_dropped_and_its_lease_released,
     a_job_that_wants_a_signal_begins_nothing_more_and_ends_what_it_began,
     a_job_that_hangs_is_not_renewed_any_more,
-}
-
-mod on_one_database {
-    use super::*;
-
-    conformance! { on sqlite:
-        a_limit_that_was_not_reached_changes_nothing,
-        no_time_at_all_is_refused,
-    }
+    a_limit_that_was_not_reached_changes_nothing,
+    no_time_at_all_is_refused,
 }
 
 const LEASE: &str = "admin:reconciliation";

@@ -16,26 +16,19 @@ use fence_tests::{
     stepper::within,
 };
 
-conformance! { on postgres, sqlite, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_job_that_forgets_to_commit_is_told,
     a_job_that_rolls_back_has_said_so,
     a_transaction_without_a_statement_needs_no_commit,
     a_write_that_was_dropped_anywhere_is_not_ok,
     one_that_was_dropped_before_its_first_statement_is_not_ok,
     a_closure_that_fails_rolls_back,
-}
-
-mod on_one_database {
-    use super::*;
-
-    conformance! { on sqlite:
-        the_last_transaction_decides,
-        the_jobs_own_error_comes_back,
-        ok_after_the_last_commit_stays_ok_though_the_lease_is_lost,
-        lost_says_how_the_last_transaction_ended,
-        jobs_are_values,
-        a_job_that_is_not_run_does_nothing,
-    }
+    the_last_transaction_decides,
+    the_jobs_own_error_comes_back,
+    ok_after_the_last_commit_stays_ok_though_the_lease_is_lost,
+    lost_says_how_the_last_transaction_ended,
+    jobs_are_values,
+    a_job_that_is_not_run_does_nothing,
 }
 
 mod with_several_connections {

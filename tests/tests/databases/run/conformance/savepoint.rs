@@ -9,22 +9,15 @@ use fence_tests::{
     servers::TestDb,
 };
 
-conformance! { on postgres, mysql, mariadb, sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_part_that_fails_is_undone_alone,
     a_part_whose_statement_fails_is_undone_alone,
     a_part_whose_terminal_write_fails_is_undone_alone,
     parts_nest,
     a_part_that_is_dropped_half_way_is_not_committed,
     a_part_that_is_dropped_inside_another_is_not_committed,
-}
-
-mod on_one_database {
-    use super::*;
-
-    conformance! { on sqlite:
-        a_part_that_swallows_its_terminal_write_poisons_the_whole,
-        a_part_does_not_heal_what_was_poisoned_before,
-    }
+    a_part_that_swallows_its_terminal_write_poisons_the_whole,
+    a_part_does_not_heal_what_was_poisoned_before,
 }
 
 const LEASE: &str = "admin:reconciliation";

@@ -5,7 +5,7 @@ use std::fmt;
 use fence_runtime::{Backend, Error, ErrorKind, Fence, FenceCtx, FencedJob, RunError, fenced_job};
 use fence_tests::{conformance, servers::TestDb, stepper::Gate};
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     each_value_has_a_lease_of_its_own,
     what_makes_no_name_is_refused_and_nothing_is_sent,
 }

@@ -9,7 +9,7 @@ use fence_tests::{
 };
 use sqlx::AssertSqlSafe;
 
-conformance! { on postgres, mysql, mariadb, sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_run_that_bears_another_token_is_not_written_and_the_run_is_not_ok,
     zero_rows_swallowed_inside_the_transaction_is_not_committed,
     another_number_of_rows_is_not_written,
@@ -17,17 +17,10 @@ conformance! { on postgres, mysql, mariadb, sqlite:
     a_failed_terminal_write_is_not_committed_over,
     the_proof_says_how_many_rows,
     every_kind_of_write_is_a_terminal_write,
-}
-
-mod on_one_database {
-    use super::*;
-
-    conformance! { on sqlite:
-        zero_rows_swallowed_outside_the_transaction_is_not_ok,
-        a_write_after_zero_rows_is_not_committed,
-        zero_rows_may_be_right,
-        a_terminal_write_that_is_never_awaited_is_not_committed_over,
-    }
+    zero_rows_swallowed_outside_the_transaction_is_not_ok,
+    a_write_after_zero_rows_is_not_committed,
+    zero_rows_may_be_right,
+    a_terminal_write_that_is_never_awaited_is_not_committed_over,
 }
 
 mod on_mariadb {

@@ -8,7 +8,7 @@ use fence_runtime::{
 };
 use fence_tests::{conformance, servers::TestDb, stepper::Gate};
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     each_value_is_a_lease_of_its_own_and_its_transaction_knows_which,
     its_own_times_hold_where_the_job_names_none,
     a_name_has_one_type,

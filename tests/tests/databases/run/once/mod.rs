@@ -35,15 +35,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     many_replicas_do_each_piece_once,
     old_work_is_forgotten,
     a_clock_that_was_ahead_forgets_no_period,
-}
-
-mod on_one_database {
-    use super::*;
-
-    conformance! { on sqlite:
-        work_that_has_failed_is_not_done,
-        the_attribute_names_it,
-    }
+    work_that_has_failed_is_not_done,
+    the_attribute_names_it,
 }
 
 mod with_a_rollback_journal {

@@ -19,7 +19,7 @@ use fence_tests::{
 use sqlx::{AssertSqlSafe, Executor, IntoArguments, pool::PoolOptions};
 use tokio::{process::Child, time::sleep};
 
-conformance! { on postgres, sqlite, mariadb: each_period_is_done_once }
+conformance! { on postgres, sqlite, mysql, mariadb: each_period_is_done_once }
 
 /// Each of another lease.
 const PERIODS: i64 = 48;

@@ -8,18 +8,11 @@ use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 
 use crate::schema::setup::{builder, nothing_is_left};
 
-conformance! { on sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_ttl_or_a_pace_that_breaks_a_rule_is_refused,
     a_holder_that_breaks_a_rule_is_refused,
-}
-
-mod on_each_driver {
-    use super::*;
-
-    conformance! { on postgres, sqlite, mariadb:
-        a_schema_or_a_prefix_that_is_no_plain_name_is_refused,
-        a_name_that_breaks_a_rule_is_refused_and_nothing_is_sent,
-    }
+    a_schema_or_a_prefix_that_is_no_plain_name_is_refused,
+    a_name_that_breaks_a_rule_is_refused_and_nothing_is_sent,
 }
 
 mod on_sqlite {

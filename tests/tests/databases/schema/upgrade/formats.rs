@@ -15,11 +15,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     an_interrupted_conversion_resumes,
     format_2_is_upgraded,
     format_2_works_without_migrating,
-}
-
-mod api {
-    fence_tests::conformance! { on sqlite: resolve_turns_on_receipts }
-    use super::resolve_turns_on_receipts;
+    resolve_turns_on_receipts,
 }
 
 #[test]

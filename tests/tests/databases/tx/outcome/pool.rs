@@ -15,7 +15,7 @@ use sqlx::{Pool, pool::PoolOptions};
 
 use crate::tx::outcome::LEASE;
 
-conformance! { on postgres, mysql, sqlite:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_pool_that_hands_out_transactions_of_others,
     a_pool_that_has_no_connection_left,
     a_pool_that_is_closed_meanwhile,

@@ -14,16 +14,16 @@ use fence_tests::{
 
 use crate::tx::outcome::LEASE;
 
-conformance! { on postgres, sqlite, mariadb:
+conformance! { on postgres, sqlite, mysql, mariadb:
     a_transaction_that_is_dropped_outside_the_runtime,
     a_runtime_that_is_dropped_under_a_run,
     a_run_that_is_dropped_on_a_runtime_that_nobody_drives,
 }
 
-mod on_each_server_driver {
+mod on_a_server {
     use super::*;
 
-    conformance! { on postgres, mariadb:
+    conformance! { on postgres, mysql, mariadb:
         runtimes_that_take_turns,
         runtimes_that_take_turns_leave_no_tasks_behind,
     }
