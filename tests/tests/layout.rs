@@ -1,5 +1,8 @@
-//! Each folder of a crate uses only the folders before it, lines stay short, and links resolve.
+//! Each folder of a crate uses only the folders before it, lines stay short, links resolve, and
+//! copies of files are equal.
 
+#[path = "layout/copies.rs"]
+mod copies;
 #[path = "layout/links.rs"]
 mod links;
 

@@ -1,1 +1,58 @@
-../../../fence-runtime/src/model/zone_names.rs
+//! Validates time zone names. Both `fence-runtime` and `fence-macros` have this file, so that a
+//! literal and a value get the same error. A test keeps the copies equal.
+
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+
+const MAX_ZONE_BYTES: usize = 50;
+const FIX: &str = "use an IANA name, such as \"America/New_York\" or \"UTC\"";
+
+/// Returns the zone from the first database that has it, or the error message.
+pub(crate) fn find(databases: [&TimeZoneDatabase; 2], name: &str) -> Result<TimeZone, String> {
+    if name.len() > MAX_ZONE_BYTES {
+        return Err(format!("`tz` has {} bytes: {FIX}", name.len()));
+    }
+    let is_one_of = |names: &[&str]| names.iter().any(|other| name.eq_ignore_ascii_case(other));
+    if is_one_of(&["local", "localtime", "posixrules"]) {
+        return Err(format!("`tz` ({name:?}) can differ between replicas: {FIX}"));
+    }
+    if is_one_of(&["EST", "MST"]) {
+        return Err(format!("`tz` ({name:?}) ignores daylight saving time: {FIX}"));
+    }
+    let found = databases.iter().find_map(|database| database.get(name).ok());
+    found.filter(|zone| !zone.is_unknown()).ok_or_else(|| {
+        let typed = name.trim().replace(' ', "_").to_ascii_uppercase();
+        let fix = fixed_offset(&typed).or_else(|| cities(&typed));
+        format!("`tz` ({name:?}) is not a known time zone: {}", fix.as_deref().unwrap_or(FIX))
+    })
+}
+
+/// For `GMT+8` or `-05:00`. The sign in the zone's name is the opposite one.
+fn fixed_offset(typed: &str) -> Option<String> {
+    let typed = typed.replace('_', "");
+    let offset = ["GMT", "UTC", ""].into_iter().find_map(|prefix| typed.strip_prefix(prefix))?;
+    let whole = offset.strip_suffix(":00").or(offset.strip_suffix("00").filter(|it| it.len() == 3));
+    let hours: i8 = whole.unwrap_or(offset).parse().ok()?;
+    (offset.starts_with(['+', '-']) && (-12..=14).contains(&hours)).then(|| {
+        format!(
+            "write \"Etc/GMT{:+}\", which is {hours:+} hours from UTC all year, or a city's IANA \
+             name for daylight saving time",
+            -hours
+        )
+    })
+}
+
+/// The zones of this city, unless the name puts it into another region.
+fn cities(typed: &str) -> Option<String> {
+    let names = Vec::from_iter(TimeZoneDatabase::bundled().available().map(|it| it.to_string()));
+    let region = typed.split_once('/').map(|(region, _)| format!("{region}/"));
+    let is_in = |name: &str, region: &str| name.to_ascii_uppercase().starts_with(region);
+    let region = region.filter(|region| names.iter().any(|name| is_in(name, region)));
+    let city =
+        typed.rsplit('/').next().filter(|city| !city.starts_with("GMT") || *city == "GMT")?;
+    let found = names.iter().filter(|name| {
+        name.rsplit('/').next().is_some_and(|last| last.eq_ignore_ascii_case(city))
+            && region.as_ref().is_none_or(|region| is_in(name, region))
+    });
+    let found = Vec::from_iter(found.map(|name| format!("{name:?}")));
+    (!found.is_empty()).then(|| format!("write {}", found.join(" or ")))
+}

@@ -1,5 +1,5 @@
-//! Validates cron expressions. `fence-macros` compiles this file too, through a symbolic link, so
-//! literals and run-time values get the same checks and messages.
+//! Validates cron expressions. Both `fence-runtime` and `fence-macros` have this file, so that
+//! literals and run-time values get the same checks and messages. A test keeps the copies equal.
 //!
 //! What croner rejects but has one meaning is rewritten. That form is stored, and older releases
 //! can read it, except for `L-n`.

@@ -1,5 +1,5 @@
-//! The text form of the option `starts`. `fence-macros` links to this file, so that a literal and a
-//! value get the same error.
+//! The text form of the option `starts`. Both `fence-runtime` and `fence-macros` have this file, so
+//! that a literal and a value get the same error. A test keeps the copies equal.
 
 /// Returns the date and time as `2027-03-01T00:00:00`, and the UTC offset in seconds if the text
 /// has one.

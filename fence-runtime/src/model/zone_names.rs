@@ -1,4 +1,5 @@
-//! Validates time zone names. `fence-macros` compiles this file too, through a symbolic link.
+//! Validates time zone names. Both `fence-runtime` and `fence-macros` have this file, so that a
+//! literal and a value get the same error. A test keeps the copies equal.
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
