@@ -96,8 +96,9 @@ fn macro_folders_use_only_earlier_folders() {
 #[test]
 fn lines_are_at_most_100_columns_wide() {
     let here = root();
-    let mut paths: Vec<_> =
-        ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(|name| here.join(name)).into();
+    let mut paths: Vec<_> = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"]
+        .map(|name| here.join(name))
+        .into();
     for folder in ["fence-macros", "fence-runtime", "examples", "migrations", "tests"] {
         paths.extend(files(&here.join(folder)));
     }

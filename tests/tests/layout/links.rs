@@ -44,8 +44,8 @@ fn is_markdown(path: &Path) -> bool {
 
 #[test]
 fn links_lead_to_files_and_headings() {
-    let places =
-        "README.md CHANGELOG.md CONTRIBUTING.md fence-runtime/docs examples migrations tests";
+    let places = "README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md fence-runtime/docs examples \
+                  migrations tests";
     let pages = places.split(' ').flat_map(|place| files(&root().join(place)));
     let mut dead = Vec::new();
     for page in pages.filter(|page| is_markdown(page)) {
