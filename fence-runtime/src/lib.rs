@@ -119,7 +119,7 @@ mod text;
 mod tx;
 
 pub use admin::{Admin, LeaseStatus, Revocation};
-pub use backend::{Backend, Isolation, Outcome};
+pub use backend::{Backend, FORMAT, Isolation, Outcome};
 pub use error::{Error, ErrorKind};
 #[allow(deprecated)]
 pub use fence::resolve::Resolve;

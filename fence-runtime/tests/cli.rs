@@ -50,3 +50,10 @@ fn completions_need_no_database() {
         assert!(String::from_utf8(script).unwrap().contains("raise-floor"), "{shell}");
     }
 }
+
+#[test]
+fn the_version_names_the_format() {
+    let output = fence("", "--version").output().unwrap();
+    let expected = format!("fence {} (format 6)\n", env!("CARGO_PKG_VERSION"));
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);
+}

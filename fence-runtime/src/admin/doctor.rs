@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     backend::{
-        Backend, Migrations, Problems, Tables,
+        Backend, Format, Migrations, Problems, Tables,
         doctor::{self, ConnectionLimit, Diagnostics},
         optional::{GENERATIONS, HISTORY, REQUESTS, STATE, STEPS},
     },
@@ -29,6 +29,10 @@ pub struct Diagnosis {
     pub warnings: Vec<String>,
     /// The full name of the lease table, if its location could be determined.
     pub lease_table: Option<String>,
+    /// The format of the tables. Those of a later release also have every earlier format, so this
+    /// is at most [`FORMAT`](crate::FORMAT). `None` if there are no tables, if they are too new for
+    /// this release, or if the server hides some from this login.
+    pub table_format: Option<u64>,
     /// The fastest of several round trips to the server.
     pub round_trip: Option<Duration>,
     /// How many more connections this login can open. `None` on SQLite, or if unknown.
@@ -90,10 +94,22 @@ async fn risks<DB: Backend>(
     found.warnings.extend(DB::Protocol::risky_privilege(conn).await?);
     found.note_limits(&doctor::connection_limits::<DB::Protocol>(conn).await?, needed);
     let Some(tables) = tables else { return Ok(()) };
+    let format = Format::read::<DB::Protocol>(conn, tables).await?;
+    found.table_format = format.number::<DB::Protocol>(conn, tables).await?;
+    if found.table_format.is_none() && format.usable && format.reject_newer(tables).is_ok() {
+        found.warn(
+            "the format of the tables is unknown, because the server hides tables from a login \
+             without privileges on them. Run this check as the owner of the tables to see it",
+        );
+    }
     found.note_others(&doctor::other_lease_tables::<DB::Protocol>(conn, tables).await?);
     if DB::Protocol::has_column(conn, tables, "fenced_job_leases", "lease_name").await? {
         for table in [GENERATIONS, STATE, REQUESTS, HISTORY, STEPS] {
-            let unusable = table.check::<DB::Protocol>(conn, tables).await?.err();
+            let unusable = match found.table_format {
+                // MySQL would report a missing privilege, and reject the GRANT that fixes it.
+                Some(2) => Some(table.missing(tables)),
+                _ => table.check::<DB::Protocol>(conn, tables).await?.err(),
+            };
             found.warnings.extend(unusable.map(|error| error.to_string()));
         }
     }

@@ -1,10 +1,13 @@
 //! Which format the tables have, and whether this release may use them.
 
-use super::{Conn, Migrations, Tables};
+use super::{
+    Conn, Migrations, Protocol, Tables,
+    optional::{GENERATIONS, STATE, STEPS},
+};
 use crate::error::{Error, ErrorKind};
 
-/// The format that this release writes.
-const FORMAT: u64 = 6;
+/// The format of the tables that this release creates. See [Upgrading](crate::manual::upgrading).
+pub const FORMAT: u64 = 6;
 /// Precedes the number in the schema's note. Formats 1 and 2 have no note.
 const NOTE: &str = "fence: oldest compatible format ";
 
@@ -30,6 +33,31 @@ impl Format {
                 && P::has_column(conn, tables, "fenced_job_done", "work_key").await?,
             oldest_compatible: P::format_note(conn, tables).await?.as_deref().and_then(number_in),
         })
+    }
+
+    /// The newest format, up to [`FORMAT`], whose migrations have been applied. `None` if there are
+    /// no tables, if they are too new for this release, or if the server hides one from this login.
+    pub(crate) async fn number<P: Protocol>(
+        self,
+        conn: &mut Conn<P>,
+        tables: &Tables,
+    ) -> Result<Option<u64>, sqlx::Error> {
+        if self.reject_newer(tables).is_err() {
+            return Ok(None);
+        }
+        if !self.usable {
+            return Ok(self.unconverted.then_some(1));
+        }
+        let has_note = self.oldest_compatible.is_some();
+        for (format, added) in [(6, STEPS), (5, STATE), (4, GENERATIONS)] {
+            match added.exists::<P>(conn, tables).await? {
+                Some(true) => return Ok(Some(format)),
+                None if has_note => return Ok(None),
+                // Format 3 adds the note, so a schema without it hides no later table.
+                Some(false) | None => {}
+            }
+        }
+        Ok(Some(if has_note { 3 } else { 2 }))
     }
 
     pub(crate) fn reject_newer(self, tables: &Tables) -> Result<(), Error> {

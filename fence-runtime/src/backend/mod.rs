@@ -42,7 +42,7 @@ mod sqlite;
 
 pub(crate) use driver::{Conn, Driver};
 pub(crate) use errors::Errors;
-#[cfg(feature = "migrate")]
+pub use format::FORMAT;
 pub(crate) use format::Format;
 pub(crate) use lease::{Asked, Claim, Identity, LeaseRow, Renewal, Wanted};
 pub(crate) use leases::Leases;

@@ -151,6 +151,25 @@ async fn a_transaction_pooler() {
 }
 
 #[tokio::test]
+async fn it_prints_the_version_and_both_formats() {
+    let (db, version) = (sqlite().await.unwrap(), env!("CARGO_PKG_VERSION"));
+    let facts = |code| {
+        let text = fence(db.url(), "doctor", code).stdout;
+        let json = fence(db.url(), "doctor --json", code).json();
+        assert_eq!((&json["version"], &json["format"]), (&version.into(), &6.into()));
+        let text = Vec::from_iter(text.split_whitespace()).join(" ");
+        assert!(text.starts_with(&format!("Version {version} (format 6) ")), "{text}");
+        let (_, rest) = text.split_once("Table format ").unwrap();
+        format!("{}, {}", rest.split_once(" Round trip").unwrap().0, json["table_format"])
+    };
+    assert_eq!(facts(1), "unknown, null");
+    db.sql(format_2("sqlite")).await;
+    assert_eq!(facts(0), "2, 2");
+    fence(db.url(), "migrate", 0);
+    assert_eq!(facts(0), "6 or later, 6");
+}
+
+#[tokio::test]
 async fn a_broken_sqlite_file() {
     let db = fence_tests::servers::SqliteRollbackDb::open().await.unwrap();
     db.sql(

@@ -45,6 +45,22 @@ impl Table {
         self.explain::<P>(tables, &error).map(Err).ok_or(error)
     }
 
+    /// `None` if that is unknown: MySQL and MariaDB hide a table from a user without privileges.
+    pub(crate) async fn exists<P: Protocol>(
+        self,
+        conn: &mut Conn<P>,
+        tables: &Tables,
+    ) -> sqlx::Result<Option<bool>> {
+        if P::has_column(conn, tables, self.name, "lease_name").await? {
+            return Ok(Some(true));
+        }
+        match self.only("SELECT").probe::<P>(conn, tables).await {
+            Err(error) if P::is_missing_table(&error) => Ok(Some(false)),
+            Err(error) if P::is_denied(&error) => Ok(None),
+            probed => probed.map(|()| Some(true)),
+        }
+    }
+
     /// EXPLAIN checks a statement's privileges without running it.
     async fn probe<P: Protocol>(self, conn: &mut Conn<P>, tables: &Tables) -> sqlx::Result<()> {
         let name = tables.name(self.name);
@@ -64,20 +80,27 @@ impl Table {
         tables: &Tables,
         error: &sqlx::Error,
     ) -> Option<Error> {
+        if P::is_missing_table(error) {
+            return Some(self.missing(tables));
+        }
         let (Self { migration, needed_for, privileges, .. }, name) = (self, tables.name(self.name));
-        let message = match P::is_missing_table(error) {
-            true => format!(
-                "there is no table {name}. To use {needed_for}, apply migration {migration}: build \
-                 with `.migrate()`, run `fence migrate`, or use the SQL from \
-                 `fence_runtime::migrate::steps`"
-            ),
-            // MySQL also reports this for a table that does not exist.
-            false => format!(
-                "this role may not use table {name} from migration {migration}. To use \
-                 {needed_for}, run `GRANT {privileges} ON {name} TO …`"
-            ),
-        };
-        is_unusable::<P>(error).then(|| Error::new(ErrorKind::Schema, message))
+        // MySQL also reports this for a table that does not exist.
+        let message = format!(
+            "this role may not use table {name} from migration {migration}. To use {needed_for}, \
+             run `GRANT {privileges} ON {name} TO …`"
+        );
+        P::is_denied(error).then(|| Error::new(ErrorKind::Schema, message))
+    }
+
+    /// The error that names the migration which creates this table.
+    pub(crate) fn missing(self, tables: &Tables) -> Error {
+        let (Self { migration, needed_for, .. }, name) = (self, tables.name(self.name));
+        let message = format!(
+            "there is no table {name}. To use {needed_for}, apply migration {migration}: build \
+             with `.migrate()`, run `fence migrate`, or use the SQL from \
+             `fence_runtime::migrate::steps`"
+        );
+        Error::new(ErrorKind::Schema, message)
     }
 }
 

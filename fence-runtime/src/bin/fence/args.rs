@@ -1,15 +1,22 @@
 //! The commands and their options. The doc comments are the help text.
 
-use std::{net::SocketAddr, num::NonZeroUsize, time::Duration};
+use std::{net::SocketAddr, num::NonZeroUsize, sync::LazyLock, time::Duration};
 
 use clap::{Args, Parser, Subcommand};
-use fence_runtime::admin::{Health, HistoryOutcome};
+use fence_runtime::{
+    FORMAT,
+    admin::{Health, HistoryOutcome},
+};
 use jiff::tz::TimeZone;
 
 use crate::{
     action_args::{Action, JobAction},
     time::parse_duration,
 };
+
+/// What `--version` and `doctor` print.
+pub(crate) static VERSION: LazyLock<String> =
+    LazyLock::new(|| format!("{} (format {FORMAT})", env!("CARGO_PKG_VERSION")));
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,7 +32,7 @@ Exit codes:
 
 /// Inspect and control fenced jobs
 #[derive(Parser)]
-#[command(name = "fence", version, after_help = EXAMPLES)]
+#[command(name = "fence", version = VERSION.as_str(), after_help = EXAMPLES)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,

@@ -1,10 +1,10 @@
 //! `migrate`, `protect` and `doctor`.
 
-use fence_runtime::Protect;
+use fence_runtime::{FORMAT, Protect};
 use serde_json::json;
 
 use crate::{
-    args::{DoctorArgs, MigrateArgs, ProtectArgs},
+    args::{DoctorArgs, MigrateArgs, ProtectArgs, VERSION},
     database::{Database, Setup, call},
     exit::{Exit, Result, hint},
     output::{Report, count, table},
@@ -86,8 +86,15 @@ fn lines(script: &str) -> Vec<String> {
 
 pub(crate) async fn doctor(db: &Database<'_>, args: DoctorArgs) -> Result<Report> {
     let found = db.doctor(Setup { receipts: args.receipts, ..Setup::default() }).await?;
+    let table_format = match found.table_format {
+        Some(FORMAT) => format!("{FORMAT} or later"),
+        Some(older) => older.to_string(),
+        None => "unknown".to_owned(),
+    };
     let facts = [
+        ("Version", Some(VERSION.clone())),
         ("Lease table", found.lease_table.clone()),
+        ("Table format", Some(table_format)),
         ("Round trip", found.round_trip.map(|time| format!("{time:.1?}"))),
         ("Free connections", found.free_connections.map(|free| free.to_string())),
     ];
@@ -104,7 +111,10 @@ pub(crate) async fn doctor(db: &Database<'_>, args: DoctorArgs) -> Result<Report
         _ => format!("{}, {}.", count(errors, "error"), count(warnings, "warning")),
     });
     let json = json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "format": FORMAT,
         "lease_table": found.lease_table,
+        "table_format": found.table_format,
         "round_trip_seconds": found.round_trip.map(|time| time.as_secs_f64()),
         "free_connections": found.free_connections,
         "errors": found.errors,

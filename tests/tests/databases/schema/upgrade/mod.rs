@@ -1,6 +1,7 @@
 //! Databases that another release wrote, and databases that were copied or renamed.
 
 mod copies;
+mod doctor;
 mod format_5;
 mod formats;
 mod future;
