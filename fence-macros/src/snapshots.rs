@@ -51,6 +51,16 @@ fn every_option() {
 }
 
 #[test]
+fn former_names() {
+    check(
+        "former_names",
+        FENCED_JOB,
+        r#"lease = "a", every = "1d", renamed_from = ["bill", "invoice"]"#,
+        "async fn charge(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> { Ok(()) }",
+    );
+}
+
+#[test]
 fn each_piece_of_work_once() {
     check(
         "each_piece_of_work_once",

@@ -73,10 +73,19 @@ fn place(job: &Job, placeholder: &str, span: Span) -> Option<TokenStream> {
 }
 
 pub(super) fn work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
-    let Policy { name, catch_up, backoff, max_attempts, required, starts, start_within } =
-        &job.options.policy;
+    let Policy {
+        name,
+        renamed_from,
+        catch_up,
+        backoff,
+        max_attempts,
+        required,
+        starts,
+        start_within,
+    } = &job.options.policy;
     let mut calls = TokenStream::new();
     calls.extend(name.as_ref().map(|name| quote!(.name(#name))));
+    calls.extend(renamed_from.iter().map(|(name, _)| quote!(.renamed_from(#name))));
     calls.extend(catch_up.map(|count| quote!(.catch_up(#count))));
     calls.extend(max_attempts.map(|count| quote!(.max_attempts(#count))));
     if let Some((first, cap)) = *backoff {

@@ -38,6 +38,7 @@ impl Job {
         let options = JobOptions::parse(args, is_method, errors);
         errors.append(item_errors);
         let mut item = item?;
+        options.policy.check_former_names(&item.sig.ident, errors);
         let Some((context, returns)) = check(&item.sig, errors) else {
             return Err(item.into_token_stream());
         };

@@ -50,6 +50,7 @@ const JOB_OPTIONS: &[&str] = &[
     "starts",
     "start_within",
     "name",
+    "renamed_from",
     "backoff",
     "max_attempts",
     "generation",

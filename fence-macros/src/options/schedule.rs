@@ -1,9 +1,10 @@
 //! The options for schedules and retries: `cron`, `tz`, `catch_up`, `required`, `starts`,
-//! `start_within`, `name`, `backoff` and `max_attempts`. The limits are the runtime's.
+//! `start_within`, `name`, `renamed_from`, `backoff` and `max_attempts`. The limits are the
+//! runtime's.
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use syn::{Expr, ExprLit, Lit, parse_quote};
+use syn::{Expr, ExprLit, Ident, Lit, parse_quote};
 
 use super::{
     Work,
@@ -12,15 +13,21 @@ use super::{
     key_value::{Entries, Entry},
     lease::string,
 };
-use crate::diag::{self, Errors};
+use crate::{
+    diag::{self, Errors},
+    names,
+};
 
 const MAX_CATCH_UP: u32 = 100;
 const MAX_NAME_BYTES: usize = 100;
+const MAX_FORMER_NAMES: usize = 20;
 const DEFAULT_CAP: Duration = Duration::from_hours(1);
 
 /// The options that become calls of `Work`'s builder methods.
 pub(crate) struct Policy {
     pub(crate) name: Option<String>,
+    /// Each name, and the literal at which its errors point.
+    pub(crate) renamed_from: Vec<(String, Expr)>,
     pub(crate) catch_up: Option<u32>,
     /// The first delay and the cap.
     pub(crate) backoff: Option<(Duration, Duration)>,
@@ -41,6 +48,8 @@ impl Policy {
     pub(super) fn parse(options: &mut Entries, is_method: bool, errors: &mut Errors) -> Self {
         let has_schedule = options.has("cron") || options.has("every");
         let name = take(options, "name", errors, name);
+        let renamed_from = options.take("renamed_from").map(|it| former_names(&it.value, errors));
+        let renamed_from = renamed_from.unwrap_or_default();
         let catch_up = take(options, "catch_up", errors, |value| match has_schedule {
             true => number(value, 0..=MAX_CATCH_UP)
                 .ok_or_else(|| format!("must be an integer literal from 0 to {MAX_CATCH_UP}")),
@@ -74,7 +83,15 @@ impl Policy {
         let start_within = start_within.and_then(|value| {
             delay(&value).map_err(|it| errors.push(&value, format!("`start_within` {it}"))).ok()
         });
-        Self { name, catch_up, backoff, max_attempts, required, starts, start_within }
+        Self { name, renamed_from, catch_up, backoff, max_attempts, required, starts, start_within }
+    }
+
+    /// The job's own name is `name`, or else that of its function.
+    pub(crate) fn check_former_names(&self, function: &Ident, errors: &mut Errors) {
+        let own = self.name.clone().unwrap_or_else(|| names::plain(function));
+        for (_, value) in self.renamed_from.iter().filter(|(name, _)| *name == own) {
+            errors.push(value, "`renamed_from` has the job's own name: list only former names");
+        }
     }
 
     /// The values that may use the job's parameters.
@@ -154,6 +171,31 @@ fn name(value: &Expr) -> Result<String, String> {
     } else {
         Ok(name)
     }
+}
+
+/// Parses `"old"` or `["a", "b"]`.
+fn former_names(value: &Expr, errors: &mut Errors) -> Vec<(String, Expr)> {
+    let values = match value {
+        Expr::Group(group) => return former_names(&group.expr, errors),
+        Expr::Array(array) => Vec::from_iter(&array.elems),
+        _ => vec![value],
+    };
+    if !(1..=MAX_FORMER_NAMES).contains(&values.len()) {
+        let found = values.len();
+        errors
+            .push(value, format!("`renamed_from` has {found} names: list 1 to {MAX_FORMER_NAMES}"));
+    }
+    let mut names: Vec<(String, Expr)> = Vec::new();
+    for value in values {
+        match name(value) {
+            Ok(name) if names.iter().any(|(earlier, _)| *earlier == name) => {
+                errors.push(value, format!("`renamed_from` has {name:?} twice: remove one"));
+            }
+            Ok(name) => names.push((name, value.clone())),
+            Err(mistake) => errors.push(value, format!("`renamed_from` {mistake}")),
+        }
+    }
+    names
 }
 
 fn backoff(value: &Expr) -> Result<(Duration, Duration), String> {

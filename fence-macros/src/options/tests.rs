@@ -36,8 +36,8 @@ fn every_mistake_has_its_own_words() {
             "lease = \"a\", frequency = \"1s\"",
             "unknown option `frequency`; expected `lease`, `ttl`, `renew`, `wait`, \
              `max_runtime`, `on_lost`, `once`, `every`, `offset`, `cron`, `tz`, `catch_up`, \
-             `required`, `starts`, `start_within`, `name`, `backoff`, `max_attempts`, \
-             `generation` or `crate`",
+             `required`, `starts`, `start_within`, `name`, `renamed_from`, `backoff`, \
+             `max_attempts`, `generation` or `crate`",
         ),
         ("lease = \"a\", lease = \"b\"", "duplicate option `lease`: remove one"),
         ("lease", "`lease` needs a value: write `lease = \"…\"`"),
@@ -205,5 +205,43 @@ fn mistakes_in_what_is_due_name_their_fix() {
     }
     for option in [r#"starts = "2027-03-01""#, r#"start_within = "2h""#, "required = true"] {
         assert!(mistakes(&format!(r#"lease = "a", {option}"#))[0].contains("requires"), "{option}");
+    }
+}
+
+#[test]
+fn former_names_are_checked_like_a_name() {
+    let of = |value: &str| mistakes(&format!(r#"lease = "a", renamed_from = {value}"#));
+    let list = |count| format!("{:?}", Vec::from_iter((0..count).map(|at| format!("job{at}"))));
+    for value in [r#""old""#, r#"["old"]"#, r#"["a", "b",]"#, &list(20)] {
+        assert_eq!(of(value), [""; 0], "{value}");
+    }
+    for (value, message) in [
+        ("old", "must be a string literal"),
+        (r#"["a", b]"#, "must be a string literal"),
+        (r#""""#, "has 0 bytes: use 1 to 100"),
+        (&format!("{:?}", "x".repeat(101)), "has 101 bytes"),
+        (r#"["a", " b"]"#, "white space at an end"),
+        (r#""bill:{tenant}""#, "is not a template"),
+        (r#"["a", "a"]"#, r#"has "a" twice"#),
+        ("[]", "has 0 names: list 1 to 20"),
+        (&list(21), "has 21 names: list 1 to 20"),
+    ] {
+        let found = of(value);
+        assert!(found.len() == 1 && found[0].contains(message), "{value}: {found:?}");
+    }
+}
+
+#[test]
+fn a_former_name_is_not_the_jobs_own() {
+    for (args, function, expected) in [
+        (r#"renamed_from = "bill""#, "bill", 1),
+        (r#"renamed_from = ["a", "match"]"#, "r#match", 1),
+        (r#"name = "bill", renamed_from = "bill""#, "charge", 1),
+        (r#"name = "charge", renamed_from = "bill""#, "bill", 0),
+    ] {
+        let options = JobOptions::parse(args.parse().unwrap(), false, &mut Errors::default());
+        let mut errors = Errors::default();
+        options.policy.check_former_names(&syn::parse_str(function).unwrap(), &mut errors);
+        assert_eq!(errors.messages().len(), expected, "{args}");
     }
 }

@@ -281,6 +281,8 @@ mod options {
     mod placeholder_in_a_pattern;
     #[path = "placeholders-side-by-side.rs"]
     mod placeholders_side_by_side;
+    #[path = "renamed-from.rs"]
+    mod renamed_from;
     #[path = "renew-too-seldom.rs"]
     mod renew_too_seldom;
     #[path = "renew-without-ttl.rs"]
