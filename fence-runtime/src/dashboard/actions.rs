@@ -69,6 +69,11 @@ impl Dashboard {
         if matches!(action, Action::Retry | Action::Dismiss) {
             facts.work = Some(self.source.unfinished(&link.selector()?).await?);
         }
+        if action == Action::Retry {
+            let jobs = self.source.jobs(&link.selector()?).await?.jobs.into_iter();
+            let others = jobs.filter(|it| it.unfinished > 0 && it.job != link.job);
+            facts.later_names = others.filter_map(|it| it.job).collect();
+        }
         Ok(pages::confirm::page(view, action, &facts))
     }
 

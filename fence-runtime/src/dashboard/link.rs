@@ -59,6 +59,7 @@ pub(super) enum Notice {
     Revoked,
     Draining,
     Retired,
+    NotRetired,
     JobPaused,
     JobResumed,
     Retried,

@@ -127,7 +127,8 @@ async fn perform<DB: Backend>(admin: &Admin<DB>, command: &Command) -> Result<No
             admin.retire(lease, job, reason).await.and(Ok(Notice::Retired))
         }
         (Action::Retire, None, Some(_)) => {
-            admin.retire_selected(selector, reason, |_| ()).await.and(Ok(Notice::Retired))
+            let count = admin.retire_selected(selector, reason, |_| ()).await?;
+            Ok(if count == 0 { Notice::NotRetired } else { Notice::Retired })
         }
         (Action::Trigger, Some(lease), job) => {
             admin.trigger(lease, job, reason).await.and(Ok(Notice::Requested))

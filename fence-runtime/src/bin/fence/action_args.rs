@@ -32,7 +32,7 @@ pub(crate) enum JobAction {
     },
     /// End a pause
     Resume(PauseArgs),
-    /// Stop reporting a job that was removed or renamed, or given-up work of a lease
+    /// Stop reporting a job that was removed, or given-up work of a lease
     Retire(Selection),
 }
 
@@ -46,6 +46,9 @@ pub(crate) enum Action {
         job: JobTarget,
         /// A work key from `fence history`, or a unique prefix such as 2027-03-02
         key: String,
+        /// Delete its step records first, so that committed steps run again; also takes once work
+        #[arg(long)]
+        afresh: bool,
     },
     /// Take a lease from its holder
     Revoke(RevokeArgs),

@@ -1,8 +1,8 @@
 //! The commands that act on one lease only.
 
 use fence_runtime::{
-    LeaseName, Revocation,
-    admin::{Health, LeaseReport, PastOccurrence, Request, StatusQuery},
+    ErrorKind, LeaseName, Revocation,
+    admin::{Health, LeaseReport, PastOccurrence, Request, Selector, StatusQuery, UnfinishedQuery},
 };
 use jiff::tz::TimeZone;
 use serde_json::json;
@@ -13,9 +13,12 @@ use crate::{
     exit::{Exit, Result},
     output::{Report, log, table},
     prompt::confirm,
-    suggest::{known_lease, unknown_lease},
+    suggest::{checked_lease, if_migrated, known_lease, unknown_lease},
     time::Clock,
 };
+
+/// For a confirmation without the lease's status.
+const ANY_LOSER: &str = "A run that holds it loses it";
 
 pub(crate) async fn run(admin: &AnyAdmin, action: &Action, zone: &TimeZone) -> Result<Report> {
     let report = match action {
@@ -23,19 +26,21 @@ pub(crate) async fn run(admin: &AnyAdmin, action: &Action, zone: &TimeZone) -> R
             let (name, before) = &known_lease(admin, &target.lease).await?;
             requested(&call!(admin, trigger(name, job.as_deref(), &target.reason))?, before)
         }
-        Action::Rerun { job, key } => rerun(admin, job, key, zone).await?,
+        Action::Rerun { job, key, afresh: false } => rerun(admin, job, key, zone).await?,
+        Action::Rerun { job, key, afresh: true } => rerun_afresh(admin, job, key, zone).await?,
         Action::Revoke(RevokeArgs { target: Target { lease, reason, yes }, wait }) => {
-            let (name, before) = &known_lease(admin, lease).await?;
+            let (name, before) = &checked_lease(admin, lease).await?;
             if !yes {
-                confirm(&format!("This revokes {lease}. {}.", loser(Some(before)))).await?;
+                let loser = before.as_ref().map_or(ANY_LOSER.into(), |it| loser(Some(it)));
+                confirm(&format!("This revokes {lease}. {loser}.")).await?;
             }
             revoked(lease, call!(admin, revoke(name, *wait, reason))?)
         }
         Action::RaiseFloor { revoke: RevokeArgs { target, wait }, floor, create } => {
             let Target { lease, reason, yes } = target;
             let name = &LeaseName::new(lease.clone())?;
-            let before = call!(admin, lease(name))?;
-            if before.is_none() && !create {
+            let before = if_migrated(call!(admin, lease(name)))?;
+            if matches!(before, Some(None)) && !create {
                 let mut failure = unknown_lease(admin, lease).await;
                 failure.message += " If a restore has lost it, add --create.";
                 return Err(failure);
@@ -43,9 +48,14 @@ pub(crate) async fn run(admin: &AnyAdmin, action: &Action, zone: &TimeZone) -> R
             if !yes {
                 let effect =
                     format!("This revokes {lease} and raises its token to at least {floor}");
-                confirm(&format!("{effect}. {}.", loser(before.as_ref()))).await?;
+                let loser = before.as_ref().map_or(ANY_LOSER.into(), |it| loser(it.as_ref()));
+                confirm(&format!("{effect}. {loser}.")).await?;
             }
-            revoked(lease, call!(admin, create_with_floor(name, *floor, *wait, reason))?)
+            let revocation = match before.is_some() || *create {
+                true => call!(admin, create_with_floor(name, *floor, *wait, reason))?,
+                false => call!(admin, raise_floor(name, *floor, *wait, reason))?,
+            };
+            revoked(lease, revocation)
         }
     };
     Ok(recorded(admin, report).await)
@@ -72,21 +82,71 @@ async fn rerun(admin: &AnyAdmin, job: &JobTarget, key: &str, zone: &TimeZone) ->
     let JobTarget { target: Target { lease, reason, yes }, job } = job;
     let (name, before) = &known_lease(admin, lease).await?;
     let found = call!(admin, occurrence(name, job.as_deref(), key))?;
-    let PastOccurrence { job, work_key, period_start, period_end, last_outcome, .. } = &found;
-    let period = Clock { now: before.now, zone }.range(*period_start, *period_end);
-    let fields = [("Work key", work_key), ("Period", &period), ("Last outcome", last_outcome)];
-    table(fields.map(|(label, value)| [label.to_owned(), value.clone()]))
-        .iter()
-        .for_each(|it| log(it));
-    if found.has_succeeded {
-        log("warning: it had succeeded, so a rerun repeats its effects. `fence retry` never does");
-    }
+    show_occurrence(&found, &Clock { now: before.now, zone });
+    let PastOccurrence { job, work_key, .. } = &found;
     if !yes {
         confirm(&format!("This runs {job} on {lease} again for that period.")).await?;
     }
     let mut report = requested(&call!(admin, rerun(name, Some(job), work_key, reason))?, before);
     report.json["occurrence"] = json!(found);
     Ok(report)
+}
+
+async fn rerun_afresh(
+    admin: &AnyAdmin,
+    job: &JobTarget,
+    key: &str,
+    zone: &TimeZone,
+) -> Result<Report> {
+    let JobTarget { target: Target { lease, reason, yes }, job } = job;
+    let (name, before) = &known_lease(admin, lease).await?;
+    // `once` work has no occurrence. If the key is wrong, the request says so.
+    let found = match call!(admin, occurrence(name, job.as_deref(), key)) {
+        Err(error) if error.kind() == ErrorKind::Config => None,
+        found => Some(found?),
+    };
+    match &found {
+        Some(found) => show_occurrence(found, &Clock { now: before.now, zone }),
+        None => show_once(admin, name, key).await?,
+    }
+    let job = found.as_ref().map(|it| it.job.as_str()).or(job.as_deref());
+    let key = found.as_ref().map_or(key, |it| it.work_key.as_str());
+    if !yes {
+        confirm(&format!(
+            "This deletes the step records of {key} on {lease}, and runs it from the start. Steps \
+             that it has committed run again, so undo their writes first."
+        ))
+        .await?;
+    }
+    let mut report = requested(&call!(admin, rerun_afresh(name, job, key, reason))?, before);
+    report.json["occurrence"] = json!(found);
+    Ok(report)
+}
+
+fn show_occurrence(found: &PastOccurrence, clock: &Clock<'_>) {
+    let PastOccurrence { work_key, period_start, period_end, last_outcome, .. } = found;
+    let period = clock.range(*period_start, *period_end);
+    show(&[("Work key", work_key), ("Period", &period), ("Last outcome", last_outcome)]);
+    if found.has_succeeded {
+        log("warning: it had succeeded, so a rerun repeats its effects. `fence retry` never does");
+    }
+}
+
+async fn show_once(admin: &AnyAdmin, lease: &LeaseName, key: &str) -> Result<()> {
+    let query = UnfinishedQuery::from(Selector::all().lease(lease).key(key).with_dismissed());
+    match call!(admin, unfinished(&query))?.work.pop() {
+        Some(work) => {
+            let outcome = work.last_error.as_deref().unwrap_or("-");
+            show(&[("Job", &work.job), ("Work key", key), ("Last outcome", outcome)]);
+        }
+        None => log(&format!("note: {key:?} names no past occurrence, and no unfinished work")),
+    }
+    Ok(())
+}
+
+fn show(fields: &[(&str, &str)]) {
+    let rows = fields.iter().map(|&(label, value)| [label.to_owned(), value.to_owned()]);
+    table(rows).iter().for_each(|line| log(line));
 }
 
 fn requested(request: &Request, before: &LeaseReport) -> Report {

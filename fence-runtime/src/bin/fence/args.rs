@@ -246,6 +246,15 @@ pub(crate) struct MigrateArgs {
     /// Create the SQLite file if it does not exist
     #[arg(long, conflicts_with = "print")]
     pub(crate) create: bool,
+    /// Return to format 6, for release 0.2 or older; stop the newer replicas first
+    #[arg(long, conflicts_with_all = ["print", "create"])]
+    pub(crate) rollback: bool,
+    /// Roll back without asking for confirmation
+    #[arg(long, short, requires = "rollback", conflicts_with_all = ["print", "create"])]
+    pub(crate) yes: bool,
+    /// Only show what a rollback would lose
+    #[arg(long, requires = "rollback", conflicts_with_all = ["print", "create"])]
+    pub(crate) dry_run: bool,
 }
 
 #[derive(Args)]

@@ -51,19 +51,26 @@ async fn preview(
 
 pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -> Result<Report> {
     let WorkSelection { selection, filter, .. } = &args.work;
-    let selector = &narrow(admin, select(admin, selection).await?, filter, zone).await?;
+    let listed = narrow(admin, select(admin, selection).await?, filter, zone).await?;
+    let names_one_unit = selection.lease.is_some() && filter.key.is_some();
+    let selector = &if names_one_unit { listed.clone().with_dismissed() } else { listed.clone() };
     // More work may be listed while the operator reads.
     let total = loop {
         let total = match preview(admin, selector, selection, zone).await? {
             Ok(summary) => summary.total,
             Err(report) => return Ok(report),
         };
+        if total > 0 {
+            note_other_names(admin, selector, selection).await?;
+        }
+        if names_one_unit && count(admin, &listed).await? < total {
+            log("note: the work with that key was dismissed. It continues after its last step");
+        }
         if total == 0 || selection.yes {
             break total;
         }
         confirm(&format!("This retries {}.", units(total))).await?;
-        let all = UnfinishedQuery::from(selector.clone()).limit(1);
-        if call!(admin, unfinished(&all))?.total <= total {
+        if count(admin, selector).await? <= total {
             break total;
         }
         log("warning: more work has become unfinished meanwhile");
@@ -103,6 +110,23 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
     Ok(Report::new(report.lines, json).exit_if(left.total > 0, Exit::CheckFailed))
 }
 
+async fn count(admin: &AnyAdmin, selector: &Selector) -> Result<u64> {
+    Ok(call!(admin, unfinished(&UnfinishedQuery::from(selector.clone()).limit(1)))?.total)
+}
+
+/// `--job` also selects by a former name, but the job runs under its latest one.
+async fn note_other_names(admin: &AnyAdmin, selector: &Selector, args: &Selection) -> Result<()> {
+    let Some(given) = &args.job else { return Ok(()) };
+    for it in call!(admin, jobs(selector))?.jobs {
+        // Dismissed work, which needs a lease, is not counted as unfinished.
+        let has_work = it.unfinished > 0 || args.lease.is_some();
+        if let Some(job) = it.job.filter(|job| has_work && job != given) {
+            log(&format!("note: the job that will run is {job}, which has replaced {given}"));
+        }
+    }
+    Ok(())
+}
+
 async fn warn_if_late(admin: &AnyAdmin, selector: &Selector) {
     if call!(admin, jobs(selector)).is_ok_and(|page| page.jobs.iter().any(|job| job.late > 0)) {
         log("warning: the job is overdue; check that a replica is running");
@@ -130,7 +154,7 @@ pub(crate) async fn dismiss(
             Err(report) => return Ok(report),
         };
     if total > 0 && !yes {
-        let steps = "Steps that it has committed stay committed, and a later run repeats them.";
+        let steps = "Steps that it has committed stay committed, and their records are kept.";
         confirm(&format!("This closes {} without running it. {steps}", units(total))).await?;
     }
     let (shown, reason) = (&selector.as_of(now), reason.as_deref().unwrap_or(""));

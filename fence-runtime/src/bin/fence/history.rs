@@ -1,6 +1,6 @@
 //! `history`.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, time::SystemTime};
 
 use fence_runtime::{
     LeaseName,
@@ -14,7 +14,7 @@ use crate::{
     database::{AnyAdmin, call},
     exit::{Exit, Result},
     output::{Report, table},
-    suggest::lease_or_job,
+    suggest::{if_migrated, lease_or_job},
     time::{Clock, duration},
 };
 
@@ -23,16 +23,17 @@ const FEW_LEASES: usize = 20;
 
 pub(crate) async fn run(admin: &AnyAdmin, args: HistoryArgs, zone: &TimeZone) -> Result<Report> {
     let (search, job) = lease_or_job(admin, args.lease.as_deref(), args.job.as_deref()).await?;
-    let matching = call!(admin, status(&StatusQuery::new().search(search).limit(FEW_LEASES)))?;
-    let clock = Clock { now: matching.now, zone };
+    let leases = StatusQuery::new().search(search).limit(FEW_LEASES);
+    let matching = if_migrated(call!(admin, status(&leases)))?;
+    let clock = Clock { now: matching.as_ref().map_or_else(SystemTime::now, |it| it.now), zone };
     let (query, limit) =
         (job.into_iter().fold(query(&args, &clock)?, HistoryQuery::job), args.limit.get());
     let exact = match LeaseName::new(search.to_owned()) {
-        Ok(name) => call!(admin, lease(&name))?,
+        Ok(name) => if_migrated(call!(admin, lease(&name)))?.flatten(),
         Err(_) => None,
     };
     let shows_lease = exact.is_none();
-    let few = Some(matching.leases).filter(|_| matching.next.is_none() && !search.is_empty());
+    let few = matching.filter(|it| it.next.is_none() && !search.is_empty()).map(|it| it.leases);
     let mut entries = Vec::new();
     if let Some(leases) = exact.map(|lease| vec![lease]).or(few) {
         for lease in leases {

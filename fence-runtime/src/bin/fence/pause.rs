@@ -1,6 +1,6 @@
 //! `pause` and `resume`.
 
-use fence_runtime::admin::Selector;
+use fence_runtime::admin::{LeaseReport, Selector};
 use serde_json::json;
 
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     database::{AnyAdmin, call},
     exit::Result,
     output::{Report, count, log},
-    suggest::{known_job, known_lease},
+    suggest::{checked_lease, known_job},
 };
 
 pub(crate) async fn pause(admin: &AnyAdmin, args: &PauseArgs, force: bool) -> Result<Report> {
@@ -17,10 +17,11 @@ pub(crate) async fn pause(admin: &AnyAdmin, args: &PauseArgs, force: bool) -> Re
     let runs = "Runs in progress continue; `fence revoke` ends one.";
     let line = match (lease, job) {
         (Some(lease), _) => {
-            let (name, before) = &known_lease(admin, lease).await?;
+            let (name, before) = &checked_lease(admin, lease).await?;
             call!(admin, pause(name, reason))?;
             let run = |it| format!(" The run on {it} continues; `fence revoke` ends it.");
-            format!("Paused {lease}.{}", holder(before).map(run).unwrap_or_default())
+            let run = before.as_ref().and_then(holder).map(run);
+            format!("Paused {lease}.{}", run.unwrap_or_default())
         }
         (None, Some(job)) => {
             if !force && let Err(mut failure) = known_job(admin, job).await {
@@ -30,7 +31,7 @@ pub(crate) async fn pause(admin: &AnyAdmin, args: &PauseArgs, force: bool) -> Re
             call!(admin, pause_unknown_job(job, reason))?;
             let rows = call!(admin, jobs(&Selector::all().job(job)));
             if rows.is_ok_and(|page| page.jobs.iter().any(|it| it.is_retired())) {
-                log("warning: this job is retired. If it was renamed, pause its new name too");
+                log("warning: this job is retired. If another job has replaced it, pause that too");
             }
             format!("Paused {job} on all its leases, including future ones. {runs}")
         }
@@ -46,12 +47,13 @@ pub(crate) async fn resume(admin: &AnyAdmin, args: &PauseArgs) -> Result<Report>
     let PauseArgs { lease, job, reason, .. } = args;
     let (subject, was_paused) = match (lease, job) {
         (Some(lease), _) => {
-            let (name, before) = &known_lease(admin, lease).await?;
-            let was_paused = before.lease.as_ref().is_some_and(|row| row.paused.is_some());
+            let (name, before) = &checked_lease(admin, lease).await?;
+            let is_paused = |it: &LeaseReport| it.lease.iter().any(|row| row.paused.is_some());
+            let was_paused = before.as_ref().is_none_or(is_paused);
             if was_paused {
                 call!(admin, resume(name, reason))?;
             }
-            if before.job_pause.is_some() {
+            if before.as_ref().is_some_and(|it| it.job_pause.is_some()) {
                 log("warning: its job, or everything, is paused too: see `fence jobs`");
             }
             (lease.as_str(), was_paused)

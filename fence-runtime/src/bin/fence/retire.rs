@@ -1,6 +1,6 @@
 //! `retire`.
 
-use fence_runtime::admin::{Selector, UnfinishedQuery};
+use fence_runtime::admin::{JobSummary, Selector, UnfinishedQuery};
 use jiff::tz::TimeZone;
 use serde_json::json;
 
@@ -18,18 +18,25 @@ use crate::{
 
 pub(crate) async fn run(admin: &AnyAdmin, args: &Selection, zone: &TimeZone) -> Result<Report> {
     let (selector, reason) = (&select(admin, args).await?, args.reason.as_deref().unwrap_or(""));
+    let mut page = call!(admin, jobs(selector))?;
+    if let Some(job) = &args.job {
+        // The selector also matches where the job has a later name, which is not retired.
+        let later: Vec<_> = page.jobs.extract_if(.., |it| it.job.as_ref() != Some(job)).collect();
+        if later.iter().any(|it| it.job.is_some()) && page.jobs.iter().all(|it| active(it) == 0) {
+            return Ok(renamed(args, job, &later));
+        }
+    }
     if let Some(lease) = args.lease.as_ref().filter(|_| !args.dry_run) {
         let report = of_lease(admin, lease, args.job.as_deref(), reason).await?;
         warn_of_unfinished(admin, selector).await;
         return Ok(recorded(admin, report).await);
     }
-    let mut page = call!(admin, jobs(selector))?;
     page.jobs.retain(|it| it.job.is_some() || args.lease.is_some());
-    let total: u64 = page.jobs.iter().map(|it| it.leases - it.retired).sum();
+    let total: u64 = page.jobs.iter().map(active).sum();
     let mut preview = jobs::lines(&page, zone);
     preview.push(format!(
-        "This stops reporting the above on {}. Unless it continues under a new name, it does not \
-         catch up if it returns. This stops no job: a replica that still schedules it revives it.",
+        "This stops reporting the above on {}. It does not catch up if it returns. This stops no \
+         job: a replica that still schedules it revives it.",
         count(total as usize, "lease")
     ));
     if args.dry_run {
@@ -37,7 +44,7 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &Selection, zone: &TimeZone) -> 
     }
     preview.iter().for_each(|line| log(line));
     if !args.yes {
-        confirm("Retire it only if it was removed or renamed.").await?;
+        confirm("Retire it only if it was removed. A rename needs no `retire`.").await?;
     }
     let mut progress = Progress::new("retiring", total);
     let retired = call!(admin, retire_selected(selector, reason, |done| progress.set(done)))?;
@@ -46,6 +53,20 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &Selection, zone: &TimeZone) -> 
     let jobs = args.job.as_deref().unwrap_or("the jobs");
     let line = format!("Retired {jobs} on {}.", count(retired as usize, "lease"));
     Ok(Report::new([line], json!({ "job": args.job, "result": "retired", "count": retired })))
+}
+
+fn active(job: &JobSummary) -> u64 {
+    job.leases - job.retired
+}
+
+fn renamed(args: &Selection, job: &str, later: &[JobSummary]) -> Report {
+    let names = Vec::from_iter(later.iter().filter_map(|it| it.job.as_deref())).join(", ");
+    let line = format!("Nothing changed: {job} is now named {names}. A rename needs no `retire`.");
+    let json = match args.dry_run {
+        true => json!({ "result": "dry_run", "jobs": [] }),
+        false => json!({ "lease": args.lease, "job": job, "result": "unchanged", "count": 0 }),
+    };
+    Report::new([line], json)
 }
 
 async fn of_lease(

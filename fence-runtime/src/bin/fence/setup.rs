@@ -5,9 +5,10 @@ use serde_json::json;
 
 use crate::{
     args::{DoctorArgs, MigrateArgs, ProtectArgs, VERSION},
-    database::{Database, Setup, call},
+    database::{AnyAdmin, Database, Setup, call},
     exit::{Exit, Result, hint},
-    output::{Report, count, table},
+    output::{Report, count, log, table},
+    prompt::confirm,
     warnings,
 };
 
@@ -24,7 +25,33 @@ pub(crate) async fn migrate(db: &Database<'_>, args: MigrateArgs) -> Result<Repo
         let message = "a migration was not applied: fix the cause above and run this again";
         return Err(Exit::Failed.because(message));
     }
+    // `build` succeeds without the import, because jobs that need no schedule can already run.
+    let admin = db.admin().await?;
+    let imported = call!(admin, import(warnings::show_import));
+    call!(admin, close());
+    imported?;
     Ok(Report::new(["The tables are up to date.".to_owned()], json!({ "result": "migrated" })))
+}
+
+pub(crate) async fn rollback(admin: &AnyAdmin, args: MigrateArgs) -> Result<Report> {
+    let losses = call!(admin, rollback_losses())?;
+    let mut preview = vec![match losses.is_empty() {
+        true => "A rollback loses no edit, rename, dismissal or request.".to_owned(),
+        false => "A rollback loses these changes since the import:".to_owned(),
+    }];
+    preview.extend(losses.iter().map(|loss| format!("  {loss}")));
+    if args.dry_run {
+        return Ok(Report::new(preview, json!({ "result": "dry_run", "losses": losses })));
+    }
+    preview.iter().for_each(|line| log(line));
+    if !args.yes {
+        let effect = "This drops the tables of format 7, and lets older schedulers continue from \
+                      their own rows. Stop every replica of the newer release first.";
+        confirm(effect).await?;
+    }
+    call!(admin, rollback())?;
+    let line = "Rolled back to format 6. `fence migrate` or `.migrate()` upgrades again.";
+    Ok(Report::new([line.to_owned()], json!({ "result": "rolled_back", "losses": losses })))
 }
 
 pub(crate) async fn protect(db: &Database<'_>, args: ProtectArgs) -> Result<Report> {

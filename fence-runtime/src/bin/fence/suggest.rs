@@ -1,7 +1,7 @@
 //! Checks the names of leases and jobs, and suggests one for a mistyped name.
 
 use fence_runtime::{
-    LeaseName,
+    Error, ErrorKind, LeaseName,
     admin::{LeaseReport, MAX_PAGE_SIZE, Selector, StatusQuery},
 };
 use strsim::osa_distance;
@@ -13,23 +13,49 @@ use crate::{
 
 const MOST_PAGES: usize = 20;
 
+/// `None` if the status cannot be read, as before migration 8 and its import. Pauses, revocations
+/// and the history must work then too.
+pub(crate) fn if_migrated<T>(read: std::result::Result<T, Error>) -> Result<Option<T>> {
+    match read {
+        Err(error) if error.kind() == ErrorKind::Schema => Ok(None),
+        read => Ok(Some(read?)),
+    }
+}
+
 pub(crate) async fn known_lease(admin: &AnyAdmin, typed: &str) -> Result<(LeaseName, LeaseReport)> {
     let name = LeaseName::new(typed.to_owned())?;
-    if let Some(report) = call!(admin, lease(&name))? {
-        return Ok((name, report));
+    match call!(admin, lease(&name))? {
+        Some(report) => Ok((name, report)),
+        None => Err(unknown_lease_or_job(admin, typed).await),
     }
+}
+
+/// As [`known_lease`], for an action that needs no status. Without one, the action checks the name.
+pub(crate) async fn checked_lease(
+    admin: &AnyAdmin,
+    typed: &str,
+) -> Result<(LeaseName, Option<LeaseReport>)> {
+    let name = LeaseName::new(typed.to_owned())?;
+    match if_migrated(call!(admin, lease(&name)))? {
+        Some(None) => Err(unknown_lease_or_job(admin, typed).await),
+        report => Ok((name, report.flatten())),
+    }
+}
+
+async fn unknown_lease_or_job(admin: &AnyAdmin, typed: &str) -> Failure {
     let mut failure = unknown_lease(admin, typed).await;
     if call!(admin, knows_job(typed)).unwrap_or(false) {
         failure.message += &format!(" For the job with that name, use --job {typed:?}.");
     }
-    Err(failure)
+    failure
 }
 
 pub(crate) async fn known_job<'t>(admin: &AnyAdmin, typed: &'t str) -> Result<&'t str> {
-    if call!(admin, knows_job(typed))? {
+    if if_migrated(call!(admin, knows_job(typed)))? != Some(false) {
         return Ok(typed);
     }
-    let jobs = call!(admin, jobs(&Selector::all()))?.jobs.into_iter().filter_map(|it| it.job);
+    let page = if_migrated(call!(admin, jobs(&Selector::all())))?;
+    let jobs = page.into_iter().flat_map(|page| page.jobs).filter_map(|it| it.job);
     // Some log lines have the path of the job's function.
     let name = typed.rsplit("::").next().unwrap_or(typed);
     let closest = jobs.map(|job| (osa_distance(&job, name), job)).min();
@@ -60,7 +86,10 @@ pub(crate) async fn lease_or_job<'t>(
         known_job(admin, job).await?;
     }
     let (text, leases) = (text.unwrap_or_default(), StatusQuery::new().limit(1));
-    if text.is_empty() || !call!(admin, status(&leases.clone().search(text)))?.leases.is_empty() {
+    if text.is_empty()
+        || if_migrated(call!(admin, status(&leases.clone().search(text))))?
+            .is_none_or(|page| !page.leases.is_empty())
+    {
         return Ok((text, job));
     }
     if job.is_none() && call!(admin, knows_job(text))? {

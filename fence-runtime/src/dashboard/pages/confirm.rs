@@ -23,6 +23,8 @@ pub(crate) struct Facts {
     pub(crate) job: Option<JobSummary>,
     pub(crate) occurrence: Option<Result<PastOccurrence, Error>>,
     pub(crate) work: Option<UnfinishedSummary>,
+    /// The names under which that work would run, other than the one in the link.
+    pub(crate) later_names: Vec<String>,
 }
 
 pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
@@ -39,6 +41,11 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
             (subject(link, action, facts))
             @if let Some(work) = &facts.work { (errors(work)) }
             p.callout.(if is_risky { "warn" } else { "plain" }) { (effect) }
+            @for job in &facts.later_names {
+                p.callout.warn {
+                    "The job that will run is " b { (name(job)) } ", which has replaced this one."
+                }
+            }
             @match &facts.occurrence {
                 Some(Ok(found)) if found.has_succeeded => {
                     p.callout.bad { b { "It has already succeeded." } }
@@ -122,8 +129,8 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
         ),
         Action::Retire if of_many => (
             "Retire this job?",
-            "This stops reporting a job that was removed or renamed, on all its leases. Required \
-             work stays listed. If the job returns, it does not catch up.",
+            "This stops reporting a job that was removed, on all its leases. Required work stays \
+             listed. If the job returns, it does not catch up. A rename needs no retirement.",
         ),
         Action::Retry => (
             "Retry this work?",
@@ -132,7 +139,8 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
         ),
         Action::Dismiss => (
             "Dismiss this work?",
-            "It is closed without running, and its pending retries are deleted.",
+            "It is closed without running, and its pending retries are deleted. Steps that it has \
+             committed stay committed, and their records are kept.",
         ),
         Action::Pause => (
             "Pause this lease?",

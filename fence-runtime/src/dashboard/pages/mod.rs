@@ -124,6 +124,7 @@ fn notice(notice: Notice) -> (&'static str, &'static str) {
             "The holder cannot begin another transaction, but one that is open may still commit.",
         ),
         Notice::Retired => ("good", "The job was retired, or its given-up work was dismissed."),
+        Notice::NotRetired => ("good", "Nothing changed: the job is retired, or has a later name."),
         Notice::JobPaused => ("held", "The pause has begun. Runs in progress continue."),
         Notice::JobResumed => ("good", "The pause has ended. Other pauses stay."),
         Notice::Retried => ("busy", "The retries were requested."),
