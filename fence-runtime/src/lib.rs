@@ -106,6 +106,10 @@ mod macro_support;
 pub mod manual;
 #[cfg(feature = "migrate")]
 pub mod migrate;
+#[cfg(not(feature = "migrate"))]
+mod migrate {
+    pub(crate) mod import;
+}
 mod model;
 mod plan;
 mod prune;

@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use super::{
     Admin, HistoryOutcome, LeaseReport, Revocation, Selector,
+    queries::explain,
     revoke::check_floor,
     values::{micros, since_1970},
 };
@@ -16,12 +17,18 @@ use crate::{
             actions::{self, Action},
             health::Clock,
         },
-        optional, state,
+        optional,
+        schedules::{self, Unsaved},
+        snapshots,
     },
     error::{Error, ErrorKind},
     limits::LONGEST_NOTE,
     model::lease::LeaseName,
-    plan::snapshot::{Snapshot, StateKey},
+    plan::{
+        amend::{Amendment, amend},
+        rows::WorkRow,
+        snapshot::{Snapshot, Target},
+    },
     text::{excerpt, quoted},
 };
 
@@ -44,8 +51,7 @@ impl<DB: Backend> Admin<DB> {
     ) -> Result<Revocation, Error> {
         let (clock, _) = self.prepare(lease, reason).await?;
         let revocation = self.revoke_lease(lease, wait).await?;
-        self.record(clock.has_schedules, self.action(lease, HistoryOutcome::Revoke, reason))
-            .await?;
+        self.record(clock.has_history, self.action(lease, HistoryOutcome::Revoke, reason)).await?;
         Ok(revocation)
     }
 
@@ -76,19 +82,51 @@ impl<DB: Backend> Admin<DB> {
         self.check_recording(clock).await?;
         let revocation = self.raise_lease(lease, floor, wait).await?;
         let action = self.action(lease, HistoryOutcome::RaiseFloor, reason);
-        self.record(clock.has_schedules, action).await?;
+        self.record(clock.has_history, action).await?;
         Ok(revocation)
     }
 
-    pub(super) async fn snapshot(&self, key: &StateKey) -> Result<Snapshot, Error> {
-        let read = self.ask("the job's state could not be read", [key.clone()], |link, key| {
-            Box::pin(state::read(link, key))
+    /// With their details.
+    pub(super) async fn snapshots(&self, targets: Vec<Target>) -> Result<Vec<Snapshot>, Error> {
+        let failed = "the job's state could not be read";
+        let read = self.ask(failed, targets, |link, targets| {
+            Box::pin(async move {
+                let read = snapshots::read(link, targets).await?;
+                snapshots::read_details(link, &Vec::from_iter(targets.iter().cloned().zip(read)))
+                    .await
+            })
         });
-        Ok(read.await?.pop().unwrap_or_default())
+        read.await.map_err(|error| explain::<DB>(error, failed, "SELECT"))
+    }
+
+    pub(super) async fn snapshot(&self, target: Target) -> Result<Snapshot, Error> {
+        Ok(self.snapshots(vec![target]).await?.pop().unwrap_or_default())
+    }
+
+    /// Amends these jobs in one transaction, unless they have changed since they were read.
+    pub(super) async fn amend(&self, jobs: Vec<(Target, Amendment)>) -> Result<(), Error> {
+        let snapshots = self.snapshots(jobs.iter().map(|it| it.0.clone()).collect()).await?;
+        let unsaved = jobs.into_iter().zip(&snapshots).map(|((target, amendment), snapshot)| {
+            let changes = amend(snapshot, &target.job, &amendment).changes;
+            Unsaved { lease: target.lease, creates_lease: false, changes }
+        });
+        let unsaved = Vec::from_iter(unsaved.filter(|it| !it.changes.is_empty()));
+        if unsaved.is_empty() {
+            return Ok(());
+        }
+        let failed = "the job's due work could not be stored";
+        let saved =
+            self.ask(failed, (unsaved, self.actor.clone(), self.retention()), |link, it| {
+                Box::pin(schedules::save(link, &it.0, &it.1, it.2))
+            });
+        saved
+            .await
+            .map(drop)
+            .map_err(|error| explain::<DB>(error, failed, "INSERT, UPDATE, DELETE"))
     }
 
     pub(super) async fn has_job(&self, lease: &LeaseName, job: &str) -> Result<bool, Error> {
-        Ok(!self.read(actions::find_job(&self.tables, lease, job)).await?.is_empty())
+        Ok(!self.read(actions::find_job(&self.tables, Some(lease), job)).await?.is_empty())
     }
 
     /// Rejects an action before it changes anything.
@@ -128,7 +166,7 @@ impl<DB: Backend> Admin<DB> {
     }
 
     pub(super) async fn check_recording(&self, clock: &Clock) -> Result<(), Error> {
-        if clock.has_schedules {
+        if clock.has_history {
             let checked = self.ask("nothing was changed", (), |link, ()| {
                 let history = optional::HISTORY.only("SELECT, INSERT");
                 Box::pin(history.check::<DB::Protocol>(link.conn, link.tables))
@@ -150,6 +188,8 @@ impl<DB: Backend> Admin<DB> {
             lease: lease.clone(),
             job: None,
             work_key: None,
+            request_id: None,
+            due_at: None,
             kind,
             actor: self.actor.to_string(),
             reason: reason.to_owned(),
@@ -157,10 +197,27 @@ impl<DB: Backend> Admin<DB> {
         }
     }
 
+    /// An action on a work row, or on its request.
+    pub(super) fn action_on(
+        &self,
+        row: &WorkRow,
+        kind: HistoryOutcome,
+        reason: &str,
+    ) -> Result<Action, Error> {
+        Ok(Action {
+            job: Some(row.job.clone()),
+            work_key: Some(row.work_key.clone()),
+            request_id: row.request_id.clone(),
+            due_at: row.request_id.as_ref().and(row.period_end.or(row.first_due_at)),
+            ..self.action(&LeaseName::new(row.lease_name.clone())?, kind, reason)
+        })
+    }
+
     pub(super) async fn record(&self, has_history: bool, action: Action) -> Result<(), Error> {
         if has_history {
             let failed = "the action took effect, but its history entry was not confirmed";
-            self.write(failed, &action.lease, actions::record(&self.tables, &action)).await?;
+            self.write(failed, &action.lease.clone(), actions::record(&self.tables, action))
+                .await?;
         }
         Ok(())
     }
@@ -178,6 +235,11 @@ pub(super) fn check_note(action: &str, reason: &str) -> Result<(), Error> {
         "the reason for {action} must have 1 to {LONGEST_NOTE} characters and no control characters"
     );
     Err(Error::new(ErrorKind::Config, message))
+}
+
+pub(super) fn keeps_changing() -> Error {
+    let message = "the job's state keeps changing: pause the job, then repeat this";
+    Error::new(ErrorKind::Database, message)
 }
 
 pub(super) fn rejected(lease: &LeaseName, message: impl Into<String>) -> Error {

@@ -1,12 +1,13 @@
 //! Closes unfinished work without running it.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use tracing::info;
 
 use super::{
-    Admin, HistoryOutcome, Selector, UnfinishedWork,
-    actions::{BATCH, TARGET, TRIES, list, rejected, unknown_job},
+    Admin, HistoryOutcome, MAX_PAGE_SIZE, Selector,
+    actions::{TARGET, list, rejected, unknown_job},
+    batches::{Batches, Cut},
     occurrences::candidates,
     queries::check_filters,
 };
@@ -14,21 +15,13 @@ use crate::{
     backend::{
         Backend,
         admin::{
-            actions::Action,
-            health::Clock,
-            steps::{self, StepRow},
-            unfinished::{self, Dismissal, Filter, UnfinishedRow},
+            unfinished::{Filter, UnfinishedRow},
+            work,
         },
-        state,
-        transitions::Change,
     },
-    error::{Error, ErrorKind},
-    model::{lease::LeaseName, schedule::Schedule},
-    plan::{
-        amend::{Amended, Amendment, amend},
-        snapshot::{Snapshot, StateKey},
-        tried_keys, uses_steps,
-    },
+    error::Error,
+    model::lease::LeaseName,
+    plan::rows::WorkRow,
     text::quoted,
 };
 
@@ -36,8 +29,11 @@ const NOT_CONFIRMED: &str = "the dismissal was not confirmed; it is safe to repe
 
 impl<DB: Backend> Admin<DB> {
     /// Closes [unfinished work](crate::manual::unfinished) of a lease without running it, and
-    /// returns the number of units. Its pending requests and the records of its steps are deleted;
-    /// a later `rerun` still works. Work that is running is left alone.
+    /// returns the number of units. Its pending requests end. Work that is running is left alone.
+    ///
+    /// The records of its steps stay, and work that has any no longer starts by itself:
+    /// [`retry`](Self::retry) with its lease and key continues it, and
+    /// [`rerun_afresh`](Self::rerun_afresh) repeats it.
     ///
     /// `work_key` is a key or a unique prefix, also of one occurrence in a range. It is an error if
     /// that is not listed. Without it, all unfinished work is dismissed. `job` limits it to a job.
@@ -69,7 +65,9 @@ impl<DB: Backend> Admin<DB> {
         }
         let selector = job.into_iter().fold(Selector::all().lease(lease), Selector::job);
         let Some(text) = work_key else { return Ok(selector) };
-        let key = choose(&self.listed(lease, job, text).await?, text, clock.now);
+        let with_prefix = selector.clone().key_prefix(text);
+        let rows = self.rows_after(clock, &with_prefix, &mut None, MAX_PAGE_SIZE).await?;
+        let key = choose(&rows, text, clock.now);
         Ok(selector.key(key.map_err(|why| rejected(lease, why))?))
     }
 
@@ -82,194 +80,55 @@ impl<DB: Backend> Admin<DB> {
         mut progress: impl FnMut(u64) + Send,
     ) -> Result<u64, Error> {
         let clock = &self.prepare_selected(selector, "an action", reason).await?;
-        let selector = &Selector(Filter { is_idle: true, ..selector.0.clone() });
-        let (mut after, mut count, mut tries) = (None, 0, 0);
-        while tries < TRIES {
-            let mut next = after.clone();
-            let rows = self.rows_after(clock, selector, &mut next, BATCH).await?;
-            if rows.iter().any(|row| !UnfinishedWork::parts(row, selector).is_empty()) {
-                // In this order: the rows change only together with the schedule's revision.
-                let keys = rows.iter().map(schedule_of).collect::<Result<_, _>>()?;
-                let snapshots = self.snapshots(keys).await?;
-                let rows = self.rows_after(clock, selector, &mut after.clone(), BATCH).await?;
-                let units = self.dismiss_rows(clock, &rows, &snapshots, selector, reason).await?;
-                (count, tries) = (count + units, if units > 0 { 0 } else { tries + 1 });
-                progress(count);
-            } else if next.is_some() {
-                after = next;
-            } else {
-                let (lease, job) = (selector.0.names.lease.as_deref(), selector.0.job.as_deref());
-                info!(target: TARGET, lease, job, count, reason, "unfinished work dismissed");
-                return Ok(count);
-            }
-        }
-        let message = "a job's state keeps changing, or its `schedule` row is missing: pause or \
-                       start the job, or let a renamed job's run end, then repeat this";
-        Err(Error::new(ErrorKind::Database, message))
-    }
-
-    pub(super) async fn snapshots(
-        &self,
-        mut keys: Vec<StateKey>,
-    ) -> Result<Vec<(StateKey, Snapshot)>, Error> {
-        if keys.is_empty() {
-            return Ok(Vec::new());
-        }
-        keys.dedup();
-        let read = self.ask("the jobs' state could not be read", keys.clone(), |link, keys| {
-            Box::pin(state::read(link, keys))
-        });
-        Ok(keys.into_iter().zip(read.await?).collect())
-    }
-
-    /// In one transaction. Returns the number of units whose rows were still as they were read.
-    async fn dismiss_rows(
-        &self,
-        clock: &Clock,
-        rows: &[UnfinishedRow],
-        snapshots: &[(StateKey, Snapshot)],
-        selector: &Selector,
-        reason: &str,
-    ) -> Result<u64, Error> {
-        let (mut dismissals, mut units) = (Vec::new(), HashMap::new());
-        let (steps, heirs) = self.steps_of(rows, snapshots).await?;
-        if self.stop_other_names(clock, rows, selector).await? {
-            return Ok(0);
-        }
-        let is_one_change = |a: &UnfinishedRow, b: &UnfinishedRow| {
-            a.position[..2] == b.position[..2] && a.owed.is_some() && b.owed.is_some()
-        };
-        for rows in rows.chunk_by(is_one_change) {
-            let key = schedule_of(&rows[0])?;
-            let work =
-                Vec::from_iter(rows.iter().flat_map(|it| UnfinishedWork::parts(it, selector)));
-            let owed =
-                rows.iter().flat_map(|row| &row.owed).map(|it| (it.clone(), selector.parts(it)));
-            let periods = Amendment::Dismiss(owed.filter(|it| !it.1.is_empty()).collect());
-            let Some((_, snapshot)) = snapshots.iter().find(|it| it.0 == key) else { continue };
-            let token = snapshot.lease.as_ref().map(|lease| lease.token);
-            let dismissal = match rows[0].owed {
-                None => Dismissal::Work { row: &rows[0], token },
-                Some(_) if !work.is_empty() => {
-                    let amended =
-                        amend(snapshot, &periods).map_err(|it| it.of_lease(&key.lease))?;
-                    let Amended::Update(update) = amended else { continue };
-                    let keys = work.iter().map(|it| (it.work_key.clone(), it.last_key.clone()));
-                    Dismissal::Periods {
-                        change: Change::new(key.clone(), snapshot, *update).into(),
-                        token,
-                        parts: keys.collect(),
-                        heir: &rows[0].heir,
+        let selector =
+            &Selector(Filter { is_idle: true, with_dismissed: false, ..selector.0.clone() });
+        let (mut batches, mut count) = (Batches::new(selector, Cut::Parts), 0);
+        while let Some(batch) = batches.next(self, clock).await? {
+            let rows =
+                Vec::from_iter(batch.iter().map(|UnfinishedRow { work, cause, error, .. }| {
+                    WorkRow {
+                        cause: Some(*cause),
+                        outcome: error.clone(),
+                        request_id: None,
+                        ..work.clone()
                     }
-                }
-                _ => continue,
-            };
-            let actions = Vec::from_iter(work.iter().map(|it| self.dismissal(&key, it, reason)));
-            let count: u64 = work.iter().map(|it| it.count).sum();
-            units.extend(actions.first().map(|first| (first.id.clone(), count)));
-            let is_dismissed = |step: &&String| {
-                rows.iter().any(|row| match &row.owed {
-                    Some(owed) => {
-                        selector.parts(owed).iter().any(|it| it.period_of(step).is_some())
+                }));
+            let actions = Result::<Vec<_>, _>::from_iter(rows.iter().map(|row| {
+                let reason = match (row.units, &row.last_key) {
+                    (units @ 2.., Some(last)) => {
+                        format!("{units} periods, through {last}: {reason}")
                     }
-                    None => row.key == **step,
-                })
-            };
-            let with_steps =
-                steps.get(key.lease.as_str()).into_iter().flatten().filter(is_dismissed);
-            dismissals.push((dismissal, actions, with_steps.cloned().collect()));
-        }
-        let stored =
-            self.execute(NOT_CONFIRMED, unfinished::dismiss(&self.tables, &dismissals, &heirs));
-        Ok(stored.await?.iter().filter_map(|id| units.get(id)).sum())
-    }
-
-    /// For the lease of each row, the work keys that have steps. A schedule that still tries a key
-    /// keeps them, as when only a request for it is dismissed. It is returned with lease, job and
-    /// key unless it knows of them.
-    async fn steps_of(
-        &self,
-        rows: &[UnfinishedRow],
-        snapshots: &[(StateKey, Snapshot)],
-    ) -> Result<(HashMap<String, Vec<String>>, Vec<[String; 3]>), Error> {
-        let leases = BTreeSet::from_iter(rows.iter().map(|row| row.position[0].clone()));
-        let steps = self.latest_steps(&Vec::from_iter(leases)).await?;
-        let mut checkpoints =
-            snapshots.iter().filter_map(|it| it.1.state.as_ref()?.checkpoint.as_deref());
-        if steps.is_none() && (rows.iter().any(|row| row.has_steps) || checkpoints.any(uses_steps))
-        {
-            let message = format!(
-                "dismissing work deletes its steps: run `GRANT SELECT, DELETE ON {} TO …`",
-                self.tables.steps()
-            );
-            return Err(Error::new(ErrorKind::Schema, message));
-        }
-        let (steps, mut keys) = (steps.unwrap_or_default(), HashMap::<_, Vec<_>>::new());
-        let (tried, mut heirs) = (self.tried(&steps).await?, Vec::new());
-        for StepRow { lease, work_key, is_done, .. } in steps {
-            match tried.get(&(lease.clone(), work_key.clone())).filter(|_| !is_done) {
-                Some((_, true)) => {}
-                Some((job, false)) => heirs.push([lease, job.clone(), work_key]),
-                None => keys.entry(lease).or_default().push(work_key),
+                    _ => reason.to_owned(),
+                };
+                self.action_on(row, HistoryOutcome::Dismiss, &reason)
+            }))?;
+            let stored =
+                self.execute(NOT_CONFIRMED, work::dismiss(&self.tables, &rows, &actions)).await?;
+            for (it, _) in
+                batch.iter().zip(&actions).filter(|(_, action)| stored.contains(&action.id))
+            {
+                count += it.work.units.unsigned_abs();
+                batches.settle(it);
             }
+            progress(count);
         }
-        Ok((keys, heirs))
+        let (lease, job) = (selector.0.names.lease.as_deref(), selector.0.job.as_deref());
+        info!(target: TARGET, lease, job, count, reason, "unfinished work dismissed");
+        Ok(count)
     }
-
-    /// For the leases of these steps, by lease and work key: a job whose schedule still tries the
-    /// key, and whether it has used steps for it.
-    async fn tried(
-        &self,
-        steps: &[StepRow],
-    ) -> Result<HashMap<(String, String), (String, bool)>, Error> {
-        let mut tried = HashMap::new();
-        if steps.is_empty() {
-            return Ok(tried);
-        }
-        let leases = Vec::from_iter(steps.iter().map(|step| step.lease.clone()));
-        let live = self.read(steps::live_schedules(&self.tables, &leases)).await?;
-        let keys = live.iter().map(|[lease, job]| schedule_key(lease, job));
-        for (of, snapshot) in self.snapshots(keys.collect::<Result<_, _>>()?).await? {
-            for (key, has_steps) in tried_keys(&snapshot).map_err(|it| it.of_lease(&of.lease))? {
-                tried.entry((of.lease.to_string(), key)).or_insert((of.job.to_string(), has_steps));
-            }
-        }
-        Ok(tried)
-    }
-
-    fn dismissal(&self, key: &StateKey, work: &UnfinishedWork, reason: &str) -> Action {
-        let reason = match work.count {
-            1 => reason.to_owned(),
-            count => format!("{count} periods, through {}: {reason}", work.last_key),
-        };
-        let (job, work_key) = (Some(work.job.clone()), Some(work.work_key.clone()));
-        Action { job, work_key, ..self.action(&key.lease, HistoryOutcome::Dismiss, &reason) }
-    }
-}
-
-fn schedule_of(row: &UnfinishedRow) -> Result<StateKey, Error> {
-    schedule_key(&row.position[0], &row.position[1])
-}
-
-pub(super) fn schedule_key(lease: &str, job: &str) -> Result<StateKey, Error> {
-    Ok(StateKey::schedule(&LeaseName::new(lease.to_owned())?, &job.into()))
-}
-
-fn lists(row: &UnfinishedRow, key: &str) -> bool {
-    row.key == key || row.owed.as_ref().is_some_and(|owed| owed.period_of(key).is_some())
 }
 
 /// The key that an operator means.
 fn choose(rows: &[UnfinishedRow], text: &str, now: i64) -> Result<String, String> {
     let mut matches = BTreeSet::new();
-    for row in rows {
-        let span = row.owed.as_ref().map(|owed| &owed.span);
-        let range = span.and_then(|it| Some((Schedule::parse(&it.schedule).ok()?, it.first)));
+    for UnfinishedRow { work: row, .. } in rows {
+        let range = row.range_schedule().zip(row.first_due_at);
         let keys = range.map(|(schedule, first)| candidates(&schedule, first, text, now));
-        let keys = keys.into_iter().flatten().chain([row.key.clone()]);
+        let keys = keys.into_iter().flatten().chain([row.work_key.clone()]);
         // `payout:1` does not mean `payout:12`.
-        let keys = keys.filter(|key| key == text || (row.owed.is_some() && key.starts_with(text)));
-        matches.extend(keys.filter(|key| lists(row, key)));
+        let keys =
+            keys.filter(|key| key == text || (row.times().is_some() && key.starts_with(text)));
+        matches.extend(keys.filter(|key| row.with_key(key).is_some()));
     }
     if matches.contains(text) {
         return Ok(text.to_owned());

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use crate::{
     backend::{
-        Backend, Format, Migrations, Problems, Tables,
+        Backend, FORMAT, Format, Link, Migrations, Problems, Tables,
         doctor::{self, ConnectionLimit, Diagnostics},
-        optional::{GENERATIONS, HISTORY, REQUESTS, STATE, STEPS},
+        handover,
+        optional::{FOR_ATTEMPTS, GENERATIONS, HISTORY, STEPS},
     },
     connection::{connector::close, pool::LEASE_CONNECTIONS, timeout::answered},
     error::Error,
@@ -104,13 +105,27 @@ async fn risks<DB: Backend>(
     }
     found.note_others(&doctor::other_lease_tables::<DB::Protocol>(conn, tables).await?);
     if DB::Protocol::has_column(conn, tables, "fenced_job_leases", "lease_name").await? {
-        for table in [GENERATIONS, STATE, REQUESTS, HISTORY, STEPS] {
+        for table in [GENERATIONS, HISTORY, STEPS].into_iter().chain(FOR_ATTEMPTS) {
             let unusable = match found.table_format {
                 // MySQL would report a missing privilege, and reject the GRANT that fixes it.
                 Some(2) => Some(table.missing(tables)),
                 _ => table.check::<DB::Protocol>(conn, tables).await?.err(),
             };
             found.warnings.extend(unusable.map(|error| error.to_string()));
+        }
+        if found.table_format == Some(FORMAT) {
+            let link = &mut Link { conn, session: &mut Default::default(), tables };
+            match handover::progress::<DB::Protocol>(link).await? {
+                Ok(import) if import.finished_at.is_some() => {}
+                Ok(_) => found.warn(
+                    "the import of the older format's schedules has not finished: \
+                    run `fence migrate`",
+                ),
+                Err(error) if !found.warnings.contains(&error.to_string()) => {
+                    found.warn(&error.to_string())
+                }
+                Err(_) => {}
+            }
         }
     }
     Ok(())

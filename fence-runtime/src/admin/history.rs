@@ -153,7 +153,7 @@ impl<DB: Backend> Admin<DB> {
         if let Some(cursor) = &query.after {
             filter.before = Some(position(cursor).ok_or_else(|| invalid_cursor(cursor))?);
         }
-        let now = self.require_schedules("the history").await?.now;
+        let now = self.require_history().await?.now;
         let limit = query.limit.unwrap_or(DEFAULT_PAGE_SIZE);
         let mut rows = self.entries(filter, now, limit + 1).await?;
         let has_more = rows.len() > limit;

@@ -84,7 +84,7 @@ impl<DB: Backend> Admin<DB> {
     /// Returns a row for each selected job. A key or a time in the selector is ignored.
     pub async fn jobs(&self, selector: &Selector) -> Result<JobsPage, Error> {
         selector.check()?;
-        let (clock, mut parts) = (&self.clock().await?, BTreeMap::<_, Vec<_>>::new());
+        let (clock, mut parts) = (&self.report_clock().await?, BTreeMap::<_, Vec<_>>::new());
         for select in jobs::parts(&self.tables, clock, &selector.0, MAX_JOBS + 1) {
             for part in self.read(select).await? {
                 parts.entry(part.job.clone()).or_default().push(part);

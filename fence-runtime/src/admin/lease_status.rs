@@ -34,7 +34,8 @@ pub struct LeaseStatus {
     ///   committed;
     /// * `failed: …`, `panicked: …` or `unknown: …`, with 490 characters of the cause;
     /// * `dropped`, by its caller or by a shutdown;
-    /// * `lost`: the lease expired because the run took too long or its process ended;
+    /// * `lost`: the lease expired because the run stalled or its process ended; or `lost: …` with
+    ///   the job's `max_runtime`, if that has ended it;
     /// * `revoked`, or `superseded` by a newer generation, whatever the job did afterwards;
     /// * `retired`: it failed, and an operator [dismissed](super::Admin::retire) the failure.
     pub outcome: Option<String>,

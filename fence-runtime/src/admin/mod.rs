@@ -12,16 +12,18 @@ use crate::{
 };
 
 mod actions;
+mod batches;
 mod builder;
 mod dismiss;
 mod doctor;
 mod fence;
 mod generations;
+mod handover;
 mod history;
+mod job_status;
 mod jobs;
 mod lease_status;
 mod occurrences;
-mod other_names;
 mod pauses;
 mod periods;
 mod queries;

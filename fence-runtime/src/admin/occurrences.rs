@@ -28,18 +28,17 @@ pub(super) fn candidates(schedule: &Schedule, first: i64, text: &str, now: i64) 
     passes.flatten().map(|it| it.key).collect()
 }
 
-/// `recorded` has the history's matches, and `listed` the keys that are listed as unfinished.
+/// `recorded` has the history's matches.
 pub(super) fn resolve(
     schedule: &Schedule,
     ledger: &Ledger<'_>,
     recorded: &[(String, Times)],
-    listed: impl Iterator<Item = String>,
     text: &str,
     now: i64,
 ) -> Result<(String, Found), String> {
     let scheduled = ledger.schedules().flat_map(|(it, first)| candidates(&it, first, text, now));
-    let known = recorded.iter().map(|it| it.0.as_str()).chain(ledger.recent_keys());
-    let keys = scheduled.chain(listed).chain(known.map(str::to_owned));
+    let known = recorded.iter().map(|it| &it.0).chain(ledger.keys());
+    let keys = scheduled.chain(known.cloned());
     let keys: BTreeSet<String> = keys.filter(|key| key.starts_with(text)).collect();
     // Where the history shows another schedule, nothing can be assumed.
     let may_assume = recorded.iter().all(|(key, _)| ledger.assumed(key, true).is_some());

@@ -17,14 +17,14 @@ impl<DB: Backend> Admin<DB> {
     pub async fn pause(&self, lease: &LeaseName, reason: &str) -> Result<(), Error> {
         let (clock, _) = self.prepare(lease, reason).await?;
         self.pause_lease(lease, reason, true).await?;
-        self.record(clock.has_schedules, self.action(lease, HistoryOutcome::Paused, reason)).await
+        self.record(clock.has_history, self.action(lease, HistoryOutcome::Paused, reason)).await
     }
 
     /// Ends a [`pause`](Self::pause).
     pub async fn resume(&self, lease: &LeaseName, reason: &str) -> Result<(), Error> {
         let (clock, _) = self.prepare(lease, reason).await?;
         self.resume_lease(lease).await?;
-        self.record(clock.has_schedules, self.action(lease, HistoryOutcome::Resumed, reason)).await
+        self.record(clock.has_history, self.action(lease, HistoryOutcome::Resumed, reason)).await
     }
 
     /// Stops all replicas from starting this job on any lease, also on leases that do not exist
@@ -77,7 +77,7 @@ impl<DB: Backend> Admin<DB> {
         let name = if job.is_empty() { "(all)" } else { job };
         info!(target: TARGET, job = name, reason, "job {kind}");
         let action = Action { job: Some(job.to_owned()), ..self.action(rule, kind, reason) };
-        self.record(clock.has_schedules, action).await.map(|()| true)
+        self.record(clock.has_history, action).await.map(|()| true)
     }
 
     pub(super) async fn pause_lease(

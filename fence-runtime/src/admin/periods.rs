@@ -41,7 +41,7 @@ pub struct PeriodCounts {
     pub done: u64,
     /// It is running.
     pub running: u64,
-    /// It is a job's latest attempt, which has failed, and it is not listed as unfinished.
+    /// Its latest attempt has failed, and it is not listed as unfinished.
     pub failed: u64,
     /// It is listed as unfinished, and is not running.
     pub unfinished: u64,
@@ -63,7 +63,7 @@ impl<DB: Backend> Admin<DB> {
         let mut periods = Vec::from_iter(past.take(PERIODS + 1).map(|it| period(it.key)));
         periods.sort_by(|a, b| a.work_key.cmp(&b.work_key));
         let first = periods.first().map(|it| it.work_key.clone()).unwrap_or_default();
-        for select in periods::keys(&self.tables, clock, filter, &first).into_iter().rev() {
+        for select in periods::keys(&self.tables, clock, filter, &first) {
             self.read(select).await?.iter().for_each(|count| add(&mut periods, count));
         }
         periods.pop_if(|next| next.total() == 0);
@@ -76,7 +76,6 @@ impl<DB: Backend> Admin<DB> {
     }
 }
 
-/// Unfinished work must be added before that which is being retried.
 fn add(periods: &mut [PeriodCounts], count: &KeyCount) {
     let KeyCount { key, last_key, schedule, state, leases } = count;
     let is_own = |text: &String| Schedule::parse(text).is_ok_and(|it| it.find(key).is_some());
@@ -88,11 +87,6 @@ fn add(periods: &mut [PeriodCounts], count: &KeyCount) {
             KeyState::Running => period.running += leases,
             KeyState::Failed => period.failed += leases,
             KeyState::Unfinished => period.unfinished += leases,
-            KeyState::Retrying => {
-                let moved = period.unfinished.min(*leases);
-                (period.unfinished, period.running) =
-                    (period.unfinished - moved, period.running + moved);
-            }
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::Admin;
+use super::{Admin, values::micros};
 use crate::{
     backend::{
         Backend, List, Migrations, Row, Sql,
-        admin::{self, Select, Write, health::Clock},
+        admin::{self, Select, Write, health::Clock, status},
         optional::Presence,
     },
     error::{Error, ErrorKind},
@@ -72,33 +72,54 @@ impl<DB: Backend> Admin<DB> {
         Ok(rows.iter().map(write.decode).collect::<Result<_, _>>()?)
     }
 
-    /// The database's time, and whether the schedule tables exist. Not cached, because a migration
-    /// can add them at any time.
-    pub(super) async fn probe(&self) -> Result<(i64, bool), Error> {
+    /// Read before the rows, so that a lease that is being renewed never looks expired. Not cached,
+    /// because a migration can add tables at any time.
+    pub(super) async fn clock(&self) -> Result<Clock, Error> {
         let found =
             self.ask(NOT_READ, self.permit().await?, |link, _| Box::pin(admin::probe(link)));
-        match found.await.map_err(|error| explain::<DB>(error, NOT_READ, "USAGE"))? {
-            (now, Presence::Present) => Ok((now, true)),
-            (now, Presence::Absent) => Ok((now, false)),
-            (_, Presence::Hidden(why)) => Err(Error::new(ErrorKind::Schema, why)),
-        }
+        let (now, presence, handover) =
+            found.await.map_err(|error| explain::<DB>(error, NOT_READ, "USAGE"))?;
+        let has_history = match presence {
+            Presence::Present => true,
+            Presence::Absent => false,
+            Presence::Hidden(why) => return Err(Error::new(ErrorKind::Schema, why)),
+        };
+        let [overdue_before, hung_before] =
+            [self.grace_period, self.hung_after].map(|age| now - micros(age));
+        let pauses = self.read(status::pauses(&self.tables)).await?.into_iter().collect();
+        let has_schedules = has_history && handover.is_none();
+        Ok(Clock { now, overdue_before, hung_before, has_history, has_schedules, handover, pauses })
+    }
+
+    /// For a report of health, which must not leave out the jobs that an older format has.
+    pub(super) async fn report_clock(&self) -> Result<Clock, Error> {
+        let clock = self.clock().await?;
+        let Some(why) = &clock.handover else { return Ok(clock) };
+        Err(Error::new(ErrorKind::Schema, format!("the state of jobs is unknown: {why}")))
+    }
+
+    pub(super) async fn require_history(&self) -> Result<Clock, Error> {
+        let clock = self.clock().await?;
+        let error = || missing(&self.tables.history(), "the history", "6 (`0006_schedules.sql`)");
+        clock.has_history.then_some(clock).ok_or_else(error)
     }
 
     pub(super) async fn require_schedules(&self, feature: &str) -> Result<Clock, Error> {
-        let clock = self.clock().await?;
-        if clock.has_schedules {
-            return Ok(clock);
-        }
-        let message = format!(
-            "there is no table {}: {feature} needs migration 6 (`0006_schedules.sql`). Run `fence \
-             migrate`, or build the fence with `.migrate()`",
-            self.tables.history()
-        );
-        Err(Error::new(ErrorKind::Schema, message))
+        let clock = self.report_clock().await?;
+        let error = || missing(&self.tables.work(), feature, "8 (`0008_work.sql`)");
+        clock.has_schedules.then_some(clock).ok_or_else(error)
     }
 }
 
-fn explain<DB: Backend>(error: Error, failed: &str, privileges: &str) -> Error {
+fn missing(table: &str, feature: &str, migration: &str) -> Error {
+    let message = format!(
+        "there is no table {table}: {feature} needs migration {migration}. Run `fence migrate`, or \
+         build the fence with `.migrate()`"
+    );
+    Error::new(ErrorKind::Schema, message)
+}
+
+pub(super) fn explain<DB: Backend>(error: Error, failed: &str, privileges: &str) -> Error {
     let denied = error.as_sqlx().filter(|cause| DB::Protocol::is_denied(cause));
     let Some(cause) = denied.and_then(sqlx::Error::as_database_error) else { return error };
     let cause = excerpt(cause.message(), LONGEST_NOTE);

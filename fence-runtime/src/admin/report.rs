@@ -47,7 +47,7 @@ pub struct LeaseReport {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct JobStatus {
-    /// The job's name.
+    /// The job's latest name.
     pub job: String,
     /// Its health.
     pub health: Health,

@@ -6,8 +6,8 @@ use tracing::info;
 use uuid::Uuid;
 
 use super::{
-    Admin, HistoryOutcome, HistoryQuery, Request, RequestKind, Selector, UnfinishedQuery,
-    actions::{TARGET, check_reason, list, rejected, unknown_job},
+    Admin, HistoryOutcome, HistoryQuery, Request, RequestKind,
+    actions::{TARGET, TRIES, check_reason, keeps_changing, list, rejected, unknown_job},
     occurrences::{self, SUGGESTIONS},
     queries::check_filters,
     values::{at, clean},
@@ -15,21 +15,21 @@ use super::{
 use crate::{
     backend::{
         Backend,
-        admin::{
-            actions::Action,
-            requests::{self, RequestRow, ScheduleRow},
-        },
+        admin::{requests, retire, work},
     },
     error::Error,
-    model::{lease::LeaseName, period::Times, schedule::Schedule},
+    model::{lease::LeaseName, schedule::Schedule},
     plan::{
-        CONTINUOUS,
+        amend::Amendment,
         lookup::{Found, Ledger},
-        request::NO_EXTRA_RUN,
-        snapshot::{Snapshot, StateKey, Unit},
-        unfinished::Owed,
+        request::{NO_EXTRA_RUN, request_key},
+        rows::{JobState, NEW, ScheduleRow, WorkKind, WorkRow, WorkState},
+        snapshot::{Snapshot, Target},
+        unit::dismissed_with_steps,
     },
 };
+
+const NOT_CONFIRMED: &str = "the request was not confirmed; check the history before repeating it";
 
 /// The result of [`Admin::occurrence`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,19 +53,27 @@ pub struct PastOccurrence {
 }
 
 /// The job that a request is for.
-struct Target<'a> {
-    lease: &'a LeaseName,
+struct Job {
     row: ScheduleRow,
     schedule: Schedule,
     snapshot: Snapshot,
+}
+
+/// What an operator asks for.
+#[derive(Clone, Copy)]
+struct Wish<'a> {
+    lease: &'a LeaseName,
+    kind: RequestKind,
+    reason: &'a str,
+    is_afresh: bool,
 }
 
 impl<DB: Backend> Admin<DB> {
     /// Requests a run of a scheduled job now. `job` may be `None` if the lease has one.
     ///
     /// If the latest occurrence is unfinished, the run retries it. Otherwise it is an extra run
-    /// without a period, or an error if the job has `required = true`. If an equal request is
-    /// pending, that one is returned.
+    /// without a period, or an error if the job has `required = true`. If a request for that
+    /// work is pending, that one is returned.
     pub async fn trigger(
         &self,
         lease: &LeaseName,
@@ -73,29 +81,58 @@ impl<DB: Backend> Admin<DB> {
         reason: &str,
     ) -> Result<Request, Error> {
         check_reason(lease, "a trigger", reason)?;
-        let target = self.target(lease, job, "a trigger").await?;
-        let ledger = Ledger::new(&target.snapshot, &[]).map_err(|error| error.of_lease(lease))?;
-        let mut work = None;
-        if let Some(key) = ledger.latest_unfinished()
-            && !self.is_done(lease, &key).await?
-        {
-            work = ledger.find(&key, None).times().map(|times| (key, times));
+        let wish = Wish { lease, kind: RequestKind::Trigger, reason, is_afresh: false };
+        for _ in 0..TRIES {
+            let Job { row, schedule, snapshot } = self.job(lease, job, "a trigger").await?;
+            if row.first_unassigned(&schedule).is_some_and(|it| it.at <= snapshot.now) {
+                self.amend(vec![(Target::new(lease, &row.job, None), Amendment::Assign)]).await?;
+                continue;
+            }
+            let ledger = Ledger::new(&snapshot, &row, &[]);
+            let is_dismissed = |key: &String| {
+                snapshot
+                    .work
+                    .iter()
+                    .any(|it| it.work_key == *key && it.state == WorkState::Dismissed)
+            };
+            let latest = row
+                .last_key
+                .as_ref()
+                .filter(|key| snapshot.completion(key).is_none() && !is_dismissed(key));
+            let pending = snapshot
+                .own_work()
+                .find(|it| it.kind == WorkKind::Extra && it.request_id.is_some());
+            let new = match (latest.map(|key| (key, ledger.find(key, None))), pending) {
+                (Some((key, Found::Assigned(times))), _) => ledger.row(key, times),
+                (_, Some(pending)) => return Ok(Request::read(pending)),
+                _ if row.allows_extra_runs => {
+                    let key = request_key(&Uuid::new_v4().to_string());
+                    WorkRow {
+                        first_due_at: Some(snapshot.now),
+                        ..row.work(WorkKind::Extra, &key, snapshot.now)
+                    }
+                }
+                _ => {
+                    return Err(rejected(
+                        lease,
+                        format!("{NO_EXTRA_RUN}: to repeat a period, use `rerun`"),
+                    ));
+                }
+            };
+            if let Some(request) = self.store(wish, new).await? {
+                return Ok(request);
+            }
         }
-        if work.is_none() && !ledger.allows_extra_runs() {
-            return Err(rejected(
-                lease,
-                format!("{NO_EXTRA_RUN}: to repeat a period, use `rerun`"),
-            ));
-        }
-        self.store(target, RequestKind::Trigger, work, reason).await
+        Err(keeps_changing().of_lease(lease))
     }
 
     /// Requests another run of a past occurrence, with its original period. `work_key` is its key,
     /// or a unique prefix such as `2027-03-02`. `job` may be `None` if the lease has one. It also
     /// repeats work that is done; [`retry`](Self::retry) does not.
     ///
-    /// An occurrence that was never due, or is waiting for its first run, is an error. If an equal
-    /// request is pending, that one is returned.
+    /// An occurrence that was never due, or is waiting for its first run, is an error. So is one
+    /// that was dismissed after it had committed steps. If a request for it is pending, that one is
+    /// returned.
     pub async fn rerun(
         &self,
         lease: &LeaseName,
@@ -103,9 +140,61 @@ impl<DB: Backend> Admin<DB> {
         work_key: &str,
         reason: &str,
     ) -> Result<Request, Error> {
-        check_reason(lease, "a rerun", reason)?;
-        let (target, key, times) = self.resolve(lease, job, work_key).await?;
-        self.store(target, RequestKind::Rerun, Some((key, times)), reason).await
+        let wish = Wish { lease, kind: RequestKind::Rerun, reason, is_afresh: false };
+        self.request_rerun(wish, job, work_key).await
+    }
+
+    /// As [`rerun`](Self::rerun), but deletes the records of the work's steps, so that **its
+    /// committed steps run again**. Undo them first. `work_key` may also be the whole key of `once`
+    /// work that is not done; unless a scheduler has that, the service's own `run` starts it.
+    ///
+    /// Work that is running is an error.
+    pub async fn rerun_afresh(
+        &self,
+        lease: &LeaseName,
+        job: Option<&str>,
+        work_key: &str,
+        reason: &str,
+    ) -> Result<Request, Error> {
+        let wish = Wish { lease, kind: RequestKind::Rerun, reason, is_afresh: true };
+        self.request_rerun(wish, job, work_key).await
+    }
+
+    async fn request_rerun(
+        &self,
+        wish: Wish<'_>,
+        job: Option<&str>,
+        text: &str,
+    ) -> Result<Request, Error> {
+        let lease = wish.lease;
+        check_reason(lease, "a rerun", wish.reason)?;
+        check_filters([text])?;
+        self.require_schedules("a rerun").await?;
+        for _ in 0..TRIES {
+            let unit = self.snapshot(Target::new(lease, "", Some(text))).await?;
+            let once = unit.work.iter().find(|it| it.kind == WorkKind::Once && !unit.is_done(it));
+            let once = once.filter(|it| job.is_none_or(|job| job == it.job));
+            let new = match once {
+                Some(row) if wish.is_afresh => row.clone(),
+                Some(_) if unit.has_dismissed_steps() => {
+                    return Err(dismissed_with_steps(text).of_lease(lease));
+                }
+                _ => {
+                    let (_, new, stored) = self.resolve(lease, job, text).await?;
+                    if let Some(range) = stored.filter(|it| it.units > 1) {
+                        let parts = range.split(range.with_key(&new.work_key).as_slice());
+                        self.write(NOT_CONFIRMED, lease, work::split(&self.tables, &[parts]))
+                            .await?;
+                        continue;
+                    }
+                    new
+                }
+            };
+            if let Some(request) = self.store(wish, new).await? {
+                return Ok(request);
+            }
+        }
+        Err(keeps_changing().of_lease(lease))
     }
 
     /// Returns the occurrence that [`rerun`](Self::rerun) would run, or its error.
@@ -115,173 +204,201 @@ impl<DB: Backend> Admin<DB> {
         job: Option<&str>,
         work_key: &str,
     ) -> Result<PastOccurrence, Error> {
-        let (Target { row, snapshot, .. }, key, times) = self.resolve(lease, job, work_key).await?;
-        let entries = HistoryQuery::new().lease(lease).work_key(&key);
+        let (Job { row: job, .. }, new, stored) = self.resolve(lease, job, work_key).await?;
+        let entries = HistoryQuery::new().lease(lease).work_key(&new.work_key);
         let entries = self.history(&entries).await?.entries;
-        let has_succeeded = self.is_done(lease, &key).await?
+        let has_succeeded = self.is_done(lease, &new.work_key).await?
             || entries.iter().any(|it| it.outcome == HistoryOutcome::Succeeded);
-        let listed = UnfinishedQuery::from(Selector::all().lease(lease).key(&key));
-        let listed = self.unfinished(&listed).await?.work.pop();
-        let latest = snapshot.state.as_ref().filter(|it| it.work_key.as_ref() == Some(&key));
         let recorded = entries
             .into_iter()
             .find(|it| !it.outcome.is_action() || it.outcome == HistoryOutcome::Dismiss);
         let with = |what: String, detail: Option<String>| {
             detail.map_or(what.clone(), |it| format!("{what}: {it}"))
         };
-        let last_outcome = match (listed, recorded, latest.and_then(|it| it.outcome.clone())) {
+        let listed = stored.as_ref().filter(|it| it.required && it.state != WorkState::Dismissed);
+        let (cause, error) =
+            (listed.and_then(|it| it.cause), stored.and_then(|it| it.outcome).map(clean));
+        let last_outcome = match (cause, recorded, error) {
             _ if has_succeeded => HistoryOutcome::Succeeded.to_string(),
-            (Some(work), ..) => with(format!("unfinished, {}", work.cause), work.last_error),
+            (Some(cause), _, error) => with(format!("unfinished, {cause}"), error),
             (_, Some(entry), _) => with(entry.outcome.to_string(), entry.detail),
-            (.., Some(outcome)) => clean(outcome),
-            _ if Ledger::new(&snapshot, &[])?.is_required() => {
+            (.., Some(error)) => error,
+            _ if job.required => {
                 "unknown; it is not listed as unfinished, so it may have succeeded".into()
             }
             _ => HistoryOutcome::Unknown.to_string(),
         };
-        let (period_start, period_end) = (at(times.previous), at(times.at));
-        let (job, work_key) = (row.job, key);
+        let [period_start, period_end] =
+            [new.period_start, new.period_end].map(|it| at(it.unwrap_or(0)));
+        let (job, work_key) = (job.job, new.work_key);
         Ok(PastOccurrence { job, work_key, period_start, period_end, has_succeeded, last_outcome })
     }
 
-    async fn resolve<'a>(
+    /// Returns a new row for the occurrence that an operator means, and the stored row or range
+    /// that has it.
+    async fn resolve(
         &self,
-        lease: &'a LeaseName,
+        lease: &LeaseName,
         job: Option<&str>,
-        work_key: &str,
-    ) -> Result<(Target<'a>, String, Times), Error> {
-        check_filters([work_key])?;
-        let target = self.target(lease, job, "a rerun").await?;
-        let select =
-            requests::recorded(&self.tables, lease, &target.row.job, work_key, SUGGESTIONS);
-        let recorded = self.read(select).await?;
-        let listed = self.listed(lease, Some(&target.row.job), work_key).await?;
-        let owed: Vec<Owed> = listed.into_iter().filter_map(|row| row.owed).collect();
-        let ledger = Ledger::new(&target.snapshot, &owed).map_err(|error| error.of_lease(lease))?;
-        let (listed, now) = (owed.iter().map(|it| it.key.clone()), target.snapshot.now);
+        text: &str,
+    ) -> Result<(Job, WorkRow, Option<WorkRow>), Error> {
+        check_filters([text])?;
+        let job = self.job(lease, job, "a rerun").await?;
+        let of_job = (lease, job.row.schedule_id);
+        let recorded =
+            self.read(requests::recorded(&self.tables, of_job, text, SUGGESTIONS)).await?;
+        let rows =
+            self.read(requests::rows_with_prefix(&self.tables, of_job, text, SUGGESTIONS)).await?;
+        let ledger = Ledger::new(&job.snapshot, &job.row, &rows);
         let (key, mut found) =
-            occurrences::resolve(&target.schedule, &ledger, &recorded, listed, work_key, now)
+            occurrences::resolve(&job.schedule, &ledger, &recorded, text, job.snapshot.now)
                 .map_err(|why| rejected(lease, why))?;
-        // An older release, or the job under another name, may have run it.
+        // A release without these tables may have run it.
         let is_done = self.is_done(lease, &key).await?;
         if is_done && found == Found::BeforeRegistration {
             found = ledger.find(&key, ledger.assumed(&key, true));
         }
-        let why = match (&found, found.times()) {
-            (Found::Waiting(_), _) if !is_done => {
+        let why = match found {
+            Found::Waiting(_) if !is_done => {
                 "is still waiting for its first run: check that the lease is not paused and that a \
                  replica runs the job"
             }
-            (_, Some(times)) => return Ok((target, key, times)),
-            (Found::Replaced, _) => {
+            Found::Waiting(times) | Found::Assigned(times) => {
+                let new = ledger.row(&key, times);
+                return Ok((job, new, rows.into_iter().find(|row| row.with_key(&key).is_some())));
+            }
+            Found::Replaced => {
                 "has no period, because the schedule changed: rerun the one before or after it"
             }
-            _ => "is from before the job was scheduled: check the date",
+            Found::BeforeRegistration | Found::NeverDue => {
+                "is from before the job was scheduled: check the date"
+            }
         };
         Err(rejected(lease, format!("{key} {why}")))
     }
 
-    async fn target<'a>(
+    async fn job(
         &self,
-        lease: &'a LeaseName,
-        job: Option<&str>,
+        lease: &LeaseName,
+        name: Option<&str>,
         feature: &str,
-    ) -> Result<Target<'a>, Error> {
+    ) -> Result<Job, Error> {
         let clock = &self.require_schedules(feature).await?;
-        let rows = self.read(requests::schedules(&self.tables, lease)).await?;
+        let rows = self.read(retire::schedules(&self.tables, &[lease.as_str().to_owned()])).await?;
         if rows.is_empty() {
             self.known(clock, lease).await?;
         }
-        let row = choose(lease, rows, job)?;
-        if row.schedule == CONTINUOUS {
-            let why = format!("job {:?} is continuous: to restart it, revoke its lease", row.job);
-            return Err(rejected(lease, why));
-        }
-        let schedule = Schedule::parse(&row.schedule).map_err(|error| error.of_lease(lease))?;
-        let snapshot = self.snapshot(&StateKey::schedule(lease, &row.job.as_str().into())).await?;
-        Ok(Target { lease, row, schedule, snapshot })
+        let name = name.filter(|_| !rows.is_empty()).map_or_else(|| only_job(lease, &rows), Ok)?;
+        let snapshot = self.snapshot(Target::new(lease, name, None)).await?;
+        let Some(row) = snapshot.schedule.clone() else {
+            return Err(unknown_job(lease, name, rows.iter().map(|row| &*row.job)));
+        };
+        let why = match (row.state, &row.error, &row.schedule) {
+            _ if row.is_retired() => "is retired: start a replica that schedules it".to_owned(),
+            _ if row.is_continuous() => "is continuous: to restart it, revoke its lease".to_owned(),
+            (JobState::Active, _, Some(text)) => {
+                let schedule = Schedule::parse(text).map_err(|error| error.of_lease(lease))?;
+                return Ok(Job { row, schedule, snapshot });
+            }
+            (_, error, _) => format!("is rejected: {}", clean(error.clone().unwrap_or_default())),
+        };
+        Err(rejected(lease, format!("job {:?} {why}", row.job)))
     }
 
     async fn is_done(&self, lease: &LeaseName, key: &str) -> Result<bool, Error> {
-        Ok(!self.read(requests::completion(&self.tables, lease, key)).await?.is_empty())
+        Ok(self.snapshot(Target::new(lease, "", Some(key))).await?.completion(key).is_some())
     }
 
-    /// Without `work`, the request is for an extra run. The scheduler looks the key up again; the
-    /// stored period is for release 549b891, and for times that only the history knows.
-    async fn store(
-        &self,
-        Target { lease, row, schedule, snapshot: Snapshot { now, .. } }: Target<'_>,
-        kind: RequestKind,
-        work: Option<(String, Times)>,
-        reason: &str,
-    ) -> Result<Request, Error> {
-        let id = Uuid::new_v4().to_string();
-        let (work_key, times) = work.unwrap_or_else(|| {
-            (Unit::Request(id.clone()).to_string(), Times { previous: now, ..schedule.times(now) })
-        });
-        let entry = match kind {
-            RequestKind::Trigger => HistoryOutcome::Trigger,
-            RequestKind::Rerun => HistoryOutcome::Rerun,
-            RequestKind::Retry => HistoryOutcome::Retry,
+    /// Stores a request for the key of `new`, in that row unless there is one. `None`: the key's
+    /// row has changed, so the caller must decide again.
+    async fn store(&self, wish: Wish<'_>, new: WorkRow) -> Result<Option<Request>, Error> {
+        let Wish { lease, kind, reason, is_afresh } = wish;
+        let unit = self.snapshot(Target::new(lease, "", Some(&new.work_key))).await?;
+        let id = match new.kind {
+            WorkKind::Extra => new.work_key.trim_start_matches(&request_key("")).to_owned(),
+            _ => Uuid::new_v4().to_string(),
         };
-        let action = Action { job: Some(row.job.clone()), ..self.action(lease, entry, reason) };
-        let new = RequestRow {
-            id,
-            lease: lease.as_str().to_owned(),
-            job: row.job,
-            kind,
-            work_key,
-            times,
-            reason: reason.to_owned(),
-            requested_at: now,
+        let row = match (unit.work.first(), unit.completion(&new.work_key)) {
+            (Some(stored), _) if unit.is_done(stored) => {
+                return self
+                    .write(NOT_CONFIRMED, lease, work::remove(&self.tables, stored))
+                    .await
+                    .map(|_| None);
+            }
+            (Some(stored), _) if stored.units > 1 => return Ok(None),
+            (Some(stored), _) if is_afresh && unit.is_running(stored) => {
+                return Err(rejected(
+                    lease,
+                    format!(
+                        "{} is running: wait for its end, or revoke the lease",
+                        stored.work_key
+                    ),
+                ));
+            }
+            (Some(stored), _) if !is_afresh && stored.request_id.is_some() => {
+                return Ok(Some(Request::read(stored)));
+            }
+            (Some(stored), _) if !is_afresh && unit.has_dismissed_steps() => {
+                return Err(dismissed_with_steps(&stored.work_key).of_lease(lease));
+            }
+            (Some(stored), _) => stored.clone(),
+            (None, _) if new.version != NEW => return Ok(None),
+            (None, None) => WorkRow { retry_at: Some(unit.now), ..new },
+            (None, Some(_)) if kind == RequestKind::Trigger => return Ok(None),
+            (None, Some(_)) => {
+                WorkRow { retry_at: Some(unit.now), completion_key: request_key(&id), ..new }
+            }
         };
-        let failed = "the request was not confirmed; check the history before repeating it";
-        let stored = self.write(failed, lease, requests::store(&self.tables, &action, &new));
-        let request = Request::read(stored.await?.pop().unwrap_or(new));
+        let (has_scheduler, has_steps) =
+            (row.schedule_id.is_some() || row.has_scheduler, row.has_steps);
+        let rows =
+            [row.requested(Some(id.clone()).filter(|_| has_scheduler), kind, reason, unit.now)];
+        let entry = if kind == RequestKind::Trigger {
+            HistoryOutcome::Trigger
+        } else {
+            HistoryOutcome::Rerun
+        };
+        let actions = [self.action_on(&rows[0], entry, reason)?];
+        let write = work::request(&self.tables, &rows, &actions, is_afresh && has_steps);
+        if !self.write(NOT_CONFIRMED, lease, write).await?.contains(&actions[0].id) {
+            return Ok(None);
+        }
+        let request = Request { id, ..Request::read(&rows[0]) };
         let Request { id, job, work_key, .. } = &request;
         info!(target: TARGET, %lease, job, %kind, work_key, id, reason, "run requested");
-        Ok(request)
+        Ok(Some(request))
     }
 }
 
-fn choose(
-    lease: &LeaseName,
-    mut rows: Vec<ScheduleRow>,
-    job: Option<&str>,
-) -> Result<ScheduleRow, Error> {
-    match job {
-        Some(job) if !rows.is_empty() && rows.iter().all(|row| row.job != job) => {
-            return Err(unknown_job(lease, job, rows.iter().map(|row| &*row.job)));
-        }
-        Some(job) => rows.retain(|row| row.job == job),
-        None if rows.iter().all(|row| row.is_retired) => {}
-        None => rows.retain(|row| !row.is_retired),
+/// The job that a request without a name is for.
+fn only_job<'r>(lease: &LeaseName, rows: &'r [ScheduleRow]) -> Result<&'r str, Error> {
+    let live = Vec::from_iter(rows.iter().filter(|row| !row.is_retired()).map(|row| &*row.job));
+    match (&live[..], rows.last()) {
+        ([job], _) => Ok(job),
+        ([], Some(retired)) => Ok(&retired.job),
+        ([], None) => Err(rejected(
+            lease,
+            "it has no stored schedule: run its `cron` or `every` job with the scheduler",
+        )),
+        _ => Err(rejected(
+            lease,
+            format!("it has several jobs: name one of {}", list(live.into_iter())),
+        )),
     }
-    let jobs = list(rows.iter().map(|row| &*row.job));
-    let message = match rows.pop() {
-        None => {
-            "it has no stored schedule: run its `cron` or `every` job with the scheduler".into()
-        }
-        Some(row) if row.is_retired => {
-            format!("job {:?} is retired: start a replica that schedules it", row.job)
-        }
-        Some(row) if rows.is_empty() => return Ok(row),
-        Some(_) => format!("it has several jobs: name one of {jobs}"),
-    };
-    Err(rejected(lease, message))
 }
 
 impl Request {
-    pub(super) fn read(row: RequestRow) -> Self {
+    pub(super) fn read(row: &WorkRow) -> Self {
+        let requested_at = row.requested_at.unwrap_or(row.updated_at);
         Self {
-            id: row.id,
-            lease: row.lease,
-            job: row.job,
-            kind: row.kind,
-            work_key: row.work_key,
-            due_at: at(row.times.at),
-            reason: clean(row.reason),
-            requested_at: at(row.requested_at),
+            id: row.request_id.clone().unwrap_or_default(),
+            lease: row.lease_name.clone(),
+            job: row.job.clone(),
+            kind: row.request_kind.unwrap_or(RequestKind::Trigger),
+            work_key: row.work_key.clone(),
+            due_at: at(row.period_end.unwrap_or(requested_at)),
+            reason: clean(row.request_reason.clone().unwrap_or_default()),
+            requested_at: at(requested_at),
         }
     }
 }

@@ -1,34 +1,35 @@
-//! Stops reporting jobs that were removed or renamed.
+//! Stops reporting jobs that were removed.
+
+use std::collections::HashSet;
 
 use tracing::info;
 
 use super::{
-    Admin, HistoryOutcome, Selector,
-    actions::{BATCH, TARGET, TRIES, unknown_job},
+    Admin, Health, HistoryOutcome, Selector,
+    actions::{BATCH, TARGET, TRIES, keeps_changing, unknown_job},
     queries::check_filters,
 };
 use crate::{
     backend::{
         Backend,
         admin::{
-            actions::{self, Action},
+            actions::Action,
             health::Clock,
-            requests,
+            retire::{self, Retirement},
         },
-        optional, state,
-        transitions::{self, Change},
     },
     error::{Error, ErrorKind},
     model::lease::LeaseName,
     plan::{
-        amend::{Amended, Amendment, amend},
-        snapshot::StateKey,
+        amend::Amendment,
+        rows::{JobState, ScheduleRow},
+        snapshot::Target,
     },
 };
 
 impl<DB: Backend> Admin<DB> {
-    /// Stops reporting a removed or renamed job, or dismisses given-up work. It also deletes the
-    /// job's pending requests. `None` means all jobs of the lease.
+    /// Stops reporting a removed job, or dismisses given-up work. It also ends the job's pending
+    /// requests. `None` means all jobs of the lease. A job's former name changes nothing.
     ///
     /// This does not stop a job: a replica that still schedules it revives it. If a schedule that
     /// is not required has given-up work and is not overdue, only that work is dismissed, so that
@@ -37,7 +38,7 @@ impl<DB: Backend> Admin<DB> {
     /// Required periods that are due stay [unfinished](Self::unfinished) until you
     /// [`dismiss`](Self::dismiss) them. On a lease with a schedule, so does required `once` work,
     /// unless you name its job. So does all work that has used steps. If a retired job returns to a
-    /// scheduler, it does not catch up, unless it has continued under another name.
+    /// scheduler, it does not catch up.
     pub async fn retire(
         &self,
         lease: &LeaseName,
@@ -45,6 +46,7 @@ impl<DB: Backend> Admin<DB> {
         reason: &str,
     ) -> Result<(), Error> {
         check_filters(job)?;
+        self.report_clock().await?;
         let (ref clock, report) = self.prepare(lease, reason).await?;
         let jobs = report.jobs.iter().map(|it| it.job.as_str());
         if let Some(job) = job
@@ -52,13 +54,31 @@ impl<DB: Backend> Admin<DB> {
         {
             return Err(unknown_job(lease, job, jobs));
         }
-        let mut schedules = Vec::new();
-        if clock.has_schedules {
-            let rows = self.read(requests::schedules(&self.tables, lease)).await?.into_iter();
-            schedules.extend(rows.map(|row| row.job).filter(|it| job.is_none_or(|job| job == it)));
+        let actions = [self.retirement(lease, job, reason)];
+        let schedules = self.schedules_of(clock, &actions).await?;
+        if let Some(job) = job.filter(|job| report.jobs.iter().all(|it| it.job != *job))
+            && schedules.is_empty()
+            && self.snapshot(Target::new(lease, job, None)).await?.schedule.is_some()
+        {
+            info!(target: TARGET, %lease, job, "nothing is retired: the job has a newer name");
+            return Ok(());
         }
-        let keeps_required = job.is_none() && !schedules.is_empty();
-        self.retire_jobs(clock, lease, job, &schedules, keeps_required, reason).await?;
+        let is_spared = |row: &&ScheduleRow| {
+            let mut entries =
+                report.jobs.iter().filter(|it| it.job == row.job && it.schedule.is_some());
+            let due_times = [row.next_due_at, row.overdue_at];
+            entries.any(|it| it.health == Health::GivenUp)
+                && (row.state, row.required) == (JobState::Active, false)
+                && due_times.into_iter().flatten().all(|at| at >= clock.overdue_before)
+        };
+        let retirement = Retirement {
+            actions: &actions,
+            schedules: &schedules,
+            spared: &Vec::from_iter(schedules.iter().filter(is_spared).map(|row| row.schedule_id)),
+            name: None,
+            keeps_required: job.is_none() && !schedules.is_empty(),
+        };
+        self.retire_batch(clock, retirement).await.map_err(|error| error.of_lease(lease))?;
         info!(target: TARGET, %lease, job, reason, "job retired");
         Ok(())
     }
@@ -66,7 +86,9 @@ impl<DB: Backend> Admin<DB> {
     /// Retires the selected jobs on all their leases, and returns how many it has retired. Unlike
     /// [`retire`](Self::retire), one call is always enough, and all required work stays listed.
     ///
-    /// It commits for each lease, and calls `progress` with the number so far. It is safe to cancel
+    /// A job that is selected by its name alone and returns under another name still catches up.
+    ///
+    /// It commits in batches, and calls `progress` with the number so far. It is safe to cancel
     /// and to repeat. A selector with a key or a time is an error.
     pub async fn retire_selected(
         &self,
@@ -79,81 +101,92 @@ impl<DB: Backend> Admin<DB> {
             return Err(Error::new(ErrorKind::Config, message));
         }
         self.prepare_selected(selector, "retiring jobs", reason).await?;
-        let (mut after, mut count) = (Default::default(), 0);
+        let (filter, mut after, mut count) = (&selector.0, Default::default(), 0);
         loop {
-            // A schedule that is not overdue would only have its given-up work dismissed.
-            let clock = &Clock { overdue_before: i64::MAX, ..self.clock().await? };
-            let page = actions::unretired(&self.tables, clock, &selector.0, &after, BATCH);
-            let page = self.read(page).await?;
+            let clock = &self.report_clock().await?;
+            let page =
+                self.read(retire::unretired(&self.tables, clock, filter, &after, BATCH)).await?;
             let Some(last) = page.last().cloned() else { break };
-            for (lease, job) in page {
-                let (lease, jobs) = (LeaseName::new(lease)?, [job]);
-                self.retire_jobs(clock, &lease, Some(&jobs[0]), &jobs, true, reason).await?;
-                count += 1;
-                progress(count);
-            }
-            after = last;
+            let actions = page.into_iter().map(|(lease, job)| {
+                Ok(self.retirement(&LeaseName::new(lease)?, Some(&job), reason))
+            });
+            let actions = actions.collect::<Result<Vec<_>, Error>>()?;
+            let retirement = Retirement {
+                actions: &actions,
+                schedules: &self.schedules_of(clock, &actions).await?,
+                spared: &[],
+                name: filter.job.as_deref().filter(|_| filter.names.lease.is_none()),
+                keeps_required: true,
+            };
+            self.retire_batch(clock, retirement).await?;
+            (after, count) = (last, count + actions.len() as u64);
+            progress(count);
         }
-        info!(target: TARGET, job = selector.0.job.as_deref(), count, reason, "jobs retired");
+        info!(target: TARGET, job = filter.job.as_deref(), count, reason, "jobs retired");
         Ok(count)
     }
 
-    async fn retire_jobs(
-        &self,
-        clock: &Clock,
-        lease: &LeaseName,
-        job: Option<&str>,
-        schedules: &[String],
-        keeps_required: bool,
-        reason: &str,
-    ) -> Result<(), Error> {
-        let action = self.action(lease, HistoryOutcome::Retire, reason);
-        let action = Action { job: job.map(str::to_owned), ..action };
-        let key = |job: &String| StateKey::schedule(lease, &job.as_str().into());
-        // Also before: the statements below overwrite the latest error and the due time.
-        for job in schedules {
-            self.note_retired(key(job)).await?;
-        }
-        let statements = actions::retire(&self.tables, clock, &action, keeps_required);
-        self.write("retiring was not confirmed", lease, statements).await?;
-        for job in schedules {
-            self.note_retired(key(job)).await?;
-        }
-        Ok(())
+    fn retirement(&self, lease: &LeaseName, job: Option<&str>, reason: &str) -> Action {
+        Action { job: job.map(str::to_owned), ..self.action(lease, HistoryOutcome::Retire, reason) }
     }
 
-    async fn note_retired(&self, key: StateKey) -> Result<(), Error> {
-        let failed = "retiring was not completed, and open work may not be listed; repeat this";
-        for _ in 0..TRIES {
-            let mut snapshot = self.snapshot(&key).await?;
-            // The job may have done its work under a new name.
-            let found =
-                self.ask(failed, [key.clone()], |link, key| Box::pin(state::read_lease(link, key)));
-            let (completions, others) = found.await?.pop().unwrap_or_default();
-            snapshot.completions.extend(completions);
-            snapshot.others = others;
-            // A damaged state must not prevent its job's retirement.
-            let Ok(Amended::Update(update)) = amend(&snapshot, &Amendment::Retire(key.job.clone()))
-            else {
-                return Ok(());
-            };
-            let change = Change { has_lease: true, ..Change::new(key.clone(), &snapshot, *update) };
-            let saved = self.ask(failed, [change], |link, change| {
-                Box::pin(transitions::save(link, change, "", None))
-            });
-            match saved.await {
-                Ok(saved) if saved.is_empty() => {}
-                Err(error)
-                    if error.as_sqlx().is_some_and(optional::is_unusable::<DB::Protocol>) =>
-                {
-                    let grant = format!("GRANT INSERT ON {}", self.tables.state());
-                    let message =
-                        format!("listing the job's unfinished work needs `{grant}`: {error}");
-                    return Err(Error::new(ErrorKind::Schema, message).of_lease(&key.lease));
-                }
-                saved => return saved.map(drop).map_err(|error| error.of_lease(&key.lease)),
-            }
+    /// The schedules that these actions select, by their latest names.
+    async fn schedules_of(
+        &self,
+        clock: &Clock,
+        actions: &[Action],
+    ) -> Result<Vec<ScheduleRow>, Error> {
+        if !clock.has_schedules {
+            return Ok(Vec::new());
         }
-        Err(Error::new(ErrorKind::Database, failed).of_lease(&key.lease))
+        let leases = Vec::from_iter(actions.iter().map(|it| it.lease.as_str().to_owned()));
+        let mut rows = self.read(retire::schedules(&self.tables, &leases)).await?;
+        rows.retain(|row| {
+            let mut of_lease = actions.iter().filter(|it| it.lease.as_str() == row.lease_name);
+            of_lease.any(|it| it.job.as_ref().is_none_or(|job| *job == row.job))
+        });
+        Ok(rows)
+    }
+
+    /// Repeats it for the schedules that a replica changes meanwhile.
+    async fn retire_batch(&self, clock: &Clock, retirement: Retirement<'_>) -> Result<(), Error> {
+        let key = |row: &ScheduleRow| (row.lease_name.clone(), row.schedule_id);
+        let (mut rows, mut retired) = (retirement.schedules.to_vec(), HashSet::new());
+        for _ in 0..TRIES {
+            // What a required job owes needs work rows before they can be listed.
+            let amendments = rows.iter().filter_map(|row| {
+                let owes = row.required
+                    && !row.is_retired()
+                    && row.next_due_at.is_some_and(|at| at <= clock.now);
+                let amendment = match row.state {
+                    JobState::Damaged => Amendment::Repair,
+                    _ if owes && row.parsed().is_some() => Amendment::Assign,
+                    _ => return None,
+                };
+                Some((
+                    Target::new(&LeaseName::new(row.lease_name.clone()).ok()?, &row.job, None),
+                    amendment,
+                ))
+            });
+            let amendments = Vec::from_iter(amendments);
+            if amendments.is_empty() {
+                let write = retire::retire(
+                    &self.tables,
+                    clock,
+                    &Retirement { schedules: &rows, ..retirement },
+                );
+                retired.extend(
+                    self.execute("retiring was not confirmed", write).await?.into_iter().flatten(),
+                );
+                if rows.iter().all(|row| retired.contains(&key(row))) {
+                    return Ok(());
+                }
+            } else {
+                self.amend(amendments).await?;
+            }
+            rows = self.schedules_of(clock, retirement.actions).await?;
+            rows.retain(|row| !retired.contains(&key(row)));
+        }
+        Err(keeps_changing())
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     },
     error::{Error, ErrorKind},
     model::lease::LeaseName,
-    plan::unfinished::Owed,
+    plan::rows::WorkRow,
     text::quoted,
 };
 
@@ -31,7 +31,7 @@ impl Selector {
         Self::default()
     }
 
-    /// Only the job with this name, on any lease.
+    /// Only the job that has or had this name, on any lease.
     pub fn job(mut self, job: impl Into<String>) -> Self {
         self.0.job = Some(job.into());
         self
@@ -80,6 +80,13 @@ impl Selector {
         self
     }
 
+    /// Also selects dismissed work that has used steps, if the selector has its lease and its whole
+    /// key. [`retry`](Admin::retry) always does, so this shows what it would continue.
+    pub fn with_dismissed(mut self) -> Self {
+        self.0.with_dismissed = true;
+        self
+    }
+
     /// Removes the filters on keys and times.
     pub fn any_work(self) -> Self {
         Self(Filter { names: self.0.names, job: self.0.job, ..Filter::default() })
@@ -97,9 +104,9 @@ impl Selector {
     }
 
     /// The selected parts of a row, in order.
-    pub(super) fn parts(&self, owed: &Owed) -> Vec<Owed> {
+    pub(super) fn parts(&self, row: &WorkRow) -> Vec<WorkRow> {
         let Filter { key, key_prefix, at, .. } = &self.0;
-        let part = key.as_ref().map_or(Some(owed.clone()), |key| owed.with_key(key));
+        let part = key.as_ref().map_or(Some(row.clone()), |key| row.with_key(key));
         match (at.map_or(part.clone(), |at| part?.containing(at)), key_prefix) {
             (Some(part), Some(prefix)) => part.with_prefix(prefix),
             (part, _) => Vec::from_iter(part),
@@ -113,11 +120,18 @@ impl<DB: Backend> Admin<DB> {
     pub async fn knows_job(&self, job: &str) -> Result<bool, Error> {
         check_filters([job])?;
         let clock = self.clock().await?;
-        if job.is_empty() || clock.pauses.of_own(job).is_some() || !clock.has_schedules {
+        if job.is_empty() || clock.pauses.of_own(job).is_some() || !clock.has_history {
             return Ok(!job.is_empty() && clock.pauses.of_own(job).is_some());
         }
-        Ok(!self.read(actions::find_name(&self.tables, job)).await?.is_empty()
-            || !self.history(&HistoryQuery::new().job(job).limit(1)).await?.entries.is_empty())
+        if clock.has_schedules
+            && !self.read(actions::find_job(&self.tables, None, job)).await?.is_empty()
+        {
+            return Ok(true);
+        }
+        match self.history(&HistoryQuery::new().job(job).limit(1)).await?.entries.is_empty() {
+            true => self.report_clock().await.map(|_| false),
+            false => Ok(true),
+        }
     }
 
     /// Rejects a job or lease name that matches nothing, because it is probably mistyped.

@@ -1,12 +1,12 @@
 //! Pages and counts of leases with their jobs.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Admin, Counts, DEFAULT_PAGE_SIZE, Health, JobStatus, LeaseReport, LeaseStatus, MAX_PAGE_SIZE,
-    Obstacle, Request, StatusPage, StepStatus,
+    Admin, Counts, DEFAULT_PAGE_SIZE, Health, LeaseReport, LeaseStatus, MAX_PAGE_SIZE, StatusPage,
+    job_status::Jobs,
     queries::{check_filters, invalid_cursor},
-    values::{at, clean, micros},
+    values::{at, clean},
 };
 use crate::{
     backend::{
@@ -14,19 +14,11 @@ use crate::{
         admin::{
             health::Clock,
             requests,
-            status::{self, JobRow, NameFilter},
-            steps::StepRow,
+            status::{self, NameFilter},
         },
     },
     error::Error,
-    model::{lease::LeaseName, run_end::outcome::SUCCEEDED},
-    plan::{
-        CONTINUOUS, HAS_STEPS, INVALID,
-        lookup::Ledger,
-        snapshot::{Snapshot, State, Unit},
-        unit::SCHEDULED,
-        waiting_note,
-    },
+    model::lease::LeaseName,
 };
 
 /// Selects leases for [`Admin::status`] and [`Admin::counts`].
@@ -175,7 +167,7 @@ impl<DB: Backend> Admin<DB> {
 
     /// Returns one lease with its jobs, or `None` if it was never acquired, paused or scheduled.
     pub async fn lease(&self, lease: &LeaseName) -> Result<Option<LeaseReport>, Error> {
-        Ok(self.reports(&self.clock().await?, vec![lease.as_str().to_owned()]).await?.pop())
+        Ok(self.reports(&self.report_clock().await?, vec![lease.as_str().to_owned()]).await?.pop())
     }
 
     /// Counts the leases that match the query, by health. It ignores the query's health filter.
@@ -205,19 +197,10 @@ impl<DB: Backend> Admin<DB> {
         Ok(counts)
     }
 
-    /// Read before the rows, so that a lease that is being renewed never looks expired.
-    pub(super) async fn clock(&self) -> Result<Clock, Error> {
-        let (now, has_schedules) = self.probe().await?;
-        let [overdue_before, hung_before] =
-            [self.grace_period, self.hung_after].map(|age| now - micros(age));
-        let pauses = self.read(status::pauses(&self.tables)).await?.into_iter().collect();
-        Ok(Clock { now, overdue_before, hung_before, has_schedules, pauses })
-    }
-
     async fn clock_for(&self, names: &NameFilter) -> Result<Clock, Error> {
         match names.has_retired_job || names.with_job.is_some() {
             true => self.require_schedules("listing leases by their jobs").await,
-            false => self.clock().await,
+            false => self.report_clock().await,
         }
     }
 
@@ -230,32 +213,41 @@ impl<DB: Backend> Admin<DB> {
             return Ok(Vec::new());
         }
         let mut leases = self.read(status::leases(&self.tables, clock, &names)).await?;
-        let (mut jobs, mut pending) = (Vec::new(), Vec::new());
+        let mut jobs = BTreeMap::<String, Jobs>::new();
         if clock.has_schedules {
-            jobs = self.read(status::jobs(&self.tables, clock, &names)).await?;
-            let rows = self.read(requests::pending(&self.tables, &names)).await?;
-            pending = rows.into_iter().map(Request::read).collect();
+            for it in self.read(status::schedules(&self.tables, clock, &names)).await? {
+                jobs.entry(it.row.lease_name.clone()).or_default().schedules.push(it);
+            }
+            let work = self.read(status::work(&self.tables, clock, &names)).await?;
+            let open = BTreeSet::from_iter(work.iter().map(|it| it.work.row.lease_name.clone()));
+            let open = Vec::from_iter(open);
+            for it in work {
+                jobs.entry(it.work.row.lease_name.clone()).or_default().work.push(it);
+            }
+            if !open.is_empty() {
+                for it in self.read(requests::pending(&self.tables, &open)).await? {
+                    jobs.entry(it.lease_name.clone()).or_default().requests.push(it);
+                }
+            }
+            for it in self.latest_steps(&open).await?.unwrap_or_default() {
+                jobs.entry(it.lease.clone()).or_default().steps.push(it);
+            }
         }
-        let is_open =
-            |job: &&JobRow| job.work_key.is_some() && job.outcome.as_deref() != Some(SUCCEEDED);
-        let open = BTreeSet::from_iter(jobs.iter().filter(is_open).map(|job| job.lease.clone()));
-        let steps = self.latest_steps(&Vec::from_iter(open)).await?.unwrap_or_default();
-        let steps = HashMap::from_iter(steps.iter().map(|it| ((&*it.lease, &*it.work_key), it)));
         let reports = names.into_iter().filter_map(|name| {
             let lease = leases.extract_if(.., |(_, row)| row.name == name).next();
-            let jobs: Vec<_> = jobs.extract_if(.., |job| job.lease == name).collect();
-            let own = lease.as_ref().map(|(health, _)| *health);
+            let (own, jobs) =
+                (lease.as_ref().map(|it| it.0), jobs.remove(&name).unwrap_or_default());
             let is_held = lease.as_ref().is_some_and(|(_, row)| row.remaining_us > 0);
-            let status = |job| JobStatus::read(job, &mut pending, &steps, clock, is_held);
-            let paused = jobs.iter().find_map(|job| clock.pauses.of(&job.job));
+            let paused = jobs.paused_name().and_then(|name| clock.pauses.of(name));
+            let (jobs, omitted_jobs) = jobs.statuses(clock, is_held);
             Some(LeaseReport {
                 job_pause: paused.or(clock.pauses.of_all()).cloned().map(clean),
                 now: at(clock.now),
                 name,
                 health: jobs.iter().map(|job| job.health).chain(own).min()?,
                 lease: lease.map(|(_, row)| LeaseStatus::read(row)),
-                omitted_jobs: jobs.first().map_or(0, |job| job.of_lease - jobs.len() as u64),
-                jobs: jobs.into_iter().map(status).collect(),
+                omitted_jobs,
+                jobs,
             })
         });
         Ok(reports.collect())
@@ -266,99 +258,4 @@ fn health_cursor(cursor: &str) -> Result<(Health, &str), Error> {
     let parts = cursor.split_once(':');
     let parsed = parts.and_then(|(health, name)| Some((health.parse().ok()?, name)));
     parsed.ok_or_else(|| invalid_cursor(cursor))
-}
-
-/// Whether it is listed, and has used steps or is a scheduler's `once` work.
-fn is_unfinished_unit(row: &JobRow) -> bool {
-    let is_scheduled = row.skipped.as_deref() == Some(SCHEDULED) && row.checkpoint.is_none();
-    row.health <= Health::Overdue
-        && !row.is_hung
-        && (is_scheduled || row.schedule.as_deref() == Some(HAS_STEPS))
-}
-
-/// See [`JobStatus::cause`].
-fn cause(row: &JobRow, unit: &Unit, clock: &Clock, is_held: bool) -> Option<String> {
-    let has_ended_badly = row.outcome.as_ref().is_some_and(|outcome| outcome != SUCCEEDED);
-    let is_retried = row.retry_at.is_some_and(|at| at >= clock.overdue_before);
-    let is_due = row.next_at.is_some_and(|at| at < clock.now);
-    let waiting = row.checkpoint.as_deref().filter(|_| is_due).and_then(waiting_note);
-    Some(match (unit, row.schedule.as_ref().and_then(|it| it.strip_prefix(INVALID))) {
-        (Unit::Unfinished(key), _) => format!("unfinished: {key}"),
-        (Unit::Range(key), _) => format!("unfinished: {} periods from {key}", row.backlog + 1),
-        (Unit::Schedule, _) if row.next_at.is_none() => "retired: no replica schedules it".into(),
-        (_, Some(error)) => format!("rejected: {error}"),
-        _ if is_unfinished_unit(row) => format!("unfinished: {}", row.work_key.as_ref()?),
-        _ if row.health != Health::Overdue => return waiting,
-        _ if row.schedule.as_deref() == Some(CONTINUOUS) && !is_held => {
-            match has_ended_badly && row.attempts > 1 {
-                true => "not started: it keeps failing".into(),
-                false => "not started: no replica runs the continuous job".into(),
-            }
-        }
-        (Unit::Work(_), _) if row.is_hung => "hung: its run has lasted too long".into(),
-        _ if row.is_hung => "hung: its run has lasted too long, and has no `max_runtime`".into(),
-        _ if row.is_running || (has_ended_badly && is_retried && waiting.is_none()) => {
-            "never finishing: two occurrences have passed without a success".into()
-        }
-        _ if is_held => "waiting for its lease, which another run holds".into(),
-        _ => waiting.unwrap_or("not started: no replica has started the due run".into()),
-    })
-}
-
-/// See [`JobStatus::accepts_trigger`].
-fn accepts_trigger(row: &JobRow, now: i64) -> bool {
-    let state = State {
-        schedule: row.schedule.clone(),
-        checkpoint: row.checkpoint.clone(),
-        work_key: row.work_key.clone(),
-        outcome: row.outcome.clone(),
-        ..State::default()
-    };
-    let snapshot = Snapshot { now, state: Some(state), ..Snapshot::default() };
-    row.obstacle.is_none()
-        && !row.is_running
-        && Ledger::new(&snapshot, &[]).is_ok_and(|ledger| ledger.accepts_trigger())
-}
-
-impl JobStatus {
-    fn read(
-        row: JobRow,
-        pending: &mut Vec<Request>,
-        steps: &HashMap<(&str, &str), &StepRow>,
-        clock: &Clock,
-        is_held: bool,
-    ) -> Self {
-        let unit = Unit::parse(&row.unit);
-        let (is_schedule, cause) = (unit == Unit::Schedule, cause(&row, &unit, clock, is_held));
-        let retired = is_schedule && row.next_at.is_none();
-        let has_succeeded = row.outcome.as_deref() == Some(SUCCEEDED);
-        let is_own = |it: &mut Request| is_schedule && it.lease == row.lease && it.job == row.job;
-        let exhausted = row.work_key.clone().filter(|_| row.is_exhausted);
-        let key = row.work_key.as_deref().filter(|_| !has_succeeded);
-        let step = key.and_then(|key| steps.get(&(&*row.lease, key)));
-        let has_periods = is_schedule && row.schedule.as_deref() != Some(CONTINUOUS);
-        let is_listed_request = matches!(unit, Unit::Request(_)) && is_unfinished_unit(&row);
-        Self {
-            last_step: step.map(|step| StepStatus::read(step)),
-            requests: pending.extract_if(.., is_own).collect(),
-            accepts_trigger: has_periods && accepts_trigger(&row, clock.now),
-            obstacle: if is_listed_request { Some(Obstacle::Once) } else { row.obstacle },
-            job: row.job,
-            health: row.health,
-            cause: cause.map(clean),
-            schedule: row.schedule.filter(|_| is_schedule).map(clean),
-            request_id: if let Unit::Request(id) = unit { Some(id) } else { None },
-            retired,
-            running: row.is_running,
-            next_run: row.next_at.filter(|_| has_periods).map(at),
-            work_key: row.work_key,
-            attempts: if has_succeeded { 0 } else { row.attempts },
-            max_attempts: row.max_attempts,
-            next_retry: row.retry_at.filter(|_| !retired).map(at),
-            last_error: row.outcome.filter(|_| !has_succeeded).map(clean),
-            backlog: if is_schedule { row.backlog } else { 0 },
-            skipped: row.skipped.filter(|_| is_schedule),
-            given_up: exhausted.or(row.given_up),
-        }
-    }
 }

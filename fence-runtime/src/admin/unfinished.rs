@@ -12,16 +12,13 @@ use crate::{
         Backend,
         admin::{
             health::Clock,
-            unfinished::{self, Filter, UnfinishedRow},
+            unfinished::{self, Filter, Position, UnfinishedRow},
         },
     },
     error::Error,
     model::lease::LeaseName,
-    plan::unfinished::Owed,
+    plan::rows::WorkRow,
 };
-
-/// A row's lease, job and unit.
-pub(super) type Position = [String; 3];
 
 /// Separates the parts of a cursor. No name has a control character.
 const SEPARATOR: &str = "\t";
@@ -42,7 +39,7 @@ impl From<Selector> for UnfinishedQuery {
 }
 
 impl UnfinishedQuery {
-    /// All unfinished work, ordered by lease and job. A job's ranges come before its single keys.
+    /// All unfinished work, ordered by lease and work key.
     pub fn new() -> Self {
         Self::default()
     }
@@ -107,7 +104,7 @@ pub struct UnfinishedPage {
 pub struct UnfinishedWork {
     /// The lease name.
     pub lease: String,
-    /// The job's name.
+    /// The job's latest name.
     pub job: String,
     /// The work key; of a range, the first.
     pub work_key: String,
@@ -123,7 +120,7 @@ pub struct UnfinishedWork {
     pub period_end: Option<SystemTime>,
     /// Why it is listed.
     pub cause: UnfinishedCause,
-    /// The attempts so far, with those of retries and reruns that were given up.
+    /// The attempts so far, with those of retries and reruns.
     pub attempts: u64,
     /// How the latest attempt ended: `failed: …`, `lost` and so on.
     pub last_error: Option<String>,
@@ -169,7 +166,7 @@ impl<DB: Backend> Admin<DB> {
         let mut rows = self.read(page).await?;
         let has_more = rows.len() > limit;
         rows.truncate(limit);
-        *after = rows.last().filter(|_| has_more).map(|row| row.position.clone());
+        *after = rows.last().filter(|_| has_more).map(UnfinishedRow::position);
         Ok(rows)
     }
 
@@ -187,48 +184,25 @@ impl<DB: Backend> Admin<DB> {
         }
         Ok(total)
     }
-
-    /// The first page of a lease's rows that may list a key with this prefix.
-    pub(super) async fn listed(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        key_prefix: &str,
-    ) -> Result<Vec<UnfinishedRow>, Error> {
-        let selector = job.into_iter().fold(Selector::all().lease(lease), Selector::job);
-        let clock = &self.require_schedules("unfinished work").await?;
-        self.rows_after(clock, &selector.key_prefix(key_prefix), &mut None, MAX_PAGE_SIZE).await
-    }
 }
 
 impl UnfinishedWork {
     /// What a selector takes of a row.
     pub(super) fn parts(row: &UnfinishedRow, selector: &Selector) -> Vec<Self> {
-        match &row.owed {
-            Some(owed) => selector.parts(owed).iter().map(|it| Self::read(row, Some(it))).collect(),
-            None => vec![Self::read(row, None)],
-        }
-    }
-
-    fn read(row: &UnfinishedRow, owed: Option<&Owed>) -> Self {
-        let [lease, job, _] = row.position.clone();
-        let of_once = match row.is_given_up {
-            true => UnfinishedCause::GivenUp,
-            false => UnfinishedCause::NotRetried,
-        };
-        Self {
-            lease,
-            job,
-            work_key: owed.map_or(&row.key, |it| &it.key).clone(),
-            last_key: owed.map_or(&row.key, |it| &it.span.last_key).clone(),
-            count: owed.map_or(1, |it| it.count.unsigned_abs()),
-            period_start: owed.map(|it| at(it.span.previous)),
-            period_end: owed.map(|it| at(it.span.last)),
-            cause: owed.map_or(of_once, |it| it.cause),
-            attempts: row.attempts,
+        let read = |part: WorkRow| Self {
+            last_key: part.last_key.unwrap_or_else(|| part.work_key.clone()),
+            lease: part.lease_name,
+            job: part.job,
+            work_key: part.work_key,
+            count: part.units.unsigned_abs(),
+            period_start: part.period_start.map(at),
+            period_end: part.period_end.map(at),
+            cause: row.cause,
+            attempts: part.attempts.try_into().unwrap_or(0),
             last_error: row.error.clone().map(clean),
             obstacle: row.obstacle,
-            updated_at: at(row.updated_at),
-        }
+            updated_at: at(part.updated_at),
+        };
+        selector.parts(&row.work).into_iter().map(read).collect()
     }
 }

@@ -2,12 +2,12 @@
 
 use super::{
     Conn, Migrations, Protocol, Tables,
-    optional::{GENERATIONS, STATE, STEPS},
+    optional::{GENERATIONS, HISTORY, STEPS, WORK},
 };
 use crate::error::{Error, ErrorKind};
 
 /// The format of the tables that this release creates. See [Upgrading](crate::manual::upgrading).
-pub const FORMAT: u64 = 6;
+pub const FORMAT: u64 = 7;
 /// Precedes the number in the schema's note. Formats 1 and 2 have no note.
 const NOTE: &str = "fence: oldest compatible format ";
 
@@ -49,7 +49,7 @@ impl Format {
             return Ok(self.unconverted.then_some(1));
         }
         let has_note = self.oldest_compatible.is_some();
-        for (format, added) in [(6, STEPS), (5, STATE), (4, GENERATIONS)] {
+        for (format, added) in [(7, WORK), (6, STEPS), (5, HISTORY), (4, GENERATIONS)] {
             match added.exists::<P>(conn, tables).await? {
                 Some(true) => return Ok(Some(format)),
                 None if has_note => return Ok(None),

@@ -44,13 +44,13 @@ impl Identity {
 
     /// Whether its work is known to have used steps, in this run or an earlier one.
     pub(crate) fn has_steps(&self) -> bool {
-        self.steps.get().is_some() || self.attempt.as_ref().is_some_and(|it| it.has_steps)
+        self.steps.get().is_some() || self.attempt.as_ref().is_some_and(|it| it.row().has_steps)
     }
 
     /// For a rerun, this is not the key of its completion record.
-    pub(super) fn work_key(&self) -> Option<&Arc<str>> {
-        let planned = self.attempt.as_ref().and_then(|it| it.work_key.as_ref());
-        planned.or(self.work.as_ref().map(|work| &work.key))
+    pub(super) fn work_key(&self) -> Option<&str> {
+        let planned = self.attempt.as_ref().and_then(|it| it.row().public_key());
+        planned.or(self.work.as_ref().map(|work| &*work.key))
     }
 
     pub(crate) fn error(&self, kind: ErrorKind, message: impl Into<String>) -> Error {
@@ -134,6 +134,8 @@ pub(crate) struct Asked {
     pub(crate) done_at_us: Option<i64>,
     /// The number of the claim's attempt, if it was stored.
     pub(crate) attempt: Option<i64>,
+    /// An operator has dismissed the work, if the acquire was to check that.
+    pub(crate) is_dismissed: bool,
 }
 
 /// How the renewal of one lease was answered.

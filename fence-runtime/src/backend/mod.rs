@@ -10,6 +10,7 @@
 use sqlx::{Database, IntoArguments, Pool};
 
 pub(crate) mod admin;
+mod columns;
 pub(crate) mod doctor;
 mod driver;
 mod errors;
@@ -40,6 +41,7 @@ mod postgres;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 
+use columns::Columns;
 pub(crate) use driver::{Conn, Driver};
 pub(crate) use errors::Errors;
 pub use format::FORMAT;
@@ -56,10 +58,9 @@ pub(crate) use session::{Pooler, Purpose, SessionSettings, Sessions, WrongServer
 pub(crate) use setup::{Problems, Setup};
 pub(crate) use sql::{Link, Sql, now};
 use sql::{Query, fetch, has_raised, hex, is_plain};
-use store::history;
 pub(crate) use store::{
-    done, generations, leases, optional, prune, receipts, requests, state, steps, transitions,
-    unfinished,
+    done, generations, handover, leases, optional, prune, receipts, requests, schedules, snapshots,
+    steps, transitions,
 };
 pub(crate) use tables::Tables;
 pub(crate) use transaction::{

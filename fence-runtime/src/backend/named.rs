@@ -1,18 +1,20 @@
 //! Named, constant statements, and the lists in which they are sent.
 //!
 //! In a statement, `$name` is a parameter. Braces are filled in once for each fence: `{leases}` is
-//! a table, `{micros x}` and `{bytes x}` read a column, `{is_required_work}` tests a state row, and
-//! `{lease_key}` is [`Sql::LEASE_KEY`]. The rest are in [`leases`], or are [`Sql::WORDS`].
+//! a table, `{micros x}` and `{bytes x}` read a column, `{rule_of x}` names the lease row that
+//! pauses a job, and `{lease_key}` is [`Sql::LEASE_KEY`]. The rest are the shared parts of
+//! statements in [`store::fragments`], or are [`Sql::WORDS`].
 
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
 };
 
-use super::{Sql, Tables, Values, leases};
+use super::{Sql, Tables, Values, store};
+use crate::model::pauses::RULE;
 
 /// SQL for one lease. Only on MySQL can it consist of several statements.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Statement {
     pub(super) name: &'static str,
     pub(super) sql: &'static str,
@@ -56,8 +58,8 @@ impl Statement {
     }
 
     fn parse<P: Sql>(self, tables: &Tables) -> Template {
-        let sql = self.sql.replace("{lease_columns}", leases::COLUMNS);
-        let sql = sql.replace("{job_pause}", leases::JOB_PAUSE);
+        let fill = |sql: String, (word, part): (&str, String)| sql.replace(word, &part);
+        let sql = store::fragments().into_iter().fold(self.sql.to_owned(), fill);
         let sql = sql.split_whitespace().collect::<Vec<_>>().join(" ");
         let parts = sql.split('{').map(|part| match part.split_once('}') {
             Some((word, rest)) => translate::<P>(word, tables) + rest,
@@ -85,9 +87,9 @@ fn translate<P: Sql>(word: &str, tables: &Tables) -> String {
     match (word.split_once(' '), P::WORDS.iter().find(|(known, _)| *known == word)) {
         (Some(("micros", column)), _) => P::micros(column),
         (Some(("bytes", column)), _) => P::bytewise(column),
+        (Some(("rule_of", column)), _) => P::concat(&format!("'{RULE}'"), column),
         (_, Some((_, sql))) => (*sql).to_owned(),
         _ if word == "lease_key" => P::LEASE_KEY.to_owned(),
-        _ if word == "is_required_work" => super::unfinished::is_required_work(""),
         _ if word.starts_with("fence_") => tables.name(word),
         _ => tables.name(&format!("fenced_job_{word}")),
     }

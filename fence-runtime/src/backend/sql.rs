@@ -57,23 +57,17 @@ pub trait Sql: Driver {
     fn to_integer(number: &str) -> String {
         format!("CAST({number} AS BIGINT)")
     }
-    /// The integer that follows the first `marker` in a text, or NULL without that marker.
-    fn number_after(column: &str, marker: &str) -> String {
-        let (length, marker) = (marker.len(), Self::key(marker));
-        let start = format!("NULLIF(INSTR({column}, {marker}), 0) + {length}");
-        Self::to_integer(&format!("SUBSTR({column}, {start}, 20)"))
+    /// Two texts as one.
+    fn concat(first: &str, second: &str) -> String {
+        format!("({first} || {second})")
     }
     /// Whether a name contains the text, ignoring ASCII case.
     fn contains(column: &str, text: &str) -> String;
-    /// The UTF-8 bytes of a column in lower-case hexadecimal.
-    fn hex_of(column: &str) -> String {
-        format!("LOWER(HEX({column}))")
-    }
     /// A hint that follows a table's name.
     fn force_index(_index: &str) -> String {
         String::new()
     }
-    /// Whether the tables of migration 6 exist, if the catalog shows that to every user.
+    /// Whether the history exists and shows its rows, if the catalog tells that to every user.
     fn presence(_: &mut Link<'_, Self>) -> impl Query<Option<Presence>> {
         async { Ok(None) }
     }
@@ -107,10 +101,14 @@ impl<P: Sql> Link<'_, P> {
     pub(crate) async fn write(&mut self, list: List) -> sqlx::Result<Response<P>> {
         let response = P::run(self, list, true).await;
         if let Err(sqlx::Error::Database(_)) = response {
-            // The error may have ended the transaction, or the connection.
-            let _ = fetch::<P>(self.conn, "ROLLBACK").await;
+            self.roll_back().await;
         }
         response
+    }
+
+    /// Follows an error, which may have ended the transaction, or the connection.
+    pub(crate) async fn roll_back(&mut self) {
+        let _ = fetch::<P>(self.conn, "ROLLBACK").await;
     }
 }
 

@@ -69,12 +69,24 @@ impl Tables {
         self.name("fenced_job_done")
     }
 
-    pub(crate) fn state(&self) -> String {
-        self.name("fenced_job_state")
+    pub(crate) fn schedules(&self) -> String {
+        self.name("fenced_job_schedules")
     }
 
-    pub(crate) fn requests(&self) -> String {
-        self.name("fenced_job_requests")
+    pub(crate) fn names(&self) -> String {
+        self.name("fenced_job_names")
+    }
+
+    pub(crate) fn spans(&self) -> String {
+        self.name("fenced_job_spans")
+    }
+
+    pub(crate) fn work(&self) -> String {
+        self.name("fenced_job_work")
+    }
+
+    pub(crate) fn import(&self) -> String {
+        self.name("fenced_job_import")
     }
 
     pub(crate) fn history(&self) -> String {

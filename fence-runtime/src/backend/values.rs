@@ -2,7 +2,13 @@
 
 use std::{ops::Index, sync::Arc, time::Duration};
 
-use crate::model::lease::{FenceToken, LeaseName, OwnerToken};
+use crate::{
+    model::{
+        lease::{FenceToken, LeaseName, OwnerToken},
+        status_names::{RequestKind, UnfinishedCause},
+    },
+    plan::rows::{JobState, SpanKind, WorkKind, WorkState},
+};
 
 /// `None` is NULL.
 #[derive(Clone, Debug)]
@@ -27,6 +33,18 @@ macro_rules! values {
     }};
 }
 pub(super) use values;
+
+impl Values {
+    /// These values, and those of the others that have another name.
+    pub(super) fn and(&self, others: &Self) -> Self {
+        Self(self.0.iter().chain(&*others.0).cloned().collect())
+    }
+
+    /// For the INSERT of a row, whose `version` is the `new_version`.
+    pub(super) fn with_new_version(&self) -> Self {
+        Self([("version", self["new_version"].clone())].into()).and(self)
+    }
+}
 
 impl Index<&str> for Values {
     type Output = Value;
@@ -57,6 +75,7 @@ macro_rules! parameters {
 
 parameters! {
     i64 => Int(|it| *it),
+    bool => Int(|it| i64::from(*it)),
     FenceToken => Int(|it| it.get()),
     Duration => Int(|it| it.as_micros().try_into().unwrap_or(i64::MAX)),
     str => Key(Arc::from),
@@ -64,6 +83,12 @@ parameters! {
     Arc<str> => Key(Arc::clone),
     LeaseName => Key(|it| it.as_str().into()),
     OwnerToken => Key(|it| it.to_string().into()),
+    JobState => Key(|it| it.as_str().into()),
+    WorkState => Key(|it| it.as_str().into()),
+    WorkKind => Key(|it| it.as_str().into()),
+    SpanKind => Key(|it| it.as_str().into()),
+    UnfinishedCause => Key(|it| it.as_str().into()),
+    RequestKind => Key(|it| it.as_str().into()),
     Note<'_> => Note(|it| it.0.into()),
 }
 

@@ -7,6 +7,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use tracing::warn;
+
 use super::{
     builder::FenceBuilder,
     home::{self, Home},
@@ -15,8 +17,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Backend, Driver, Errors, Probe, Problems, Purpose, Receipts, SessionSettings, Sessions,
-        Setup, Tables, check_depth, optional,
+        Backend, Driver, Errors, Link, Probe, Problems, Purpose, Receipts, SessionSettings,
+        Sessions, Setup, Tables, check_depth, handover, optional,
     },
     connection::{
         connector::{ConnectError, Connector, close},
@@ -26,6 +28,7 @@ use crate::{
     error::{Error, ErrorKind},
     keeper::Keeper,
     limits::{CONTENTION_LIMIT, MIGRATION_LIMIT, RENEWAL_LIMIT, idle_limit, jittered},
+    migrate::import,
     model::lease::OwnerToken,
     state::{
         lease_registry::SeenLeases,
@@ -42,10 +45,18 @@ const BUILD_PAUSE: Duration = Duration::from_millis(50);
 pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shared<DB>, Error> {
     let mut startup = Startup::connect(&builder).await?;
     let tables = Box::pin(startup.prepare(&builder, &mut Problems::StopAtFirst)).await?;
-    let (Startup { conn, connections, .. }, pool) = (startup, builder.pool);
+    let (Startup { mut conn, connections, limit, .. }, pool) = (startup, builder.pool);
+    // With these tables, the acquire of plain `once` work also checks whether it is dismissed.
+    let mut import = None;
+    if cfg!(feature = "steps") || builder.migrate.is_some() {
+        let link = &mut Link { conn: &mut conn, session: &mut Default::default(), tables: &tables };
+        let checked = answered(limit, Box::pin(handover::check::<DB::Protocol>(link))).await;
+        import = checked.flatten().map_err(not_checked::<DB>)?.ok();
+    }
+    let is_imported = import.map(|import| import.finished_at.is_some());
     close(conn).await;
 
-    Ok(Shared {
+    let shared = Shared {
         pool,
         keeper: Keeper::start(connections.clone(), tables.clone()).await?,
         connections,
@@ -62,8 +73,18 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
         done_kept: builder.done_kept,
         history: builder.history,
         advised: Default::default(),
-        state_table: watch::Sender::new(None),
-    })
+        work_tables: watch::Sender::new(
+            (is_imported == Some(true)).then(|| (true, Instant::now())),
+        ),
+        importing: Default::default(),
+    };
+    if is_imported == Some(false)
+        && builder.migrate.is_some()
+        && let Err(error) = Box::pin(shared.check_work_tables()).await
+    {
+        warn!(target: import::TARGET, %error, "the import has stopped; a scheduler resumes it");
+    }
+    Ok(shared)
 }
 
 /// The steps that `build` and `doctor` share.
@@ -153,7 +174,7 @@ impl<DB: Backend> Startup<DB> {
             problems.check(in_time::<DB, _>(limit, verified).await)?;
         }
         if builder.history.is_some() {
-            for table in [optional::HISTORY, optional::STATE] {
+            for table in [optional::HISTORY].into_iter().chain(optional::FOR_ATTEMPTS) {
                 let checked = answered(limit, table.check::<DB::Protocol>(conn, &tables)).await;
                 problems.check(checked.flatten().map_err(not_checked::<DB>)?)?;
             }

@@ -87,13 +87,14 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// [`ErrorKind::Config`] if the job has neither `cron` nor `every`, or was triggered while no
     /// occurrence was due. Any period would then overlap that of another run.
     pub fn period(&self) -> Result<Period, Error> {
-        let message = match self.term.id.attempt.as_ref().is_some_and(|it| it.request.is_some()) {
-            true => {
-                "this extra run has no period, because other runs cover all that is due. To \
+        let message =
+            match self.term.id.attempt.as_ref().is_some_and(|it| it.row().request_id.is_some()) {
+                true => {
+                    "this extra run has no period, because other runs cover all that is due. To \
                  repeat one of them, use `rerun`"
-            }
-            false => "the job has no period: give it the option `cron` or `every`",
-        };
+                }
+                false => "the job has no period: give it the option `cron` or `every`",
+            };
         let info = &self.term.info;
         if info.may_need_required
             && self.shared.advised.lock().is_ok_and(|mut jobs| jobs.insert(info.job.clone()))

@@ -11,15 +11,17 @@ use super::context::FenceCtx;
 use crate::{
     backend::{
         Backend,
-        optional::{STATE, STEPS},
+        optional::{STEPS, WORK},
         steps::{self, Record},
     },
     error::{Error, ErrorKind},
     keeper::loss::Loss,
     model::name_rules::check_step,
     plan::{
-        attempt::Attempt,
-        snapshot::{StateKey, Unit},
+        attempt::{Attempt, Basis},
+        rows::{WorkKind, WorkRow, WorkState},
+        rules::micros,
+        unit::dismissed_with_steps,
     },
     text::quoted,
 };
@@ -89,17 +91,27 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     }
 
     async fn load(&self, key: &str) -> Result<Mutex<Slots>, Error> {
-        let (id, job) = (&self.term().id, self.term().info.job.clone());
-        let has_row = id.attempt.as_ref().is_some_and(|attempt| attempt.work_key.is_some());
-        let state = StateKey { lease: id.name.clone(), job, unit: Unit::Work(key.to_owned()) };
-        let new = (!has_row).then(|| Arc::new(Attempt::unplanned(state, Some(key.into()))));
+        let (id, job) = (&self.term().id, &self.term().info.job);
+        self.shared.require_work_tables().await.map_err(|error| id.named_in(error))?;
+        let has_row = id.attempt.as_ref().is_some_and(|it| it.row().public_key().is_some());
+        let row = WorkRow {
+            retention: id.work.as_ref().and_then(|work| work.kept).map(micros),
+            ..WorkRow::new(id.name.as_str(), job, WorkKind::Once, key, 0)
+        };
+        let new = (!has_row).then(|| Arc::new(Attempt::unplanned(Basis::Unplanned, row, None)));
         let (failed, about) = ("the job's steps could not be read", (id.clone(), new.clone()));
         let loaded = self
             .shared
             .ask(failed, about, |link, (id, new)| Box::pin(steps::load(link, id, new.as_ref())));
-        let Some(records) = loaded.await.map_err(|error| id.named_in(self.explain(error)))? else {
+        let Some((state, records)) =
+            loaded.await.map_err(|error| id.named_in(self.explain(error)))?
+        else {
             return Err(self.check().await.err().unwrap_or_else(|| self.lose(Loss::Expired)));
         };
+        // The dismissal came after the acquire.
+        if state == WorkState::Dismissed && !records.is_empty() {
+            return Err(id.named_in(dismissed_with_steps(key)));
+        }
         id.steps.get_or_init(|| new);
         let mut slots = Slots::default();
         for record in records {
@@ -115,7 +127,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
 
     /// Names the migration or the privilege that steps need.
     fn explain(&self, error: Error) -> Error {
-        let explained = [STEPS, STATE].into_iter().find_map(|table| {
+        let explained = [STEPS, WORK].into_iter().find_map(|table| {
             let cause = error.as_sqlx().filter(|cause| cause.to_string().contains(table.name))?;
             table.explain::<DB::Protocol>(&self.shared.tables, cause)
         });

@@ -9,6 +9,7 @@ use crate::{
     error::Error,
 };
 
+pub(crate) mod import;
 mod runner;
 mod script;
 

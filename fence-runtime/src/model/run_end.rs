@@ -26,6 +26,8 @@ pub(crate) enum Verdict {
     Succeeded,
     /// It costs an attempt.
     Failed,
+    /// The same, and a transaction of the run may still commit.
+    Lost,
     /// It costs no attempt, and the work is due again at once.
     Interrupted,
 }
@@ -41,6 +43,7 @@ impl RunEnd {
             outcome::SUCCEEDED => Verdict::Succeeded,
             outcome::DROPPED | outcome::SUPERSEDED => Verdict::Interrupted,
             _ if self.has_stopped_early => Verdict::Interrupted,
+            outcome if outcome.starts_with(outcome::LOST) => Verdict::Lost,
             _ => Verdict::Failed,
         }
     }

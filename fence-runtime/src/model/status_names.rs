@@ -167,8 +167,8 @@ named! {
         TooLate = "too_late",
         /// Its job was retired, for example because its tenant left the list.
         Retired = "retired",
-        /// It is `once` work, or a request with steps, that failed, and no retry has started within
-        /// the grace period.
+        /// It is work that no active schedule tries, such as `once` work, and its next attempt has
+        /// not started within the grace period.
         NotRetried = "not_retried",
     }
 }
@@ -176,10 +176,9 @@ named! {
 named! {
     /// Why no scheduler would run a [retry](crate::admin::Admin::retry) now.
     Obstacle {
-        /// It is `once` work that no scheduler has run, or a rerun or trigger that stopped between
-        /// its steps. No retry is stored.
+        /// It is `once` work that no scheduler has run. No retry is stored.
         Once = "once",
-        /// The job is retired on this lease, and has no new name there. No retry is stored.
+        /// The job is retired on this lease. No retry is stored.
         Retired = "retired",
         /// The schedulers reject the job as invalid.
         Rejected = "rejected",
@@ -195,10 +194,7 @@ impl Obstacle {
     #[must_use]
     pub fn advice(self) -> &'static str {
         match self {
-            Self::Once => {
-                "cannot be retried: no scheduler has it. Run `once` work from the service, and \
-                 a period with `rerun`"
-            }
+            Self::Once => "cannot be retried: no scheduler has it. Run it from the service",
             Self::Retired => "cannot be retried: the job is retired. Schedule it again first",
             Self::Rejected => "must wait: the job is rejected as invalid. Fix its options",
             Self::NoScheduler => "must wait: no scheduler has the job. Add it to one",

@@ -20,6 +20,7 @@ use crate::{
 };
 
 pub(crate) const MAX_CATCH_UP: u32 = 100;
+const MAX_FORMER_NAMES: usize = 20;
 const CONTINUOUS_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// A unit of work that must be done only once, as set by the options `once`, `every` or `cron`. A
@@ -44,6 +45,7 @@ const CONTINUOUS_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Durati
 pub struct Work {
     kind: Kind,
     name: Option<Arc<str>>,
+    renamed_from: Vec<Arc<str>>,
     catch_up: u32,
     retry: Retry,
     required: Option<bool>,
@@ -74,6 +76,7 @@ impl Work {
         Self {
             kind,
             name: None,
+            renamed_from: Vec::new(),
             catch_up: 0,
             retry,
             required: None,
@@ -109,7 +112,7 @@ impl Work {
     ///
     /// The key is the ISO 8601 interval, such as `2026-11-30T03:00:00Z/P1D`. Changing `period` or
     /// `offset` changes the key. [Schedules](crate::manual::schedules) describes which period runs
-    /// next. Without the table `fenced_job_state`, **the current period's work is done again**.
+    /// next. Without the table `fenced_job_schedules`, **the current period's work is done again**.
     #[must_use]
     pub const fn every(period: Duration, offset: Duration) -> Self {
         Self::new(Kind::Every { period, offset })
@@ -174,6 +177,15 @@ impl Work {
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into().into());
+        self
+    }
+
+    /// Names a former [`name`](Self::name) of this job. The job continues that name's periods, even
+    /// if its schedule has changed too, and a pause of either name holds. Call it once for each
+    /// former name, up to 20 times. See [Rename a job](crate::manual::schedules#rename-a-job).
+    #[must_use]
+    pub fn renamed_from(mut self, name: impl Into<String>) -> Self {
+        self.renamed_from.push(name.into().into());
         self
     }
 
@@ -248,9 +260,19 @@ impl Work {
             None => default_name(path),
         };
         let is_cron = schedule.as_ref().is_some_and(|schedule| schedule.interval().is_none());
-        let needs_state = is_cron || of_schedules.is_some() || retry.is_set() || required.is_on();
+        let mut renamed_from = self.renamed_from.clone();
+        if renamed_from.len() > MAX_FORMER_NAMES {
+            let message = format!("`renamed_from` must have at most {MAX_FORMER_NAMES} names");
+            return Err(Error::new(ErrorKind::Config, message));
+        }
+        renamed_from.iter().try_for_each(|name| check_job(name))?;
+        // A name from configuration may be the former one again.
+        renamed_from.retain(|name| *name != job);
+        let has_options = of_schedules.is_some() || retry.is_set() || !renamed_from.is_empty();
+        let needs_state = is_cron || has_options || required.is_on();
         Ok(Policy {
             job,
+            renamed_from,
             schedule,
             catch_up,
             retry,
@@ -363,6 +385,7 @@ fn default_name(path: &str) -> Arc<str> {
 pub(crate) struct Policy {
     /// The option `name`, or the last segment of the job's path.
     pub(crate) job: Arc<str>,
+    pub(crate) renamed_from: Vec<Arc<str>>,
     pub(crate) schedule: Option<Schedule>,
     pub(crate) catch_up: u32,
     pub(crate) retry: Retry,
@@ -370,7 +393,7 @@ pub(crate) struct Policy {
     /// In microseconds since 1970; 0 without the option.
     pub(crate) starts: i64,
     pub(crate) start_within: Option<Duration>,
-    /// Whether the job cannot run without `fenced_job_state`.
+    /// Whether the job cannot run without the tables of migration 8.
     pub(crate) needs_state: bool,
     pub(crate) is_continuous: bool,
     /// Set by the test kit. The work is then a `once` key without a schedule.

@@ -1,21 +1,16 @@
-//! Changes to a schedule's state that start nothing, and need none of the job's options.
-
-use std::sync::Arc;
+//! Changes to a schedule row that start nothing, and need none of the job's options.
 
 use super::{
-    INVALID, Update,
-    checkpoint::{LISTED, Status},
-    draft::Draft,
-    snapshot::{Snapshot, State},
-    unfinished::Owed,
+    Idle, Plan, Step,
+    calendar::Calendar,
+    changes::{Changes, Transition},
+    damage::stop_if_damaged,
+    rows::{JobState, ScheduleRow, Span, WorkKind, is_time},
+    snapshot::Snapshot,
 };
 use crate::{
-    error::Error,
     limits::LONGEST_NOTE,
-    model::{
-        status_names::UnfinishedCause::Retired,
-        work::{MAX_CATCH_UP, Required},
-    },
+    model::{status_names::UnfinishedCause::Retired, work::MAX_CATCH_UP},
     text::excerpt,
 };
 
@@ -32,150 +27,120 @@ pub(crate) enum Amendment {
     Delay(String),
     /// The job has left a scheduler's list. What was due by then is owed.
     Leave,
-    /// Before and after an operator retires this job. What it misses from then on is not owed.
-    Retire(Arc<str>),
-    /// Gives a key a row of its own. The range was read after the state with this revision.
-    Separate(String, Owed, String),
-    /// Closes these parts of each row.
-    Dismiss(Vec<(Owed, Vec<Owed>)>),
-    /// These periods of other jobs are about to be dismissed.
-    Yield(Vec<Owed>),
+    /// Gives what is due its work rows, before an operator triggers or retires the job.
+    Assign,
+    /// Drops the invalid times of a damaged job, before an operator retires it.
+    Repair,
 }
 
-pub(crate) enum Amended {
-    Update(Box<Update>),
-    Unchanged,
-    /// The state has changed, or the result depends on how the current run ends.
-    Later,
-}
-
-pub(crate) fn amend(snapshot: &Snapshot, amendment: &Amendment) -> Result<Amended, Error> {
-    let (state, is_running) = (snapshot.state.as_ref(), snapshot.is_running());
-    let (mut draft, mut next_at) = (Draft::load(snapshot)?, state.and_then(|it| it.next_at));
-    let was_required = draft.checkpoint.required.is_on();
-    let is_rejected = state.is_some_and(State::is_rejected);
-    let has_steps = draft.checkpoint.open().any(|it| it.has_steps && it.token != LISTED);
+/// The step is [`Step::ReadDetails`], or else has no meaning.
+pub(crate) fn amend(snapshot: &Snapshot, job: &str, amendment: &Amendment) -> Plan {
+    let mut changes = Changes::new();
+    let step = Step::Wait { until: None, why: Idle::NotDue };
+    if let Some(Plan { changes, .. }) =
+        stop_if_damaged(snapshot).filter(|_| *amendment != Amendment::Repair)
+    {
+        return Plan { step, changes };
+    }
+    let row = match (&snapshot.schedule, amendment, &snapshot.details) {
+        (Some(row), ..) => row.clone(),
+        (None, Amendment::Reject { .. }, None) => return Step::ReadDetails.into(),
+        (None, Amendment::Reject { .. }, Some(details)) => snapshot.own_row(details, job),
+        (None, ..) => return step.into(),
+    };
+    if snapshot.name.is_none() {
+        changes.names.push(snapshot.name_row(job, row.schedule_id, false));
+    }
+    let mut calendar = Calendar::new(snapshot, row);
     match amendment {
-        Amendment::Reject { error, is_required } => {
-            let schedule = Some(format!("{INVALID}{}", excerpt(error, LONGEST_NOTE)));
-            // The options of its last valid schedule still apply to that schedule's periods.
-            let becomes_required = *is_required || (was_required && draft.stored.is_some());
-            if (&draft.update.schedule, was_required) == (&schedule, becomes_required)
-                && next_at.is_some()
-            {
-                return Ok(Amended::Unchanged);
-            }
-            // The replica's list may be outdated, so an operator's retirement is kept for `Leave`.
-            let retired_at = draft.checkpoint.retired_at;
-            draft.revive(snapshot.now);
-            draft.checkpoint.retired_at = retired_at;
-            draft.checkpoint.former = draft.stored.as_ref().map(|it| it.text().to_owned());
-            if becomes_required != was_required {
-                draft.checkpoint.required =
-                    if was_required { Required::No } else { Required::ByDefault };
-            }
-            draft.update.schedule = schedule;
-            next_at = Some(next_at.map_or(snapshot.now, |at| at.min(snapshot.now)));
-        }
-        _ if state.is_none() => return Ok(Amended::Unchanged),
-        Amendment::Delay(_) if is_running => return Ok(Amended::Unchanged),
-        Amendment::Delay(why) => draft.checkpoint.waiting = Some(excerpt(why, LONGEST_NOTE)),
-        // The run that was going on when it left may have used steps since.
-        Amendment::Leave if next_at.is_none() && !has_steps => return Ok(Amended::Unchanged),
-        Amendment::Leave if is_running && (was_required || has_steps) => return Ok(Amended::Later),
-        // Without a schedule, no periods can be listed. So it stays until an operator retires it.
-        Amendment::Leave if was_required && draft.stored.is_none() && is_rejected => {
-            let error = draft.update.schedule.as_ref().and_then(|it| it.strip_prefix(INVALID));
-            let Some(error) = error.filter(|error| !error.starts_with(NEVER_RAN)) else {
-                return Ok(Amended::Unchanged);
-            };
-            let error = excerpt(format_args!("{NEVER_RAN}{error}"), LONGEST_NOTE);
-            draft.update.schedule = Some(format!("{INVALID}{error}"));
-        }
-        Amendment::Leave => {
-            draft.assign_owed();
-            draft.list_open();
-            draft.checkpoint.retired_at.take_if(|at| snapshot.now - *at > RETIREMENT_HOLDS);
-            draft.checkpoint.left_at = Some(snapshot.now);
-            next_at = None;
-        }
-        // Stores the latest error with its occurrence. The operator's statement does the rest.
-        Amendment::Retire(_) if next_at.is_some() && !was_required => {
-            if draft.current().is_none_or(|entry| entry.error.is_none()) {
-                return Ok(Amended::Unchanged);
-            }
-        }
-        Amendment::Retire(job) => {
-            draft.agree_with_new_name();
-            if next_at.take().is_some() && !draft.leave_to_alias(job) {
-                draft.assign_owed();
-            }
-            draft.list_open();
-            draft.checkpoint.retired_at = Some(snapshot.now);
-        }
-        Amendment::Separate(read, ..) if *read != snapshot.revision() => return Ok(Amended::Later),
-        Amendment::Separate(_, range, key) => {
-            let single = range.with_key(key);
-            draft.take_out(range, single.as_slice());
-            draft.update.listed.extend(single);
-        }
-        Amendment::Dismiss(rows) => {
-            for (owed, parts) in rows {
-                draft.take_out(owed, parts);
-                parts.iter().for_each(|part| draft.dismiss(&part.span.last_key));
-            }
-        }
-        Amendment::Yield(periods) => match draft.yield_to_twin(periods) {
-            Some(true) => {}
-            Some(false) => return Ok(Amended::Unchanged),
-            None => return Ok(Amended::Later),
-        },
+        Amendment::Reject { error, is_required } => reject(&mut calendar, job, error, *is_required),
+        Amendment::Delay(_) if snapshot.own_work().any(|row| snapshot.is_running(row)) => {}
+        Amendment::Delay(why) => calendar.row.delay = Some(excerpt(why, LONGEST_NOTE)),
+        Amendment::Leave => leave(&mut calendar, &mut changes),
+        Amendment::Assign => assign(&mut calendar),
+        Amendment::Repair => repair(&mut calendar),
     }
-    let closes = matches!(amendment, Amendment::Dismiss(_) | Amendment::Yield(_));
-    if closes {
-        let due = draft.finish(draft.stored.as_ref(), None).next_at;
-        next_at = next_at.map(|stored| due.filter(|_| !is_rejected).unwrap_or(stored));
+    if snapshot.details.is_none() && calendar.needs_details() {
+        return Step::ReadDetails.into();
     }
-    draft.checkpoint.settle(snapshot.now);
-    let mut update = Update { next_at, ..draft.finish(None, None) };
-    update.clears_attempts &= !is_running && closes;
-    Ok(Amended::Update(Box::new(update)))
+    let due = calendar.due.drain(..);
+    changes.work.extend(due.map(|row| (Transition::Add, row)));
+    changes.skips.append(&mut calendar.skips);
+    changes.schedule = Some(calendar.into_change());
+    Plan { step, changes }
 }
 
-impl Draft<'_> {
-    /// Monitors a retired job again. After an operator's `retire`, nothing before `time` is due.
-    pub(super) fn revive(&mut self, time: i64) {
-        self.checkpoint.since = self.checkpoint.since.max(Some(time)).min(Some(self.now));
-        self.checkpoint.left_at = None;
-        if self.is_retired {
-            self.checkpoint.on_track_at = self.now;
-            if self.checkpoint.retired_at.is_some() {
-                self.checkpoint.resumed_at = time.min(self.now + 1);
-            }
-            self.checkpoint.retired_at.take_if(|at| *at < time);
-        }
+fn reject(calendar: &mut Calendar<'_>, job: &str, error: &str, is_required: bool) {
+    if calendar.row.is_retired() {
+        // The replica's list may be outdated, so an operator's retirement is kept for `leave`.
+        let retired_at = calendar.row.retired_at;
+        calendar.row.job = job.to_owned();
+        calendar.revive(calendar.now);
+        calendar.row.retired_at = retired_at.filter(|_| calendar.row.resumed_at >= retired_at);
     }
+    let (row, now) = (&mut calendar.row, calendar.now);
+    // The options of its last valid schedule still apply to that schedule's periods.
+    row.required = is_required || (row.required && row.schedule.is_some());
+    row.overdue_at = Some(row.overdue_at.map_or(now, |at| at.min(now)));
+    row.set_state(JobState::Rejected, Some(excerpt(error, LONGEST_NOTE)), now);
+}
 
-    /// Gives a period to each occurrence of a required job that is due.
-    fn assign_owed(&mut self) {
-        if let Some(schedule) = self.stored.clone().filter(|_| self.checkpoint.required.is_on()) {
-            self.meet_twins();
-            self.assign(&schedule, MAX_CATCH_UP as usize + 1);
-        }
+fn assign(calendar: &mut Calendar<'_>) {
+    let Some(schedule) = calendar.row.parsed().filter(|_| !calendar.row.is_retired()) else {
+        return;
+    };
+    let (row, overdue_at) = (&calendar.row, calendar.row.overdue_at);
+    // The next plan applies `catch_up` to required work.
+    let catch_up = if row.required { MAX_CATCH_UP.into() } else { row.catch_up };
+    calendar.assign(&schedule, catch_up.clamp(0, MAX_CATCH_UP.into()) as usize + 1);
+    calendar.row.set_due_times(&schedule);
+    if calendar.row.state == JobState::Rejected {
+        calendar.row.overdue_at = overdue_at;
     }
+}
 
-    /// They stay open, because a replica that still has the job retries them.
-    fn list_open(&mut self) {
-        for at in 0..self.checkpoint.entries.len() {
-            let entry = &self.checkpoint.entries[at];
-            if entry.status == Status::Open && entry.token != LISTED {
-                self.list(at, Retired);
-            }
-        }
+fn repair(calendar: &mut Calendar<'_>) {
+    let row = calendar.row.clone();
+    // The next period must not start before this.
+    let assigned_until = row.assigned_until.filter(|at| is_time(*at));
+    calendar.spans.retain(Span::is_valid);
+    calendar.row = ScheduleRow {
+        state: JobState::Retired,
+        schedule: row.schedule,
+        assigned_until,
+        last_key: row.last_key.filter(|_| assigned_until.is_some()),
+        ordinal: Some(row.ordinal).filter(|it| is_time(*it)).unwrap_or(0),
+        version: row.version,
+        ..ScheduleRow::new(&row.lease_name, row.schedule_id, &row.job, calendar.now)
+    };
+}
+
+fn leave(calendar: &mut Calendar<'_>, changes: &mut Changes) {
+    let (snapshot, now) = (calendar.snapshot, calendar.now);
+    let row = &mut calendar.row;
+    // Without a schedule, no periods can be listed. So it stays until an operator retires it.
+    if row.required && row.schedule.is_none() && row.state == JobState::Rejected {
+        let error = row.error.as_deref().unwrap_or_default().trim_start_matches(NEVER_RAN);
+        row.error = Some(excerpt(format_args!("{NEVER_RAN}{error}"), LONGEST_NOTE));
+        return;
     }
-
-    fn take_out(&mut self, owed: &Owed, parts: &[Owed]) {
-        self.update.unlisted.push(owed.unit().to_string());
-        self.update.listed.extend(owed.without(parts));
+    if row.required {
+        assign(calendar);
+    }
+    let row = &mut calendar.row;
+    if !row.is_retired() {
+        row.retired_at.take_if(|at| now - *at > RETIREMENT_HOLDS);
+        row.set_state(JobState::Left, None, now);
+    }
+    let due = Vec::from_iter(calendar.due.extract_if(.., |row| row.is_open()));
+    // A run that is still going on is listed when it ends: its scheduler then amends the job again.
+    let stored = snapshot.own_work().filter(|row| {
+        let is_tried = row.ordinal.is_some() || row.kind == WorkKind::Continuous;
+        row.is_open() && is_tried && !snapshot.is_running(row)
+    });
+    for mut work in stored.cloned().chain(due) {
+        let has_period = work.times().is_some_and(|times| !times.is_empty());
+        work.required |= calendar.row.required && has_period;
+        changes.pass_over(snapshot, work, Retired);
     }
 }

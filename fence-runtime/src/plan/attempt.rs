@@ -1,57 +1,71 @@
-//! What a run writes beside its lease: its attempt, its history row and its request.
+//! What a run writes beside its lease: its work row and its history entry.
 
 use std::{
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
-use super::{Chosen, Update, request::Request, snapshot::StateKey};
+use super::{
+    Start,
+    changes::Changes,
+    rows::{NEW, WorkKind, WorkRow, WorkState},
+};
 use crate::model::period::Period;
 
 /// Travels with an acquire, and with the commit or release that ends the run.
 #[derive(Debug)]
 pub(crate) struct Attempt {
-    pub(crate) state: StateKey,
-    /// `None`: the state was not read, and the database counts the attempt.
-    pub(crate) planned: Option<Planned>,
-    pub(crate) update: Update,
-    pub(crate) work_key: Option<Arc<str>>,
-    /// The key of the completion record. A rerun has one of its own.
-    pub(crate) done_key: Option<Arc<str>>,
-    pub(crate) occurrence: Option<Chosen>,
-    pub(crate) request: Option<Request>,
+    pub(crate) basis: Basis,
+    pub(crate) start: Start,
+    pub(crate) changes: Changes,
     /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
     /// The renewal connection may not write these tables. The lease must still be released.
     pub(crate) is_unwritable: AtomicBool,
-    /// Its state row shows that an earlier attempt has used steps.
-    pub(crate) has_steps: bool,
+}
+
+/// What an attempt knows about its work row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Basis {
+    /// The row does not exist yet.
+    New,
+    /// The row has the version that was read.
+    Stored,
+    /// Nothing was read, so the database counts the attempt.
+    Unplanned,
+    /// It starts nothing: see [`Step::Confirm`](super::Step::Confirm).
+    Void,
 }
 
 impl Attempt {
-    pub(crate) fn unplanned(state: StateKey, key: Option<Arc<str>>) -> Self {
-        Self {
-            state,
-            planned: None,
-            update: Update::default(),
-            work_key: key.clone(),
-            done_key: key,
-            occurrence: None,
-            request: None,
-            history: None,
-            is_unwritable: false.into(),
-            has_steps: false,
+    pub(crate) fn planned(start: Start, changes: Changes, history: Option<Duration>) -> Self {
+        let basis = if start.row.version == NEW { Basis::New } else { Basis::Stored };
+        Self { basis, start, changes, history, is_unwritable: false.into() }
+    }
+
+    pub(crate) fn unplanned(basis: Basis, row: WorkRow, history: Option<Duration>) -> Self {
+        let start = Start { row, next_due: None, is_behind: false, made_up: Vec::new() };
+        Self { basis, ..Self::planned(start, Changes::new(), history) }
+    }
+
+    pub(crate) fn row(&self) -> &WorkRow {
+        &self.start.row
+    }
+
+    /// Its work is given up if it fails.
+    pub(crate) fn is_last(&self) -> bool {
+        self.row().state == WorkState::Running && self.row().is_exhausted(self.row().max_attempts)
+    }
+
+    /// The earlier attempts that a run's number leaves out. A request for a period counts from 1.
+    pub(crate) fn unnumbered(&self) -> i64 {
+        let row = self.row();
+        if row.kind == WorkKind::Once {
+            0
+        } else {
+            row.forgiven_attempts.min(row.attempts - 1).max(0)
         }
     }
-}
-
-#[derive(Debug)]
-pub(crate) struct Planned {
-    /// Of the state that the plan was made from. Empty if there was none.
-    pub(crate) revision: String,
-    pub(crate) number: i64,
-    pub(crate) max_attempts: Option<i64>,
-    pub(crate) backoff: Duration,
 }
 
 /// What a job and its telemetry know about their run.

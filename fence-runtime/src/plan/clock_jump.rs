@@ -1,97 +1,95 @@
 //! Resumes a schedule after the database's clock was ahead and has been corrected.
 //!
-//! A jump ahead looks like downtime, and settles occurrences that are still to come. They are
-//! reopened only inside a gap in which nothing ran, so a clock that is behind repeats no work.
+//! A jump ahead looks like downtime, and assigns occurrences that are still to come. They are
+//! reopened only inside a time in which nothing ran, so a clock that is behind repeats no work.
 
 use super::{
-    checkpoint::{Checkpoint, Entry, Span, Status},
-    draft::Draft,
+    calendar::Calendar,
+    rows::{Span, SpanKind},
 };
-use crate::model::{period::Times, schedule::Schedule, status_names::UnfinishedCause};
+use crate::model::{period::Times, schedule::Schedule};
 
-/// The start of the gap that ends with a schedule's registration.
-pub(super) const BEFORE_REGISTRATION: i64 = 0;
-const GAPS_KEPT: usize = 4;
+/// How many `missed` spans are kept: the newest and the longest older ones.
+const MISSED_KEPT: usize = 4;
 
-impl Checkpoint {
-    /// Keeps the newest gap and the longest older ones.
-    pub(super) fn add_gap(&mut self, after: i64, before: i64) {
-        self.gaps.sort_by_key(|(after, before)| after - before);
-        self.gaps.truncate(GAPS_KEPT - 1);
-        self.gaps.push((after, before));
+impl Calendar<'_> {
+    pub(super) fn note_missed(&mut self, starts_at: i64, ends_at: i64) {
+        let mut missed =
+            Vec::from_iter(self.spans.extract_if(.., |it| it.kind == SpanKind::Missed));
+        missed.sort_by_key(|it| it.starts_at - it.ends_at);
+        missed.truncate(MISSED_KEPT - 1);
+        self.spans.extend(missed);
+        self.spans.push(self.row.span(SpanKind::Missed, starts_at, ends_at));
     }
 
-    /// The next time that was settled early, if the clock has reached it.
-    pub(super) fn early_at(&self, now: i64) -> Option<(i64, i64)> {
-        let frontier = self.frontier().unwrap_or(self.settled_at);
-        self.early.iter().copied().filter(|it| it.1 > frontier && it.0 <= now).min()
-    }
-
-    /// Release 549b891 starts an early time at its first occurrence instead of that one's period,
-    /// and leaves out the occurrences that still have an entry.
-    pub(super) fn adopt_early(&mut self, schedule: Option<&Schedule>, now: i64) {
-        for (from, _) in &mut self.early {
-            *from = schedule.and_then(|it| it.latest(*from - 1)).map_or(*from, |it| it.at + 1);
-        }
-        let is_ahead = |it: &mut Entry| {
-            it.status != Status::Open && it.times.previous > self.settled_at.max(now)
+    /// Goes back to the start of the missed time that the clock is in, if that has an occurrence to
+    /// come. Before the job's registration, it registers the job again after `start`.
+    pub(super) fn rewind(&mut self, schedule: &Schedule, start: i64) {
+        let (now, Some(next)) = (self.now, schedule.after(self.now)) else { return };
+        let missed = self.spans.iter().filter(|it| it.kind == SpanKind::Missed);
+        let missed = missed.map(|it| (Some(it.starts_at), it.ends_at));
+        let mut idle = missed.chain(self.row.registered_at.map(|at| (None, at)));
+        let Some((from, to)) = idle.find(|(from, to)| *from <= Some(now) && next.at <= *to) else {
+            return;
         };
-        let ahead = self.entries.extract_if(.., is_ahead).filter(|it| !it.times.is_empty());
-        self.early.extend(ahead.map(|it| (it.times.previous + 1, it.times.at)));
-    }
-}
-
-impl Draft<'_> {
-    /// Reopens the gap that the clock is in, if it has an occurrence to come. A new schedule would
-    /// start after `start`.
-    pub(super) fn rewind(&mut self, schedule: &Schedule, start: i64) -> bool {
-        let now = self.now;
-        let gap = self.checkpoint.gaps.iter().find(|(after, before)| {
-            (*after..*before).contains(&now)
-                && schedule.after(now).is_some_and(|it| it.at < *before)
-        });
-        let Some(&(after, before)) = gap else { return false };
-        for at in 0..self.checkpoint.entries.len() {
-            let entry = &self.checkpoint.entries[at];
-            if entry.status == Status::Open && entry.times.at >= before {
-                self.pass_over(at, UnfinishedCause::GivenUp, "the clock was ahead when it was due");
+        self.close_span();
+        let assigned = self.spans.iter().filter(|it| it.kind == SpanKind::Assigned);
+        let ran_from = from.map(|_| to).or(assigned.map(|it| it.starts_at).min());
+        let early = ran_from.zip(self.row.assigned_until).filter(|(from, to)| from < to);
+        self.spans.retain_mut(|span| match (span.kind, from) {
+            (SpanKind::Early, _) => true,
+            (SpanKind::Assigned, Some(from)) if span.starts_at < from && from < span.ends_at => {
+                let schedule = span.schedule.as_ref().and_then(|it| Schedule::parse(it).ok());
+                span.last_key = schedule.and_then(|it| it.latest(from)).map(|it| it.key);
+                span.ends_at = from;
+                true
             }
+            _ => Some(span.ends_at) <= from,
+        });
+        self.spans.extend(early.map(|(from, to)| self.row.span(SpanKind::Early, from, to)));
+        self.set_early_from();
+        let row = &mut self.row;
+        (row.assigned_until, row.last_key, row.on_track_at) = (from, None, now);
+        (row.due_after, row.resumed_at) =
+            (row.due_after.min(Some(now)), row.resumed_at.min(Some(now)));
+        if from.is_none() {
+            (row.registered_at, row.on_track_at) = (Some(start), start);
         }
-        let checkpoint = &mut self.checkpoint;
-        let known = checkpoint.entries.iter().find(|it| it.times.at == before);
-        let end = known.map_or_else(|| schedule.times(before), |it| it.times).previous;
-        let early = checkpoint.frontier().filter(|frontier| *frontier >= before);
-        checkpoint.early.retain(|(_, through)| *through >= before);
-        checkpoint.early.extend(early.map(|through| (end + 1, through)));
-        checkpoint.gaps.retain(|gap| gap.1 < before);
-        checkpoint.entries.retain(|entry| entry.times.at <= after);
-        checkpoint.spans.retain(|span| span.first <= after);
-        if let Some(span) = checkpoint.spans.last_mut().filter(|span| span.last > after) {
-            let last = Schedule::parse(&span.schedule).ok().and_then(|it| it.latest(after));
-            (span.last, span.last_key) = (after, last.map(|it| it.key).unwrap_or_default());
-        }
-        (checkpoint.settled_at, checkpoint.settled_key) = (after, String::new());
-        (checkpoint.edited_at, checkpoint.on_track_at) = (checkpoint.edited_at.min(now), now);
-        checkpoint.resumed_at = checkpoint.resumed_at.min(now);
-        self.update.reopened = Some((after, before));
-        if after == BEFORE_REGISTRATION {
-            self.start_after(start);
-        }
-        true
+        self.reopened = Some((from.unwrap_or(i64::MIN + 1), to));
     }
 
-    /// Moves the frontier past a time that was settled early.
-    pub(super) fn pass_early(&mut self, schedule: &Schedule, (from, through): (i64, i64)) {
-        // After an edit, no occurrence may end where that time starts.
-        if let Some(previous) = self.checkpoint.frontier().filter(|frontier| *frontier < from - 1)
-            && let Some(next) = self.checkpoint.first_unassigned(schedule)
-        {
-            let times = Times { previous, at: from - 1, next: next.at };
-            self.add(schedule, Entry::new(schedule, &next.key, times), false);
+    fn set_early_from(&mut self) {
+        let early = self.spans.iter().filter(|it| it.kind == SpanKind::Early);
+        self.row.early_from = early.map(|it| it.starts_at).min();
+    }
+
+    /// Removes the first `early` span, if the clock has reached it.
+    pub(super) fn take_early(&mut self) -> Option<Span> {
+        let from = self.row.early_from.filter(|from| *from < self.now)?;
+        let at =
+            self.spans.iter().position(|it| (it.kind, it.starts_at) == (SpanKind::Early, from));
+        let span = self.spans.remove(at?);
+        self.set_early_from();
+        Some(span)
+    }
+
+    /// Moves past the periods that were assigned early.
+    pub(super) fn pass_early(&mut self, schedule: &Schedule, early: Span) {
+        let Span { starts_at, ends_at, .. } = early;
+        if self.row.assigned_until >= Some(ends_at) {
+            return;
         }
-        let (last_key, schedule) = Default::default();
-        let unknown = Span { previous: from - 1, first: from, last: through, last_key, schedule };
-        self.checkpoint.extend(unknown, true);
-        self.checkpoint.on_track_at = self.checkpoint.on_track_at.max(through);
+        // After an edit, no occurrence may end where they start.
+        if let Some(previous) = self.row.assigned_until.filter(|end| *end < starts_at)
+            && let Some(next) = self.row.first_unassigned(schedule)
+        {
+            let row =
+                self.extend(schedule, Times { previous, at: starts_at, next: next.at }, &next);
+            self.due.push(row);
+        }
+        self.close_span();
+        self.spans.push(Span { kind: SpanKind::Assigned, ..early });
+        (self.row.assigned_until, self.row.last_key) = (Some(ends_at), None);
+        self.row.on_track_at = self.row.on_track_at.max(ends_at);
     }
 }

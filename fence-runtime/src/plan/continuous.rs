@@ -1,62 +1,71 @@
-//! Plans a job that should always run.
-//!
-//! It has the state row of a schedule. `settled_at` is when its latest run started. `next_at` is
-//! when its current series of failures started, so that a crash loop becomes overdue.
+//! Plans a job that should always run. It has a schedule row, and one work row that is never done.
 
 use super::{
-    Idle, Plan, Rules, Step, Update,
-    draft::Draft,
+    Idle, Plan, Step,
+    rows::{CONTINUOUS, NEW, WorkKind, WorkRow},
+    rules::{Rules, micros},
+    schedule::open,
     snapshot::{CLOCK_TOLERANCE, Snapshot},
 };
-use crate::error::{Error, ErrorKind};
+use crate::{
+    error::{Error, ErrorKind},
+    model::run_end::outcome::SUCCEEDED,
+};
 
-/// Its `schedule`.
-pub(crate) const CONTINUOUS: &str = "continuous";
 /// A run that lasts this many microseconds ends a series of failures.
 pub(crate) const STABLE_AFTER: i64 = 60_000_000;
 
-pub(crate) fn plan_continuous(snapshot: &Snapshot, rules: Rules<'_>) -> Result<Plan, Error> {
-    if snapshot.is_running() {
-        return Ok(Plan::confirm());
-    }
-    let (now, stored) = (snapshot.now, snapshot.state.as_ref());
-    let mut update = Update {
-        schedule: Some(CONTINUOUS.to_owned()),
-        checkpoint: stored.and_then(|state| state.checkpoint.clone()),
-        settled_at: Some(now),
-        next_at: Some(now),
-        next_after_success: Some(now),
-        ..Update::default()
-    };
-    let start = |attempt| Step::Start { attempt, occurrence: None };
-    let active = stored.filter(|state| state.next_at.is_some());
-    let Some(state) = active.filter(|state| state.schedule.as_deref() == Some(CONTINUOUS)) else {
-        if active.is_some_and(|it| !it.is_rejected() || has_periods(snapshot)) {
-            let message = "the job has a stored schedule, whose periods a continuous job would \
-                           lose. Run `fence retire` for it, or give it another `name`";
-            return Err(Error::new(ErrorKind::Config, message));
-        }
-        let registration = Some(Update { clears_attempts: true, ..update.clone() });
-        return Ok(Plan { registration, ..Plan::new(start(1), update, false) });
-    };
-    let ended = snapshot.attempt_end();
-    let has_failed = state.attempts > 0 && state.backoff > 0 && !state.has_succeeded();
-    let is_stable = ended.saturating_sub(state.settled_at.unwrap_or(now)) >= STABLE_AFTER;
-    let (attempt, until) = if is_stable || ended > now + CLOCK_TOLERANCE {
-        (1, now)
-    } else if has_failed {
-        (update.next_at, update.next_after_success) = (state.next_at, state.next_at);
-        (state.attempts.saturating_add(1), snapshot.retry_at())
-    } else if state.has_succeeded() {
-        let delay = rules.policy.retry.delay(1).as_micros().try_into().unwrap_or(0);
-        (1, ended.saturating_add(delay))
-    } else {
-        (1, now)
-    };
-    let wait = Step::Wait { until: Some(until), why: Idle::Backoff };
-    Ok(Plan::new(if until > now { wait } else { start(attempt) }, update, false))
+/// The key of the work row of the job with this schedule row.
+pub(crate) fn continuous_key(schedule_id: i64) -> String {
+    format!("continuous/{schedule_id}")
 }
 
-fn has_periods(rejected: &Snapshot) -> bool {
-    Draft::load(rejected).is_ok_and(|draft| draft.checkpoint.former.is_some())
+pub(crate) fn plan_continuous(snapshot: &Snapshot, rules: Rules<'_>) -> Plan {
+    let (mut calendar, mut changes) = match open(snapshot, rules, CONTINUOUS) {
+        Ok(opened) => opened,
+        Err(plan) => return *plan,
+    };
+    let (job, now) = (&calendar.row, snapshot.now);
+    if job.schedule.is_some() && !job.is_continuous() && !job.is_retired() {
+        let message = "the job has a stored schedule, whose periods a continuous job would lose. \
+                       Run `fence retire` for it, or give it another `name`";
+        return Step::Fail(Error::new(ErrorKind::Config, message)).into();
+    }
+    let is_registration = calendar.is_registration(CONTINUOUS);
+    calendar.revive(now);
+    calendar.close_span();
+    let job = &mut calendar.row;
+    (job.schedule, job.next_due_at) = (Some(CONTINUOUS.to_owned()), None);
+    let stored = snapshot.own_work().find(|row| row.kind == WorkKind::Continuous).cloned();
+    let new = || job.work(WorkKind::Continuous, &continuous_key(job.schedule_id), now);
+    let (row, due_at) = next_attempt(snapshot, rules, stored.unwrap_or_else(new));
+    let step = match due_at > now {
+        _ if is_registration => Step::Again,
+        true => Step::Wait { until: Some(due_at), why: Idle::NotDue },
+        false => Step::start(snapshot, rules.attempt(row, now)),
+    };
+    // Until a run has started, no work row shows that the job is down.
+    match step {
+        Step::Start(_) => job.overdue_at = None,
+        Step::Again => job.overdue_at = Some(now),
+        _ => {}
+    }
+    changes.schedule = Some(calendar.into_change());
+    Plan { step, changes }
+}
+
+/// The row before its next attempt, and when that is due.
+fn next_attempt(snapshot: &Snapshot, rules: Rules<'_>, row: WorkRow) -> (WorkRow, i64) {
+    let (now, ended) = (snapshot.now, snapshot.attempt_end(&row));
+    let is_stable = ended.saturating_sub(row.started_at.unwrap_or(now)) >= STABLE_AFTER;
+    let due_at = match row.outcome.as_deref() {
+        _ if is_stable || row.version == NEW || !row.is_open() || ended > now + CLOCK_TOLERANCE => {
+            now
+        }
+        // A job that returns at once must not spin.
+        Some(SUCCEEDED) => ended.saturating_add(micros(rules.policy.retry.delay(1))),
+        _ if row.backoff.is_some() => return (row.clone(), snapshot.retry_at(&row)),
+        _ => now,
+    };
+    (WorkRow { attempts: 0, first_due_at: Some(now), ..row }, due_at)
 }

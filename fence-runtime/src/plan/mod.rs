@@ -1,83 +1,48 @@
-//! Decides what a job does next, from its stored state and the database's clock. It does no I/O.
+//! Decides what a job does next, from its stored rows and the database's clock. It does no I/O.
 //!
-//! A plan takes effect only if the state's revision is unchanged, so replicas can plan
-//! independently. Only [`periods`] gives an occurrence its period, and only [`lookup`] finds it
-//! again.
+//! | file | decides |
+//! |---|---|
+//! | [`names`] | which schedule row a job's name belongs to |
+//! | [`calendar`], [`edit`], [`clock_jump`] | which periods become work |
+//! | [`schedule`], [`unit`], [`continuous`] | which work starts, and which is passed over |
+//! | [`amend`] | what changes when a job is rejected or leaves its list |
+//!
+//! A plan takes effect only if the rows that it has read still have their `version`, so replicas
+//! can plan independently.
 
-use std::sync::Arc;
+use self::{
+    changes::Changes,
+    rows::WorkRow,
+    snapshot::{Completion, Snapshot},
+};
+use crate::error::Error;
 
-use self::{snapshot::Completion, unfinished::Owed};
-use crate::model::{period::Times, work::Policy};
-
-mod aliases;
 pub(crate) mod amend;
 pub(crate) mod attempt;
-mod catch_up;
-mod checkpoint;
+mod calendar;
+pub(crate) mod changes;
 mod clock_jump;
-mod continuous;
-mod draft;
+pub(crate) mod continuous;
+pub(crate) mod damage;
+mod edit;
 pub(crate) mod lookup;
-mod periods;
-mod rename;
+mod names;
+mod ranges;
 pub(crate) mod request;
-mod schedule_edit;
+pub(crate) mod rows;
+pub(crate) mod rules;
+pub(crate) mod schedule;
 pub(crate) mod snapshot;
-mod twins;
-pub(crate) mod unfinished;
 pub(crate) mod unit;
-
-pub(crate) use aliases::{PossibleName, alias_line, rollback_line};
-pub(crate) use catch_up::plan_schedule;
-pub(crate) use checkpoint::{
-    ALIAS, BOUNDED, DIRECT, LEFT, NEWER, RETIRED, RULES, SUCCEEDED_AT, Span, steps_line,
-    uses_steps, waiting_note,
-};
-pub(crate) use continuous::{CONTINUOUS, STABLE_AFTER, plan_continuous};
-pub(crate) use draft::tried_keys;
-
-/// The `schedule` of `once` work or of a request that has used steps.
-pub(crate) const HAS_STEPS: &str = "steps";
-/// Starts the `schedule` of a job that a scheduler has rejected. The error follows.
-pub(crate) const INVALID: &str = "invalid: ";
 
 pub(crate) struct Plan {
     pub(crate) step: Step,
-    /// The state to store: with the acquire if the job starts, otherwise if it `is_changed`.
-    pub(crate) update: Update,
-    pub(crate) is_changed: bool,
-    /// The state of a new, edited or revived schedule before anything starts.
-    pub(crate) registration: Option<Update>,
-    /// Further completion records, or the lease's other schedules, could change this plan.
-    pub(crate) needs_completions: bool,
-    /// The plan could change if other leases show one of these to be a name of this job.
-    pub(crate) possible_names: Vec<PossibleName>,
+    /// Stored with the acquire if the step is [`Step::Start`], and otherwise at once.
+    pub(crate) changes: Changes,
 }
 
-impl Plan {
-    fn new(step: Step, update: Update, is_changed: bool) -> Self {
-        Self {
-            step,
-            update,
-            is_changed,
-            registration: None,
-            needs_completions: false,
-            possible_names: Vec::new(),
-        }
-    }
-
-    fn confirm() -> Self {
-        Self::new(Step::Confirm, Update::default(), false)
-    }
-}
-
-#[derive(Debug, PartialEq)]
 pub(crate) enum Step {
-    /// Only a schedule has an `occurrence`.
-    Start {
-        attempt: i64,
-        occurrence: Option<Chosen>,
-    },
+    Start(Box<Start>),
     /// The latest attempt is running, or may still commit. An acquire that starts nothing reports
     /// the holder, or else fences that attempt off. The job is then planned again.
     Confirm,
@@ -85,84 +50,57 @@ pub(crate) enum Step {
         until: Option<i64>,
         why: Idle,
     },
+    /// Work is due. `name` is the job name that is paused, or `None` if the lease is.
+    Paused {
+        name: Option<String>,
+        until: Option<i64>,
+    },
+    /// The plan needs [`Snapshot::details`].
+    ReadDetails,
+    /// The job is planned again once the changes are stored.
+    Again,
+    /// The job cannot run.
+    Fail(Error),
+    /// The same, and its schedule row belongs to another job, so that row cannot show the error.
+    NameInUse(Error),
 }
 
-/// An occurrence with its period.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Chosen {
-    pub(crate) key: String,
-    pub(crate) times: Times,
-    /// Has the local time at which the period starts, whatever the zone was then.
-    pub(crate) previous_key: Option<String>,
-    /// It may be listed as unfinished, and its success must end that.
-    pub(crate) is_listed: bool,
+#[derive(Debug)]
+pub(crate) struct Start {
+    /// With the values of the new attempt, and the version that was read.
+    pub(crate) row: WorkRow,
+    /// When the job's other work is due.
+    pub(crate) next_due: Option<i64>,
+    /// A success must update the schedule row. One that is on time leaves it alone.
+    pub(crate) is_behind: bool,
+    /// The keys of given-up work that a success makes up for.
+    pub(crate) made_up: Vec<String>,
 }
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Idle {
     NotDue,
     Done(Completion),
-    Backoff,
     GivenUp,
 }
 
-/// The columns of the state row that do not describe its latest attempt, and the rows that change
-/// with it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Update {
-    pub(crate) schedule: Option<String>,
-    pub(crate) checkpoint: Option<String>,
-    pub(crate) settled_at: Option<i64>,
-    /// From when the job is late. `None` if it is retired.
-    pub(crate) next_at: Option<i64>,
-    /// The same once the attempt that starts has succeeded.
-    pub(crate) next_after_success: Option<i64>,
-    pub(crate) backlog: i64,
-    pub(crate) skipped: Option<String>,
-    pub(crate) given_up: Option<String>,
-    /// The latest attempt did not succeed, but its work needs no retry any more.
-    pub(crate) clears_attempts: bool,
-    pub(crate) skips: Vec<Skip>,
-    /// A job that has had this one's periods, and now has its own. It is only logged.
-    pub(crate) parts_from: Option<Arc<str>>,
-    /// The `unit` of each row of unfinished work to delete, before `listed` is inserted.
-    pub(crate) unlisted: Vec<String>,
-    /// So are those between these times, which a corrected clock has reopened.
-    pub(crate) reopened: Option<(i64, i64)>,
-    pub(crate) listed: Vec<Owed>,
+impl From<Step> for Plan {
+    fn from(step: Step) -> Self {
+        Self { step, changes: Changes::new() }
+    }
 }
 
-/// Work that will not run, for the log and the history.
-#[derive(Clone, Debug)]
-pub(crate) struct Skip {
-    pub(crate) key: String,
-    pub(crate) times: Option<Times>,
-    /// Above zero, the work is given up.
-    pub(crate) attempts: i64,
-    pub(crate) why: String,
-}
+impl Step {
+    fn paused(snapshot: &Snapshot, until: Option<i64>) -> Self {
+        Self::Paused { name: snapshot.paused_name.clone(), until }
+    }
 
-fn exhausted(attempts: i64) -> String {
-    format!("attempt {attempts} was the last one allowed")
-}
-
-/// What the caller knows about a job.
-#[derive(Clone, Copy)]
-pub(crate) struct Rules<'a> {
-    pub(crate) policy: &'a Policy,
-    pub(crate) max_attempts: Option<i64>,
-    /// False for `run`, which starts at once, even if the work was given up.
-    pub(crate) backs_off: bool,
-    pub(crate) is_repeated: bool,
-    pub(crate) has_max_runtime: bool,
-    /// Since when a scheduler has had the job with this schedule.
-    pub(crate) listed_at: Option<i64>,
-    /// The other jobs that this process has on the lease. They are not aliases of this one.
-    pub(crate) neighbours: &'a [Arc<str>],
-}
-
-impl Rules<'_> {
-    fn is_exhausted(&self, attempts: i64) -> bool {
-        self.max_attempts.is_some_and(|max| attempts >= max)
+    /// Starts work that is no occurrence of a schedule, or that an operator has requested.
+    fn start(snapshot: &Snapshot, row: WorkRow) -> Self {
+        if snapshot.is_paused() {
+            return Self::paused(snapshot, None);
+        }
+        let is_behind = row.schedule_id.is_some();
+        Self::Start(Start { row, next_due: None, is_behind, made_up: Vec::new() }.into())
     }
 }

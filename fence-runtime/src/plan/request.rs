@@ -1,33 +1,39 @@
-//! A trigger, a rerun or a retry, and what a scheduler does with it.
+//! A trigger, a rerun or a retry: a work row that an operator has asked for.
 
 use std::sync::Arc;
 
 use uuid::Uuid;
 
 use super::{
-    Chosen,
-    lookup::{Found, Ledger},
-    snapshot::{Snapshot, StateKey, Unit},
-    unfinished::Owed,
+    Plan, Step,
+    changes::{Changes, Transition},
+    rows::{WorkKind, WorkRow},
+    snapshot::Snapshot,
 };
-use crate::{
-    error::Error,
-    model::{
-        lease::LeaseName,
-        period::Times,
-        status_names::RequestKind,
-        work::{Policy, Required},
-    },
+use crate::model::{
+    lease::LeaseName,
+    status_names::{RequestKind, UnfinishedCause},
 };
 
 /// Starts the ID of a retry. It sorts after the UUIDs of other requests.
 pub(crate) const RETRY: &str = "retry-";
+pub(crate) const NO_EXTRA_RUN: &str =
+    "nothing is due, and a job with `required = true` has no extra runs";
 
-/// All operators give the retry of an occurrence the same ID, so it is stored once. Those of one
-/// job and lease sort together, oldest first.
-pub(crate) fn retry_id(lease: &str, job: &str, due_at: i64) -> String {
-    let hash = Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("{lease}\n{job}").as_bytes());
-    format!("{RETRY}{:024x}-{due_at:018}", hash.as_u128() >> 32)
+/// The work key of an extra run, and the completion key of a rerun of work that is done.
+pub(crate) fn request_key(id: &str) -> String {
+    format!("request/{id}")
+}
+
+/// The retries of one job and lease sort together, oldest first.
+pub(crate) fn retry_id(row: &WorkRow) -> String {
+    let hash = |text: &str| Uuid::new_v5(&Uuid::NAMESPACE_OID, text.as_bytes()).as_u128();
+    let job = hash(&format!("{}\n{:?}", row.lease_name, row.schedule_id)) >> 48;
+    let order = match row.period_end {
+        Some(at) => format!("{:018}{:012x}", at.max(0), hash(&row.work_key) >> 80),
+        None => format!("{:030x}", hash(&row.work_key) >> 8),
+    };
+    format!("{RETRY}{job:020x}-{order}")
 }
 
 /// Sorts after all retries of the job and lease that this ID is for.
@@ -35,64 +41,46 @@ pub(crate) fn after_retries_like(id: &str) -> String {
     format!("{}.", id.rsplit_once('-').filter(|it| it.0.len() > RETRY.len()).map_or(id, |it| it.0))
 }
 
-/// A stored request.
+impl WorkRow {
+    /// The row with an operator's request. Without an ID, no scheduler is to carry that out.
+    pub(crate) fn requested(
+        self,
+        id: Option<String>,
+        kind: RequestKind,
+        reason: &str,
+        now: i64,
+    ) -> Self {
+        let (request_kind, request_reason) = (Some(kind), Some(reason.to_owned()));
+        Self { request_id: id, request_kind, request_reason, requested_at: Some(now), ..self }
+    }
+}
+
+/// A pending request, as a scheduler's poll finds it.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) id: String,
     pub(crate) lease: LeaseName,
+    /// One name of the job. The poll returns a request once for each name.
     pub(crate) job: Arc<str>,
-    pub(crate) kind: RequestKind,
-    /// It is a rerun of work that was done when it was requested. Any other request is dropped if a
-    /// retry completes its work first.
-    pub(crate) repeats: bool,
     pub(crate) work_key: Arc<str>,
-    /// What `Admin` found for the key. See [`Ledger::find`].
-    pub(crate) recorded: Times,
+    pub(crate) kind: WorkKind,
     pub(crate) requested_at: i64,
     /// Since when its job has been retired.
     pub(crate) retired_at: Option<i64>,
 }
 
-pub(crate) enum Verdict {
-    /// An extra run has no occurrence.
-    Run(Option<Chosen>),
-    /// The occurrence's first run goes first.
-    Wait,
-    Cancel(&'static str),
-}
-
-pub(crate) const NO_EXTRA_RUN: &str =
-    "nothing is due, and a job with `required = true` has no extra runs";
-
-impl Request {
-    pub(crate) fn judge(
-        &self,
-        policy: &Policy,
-        snapshot: &Snapshot,
-        owed: &[Owed],
-    ) -> Result<Verdict, Error> {
-        if self.is_extra() {
-            let is_allowed = policy.required != Required::Explicitly;
-            return Ok(if is_allowed { Verdict::Run(None) } else { Verdict::Cancel(NO_EXTRA_RUN) });
+/// Ends a request that cannot run, unless it is running. Required work stays listed.
+pub(crate) fn cancel(snapshot: &Snapshot, id: &str, cause: &str) -> Plan {
+    let mut changes = Changes::new();
+    let pending = snapshot.work.iter().find(|row| row.request_id.as_deref() == Some(id));
+    if let Some(mut row) = pending.cloned() {
+        if snapshot.is_running(&row) {
+            return Step::Confirm.into();
         }
-        let is_listed = owed.iter().any(|it| it.period_of(&self.work_key).is_some());
-        if self.kind == RequestKind::Retry && !is_listed {
-            return Ok(Verdict::Cancel("its work is no longer unfinished"));
-        }
-        Ok(match Ledger::new(snapshot, owed)?.find(&self.work_key, Some(self.recorded)) {
-            Found::Assigned(chosen) => Verdict::Run(Some(chosen)),
-            Found::Waiting(_) => Verdict::Wait,
-            Found::Replaced => Verdict::Cancel("other occurrences cover its period"),
-            Found::BeforeRegistration | Found::NeverDue => Verdict::Cancel("it was never due"),
-        })
+        (row.outcome, row.state) = (snapshot.outcome(&row), row.closed_state());
+        row.cause = row.cause.or(Some(UnfinishedCause::Retired));
+        let why = format!("the request is cancelled: {cause}");
+        changes.work.push((Transition::CancelRequest(why), row));
     }
-
-    pub(crate) fn is_extra(&self) -> bool {
-        matches!(Unit::parse(&self.work_key), Unit::Request(_))
-    }
-
-    pub(crate) fn state_key(&self) -> StateKey {
-        let unit = Unit::Request(self.id.clone());
-        StateKey { lease: self.lease.clone(), job: self.job.clone(), unit }
-    }
+    Plan { step: Step::Again, changes }
 }

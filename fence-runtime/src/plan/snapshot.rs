@@ -1,85 +1,60 @@
-//! What the database holds about one unit of work at one moment.
+//! What the database holds about one job at one moment.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
-use super::{HAS_STEPS, INVALID};
-use crate::model::{lease::LeaseName, run_end::outcome::SUCCEEDED};
+use super::rows::{NameRow, ScheduleRow, Span, WorkRow, WorkState};
+use crate::model::{lease::LeaseName, run_end::outcome::LOST};
 
-/// What a state row is about.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Unit {
-    Schedule,
-    /// The attempts at a key outside a schedule. It is empty for a job without keys.
-    Work(String),
-    /// The attempts of the request with this ID.
-    Request(String),
-    /// An occurrence that is listed as unfinished.
-    Unfinished(String),
-    /// Several of them, from this key on.
-    Range(String),
-}
+/// How far the clock may step back before stored times stop counting.
+pub(crate) const CLOCK_TOLERANCE: i64 = 60_000_000;
 
-impl Unit {
-    pub(crate) fn once_key(&self) -> Option<&str> {
-        if let Self::Work(key) = self {
-            Some(key.as_str()).filter(|key| !key.is_empty())
-        } else {
-            None
-        }
-    }
-
-    pub(crate) fn parse(text: &str) -> Self {
-        match text.split_once('/') {
-            None if text == "schedule" => Self::Schedule,
-            Some(("request", id)) => Self::Request(id.into()),
-            Some(("unfinished", key)) => Self::Unfinished(key.into()),
-            Some(("unfinished-range", key)) => Self::Range(key.into()),
-            _ => Self::Work(text.strip_prefix("work/").unwrap_or(text).into()),
-        }
-    }
-}
-
-impl fmt::Display for Unit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Schedule => f.write_str("schedule"),
-            Self::Work(key) => write!(f, "work/{key}"),
-            Self::Request(id) => write!(f, "request/{id}"),
-            Self::Unfinished(key) => write!(f, "unfinished/{key}"),
-            Self::Range(key) => write!(f, "unfinished-range/{key}"),
-        }
-    }
-}
-
-/// The primary key of a state row.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct StateKey {
+/// What a snapshot is read for.
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
     pub(crate) lease: LeaseName,
     pub(crate) job: Arc<str>,
-    pub(crate) unit: Unit,
+    /// One work row. `None` stands for the open work of the job's schedule.
+    pub(crate) key: Option<Arc<str>>,
+    /// Further names whose pause applies to that row.
+    pub(crate) renamed_from: Vec<Arc<str>>,
 }
 
-impl StateKey {
-    pub(crate) fn schedule(lease: &LeaseName, job: &Arc<str>) -> Self {
-        Self { lease: lease.clone(), job: job.clone(), unit: Unit::Schedule }
+impl Target {
+    pub(crate) fn new(lease: &LeaseName, job: &str, key: Option<&str>) -> Self {
+        let (lease, job, key) = (lease.clone(), job.into(), key.map(Arc::from));
+        Self { lease, job, key, renamed_from: Vec::new() }
     }
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) now: i64,
+    pub(crate) lease_name: String,
     pub(crate) lease: Option<LeaseState>,
-    pub(crate) state: Option<State>,
-    /// Includes the record of the state's `work_key`, if there is one.
+    /// `None` if the job's name is not bound on this lease.
+    pub(crate) name: Option<NameRow>,
+    pub(crate) schedule: Option<ScheduleRow>,
+    pub(crate) work: Vec<WorkRow>,
+    /// Includes the records of the work rows, and of the target's key or the schedule's `last_key`.
     pub(crate) completions: Vec<Completion>,
-    /// Empty unless they were read.
-    pub(crate) others: Others,
-    /// Those of them that another lease shows to be this job. Empty unless they were read.
-    pub(crate) former_names: Vec<super::PossibleName>,
+    /// A name of the job that is known to be paused. The empty name stands for all jobs.
+    pub(crate) paused_name: Option<String>,
+    /// Read by a second query, which a run that starts on time does not need.
+    pub(crate) details: Option<Details>,
 }
 
-/// The same unit under the lease's other jobs: each job's name, with a part of its row.
-pub(crate) type Others = Vec<(Arc<str>, State)>;
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Details {
+    /// Of the job's schedule, oldest first.
+    pub(crate) spans: Vec<Span>,
+    /// The lease's jobs and their names. Empty if this job has had a schedule.
+    pub(crate) jobs: Vec<ScheduleRow>,
+    pub(crate) names: Vec<NameRow>,
+    /// The names that other leases have bound together with this job's. Empty in that case too.
+    pub(crate) names_elsewhere: Vec<String>,
+    /// The target's work is dismissed, and has records of steps.
+    pub(crate) has_dismissed_steps: bool,
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseState {
@@ -88,46 +63,14 @@ pub(crate) struct LeaseState {
     /// 0 after a release.
     pub(crate) until: i64,
     pub(crate) is_paused: bool,
+    /// `lost`, `revoked` or `superseded`, if that is how its latest run ended.
+    pub(crate) loss: Option<String>,
+}
+
+impl LeaseState {
     /// Its last holder released it.
-    pub(crate) is_released: bool,
-}
-
-/// A row of `fenced_job_state`. Its migration describes the columns.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct State {
-    pub(crate) revision: String,
-    pub(crate) schedule: Option<String>,
-    pub(crate) checkpoint: Option<String>,
-    pub(crate) settled_at: Option<i64>,
-    pub(crate) next_at: Option<i64>,
-    pub(crate) backlog: i64,
-    pub(crate) skipped: Option<String>,
-    pub(crate) given_up: Option<String>,
-    pub(crate) work_key: Option<String>,
-    pub(crate) owner: Option<String>,
-    pub(crate) attempts: i64,
-    pub(crate) backoff: i64,
-    pub(crate) retry_at: i64,
-    /// `None` while the attempt runs, and if it was lost.
-    pub(crate) outcome: Option<String>,
-}
-
-impl State {
-    pub(crate) fn has_succeeded(&self) -> bool {
-        self.outcome.as_deref() == Some(SUCCEEDED)
-    }
-
-    pub(crate) fn is_dismissed(&self) -> bool {
-        self.given_up.is_some() && self.outcome.as_deref() == Some("retired")
-    }
-
-    /// For `once` work and requests.
-    pub(crate) fn has_steps(&self) -> bool {
-        self.schedule.as_deref() == Some(HAS_STEPS)
-    }
-
-    pub(super) fn is_rejected(&self) -> bool {
-        self.schedule.as_ref().is_some_and(|schedule| schedule.starts_with(INVALID))
+    pub(crate) fn is_released(&self) -> bool {
+        self.until == 0 && self.loss.is_none()
     }
 }
 
@@ -139,48 +82,65 @@ pub(crate) struct Completion {
     pub(crate) done_at: i64,
 }
 
-/// How far the clock may step back before stored times stop counting.
-pub(crate) const CLOCK_TOLERANCE: i64 = 60_000_000;
-
 impl Snapshot {
-    /// Empty without a state row.
-    pub(crate) fn revision(&self) -> String {
-        self.state.as_ref().map(|state| state.revision.clone()).unwrap_or_default()
-    }
-
-    /// The expiry of the latest attempt's lease, if that attempt has not ended.
-    fn attempt_expiry(&self) -> Option<i64> {
-        let (lease, state) = self.lease.as_ref().zip(self.state.as_ref())?;
-        let has_ended = state.outcome.is_some() || state.attempts == 0;
-        let is_open = !has_ended && state.owner.as_ref() == Some(&lease.owner);
-        is_open.then_some(lease.until)
-    }
-
-    /// The latest attempt has not ended, and no takeover has ruled out an open transaction of it.
-    pub(super) fn may_still_commit(&self) -> bool {
-        self.attempt_expiry().is_some()
-    }
-
-    pub(crate) fn is_running(&self) -> bool {
-        self.attempt_expiry().is_some_and(|until| until > self.now)
-    }
-
-    /// When the latest attempt ended. A lost run ends at its expiry.
-    pub(super) fn attempt_end(&self) -> i64 {
-        let ended = self.state.as_ref().map_or(0, |it| it.retry_at.saturating_sub(it.backoff));
-        ended.max(self.attempt_expiry().unwrap_or(0))
-    }
-
-    /// When the latest attempt may be retried.
-    pub(super) fn retry_at(&self) -> i64 {
-        let (Some(state), ended) = (&self.state, self.attempt_end()) else { return 0 };
-        match ended > self.now.saturating_add(CLOCK_TOLERANCE) {
-            true => 0,
-            false => ended.saturating_add(state.backoff),
-        }
-    }
-
-    pub(super) fn completion(&self, key: &str) -> Option<&Completion> {
+    pub(crate) fn completion(&self, key: &str) -> Option<&Completion> {
         self.completions.iter().find(|completion| completion.key == key)
+    }
+
+    pub(crate) fn is_done(&self, row: &WorkRow) -> bool {
+        self.completion(&row.completion_key).is_some()
+    }
+
+    /// The work rows of the job's schedule. Another job may have a row with its `last_key`.
+    pub(crate) fn own_work(&self) -> impl Iterator<Item = &WorkRow> {
+        let id = self.schedule.as_ref().map(|it| it.schedule_id);
+        self.work.iter().filter(move |row| id.is_some() && row.schedule_id == id)
+    }
+
+    pub(crate) fn has_dismissed_steps(&self) -> bool {
+        self.details.as_ref().is_some_and(|it| it.has_dismissed_steps)
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused_name.is_some() || self.lease.as_ref().is_some_and(|it| it.is_paused)
+    }
+
+    /// The expiry of the lease of the row's attempt, if that attempt has not ended.
+    fn expiry(&self, row: &WorkRow) -> Option<i64> {
+        let lease = self.lease.as_ref().filter(|it| Some(&it.owner) == row.owner_token.as_ref())?;
+        (row.state == WorkState::Running).then_some(lease.until)
+    }
+
+    /// The row's attempt has not ended, and no takeover has ruled out an open transaction of it.
+    pub(super) fn may_still_commit(&self, row: &WorkRow) -> bool {
+        self.expiry(row).is_some()
+    }
+
+    pub(crate) fn is_running(&self, row: &WorkRow) -> bool {
+        self.expiry(row).is_some_and(|until| until > self.now)
+    }
+
+    /// How the row's latest attempt ended, if it is not running.
+    pub(super) fn outcome(&self, row: &WorkRow) -> Option<String> {
+        if row.state != WorkState::Running {
+            return row.outcome.clone();
+        }
+        // A revocation clears the lease's owner.
+        let revoked = self.lease.as_ref().filter(|lease| lease.owner.is_empty());
+        Some(revoked.and_then(|lease| lease.loss.clone()).unwrap_or_else(|| LOST.to_owned()))
+    }
+
+    /// When the row's latest attempt ended. A lost run ends at its expiry.
+    pub(super) fn attempt_end(&self, row: &WorkRow) -> i64 {
+        let ended = row.retry_at.unwrap_or(0).saturating_sub(row.backoff.unwrap_or(0));
+        ended.max(self.expiry(row).unwrap_or(0))
+    }
+
+    /// When the row may start. A time that was stored while the clock was ahead does not count.
+    pub(super) fn retry_at(&self, row: &WorkRow) -> i64 {
+        match self.attempt_end(row) {
+            ended if ended > self.now.saturating_add(CLOCK_TOLERANCE) => 0,
+            ended => ended.saturating_add(row.backoff.unwrap_or(0)),
+        }
     }
 }

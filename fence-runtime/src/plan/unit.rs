@@ -1,70 +1,103 @@
-//! Plans a unit of work that has no schedule: `once` work, a request, or a job without keys.
+//! Plans a single work row: `once` work, a job without work keys, or an operator's request.
 
 use super::{
-    Idle, Plan, Rules, Skip, Step, Update, exhausted,
-    snapshot::{Snapshot, State},
+    Idle, Plan, Step,
+    changes::{Changes, Transition},
+    request::{NO_EXTRA_RUN, cancel},
+    rows::{JobState, NEW, WorkKind, WorkRow, WorkState},
+    rules::{Caller, Rules},
+    snapshot::Snapshot,
 };
-use crate::model::work::{Policy, Required};
+use crate::{
+    error::{Error, ErrorKind},
+    model::work::Required,
+    text::quoted,
+};
 
-/// The `checkpoint` of `once` work that is not required.
-const OPTIONAL: &str = "optional";
-/// The `skipped` of `once` work that a scheduler runs, and that an operator can therefore retry.
-pub(crate) const SCHEDULED: &str = "scheduled";
-
-/// What every attempt stores, with or without a plan.
-pub(crate) fn options(policy: &Policy) -> Update {
-    let checkpoint = (policy.required == Required::No).then(|| OPTIONAL.to_owned());
-    Update { checkpoint, ..Update::default() }
+/// The error for dismissed work that has records of steps.
+pub(crate) fn dismissed_with_steps(key: &str) -> Error {
+    let message = format!(
+        "the work {} was dismissed after it had committed steps. Continue after those with `fence \
+         retry LEASE --key KEY`, or repeat them with `fence rerun LEASE KEY --afresh`",
+        quoted(key, 190)
+    );
+    Error::new(ErrorKind::Config, message)
 }
 
-/// The attempts before an operator's latest `retry`. They do not count against `max_attempts`.
-pub(crate) fn forgiven(snapshot: &Snapshot) -> Option<i64> {
-    snapshot.state.as_ref()?.settled_at
-}
-
-/// For `once` work in a scheduler's list.
-pub(crate) fn plan_item(snapshot: &Snapshot, rules: Rules<'_>, key: &str) -> Plan {
-    if let Some(completion) = snapshot.completion(key) {
-        let step = Step::Wait { until: None, why: Idle::Done(completion.clone()) };
-        return Plan::new(step, Update::default(), false);
+/// `new` is the row to use if none is stored.
+pub(crate) fn plan_unit(snapshot: &Snapshot, rules: Rules<'_>, new: WorkRow) -> Plan {
+    let stored = snapshot.work.first();
+    if let Some(done) = snapshot.completion(&new.completion_key) {
+        let stale = stored.filter(|row| snapshot.is_done(row)).cloned();
+        let work = Vec::from_iter(stale.map(|row| (Transition::Remove, row)));
+        let step = Step::Wait { until: None, why: Idle::Done(done.clone()) };
+        return Plan { step, changes: Changes { work, ..Changes::new() } };
     }
-    let mut plan = plan_once(snapshot, rules, key);
-    plan.update.skipped = Some(SCHEDULED.to_owned());
-    plan.is_changed |= snapshot.state.as_ref().is_some_and(|state| state.skipped.is_none());
+    let mut plan = plan_row(snapshot, rules, stored.unwrap_or(&new).clone());
+    if let Step::Start(start) = &mut plan.step {
+        start.row.retention = new.retention;
+    }
+    // An item has no schedule, so nothing else would end its job's rejection.
+    let rejected = snapshot.schedule.as_ref().filter(|it| it.state == JobState::Rejected);
+    if rules.is_scheduler() && !snapshot.is_bound() && matches!(plan.step, Step::Start(_)) {
+        plan.changes.placeholder = rejected.map(|it| it.schedule_id);
+    }
     plan
 }
 
-/// A dismissal outlasts a rename of the job. Otherwise its steps would run again.
-pub(crate) fn plan_once(snapshot: &Snapshot, rules: Rules<'_>, key: &str) -> Plan {
-    let is_new = snapshot.state.as_ref().is_none_or(|it| it.outcome.as_deref() == Some("retired"));
-    let is_unsure = is_new && rules.backs_off && snapshot.completion(key).is_none();
-    if is_unsure && snapshot.others.iter().any(|(_, other)| other.is_dismissed()) {
-        return Plan::new(Step::Wait { until: None, why: Idle::GivenUp }, Update::default(), false);
+/// The step is [`Step::Again`] if the request is no longer pending.
+pub(crate) fn plan_request(snapshot: &Snapshot, rules: Rules<'_>, id: &str) -> Plan {
+    let Some(row) = snapshot.work.iter().find(|row| row.request_id.as_deref() == Some(id)) else {
+        return Step::Again.into();
+    };
+    if snapshot.is_done(row) {
+        let work = vec![(Transition::Remove, row.clone())];
+        return Plan { step: Step::Again, changes: Changes { work, ..Changes::new() } };
     }
-    Plan { needs_completions: is_unsure, ..plan(snapshot, rules, key) }
+    if row.kind == WorkKind::Extra && rules.policy.required == Required::Explicitly {
+        return cancel(snapshot, id, NO_EXTRA_RUN);
+    }
+    if row.kind == WorkKind::Occurrence && !row.has_valid_period() {
+        return cancel(snapshot, id, "its row in fenced_job_work has an invalid period");
+    }
+    plan_row(snapshot, rules, row.clone())
 }
 
-pub(crate) fn plan(snapshot: &Snapshot, rules: Rules<'_>, key: &str) -> Plan {
-    let (state, forgiven) = (snapshot.state.as_ref(), forgiven(snapshot));
-    let attempts = state.map_or(0, |state| state.attempts);
-    let is_exhausted = rules.is_exhausted(attempts.saturating_sub(forgiven.unwrap_or(0)));
-    let is_given_up = rules.backs_off && (is_exhausted || state.is_some_and(State::is_dismissed));
-    if snapshot.is_running() || (is_given_up && snapshot.may_still_commit()) {
-        return Plan::confirm();
+fn plan_row(snapshot: &Snapshot, rules: Rules<'_>, mut row: WorkRow) -> Plan {
+    let mut changes = Changes::new();
+    let given_up = Step::Wait { until: None, why: Idle::GivenUp };
+    let is_exhausted = row.is_open() && rules.backs_off() && rules.is_exhausted(&row);
+    if snapshot.is_running(&row) || (is_exhausted && snapshot.may_still_commit(&row)) {
+        return Step::Confirm.into();
     }
-    let mut update = options(rules.policy);
-    let step = if is_given_up {
-        update.given_up = Some(key.to_owned());
-        if state.is_some_and(|state| state.given_up.is_none()) {
-            let (key, why) = (key.to_owned(), exhausted(attempts));
-            update.skips.push(Skip { key, times: None, attempts, why });
+    if is_exhausted {
+        row.required = rules.is_required(&row);
+        changes.give_up(snapshot, row);
+        return Plan { step: given_up, changes };
+    }
+    let retry_at = snapshot.retry_at(&row);
+    let step = match (row.state, &snapshot.details) {
+        (WorkState::Dismissed, _) if rules.caller != Caller::Run => given_up,
+        (WorkState::Dismissed, None) if row.has_steps => return Step::ReadDetails.into(),
+        (WorkState::Dismissed, Some(details)) if details.has_dismissed_steps => {
+            Step::Fail(dismissed_with_steps(&row.work_key))
         }
-        Step::Wait { until: None, why: Idle::GivenUp }
-    } else if rules.backs_off && snapshot.retry_at() > snapshot.now && forgiven != Some(attempts) {
-        Step::Wait { until: Some(snapshot.retry_at()), why: Idle::Backoff }
-    } else {
-        Step::Start { attempt: attempts.saturating_add(1), occurrence: None }
+        (WorkState::Unfinished | WorkState::Dropped, _)
+            if rules.backs_off() && !rules.reopens(&row) =>
+        {
+            given_up
+        }
+        _ if rules.backs_off() && retry_at > snapshot.now => {
+            Step::Wait { until: Some(retry_at), why: Idle::NotDue }
+        }
+        _ => Step::start(snapshot, rules.attempt(row.clone(), snapshot.now)),
     };
-    let is_changed = !update.skips.is_empty();
-    Plan::new(step, update, is_changed)
+    if row.version != NEW && !matches!(step, Step::Start(_)) {
+        // A paused former name stays, so that the status shows the pause.
+        if snapshot.paused_name.as_ref() != Some(&row.job) {
+            rules.adopt(&mut row);
+        }
+        changes.keep_waiting(snapshot, row);
+    }
+    Plan { step, changes }
 }

@@ -1,4 +1,4 @@
-//! Deletes expired completion records, history, attempt counts and steps, one page at a time.
+//! Deletes expired completion records, history, work rows and steps, one page at a time.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use tracing::debug;
 
 use crate::{
     backend::{
-        Backend, optional,
+        Backend, handover, optional,
         prune::{
-            Page, Position, Table, dependents, expired_attempts, expired_completions,
-            expired_steps, forget_steps,
+            Page, Position, Table, dependents, expired_completions, expired_history, expired_steps,
+            forget_completed, prune_work,
         },
     },
     error::Error,
@@ -24,7 +24,7 @@ mod completions;
 mod pace;
 
 const FAILED: &str = "expired rows could not be pruned";
-const TABLES: [Table; 4] = [Table::Completions, Table::History, Table::Steps, Table::State];
+const TABLES: [Table; 4] = [Table::Completions, Table::History, Table::Steps, Table::Work];
 
 /// A pass over one table.
 #[derive(Clone)]
@@ -56,7 +56,13 @@ impl Sweep {
         let page = Box::pin(async {
             let (rows, last) = match self.table {
                 Table::Completions => self.obsolete_completions(shared).await?,
-                Table::History | Table::State => self.obsolete_attempts(shared).await?,
+                Table::History => self.obsolete_history(shared).await?,
+                Table::Work => {
+                    let pruned = shared.ask(FAILED, self.after.clone(), |link, after| {
+                        Box::pin(prune_work(link, after.as_ref()))
+                    });
+                    return pruned.await;
+                }
                 Table::Steps => {
                     shared
                         .ask(FAILED, self.after.clone(), |link, after| {
@@ -79,14 +85,13 @@ impl Sweep {
         Ok(count)
     }
 
-    async fn obsolete_attempts<DB: Backend>(
+    async fn obsolete_history<DB: Backend>(
         &self,
         shared: &Shared<DB>,
     ) -> Result<Page<Position>, Error> {
         let retention = shared.history.and_then(|it| it.as_micros().try_into().ok());
-        let about = (self.table, self.after.clone(), retention);
-        let page = shared.ask(FAILED, about, |link, (table, after, kept)| {
-            Box::pin(expired_attempts(link, *table, after.as_ref(), *kept))
+        let page = shared.ask(FAILED, (self.after.clone(), retention), |link, (after, kept)| {
+            Box::pin(expired_history(link, after.as_ref(), *kept))
         });
         page.await
     }
@@ -103,15 +108,24 @@ impl Sweep {
         if records.is_empty() {
             return Ok((Vec::new(), last));
         }
+        if !shared.pruning.is_unusable(Table::Work) {
+            let import = shared.ask(FAILED, (), |link, ()| Box::pin(handover::progress(link)));
+            if import.await?.is_ok_and(|import| import.holds_completions()) {
+                return Ok((Vec::new(), None));
+            }
+        }
         let records = Arc::new(records);
-        // Only its completion record shows that a step's record is obsolete.
-        let steps = shared
-            .ask(FAILED, records.clone(), |link, records| Box::pin(forget_steps(link, records)));
-        if_usable(shared, Table::Steps, steps).await?;
-        let state = shared
+        for table in [Table::Steps, Table::Work] {
+            let forgotten =
+                shared.ask(FAILED, (table, records.clone()), |link, (table, records)| {
+                    Box::pin(forget_completed(link, *table, records))
+                });
+            if_usable(shared, table, forgotten).await?;
+        }
+        let jobs = shared
             .ask(FAILED, records.clone(), |link, records| Box::pin(dependents(link, records)));
-        let state = if_usable(shared, Table::State, state).await?;
-        let obsolete = records.iter().filter(|it| !completions::is_needed(it, state.as_deref()));
+        let jobs = if_usable(shared, Table::Work, jobs).await?;
+        let obsolete = records.iter().filter(|it| !completions::is_needed(it, jobs.as_deref()));
         let rows = obsolete.map(|it| Position::of_completion::<DB::Protocol>(&it.lease, &it.key));
         Ok((rows.collect(), last))
     }
@@ -127,7 +141,7 @@ async fn if_usable<DB: Backend, T>(
         Table::Completions => false,
         Table::Steps => true,
         Table::History => shared.history.is_none(),
-        Table::State => !matches!(*shared.state_table.borrow(), Some((true, _))),
+        Table::Work => !shared.has_work_tables(),
     };
     if is_optional && shared.pruning.is_unusable(table) {
         return Ok(None);

@@ -59,7 +59,7 @@ pub(crate) async fn acquire<DB: Backend>(
             None => Ok(None),
         };
         let skipped = match superseded {
-            Ok(None) => plan(shared, job, &mut tries.claim, &completions).await,
+            Ok(None) => plan(shared, job, &mut tries, &completions, plans > 0).await,
             superseded => superseded.map(|it| it.map(Acquired::Superseded)),
         };
         let answer = match skipped.transpose() {

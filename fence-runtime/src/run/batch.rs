@@ -11,7 +11,7 @@ use crate::{
     keeper::{Holding, held_lease::Term},
     model::{
         lease::{FenceToken, OwnerToken},
-        work::PieceOfWork,
+        work::{Key, PieceOfWork, WorkQuery},
     },
     plan::{attempt::Attempt, snapshot::LeaseState},
     state::shared::{Shared, is_lost_answer},
@@ -30,7 +30,7 @@ pub(crate) fn can_batch<DB: Backend>(
     job: &Prepared,
     lease: &LeaseState,
 ) -> bool {
-    lease.is_released
+    lease.is_released()
         && job.settings.generation.is_none()
         && lease.token >= shared.seen.highest_token(&job.name)
 }
@@ -57,18 +57,20 @@ pub(crate) async fn acquire_batch<DB: Backend>(
             for (at, is_started) in take_all(link, wanted, &shared.holder).await? {
                 let Startable { job, attempt, token } = &jobs[at];
                 let Ok(token) = FenceToken::from_database(token + 1) else { continue };
-                let number = attempt.planned.as_ref().map(|plan| plan.number);
-                let kept = job.query(Some(attempt)).and_then(|query| query.kept);
+                let work = job.query(Some(attempt)).and_then(|WorkQuery { key, kept }| match key {
+                    Key::Named(key) => Some(PieceOfWork { key, kept }),
+                    Key::Period { .. } => None,
+                });
                 let id = Identity {
                     name: job.name.clone(),
                     owner: wanted[at].claim.owner,
                     token,
-                    work: attempt.done_key.clone().map(|key| PieceOfWork { key, kept }),
+                    work,
                     attempt: Some(attempt.clone()),
                     steps: Arc::default(),
                 };
                 let mut term = Term::new(id, job.settings, job.path, sent, job.settings.ttl);
-                term.info = job.info(Some(attempt), number, attempt.done_key.clone());
+                term.info = job.info(Some(attempt), Some(attempt.row().attempts), None);
                 shared.seen.note_token(&job.name, token.get());
                 // Dropping it releases the lease of an outdated plan.
                 let holding = Holding::new(term, shared.keeper.clone());

@@ -16,6 +16,7 @@ use crate::{
     keeper::{held_lease::Term, loss::Loss},
     limits::idle_limit,
     model::lease::LeaseName,
+    plan::snapshot::Target,
     run::{
         error::{Contended, Superseded},
         prepared::Prepared,
@@ -66,10 +67,10 @@ impl<'a, DB: Backend> Takeover<'a, DB> {
     /// The older run may have counted an attempt, whether or not this job does.
     async fn close_attempt(&self, token: i64) -> Result<(), Error> {
         let failed = "the older run's attempt could not be closed";
-        let closed =
-            self.shared.ask(failed, (self.job.state_key(), token), |link, (job, token)| {
-                Box::pin(transitions::supersede(link, job, *token))
-            });
+        let target = Target { key: self.job.once().map(|it| it.0.clone()), ..self.job.target() };
+        let closed = self.shared.ask(failed, (target, token), |link, (job, token)| {
+            Box::pin(transitions::supersede(link, job, *token))
+        });
         match closed.await {
             Ok(true) => warn!(
                 target: TARGET, lease = %self.lease, token, generation = self.generation,

@@ -32,9 +32,12 @@ use crate::{
     limits::{LONGEST_NOTE, RUN_RELEASE_LIMIT, SETTLE_LIMIT},
     model::{
         lease::{FenceToken, LeaseName, OnLost},
-        run_end::{RunEnd, outcome},
+        run_end::{RunEnd, Verdict, outcome},
     },
-    plan::attempt::RunInfo,
+    plan::{
+        attempt::RunInfo,
+        changes::{Skip, exhausted},
+    },
     prune,
     run::{
         acquire::acquire,
@@ -129,11 +132,31 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     let is_error = matches!(judged, Ok(Err(RunError::Job(_) | RunError::Uncommitted(_))));
     let has_stopped_early = is_error && shared.stopping.has_begun();
     let is_between_steps = has_stopped_early && term.is_cut_short();
-    let outcome = if is_between_steps { outcome::DROPPED.to_owned() } else { note_of(&judged) };
-    term.set_outcome(RunEnd { outcome, has_stopped_early });
+    let outcome = match (note_of(&judged), term.loss()) {
+        _ if is_between_steps => outcome::DROPPED.to_owned(),
+        // Any other loss looks like a crash, because the database has ended the run.
+        (note, Some(loss @ Loss::Overrun(_))) if note == outcome::LOST => format!("{note}: {loss}"),
+        (note, _) => note,
+    };
+    let end = RunEnd { outcome, has_stopped_early };
+    if end.verdict() == Verdict::Failed && term.loss().is_none() {
+        report_last_attempt(&term);
+    }
+    term.set_outcome(end);
     report.finish();
     release(shared, holding).await;
     judged
+}
+
+/// The release of a failed run gives its work up if no attempt is left.
+fn report_last_attempt(Term { id, info, .. }: &Term) {
+    let Some(row) = id.attempt.as_ref().filter(|it| it.is_last()).map(|it| it.row()) else {
+        return;
+    };
+    tracking::log_skips(&id.name, &info.job, &[Skip::of(row, &exhausted(row))]);
+    if row.required || id.has_steps() {
+        tracking::warn_of_unfinished(&id.name, &info.job, &row.work_key, 1);
+    }
 }
 
 /// [`Fence::released`](crate::Fence::released) waits until this is dropped: the last part of the

@@ -18,14 +18,11 @@ use crate::{
         run_end::outcome::LOST,
         work::PieceOfWork,
     },
-    plan::{
-        Idle,
-        snapshot::{Completion, Unit},
-    },
+    plan::{Idle, Plan, Step, attempt::Basis, snapshot::Completion},
     run::{
         error::{Contended, Done, NotDue, Superseded},
         prepared::Prepared,
-        tracking::{Decision, decide, is_planned, log_skips},
+        tracking::{decide, is_planned, log_changes},
     },
     state::shared::Shared,
     telemetry,
@@ -40,6 +37,10 @@ pub(super) const TARGET: &str = "fence_runtime::acquire";
 pub(super) struct Tries<'a> {
     keeper: &'a Keeper,
     pub(super) claim: Claim,
+    /// The job name whose pause the acquire checks.
+    pause_of: Arc<str>,
+    /// No plan has read the row of this `once` work, so the acquire checks it for a dismissal.
+    checks_dismissal: bool,
     settings: Settings,
     /// The last try has no answer yet, or none that says that nothing was acquired.
     pub(super) is_pending: bool,
@@ -52,7 +53,15 @@ impl<'a> Tries<'a> {
     /// The owner token is the same for all tries: one whose response was lost may have succeeded.
     pub(super) fn new(keeper: &'a Keeper, job: &Prepared) -> Self {
         let claim = Claim { name: job.name.clone(), owner: OwnerToken::fresh(), attempt: None };
-        Self { keeper, claim, settings: job.settings, is_pending: false, token_before_lost: None }
+        Self {
+            keeper,
+            claim,
+            pause_of: job.policy.job.clone(),
+            checks_dismissal: false,
+            settings: job.settings,
+            is_pending: false,
+            token_before_lost: None,
+        }
     }
 }
 
@@ -96,44 +105,54 @@ pub(super) enum Acquired {
     },
 }
 
-/// Gives the claim its attempt, or returns why no acquire is needed.
+/// Gives the claim its attempt, or returns why no acquire is needed. `is_outdated`: an earlier try
+/// has found that the job's rows are not as it assumed.
 pub(super) async fn plan<DB: Backend>(
     shared: &Shared<DB>,
     job: &Prepared,
-    claim: &mut Claim,
+    tries: &mut Tries<'_>,
     completions: &[Completion],
+    is_outdated: bool,
 ) -> Result<Option<Acquired>, Error> {
-    if shared.pool.is_closed() || !is_planned(shared, job).await? {
-        claim.attempt = shared.history.map(|_| job.unplanned_attempt().into());
+    let claim = &mut tries.claim;
+    if shared.pool.is_closed() || !(is_planned(shared, job).await? || is_outdated) {
+        claim.attempt = shared.history.map(|_| job.unplanned_attempt(Basis::Unplanned));
+        tries.checks_dismissal =
+            cfg!(feature = "steps") && job.once().is_some() && shared.has_work_tables();
         return Ok(None);
     }
     let outdated = Acquired::Outdated { holding: None, completion: None };
-    let Some((snapshot, decision)) = decide(shared, &[job], completions).await?.pop() else {
+    let Some((snapshot, Plan { step, changes })) = decide(shared, &[job], completions).await?.pop()
+    else {
         return Ok(Some(outdated));
     };
     // A try whose response was lost has stored the attempt.
-    if snapshot.state.and_then(|state| state.owner) == Some(claim.owner.to_string()) {
+    if snapshot.work.iter().any(|row| row.owner_token == Some(claim.owner.to_string())) {
         return Ok(None);
     }
-    Ok(match decision? {
-        Decision::Start(attempt) => {
-            claim.attempt = Some(attempt);
-            None
+    tries.pause_of = job.policy.job.clone();
+    claim.attempt = Some(match step {
+        Step::Start(start) => job.attempt(*start, changes),
+        Step::Confirm => job.unplanned_attempt(Basis::Void),
+        // The acquire reports the reason.
+        Step::Paused { name, .. } => {
+            tries.pause_of = name.map_or(job.policy.job.clone(), Arc::from);
+            job.unplanned_attempt(Basis::Void)
         }
-        Decision::Confirm => {
-            claim.attempt = Some(job.void_attempt().into());
-            None
+        Step::Again | Step::ReadDetails => return Ok(Some(outdated)),
+        Step::Fail(error) | Step::NameInUse(error) => return Err(error),
+        Step::Wait { why: Idle::Done(completion), .. } => {
+            return Ok(Some(Acquired::Done { done: done(&job.name, completion), is_ours: false }));
         }
-        Decision::Again => Some(outdated),
-        Decision::Wait { why: Idle::Done(completion), .. } => {
-            Some(Acquired::Done { done: done(&job.name, completion), is_ours: false })
+        Step::Wait { until, why } => {
+            return Ok(Some(Acquired::NotDue(NotDue {
+                lease: job.name.clone(),
+                due_in: until.map(|until| Duration::from_micros(until.abs_diff(snapshot.now))),
+                is_given_up: why == Idle::GivenUp,
+            })));
         }
-        Decision::Wait { until, why } => Some(Acquired::NotDue(NotDue {
-            lease: job.name.clone(),
-            due_in: until.map(|until| Duration::from_micros(until.abs_diff(snapshot.now))),
-            is_given_up: why == Idle::GivenUp,
-        })),
-    })
+    });
+    Ok(None)
 }
 
 fn done(lease: &LeaseName, Completion { key, token, done_at }: Completion) -> Done {
@@ -156,16 +175,23 @@ pub(super) async fn try_acquire<DB: Backend>(
         return Err(Error::database(failed, sqlx::Error::PoolClosed).of_lease(name));
     }
     let has_lost_acquire = tries.token_before_lost.is_some();
-    let about =
-        (shared.clone(), tries.claim.clone(), floor, Arc::new(job.clone()), has_lost_acquire);
+    let checks = (tries.pause_of.clone(), tries.checks_dismissal);
+    let about = (
+        shared.clone(),
+        tries.claim.clone(),
+        floor,
+        Arc::new(job.clone()),
+        has_lost_acquire,
+        checks,
+    );
     let acquired = shared.ask_once(failed, about, |link, about| {
         Box::pin(async move {
-            let (shared, claim, floor, job, has_lost_acquire) = about;
+            let (shared, claim, floor, job, has_lost_acquire, (pause_of, checks_dismissal)) = about;
             let Claim { name, owner, attempt, .. } = claim;
             let (settings, work) = (&job.settings, job.query(attempt.as_deref()));
             let (sent, holder) = (Instant::now(), &shared.holder);
-            let (job_name, wanted) = (&job.policy.job, work.as_ref());
-            let asked = leases::acquire(link, claim, *floor, settings, holder, job_name, wanted);
+            let wanted = (work.as_ref(), *checks_dismissal);
+            let asked = leases::acquire(link, claim, *floor, settings, holder, pause_of, wanted);
             let asked = match asked.await? {
                 Ok(asked) => asked,
                 Err(reason) => return Ok(Ok(Acquired::Paused(excerpt(reason, LONGEST_NOTE)))),
@@ -176,8 +202,14 @@ pub(super) async fn try_acquire<DB: Backend>(
                     return Ok(Ok(Acquired::OtherGeneration));
                 }
             }
-            let Asked { row, work: work_key, done_token, done_at_us, attempt: number } = match asked
-            {
+            let Asked {
+                row,
+                work: work_key,
+                done_token,
+                done_at_us,
+                attempt: number,
+                is_dismissed,
+            } = match asked {
                 Some(asked) => asked,
                 None if *floor > 0 => return Ok(Ok(Acquired::SetBack { next: 1 })),
                 // The row that another contender had just inserted was rolled back.
@@ -189,7 +221,8 @@ pub(super) async fn try_acquire<DB: Backend>(
                 let completion = Completion { key, token, done_at };
                 // A schedule may have further occurrences to run.
                 return Ok(Ok(
-                    match attempt.as_ref().is_some_and(|it| it.state.unit == Unit::Schedule)
+                    match attempt.as_ref().is_some_and(|it| it.row().schedule_id.is_some())
+                        && job.request.is_none()
                         && !is_ours
                     {
                         true => Acquired::Outdated { holding: None, completion: Some(completion) },
@@ -237,7 +270,7 @@ pub(super) async fn try_acquire<DB: Backend>(
                 let mut term = Term::new(id, *settings, job.path, sent, row.remaining());
                 (term.info, term.has_lost_acquire) = (info, *has_lost_acquire);
                 let holding = Holding::new(term, shared.keeper.clone());
-                match attempt.is_some() && number.is_none() {
+                match is_dismissed || (attempt.is_some() && number.is_none()) {
                     true => Acquired::Outdated { holding: Some(holding), completion: None },
                     false => Acquired::Ours {
                         holding,
@@ -262,9 +295,9 @@ pub(super) async fn try_acquire<DB: Backend>(
     Ok(acquired)
 }
 
-pub(super) fn announce(Term { id, job, .. }: &Term) {
+pub(super) fn announce(Term { id, job, info, .. }: &Term) {
     info!(target: TARGET, lease = %id.name, token = %id.token, job, "lease acquired");
     if let Some(attempt) = &id.attempt {
-        log_skips(&attempt.state, &attempt.update);
+        log_changes(&id.name, &info.job, &attempt.changes);
     }
 }

@@ -24,7 +24,7 @@ use crate::{
 /// The lease, the job's name, and the key of `once` work.
 pub(super) type JobId = Arc<(LeaseName, Arc<str>, Option<Arc<str>>)>;
 
-/// For a job that has a schedule's state row.
+/// For a job that has a schedule row.
 pub(super) fn schedule_id(lease: &LeaseName, job: &str) -> JobId {
     Arc::new((lease.clone(), job.into(), None))
 }
@@ -32,8 +32,6 @@ pub(super) fn schedule_id(lease: &LeaseName, job: &str) -> JobId {
 /// The due time of a job that is new or edited. It is planned even if every slot is busy, so that
 /// it is registered before its first occurrence.
 pub(super) const NEW: i64 = i64::MIN;
-/// The due time of a job that is due and paused. It costs no query until the pauses change.
-const PARKED: i64 = i64::MAX - 1;
 /// How many invalid jobs one reload logs.
 const ERRORS_LOGGED: usize = 10;
 
@@ -46,8 +44,8 @@ pub(super) struct Agenda<'a, DB: Backend> {
     missing: Vec<HashSet<JobId>>,
     /// What is still to be stored about jobs that do not run.
     pub(super) amendments: HashMap<JobId, Amendment>,
-    /// The `once` work that waits for an operator's `retry`.
-    pub(super) given_up: HashSet<JobId>,
+    /// For each paused name, the jobs that have work to start when it is resumed.
+    parked: HashMap<String, HashSet<JobId>>,
     pauses: Pauses,
     turn: usize,
     reloads: u64,
@@ -90,7 +88,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             queues: vec![BTreeSet::new(); sources],
             missing: vec![HashSet::new(); sources],
             amendments: HashMap::new(),
-            given_up: HashSet::new(),
+            parked: HashMap::new(),
             pauses: Pauses::default(),
             turn: 0,
             reloads: 0,
@@ -117,8 +115,8 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             if let Some(due) = entry.due {
                 self.queues[source].remove(&(due, entry.rank, id.clone()));
             }
+            self.parked.values_mut().for_each(|jobs| _ = jobs.remove(&id));
             // `once` work leaves its list when it is finished, and has no schedule to retire.
-            self.given_up.remove(&id);
             missing.extend(id.2.is_none().then_some(id));
         }
         // A panic hides which job it is of, so any missing job may still be listed.
@@ -167,6 +165,9 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
                 misses: 0,
                 _pinned: seen.pin(&id.0),
             };
+            if id.2.is_none() {
+                seen.note_job(&id.0, &id.1);
+            }
             self.amendments.remove(&id);
             self.entries.insert(id.clone(), entry);
             self.set_due(id, NEW);
@@ -275,6 +276,20 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         self.pauses.of(&id.1).is_some()
     }
 
+    /// The job's name if it is paused, or the empty name if everything is.
+    pub(super) fn paused_name(&self, id: &JobId) -> Option<String> {
+        [&*id.1, ""].into_iter().find(|name| self.pauses.of_own(name).is_some()).map(str::to_owned)
+    }
+
+    /// Plans a paused job again when this name is resumed. Until then it is planned only at
+    /// `until`, to list what it misses. Returns whether the latest poll has seen that pause.
+    pub(super) fn park(&mut self, id: JobId, name: String, until: i64) -> bool {
+        let is_known = self.pauses.of_own(&name).is_some();
+        self.parked.entry(name).or_default().insert(id.clone());
+        self.rest(id, until);
+        is_known
+    }
+
     /// Logs each change once, however many leases a job has.
     pub(super) fn set_pauses(&mut self, pauses: Pauses, now: i64) {
         let before = std::mem::replace(&mut self.pauses, pauses);
@@ -286,10 +301,12 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         for (job, _) in before.iter().filter(|it| self.pauses.of_own(it.0).is_none()) {
             info!(target: TARGET, job = name(job), "starting a resumed job again");
         }
-        if before != self.pauses {
-            let parked = self.queues.iter().flatten().filter(|it| it.0 == PARKED);
-            let parked = Vec::from_iter(parked.map(|it| it.2.clone()));
-            parked.into_iter().for_each(|id| self.set_due(id, now));
+        let resumed = self.parked.extract_if(|name, _| self.pauses.of_own(name).is_none());
+        for id in Vec::from_iter(resumed.flat_map(|(_, jobs)| jobs)) {
+            match self.entries.get(&id).map(|entry| entry.due) {
+                Some(Some(due)) => self.set_due(id, due.min(now)),
+                _ => self.outdate(id),
+            }
         }
     }
 
@@ -300,14 +317,6 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
 
     /// Takes a job that is new, or due in a list that `has_room`. The lists take turns.
     pub(super) fn take(&mut self, now: i64, has_room: &[bool]) -> Option<Taken<'a, DB>> {
-        for list in 0..self.queues.len() {
-            while let Some((due, _, id)) = self.queues[list].first()
-                && (NEW + 1..=now).contains(due)
-                && self.is_paused(id)
-            {
-                self.set_due(id.clone(), PARKED);
-            }
-        }
         let mut order = (1..=self.queues.len()).map(|step| (self.turn + step) % self.queues.len());
         self.turn = order.find(|&at| {
             self.queues[at].first().is_some_and(|it| it.0 == NEW || (has_room[at] && it.0 <= now))

@@ -9,7 +9,7 @@ use tracing::{error, warn};
 
 use super::{
     Scheduler, TARGET,
-    agenda::{Agenda, JobId},
+    agenda::{Agenda, JobId, schedule_id},
     inbox::{Inbox, REFILL_DELAY, cursor_after},
     launch::{Candidate, Decisions, Ready},
     requests::{self, Polled, Tried},
@@ -22,11 +22,7 @@ use crate::{
     keeper::Holding,
     limits::jittered,
     model::lease::LeaseName,
-    plan::{
-        amend::Amendment,
-        request::Request,
-        snapshot::{CLOCK_TOLERANCE, StateKey},
-    },
+    plan::{amend::Amendment, request::Request, snapshot::CLOCK_TOLERANCE},
     prune,
     run::error::{NotStarted, RunError},
     state::shared::Shared,
@@ -82,7 +78,7 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     cursor: Option<Cursor>,
     /// The lists that are not being loaded, each with the time of its next load and its index.
     sources: Vec<(Instant, usize, Source<'a, DB>)>,
-    /// When a poll last looked for retired, rejected and retried jobs, by the database's clock.
+    /// When a poll last looked for retired and rejected jobs, by the database's clock.
     retired_since: Option<i64>,
     pub(super) inbox: Inbox,
     last_error: Option<Instant>,
@@ -178,11 +174,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         if self.next_poll.take_if(|at| is_due(*at)).is_some() {
             // Another replica's list may differ. A retirement can commit late, hence the overlap.
             let waited = |since: &i64| self.now().abs_diff(*since).into();
-            let interval = match self.agenda.given_up.is_empty() {
-                true => self.reload_interval,
-                false => self.reload_interval.min(RETRY_DELAY),
-            };
-            let since = self.retired_since.filter(|it| interval.as_micros() <= waited(it));
+            let since =
+                self.retired_since.filter(|it| self.reload_interval.as_micros() <= waited(it));
             let since = since.map(|since| since.min(self.now()) - CLOCK_TOLERANCE);
             let poll = requests::poll(self.shared.clone(), self.cursor.take(), since);
             self.queries.push(Box::pin(poll.map(Event::Polled)));
@@ -203,7 +196,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     }
 
     /// Returns whether that makes the next poll earlier.
-    fn poll_soon(&mut self, delay: Duration) -> bool {
+    pub(super) fn poll_soon(&mut self, delay: Duration) -> bool {
         let soon = Instant::now() + delay;
         self.next_poll.as_mut().filter(|at| **at > soon).map(|at| *at = soon).is_some()
     }
@@ -352,11 +345,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         if polled.changed.is_some() || self.retired_since.is_none() {
             self.retired_since = Some(polled.now);
         }
-        for StateKey { lease, job, unit } in polled.changed.into_iter().flatten() {
-            let id = Arc::new((lease, job, unit.once_key().map(Arc::from)));
-            if id.2.is_none() || self.agenda.given_up.remove(&id) {
-                self.agenda.replan(id);
-            }
+        for (lease, job) in polled.changed.into_iter().flatten() {
+            self.agenda.replan(schedule_id(&lease, &job));
         }
         let longest = self.delay_step() * LONGEST_DELAY.into();
         self.queues.expire(RETRY_DELAY.max(longest * 2));

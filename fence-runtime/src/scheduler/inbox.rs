@@ -1,7 +1,8 @@
 //! The requests that a scheduler has polled, and which of them starts next.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeSet, HashMap, VecDeque},
+    sync::Arc,
     time::Duration,
 };
 
@@ -11,7 +12,7 @@ use tracing::error;
 
 use super::{
     TARGET,
-    agenda::schedule_id,
+    agenda::JobId,
     event_loop::{Event, EventLoop, LONGEST_DELAY},
     requests::{self, Tried},
 };
@@ -21,7 +22,10 @@ use crate::{
         requests::{Cursor, REQUESTS_READ},
     },
     error::Error,
-    plan::request::{RETRY, Request, after_retries_like},
+    plan::{
+        request::{RETRY, Request, after_retries_like},
+        rows::WorkKind,
+    },
     telemetry,
 };
 
@@ -38,10 +42,15 @@ pub(super) struct Inbox {
     pub(super) refills: u8,
 }
 
+/// The job that carries out a request.
+pub(super) fn job_of(Request { lease, job, work_key, kind, .. }: &Request) -> JobId {
+    Arc::new((lease.clone(), job.clone(), (*kind == WorkKind::Once).then(|| work_key.clone())))
+}
+
 /// Where the poll after this one continues. It skips the rest of a lease's retries, so that a later
 /// poll starts them at the oldest.
 pub(super) fn cursor_after(requests: &[Request]) -> Cursor {
-    let ids = requests.iter().map(|request| request.id.as_str());
+    let ids = BTreeSet::from_iter(requests.iter().map(|request| request.id.as_str())).into_iter();
     let (retries, others): (Vec<_>, Vec<_>) = ids.partition(|id| *id > RETRY);
     let [retries, others] =
         [&retries, &others].map(|ids| ids.iter().max().filter(|_| ids.len() == REQUESTS_READ));
@@ -59,7 +68,8 @@ impl<DB: Backend> EventLoop<'_, DB> {
         // Those that only wait for their lease.
         let waiting = std::mem::take(&mut self.inbox.queue).into_iter();
         polled.extend(waiting.filter(|it| self.slots.has_request_on(&it.lease)));
-        polled.sort_by(|a, b| a.id.cmp(&b.id));
+        // Of a job's names, keeps the one that this scheduler has.
+        polled.sort_by_cached_key(|it| (it.id.clone(), !self.agenda.contains(&job_of(it))));
         polled.dedup_by(|a, b| a.id == b.id);
         let mut turns = HashMap::new();
         let ranked = polled.into_iter().map(|it| match it.id.as_str() > RETRY {
@@ -81,7 +91,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let Some(request) = self.next_request().and_then(|at| self.inbox.queue.remove(at)) else {
             return;
         };
-        let id = schedule_id(&request.lease, &request.job);
+        let id = job_of(&request);
         let may_start = !self.inbox.tried.contains_key(&request.id) && !self.agenda.is_paused(&id);
         let has_schedule = self.agenda.list_of(&id).is_some_and(|it| !self.slots.is_exempt(it));
         let factory = self.agenda.factory(&id).filter(|_| may_start && has_schedule);
@@ -97,7 +107,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
     }
 
     pub(super) fn requested(&mut self, request: Request, tried: Result<Tried, Error>) {
-        let (id, job) = (request.id, schedule_id(&request.lease, &request.job));
+        let (job, id) = (job_of(&request), request.id);
         self.slots.free(self.slots.requests(), &job);
         let delay = match tried {
             Ok(Tried::Contended) => {

@@ -7,21 +7,22 @@ use tracing::info;
 
 use super::{
     TARGET,
-    agenda::{JobId, NEW, Taken},
+    agenda::{JobId, NEW, Taken, schedule_id},
     event_loop::{Event, EventLoop},
+    inbox::REFILL_DELAY,
     source::Body,
 };
 use crate::{
     backend::Backend,
     error::Error,
     keeper::Holding,
-    plan::{Idle, amend::Amendment, attempt::Attempt, snapshot::Snapshot},
+    plan::{Plan, Step, amend::Amendment, attempt::Attempt, snapshot::Snapshot},
     run::{
         CountedRun,
         acquire::acquire,
         batch::{Startable, acquire_batch, can_batch},
         prepared::Prepared,
-        tracking::{Decision, decide},
+        tracking::decide,
     },
     state::shared::{Shared, is_contention, is_lost_answer},
 };
@@ -35,7 +36,7 @@ const PLAN_LIFETIME: Duration = Duration::from_secs(1);
 /// After this many misses a job is acquired alone, which finds out why.
 const BATCH_MISSES: u8 = 3;
 
-pub(super) type Decisions = Vec<(Snapshot, Result<Decision, Error>)>;
+pub(super) type Decisions = Vec<(Snapshot, Plan)>;
 
 pub(super) struct Candidate<'a> {
     pub(super) id: JobId,
@@ -68,7 +69,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             let (is_new, due) = (due == NEW, if due == NEW { now } else { due });
             match factory.make(&self.shared) {
                 Ok((mut job, body)) => {
-                    job.listed_at = Some(listed_at);
+                    (job.listed_at, job.paused_name) =
+                        (Some(listed_at), self.agenda.paused_name(&id));
                     candidates.push(Candidate { id, list, due, is_new, job, body });
                 }
                 Err(error) => {
@@ -108,39 +110,63 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 return candidates.into_iter().for_each(|it| self.agenda.set_due(it.id, NEW));
             }
         };
-        for (candidate, (snapshot, decision)) in candidates.into_iter().zip(decisions) {
-            match decision {
-                Ok(Decision::Start(attempt)) => self.enqueue(candidate, Some(attempt), snapshot),
-                Ok(Decision::Confirm) => self.enqueue(candidate, None, snapshot),
+        for (candidate, (snapshot, Plan { step, changes })) in candidates.into_iter().zip(decisions)
+        {
+            let id = candidate.id.clone();
+            match step {
+                Step::Start(start) => {
+                    let attempt = candidate.job.attempt(*start, changes);
+                    self.enqueue(candidate, Some(attempt), snapshot);
+                }
+                Step::Confirm => self.enqueue(candidate, None, snapshot),
                 // An acquire records the generation, so that no older one runs the next occurrence.
-                Ok(Decision::Wait { .. })
+                Step::Wait { .. }
                     if candidate.is_new && candidate.job.settings.generation.is_some() =>
                 {
-                    self.ready[candidate.list].push_back(Ready {
-                        candidate,
-                        batched: None,
-                        planned: Instant::now(),
-                    });
+                    let ready = Ready { candidate, batched: None, planned: Instant::now() };
+                    self.ready[ready.candidate.list].push_back(ready);
                 }
-                Ok(Decision::Wait { until, why }) => {
-                    if why == Idle::GivenUp
-                        && candidate.id.2.is_some()
-                        && self.agenda.contains(&candidate.id)
-                    {
-                        self.agenda.given_up.insert(candidate.id.clone());
-                    }
-                    let until = until.unwrap_or(i64::MAX);
-                    // If the estimate were ahead, the job would be planned in a tight loop.
-                    if until <= self.now() {
-                        self.set_clock(snapshot.now, Instant::now());
-                    }
-                    self.give_way(&candidate.id.0, Some(candidate.id.clone()));
-                    self.agenda.rest(candidate.id, until);
+                Step::Wait { until, .. } => {
+                    let until = self.give_way_until(&id, until, snapshot.now);
+                    self.agenda.rest(id, until);
                 }
-                Ok(Decision::Again) => self.retry(candidate),
-                Err(error) => self.reject(candidate.id, &error),
+                Step::Paused { name: Some(name), until } => {
+                    let until = self.give_way_until(&id, until, snapshot.now);
+                    if !self.agenda.park(id, name, until) {
+                        self.poll_soon(REFILL_DELAY);
+                    }
+                }
+                // No poll reports the pause of a lease.
+                Step::Paused { name: None, .. } => {
+                    if self.agenda.misses(&id) == 0 {
+                        info!(target: TARGET, lease = %id.0, job = &*id.1, "not started: the \
+                            lease is paused");
+                    }
+                    self.give_way(&id.0, Some(id.clone()));
+                    self.postpone(id);
+                }
+                Step::Again | Step::ReadDetails => self.retry(candidate),
+                Step::Fail(error) => self.reject(id, &error.of_lease(&candidate.job.name)),
+                Step::NameInUse(error) => {
+                    let shown = schedule_id(&id.0, &format!("{} (former name)", id.1));
+                    let rejection =
+                        Amendment::Reject { error: error.to_string(), is_required: false };
+                    self.agenda.amendments.insert(shown, rejection);
+                    self.reject(id, &error.of_lease(&candidate.job.name));
+                }
             }
         }
+    }
+
+    /// For a job that needs its lease only later. Returns when to plan it again.
+    fn give_way_until(&mut self, id: &JobId, until: Option<i64>, now: i64) -> i64 {
+        let until = until.unwrap_or(i64::MAX);
+        // If the estimate were ahead, the job would be planned in a tight loop.
+        if until <= self.now() {
+            self.set_clock(now, Instant::now());
+        }
+        self.give_way(&id.0, Some(id.clone()));
+        until
     }
 
     fn retry(&mut self, Candidate { id, due, .. }: Candidate<'a>) {
@@ -158,17 +184,14 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     ) {
         let (Candidate { id, job, .. }, lease) = (&candidate, snapshot.lease.unwrap_or_default());
         let (misses, has_generation) = (self.agenda.misses(id), job.settings.generation.is_some());
-        if self.agenda.is_paused(id) {
+        if self.agenda.is_paused(id) || lease.is_paused || snapshot.paused_name.is_some() {
             self.give_way(&id.0, Some(id.clone()));
-            return self.agenda.set_due(candidate.id, candidate.due);
-        }
-        if lease.is_paused && misses == 0 {
-            info!(target: TARGET, lease = %id.0, job = &*id.1, "not started: the lease is paused");
+            return self.postpone(candidate.id);
         }
         // A new generation does not wait for the holder, nor for anybody else.
         let is_held = lease.until > snapshot.now;
         let takes_over = has_generation && (candidate.is_new || is_held);
-        if lease.is_paused || !(takes_over || self.has_turn(&id.0, Some(id.clone()), is_held)) {
+        if !(takes_over || self.has_turn(&id.0, Some(id.clone()), is_held)) {
             return self.postpone(candidate.id);
         }
         if self.ready[candidate.list].len() >= 2 * BATCH {
@@ -265,7 +288,7 @@ async fn decide_apart<DB: Backend>(
     for job in jobs {
         match decide(shared, &[job], &[]).await {
             Err(error) if is_rejection::<DB>(&error) => {
-                decisions.push((Snapshot::default(), Err(error)))
+                decisions.push((Snapshot::default(), Step::Fail(error).into()))
             }
             decision => decisions.extend(decision?),
         }
@@ -288,7 +311,7 @@ async fn run<'a, DB: Backend>(
         },
     };
     let attempt = holding.term().id.attempt.as_ref();
-    let next_at = attempt.and_then(|attempt| attempt.update.next_after_success);
+    let next_at = attempt.and_then(|attempt| attempt.start.next_due);
     let next_at = if id.2.is_some() { Some(i64::MAX) } else { next_at };
     let has_succeeded = body(holding, is_spawned).await;
     Event::Ran(list, id, next_at.filter(|_| has_succeeded))

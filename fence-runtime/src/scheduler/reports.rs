@@ -8,16 +8,21 @@ use tracing::{info, warn};
 
 use super::{
     TARGET,
-    agenda::{JobId, schedule_id},
+    agenda::JobId,
     event_loop::{ERROR_INTERVAL, Event, EventLoop},
+    inbox::job_of,
     launch::is_rejection,
     requests,
 };
 use crate::{
     backend::Backend,
     error::Error,
-    plan::{amend::Amendment, snapshot::StateKey},
-    run::tracking,
+    plan::{
+        Step,
+        amend::{Amendment, amend},
+        snapshot::Target,
+    },
+    run::tracking::plan_and_save,
     state::shared::Shared,
 };
 
@@ -37,10 +42,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let some = self.agenda.amendments.extract_if(|_, _| true).take(ROWS_AT_ONCE);
         let (shared, amendments) = (self.shared.clone(), Vec::from_iter(some));
         self.queries.push(Box::pin(async move {
-            let keyed =
-                |(id, it): &(JobId, Amendment)| (StateKey::schedule(&id.0, &id.1), it.clone());
-            let keyed: Vec<_> = amendments.iter().map(keyed).collect();
-            let is_done = amend_apart(&shared, &keyed).await.unwrap_or_else(|error| {
+            let is_done = amend_apart(&shared, &amendments).await.unwrap_or_else(|error| {
                 warn!(target: TARGET, "cannot store the status of idle jobs; retrying: {error}");
                 Vec::new()
             });
@@ -75,7 +77,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let before = self.before(self.reload_interval * 2);
         for request in &self.inbox.queue {
             if request.retired_at.is_some_and(|at| at < before)
-                && !self.agenda.contains(&schedule_id(&request.lease, &request.job))
+                && !self.agenda.contains(&job_of(request))
                 && !self.inbox.tried.contains_key(&request.id)
             {
                 self.inbox.tried.insert(request.id.clone(), None);
@@ -127,9 +129,9 @@ impl<DB: Backend> EventLoop<'_, DB> {
 /// encoding may lack a character of an error or a name.
 async fn amend_apart<DB: Backend>(
     shared: &Shared<DB>,
-    amendments: &[(StateKey, Amendment)],
+    amendments: &[(JobId, Amendment)],
 ) -> Result<Vec<bool>, Error> {
-    match tracking::amend(shared, amendments).await {
+    match store(shared, amendments).await {
         Err(error) if is_rejection::<DB>(&error) => {}
         is_done => return is_done,
     }
@@ -140,10 +142,22 @@ async fn amend_apart<DB: Backend>(
         }
         // A job that is still invalid is reported again at the next reload.
         let may_drop = amendment != Amendment::Leave;
-        match tracking::amend(shared, &[(key, amendment)]).await {
+        match store(shared, &[(key, amendment)]).await {
             Err(error) if is_rejection::<DB>(&error) => is_done.push(may_drop),
             one => is_done.extend(one?),
         }
     }
     Ok(is_done)
+}
+
+/// Returns for each amendment whether it is done with. The others must be repeated.
+async fn store<DB: Backend>(
+    shared: &Shared<DB>,
+    all: &[(JobId, Amendment)],
+) -> Result<Vec<bool>, Error> {
+    let targets = all.iter().map(|(id, _)| Target::new(&id.0, &id.1, None)).collect();
+    let planned =
+        plan_and_save(shared, targets, &|at, snapshot| amend(snapshot, &all[at].0.1, &all[at].1))
+            .await?;
+    Ok(planned.iter().map(|(_, plan)| !matches!(plan.step, Step::Again)).collect())
 }

@@ -3,32 +3,26 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
-use tracing::warn;
 
-use super::{TARGET, source::Factory};
+use super::source::Factory;
 use crate::{
     backend::{
-        Backend, optional,
-        requests::{self, Context, Cursor},
-        state,
-        transitions::{self, Closing},
+        Backend,
+        requests::{self, Cursor},
     },
     error::Error,
-    keeper::Holding,
-    model::{pauses::Pauses, status_names::RequestKind},
+    model::{lease::LeaseName, pauses::Pauses},
     plan::{
-        Plan, Step,
-        amend::Amendment,
-        request::{Request, Verdict},
-        snapshot::{Snapshot, StateKey},
+        Idle, Plan, Step,
+        request::{self, Request},
+        snapshot::Target,
     },
     run::{
         CountedRun,
         acquire::acquire,
         batch::{Startable, acquire_batch, can_batch},
-        error::{NotDue, NotStarted, RunError},
-        prepared::Prepared,
-        tracking,
+        error::RunError,
+        tracking::{decide, plan_and_save},
     },
     state::shared::Shared,
 };
@@ -39,8 +33,8 @@ pub(super) struct Polled {
     pub(super) received: Instant,
     pub(super) pauses: Pauses,
     pub(super) requests: Vec<Request>,
-    /// What others have retired, rejected, set back or retried, if the poll has looked for that.
-    pub(super) changed: Option<Vec<StateKey>>,
+    /// The jobs that others have retired, rejected or set back, if the poll has looked for them.
+    pub(super) changed: Option<Vec<(LeaseName, String)>>,
 }
 
 /// What one try has come to.
@@ -64,8 +58,7 @@ pub(super) async fn poll<DB: Backend>(
         return Err(Error::database(failed, sqlx::Error::PoolClosed));
     }
     if cursor.is_none() {
-        tracking::require(&shared, optional::STATE).await?;
-        tracking::require(&shared, optional::REQUESTS).await?;
+        Box::pin(shared.check_work_tables()).await?;
     }
     let polled = shared.ask(failed, cursor.unwrap_or_default(), |link, cursor| {
         Box::pin(requests::poll(link, cursor))
@@ -74,7 +67,7 @@ pub(super) async fn poll<DB: Backend>(
     let mut polled = Polled { now, received: Instant::now(), pauses, requests, changed: None };
     if let Some(since) = retired_since {
         let changed =
-            shared.ask(failed, since, |link, since| Box::pin(state::changed(link, *since)));
+            shared.ask(failed, since, |link, since| Box::pin(requests::changed(link, *since)));
         polled.changed = Some(changed.await?);
     }
     Ok(polled)
@@ -89,116 +82,57 @@ pub(super) async fn carry_out<DB: Backend>(
 ) -> Result<Tried, Error> {
     let _counted = CountedRun::new(shared.clone());
     let (mut job, body) = factory.make(&shared)?;
-    let Some(Context { schedule, attempts, owed }) = context(&shared, &request).await? else {
-        return Ok(Tried::Advanced);
+    job.request = Some(request);
+    let Some((snapshot, Plan { step, changes })) = decide(&shared, &[&job], &[]).await?.pop()
+    else {
+        return Ok(Tried::Again(None));
     };
-    let is_retry = request.kind == RequestKind::Retry;
-    let own = owed.into_iter().filter(|it| is_retry || it.0 == *request.job).map(|it| it.1);
-    job.request = match request.judge(&job.policy, &schedule, &Vec::from_iter(own))? {
-        Verdict::Run(occurrence) => Some((request.clone(), occurrence)),
-        Verdict::Wait => return Ok(Tried::Again(None)),
-        Verdict::Cancel(why) => return cancel(&shared, &request, why).await,
-    };
-    if attempts.lease.as_ref().is_some_and(|lease| lease.is_paused) {
-        return Ok(Tried::Paused);
-    }
-    let closing = match acquire_as_read(&shared, &job, attempts).await {
-        Ok(holding) => {
-            body(holding, is_spawned).await;
+    let mut held = None;
+    match (step, snapshot.lease.filter(|lease| can_batch(&shared, &job, lease))) {
+        // Saves a second read. After an error, the full acquire retries and explains it.
+        (Step::Start(start), Some(lease)) if !shared.stopping.has_begun() => {
+            let attempt = job.attempt(*start, changes);
+            let wanted = [Startable { job: job.clone(), attempt, token: lease.token }];
+            held = acquire_batch(&shared, wanted.into()).await.unwrap_or_default().pop().flatten();
+        }
+        (Step::Start(_) | Step::Confirm, _) => {}
+        (Step::Again | Step::ReadDetails | Step::Wait { why: Idle::GivenUp, .. }, _) => {
             return Ok(Tried::Advanced);
         }
-        Err(RunError::Done(_)) => Closing::Done,
-        Err(RunError::NotDue(NotDue { is_given_up: true, .. })) => {
-            let state = read(&shared, request.state_key()).await?.state.unwrap_or_default();
-            if state.is_dismissed() {
-                return cancel(&shared, &request, "an operator has dismissed it").await;
-            }
-            Closing::GivenUp(state.into())
+        (Step::Wait { until, .. }, _) => {
+            return Ok(Tried::Again(
+                until.map(|at| Duration::from_micros(at.abs_diff(snapshot.now))),
+            ));
         }
-        Err(RunError::NotDue(not_due)) => return Ok(Tried::Again(not_due.due_in)),
-        Err(RunError::Contended(_)) => return Ok(Tried::Contended),
-        Err(RunError::Paused(_)) => return Ok(Tried::Paused),
-        Err(RunError::Fence(error)) => return Err(error),
-        Err(_) => return Ok(Tried::Again(None)),
+        (Step::Paused { .. }, _) => return Ok(Tried::Paused),
+        (Step::Fail(error) | Step::NameInUse(error), _) => return Err(error),
+    }
+    let holding = match held.filter(|_| !shared.stopping.has_begun()) {
+        Some(holding) => Ok(holding),
+        None => acquire(&shared, &job).await,
     };
-    shared.write(NOT_DELETED, transitions::close_request(&request, closing)).await?;
-    Ok(Tried::Advanced)
-}
-
-/// Saves a second read if the lease is free and the request is due.
-async fn acquire_as_read<DB: Backend>(
-    shared: &Arc<Shared<DB>>,
-    job: &Prepared,
-    read: Snapshot,
-) -> Result<Holding, NotStarted> {
-    if let Some(lease) = read.lease.as_ref().filter(|lease| can_batch(shared, job, lease))
-        && !shared.stopping.has_begun()
-        && let Ok(Plan { step: Step::Start { attempt, occurrence }, update, .. }) = job.plan(&read)
-    {
-        let attempt = job.attempt(&read, update, attempt, occurrence).into();
-        let wanted = [Startable { job: job.clone(), attempt, token: lease.token }];
-        // After an error, the full acquire retries and explains it.
-        let held = acquire_batch(shared, wanted.into()).await.unwrap_or_default();
-        if let Some(holding) = held.into_iter().flatten().find(|_| !shared.stopping.has_begun()) {
-            return Ok(holding);
+    Ok(match holding {
+        Ok(holding) => {
+            body(holding, is_spawned).await;
+            Tried::Advanced
         }
-    }
-    acquire(shared, job).await
+        Err(RunError::Done(_)) => Tried::Advanced,
+        Err(RunError::NotDue(not_due)) => Tried::Again(not_due.due_in),
+        Err(RunError::Contended(_)) => Tried::Contended,
+        Err(RunError::Paused(_)) => Tried::Paused,
+        Err(RunError::Fence(error)) => return Err(error),
+        Err(_) => Tried::Again(None),
+    })
 }
 
-/// First takes the key out of any range, because a success closes only a row of its own. `None` if
-/// the request is no longer pending, or others keep changing the range.
-async fn context<DB: Backend>(
-    shared: &Shared<DB>,
-    request: &Request,
-) -> Result<Option<Context>, Error> {
-    let (key, mut other) = (&request.work_key, None::<(StateKey, String)>);
-    for _ in 0..SEPARATIONS {
-        let found =
-            shared.ask(NOT_READ, request.clone(), |link, it| Box::pin(requests::context(link, it)));
-        let Some(found) = found.await? else { break };
-        let mut ranges = found.owed.iter().filter(|(_, it)| it.count > 1);
-        let Some((job, range)) = ranges.find(|(_, it)| it.period_of(key).is_some()) else {
-            return Ok(Some(found));
-        };
-        // The revision must have been read before the range.
-        let row = StateKey::schedule(&request.lease, &job.as_str().into());
-        let revision = match other.take().filter(|it| it.0 == row) {
-            Some((_, revision)) => revision,
-            None if row.job == request.job => found.schedule.revision(),
-            None => {
-                other = Some((row.clone(), read(shared, row).await?.revision()));
-                continue;
-            }
-        };
-        let separate = Amendment::Separate(revision, range.clone(), key.to_string());
-        tracking::amend(shared, &[(row, separate)]).await?;
-    }
-    Ok(None)
-}
-
-/// Enough for a key that is in ranges under several names of a job.
-const SEPARATIONS: usize = 8;
-const NOT_READ: &str = "the job's unfinished work could not be read";
-const NOT_DELETED: &str = "a finished request could not be deleted";
-
-/// Deletes a request that cannot run, unless it is running.
+/// Ends a request that cannot run, unless it is running.
 pub(super) async fn cancel<DB: Backend>(
     shared: &Shared<DB>,
-    request: &Request,
+    it: &Request,
     cause: &str,
-) -> Result<Tried, Error> {
-    if !read(shared, request.state_key()).await?.is_running() {
-        let why = format!("the request is cancelled: {cause}");
-        let closing = Closing::Cancelled(&why, &shared.holder, shared.history);
-        shared.write(NOT_DELETED, transitions::close_request(request, closing)).await?;
-        let Request { id, lease, job, work_key, .. } = request;
-        warn!(target: TARGET, %lease, job = &**job, work_key = &**work_key, request = id, "{why}");
-        return Ok(Tried::Advanced);
-    }
-    Ok(Tried::Again(None))
-}
-
-async fn read<DB: Backend>(shared: &Shared<DB>, key: StateKey) -> Result<Snapshot, Error> {
-    Ok(tracking::read(shared, [key].into()).await?.pop().unwrap_or_default())
+) -> Result<(), Error> {
+    let target = [Target::new(&it.lease, &it.job, Some(&it.work_key))].into();
+    plan_and_save(shared, target, &|_, snapshot| request::cancel(snapshot, &it.id, cause))
+        .await
+        .map(drop)
 }

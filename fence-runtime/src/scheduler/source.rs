@@ -199,7 +199,7 @@ fn identify(job: &impl FencedJob) -> Result<(JobId, u64), Error> {
     let mut settings = DefaultHasher::new();
     let schedule = policy.schedule.as_ref().map(Schedule::text);
     (schedule, policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
-    (policy.required, policy.starts, policy.start_within).hash(&mut settings);
+    (policy.required, policy.starts, policy.start_within, &policy.renamed_from).hash(&mut settings);
     job.options().generation.hash(&mut settings);
     Ok((Arc::new((lease, policy.job, key)), settings.finish()))
 }

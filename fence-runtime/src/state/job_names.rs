@@ -6,6 +6,8 @@ use crate::model::{schedule::Schedule, work::Policy};
 
 /// How many replaced definitions of a job are remembered.
 const REPLACED_KEPT: usize = 32;
+/// The path of a job that a scheduler has listed, and not yet planned.
+const ONLY_LISTED: &str = "\n";
 
 /// The jobs of one lease that have a schedule or a retry policy.
 #[derive(Default)]
@@ -55,7 +57,7 @@ impl JobNames {
             a.path == b.path && (policy.needs_state || a.text() == b.text())
         };
         let old = std::mem::replace(&mut job.current, new);
-        if job.clash.is_none() && !is_same(&old, &job.current) {
+        if job.clash.is_none() && old.path != ONLY_LISTED && !is_same(&old, &job.current) {
             if job.replaced.iter().any(|earlier| is_same(earlier, &job.current)) {
                 job.clash = Some(Box::new([path, old.path]));
             }
@@ -69,6 +71,14 @@ impl JobNames {
                 job.name
             )),
             clash => Ok(clash.is_none()),
+        }
+    }
+
+    pub(super) fn note(&mut self, name: &Arc<str>) {
+        if self.0.iter().all(|job| job.name != *name) {
+            self.0.reserve_exact(1);
+            let current = Definition { path: ONLY_LISTED, schedule: None };
+            self.0.push(Named { name: name.clone(), current, replaced: Vec::new(), clash: None });
         }
     }
 

@@ -154,6 +154,11 @@ impl SeenLeases {
         checked.map_err(|message| Error::new(ErrorKind::Config, message).of_lease(name))
     }
 
+    /// Makes a job a neighbour of the lease's others before any of them is planned.
+    pub(crate) fn note_job(&self, lease: &LeaseName, job: &Arc<str>) {
+        self.leases().entry(lease).jobs.note(job);
+    }
+
     /// The names of the other jobs that this process has had on the lease.
     pub(crate) fn neighbours(&self, lease: &LeaseName, job: &str) -> Vec<Arc<str>> {
         self.leases().get(lease).map(|seen| seen.jobs.others(job)).unwrap_or_default()

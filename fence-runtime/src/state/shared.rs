@@ -18,7 +18,7 @@ use tokio::{
 use tracing::debug;
 
 use crate::{
-    backend::{Backend, Errors, FORGET_AT_ONCE, Link, List, Sessions, Tables},
+    backend::{Backend, Errors, FORGET_AT_ONCE, Link, Sessions, Tables},
     connection::{
         connector::Unavailable,
         pool::{Connections, User},
@@ -57,8 +57,10 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) history: Option<Duration>,
     /// The jobs that were told about the option `required`.
     pub(crate) advised: Mutex<HashSet<Arc<str>>>,
-    /// Whether `fenced_job_state` is usable, and when that was checked.
-    pub(crate) state_table: watch::Sender<Option<(bool, Instant)>>,
+    /// Whether the tables of migration 8 are usable and imported, and when that was checked.
+    pub(crate) work_tables: watch::Sender<Option<(bool, Instant)>>,
+    /// Lets one of the runs that wait for the import carry it out.
+    pub(crate) importing: tokio::sync::Mutex<()>,
 }
 
 /// A question about leases, and what it is about: a function and not a closure, so that it can be
@@ -89,11 +91,6 @@ impl<DB: Backend> Shared<DB> {
     {
         // Boxed, or the compiler checks this large future for `Send` again in each job.
         ask(&self.connections, &self.tables, failed, about, question).boxed().await
-    }
-
-    /// Runs statements that are safe to repeat, as one transaction.
-    pub(crate) async fn write(&self, failed: &'static str, list: List) -> Result<(), Error> {
-        self.ask(failed, list, |link, list| Box::pin(link.write(list.clone()))).await.map(drop)
     }
 
     /// Deletes rows that nobody needs any more: `question` deletes at most [`FORGET_AT_ONCE`] of

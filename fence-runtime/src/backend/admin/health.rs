@@ -1,17 +1,14 @@
-//! The rules of [`Health`], as SQL over a lease row `l` and a state row `s`.
+//! The rules of [`Health`], as SQL over a lease row `l`, a schedule row `s` and a work row `w`.
 //!
-//! They use only stored times and the database's clock, so they hold when no replica is running.
+//! They use only stored columns and the database's clock, so they hold when no replica is running.
 
 use super::{Row, Sql, Tables, invalid, join};
 use crate::{
-    backend::unfinished::is_required_work,
     model::{
         pauses::Pauses,
         status_names::{Health, Obstacle},
     },
-    plan::{
-        ALIAS, BOUNDED, CONTINUOUS, DIRECT, INVALID, RETIRED, RULES, STABLE_AFTER, unit::SCHEDULED,
-    },
+    plan::continuous::STABLE_AFTER,
 };
 
 /// The moment that a report describes.
@@ -21,31 +18,59 @@ pub(crate) struct Clock {
     pub(crate) overdue_before: i64,
     /// A scheduled run without `max_runtime` that started before this counts as hung.
     pub(crate) hung_before: i64,
+    /// The tables of migration 6 exist.
+    pub(crate) has_history: bool,
+    /// Those of migration 8 do too, and their import is finished.
     pub(crate) has_schedules: bool,
+    /// Why the state of jobs is unknown, although there may be some.
+    pub(crate) handover: Option<String>,
     pub(crate) pauses: Pauses,
 }
 
 const GIVEN_UP: u8 = Health::GivenUp as u8;
-pub(super) const OVERDUE: u8 = Health::Overdue as u8;
+const OVERDUE: u8 = Health::Overdue as u8;
 pub(super) const FAILING: u8 = Health::Failing as u8;
 const PAUSED: u8 = Health::Paused as u8;
 const RUNNING: u8 = Health::Running as u8;
 pub(super) const OK: u8 = Health::Ok as u8;
 
-pub(super) const IS_RETIRED: &str = "(s.unit = 'schedule' AND s.next_at IS NULL)";
-/// Any other row only numbers the runs in the history, and must change no health.
-const IS_TRACKED: &str =
-    "(s.unit = 'schedule' OR s.retry_at IS NOT NULL OR s.given_up IS NOT NULL)";
+pub(super) const IS_RETIRED: &str = "s.state IN ('left', 'retired')";
 
-/// Leaves out work that was dismissed, or that an older release has completed. Both keep their rows
-/// for a while.
-pub(super) fn is_listed(tables: &Tables) -> String {
+/// `s` with its lease, to follow `FROM`.
+pub(super) fn schedules<P: Sql>(tables: &Tables) -> String {
+    let (schedules, leases, index) =
+        (tables.schedules(), tables.leases(), P::force_index("PRIMARY"));
+    format!("{schedules} s LEFT JOIN {leases} l{index} ON l.lease_name = s.lease_name")
+}
+
+/// `w` with its lease and its schedule, to follow `FROM`.
+pub(super) fn work<P: Sql>(tables: &Tables) -> String {
     format!(
-        "(s.unit = 'schedule' OR (COALESCE(s.outcome, '') <> 'retired' \
-         AND ({IS_TRACKED} OR s.owner_token = l.owner_token) \
-         AND (s.unit LIKE 'request/%' OR (SELECT 1 FROM {} d \
-            WHERE d.lease_name = s.lease_name AND d.work_key = s.work_key) IS NULL)))",
+        "{} w LEFT JOIN {} l{} ON l.lease_name = w.lease_name \
+         LEFT JOIN {} s ON s.lease_name = w.lease_name AND s.schedule_id = w.schedule_id",
+        tables.work(),
+        tables.leases(),
+        P::force_index("PRIMARY"),
+        tables.schedules()
+    )
+}
+
+/// A completion record always wins over a work row.
+pub(super) fn is_not_done(tables: &Tables) -> String {
+    format!(
+        "(SELECT 1 FROM {} d WHERE d.lease_name = w.lease_name AND d.work_key = w.completion_key) \
+         IS NULL",
         tables.done()
+    )
+}
+
+/// Whether reports show `w`. A row that only numbers runs for the history is shown while its run is
+/// the lease's latest.
+pub(super) fn is_shown(tables: &Tables) -> String {
+    format!(
+        "(w.state <> 'dismissed' AND (w.state <> 'dropped' OR w.cause IN ('given_up', 'too_late')) \
+         AND (w.retry_at IS NOT NULL OR w.owner_token = l.owner_token) AND {})",
+        is_not_done(tables)
     )
 }
 
@@ -64,19 +89,23 @@ pub(super) fn has_failed<P: Sql>(l: &str, now: i64) -> String {
     )
 }
 
-/// The health of `l` itself. A state row reports the failures of its own runs. One that has changed
-/// since the latest run ended is taken to cover that run: an acquire that starts nothing replaces
-/// the owner, and a request's row is deleted.
+/// The health of `l` itself. A work row reports the failures of its own runs. A row that has
+/// changed since the latest run ended is taken to cover that run: an acquire that starts nothing
+/// replaces the owner, and a plan removes the rows that are no longer shown.
 pub(super) fn of_lease<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     let mut failing = has_failed::<P>("l.", clock.now);
     if clock.has_schedules {
         let (until, ended) = (P::micros("l.leased_until"), P::micros("l.ended_at"));
+        let ended =
+            format!("CASE WHEN {until} BETWEEN 1 AND {} THEN {until} ELSE {ended} END", clock.now);
         failing += &format!(
-            " AND NOT EXISTS (SELECT 1 FROM {} s WHERE s.lease_name = l.lease_name \
-             AND {IS_TRACKED} AND (s.owner_token = l.owner_token OR s.updated_at >= \
-                CASE WHEN {until} BETWEEN 1 AND {} THEN {until} ELSE {ended} END))",
-            tables.state(),
-            clock.now
+            " AND NOT EXISTS (SELECT 1 FROM {} s \
+                WHERE s.lease_name = l.lease_name AND s.updated_at >= {ended}) \
+             AND NOT EXISTS (SELECT 1 FROM {} w \
+                WHERE w.lease_name = l.lease_name AND w.retry_at IS NOT NULL \
+                AND (w.owner_token = l.owner_token OR w.updated_at >= {ended}))",
+            tables.schedules(),
+            tables.work()
         );
     }
     by_lease::<P>(&failing, &is_lease_paused(clock), clock.now)
@@ -102,66 +131,54 @@ pub(super) fn is_lease_paused(clock: &Clock) -> String {
     clock.pauses.of_all().map_or("l.paused IS NOT NULL", |_| "1 = 1").to_owned()
 }
 
-/// Whether the job of `s` is paused as a whole.
-pub(super) fn is_job_paused<P: Sql>(clock: &Clock) -> String {
-    has_pause::<P>(clock, "s.job")
-}
-
-fn has_pause<P: Sql>(Clock { pauses, .. }: &Clock, job: &str) -> String {
-    match pauses.of_all() {
-        Some(_) => "1 = 1".to_owned(),
-        None if pauses.is_empty() => "1 = 0".to_owned(),
-        None => format!("{job} IN ({})", join(pauses.iter().map(|(job, _)| P::key(job)))),
+/// One of these names that the job of `row` has, or NULL. `row` is `s` or `w`.
+pub(super) fn name_among<'n, P: Sql>(
+    tables: &Tables,
+    row: &str,
+    names: impl Iterator<Item = &'n String>,
+) -> String {
+    let names = join(names.map(|name| P::key(name)));
+    if names.is_empty() {
+        return "NULL".to_owned();
     }
-}
-
-pub(super) fn is_paused<P: Sql>(clock: &Clock) -> String {
-    format!("(l.paused IS NOT NULL OR {})", is_job_paused::<P>(clock))
-}
-
-/// The job that retries the work of `s`. If its own is retired, that is the lease's job with the
-/// same schedule, which the planner takes for its new name, or else the one that has continued it.
-pub(super) fn heir<P: Sql>(tables: &Tables) -> String {
-    let [retired, alias] = [RETIRED, &format!("{ALIAS}# @\n")].map(|it| P::key(&format!("%{it}%")));
-    let alias = format!("REPLACE(REPLACE({alias}, '#', {}), '@', o.schedule)", P::hex_of("o.job"));
     format!(
-        "COALESCE((SELECT COALESCE(MIN(CASE WHEN n.schedule = o.schedule THEN n.job END), \
-            MIN(n.job)) FROM {0} o, {0} n \
-         WHERE o.lease_name = s.lease_name AND o.job = s.job AND o.unit = 'schedule' \
-            AND o.next_at IS NULL AND n.lease_name = s.lease_name AND n.unit = 'schedule' \
-            AND n.next_at IS NOT NULL AND (n.schedule = o.schedule \
-                OR o.checkpoint LIKE {retired} AND n.checkpoint LIKE {alias})), s.job)",
-        tables.state()
+        "CASE WHEN {row}.job IN ({names}) THEN {row}.job ELSE (SELECT MIN(n.job) FROM {} n \
+            WHERE n.lease_name = {row}.lease_name AND n.schedule_id = {row}.schedule_id \
+            AND n.job IN ({names})) END",
+        tables.names()
     )
 }
 
-/// The [`Obstacle`] for requests to this job on the lease of `s`, or -1. `s` can be a request.
-pub(super) fn obstacle<P: Sql>(tables: &Tables, clock: &Clock, job: &str) -> String {
+/// The name under which the job of `row` is paused, or NULL.
+pub(super) fn paused_name<P: Sql>(tables: &Tables, clock: &Clock, row: &str) -> String {
+    name_among::<P>(tables, row, clock.pauses.iter().map(|(job, _)| job))
+}
+
+pub(super) fn is_paused<P: Sql>(tables: &Tables, clock: &Clock, row: &str) -> String {
+    format!("({} OR {} IS NOT NULL)", is_lease_paused(clock), paused_name::<P>(tables, clock, row))
+}
+
+/// The [`Obstacle`] to requests for `s`, or -1.
+pub(super) fn schedule_obstacle<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     use Obstacle::{NoScheduler, Paused, Rejected, Retired};
     let [retired, rejected, direct, paused] =
         [Retired, Rejected, NoScheduler, Paused].map(|it| it as u8);
     format!(
-        "COALESCE((SELECT CASE WHEN t.next_at IS NULL THEN {retired} \
-            WHEN t.schedule LIKE '{INVALID}%' THEN {rejected} \
-            WHEN t.checkpoint LIKE {} THEN {direct} \
-            WHEN l.paused IS NOT NULL OR {} THEN {paused} ELSE -1 END \
-         FROM {} t WHERE t.lease_name = s.lease_name AND t.job = {job} AND t.unit = 'schedule'), \
-         {retired})",
-        P::key(&format!("%{DIRECT}%")),
-        has_pause::<P>(clock, "t.job"),
-        tables.state()
+        "CASE WHEN s.state IS NULL OR {IS_RETIRED} THEN {retired} \
+         WHEN s.state <> 'active' THEN {rejected} WHEN s.has_scheduler = 0 THEN {direct} \
+         WHEN {} THEN {paused} ELSE -1 END",
+        is_paused::<P>(tables, clock, "s")
     )
 }
 
-/// The same for the work of the state row `s`, which may be `once` work.
-pub(super) fn work_obstacle<P: Sql>(tables: &Tables, clock: &Clock, job: &str) -> String {
+/// The same for `w`.
+pub(super) fn work_obstacle<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     let [once, paused] = [Obstacle::Once, Obstacle::Paused].map(|it| it as u8);
     format!(
-        "CASE WHEN s.unit NOT LIKE 'work/%' THEN {} \
-         WHEN COALESCE(s.skipped, '') <> '{SCHEDULED}' THEN {once} \
+        "CASE WHEN w.schedule_id IS NOT NULL THEN {} WHEN w.has_scheduler = 0 THEN {once} \
          WHEN {} THEN {paused} ELSE -1 END",
-        obstacle::<P>(tables, clock, job),
-        is_paused::<P>(clock)
+        schedule_obstacle::<P>(tables, clock),
+        is_paused::<P>(tables, clock, "w")
     )
 }
 
@@ -176,96 +193,109 @@ pub(super) fn is_notable_lease<P: Sql>(clock: &Clock) -> String {
     format!("({} OR l.outcome <> 'succeeded' OR {until} > 0)", is_lease_paused(clock))
 }
 
-/// A cheap test that passes every state row that is given up, overdue or failing, or whose job is
-/// paused.
-pub(super) fn is_notable_job<P: Sql>(clock: &Clock) -> String {
+/// The same for a schedule row, unless only its lease is paused.
+pub(super) fn is_notable_schedule<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+    let is_all_paused = if clock.pauses.of_all().is_some() { "1 = 1" } else { "1 = 0" };
     format!(
-        "(s.given_up IS NOT NULL OR s.backlog > 0 OR s.next_at < {} OR s.outcome <> 'succeeded' \
-         OR (s.outcome IS NULL AND s.attempts > 0) OR s.schedule LIKE '{INVALID}%' OR {})",
+        "(s.state IN ('rejected', 'damaged') OR s.next_due_at < {0} OR s.overdue_at < {0} \
+         OR {is_all_paused} OR {1} IS NOT NULL)",
         clock.overdue_before,
-        is_job_paused::<P>(clock)
+        paused_name::<P>(tables, clock, "s")
     )
 }
 
-/// Expressions about `s`, left-joined with `l`.
-pub(super) struct Job {
+/// The health of `s`, apart from its work.
+pub(super) fn of_schedule<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+    let (late, is_paused) = (clock.overdue_before, is_paused::<P>(tables, clock, "s"));
+    format!(
+        "CASE WHEN {IS_RETIRED} THEN {OK} \
+         WHEN (s.next_due_at < {late} OR s.overdue_at < {late}) AND NOT {is_paused} THEN {OVERDUE} \
+         WHEN s.state <> 'active' THEN {FAILING} WHEN {is_paused} THEN {PAUSED} ELSE {OK} END"
+    )
+}
+
+/// Expressions about a `w` that [`is_shown`], in the tables of [`work`].
+pub(super) struct Work {
     pub(super) is_running: String,
+    /// Its last allowed attempt was lost, and no plan has given it up yet.
+    pub(super) is_exhausted: String,
+    /// It is unfinished work.
+    pub(super) is_listed: String,
     pub(super) is_hung: String,
     /// Also if its health is `GivenUp`.
     pub(super) is_overdue: String,
-    pub(super) has_failed: String,
-    pub(super) is_exhausted: String,
     pub(super) outcome: String,
+    /// NULL unless it waits for an attempt.
     pub(super) retry_at: String,
     pub(super) health: String,
 }
 
-pub(super) fn of_job<P: Sql>(clock: &Clock) -> Job {
-    let (&Clock { now, overdue_before, hung_before, .. }, is_paused) =
-        (clock, is_paused::<P>(clock));
-    let (until, acquired) = (P::micros("l.leased_until"), P::micros("l.acquired_at"));
-    let is_open = "s.outcome IS NULL AND l.owner_token = s.owner_token";
-    let is_running = format!("(({is_open} AND {until} > {now}) IS TRUE)");
+pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
+    let &Clock { now, overdue_before: late, hung_before, .. } = clock;
+    let (until, is_paused) = (P::micros("l.leased_until"), is_paused::<P>(tables, clock, "w"));
+    let has_lease =
+        format!("w.state = 'running' AND w.owner_token = l.owner_token AND {until} > 0");
+    let is_running = format!("(({has_lease} AND {until} > {now}) IS TRUE)");
+    let is_waiting = format!("(w.state IN ('waiting', 'running') AND NOT {is_running})");
+    let is_retired = format!("(({IS_RETIRED}) IS TRUE)");
+    let is_exhausted =
+        format!("({is_waiting} AND (w.attempts - w.forgiven_attempts >= w.max_attempts) IS TRUE)");
+    // A lost run ends when its lease expires.
+    let ended =
+        format!("CASE WHEN {has_lease} THEN {until} ELSE w.retry_at - COALESCE(w.backoff, 0) END");
+    let retry_at = format!(
+        "CASE WHEN {is_waiting} AND NOT {is_exhausted} AND w.retry_at IS NOT NULL \
+         THEN {ended} + COALESCE(w.backoff, 0) END"
+    );
     let outcome = format!(
-        "CASE WHEN s.outcome IS NOT NULL OR s.attempts = 0 OR {is_running} THEN s.outcome \
-         WHEN {until} = 0 AND (l.owner_token = s.owner_token \
+        "CASE WHEN w.state <> 'running' OR {is_running} THEN w.outcome \
+         WHEN {until} = 0 AND (l.owner_token = w.owner_token \
             OR (l.owner_token = '' AND l.outcome IN ('revoked', 'superseded'))) \
          THEN COALESCE({}, 'lost') ELSE 'lost' END",
         P::bytewise("l.outcome")
     );
-    // An interrupted attempt is not counted, so every one that is counted has failed.
-    let has_failed = format!("(s.attempts > 0 AND {outcome} NOT IN ('succeeded', 'retired'))");
-    let is_exhausted = format!("(s.attempts >= s.max_attempts AND {has_failed})");
-    // A shutdown gives the attempt back, but the work is still due.
-    let retry_at = format!(
-        "CASE WHEN s.attempts >= s.max_attempts THEN NULL \
-         WHEN {has_failed} OR s.outcome = 'dropped' \
-            OR (s.unit <> 'schedule' AND s.outcome <> 'retired') THEN \
-            CASE WHEN {is_open} AND {until} > 0 THEN {until} + s.backoff ELSE s.retry_at END END"
-    );
-    let lacks =
-        |line: &str| format!("(s.checkpoint LIKE {}) IS NOT TRUE", P::key(&format!("%{line}%")));
-    let is_continuous = format!("((s.schedule = '{CONTINUOUS}') IS TRUE)");
+    // An active schedule lists its own occurrences. Nothing may come back for other work.
+    let is_abandoned =
+        format!("((w.ordinal IS NULL OR {is_retired}) AND ({retry_at} < {late}) IS TRUE)");
+    let is_listed =
+        format!("(w.required = 1 AND (w.cause IS NOT NULL OR {is_exhausted} OR {is_abandoned}))");
     let is_hung = format!(
-        "((s.unit = 'schedule' OR COALESCE(s.skipped, '') = '{SCHEDULED}') AND {is_running} \
-         AND {acquired} < {hung_before} AND {} AND NOT {is_continuous})",
-        lacks(BOUNDED)
+        "({is_running} AND {} < {hung_before} AND (w.kind = 'once' AND w.has_scheduler = 1 \
+            OR w.kind = 'occurrence' AND s.has_max_runtime = 0))",
+        P::micros("l.acquired_at")
     );
-    // Release 549b891 leaves `next_at` in the past while a job catches up.
-    let is_catching_up =
-        format!("({is_running} AND {acquired} >= {overdue_before} AND {})", lacks(RULES));
     // A continuous job is down since its latest run ended, or since its series of failures began.
-    let ended =
-        format!("CASE WHEN {is_open} AND {until} > 0 THEN {until} ELSE s.retry_at - s.backoff END");
-    let was_up = format!(
-        "({ended} >= {overdue_before} AND (s.backoff = 0 OR s.outcome = 'succeeded' \
-         OR {ended} - s.settled_at >= {STABLE_AFTER})) IS TRUE"
+    let down_since = format!(
+        "CASE WHEN w.backoff IS NULL OR {ended} - w.started_at >= {STABLE_AFTER} THEN {ended} \
+         ELSE w.first_due_at END"
     );
-    let is_late = format!(
-        "CASE WHEN {is_continuous} THEN s.next_at < {overdue_before} AND NOT {is_running} \
-            AND NOT ({was_up}) \
-         ELSE (s.next_at < {overdue_before} OR {retry_at} < {overdue_before}) \
-            AND NOT {is_catching_up} END"
+    // An occurrence is not late while its job catches up with another.
+    let is_overdue = format!(
+        "((NOT {is_retired} AND NOT {is_paused} AND ({is_hung} \
+            OR w.kind = 'continuous' AND {is_waiting} AND {down_since} < {late} \
+            OR w.ordinal IS NOT NULL AND {retry_at} < {late} AND NOT EXISTS (SELECT 1 FROM {} o \
+                WHERE o.lease_name = w.lease_name AND o.schedule_id = w.schedule_id \
+                AND o.state = 'running' AND o.owner_token = l.owner_token AND {until} > {now})) \
+         OR w.required = 1 AND {is_abandoned}) IS TRUE)",
+        tables.work()
     );
-    let is_retrying = format!(
-        "(s.attempts > 1 AND {is_running} AND NOT {is_continuous} \
-         AND NOT (s.unit = 'work/' AND {}))",
+    // An interrupted attempt is not counted, so every one that has ended and is counted has failed.
+    let is_failing = format!(
+        "CASE WHEN NOT {is_running} THEN w.attempts > w.forgiven_attempts \
+         WHEN w.kind = 'continuous' OR w.kind = 'plain' AND {} THEN 1 = 0 \
+         ELSE w.attempts > w.forgiven_attempts + 1 END",
         has_recovered::<P>(now)
     );
-    let is_overdue = format!(
-        "((s.unit = 'schedule' AND s.next_at IS NOT NULL OR {}) AND NOT {is_paused} \
-         AND ({is_late} OR {is_hung}))",
-        is_required_work("s.")
-    );
     let health = format!(
-        "CASE WHEN NOT {IS_TRACKED} THEN {} \
-         WHEN {IS_RETIRED} THEN CASE WHEN {is_running} THEN {RUNNING} ELSE {OK} END \
-         WHEN s.given_up IS NOT NULL OR {is_exhausted} THEN {GIVEN_UP} \
-         WHEN {is_overdue} THEN {OVERDUE} \
-         WHEN s.backlog > 0 OR {has_failed} OR {is_retrying} \
-            OR s.schedule LIKE '{INVALID}%' THEN {FAILING} \
+        "CASE WHEN w.retry_at IS NULL THEN {} \
+         WHEN w.required = 0 AND {is_retired} THEN CASE WHEN {is_running} THEN {RUNNING} \
+         ELSE {OK} END \
+         WHEN w.cause = 'not_retried' AND w.required = 1 THEN {OVERDUE} \
+         WHEN w.cause IN ('given_up', 'too_late') OR w.cause IS NOT NULL AND w.required = 1 \
+            OR {is_exhausted} AND (w.required = 1 OR w.kind <> 'extra') THEN {GIVEN_UP} \
+         WHEN {is_overdue} THEN {OVERDUE} WHEN {is_failing} THEN {FAILING} \
          WHEN {is_paused} THEN {PAUSED} WHEN {is_running} THEN {RUNNING} ELSE {OK} END",
-        by_lease::<P>(&self::has_failed::<P>("l.", now), &is_paused, now)
+        by_lease::<P>(&has_failed::<P>("l.", now), &is_paused, now)
     );
-    Job { is_running, is_hung, is_overdue, has_failed, is_exhausted, outcome, retry_at, health }
+    Work { is_running, is_exhausted, is_listed, is_hung, is_overdue, outcome, retry_at, health }
 }

@@ -1,15 +1,11 @@
-//! Sums by job. Only the state rows that may be unhealthy are joined with their leases.
+//! Sums by job. Only the schedules that may be unhealthy are joined with their leases.
 
 use super::{
     Row, Select, Sql, Tables,
-    health::{self, Clock, FAILING, IS_RETIRED, Job, is_listed},
-    status::state_with_leases,
-    unfinished::{Filter, is_unfinished},
+    health::{self, Clock, FAILING, IS_RETIRED, Work, is_shown},
+    unfinished::Filter,
 };
-use crate::{
-    model::status_names::Health,
-    plan::{CONTINUOUS, SUCCEEDED_AT},
-};
+use crate::model::status_names::Health;
 
 /// A part of a job's sums. Each query fills the columns that it knows.
 pub(crate) struct JobPart {
@@ -64,54 +60,92 @@ pub(crate) fn parts<P: Sql>(
     filter: &Filter,
     limit: usize,
 ) -> Vec<Select<P, JobPart>> {
-    let scope = filter.scope::<P>(tables, clock);
-    let succeeded_at = format!(
-        "MAX(CASE WHEN s.outcome = 'succeeded' THEN s.retry_at - s.backoff ELSE {} END)",
-        P::number_after("s.checkpoint", SUCCEEDED_AT)
-    );
-    let grouped = format!("{scope} GROUP BY s.job LIMIT {limit}");
+    let scope = |row| filter.scope::<P>(tables, clock, row);
+    let done_at = P::micros("d.done_at");
     let schedules = select(
         "s.job",
         &[
             ("schedules", "COUNT(*)"),
-            ("retired", "COUNT(*) - COUNT(s.next_at)"),
-            ("next_at", &format!("MIN(CASE WHEN s.schedule <> '{CONTINUOUS}' THEN s.next_at END)")),
-            ("succeeded_at", &succeeded_at),
+            ("retired", &format!("COUNT(CASE WHEN {IS_RETIRED} THEN 1 END)")),
+            ("next_at", &format!("MIN(CASE WHEN NOT {IS_RETIRED} THEN {NEXT_RUN} END)")),
+            (
+                "succeeded_at",
+                &format!(
+                    "MAX(CASE WHEN {done_at} > COALESCE(s.succeeded_at, 0) THEN {done_at} \
+                     ELSE s.succeeded_at END)"
+                ),
+            ),
         ],
-        &format!("{} s WHERE s.unit = 'schedule' AND {grouped}", tables.state()),
+        &format!(
+            "{} s LEFT JOIN {} d ON d.lease_name = s.lease_name AND d.work_key = s.last_key \
+             WHERE {} GROUP BY s.job LIMIT {limit}",
+            tables.schedules(),
+            tables.done(),
+            scope("s")
+        ),
     );
     let requests = select(
-        "s.job",
-        &[("requests", "COUNT(*)"), ("requested_at", "MIN(s.requested_at)")],
-        &format!("{} s WHERE {grouped}", tables.requests()),
+        "w.job",
+        &[("requests", "COUNT(*)"), ("requested_at", "MIN(w.requested_at)")],
+        &format!(
+            "{} w WHERE w.request_id IS NOT NULL AND {} GROUP BY w.job LIMIT {limit}",
+            tables.work(),
+            scope("w")
+        ),
     );
-    let named = [schedules, notable(tables, clock, &scope, limit), requests];
+    let named = [schedules, notable(tables, clock, filter, limit), requests];
     let others = filter.job.is_none().then(|| other_leases(tables, clock, filter));
     named.into_iter().filter(|_| clock.has_schedules).chain(others).collect()
 }
 
+/// After two occurrences without a success, it stays at the second. A continuous job has none.
+const NEXT_RUN: &str = "CASE WHEN s.schedule = 'continuous' THEN NULL \
+    WHEN s.next_due_at < s.overdue_at THEN s.next_due_at \
+    ELSE COALESCE(s.overdue_at, s.next_due_at) END";
+
 fn notable<P: Sql>(
     tables: &Tables,
     clock: &Clock,
-    scope: &str,
+    filter: &Filter,
     limit: usize,
 ) -> Select<P, JobPart> {
-    let Job { is_running, is_overdue, retry_at, health, .. } = health::of_job::<P>(clock);
-    let leases = format!(
-        "SELECT s.job AS job, MIN({health}) AS health, \
-            MAX(CASE WHEN {} AND NOT {IS_RETIRED} THEN 1 ELSE 0 END) AS with_pause, \
-            MAX(CASE WHEN {is_overdue} THEN 1 ELSE 0 END) AS late, \
-            SUM(CASE WHEN {} THEN s.backlog + 1 ELSE 0 END) AS unfinished, \
-            MIN(CASE WHEN s.next_at IS NOT NULL AND NOT {is_running} THEN {retry_at} END) AS retry \
-         FROM {} WHERE {scope} AND ({} OR s.unit <> 'schedule' \
-            OR s.lease_name IN (SELECT p.lease_name FROM {} p WHERE p.paused IS NOT NULL)) \
-         AND {} GROUP BY s.lease_name, s.job",
-        health::is_paused::<P>(clock),
-        is_unfinished::<P>(clock),
-        state_with_leases::<P>(tables),
-        health::is_notable_job::<P>(clock),
+    let flag = |test: &str| format!("CASE WHEN {test} THEN 1 ELSE 0 END");
+    let has_pause = |row| {
+        flag(&format!(
+            "{} AND ({IS_RETIRED}) IS NOT TRUE",
+            health::is_paused::<P>(tables, clock, row)
+        ))
+    };
+    let of_schedule = health::of_schedule::<P>(tables, clock);
+    let schedules = format!(
+        "SELECT s.lease_name AS lease_name, s.job AS job, {of_schedule} AS health, \
+            {} AS with_pause, {} AS late, 0 AS unfinished, {} AS retry \
+         FROM {} WHERE {} AND ({} \
+            OR s.lease_name IN (SELECT p.lease_name FROM {} p WHERE p.paused IS NOT NULL))",
+        has_pause("s"),
+        flag(&format!("{of_schedule} = {}", Health::Overdue as u8)),
+        P::to_integer("NULL"),
+        health::schedules::<P>(tables),
+        filter.scope::<P>(tables, clock, "s"),
+        health::is_notable_schedule::<P>(tables, clock),
         tables.leases(),
-        is_listed(tables)
+    );
+    let Work { is_listed, is_overdue, retry_at, health, .. } = health::of_work::<P>(tables, clock);
+    let work = format!(
+        "SELECT w.lease_name, w.job, {health}, {}, {}, CASE WHEN {is_listed} THEN w.units \
+         ELSE 0 END, \
+            CASE WHEN w.ordinal IS NOT NULL AND NOT {IS_RETIRED} THEN {retry_at} END \
+         FROM {} WHERE {} AND {}",
+        has_pause("w"),
+        flag(&is_overdue),
+        health::work::<P>(tables),
+        filter.scope::<P>(tables, clock, "w"),
+        is_shown(tables)
+    );
+    let leases = format!(
+        "SELECT u.job AS job, MIN(u.health) AS health, MAX(u.with_pause) AS with_pause, \
+            MAX(u.late) AS late, SUM(u.unfinished) AS unfinished, MIN(u.retry) AS retry \
+         FROM ({schedules} UNION ALL {work}) u GROUP BY u.lease_name, u.job"
     );
     select(
         "j.job",
@@ -127,7 +161,7 @@ fn notable<P: Sql>(
     )
 }
 
-/// Leases without a state row, and those with a failure that none of their state rows reports.
+/// Leases without a job's row, and those with a failure that none of their work rows reports.
 fn other_leases<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<P, JobPart> {
     let health = health::of_lease::<P>(tables, clock);
     let mut leases = format!(
@@ -138,13 +172,18 @@ fn other_leases<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Sele
         filter.names.leases::<P>(tables, clock, None)
     );
     if clock.has_schedules {
-        let (state, is_listed) = (tables.state(), is_listed(tables));
-        let rows = format!("SELECT 1 FROM {state} s WHERE s.lease_name = l.lease_name");
+        let schedules =
+            format!("SELECT 1 FROM {} s WHERE s.lease_name = l.lease_name", tables.schedules());
+        let work = format!(
+            "SELECT 1 FROM {} w WHERE w.lease_name = l.lease_name AND {}",
+            tables.work(),
+            is_shown(tables)
+        );
         leases = format!(
-            "{leases} AND NOT EXISTS ({rows} AND {is_listed}) \
+            "{leases} AND NOT EXISTS ({schedules}) AND NOT EXISTS ({work}) \
              UNION ALL {leases} AND {} AND CASE WHEN {health} = {FAILING} \
-                THEN EXISTS ({rows} AND {is_listed}) \
-                AND NOT EXISTS ({rows} AND s.owner_token = l.owner_token AND {is_listed}) END",
+                THEN (EXISTS ({schedules}) OR EXISTS ({work})) \
+                AND NOT EXISTS ({work} AND w.owner_token = l.owner_token) END",
             health::is_notable_lease::<P>(clock)
         );
     }

@@ -3,6 +3,7 @@
 use super::{
     Conn, Link, List, Protocol, Row, Sql, Tables,
     format::Format,
+    handover::{self, Progress},
     now,
     optional::{self, Presence},
     response::invalid,
@@ -13,18 +14,34 @@ pub(crate) mod actions;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod jobs;
-pub(crate) mod other_names;
 pub(crate) mod periods;
 pub(crate) mod requests;
-pub(crate) mod retries;
+pub(crate) mod retire;
 pub(crate) mod status;
 pub(crate) mod steps;
 pub(crate) mod unfinished;
+pub(crate) mod work;
 
-/// The database's time, and whether the tables of migration 6 exist.
-pub(crate) async fn probe<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<(i64, Presence)> {
+/// The database's time, whether the tables of migration 6 exist, and if so, why the state of jobs
+/// cannot be read yet.
+pub(crate) async fn probe<P: Protocol>(
+    link: &mut Link<'_, P>,
+) -> sqlx::Result<(i64, Presence, Option<String>)> {
     let presence = optional::presence(link).await?;
-    Ok((now::<P>(link.conn).await?, presence))
+    let Presence::Present = presence else {
+        return Ok((now::<P>(link.conn).await?, presence, None));
+    };
+    Ok(match handover::progress(link).await? {
+        Ok(Progress { now, finished_at: Some(_), .. }) => (now, presence, None),
+        Ok(Progress { now, rows, .. }) => {
+            let why = format!(
+                "the import of the older format's schedules has not finished ({rows} rows so far). \
+                 Wait for a scheduler to finish it, or run `fence migrate`"
+            );
+            (now, presence, Some(why))
+        }
+        Err(error) => (now::<P>(link.conn).await?, presence, Some(error.to_string())),
+    })
 }
 
 /// Rejects a lease table that is missing, too old or too new. It needs only SELECT.
@@ -55,6 +72,11 @@ pub(crate) type Write<P, T = ()> = Query<P, List, T>;
 
 fn join(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(", ")
+}
+
+/// Whether one of these conditions holds.
+fn any_of(tests: impl Iterator<Item = String>) -> String {
+    format!("({})", Vec::from_iter(tests).join(" OR "))
 }
 
 /// `t.a AS a, t.b AS b`

@@ -1,10 +1,9 @@
 //! Counts a job's leases by work key, for the picture of its recent periods.
 
-use self::KeyState::{Done, Failed, Retrying, Running, Unfinished};
+use self::KeyState::{Done, Failed, Running, Unfinished};
 use super::{
     Row, Select, Sql, Tables,
-    health::{self, Clock, Job, is_listed},
-    status::state_with_leases,
+    health::{self, Clock, Work, is_shown},
     unfinished::Filter,
 };
 
@@ -27,13 +26,11 @@ pub(crate) enum KeyState {
     Running,
     Failed,
     Unfinished,
-    /// It is running, and also counted as unfinished.
-    Retrying,
 }
 
 fn decode<P: Sql>(row: &Row<P>) -> Result<KeyCount, sqlx::Error> {
     let number = row.int("state")?;
-    let state = [Running, Failed, Unfinished, Retrying].into_iter().find(|it| *it as i64 == number);
+    let state = [Running, Failed, Unfinished].into_iter().find(|it| *it as i64 == number);
     Ok(KeyCount {
         key: row.text("first_key")?,
         last_key: row.text("last_key")?,
@@ -50,11 +47,11 @@ pub(crate) fn schedules<P: Sql>(
     filter: &Filter,
 ) -> Select<P, (String, u64)> {
     let sql = format!(
-        "SELECT s.schedule AS schedule, COUNT(*) AS n FROM {} s WHERE s.unit = 'schedule' AND {} \
-         AND s.schedule NOT LIKE '{}%' GROUP BY s.schedule ORDER BY 2 DESC, 1 LIMIT 2",
-        tables.state(),
-        filter.scope::<P>(tables, clock),
-        crate::plan::INVALID
+        "SELECT s.schedule AS schedule, COUNT(*) AS n FROM {} s WHERE {} \
+         AND s.state NOT IN ('rejected', 'damaged') AND s.schedule IS NOT NULL \
+         GROUP BY s.schedule ORDER BY 2 DESC, 1 LIMIT 2",
+        tables.schedules(),
+        filter.scope::<P>(tables, clock, "s")
     );
     Select { sql, decode: |row| Ok((row.text("schedule")?, row.count("n")?)) }
 }
@@ -65,46 +62,38 @@ pub(crate) fn keys<P: Sql>(
     clock: &Clock,
     filter: &Filter,
     first: &str,
-) -> [Select<P, KeyCount>; 3] {
-    let (state, scope, first) = (tables.state(), filter.scope::<P>(tables, clock), P::key(first));
-    let [done, running, failed, unfinished, retrying] =
-        [Done, Running, Failed, Unfinished, Retrying].map(|it| it as u8);
+) -> [Select<P, KeyCount>; 2] {
+    let (schedules, first) = (tables.schedules(), P::key(first));
+    let [done, running, failed, unfinished] =
+        [Done, Running, Failed, Unfinished].map(|it| it as u8);
     // The limit keeps the subquery from running once for each record.
     let completed = format!(
         "SELECT d.work_key AS first_key, d.work_key AS last_key, j.shared AS schedule, \
             {done} AS state, COUNT(*) AS n \
-         FROM (SELECT s.lease_name AS lease_name, CASE WHEN EXISTS (SELECT 1 FROM {state} o \
-                WHERE o.lease_name = s.lease_name AND o.job <> s.job AND o.unit = 'schedule') \
+         FROM (SELECT s.lease_name AS lease_name, CASE WHEN EXISTS (SELECT 1 FROM {schedules} o \
+                WHERE o.lease_name = s.lease_name AND o.schedule_id <> s.schedule_id) \
                 THEN s.schedule END AS shared \
-            FROM {state} s WHERE s.unit = 'schedule' AND {scope} LIMIT {}) j \
+            FROM {schedules} s WHERE {} LIMIT {}) j \
          JOIN {} d ON d.lease_name = j.lease_name AND d.work_key >= {first} AND d.work_key < ':' \
          WHERE d.work_key LIKE '____-__-__T%' GROUP BY d.work_key, j.shared",
+        filter.scope::<P>(tables, clock, "s"),
         i32::MAX,
         tables.done()
     );
-    let Job { is_running, has_failed, .. } = health::of_job::<P>(clock);
-    let attempted = format!(
-        "SELECT a.work_key AS first_key, a.work_key AS last_key, NULL AS schedule, \
+    let Work { is_running, is_listed, .. } = health::of_work::<P>(tables, clock);
+    let open = format!(
+        "SELECT a.first_key AS first_key, a.last_key AS last_key, NULL AS schedule, \
             a.state AS state, COUNT(*) AS n \
-         FROM (SELECT s.work_key AS work_key, CASE WHEN NOT {is_running} THEN {failed} \
-                WHEN s.unit = 'schedule' THEN {running} ELSE {retrying} END AS state \
-            FROM {} WHERE {scope} AND s.work_key >= {first} AND s.work_key < ':' \
-            AND s.attempts > 0 AND COALESCE(s.outcome, '') <> 'succeeded' AND {} \
-            AND (s.unit LIKE 'request/%' AND {is_running} OR s.unit = 'schedule' \
-                AND ({is_running} OR {has_failed}) AND NOT EXISTS (SELECT 1 FROM {state} u \
-                    WHERE u.lease_name = s.lease_name AND u.job = s.job \
-                    AND u.unit LIKE 'unfinished/%' AND u.work_key = s.work_key))) a \
-         GROUP BY a.work_key, a.state",
-        state_with_leases::<P>(tables),
-        is_listed(tables)
+         FROM (SELECT w.work_key AS first_key, w.last_key AS last_key, \
+                CASE WHEN {is_running} THEN {running} WHEN {is_listed} THEN {unfinished} \
+                    ELSE {failed} END AS state \
+            FROM {} WHERE {} AND w.last_key >= {first} AND w.completion_key = w.work_key \
+            AND (w.attempts > 0 OR {is_listed}) AND {}) a \
+         GROUP BY a.first_key, a.last_key, a.state",
+        health::work::<P>(tables),
+        filter.scope::<P>(tables, clock, "w"),
+        is_shown(tables)
     );
-    let listed = format!(
-        "SELECT s.given_up AS first_key, s.skipped AS last_key, NULL AS schedule, \
-            {unfinished} AS state, COUNT(*) AS n \
-         FROM {} AND s.unit LIKE 'unfinished%' AND s.skipped >= {first} \
-         GROUP BY s.given_up, s.skipped",
-        filter.rows::<P>(tables, clock)
-    );
-    [completed, attempted, listed]
+    [completed, open]
         .map(|sql| Select { sql: format!("{sql} ORDER BY 1 DESC LIMIT {KEYS}"), decode })
 }

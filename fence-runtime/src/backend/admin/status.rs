@@ -1,20 +1,21 @@
-//! Pages and counts of leases. A lease exists if it has a lease row or a state row.
+//! Pages and counts of leases. A lease exists if it has a lease row or a schedule.
 
 use super::{
-    Select, Sql, Tables, columns,
-    health::{self, Clock, IS_RETIRED, Job, is_listed},
+    Row, Select, Sql, Tables,
+    health::{self, Clock, IS_RETIRED, Work, is_shown},
     join, keys, starts_with, unfinished, up_to_prefix,
 };
 use crate::{
-    backend::LeaseRow,
+    backend::{Columns, LeaseRow},
     model::{
         pauses::RULE,
         status_names::{Health, Obstacle},
     },
+    plan::rows::{ScheduleRow, WorkRow},
 };
 
 /// How many schedules, and how many other units of work, are listed for a lease.
-const JOBS_LISTED: usize = 20;
+pub(crate) const JOBS_LISTED: usize = 20;
 
 /// On MySQL, an acquire that did not succeed leaves a row with token 0. The pause of a job has a
 /// row that is no lease.
@@ -63,21 +64,37 @@ impl NameFilter {
             sql += &format!(" AND {}", P::contains(column, &self.search));
         }
         sql.extend(self.lease.iter().map(|lease| format!(" AND {column} = {}", P::key(lease))));
-        let with_job =
-            |test: &str| format!("SELECT lease_name FROM {} s WHERE {test}", tables.state());
+        let (schedules, work) = (tables.schedules(), tables.work());
+        let mut sets = Vec::new();
         if self.is_paused && clock.pauses.of_all().is_none() {
             let mut paused =
                 format!("SELECT lease_name FROM {} WHERE paused IS NOT NULL", tables.leases());
             if clock.has_schedules && !clock.pauses.is_empty() {
-                let test = format!("{} AND NOT {IS_RETIRED}", health::is_job_paused::<P>(clock));
-                paused = format!("SELECT lease_name FROM ({paused} UNION {}) p", with_job(&test));
+                paused += &format!(
+                    " UNION SELECT lease_name FROM {schedules} s WHERE NOT {IS_RETIRED} \
+                     AND {} IS NOT NULL \
+                     UNION SELECT lease_name FROM {work} w WHERE schedule_id IS NULL \
+                     AND {} IS NOT NULL",
+                    health::paused_name::<P>(tables, clock, "s"),
+                    health::paused_name::<P>(tables, clock, "w")
+                );
             }
-            sql += &format!(" AND {column} IN ({paused})");
+            sets.push(paused);
         }
-        let job = self.with_job.iter().map(|job| format!("s.job = {}", P::key(job)));
-        for test in job.chain(self.has_retired_job.then(|| IS_RETIRED.to_owned())) {
-            sql += &format!(" AND {column} IN ({})", with_job(&test));
-        }
+        sets.extend(self.with_job.as_deref().map(P::key).map(|job| {
+            format!(
+                "SELECT lease_name FROM {} WHERE is_shared IN (0, 1) AND job = {job} \
+                 UNION SELECT lease_name FROM {work} WHERE schedule_id IS NULL AND job = {job}",
+                tables.names()
+            )
+        }));
+        sets.extend(
+            self.has_retired_job
+                .then(|| format!("SELECT lease_name FROM {schedules} s WHERE {IS_RETIRED}")),
+        );
+        sql.extend(
+            sets.iter().map(|set| format!(" AND {column} IN (SELECT lease_name FROM ({set}) p)")),
+        );
         sql
     }
 
@@ -92,11 +109,6 @@ impl NameFilter {
             (P::force_index("PRIMARY"), self.on::<P>(tables, clock, P::LEASE_KEY, after));
         format!("{} l{index} WHERE {} AND {matches}", tables.leases(), is_used::<P>())
     }
-}
-
-pub(super) fn state_with_leases<P: Sql>(tables: &Tables) -> String {
-    let (state, leases, index) = (tables.state(), tables.leases(), P::force_index("PRIMARY"));
-    format!("{state} s LEFT JOIN {leases} l{index} ON l.lease_name = s.lease_name")
 }
 
 /// Names in byte order.
@@ -114,7 +126,7 @@ pub(crate) fn names<P: Sql>(
             "SELECT a.name AS name FROM ({sql}) a UNION SELECT b.name FROM \
              (SELECT DISTINCT s.lease_name AS name FROM {} s WHERE {} ORDER BY 1 LIMIT {limit}) b \
              ORDER BY 1 LIMIT {limit}",
-            tables.state(),
+            tables.schedules(),
             filter.on::<P>(tables, clock, "s.lease_name", after)
         );
     }
@@ -133,12 +145,16 @@ fn ranked<P: Sql>(tables: &Tables, clock: &Clock, filter: &NameFilter, with_ok: 
     );
     if clock.has_schedules {
         rows += &format!(
-            " UNION ALL SELECT s.lease_name, {} FROM {} WHERE {}{} AND {}",
-            health::of_job::<P>(clock).health,
-            state_with_leases::<P>(tables),
+            " UNION ALL SELECT s.lease_name, {} FROM {} WHERE {}{} \
+             UNION ALL SELECT w.lease_name, {} FROM {} WHERE {} AND {}",
+            health::of_schedule::<P>(tables, clock),
+            health::schedules::<P>(tables),
             filter.on::<P>(tables, clock, "s.lease_name", None),
-            only(health::is_notable_job::<P>(clock)),
-            is_listed(tables)
+            only(health::is_notable_schedule::<P>(tables, clock)),
+            health::of_work::<P>(tables, clock).health,
+            health::work::<P>(tables),
+            filter.on::<P>(tables, clock, "w.lease_name", None),
+            is_shown(tables)
         );
     }
     format!("(SELECT u.name AS name, MIN(u.health) AS health FROM ({rows}) u GROUP BY u.name) r")
@@ -178,11 +194,11 @@ pub(crate) fn counts<P: Sql>(
         filter.leases::<P>(tables, clock, None)
     );
     if clock.has_schedules {
-        // A job with an owner token has held its lease, so the lease row is counted above.
+        // A job that has succeeded has held its lease, so the lease row is counted above.
         sql += &format!(
             " UNION ALL SELECT NULL, COUNT(DISTINCT s.lease_name) FROM {} \
-             WHERE s.owner_token IS NULL AND {} AND {} IS NOT TRUE",
-            state_with_leases::<P>(tables),
+             WHERE s.succeeded_at IS NULL AND {} AND {} IS NOT TRUE",
+            health::schedules::<P>(tables),
             filter.on::<P>(tables, clock, "s.lease_name", None),
             is_used::<P>()
         );
@@ -198,10 +214,11 @@ pub(crate) fn facts<P: Sql>(
 ) -> Select<P, [u64; 3]> {
     let (mut retired, mut unfinished) = ("0".to_owned(), "0".to_owned());
     if clock.has_schedules {
-        let (state, matches) =
-            (tables.state(), filter.on::<P>(tables, clock, "s.lease_name", None));
+        let (schedules, matches) =
+            (tables.schedules(), filter.on::<P>(tables, clock, "s.lease_name", None));
         retired = format!(
-            "SELECT COUNT(DISTINCT s.lease_name) FROM {state} s WHERE {IS_RETIRED} AND {matches}"
+            "SELECT COUNT(DISTINCT s.lease_name) FROM {schedules} s WHERE {IS_RETIRED} \
+             AND {matches}"
         );
         let filter = unfinished::Filter {
             job: filter.with_job.clone(),
@@ -244,83 +261,102 @@ pub(crate) fn leases<P: Sql>(
     Select { sql, decode: |row| Ok((health::decode(row)?, LeaseRow::decode(row)?)) }
 }
 
-/// A state row, with what the lease row implies about its latest attempt.
-pub(crate) struct JobRow {
-    pub(crate) lease: String,
-    pub(crate) job: String,
-    pub(crate) unit: String,
+/// A row, with what its lease and the pauses imply.
+pub(crate) struct Judged<T> {
+    pub(crate) row: T,
     pub(crate) health: Health,
-    pub(crate) schedule: Option<String>,
-    pub(crate) next_at: Option<i64>,
-    pub(crate) backlog: u64,
-    pub(crate) skipped: Option<String>,
-    pub(crate) given_up: Option<String>,
-    pub(crate) work_key: Option<String>,
-    pub(crate) attempts: u64,
-    pub(crate) max_attempts: Option<u64>,
-    pub(crate) retry_at: Option<i64>,
-    pub(crate) outcome: Option<String>,
-    pub(crate) checkpoint: Option<String>,
     pub(crate) obstacle: Option<Obstacle>,
+    pub(crate) paused_name: Option<String>,
+}
+
+fn judged<P: Sql, T: Columns>(row: &Row<P>) -> sqlx::Result<Judged<T>> {
+    let (health, obstacle) = (health::decode(row)?, health::decode_obstacle(row)?);
+    Ok(Judged { row: T::decode(row)?, health, obstacle, paused_name: row.opt_text("paused_name")? })
+}
+
+pub(crate) fn schedules<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    names: &[String],
+) -> Select<P, Judged<ScheduleRow>> {
+    let sql = format!(
+        "SELECT {}, {} AS health, {} AS obstacle, {} AS paused_name FROM {} \
+         WHERE s.lease_name IN ({})",
+        ScheduleRow::selected(),
+        health::of_schedule::<P>(tables, clock),
+        health::schedule_obstacle::<P>(tables, clock),
+        health::paused_name::<P>(tables, clock, "s"),
+        health::schedules::<P>(tables),
+        keys::<P>(names)
+    );
+    Select { sql, decode: judged }
+}
+
+pub(crate) struct ShownWork {
+    pub(crate) work: Judged<WorkRow>,
+    pub(crate) outcome: Option<String>,
+    pub(crate) retry_at: Option<i64>,
     pub(crate) is_running: bool,
     pub(crate) is_hung: bool,
     pub(crate) is_exhausted: bool,
-    /// How many state rows the lease has, listed or not.
+    pub(crate) is_listed: bool,
+    /// It has an entry of its own. Otherwise its schedule's entry describes it.
+    pub(crate) is_apart: bool,
+    /// How many such rows the lease has, returned or not.
     pub(crate) of_lease: u64,
 }
 
-pub(crate) fn jobs<P: Sql>(tables: &Tables, clock: &Clock, names: &[String]) -> Select<P, JobRow> {
-    let Job { is_running, is_hung, is_exhausted, outcome, retry_at, health, .. } =
-        health::of_job::<P>(clock);
-    let heir = health::heir::<P>(tables);
-    let job = format!("CASE WHEN s.unit LIKE 'unfinished%' THEN {heir} ELSE s.job END");
-    let (obstacle, is_listed) =
-        (health::work_obstacle::<P>(tables, clock, &job), is_listed(tables));
-    let computed =
-        "health outcome given_up retry_at obstacle is_running is_hung is_exhausted of_lease";
-    let stored = "lease_name job unit schedule checkpoint next_at backlog skipped work_key \
-                  attempts max_attempts";
+/// The work that the leases' schedules try, and the most urgent of their other work.
+pub(crate) fn work<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    names: &[String],
+) -> Select<P, ShownWork> {
+    let Work { is_running, is_hung, is_exhausted, is_listed, outcome, retry_at, health, .. } =
+        health::of_work::<P>(tables, clock);
+    let is_apart = format!(
+        "{is_listed} OR w.schedule_id IS NULL \
+         OR w.ordinal IS NULL AND w.kind <> 'continuous' AND w.state <> 'dropped' \
+         AND w.attempts > 0"
+    );
+    let flags = [
+        ("is_running", &is_running),
+        ("is_hung", &is_hung),
+        ("is_exhausted", &is_exhausted),
+        ("is_listed", &is_listed),
+        ("is_apart", &is_apart),
+    ];
+    let flags = join(
+        flags.iter().map(|(name, test)| format!("CASE WHEN {test} THEN 1 ELSE 0 END AS {name}")),
+    );
     let sql = format!(
-        "SELECT {}, {} FROM (SELECT j.*, COUNT(*) OVER (PARTITION BY j.lease_name) AS of_lease, \
-            ROW_NUMBER() OVER (PARTITION BY j.lease_name, j.is_other \
-                ORDER BY j.health, j.job, j.unit) AS place \
-            FROM (SELECT {}, s.unit <> 'schedule' AS is_other, {health} AS health, \
-                {outcome} AS outcome, s.given_up AS given_up, {retry_at} AS retry_at, \
-                {obstacle} AS obstacle, \
-                CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running, \
-                CASE WHEN {is_hung} THEN 1 ELSE 0 END AS is_hung, \
-                CASE WHEN {is_exhausted} THEN 1 ELSE 0 END AS is_exhausted \
-                FROM {} WHERE s.lease_name IN ({}) AND {is_listed}) j) r \
-         WHERE r.place <= {JOBS_LISTED} ORDER BY r.is_other, r.job, r.unit",
-        columns("r", stored),
-        columns("r", computed),
-        columns("s", stored),
-        state_with_leases::<P>(tables),
-        keys::<P>(names)
+        "SELECT * FROM (SELECT j.*, COUNT(*) OVER ({part}) AS of_lease, \
+            ROW_NUMBER() OVER ({part} ORDER BY j.health, j.is_latest DESC, j.w_work_key) AS place \
+            FROM (SELECT {}, {health} AS health, {} AS obstacle, {} AS paused_name, \
+                {outcome} AS outcome, {retry_at} AS retry_at, {flags}, \
+                CASE WHEN w.work_key = s.last_key THEN 1 ELSE 0 END AS is_latest \
+                FROM {} WHERE w.lease_name IN ({}) AND {}) j) r \
+         WHERE r.is_apart = 0 OR r.place <= {JOBS_LISTED} ORDER BY r.w_job, r.w_work_key",
+        WorkRow::selected(),
+        health::work_obstacle::<P>(tables, clock),
+        health::paused_name::<P>(tables, clock, "w"),
+        health::work::<P>(tables),
+        keys::<P>(names),
+        is_shown(tables),
+        part = "PARTITION BY j.w_lease_name, j.is_apart"
     );
     Select {
         sql,
         decode: |row| {
-            Ok(JobRow {
-                lease: row.text("lease_name")?,
-                job: row.text("job")?,
-                unit: row.text("unit")?,
-                health: health::decode(row)?,
-                schedule: row.opt_text("schedule")?,
-                next_at: row.opt_int("next_at")?,
-                backlog: row.count("backlog")?,
-                skipped: row.opt_text("skipped")?,
-                given_up: row.opt_text("given_up")?,
-                work_key: row.opt_text("work_key")?,
-                attempts: row.count("attempts")?,
-                max_attempts: row.opt_int("max_attempts")?.map(i64::unsigned_abs),
-                retry_at: row.opt_int("retry_at")?,
+            Ok(ShownWork {
+                work: judged(row)?,
                 outcome: row.opt_text("outcome")?,
-                checkpoint: row.opt_text("checkpoint")?,
-                obstacle: health::decode_obstacle(row)?,
-                is_hung: row.int("is_hung")? != 0,
+                retry_at: row.opt_int("retry_at")?,
                 is_running: row.int("is_running")? != 0,
+                is_hung: row.int("is_hung")? != 0,
                 is_exhausted: row.int("is_exhausted")? != 0,
+                is_listed: row.int("is_listed")? != 0,
+                is_apart: row.int("is_apart")? != 0,
                 of_lease: row.count("of_lease")?,
             })
         },

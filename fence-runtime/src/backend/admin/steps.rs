@@ -14,8 +14,6 @@ pub(crate) struct StepRow {
     pub(crate) cursor: Option<String>,
     pub(crate) is_finished: bool,
     pub(crate) recorded_at: i64,
-    /// Its work has a completion record, as when the steps are of a rerun.
-    pub(crate) is_done: bool,
 }
 
 pub(crate) fn latest<P: Sql>(tables: &Tables, leases: &[String]) -> Select<P, StepRow> {
@@ -24,14 +22,12 @@ pub(crate) fn latest<P: Sql>(tables: &Tables, leases: &[String]) -> Select<P, St
         "PARTITION BY lease_name, work_key",
     );
     let sql = format!(
-        "SELECT {}, r.shown AS shown, r.records AS records, (SELECT d.fence_token FROM {} d \
-            WHERE d.lease_name = r.lease_name AND d.work_key = r.work_key) AS done_by \
+        "SELECT {}, r.shown AS shown, r.records AS records \
          FROM (SELECT {}, \
             SUBSTR(last_cursor, 1, {CURSOR_SHOWN}) AS shown, COUNT(*) OVER ({work}) AS records, \
             ROW_NUMBER() OVER ({work} ORDER BY ordinal DESC) AS place \
          FROM {} s WHERE lease_name IN ({})) r WHERE r.place = 1",
         columns("r", stored),
-        tables.done(),
         columns("s", stored),
         tables.steps(),
         keys::<P>(leases)
@@ -48,19 +44,7 @@ pub(crate) fn latest<P: Sql>(tables: &Tables, leases: &[String]) -> Select<P, St
                 cursor: row.opt_text("shown")?,
                 is_finished: row.int("finished")? != 0,
                 recorded_at: row.int("recorded_at")?,
-                is_done: row.opt_int("done_by")?.is_some(),
             })
         },
     }
-}
-
-/// The lease and the job of each schedule of these leases that is not retired.
-pub(crate) fn live_schedules<P: Sql>(tables: &Tables, leases: &[String]) -> Select<P, [String; 2]> {
-    let sql = format!(
-        "SELECT lease_name, job FROM {} WHERE lease_name IN ({}) \
-         AND unit = 'schedule' AND next_at IS NOT NULL AND checkpoint IS NOT NULL",
-        tables.state(),
-        keys::<P>(leases)
-    );
-    Select { sql, decode: |row| Ok([row.text("lease_name")?, row.text("job")?]) }
 }

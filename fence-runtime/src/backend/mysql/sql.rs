@@ -54,6 +54,10 @@ impl Sql for My {
         format!("CAST({number} AS SIGNED)")
     }
 
+    fn concat(first: &str, second: &str) -> String {
+        format!("CONCAT({first}, {second})")
+    }
+
     fn contains(column: &str, part: &str) -> String {
         let lower = |bytes: &str| format!("CAST(LOWER(CONVERT({bytes} USING utf8mb4)) AS BINARY)");
         format!("LOCATE({}, {}) > 0", lower(&bytes(part)), lower(column))

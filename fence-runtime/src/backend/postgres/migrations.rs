@@ -18,6 +18,7 @@ impl Migrations for Pg {
         (5, "generations", include_str!("../../../migrations/postgres/0005_generations.sql")),
         (6, "schedules", include_str!("../../../migrations/postgres/0006_schedules.sql")),
         (7, "steps", include_str!("../../../migrations/postgres/0007_steps.sql")),
+        (8, "work", include_str!("../../../migrations/postgres/0008_work.sql")),
     ];
     const FROM_FORMAT_1: &'static str =
         include_str!("../../../migrations/from_format_1/postgres.sql");

@@ -79,22 +79,14 @@ impl Sql for Pg {
         format!("(date_part('epoch', {column}) * 1000000)::bigint")
     }
 
-    fn number_after(column: &str, marker: &str) -> String {
-        let pattern = text(&format!("{marker}(-?[0-9]{{1,18}})"));
-        format!("pg_catalog.substring({column}, {pattern})::bigint")
-    }
-
-    fn hex_of(column: &str) -> String {
-        format!("encode(convert_to({column}, 'UTF8'), 'hex')")
-    }
-
     fn contains(column: &str, part: &str) -> String {
         format!("strpos(lower({column}), {}) > 0", text(&part.to_ascii_lowercase()))
     }
 
     async fn presence(link: &mut Link<'_, Self>) -> sqlx::Result<Option<Presence>> {
         let tables = link.tables;
-        let names = [tables.leases(), tables.requests(), tables.history(), tables.state()];
+        let names =
+            [tables.leases(), tables.history(), tables.schedules(), tables.names(), tables.work()];
         let list = names.iter().map(|it| List::of(&[FIND_TABLE], &values!(table: it))).collect();
         let mut presence = Presence::Absent;
         for (row, table) in link.read(list).await?.rows_with("is_hidden").zip(&names) {

@@ -27,12 +27,6 @@ statements! {
             WHERE l.lease_name = $lease AND l.fence_token = $token AND l.owner_token = $owner
                 AND l.leased_until > {released}{fence_lock}))";
 
-    /// A rerun has a record of its own, and also completes its occurrence.
-    pub(super) RECORD_REQUESTED = "
-        INSERT{ignore} INTO {done} (lease_name, work_key, fence_token, done_at, kept_until)
-        SELECT lease_name, $key, fence_token, done_at, kept_until FROM {done}
-        WHERE lease_name = $lease AND work_key = $done_key{or_skip}";
-
     FIND_DONE = "SELECT fence_token FROM {done} WHERE lease_name = $lease AND work_key = $work";
 
     /// The newest records whose keys are times.

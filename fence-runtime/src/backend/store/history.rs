@@ -1,12 +1,8 @@
 //! `fenced_job_history`: the entries of runs and skipped occurrences.
 
-use std::time::Duration;
-
-use super::state;
 use crate::{
     backend::{List, Note, Values, statements, tables::digest, values},
-    model::period::Times,
-    plan::{Skip, snapshot::StateKey},
+    plan::changes::Skip,
 };
 
 statements! {
@@ -14,22 +10,23 @@ statements! {
     pub(super) LOG_START = "
         INSERT{ignore} INTO {history} (lease_name, fence_token, id, job, work_key, attempt, holder,
             request_id, previous_at, due_at, next_at, started_at, kept_until)
-        SELECT l.lease_name, l.fence_token, l.owner_token, s.job, s.work_key, s.attempts, l.holder,
-            $request, $previous, $due, $next, {now}, {now} + $retention
-        FROM {leases} l, {state} s
+        SELECT l.lease_name, l.fence_token, l.owner_token, $run_job, $public_key,
+            w.attempts - $unnumbered, l.holder, w.request_id, w.period_start, w.period_end,
+            w.next_due_at, {now}, {now} + $history
+        FROM {leases} l, {work} w
         WHERE l.lease_name = $lease AND l.owner_token = $owner
-            AND s.lease_name = $lease AND s.job = $job AND s.unit = $unit AND s.owner_token = $owner
-            AND COALESCE(s.work_key, '') = COALESCE($key, ''){or_skip}";
+            AND w.lease_name = $lease AND w.work_key = $work_key \
+            AND w.owner_token = $owner{or_skip}";
 
     pub(super) LOG_SUCCESS = "
         UPDATE {history}
-        SET outcome = 'succeeded', detail = NULL, ended_at = {now}, kept_until = {now} + $retention
+        SET outcome = 'succeeded', detail = NULL, ended_at = {now}, kept_until = {now} + $history
         WHERE lease_name = $lease AND fence_token = $token AND id = $owner";
 
     /// Only if this run has released the lease: a stale holder records nothing.
     pub(super) LOG_RELEASE = "
         UPDATE {history}
-        SET outcome = $kind, detail = $detail, ended_at = {now}, kept_until = {now} + $retention
+        SET outcome = $kind, detail = $detail, ended_at = {now}, kept_until = {now} + $history
         WHERE lease_name = $lease AND id = $owner AND outcome IS NULL AND fence_token = (
             SELECT l.fence_token FROM {leases} l
             WHERE l.lease_name = $lease AND l.owner_token = $owner AND l.leased_until = {released}
@@ -49,45 +46,42 @@ statements! {
             AND fence_token < (SELECT l.fence_token FROM {leases} l
                 WHERE l.lease_name = $lease AND l.owner_token = $owner)";
 
-    /// Only if the plan was stored, as `$revision`.
+    /// This and the next two apply only if the change that they record was stored.
     LOG_SKIP = "
+        INSERT{ignore} INTO {history} (lease_name, fence_token, id, job, work_key, holder,
+            outcome, detail, previous_at, due_at, next_at, started_at, ended_at, kept_until)
+        SELECT lease_name, 0, $id, job, $key, $holder,
+            'skipped', $detail, $previous, $due, $next, updated_at, updated_at, updated_at + \
+            $history
+        FROM {schedules}
+        WHERE lease_name = $lease AND schedule_id = $saved_id AND version = $new_version{or_skip}";
+
+    LOG_GIVEN_UP = "
         INSERT{ignore} INTO {history} (lease_name, fence_token, id, job, work_key, attempt, holder,
             outcome, detail, previous_at, due_at, next_at, started_at, ended_at, kept_until)
-        SELECT lease_name, 0, $id, job, $key, $attempts, $holder,
-            $kind, $detail, $previous, $due, $next, updated_at, updated_at, updated_at + $retention
-        FROM {state} WHERE lease_name = $lease AND job = $job AND unit = $unit
-            AND revision = $revision{or_skip}";
+        SELECT lease_name, 0, $id, job, CASE WHEN kind <> 'plain' THEN work_key END, $attempts,
+            COALESCE($holder, (SELECT {bytes l.holder} FROM {leases} l \
+            WHERE l.lease_name = $lease)),
+            'given_up', $detail, period_start, period_end, next_due_at,
+            updated_at, updated_at, updated_at + $history
+        FROM {work} WHERE lease_name = $lease AND work_key = $key \
+        AND version = $new_version{or_skip}";
 
     pub(super) LOG_CANCEL = "
         INSERT{ignore} INTO {history} (lease_name, fence_token, id, job, work_key, holder,
             request_id, outcome, detail, started_at, ended_at, kept_until)
-        SELECT lease_name, 0, id, job, work_key, $holder,
-            id, 'skipped', $detail, {now}, {now}, {now} + $retention
-        FROM {requests} WHERE id = $request{or_skip}";
+        SELECT lease_name, 0, $request_id, job, work_key, $holder,
+            $request_id, 'skipped', $detail, {now}, {now}, {now} + $history
+        FROM {work}
+        WHERE lease_name = $lease AND work_key = $work_key AND version = $new_version{or_skip}";
 }
 
-pub(crate) fn period(times: Option<Times>) -> Values {
-    values!(
-        previous: times.map(|it| it.previous), due: times.map(|it| it.at),
+/// `base` has the lease, the holder, the retention `history`, and the `version` of the change.
+pub(super) fn skip(base: &Values, version: i64, Skip { key, times, attempts, why }: &Skip) -> List {
+    let values = values!(
+        ..base, id: format!("{key}/{}", digest(&version.to_string())), key: key, attempts: attempts,
+        detail: Note(why), previous: times.map(|it| it.previous), due: times.map(|it| it.at),
         next: times.map(|it| it.next),
-    )
-}
-
-/// Empty if the history is off.
-pub(super) fn skips(
-    row: &StateKey,
-    skips: &[Skip],
-    revision: &str,
-    holder: &str,
-    retention: Option<Duration>,
-) -> List {
-    List::from_iter(skips.iter().filter(|_| retention.is_some()).map(|skip| {
-        let values = values!(
-            ..state::key(row), ..period(skip.times), key: skip.key, attempts: skip.attempts,
-            id: format!("{}/{}", skip.key, digest(&format!("{revision}{row:?}"))),
-            kind: if skip.attempts > 0 { "given_up" } else { "skipped" }, detail: Note(&skip.why),
-            holder: Note(holder), revision: revision, retention: retention,
-        );
-        List::of(&[LOG_SKIP], &values)
-    }))
+    );
+    List::of(&[if *attempts > 0 { LOG_GIVEN_UP } else { LOG_SKIP }], &values)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{generations, history, state, transitions};
+use super::{generations, history, transitions};
 use crate::{
     backend::{
         Asked, Claim, Errors, Identity, LeaseRow, Link, List, Note, Query, Renewal, Response, Sql,
@@ -56,11 +56,6 @@ statements! {
     SET_PROGRESS = "
         UPDATE {leases}{primary} SET progress = $progress WHERE lease_name = $lease
             AND owner_token = $owner AND fence_token = $token AND leased_until > {clock}";
-
-    /// Waits for an acquire in flight, and makes later ones skip the row. It passes a fenced
-    /// transaction, as a renewal does.
-    pub(crate) AWAIT_ACQUIRE = "
-        UPDATE {leases}{primary} SET holder = holder WHERE lease_name = $lease";
 
     PAUSE = "UPDATE {leases}{primary} SET paused = $reason WHERE lease_name = $lease";
 
@@ -128,7 +123,7 @@ pub(crate) async fn acquire<P: Leases>(
     &Settings { ttl, generation, .. }: &Settings,
     holder: &str,
     job: &str,
-    work: Option<&WorkQuery>,
+    (work, checks_dismissal): (Option<&WorkQuery>, bool),
 ) -> sqlx::Result<Result<Option<Asked>, String>> {
     // With a period, the key is the period's start by the database's clock, followed by `$work`.
     let (key, period, offset) = match work.map(|work| &work.key) {
@@ -145,10 +140,12 @@ pub(crate) async fn acquire<P: Leases>(
     let before = List::default().and_if(generation.is_some(), &[P::CHECK_GENERATION.0], &values);
     let mut after = List::default().and_if(generation.is_some(), &[generations::CLAIM], &values);
     if let Some(attempt) = &claim.attempt {
-        let run = values!(..state::key(&attempt.state), owner: claim.owner, key: attempt.work_key);
-        after = after.then(transitions::start(claim, holder)).and(&[state::READ_ATTEMPT], &run);
+        let run = values!(lease: claim.name, owner: claim.owner, work_key: attempt.row().work_key);
+        after =
+            after.then(transitions::start(claim, holder)).and(&[transitions::READ_ATTEMPT], &run);
         after = after.and_if(attempt.history.is_some(), &[history::LOG_LOST], &run);
     }
+    after = after.and_if(checks_dismissal, &[transitions::FIND_DISMISSED], &values);
     let acquire = Acquire { values, floor, has_work: work.is_some(), before, after };
     let response = match P::acquire(link, acquire).await {
         Err(error) if has_raised(&error, P::CHECK_GENERATION.1) => return Ok(Ok(None)),
@@ -164,11 +161,12 @@ pub(crate) async fn acquire<P: Leases>(
         done_token: response.int("done_token")?,
         done_at_us: response.int("done_at_us")?,
         attempt: response.int("attempts")?,
+        is_dismissed: response.row_with("is_dismissed").is_some(),
     })))
 }
 
 /// Acquires released leases for planned attempts. For each lease that it gets, it returns the index
-/// and whether the plan was still current, and its request still pending.
+/// and whether the plan was still current.
 pub(crate) async fn take_all<P: Leases>(
     link: &mut Link<'_, P>,
     wanted: &[Wanted],
@@ -189,13 +187,9 @@ pub(crate) async fn take_all<P: Leases>(
     }));
     let response = link.write(list.durable(true)).await?;
     let results = order.into_iter().zip(response.of(&[P::TAKE]));
-    let results = results.zip(response.of(&[transitions::START, transitions::START_FIRST]));
-    let mut withdrawals = response.of(&[transitions::WITHDRAW]);
-    let taken = results.filter_map(|((at, take), start)| {
-        let is_request = wanted[at].claim.attempt.as_ref().is_some_and(|it| it.request.is_some());
-        let is_withdrawn = is_request && withdrawals.next().is_none_or(|it| it.changed > 0);
-        (take.changed > 0).then_some((at, start.changed > 0 && !is_withdrawn))
-    });
+    let results = results.zip(response.of(&[transitions::START, transitions::START_NEW]));
+    let taken = results.filter(|((_, take), _)| take.changed > 0);
+    let taken = taken.map(|((at, _), start)| (at, start.changed > 0));
     Ok(taken.collect())
 }
 

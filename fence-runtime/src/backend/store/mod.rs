@@ -1,20 +1,50 @@
 //! The SQL that all databases share, in a file for each table.
 //!
-//! A transaction locks a lease's rows in this order: generation, lease, state, request, history,
+//! A transaction locks a lease's rows in this order: generation, lease, schedule, work, history,
 //! steps. A batch takes its leases in name order.
 //!
 //! A write that depends on another table selects its key with a subquery. If that finds nothing,
 //! InnoDB locks nothing. With the same test as a further condition, MariaDB would wait for the row.
 
+use super::Columns;
+use crate::plan::rows::{NameRow, ScheduleRow, Span, WorkRow};
+
 pub(crate) mod done;
 pub(crate) mod generations;
+pub(crate) mod handover;
 pub(crate) mod history;
 pub(crate) mod leases;
 pub(crate) mod optional;
 pub(crate) mod prune;
 pub(crate) mod receipts;
 pub(crate) mod requests;
-pub(crate) mod state;
+pub(crate) mod schedules;
+pub(crate) mod snapshots;
 pub(crate) mod steps;
 pub(crate) mod transitions;
-pub(crate) mod unfinished;
+
+/// The parts that several statements share. An earlier one may contain a later one.
+pub(super) fn fragments() -> Vec<(&'static str, String)> {
+    let written = [
+        ("{lease_columns}", leases::COLUMNS),
+        ("{job_pause}", leases::JOB_PAUSE),
+        ("{snapshot_columns}", snapshots::COLUMNS),
+        ("{if_saved}", schedules::IF_SAVED),
+        ("{if_held}", transitions::IF_HELD),
+        ("{if_live}", transitions::IF_LIVE),
+        ("{if_released}", transitions::IF_RELEASED),
+        ("{is_not_done}", transitions::IS_NOT_DONE),
+        ("{has_no_row}", transitions::HAS_NO_ROW),
+    ];
+    let lists = [
+        ("{s.*}", ScheduleRow::selected()),
+        ("{n.*}", NameRow::selected()),
+        ("{p.*}", Span::selected()),
+        ("{w.*}", WorkRow::selected()),
+        ("{schedule_columns}", ScheduleRow::listed("")),
+        ("{schedule_values}", ScheduleRow::listed("$")),
+        ("{work_columns}", WorkRow::listed("")),
+        ("{work_values}", WorkRow::listed("$")),
+    ];
+    written.map(|(word, sql)| (word, sql.to_owned())).into_iter().chain(lists).collect()
+}

@@ -15,8 +15,13 @@ pub(crate) struct Table {
 
 pub(crate) const GENERATIONS: Table =
     Table::new("fenced_job_generations", 5, "generations").only("SELECT, INSERT, UPDATE");
-pub(crate) const STATE: Table = Table::new("fenced_job_state", 6, "schedules and retries");
-pub(crate) const REQUESTS: Table = Table::new("fenced_job_requests", 6, "triggers and reruns");
+pub(crate) const SCHEDULES: Table = Table::new("fenced_job_schedules", 8, "schedules");
+pub(crate) const NAMES: Table = Table::new("fenced_job_names", 8, "schedules");
+pub(crate) const SPANS: Table = Table::new("fenced_job_spans", 8, "schedules");
+pub(crate) const WORK: Table = Table::new("fenced_job_work", 8, "schedules, retries and steps");
+pub(crate) const IMPORT: Table = Table::new("fenced_job_import", 8, "schedules").only("SELECT");
+/// What a job needs whose attempts are stored.
+pub(crate) const FOR_ATTEMPTS: [Table; 5] = [WORK, SCHEDULES, NAMES, SPANS, IMPORT];
 pub(crate) const HISTORY: Table = Table::new("fenced_job_history", 6, "history");
 pub(crate) const STEPS: Table =
     Table::new("fenced_job_steps", 7, "steps").only("SELECT, INSERT, DELETE");
@@ -104,7 +109,7 @@ impl Table {
     }
 }
 
-/// Whether the tables of migration 6 exist.
+/// Whether the history exists, which migration 6 adds together with the first schedules.
 pub enum Presence {
     Present,
     Absent,
@@ -118,7 +123,7 @@ pub(crate) async fn presence<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Resul
         return Ok(presence);
     }
     let tables = link.tables;
-    match STATE.only("SELECT").probe::<P>(link.conn, tables).await {
+    match HISTORY.only("SELECT").probe::<P>(link.conn, tables).await {
         Err(error) if P::is_missing_table(&error) => return Ok(Presence::Absent),
         Err(error) if P::is_denied(&error) => {}
         probed => return probed.map(|()| Presence::Present),
@@ -128,10 +133,12 @@ pub(crate) async fn presence<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Resul
         Some(note) if number_in(&note).is_none() => Presence::Absent,
         _ => Presence::Hidden(format!(
             "this user may not read table {}, so the state of jobs is unknown: run the \
-             migrations if it is missing, and `GRANT SELECT` on it and on {}, {} and {}",
-            tables.state(),
-            tables.requests(),
+             migrations if it is missing, and `GRANT SELECT` on it and on {}, {}, {}, {} and {}",
             tables.history(),
+            tables.schedules(),
+            tables.names(),
+            tables.work(),
+            tables.import(),
             tables.done()
         )),
     })

@@ -5,16 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{steps::FORGET_COMPLETED, unfinished};
-use crate::{
-    backend::{Link, List, Row, Sql, Tables, statement::Dialect, statements, values},
-    plan::HAS_STEPS,
-};
+use super::steps::FORGET_COMPLETED;
+use crate::backend::{Link, List, Row, Sql, Tables, statement::Dialect, statements, values};
 
 /// Rows in a page.
 pub(crate) const PAGE: usize = 500;
 const DAY: i64 = 86_400_000_000;
-/// How long the steps of work that a generation has replaced are kept. Its state row stays longer.
+/// How long the steps of work that a generation has replaced are kept.
 const REPLACED_KEPT: i64 = 30 * DAY;
 /// How long the attempts of work that is not required are kept after the last one.
 const ATTEMPTS_KEPT: i64 = 90 * DAY;
@@ -23,8 +20,21 @@ const DORMANT_AFTER: i64 = 7 * DAY;
 
 statements! {
     READ_DEPENDENTS = "
-        SELECT lease_name, work_key, schedule, settled_at FROM {state}
-        WHERE lease_name = $lease AND (unit = 'schedule' OR work_key = $key)";
+        SELECT lease_name, last_key, schedule, assigned_until FROM {schedules}
+        WHERE lease_name = $lease";
+
+    /// Only the completion record shows that such a row is obsolete.
+    PRUNE_COMPLETED = "
+        DELETE FROM {work} WHERE lease_name = $lease AND work_key = $key AND completion_key = $key";
+
+    PRUNE_WORK = "DELETE FROM {work} WHERE lease_name = $lease AND work_key = $key \
+        AND version = $version";
+
+    /// Follows `PRUNE_WORK`, so that work loses its row and its steps together.
+    PRUNE_STEPS = "
+        DELETE FROM {steps} WHERE lease_name = $lease AND work_key = $key
+            AND NOT EXISTS (SELECT 1 FROM {work} w WHERE w.lease_name = $lease \
+            AND w.work_key = $key)";
 }
 
 /// A row's position in its table, as one SQL literal for each key column.
@@ -44,7 +54,7 @@ pub(crate) type Page<T> = (Vec<T>, Option<Position>);
 pub(crate) enum Table {
     Completions,
     History,
-    State,
+    Work,
     Steps,
 }
 
@@ -53,16 +63,15 @@ impl Table {
         match self {
             Self::Completions => tables.done(),
             Self::History => tables.history(),
-            Self::State => tables.state(),
+            Self::Work => tables.work(),
             Self::Steps => tables.steps(),
         }
     }
 
     fn key(self) -> &'static [&'static str] {
         match self {
-            Self::Completions => &["lease_name", "work_key"],
+            Self::Completions | Self::Work => &["lease_name", "work_key"],
             Self::History => &["started_at", "lease_name", "fence_token", "id"],
-            Self::State => &["lease_name", "job", "unit"],
             Self::Steps => &["lease_name", "work_key", "step"],
         }
     }
@@ -75,26 +84,24 @@ impl Table {
                 "kept_until < clock_timestamp()".to_owned()
             }
             Self::Completions | Self::History => format!("kept_until < {now}"),
-            // A run that called no step has completed their work, or a generation has replaced it.
+            // A run that called no step has completed their work.
             Self::Steps => format!(
-                "(EXISTS (SELECT 1 FROM {done} d WHERE d.lease_name = {row}.lease_name \
-                 AND d.work_key = {row}.work_key AND d.fence_token >= {row}.fence_token) \
-                 OR EXISTS (SELECT 1 FROM {} s WHERE s.lease_name = {row}.lease_name \
-                 AND s.work_key = {row}.work_key AND s.schedule = '{HAS_STEPS}' \
-                 AND s.outcome = 'retired' AND s.updated_at < {now} - {REPLACED_KEPT}))",
-                tables.state()
+                "EXISTS (SELECT 1 FROM {done} d WHERE d.lease_name = {row}.lease_name \
+                 AND d.work_key = {row}.work_key AND d.fence_token >= {row}.fence_token)"
             ),
-            // Required work stays until it is done or dismissed.
-            Self::State => format!(
-                "((unit LIKE 'work/%' OR unit LIKE 'request/%') \
-                 AND updated_at < {now} - {ATTEMPTS_KEPT} AND coalesce(retry_at, 0) < {now} \
-                 AND given_up IS NULL AND (max_attempts IS NULL OR attempts < max_attempts) \
-                 AND (NOT {} OR outcome = 'retired') \
-                 OR unit LIKE 'unfinished%' AND outcome = 'retired' \
-                 OR (unit LIKE 'unfinished/%' OR unit LIKE 'work/%') AND EXISTS (SELECT 1 \
-                 FROM {done} d WHERE d.lease_name = {row}.lease_name \
-                 AND d.work_key = {row}.work_key))",
-                unfinished::is_required_work(&format!("{row}."))
+            // Required work stays until it is done or dismissed. A schedule removes its other rows
+            // itself, and needs that of its latest occurrence.
+            Self::Work => format!(
+                "(EXISTS (SELECT 1 FROM {done} d WHERE d.lease_name = {row}.lease_name \
+                    AND d.work_key = {row}.completion_key) \
+                 OR state = 'dismissed' AND updated_at < {now} - retention \
+                    AND NOT EXISTS (SELECT 1 FROM {} s WHERE s.lease_name = {row}.lease_name \
+                        AND s.last_key = {row}.work_key) \
+                 OR state <> 'dismissed' AND required = 0 AND schedule_id IS NULL \
+                    AND (max_attempts IS NULL OR attempts - forgiven_attempts < max_attempts) \
+                    AND COALESCE(retry_at, 0) < {now} AND updated_at < {now} - \
+                        CASE WHEN has_steps = 1 THEN {REPLACED_KEPT} ELSE {ATTEMPTS_KEPT} END)",
+                tables.schedules()
             ),
         }
     }
@@ -153,27 +160,43 @@ impl Table {
     }
 }
 
-/// A page of the history or the state, without the rows of live runs. The history ends at the
-/// first page that is newer than `retention`, in microseconds.
-pub(crate) async fn expired_attempts<P: Sql>(
+/// Whether the run that wrote a row may still be going on. A transaction that is open when its
+/// lease expires can still commit, hence the extra day.
+fn may_be_live<P: Sql>(tables: &Tables, owner: &str) -> String {
+    format!(
+        "(outcome IS NULL AND (SELECT count(*) FROM {} l WHERE l.lease_name = t.lease_name \
+         AND l.owner_token = t.{owner} AND {} > {} - {DAY}) > 0)",
+        tables.leases(),
+        P::micros("l.leased_until"),
+        P::NOW
+    )
+}
+
+/// Reads a page, with the column `is_expired`. The rows of live runs are not.
+async fn read_attempts<P: Sql>(
     link: &mut Link<'_, P>,
     table: Table,
+    (owner, columns): (&str, &str),
+    after: Option<&Position>,
+) -> Result<Page<Row<P>>, sqlx::Error> {
+    let columns = format!(
+        "{columns}, CASE WHEN {} AND NOT {} THEN 1 ELSE 0 END AS is_expired",
+        table.is_expired::<P>(link.tables, "t"),
+        may_be_live::<P>(link.tables, owner)
+    );
+    table.read::<P>(link, &columns, "1 = 1", after).await
+}
+
+/// A page of the history. It ends at the first page that is newer than `retention`, in
+/// microseconds.
+pub(crate) async fn expired_history<P: Sql>(
+    link: &mut Link<'_, P>,
     after: Option<&Position>,
     retention: Option<i64>,
 ) -> Result<Page<Position>, sqlx::Error> {
-    let (now, owner) = (P::NOW, if table == Table::History { "id" } else { "owner_token" });
-    // A transaction that is open when its lease expires can still commit, hence the extra day.
-    let columns = format!(
-        "{now} AS now_us, CASE WHEN {} AND (outcome IS NOT NULL OR (\
-            SELECT count(*) FROM {} l WHERE l.lease_name = t.lease_name \
-            AND l.owner_token = t.{owner} AND {} > {now} - {DAY}) = 0) \
-         THEN 1 ELSE 0 END AS is_expired",
-        table.is_expired::<P>(link.tables, "t"),
-        link.tables.leases(),
-        P::micros("l.leased_until")
-    );
-    let (rows, mut last) = table.read::<P>(link, &columns, "1 = 1", after).await?;
-    if let (Table::History, Some(retention), Some(row)) = (table, retention, rows.last())
+    let now = format!("{} AS now_us", P::NOW);
+    let (rows, mut last) = read_attempts(link, Table::History, ("id", &now), after).await?;
+    if let (Some(retention), Some(row)) = (retention, rows.last())
         && row.int("started_at")?.saturating_add(retention) > row.int("now_us")?
     {
         last = None;
@@ -181,10 +204,37 @@ pub(crate) async fn expired_attempts<P: Sql>(
     let mut expired = Vec::new();
     for row in &rows {
         if row.int("is_expired")? == 1 {
-            expired.push(table.position::<P>(row)?);
+            expired.push(Table::History.position::<P>(row)?);
         }
     }
     Ok((expired, last))
+}
+
+/// Deletes the expired work rows of a page, with their steps. Returns their number.
+pub(crate) async fn prune_work<P: Sql>(
+    link: &mut Link<'_, P>,
+    after: Option<&Position>,
+) -> Result<(usize, Option<Position>), sqlx::Error> {
+    let (rows, last) =
+        read_attempts(link, Table::Work, ("owner_token", "version, has_steps"), after).await?;
+    let mut deletes = Vec::new();
+    for row in rows {
+        if row.int("is_expired")? == 1 {
+            let (lease, key) = (row.text("lease_name")?, row.text("work_key")?);
+            let values = values!(lease: lease, key: key, version: row.int("version")?);
+            let has_steps = row.int("has_steps")? == 1;
+            deletes.push(List::of(&[PRUNE_WORK], &values).and_if(
+                has_steps,
+                &[PRUNE_STEPS],
+                &values,
+            ));
+        }
+    }
+    let count = deletes.len();
+    if count > 0 {
+        link.write(deletes.into_iter().collect()).await?;
+    }
+    Ok((count, last))
 }
 
 /// A page of the expired records of steps.
@@ -197,21 +247,23 @@ pub(crate) async fn expired_steps<P: Sql>(
     Ok((rows.iter().map(|row| Table::Steps.position(row)).collect::<Result<_, _>>()?, last))
 }
 
-/// Deletes the steps that these records make obsolete.
-pub(crate) async fn forget_steps<P: Sql>(
+/// Deletes the steps, or the work rows, that these records make obsolete.
+pub(crate) async fn forget_completed<P: Sql>(
     link: &mut Link<'_, P>,
+    table: Table,
     records: &[Expired],
 ) -> Result<(), sqlx::Error> {
     let leases = BTreeSet::from_iter(records.iter().map(|record| P::key(&record.lease)));
     let find = format!(
         "SELECT DISTINCT lease_name, work_key FROM {} WHERE lease_name IN ({})",
-        link.tables.steps(),
+        table.name(link.tables),
         Vec::from_iter(leases).join(", ")
     );
+    let delete = if table == Table::Steps { FORGET_COMPLETED } else { PRUNE_COMPLETED };
     for row in link.read(List::text(find)).await?.into_rows() {
         let (lease, key) = (row.text("lease_name")?, row.text("work_key")?);
         if records.iter().any(|record| record.lease == lease && record.key == key) {
-            link.write(List::of(&[FORGET_COMPLETED], &values!(lease: lease, key: key))).await?;
+            link.write(List::of(&[delete], &values!(lease: lease, key: key))).await?;
         }
     }
     Ok(())
@@ -262,30 +314,28 @@ pub(crate) async fn expired_completions<P: Sql>(
     Ok((expired, last))
 }
 
-/// A state row that may still need a completion record.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+/// A schedule that may still need a completion record.
 pub(crate) struct Dependent {
     pub(crate) lease: String,
-    pub(crate) work_key: Option<String>,
+    pub(crate) last_key: Option<String>,
     pub(crate) schedule: Option<String>,
-    pub(crate) settled_at: Option<i64>,
+    pub(crate) assigned_until: Option<i64>,
 }
 
-/// The schedules of the records' leases, and the other state rows with one of their keys.
+/// The schedules of the records' leases.
 pub(crate) async fn dependents<P: Sql>(
     link: &mut Link<'_, P>,
     records: &[Expired],
 ) -> Result<Vec<Dependent>, sqlx::Error> {
-    let keys = records.iter().map(|record| values!(lease: record.lease, key: record.key));
-    let list = keys.map(|key| List::of(&[READ_DEPENDENTS], &key)).collect();
+    let leases = BTreeSet::from_iter(records.iter().map(|record| &record.lease));
+    let list = leases.iter().map(|it| List::of(&[READ_DEPENDENTS], &values!(lease: it))).collect();
     let rows = link.read(list).await?.into_rows();
-    let dependents = rows.iter().map(|row| {
+    Result::from_iter(rows.iter().map(|row| {
         Ok(Dependent {
             lease: row.text("lease_name")?,
-            work_key: row.opt_text("work_key")?,
+            last_key: row.opt_text("last_key")?,
             schedule: row.opt_text("schedule")?,
-            settled_at: row.opt_int("settled_at")?,
+            assigned_until: row.opt_int("assigned_until")?,
         })
-    });
-    dependents.collect::<Result<BTreeSet<_>, _>>().map(Vec::from_iter)
+    }))
 }

@@ -1,21 +1,14 @@
-//! `fenced_job_requests`: triggers, reruns and retries, as the scheduler sees them.
+//! What a scheduler polls for: requests, pauses, and jobs that others have changed.
 
-use super::{
-    state::{self, READ_STATE},
-    unfinished::{self, READ_UNFINISHED},
-};
 use crate::{
-    backend::{Link, List, Row, Sql, statements, values},
+    backend::{Link, List, Sql, statements, values},
     model::{
         lease::LeaseName,
         pauses::{AFTER_RULES, Pauses, RULE},
-        period::Times,
-        status_names::RequestKind,
     },
     plan::{
         request::{RETRY, Request},
-        snapshot::{Snapshot, StateKey},
-        unfinished::Owed,
+        rows::WorkKind,
     },
 };
 
@@ -25,28 +18,32 @@ pub(crate) const REQUESTS_READ: usize = 200;
 statements! {
     /// Retries have a page of their own, so that they hide no trigger.
     POLL = "
-        SELECT {now} AS now_us, r.id AS id, r.lease_name, r.job, r.kind, r.work_key,
-            r.previous_at, r.due_at, r.next_at, r.requested_at, d.fence_token AS done_token,
-            CASE WHEN s.next_at IS NULL THEN s.updated_at END AS retired_at, NULL AS job_pause
-        FROM (SELECT 1 AS n) n
+        SELECT {now} AS now_us, r.request_id AS id, r.lease_name, COALESCE(n.job, r.job) AS job,
+            r.kind, r.work_key, r.requested_at,
+            CASE WHEN s.state IN ('left', 'retired') THEN s.state_since END AS retired_at,
+            NULL AS job_pause
+        FROM (SELECT 1 AS one) one
         LEFT JOIN (
-            SELECT * FROM (SELECT * FROM {requests} WHERE id > $after AND id < $retries
-                ORDER BY id LIMIT $limit) a
+            SELECT * FROM (
+                SELECT request_id, lease_name, job, kind, work_key, requested_at, schedule_id
+                FROM {work} WHERE request_id > $after AND request_id < $retries
+                ORDER BY request_id LIMIT $limit) a
             UNION ALL
-            SELECT * FROM (SELECT * FROM {requests} WHERE id > $after_retry
-                ORDER BY id LIMIT $limit) b) r ON 1 = 1
-        LEFT JOIN {done} d ON d.lease_name = r.lease_name AND d.work_key = r.work_key
-            AND r.kind = 'rerun' AND {micros d.done_at} <= r.requested_at
-        LEFT JOIN {state} s ON s.lease_name = r.lease_name AND s.job = r.job AND s.unit = 'schedule'
+            SELECT * FROM (
+                SELECT request_id, lease_name, job, kind, work_key, requested_at, schedule_id
+                FROM {work} WHERE request_id > $after_retry
+                ORDER BY request_id LIMIT $limit) b) r ON 1 = 1
+        LEFT JOIN {schedules} s ON s.lease_name = r.lease_name AND s.schedule_id = r.schedule_id
+        LEFT JOIN {names} n ON n.lease_name = r.lease_name AND n.schedule_id = r.schedule_id
         UNION ALL
-        SELECT {now}, NULL, {lease_key}, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL,
-            {bytes paused}
+        SELECT {now}, NULL, {lease_key}, NULL, NULL, NULL, NULL, NULL, {bytes paused}
         FROM {leases} l
         WHERE {lease_key} >= $rules AND {lease_key} < $after_rules AND paused IS NOT NULL";
 
-    FIND_REQUEST = "SELECT id FROM {requests} WHERE id = $request";
-
-    pub(super) DELETE_REQUEST = "DELETE FROM {requests} WHERE id = $request";
+    FIND_CHANGED = "
+        SELECT n.lease_name AS lease_name, n.job AS job FROM {schedules} s
+        JOIN {names} n ON n.lease_name = s.lease_name AND n.schedule_id = s.schedule_id
+        WHERE s.updated_at >= $since AND (s.state <> 'active' OR s.newer_schedule IS NOT NULL)";
 }
 
 /// The IDs after which a poll continues, so that the requests of other services hide none of ours.
@@ -76,11 +73,9 @@ pub(crate) async fn poll<P: Sql>(
                 id: row.text("id")?,
                 lease,
                 job: row.text("job")?.into(),
-                kind: row.text("kind")?.parse().unwrap_or(RequestKind::Trigger),
-                repeats: row.opt_int("done_token")?.is_some(),
                 work_key: row.text("work_key")?.into(),
-                recorded: times(row)?,
-                requested_at: row.int("requested_at")?,
+                kind: WorkKind::from_word(&row.text("kind")?),
+                requested_at: row.opt_int("requested_at")?.unwrap_or(0),
                 retired_at: row.opt_int("retired_at")?,
             });
         }
@@ -89,41 +84,16 @@ pub(crate) async fn poll<P: Sql>(
     Ok((now, pauses.into_iter().collect(), requests))
 }
 
-/// What a scheduler needs to judge and plan a request.
-pub(crate) struct Context {
-    pub(crate) schedule: Snapshot,
-    /// Of the request's own attempts.
-    pub(crate) attempts: Snapshot,
-    /// The lease's rows that may list the key, each with its job. They are read after `schedule`.
-    pub(crate) owed: Vec<(String, Owed)>,
-}
-
-/// `None` if the request is no longer pending.
-pub(crate) async fn context<P: Sql>(
+/// The names of the jobs that were retired, rejected or set back by an outdated replica since this
+/// time. It reads the whole table.
+pub(crate) async fn changed<P: Sql>(
     link: &mut Link<'_, P>,
-    request: &Request,
-) -> sqlx::Result<Option<Context>> {
-    let schedule = state::key(&StateKey::schedule(&request.lease, &request.job));
-    let own =
-        values!(..state::key(&request.state_key()), key: request.work_key, request: request.id);
-    let list =
-        List::of(&[READ_STATE], &schedule).and(&[READ_STATE, READ_UNFINISHED, FIND_REQUEST], &own);
-    let response = link.read(list).await?;
-    let mut states = response.rows_with("now_us").map(state::snapshot);
-    let (Some(schedule), Some(attempts), Some(_)) =
-        (states.next(), states.next(), response.row_with("id"))
-    else {
-        return Ok(None);
-    };
-    let owed = response.rows_with("job").map(|it| Ok((it.text("job")?, unfinished::decode(it)?)));
-    let owed = owed.collect::<sqlx::Result<_>>()?;
-    Ok(Some(Context { schedule: schedule?, attempts: attempts?, owed }))
-}
-
-pub(crate) fn times<P: Sql>(row: &Row<P>) -> sqlx::Result<Times> {
-    Ok(Times {
-        previous: row.int("previous_at")?,
-        at: row.int("due_at")?,
-        next: row.int("next_at")?,
-    })
+    since: i64,
+) -> sqlx::Result<Vec<(LeaseName, String)>> {
+    let find = FIND_CHANGED.inline::<P>(link.tables, &values!(since: since));
+    let mut names = Vec::new();
+    for row in link.read(List::text(find)).await?.into_rows() {
+        names.extend(LeaseName::new(row.text("lease_name")?).ok().zip(Some(row.text("job")?)));
+    }
+    Ok(names)
 }

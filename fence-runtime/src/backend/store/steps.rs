@@ -1,8 +1,7 @@
 //! `fenced_job_steps`: the records of steps, batches and effects.
 //!
 //! Before a run reads its records, it [marks](super::transitions::mark_steps) its work as required.
-//! So every record belongs to work that is being tried or is listed, and an operator cannot dismiss
-//! it under a run that has read it.
+//! So every record belongs to work that is being tried, listed or dismissed.
 #![cfg_attr(not(feature = "steps"), allow(dead_code))]
 
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use crate::{
     backend::{
         End, Identity, Link, List, Protocol, Row, Sql, Values, is_executing, statements, values,
     },
-    plan::attempt::Attempt,
+    plan::{attempt::Attempt, rows::WorkState},
 };
 
 statements! {
@@ -24,6 +23,10 @@ statements! {
         SELECT l.fence_token AS held FROM {leases} l{fence_index}
         WHERE l.lease_name = $lease AND l.fence_token = $token AND l.owner_token = $owner
             {fence_lock}";
+
+    READ_MARK = "
+        SELECT state FROM {work} WHERE lease_name = $lease AND work_key = $key AND has_steps = 1
+            AND (owner_token = $owner OR state = 'dismissed')";
 
     READ_STEPS = "
         SELECT step, ordinal, result, batches, last_cursor, finished FROM {steps}
@@ -52,28 +55,6 @@ statements! {
         DELETE FROM {steps} WHERE lease_name = $lease AND work_key = $key AND fence_token <= (
             SELECT d.fence_token FROM {done} d WHERE d.lease_name = $lease AND d.work_key = $key)";
 
-    /// A job that still tries dismissed `once` work under another name takes over its records.
-    pub(crate) HAND_OVER = "
-        UPDATE {state} SET schedule = 'steps'
-        WHERE lease_name = $lease AND job <> $job AND unit = $unit AND unit LIKE 'work/%'
-            AND retry_at IS NOT NULL AND COALESCE(outcome, '') <> 'retired'";
-
-    /// The same for a schedule that still tries the key.
-    pub(crate) HAND_OVER_PERIOD = "
-        UPDATE {state} SET revision = $revision, checkpoint = REPLACE(checkpoint, $rules, $lines)
-        WHERE lease_name = $lease AND job = $job AND unit = 'schedule'";
-
-    /// Only if the dismissal has given its state row `$revision`, and no other row still tries or
-    /// lists the key, as under another name of the job.
-    pub(crate) FORGET_CLOSED = "
-        DELETE FROM {steps} WHERE work_key = $key AND lease_name = (SELECT s.lease_name
-            FROM {state} s WHERE s.lease_name = $lease AND s.job = $job AND s.unit = $unit
-                AND s.revision = $revision AND NOT EXISTS (SELECT 1 FROM {state} o
-                    WHERE o.lease_name = $lease AND o.work_key = $key
-                    AND COALESCE(o.outcome, '') <> 'retired'
-                    AND (o.unit LIKE 'work/%' AND o.retry_at IS NOT NULL OR o.schedule = 'steps'
-                        OR o.unit LIKE 'unfinished/%' AND (SELECT 1 FROM {done} d
-                            WHERE d.lease_name = $lease AND d.work_key = $key) IS NULL)))";
 }
 
 #[derive(Clone, Debug)]
@@ -122,24 +103,27 @@ fn of_work(id: &Identity) -> Values {
     values!(..id.values(), key: id.work_key())
 }
 
-/// Marks the run's work and returns its records, or `None` if the run has lost its lease. A run
-/// whose work has no state row yet needs the `new` attempt. It is safe to repeat.
+/// Marks the run's work and returns its state and its records, or `None` if the run has lost its
+/// lease. A run whose work has no row yet needs the `new` attempt. It is safe to repeat.
 pub(crate) async fn load<P: Sql>(
     link: &mut Link<'_, P>,
     id: &Identity,
     new: Option<&Arc<Attempt>>,
-) -> sqlx::Result<Option<Vec<Record>>> {
-    let (values, is_request) =
-        (of_work(id), id.attempt.as_ref().is_some_and(|it| it.request.is_some()));
+) -> sqlx::Result<Option<(WorkState, Vec<Record>)>> {
+    let values = of_work(id);
+    let is_rerun =
+        id.attempt.as_ref().is_some_and(|it| it.row().completion_key != it.row().work_key);
     let list = List::of(&[LOCK_HELD], &values)
         .then(transitions::mark_steps(id, new))
-        .and_if(is_request, &[FORGET_COMPLETED], &values)
-        .and(&[READ_STEPS], &values);
+        .and_if(is_rerun, &[FORGET_COMPLETED], &values)
+        .and(&[READ_MARK, READ_STEPS], &values);
     let response = link.write(list.durable(true)).await?;
-    response
-        .row_with("held")
-        .map(|_| response.rows_with("step").map(Record::decode).collect())
-        .transpose()
+    let Some(state) = response.text("state")?.filter(|_| response.row_with("held").is_some())
+    else {
+        return Ok(None);
+    };
+    let records = response.rows_with("step").map(Record::decode).collect::<sqlx::Result<_>>()?;
+    Ok(Some((WorkState::from_word(&state), records)))
 }
 
 pub(crate) async fn read<P: Sql>(

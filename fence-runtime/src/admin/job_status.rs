@@ -1,0 +1,201 @@
+//! Describes the schedules and the work of one lease.
+
+use super::{
+    Health, JobStatus, Request, StepStatus,
+    values::{at, clean},
+};
+use crate::{
+    backend::admin::{
+        health::Clock,
+        status::{JOBS_LISTED, Judged, ShownWork},
+        steps::StepRow,
+    },
+    model::run_end::outcome::SUCCEEDED,
+    plan::rows::{ScheduleRow, WorkKind, WorkRow, WorkState},
+};
+
+/// The rows of a lease.
+#[derive(Default)]
+pub(super) struct Jobs {
+    pub(super) schedules: Vec<Judged<ScheduleRow>>,
+    pub(super) work: Vec<ShownWork>,
+    pub(super) requests: Vec<WorkRow>,
+    pub(super) steps: Vec<StepRow>,
+}
+
+fn count(number: i64) -> u64 {
+    number.try_into().unwrap_or(0)
+}
+
+impl Jobs {
+    pub(super) fn paused_name(&self) -> Option<&String> {
+        let of_work = self.work.iter().filter_map(|it| it.work.paused_name.as_ref());
+        self.schedules.iter().filter_map(|it| it.paused_name.as_ref()).chain(of_work).next()
+    }
+
+    /// The most urgent schedules, then the other work; and how many are left out.
+    pub(super) fn statuses(&self, clock: &Clock, is_held: bool) -> (Vec<JobStatus>, u64) {
+        let mut all =
+            Vec::from_iter(self.schedules.iter().map(|it| self.of_schedule(it, clock, is_held)));
+        all.sort_by(|a, b| (a.health, &a.job).cmp(&(b.health, &b.job)));
+        all.truncate(JOBS_LISTED);
+        all.sort_by(|a, b| a.job.cmp(&b.job));
+        let apart = self.work.iter().filter(|it| it.is_apart);
+        let total = self.schedules.len() as u64 + apart.clone().next().map_or(0, |it| it.of_lease);
+        all.extend(apart.map(|it| self.of_work(it, is_held)));
+        let omitted = total.saturating_sub(all.len() as u64);
+        (all, omitted)
+    }
+
+    fn of_work(&self, shown: &ShownWork, is_held: bool) -> JobStatus {
+        let ShownWork { work: Judged { row, health, obstacle, .. }, outcome, .. } = shown;
+        let cause = match (row.units, *health) {
+            (units @ 2.., _) => Some(format!("unfinished: {units} periods from {}", row.work_key)),
+            _ if shown.is_listed => Some(format!("unfinished: {}", row.work_key)),
+            (_, Health::Overdue) if shown.is_hung => {
+                Some("hung: its run has lasted too long".into())
+            }
+            (_, Health::Overdue) => Some(not_started(is_held).into()),
+            _ => None,
+        };
+        let key = row.public_key().map(str::to_owned);
+        let step = self.steps.iter().find(|step| Some(&step.work_key) == key.as_ref());
+        let is_given_up = shown.is_exhausted || (*health == Health::GivenUp && row.cause.is_some());
+        // The limit of `once` work counts on from its forgiven attempts, as its runs' numbers do.
+        let forgiven = if row.kind == WorkKind::Once { row.forgiven_attempts } else { 0 };
+        JobStatus {
+            job: row.job.clone(),
+            health: *health,
+            cause: cause.map(clean),
+            schedule: None,
+            request_id: row.request_id.clone(),
+            retired: false,
+            running: shown.is_running,
+            next_run: None,
+            attempts: count(row.attempts),
+            max_attempts: row.max_attempts.map(|max| count(max.saturating_add(forgiven))),
+            next_retry: shown.retry_at.filter(|_| row.owner_token.is_some()).map(at),
+            last_error: outcome.clone().filter(|it| it != SUCCEEDED).map(clean),
+            last_step: step.map(StepStatus::read),
+            backlog: 0,
+            skipped: None,
+            given_up: is_given_up.then(|| key.clone().unwrap_or_default()),
+            work_key: key.filter(|_| row.units == 1),
+            obstacle: *obstacle,
+            accepts_trigger: false,
+            requests: Vec::new(),
+        }
+    }
+
+    fn of_schedule(&self, judged: &Judged<ScheduleRow>, clock: &Clock, is_held: bool) -> JobStatus {
+        let Judged { row: job, obstacle, .. } = judged;
+        let is_latest = |it: &ShownWork| Some(&it.work.row.work_key) == job.last_key.as_ref();
+        let all = self.work.iter().filter(|it| it.work.row.schedule_id == Some(job.schedule_id));
+        // The latest occurrence also has an entry of its own if it is listed.
+        let is_current =
+            |it: &ShownWork| is_latest(it) && it.work.row.attempts > 0 && !job.is_retired();
+        let own = Vec::from_iter(all.clone().filter(|it| !it.is_apart || is_current(it)));
+        let attempted = own.iter().filter(|it| it.work.row.owner_token.is_some());
+        let latest = attempted.max_by_key(|it| (it.is_running, it.work.row.updated_at)).copied();
+        let is_other = |it: &&&ShownWork| latest.is_none_or(|latest| !std::ptr::eq(**it, latest));
+        let backlog = own
+            .iter()
+            .filter(is_other)
+            .filter(|it| it.work.row.ordinal.is_some() && it.retry_at.is_some());
+        let next_run = backlog
+            .clone()
+            .filter_map(|it| it.retry_at)
+            .chain(job.next_due_at)
+            .chain(job.overdue_at)
+            .min();
+        let health = own.iter().map(|it| it.work.health).fold(judged.health, Health::min);
+        let given_up = own
+            .iter()
+            .filter(|it| it.work.health == Health::GivenUp)
+            .max_by_key(|it| it.work.row.updated_at);
+        let has_periods = !job.is_continuous() && !job.is_retired();
+        let is_due =
+            job.next_due_at.is_some_and(|at| at <= clock.now) || all.clone().any(is_latest);
+        let requests = self.requests.iter().filter(|it| it.schedule_id == Some(job.schedule_id));
+        let attempt = latest.map(|it| self.of_work(it, is_held));
+        let is_running = attempt.as_ref().is_some_and(|it| it.running);
+        JobStatus {
+            job: job.job.clone(),
+            health,
+            cause: cause(job, health, latest, next_run, clock, is_held).map(clean),
+            schedule: job
+                .error
+                .as_ref()
+                .map(|it| format!("invalid: {it}"))
+                .or(job.schedule.clone())
+                .map(clean),
+            request_id: None,
+            retired: job.is_retired(),
+            running: is_running,
+            next_run: next_run.filter(|_| has_periods).map(at),
+            work_key: attempt
+                .as_ref()
+                .map_or(job.last_key.clone().filter(|_| !is_due_unstarted(&own)), |it| {
+                    it.work_key.clone()
+                }),
+            attempts: attempt.as_ref().map_or(0, |it| it.attempts),
+            max_attempts: attempt
+                .as_ref()
+                .map_or(job.max_attempts.map(count), |it| it.max_attempts),
+            next_retry: attempt.as_ref().and_then(|it| it.next_retry).filter(|_| !job.is_retired()),
+            last_error: attempt.as_ref().and_then(|it| it.last_error.clone()),
+            last_step: attempt.and_then(|it| it.last_step),
+            backlog: backlog.filter(|it| it.work.row.attempts > 0).count() as u64,
+            skipped: job.skipped_key.clone(),
+            given_up: given_up.map(|it| it.work.row.work_key.clone()),
+            obstacle: *obstacle,
+            accepts_trigger: has_periods
+                && obstacle.is_none()
+                && !is_running
+                && (job.allows_extra_runs || is_due),
+            requests: requests.map(Request::read).collect(),
+        }
+    }
+}
+
+/// Whether an occurrence waits for its first attempt, so that `last_key` is not that of the latest.
+fn is_due_unstarted(work: &[&ShownWork]) -> bool {
+    work.iter().any(|it| it.work.row.ordinal.is_some() && it.work.row.state == WorkState::Waiting)
+}
+
+fn not_started(is_held: bool) -> &'static str {
+    match is_held {
+        true => "waiting for its lease, which another run holds",
+        false => "not started: no replica has started the due run",
+    }
+}
+
+/// See [`JobStatus::cause`]. `latest` is the work of the schedule's latest attempt.
+fn cause(
+    job: &ScheduleRow,
+    health: Health,
+    latest: Option<&ShownWork>,
+    next_run: Option<i64>,
+    clock: &Clock,
+    is_held: bool,
+) -> Option<String> {
+    let delay = job.delay.clone().filter(|_| next_run.is_some_and(|at| at < clock.now));
+    let has = |test: fn(&ShownWork) -> bool| latest.is_some_and(test);
+    let is_retried = latest.and_then(|it| it.retry_at).is_some_and(|at| at >= clock.overdue_before);
+    Some(match &job.error {
+        _ if job.is_retired() => "retired: no replica schedules it".into(),
+        Some(error) => format!("rejected: {error}"),
+        _ if health != Health::Overdue => return delay,
+        _ if job.is_continuous() && !is_held => match has(|it| it.work.row.attempts > 1) {
+            true => "not started: it keeps failing".into(),
+            false => "not started: no replica runs the continuous job".into(),
+        },
+        _ if has(|it| it.is_hung) => {
+            "hung: its run has lasted too long, and has no `max_runtime`".into()
+        }
+        _ if has(|it| it.is_running) || (is_retried && delay.is_none()) => {
+            "never finishing: two occurrences have passed without a success".into()
+        }
+        _ => delay.filter(|_| !is_held).unwrap_or_else(|| not_started(is_held).into()),
+    })
+}

@@ -1,0 +1,172 @@
+//! An operator's transitions of work rows: request, dismiss, and split a range for either. Each
+//! changes a batch of rows with a few statements, and skips those that have changed since they were
+//! read.
+
+use super::{
+    Sql, Tables, Write,
+    actions::{self, Action},
+    any_of, join,
+};
+use crate::{
+    backend::{Columns, List},
+    plan::rows::{NEW, WorkKind, WorkRow, new_version},
+};
+
+/// How many parts of ranges one statement inserts.
+const PARTS_AT_ONCE: usize = 200;
+
+fn is_row<P: Sql>(row: &WorkRow) -> String {
+    format!("lease_name = {} AND work_key = {}", P::key(&row.lease_name), P::key(&row.work_key))
+}
+
+/// Sets these columns to each row's values, and others by `set`. MySQL assigns from left to right,
+/// so `set` must not read a column after it has written it.
+fn update<P: Sql>(tables: &Tables, rows: &[&WorkRow], columns: &[&str], set: &str) -> String {
+    let values = Vec::from_iter(rows.iter().map(|row| (is_row::<P>(row), row.values())));
+    let by_row = join(columns.iter().map(|column| {
+        let cases = values
+            .iter()
+            .map(|(is_row, it)| format!(" WHEN {is_row} THEN {}", P::literal(&it[*column])));
+        format!("{column} = CASE{} END", String::from_iter(cases))
+    }));
+    let is_read = any_of(
+        rows.iter().map(|row| format!("{} AND version = {}", is_row::<P>(row), row.version)),
+    );
+    format!("UPDATE {} SET {by_row}, {set} WHERE {is_read}", tables.work())
+}
+
+/// Follows the statements that give rows this version. Returns the IDs of the actions whose rows
+/// have it, now or in an earlier try whose response was lost.
+fn record<P: Sql>(
+    tables: &Tables,
+    sql: List,
+    actions: &[Action],
+    version: i64,
+) -> Write<P, String> {
+    let is_stored = format!(
+        "EXISTS (SELECT 1 FROM {} w WHERE w.lease_name = v.lease_name AND w.work_key = v.work_key \
+            AND w.version = {version})",
+        tables.work()
+    );
+    let recorded = any_of(actions.iter().map(Action::is_entry::<P>));
+    let sql = sql
+        .and_text(actions::insert::<P>(tables, actions, &is_stored))
+        .and_text(format!("SELECT h.id AS recorded FROM {} h WHERE {recorded}", tables.history()));
+    // PostgreSQL's durable transaction returns a row of its own.
+    Write { sql: sql.durable(true), decode: |row| Ok(row.text("recorded").unwrap_or_default()) }
+}
+
+/// Closes work without running it. Its steps stay. The rows have their new `cause` and `outcome`.
+pub(crate) fn dismiss<P: Sql>(
+    tables: &Tables,
+    rows: &[WorkRow],
+    actions: &[Action],
+) -> Write<P, String> {
+    let (version, now) = (new_version(), P::NOW);
+    let set =
+        format!("state = 'dismissed', request_id = NULL, updated_at = {now}, version = {version}");
+    let sql = update::<P>(tables, &Vec::from_iter(rows), &["cause", "outcome"], &set);
+    record(tables, List::text(sql), actions, version)
+}
+
+/// Makes work due now, with all its attempts. The rows have their new `cause` and request columns.
+/// A single row may be new. With `afresh`, its steps are deleted.
+pub(crate) fn request<P: Sql>(
+    tables: &Tables,
+    rows: &[WorkRow],
+    actions: &[Action],
+    afresh: bool,
+) -> Write<P, String> {
+    let (work, version) = (tables.work(), new_version());
+    let mut sql = match (rows, actions) {
+        ([row], [action]) if row.version == NEW => {
+            add::<P>(tables, WorkRow { version, ..row.clone() }, action)
+        }
+        _ => {
+            let set = format!(
+                "state = CASE WHEN state = 'running' THEN state ELSE 'waiting' END, \
+                 forgiven_attempts = attempts, backoff = NULL, retry_at = {}, version = {version}",
+                P::NOW
+            );
+            let columns = ["cause", "request_id", "request_kind", "request_reason", "requested_at"];
+            List::text(update::<P>(tables, &Vec::from_iter(rows), &columns, &set))
+        }
+    };
+    for row in rows.iter().filter(|_| afresh) {
+        sql = sql.and_text(format!(
+            "DELETE FROM {} WHERE {is_row} \
+             AND EXISTS (SELECT 1 FROM {work} WHERE {is_row} AND version = {version})",
+            tables.steps(),
+            is_row = is_row::<P>(row)
+        ));
+    }
+    record(tables, sql, actions, version)
+}
+
+/// Inserts a request's row, unless its key has one. A job has one pending extra run at most.
+fn add<P: Sql>(tables: &Tables, row: WorkRow, action: &Action) -> List {
+    let (work, lease, id) = (tables.work(), P::key(&row.lease_name), row.schedule_id.unwrap_or(0));
+    let same = match row.kind {
+        WorkKind::Extra => {
+            format!("w.schedule_id = {id} AND w.kind = 'extra' AND w.request_id IS NOT NULL")
+        }
+        _ => "w.work_key = v.work_key".to_owned(),
+    };
+    // A scheduler may already have finished the request of an earlier try.
+    let is_new = format!(
+        "NOT EXISTS (SELECT 1 FROM {work} w WHERE w.lease_name = {lease} AND {same}) \
+         AND NOT EXISTS (SELECT 1 FROM {} h WHERE {})",
+        tables.history(),
+        action.is_entry::<P>()
+    );
+    // Locks the schedule, so that two operators cannot both find no such row.
+    let lock = format!(
+        "UPDATE {} SET updated_at = updated_at WHERE lease_name = {lease} AND schedule_id = {id}",
+        tables.schedules()
+    );
+    List::text(lock).and_text(WorkRow::insert::<P>(&work, &[row], &is_new))
+}
+
+/// Deletes a row whose work is done.
+pub(crate) fn remove<P: Sql>(tables: &Tables, row: &WorkRow) -> Write<P> {
+    let sql = format!(
+        "DELETE FROM {} WHERE {} AND version = {}",
+        tables.work(),
+        is_row::<P>(row),
+        row.version
+    );
+    Write { sql: List::text(sql), decode: |_| Ok(()) }
+}
+
+/// Replaces each range by its parts, which are in order. The first keeps the range's row.
+pub(crate) fn split<P: Sql>(tables: &Tables, ranges: &[Vec<WorkRow>]) -> Write<P> {
+    let (work, mut sql) = (tables.work(), List::default());
+    let firsts = Vec::from_iter(ranges.iter().filter_map(|parts| parts.first()));
+    // A part is inserted only if the first of its range has the part's version.
+    let versions = Vec::from_iter(ranges.iter().map(|_| new_version()));
+    let cases = firsts
+        .iter()
+        .zip(&versions)
+        .map(|(row, it)| format!(" WHEN {} THEN {it}", is_row::<P>(row)));
+    let set = format!("version = CASE{} END", String::from_iter(cases));
+    sql = sql.and_text(update::<P>(
+        tables,
+        &firsts,
+        &["period_end", "next_due_at", "last_key", "units"],
+        &set,
+    ));
+    let is_split = format!(
+        "EXISTS (SELECT 1 FROM {work} r WHERE r.lease_name = v.lease_name AND r.work_key IN ({}) \
+            AND r.version = v.version) \
+         AND NOT EXISTS (SELECT 1 FROM {work} w \
+            WHERE w.lease_name = v.lease_name AND w.work_key = v.work_key)",
+        join(firsts.iter().map(|row| P::key(&row.work_key)))
+    );
+    let rest = ranges.iter().zip(versions).flat_map(|(parts, version)| {
+        parts.iter().skip(1).map(move |part| WorkRow { version, ..part.clone() })
+    });
+    for parts in Vec::from_iter(rest).chunks(PARTS_AT_ONCE) {
+        sql = sql.and_text(WorkRow::insert::<P>(&work, parts, &is_split));
+    }
+    Write { sql, decode: |_| Ok(()) }
+}

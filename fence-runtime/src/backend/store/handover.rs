@@ -1,0 +1,318 @@
+//! The SQL of the import from the tables of format 6, and of the rollback to them.
+
+use super::optional::{FOR_ATTEMPTS, IMPORT};
+use crate::{
+    backend::{Columns, Link, List, Protocol, Row, Sql, fetch, statements, values},
+    error::Error,
+    model::period::Times,
+    plan::rows::{NameRow, ScheduleRow, Span, WorkRow},
+};
+
+/// How long after the import a rollback is possible, and completion records are kept for it.
+pub(crate) const ROLLBACK_WINDOW: i64 = 7 * 86_400_000_000;
+/// How many rows one INSERT has, and how many of those statements one transaction.
+const ROWS_IN_STATEMENT: usize = 200;
+const STATEMENTS_IN_TRANSACTION: usize = 25;
+
+statements! {
+    READ_IMPORT = "SELECT after_lease, imported_rows, finished_at, {now} AS now_us FROM {import}";
+
+    FIND_LAST_LEASE = "
+        SELECT lease_name FROM {state} WHERE lease_name > $after
+        ORDER BY lease_name LIMIT 1 OFFSET $rows";
+
+    /// `$last` is NULL in the last batch.
+    READ_OLD_STATE = "
+        SELECT s.*, {micros d.done_at} AS done_us FROM {state} s
+        LEFT JOIN {done} d ON d.lease_name = s.lease_name AND d.work_key = s.work_key
+        WHERE s.lease_name > $after AND ($last IS NULL OR s.lease_name <= $last)
+        ORDER BY s.lease_name, s.job, s.unit";
+
+    READ_OLD_REQUESTS = "
+        SELECT r.*, {micros d.done_at} AS done_us FROM {requests} r
+        LEFT JOIN {done} d ON d.lease_name = r.lease_name AND d.work_key = r.work_key
+        WHERE r.lease_name > $after AND ($last IS NULL OR r.lease_name <= $last)
+        ORDER BY r.requested_at, r.id";
+
+    /// Makes importers take turns.
+    LOCK_IMPORT = "UPDATE {import} SET imported_rows = imported_rows";
+
+    ADVANCE_IMPORT = "
+        UPDATE {import} SET imported_rows = imported_rows + $rows,
+            finished_at = CASE WHEN $last IS NULL THEN {now} END,
+            after_lease = COALESCE($last, after_lease)
+        WHERE after_lease = $after AND finished_at IS NULL";
+}
+
+/// The row of `fenced_job_import`.
+#[derive(Clone)]
+pub(crate) struct Progress {
+    pub(crate) after_lease: String,
+    pub(crate) rows: u64,
+    pub(crate) finished_at: Option<i64>,
+    pub(crate) now: i64,
+}
+
+impl Progress {
+    /// Whether an older release may still need every completion record.
+    pub(crate) fn holds_completions(&self) -> bool {
+        self.finished_at
+            .is_none_or(|at| self.rows > 0 && self.now.saturating_sub(at) < ROLLBACK_WINDOW)
+    }
+}
+
+/// The inner error names the migration or the privilege that is missing. It needs only SELECT.
+pub(crate) async fn progress<P: Protocol>(
+    link: &mut Link<'_, P>,
+) -> sqlx::Result<Result<Progress, Error>> {
+    let read = READ_IMPORT.inline::<P>(link.tables, &Default::default());
+    let rows = match fetch::<P>(link.conn, &read).await {
+        Err(error) => return IMPORT.explain::<P>(link.tables, &error).map(Err).ok_or(error),
+        Ok(rows) => rows,
+    };
+    // The migration inserts the row last, once it has stopped the older schedulers.
+    let Some(row) = rows.first() else { return Ok(Err(IMPORT.missing(link.tables))) };
+    Ok(Ok(Progress {
+        after_lease: row.text("after_lease")?,
+        rows: row.count("imported_rows")?,
+        finished_at: row.opt_int("finished_at")?,
+        now: row.int("now_us")?,
+    }))
+}
+
+/// As [`progress`], after a check that this role can store attempts.
+pub(crate) async fn check<P: Protocol>(
+    link: &mut Link<'_, P>,
+) -> sqlx::Result<Result<Progress, Error>> {
+    for table in FOR_ATTEMPTS.into_iter().filter(|table| table.name != IMPORT.name) {
+        if let Err(error) = table.check::<P>(link.conn, link.tables).await? {
+            return Ok(Err(error));
+        }
+    }
+    progress(link).await
+}
+
+/// A row of `fenced_job_state`. Migration 6 describes the columns.
+#[derive(Clone, Debug)]
+pub(crate) struct OldState {
+    pub(crate) lease: String,
+    pub(crate) job: String,
+    pub(crate) unit: String,
+    pub(crate) updated_at: i64,
+    pub(crate) schedule: Option<String>,
+    pub(crate) checkpoint: Option<String>,
+    pub(crate) settled_at: Option<i64>,
+    pub(crate) next_at: Option<i64>,
+    pub(crate) backlog: i64,
+    pub(crate) skipped: Option<String>,
+    pub(crate) given_up: Option<String>,
+    pub(crate) work_key: Option<String>,
+    pub(crate) owner: Option<String>,
+    pub(crate) attempts: i64,
+    pub(crate) max_attempts: Option<i64>,
+    pub(crate) backoff: i64,
+    pub(crate) retry_at: Option<i64>,
+    pub(crate) outcome: Option<String>,
+    /// When `work_key` was completed.
+    pub(crate) done_at: Option<i64>,
+}
+
+/// A row of `fenced_job_requests`.
+#[derive(Clone, Debug)]
+pub(crate) struct OldRequest {
+    pub(crate) id: String,
+    pub(crate) lease: String,
+    pub(crate) job: String,
+    pub(crate) kind: String,
+    pub(crate) work_key: String,
+    pub(crate) times: Times,
+    pub(crate) reason: String,
+    pub(crate) requested_at: i64,
+    pub(crate) done_at: Option<i64>,
+}
+
+/// The old rows of whole leases.
+pub(crate) struct Batch {
+    /// In the order of their leases.
+    pub(crate) states: Vec<OldState>,
+    pub(crate) requests: Vec<OldRequest>,
+    /// The last lease. `None` in the last batch.
+    pub(crate) last: Option<String>,
+}
+
+/// Reads the leases that follow `after`, until they have this many rows.
+pub(crate) async fn read_batch<P: Sql>(
+    link: &mut Link<'_, P>,
+    after: &str,
+    rows: i64,
+) -> sqlx::Result<Batch> {
+    // Not prepared: a generic plan could not use the upper bound.
+    let find = FIND_LAST_LEASE.inline::<P>(link.tables, &values!(after: after, rows: rows - 1));
+    let last = link.read(List::text(find)).await?.text("lease_name")?;
+    let range = values!(after: after, last: last);
+    let reads = [READ_OLD_STATE, READ_OLD_REQUESTS]
+        .map(|it| List::text(it.inline::<P>(link.tables, &range)));
+    let response = link.read(reads.into_iter().collect()).await?;
+    Ok(Batch {
+        states: Result::from_iter(response.rows_with("unit").map(old_state))?,
+        requests: Result::from_iter(response.rows_with("reason").map(old_request))?,
+        last,
+    })
+}
+
+fn old_state<P: Sql>(row: &Row<P>) -> sqlx::Result<OldState> {
+    Ok(OldState {
+        lease: row.text("lease_name")?,
+        job: row.text("job")?,
+        unit: row.text("unit")?,
+        updated_at: row.int("updated_at")?,
+        schedule: row.opt_text("schedule")?,
+        checkpoint: row.opt_text("checkpoint")?,
+        settled_at: row.opt_int("settled_at")?,
+        next_at: row.opt_int("next_at")?,
+        backlog: row.int("backlog")?,
+        skipped: row.opt_text("skipped")?,
+        given_up: row.opt_text("given_up")?,
+        work_key: row.opt_text("work_key")?,
+        owner: row.opt_text("owner_token")?,
+        attempts: row.int("attempts")?,
+        max_attempts: row.opt_int("max_attempts")?,
+        backoff: row.int("backoff")?,
+        retry_at: row.opt_int("retry_at")?,
+        outcome: row.opt_text("outcome")?,
+        done_at: row.opt_int("done_us")?,
+    })
+}
+
+fn old_request<P: Sql>(row: &Row<P>) -> sqlx::Result<OldRequest> {
+    let (previous, at, next) = (row.int("previous_at")?, row.int("due_at")?, row.int("next_at")?);
+    Ok(OldRequest {
+        id: row.text("id")?,
+        lease: row.text("lease_name")?,
+        job: row.text("job")?,
+        kind: row.text("kind")?,
+        work_key: row.text("work_key")?,
+        times: Times { previous, at, next },
+        reason: row.text("reason")?,
+        requested_at: row.int("requested_at")?,
+        done_at: row.opt_int("done_us")?,
+    })
+}
+
+/// What a [`Batch`] becomes.
+#[derive(Default)]
+pub(crate) struct NewRows {
+    pub(crate) schedules: Vec<ScheduleRow>,
+    pub(crate) names: Vec<NameRow>,
+    pub(crate) spans: Vec<Span>,
+    pub(crate) work: Vec<WorkRow>,
+}
+
+/// Stores the rows and moves the cursor past their batch, unless another importer has. That is one
+/// transaction, unless a lease has thousands of rows. It is safe to repeat.
+pub(crate) async fn write_batch<P: Sql>(
+    link: &mut Link<'_, P>,
+    after: &str,
+    batch: &Batch,
+    rows: &NewRows,
+) -> sqlx::Result<()> {
+    let tables = link.tables;
+    let is_current = format!(
+        "EXISTS (SELECT 1 FROM {} WHERE after_lease = {} AND finished_at IS NULL)",
+        tables.import(),
+        P::key(after)
+    );
+    let inserts =
+        (inserts::<P, _>(tables.schedules(), "schedule_id", &rows.schedules, &is_current))
+            .chain(inserts::<P, _>(tables.names(), "job", &rows.names, &is_current))
+            .chain(inserts::<P, _>(
+                tables.spans(),
+                "schedule_id kind ends_at",
+                &rows.spans,
+                &is_current,
+            ))
+            .chain(inserts::<P, _>(tables.work(), "work_key", &rows.work, &is_current));
+    let mut inserts = Vec::from_iter(inserts).into_iter();
+    let values = values!(after: after, last: batch.last, rows: batch.states.len() as i64);
+    loop {
+        let some = inserts.by_ref().take(STATEMENTS_IN_TRANSACTION).map(List::text).collect();
+        let list = List::of(&[LOCK_IMPORT], &values).then(some);
+        let is_last = inserts.len() == 0;
+        link.write(list.and_if(is_last, &[ADVANCE_IMPORT], &values)).await?;
+        if is_last {
+            return Ok(());
+        }
+    }
+}
+
+/// `key` has the columns of the primary key that follow the lease.
+fn inserts<'a, P: Sql, T: Columns>(
+    table: String,
+    key: &str,
+    rows: &'a [T],
+    condition: &str,
+) -> impl Iterator<Item = String> + use<'a, P, T> {
+    let same = String::from_iter(key.split(' ').map(|it| format!(" AND t.{it} = v.{it}")));
+    let is_new =
+        format!("NOT EXISTS (SELECT 1 FROM {table} t WHERE t.lease_name = v.lease_name{same})");
+    let condition = format!("{condition} AND {is_new}");
+    rows.chunks(ROWS_IN_STATEMENT).map(move |rows| T::insert::<P>(&table, rows, &condition))
+}
+
+#[cfg(feature = "migrate")]
+statements! {
+    /// What has changed since the import at `$since`, and the work that is running.
+    COUNT_CHANGES = "
+        SELECT 'edited' AS what, job, COUNT(*) AS n FROM {schedules} WHERE edited_at > $since
+            GROUP BY job
+        UNION ALL SELECT 'renamed', job, COUNT(*) FROM {names}
+            WHERE is_shared = 1 AND bound_at > $since GROUP BY job
+        UNION ALL SELECT 'retired', job, COUNT(*) FROM {schedules}
+            WHERE state IN ('left', 'retired') AND state_since > $since GROUP BY job
+        UNION ALL SELECT 'dismissed', job, COUNT(*) FROM {work}
+            WHERE state = 'dismissed' AND updated_at > $since GROUP BY job
+        UNION ALL SELECT 'requested', job, COUNT(*) FROM {work}
+            WHERE request_id IS NOT NULL AND requested_at > $since GROUP BY job
+        UNION ALL SELECT 'attempted', job, COUNT(*) FROM {work}
+            WHERE state <> 'dismissed' AND required = 1 AND started_at > $since GROUP BY job
+        UNION ALL SELECT 'running', w.job, COUNT(*) FROM {work} w
+            JOIN {leases} l ON l.lease_name = w.lease_name AND l.owner_token = w.owner_token
+            WHERE w.state = 'running' AND w.started_at >= $since AND l.leased_until > {clock}
+            GROUP BY w.job
+        ORDER BY 1, 2";
+}
+
+/// The rows of `COUNT_CHANGES`: the kind of change, the job, and the number of leases or units.
+#[cfg(feature = "migrate")]
+pub(crate) async fn changes<P: Sql>(
+    link: &mut Link<'_, P>,
+    since: i64,
+) -> sqlx::Result<Vec<(String, String, u64)>> {
+    let count = COUNT_CHANGES.inline::<P>(link.tables, &values!(since: since));
+    let rows = link.read(List::text(count)).await?.into_rows();
+    rows.iter().map(|row| Ok((row.text("what")?, row.text("job")?, row.count("n")?))).collect()
+}
+
+/// Undoes migration 8. MySQL commits each statement apart, so they are in an order in which either
+/// this or the migration can be repeated after an interruption.
+#[cfg(feature = "migrate")]
+pub(crate) async fn roll_back<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<()> {
+    let (tables, mut statements) = (link.tables, vec![P::BEGIN_STEP.to_owned()]);
+    if P::has_column(link.conn, tables, "fenced_job_migrations", "version").await? {
+        statements.push(P::delete_record(tables, 8));
+    }
+    let new = [tables.import(), tables.work(), tables.spans(), tables.names(), tables.schedules()];
+    statements.extend(new.map(|table| format!("DROP TABLE IF EXISTS {table}")));
+    if is_migrated(link).await? {
+        let state = tables.name("fenced_job_state");
+        statements.push(format!("ALTER TABLE {state} RENAME COLUMN revision_6 TO revision"));
+    }
+    statements.push(P::COMMIT_STEP.to_owned());
+    fetch::<P>(link.conn, &statements.join("; ")).await.map(drop)
+}
+
+/// Whether migration 8 has stopped the older schedulers.
+#[cfg(feature = "migrate")]
+pub(crate) async fn is_migrated<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<bool> {
+    P::has_column(link.conn, link.tables, "fenced_job_state", "revision_6").await
+}

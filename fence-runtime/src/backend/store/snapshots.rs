@@ -1,0 +1,180 @@
+//! Reads what a plan needs to know about a job.
+
+use super::done::{self, READ_COMPLETIONS};
+use crate::{
+    backend::{Columns, Link, List, Response, Row, Sql, Statement, Values, statements, values},
+    model::pauses::rule_of,
+    plan::{
+        rows::{NameRow, ScheduleRow, Span, WorkRow, WorkState},
+        snapshot::{Completion, Details, LeaseState, Snapshot, Target},
+    },
+};
+
+/// `{snapshot_columns}`: of a lease `l`, a name `n`, a schedule `s`, a work row `w`, the completion
+/// record `wd` of that row, and another one `d`.
+pub(super) const COLUMNS: &str = "
+    {now} AS now_us, l.fence_token, l.owner_token AS lease_owner,
+    {micros l.leased_until} AS until_us, length(l.paused) AS is_paused,
+    CASE WHEN l.outcome IN ('lost', 'revoked', 'superseded') THEN {bytes l.outcome} END AS loss,
+    CASE WHEN n.is_shared = 1 THEN (
+        SELECT MIN(o.job) FROM {names} o JOIN {leases} r ON r.lease_name = {rule_of o.job}
+        WHERE o.lease_name = $lease AND o.schedule_id = n.schedule_id AND r.paused IS NOT NULL)
+    END AS paused_name,
+    d.work_key AS done_key, d.fence_token AS done_token, {micros d.done_at} AS done_us,
+    wd.fence_token AS row_done_token, {micros wd.done_at} AS row_done_us, {n.*}, {s.*}, {w.*}";
+
+statements! {
+    /// With the work that the schedule tries or may try again, or that it has yet to remove. Older
+    /// unfinished work and its retries can be many rows, and concern no plan.
+    READ_SCHEDULE = "
+        SELECT {snapshot_columns} FROM (SELECT 1 AS one) one
+        LEFT JOIN {leases} l ON l.lease_name = $lease
+        LEFT JOIN {names} n ON n.lease_name = $lease AND n.job = $job
+        LEFT JOIN {schedules} s ON s.lease_name = $lease AND s.schedule_id = n.schedule_id
+        LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = s.last_key
+        LEFT JOIN {work} w ON w.lease_name = $lease
+            AND (w.work_key = s.last_key OR w.schedule_id = s.schedule_id
+                AND (w.ordinal >= s.ordinal - s.catch_up
+                    OR w.state IN ('waiting', 'running', 'dropped')
+                        AND (w.cause IS NULL OR w.request_id IS NULL)))
+        LEFT JOIN {done} wd ON wd.lease_name = $lease AND wd.work_key = w.completion_key";
+
+    READ_UNIT = "
+        SELECT {snapshot_columns} FROM (SELECT 1 AS one) one
+        LEFT JOIN {leases} l ON l.lease_name = $lease
+        LEFT JOIN {names} n ON n.lease_name = $lease AND n.job = $job
+        LEFT JOIN {schedules} s ON s.lease_name = $lease AND s.schedule_id = n.schedule_id
+        LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = $key
+        LEFT JOIN {work} w ON w.lease_name = $lease AND w.work_key = $key
+        LEFT JOIN {done} wd ON wd.lease_name = $lease AND wd.work_key = w.completion_key";
+
+    FIND_PAUSE = "SELECT 1 FROM {leases} WHERE lease_name = $rule AND paused IS NOT NULL";
+
+    READ_SPANS = "
+        SELECT {p.*} FROM {spans} p WHERE p.lease_name = $lease AND p.schedule_id = $schedule_id
+        ORDER BY p.ends_at";
+
+    READ_JOBS = "SELECT {s.*} FROM {schedules} s WHERE s.lease_name = $lease \
+        ORDER BY s.schedule_id";
+
+    READ_NAMES = "SELECT {n.*} FROM {names} n WHERE n.lease_name = $lease";
+
+    /// The leases of a job have had the same names, so a sample is enough.
+    READ_NAMES_ELSEWHERE = "
+        SELECT DISTINCT o.job AS job FROM (SELECT lease_name, schedule_id FROM {names}
+            WHERE is_shared = 1 AND job = $job ORDER BY lease_name LIMIT 20) n
+        JOIN {names} o ON o.lease_name = n.lease_name AND o.schedule_id = n.schedule_id
+        WHERE o.job <> $job ORDER BY 1";
+
+    FIND_STEP = "SELECT 1 FROM {steps} WHERE lease_name = $lease AND work_key = $key LIMIT 1";
+}
+
+fn of(Target { lease, job, key, .. }: &Target) -> Values {
+    values!(lease: lease, job: job, key: key)
+}
+
+/// One snapshot for each target, in order and without details.
+pub(crate) async fn read<P: Sql>(
+    link: &mut Link<'_, P>,
+    targets: &[Target],
+) -> sqlx::Result<Vec<Snapshot>> {
+    let list = targets.iter().map(|target| {
+        let read = if target.key.is_some() { READ_UNIT } else { READ_SCHEDULE };
+        let pause = |name| List::of(&[FIND_PAUSE], &values!(rule: rule_of(name)));
+        List::of(&[read], &of(target))
+            .then(target.renamed_from.iter().map(|it| pause(it)).collect())
+    });
+    let response = link.read(list.collect()).await?;
+    let mut pauses = response.of(&[FIND_PAUSE]);
+    let results = targets.iter().zip(response.of(&[READ_SCHEDULE, READ_UNIT]));
+    Result::from_iter(results.map(|(target, result)| {
+        let mut snapshot = decode(target, &result.rows)?;
+        for (name, pause) in target.renamed_from.iter().zip(pauses.by_ref()) {
+            snapshot.paused_name =
+                snapshot.paused_name.or(pause.rows.first().map(|_| name.to_string()));
+        }
+        Ok(snapshot)
+    }))
+}
+
+fn decode<P: Sql>(target: &Target, rows: &[Row<P>]) -> sqlx::Result<Snapshot> {
+    let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
+    let mut snapshot = Snapshot {
+        now: row.int("now_us")?,
+        lease_name: target.lease.as_str().to_owned(),
+        name: NameRow::find(row)?,
+        schedule: ScheduleRow::find(row)?,
+        paused_name: row.opt_text("paused_name")?,
+        ..Snapshot::default()
+    };
+    if let Some(token) = row.opt_int("fence_token")? {
+        snapshot.lease = Some(LeaseState {
+            token,
+            owner: row.text("lease_owner")?,
+            until: row.int("until_us")?,
+            is_paused: row.opt_int("is_paused")?.is_some(),
+            loss: row.opt_text("loss")?,
+        });
+    }
+    if row.opt_int("done_token")?.is_some() {
+        snapshot.completions.push(done::decode(row)?);
+    }
+    for row in rows {
+        let Some(work) = WorkRow::find(row)? else { continue };
+        if let Some(token) = row.opt_int("row_done_token")? {
+            let (key, done_at) = (work.completion_key.clone(), row.int("row_done_us")?);
+            snapshot.completions.push(Completion { key, token, done_at });
+        }
+        snapshot.work.push(work);
+    }
+    Ok(snapshot)
+}
+
+/// The statements that read the details of this snapshot.
+fn detail_statements(target: &Target, snapshot: &Snapshot) -> &'static [Statement] {
+    let has_dismissed =
+        snapshot.work.iter().any(|it| it.state == WorkState::Dismissed && it.has_steps);
+    match (&target.key, snapshot.is_bound()) {
+        (Some(_), _) if has_dismissed => &[FIND_STEP],
+        (Some(_), _) => &[],
+        (None, true) => &[READ_SPANS, READ_COMPLETIONS],
+        (None, false) => &[READ_JOBS, READ_NAMES, READ_NAMES_ELSEWHERE, READ_COMPLETIONS],
+    }
+}
+
+/// Returns the snapshots with their details, and with the newest completion records of a schedule.
+pub(crate) async fn read_details<P: Sql>(
+    link: &mut Link<'_, P>,
+    read: &[(Target, Snapshot)],
+) -> sqlx::Result<Vec<Snapshot>> {
+    let list = List::from_iter(read.iter().map(|(target, snapshot)| {
+        let id = snapshot.schedule.as_ref().map(|it| it.schedule_id);
+        List::of(detail_statements(target, snapshot), &values!(..of(target), schedule_id: id))
+    }));
+    let response = if list.items.is_empty() { Response::new() } else { link.read(list).await? };
+    let mut results = response.of(&[
+        READ_SPANS,
+        READ_COMPLETIONS,
+        READ_JOBS,
+        READ_NAMES,
+        READ_NAMES_ELSEWHERE,
+        FIND_STEP,
+    ]);
+    Result::from_iter(read.iter().map(|(target, snapshot)| {
+        let (mut snapshot, mut details) = (snapshot.clone(), Details::default());
+        for (statement, result) in detail_statements(target, &snapshot).iter().zip(results.by_ref())
+        {
+            for row in &result.rows {
+                match *statement {
+                    READ_SPANS => details.spans.push(Span::decode(row)?),
+                    READ_COMPLETIONS => snapshot.completions.push(done::decode(row)?),
+                    READ_JOBS => details.jobs.push(ScheduleRow::decode(row)?),
+                    READ_NAMES => details.names.push(NameRow::decode(row)?),
+                    READ_NAMES_ELSEWHERE => details.names_elsewhere.push(row.text("job")?),
+                    _ => details.has_dismissed_steps = true,
+                }
+            }
+        }
+        Ok(Snapshot { details: Some(details), ..snapshot })
+    }))
+}

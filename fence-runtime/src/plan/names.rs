@@ -1,0 +1,101 @@
+//! Binds a job's name to a schedule row. All names of a row are one job from then on.
+
+use super::{
+    changes::Changes,
+    rows::{NameRow, ScheduleRow},
+    rules::Rules,
+    snapshot::{Details, Snapshot},
+};
+use crate::model::schedule::Schedule;
+
+pub(super) enum Binding {
+    /// The name is bound to this row, or the changes bind it and register the row.
+    Own(Box<ScheduleRow>),
+    /// The changes bind the name to the row of another name.
+    Joined,
+    NeedsDetails,
+}
+
+impl Snapshot {
+    /// A name whose row has only shown an error is not bound for good: once the job is valid, its
+    /// schedule may show that it was renamed.
+    pub(crate) fn is_bound(&self) -> bool {
+        let has_other_names = self.name.as_ref().is_some_and(|it| it.is_shared);
+        self.schedule.as_ref().is_some_and(|it| it.schedule.is_some() || has_other_names)
+    }
+
+    /// The stored row of the job, or else a new one.
+    pub(super) fn own_row(&self, details: &Details, job: &str) -> ScheduleRow {
+        self.schedule.clone().unwrap_or_else(|| {
+            let ids = details.jobs.iter().map(|it| it.schedule_id);
+            let last = ids.chain(details.names.iter().map(|it| it.schedule_id)).max();
+            // An operator may have deleted the row that the name is bound to.
+            let id =
+                self.name.as_ref().map_or(last.unwrap_or(0).saturating_add(1), |it| it.schedule_id);
+            ScheduleRow::new(&self.lease_name, id, job, self.now)
+        })
+    }
+
+    pub(super) fn name_row(&self, job: &str, schedule_id: i64, is_shared: bool) -> NameRow {
+        let (lease_name, job) = (self.lease_name.clone(), job.to_owned());
+        NameRow { lease_name, job, schedule_id, is_shared, bound_at: self.now }
+    }
+}
+
+/// `schedule` is the text of the job's schedule.
+pub(super) fn bind(
+    of: &Snapshot,
+    rules: Rules<'_>,
+    schedule: &str,
+    changes: &mut Changes,
+) -> Binding {
+    if let Some(row) = of.schedule.as_ref().filter(|_| of.is_bound()) {
+        return Binding::Own(row.clone().into());
+    }
+    let (Some(details), job) = (&of.details, &*rules.policy.job) else {
+        return Binding::NeedsDetails;
+    };
+    let own = of.own_row(details, job);
+    let names_of = |id: i64| details.names.iter().filter(move |it| it.schedule_id == id);
+    // A name is never bound to another job of its own process.
+    let others = Vec::from_iter(details.jobs.iter().filter(|row| {
+        row.schedule_id != own.schedule_id
+            && !names_of(row.schedule_id).any(|it| rules.is_neighbour(&it.job))
+    }));
+    let row_of = |name: &str| {
+        others.iter().find(|row| names_of(row.schedule_id).any(|it| it.job == name)).copied()
+    };
+    let mut renamed_from = rules.policy.renamed_from.iter().map(|it| &**it);
+    let mut elsewhere = details.names_elsewhere.iter().map(String::as_str);
+    let mut unbound = Vec::from_iter(renamed_from.clone().chain(elsewhere.clone()));
+    unbound
+        .retain(|name| !rules.is_neighbour(name) && details.names.iter().all(|it| it.job != *name));
+    unbound.sort_unstable();
+    unbound.dedup();
+
+    let same_schedule = others.iter().copied().filter(|row| has_keys_of(row, schedule));
+    let joined = (renamed_from.find_map(row_of))
+        .or_else(|| same_schedule.max_by_key(|row| (!row.is_retired(), row.updated_at)))
+        .or_else(|| elsewhere.find_map(row_of));
+    let id = joined.unwrap_or(&own).schedule_id;
+    let is_shared = joined.is_some() || !unbound.is_empty();
+    // The job's other names are bound too, so that their pauses and a rollback find this row.
+    let names = (of.name.is_none() || joined.is_some()).then_some(job).into_iter().chain(unbound);
+    changes.names = names.map(|name| of.name_row(name, id, is_shared)).collect();
+    if joined.is_some() {
+        changes.placeholder = of.name.as_ref().map(|it| it.schedule_id);
+        return Binding::Joined;
+    }
+    let lacking = others.iter().find(|row| row.required && row.schedule.is_some());
+    changes.possible_former_name = lacking.map(|row| row.job.clone());
+    Binding::Own(own.into())
+}
+
+/// Whether the row has this schedule, or had it before an outdated replica replaced it. The zone is
+/// no part of a work key, so it does not count.
+fn has_keys_of(row: &ScheduleRow, schedule: &str) -> bool {
+    [&row.schedule, &row.newer_schedule].into_iter().flatten().any(|stored| {
+        let both = Schedule::parse(stored).ok().zip(Schedule::parse(schedule).ok());
+        stored == schedule || both.is_some_and(|(stored, own)| stored.has_keys_of(&own))
+    })
+}

@@ -1,0 +1,333 @@
+//! Plans a job with `cron` or `every`: chooses the occurrence that runs next, and those that are
+//! passed over.
+
+use super::{
+    Idle, Plan, Start, Step,
+    calendar::{Calendar, MISSED, SHARED_KEY},
+    changes::{Changes, Skip, Transition},
+    damage::stop_if_damaged,
+    names::{Binding, bind},
+    rows::{JobState, NEW, ScheduleRow, WorkKind, WorkRow, WorkState, is_time},
+    rules::{Caller, Rules, micros},
+    snapshot::Snapshot,
+};
+use crate::{
+    error::{Error, ErrorKind},
+    model::{
+        schedule::Schedule,
+        status_names::UnfinishedCause::{self, GivenUp, Missed, Retired, TooLate},
+        work::Required,
+    },
+};
+
+pub(crate) fn plan_schedule(snapshot: &Snapshot, rules: Rules<'_>, schedule: &Schedule) -> Plan {
+    let (mut calendar, mut changes) = match open(snapshot, rules, schedule.text()) {
+        Ok(opened) => opened,
+        Err(plan) => return *plan,
+    };
+    let is_registration = calendar.is_registration(schedule.text());
+    advance(&mut calendar, rules, schedule);
+    let (candidates, needs_lock) = review(&mut calendar, rules, &mut changes);
+    if snapshot.details.is_none() && calendar.needs_details() {
+        return Step::ReadDetails.into();
+    }
+    calendar.row.set_due_times(schedule);
+    // A scheduler's job may wait for a slot, and a batch acquires only leases that exist.
+    let stores_first = calendar.row.version == NEW
+        || !changes.names.is_empty()
+        || (is_registration && rules.is_scheduler() && !needs_lock);
+    let step = choose(&calendar, rules, candidates, stores_first, &mut changes);
+    if needs_lock && !matches!(step, Step::Start(_)) {
+        return Step::Confirm.into();
+    }
+    changes.skips.splice(..0, calendar.skips.drain(..));
+    changes.schedule = Some(calendar.into_change());
+    Plan { step, changes }
+}
+
+/// Finds the row of a scheduled or continuous job, and gives it the job's name and options. The
+/// error is the plan if the job cannot go on yet.
+pub(super) fn open<'a>(
+    snapshot: &'a Snapshot,
+    rules: Rules<'_>,
+    schedule: &str,
+) -> Result<(Calendar<'a>, Changes), Box<Plan>> {
+    let (mut changes, policy) = (Changes::new(), rules.policy);
+    let mut row = match bind(snapshot, rules, schedule, &mut changes) {
+        Binding::Own(row) => *row,
+        Binding::Joined => return Err(Plan { step: Step::Again, changes }.into()),
+        Binding::NeedsDetails => return Err(Box::new(Step::ReadDetails.into())),
+    };
+    if rules.is_neighbour(&row.job) {
+        let message = format!(
+            "`{}` is a former name of the job `{}` on this lease, and this process has both. Give \
+             the job that reuses the name another `name`",
+            policy.job, row.job
+        );
+        return Err(Box::new(Step::NameInUse(Error::new(ErrorKind::Config, message)).into()));
+    }
+    if let Some(plan) = stop_if_damaged(snapshot) {
+        return Err(plan.into());
+    }
+    if snapshot.own_work().any(|work| snapshot.is_running(work)) {
+        return Err(Box::new(Step::Confirm.into()));
+    }
+    (row.job, row.delay) = (policy.job.to_string(), None);
+    row.required = policy.required.is_on();
+    row.allows_extra_runs = policy.required != Required::Explicitly;
+    row.catch_up = policy.catch_up.into();
+    row.max_attempts = policy.retry.max_attempts().map(i64::from);
+    row.starts_at = Some(policy.starts).filter(|at| *at != 0);
+    row.has_max_runtime = rules.has_max_runtime;
+    // A service may also `run` a job that its scheduler has.
+    row.has_scheduler = rules.is_scheduler() || (row.has_scheduler && rules.caller == Caller::Run);
+    Ok((Calendar::new(snapshot, row), changes))
+}
+
+impl Calendar<'_> {
+    /// Whether the job is new, edited or revived, or has a new name or new options.
+    pub(super) fn is_registration(&self, schedule: &str) -> bool {
+        let options = |it: &ScheduleRow| {
+            (it.job.clone(), it.required, it.allows_extra_runs, it.starts_at, it.has_scheduler)
+        };
+        self.snapshot.schedule.as_ref().is_none_or(|stored| {
+            (stored.state, stored.schedule.as_deref()) != (JobState::Active, Some(schedule))
+                || options(stored) != options(&self.row)
+        })
+    }
+
+    /// Whether the job's spans or the lease's completion records could change this plan.
+    pub(super) fn needs_details(&self) -> bool {
+        !self.skips.is_empty()
+            || self.snapshot.schedule.as_ref().is_some_and(|stored| {
+                stored.schedule != self.row.schedule
+                    || stored.assigned_until.or(stored.registered_at) > Some(self.now)
+                    || stored.early_from.is_some_and(|from| from < self.now)
+            })
+    }
+
+    /// Monitors the job again. After an operator's `retire`, nothing before `time` is owed.
+    pub(super) fn revive(&mut self, time: i64) {
+        let row = &mut self.row;
+        if row.is_retired() {
+            row.on_track_at = self.now;
+            // Retiring a name on all leases is what follows a rename, and leaves no gap.
+            if row.retired_name.as_ref().is_some_and(|name| *name != row.job) {
+                row.retired_at = None;
+            }
+            if row.retired_at.is_some() {
+                row.resumed_at = Some(time.min(self.now + 1));
+            }
+            // A replica that had the job before its retirement may only have an outdated list.
+            row.retired_at.take_if(|at| *at < time);
+            row.retired_name.take_if(|_| row.retired_at.is_none());
+        }
+        row.set_state(JobState::Active, None, self.now);
+    }
+}
+
+/// Brings the calendar up to the clock.
+fn advance(calendar: &mut Calendar<'_>, rules: Rules<'_>, schedule: &Schedule) {
+    let (snapshot, now, window) =
+        (calendar.snapshot, calendar.now, rules.policy.catch_up as usize + 1);
+    // A new `every` job runs at once. A new `cron` job waits for its first occurrence.
+    let current = schedule.interval().and_then(|_| schedule.latest(now));
+    let start = current.as_ref().map_or(now, |it| it.at - 1);
+    if calendar.row.schedule.is_none() {
+        calendar.register(schedule, start);
+    }
+    calendar.rewind(schedule, start);
+    let row = &mut calendar.row;
+    if let Some(starts) = row.starts_at.filter(|at| row.assigned_until.is_none() && *at <= now) {
+        row.registered_at = row.registered_at.min(Some(starts - 1));
+    }
+    // A job that `run` starts has not been away if only its latest occurrence has passed.
+    let untried = snapshot.own_work().filter(|it| it.attempts == 0 && it.cause == Some(Retired));
+    let next = untried.filter_map(|it| it.period_end).max();
+    let next = next.or_else(|| Some(row.first_unassigned(schedule)?.at));
+    let next = next.filter(|at| is_time(*at) && schedule.after(*at).is_none_or(|it| it.at > now));
+    calendar.revive(rules.listed_at.unwrap_or(next.unwrap_or(i64::MAX).min(start + 1)));
+    calendar.switch_to(schedule, rules.listed_at.map_or(now, |at| at.min(now)), window);
+
+    let row = &calendar.row;
+    let unsettled = row.last_key.as_ref().filter(|key| {
+        row.skipped_key.as_ref() != Some(key)
+            && snapshot.completion(key).is_none()
+            && snapshot.schedule.as_ref().is_some_and(|stored| stored.last_key == row.last_key)
+    });
+    match unsettled.map(|key| (key, snapshot.work.iter().find(|it| it.work_key == *key))) {
+        Some((_, Some(other))) if other.schedule_id != Some(row.schedule_id) => {
+            calendar.skip(Skip { attempts: 0, ..Skip::of(other, SHARED_KEY) });
+        }
+        // Deleting the completion record of an `every` job's current period repeats that period.
+        Some((key, None)) if current.is_some_and(|it| it.key == *key) => {
+            let times = row.open_span().and_then(|span| span.period_of(key));
+            let again = times.map(|times| row.occurrence(key, times, now));
+            calendar.due.extend(again.map(|it| WorkRow { ordinal: Some(row.ordinal), ..it }));
+        }
+        _ => {}
+    }
+    calendar.assign(schedule, window);
+}
+
+/// Passes over the work that may no longer run, and returns the rest. The flag says that an attempt
+/// at such work may still commit, so that the changes need the lease.
+fn review(
+    calendar: &mut Calendar<'_>,
+    rules: Rules<'_>,
+    changes: &mut Changes,
+) -> (Vec<WorkRow>, bool) {
+    let (snapshot, mut candidates, mut needs_lock) = (calendar.snapshot, Vec::new(), false);
+    let mut rows = Vec::from_iter(snapshot.own_work().cloned().chain(calendar.due.drain(..)));
+    rows.sort_by_key(|row| row.period_end);
+    let last_given_up =
+        rows.iter().filter(|it| it.is_dropped_failure()).map(|it| it.updated_at).max();
+    for mut row in rows {
+        let is_latest = row.ordinal == Some(calendar.row.ordinal);
+        let is_reopened = calendar.reopened.zip(row.period_end).is_some_and(|((from, to), at)| {
+            row.version != NEW && row.attempts == 0 && from < at && at <= to
+        });
+        if is_reopened || (row.is_open() && row.is_only_requested() && !snapshot.is_done(&row)) {
+            continue;
+        }
+        if snapshot.is_done(&row) || row.kind == WorkKind::Continuous {
+            changes.work.push((Transition::Remove, row));
+            continue;
+        }
+        let objection = objection(&calendar.row, rules, &row, snapshot);
+        if row.is_open() {
+            if objection.is_none()
+                && !(rules.is_exhausted(&row) && (rules.backs_off() || !is_latest))
+            {
+                candidates.push(row);
+                continue;
+            }
+            if snapshot.may_still_commit(&row) && snapshot.is_paused() {
+                continue;
+            }
+            needs_lock |= snapshot.may_still_commit(&row);
+            row.required = rules.is_required(&row);
+            match objection.filter(|_| !rules.is_exhausted(&row)) {
+                Some((cause, why)) => {
+                    calendar.skip(Skip::of(&row, &why));
+                    changes.pass_over(snapshot, row.clone(), cause);
+                }
+                None => changes.give_up(snapshot, row.clone()),
+            }
+        } else if row.version == NEW {
+            changes.work.push((Transition::Add, row));
+            continue;
+        } else if row.state != WorkState::Dismissed
+            && (is_latest || row.cause == Some(Retired))
+            && objection.is_none()
+            && rules.reopens(&row)
+        {
+            candidates.push(row);
+            continue;
+        } else if row.state == WorkState::Dropped
+            && !is_latest
+            && !(row.is_dropped_failure() && Some(row.updated_at) == last_given_up)
+        {
+            changes.work.push((Transition::Remove, row.clone()));
+        }
+        // The status shows such work, and the job must be healthy once that is resolved.
+        if let Some(at) =
+            row.period_end.filter(|at| (row.attempts > 0 || row.required) && *at <= snapshot.now)
+        {
+            calendar.row.on_track_at = calendar.row.on_track_at.max(at);
+        }
+    }
+    (candidates, needs_lock)
+}
+
+impl WorkRow {
+    /// It was given up, and the job's next success makes up for it.
+    fn is_dropped_failure(&self) -> bool {
+        self.state == WorkState::Dropped && matches!(self.cause, Some(GivenUp | TooLate))
+    }
+
+    /// A shutdown or a newer generation has ended its latest attempt, if it has had one.
+    fn was_interrupted(&self) -> bool {
+        self.state == WorkState::Waiting && self.backoff.is_none()
+    }
+}
+
+/// Why the schedule must not try this occurrence.
+fn objection(
+    job: &ScheduleRow,
+    rules: Rules<'_>,
+    row: &WorkRow,
+    snapshot: &Snapshot,
+) -> Option<(UnfinishedCause, String)> {
+    let (Some(times), Some(ordinal), true) = (row.times(), row.ordinal, row.has_valid_period())
+    else {
+        return Some((GivenUp, "it has no period".into()));
+    };
+    if Some(times.at) > job.assigned_until {
+        return Some((GivenUp, "the clock was ahead when it was due".into()));
+    }
+    // Half-done work continues, unless it has failed again since the next occurrence was due.
+    let has_failed_since =
+        row.attempts > 0 && row.updated_at >= times.next && !row.was_interrupted();
+    if row.has_steps && row.is_open() && !has_failed_since {
+        return None;
+    }
+    if row.attempts == 0 && Some(times.at) < job.resumed_at {
+        return Some((Retired, "an operator had retired the job".into()));
+    }
+    let is_outdated = match times.is_empty() {
+        true => times.next <= snapshot.now,
+        false => job.ordinal.saturating_sub(ordinal) > job.catch_up,
+    };
+    let deadline = rules.policy.start_within.filter(|it| snapshot.now - times.at > micros(*it));
+    match (is_outdated, deadline) {
+        (true, _) if row.attempts == 0 => Some((Missed, MISSED.into())),
+        (true, _) => Some((GivenUp, "it was still failing when a later one was due".into())),
+        (_, Some(limit)) => Some((TooLate, format!("`start_within` ({limit:?}) has passed"))),
+        _ => None,
+    }
+}
+
+/// Starts one of the candidates, and stores the others.
+fn choose(
+    calendar: &Calendar<'_>,
+    rules: Rules<'_>,
+    mut candidates: Vec<WorkRow>,
+    stores_first: bool,
+    changes: &mut Changes,
+) -> Step {
+    let Calendar { snapshot, now, row: job, .. } = calendar;
+    let due_at =
+        |row: &WorkRow| if rules.backs_off() { snapshot.retry_at(row).max(*now) } else { *now };
+    // Interrupted steps go first. Then the fewest attempts do, so that a failure blocks nothing.
+    candidates.sort_by_key(|row| {
+        (due_at(row), !(row.has_steps && row.was_interrupted()), row.attempts, row.period_end)
+    });
+    let is_due = candidates.first().is_some_and(|row| due_at(row) <= *now);
+    let chosen = (is_due && !stores_first && !snapshot.is_paused()).then(|| candidates.remove(0));
+    let until = candidates.iter().map(due_at).chain(job.next_due_at).min();
+    let has_retries = !candidates.is_empty();
+    for row in candidates {
+        let required = if row.is_open() { rules.is_required(&row) } else { row.required };
+        changes.keep_waiting(snapshot, WorkRow { required, ..row });
+    }
+    let Some(row) = chosen else {
+        let latest = snapshot.own_work().find(|row| row.ordinal == Some(job.ordinal));
+        let done = job.last_key.as_ref().and_then(|key| snapshot.completion(key));
+        let why = match done {
+            _ if is_due && stores_first => return Step::Again,
+            _ if is_due => return Step::paused(snapshot, job.next_due_at),
+            _ if has_retries => Idle::NotDue,
+            Some(done) => Idle::Done(done.clone()),
+            None if latest.is_some() => Idle::GivenUp,
+            None => Idle::NotDue,
+        };
+        return Step::Wait { until, why };
+    };
+    let is_behind = job.overdue_at.is_some() || Some(&row.work_key) != job.last_key.as_ref();
+    let passed = changes.work.iter().filter(|it| it.0 == Transition::PassOver).map(|it| &it.1);
+    let dropped = snapshot.own_work().chain(passed).filter(|it| it.is_dropped_failure());
+    let made_up = dropped.map(|it| it.work_key.clone()).collect();
+    let row = rules.attempt(row, *now);
+    Step::Start(Start { row, next_due: until, is_behind, made_up }.into())
+}
