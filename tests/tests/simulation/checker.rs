@@ -2,9 +2,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use fence_runtime::admin::Health;
+
 use crate::history::{End, Setup, TENANTS};
 
 pub const TTL: Duration = Duration::from_secs(3600);
+/// In seconds: how long the step records of a dismissed period are kept at least.
+const RETENTION: i64 = 7 * 86_400;
 
 /// Its start and its end, in seconds since 1970.
 pub type Period = (i64, i64);
@@ -18,6 +22,8 @@ pub struct Run {
     pub attempt: u32,
     pub at: i64,
     pub end: End,
+    /// It has committed the step, instead of finding its record.
+    pub has_debited: bool,
 }
 
 /// A row of the list of unfinished work.
@@ -25,8 +31,11 @@ pub struct Run {
 pub struct Listed {
     pub tenant: usize,
     pub key: String,
+    /// Empty for an extra run.
     pub period: Period,
     pub count: u64,
+    /// With the number of attempts.
+    pub cause: String,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -36,6 +45,7 @@ pub struct Facts {
     pub listed: Vec<Listed>,
     pub ever_listed: Vec<Listed>,
     pub dismissed: Vec<Listed>,
+    pub health: [Option<Health>; TENANTS],
     /// The tenant and key of each accepted request, and whether it is meant to repeat work.
     pub requests: Vec<(usize, String, bool)>,
     /// The tenant, and the times between which a gap may start.
@@ -44,8 +54,13 @@ pub struct Facts {
     pub starts: Vec<(usize, i64)>,
     /// When each newer generation was deployed.
     pub generations: Vec<i64>,
-    /// A new name has new attempts.
-    pub renames: u32,
+    /// The tenant, key and time of each accepted rerun, and whether it was `rerun_afresh`.
+    pub reruns: Vec<(usize, String, i64, bool)>,
+    /// A line for each operation, with the runs, requests, list and health that followed.
+    pub effects: Vec<String>,
+    /// `effects` has ended early. Either a run has hung, and chance decides which tenant's, or
+    /// `retire` has met a lease on which that name was the latest.
+    pub is_incomparable: bool,
 }
 
 macro_rules! ensure {
@@ -108,6 +123,9 @@ impl Facts {
         }
         for (at, run) in self.runs.iter().enumerate() {
             self.check_run(setup, run, &self.runs[..at])?;
+            if setup.has_steps {
+                self.check_step(run, &self.runs[..at])?;
+            }
         }
         for Listed { tenant, key, period, .. } in &self.listed {
             let done =
@@ -127,7 +145,7 @@ impl Facts {
         let repeats = requests().filter(|it| it.2).count() as u32;
         ensure!(count(&[End::Succeeds]) <= repeats, "{key} ran again after its success");
         ensure!(*attempt <= failures + 1, "{key} had attempt {attempt} after {failures} failures");
-        let most = setup.max_attempts * (requests().count() as u32 + self.renames + 1);
+        let most = setup.max_attempts * (requests().count() as u32 + 1);
         // Until its lease expires, a crashed run looks alive, so a newer generation interrupts it.
         let is_interrupted = |run: &&Run| {
             let held = run.at..=run.at + TTL.as_secs().cast_signed();
@@ -146,6 +164,26 @@ impl Facts {
         let is_dismissed = self.dismissed.iter().any(|it| (&it.tenant, &it.key) == (tenant, key));
         let is_wanted = !is_dismissed || run.end != End::Succeeds || requests().count() > 0;
         ensure!(is_wanted, "{key} ran after it was dismissed");
+        Ok(())
+    }
+
+    /// A run commits the step exactly if its work has no record. Only a success and `rerun_afresh`
+    /// delete one, and pruning may, long after a dismissal.
+    fn check_step(&self, run: &Run, earlier: &[Run]) -> Result<(), String> {
+        let Run { tenant, key, at, has_debited, .. } = run;
+        let last = earlier.iter().rfind(|it| (&it.tenant, &it.key) == (tenant, key));
+        let Some(last) = last.filter(|it| it.end != End::Succeeds) else {
+            ensure!(*has_debited, "{key} has skipped its step");
+            return Ok(());
+        };
+        let is_between = |time: &i64| last.at < *time && time <= at;
+        let reruns =
+            || self.reruns.iter().filter(|it| (&it.0, &it.1) == (tenant, key) && is_between(&it.2));
+        let is_afresh = reruns().any(|it| it.3);
+        let is_dismissed = self.dismissed.iter().any(|it| (&it.tenant, &it.key) == (tenant, key));
+        let may_be_pruned = is_dismissed && reruns().any(|it| it.2 >= last.at + RETENTION);
+        ensure!(*has_debited || !is_afresh, "{key} has skipped its step after `rerun_afresh`");
+        ensure!(!has_debited || is_afresh || may_be_pruned, "{key} has repeated its step");
         Ok(())
     }
 

@@ -102,7 +102,7 @@ async fn a_crash_loop_backs_off_and_becomes_overdue<D: Settable>(db: D) {
     for seconds in [0, 0, 1, 1, 1, 100, 100, 100] {
         service.wait(SECOND * seconds).await;
         replica.step().await;
-        let attempts = service.db.int("SELECT attempts FROM fenced_job_state").await;
+        let attempts = service.db.int("SELECT attempts FROM fenced_job_work").await;
         seen.push(format!("{attempts} {}", service.status(LEASE).await.0));
     }
     let failing = [1, 1, 2, 2, 3, 4, 5].map(|attempts| format!("{attempts} failing"));

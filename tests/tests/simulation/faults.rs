@@ -43,7 +43,8 @@ const DAY: u32 = 1440;
 
 fn setup(schedule: Schedule, catch_up: u32) -> Setup {
     let (required, has_history, has_generations) = (None, true, false);
-    Setup { schedule, catch_up, max_attempts: 1, required, has_history, has_generations }
+    let (max_attempts, has_steps) = (1, false);
+    Setup { schedule, catch_up, max_attempts, required, has_history, has_generations, has_steps }
 }
 
 fn utc(expression: &'static str) -> Schedule {
@@ -140,7 +141,7 @@ async fn a_triggered_period_that_starts_excludes_is_not_owed<D: Settable>(db: D)
 
 async fn a_new_name_continues_where_the_former_zone_ended<D: Settable>(db: D) {
     let edit = [Deploy(0, Cron("0 2 * * *", "America/New_York")), Work(0, Succeeds)];
-    let rename = [Rename("invoice"), Work(0, Succeeds), Wait(DAY + 240), Work(0, Succeeds)];
+    let rename = [Rename(0, "invoice"), Work(0, Succeeds), Wait(DAY + 240), Work(0, Succeeds)];
     let ops = [&[Wait(120), Work(0, Succeeds)][..], &edit, &rename].concat();
     for catch_up in [0, 1] {
         assert_eq!(
@@ -154,7 +155,7 @@ async fn a_new_name_skips_what_was_dismissed_after_an_absence<D: Settable>(db: D
     let away =
         [Wait(120), Work(0, Succeeds), Retire(0), Wait(3 * DAY), Deploy(0, utc("0 2 * * *"))];
     let back = [Work(0, Fails), Wait(DAY), Work(0, Fails), Work(0, Fails), DismissAll(0)];
-    let edit = [Deploy(0, utc("0 5 * * *")), Work(0, Fails), Rename("invoice")];
+    let edit = [Deploy(0, utc("0 5 * * *")), Work(0, Fails), Rename(0, "invoice")];
     let then = [Work(0, Succeeds), Wait(DAY + 180), Work(0, Succeeds)];
     assert_eq!(
         billed(db, setup(utc("0 2 * * *"), 3), &[&away[..], &back, &edit, &then].concat()).await,
@@ -163,9 +164,10 @@ async fn a_new_name_skips_what_was_dismissed_after_an_absence<D: Settable>(db: D
 }
 
 async fn a_name_that_returns_continues_after_the_other_names_edit<D: Settable>(db: D) {
-    let rename = [Wait(120), Work(0, Succeeds), Rename("invoice"), Work(0, Succeeds)];
+    let rename = [Wait(120), Work(0, Succeeds), Rename(0, "invoice"), Work(0, Succeeds)];
     let edit = [Deploy(0, utc("0 15 * * *")), Work(0, Succeeds), Wait(780), Work(0, Succeeds)];
-    let back = [Deploy(0, utc("0 2 * * *")), Work(0, Succeeds), Rename("bill"), Work(0, Succeeds)];
+    let back =
+        [Deploy(0, utc("0 2 * * *")), Work(0, Succeeds), Rename(0, "bill"), Work(0, Succeeds)];
     let ops = [&rename[..], &edit, &back, &[Wait(2 * DAY - 780), Work(0, Succeeds)]].concat();
     assert_eq!(
         billed(db, setup(utc("0 2 * * *"), 3), &ops).await,
@@ -175,8 +177,8 @@ async fn a_name_that_returns_continues_after_the_other_names_edit<D: Settable>(d
 
 /// The old name was retired, but the job was not.
 async fn a_rollback_runs_what_became_due_under_the_other_name<D: Settable>(db: D) {
-    let rename = [Wait(120), Work(0, Succeeds), Rename("invoice"), Work(0, Succeeds)];
-    let back = [RetireFormerNames, Wait(DAY), Rename("bill"), Work(0, Succeeds)];
+    let rename = [Wait(120), Work(0, Succeeds), Rename(0, "invoice"), Work(0, Succeeds)];
+    let back = [RetireName("bill"), Wait(DAY), Rename(0, "bill"), Work(0, Succeeds)];
     assert_eq!(
         billed(db, setup(utc("0 2 * * *"), 0), &[&rename[..], &back].concat()).await,
         ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"]
@@ -184,24 +186,24 @@ async fn a_rollback_runs_what_became_due_under_the_other_name<D: Settable>(db: D
 }
 
 async fn an_edit_starts_after_what_the_old_name_has_listed<D: Settable>(db: D) {
-    let rename = [Rename("invoice"), Work(0, Succeeds), Wait(DAY), Return(0)];
+    let rename = [Rename(0, "invoice"), Work(0, Succeeds), Wait(DAY), Return(0)];
     let edit = [Deploy(0, utc("0 2 * * MON")), Work(0, Succeeds), Wait(2 * DAY), Work(0, Succeeds)];
     let billed = billed(db, setup(utc("0 2 * * *"), 3), &[&rename[..], &edit].concat()).await;
     assert_eq!(billed, ["03-19 02:00..03-20 02:00", "03-20 02:00..03-22 02:00"]);
 }
 
 async fn a_rollback_catches_up_with_a_tenant_that_had_only_left<D: Settable>(db: D) {
-    let rename = [Wait(120), Work(0, Succeeds), Rename("invoice"), Work(0, Succeeds)];
-    let away = [RetireFormerNames, List(0, 0, false), Work(0, Succeeds), Wait(2 * DAY)];
-    let back = [Rename("bill"), List(0, 0, true), Work(0, Succeeds)];
+    let rename = [Wait(120), Work(0, Succeeds), Rename(0, "invoice"), Work(0, Succeeds)];
+    let away = [RetireName("bill"), List(0, 0, false), Work(0, Succeeds), Wait(2 * DAY)];
+    let back = [Rename(0, "bill"), List(0, 0, true), Work(0, Succeeds)];
     let ops = [&rename[..], &away, &back].concat();
     assert_eq!(billed(db, setup(utc("0 2 * * *"), 3), &ops).await.len(), 3);
 }
 
-/// Retiring the name during the downtime has put it ahead of the current one.
 async fn a_name_that_returns_after_downtime_leaves_no_gap<D: Settable>(db: D) {
-    let renames = [Rename("invoice"), Work(0, Succeeds), Rename("bill"), Work(0, Succeeds)];
-    let back = [Wait(DAY), RetireFormerNames, Wait(DAY), Rename("invoice"), Work(0, Succeeds)];
+    let renames = [Rename(0, "invoice"), Work(0, Succeeds), Rename(0, "bill"), Work(0, Succeeds)];
+    let back =
+        [Wait(DAY), RetireName("invoice"), Wait(DAY), Rename(0, "invoice"), Work(0, Succeeds)];
     assert_eq!(
         billed(db, setup(utc("0 2 * * *"), 3), &[&renames[..], &back].concat()).await,
         ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"]
@@ -209,19 +211,18 @@ async fn a_name_that_returns_after_downtime_leaves_no_gap<D: Settable>(db: D) {
 }
 
 async fn a_name_is_retired_after_a_rollback_and_an_edit<D: Settable>(db: D) {
-    let renames = [Rename("invoice"), Work(0, Succeeds), Rename("bill"), Work(0, Succeeds)];
-    let edit = [Deploy(0, utc("0 3 * * *")), Work(0, Succeeds), Wait(DAY), RetireFormerNames];
+    let renames = [Rename(0, "invoice"), Work(0, Succeeds), Rename(0, "bill"), Work(0, Succeeds)];
+    let edit = [Deploy(0, utc("0 3 * * *")), Work(0, Succeeds), Wait(DAY), RetireName("invoice")];
     let (setup, ops) = (setup(utc("0 2 * * *"), 9), [&renames[..], &edit].concat());
     assert_eq!(assert_holds(&mut World::new(db).await, setup, &ops).await.ever_listed, []);
 }
 
 async fn a_name_is_retired_after_an_undone_edit<D: Settable>(db: D) {
     let edit = [Deploy(1, Cron("0 */4 * * *", "America/New_York")), Return(1), Work(1, Succeeds)];
-    let rename = [Work(0, Succeeds), Work(1, Succeeds), Rename("invoice"), Work(1, Fails)];
+    let rename = [Work(0, Succeeds), Work(1, Succeeds), Rename(1, "invoice"), Work(1, Fails)];
     let setup = setup(Cron("0 2,14 * * *", "Europe/Berlin"), 1);
-    let facts =
-        assert_holds(&mut World::new(db).await, setup, &[&edit[..], &rename].concat()).await;
-    assert_eq!(facts.renames, 2);
+    let ops = [&edit[..], &rename, &[RetireName("bill")]].concat();
+    assert!(!assert_holds(&mut World::new(db).await, setup, &ops).await.is_incomparable);
 }
 
 async fn a_dismissal_leaves_a_crashed_run_that_looks_alive<D: Settable>(db: D) {
@@ -231,21 +232,20 @@ async fn a_dismissal_leaves_a_crashed_run_that_looks_alive<D: Settable>(db: D) {
     assert!(facts.is_done(0, &facts.dismissed[0].key) || facts.dismissed.len() > 1, "{facts:?}");
 }
 
-/// The other name has the former schedule too, because an outdated replica has undone an edit.
+/// An outdated replica has undone the edit in between.
 async fn a_returning_name_prefers_its_new_schedule<D: Settable>(db: D) {
     let daily = Edit(0, Cron("0 15 * * *", "Asia/Tokyo"));
-    let edit = [Rename("charge"), Work(0, Fails), daily, Work(0, Fails), Wait(DAY)];
-    let back = [Work(1, Succeeds), Rename("bill"), Work(0, Succeeds), Wait(DAY)];
+    let edit = [Rename(0, "charge"), Work(0, Fails), daily, Work(0, Fails), Wait(DAY)];
+    let back = [Work(1, Succeeds), Rename(0, "bill"), Work(0, Succeeds), Wait(DAY)];
     let setup = Setup { max_attempts: 9, ..setup(Cron("0 * * * *", "Asia/Tokyo"), 3) };
     let facts = assert_holds(&mut World::new(db).await, setup, &[&edit[..], &back].concat()).await;
-    assert_eq!(facts.renames, 4);
+    assert!(!facts.is_incomparable);
 }
 
-/// A new `starts` delays the rename until the second replica works.
 async fn a_run_that_a_new_name_supersedes_costs_no_attempt<D: Settable>(db: D) {
     let setup = Setup { has_generations: true, ..setup(utc("0 2 * * *"), 1) };
     let ops =
-        [Rename("charge"), Return(0), List(0, 1, false), Wait(2 * DAY), Work(0, IsSuperseded)];
+        [Rename(1, "charge"), Return(0), List(0, 1, false), Wait(2 * DAY), Work(0, IsSuperseded)];
     let facts = assert_holds(&mut World::new(db).await, setup, &ops).await;
     let is_listed =
         facts.ever_listed.iter().any(|it| it.tenant == 0 && it.key == facts.runs[0].key);

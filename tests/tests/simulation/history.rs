@@ -4,6 +4,7 @@ use fastrand::Rng;
 
 pub const REPLICAS: usize = 2;
 pub const TENANTS: usize = 2;
+/// The job's names, in the order of its releases.
 pub const NAMES: [&str; 3] = ["bill", "invoice", "charge"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -23,6 +24,8 @@ pub struct Setup {
     pub required: Option<bool>,
     pub has_history: bool,
     pub has_generations: bool,
+    /// Each run first passes the step `debit`.
+    pub has_steps: bool,
 }
 
 /// How a run ends.
@@ -52,8 +55,9 @@ pub enum Op {
     /// Every replica lists a tenant, with `starts` set to now.
     Return(usize),
     Pause(usize, bool),
-    /// Of the job on all its leases.
-    PauseJob(bool),
+    /// Of the job on all its leases: by this name if they all know it, or else by the first.
+    PauseJob(&'static str),
+    ResumeJob,
     /// Of all that is listed, or of the nth row's first key if that is much.
     Retry(usize),
     /// Of a tenant's work, or with 2 of all.
@@ -61,15 +65,36 @@ pub enum Op {
     Trigger(usize),
     /// Of the key that was the nth latest to be run or listed.
     Rerun(usize, usize),
+    /// As `Rerun`, and deletes its step records.
+    RerunAfresh(usize, usize),
+    /// A retry with the key of the nth latest dismissal.
+    Continue(usize),
     /// Of whichever key matches the hour that began this many hours ago.
     RerunHour(usize, u32),
     /// Of the nth row that is listed.
     Dismiss(usize, usize),
     Retire(usize),
     Prune,
-    /// The job has this name from the next deploy that keeps its schedule.
-    Rename(&'static str),
-    RetireFormerNames,
+    /// A replica restarts with this name. With a `Deploy`, its schedule changes too.
+    Rename(usize, &'static str),
+    /// `fence retire --job NAME`, whether or not a replica still has that name.
+    RetireName(&'static str),
+}
+
+impl Op {
+    pub fn is_rename(&self) -> bool {
+        matches!(self, Self::Rename(_, name) if *name != NAMES[0])
+    }
+
+    /// The same event for a job that keeps its first name.
+    pub fn without_rename(&self) -> Self {
+        match *self {
+            Self::Rename(replica, _) => Self::Rename(replica, NAMES[0]),
+            Self::PauseJob(_) => Self::PauseJob(NAMES[0]),
+            Self::RetireName(_) => Self::Wait(0),
+            other => other,
+        }
+    }
 }
 
 impl Setup {
@@ -107,39 +132,86 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
         required: rng.choice([None, None, Some(true), Some(true), Some(false)]).unwrap(),
         has_history: rng.bool(),
         has_generations: rng.u8(..4) == 0,
+        has_steps: rng.u8(..3) == 0,
     };
-    let (mut ops, kinds) = (Vec::new(), if rng.bool() { 25 } else { 37 });
+    let has_renames = rng.bool();
+    // The comparison of effects ends at the first run that hangs.
+    let has_hangs = !has_renames || rng.u8(..3) == 0;
+    let mut ops = Vec::new();
     for _ in 0..rng.u8(4..14) {
-        let (replica, tenant) = (rng.usize(..REPLICAS), rng.usize(..TENANTS));
-        ops.extend(match rng.u8(..kinds) {
-            0..3 | 25..28 => Some(Op::Deploy(replica, rng.choice(schedules).unwrap())),
-            3..5 => Some(Op::Edit(replica, rng.choice(schedules).unwrap())),
-            5..7 => Some(Op::List(replica, tenant, rng.u8(..3) == 0)),
-            7 => Some(Op::Return(tenant)),
-            8 => Some(Op::Pause(tenant, rng.bool())),
-            9..11 => Some(Op::Trigger(tenant)),
-            11..13 => Some(Op::Rerun(tenant, rng.usize(..4))),
-            13 => Some(Op::RerunHour(tenant, rng.u32(..48))),
-            14 => Some(Op::Dismiss(tenant, rng.usize(..3))),
-            15 => Some(Op::Retire(tenant)),
-            16 => Some(Op::Prune),
-            17 => Some(Op::PauseJob(rng.u8(..3) > 0)),
-            18..21 => Some(Op::Retry(rng.usize(..3))),
-            21 => Some(Op::DismissAll(rng.usize(..=TENANTS))),
-            28..35 => Some(Op::Rename(rng.choice(NAMES).unwrap())),
-            35..37 => Some(Op::RetireFormerNames),
-            _ => None,
-        });
+        if has_renames && rng.u8(..5) < 2 {
+            ops.extend(release(rng, schedules));
+        }
+        if setup.has_steps && rng.u8(..3) == 0 {
+            ops.extend(dismissal(rng));
+        } else {
+            ops.extend(event(rng, schedules));
+        }
         let minutes = rng.choice([0, 10, 70, 300, 780, 1440, 1440, 1440, 3000, 12_000]).unwrap();
         ops.extend((minutes > 0).then_some(Op::Wait(minutes)));
         let end = match rng.u8(..12) {
             0..4 => End::Fails,
-            4 => End::Crashes,
-            5 => End::ShutsDown,
-            6 if setup.has_generations => End::IsSuperseded,
+            4 if has_hangs => End::Crashes,
+            5 if has_hangs => End::ShutsDown,
+            6 if has_hangs && setup.has_generations => End::IsSuperseded,
+            7..9 if setup.has_steps => End::Fails,
             _ => End::Succeeds,
         };
         ops.extend((rng.u8(..5) > 0).then(|| Op::Work(rng.usize(..REPLICAS), end)));
     }
     (setup, ops)
+}
+
+fn event(rng: &mut Rng, schedules: [Schedule; 3]) -> Option<Op> {
+    let (replica, tenant) = (rng.usize(..REPLICAS), rng.usize(..TENANTS));
+    Some(match rng.u8(..26) {
+        0..3 => Op::Deploy(replica, rng.choice(schedules).unwrap()),
+        3..5 => Op::Edit(replica, rng.choice(schedules).unwrap()),
+        5..7 => Op::List(replica, tenant, rng.u8(..3) == 0),
+        7 => Op::Return(tenant),
+        8 => Op::Pause(tenant, rng.bool()),
+        9..11 => Op::Trigger(tenant),
+        11..13 => Op::Rerun(tenant, rng.usize(..4)),
+        13 => Op::RerunHour(tenant, rng.u32(..48)),
+        14 => Op::Dismiss(tenant, rng.usize(..3)),
+        15 => Op::Retire(tenant),
+        16 => Op::Prune,
+        17 => Op::PauseJob(rng.choice(NAMES).unwrap()),
+        18..21 => Op::Retry(rng.usize(..3)),
+        21 => Op::DismissAll(rng.usize(..=TENANTS)),
+        22 => Op::ResumeJob,
+        _ => return None,
+    })
+}
+
+/// Release n has the nth name and the nth schedule, so an earlier one rolls both back.
+fn release(rng: &mut Rng, schedules: [Schedule; 3]) -> Vec<Op> {
+    let (nth, has_edit) = (rng.usize(..NAMES.len()), rng.bool());
+    let mut ops = Vec::new();
+    if rng.u8(..4) == 0 {
+        let tenant = rng.usize(..TENANTS);
+        ops.extend((0..REPLICAS).map(|replica| Op::List(replica, tenant, false)));
+    }
+    let (first, is_canary) = (rng.usize(..REPLICAS), rng.u8(..3) == 0);
+    for replica in (0..REPLICAS).filter(|it| !is_canary || *it == first) {
+        ops.push(Op::Rename(replica, NAMES[nth]));
+        ops.extend(has_edit.then_some(Op::Deploy(replica, schedules[nth])));
+    }
+    // Before or after the release has run.
+    ops.extend(rng.bool().then_some(Op::Work(first, End::Succeeds)));
+    let other = NAMES[(nth + rng.usize(1..NAMES.len())) % NAMES.len()];
+    ops.extend((rng.u8(..3) == 0).then_some(Op::RetireName(other)));
+    ops
+}
+
+/// A dismissal, and an attempt to start its work again.
+fn dismissal(rng: &mut Rng) -> [Op; 2] {
+    let (tenant, nth) = (rng.usize(..TENANTS), rng.usize(..3));
+    let again = [
+        Op::Rerun(tenant, nth),
+        Op::RerunAfresh(tenant, nth),
+        Op::Continue(nth),
+        Op::Trigger(tenant),
+    ];
+    [Op::DismissAll(TENANTS), rng.choice(again).unwrap()]
 }

@@ -70,7 +70,7 @@ async fn work<D: Settable>(service: &Service<D>, replica: &mut Stepped<'_, D::Db
     }
 }
 
-const ATTEMPTS: &str = "SELECT max(attempts) * 10 + min(attempts) FROM fenced_job_state";
+const ATTEMPTS: &str = "SELECT max(attempts) * 10 + min(attempts) FROM fenced_job_work";
 
 async fn replicas_share_the_backoff_of_items_on_one_lease<D: Settable>(db: D) {
     let (service, payouts) = (Service::new(db).await, Payouts::new(&[1, 2, 3], |it| it));
@@ -137,7 +137,7 @@ async fn finished_items_leave_no_state_and_no_noise<D: Settable>(db: D) {
     payouts.set(&[], End::Succeeds);
     work(&service, &mut replica).await;
     assert_eq!((payouts.debits.take().len(), service.db.fence_token(LEASE).await), (4, token));
-    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_state").await, 0);
+    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_work").await, 0);
     let lines = log::here().into_iter().filter(|it| it.level <= tracing::Level::INFO);
     let mut lines = Vec::from_iter(lines.map(|it| it.message));
     lines.retain(|it| !["lease acquired", "the job has succeeded"].contains(&&**it));
@@ -187,7 +187,7 @@ async fn a_hung_item_is_overdue<D: Settable>(db: D) {
         job.work(Work::once("pay"))
     };
     let is_hung = async {
-        let started = "SELECT count(*) FROM fenced_job_state";
+        let started = "SELECT count(*) FROM fenced_job_work";
         fence_tests::app::eventually("it starts", async || service.db.int(started).await == 1)
             .await;
         service.wait(HOUR * 13).await;

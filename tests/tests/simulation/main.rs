@@ -1,40 +1,38 @@
 //! Drives real schedulers through random histories on a database whose clock the test sets, and
-//! checks that no period is lost, repeated or forgotten.
+//! checks that no period is lost, repeated or forgotten, that no committed step repeats, and that
+//! renaming a job changes none of its effects. The other modules drive one situation each.
 //!
 //! `FENCE_TEST_ROUNDS` histories run on SQLite, and a tenth of that on each server. A failure
 //! prints a shortened history, which can be pasted into `faults.rs`.
 
-mod absences;
 mod checker;
 mod clock;
 mod continuous;
+mod damage;
+mod dismissal;
 mod documented;
 mod faults;
 mod history;
 mod items;
 mod jobs;
-mod names;
-mod other_leases;
+mod operator;
 mod pause;
-mod rename;
-mod renamed_steps;
+mod renames;
 mod replica;
 mod retire;
 mod retry;
-mod rollback;
 mod rolling;
 mod service;
 mod status;
 mod step_histories;
 mod steps;
-mod two_jobs;
 mod unfinished;
 mod world;
 
 use fence_tests::{conformance, servers::TestDb};
 
 use crate::{
-    checker::Facts,
+    checker::{Facts, ensure},
     clock::Settable,
     history::{Op, Setup},
     world::World,
@@ -45,17 +43,37 @@ conformance! { on sqlite, postgres, mysql, mariadb: random_histories_account_for
 async fn random_histories_account_for_every_period<D: Settable>(db: D) {
     let (mut world, mut rng) = (World::new(db).await, fence_tests::seeded_rng());
     let histories = fence_tests::rounds().div_ceil(if D::NAME == "sqlite" { 1 } else { 10 });
-    let mut runs = 0;
+    let (mut runs, mut compared) = (0, 0);
     for _ in 0..histories {
         let (setup, ops) = history::random(&mut rng);
-        runs += assert_holds(&mut world, setup, &ops).await.runs.len();
+        let facts = assert_holds(&mut world, setup, &ops).await;
+        runs += facts.runs.len();
+        compared += u64::from(ops.iter().any(Op::is_rename) && !facts.is_incomparable);
     }
-    println!("{histories} histories with {runs} runs");
+    println!("{histories} histories with {runs} runs; {compared} compared in full without renames");
+}
+
+/// Plays a history. If it has renames, plays it again without them, and compares the effects.
+async fn check<D: Settable>(
+    world: &mut World<D>,
+    setup: Setup,
+    ops: &[Op],
+) -> Result<Facts, String> {
+    let facts = world.play(setup, ops).await?;
+    if ops.iter().any(Op::is_rename) {
+        let plain = Vec::from_iter(ops.iter().map(Op::without_rename));
+        let plain =
+            world.play(setup, &plain).await.map_err(|it| format!("without renames, {it}"))?;
+        for (with, without) in facts.effects.iter().zip(&plain.effects) {
+            ensure!(with == without, "with renames:    {with}\nwithout renames: {without}");
+        }
+    }
+    Ok(facts)
 }
 
 /// On a fault, removes operations for as long as the history still fails.
 async fn assert_holds<D: Settable>(world: &mut World<D>, setup: Setup, ops: &[Op]) -> Facts {
-    let mut fault = match world.play(setup, ops).await {
+    let mut fault = match check(world, setup, ops).await {
         Ok(facts) => return facts,
         Err(fault) => fault,
     };
@@ -63,7 +81,7 @@ async fn assert_holds<D: Settable>(world: &mut World<D>, setup: Setup, ops: &[Op
     while std::mem::replace(&mut length, ops.len()) > ops.len() {
         for at in (0..ops.len()).rev() {
             let shorter = [&ops[..at], &ops[at + 1..]].concat();
-            if let Err(found) = world.play(setup, &shorter).await {
+            if let Err(found) = check(world, setup, &shorter).await {
                 (ops, fault) = (shorter, found);
             }
         }

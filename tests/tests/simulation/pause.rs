@@ -8,7 +8,7 @@ use fence_tests::{conformance, jobs::job, log};
 
 use crate::{
     clock::Settable,
-    service::{Bill, DAY, Service, bill, billing},
+    service::{Bill, DAY, LEASE, Service, bill, billing, lease},
 };
 
 conformance! { on postgres, sqlite, mysql, mariadb:
@@ -17,6 +17,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_paused_job_is_reported_and_catches_up,
     a_pause_is_logged_once,
     a_paused_job_gives_up_its_turn,
+    a_paused_job_lists_its_periods_as_they_pass,
+    a_pause_hides_no_unfinished_once_work,
 }
 
 async fn the_acquire_checks_the_pause<D: Settable>(db: D) {
@@ -137,4 +139,40 @@ async fn a_paused_job_gives_up_its_turn<D: Settable>(db: D) {
     service.wait(DAY / 12).await;
     replica.step().await;
     assert_eq!(service.billed(), ["03-19 03:00..03-20 03:00"]);
+}
+
+async fn a_paused_job_lists_its_periods_as_they_pass<D: Settable>(db: D) {
+    for is_whole_job in [true, false] {
+        let service = Service::new(db.another().await).await;
+        let mut replica = service.scheduler().job(|| service.job(LEASE, billing())).stepped();
+        replica.step().await;
+        match is_whole_job {
+            true => service.admin.pause_job("bill", "why").await.unwrap(),
+            false => service.admin.pause(&lease(), "why").await.unwrap(),
+        }
+        let missed =
+            ["03-19 02:00..03-20 02:00 missed x1 0", "03-20 02:00..03-21 02:00 missed x1 0"];
+        // The latest period can still run.
+        for (count, health) in [(0, Health::Paused), (1, Health::GivenUp), (2, Health::GivenUp)] {
+            service.wait(DAY).await;
+            replica.step().await;
+            assert_eq!(service.listed().await, missed[..count]);
+            assert_eq!(service.status(LEASE).await.0, health);
+        }
+        assert_eq!(service.billed(), [""; 0]);
+    }
+}
+
+async fn a_pause_hides_no_unfinished_once_work<D: Settable>(db: D) {
+    let (service, work) = (Service::new(db).await, Work::once("payout").name("pay"));
+    service.fail(Some("declined"));
+    service.fence.run(service.job(LEASE, work.max_attempts(5))).await.unwrap_err();
+    service.wait(DAY).await;
+    service.admin.pause_job("pay", "why").await.unwrap();
+    service.admin.pause(&lease(), "why").await.unwrap();
+    assert_eq!(service.listed().await, ["payout not_retried x1 1 failed: declined"]);
+    let counts = service.admin.counts(&StatusQuery::new()).await.unwrap();
+    assert_eq!((counts.unfinished, counts.attention()), (1, 1));
+    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
+    assert_eq!(service.status(LEASE).await.0, Health::Paused);
 }

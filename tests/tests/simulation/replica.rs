@@ -7,12 +7,15 @@ use std::{
 };
 
 use fence_runtime::{Stepped, Work};
-use fence_tests::jobs::{Job, job};
+use fence_tests::{
+    jobs::{Job, job},
+    parked::HOUR,
+};
 
 use crate::{
     checker::{Facts, Run},
     clock::Settable,
-    history::{End, REPLICAS, Schedule, Setup, TENANTS},
+    history::{End, NAMES, REPLICAS, Schedule, Setup, TENANTS},
     world::{World, seconds},
 };
 
@@ -25,14 +28,53 @@ pub struct Stage {
     pub schedules: [Schedule; REPLICAS],
     pub lists: [[bool; TENANTS]; REPLICAS],
     pub starts: [Option<SystemTime>; TENANTS],
-    pub names: [&'static str; TENANTS],
-    pub next_name: &'static str,
+    pub names: [&'static str; REPLICAS],
+    /// Whether each replica's job has the earlier names in `renamed_from`.
+    pub declares: [bool; REPLICAS],
+    /// The tenant, name and time of each `retire --job` that met a lease's latest name.
+    pub retired_names: Vec<(usize, &'static str, i64)>,
     pub end: End,
-    pub is_paused: bool,
+    pub paused_names: Vec<&'static str>,
     pub facts: Facts,
 }
 
+impl Schedule {
+    fn work(self) -> Work {
+        match self {
+            Self::Cron(expression, zone) => Work::cron(expression, zone),
+            Self::Every(period, offset) => Work::every(HOUR * period, HOUR * offset),
+        }
+    }
+
+    /// As the status shows it.
+    fn text(self) -> String {
+        let hours = |it| if it % 24 == 0 { format!("{}d", it / 24) } else { format!("{it}h") };
+        match self {
+            Self::Cron(expression, zone) => format!("{expression} {zone}"),
+            Self::Every(period, 0) => format!("every {}", hours(period)),
+            Self::Every(period, offset) => format!("every {} offset {offset}h", hours(period)),
+        }
+    }
+}
+
 impl<D: Settable> World<D> {
+    /// The number of leases that know this name.
+    pub async fn bound(&self, name: &str) -> usize {
+        let count = format!("SELECT count(*) FROM fenced_job_names WHERE job = '{name}'");
+        self.db.int(count).await.try_into().unwrap()
+    }
+
+    /// A release has `renamed_from` only where the manual requires it: no lease knows its name, and
+    /// it changes the schedule.
+    pub async fn declare_rename(&self, replica: usize) {
+        let (name, schedule) = self.stage(|it| (it.names[replica], it.schedules[replica].text()));
+        let edited =
+            format!("SELECT count(*) FROM fenced_job_schedules WHERE schedule <> '{schedule}'");
+        if name != NAMES[0] && self.bound(name).await == 0 && self.db.int(edited).await > 0 {
+            self.stage(|it| it.declares[replica] = true);
+        }
+    }
+
     pub fn start(&self, replica: usize) -> Stepped<'static, D::Db> {
         let (stage, listing) = (self.stage.clone(), self.stage.clone());
         let (now, hangs, generation) = (self.now.clone(), self.hangs.clone(), self.generation);
@@ -46,8 +88,10 @@ impl<D: Settable> World<D> {
             )))
         };
         let bill = move |(tenant, schedule, starts): (usize, Schedule, Option<SystemTime>)| {
-            let read = |it: &Stage| (it.setup, it.name.clone(), it.names[tenant]);
-            let (setup, name, job_name) = stage.lock().unwrap().as_ref().map(read).unwrap();
+            let read =
+                |it: &Stage| (it.setup, it.name.clone(), it.names[replica], it.declares[replica]);
+            let (setup, name, job_name, declares) =
+                stage.lock().unwrap().as_ref().map(read).unwrap();
             let (stage, now, hangs) = (stage.clone(), now.clone(), hangs.clone());
             let job: Job<'static, D::Db, (), anyhow::Error> =
                 job(format!("{name}:{tenant}"), move |ctx| {
@@ -56,18 +100,21 @@ impl<D: Settable> World<D> {
                             ctx.period().ok().map(|it| (seconds(it.previous()), seconds(it.at())));
                         let (key, attempt) =
                             (ctx.work_key().unwrap().to_owned(), ctx.attempt().unwrap());
-                        let end =
-                            stage.lock().unwrap().as_mut().map(|Stage { end, facts, .. }| {
-                                facts.runs.push(Run {
-                                    tenant,
-                                    key,
-                                    period,
-                                    attempt,
-                                    at: now.load(SeqCst),
-                                    end: *end,
-                                });
-                                *end
+                        let mut has_debited = false;
+                        if setup.has_steps {
+                            let debit = ctx.step("debit", async |_| {
+                                has_debited = true;
+                                anyhow::Ok(())
                             });
+                            debit.await?;
+                        }
+                        let at = now.load(SeqCst);
+                        let end = stage.lock().unwrap().as_mut().map(|it| {
+                            let end = it.end;
+                            let run = Run { tenant, key, period, attempt, at, end, has_debited };
+                            it.facts.runs.push(run);
+                            end
+                        });
                         match end.unwrap() {
                             End::Succeeds if tenant == 0 => ctx.complete(async |_| Ok(())).await,
                             End::Succeeds => Ok(()),
@@ -81,6 +128,8 @@ impl<D: Settable> World<D> {
                 });
             let work = schedule.work().catch_up(setup.catch_up).max_attempts(setup.max_attempts);
             let work = setup.required.into_iter().fold(work.starts(starts), Work::required);
+            let former = NAMES.into_iter().take_while(|it| declares && *it != job_name);
+            let work = former.fold(work, |work, name| work.renamed_from(name));
             let job = job.work(work.name(job_name).backoff(BACKOFF, BACKOFF));
             if setup.has_generations { job.generation(generation) } else { job }
         };

@@ -29,11 +29,11 @@ async fn retiring_hides_no_period<D: Settable>(db: D) {
     service.work(&work).await;
     service.fail(Some("down"));
     service.wait(DAY).await;
-    // No scheduler has given it up yet.
+    // The run gives it up itself.
     service.fence.run(service.job(LEASE, work)).await.unwrap_err();
     for _ in 0..2 {
         service.admin.retire(&lease(), None, "why").await.unwrap();
-        assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 retired x1 1 failed: down"]);
+        assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 given_up x1 1 failed: down"]);
     }
 }
 
@@ -163,7 +163,7 @@ async fn an_error_on_the_lease_alone_keeps_work_listed<D: Settable>(db: D) {
     service.work(&daily().name("bill")).await;
     service.fail(Some("declined"));
     service.fence.run(service.job(LEASE, Work::once("payout").max_attempts(1))).await.unwrap_err();
-    service.db.sql("UPDATE fenced_job_state SET outcome = NULL").await;
+    service.db.sql("UPDATE fenced_job_work SET outcome = NULL").await;
     service.admin.retire(&lease(), None, "the tenant has left").await.unwrap();
     assert_eq!(service.listed().await, ["payout given_up x1 1 failed: declined"]);
 }

@@ -10,7 +10,7 @@ use fence_tests::{conformance, parked::HOUR};
 
 use crate::{
     clock::Settable,
-    service::{DAY, Service, bill, billing},
+    service::{DAY, REQUESTS, Service, bill, billing},
     world::START,
 };
 
@@ -20,7 +20,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     what_no_scheduler_would_run_says_so,
     a_job_is_retired_on_all_its_leases,
     a_renamed_job_retries_the_work_of_its_old_name,
-    a_retry_that_arrives_late_repeats_nothing,
+    a_completion_record_wins_over_a_pending_retry,
     a_dismissal_spares_what_the_operator_has_not_seen,
     an_unknown_name_changes_nothing,
     a_trigger_goes_before_retries,
@@ -84,20 +84,18 @@ async fn two_operators_retry_each_period_once<D: Settable>(db: D) {
     assert_eq!((job.health, job.unfinished, job.requests), (Health::Ok, 0, 0));
 }
 
-/// An operator has read the list, and stores the requests after others have resolved the work.
-async fn a_retry_that_arrives_late_repeats_nothing<D: Settable>(db: D) {
+async fn a_completion_record_wins_over_a_pending_retry<D: Settable>(db: D) {
     let service = Service::after_outage(db).await;
     service.admin.retry(&bill(), "why", |_| ()).await.unwrap();
-    service.db.sql("CREATE TABLE late AS SELECT * FROM fenced_job_requests").await;
-    assert_eq!(
-        service.admin.dismiss_selected(&bill().at(time(0)), "why", |_| ()).await.unwrap(),
-        3
-    );
+    let second = "fenced_job_work WHERE work_key = '2027-03-21T02:00:00'";
+    service.db.sql(format!("CREATE TABLE late AS SELECT * FROM {second}")).await;
+    let first = bill().at(time(0));
+    assert_eq!(service.admin.dismiss_selected(&first, "why", |_| ()).await.unwrap(), 3);
     service.work_for(3, &billing()).await;
     assert_eq!(service.billed(), [SECOND; 3]);
-    // Even the completion records are gone.
-    service.db.sql("INSERT INTO fenced_job_requests SELECT * FROM late").await;
-    service.db.sql("DELETE FROM fenced_job_done WHERE work_key < '2027-03-22'").await;
+    // As if the rows had been stored after the work was completed.
+    assert_eq!(service.db.sql("INSERT INTO fenced_job_work SELECT * FROM late").await.rows, 3);
+    assert_eq!(service.total(bill()).await, 0);
     service.work_for(3, &billing()).await;
     assert_eq!((service.billed().len(), service.summary().await.requests), (0, 0));
 }
@@ -123,7 +121,7 @@ async fn parts_of_ranges_are_listed_retried_and_dismissed<D: Settable>(db: D) {
     assert_eq!(entry.work_key.unwrap(), "2027-03-22T00:00:00");
     assert_eq!(entry.detail.unwrap(), "24 periods, through 2027-03-22T23:00:00: holiday");
 
-    // An older release has completed one, and has left its range as it was.
+    // One has a completion record, which wins over its range.
     let record = "SELECT lease_name, '2027-03-21T23:00:00', fence_token, done_at, kept_until \
                   FROM fenced_job_done WHERE lease_name = 't0'";
     let columns = "lease_name, work_key, fence_token, done_at, kept_until";
@@ -136,12 +134,14 @@ async fn parts_of_ranges_are_listed_retried_and_dismissed<D: Settable>(db: D) {
     assert_eq!(service.total(bill()).await, 2 * 215 - 4);
     // More than one batch.
     assert_eq!(admin.retry(&bill(), "why", |_| ()).await.unwrap().requested, 2 * 215 - 4);
-    // The request of another job has a key inside a range.
-    let other = "'other', 't1', 'sync', 'rerun', '2027-03-25T05:30:00', 1, 1, 1, 'why', 1";
-    service.db.sql(format!("INSERT INTO fenced_job_requests VALUES ({other})")).await;
+    // Another job has a request whose key is among them.
+    let sync = Work::cron("30 5 25 * *", "UTC").name("sync").starts("2027-03-25");
+    let other = service.db.builder(service.pool.clone()).build().await.unwrap();
+    other.run(service.job("t1", sync)).await.unwrap();
+    admin.rerun(&"t1".parse().unwrap(), Some("sync"), "2027-03-25T05:30", "why").await.unwrap();
     assert_eq!(admin.dismiss_selected(&bill(), "why", |_| ()).await.unwrap(), 2 * 215 - 4);
     assert_eq!(service.summary().await.requests, 0);
-    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_requests").await, 1);
+    assert_eq!(service.db.int(REQUESTS).await, 1);
 }
 
 async fn a_dismissal_spares_what_the_operator_has_not_seen<D: Settable>(db: D) {
@@ -243,23 +243,20 @@ async fn a_trigger_goes_before_retries<D: Settable>(db: D) {
     assert_eq!(service.billed()[0], "03-29 23:00..03-30 00:00");
 }
 
+/// The third tenant is not listed by the new release.
 async fn a_renamed_job_retries_the_work_of_its_old_name<D: Settable>(db: D) {
     let mut service = Service::after_outage(db).await;
-    service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    service.restart().await;
     let (admin, renamed) = (&service.admin, billing().name("invoice"));
     service.work_for(2, &renamed).await;
-    admin.retire_selected(&bill(), "renamed", |_| ()).await.unwrap();
-    admin.pause_job("bill", "it concerns the old name only").await.unwrap();
-    let rows = admin.lease(&"t0".parse().unwrap()).await.unwrap().unwrap().jobs;
-    assert!(rows.iter().filter(|it| it.schedule.is_none()).all(|it| it.obstacle.is_none()));
+    assert_eq!(service.retire_name("bill").await, 1);
 
-    // A failure belongs to the listed period, and not to the new name.
     service.fail(Some("under the new name"));
     admin.retry(&bill().prefix("t1").at(time(0)), "why", |_| ()).await.unwrap();
     service.work_for(2, &renamed).await;
     assert!(service.listed().await[2].ends_with("x1 2 failed: under the new name"));
     let new = admin.jobs(&Selector::all().job("invoice")).await.unwrap().jobs.remove(0);
-    assert_eq!(new.health, Health::Ok);
+    assert_eq!((new.health, new.unfinished), (Health::GivenUp, 4));
 
     service.fail(None);
     let retried = admin.retry(&bill(), "why", |_| ()).await.unwrap();

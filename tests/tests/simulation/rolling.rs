@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{
-    Stepped, Work,
-    admin::{Health, Selector},
-};
+use fence_runtime::{Stepped, Work, admin::Health};
 use fence_tests::{conformance, parked::HOUR, stepper::within};
 
 use crate::{
@@ -90,13 +87,13 @@ async fn outdated_replicas_do_not_wake_each_other<D: Settable>(db: D) {
     let works = ["0 * * * *", "0 12 * * *", "0 18 * * *"].map(|cron| bill("old", cron));
     let [mut first, mut second, _] = replicas(&service, works).await;
     service.wait(HOUR).await;
-    let mut revisions = Vec::new();
+    let mut versions = Vec::new();
     for _ in 0..3 {
         step(&service, &mut first).await;
         step(&service, &mut second).await;
-        revisions.push(service.db.text("SELECT revision FROM fenced_job_state").await);
+        versions.push(service.db.int("SELECT version FROM fenced_job_schedules").await);
     }
-    assert_eq!(revisions[1], revisions[2]);
+    assert_eq!(versions[1], versions[2]);
 }
 
 async fn a_new_name_does_not_wait_for_the_outdated_zone<D: Settable>(db: D) {
@@ -108,7 +105,7 @@ async fn a_new_name_does_not_wait_for_the_outdated_zone<D: Settable>(db: D) {
     step(&service, &mut new).await;
     step(&service, &mut old).await;
     drop((old, new));
-    service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    service.restart().await;
     service.wait(HOUR).await;
     service.work(&hourly("new", "UTC")).await;
     assert_eq!(service.billed(), ["03-20 00:00..03-20 01:00", "03-20 01:00..03-20 02:00"]);
@@ -117,14 +114,12 @@ async fn a_new_name_does_not_wait_for_the_outdated_zone<D: Settable>(db: D) {
 async fn a_new_name_continues_the_newer_schedule<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     drop(deploy(&service).await);
-    service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+    service.restart().await;
     let work = bill("new", "0 12 * * *");
     service.work(&work).await;
     service.wait(HOUR * 11).await;
     service.admin.retire(&lease(), Some("old"), "renamed").await.unwrap();
-    assert_eq!(service.listed().await, ["03-20 01:00..03-20 12:00 retired x1 0"]);
-    let retried = service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap();
-    assert_eq!((retried.requested, retried.obstacles.len()), (1, 0));
+    assert_eq!(service.listed().await, [""; 0]);
     for _ in 0..2 {
         service.work(&work).await;
         service.wait(DAY).await;

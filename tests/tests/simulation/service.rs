@@ -22,6 +22,8 @@ use crate::{
 
 pub const LEASE: &str = "bill";
 pub const DAY: Duration = Duration::from_hours(24);
+pub const REQUESTS: &str = "SELECT count(*) FROM fenced_job_work WHERE request_id IS NOT NULL";
+pub const WORK_ROWS: &str = "SELECT count(*) FROM fenced_job_work";
 
 pub type Bill<D> = Job<'static, <D as fence_tests::servers::TestDb>::Db, (), anyhow::Error>;
 
@@ -115,7 +117,34 @@ impl<D: Settable> Service<D> {
         }
     }
 
-    /// The same for a job on the leases `t0`, `t1` and so on.
+    /// Replaces the fence, as a new process does. One fence rejects two names of a job.
+    pub async fn restart(&mut self) {
+        let builder = self.db.builder(self.pool.clone()).default_ttl(HOUR * 24);
+        self.fence = builder.build().await.unwrap();
+    }
+
+    /// After this time, a new process with this job does all that is due.
+    pub async fn deploy(&mut self, after: Duration, work: &Work) {
+        self.wait(after).await;
+        self.restart().await;
+        self.work(work).await;
+    }
+
+    /// As `fence retire --job NAME`. Returns the number of leases.
+    pub async fn retire_name(&self, name: &str) -> u64 {
+        self.admin.retire_selected(&Selector::all().job(name), "renamed", |_| ()).await.unwrap()
+    }
+
+    /// The names that the status of `LEASE` shows.
+    pub async fn names(&self) -> Vec<String> {
+        let jobs = self.admin.lease(&lease()).await.unwrap().unwrap().jobs;
+        let mut names = Vec::from_iter(jobs.into_iter().map(|it| it.job));
+        names.sort();
+        names.dedup();
+        names
+    }
+
+    /// As `work`, for a job on the leases `t0`, `t1` and so on.
     pub async fn work_for(&self, tenants: usize, work: &Work) {
         let job = |tenant| self.job(&format!("t{tenant}"), work.clone());
         let mut replica = self.scheduler().each(async || anyhow::Ok(0..tenants), job).stepped();

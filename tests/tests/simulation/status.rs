@@ -11,7 +11,7 @@ use std::{
 
 use fence_runtime::{
     Work,
-    admin::{Health, StatusQuery},
+    admin::{Health, HistoryOutcome, StatusQuery},
 };
 use fence_tests::{app::eventually, conformance, jobs::job, log, parked::HOUR, stepper::within};
 use tokio::sync::Notify;
@@ -31,6 +31,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     the_history_changes_no_health,
     requests_leave_no_failure_behind,
     a_trigger_puts_a_late_job_back_on_track,
+    a_run_that_exceeds_max_runtime_stores_that_cause,
 }
 
 mod on_a_server {
@@ -230,27 +231,27 @@ async fn a_late_plan_does_not_revive_a_tenant_that_has_left<D: Settable>(db: D) 
     let bill = |name: &String| -> Bill<D> { job(name, |_| Box::pin(pending())).work(daily()) };
     let replica = fence.scheduler().reload_interval(Duration::from_millis(20)).each(list, bill);
     let has = async |condition: &str| {
-        let count = format!("SELECT count(*) FROM fenced_job_state WHERE {condition}");
+        let count = format!("SELECT count(*) FROM fenced_job_schedules WHERE {condition}");
         eventually(condition, async || db.int(count.clone()).await == 1).await;
     };
     let retirements =
         || log::about(&name).iter().filter(|it| it.message.contains("retired")).count();
     tokio::join!(replica.poll_interval(Duration::from_millis(20)).run(), async {
-        has("next_at IS NOT NULL").await;
+        has("state = 'active'").await;
         is_listed.store(false, SeqCst);
-        has("next_at IS NULL").await;
+        has("state = 'left'").await;
         eventually("that is logged", async || retirements() > 0).await;
-        let revision = db.text("SELECT revision FROM fenced_job_state").await.unwrap();
+        let version = db.int("SELECT version FROM fenced_job_schedules").await;
 
         let mut lock = db.session("lock").await;
-        lock.ok("BEGIN; SELECT 1 FROM fenced_job_state FOR UPDATE").await;
+        lock.ok("BEGIN; SELECT 1 FROM fenced_job_schedules FOR UPDATE").await;
         is_listed.store(true, SeqCst);
         db.view().blocked_as("replica").await;
         let before = retirements();
         is_listed.store(false, SeqCst);
         eventually("it finds the job retired", async || retirements() > before).await;
         lock.ok("COMMIT").await;
-        has(&format!("next_at IS NULL AND revision <> '{revision}'")).await;
+        has(&format!("state = 'left' AND version <> {version}")).await;
         fence.shutdown(Duration::ZERO).await;
     });
 }
@@ -272,4 +273,23 @@ async fn a_required_tenant_that_was_never_valid_stays_rejected<D: Settable>(db: 
     service.admin.retire(&lease(), None, "billed by hand").await.unwrap();
     replica.step().await;
     assert_eq!(service.status(LEASE).await.0, Health::Ok);
+}
+
+async fn a_run_that_exceeds_max_runtime_stores_that_cause<D: Settable>(db: D) {
+    let (service, started) = (Service::new(db).await, Arc::new(Notify::new()));
+    let fence = service.db.builder(service.pool.clone()).history(DAY).build().await.unwrap();
+    // `max_runtime` is measured by the process's clock.
+    let slow = hanging::<D>(&started, Work::once("pay").max_attempts(1)).ttl(DAY);
+    let run = fence.run(slow.max_runtime(Duration::from_millis(300)));
+    within("the run is stopped", run).await.unwrap_err();
+    fence.released().await;
+
+    let lease_row = service.admin.lease(&lease()).await.unwrap().unwrap().lease.unwrap();
+    let work_row = service.admin.unfinished(&Default::default()).await.unwrap().work.remove(0);
+    for outcome in [lease_row.outcome, work_row.last_error].map(Option::unwrap) {
+        assert!(outcome.starts_with("lost: ") && outcome.contains("max_runtime"), "{outcome}");
+    }
+    let entries = service.admin.history(&Default::default()).await.unwrap().entries;
+    let entry = entries.iter().find(|it| it.outcome == HistoryOutcome::Lost).unwrap();
+    assert!(entry.detail.as_ref().is_some_and(|it| it.contains("max_runtime")), "{entry:?}");
 }

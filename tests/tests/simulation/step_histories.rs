@@ -1,15 +1,15 @@
-//! Random mixes of steps with schedules, lists, requests, renames and pruning. Between two ends of
-//! a unit of work its debit runs once, and work that has debited is never forgotten.
+//! Random mixes of steps with schedules, lists, requests, renames, dismissals and pruning. A debit
+//! repeats only after a success or `rerun_afresh`, and work that has debited is never forgotten.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     future::ready,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use fence_runtime::{
-    Fence, Work,
+    ErrorKind, Fence, Work,
     admin::{Selector, UnfinishedQuery},
 };
 use fence_tests::{conformance, jobs::job, parked::HOUR};
@@ -17,10 +17,13 @@ use fence_tests::{conformance, jobs::job, parked::HOUR};
 use crate::{
     clock::Settable,
     service::{Bill, DAY, Service},
-    steps::{End, RECORDS},
+    steps::End,
+    world::wipe,
 };
 
 conformance! { on sqlite, postgres, mysql, mariadb: random_histories_debit_once }
+
+const RECORDED: &str = "SELECT work_key FROM fenced_job_steps";
 
 #[derive(Clone, Copy, Debug)]
 enum Op {
@@ -33,17 +36,25 @@ enum Op {
     Trigger,
     /// Of the nth key that the schedule has run.
     Rerun(usize),
+    /// Of the nth latest key that has run.
+    RerunAfresh(usize),
     Retry,
+    /// A retry with the key of the nth dismissed unit.
+    Continue(usize),
     Dismiss,
     Retire,
-    Rename,
+    /// To release n, which names the earlier ones in `renamed_from`.
+    Rename(u32),
     Prune,
 }
 
 #[derive(Default)]
 struct Book {
+    /// The keys that have a record.
     debited: BTreeSet<String>,
-    dismissed: BTreeSet<String>,
+    /// With the time that has passed since.
+    dismissed: BTreeMap<String, Duration>,
+    keys: Vec<String>,
     periods: Vec<String>,
     faults: Vec<String>,
     debits: usize,
@@ -58,7 +69,7 @@ struct Play<'a, D: Settable> {
     options: fn(Work) -> Work,
     cron: &'static str,
     listed: [bool; 2],
-    renames: u32,
+    release: u32,
 }
 
 impl<D: Settable> Play<'_, D> {
@@ -72,7 +83,8 @@ impl<D: Settable> Play<'_, D> {
                     let fault = change(&mut book).then(|| format!("{key} {fault}"));
                     book.faults.extend(fault);
                 };
-                note(&|it| it.dismissed.contains(&key), "ran after its dismissal");
+                note(&|it| it.dismissed.contains_key(&key), "ran after its dismissal");
+                book.lock().unwrap().keys.push(key.clone());
                 book.lock().unwrap().periods.extend(ctx.period().map(|_| key.clone()));
                 if end == End::FailsWithoutSteps {
                     anyhow::bail!("closed");
@@ -91,10 +103,13 @@ impl<D: Settable> Play<'_, D> {
                 Ok(())
             })
         });
-        job.work((self.options)(match item {
-            Some(item) => Work::once(format!("item:{item}")).name(format!("pay{}", self.renames)),
-            None => Work::cron(self.cron, "UTC").name(format!("sync{}", self.renames)),
-        }))
+        let (work, name) = match item {
+            Some(item) => (Work::once(format!("item:{item}")), "pay"),
+            None => (Work::cron(self.cron, "UTC"), "sync"),
+        };
+        let work =
+            (0..self.release).fold(work, |work, it| work.renamed_from(format!("{name}{it}")));
+        job.work((self.options)(work.name(format!("{name}{}", self.release))))
     }
 
     async fn keys(&self, sql: &str) -> BTreeSet<String> {
@@ -112,7 +127,10 @@ impl<D: Settable> Play<'_, D> {
         let reopen = |key: &str| self.book.lock().unwrap().dismissed.remove(key);
         service.wait(Duration::from_secs(1)).await;
         match op {
-            Op::Wait(time) => service.wait(time).await,
+            Op::Wait(time) => {
+                service.wait(time).await;
+                self.book.lock().unwrap().dismissed.values_mut().for_each(|age| *age += time);
+            }
             Op::Work(end) => {
                 let items = Vec::from_iter((0..2).filter(|item| self.listed[*item]));
                 let scheduler = self.fence.scheduler().concurrency(1).job(|| self.job(None, end));
@@ -126,49 +144,73 @@ impl<D: Settable> Play<'_, D> {
                 }
             }
             Op::Start(item, end) => {
-                reopen(&format!("item:{item}"));
-                let _ = self.fence.run(self.job(Some(item), end)).await;
+                // Dismissed work starts if it has no record, and stays dismissed if it fails.
+                let key = format!("item:{item}");
+                let has_record = self.book.lock().unwrap().debited.contains(&key);
+                let age = if has_record { None } else { reopen(&key) };
+                if self.fence.run(self.job(Some(item), end)).await.is_err() {
+                    self.book.lock().unwrap().dismissed.extend(age.map(|age| (key, age)));
+                }
             }
             Op::List(item, is_listed) => self.listed[item] = is_listed,
             Op::Edit(cron) => self.cron = cron,
-            Op::Trigger => {
-                let job = format!("sync{}", self.renames);
-                let _ =
-                    admin.trigger(lease, Some(&job), "why").await.map(|it| reopen(&it.work_key));
+            Op::Trigger | Op::Rerun(_) => {
+                let request = match op {
+                    Op::Rerun(nth) => {
+                        let key = self.book.lock().unwrap().periods.iter().nth_back(nth).cloned();
+                        admin.rerun(lease, Some("sync0"), &key.unwrap_or_default(), "why").await
+                    }
+                    _ => admin.trigger(lease, Some("sync0"), "why").await,
+                };
+                match request {
+                    // Dismissed work with a record must not start, so it stays in the book.
+                    Ok(it) if self.book.lock().unwrap().debited.contains(&it.work_key) => {}
+                    Ok(it) => _ = reopen(&it.work_key),
+                    Err(error) => assert_eq!(error.kind(), ErrorKind::Config, "{error}"),
+                }
             }
-            Op::Rerun(nth) => {
-                let key = self.book.lock().unwrap().periods.iter().nth_back(nth).cloned();
-                let job = format!("sync{}", self.renames);
-                let request = admin.rerun(lease, Some(&job), &key.unwrap_or_default(), "why").await;
-                let _ = request.map(|it| reopen(&it.work_key));
+            Op::RerunAfresh(nth) => {
+                let key = self.book.lock().unwrap().keys.iter().nth_back(nth).cloned();
+                match admin.rerun_afresh(lease, None, &key.unwrap_or_default(), "why").await {
+                    Ok(request) => {
+                        reopen(&request.work_key);
+                        self.book.lock().unwrap().debited.remove(&request.work_key);
+                    }
+                    Err(error) => assert_eq!(error.kind(), ErrorKind::Config, "{error}"),
+                }
             }
             Op::Retry => drop(admin.retry(&all, "why", |_| ()).await.unwrap()),
-            Op::Dismiss => {
-                let listed = self.listed().await;
-                admin.dismiss_selected(&all, "why", |_| ()).await.unwrap();
-                let kept = self.keys("SELECT work_key FROM fenced_job_steps").await;
-                let requested = self.keys("SELECT work_key FROM fenced_job_requests").await;
-                let mut book = self.book.lock().unwrap();
-                for key in listed.difference(&kept) {
-                    if book.debited.remove(key) && !requested.contains(key) {
-                        book.dismissed.insert(key.clone());
+            Op::Continue(nth) => {
+                let key = self.book.lock().unwrap().dismissed.keys().nth(nth).cloned();
+                if let Some(key) = key {
+                    let retried = admin.retry(&all.lease(lease).key(&key), "why", |_| ()).await;
+                    if retried.is_ok_and(|it| it.requested > 0) {
+                        reopen(&key);
                     }
                 }
             }
-            Op::Retire => admin.retire(lease, None, "why").await.unwrap(),
-            Op::Rename => {
-                self.renames += 1;
-                self.fence = deploy(service, self.has_history).await;
-                self.apply_boxed(Op::Work(End::FailsWithoutSteps)).await;
-                let former = Selector::all().job(format!("sync{}", self.renames - 1));
-                admin.retire_selected(&former, "renamed", |_| ()).await.unwrap();
+            Op::Dismiss => {
+                let listed = self.listed().await;
+                admin.dismiss_selected(&all, "why", |_| ()).await.unwrap();
+                let ages = listed.into_iter().map(|key| (key, Duration::ZERO));
+                self.book.lock().unwrap().dismissed.extend(ages);
             }
-            Op::Prune => self.fence.prune().await.unwrap(),
+            Op::Retire => admin.retire(lease, None, "why").await.unwrap(),
+            Op::Rename(release) => {
+                (self.release, self.fence) = (release, deploy(service, self.has_history).await);
+            }
+            Op::Prune => {
+                self.fence.prune().await.unwrap();
+                // The records of `once` work are kept for ever, and others for at least a week.
+                let kept = self.keys(RECORDED).await;
+                let Book { debited, dismissed, .. } = &mut *self.book.lock().unwrap();
+                for (key, _) in dismissed.iter().filter(|it| *it.1 >= DAY * 7) {
+                    if !key.starts_with("item:") && !kept.contains(key) {
+                        debited.remove(key);
+                    }
+                }
+            }
         }
-    }
-
-    async fn apply_boxed(&mut self, op: Op) {
-        Box::pin(self.apply(op)).await;
     }
 }
 
@@ -179,7 +221,7 @@ async fn deploy<D: Settable>(service: &Service<D>, has_history: bool) -> Fence<D
 
 /// A history draws only a few kinds besides waits and runs, so that those often meet.
 fn random_ops(rng: &mut fastrand::Rng) -> Vec<Op> {
-    let kinds = Vec::from_iter((0..rng.u8(3..8)).map(|_| rng.u8(13..24)));
+    let kinds = Vec::from_iter((0..rng.u8(3..8)).map(|_| rng.u8(13..26)));
     let op = |_| {
         let kind = if rng.bool() { rng.u8(..13) } else { *rng.choice(&kinds).unwrap() };
         random_op(rng, kind)
@@ -203,7 +245,9 @@ fn random_op(rng: &mut fastrand::Rng, kind: u8) -> Op {
         18 => Op::Retry,
         19 | 20 => Op::Dismiss,
         21 => Op::Retire,
-        22 => Op::Rename,
+        22 => Op::Rename(rng.u32(..3)),
+        23 => Op::RerunAfresh(rng.usize(..4)),
+        24 => Op::Continue(rng.usize(..3)),
         _ => Op::Prune,
     }
 }
@@ -214,8 +258,7 @@ async fn random_histories_debit_once<D: Settable>(db: D) {
         [|it| it, |it| it.max_attempts(1), |it| it.max_attempts(2).required(false)];
     let mut debits = 0;
     for round in 0..fence_tests::rounds().div_ceil(if D::NAME == "sqlite" { 1 } else { 10 }) {
-        let tables = ["leases", "done", "state", "requests", "history", "steps"];
-        service.db.sql(tables.map(|it| format!("DELETE FROM fenced_job_{it};")).concat()).await;
+        service.db.sql(wipe()).await;
         let (has_history, option) = (rng.bool(), rng.usize(..3));
         let fence = deploy(service, has_history).await;
         let (lease, book, options) = (format!("play{round}"), Arc::default(), options[option]);
@@ -228,7 +271,7 @@ async fn random_histories_debit_once<D: Settable>(db: D) {
             options,
             cron: "0 2 * * *",
             listed: [true; 2],
-            renames: 0,
+            release: 0,
         };
         let mut ops = vec![Op::Work(End::Fails), Op::Wait(DAY)];
         ops.extend(random_ops(&mut rng));
@@ -237,17 +280,16 @@ async fn random_histories_debit_once<D: Settable>(db: D) {
             play.apply(*op).await;
         }
         let context = format!("history {has_history}, options {option}, after {ops:?}");
-        let (listed, debited) = (play.listed().await, play.book.lock().unwrap().debited.clone());
-        assert!(
-            debited.is_subset(&listed),
-            "{debited:?} are debited, {listed:?} listed; {context}"
-        );
         for op in [Op::Dismiss, Op::Prune] {
             play.apply(op).await;
         }
-        assert_eq!(play.book.lock().unwrap().faults, [""; 0], "{context}");
-        assert_eq!(service.db.int(RECORDS).await, 0, "{context}");
-        debits += play.book.lock().unwrap().debits;
+        let recorded = play.keys(RECORDED).await;
+        let book = play.book.lock().unwrap();
+        assert_eq!(book.faults, [""; 0], "{context}");
+        let forgotten = book.debited.iter().find(|it| !book.dismissed.contains_key(*it));
+        assert_eq!(forgotten, None, "it has debited, and was never listed; {context}");
+        assert_eq!(recorded, book.debited, "{context}");
+        debits += book.debits;
     }
     assert!(debits > 0);
 }

@@ -1,12 +1,17 @@
-//! Work that has used steps is required, and its records end with it.
+//! Work that has used steps is required, and continues from its records.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    future::pending,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use fence_runtime::{
-    Work,
+    RunError, Work,
     admin::{Health, Selector},
 };
 use fence_tests::{conformance, jobs::job, parked::HOUR};
+use tokio::sync::Notify;
 
 use crate::{
     clock::Settable,
@@ -17,17 +22,12 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     once_work_with_steps_is_listed_until_dismissed,
     an_optional_period_with_steps_is_listed_and_resumed,
     a_rerun_that_stops_half_way_is_listed_and_resumed,
-    a_dismissed_rerun_starts_afresh,
-    dismissing_a_rerun_deletes_its_pending_requests,
     a_newer_generation_leaves_replaced_steps_to_pruning,
     records_do_not_outlive_their_completion_record,
     a_job_that_is_retired_before_its_first_step_stays_monitored,
-    a_dismissed_trigger_leaves_the_steps_of_its_period,
-    a_dismissed_rerun_of_an_earlier_period_leaves_no_records,
-    a_dismissed_period_whose_rerun_is_dismissed_is_ok,
-    a_damaged_checkpoint_keeps_the_steps_of_its_period,
-    a_dismissed_rerun_does_not_hide_one_that_failed_earlier,
-    a_rerun_that_is_deleted_while_it_closes_is_not_given_up,
+    a_failed_trigger_leaves_its_period_to_the_schedule,
+    an_occurrence_with_batches_is_not_missed,
+    a_stale_owners_first_step_changes_nothing,
 }
 
 pub const RECORDS: &str = "SELECT count(*) FROM fenced_job_steps";
@@ -87,7 +87,7 @@ impl Debits {
 async fn once_work_with_steps_is_listed_until_dismissed<D: Settable>(db: D) {
     let (service, debits) = (Service::new(db).await, Debits::default());
     let logged = service.db.builder(service.pool.clone()).history(DAY).build().await.unwrap();
-    for (fence, key) in [(&service.fence, "plain"), (&logged, "logged")] {
+    for (fence, key, records) in [(&service.fence, "plain", 1), (&logged, "logged", 2)] {
         let pay = |end| fence.run(debits.job::<D>(LEASE, Work::once(key).required(false), end));
         pay(End::Fails).await.unwrap_err();
         pay(End::FailsWithoutSteps).await.unwrap_err();
@@ -102,15 +102,19 @@ async fn once_work_with_steps_is_listed_until_dismissed<D: Settable>(db: D) {
         assert_eq!(service.status(LEASE).await, (Health::Overdue, format!("unfinished: {key}")));
 
         assert_eq!(service.admin.dismiss(&lease(), None, Some(key), "why").await.unwrap(), 1);
-        assert_eq!((service.db.int(RECORDS).await, service.status(LEASE).await.0), (0, Health::Ok));
-        pay(End::Succeeds).await.unwrap();
-        assert_eq!(debits.take(), [key; 2]);
+        assert_eq!(
+            (service.db.int(RECORDS).await, service.status(LEASE).await.0),
+            (records, Health::Ok)
+        );
+        assert_eq!(debits.take(), [key]);
     }
 }
 
 async fn an_optional_period_with_steps_is_listed_and_resumed<D: Settable>(db: D) {
     let (service, debits, work) = (Service::new(db).await, Debits::default(), daily());
-    for end in [End::Succeeds, End::Fails, End::FailsWithoutSteps, End::Fails, End::Succeeds] {
+    // Each is given up when it has failed again on the next day.
+    let failures = [End::Fails, End::FailsWithoutSteps].repeat(2);
+    for end in [&[End::Succeeds][..], &failures, &[End::Succeeds]].concat() {
         debits.work(&service, &work, end).await;
         service.wait(DAY).await;
     }
@@ -118,15 +122,15 @@ async fn an_optional_period_with_steps_is_listed_and_resumed<D: Settable>(db: D)
     let listed = ["03-19 02:00..03-20 02:00", "03-21 02:00..03-22 02:00"];
     assert_eq!(
         service.listed().await,
-        listed.map(|it| format!("{it} given_up x1 1 failed: closed"))
+        listed.map(|it| format!("{it} given_up x1 2 failed: closed"))
     );
     assert_eq!(debits.take().len(), 3);
 
     service.admin.dismiss(&lease(), None, Some("2027-03-22"), "why").await.unwrap();
-    assert_eq!(service.db.int(RECORDS).await, 1);
+    assert_eq!(service.db.int(RECORDS).await, 2);
     service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap();
     debits.work(&service, &work, End::Succeeds).await;
-    assert_eq!((debits.take().len(), service.db.int(RECORDS).await), (0, 0));
+    assert_eq!((debits.take().len(), service.db.int(RECORDS).await), (0, 1));
     assert_eq!(service.status(LEASE).await.0, Health::Ok);
 }
 
@@ -149,157 +153,8 @@ async fn a_rerun_that_stops_half_way_is_listed_and_resumed<D: Settable>(db: D) {
     }
 }
 
-/// The checkpoint shows a completed period as open until the schedule next changes.
-async fn a_dismissed_rerun_starts_afresh<D: Settable>(db: D) {
-    let (service, debits) = (Service::new(db).await, Debits::default());
-    let (work, key) = (daily().max_attempts(1), "2027-03-20T02:00:00");
-    for _ in 0..2 {
-        debits.work(&service, &work, End::SucceedsWithoutSteps).await;
-        service.wait(HOUR * 2).await;
-    }
-    for _ in 0..2 {
-        service.admin.rerun(&lease(), None, key, "why").await.unwrap();
-        debits.work(&service, &work, End::Fails).await;
-        assert_eq!(debits.take(), [key]);
-        assert_eq!(service.status(LEASE).await.0, Health::GivenUp);
-        assert_eq!(service.admin.dismiss(&lease(), None, Some(key), "why").await.unwrap(), 1);
-        assert_eq!(service.status(LEASE).await.0, Health::Ok);
-    }
-    assert_eq!(service.db.int(RECORDS).await, 0);
-}
-
-/// A rerun has completed the period, and the schedule's latest attempt was for another.
-async fn a_dismissed_rerun_of_an_earlier_period_leaves_no_records<D: Settable>(db: D) {
-    let (service, debits) = (Service::new(db).await, Debits::default());
-    let (work, key) = (daily().catch_up(2).backoff(DAY * 9, DAY * 9), "2027-03-20T02:00:00");
-    for wait in [HOUR * 2, DAY, HOUR] {
-        debits.work(&service, &work, End::FailsWithoutSteps).await;
-        service.wait(wait).await;
-    }
-    let schedule = "fenced_job_state WHERE unit = 'schedule'";
-    service.db.sql(format!("CREATE TABLE earlier AS SELECT * FROM {schedule}")).await;
-    for end in [End::SucceedsWithoutSteps, End::Fails] {
-        service.admin.rerun(&lease(), None, key, "why").await.unwrap();
-        debits.work(&service, &work, end).await;
-    }
-    // More completions than a plan reads, as of another job on the lease.
-    let later = "
-        INSERT INTO fenced_job_done (lease_name, work_key, fence_token, done_at, kept_until)
-        WITH RECURSIVE m (n) AS (SELECT 1000 UNION SELECT n + 1 FROM m WHERE n < 1200)
-        SELECT lease_name, concat('2027-03-20T03:00:00+', n), fence_token, done_at, kept_until
-        FROM m, fenced_job_done WHERE work_key = '2027-03-20T02:00:00'";
-    assert_eq!(service.db.sql(later).await.rows, 201);
-    // As if the replica had stopped before it stored the completion in the checkpoint.
-    let restore = "INSERT INTO fenced_job_state SELECT * FROM earlier";
-    service.db.sql(format!("DELETE FROM {schedule}; {restore}")).await;
-    service.wait(DAY * 10).await;
-    assert_eq!(service.admin.dismiss(&lease(), None, Some(key), "why").await.unwrap(), 1);
-    assert_eq!((debits.take(), service.db.int(RECORDS).await), (vec![key.to_owned()], 0));
-}
-
-/// They were meant to continue its steps, and would repeat them.
-async fn dismissing_a_rerun_deletes_its_pending_requests<D: Settable>(db: D) {
-    let (service, debits, lease) = (Service::new(db).await, Debits::default(), &lease());
-    let (work, key) = (daily().max_attempts(1), "2027-03-20T02:00:00");
-    for _ in 0..2 {
-        debits.work(&service, &work, End::SucceedsWithoutSteps).await;
-        service.wait(HOUR * 2).await;
-    }
-    let rerun = async || service.admin.rerun(lease, None, key, "why").await.unwrap();
-    let dismiss = async || service.admin.dismiss(lease, None, Some(key), "why").await.unwrap();
-    rerun().await;
-    debits.work(&service, &work, End::Fails).await;
-    rerun().await;
-    assert_eq!(dismiss().await, 1);
-    debits.work(&service, &work, End::Succeeds).await;
-    assert_eq!(debits.take(), [key]);
-
-    // A request that waits for its retry must not stand in for a new one.
-    let work = daily().backoff(HOUR, HOUR);
-    rerun().await;
-    debits.work(&service, &work, End::Fails).await;
-    service.wait(HOUR * 2).await;
-    assert_eq!(dismiss().await, 1);
-    rerun().await;
-    debits.work(&service, &work, End::Succeeds).await;
-    assert_eq!((debits.take().len(), service.db.int(RECORDS).await), (2, 0));
-}
-
-async fn a_dismissed_period_whose_rerun_is_dismissed_is_ok<D: Settable>(db: D) {
-    let (service, debits, lease) = (Service::new(db).await, Debits::default(), &lease());
-    let (work, key) = (daily().max_attempts(1), "2027-03-20T02:00:00");
-    debits.work(&service, &work, End::Fails).await;
-    service.wait(HOUR * 2).await;
-    for is_rerun in [false, true] {
-        if is_rerun {
-            service.admin.rerun(lease, None, key, "why").await.unwrap();
-        }
-        debits.work(&service, &work, End::Fails).await;
-        assert_eq!(service.status(LEASE).await.0, Health::GivenUp);
-        assert_eq!(service.admin.dismiss(lease, None, None, "why").await.unwrap(), 1);
-        assert_eq!(service.status(LEASE).await.0, Health::Ok);
-    }
-}
-
-async fn a_dismissed_rerun_does_not_hide_one_that_failed_earlier<D: Settable>(db: D) {
-    let (service, debits, lease) = (Service::new(db).await, Debits::default(), &lease());
-    let (work, keys) = (daily().max_attempts(1), ["2027-03-20T02:00:00", "2027-03-21T02:00:00"]);
-    for wait in [HOUR * 2, DAY, HOUR] {
-        debits.work(&service, &work, End::SucceedsWithoutSteps).await;
-        service.wait(wait).await;
-    }
-    for (key, end) in keys.into_iter().zip([End::FailsWithoutSteps, End::Fails]) {
-        service.admin.rerun(lease, None, key, "why").await.unwrap();
-        debits.work(&service, &work, end).await;
-    }
-    assert_eq!(service.admin.dismiss(lease, None, None, "why").await.unwrap(), 1);
-    let report = service.admin.lease(lease).await.unwrap().unwrap();
-    let given_up = Vec::from_iter(report.jobs.iter().map(|job| job.given_up.as_deref()));
-    assert_eq!((report.health, given_up), (Health::GivenUp, vec![Some(keys[0])]));
-}
-
-async fn a_rerun_that_is_deleted_while_it_closes_is_not_given_up<D: Settable>(db: D) {
-    let (service, debits) = (Service::new(db).await, Debits::default());
-    let work = daily().max_attempts(1);
-    for _ in 0..2 {
-        debits.work(&service, &work, End::SucceedsWithoutSteps).await;
-        service.wait(HOUR * 2).await;
-    }
-    // As a dismissal that commits after the scheduler has read the request.
-    let trigger = "CREATE TRIGGER dismiss AFTER DELETE ON fenced_job_state FOR EACH ROW";
-    let delete = "DELETE FROM fenced_job_requests WHERE old.unit LIKE 'request/%'";
-    let dismiss = match D::NAME {
-        "postgres" => format!(
-            "CREATE FUNCTION dismiss() RETURNS trigger LANGUAGE plpgsql
-               AS $$ BEGIN {delete}; RETURN NULL; END $$;
-             {trigger} EXECUTE FUNCTION dismiss()"
-        ),
-        _ => format!("{trigger} BEGIN {delete}; END"),
-    };
-    service.db.sql(dismiss).await;
-    service.admin.rerun(&lease(), None, "2027-03-20", "why").await.unwrap();
-    debits.work(&service, &work, End::FailsWithoutSteps).await;
-    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_requests").await, 0);
-    assert_eq!(service.status(LEASE).await.0, Health::Ok);
-}
-
-async fn a_damaged_checkpoint_keeps_the_steps_of_its_period<D: Settable>(db: D) {
-    let (service, debits) = (Service::new(db).await, Debits::default());
-    let work = daily().backoff(HOUR, HOUR);
-    debits.work(&service, &work, End::Fails).await;
-    service.wait(HOUR * 2).await;
-    debits.work(&service, &work, End::Fails).await;
-    service.admin.trigger(&lease(), None, "why").await.unwrap();
-    debits.work(&service, &work, End::Fails).await;
-    service.wait(HOUR * 2).await;
-    let damage = "UPDATE fenced_job_state SET checkpoint = 'open x' WHERE unit = 'schedule'";
-    service.db.sql(damage).await;
-    let error = service.admin.dismiss(&lease(), None, None, "why").await.unwrap_err();
-    assert!(error.to_string().contains("is damaged"), "{error}");
-    assert_eq!(service.db.int(RECORDS).await, 1);
-}
-
-async fn a_dismissed_trigger_leaves_the_steps_of_its_period<D: Settable>(db: D) {
+/// The trigger only starts the period's next attempt, so there is nothing to dismiss.
+async fn a_failed_trigger_leaves_its_period_to_the_schedule<D: Settable>(db: D) {
     let (service, debits) = (Service::new(db).await, Debits::default());
     let work = daily().backoff(HOUR, HOUR);
     debits.work(&service, &work, End::Fails).await;
@@ -308,11 +163,7 @@ async fn a_dismissed_trigger_leaves_the_steps_of_its_period<D: Settable>(db: D) 
     service.admin.trigger(&lease(), None, "why").await.unwrap();
     debits.work(&service, &work, End::Fails).await;
     service.wait(HOUR * 2).await;
-    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 1);
-    // The period is given up without a further step, and has become required.
-    service.wait(DAY).await;
-    debits.work(&service, &work, End::SucceedsWithoutSteps).await;
-    assert_eq!(service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap().requested, 1);
+    assert_eq!(service.admin.dismiss(&lease(), None, None, "why").await.unwrap(), 0);
     debits.work(&service, &work, End::Succeeds).await;
     assert_eq!((debits.take().len(), service.status(LEASE).await.0), (1, Health::Ok));
 }
@@ -339,8 +190,6 @@ async fn records_do_not_outlive_their_completion_record<D: Settable>(db: D) {
     pay(End::Fails).await.unwrap_err();
     pay(End::SucceedsWithoutSteps).await.unwrap();
     service.wait(DAY * 2).await;
-    // Each table has its own pass in the background.
-    service.db.sql("DELETE FROM fenced_job_state").await;
     fence.prune().await.unwrap();
     pay(End::Succeeds).await.unwrap();
     assert_eq!(debits.take(), ["a"; 2]);
@@ -354,12 +203,86 @@ async fn a_job_that_is_retired_before_its_first_step_stays_monitored<D: Settable
     let job = job(LEASE, |ctx| {
         Box::pin(async move {
             // As when its tenant leaves.
-            other.ok("UPDATE fenced_job_state SET next_at = NULL").await;
+            other.ok("UPDATE fenced_job_schedules SET state = 'left'").await;
             ctx.step("debit", async |_| anyhow::Ok(())).await?;
             Err::<(), _>(anyhow::anyhow!("closed"))
         })
     });
     service.fence.run(job.work(daily().name("sync"))).await.unwrap_err();
     service.wait(HOUR).await;
-    assert_eq!(service.status(LEASE).await.0, Health::Overdue);
+    assert_eq!(service.listed().await.len(), 1);
+    assert!(service.status(LEASE).await.0 <= Health::Overdue);
+}
+
+/// A deploy stops the job after its 46th batch, and the next replica starts days later.
+async fn an_occurrence_with_batches_is_not_missed<D: Settable>(db: D) {
+    let (mut service, batches) = (Service::new(db).await, Arc::new(Mutex::new(Vec::new())));
+    let reached = Arc::new(Notify::new());
+    let backfill = |stops_at: u32| -> Bill<D> {
+        let (batches, reached) = (batches.clone(), reached.clone());
+        let job = job(LEASE, move |ctx| {
+            Box::pin(async move {
+                let day = ctx.work_key().unwrap()[5..10].to_owned();
+                let rows = ctx.batches("rows", 0, async |_, done: u32| {
+                    if done == stops_at {
+                        reached.notify_one();
+                        pending::<()>().await;
+                    }
+                    batches.lock().unwrap().push((day.clone(), done));
+                    anyhow::Ok((done < 49).then_some(done + 1))
+                });
+                rows.await.map(drop)
+            })
+        });
+        job.work(daily())
+    };
+    service.work(&daily()).await;
+    service.wait(HOUR * 2).await;
+    let mut replica = service.scheduler().job(|| backfill(46)).stepped();
+    tokio::join!(replica.step(), async {
+        reached.notified().await;
+        service.fence.shutdown(Duration::ZERO).await;
+    });
+    drop(replica);
+
+    service.restart().await;
+    service.wait(DAY * 2).await;
+    let mut replica = service.scheduler().job(|| backfill(u32::MAX)).stepped();
+    for _ in 0..2 {
+        replica.step().await;
+    }
+    let expected = ["03-20", "03-22"].map(|day| Vec::from_iter((0..50).map(|it| (day.into(), it))));
+    assert_eq!(*batches.lock().unwrap(), expected.concat());
+    assert_eq!((service.listed().await.len(), service.status(LEASE).await.0), (0, Health::Ok));
+}
+
+async fn a_stale_owners_first_step_changes_nothing<D: Settable>(db: D) {
+    let (service, work) =
+        (Service::new(db).await, Work::once("pay").required(false).max_attempts(5));
+    let [started, replaced] = [(); 2].map(|()| Arc::new(Notify::new()));
+    let (start, replacement) = (started.clone(), replaced.clone());
+    let stale: Bill<D> = job(LEASE, move |ctx| {
+        Box::pin(async move {
+            start.notify_one();
+            replacement.notified().await;
+            ctx.step("debit", async |_| anyhow::Ok(())).await
+        })
+    });
+    let other = service.db.builder(service.pool.clone()).build().await.unwrap();
+    let row =
+        async || service.db.sql("SELECT required, has_steps, version FROM fenced_job_work").await;
+    let (ran, before) = tokio::join!(service.fence.run(stale.work(work.clone())), async {
+        started.notified().await;
+        service.wait(DAY * 2).await;
+        service.fail(Some("declined"));
+        assert!(matches!(other.run(service.job(LEASE, work.clone())).await, Err(RunError::Job(_))));
+        let before = row().await.values;
+        replaced.notify_one();
+        before
+    });
+    assert!(matches!(ran, Err(RunError::Lost { .. })), "{ran:?}");
+    service.fence.released().await;
+    assert_eq!((row().await.values, service.db.int(RECORDS).await), (before, 0));
+    service.wait(DAY).await;
+    assert_eq!(service.listed().await, [""; 0]);
 }

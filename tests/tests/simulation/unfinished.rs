@@ -10,7 +10,7 @@ use fence_tests::{conformance, log, parked::HOUR};
 
 use crate::{
     clock::Settable,
-    service::{LEASE, Service, daily, lease},
+    service::{LEASE, REQUESTS, Service, WORK_ROWS, daily, lease},
 };
 
 conformance! { on postgres, sqlite, mysql, mariadb:
@@ -23,11 +23,11 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_success_makes_up_for_work_that_is_not_required,
     starts_decides_what_is_due,
     start_within_passes_over_late_work,
-    what_an_older_release_completes_is_not_listed,
+    a_completion_record_wins_over_a_listed_period,
     a_required_job_has_no_extra_run,
     the_epoch_is_a_start_like_any_other,
     a_paused_job_stores_that_it_is_required,
-    an_older_release_finds_covered_days_settled,
+    an_edit_skips_the_days_of_a_failing_period,
     a_period_without_required_is_warned_of_once,
 }
 
@@ -68,7 +68,7 @@ async fn given_up_periods_stay_listed_until_they_are_resolved<D: Settable>(db: D
     admin.rerun(&lease(), None, "2027-03-21", "repaired").await.unwrap();
     service.work(&work).await;
     assert_eq!(service.billed(), ["03-20 02:00..03-21 02:00"]);
-    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_state").await, 3);
+    assert_eq!(service.db.int(WORK_ROWS).await, 2);
 
     for (job, key, why) in [
         (None, "2027-03-2", "ambiguous"),
@@ -107,9 +107,9 @@ async fn a_year_of_missed_minutes_is_one_range<D: Settable>(db: D) {
     assert_eq!(service.billed(), ["10-31 01:29..10-31 01:30"]);
     service.admin.dismiss(&lease(), None, Some("2027-03-20T01:32"), "another").await.unwrap();
     let listed = [
+        "03-20 00:30..03-20 00:31 missed x1 0",
         "03-20 00:32..10-31 01:29 missed x324057 0",
         "10-31 01:30..03-19 00:29 missed x201539 0",
-        "03-20 00:30..03-20 00:31 missed x1 0",
     ];
     assert_eq!(service.listed().await, listed);
     service
@@ -118,7 +118,7 @@ async fn a_year_of_missed_minutes_is_one_range<D: Settable>(db: D) {
         .await
         .unwrap();
     assert_eq!(service.admin.dismiss(&lease(), None, None, "all").await.unwrap(), 525_597);
-    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_requests").await, 0);
+    assert_eq!(service.db.int(REQUESTS).await, 0);
     assert_eq!(service.status(LEASE).await.0, Health::Ok);
 }
 
@@ -170,7 +170,7 @@ async fn a_tenant_that_leaves_keeps_its_debt<D: Settable>(db: D) {
     service.wait(HOUR).await;
     replica.step().await;
     assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00"]);
-    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_state").await, 1);
+    assert_eq!(service.db.int(WORK_ROWS).await, 0);
 }
 
 async fn a_corrected_clock_unlists_the_future<D: Settable>(db: D) {
@@ -246,7 +246,7 @@ async fn start_within_passes_over_late_work<D: Settable>(db: D) {
     assert_eq!(service.billed(), ["03-21 02:00..03-22 02:00", "03-19 02:00..03-20 02:00"]);
 }
 
-async fn what_an_older_release_completes_is_not_listed<D: Settable>(db: D) {
+async fn a_completion_record_wins_over_a_listed_period<D: Settable>(db: D) {
     let (service, work) = (Service::new(db).await, daily().required(true));
     for days in [0, 3] {
         service.wait(DAY * days).await;
@@ -256,7 +256,7 @@ async fn what_an_older_release_completes_is_not_listed<D: Settable>(db: D) {
     service.fence.run(service.job(LEASE, Work::once("2027-03-20T02:00:00"))).await.unwrap();
     assert_eq!(service.listed().await, ["03-20 02:00..03-21 02:00 missed x1 0"]);
     service.fence.prune().await.unwrap();
-    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_state").await, 2);
+    assert_eq!(service.db.int(WORK_ROWS).await, 1);
 }
 
 async fn a_required_job_has_no_extra_run<D: Settable>(db: D) {
@@ -305,11 +305,8 @@ async fn a_paused_job_stores_that_it_is_required<D: Settable>(db: D) {
     assert_eq!(service.listed().await, listed);
 }
 
-/// Release 549b891 runs every occurrence after `settled_at` that has no entry and is not `early`.
-async fn an_older_release_finds_covered_days_settled<D: Settable>(db: D) {
+async fn an_edit_skips_the_days_of_a_failing_period<D: Settable>(db: D) {
     let (service, weekly) = (Service::new(db).await, Work::cron("0 2 * * SAT", "UTC"));
-    let stored = async || service.db.text("SELECT checkpoint FROM fenced_job_state").await.unwrap();
-    let day = |day: i64| (crate::world::START + 5400 + (day - 20) * 86_400) * 1_000_000;
     let (backoff, error) = (DAY * 3, Some("down"));
     for (days, work, error) in
         [(0, weekly.clone(), None), (1, weekly, error), (4, daily(), error), (1, daily(), None)]
@@ -319,17 +316,6 @@ async fn an_older_release_finds_covered_days_settled<D: Settable>(db: D) {
         service.work(&work.catch_up(3).backoff(backoff, backoff)).await;
     }
     assert_eq!(service.billed(), ["03-20 02:00..03-25 02:00"]);
-    assert!(
-        stored().await.contains(&format!("early {} {}", day(20) + 1, day(24))),
-        "{}",
-        stored().await
-    );
-    for days in [2, 1] {
-        service.wait(DAY * days).await;
-        service.work(&daily().catch_up(3)).await;
-    }
-    assert!(stored().await.starts_with(&format!("settled {} ", day(28) - 1)), "{}", stored().await);
-    assert!(!stored().await.contains("early"), "{}", stored().await);
 }
 
 async fn only_an_operator_closes_once_work<D: Settable>(db: D) {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use fence_runtime::{
-    Admin, Backend, ErrorKind, Fence, LeaseName, Stepped, Work,
+    Admin, Backend, Fence, LeaseName, Stepped,
     admin::{Health, Selector, UnfinishedQuery},
 };
 use fence_tests::{parked::HOUR, stepper::within};
@@ -15,14 +15,21 @@ use sqlx::Pool;
 use tokio::sync::Notify;
 
 use crate::{
-    checker::{Facts, Listed, TTL, ensure},
+    checker::{Facts, Listed, TTL, ensure, show},
     clock::{Now, Settable},
     history::{End, NAMES, Op, REPLICAS, Schedule, Setup, TENANTS},
     replica::Stage,
+    service::REQUESTS,
 };
 
 /// Saturday, 2027-03-20 00:30 UTC: a week before Berlin's clocks change.
 pub const START: i64 = 1_805_502_600;
+
+/// Empties all of fence's tables, except the record of the import.
+pub fn wipe() -> String {
+    let tables = "leases done schedules names spans work steps history generations";
+    String::from_iter(tables.split(' ').map(|it| format!("DELETE FROM fenced_job_{it};")))
+}
 
 pub struct World<D: Settable> {
     pub db: D,
@@ -50,15 +57,6 @@ async fn beside<DB: Backend>(scheduler: &mut Stepped<'static, DB>, action: impl 
     tokio::select! {
         () = polling => {}
         _ = action => {}
-    }
-}
-
-impl Schedule {
-    pub fn work(self) -> Work {
-        match self {
-            Self::Cron(expression, zone) => Work::cron(expression, zone),
-            Self::Every(period, offset) => Work::every(HOUR * period, HOUR * offset),
-        }
     }
 }
 
@@ -125,7 +123,7 @@ impl<D: Settable> World<D> {
             self.apply(Op::Pause(tenant, false)).await?;
             self.apply(Op::List(0, tenant, true)).await?;
         }
-        self.apply(Op::PauseJob(false)).await?;
+        self.apply(Op::ResumeJob).await?;
         self.apply(Op::Deploy(0, schedule)).await?;
         // Long enough for the first period after any edit.
         let days = if matches!(schedule, Schedule::Cron("0 2 * * MON", _)) { 11 } else { 3 };
@@ -133,17 +131,24 @@ impl<D: Settable> World<D> {
             self.apply(Op::Wait(minutes)).await?;
             self.apply(Op::Work(0, End::Succeeds)).await?;
         }
-        self.apply(Op::RetireFormerNames).await?;
         self.observe().await?;
         self.check_recovery((start, end)).await?;
 
         let listed = self.stage(|it| it.facts.listed.clone());
         for tenant in 0..TENANTS {
-            if let Some(first) = listed.iter().find(|it| it.tenant == tenant) {
-                ensure!(self.rerun(tenant, &first.key).await, "{} cannot be rerun", first.key);
+            // An extra run that stopped after its step has no period to rerun.
+            let mut periods = listed.iter().filter(|it| !it.key.starts_with("request/"));
+            if let Some(first) = periods.find(|it| it.tenant == tenant) {
+                ensure!(
+                    self.rerun(tenant, &first.key, false).await,
+                    "{} cannot be rerun",
+                    first.key
+                );
                 self.apply(Op::Work(0, End::Succeeds)).await?;
                 let is_done = self.stage(|it| it.facts.is_done(tenant, &first.key));
                 ensure!(is_done, "the rerun of {} did not run", first.key);
+            }
+            if listed.iter().any(|it| it.tenant == tenant) {
                 self.admin().dismiss(&self.lease(tenant), None, None, "the rest").await.unwrap();
                 self.stage(|Stage { facts, .. }| {
                     facts
@@ -162,8 +167,7 @@ impl<D: Settable> World<D> {
 
     async fn reset(&mut self, setup: Setup) {
         (self.schedulers, self.plays) = (Default::default(), self.plays + 1);
-        let tables = ["leases", "done", "state", "requests", "history", "generations"];
-        self.db.sql(tables.map(|it| format!("DELETE FROM fenced_job_{it};")).concat()).await;
+        self.db.sql(wipe()).await;
         self.pass(START - self.now()).await;
         *self.stage.lock().unwrap() = Some(Stage {
             setup,
@@ -172,10 +176,11 @@ impl<D: Settable> World<D> {
             schedules: [setup.schedule; REPLICAS],
             lists: [[true; TENANTS]; REPLICAS],
             starts: [None; TENANTS],
-            names: [NAMES[0]; TENANTS],
-            next_name: NAMES[0],
+            names: [NAMES[0]; REPLICAS],
+            declares: [false; REPLICAS],
+            retired_names: Vec::new(),
             end: End::Succeeds,
-            is_paused: false,
+            paused_names: Vec::new(),
             facts: Facts::default(),
         });
     }
@@ -190,14 +195,14 @@ impl<D: Settable> World<D> {
         let owing =
             (0..TENANTS).filter(|tenant| facts.listed.iter().any(|it| it.tenant == *tenant));
         let units: u64 = facts.listed.iter().map(|it| it.count).sum();
-        // A former name keeps its list.
-        let is_ok = facts.renames > 0 || jobs[0].ok == (TENANTS - owing.count()) as u64;
-        let is_right = is_ok && units == jobs.iter().map(|it| it.unfinished).sum::<u64>();
+        let ok = (TENANTS - owing.count()) as u64;
+        let is_right = matches!(&jobs[..], [job] if (job.ok, job.unfinished) == (ok, units));
         ensure!(is_right, "the rows of the jobs are {jobs:#?}");
         for tenant in 0..TENANTS {
             let report = self.admin().lease(&self.lease(tenant)).await.unwrap().unwrap();
             let is_listed = facts.listed.iter().any(|it| it.tenant == tenant);
-            ensure!(setup.is_required() || !is_listed, "work is listed that is not required");
+            let is_required = setup.is_required() || setup.has_steps;
+            ensure!(is_required || !is_listed, "work is listed that is not required");
             ensure!((report.health == Health::Ok) != is_listed, "the status is {report:#?}");
             let is_idle = report.jobs.iter().all(|it| it.requests.is_empty());
             ensure!(is_idle, "a request is pending: {report:#?}");
@@ -205,16 +210,42 @@ impl<D: Settable> World<D> {
         Ok(())
     }
 
+    /// Applies the operation, and notes its effects.
     async fn apply(&mut self, op: Op) -> Result<(), String> {
         self.pass(1).await;
-        let (admin, now) = (self.admin(), self.now());
+        let (runs, requests) = self.stage(|it| (it.facts.runs.len(), it.facts.requests.len()));
+        self.act(op).await?;
+        self.stage(|Stage { facts, .. }| {
+            // The key of an extra run is random.
+            let key = |key: &str| key.split('/').next().unwrap().to_owned();
+            let runs = facts.runs[runs..].iter().map(|it| {
+                let (period, step) = (it.period.map(show), it.has_debited);
+                format!("run {} {} {period:?} {} {step}", it.tenant, key(&it.key), it.attempt)
+            });
+            let requests = facts.requests[requests..].iter();
+            let requests = requests.map(|it| format!("request {} {}", it.0, key(&it.1)));
+            let listed = facts.listed.iter().map(|it| {
+                format!("listed {} {} x{} {}", it.tenant, show(it.period), it.count, it.cause)
+            });
+            let mut effects = Vec::from_iter(runs.chain(requests).chain(listed));
+            effects.sort();
+            if !facts.is_incomparable {
+                let (op, health) = (op.without_rename(), &facts.health);
+                facts.effects.push(format!("{op:?}: {} {health:?}", effects.join(", ")));
+            }
+        });
+        Ok(())
+    }
+
+    async fn act(&mut self, op: Op) -> Result<(), String> {
+        let now = self.now();
         match op {
             Op::Wait(minutes) => self.pass(i64::from(minutes) * 60).await,
             Op::Work(replica, end) => {
                 let runs = self.stage(|it| it.facts.runs.len());
                 self.work(replica, end).await;
                 ensure!(
-                    self.stage(|it| !it.is_paused || it.facts.runs.len() == runs),
+                    self.stage(|it| it.paused_names.is_empty() || it.facts.runs.len() == runs),
                     "a paused job ran"
                 );
                 return self.observe().await;
@@ -223,168 +254,71 @@ impl<D: Settable> World<D> {
                 self.stage(|it| it.schedules[replica] = schedule);
                 self.schedulers[replica].take_if(|_| matches!(op, Op::Deploy(..)));
             }
+            Op::Rename(replica, name) => {
+                self.stage(|it| (it.names[replica], it.declares[replica]) = (name, false));
+                self.schedulers[replica] = None;
+                self.replace_fence(replica).await;
+            }
             Op::List(replica, tenant, is_in) => self.stage(|it| it.lists[replica][tenant] = is_in),
-            Op::Return(tenant) => {
-                self.retire_former_names(tenant).await;
-                self.stage(|it| {
-                    it.lists.iter_mut().for_each(|list| list[tenant] = true);
-                    it.starts[tenant] = Some(UNIX_EPOCH + Duration::from_secs(now.cast_unsigned()));
-                    it.facts.excuses.push((tenant, (0, now)));
-                    it.facts.starts.push((tenant, now));
-                });
-            }
-            Op::Pause(tenant, true) => {
-                self.fence_of(0).pause(&self.lease(tenant), "why").await.unwrap()
-            }
-            Op::Pause(tenant, false) => self.fence_of(0).resume(&self.lease(tenant)).await.unwrap(),
-            Op::PauseJob(is_paused) => {
-                let was_paused = self.stage(|it| std::mem::replace(&mut it.is_paused, is_paused));
-                for name in
-                    NAMES.into_iter().filter(|it| is_paused || was_paused || *it == NAMES[0])
-                {
-                    match is_paused {
-                        true => admin.pause_unknown_job(name, "why").await.unwrap(),
-                        false => _ = admin.resume_job(name, "why").await.unwrap(),
-                    }
-                }
-            }
-            Op::Retry(nth) => {
-                self.observe().await?;
-                let (mut listed, mut selector) =
-                    (self.stage(|it| it.facts.listed.clone()), Selector::all());
-                if listed.iter().map(|it| it.count).sum::<u64>() > 8 {
-                    let key = listed[nth % listed.len()].key.clone();
-                    listed.retain(|it| it.key == key);
-                    selector = selector.key(key);
-                }
-                admin.retry(&selector, "why", |_| ()).await.unwrap();
-                let requests = listed.into_iter().map(|it| (it.tenant, it.key, false));
-                self.stage(|it| it.facts.requests.extend(requests));
-            }
-            Op::DismissAll(tenant) => {
-                self.observe().await?;
-                let (mut listed, mut selector) =
-                    (self.stage(|it| it.facts.listed.clone()), Selector::all());
-                if tenant < TENANTS {
-                    listed.retain(|it| it.tenant == tenant);
-                    selector = selector.lease(&self.lease(tenant));
-                }
-                let count = admin.dismiss_selected(&selector, "why", |_| ()).await.unwrap();
-                let units = self.note_dismissed(listed).await?;
-                ensure!(count == units, "{count} of {units} were dismissed");
-            }
-            Op::Trigger(tenant) => {
-                match admin.trigger(&self.lease(tenant), self.name(tenant), "why").await {
-                    Ok(request) => {
-                        self.stage(|it| it.facts.requests.push((tenant, request.work_key, false)))
-                    }
-                    Err(error) => assert_eq!(error.kind(), ErrorKind::Config, "{error}"),
-                }
-            }
-            Op::Rerun(tenant, nth) => {
-                let key = self.stage(|Stage { facts, .. }| {
-                    let runs = facts.runs.iter().filter(|it| it.tenant == tenant).map(|it| &it.key);
-                    let listed = facts.ever_listed.iter().filter(|it| it.tenant == tenant);
-                    let keys = runs
-                        .filter(|it| !it.starts_with("request/"))
-                        .chain(listed.map(|it| &it.key));
-                    std::collections::BTreeSet::from_iter(keys).into_iter().nth_back(nth).cloned()
-                });
-                self.rerun(tenant, &key.unwrap_or_default()).await;
-            }
-            Op::RerunHour(tenant, hours) => {
-                let hour = jiff::Timestamp::from_second(now - i64::from(hours) * 3600).unwrap();
-                self.rerun(tenant, &hour.to_string()[..13]).await;
-            }
-            Op::Dismiss(tenant, nth) => {
-                self.observe().await?;
-                let listed = self.stage(|it| it.facts.listed.clone());
-                let singles = listed.into_iter().filter(|it| it.tenant == tenant && it.count == 1);
-                if let Some(row) = singles.into_iter().nth(nth) {
-                    admin.dismiss(&self.lease(tenant), None, Some(&row.key), "why").await.unwrap();
-                    self.note_dismissed(vec![row]).await?;
-                }
-            }
-            Op::Retire(tenant) => {
-                admin.retire(&self.lease(tenant), None, "why").await.unwrap();
-                self.stage(|it| it.facts.excuses.push((tenant, (0, now))));
-            }
-            Op::Prune => self.fence_of(0).prune().await.unwrap(),
-            Op::Rename(name) => self.stage(|it| it.next_name = name),
-            Op::RetireFormerNames => {
-                for tenant in 0..TENANTS {
-                    self.retire_former_names(tenant).await;
-                }
-            }
+            Op::Return(tenant) => self.stage(|it| {
+                it.lists.iter_mut().for_each(|list| list[tenant] = true);
+                it.starts[tenant] = Some(UNIX_EPOCH + Duration::from_secs(now.cast_unsigned()));
+                it.facts.excuses.push((tenant, (0, now)));
+                it.facts.starts.push((tenant, now));
+            }),
+            _ => return self.operate(op).await,
         }
         Ok(())
     }
 
-    /// Returns the number of units. Running work stays listed, and a crashed run looks alive until
-    /// its lease expires.
-    async fn note_dismissed(&self, mut rows: Vec<Listed>) -> Result<u64, String> {
-        let (listed, since) = (self.list().await, self.now() - TTL.as_secs().cast_signed());
-        let runs = self.stage(|it| it.facts.runs.clone());
-        for Listed { tenant, key, .. } in rows.extract_if(.., |row| listed.contains(row)) {
-            let mut crashed = runs.iter().filter(|it| it.end == End::Crashes && it.at >= since);
-            ensure!(
-                crashed.any(|it| it.tenant == tenant && it.key == key),
-                "{key} is still listed"
-            );
-        }
-        let units = rows.iter().map(|it| it.count).sum();
-        self.stage(|it| it.facts.dismissed.extend(rows));
-        Ok(units)
-    }
-
-    /// Returns whether the request is accepted.
-    async fn rerun(&self, tenant: usize, text: &str) -> bool {
-        match self.admin().rerun(&self.lease(tenant), self.name(tenant), text, "why").await {
-            Ok(request) => self.stage(|Stage { facts, .. }| {
-                let repeats = facts.is_done(tenant, &request.work_key);
-                facts.requests.push((tenant, request.work_key, repeats));
-                true
-            }),
-            Err(error) if error.kind() == ErrorKind::Config => false,
-            Err(error) => panic!("{error}"),
-        }
-    }
-
-    async fn list(&self) -> Vec<Listed> {
+    pub async fn list(&self) -> Vec<Listed> {
         let page = self.admin().unfinished(&UnfinishedQuery::new().limit(1000)).await.unwrap();
         Vec::from_iter(page.work.into_iter().map(|it| Listed {
             tenant: it.lease.rsplit(':').next().unwrap().parse().unwrap(),
-            period: (seconds(it.period_start.unwrap()), seconds(it.period_end.unwrap())),
+            period:
+                it.period_start.map(seconds).zip(it.period_end.map(seconds)).unwrap_or_default(),
+            cause: format!("{} after {}", it.cause, it.attempts),
             key: it.work_key,
             count: it.count,
         }))
     }
 
     /// Reads the list and the health, and checks all that is known so far.
-    async fn observe(&self) -> Result<(), String> {
+    pub async fn observe(&self) -> Result<(), String> {
         let listed = self.list().await;
         let owing = self.stage(|Stage { facts, setup, .. }| {
             let new = Vec::from_iter(listed.iter().filter(|it| !facts.ever_listed.contains(it)));
             facts.ever_listed.extend(new.into_iter().cloned());
             facts.listed = listed;
-            let owing = (0..TENANTS).filter(|tenant| setup.is_required() && facts.owes(*tenant));
+            let is_required = setup.is_required() || setup.has_steps;
+            let owing = (0..TENANTS).filter(|tenant| is_required && facts.owes(*tenant));
             facts.check(*setup).map(|()| Vec::from_iter(owing))
         })?;
-        for tenant in owing {
+        for tenant in 0..TENANTS {
             let report = self.admin().lease(&self.lease(tenant)).await.unwrap().unwrap();
-            ensure!(report.health < Health::Paused, "work is owed, but the status is {report:#?}");
+            let is_true = report.health < Health::Paused || !owing.contains(&tenant);
+            ensure!(is_true, "work is owed, but the status is {report:#?}");
+            self.stage(|it| it.facts.health[tenant] = Some(report.health));
         }
         Ok(())
     }
 
     /// Steps a replica until its requests are carried out, or a run hangs.
     async fn work(&mut self, replica: usize, end: End) {
-        self.stage(|it| it.end = end);
-        self.deploy_names(replica).await;
+        self.stage(|it| {
+            it.end = end;
+            // `retire --job` leaves a gap only if the job returns under that name.
+            for (tenant, name, at) in &it.retired_names {
+                if it.lists[replica][*tenant] && it.names[replica] == *name {
+                    it.facts.excuses.push((*tenant, (0, *at)));
+                }
+            }
+        });
+        self.declare_rename(replica).await;
         let mut scheduler = self.schedulers[replica].take().unwrap_or_else(|| self.start(replica));
         let steps = async {
             for _ in 0..5 {
-                let requests = self.db.int("SELECT count(*) FROM fenced_job_requests").await;
+                let requests = self.db.int(REQUESTS).await;
                 scheduler.step().await;
                 if requests == 0 {
                     break;
@@ -398,6 +332,7 @@ impl<D: Settable> World<D> {
             () = within("a replica works", steps) => false,
             () = self.hangs.notified() => true,
         };
+        self.stage(|it| it.facts.is_incomparable |= hangs);
         let fence = self.fence_of(replica).clone();
         match end {
             _ if !hangs => self.schedulers[replica] = Some(scheduler),

@@ -1,5 +1,5 @@
-//! A tenant leaves and returns while its job is renamed. It must be billed like a second tenant
-//! with the same history, whose job keeps its name.
+//! A tenant leaves and returns while its job is renamed. `billed` compares it with a second
+//! tenant that has the same history, and whose job keeps its name.
 
 use std::{
     future::ready,
@@ -11,11 +11,16 @@ use fence_runtime::{Stepped, Work, admin::Selector};
 use fence_tests::{conformance, jobs::job, stepper::within};
 
 use self::Op::*;
-use crate::{checker::show, clock::Settable, service::Service, world::seconds};
+use super::{at, deploy, nightly, units};
+use crate::{
+    checker::show,
+    clock::Settable,
+    service::{DAY, Service, lease},
+    world::seconds,
+};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     an_absence_outlasts_renames_and_an_edit,
-    renames_change_no_bill,
     a_tenant_returns_in_another_zone,
     a_name_that_left_earlier_does_not_undo_a_retirement,
     a_rejected_name_is_retired,
@@ -26,6 +31,10 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     another_job_does_not_take_over_an_absence,
     retiring_two_former_names_closes_no_period,
     a_former_name_that_is_not_retired_does_not_undo_a_retirement,
+    a_tenant_returns_after_its_name_was_retired_and_an_edit,
+    a_retired_job_stays_retired,
+    an_absence_ends_with_the_new_names_rejection,
+    another_jobs_success_does_not_end_an_absence,
 }
 
 const NAMES: [&str; 3] = ["old", "new", "d'été 100%"];
@@ -108,13 +117,12 @@ async fn billed<D: Settable>(db: D, ops: &[Op]) -> Vec<String> {
             Edit(hour) => now.hour = hour,
             Rename(name) => {
                 former.push(std::mem::replace(&mut now.name, name));
-                service.fence = service.db.builder(service.pool.clone()).build().await.unwrap();
+                service.restart().await;
                 replica = start(&service, &deployed, &bills);
             }
             RetireFormerNames => {
                 for name in former.drain(..).filter(|name| *name != now.name) {
-                    let selector = Selector::all().job(name);
-                    service.admin.retire_selected(&selector, "renamed", |_| ()).await.unwrap();
+                    service.retire_name(name).await;
                 }
             }
             RetireLease | RetireJob => {
@@ -137,34 +145,6 @@ async fn billed<D: Settable>(db: D, ops: &[Op]) -> Vec<String> {
         .map(|lease| Vec::from_iter(bills.iter().filter(|it| it.0 == lease).map(|it| &it.1)));
     assert_eq!(renamed, control, "after {ops:?}");
     renamed.into_iter().skip(1).cloned().collect()
-}
-
-/// No deploy changes both the name and the schedule.
-async fn renames_change_no_bill<D: Settable>(db: D) {
-    let mut rng = fence_tests::seeded_rng();
-    for _ in 0..fence_tests::rounds().div_ceil(4) {
-        let (mut ops, retires_at_once) = (Vec::new(), rng.bool());
-        for _ in 0..rng.u8(5..16) {
-            ops.extend(match rng.u8(..17) {
-                0..3 => vec![Leave],
-                3..5 => vec![Return],
-                5..9 if retires_at_once => {
-                    vec![Rename(rng.choice(NAMES).unwrap()), RetireFormerNames]
-                }
-                5..9 => vec![Rename(rng.choice(NAMES).unwrap())],
-                9..12 => vec![Wait(rng.choice([40, 1400, 2880]).unwrap())],
-                12 => vec![RetireFormerNames],
-                13 if retires_at_once => vec![RetireLease, Wait(rng.u64(1..3) * 40), Leave],
-                // A name that is not retired never leaves, so it would list an absence as owed.
-                13 => vec![Return, RetireLease, Wait(rng.u64(1..3) * 40), Leave],
-                14 => vec![Return, RetireFormerNames, Leave, RetireJob],
-                15 => vec![Edit(rng.choice([2, 3, 15]).unwrap())],
-                _ => vec![Zone(rng.choice(["UTC", "Europe/Berlin"]).unwrap())],
-            });
-        }
-        ops.extend([Wait(1440), Return, Wait(2880)]);
-        assert!(!billed(db.another().await, &ops).await.is_empty(), "{ops:?}");
-    }
 }
 
 async fn an_absence_outlasts_renames_and_an_edit<D: Settable>(db: D) {
@@ -230,4 +210,62 @@ async fn another_job_does_not_take_over_an_absence<D: Settable>(db: D) {
         within("the replica works", replica.step()).await;
     }
     assert_eq!(service.billed(), ["03-22 03:00..03-23 03:00"]);
+}
+
+/// No tenant stays, so only `renamed_from` shows that the names are one job.
+async fn a_tenant_returns_after_its_name_was_retired_and_an_edit<D: Settable>(db: D) {
+    let mut service = Service::new(db).await;
+    for hours in [0, 2] {
+        deploy(&mut service, hours, at("bill", 2)).await;
+    }
+    assert_eq!(service.retire_name("bill").await, 1);
+    for hours in [48, 13] {
+        deploy(&mut service, hours, at("charge", 15).renamed_from("bill")).await;
+    }
+    let ends = ["03-19 02", "03-20 02", "03-21 02", "03-22 02", "03-22 15"];
+    let periods = Vec::from_iter(ends.windows(2).map(|it| format!("{}:00..{}:00", it[0], it[1])));
+    assert_eq!((service.billed(), units(&service).await), (periods, 0));
+}
+
+async fn a_retired_job_stays_retired<D: Settable>(db: D) {
+    // It returns under the new name, or shortly before the rename.
+    for returns in ["new", "old"] {
+        let mut service = Service::new(db.another().await).await;
+        deploy(&mut service, 0, nightly("old")).await;
+        deploy(&mut service, 24, nightly("old")).await;
+        service.wait(DAY).await;
+        service.admin.retire(&lease(), None, "the tenant has left").await.unwrap();
+        for (days, name) in [(4, returns), (0, "new"), (1, "new")] {
+            deploy(&mut service, 24 * days, nightly(name)).await;
+        }
+        assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-25 02:00..03-26 02:00"]);
+        service.admin.rerun(&lease(), Some("new"), "2027-03-21", "it was due").await.unwrap();
+        deploy(&mut service, 0, nightly("new")).await;
+        assert_eq!(service.billed(), ["03-20 02:00..03-21 02:00"]);
+        assert_eq!(units(&service).await, 0);
+    }
+}
+
+async fn an_absence_ends_with_the_new_names_rejection<D: Settable>(db: D) {
+    let mut service = Service::new(db).await;
+    deploy(&mut service, 0, nightly("old")).await;
+    deploy(&mut service, 24, nightly("old")).await;
+    service.admin.retire(&lease(), None, "the tenant has left").await.unwrap();
+    service.wait(DAY * 5).await;
+    service
+        .work(&Work::cron("0 2 * * *", "Nowhere").catch_up(1).name("new").renamed_from("old"))
+        .await;
+    deploy(&mut service, 24, nightly("new")).await;
+    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-25 02:00..03-26 02:00"]);
+    assert_eq!(units(&service).await, 0);
+}
+
+async fn another_jobs_success_does_not_end_an_absence<D: Settable>(db: D) {
+    let mut service = Service::new(db).await;
+    deploy(&mut service, 0, at("old", 2)).await;
+    service.admin.retire(&lease(), None, "it is removed").await.unwrap();
+    for (hours, name, hour) in [(0, "other", 3), (6, "other", 3), (72, "new", 2)] {
+        deploy(&mut service, hours, at(name, hour)).await;
+    }
+    assert_eq!(service.billed(), ["03-19 03:00..03-20 03:00"]);
 }
