@@ -52,8 +52,12 @@ mod rollback {
             if !self.ask(failed, (), |link, ()| Box::pin(handover::is_migrated(link))).await? {
                 return refuse("migration 8 is not applied");
             }
-            let since = match self.import_progress().await {
-                Ok(Progress { finished_at: Some(at), now, .. })
+            // An interrupted rollback may have dropped the new tables already.
+            if !self.ask(failed, (), |link, ()| Box::pin(handover::has_import(link))).await? {
+                return Ok(Vec::new());
+            }
+            let since = match self.import_progress().await? {
+                Progress { finished_at: Some(at), now, .. }
                     if now.saturating_sub(at) >= handover::ROLLBACK_WINDOW =>
                 {
                     return refuse(
@@ -61,45 +65,32 @@ mod rollback {
                          work whose completion records have been pruned since",
                     );
                 }
-                Ok(Progress { finished_at: Some(at), .. }) => at,
-                // Nothing has used the new tables, or an earlier rollback has already dropped them.
-                Ok(_) => return Ok(Vec::new()),
-                Err(error) if error.to_string().starts_with("there is no table") => {
-                    return Ok(Vec::new());
-                }
-                Err(error) => return Err(error),
+                Progress { finished_at: Some(at), .. } => at,
+                // Nothing has used the new tables.
+                _ => return Ok(Vec::new()),
             };
             let changes =
                 self.ask(failed, since, |link, since| Box::pin(handover::changes(link, *since)));
             let mut losses = Vec::new();
             for (what, job, count) in changes.await? {
-                let job = quoted(&job, 100);
-                losses.push(match &*what {
-                    "edited" => format!(
-                        "job {job}: the schedule edit on {count} leases; its \
-                     periods can overlap"
-                    ),
-                    "renamed" => format!(
-                        "job {job}: its link to another name on {count} leases; \
-                     its periods can overlap"
-                    ),
-                    "retired" => format!("job {job}: its retirement on {count} leases"),
-                    "dismissed" => format!(
-                        "job {job}: the dismissal of {count} rows of work, \
-                     which can run again"
-                    ),
-                    "requested" => format!("job {job}: {count} pending requests"),
-                    "attempted" => format!(
-                        "job {job}: the attempts at {count} units of required \
-                     work that is not done"
-                    ),
-                    _ => {
-                        return refuse(&format!(
-                            "job {job} is running. Stop every replica of this \
-                        release first"
-                        ));
+                let (job, overlap) = (quoted(&job, 100), "its periods can overlap");
+                let loss = match &*what {
+                    "edited" => format!("the schedule edit on {count} leases; {overlap}"),
+                    "renamed" => format!("its link to another name on {count} leases; {overlap}"),
+                    "retired" => format!("its retirement on {count} leases"),
+                    "dismissed" => {
+                        format!("the dismissal of {count} rows of work, which can run again")
                     }
-                });
+                    "requested" => format!("{count} pending requests"),
+                    "attempted" => {
+                        format!("the attempts at {count} units of required work that is not done")
+                    }
+                    _ => {
+                        let stop = "Stop every replica of this release first";
+                        return refuse(&format!("job {job} is running. {stop}"));
+                    }
+                };
+                losses.push(format!("job {job}: {loss}"));
             }
             Ok(losses)
         }

@@ -105,10 +105,11 @@ impl Snapshot {
         self.paused_name.is_some() || self.lease.as_ref().is_some_and(|it| it.is_paused)
     }
 
-    /// The expiry of the lease of the row's attempt, if that attempt has not ended.
+    /// The expiry of the lease of the row's attempt, if that attempt has not ended. Work that `run`
+    /// starts after a dismissal keeps that state.
     fn expiry(&self, row: &WorkRow) -> Option<i64> {
         let lease = self.lease.as_ref().filter(|it| Some(&it.owner) == row.owner_token.as_ref())?;
-        (row.state == WorkState::Running).then_some(lease.until)
+        matches!(row.state, WorkState::Running | WorkState::Dismissed).then_some(lease.until)
     }
 
     /// The row's attempt has not ended, and no takeover has ruled out an open transaction of it.

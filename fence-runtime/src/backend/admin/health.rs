@@ -233,8 +233,9 @@ pub(super) struct Work {
 pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
     let &Clock { now, overdue_before: late, hung_before, .. } = clock;
     let (until, is_paused) = (P::micros("l.leased_until"), is_paused::<P>(tables, clock, "w"));
-    let has_lease =
-        format!("w.state = 'running' AND w.owner_token = l.owner_token AND {until} > 0");
+    let has_lease = format!(
+        "w.state IN ('running', 'dismissed') AND w.owner_token = l.owner_token AND {until} > 0"
+    );
     let is_running = format!("(({has_lease} AND {until} > {now}) IS TRUE)");
     let is_waiting = format!("(w.state IN ('waiting', 'running') AND NOT {is_running})");
     let is_retired = format!("(({IS_RETIRED}) IS TRUE)");
@@ -288,8 +289,8 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
     );
     let health = format!(
         "CASE WHEN w.retry_at IS NULL THEN {} \
-         WHEN w.required = 0 AND {is_retired} THEN CASE WHEN {is_running} THEN {RUNNING} \
-         ELSE {OK} END \
+         WHEN w.required = 0 AND {is_retired} \
+            THEN CASE WHEN {is_running} THEN {RUNNING} ELSE {OK} END \
          WHEN w.cause = 'not_retried' AND w.required = 1 THEN {OVERDUE} \
          WHEN w.cause IN ('given_up', 'too_late') OR w.cause IS NOT NULL AND w.required = 1 \
             OR {is_exhausted} AND (w.required = 1 OR w.kind <> 'extra') THEN {GIVEN_UP} \

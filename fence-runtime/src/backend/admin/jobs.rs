@@ -132,8 +132,8 @@ fn notable<P: Sql>(
     );
     let Work { is_listed, is_overdue, retry_at, health, .. } = health::of_work::<P>(tables, clock);
     let work = format!(
-        "SELECT w.lease_name, w.job, {health}, {}, {}, CASE WHEN {is_listed} THEN w.units \
-         ELSE 0 END, \
+        "SELECT w.lease_name, w.job, {health}, {}, {}, \
+            CASE WHEN {is_listed} THEN w.units ELSE 0 END, \
             CASE WHEN w.ordinal IS NOT NULL AND NOT {IS_RETIRED} THEN {retry_at} END \
          FROM {} WHERE {} AND {}",
         has_pause("w"),

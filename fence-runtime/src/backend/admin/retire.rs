@@ -114,10 +114,9 @@ pub(crate) fn retire<P: Sql>(
                     ELSE 'retired' END, \
                     state = CASE WHEN required = 1 THEN 'unfinished' ELSE 'dropped' END \
                  WHERE lease_name IN ({leases}) AND state IN ('waiting', 'running', 'dropped') \
-                    AND {is_idle} AND (lease_name, schedule_id) IN (SELECT s.lease_name, \
-                    s.schedule_id \
-                        FROM {schedules} s WHERE s.lease_name IN ({leases}) \
-                        AND s.version = {version})"
+                    AND {is_idle} AND (lease_name, schedule_id) IN ( \
+                        SELECT s.lease_name, s.schedule_id FROM {schedules} s \
+                        WHERE s.lease_name IN ({leases}) AND s.version = {version})"
             ))
             // The attempts stay, so work that has used them up does not run again.
             .and_text(format!(
@@ -149,29 +148,19 @@ impl Retirement<'_> {
             ", state = 'retired', state_since = {now}, retired_at = {now}, retired_name = {name}, \
              error = NULL, delay = NULL"
         );
-        List::from_iter([(false, &*retired), (true, "")].into_iter().filter_map(
-            |(is_spared, set)| {
-                let rows = self
-                    .schedules
-                    .iter()
-                    .filter(|it| self.spared.contains(&it.schedule_id) == is_spared);
-                let rows = Vec::from_iter(rows.map(
-                    |ScheduleRow { lease_name, schedule_id, version, .. }| {
-                        let lease = P::key(lease_name);
-                        format!(
-                            "lease_name = {lease} AND schedule_id = {schedule_id} \
-                    AND version = {version}"
-                        )
-                    },
-                ));
-                (!rows.is_empty()).then(|| {
-                    List::text(format!(
-                        "UPDATE {} SET version = {version}, updated_at = {now}{set} WHERE {}",
-                        tables.schedules(),
-                        any_of(rows.into_iter())
-                    ))
-                })
-            },
-        ))
+        let is_read = |row: &ScheduleRow| {
+            let (lease, id, version) = (P::key(&row.lease_name), row.schedule_id, row.version);
+            format!("lease_name = {lease} AND schedule_id = {id} AND version = {version}")
+        };
+        let (spared, others): (Vec<_>, Vec<_>) =
+            self.schedules.iter().partition(|it| self.spared.contains(&it.schedule_id));
+        let updates = [(others, &*retired), (spared, "")];
+        List::from_iter(updates.into_iter().filter(|it| !it.0.is_empty()).map(|(rows, set)| {
+            List::text(format!(
+                "UPDATE {} SET version = {version}, updated_at = {now}{set} WHERE {}",
+                tables.schedules(),
+                any_of(rows.into_iter().map(is_read))
+            ))
+        }))
     }
 }

@@ -277,8 +277,7 @@ statements! {
             WHERE state <> 'dismissed' AND required = 1 AND started_at > $since GROUP BY job
         UNION ALL SELECT 'running', w.job, COUNT(*) FROM {work} w
             JOIN {leases} l ON l.lease_name = w.lease_name AND l.owner_token = w.owner_token
-            WHERE w.state = 'running' AND w.started_at >= $since AND l.leased_until > {clock}
-            GROUP BY w.job
+            WHERE w.started_at >= $since AND l.leased_until > {clock} GROUP BY w.job
         ORDER BY 1, 2";
 }
 
@@ -315,4 +314,9 @@ pub(crate) async fn roll_back<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Resu
 #[cfg(feature = "migrate")]
 pub(crate) async fn is_migrated<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<bool> {
     P::has_column(link.conn, link.tables, "fenced_job_state", "revision_6").await
+}
+
+#[cfg(feature = "migrate")]
+pub(crate) async fn has_import<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<bool> {
+    P::has_column(link.conn, link.tables, IMPORT.name, "id").await
 }

@@ -15,7 +15,7 @@ statements! {
             w.next_due_at, {now}, {now} + $history
         FROM {leases} l, {work} w
         WHERE l.lease_name = $lease AND l.owner_token = $owner
-            AND w.lease_name = $lease AND w.work_key = $work_key \
+            AND w.lease_name = $lease AND w.work_key = $work_key
             AND w.owner_token = $owner{or_skip}";
 
     pub(super) LOG_SUCCESS = "
@@ -51,8 +51,8 @@ statements! {
         INSERT{ignore} INTO {history} (lease_name, fence_token, id, job, work_key, holder,
             outcome, detail, previous_at, due_at, next_at, started_at, ended_at, kept_until)
         SELECT lease_name, 0, $id, job, $key, $holder,
-            'skipped', $detail, $previous, $due, $next, updated_at, updated_at, updated_at + \
-            $history
+            'skipped', $detail, $previous, $due, $next, updated_at, updated_at,
+            updated_at + $history
         FROM {schedules}
         WHERE lease_name = $lease AND schedule_id = $saved_id AND version = $new_version{or_skip}";
 
@@ -60,12 +60,12 @@ statements! {
         INSERT{ignore} INTO {history} (lease_name, fence_token, id, job, work_key, attempt, holder,
             outcome, detail, previous_at, due_at, next_at, started_at, ended_at, kept_until)
         SELECT lease_name, 0, $id, job, CASE WHEN kind <> 'plain' THEN work_key END, $attempts,
-            COALESCE($holder, (SELECT {bytes l.holder} FROM {leases} l \
-            WHERE l.lease_name = $lease)),
+            COALESCE($holder,
+                (SELECT {bytes l.holder} FROM {leases} l WHERE l.lease_name = $lease)),
             'given_up', $detail, period_start, period_end, next_due_at,
             updated_at, updated_at, updated_at + $history
-        FROM {work} WHERE lease_name = $lease AND work_key = $key \
-        AND version = $new_version{or_skip}";
+        FROM {work}
+        WHERE lease_name = $lease AND work_key = $key AND version = $new_version{or_skip}";
 
     pub(super) LOG_CANCEL = "
         INSERT{ignore} INTO {history} (lease_name, fence_token, id, job, work_key, holder,

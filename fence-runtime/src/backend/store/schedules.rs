@@ -17,12 +17,12 @@ use crate::{
 /// otherwise NULL.
 pub(super) const IF_SAVED: &str = "
     CASE WHEN $saved_id IS NULL THEN $lease ELSE (SELECT s.lease_name FROM {schedules} s
-        WHERE s.lease_name = $lease AND s.schedule_id = $saved_id \
-        AND s.version = $new_version) END";
+        WHERE s.lease_name = $lease AND s.schedule_id = $saved_id AND s.version = $new_version)
+    END";
 
 statements! {
-    REGISTER = "INSERT{ignore} INTO {schedules} ({schedule_columns}) \
-        VALUES ({schedule_values}){or_skip}";
+    REGISTER = "
+        INSERT{ignore} INTO {schedules} ({schedule_columns}) VALUES ({schedule_values}){or_skip}";
 
     /// Stores a plan unless it is outdated. One that starts an attempt also needs `$owner` to have
     /// the lease, and its work not to be done. A run on time changes no other column.
@@ -54,8 +54,8 @@ statements! {
             on_track_at = {now}, overdue_at = CASE WHEN state <> 'active' THEN overdue_at END
         WHERE lease_name = $lease AND schedule_id = $schedule_id";
 
-    RENAME_WORK = "UPDATE {work} SET job = $job WHERE lease_name = {if_saved} \
-        AND schedule_id = $saved_id";
+    RENAME_WORK = "
+        UPDATE {work} SET job = $job WHERE lease_name = {if_saved} AND schedule_id = $saved_id";
 
     /// The corrected clock makes these occurrences due again.
     REOPEN_MISSED = "

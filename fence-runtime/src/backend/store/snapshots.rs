@@ -54,8 +54,8 @@ statements! {
         SELECT {p.*} FROM {spans} p WHERE p.lease_name = $lease AND p.schedule_id = $schedule_id
         ORDER BY p.ends_at";
 
-    READ_JOBS = "SELECT {s.*} FROM {schedules} s WHERE s.lease_name = $lease \
-        ORDER BY s.schedule_id";
+    READ_JOBS = "
+        SELECT {s.*} FROM {schedules} s WHERE s.lease_name = $lease ORDER BY s.schedule_id";
 
     READ_NAMES = "SELECT {n.*} FROM {names} n WHERE n.lease_name = $lease";
 
