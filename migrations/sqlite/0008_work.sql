@@ -6,27 +6,31 @@ CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_schedules (
     lease_name        TEXT NOT NULL,
     schedule_id       INTEGER NOT NULL, -- numbers the jobs of one lease, from 1
     job               TEXT NOT NULL, -- the name under which the job was last planned
-    -- `active`: a replica is expected to run it. `left`: it has left a scheduler's list. `retired`:
-    -- an operator has retired it. `rejected`: its options are invalid. `damaged`: its stored data
-    -- is invalid, and it runs only after an operator has retired it
+    -- `active`: a replica is expected to run it. `left`: a scheduler's list no longer has it, as
+    -- when a tenant is removed. Nothing becomes due meanwhile, and it catches up if it returns.
+    -- `retired`: an operator has retired it. `rejected`: its options are invalid. `damaged`: its
+    -- stored data is invalid; `fence retire` resets it, and a replica then starts it again
     state             TEXT NOT NULL,
-    state_since       INTEGER NOT NULL,
+    state_since       INTEGER NOT NULL, -- when `state` last changed
     error             TEXT, -- why it is rejected or damaged
-    delay             TEXT, -- why a due occurrence has not started, such as a shortage of slots
+    -- why a due occurrence has not started, such as the scheduler's limit on concurrent runs
+    delay             TEXT,
 
     -- The job's options.
 
-    -- the last valid one: `every 1d`, `30 2 * * * Europe/Berlin` or `continuous`
+    -- the last valid schedule, such as `every 1d`, `30 2 * * * Europe/Berlin` or `continuous`; null
+    -- if the job has always been rejected
     schedule          TEXT,
-    required          INTEGER NOT NULL, -- 1 if each period counts
+    required          INTEGER NOT NULL, -- 1 if each period must be done or dismissed
     allows_extra_runs INTEGER NOT NULL, -- 1 if a trigger may start a run while nothing is due
     -- how many occurrences before the latest one may still start
     catch_up          INTEGER NOT NULL,
-    max_attempts      INTEGER,
+    max_attempts      INTEGER, -- for each occurrence; null: no limit
     -- the option `starts`: nothing before it is due, and that time is not owed
     starts_at         INTEGER,
+    -- 0 if the job has no time limit, so that the status must report a very long run as hung
     has_max_runtime   INTEGER NOT NULL,
-    -- 0 if the service starts the job only with `run` or `repeat`
+    -- 1 if a scheduler runs the job; 0 if the service uses only `run` or `repeat`
     has_scheduler     INTEGER NOT NULL,
 
     -- How far the calendar has been turned into work. The next period starts at `assigned_until`.
@@ -34,42 +38,53 @@ CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_schedules (
     assigned_until    INTEGER, -- the end of the last period; null before the first
     last_key          TEXT, -- the work key of that period
     ordinal           INTEGER NOT NULL, -- the number of that period: see `fenced_job_work.ordinal`
-    -- the next occurrence. It has no work row yet, even if it is in the past
+    -- the next occurrence. It has no work row yet, even if it is in the past. Null for a continuous
+    -- job, and if the schedule has no further occurrence
     next_due_at       INTEGER,
-    -- where the first period starts that is not yet in `fenced_job_spans`
+    -- the start of the oldest period that is not yet saved in `fenced_job_spans`
     span_start        INTEGER,
-    span_first_due_at INTEGER, -- where that period ends
-    early_from        INTEGER, -- the start of the job's first `early` span
-    skipped_key       TEXT, -- the occurrence that was last skipped without an attempt
+    span_first_due_at INTEGER, -- the end of that period
+    -- the start of the job's first `early` span, which saves reading the spans until then
+    early_from        INTEGER,
+    -- for the status: the latest occurrence that got no attempt, as after downtime
+    skipped_key       TEXT,
 
     -- Limits on what becomes due.
 
-    registered_at     INTEGER, -- the job did not exist up to this time; null if that is unknown
-    -- since the last edit, occurrences up to this time are part of a later period
+    -- the job was added after this time, so no earlier occurrence is due; null if it continues from
+    -- the completion records of a release without these tables
+    registered_at     INTEGER,
+    -- after a change of `schedule`, occurrences up to this time get no run of their own. The next
+    -- period covers their time
     due_after         INTEGER,
-    retired_at        INTEGER, -- when an operator retired the job, until a replica brings it back
-    -- the name, if it was retired on all leases. Other names ignore that retirement
+    -- when an operator retired the job; null again once a replica has brought it back
+    retired_at        INTEGER,
+    -- if `retire --job NAME` retired it on all leases, that name. Operators do that after a rename,
+    -- so a job that returns under another name still catches up
     retired_name      TEXT,
-    resumed_at        INTEGER, -- when the job returned after that: the time in between is not owed
+    -- when it returned from retirement. The time from its last period until then is not owed
+    resumed_at        INTEGER,
 
-    -- During a deploy, replicas have different schedules.
+    -- During a deploy, old and new replicas overwrite each other's `schedule`.
 
-    -- since when the replica that made the latest edit has had its schedule
-    edited_at         INTEGER,
-    newer_schedule    TEXT, -- that schedule, while an older replica has replaced it with its own
+    edited_at         INTEGER, -- when the replica with the newest schedule started to use it
+    -- the newest schedule, while an older replica has overwritten `schedule`; otherwise null
+    newer_schedule    TEXT,
 
     -- Health.
 
     -- the latest success, unless the completion record of `last_key` is newer
     succeeded_at      INTEGER,
-    -- the latest success, (re)start, or occurrence that was given up or listed
+    -- lateness counts from here: the latest success, registration or return, or the latest
+    -- occurrence that was given up or listed as unfinished, which the status reports instead
     on_track_at       INTEGER NOT NULL,
-    -- since when the job is late although `next_due_at` has not come; null if it is on track
+    -- since when the job is late in another way than by a `next_due_at` in the past: two
+    -- occurrences after `on_track_at` had no success, or it is rejected or damaged. Otherwise null
     overdue_at        INTEGER,
 
-    -- a random number that every change replaces, which outdates earlier reads
+    -- a random number that every write replaces, to detect concurrent changes
     version           INTEGER NOT NULL,
-    updated_at        INTEGER NOT NULL,
+    updated_at        INTEGER NOT NULL, -- the time of that write
     PRIMARY KEY (lease_name, schedule_id),
     CHECK (state IN ('active', 'left', 'retired', 'rejected', 'damaged'))
 ) STRICT, WITHOUT ROWID;
@@ -79,109 +94,123 @@ CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_names (
     lease_name  TEXT NOT NULL,
     job         TEXT NOT NULL, -- the name
     schedule_id INTEGER NOT NULL, -- its row in `fenced_job_schedules`
-    is_shared   INTEGER NOT NULL, -- 1 if that row has other names too
-    bound_at    INTEGER NOT NULL,
+    is_shared   INTEGER NOT NULL, -- 1 if that row has several names, as after a rename
+    bound_at    INTEGER NOT NULL, -- when the name was bound to that row
     PRIMARY KEY (lease_name, job),
     -- finds the leases on which a job was renamed
     UNIQUE (is_shared, job, lease_name)
 ) STRICT, WITHOUT ROWID;
 
--- The past of a schedule's calendar, for reruns and clock corrections. A run that starts on time
--- writes none.
+-- The past of a schedule's calendar, for reruns and clock corrections. Rows are added after an
+-- edit, a gap or missed occurrences, but not by a run on time.
 CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_spans (
     lease_name   TEXT NOT NULL,
     schedule_id  INTEGER NOT NULL,
     -- `assigned`: consecutive periods of one schedule. `gap`: a time that is not owed, because of
-    -- `starts` or `retire`. `missed`: assigned periods of which none ran, which become due again if
-    -- the clock goes back to them. `early`: periods that were assigned while the clock was ahead,
-    -- and are passed over when their time comes
+    -- `starts` or `retire`. The other two serve a clock that was ahead and is corrected. `missed`:
+    -- assigned periods of which none ran; they become due again if the clock goes back to them.
+    -- `early`: periods that were assigned while the clock was ahead; they do not run again when
+    -- their time comes
     kind         TEXT NOT NULL,
-    starts_at    INTEGER NOT NULL,
-    ends_at      INTEGER NOT NULL,
-    schedule     TEXT, -- of an `assigned` span, unless it is no longer known
-    first_due_at INTEGER, -- where its first period ends
+    starts_at    INTEGER NOT NULL, -- inclusive
+    ends_at      INTEGER NOT NULL, -- exclusive
+    -- this and the next two describe an `assigned` span; null if they are no longer known
+    schedule     TEXT,
+    first_due_at INTEGER, -- the end of its first period
     last_key     TEXT, -- the work key of its last period
     PRIMARY KEY (lease_name, schedule_id, kind, ends_at),
     CHECK (kind IN ('assigned', 'gap', 'missed', 'early'))
 ) STRICT, WITHOUT ROWID;
 
 -- A row for each unit of work that is due and not done. The commit that completes the work deletes
--- it. This query shows the required work that is owed, and why:
+-- it. Dropped and dismissed work keeps its row for a while. This query shows the required work that
+-- is owed, and why:
 --
 --   SELECT lease_name, job, work_key, units, state, cause, outcome FROM fenced_job_work w
 --   WHERE required = 1 AND state <> 'dismissed' AND NOT EXISTS (SELECT 1 FROM fenced_job_done d
 --       WHERE d.lease_name = w.lease_name AND d.work_key = w.completion_key)
 --
--- `fence unfinished` lists the rows among these that have a `cause`. It adds those that no process
--- was there to mark: work whose last attempt was lost, and work without an active schedule whose
--- `retry_at` is longer ago than the grace period.
+-- `fence unfinished` lists the rows among these that have a `cause`. It also lists work that
+-- stopped without one being recorded: its last allowed attempt was lost, or it has no active
+-- schedule and its `retry_at` is longer ago than the grace period.
 CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_work (
     lease_name        TEXT NOT NULL,
-    work_key          TEXT NOT NULL, -- of a range, the first key
+    -- the unit's name within its lease. A range has the key of its first occurrence
+    work_key          TEXT NOT NULL,
     job               TEXT NOT NULL, -- the job's latest name
     -- `occurrence` of a schedule; `once` work; an `extra` run after a trigger; the attempts of a
     -- `continuous` job; or those of a `plain` job, which has no work key of its own
     kind              TEXT NOT NULL,
     -- the job's row in `fenced_job_schedules`; null for `once` and `plain`
     schedule_id       INTEGER,
-    -- `waiting` for an attempt. `running`: an attempt has started and not ended; it is lost unless
-    -- `owner_token` still holds the lease. `unfinished`: required, and no longer tried. `dropped`:
-    -- not required, and no longer tried. `dismissed`: closed by an operator
+    -- `waiting` for an attempt. `running`: an attempt has started and not reported its end; it is
+    -- lost unless `owner_token` still holds the lease. `unfinished`: required, and no longer tried.
+    -- `dropped`: not required, and no longer tried. `dismissed`: closed by an operator. A request
+    -- makes any of the last three `waiting` again. Dismissed work without steps can also be started
+    -- by `run`, and keeps its state then
     state             TEXT NOT NULL,
-    -- why fence stopped trying: `given_up`, `missed`, `too_late`, `retired` or `not_retried`. It
-    -- stays while the work is tried again, and required work with a cause is listed until it is
-    -- done or dismissed
+    -- why fence stopped trying; null if it has not. `given_up`: no attempt was left, or later
+    -- occurrences took its place. `missed`: they did so before its first attempt. `too_late`:
+    -- `start_within` had passed. `retired`: its job left or was retired. `not_retried`: it failed,
+    -- and nothing tried it again. The cause stays during a retry, so required work is listed until
+    -- it is done or dismissed
     cause             TEXT,
     required          INTEGER NOT NULL, -- 1 if the work must be done or dismissed
     has_steps         INTEGER NOT NULL, -- 1 if it may have records in `fenced_job_steps`
-    -- 1 if a scheduler has had it, and so could carry out a request
+    -- 1 if a scheduler has ever handled this work, and so could carry out a request
     has_scheduler     INTEGER NOT NULL,
     -- the work is done once `fenced_job_done` has this key, whatever this row says. It is
-    -- `work_key`, except in a rerun of work that was already done
+    -- `work_key`, except in a rerun of work that was already done, where it is `request/<id>`
     completion_key    TEXT NOT NULL,
-    retention         INTEGER, -- how long a dismissed row and its steps are kept; null: for ever
+    -- how long after `updated_at` a dismissed row and its steps are pruned; null: never
+    retention         INTEGER,
 
     -- The period of an occurrence, or the consecutive periods of a range of missed occurrences.
 
     schedule          TEXT, -- the schedule that made it due
     period_start      INTEGER,
     period_end        INTEGER,
-    -- when it became due: `period_end`, except in a range. A continuous job is due again after each
-    -- run that has not failed within a minute
+    -- when it first became due: the end of its first period, the time of a trigger, or the start of
+    -- a continuous job's current series of failures. Null for `once` and `plain`
     first_due_at      INTEGER,
-    next_due_at       INTEGER, -- the schedule's occurrence after `period_end`
-    previous_key      TEXT, -- the work key of the period before, for its local time
+    next_due_at       INTEGER, -- the schedule's occurrence after `period_end`; not a retry
+    -- the work key of the period before, from which the local time of `period_start` is read
+    previous_key      TEXT,
     last_key          TEXT, -- the work key of the period that ends at `period_end`
     units             INTEGER NOT NULL, -- the number of occurrences of a range; otherwise 1
-    -- numbers the job's periods. The schedule tries this one while its own `ordinal` is at most
-    -- `catch_up` higher. Null if only a request can start it
+    -- the number of its period. The schedule tries it while `fenced_job_schedules.ordinal` is at
+    -- most `catch_up` above this. Null if no schedule tries it, as for `once` work or a rerun
     ordinal           INTEGER,
 
-    -- Attempts. One that a shutdown or a newer generation interrupts is not counted.
+    -- Attempts. One that a shutdown or a newer release's `generation` interrupts is not counted.
 
-    attempts          INTEGER NOT NULL, -- including one that is running
-    forgiven_attempts INTEGER NOT NULL, -- those before the latest request
-    max_attempts      INTEGER, -- the limit on `attempts - forgiven_attempts` at the latest attempt
-    -- the delay after the latest attempt if it fails or is lost; null if no counted attempt
-    -- precedes the next one
+    attempts          INTEGER NOT NULL, -- all so far, including one that is running
+    -- those before the latest request, which restarts the count towards `max_attempts`
+    forgiven_attempts INTEGER NOT NULL,
+    -- the limit on `attempts - forgiven_attempts` that the latest attempt had; null if it had none
+    max_attempts      INTEGER,
+    -- the wait after the latest attempt if that fails or is lost; null if the next attempt need not
+    -- wait, as after an interruption or a request
     backoff           INTEGER,
-    -- when the next attempt is due; null if the row only numbers runs for the history
+    -- when the next attempt is due if the row is or becomes `waiting`. Null if the job is not
+    -- retried, and the row only counts its runs for the history
     retry_at          INTEGER,
-    owner_token       TEXT, -- of the latest attempt
+    owner_token       TEXT, -- of the latest attempt; compare it with the one in `fenced_job_leases`
     started_at        INTEGER, -- when that attempt started
-    outcome           TEXT, -- how it ended, such as `failed: …`; null while it runs
+    -- how it ended, such as `failed: …`, `lost` or `dropped`; null until that is stored
+    outcome           TEXT,
 
-    -- An operator's request, which a scheduler carries out. The other three describe the latest
-    -- one.
+    -- An operator's request, which a scheduler carries out. Its kind, reason and time stay after it
+    -- has ended.
 
-    request_id        TEXT, -- null unless a request is pending
+    request_id        TEXT, -- null unless a request is pending or running
     request_kind      TEXT, -- `trigger`, `rerun` or `retry`
-    request_reason    TEXT,
+    request_reason    TEXT, -- the operator's note
     requested_at      INTEGER,
 
-    -- a random number that every change replaces, which outdates earlier reads
+    -- a random number that every write replaces, to detect concurrent changes
     version           INTEGER NOT NULL,
-    -- when it was last added, attempted, passed over or dismissed
+    -- when the row was added, an attempt started or ended, or the work was closed
     updated_at        INTEGER NOT NULL,
     PRIMARY KEY (lease_name, work_key),
     UNIQUE (request_id),
