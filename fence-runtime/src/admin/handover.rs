@@ -74,16 +74,18 @@ mod rollback {
             let mut losses = Vec::new();
             for (what, job, count) in changes.await? {
                 let (job, overlap) = (quoted(&job, 100), "its periods can overlap");
+                let n = |noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+                let (leases, units) = (n("lease"), n("unit"));
                 let loss = match &*what {
-                    "edited" => format!("the schedule edit on {count} leases; {overlap}"),
-                    "renamed" => format!("its link to another name on {count} leases; {overlap}"),
-                    "retired" => format!("its retirement on {count} leases"),
+                    "edited" => format!("the schedule edit on {leases}; {overlap}"),
+                    "renamed" => format!("its link to another name on {leases}; {overlap}"),
+                    "retired" => format!("its retirement on {leases}"),
                     "dismissed" => {
-                        format!("the dismissal of {count} rows of work, which can run again")
+                        format!("the dismissal of {} of work, which can run again", n("row"))
                     }
-                    "requested" => format!("{count} pending requests"),
+                    "requested" => n("pending request"),
                     "attempted" => {
-                        format!("the attempts at {count} units of required work that is not done")
+                        format!("the attempts at {units} of required work that is not done")
                     }
                     _ => {
                         let stop = "Stop every replica of this release first";

@@ -11,7 +11,7 @@ use crate::{
         steps::StepRow,
     },
     model::run_end::outcome::SUCCEEDED,
-    plan::rows::{ScheduleRow, WorkKind, WorkRow, WorkState},
+    plan::rows::{ScheduleRow, WorkKind, WorkRow},
 };
 
 /// The rows of a lease.
@@ -118,6 +118,11 @@ impl Jobs {
             job.next_due_at.is_some_and(|at| at <= clock.now) || all.clone().any(is_latest);
         let requests = self.requests.iter().filter(|it| it.schedule_id == Some(job.schedule_id));
         let attempt = latest.map(|it| self.of_work(it, is_held));
+        // The latest occurrence has run if it has left no work row, and was not skipped.
+        let done_key = job
+            .last_key
+            .clone()
+            .filter(|_| !all.clone().any(is_latest) && job.last_key != job.skipped_key);
         let is_running = attempt.as_ref().is_some_and(|it| it.running);
         JobStatus {
             job: job.job.clone(),
@@ -133,11 +138,7 @@ impl Jobs {
             retired: job.is_retired(),
             running: is_running,
             next_run: next_run.filter(|_| has_periods).map(at),
-            work_key: attempt
-                .as_ref()
-                .map_or(job.last_key.clone().filter(|_| !is_due_unstarted(&own)), |it| {
-                    it.work_key.clone()
-                }),
+            work_key: attempt.as_ref().map_or(done_key, |it| it.work_key.clone()),
             attempts: attempt.as_ref().map_or(0, |it| it.attempts),
             max_attempts: attempt
                 .as_ref()
@@ -156,11 +157,6 @@ impl Jobs {
             requests: requests.map(Request::read).collect(),
         }
     }
-}
-
-/// Whether an occurrence waits for its first attempt, so that `last_key` is not that of the latest.
-fn is_due_unstarted(work: &[&ShownWork]) -> bool {
-    work.iter().any(|it| it.work.row.ordinal.is_some() && it.work.row.state == WorkState::Waiting)
 }
 
 fn not_started(is_held: bool) -> &'static str {

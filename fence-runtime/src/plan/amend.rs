@@ -75,7 +75,7 @@ fn reject(calendar: &mut Calendar<'_>, job: &str, error: &str, is_required: bool
         // The replica's list may be outdated, so an operator's retirement is kept for `leave`.
         let retired_at = calendar.row.retired_at;
         calendar.row.job = job.to_owned();
-        calendar.revive(calendar.now);
+        calendar.row.revive(calendar.now, calendar.now);
         calendar.row.retired_at = retired_at.filter(|_| calendar.row.resumed_at >= retired_at);
     }
     let (row, now) = (&mut calendar.row, calendar.now);

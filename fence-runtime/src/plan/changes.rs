@@ -70,6 +70,12 @@ pub(crate) fn exhausted(row: &WorkRow) -> String {
 }
 
 impl ScheduleChange {
+    /// Changes only the row itself.
+    pub(super) fn of_row(read: ScheduleRow, row: ScheduleRow) -> Self {
+        let (removed_spans, added_spans) = (Vec::new(), Vec::new());
+        Self { read: Some(read), row, removed_spans, added_spans, reopened: None }
+    }
+
     /// Whether more changes than the columns that a run on time moves.
     pub(crate) fn is_revision(&self) -> bool {
         let Some(read) = &self.read else { return false };

@@ -32,7 +32,7 @@ pub(crate) fn plan_continuous(snapshot: &Snapshot, rules: Rules<'_>) -> Plan {
         return Step::Fail(Error::new(ErrorKind::Config, message)).into();
     }
     let is_registration = calendar.is_registration(CONTINUOUS);
-    calendar.revive(now);
+    calendar.row.revive(now, now);
     calendar.close_span();
     let job = &mut calendar.row;
     (job.schedule, job.next_due_at) = (Some(CONTINUOUS.to_owned()), None);

@@ -29,8 +29,11 @@ impl Calendar<'_> {
     /// Makes this the job's schedule. The replica has had it since `listed_at`.
     pub(super) fn switch_to(&mut self, schedule: &Schedule, listed_at: i64, window: usize) {
         let (row, text) = (&mut self.row, Some(schedule.text()));
-        let is_outdated = row.newer_schedule.as_deref() != text
-            && row.edited_at.is_some_and(|at| listed_at < at && at <= self.now);
+        let is_restored = row.newer_schedule.as_deref() == text;
+        // The edit is then as old as when another replica first made it.
+        let listed_at = row.edited_at.filter(|_| is_restored).unwrap_or(listed_at).min(listed_at);
+        let is_outdated =
+            !is_restored && row.edited_at.is_some_and(|at| listed_at < at && at <= self.now);
         row.newer_schedule.take_if(|_| !is_outdated);
         if row.schedule.as_deref() == text {
             return;

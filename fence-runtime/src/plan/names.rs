@@ -1,8 +1,8 @@
 //! Binds a job's name to a schedule row. All names of a row are one job from then on.
 
 use super::{
-    changes::Changes,
-    rows::{NameRow, ScheduleRow},
+    changes::{Changes, ScheduleChange},
+    rows::{JobState, NameRow, ScheduleRow},
     rules::Rules,
     snapshot::{Details, Snapshot},
 };
@@ -82,8 +82,14 @@ pub(super) fn bind(
     // The job's other names are bound too, so that their pauses and a rollback find this row.
     let names = (of.name.is_none() || joined.is_some()).then_some(job).into_iter().chain(unbound);
     changes.names = names.map(|name| of.name_row(name, id, is_shared)).collect();
-    if joined.is_some() {
+    if let Some(joined) = joined {
         changes.placeholder = of.name.as_ref().map(|it| it.schedule_id);
+        // The job has been back since its rejection under this name.
+        if own.state == JobState::Rejected && joined.is_retired() {
+            let mut row = ScheduleRow { job: job.to_owned(), ..joined.clone() };
+            row.revive(own.state_since, own.state_since);
+            changes.schedule = Some(ScheduleChange::of_row(joined.clone(), row));
+        }
         return Binding::Joined;
     }
     let lacking = others.iter().find(|row| row.required && row.schedule.is_some());

@@ -105,24 +105,25 @@ impl Calendar<'_> {
                     || stored.early_from.is_some_and(|from| from < self.now)
             })
     }
+}
 
+impl ScheduleRow {
     /// Monitors the job again. After an operator's `retire`, nothing before `time` is owed.
-    pub(super) fn revive(&mut self, time: i64) {
-        let row = &mut self.row;
-        if row.is_retired() {
-            row.on_track_at = self.now;
+    pub(super) fn revive(&mut self, time: i64, now: i64) {
+        if self.is_retired() {
+            self.on_track_at = now;
             // Retiring a name on all leases is what follows a rename, and leaves no gap.
-            if row.retired_name.as_ref().is_some_and(|name| *name != row.job) {
-                row.retired_at = None;
+            if self.retired_name.as_ref().is_some_and(|name| *name != self.job) {
+                self.retired_at = None;
             }
-            if row.retired_at.is_some() {
-                row.resumed_at = Some(time.min(self.now + 1));
+            if self.retired_at.is_some() {
+                self.resumed_at = Some(time.min(now + 1));
             }
             // A replica that had the job before its retirement may only have an outdated list.
-            row.retired_at.take_if(|at| *at < time);
-            row.retired_name.take_if(|_| row.retired_at.is_none());
+            self.retired_at.take_if(|at| *at < time);
+            self.retired_name.take_if(|_| self.retired_at.is_none());
         }
-        row.set_state(JobState::Active, None, self.now);
+        self.set_state(JobState::Active, None, now);
     }
 }
 
@@ -146,7 +147,7 @@ fn advance(calendar: &mut Calendar<'_>, rules: Rules<'_>, schedule: &Schedule) {
     let next = untried.filter_map(|it| it.period_end).max();
     let next = next.or_else(|| Some(row.first_unassigned(schedule)?.at));
     let next = next.filter(|at| is_time(*at) && schedule.after(*at).is_none_or(|it| it.at > now));
-    calendar.revive(rules.listed_at.unwrap_or(next.unwrap_or(i64::MAX).min(start + 1)));
+    row.revive(rules.listed_at.unwrap_or(next.unwrap_or(i64::MAX).min(start + 1)), now);
     calendar.switch_to(schedule, rules.listed_at.map_or(now, |at| at.min(now)), window);
 
     let row = &calendar.row;

@@ -114,6 +114,12 @@ statements! {
         DELETE FROM {work}
         WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner";
 
+    /// A continuous job is never done. Its success ends a series of failures.
+    END_CONTINUOUS = "
+        UPDATE {work} SET version = $new_version, updated_at = {now}, state = 'waiting',
+            outcome = 'succeeded', attempts = 0, backoff = NULL, retry_at = {now}
+        WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner";
+
     /// A success of the job makes up for this given-up work. A later plan removes the row.
     MAKE_UP = "
         UPDATE {work} SET version = $new_version, cause = NULL
@@ -259,8 +265,8 @@ pub(super) fn succeed(id: &Identity) -> List {
     List::from_iter(id.attempt.iter().chain(id.attempt_for_steps()).map(|attempt| {
         let values =
             values!(..of_run(&id.claim(), attempt), token: id.token, outcome: Note(SUCCEEDED));
-        // A continuous job is never done.
-        let end = if attempt.row().kind == WorkKind::Continuous { INTERRUPT } else { COMPLETE };
+        let is_continuous = attempt.row().kind == WorkKind::Continuous;
+        let end = if is_continuous { END_CONTINUOUS } else { COMPLETE };
         let make_up = |key: &String| List::of(&[MAKE_UP], &values!(..values, work_key: key));
         List::default()
             .and_if(attempt.start.is_behind, &[BACK_ON_TRACK], &values)
@@ -283,7 +289,7 @@ pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
         ended_request: row.request_id.as_ref().filter(|_| !row.is_only_requested()),
     );
     let list = match (end.map(RunEnd::verdict), row.kind) {
-        (Some(Verdict::Succeeded), WorkKind::Continuous) => List::of(&[INTERRUPT], &values),
+        (Some(Verdict::Succeeded), WorkKind::Continuous) => List::of(&[END_CONTINUOUS], &values),
         (Some(Verdict::Succeeded), _) => List::of(&[COMPLETE_BY_RELEASE], &values),
         (Some(Verdict::Interrupted) | None, _) => List::of(&[INTERRUPT], &values),
         // The next plan gives it up, once no transaction of this run can commit any more.

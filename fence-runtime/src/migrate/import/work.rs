@@ -11,7 +11,7 @@ use crate::{
     backend::handover::{OldRequest, OldState},
     model::{
         period::Times,
-        run_end::outcome::SUCCEEDED,
+        run_end::outcome::{LOST, SUCCEEDED},
         status_names::{RequestKind, UnfinishedCause},
     },
     plan::{
@@ -115,7 +115,7 @@ fn add_listed(rows: &mut Rows, jobs: &mut [Job<'_>], state: &OldState, now: i64)
         last_key: state.skipped.clone(),
         units: state.backlog.clamp(0, i32::MAX.into()) + 1,
         attempts: state.attempts,
-        outcome: state.outcome.clone(),
+        outcome: state.outcome.clone().or((state.attempts > 0).then(|| LOST.to_owned())),
         updated_at: state.updated_at,
         ..row
     };
@@ -251,11 +251,15 @@ fn occurrence(
         (Status::Open, None) if entry.token != LISTED => row,
         // A job that is back from retirement tries it again.
         (Status::Open, Some(listed))
-            if listed.state != WorkState::Dismissed && !job.row.is_retired() =>
+            if listed.state != WorkState::Dismissed
+                && !job.row.is_retired()
+                && row.attempts >= listed.attempts =>
         {
             WorkRow { cause: listed.cause, required: true, ..row }
         }
-        (_, Some(listed)) => WorkRow { max_attempts: row.max_attempts, ..listed },
+        (_, Some(listed)) => {
+            WorkRow { max_attempts: row.max_attempts, owner_token: row.owner_token, ..listed }
+        }
         _ if entry.token == DISMISSED => {
             WorkRow { state: WorkState::Dismissed, cause: Some(UnfinishedCause::GivenUp), ..row }
         }
