@@ -2,7 +2,7 @@
 //!
 //! **Start**
 //!
-//! * [Concepts](crate::manual::concepts): terms, a takeover, and how to run a job
+//! * [Concepts](crate::manual::concepts): terms, a takeover, how to run a job, and its stored state
 //! * [Service](crate::manual::service): start and stop, requests, methods, errors
 //!
 //! **Write jobs**
