@@ -2,7 +2,10 @@
 
 use fence_runtime::{
     ErrorKind, LeaseName, Revocation,
-    admin::{Health, LeaseReport, PastOccurrence, Request, Selector, StatusQuery, UnfinishedQuery},
+    admin::{
+        Health, LeaseReport, Obstacle, PastOccurrence, Request, Selector, StatusQuery,
+        UnfinishedQuery, UnfinishedWork,
+    },
 };
 use jiff::tz::TimeZone;
 use serde_json::json;
@@ -81,7 +84,16 @@ fn loser(report: Option<&LeaseReport>) -> String {
 async fn rerun(admin: &AnyAdmin, job: &JobTarget, key: &str, zone: &TimeZone) -> Result<Report> {
     let JobTarget { target: Target { lease, reason, yes }, job } = job;
     let (name, before) = &known_lease(admin, lease).await?;
-    let found = call!(admin, occurrence(name, job.as_deref(), key))?;
+    let found = match call!(admin, occurrence(name, job.as_deref(), key)) {
+        Ok(found) => found,
+        Err(_) if open_work(admin, name, key).await?.is_some_and(|it| it.period_end.is_none()) => {
+            return Err(Exit::Usage.because(format!(
+                "{key:?} is no occurrence of a schedule. Continue it with `fence retry LEASE --key \
+                 KEY`, or run `once` work from its first step with `fence rerun LEASE KEY --afresh`"
+            )));
+        }
+        Err(error) => return Err(error.into()),
+    };
     show_occurrence(&found, &Clock { now: before.now, zone });
     let PastOccurrence { job, work_key, .. } = &found;
     if !yes {
@@ -119,6 +131,11 @@ async fn rerun_afresh(
         .await?;
     }
     let mut report = requested(&call!(admin, rerun_afresh(name, job, key, reason))?, before);
+    // The request is stored, so an error here must not fail the command.
+    let work = open_work(admin, name, key).await.ok().flatten();
+    if work.is_some_and(|it| it.obstacle == Some(Obstacle::Once)) {
+        report.lines[1] = "No scheduler has this work: run it from the service.".to_owned();
+    }
     report.json["occurrence"] = json!(found);
     Ok(report)
 }
@@ -132,9 +149,18 @@ fn show_occurrence(found: &PastOccurrence, clock: &Clock<'_>) {
     }
 }
 
-async fn show_once(admin: &AnyAdmin, lease: &LeaseName, key: &str) -> Result<()> {
+/// The unfinished work with exactly this key, or the dismissed work if it has steps.
+async fn open_work(
+    admin: &AnyAdmin,
+    lease: &LeaseName,
+    key: &str,
+) -> Result<Option<UnfinishedWork>> {
     let query = UnfinishedQuery::from(Selector::all().lease(lease).key(key).with_dismissed());
-    match call!(admin, unfinished(&query))?.work.pop() {
+    Ok(call!(admin, unfinished(&query))?.work.pop())
+}
+
+async fn show_once(admin: &AnyAdmin, lease: &LeaseName, key: &str) -> Result<()> {
+    match open_work(admin, lease, key).await? {
         Some(work) => {
             let outcome = work.last_error.as_deref().unwrap_or("-");
             show(&[("Job", &work.job), ("Work key", key), ("Last outcome", outcome)]);

@@ -38,8 +38,6 @@ impl From<Error> for Failure {
 pub(crate) fn hint(message: &str) -> Option<String> {
     let equivalents: Vec<_> = [
         ("`.migrate()", "`fence migrate`"),
-        ("`Admin::import`", "`fence migrate`"),
-        ("`Admin::rerun_afresh`", "`fence rerun --afresh`"),
         ("migrate::steps", "`fence migrate --print`"),
         ("`protection_sql", "`fence protect --print`"),
         ("`.unprotect()", "`fence protect --remove`"),

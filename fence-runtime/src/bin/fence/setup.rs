@@ -22,7 +22,8 @@ pub(crate) async fn migrate(db: &Database<'_>, args: MigrateArgs) -> Result<Repo
     }
     db.build(Setup { migrate: true, ..Setup::default() }).await?;
     if warnings::skipped_migration() {
-        let message = "a migration was not applied: fix the cause above and run this again";
+        let message = "a migration was not applied, or its import has stopped: fix the cause \
+                       above and run this again";
         return Err(Exit::Failed.because(message));
     }
     // `build` succeeds without the import, because jobs that need no schedule can already run.
