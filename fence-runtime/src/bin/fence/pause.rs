@@ -25,6 +25,9 @@ pub(crate) async fn pause(admin: &AnyAdmin, args: &PauseArgs, force: bool) -> Re
         }
         (None, Some(job)) => {
             if !force && let Err(mut failure) = known_job(admin, job).await {
+                if !failure.message.ends_with(['.', '?']) {
+                    failure.message.push('.');
+                }
                 failure.message += " To pause that name anyway, add --force.";
                 return Err(failure);
             }

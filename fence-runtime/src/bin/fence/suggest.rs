@@ -51,11 +51,10 @@ async fn unknown_lease_or_job(admin: &AnyAdmin, typed: &str) -> Failure {
 }
 
 pub(crate) async fn known_job<'t>(admin: &AnyAdmin, typed: &'t str) -> Result<&'t str> {
-    if if_migrated(call!(admin, knows_job(typed)))? != Some(false) {
+    if call!(admin, knows_job(typed))? {
         return Ok(typed);
     }
-    let page = if_migrated(call!(admin, jobs(&Selector::all())))?;
-    let jobs = page.into_iter().flat_map(|page| page.jobs).filter_map(|it| it.job);
+    let jobs = call!(admin, jobs(&Selector::all()))?.jobs.into_iter().filter_map(|it| it.job);
     // Some log lines have the path of the job's function.
     let name = typed.rsplit("::").next().unwrap_or(typed);
     let closest = jobs.map(|job| (osa_distance(&job, name), job)).min();
