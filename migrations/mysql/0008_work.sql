@@ -228,7 +228,7 @@ CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_import (
 
 -- step if column fenced_job_state.revision
 -- Every scheduler of an older format reads and writes this column, so renaming it stops them.
--- The statement is safe to repeat: once the table lacks the column, the subquery reads the outer one.
+-- This is safe to repeat: once the table lacks the column, the subquery reads the outer one.
 SET @fence_sql = (SELECT IF(
     (SELECT revision FROM (SELECT 1) n LEFT JOIN /*prefix*/fenced_job_state ON 1 = 0) IS NULL,
     'ALTER TABLE /*prefix*/fenced_job_state RENAME COLUMN revision TO revision_6', 'DO 0')

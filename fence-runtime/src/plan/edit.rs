@@ -98,7 +98,10 @@ impl Calendar<'_> {
             self.skip(Skip { key: first.key, times: None, attempts: 0, why });
         }
         let Some((covered, by)) = self.row.covered(schedule, &self.spans) else { return };
-        if self.row.skipped_key.as_ref() != Some(&covered.key) {
+        // An older occurrence would not have become due anyway.
+        let is_current = Some(covered.at) > self.row.assigned_until
+            || schedule.latest(self.now).is_some_and(|it| it.at == covered.at);
+        if is_current && self.row.skipped_key.as_ref() != Some(&covered.key) {
             let why = format!(
                 "it is covered by {by}. If that is another job, give one of them a different \
                  `name` or lease"

@@ -79,7 +79,9 @@ pub(crate) async fn plan_and_save<DB: Backend>(
     }
     let unsaved = changed.iter().map(|&at| {
         let (lease, (snapshot, plan)) = (targets[at].lease.clone(), &planned[at]);
-        Unsaved { lease, creates_lease: snapshot.lease.is_none(), changes: plan.changes.clone() }
+        let has_scheduler = plan.changes.schedule.as_ref().is_some_and(|it| it.row.has_scheduler);
+        let creates_lease = has_scheduler && snapshot.lease.is_none();
+        Unsaved { lease, creates_lease, changes: plan.changes.clone() }
     });
     let about = (Arc::<[_]>::from_iter(unsaved), shared.holder.clone(), shared.history);
     let saved =

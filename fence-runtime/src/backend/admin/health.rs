@@ -282,9 +282,9 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
     );
     // An interrupted attempt is not counted, so every one that has ended and is counted has failed.
     let is_failing = format!(
-        "CASE WHEN NOT {is_running} THEN w.attempts > w.forgiven_attempts \
+        "CASE WHEN NOT {is_running} THEN w.attempts > 0 \
          WHEN w.kind = 'continuous' OR w.kind = 'plain' AND {} THEN 1 = 0 \
-         ELSE w.attempts > w.forgiven_attempts + 1 END",
+         ELSE w.attempts > 1 END",
         has_recovered::<P>(now)
     );
     let health = format!(

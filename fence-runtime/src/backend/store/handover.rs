@@ -15,7 +15,11 @@ const ROWS_IN_STATEMENT: usize = 200;
 const STATEMENTS_IN_TRANSACTION: usize = 25;
 
 statements! {
-    READ_IMPORT = "SELECT after_lease, imported_rows, finished_at, {now} AS now_us FROM {import}";
+    /// It also runs on the service's connection, where SQLite may name columns with their table.
+    READ_IMPORT = "
+        SELECT after_lease AS after_lease, imported_rows AS imported_rows,
+            finished_at AS finished_at, {now} AS now_us
+        FROM {import}";
 
     FIND_LAST_LEASE = "
         SELECT lease_name FROM {state} WHERE lease_name > $after

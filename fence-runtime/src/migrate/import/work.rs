@@ -39,16 +39,13 @@ pub(super) fn convert(
     // Of the rows that several names have for one key, the one that is still tried or listed wins.
     let mut states = Vec::from_iter(states);
     states.sort_by_key(|it| (!is_closed(it), it.retry_at.is_some(), it.updated_at));
-    for state in &states {
-        match state.unit.split_once('/') {
-            Some(("unfinished" | "unfinished-range", _))
-                if !is_closed(state) && state.done_at.is_none() =>
-            {
-                add_listed(&mut rows, jobs, state, now);
-            }
-            Some(("work", key)) if state.done_at.is_none() => add_once(&mut rows, state, key),
-            _ => {}
-        }
+    let not_done = || states.iter().filter(|it| it.done_at.is_none());
+    // Among listed rows the first one wins, so the newest goes first.
+    for state in not_done().rev().filter(|it| it.unit.starts_with("unfinished") && !is_closed(it)) {
+        add_listed(&mut rows, jobs, state, now);
+    }
+    for (state, key) in not_done().filter_map(|it| Some((it, it.unit.strip_prefix("work/")?))) {
+        add_once(&mut rows, state, key);
     }
     for job in jobs.iter() {
         job.names.iter().rev().for_each(|name| add_entries(&mut rows, job, name));
@@ -176,6 +173,9 @@ fn add_once(rows: &mut Rows, state: &OldState, key: &str) {
         (row.requested_at, row.retry_at) = (Some(state.updated_at), Some(state.updated_at));
     } else if is_given_up {
         (row.state, row.cause) = (row.closed_state(), Some(UnfinishedCause::GivenUp));
+    }
+    if row.state != WorkState::Running && row.attempts > 0 && state.outcome.is_none() {
+        row.outcome = Some(LOST.to_owned());
     }
     rows.insert(row.work_key.clone(), row);
 }
