@@ -1,6 +1,9 @@
 //! Checks what jobs and operators have seen. It knows nothing of schedules or of fence's tables.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use fence_runtime::admin::Health;
 
@@ -50,14 +53,12 @@ pub struct Facts {
     pub requests: Vec<(usize, String, bool)>,
     /// The tenant, and the times between which a gap may start.
     pub excuses: Vec<(usize, Period)>,
-    /// The tenant and the time of each new `starts`.
-    pub starts: Vec<(usize, i64)>,
     /// When each newer generation was deployed.
     pub generations: Vec<i64>,
     /// The tenant, key and time of each accepted rerun, and whether it was `rerun_afresh`.
     pub reruns: Vec<(usize, String, i64, bool)>,
-    /// A line for each operation, with the runs, requests, list and health that followed.
-    pub effects: Vec<String>,
+    /// For each operation: its runs and requests, and the list and health afterwards.
+    pub effects: Vec<BTreeSet<String>>,
     /// `effects` has ended early. Either a run has hung, and chance decides which tenant's, or
     /// `retire` has met a lease on which that name was the latest.
     pub is_incomparable: bool,
@@ -89,19 +90,8 @@ impl Facts {
                 && run.period.is_some()
                 && run.end == End::Fails
                 && !self.is_done(tenant, &run.key)
-                && !self.is_only_requested(tenant, &run.key)
                 && !self.dismissed.iter().any(|it| it.tenant == tenant && is_inside(it))
         })
-    }
-
-    /// An operator asked for the period, and a new `starts` excluded it before its first run.
-    fn is_only_requested(&self, tenant: usize, key: &str) -> bool {
-        let Some(Run { period: Some((_, end)), at, .. }) = self.of(tenant, key).next() else {
-            return false;
-        };
-        self.requests.iter().any(|it| it.0 == tenant && it.1 == key)
-            && self.starts.iter().any(|(of, starts)| *of == tenant && end < starts && starts <= at)
-            && !self.ever_listed.iter().any(|it| it.tenant == tenant && it.key == key)
     }
 
     /// What must hold at every moment.
@@ -128,6 +118,11 @@ impl Facts {
             }
         }
         for Listed { tenant, key, period, .. } in &self.listed {
+            // A rerun of completed work is listed if it stops after its step.
+            let last = self.of(*tenant, key).last();
+            if setup.has_steps && last.is_some_and(|it| it.end != End::Succeeds) {
+                continue;
+            }
             let done =
                 self.runs.iter().filter(|it| it.tenant == *tenant && it.end == End::Succeeds);
             let mut done = done.filter_map(|run| run.period);

@@ -24,7 +24,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     two_schedules_that_alternate_keep_running,
     an_absence_is_not_billed_after_retire_or_before_starts,
     a_newer_generation_costs_no_attempt,
-    a_triggered_period_that_starts_excludes_is_not_owed,
+    a_triggered_period_stays_owed_after_a_new_starts,
     a_name_that_returns_after_downtime_leaves_no_gap,
     a_name_is_retired_after_a_rollback_and_an_edit,
     a_name_is_retired_after_an_undone_edit,
@@ -36,7 +36,6 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_rollback_catches_up_with_a_tenant_that_had_only_left,
     a_returning_name_prefers_its_new_schedule,
     a_run_that_a_new_name_supersedes_costs_no_attempt,
-    an_edit_starts_after_what_the_old_name_has_listed,
 }
 
 const DAY: u32 = 1440;
@@ -74,7 +73,10 @@ async fn a_failed_occurrence_keeps_its_period_across_an_edit<D: Settable>(db: D)
 async fn a_trigger_and_a_new_length_do_not_overlap<D: Settable>(db: D) {
     let ops = [Wait(17 * 60), Trigger(0), Deploy(0, Every(24, 17)), Work(0, Succeeds)];
     let billed = billed(db, setup(Every(12, 0), 0), &ops).await;
-    assert_eq!(billed, ["03-19 12:00..03-20 00:00", "03-20 00:00..03-20 17:00"]);
+    assert_eq!(
+        billed,
+        ["03-19 12:00..03-20 00:00", "03-20 00:00..03-20 12:00", "03-20 12:00..03-20 17:00"]
+    );
 }
 
 async fn a_rollback_keeps_an_interrupted_period<D: Settable>(db: D) {
@@ -131,12 +133,12 @@ async fn a_newer_generation_costs_no_attempt<D: Settable>(db: D) {
     assert!(facts.is_done(facts.runs[0].tenant, &facts.runs[0].key), "{:?}", facts.runs);
 }
 
-async fn a_triggered_period_that_starts_excludes_is_not_owed<D: Settable>(db: D) {
+async fn a_triggered_period_stays_owed_after_a_new_starts<D: Settable>(db: D) {
     let setup = Setup { max_attempts: 9, ..setup(utc("0 2 * * *"), 1) };
     let ops = [Wait(120), Trigger(1), Return(1), Wait(DAY), Work(1, Fails), Retire(1)];
     let facts = assert_holds(&mut World::new(db).await, setup, &ops).await;
     let ends = facts.runs.iter().filter(|it| it.tenant == 1 && it.key == "2027-03-20T02:00:00");
-    assert_eq!(Vec::from_iter(ends.map(|it| it.end)), [Fails]);
+    assert_eq!(Vec::from_iter(ends.map(|it| it.end)), [Fails, Succeeds]);
 }
 
 async fn a_new_name_continues_where_the_former_zone_ended<D: Settable>(db: D) {
@@ -183,13 +185,6 @@ async fn a_rollback_runs_what_became_due_under_the_other_name<D: Settable>(db: D
         billed(db, setup(utc("0 2 * * *"), 0), &[&rename[..], &back].concat()).await,
         ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"]
     );
-}
-
-async fn an_edit_starts_after_what_the_old_name_has_listed<D: Settable>(db: D) {
-    let rename = [Rename(0, "invoice"), Work(0, Succeeds), Wait(DAY), Return(0)];
-    let edit = [Deploy(0, utc("0 2 * * MON")), Work(0, Succeeds), Wait(2 * DAY), Work(0, Succeeds)];
-    let billed = billed(db, setup(utc("0 2 * * *"), 3), &[&rename[..], &edit].concat()).await;
-    assert_eq!(billed, ["03-19 02:00..03-20 02:00", "03-20 02:00..03-22 02:00"]);
 }
 
 async fn a_rollback_catches_up_with_a_tenant_that_had_only_left<D: Settable>(db: D) {

@@ -65,7 +65,8 @@ async fn check<D: Settable>(
         let plain =
             world.play(setup, &plain).await.map_err(|it| format!("without renames, {it}"))?;
         for (with, without) in facts.effects.iter().zip(&plain.effects) {
-            ensure!(with == without, "with renames:    {with}\nwithout renames: {without}");
+            let (more, fewer) = (with - without, without - with);
+            ensure!(with == without, "only with renames: {more:?}\nonly without: {fewer:?}");
         }
     }
     Ok(facts)
@@ -77,6 +78,7 @@ async fn assert_holds<D: Settable>(world: &mut World<D>, setup: Setup, ops: &[Op
         Ok(facts) => return facts,
         Err(fault) => fault,
     };
+    println!("{fault}\nwith {setup:?}\nshortening {ops:?}");
     let (mut ops, mut length) = (ops.to_vec(), usize::MAX);
     while std::mem::replace(&mut length, ops.len()) > ops.len() {
         for at in (0..ops.len()).rev() {

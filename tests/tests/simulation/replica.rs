@@ -33,6 +33,8 @@ pub struct Stage {
     pub declares: [bool; REPLICAS],
     /// The tenant, name and time of each `retire --job` that met a lease's latest name.
     pub retired_names: Vec<(usize, &'static str, i64)>,
+    /// The history is played twice, so the health after each operation is noted too.
+    pub is_compared: bool,
     pub end: End,
     pub paused_names: Vec<&'static str>,
     pub facts: Facts,

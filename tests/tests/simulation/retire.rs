@@ -157,13 +157,16 @@ async fn a_job_that_becomes_required_and_invalid_is_owed<D: Settable>(db: D) {
     assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 retired x1 0"]);
 }
 
-/// As after a release that could not write the job's state.
+/// As after a release that could not write the work row.
 async fn an_error_on_the_lease_alone_keeps_work_listed<D: Settable>(db: D) {
     let service = Service::new(db).await;
     service.work(&daily().name("bill")).await;
     service.fail(Some("declined"));
     service.fence.run(service.job(LEASE, Work::once("payout").max_attempts(1))).await.unwrap_err();
-    service.db.sql("UPDATE fenced_job_work SET outcome = NULL").await;
+    service
+        .db
+        .sql("UPDATE fenced_job_work SET state = 'running', cause = NULL, outcome = NULL")
+        .await;
     service.admin.retire(&lease(), None, "the tenant has left").await.unwrap();
     assert_eq!(service.listed().await, ["payout given_up x1 1 failed: declined"]);
 }

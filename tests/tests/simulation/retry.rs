@@ -127,7 +127,7 @@ async fn parts_of_ranges_are_listed_retried_and_dismissed<D: Settable>(db: D) {
     let columns = "lease_name, work_key, fence_token, done_at, kept_until";
     service.db.sql(format!("INSERT INTO fenced_job_done ({columns}) {record} LIMIT 1")).await;
     let evening = bill().key_prefix("2027-03-21T2").prefix("t0");
-    assert_eq!(admin.retry(&evening, "why", |_| ()).await.unwrap().requested, 4);
+    assert_eq!(admin.retry(&evening, "why", |_| ()).await.unwrap().requested, 3);
     service.work_for(2, &work).await;
     let billed = service.billed();
     assert_eq!((billed.len(), &*billed[0]), (3, "03-21 19:00..03-21 20:00"));

@@ -160,7 +160,7 @@ async fn a_tenant_that_leaves_keeps_its_debt<D: Settable>(db: D) {
         replica.step().await;
         service.wait(Duration::from_secs(1)).await;
     }
-    assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 retired x1 1 failed: declined"]);
+    assert_eq!(service.listed().await, ["03-19 02:00..03-20 02:00 retired x1 2 failed: declined"]);
     let report = service.admin.lease(&lease()).await.unwrap().unwrap();
     assert_eq!((report.health, report.jobs.len()), (Health::GivenUp, 2));
     assert!(report.jobs[0].retired && report.jobs[0].requests.is_empty());

@@ -112,6 +112,7 @@ impl<D: Settable> World<D> {
     /// Plays the operations, lets the service recover, and then resolves what is unfinished.
     pub async fn play(&mut self, setup: Setup, ops: &[Op]) -> Result<Facts, String> {
         self.reset(setup).await;
+        self.stage(|it| it.is_compared = ops.iter().any(|op| matches!(op, Op::Rename(..))));
         self.apply(Op::Work(0, End::Succeeds)).await?;
         // The jobs exist from now on.
         let start = self.now();
@@ -179,6 +180,7 @@ impl<D: Settable> World<D> {
             names: [NAMES[0]; REPLICAS],
             declares: [false; REPLICAS],
             retired_names: Vec::new(),
+            is_compared: false,
             end: End::Succeeds,
             paused_names: Vec::new(),
             facts: Facts::default(),
@@ -227,11 +229,9 @@ impl<D: Settable> World<D> {
             let listed = facts.listed.iter().map(|it| {
                 format!("listed {} {} x{} {}", it.tenant, show(it.period), it.count, it.cause)
             });
-            let mut effects = Vec::from_iter(runs.chain(requests).chain(listed));
-            effects.sort();
+            let health = format!("health {:?}", facts.health);
             if !facts.is_incomparable {
-                let (op, health) = (op.without_rename(), &facts.health);
-                facts.effects.push(format!("{op:?}: {} {health:?}", effects.join(", ")));
+                facts.effects.push(runs.chain(requests).chain(listed).chain([health]).collect());
             }
         });
         Ok(())
@@ -264,7 +264,6 @@ impl<D: Settable> World<D> {
                 it.lists.iter_mut().for_each(|list| list[tenant] = true);
                 it.starts[tenant] = Some(UNIX_EPOCH + Duration::from_secs(now.cast_unsigned()));
                 it.facts.excuses.push((tenant, (0, now)));
-                it.facts.starts.push((tenant, now));
             }),
             _ => return self.operate(op).await,
         }
@@ -294,7 +293,8 @@ impl<D: Settable> World<D> {
             let owing = (0..TENANTS).filter(|tenant| is_required && facts.owes(*tenant));
             facts.check(*setup).map(|()| Vec::from_iter(owing))
         })?;
-        for tenant in 0..TENANTS {
+        let is_compared = self.stage(|it| it.is_compared && !it.facts.is_incomparable);
+        for tenant in (0..TENANTS).filter(|tenant| is_compared || owing.contains(tenant)) {
             let report = self.admin().lease(&self.lease(tenant)).await.unwrap().unwrap();
             let is_true = report.health < Health::Paused || !owing.contains(&tenant);
             ensure!(is_true, "work is owed, but the status is {report:#?}");
@@ -316,6 +316,12 @@ impl<D: Settable> World<D> {
         });
         self.declare_rename(replica).await;
         let mut scheduler = self.schedulers[replica].take().unwrap_or_else(|| self.start(replica));
+        if self.stage(|it| it.is_compared) && self.db.int(REQUESTS).await > 0 {
+            // A request races with the plan that passes over its period. Here the plan wins.
+            self.admin().pause_all("the plan goes first").await.unwrap();
+            within("a replica plans", scheduler.step()).await;
+            self.admin().resume_all("it has planned").await.unwrap();
+        }
         let steps = async {
             for _ in 0..5 {
                 let requests = self.db.int(REQUESTS).await;

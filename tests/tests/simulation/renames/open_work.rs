@@ -223,11 +223,11 @@ async fn deploy_at<D: Settable>(service: &mut Service<D>, hours: u32, name: &str
     deploy(service, hours, if hour == 5 { work } else { work.max_attempts(1) }).await;
 }
 
-/// At 06:30 on 03-20, `old` has failed once and has been moved to another hour.
+/// At 07:30 on 03-20, `old` has failed once and has been moved to another hour.
 async fn edited<D: Settable>(db: D, from: u32, to: u32) -> Service<D> {
     let mut service = Service::new(db).await;
     service.fail(Some("down"));
-    for (hours, hour) in [(0, from), (6, from), (0, to)] {
+    for (hours, hour) in [(0, from), (6, from), (1, to)] {
         deploy_at(&mut service, hours, "old", hour).await;
     }
     service
@@ -248,14 +248,14 @@ async fn a_failing_period_keeps_its_length<D: Settable>(db: D) {
     let mut service = edited(db, 2, 5).await;
     deploy_at(&mut service, 24, "old", 5).await;
     service.fail(None);
-    deploy_at(&mut service, 0, "new", 5).await;
+    deploy_at(&mut service, 1, "new", 5).await;
     assert_eq!(service.billed(), ["03-20 02:00..03-21 05:00", "03-19 02:00..03-20 02:00"]);
 }
 
 async fn an_edit_just_before_leaves_no_gap<D: Settable>(db: D) {
     let mut service = edited(db, 2, 5).await;
     service.fail(None);
-    for hours in [0, 24] {
+    for hours in [1, 24] {
         deploy_at(&mut service, hours, "new", 5).await;
     }
     assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 05:00"]);
@@ -268,7 +268,7 @@ async fn every_failing_period_is_retried<D: Settable>(db: D) {
         deploy_at(&mut service, hours, "old", 5).await;
     }
     service.fail(None);
-    deploy_at(&mut service, 0, "new", 5).await;
+    deploy_at(&mut service, 1, "new", 5).await;
     assert_eq!(service.billed(), ["03-20 05:00..03-21 05:00", "03-19 05:00..03-20 05:00"]);
 }
 
