@@ -92,7 +92,8 @@ async fn the_manual_moves_a_service_to_another_schema<D: TestDb>(db: D) {
         .split("```")
         .find_map(|block| block.strip_prefix("sql\n").filter(|sql| sql.starts_with(heading)));
     db.sql(sql.unwrap().replace("old_home", &old).replace("new_home", &new).repeat(2)).await;
-    for table in ["state", "steps", "requests", "history"].map(|it| format!("fenced_job_{it}")) {
+    let tables = ["schedules", "names", "work", "steps", "history"];
+    for table in tables.map(|it| format!("fenced_job_{it}")) {
         let rows = async |schema| db.int(format!("SELECT count(*) FROM {schema}.{table}")).await;
         assert_eq!(rows(&new).await, rows(&old).await.max(1), "{table}");
     }

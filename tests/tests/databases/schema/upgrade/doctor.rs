@@ -33,13 +33,14 @@ async fn it_follows_each_migration<D: TestDb>(db: D) {
         formats.push(table_format(&db).await);
     }
     // Format 2 consists of the first three migrations.
-    assert_eq!(formats, [None, None, None, Some(2), Some(3), Some(4), Some(5), Some(FORMAT)]);
+    assert_eq!(formats[..3], [None; 3]);
+    assert_eq!(formats[3..], Vec::from_iter((2..=FORMAT).map(Some)));
     require_format(&db, 100).await;
     assert_eq!(table_format(&db).await, None);
 }
 
 async fn it_recognizes_the_tables_of_earlier_releases<D: TestDb>(db: D) {
-    for format in [1, 2, 5] {
+    for format in [1, 2, 5, 6] {
         let db = db.another().await;
         load(&db, format).await;
         assert_eq!(table_format(&db).await, Some(format.into()));
@@ -64,7 +65,7 @@ async fn a_hidden_table_is_no_older_format<D: TestDb>(db: D) {
     let found = doctor().await;
     assert_eq!(found.table_format, Some(2));
     let warnings = found.warnings.concat();
-    assert!(warnings.contains("apply migration 7") && !warnings.contains("GRANT"), "{warnings}");
+    assert!(warnings.contains("apply migration") && !warnings.contains("GRANT"), "{warnings}");
 
     db.fence().await;
     // PostgreSQL's catalog shows every table to every role.

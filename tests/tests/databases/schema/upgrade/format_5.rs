@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use fence_runtime::{
-    Admin, Backend, Error, Fence, FenceBuilder, FenceCtx, LeaseName, Protect, RunError, Work,
+    Admin, Backend, Error, ErrorKind, Fence, FenceCtx, LeaseName, Protect, RunError, Work,
     admin::{HistoryOutcome, HistoryQuery, StatusQuery},
     fenced_job,
 };
@@ -18,32 +18,39 @@ use fence_tests::{
 use jiff::Timestamp;
 use sqlx::AssertSqlSafe;
 
-use super::{assert_continues, assert_migrated, builder, load};
+use super::{assert_continues, assert_migrated, assert_rejected, builder, lines, load};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     it_continues_after_migrating,
-    it_continues_without_migrating,
+    only_plain_jobs_run_without_migrating,
 }
 
 /// Each is named after its state in the fixture.
 const TENANTS: [&str; 5] = ["failed", "given_up", "open", "requested", "succeeded"];
 
-async fn it_continues_after_migrating<D: TestDb>(db: D) {
-    assert_opens(&db, builder(&db).migrate()).await;
-    assert_migrated(&db).await;
-}
-
-async fn it_continues_without_migrating<D: TestDb>(db: D) {
-    assert_opens(&db, builder(&db)).await;
+async fn only_plain_jobs_run_without_migrating<D: TestDb>(db: D) {
+    load(&db, 5).await;
+    let fence = builder(&db).build().await.unwrap();
+    assert_continues(&db, &fence, 5).await;
+    assert_history(&fence.admin()).await;
+    let error = fence.admin().status(&StatusQuery::new()).await.unwrap_err();
+    assert!(error.kind() == ErrorKind::Schema && error.to_string().contains("migration 8"));
+    assert!(fence.run(export()).await.unwrap_err().to_string().contains("migration 8"));
+    assert_rejected(builder(&db).history(Duration::from_hours(24)), "migration 8").await;
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_migrations").await, 6);
+
+    builder(&db).migrate().build().await.unwrap();
+    assert_eq!(fence.run(export()).await.unwrap(), Some(2));
 }
 
-async fn assert_opens<D: TestDb>(db: &D, builder: FenceBuilder<D::Db>) {
+async fn it_continues_after_migrating<D: TestDb>(db: D) {
+    let db = &db;
     load(db, 5).await;
     let frozen = rows(db).await;
-    let builder = builder.protect(Protect::table("invoices").lease("bill:{tenant}"));
+    let builder = builder(db).migrate().protect(Protect::table("invoices").lease("bill:{tenant}"));
     let builder = builder.response_timeout(LIMIT).default_ttl(Duration::from_hours(1));
     let fence = builder.history(Duration::from_hours(24)).build().await.unwrap();
+    assert_migrated(db).await;
     assert_eq!(rows(db).await, frozen);
     assert_status(&fence.admin()).await;
     assert_history(&fence.admin()).await;
@@ -59,12 +66,6 @@ async fn assert_opens<D: TestDb>(db: &D, builder: FenceBuilder<D::Db>) {
         let error = db.try_sql(write).await.unwrap_err();
         assert!(error.message.contains("needs a fenced transaction"), "{error:?}");
     }
-}
-
-/// A line for each row, without its NULLs.
-async fn lines<D: TestDb>(db: &D, query: &str) -> Vec<String> {
-    let rows = db.sql(query).await.values.into_iter();
-    rows.map(|row| row.into_iter().flatten().collect::<Vec<_>>().join(" ")).collect()
 }
 
 async fn rows<D: TestDb>(db: &D) -> Vec<String> {
@@ -163,7 +164,7 @@ async fn assert_scheduler_continues<D: TestDb>(db: &D, fence: &Fence<D::Db>) {
     tokio::join!(scheduler.run(), async {
         eventually("the scheduler has caught up", || async {
             lines(db, &invoices).await.len() >= expected.len()
-                && db.int("SELECT count(*) FROM fenced_job_requests").await == 0
+                && db.int("SELECT count(request_id) FROM fenced_job_work").await == 0
                 && db.int(format!("{reports} AND request_id IS NULL")).await > 0
         })
         .await;
@@ -175,7 +176,7 @@ async fn assert_scheduler_continues<D: TestDb>(db: &D, fence: &Fence<D::Db>) {
     let crashed = "SELECT outcome FROM fenced_job_history \
                    WHERE lease_name = 'bill:open' AND fence_token = 4";
     assert_eq!(lines(db, crashed).await, ["lost"]);
-    assert_eq!(db.int("SELECT count(*) FROM fenced_job_state WHERE unit <> 'schedule'").await, 0);
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_work WHERE required = 1").await, 0);
 }
 
 fn expected_invoices(this_year: i64) -> Vec<String> {

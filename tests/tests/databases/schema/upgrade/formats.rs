@@ -24,6 +24,7 @@ fn checksums_are_pinned() {
         let checksums = checksums::<DB>(schema);
         assert!(checksums[..3].iter().all(|checksum| fixture::<DB>(2).contains(checksum)));
         assert!(checksums[..6].iter().all(|checksum| fixture::<DB>(5).contains(checksum)));
+        assert!(checksums[..7].iter().all(|checksum| fixture::<DB>(6).contains(checksum)));
         let line = |(n, sum): (u8, String)| format!("{} {n} {}\n", dialect::<DB>(), &sum[..64]);
         (1..).zip(checksums).map(line).collect()
     }

@@ -3,10 +3,13 @@
 mod copies;
 mod doctor;
 mod format_5;
+mod format_6;
 mod formats;
 mod future;
+mod import;
 mod locks;
 pub(crate) mod roles;
+mod rollback;
 mod schedules;
 
 use std::{
@@ -14,8 +17,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use fence_runtime::{Backend, ErrorKind, Fence, FenceBuilder, RunError, Work, migrate};
-use fence_tests::{jobs::token_of, log, servers::TestDb};
+use fence_runtime::{Admin, Backend, ErrorKind, Fence, FenceBuilder, RunError, Work, migrate};
+use fence_tests::{jobs::token_of, log, servers::TestDb, stepper::LIMIT};
 use sqlx::{Database, Pool, pool::PoolOptions};
 use tracing::{Level, instrument::WithSubscriber};
 
@@ -61,6 +64,23 @@ pub(crate) async fn load<D: TestDb>(db: &D, format: u8) {
         sql = sql.replace(frozen, &here);
     }
     db.sql(sql).await;
+}
+
+/// A line for each row, without its NULLs.
+async fn lines<D: TestDb>(db: &D, query: &str) -> Vec<String> {
+    let rows = db.sql(query).await.values.into_iter();
+    rows.map(|row| row.into_iter().flatten().collect::<Vec<_>>().join(" ")).collect()
+}
+
+/// Applies the SQL of all migrations, which imports nothing.
+async fn apply_steps<D: TestDb>(db: &D) {
+    for step in migrate::steps::<D::Db>(schema(db).await.as_deref(), "").unwrap() {
+        db.sql(step.sql).await;
+    }
+}
+
+async fn admin<DB: Backend>(pool: &Pool<DB>) -> Admin<DB> {
+    Admin::builder(pool.clone()).response_timeout(LIMIT).build().await.unwrap()
 }
 
 /// Without `.migrate()`.

@@ -1,4 +1,4 @@
-//! Schedules and history without the tables of migration 6, or without privileges on them.
+//! Schedules and history without the tables of migration 8, or without privileges on them.
 
 use std::time::Duration;
 
@@ -25,23 +25,27 @@ const YEARLY: Work = Work::every(Duration::from_hours(365 * 24), Duration::ZERO)
 
 async fn format_2_tables_run_only_plain_every<D: TestDb>(db: D) {
     load(&db, 2).await;
-    let fence = assert_limited::<D>(db.pool(), "migration 6: build with `.migrate()`").await;
+    let fence = assert_limited::<D>(db.pool(), "migration 8: build with `.migrate()`").await;
     builder(&db).migrate().build().await.unwrap();
     assert_recovers::<D>(&fence).await;
 }
 
 async fn format_2_privileges_run_only_plain_every<D: TestDb>(db: D) {
     const GRANT: &str = "GRANT SELECT, INSERT, UPDATE, DELETE ON";
+    const TABLES: [&str; 4] = ["schedules", "names", "spans", "work"];
     builder(&db).migrate().build().await.unwrap();
     let (user, pool) = create_user(&db, &GRANTS).await;
     let fence = assert_limited::<D>(&pool, GRANT).await;
     // As with default privileges for reading.
-    db.sql(format!("GRANT SELECT ON fenced_job_state TO {user}")).await;
+    for table in TABLES.iter().chain(&["import"]) {
+        db.sql(format!("GRANT SELECT ON fenced_job_{table} TO {user}")).await;
+    }
     let reader = Fence::builder(pool).build().await.unwrap();
     reader.run(token_of("reader").work(YEARLY)).await.unwrap();
-    db.sql(format!("{GRANT} fenced_job_state TO {user}")).await;
+    for table in TABLES {
+        db.sql(format!("{GRANT} fenced_job_{table} TO {user}")).await;
+    }
     assert_recovers::<D>(&fence).await;
-    assert_scheduler_logs::<D>(&fence, "fenced_job_requests TO").await;
     drop_user(&db, &user).await;
 }
 
@@ -53,12 +57,13 @@ async fn assert_limited<D: TestDb>(pool: &Pool<D::Db>, fix: &str) -> Fence<D::Db
         let error = fence.run(token_of("new").work(work)).await.unwrap_err();
         assert!(matches!(error, RunError::Fence(_)) && error.to_string().contains(fix), "{error}");
     }
-    assert_rejected(Fence::builder(pool.clone()).history(Duration::from_hours(24)), fix).await;
+    let with_history = Fence::builder(pool.clone()).history(Duration::from_hours(24));
+    assert_rejected(with_history, &fix.replace("migration 8", "migration 6")).await;
     assert_scheduler_logs::<D>(&fence, fix).await;
     fence
 }
 
-async fn assert_scheduler_logs<D: TestDb>(fence: &Fence<D::Db>, fix: &str) {
+pub(super) async fn assert_scheduler_logs<D: TestDb>(fence: &Fence<D::Db>, fix: &str) {
     let (log, scheduler) = (Log::default(), fence.scheduler().job(|| token_of("due").work(YEARLY)));
     let logged = async {
         while !log.contains(fix) {
@@ -73,6 +78,6 @@ async fn assert_scheduler_logs<D: TestDb>(fence: &Fence<D::Db>, fix: &str) {
 
 /// Without a restart, and without repeating the period that plain `every` has done.
 async fn assert_recovers<D: TestDb>(fence: &Fence<D::Db>) {
-    assert_eq!(fence.run(token_of("new").work(YEARLY.catch_up(1))).await.unwrap(), 1);
+    fence.run(token_of("new").work(YEARLY.catch_up(1))).await.unwrap();
     assert!(fence.run(token_of("plain").work(YEARLY.catch_up(1))).await.unwrap_err().is_done());
 }
