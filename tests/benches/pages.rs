@@ -91,29 +91,40 @@ async fn fill<D: TestDb>(db: &D, leases: usize) {
     let released = if D::NAME == "postgres" { "'epoch'" } else { "0" };
     let owner = "'00000000-0000-4000-8000-000000000000'";
     let outcome = |every| format!("CASE WHEN n % {every} = 0 THEN 'failed' ELSE 'succeeded' END");
-    let (latest, each) = (outcome(5000), outcome(199));
+    let (latest, each, key) = (outcome(5000), outcome(199), "'2027-03-02T02:30:00'");
     for first in (0..leases).step_by(BATCH) {
         let name = format!("CONCAT('tenant:', 1000000 + {first} + lease)");
         let sql = format!(
             "INSERT INTO fenced_job_leases (lease_name, owner_token, fence_token, leased_until, \
                 outcome) \
              SELECT {name}, {owner}, 5, {released}, {latest} FROM numbers WHERE n % 5 = 0; \
-             INSERT INTO fenced_job_state (lease_name, job, unit, revision, updated_at, schedule, \
-                checkpoint, next_at, owner_token, attempts, retry_at, outcome) \
-             SELECT {name}, 'bill', 'schedule', {owner}, {FAR}, 'every 1d', '{:250}', {FAR}, \
-                {owner}, 1, {FAR}, {latest} FROM numbers WHERE n % 5 = 0; \
+             INSERT INTO fenced_job_schedules (lease_name, schedule_id, job, state, state_since, \
+                schedule, required, allows_extra_runs, catch_up, has_max_runtime, has_scheduler, \
+                assigned_until, last_key, ordinal, next_due_at, on_track_at, version, updated_at) \
+             SELECT {name}, 1, 'bill', 'active', 0, 'every 1d', 0, 1, 0, 0, 1, 2, {key}, 5, {FAR}, \
+                {FAR}, 1, {FAR} FROM numbers WHERE n % 5 = 0; \
+             INSERT INTO fenced_job_names (lease_name, job, schedule_id, is_shared, bound_at) \
+             SELECT {name}, 'bill', 1, 0, 0 FROM numbers WHERE n % 5 = 0; \
+             INSERT INTO fenced_job_work (lease_name, work_key, job, kind, schedule_id, state, \
+                required, has_steps, has_scheduler, completion_key, schedule, period_start, \
+                period_end, first_due_at, next_due_at, last_key, units, ordinal, attempts, \
+                forgiven_attempts, backoff, retry_at, owner_token, outcome, version, updated_at) \
+             SELECT {name}, {key}, 'bill', 'occurrence', 1, 'waiting', 0, 0, 1, {key}, 'every 1d', \
+                1, 2, 2, {FAR}, {key}, 1, 5, 1, 0, 0, {FAR}, {owner}, 'failed', 1, {FAR} \
+                FROM numbers WHERE n % 5000 = 0; \
              INSERT INTO fenced_job_history (lease_name, fence_token, id, job, work_key, attempt, \
                 holder, started_at, outcome, kept_until) \
-             SELECT {name}, n % 5 + 1, {owner}, 'bill', '2027-03-02T02:30:00', 1, 'replica-1', \
-                n % 5 * {leases} + {first} + lease, {each}, {FAR} FROM numbers",
-            ""
+             SELECT {name}, n % 5 + 1, {owner}, 'bill', {key}, 1, 'replica-1', \
+                n % 5 * {leases} + {first} + lease, {each}, {FAR} FROM numbers"
         );
         db.sql(sql).await;
     }
     match D::NAME {
         "postgres" => _ = db.sql("VACUUM ANALYZE").await,
         "mysql" => {
-            db.sql("ANALYZE TABLE fenced_job_leases, fenced_job_state, fenced_job_history").await;
+            for table in ["leases", "schedules", "names", "work", "history"] {
+                db.sql(format!("ANALYZE TABLE fenced_job_{table}")).await;
+            }
         }
         _ => {}
     }

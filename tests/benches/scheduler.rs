@@ -103,7 +103,7 @@ async fn idle() {
     };
     for count in [JOBS, 10 * JOBS] {
         let running = tokio::spawn(fence.scheduler().each(move || tenants(count), tenant).run());
-        while db.int("SELECT count(*) FROM fenced_job_state").await < count as i64 {
+        while db.int("SELECT count(*) FROM fenced_job_schedules").await < count as i64 {
             sleep(Duration::from_millis(500)).await;
         }
         sleep(Duration::from_secs(1)).await;
@@ -142,7 +142,7 @@ async fn paused() {
     let work = Work::every(HOUR, Duration::ZERO).name("bill");
     let tenant = move |n: usize| token_of(format!("tenant:{n}")).work(work.clone());
     tokio::spawn(fence.scheduler().each(|| tenants(JOBS), tenant).run());
-    while db.int("SELECT count(*) FROM fenced_job_state").await < JOBS as i64 {
+    while db.int("SELECT count(*) FROM fenced_job_schedules").await < JOBS as i64 {
         sleep(Duration::from_millis(500)).await;
     }
     sleep(Duration::from_secs(1)).await;

@@ -26,6 +26,7 @@ pub mod parked;
 pub mod process;
 pub mod proxy;
 pub mod refuse;
+pub mod rows;
 pub mod servers;
 pub mod stepper;
 pub mod witness;

@@ -45,7 +45,7 @@ async fn actions_take_effect_and_are_recorded<D: TestDb>(db: D) {
 }
 
 const CHANGES: &str = "SELECT (SELECT count(*) FROM fenced_job_leases)
-    + (SELECT count(*) FROM fenced_job_requests) + (SELECT count(*) FROM fenced_job_history)";
+    + (SELECT count(*) FROM fenced_job_work) + (SELECT count(*) FROM fenced_job_history)";
 const CONFIRMED: [&str; 3] =
     ["rerun billing 2026-03-02", "revoke billing", "raise-floor billing 9"];
 

@@ -156,9 +156,9 @@ async fn it_prints_the_version_and_both_formats() {
     let facts = |code| {
         let text = fence(db.url(), "doctor", code).stdout;
         let json = fence(db.url(), "doctor --json", code).json();
-        assert_eq!((&json["version"], &json["format"]), (&version.into(), &6.into()));
+        assert_eq!((&json["version"], &json["format"]), (&version.into(), &7.into()));
         let text = Vec::from_iter(text.split_whitespace()).join(" ");
-        assert!(text.starts_with(&format!("Version {version} (format 6) ")), "{text}");
+        assert!(text.starts_with(&format!("Version {version} (format 7) ")), "{text}");
         let (_, rest) = text.split_once("Table format ").unwrap();
         format!("{}, {}", rest.split_once(" Round trip").unwrap().0, json["table_format"])
     };
@@ -166,7 +166,7 @@ async fn it_prints_the_version_and_both_formats() {
     db.sql(format_2("sqlite")).await;
     assert_eq!(facts(0), "2, 2");
     fence(db.url(), "migrate", 0);
-    assert_eq!(facts(0), "6 or later, 6");
+    assert_eq!(facts(0), "7 or later, 7");
 }
 
 #[tokio::test]
@@ -211,5 +211,8 @@ async fn the_builder_reports_each_table_that_history_needs() {
     db.sql(format_2("postgres")).await;
     let builder = Fence::builder(db.pool().clone()).history(Duration::from_hours(24));
     let errors = builder.doctor().await.unwrap().errors;
-    assert_eq!(errors.iter().filter(|it| it.contains("migration 6")).count(), 2, "{errors:?}");
+    for (table, migration) in [("history", 6), ("schedules", 8), ("work", 8)] {
+        let parts = [format!("fenced_job_{table}"), format!("migration {migration}")];
+        assert!(errors.iter().any(|it| parts.iter().all(|part| it.contains(part))), "{errors:?}");
+    }
 }

@@ -61,8 +61,8 @@ async fn outage<D: TestDb>(db: &D) -> (Fence<D::Db>, Shared, JoinHandle<()>) {
     let service = db.fence().await;
     let bank = Arc::new(Mutex::new(Bank { failing: 4, tenants: 6, invoices: Vec::new() }));
     let replica = replica(&service, &bank);
-    let rows = "SELECT count(*) + (SELECT count(*) FROM fenced_job_done) FROM fenced_job_state \
-                WHERE unit LIKE 'unfinished%'";
+    let rows = "SELECT count(*) + (SELECT count(*) FROM fenced_job_done) FROM fenced_job_work \
+                WHERE state = 'unfinished'";
     eventually("all periods are tried", async || db.int(rows).await == 24).await;
     (service, bank, replica)
 }
@@ -76,7 +76,7 @@ async fn run(db: &impl TestDb, arguments: &'static str, code: i32, parts: &'stat
 
 async fn an_outage_is_repaired_with_one_command<D: TestDb>(db: D) {
     let (_service, bank, _replica) = outage(&db).await;
-    let stored = format!("SELECT count(*) FROM fenced_job_state WHERE outcome LIKE '%{PASSWORD}%'");
+    let stored = format!("SELECT count(*) FROM fenced_job_work WHERE outcome LIKE '%{PASSWORD}%'");
     assert_eq!(db.int(stored).await, 0);
     run(&db, "jobs", 0, &["bill", "4 given up, 2 ok  12"]).await;
     let grouped =
@@ -151,7 +151,7 @@ async fn a_job_is_paused_written_off_and_retired<D: TestDb>(db: D) {
     run(&db, "status --health given-up", 0, &["1 paused in all"]).await;
     run(&db, "pause --job bill -m prices", 0, &["including future ones"]).await;
     bank.lock().unwrap().tenants = 7;
-    let registered = "SELECT count(*) FROM fenced_job_state WHERE unit = 'schedule'";
+    let registered = "SELECT count(*) FROM fenced_job_schedules";
     eventually("a tenant is added", async || db.int(registered).await == 7).await;
     run(&db, "jobs", 0, &["4 given up, 3 paused", "paused: prices"]).await;
     run(&db, "status tenant:6", 0, &["Job paused", "never"]).await;
@@ -170,5 +170,5 @@ async fn a_job_is_paused_written_off_and_retired<D: TestDb>(db: D) {
     run(&db, "retry --job bill -y -m why", 0, &["8 units of work cannot be retried"]).await;
     run(&db, "dismiss --all -y -m why", 0, &["Dismissed 8 units"]).await;
     run(&db, "jobs", 0, &["bill  retired"]).await;
-    run(&db, "pause --job bill -m why", 0, &["pause its new name too"]).await;
+    run(&db, "pause --job bill -m why", 0, &["pause that too"]).await;
 }

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use fence_tests::{
-    conformance,
+    conformance, rows,
     servers::{TestDb, sqlite},
 };
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -38,7 +38,7 @@ async fn a_reader_sees_an_outage_and_its_history<D: TestDb>(db: D) {
     if D::NAME != "sqlite" {
         fence(&url.replace(&reader.name, "mistyped"), "status --check", 3);
     }
-    db.sql("UPDATE fenced_job_state SET given_up = 'k' WHERE lease_name = 'audit'").await;
+    db.sql(rows::work("audit", rows::DROPPED)).await;
     fence(url, "status audit --check", 1).has(&["given_up"]);
     reader.remove(&db).await;
 }
@@ -52,7 +52,7 @@ async fn format_2_is_readable_and_reports_what_is_unknown<D: TestDb>(db: D) {
     fence(&reader.url, "jobs", 0).has(&["(no schedule)", "fence migrate"]);
     fence(db.url(), "pause --all -m test", 0).has(&["no history table"]);
     fence(&reader.url, "history", 3).has(&["fence migrate"]);
-    fence(db.url(), "doctor", 0).has(&["fenced_job_state. To use schedules", "fence migrate"]);
+    fence(db.url(), "doctor", 0).has(&["fenced_job_work. To use schedules", "fence migrate"]);
     fence(db.url(), "raise-floor new 5 --create -y -m test", 0).has(&["no history table"]);
     reader.remove(&db).await;
 }

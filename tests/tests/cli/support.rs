@@ -6,7 +6,7 @@ use std::{
     time::SystemTime,
 };
 
-use fence_tests::servers::TestDb;
+use fence_tests::{rows, servers::TestDb};
 use serde_json::Value;
 
 pub(crate) const PASSWORD: &str = "Secret-1";
@@ -75,14 +75,11 @@ pub(crate) fn now() -> i64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros() as i64
 }
 
-/// The row that a scheduler leaves for a nightly job.
-pub(crate) fn schedule(lease: &str, next_at: i64) -> String {
-    format!(
-        "INSERT INTO fenced_job_state (lease_name, job, unit, revision, updated_at, schedule, \
-         settled_at, next_at) VALUES ('{lease}', 'bill', 'schedule', 'r', {0}, '30 2 * * * UTC', \
-         {0}, {next_at})",
-        now()
-    )
+/// The rows that a scheduler leaves for a nightly job.
+pub(crate) fn schedule(lease: &str, next_due_at: i64) -> String {
+    let now = now();
+    let times = format!("assigned_until={now}, due_after={now}, next_due_at={next_due_at}");
+    rows::schedule(lease, &format!("schedule='30 2 * * * UTC', on_track_at={now}, {times}"))
 }
 
 /// A history row of a run that failed.

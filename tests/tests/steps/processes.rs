@@ -52,7 +52,7 @@ async fn every_debit_and_line_exists_once<D: TestDb>(db: D) {
     assert_eq!(found, expected);
     assert!(keys.values().all(|keys| keys.len() == 1), "{keys:?}");
     assert_eq!(BTreeSet::from_iter(keys.values().flatten()).len() as i64, PAYOUTS);
-    assert_eq!(db.int(format!("SELECT ({RECORDS}) + count(*) FROM fenced_job_state")).await, 0);
+    assert_eq!(db.int(format!("SELECT ({RECORDS}) + count(*) FROM fenced_job_work")).await, 0);
 }
 
 async fn a_control_without_steps_debits_twice<D: TestDb>(db: D) {

@@ -67,7 +67,7 @@ async fn a_retry_continues_after_the_last_record<D: TestDb>(db: D) {
     assert_eq!((debited_by, &*receipt, cursor), (1, "secret; '€\0\u{1f600}3", 3));
     assert_eq!(*keys.lock().unwrap(), [&*key; 3]);
     assert_eq!(entries(&db).await, ["debit", "line 0", "line 1", "line 2"]);
-    assert_eq!(db.int(format!("SELECT ({RECORDS}) + count(*) FROM fenced_job_state")).await, 0);
+    assert_eq!(db.int(format!("SELECT ({RECORDS}) + count(*) FROM fenced_job_work")).await, 0);
 }
 
 async fn a_stale_owner_records_nothing<D: TestDb>(db: D) {
@@ -81,7 +81,7 @@ async fn a_stale_owner_records_nothing<D: TestDb>(db: D) {
     for (point, (state, records, calls)) in
         points.into_iter().zip([(0, 0, 0), (1, 0, 0), (1, 1, 0), (1, 1, 1)])
     {
-        db.sql("DELETE FROM fenced_job_steps; DELETE FROM fenced_job_state").await;
+        db.sql("DELETE FROM fenced_job_steps; DELETE FROM fenced_job_work").await;
         let called = Arc::new(Mutex::new(0));
         let counted = called.clone();
         let stale = payout::<D, _>(move |ctx| {
@@ -96,7 +96,7 @@ async fn a_stale_owner_records_nothing<D: TestDb>(db: D) {
         });
         let taken = testing::takeover(&fence, stale, point, fence.run(token_of(LEASE)));
         assert!(taken.await.unwrap().0.unwrap_err().is_lost(), "{point}");
-        let marks = db.int("SELECT count(*) FROM fenced_job_state").await;
+        let marks = db.int("SELECT count(*) FROM fenced_job_work").await;
         assert_eq!(
             (marks, db.int(RECORDS).await, *called.lock().unwrap()),
             (state, records, calls)

@@ -37,7 +37,7 @@ async fn format_2_has_leases_and_actions_until_it_is_migrated<D: TestDb>(db: D) 
     let page = admin.status(&all).await.unwrap();
     assert_eq!((page.has_schedules, page.leases[0].health), (false, Health::Paused));
     assert_fails(admin.history(&HistoryQuery::new()).await, ErrorKind::Schema, "migration 6");
-    assert_fails(admin.trigger(&a, None, "why").await, ErrorKind::Schema, "migration 6");
+    assert_fails(admin.trigger(&a, None, "why").await, ErrorKind::Schema, "migration 8");
     if D::NAME != "sqlite" {
         let grants = ["leases", "done"].map(|it| format!("SELECT ON {prefix}fenced_job_{it}"));
         let (user, pool) = create_user(&db, &[&grants[0], &grants[1]]).await;
@@ -55,14 +55,16 @@ async fn format_2_has_leases_and_actions_until_it_is_migrated<D: TestDb>(db: D) 
 async fn a_missing_privilege_never_looks_healthy<D: TestDb>(db: D) {
     let (rig, all) = (Rig::new(db).await, StatusQuery::new());
     rig.lease("a", "").await;
-    rig.state("a", "next_at=PAST").await;
+    rig.schedule("a", "next_due_at=PAST").await;
     let grants = ["SELECT ON fenced_job_leases", "SELECT ON fenced_job_done"];
     let (user, pool) = create_user(&rig.db, &grants).await;
     let admin = Admin::builder(pool).build().await.unwrap();
     assert_fails(admin.counts(&all).await, ErrorKind::Schema, "GRANT SELECT");
-    assert_fails(admin.status(&all).await, ErrorKind::Schema, "fenced_job_state");
+    assert_fails(admin.status(&all).await, ErrorKind::Schema, "fenced_job_");
     let grant = |what, table| rig.db.sql(format!("GRANT {what} ON fenced_job_{table} TO {user}"));
-    for table in ["state", "requests", "history"] {
+    grant("SELECT", "history").await;
+    for table in ["import", "names", "schedules", "work"] {
+        assert_fails(admin.status(&all).await, ErrorKind::Schema, "GRANT SELECT");
         grant("SELECT", table).await;
     }
     assert_eq!(admin.status(&all).await.unwrap().leases[0].health, Health::Overdue);
@@ -73,18 +75,20 @@ async fn a_missing_privilege_never_looks_healthy<D: TestDb>(db: D) {
     assert_eq!(rig.report("a").await.health, Health::Overdue);
     // The manual's privileges are enough.
     grant("INSERT", "history").await;
-    grant("UPDATE, DELETE", "state").await;
-    grant("INSERT, DELETE", "requests").await;
+    for table in ["schedules", "spans", "work"] {
+        grant("SELECT, INSERT, UPDATE, DELETE", table).await;
+    }
     admin.trigger(&name("a"), None, "why").await.unwrap();
     admin.retire(&name("a"), None, "why").await.unwrap();
+    // Retiring this job must list its due periods.
     rig.lease("b", "").await;
-    rig.state("b", "next_at=PAST").await;
-    let owed = "settled 0 \nopen 1 2 3 0 0 0 key every 1d\nrules 0 0 0 0 2\n";
-    rig.db.sql(format!("UPDATE fenced_job_state SET checkpoint = '{owed}'")).await;
-    assert_fails(admin.retire(&name("b"), None, "why").await, ErrorKind::Schema, "GRANT INSERT");
+    let behind = format!("next_due_at=0, due_after=0, assigned_until={}", rig.now - 48 * HOUR);
+    rig.schedule("b", &format!("required=1, {behind}")).await;
+    rig.db.sql(format!("REVOKE INSERT ON fenced_job_work FROM {user}")).await;
+    assert_fails(admin.retire(&name("b"), None, "why").await, ErrorKind::Schema, "GRANT");
     assert_eq!(rig.report("b").await.health, Health::Overdue);
     if D::NAME == "postgres" {
-        rig.db.sql("ALTER TABLE fenced_job_state ENABLE ROW LEVEL SECURITY").await;
+        rig.db.sql("ALTER TABLE fenced_job_work ENABLE ROW LEVEL SECURITY").await;
         assert_fails(admin.counts(&all).await, ErrorKind::Schema, "row-level security");
     }
     drop_user(&rig.db, &user).await;
@@ -99,29 +103,45 @@ async fn steps_need_the_privileges_in_the_manual<D: TestDb>(db: D) {
     let (user, pool) = create_user(&db, &grants).await;
     let fence = db.builder(pool).build().await.unwrap();
     let error = async || fence.run(half_done("pay")).await.unwrap_err().to_string();
-    for (what, table) in [("UPDATE, DELETE", "state"), ("DELETE", "steps")] {
+    // Each error names what is missing, until nothing is.
+    let mut missing = vec![
+        ("SELECT, INSERT, UPDATE, DELETE", "schedules"),
+        ("SELECT, INSERT, UPDATE, DELETE", "names"),
+        ("SELECT, INSERT, UPDATE, DELETE", "spans"),
+        ("SELECT, INSERT, UPDATE, DELETE", "work"),
+        ("SELECT", "import"),
+        ("SELECT, INSERT, DELETE", "steps"),
+    ];
+    while !missing.is_empty() {
         let error = error().await;
-        assert!(error.contains(&format!("GRANT SELECT, INSERT, {what} ON")), "{error}");
-        db.sql(format!("GRANT SELECT, INSERT, {what} ON fenced_job_{table} TO {user}")).await;
+        let named = missing.iter().position(|(what, table)| {
+            error.contains(&format!("GRANT {what} ON")) && error.contains(&format!("_job_{table}"))
+        });
+        let (what, table) = missing.remove(named.unwrap_or_else(|| panic!("{error}")));
+        db.sql(format!("GRANT {what} ON fenced_job_{table} TO {user}")).await;
     }
     assert!(error().await.ends_with("closed"));
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_steps").await, 2);
 
-    // An operator who cannot delete the steps of a period does not dismiss it.
-    let daily =
+    // A dismissal keeps the steps, so it needs no privilege on them. Starting afresh does.
+    let yearly =
         fence_runtime::Work::every(std::time::Duration::from_hours(24 * 365), Default::default());
-    fence.run(half_done("sync").work(daily.max_attempts(1))).await.unwrap_err();
-    let admin = db.fence().await.admin();
-    admin
-        .retire_selected(&fence_runtime::admin::Selector::all().lease(&name("sync")), "why", |_| ())
-        .await
-        .unwrap();
-    db.sql(format!("REVOKE SELECT ON fenced_job_steps FROM {user}")).await;
-    for table in ["requests", "history"] {
-        db.sql(format!("GRANT SELECT, INSERT, DELETE ON fenced_job_{table} TO {user}")).await;
+    fence.run(half_done("sync").work(yearly.max_attempts(1))).await.unwrap_err();
+    fence.released().await;
+    let key = db.text("SELECT work_key FROM fenced_job_work WHERE lease_name = 'sync'").await;
+    let (admin, sync, key) = (fence.admin(), name("sync"), key.unwrap());
+    db.sql(format!("REVOKE SELECT, DELETE ON fenced_job_steps FROM {user}")).await;
+    db.sql(format!("GRANT SELECT, INSERT ON fenced_job_history TO {user}")).await;
+    assert_eq!(admin.dismiss(&sync, None, None, "why").await.unwrap(), 1);
+    for privilege in ["SELECT", "DELETE"] {
+        let afresh = admin.rerun_afresh(&sync, None, &key, "why").await;
+        assert_fails(afresh, ErrorKind::Schema, "fenced_job_steps");
+        assert!(admin.rerun(&sync, None, &key, "why").await.is_err());
+        db.sql(format!("GRANT {privilege} ON fenced_job_steps TO {user}")).await;
     }
-    let dismissed = fence.admin().dismiss(&name("sync"), None, None, "why").await;
-    assert_fails(dismissed, ErrorKind::Schema, "deletes its steps");
+    assert_eq!(db.int("SELECT count(request_id) FROM fenced_job_work").await, 0);
+    admin.rerun_afresh(&sync, None, &key, "why").await.unwrap();
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_steps").await, 2);
     drop_user(&db, &user).await;
 }
 

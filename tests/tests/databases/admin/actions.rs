@@ -2,7 +2,7 @@
 
 use fence_runtime::admin::{
     Health,
-    HistoryOutcome::{Failed, Paused, RaiseFloor, Resumed, Retire, Revoke},
+    HistoryOutcome::{Failed, GivenUp, Paused, RaiseFloor, Resumed, Retire, Revoke},
 };
 
 use fence_tests::jobs::job;
@@ -30,7 +30,7 @@ async fn actions_need_a_known_lease_and_are_recorded<D: TestDb>(db: D) {
     }
     assert_eq!(rig.count("leases").await, 0);
 
-    rig.state("a", "").await;
+    rig.schedule("a", "").await;
     assert_fails(admin.pause(&a, "").await, ErrorKind::Config, "reason");
     admin.pause(&a, why).await.unwrap();
     assert_eq!(rig.report("a").await.health, Health::Paused);
@@ -57,24 +57,27 @@ async fn retiring_ends_an_alert_and_keeps_attempts<D: TestDb>(db: D) {
         assert_eq!(report.health, Health::Ok, "{report:?}");
         report.jobs.iter().map(|job| job.retired).collect::<Vec<_>>()
     };
-    rig.state("renamed", "").await;
-    rig.state("renamed", "job='old', next_at=PAST").await;
+    rig.schedule("renamed", "").await;
+    rig.schedule("renamed", "schedule_id=2, job='old', next_due_at=PAST").await;
     for job in ["bill", "old"] {
         rig.admin.trigger(&name("renamed"), Some(job), "why").await.unwrap();
     }
     let typo = rig.admin.retire(&name("renamed"), Some("odl"), "why").await;
     assert_fails(typo, ErrorKind::Config, "bill, old");
     assert_eq!(retire("renamed", Some("old")).await, [false, true]);
-    assert_eq!(rig.count("requests").await, 1);
+    assert_eq!(rig.pending().await, 1);
 
     rig.lease("given-up", "leased_until=PAST").await;
-    rig.attempt("given-up", "max_attempts=1").await;
-    rig.attempt("given-up", "unit='work/k', outcome='lost', max_attempts=1, given_up='k'").await;
+    rig.schedule("given-up", "").await;
+    rig.attempt("given-up", "state='running', max_attempts=1").await;
+    let once = format!("{ONCE}, {UNFINISHED}, work_key='l', outcome='lost', max_attempts=1");
+    rig.attempt("given-up", &once).await;
     assert_eq!(retire("given-up", Some("bill")).await, [false]);
-    assert_eq!(rig.count("state WHERE attempts = 1 AND revision <> 'r'").await, 2);
+    assert_eq!(rig.count("work WHERE attempts = 1 AND version <> 1").await, 2);
 
     rig.lease("rerun", "outcome='failed: x'").await;
-    rig.state("rerun", "given_up='k'").await;
+    rig.schedule("rerun", "").await;
+    rig.attempt("rerun", &format!("{DROPPED}, outcome='failed: x'")).await;
     assert_eq!(retire("rerun", Some("bill")).await, [false]);
 
     for (lease, row) in [("failed", "outcome='failed: x'"), ("lost", "leased_until=PAST")] {
@@ -109,7 +112,7 @@ async fn a_fence_with_history_records_runs_and_its_own_actions<D: TestDb>(db: D)
     let mut kinds: Vec<_> =
         rig.entries(HistoryQuery::new()).await.iter().map(|it| it.outcome).collect();
     kinds.sort();
-    assert_eq!(kinds, [Failed, Paused, Retire]);
+    assert_eq!(kinds, [Failed, GivenUp, Paused, Retire]);
     let kept = rig.db.int("SELECT MAX(kept_until - started_at) FROM fenced_job_history").await;
     assert_eq!(kept / HOUR, 2);
     assert_eq!(Some(rig.admin.trigger(&a, None, "why").await.unwrap().work_key), job.work_key);

@@ -1,4 +1,4 @@
-//! The `Admin` API. Most tests write state and history rows by SQL, so that no replica is running.
+//! The `Admin` API. Most tests write their rows by SQL, so that no replica is running.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -6,7 +6,10 @@ use fence_runtime::{
     Admin, Error, ErrorKind, Fence, LeaseName,
     admin::{HistoryEntry, HistoryQuery, LeaseReport, StatusQuery},
 };
-use fence_tests::servers::TestDb;
+use fence_tests::{
+    rows::{self, DROPPED, ONCE, UNFINISHED},
+    servers::TestDb,
+};
 
 mod access;
 mod actions;
@@ -43,23 +46,18 @@ impl<D: TestDb> Rig<D> {
         Self { fence, admin, now, db }
     }
 
-    /// Inserts a row from `column=value` pairs, of which later ones win. `PAST`, `NOW` and `FUTURE`
-    /// are an hour apart.
-    async fn insert(&self, table: &str, lease: &str, pairs: String) {
+    /// Replaces `PAST`, `NOW` and `FUTURE`, which are an hour apart.
+    fn with_times(&self, table: &str, pairs: &str) -> String {
         let time = |hours: i64| match (D::NAME, table) {
             ("postgres", "leases" | "done") => format!("now() + interval '{hours} h'"),
             _ => (self.now + hours * HOUR).to_string(),
         };
-        let pairs = pairs.replace("PAST", &time(-1)).replace("FUTURE", &time(1));
-        let pairs = pairs.replace("NOW", &time(0));
-        let row: std::collections::BTreeMap<_, _> =
-            pairs.split(", ").filter_map(|pair| pair.split_once('=')).collect();
-        let (columns, values): (Vec<_>, Vec<_>) = row.into_iter().unzip();
-        let (columns, values, lease) = (columns.join(","), values.join(","), D::literal(lease));
-        let sql = format!(
-            "INSERT INTO fenced_job_{table} (lease_name, {columns}) VALUES ({lease}, {values})"
-        );
-        self.db.sql(sql).await;
+        pairs.replace("PAST", &time(-1)).replace("FUTURE", &time(1)).replace("NOW", &time(0))
+    }
+
+    /// Inserts a row from `column=value` pairs, of which later ones win.
+    async fn insert(&self, table: &str, lease: &str, pairs: String) {
+        self.db.sql(rows::insert(table, lease, &self.with_times(table, &pairs))).await;
     }
 
     /// By default, owner `o` has released it.
@@ -69,16 +67,17 @@ impl<D: TestDb> Rig<D> {
         self.insert("leases", lease, format!("{row}, leased_until={released}, {pairs}")).await;
     }
 
-    async fn state(&self, lease: &str, pairs: &str) {
-        let row = "job='bill', unit='schedule', revision='r', updated_at=NOW, next_at=FUTURE, \
-                   schedule='30 2 * * * Europe/Berlin', settled_at=NOW";
-        self.insert("state", lease, format!("{row}, {pairs}")).await;
+    async fn schedule(&self, lease: &str, pairs: &str) {
+        let row = "schedule='30 2 * * * Europe/Berlin', assigned_until=NOW, next_due_at=FUTURE, \
+                   due_after=NOW, on_track_at=NOW, updated_at=NOW";
+        let pairs = self.with_times("schedules", &format!("{row}, {pairs}"));
+        self.db.sql(rows::schedule(lease, &pairs)).await;
     }
 
-    /// A state row whose first attempt belongs to owner `o`.
+    /// A work row whose first attempt belongs to owner `o`.
     async fn attempt(&self, lease: &str, pairs: &str) {
-        let row = "owner_token='o', work_key='k', attempts=1, retry_at=FUTURE";
-        self.state(lease, &format!("{row}, {pairs}")).await;
+        let row = "owner_token='o', attempts=1, started_at=PAST, retry_at=FUTURE, updated_at=NOW";
+        self.db.sql(rows::work(lease, &self.with_times("work", &format!("{row}, {pairs}")))).await;
     }
 
     async fn run(&self, lease: &str, pairs: &str) {
@@ -100,6 +99,10 @@ impl<D: TestDb> Rig<D> {
             query = query.after(next);
         }
         panic!("the pages do not end");
+    }
+
+    async fn pending(&self) -> i64 {
+        self.count("work WHERE request_id IS NOT NULL").await
     }
 
     async fn count(&self, table: &str) -> i64 {

@@ -22,49 +22,60 @@ async fn names<D: TestDb>(rig: &Rig<D>, mut query: StatusQuery) -> Vec<String> {
 
 const LIVE: &str = "leased_until=FUTURE";
 const FAILED: &str = "outcome='failed: é'";
-/// Health, name, lease row and state row, in the order of a query by health.
-const CASES: &[(Health, &str, &str, Option<&str>)] = &[
-    (GivenUp, "crashed-last", "leased_until=PAST", Some("max_attempts=1")),
-    (GivenUp, "noticed", "", Some("attempts=0, given_up='j'")),
-    (GivenUp, "unnoticed", FAILED, Some("outcome='failed: é', max_attempts=1")),
-    (Overdue, "crashed", "leased_until=PAST", Some("")),
-    (Overdue, "deployed", "", Some("attempts=0, outcome='dropped', retry_at=PAST")),
-    (Overdue, "hung", LIVE, Some("next_at=PAST")),
-    (Overdue, "late", "", Some("outcome='succeeded', next_at=PAST")),
-    (Overdue, "late-retry", FAILED, Some("outcome='failed: é', retry_at=PAST")),
-    (Overdue, "once", FAILED, Some("unit='work/k', outcome='failed: é', retry_at=PAST")),
-    (Failing, "backlog", "", Some("outcome='succeeded', backlog=1")),
-    (Failing, "backoff", FAILED, Some(FAILED)),
-    (Failing, "plain-failed", FAILED, None),
-    (Failing, "plain-lost", "leased_until=PAST, outcome='succeeded'", None),
-    (Failing, "retrying", LIVE, Some("attempts=2, max_attempts=2")),
-    (Failing, "shared", "outcome='lost', owner_token='p'", Some("outcome='succeeded'")),
-    (Failing, "taken", "leased_until=FUTURE, owner_token='p'", Some("")),
-    (Paused, "paused", "paused='why'", Some("outcome='succeeded', next_at=PAST")),
-    (Running, "catching-up", "leased_until=FUTURE, acquired_at=NOW", Some("next_at=PAST")),
-    (Running, "running", LIVE, Some("retry_at=PAST, max_attempts=1")),
-    (Health::Ok, "due", "", Some("outcome='succeeded', next_at=NOW, max_attempts=1")),
-    (Health::Ok, "plain", "outcome='succeeded'", None),
-    (Health::Ok, "retired", FAILED, Some("outcome='failed: é', next_at=NULL, given_up='k'")),
+const RUNS: &str = "state='running'";
+const LATE: &str = "next_due_at=PAST";
+
+/// Health, name, lease row, and the pairs of a schedule row and a work row if there is one.
+type Case = (Health, &'static str, &'static str, Option<&'static str>, &'static [&'static str]);
+
+/// In the order of a query by health.
+const CASES: &[Case] = &[
+    (GivenUp, "crashed-last", "leased_until=PAST", Some(""), &[RUNS, "max_attempts=1"]),
+    (GivenUp, "dropped", FAILED, Some(""), &[DROPPED, FAILED, "max_attempts=1"]),
+    (GivenUp, "missed", "", Some("required=1"), &[UNFINISHED, "cause='missed', attempts=0"]),
+    (Overdue, "crashed", "leased_until=PAST", Some(""), &[RUNS]),
+    (Overdue, "deployed", "", Some(""), &["attempts=0, outcome='dropped', retry_at=PAST"]),
+    (Overdue, "hung", LIVE, Some("overdue_at=PAST"), &[RUNS]),
+    (Overdue, "late", "", Some(LATE), &[]),
+    (Overdue, "late-retry", FAILED, Some(""), &[FAILED, "retry_at=PAST"]),
+    (Overdue, "once", FAILED, None, &[ONCE, FAILED, "retry_at=PAST"]),
+    (Failing, "backlog", "", Some("ordinal=1, catch_up=1, succeeded_at=NOW"), &[FAILED]),
+    (Failing, "backoff", FAILED, Some(""), &[FAILED]),
+    (Failing, "plain-failed", FAILED, None, &[]),
+    (Failing, "plain-lost", "leased_until=PAST, outcome='succeeded'", None, &[]),
+    (Failing, "retrying", LIVE, Some(""), &[RUNS, "attempts=2, max_attempts=2"]),
+    (Failing, "shared", "outcome='lost', owner_token='p'", Some("succeeded_at=PAST"), &[]),
+    (Failing, "taken", "leased_until=FUTURE, owner_token='p'", Some(""), &[RUNS]),
+    (Paused, "paused", "paused='why'", Some(LATE), &[]),
+    (Running, "catching-up", "leased_until=FUTURE, acquired_at=NOW", Some(""), &[RUNS]),
+    (Running, "running", LIVE, Some(""), &[RUNS, "retry_at=PAST, max_attempts=1"]),
+    (Health::Ok, "dismissed", FAILED, Some(""), &[UNFINISHED, FAILED, "state='dismissed'"]),
+    (Health::Ok, "due", "", Some("next_due_at=NOW, max_attempts=1"), &[]),
+    (Health::Ok, "plain", "outcome='succeeded'", None, &[]),
+    (Health::Ok, "retired", FAILED, Some("state='retired'"), &[DROPPED, FAILED]),
 ];
 
 async fn health_needs_no_replica<D: TestDb>(db: D) {
-    let rig = Rig::new(db).await;
-    for (health, lease, row, state) in CASES {
+    let (rig, mut found) = (Rig::new(db).await, Vec::new());
+    for (_, lease, row, schedule, work) in CASES {
         rig.lease(lease, row).await;
-        if let Some(state) = state {
-            rig.attempt(lease, state).await;
+        if let Some(schedule) = schedule {
+            rig.schedule(lease, schedule).await;
         }
-        assert_eq!(rig.report(lease).await.health, *health, "{lease}");
+        if !work.is_empty() {
+            rig.attempt(lease, &work.join(", ")).await;
+        }
+        found.push((rig.report(lease).await.health, *lease));
     }
+    assert_eq!(found, Vec::from_iter(CASES.iter().map(|case| (case.0, case.1))));
     let all: Vec<_> = CASES.iter().map(|case| case.1).collect();
     assert_eq!(names(&rig, StatusQuery::new().health(Health::ALL)).await, all);
     assert_eq!(names(&rig, StatusQuery::new().attention()).await, all[..17]);
 
-    rig.state("never-held", "next_at=PAST").await;
+    rig.schedule("never-held", "next_due_at=PAST").await;
     let n = rig.admin.counts(&StatusQuery::new()).await.unwrap();
     let counts = [n.total, n.given_up, n.overdue, n.failing, n.paused, n.running, n.ok];
-    assert_eq!(counts, [23, 3, 7, 7, 1, 2, 3]);
+    assert_eq!(counts, [24, 3, 7, 7, 1, 2, 4]);
     let patient = rig.admin.with_grace_period(Duration::MAX);
     assert_eq!(patient.counts(&StatusQuery::new()).await.unwrap().overdue, 0);
 
@@ -84,11 +95,15 @@ async fn pages_have_each_matching_name_once<D: TestDb>(db: D) {
             rig.lease(lease, "").await;
         }
         if n % 3 != 1 {
-            rig.state(lease, "").await;
+            rig.schedule(lease, "").await;
         }
     }
     for n in 10..35 {
-        rig.attempt("a:2", &format!("unit='work/{n}', attempts={n}, max_attempts=34")).await;
+        rig.attempt(
+            "a:2",
+            &format!("{ONCE}, {RUNS}, work_key='{n}', attempts={n}, max_attempts=34"),
+        )
+        .await;
     }
     let query = StatusQuery::new;
     for (query, expected) in [
@@ -117,7 +132,8 @@ async fn json_has_names_and_rfc_3339_times() {
     let Some(db) = fence_tests::servers::sqlite().await else { return };
     let rig = Rig::new(db).await;
     rig.lease("a", "ended_at=9223372036854775807").await;
-    rig.state("a", "next_at=1500000, given_up='k'").await;
+    rig.schedule("a", "next_due_at=1500000").await;
+    rig.attempt("a", DROPPED).await;
     let json = serde_json::to_value(rig.report("a").await).unwrap();
     assert_eq!(json["health"], "given_up");
     assert_eq!(json["jobs"][0]["next_run"], "1970-01-01T00:00:01.5Z");

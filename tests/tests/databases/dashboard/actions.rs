@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use fence_runtime::dashboard::{Actor, Dashboard};
-use fence_tests::{conformance, jobs::token_of, servers::TestDb};
+use fence_tests::{conformance, jobs::token_of, rows, servers::TestDb};
 
 use super::client::{SAME_ORIGIN, add_overdue_job, get, post, send, with_leases};
 
@@ -108,16 +108,15 @@ async fn a_job_is_triggered_and_retired_by_the_signed_in_user<D: TestDb>(db: D) 
 async fn the_overview_offers_no_rerun_while_a_retry_is_pending<D: TestDb>(db: D) {
     let (_, app) = with_leases(&db, &["a"]).await;
     add_overdue_job(&db, "a").await;
-    db.sql(
-        "UPDATE fenced_job_state SET next_at = 9e15, retry_at = 9e15, work_key = 'k', attempts = 1,
-            max_attempts = 2, outcome = 'failed: no funds'",
-    )
-    .await;
+    let assigned = "next_due_at = 4e15, assigned_until = 2, last_key = 'k'";
+    db.sql(format!("UPDATE fenced_job_schedules SET {assigned}")).await;
+    let attempt = "owner_token='owner', attempts=1, max_attempts=2, outcome='failed: no funds'";
+    db.sql(rows::work("a", &format!("retry_at=4e15, {attempt}"))).await;
     get(&app, "/?search=")
         .await
         .shows(200, &["Attempt 1 of 2 failed: no funds", "Run now"])
         .lacks("Rerun");
-    db.sql("UPDATE fenced_job_state SET attempts = 2").await;
+    db.sql("UPDATE fenced_job_work SET attempts = 2, state = 'dropped', cause = 'given_up'").await;
     let form = get(&app, &get(&app, "/?search=").await.links("Rerun")[0]).await;
     form.shows(200, &["Run this occurrence again?"]).lacks("already succeeded");
 }

@@ -142,7 +142,7 @@ async fn an_outage_is_seen_and_repaired_in_three_clicks() {
     let dashboard = Dashboard::new(fence.admin()).actions(true).local_router();
     tokio::spawn(axum::serve(listener, dashboard).into_future());
     let done = || db.int("SELECT count(*) FROM fenced_job_done");
-    let listed = || db.int("SELECT count(*) FROM fenced_job_state WHERE unit LIKE 'unfinished%'");
+    let listed = || db.int("SELECT count(*) FROM fenced_job_work WHERE state = 'unfinished'");
     eventually("the outage", || async { (done().await, listed().await) == (5, 4) }).await;
     is_open.store(true, SeqCst);
 

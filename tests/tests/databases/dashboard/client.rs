@@ -6,7 +6,7 @@ use axum::{
     http::{HeaderMap, Request},
 };
 use fence_runtime::{Fence, dashboard::Dashboard};
-use fence_tests::servers::TestDb;
+use fence_tests::{rows, servers::TestDb};
 use tower::ServiceExt;
 
 pub(super) const SAME_ORIGIN: &[(&str, &str)] = &[("sec-fetch-site", "same-origin")];
@@ -98,22 +98,14 @@ pub(super) async fn with_leases<D: TestDb>(db: &D, names: &[&str]) -> (Fence<D::
 
 /// Gives a lease a daily job that has been due since 1970.
 pub(super) async fn add_overdue_job(db: &impl TestDb, lease: &str) {
-    db.sql(format!(
-        "INSERT INTO fenced_job_state
-            (lease_name, job, unit, revision, updated_at, schedule, next_at)
-         VALUES ('{lease}', 'bill', 'schedule', '', 1, 'every 1d', 1)"
-    ))
-    .await;
+    db.sql(rows::schedule(lease, "next_due_at=1, due_after=0")).await;
 }
 
 /// Gives the daily job of a lease a period of 1970 that it has given up.
 pub(super) async fn add_unfinished(db: &impl TestDb, lease: &str, day: i64, error: &str) {
     let (key, at) = (format!("1970-01-{:02}T00:00:00Z/P1D", day + 1), day * 86_400_000_000);
-    db.sql(format!(
-        "INSERT INTO fenced_job_state (lease_name, job, unit, revision, updated_at, schedule,
-            checkpoint, settled_at, given_up, skipped, work_key, attempts, outcome)
-         VALUES ('{lease}', 'bill', 'unfinished/{key}', '', {day}, 'every 1d',
-            'given_up 0 {at} {at}', {at}, '{key}', '{key}', '{key}', 1, '{error}')"
-    ))
-    .await;
+    let period = format!("period_start=0, period_end={at}, first_due_at={at}, next_due_at={at}");
+    let attempt = format!("attempts=1, outcome='{error}', updated_at={day}");
+    let row = format!("work_key='{key}', {period}, {attempt}, {}", rows::UNFINISHED);
+    db.sql(rows::work(lease, &row)).await;
 }

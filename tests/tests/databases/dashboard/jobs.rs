@@ -80,15 +80,13 @@ async fn the_actions_on_jobs_have_the_same_guards<D: TestDb>(db: D) {
 async fn a_button_appears_only_where_it_can_work<D: TestDb>(db: D) {
     let (_, app) = with_leases(&db, &["a"]).await;
     add_overdue_job(&db, "a").await;
-    db.sql("UPDATE fenced_job_state SET next_at = 9e15, work_key = 'k', outcome = 'succeeded'")
-        .await;
+    let done = "next_due_at = 4e15, assigned_until = 2, last_key = 'k', succeeded_at = 2";
+    db.sql(format!("UPDATE fenced_job_schedules SET {done}")).await;
     get(&app, "/?search=").await.shows(200, &["OK"]).lacks("action=");
-    for (lines, is_offered) in
-        [("0 0 0 0 1", true), ("0 0 0 0 2", false), ("0 0 0 0 1\ndirect", false)]
-    {
-        let checkpoint = format!("settled 9000000000000000 \nrules {lines}\n");
-        db.sql(format!("UPDATE fenced_job_state SET checkpoint = '{checkpoint}'")).await;
-        assert_eq!(get(&app, "/?lease=a").await.html.contains("Run now"), is_offered, "{lines}");
+    for (extra_runs, scheduler, is_offered) in [(1, 1, true), (0, 1, false), (1, 0, false)] {
+        let options = format!("allows_extra_runs = {extra_runs}, has_scheduler = {scheduler}");
+        db.sql(format!("UPDATE fenced_job_schedules SET required = 1, {options}")).await;
+        assert_eq!(get(&app, "/?lease=a").await.html.contains("Run now"), is_offered, "{options}");
     }
 }
 
@@ -97,12 +95,10 @@ async fn the_gauges_need_no_replica<D: TestDb>(db: D) {
     add_overdue_job(&db, "a").await;
     add_unfinished(&db, "a", 1, "failed").await;
     let job = D::literal(r#"b"\"#);
-    db.sql(format!(
-        "UPDATE fenced_job_state SET job = {job};
-         UPDATE fenced_job_state SET outcome = 'succeeded', retry_at = 9e6, backoff = 2e6
-          WHERE unit = 'schedule'"
-    ))
-    .await;
+    for table in ["schedules", "names", "work"] {
+        db.sql(format!("UPDATE fenced_job_{table} SET job = {job}")).await;
+    }
+    db.sql("UPDATE fenced_job_schedules SET succeeded_at = 7e6").await;
     let app = Dashboard::new(fence.admin()).metrics_router();
     let expected = [
         "\nfence_jobs 1\n",
@@ -112,7 +108,7 @@ async fn the_gauges_need_no_replica<D: TestDb>(db: D) {
         r#"fence_job_leases{job_name="b\"\\",health="given_up"} 1"#,
     ];
     get(&app, "/metrics").await.shows(200, &expected);
-    for table in ["state", "leases"] {
+    for table in ["work", "schedules", "leases"] {
         db.sql(format!("DROP TABLE fenced_job_{table}")).await;
         get(&app, "/metrics").await.shows(503, &[]).lacks("fence_job");
     }

@@ -5,6 +5,7 @@ use fence_runtime::{Admin, dashboard::Dashboard};
 use fence_tests::{
     conformance,
     proxy::{Mode, Proxy, Route},
+    rows,
     servers::{ConnectOptionsOf, TestDb},
 };
 
@@ -121,11 +122,14 @@ async fn names_and_errors_stay_text<D: TestDb>(db: D) {
     let (x, encoded) = ("\"><i>\u{202e}x", "%22%3E%3Ci%3E");
     let (_, app) = with_leases(&db, &[x]).await;
     add_overdue_job(&db, x).await;
+    let attempt = format!("owner_token='earlier', attempts=1, outcome='{x}'");
+    db.sql(rows::work(x, &format!("job='{x}', work_key='{x}', {attempt}"))).await;
     db.sql(format!(
         "UPDATE fenced_job_leases SET holder = '{x}', progress = '{x}', outcome = '{x}',
             paused = '{x}', leased_until = {};
-         UPDATE fenced_job_state SET job = '{x}', schedule = '{x}', work_key = '{x}', attempts = 1,
-            outcome = '{x}', skipped = '{x}';
+         UPDATE fenced_job_schedules SET job = '{x}', schedule = '{x}', last_key = '{x}',
+            skipped_key = '{x}', delay = '{x}';
+         UPDATE fenced_job_names SET job = '{x}';
          INSERT INTO fenced_job_history (lease_name, fence_token, id, job, work_key, holder,
             started_at, outcome, detail, kept_until)
          VALUES ('{x}', 1, '1', '{x}', '{x}', '{x}', 1, 'failed', '{x}', 9e15)",
@@ -181,7 +185,7 @@ async fn an_invalid_address_is_not_reported_as_an_outage<D: TestDb>(db: D) {
 
 async fn without_schedule_tables_it_shows_and_pauses_leases<D: TestDb>(db: D) {
     let (_, app) = with_leases(&db, &["a"]).await;
-    for table in ["state", "requests", "history"] {
+    for table in ["state", "requests", "history", "schedules", "names", "spans", "work", "import"] {
         db.sql(format!("DROP TABLE fenced_job_{table}")).await;
     }
     get(&app, "/").await.shows(200, &["fence migrate", "1 of 1"]).lacks(">no schedule<");

@@ -103,7 +103,7 @@ async fn a_batch_behind_the_demotion_costs_no_attempt(db: &InnoDb) {
     let scheduler = fence.scheduler().poll_interval(Duration::from_millis(20));
     tokio::spawn(scheduler.job(move || token_of("batch").work(work.clone())).run());
     let is_one = async |sql: &str| eventually(sql, async || db.int(sql).await == 1).await;
-    is_one("SELECT count(*) FROM fenced_job_state").await;
+    is_one("SELECT count(*) FROM fenced_job_schedules").await;
     // The demotion follows the COMMIT of the acquire.
     proxy.rewrite("; COMMIT;", "; COMMIT; SET GLOBAL read_only = 1;");
     db.sql("UPDATE fenced_job_leases SET paused = NULL WHERE lease_name = 'batch'").await;

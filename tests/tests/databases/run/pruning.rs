@@ -8,6 +8,7 @@ use fence_tests::{
     conformance,
     jobs::token_of,
     parked::{HOUR, Parked},
+    rows,
     servers::{TestDb, postgres},
 };
 
@@ -22,7 +23,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
 const FUTURE: i64 = 1 << 60;
 const DONE: &str = "done (lease_name, work_key, fence_token, done_at, kept_until)";
 const HISTORY: &str = "history (lease_name, fence_token, id, job, holder, started_at, kept_until)";
-const STATE: &str = "state (lease_name, job, unit, revision, updated_at)";
+const WORK: &str = "work (lease_name, work_key, completion_key, updated_at, job, kind, state, \
+    required, has_steps, has_scheduler, units, attempts, forgiven_attempts, backoff, version)";
 
 async fn insert(db: &impl TestDb, table: &str, rows: impl IntoIterator<Item = String>) {
     let rows = Vec::from_iter(rows).join("), (");
@@ -50,17 +52,19 @@ async fn every_page_of_every_table_is_pruned<D: TestDb>(db: D) {
         format!("{lease}, 1, '{n}', '', '', {}, {}", at / 300, time(is_kept))
     });
     insert(&db, HISTORY, history).await;
-    let state =
-        rows().map(|(lease, n, kept)| format!("{lease}, '', 'work/{n}', '', {}", time(kept)));
-    insert(&db, STATE, state).await;
+    let work = rows().map(|(lease, n, is_kept)| {
+        let rest = "'', 'once', 'waiting', 0, 0, 0, 1, 0, 0, 0, 0";
+        format!("{lease}, 'open {n}', 'open {n}', {}, {rest}", time(is_kept))
+    });
+    insert(&db, WORK, work).await;
 
     fence.prune().await.unwrap();
-    for table in ["done", "history", "state"] {
+    for table in ["done", "history", "work"] {
         assert_eq!(count(&db, table).await, 500, "{table}");
     }
 
     // As in format 2.
-    for table in ["state", "history", "requests"] {
+    for table in ["state", "history", "requests", "schedules", "names", "spans", "work", "import"] {
         db.sql(format!("DROP TABLE fenced_job_{table}")).await;
     }
     insert(&db, DONE, [expired(&db, "a", "2020-01-01T00:00:00Z/P1D")]).await;
@@ -93,9 +97,8 @@ async fn records_that_a_schedule_needs_are_kept<D: TestDb>(db: D) {
         db.sql(format!("UPDATE fenced_job_leases SET {set} WHERE lease_name = '{lease}'")).await;
         insert(&db, DONE, (1..=4).map(|day| expired(&db, lease, &key(day, end)))).await;
         if let Some(text) = schedule {
-            let row =
-                format!("'{lease}', '', 'schedule', '', 0, '{text}', {SETTLED}, '{}'", key(2, end));
-            insert(&db, &STATE.replace(')', ", schedule, settled_at, work_key)"), [row]).await;
+            let assigned = format!("assigned_until={SETTLED}, last_key='{}'", key(2, end));
+            db.sql(rows::schedule(lease, &format!("schedule='{text}', {assigned}"))).await;
         }
     }
     fence.prune().await.unwrap();
@@ -113,23 +116,28 @@ async fn live_and_given_up_work_is_kept<D: TestDb>(db: D) {
     fence.run(token_of("live")).await.unwrap();
     let run = Parked::for_good(&fence, "live").await;
     db.sql("UPDATE fenced_job_history SET kept_until = 0").await;
-    db.sql("UPDATE fenced_job_state SET updated_at = 0, retry_at = 0").await;
-    let rows = [
-        "'kept', 'schedule', NULL, 0",
-        "'kept', 'work/given up', 'key', 1",
-        "'kept', 'work/exhausted', NULL, 3",
-        "'stale', 'work/lost', NULL, 2",
-        "'stale', 'request/1', NULL, 1",
-    ];
-    let state =
-        "state (job, unit, given_up, attempts, max_attempts, lease_name, revision, updated_at)";
-    insert(&db, state, rows.map(|row| format!("{row}, 3, 'live', '', 0"))).await;
+    db.sql("UPDATE fenced_job_work SET updated_at = 0, retry_at = 0").await;
+    db.sql(rows::schedule("live", "job='kept'")).await;
+    let optional = format!("{}, required=0", rows::ONCE);
+    for row in [
+        "job='kept', work_key='open period'".to_owned(),
+        format!("job='kept', work_key='unfinished period', {}", rows::UNFINISHED),
+        format!("job='kept', work_key='required', {}", rows::ONCE),
+        format!("job='kept', work_key='given up', {optional}, {}, attempts=3", rows::DROPPED),
+        format!("job='kept', work_key='exhausted', {optional}, state='running', attempts=3"),
+        format!("job='kept', work_key='dismissed for ever', {}, state='dismissed'", rows::ONCE),
+        format!("job='stale', work_key='lost', {optional}, state='running', attempts=2"),
+        format!("job='stale', work_key='dismissed', {optional}, state='dismissed', retention=1"),
+    ] {
+        db.sql(rows::work("live", &format!("max_attempts=3, {row}"))).await;
+    }
 
     fence.prune().await.unwrap();
     assert_eq!(count(&db, "history WHERE fence_token = 1").await, 0);
     assert_eq!(count(&db, "history WHERE fence_token = 2").await, 1);
-    assert_eq!(count(&db, "state WHERE job = 'stale'").await, 0);
-    assert_eq!(count(&db, "state").await, 4);
+    assert_eq!(count(&db, "work WHERE job = 'stale'").await, 0);
+    assert_eq!(count(&db, "work").await, 7, "with the row of the live run");
+    assert_eq!(count(&db, "schedules").await, 1);
     run.end().await;
 }
 

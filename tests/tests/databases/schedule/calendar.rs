@@ -21,7 +21,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_clock_that_is_behind_repeats_no_work,
     a_failing_occurrence_blocks_no_later_one,
     a_renamed_job_repeats_nothing,
-    an_unconfirmed_rollback_across_an_edit_warns,
+    a_rollback_across_a_rename_and_an_edit_repeats_nothing,
     the_scheduler_follows_the_clock_back,
 }
 
@@ -251,10 +251,10 @@ async fn a_renamed_job_repeats_nothing<D: Settable>(db: D) {
         service.at(now, daily(2).name("new"), &[]).await;
         std::mem::swap(&mut service.fence, &mut other);
     }
-    assert_eq!(service.logged(Level::WARN, "another job on this lease"), 1);
+    assert_eq!(service.logged(Level::WARN, ""), 0);
 }
 
-async fn an_unconfirmed_rollback_across_an_edit_warns<D: Settable>(db: D) {
+async fn a_rollback_across_a_rename_and_an_edit_repeats_nothing<D: Settable>(db: D) {
     let mut service = Service::new(db).await;
     let mut other = service.clock.replica(&service.db, "b").await;
     service.at("01-01 00:00", daily(2).name("old"), &[]).await;
@@ -264,9 +264,10 @@ async fn an_unconfirmed_rollback_across_an_edit_warns<D: Settable>(db: D) {
     service.at("01-01 05:00", daily(15).name("new"), &[]).await;
     service.at("01-01 16:00", daily(15).name("new"), &["01-01 02..01-01 15"]).await;
     service.fence = other;
-    service.at("01-02 03:00", daily(2).name("old"), &["01-01 02..01-02 02"]).await;
-    service.at("01-03 03:00", daily(2).name("old"), &["01-02 02..01-03 02"]).await;
-    assert_eq!(service.logged(Level::WARN, "count as two jobs"), 1);
+    // As after any edit, the occurrence within half a period of the last one is covered by that.
+    service.at("01-02 03:00", daily(2).name("old"), &[]).await;
+    service.at("01-03 03:00", daily(2).name("old"), &["01-01 15..01-03 02"]).await;
+    assert_eq!(rows(&service.db, "SELECT job FROM fenced_job_schedules").await, ["old"]);
 }
 
 async fn the_scheduler_follows_the_clock_back<D: Settable>(db: D) {

@@ -16,7 +16,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_waiting_job_records_its_generation,
 }
 
-const PENDING: &str = "SELECT count(*) FROM fenced_job_requests";
+const PENDING: &str = "SELECT count(request_id) FROM fenced_job_work";
 const HOURS: &str = "SELECT CAST((through - since) / 3600 AS DECIMAL) FROM effects";
 
 async fn start<D: Settable>(db: &D, work: Work) -> (Clock<D>, Fence<D::Db>) {
@@ -76,7 +76,7 @@ async fn a_request_from_before_an_edit_keeps_its_period<D: Settable>(db: D) {
     fence.admin().trigger(&lease, None, "before the deploy").await.unwrap();
     tokio::spawn(scheduler(&fence).job(move || writing::<D>(LEASE, daily(3))).run());
     // The request can finish first. On the next day, the former schedule would still be due.
-    let stored = "SELECT schedule FROM fenced_job_state WHERE unit = 'schedule'";
+    let stored = "SELECT schedule FROM fenced_job_schedules";
     await_rows(&db, stored, &["0 3 * * * UTC"]).await;
     for day in 2..=5 {
         clock.set(&db, &format!("2027-01-0{day} 12:00")).await;

@@ -51,9 +51,9 @@ where
     });
     assert_eq!(rows(&db, RUNS).await, ["failed 1"]);
 
-    // An older release has completed the period, and left the state as it was.
-    db.sql("UPDATE fenced_job_state SET retry_at = 0").await;
-    let key = db.text("SELECT work_key FROM fenced_job_state").await.unwrap();
+    // An older release has completed the period, and left its work row as it was.
+    db.sql("UPDATE fenced_job_work SET retry_at = 0").await;
+    let key = db.text("SELECT work_key FROM fenced_job_work").await.unwrap();
     proxy.set_at(ACQUIRE, Mode::Hold);
     tokio::spawn(scheduler(&a).job(job).run());
     sent(&proxy).await;
@@ -63,7 +63,7 @@ where
     ))
     .await;
     proxy.set(Mode::Pass);
-    await_rows(&db, "SELECT attempts FROM fenced_job_state", &["0"]).await;
+    await_rows(&db, "SELECT count(*) FROM fenced_job_work", &["0"]).await;
     assert_eq!(rows(&db, RUNS).await, ["failed 1"]);
 }
 
@@ -139,7 +139,7 @@ async fn a_batch_does_not_wait_for_a_takeover<D: TestDb>(db: D) {
     }
 }
 
-/// A commit that waits for a standby keeps the lease, state and history rows locked.
+/// A commit that waits for a standby keeps the lease, schedule, work and history rows locked.
 async fn a_contender_does_not_wait_for_a_commit<D: TestDb>(db: D) {
     let (a, b) = (replica(&db, "a").await, replica(&db, "b").await);
     let parked =
@@ -148,9 +148,11 @@ async fn a_contender_does_not_wait_for_a_commit<D: TestDb>(db: D) {
     await_rows(&db, RUNS, &["- 1"]).await;
     let mut commit = db.session("commit").await;
     commit.ok("BEGIN; UPDATE fenced_job_leases SET progress = 'committing'").await;
-    commit
-        .ok("UPDATE fenced_job_state SET backoff = 1; UPDATE fenced_job_history SET detail = ''")
-        .await;
+    for change in
+        ["schedules SET updated_at = 1", "work SET backoff = 1", "history SET detail = ''"]
+    {
+        commit.ok(format!("UPDATE fenced_job_{change}")).await;
+    }
     for contender in [parked(), parked().generation(1)] {
         let error = b.run(contender).await.unwrap_err();
         assert!(error.is_contended(), "{error}");
@@ -168,7 +170,7 @@ where
     proxy.set_at(ACQUIRE, Mode::Hold);
     b.admin().rerun(&LEASE.parse().unwrap(), None, &key.unwrap(), "a mistake").await.unwrap();
     sent(&proxy).await;
-    db.sql("DELETE FROM fenced_job_requests").await;
+    db.sql("DELETE FROM fenced_job_work").await;
     proxy.set(Mode::Pass);
     eventually("it has acquired", async || db.fence_token(LEASE).await > token).await;
     a.released().await;
@@ -195,14 +197,16 @@ async fn a_last_attempt_is_not_given_up_while_it_can_commit<D: TestDb>(db: D) {
     gate.open();
     late.await.unwrap().unwrap();
     assert_eq!(rows(&db, "SELECT outcome FROM fenced_job_history").await, ["succeeded"]);
-    assert_eq!(rows(&db, "SELECT unit FROM fenced_job_state").await, ["schedule"]);
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_work").await, 0);
 }
 
 async fn a_plan_from_before_an_expiry_adds_no_attempt<D: TestDb>(db: D)
 where
     ConnectOptionsOf<D::Db>: Route,
 {
-    let ((proxy, a), b) = (behind_proxy(&db, Mode::Hold).await, replica(&db, "b").await);
+    let ((proxy, a), b) = (behind_proxy(&db, Mode::Pass).await, replica(&db, "b").await);
+    // The plan finds the work running, so its acquire only reads the attempts.
+    proxy.set_at("SELECT attempts FROM", Mode::Hold);
     let work = || Work::once("payout").max_attempts(1);
     let parked: TestJob<D> = job(LEASE, |_| Box::pin(std::future::pending()));
     let _crashed = b.start(parked.work(work())).await.unwrap();

@@ -12,7 +12,7 @@ conformance! { on postgres, mysql, mariadb, sqlite:
     a_rerun_does_not_repeat_a_retry_that_came_first,
 }
 
-const PENDING: &str = "SELECT count(*) FROM fenced_job_requests";
+const PENDING: &str = "SELECT count(request_id) FROM fenced_job_work";
 
 async fn one_replica_carries_out_a_request<D: TestDb>(db: D) {
     db.sql(EFFECTS).await;
@@ -66,7 +66,7 @@ async fn a_request_repairs_work_that_was_given_up<D: TestDb>(db: D) {
         .work(yearly().backoff(POLL, POLL).max_attempts(2))
     });
     tokio::spawn(jobs.run());
-    await_rows(&db, "SELECT count(given_up) FROM fenced_job_state", &["1"]).await;
+    await_rows(&db, "SELECT count(cause) FROM fenced_job_work", &["1"]).await;
     let key = fence.admin().trigger(&lease, None, "try").await.unwrap().work_key;
     await_rows(&db, PENDING, &["0"]).await;
     assert_eq!(health(&fence, LEASE).await, Health::GivenUp);
@@ -90,11 +90,9 @@ async fn a_request_repairs_work_that_was_given_up<D: TestDb>(db: D) {
 async fn a_rerun_does_not_repeat_a_retry_that_came_first<D: TestDb>(db: D) {
     let (fence, job) = (replica(&db, "a").await, || writing::<D>(LEASE, yearly()));
     fence.run(job()).await.unwrap_err();
-    let key = db.text("SELECT work_key FROM fenced_job_state").await.unwrap();
+    let key = db.text("SELECT work_key FROM fenced_job_work").await.unwrap();
     fence.admin().rerun(&LEASE.parse().unwrap(), None, &key, "repaired").await.unwrap();
-    // SQLite's clock counts milliseconds.
-    db.sql(format!("{EFFECTS}; UPDATE fenced_job_requests SET requested_at = requested_at - 1"))
-        .await;
+    db.sql(EFFECTS).await;
     fence.run(job()).await.unwrap();
     tokio::spawn(scheduler(&fence).job(job).run());
     await_rows(&db, PENDING, &["0"]).await;

@@ -9,7 +9,7 @@ conformance! { on postgres, pgbouncer, mysql, mariadb, sqlite:
     a_crash_counts_and_a_deploy_does_not,
 }
 
-const TIME_PASSES: &str = "UPDATE fenced_job_state SET retry_at = retry_at - backoff";
+const TIME_PASSES: &str = "UPDATE fenced_job_work SET retry_at = retry_at - backoff";
 
 async fn replicas_back_off_together_and_give_up<D: TestDb>(db: D) {
     log::capture();
@@ -21,7 +21,7 @@ async fn replicas_back_off_together_and_give_up<D: TestDb>(db: D) {
                 repeat_once::<D>(fence, failing::<D>(&lease, work.clone())).await;
             }
             assert_eq!(rows(&db, RUNS).await, ["failed 1", "failed 2", "failed 3"][..attempts]);
-            let delay = db.int("SELECT backoff FROM fenced_job_state").await as f64 / 3.6e9;
+            let delay = db.int("SELECT backoff FROM fenced_job_work").await as f64 / 3.6e9;
             assert!((hours * 0.89..=hours).contains(&delay), "{delay}");
             db.sql(TIME_PASSES).await;
         }
@@ -37,12 +37,9 @@ async fn replicas_back_off_together_and_give_up<D: TestDb>(db: D) {
         assert_eq!(replicas[0].run(repaired.work(work)).await.unwrap(), Some(4));
         replicas[0].released().await;
         assert_eq!(health(&replicas[0], &lease).await, Health::Ok);
-        db.sql(
-            "DELETE FROM fenced_job_history; DELETE FROM fenced_job_state WHERE unit = 'schedule'",
-        )
-        .await;
+        db.sql("DELETE FROM fenced_job_history").await;
     }
-    assert_eq!(db.int("SELECT count(*) FROM fenced_job_state").await, 0);
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_work").await, 0);
 }
 
 async fn a_crash_counts_and_a_deploy_does_not<D: TestDb>(db: D) {
@@ -77,7 +74,7 @@ async fn a_crash_counts_and_a_deploy_does_not<D: TestDb>(db: D) {
     let other = replica(&db, "b").await;
     repeat_once::<D>(&other, failing::<D>(LEASE, work())).await;
     assert_eq!(rows(&db, RUNS).await, ["failed 1", "dropped 1", "- 1"]);
-    db.sql("UPDATE fenced_job_state SET backoff = 0").await;
+    db.sql("UPDATE fenced_job_work SET backoff = 0").await;
     repeat_once::<D>(&other, failing::<D>(LEASE, work())).await;
     assert_eq!(rows(&db, RUNS).await, ["failed 1", "dropped 1", "lost 1", "failed 2"]);
 }

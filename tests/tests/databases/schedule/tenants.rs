@@ -29,7 +29,7 @@ async fn replicas_share_tenants_that_come_and_go<D: TestDb>(db: D) {
         tokio::spawn(jobs.each(list, bill).run());
     }
     let effects = "SELECT count(*), count(DISTINCT lease) FROM effects";
-    let active = "SELECT count(next_at) FROM fenced_job_state";
+    let active = "SELECT count(*) FROM fenced_job_schedules WHERE state = 'active'";
     await_rows(&db, effects, &["80 80"]).await;
     *tenants.lock().unwrap() = 10..85;
     await_rows(&db, effects, &["85 85"]).await;
@@ -76,12 +76,12 @@ async fn no_failure_stops_another_job<D: TestDb>(db: D) {
         *mended.lock().unwrap() = Work::cron("0 0 29 2 *", "UTC");
         await_rows(
             &db,
-            "SELECT count(*) FROM fenced_job_state WHERE schedule LIKE '0 0 29%'",
+            "SELECT count(*) FROM fenced_job_schedules WHERE schedule LIKE '0 0 29%'",
             &["1"],
         )
         .await;
         *mended.lock().unwrap() = Work::cron("0 0 1 1 *", "UTC");
-        let stored = "SELECT schedule FROM fenced_job_state WHERE lease_name = 'edited'";
+        let stored = "SELECT schedule FROM fenced_job_schedules WHERE lease_name = 'edited'";
         await_rows(&db, stored, &["0 0 1 1 * UTC"]).await;
         await_rows(&db, "SELECT lease FROM effects WHERE lease <> 'edited'", &[&lease]).await;
         fence.shutdown(HOUR).await;
@@ -102,7 +102,7 @@ async fn it_acquires_only_what_it_can_start<D: TestDb>(db: D) {
     let acquired = "SELECT count(*) FROM fenced_job_leases WHERE holder = 'a'";
     tokio::join!(jobs.run(), async {
         // Busy slots delay no registration.
-        await_rows(&db, "SELECT count(*) FROM fenced_job_state", &["300"]).await;
+        await_rows(&db, "SELECT count(*) FROM fenced_job_schedules", &["300"]).await;
         await_rows(&db, acquired, &["3"]).await;
         permits.add_permits(2);
         await_rows(&db, acquired, &["5"]).await;

@@ -100,8 +100,7 @@ async fn jobs_on_one_lease_take_turns<D: TestDb>(db: D) {
     }
     lists.lock().unwrap().push("other");
     tokio::join!(replica.step(), async {
-        await_rows(&db, "SELECT count(*) FROM fenced_job_state WHERE unit = 'schedule'", &["2"])
-            .await;
+        await_rows(&db, "SELECT count(*) FROM fenced_job_schedules", &["2"]).await;
         for _ in 0..12 {
             permits.add_permits(1);
             order.extend(within("the next starts", starts.recv()).await);

@@ -139,12 +139,13 @@ fn state<D: Settable>(clock: &Clock<D>) -> String {
     let now = clock.now();
     let lease_time =
         if D::NAME == "postgres" { "public.clock_timestamp()" } else { &now.to_string() };
+    let open = "SELECT 1 FROM fenced_job_work w WHERE w.lease_name = s.lease_name \
+                AND w.state IN ('waiting', 'running')";
     format!(
         "SELECT CASE WHEN leased_until > {lease_time} THEN 'held' \
-            WHEN next_at <= {now} THEN 'due' \
-            WHEN attempts = 0 OR s.outcome = 'succeeded' OR given_up = work_key \
-                THEN CASE WHEN backlog = 0 THEN 'idle' ELSE 'backoff' END \
-            WHEN retry_at <= {now} OR attempts = 3 THEN 'due' ELSE 'backoff' END \
-         FROM fenced_job_state s JOIN fenced_job_leases USING (lease_name) WHERE unit = 'schedule'"
+            WHEN next_due_at <= {now} THEN 'due' \
+            WHEN EXISTS ({open} AND (w.retry_at <= {now} OR w.attempts = 3)) THEN 'due' \
+            WHEN EXISTS ({open}) THEN 'backoff' ELSE 'idle' END \
+         FROM fenced_job_schedules s JOIN fenced_job_leases USING (lease_name)"
     )
 }

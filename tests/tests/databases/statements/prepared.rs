@@ -82,7 +82,19 @@ async fn plans_from_empty_tables_suit_large_ones(db: PostgresDb) {
     let tables = [
         ("leases (lease_name, owner_token, fence_token, leased_until)", "'', 1, 'epoch'"),
         ("done (lease_name, work_key, fence_token, done_at)", "'', 1, now()"),
-        ("state (lease_name, job, unit, revision, updated_at)", "'', '', '', 0"),
+        (
+            "schedules (lease_name, schedule_id, job, state, state_since, required, \
+             allows_extra_runs, catch_up, has_max_runtime, has_scheduler, ordinal, on_track_at, \
+             version, updated_at)",
+            "1, '', 'active', 0, 0, 0, 0, 0, 0, 0, 0, 0, 0",
+        ),
+        ("names (lease_name, job, schedule_id, is_shared, bound_at)", "'closure', 1, 0, 0"),
+        ("spans (lease_name, schedule_id, kind, starts_at, ends_at)", "1, 'gap', 0, 0"),
+        (
+            "work (lease_name, work_key, job, kind, state, required, has_steps, has_scheduler, \
+             completion_key, units, attempts, forgiven_attempts, backoff, version, updated_at)",
+            "'', '', 'once', 'unfinished', 1, 0, 0, '', 1, 0, 0, 0, 0, 0",
+        ),
         ("generations (lease_name, generation, pending)", "1, false"),
         (
             "history (lease_name, fence_token, id, job, holder, started_at, kept_until)",
