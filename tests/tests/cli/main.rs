@@ -2,6 +2,7 @@
 
 mod actions;
 mod cron;
+mod dismissal;
 mod doctor;
 mod incident;
 mod on_call;

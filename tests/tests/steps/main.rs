@@ -3,6 +3,7 @@
 mod commits;
 mod explorer;
 mod misuse;
+mod owners;
 mod processes;
 mod records;
 mod shapes;

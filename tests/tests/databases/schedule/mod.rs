@@ -2,6 +2,7 @@
 
 mod calendar;
 mod clock;
+mod costs;
 mod edits;
 mod history;
 mod races;

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fence_runtime::{Error, ErrorKind, OnLost, RunError, TxOptions};
+use fence_runtime::{Error, ErrorKind, OnLost, RunError, TxOptions, Work};
 use fence_tests::{
     app::{COMPLETE, RUNS, count, insert, status},
     conformance,
@@ -21,6 +21,7 @@ use fence_tests::{
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_job_that_takes_too_long_is_dropped_and_its_lease_released,
+    the_cause_is_stored,
     a_job_that_wants_a_signal_begins_nothing_more_and_ends_what_it_began,
     a_job_that_hangs_is_not_renewed_any_more,
     a_limit_that_was_not_reached_changes_nothing,
@@ -44,6 +45,22 @@ async fn a_job_that_takes_too_long_is_dropped_and_its_lease_released<D: TestDb>(
     assert!(begun.elapsed() >= LIMIT, "{:?}", begun.elapsed());
     assert!(error.is_lost() && error.to_string().contains("its `max_runtime` of 300ms"), "{error}");
     assert_eq!(fence.run(token_of(LEASE)).await.unwrap(), 2);
+}
+
+async fn the_cause_is_stored<D: TestDb>(db: D) {
+    let hour = Duration::from_secs(3600);
+    drop(db.fence().await);
+    let fence = db.builder(db.pool().clone()).history(hour).build().await.unwrap();
+    let forever = job(LEASE, |_| Box::pin(std::future::pending::<Result<(), Error>>()));
+    let forever = forever.ttl(hour).max_runtime(LIMIT).work(Work::once("key").max_attempts(3));
+    assert!(within("it is dropped", fence.run(forever)).await.unwrap_err().is_lost());
+    fence.released().await;
+    for table in ["leases", "work"] {
+        let outcome = db.text(format!("SELECT outcome FROM fenced_job_{table}")).await.unwrap();
+        assert!(outcome.starts_with("lost: ") && outcome.contains("max_runtime"), "{outcome}");
+    }
+    let recorded = "SELECT outcome FROM fenced_job_history WHERE detail LIKE '%max_runtime%'";
+    assert_eq!(db.text(recorded).await.as_deref(), Some("lost"));
 }
 
 async fn a_job_that_wants_a_signal_begins_nothing_more_and_ends_what_it_began<D: TestDb>(db: D) {

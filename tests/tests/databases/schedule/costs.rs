@@ -1,0 +1,175 @@
+//! The round trips of scheduled runs and bulk actions. SQLite has none, so its commits are counted.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use fence_runtime::admin::{Selector, UnfinishedQuery};
+use fence_tests::{
+    conformance,
+    jobs::token_of,
+    proxy::{Proxy, Route},
+    servers::{ConnectOptionsOf, InnoDb, PostgresDb, SqliteDb},
+};
+use sqlx::pool::PoolOptions;
+
+use super::*;
+
+conformance! { on postgres, sqlite, mysql, mariadb:
+    a_run_on_time_adds_one_read,
+    a_renamed_job_costs_no_more,
+    unfinished_work_costs_no_more,
+    bulk_actions_work_in_batches,
+}
+
+struct Meter(Box<dyn Fn() -> u64 + Send + Sync>);
+
+impl Meter {
+    async fn count<T>(&self, action: impl Future<Output = T>) -> (T, u64) {
+        let before = self.0();
+        (action.await, self.0() - before)
+    }
+}
+
+trait Metered: TestDb {
+    /// What reading a job's rows adds to the count.
+    const READ: u64 = 1;
+
+    async fn metered(&self) -> (Fence<Self::Db>, Meter);
+}
+
+async fn behind_proxy<D: TestDb>(db: &D) -> (Fence<D::Db>, Meter)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let (proxy, through) = Proxy::before(db, "a").await;
+    let builder = db.builder(PoolOptions::new().connect_lazy_with(through)).default_ttl(HOUR);
+    (builder.build().await.unwrap(), Meter(Box::new(move || proxy.round_trips())))
+}
+
+impl Metered for PostgresDb {
+    async fn metered(&self) -> (Fence<Self::Db>, Meter) {
+        behind_proxy(self).await
+    }
+}
+
+impl Metered for InnoDb {
+    async fn metered(&self) -> (Fence<Self::Db>, Meter) {
+        behind_proxy(self).await
+    }
+}
+
+impl Metered for SqliteDb {
+    const READ: u64 = 0;
+
+    async fn metered(&self) -> (Fence<Self::Db>, Meter) {
+        // While a read is open, the write-ahead log only grows.
+        let fence = self.builder(self.pool().clone()).default_ttl(HOUR).build().await.unwrap();
+        let mut reader = self.connect("reader").await;
+        Self::run(&mut reader, "BEGIN; SELECT * FROM fenced_job_leases").await.unwrap();
+        // This restarts the log if all of it had been checkpointed.
+        fence.run(token_of("plain")).await.unwrap();
+        let path = format!("{}-wal", self.options("reader").get_filename().display());
+        let commits = move || {
+            let (_reader, log) = (&reader, std::fs::read(&path).unwrap());
+            let page = u32::from_be_bytes(log[8..12].try_into().unwrap()) as usize;
+            // A commit's last frame has the size of the database, and the log's current salt.
+            let is_commit = |frame: &&[u8]| frame[4..8] != [0; 4] && frame[8..16] == log[16..24];
+            log[32..].chunks_exact(24 + page).filter(is_commit).count() as u64
+        };
+        (fence, Meter(Box::new(commits)))
+    }
+}
+
+fn every_second() -> Work {
+    Work::cron("* * * * * *", "UTC").name("bill")
+}
+
+async fn next_second() {
+    let elapsed = UNIX_EPOCH.elapsed().unwrap().subsec_millis();
+    tokio::time::sleep(Duration::from_millis(1010 - u64::from(elapsed))).await;
+}
+
+fn completing<D: TestDb>(lease: &str, work: Work) -> TestJob<D> {
+    job(lease, |ctx| Box::pin(ctx.complete(async |_| Ok(())))).work(work)
+}
+
+/// A plain job takes an acquire and its transaction. A scheduled one may add one read.
+async fn assert_adds_one_read<D: Metered>(db: &D, work: Work) {
+    let (fence, meter) = db.metered().await;
+    let run = async |lease, work| {
+        let run = async {
+            let result = fence.run(completing::<D>(lease, work)).await;
+            fence.released().await;
+            // sqlx pings the job's connection in the background.
+            tokio::time::sleep(POLL).await;
+            result
+        };
+        let (result, cost) = meter.count(run).await;
+        assert!(result.as_ref().map_or_else(|it| it.is_skipped(), |()| true), "{result:?}");
+        result.map_or(u64::MAX, |()| cost)
+    };
+    // Connecting, pruning, the ping after a stall and a missed second add to some runs.
+    eventually("a run on time adds one read", async || {
+        next_second().await;
+        let mut plain = u64::MAX;
+        for _ in 0..5 {
+            plain = plain.min(run("plain", Work::unnamed()).await);
+        }
+        let scheduled = run(LEASE, work.clone()).await;
+        println!("plain: {plain}, scheduled: {scheduled}");
+        assert!(plain >= 2, "the meter misses the acquire or the commit");
+        scheduled <= plain + D::READ
+    })
+    .await;
+}
+
+async fn a_run_on_time_adds_one_read<D: Metered>(db: D) {
+    assert_adds_one_read(&db, every_second()).await;
+}
+
+async fn a_renamed_job_costs_no_more<D: Metered>(db: D) {
+    let old = db.fence().await;
+    eventually("the old name has run", async || {
+        old.run(completing::<D>(LEASE, every_second())).await.is_ok()
+    })
+    .await;
+    assert_adds_one_read(&db, every_second().name("charge").renamed_from("bill")).await;
+    let names = "SELECT job, schedule_id FROM fenced_job_names ORDER BY job";
+    assert_eq!(rows(&db, names).await, ["bill 1", "charge 1"]);
+}
+
+async fn unfinished_work_costs_no_more<D: Metered>(db: D) {
+    let (fence, work) = (db.fence().await, every_second().required(true).max_attempts(1));
+    // A range of missed periods, and one that is given up.
+    let work = work.starts(SystemTime::now() - HOUR);
+    fence.run(failing::<D>(LEASE, work.clone())).await.unwrap_err().into_job().unwrap();
+    assert_adds_one_read(&db, work).await;
+    let listed = fence.admin().unfinished(&UnfinishedQuery::new()).await.unwrap();
+    assert!(listed.work.len() >= 2 && listed.total >= 3599, "{listed:?}");
+}
+
+async fn bulk_actions_work_in_batches<D: Metered>(db: D) {
+    const LEASES: u64 = 400;
+    let service = db.fence().await;
+    // Each tenant misses one period, and runs the next.
+    let work = yearly().name("bill").required(true).starts(SystemTime::now() - 2 * YEAR);
+    let tenant = |n| token_of(format!("tenant:{n}")).work(work.clone());
+    let mut replica = service.scheduler().each(async || anyhow::Ok(0..LEASES), tenant).stepped();
+    while db.int("SELECT count(*) FROM fenced_job_done").await < LEASES as i64 {
+        replica.step().await;
+    }
+    drop(replica);
+    service.released().await;
+    let (fence, meter) = db.metered().await;
+    let (admin, all) = (fence.admin(), Selector::all().job("bill"));
+    let retry = async { admin.retry(&all, "why", |_| ()).await.map(|it| it.requested) };
+    for (action, (count, cost)) in [
+        ("retry", meter.count(retry).await),
+        ("retire", meter.count(admin.retire_selected(&all, "why", |_| ())).await),
+        ("dismiss", meter.count(admin.dismiss_selected(&all, "why", |_| ())).await),
+    ] {
+        println!("{action}: {cost}");
+        assert_eq!(count.unwrap(), LEASES, "{action}");
+        // Ten for each batch of 100, and some to connect and to check the selector.
+        assert!((1..=LEASES / 10 + 20).contains(&cost), "{action}: {cost}");
+    }
+}
