@@ -1,0 +1,40 @@
+//! Hands the schedules of formats 5 and 6 over to the working tree and back, with real binaries.
+//!
+//! Usage: `handover DIR URL TITLE [FILTER]`. `DIR/service-<format>/program` are the builds of
+//! `service`. **The test empties the database.** `FENCE_TEST_SEED` is the seed of the first random
+//! history, and `FENCE_TEST_ROUNDS` the number of histories.
+
+mod checks;
+mod compare;
+#[path = "../protocol.rs"]
+mod protocol;
+mod random;
+mod scripted;
+mod service;
+mod world;
+
+use std::{env, time::Instant};
+
+use world::World;
+
+fn main() {
+    let [programs, url, database] =
+        [1, 2, 3].map(|n| env::args().nth(n).expect("usage: handover DIR URL TITLE"));
+    let filter = env::args().nth(4).unwrap_or_default();
+    let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().expect(name));
+    let run = |title: String, test: &dyn Fn(&mut World)| {
+        if !title.contains(&filter) {
+            return;
+        }
+        let (title, started) = (format!("{title}: {database}"), Instant::now());
+        test(&mut World::new(&programs, &url, &title));
+        println!("-- {title} ({} s)", started.elapsed().as_secs());
+    };
+    for format in [5, 6] {
+        run(format!("format {format}"), &|world| scripted::hand_over(world, format));
+    }
+    let first = number("FENCE_TEST_SEED").unwrap_or(1);
+    for seed in first..first + number("FENCE_TEST_ROUNDS").unwrap_or(2) {
+        run(format!("history {seed}"), &|world| random::hand_over(world, seed));
+    }
+}
