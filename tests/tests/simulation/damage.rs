@@ -16,6 +16,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_damaged_row_stops_only_its_job_until_it_is_retired,
     a_damaged_schedule_keeps_the_steps_of_its_period,
     another_jobs_damaged_row_prevents_no_dismissal,
+    retiring_a_damaged_job_lists_what_is_due,
 }
 
 const IMPOSSIBLE: i64 = i64::MAX;
@@ -92,4 +93,18 @@ async fn another_jobs_damaged_row_prevents_no_dismissal<D: Settable>(db: D) {
     service.db.sql(format!("{damage} WHERE job = 'other'")).await;
     service.wait(DAY).await;
     assert_eq!(service.admin.dismiss(&lease(), Some("bill"), None, "why").await.unwrap(), 1);
+}
+
+async fn retiring_a_damaged_job_lists_what_is_due<D: Settable>(db: D) {
+    let mut service = Service::new(db).await;
+    for hours in [0, 2] {
+        service.deploy(HOUR * hours, &billing()).await;
+    }
+    service.db.sql(format!("UPDATE fenced_job_schedules SET due_after = {IMPOSSIBLE}")).await;
+    service.deploy(DAY * 2, &billing()).await;
+    service.admin.retire(&lease(), None, "it is damaged").await.unwrap();
+    assert_eq!(
+        service.listed().await,
+        ["03-20 02:00..03-21 02:00 retired x1 0", "03-21 02:00..03-22 02:00 retired x1 0"]
+    );
 }

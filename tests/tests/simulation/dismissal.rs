@@ -19,8 +19,10 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     retry_continues_dismissed_work_and_afresh_repeats_it,
     repeat_does_not_start_dismissed_work,
     a_start_that_fails_leaves_the_work_dismissed,
+    a_start_that_commits_a_step_lists_the_work_again,
     dismissed_once_work_is_pruned_like_its_completion_record,
     a_dismissed_period_is_pruned_unless_it_is_the_latest,
+    a_dismissed_period_keeps_its_steps_for_a_late_rerun,
     a_dismissed_rerun_keeps_its_steps,
     a_dismissed_rerun_does_not_hide_one_that_failed_earlier,
     a_dismissed_period_whose_rerun_is_dismissed_is_ok,
@@ -127,6 +129,16 @@ async fn a_start_that_fails_leaves_the_work_dismissed<D: Settable>(db: D) {
     assert_eq!((debits.take().len(), service.db.int(WORK_ROWS).await), (1, 0));
 }
 
+/// The operator has dismissed work without effects, and has not seen this debit.
+async fn a_start_that_commits_a_step_lists_the_work_again<D: Settable>(db: D) {
+    let (service, debits) = dismissed(db, &payout(), End::FailsWithoutSteps).await;
+    let run = |end| service.fence.run(debits.job::<D>(LEASE, payout(), end));
+    assert!(matches!(run(End::Fails).await, Err(RunError::Job(_))));
+    assert_eq!(service.listed().await, ["payout given_up x1 2 failed: closed"]);
+    run(End::Succeeds).await.unwrap();
+    assert_eq!((debits.take().len(), service.listed().await.len()), (1, 0));
+}
+
 async fn dismissed_once_work_is_pruned_like_its_completion_record<D: Settable>(db: D) {
     let (service, debits) = (Service::new(db).await, Debits::default());
     let forgets = service.db.builder(service.pool.clone()).forget_done_after(DAY * 10);
@@ -150,20 +162,25 @@ async fn dismissed_once_work_is_pruned_like_its_completion_record<D: Settable>(d
 }
 
 async fn a_dismissed_period_is_pruned_unless_it_is_the_latest<D: Settable>(db: D) {
-    let work = daily().max_attempts(1);
-    let (service, debits) = dismissed(db, &work, End::Fails).await;
-    let rows_after = async |days: u32| {
+    let work = daily().required(true).max_attempts(1);
+    let (service, debits) = dismissed(db, &work, End::FailsWithoutSteps).await;
+    let is_kept_after = async |days: u32| {
         service.wait(DAY * days).await;
         service.fence.prune().await.unwrap();
-        (service.db.int(WORK_ROWS).await, service.db.int(RECORDS).await)
+        service.db.int(format!("{WORK_ROWS} WHERE work_key = '{KEY}'")).await == 1
     };
-    assert_eq!(rows_after(30).await, (1, 1));
-    debits.work(&service, &work, End::Fails).await;
-    service.admin.dismiss(&lease(), None, None, "why").await.unwrap();
-    assert_eq!(rows_after(1).await, (1, 1));
+    assert!(is_kept_after(30).await);
     debits.work(&service, &work, End::SucceedsWithoutSteps).await;
-    assert_eq!((rows_after(5).await, rows_after(30).await), ((1, 1), (0, 0)));
-    assert_eq!(debits.take(), ["2027-04-19T02:00:00"]);
+    assert!(!is_kept_after(0).await);
+}
+
+async fn a_dismissed_period_keeps_its_steps_for_a_late_rerun<D: Settable>(db: D) {
+    let work = daily().max_attempts(1);
+    let (service, debits) = dismissed(db, &work, End::Fails).await;
+    service.wait(DAY * 30).await;
+    debits.work(&service, &work, End::SucceedsWithoutSteps).await;
+    service.fence.prune().await.unwrap();
+    assert_names_both_ways(&service.admin.rerun(&lease(), None, KEY, "why").await.unwrap_err());
 }
 
 async fn a_dismissed_rerun_keeps_its_steps<D: Settable>(db: D) {

@@ -35,6 +35,7 @@ pub struct Stage {
     pub retired_names: Vec<(usize, &'static str, i64)>,
     /// The history is played twice, so the health after each operation is noted too.
     pub is_compared: bool,
+    pub generation: i64,
     pub end: End,
     pub paused_names: Vec<&'static str>,
     pub facts: Facts,
@@ -102,6 +103,10 @@ impl<D: Settable> World<D> {
                             ctx.period().ok().map(|it| (seconds(it.previous()), seconds(it.at())));
                         let (key, attempt) =
                             (ctx.work_key().unwrap().to_owned(), ctx.attempt().unwrap());
+                        // A superseded replica may start another run, which will not commit.
+                        if stage.lock().unwrap().as_ref().unwrap().generation > generation {
+                            pending::<()>().await;
+                        }
                         let mut has_debited = false;
                         if setup.has_steps {
                             let debit = ctx.step("debit", async |_| {

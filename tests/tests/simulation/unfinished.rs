@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fence_runtime::{
     ErrorKind, Work,
-    admin::{Health, HistoryOutcome, HistoryQuery, StatusQuery, UnfinishedQuery},
+    admin::{Health, HistoryOutcome, HistoryQuery, Selector, StatusQuery, UnfinishedQuery},
 };
 use fence_tests::{conformance, log, parked::HOUR};
 
@@ -14,6 +14,7 @@ use crate::{
 };
 
 conformance! { on postgres, sqlite, mysql, mariadb:
+    a_done_period_does_not_close_its_range,
     given_up_periods_stay_listed_until_they_are_resolved,
     a_year_of_missed_minutes_is_one_range,
     once_work_is_listed_when_nobody_retries_it,
@@ -344,4 +345,21 @@ async fn the_epoch_is_a_start_like_any_other<D: Settable>(db: D) {
     service.work(&daily().required(true).starts(std::time::UNIX_EPOCH)).await;
     let listed = service.admin.unfinished(&UnfinishedQuery::new()).await.unwrap();
     assert_eq!(listed.work[0].work_key, "1970-01-01T02:00:00");
+}
+
+/// A rollback and a second upgrade can leave completion records inside a range.
+async fn a_done_period_does_not_close_its_range<D: Settable>(db: D) {
+    let (mut service, work) = (Service::new(db).await, daily().name("bill").required(true));
+    for days in [0, 110] {
+        service.deploy(DAY * days, &work).await;
+    }
+    let (listed, first) = (service.listed().await, "2027-03-20T02:00:00");
+    assert_eq!(listed, ["03-19 02:00..07-06 02:00 missed x109 0"]);
+    let other = service.db.builder(service.pool.clone()).forget_done_after(DAY);
+    other.build().await.unwrap().run(service.job(LEASE, Work::once(first))).await.unwrap();
+    service.wait(DAY * 30).await;
+    service.fence.prune().await.unwrap();
+    assert_eq!(service.listed().await, listed);
+    let retried = service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap();
+    assert_eq!(retried.requested, 108);
 }

@@ -181,6 +181,7 @@ impl<D: Settable> World<D> {
             declares: [false; REPLICAS],
             retired_names: Vec::new(),
             is_compared: false,
+            generation: self.generation,
             end: End::Succeeds,
             paused_names: Vec::new(),
             facts: Facts::default(),
@@ -364,6 +365,7 @@ impl<D: Settable> World<D> {
                 (self.generation, self.schedulers) = (self.generation + 1, Default::default());
                 let now = self.now();
                 self.stage(|it| it.facts.generations.push(now));
+                self.stage(|it| it.generation = self.generation);
                 let other = Box::pin(self.work((replica + 1) % REPLICAS, End::Succeeds));
                 beside(&mut scheduler, other).await;
                 drop(scheduler);

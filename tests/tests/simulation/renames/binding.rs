@@ -19,6 +19,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     without_renamed_from_it_is_a_new_job_with_one_warning,
     renamed_from_goes_before_the_same_schedule,
     another_lease_shows_which_names_are_one_job,
+    an_undeclared_name_with_another_schedule_is_logged,
     a_name_is_not_bound_to_another_job_of_its_process,
     a_process_with_two_names_of_one_row_rejects_the_former,
     two_services_with_one_lease_and_schedule_are_one_job,
@@ -109,6 +110,16 @@ async fn another_lease_shows_which_names_are_one_job<D: Settable>(db: D) {
         ("03-20 15:00..03-22 02:00", 3),
     ];
     assert_eq!(counts, expected);
+}
+
+/// fence cannot tell this rollback from two jobs that once had the same schedule.
+async fn an_undeclared_name_with_another_schedule_is_logged<D: Settable>(db: D) {
+    let mut service = billed_once(db).await;
+    for (name, hour, logged) in [("charge", 2, 0), ("charge", 15, 0), ("bill", 2, 1)] {
+        deploy(&mut service, 0, at(name, hour)).await;
+        let events = log::here().into_iter().map(|it| format!("{it:?}"));
+        assert_eq!(events.filter(|it| it.contains("If these are two jobs")).count(), logged);
+    }
 }
 
 async fn a_name_is_not_bound_to_another_job_of_its_process<D: Settable>(db: D) {

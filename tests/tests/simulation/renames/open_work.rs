@@ -15,6 +15,7 @@ use crate::{
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     given_up_once_work_stays_given_up,
+    a_period_that_run_retries_gets_the_new_name,
     a_pause_of_either_name_holds,
     renamed_from_keeps_the_pause_of_a_job_without_a_schedule,
     a_dismissal_by_one_name_cancels_a_request_by_the_other,
@@ -299,4 +300,16 @@ async fn an_absence_before_an_edit_is_not_billed<D: Settable>(db: D) {
         deploy_at(&mut service, hours, name, 4).await;
     }
     assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-30 04:00..03-31 04:00"]);
+}
+
+async fn a_period_that_run_retries_gets_the_new_name<D: Settable>(db: D) {
+    let mut service = Service::new(db).await;
+    service.fail(Some("down"));
+    for name in ["bill", "charge"] {
+        service.restart().await;
+        let work = nightly(name).starts("2027-03-19").max_attempts(2);
+        service.fence.run(service.job(LEASE, work)).await.unwrap_err();
+    }
+    let listed = service.admin.unfinished(&Default::default()).await.unwrap().work;
+    assert_eq!(Vec::from_iter(listed.iter().map(|it| &*it.job)), ["charge"]);
 }
