@@ -271,7 +271,7 @@ fn run_id() -> u32 {
 
 /// A test that takes longer than this hangs. Long runs by hand get a second more for each round.
 fn test_limit() -> Duration {
-    Duration::from_secs(300 + crate::rounds())
+    Duration::from_secs(300 + 2 * crate::rounds())
 }
 
 /// Opens the database and runs a test body on it, on a runtime of its own. What

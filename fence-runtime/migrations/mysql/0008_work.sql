@@ -81,9 +81,9 @@ CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_schedules (
     -- occurrences after `on_track_at` had no success, or it is rejected or damaged. Otherwise null
     overdue_at        BIGINT,
 
-    -- a random number that every write replaces, to detect concurrent changes
+    -- a random number that each change replaces, to detect concurrent changes
     version           BIGINT NOT NULL,
-    updated_at        BIGINT NOT NULL, -- the time of that write
+    updated_at        BIGINT NOT NULL, -- the time of that change
     PRIMARY KEY (lease_name, schedule_id),
     CHECK (state IN ('active', 'left', 'retired', 'rejected', 'damaged'))
 ) ENGINE = InnoDB;
@@ -127,7 +127,7 @@ CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_spans (
 --
 --   SELECT lease_name, job, work_key, units, state, cause, outcome FROM fenced_job_work w
 --   WHERE required = 1 AND state <> 'dismissed' AND NOT EXISTS (SELECT 1 FROM fenced_job_done d
---       WHERE d.lease_name = w.lease_name AND d.work_key = w.completion_key)
+--       WHERE d.lease_name = w.lease_name AND d.work_key = w.completion_key AND w.units = 1)
 --
 -- `fence unfinished` lists the rows among these that have a `cause`. It also lists work that
 -- stopped without one being recorded: its last allowed attempt was lost, or it has no active
@@ -158,10 +158,11 @@ CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_work (
     has_steps         TINYINT NOT NULL, -- 1 if it may have records in `fenced_job_steps`
     -- 1 if a scheduler has ever handled this work, and so could carry out a request
     has_scheduler     TINYINT NOT NULL,
-    -- the work is done once `fenced_job_done` has this key, whatever this row says. It is
+    -- a single unit is done once `fenced_job_done` has this key, whatever this row says. It is
     -- `work_key`, except in a rerun of work that was already done, where it is `request/<id>`
     completion_key    VARBINARY(190) NOT NULL,
-    -- how long after `updated_at` a dismissed row and its steps are pruned; null: never
+    -- how long after `updated_at` a dismissed row and its steps are pruned; null: never. An
+    -- occurrence with steps is not pruned
     retention         BIGINT,
 
     -- The period of an occurrence, or the consecutive periods of a range of missed occurrences.
@@ -208,7 +209,7 @@ CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_work (
     request_reason    BLOB, -- the operator's note
     requested_at      BIGINT,
 
-    -- a random number that every write replaces, to detect concurrent changes
+    -- a random number that each change replaces, to detect concurrent changes
     version           BIGINT NOT NULL,
     -- when the row was added, an attempt started or ended, or the work was closed
     updated_at        BIGINT NOT NULL,

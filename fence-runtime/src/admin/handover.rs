@@ -87,6 +87,15 @@ mod rollback {
                     "attempted" => {
                         format!("the attempts at {units} of required work that is not done")
                     }
+                    "unlisted" => format!(
+                        "the only record of {units} of owed work, which may be half done; first \
+                         note their keys, which are in fenced_job_work"
+                    ),
+                    "relisted" => format!(
+                        "the success of {} in a missed range, which is listed again; dismiss \
+                         those after the rollback, or a later retry can repeat them",
+                        n("period")
+                    ),
                     _ => {
                         let stop = "Stop every replica of this release first";
                         return refuse(&format!("job {job} is running. {stop}"));

@@ -326,7 +326,7 @@ impl<DB: Backend> Admin<DB> {
                     .map(|_| None);
             }
             (Some(stored), _) if stored.units > 1 => return Ok(None),
-            (Some(stored), _) if is_afresh && unit.is_running(stored) => {
+            (Some(stored), _) if is_afresh && unit.is_unreleased(stored) => {
                 return Err(rejected(
                     lease,
                     format!(

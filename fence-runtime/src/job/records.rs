@@ -38,6 +38,7 @@ pub(super) struct Slots {
     by_name: HashMap<Arc<str>, Slot>,
     ordinal: i64,
     bytes: usize,
+    is_dismissed: bool,
 }
 
 #[derive(Default)]
@@ -113,7 +114,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             return Err(id.named_in(dismissed_with_steps(key)));
         }
         id.steps.get_or_init(|| new);
-        let mut slots = Slots::default();
+        let mut slots = Slots { is_dismissed: state == WorkState::Dismissed, ..Slots::default() };
         for record in records {
             let bytes = record.value.len();
             (slots.ordinal, slots.bytes) = (slots.ordinal.max(record.ordinal), slots.bytes + bytes);
@@ -168,7 +169,7 @@ impl Call<'_> {
         batches: Option<i64>,
         is_finished: bool,
     ) -> Result<Record, String> {
-        let Slots { by_name, ordinal, bytes } = &mut *lock(self.slots);
+        let Slots { by_name, ordinal, bytes, is_dismissed } = &mut *lock(self.slots);
         let slot = by_name.entry(self.name.clone()).or_default();
         let total = *bytes - slot.bytes + value.len();
         if total > MAX_STORED_BYTES {
@@ -178,7 +179,8 @@ impl Call<'_> {
             ));
         }
         (*bytes, slot.bytes, *ordinal) = (total, value.len(), ordinal.saturating_add(1));
-        Ok(Record { step: self.name.clone(), ordinal: *ordinal, value, batches, is_finished })
+        let (step, ordinal, reopens_work) = (self.name.clone(), *ordinal, *is_dismissed);
+        Ok(Record { step, ordinal, value, batches, is_finished, reopens_work })
     }
 
     pub(super) fn succeed<T>(mut self, value: T) -> T {

@@ -105,14 +105,18 @@ fn repair(calendar: &mut Calendar<'_>) {
     let assigned_until = row.assigned_until.filter(|at| is_time(*at));
     calendar.spans.retain(Span::is_valid);
     calendar.row = ScheduleRow {
-        state: JobState::Retired,
         schedule: row.schedule,
+        required: row.required,
         assigned_until,
         last_key: row.last_key.filter(|_| assigned_until.is_some()),
         ordinal: Some(row.ordinal).filter(|it| is_time(*it)).unwrap_or(0),
         version: row.version,
         ..ScheduleRow::new(&row.lease_name, row.schedule_id, &row.job, calendar.now)
     };
+    if row.required && assigned_until.is_some() {
+        assign(calendar);
+    }
+    calendar.row.state = JobState::Retired;
 }
 
 fn leave(calendar: &mut Calendar<'_>, changes: &mut Changes) {

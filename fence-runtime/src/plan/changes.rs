@@ -21,6 +21,9 @@ pub(crate) struct Changes {
     pub(crate) skips: Vec<Skip>,
     /// A required job of the lease that a new job may be a new name of. It is only logged.
     pub(crate) possible_former_name: Option<String>,
+    /// The name that the job's row had with another schedule, unless `renamed_from` has that name.
+    /// It is only logged.
+    pub(crate) undeclared_name: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -111,6 +114,7 @@ impl Changes {
             work: Vec::new(),
             skips: Vec::new(),
             possible_former_name: None,
+            undeclared_name: None,
         }
     }
 

@@ -38,7 +38,11 @@ pub(crate) fn plan_continuous(snapshot: &Snapshot, rules: Rules<'_>) -> Plan {
     (job.schedule, job.next_due_at) = (Some(CONTINUOUS.to_owned()), None);
     let stored = snapshot.own_work().find(|row| row.kind == WorkKind::Continuous).cloned();
     let new = || job.work(WorkKind::Continuous, &continuous_key(job.schedule_id), now);
-    let (row, due_at) = next_attempt(snapshot, rules, stored.unwrap_or_else(new));
+    let (row, due_at) = next_attempt(
+        snapshot,
+        rules,
+        WorkRow { job: job.job.clone(), ..stored.unwrap_or_else(new) },
+    );
     let step = match due_at > now {
         _ if is_registration => Step::Again,
         true => Step::Wait { until: Some(due_at), why: Idle::NotDue },

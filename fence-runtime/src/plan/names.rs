@@ -60,6 +60,7 @@ pub(super) fn bind(
     // A name is never bound to another job of its own process.
     let others = Vec::from_iter(details.jobs.iter().filter(|row| {
         row.schedule_id != own.schedule_id
+            && !rules.is_neighbour(&row.job)
             && !names_of(row.schedule_id).any(|it| rules.is_neighbour(&it.job))
     }));
     let row_of = |name: &str| {
@@ -99,7 +100,7 @@ pub(super) fn bind(
 
 /// Whether the row has this schedule, or had it before an outdated replica replaced it. The zone is
 /// no part of a work key, so it does not count.
-fn has_keys_of(row: &ScheduleRow, schedule: &str) -> bool {
+pub(super) fn has_keys_of(row: &ScheduleRow, schedule: &str) -> bool {
     [&row.schedule, &row.newer_schedule].into_iter().flatten().any(|stored| {
         let both = Schedule::parse(stored).ok().zip(Schedule::parse(schedule).ok());
         stored == schedule || both.is_some_and(|(stored, own)| stored.has_keys_of(&own))

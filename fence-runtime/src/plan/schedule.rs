@@ -6,7 +6,7 @@ use super::{
     calendar::{Calendar, MISSED, SHARED_KEY},
     changes::{Changes, Skip, Transition},
     damage::stop_if_damaged,
-    names::{Binding, bind},
+    names::{Binding, bind, has_keys_of},
     rows::{JobState, NEW, ScheduleRow, WorkKind, WorkRow, WorkState, is_time},
     rules::{Caller, Rules, micros},
     snapshot::Snapshot,
@@ -72,6 +72,10 @@ pub(super) fn open<'a>(
     if snapshot.own_work().any(|work| snapshot.is_running(work)) {
         return Err(Box::new(Step::Confirm.into()));
     }
+    let is_declared =
+        row.job == *policy.job || policy.renamed_from.iter().any(|it| **it == row.job);
+    changes.undeclared_name =
+        (!is_declared && !has_keys_of(&row, schedule)).then(|| row.job.clone());
     (row.job, row.delay) = (policy.job.to_string(), None);
     row.required = policy.required.is_on();
     row.allows_extra_runs = policy.required != Required::Explicitly;
@@ -184,6 +188,7 @@ fn review(
     let last_given_up =
         rows.iter().filter(|it| it.is_dropped_failure()).map(|it| it.updated_at).max();
     for mut row in rows {
+        row.job.clone_from(&calendar.row.job);
         let is_latest = row.ordinal == Some(calendar.row.ordinal);
         let is_reopened = calendar.reopened.zip(row.period_end).is_some_and(|((from, to), at)| {
             row.version != NEW && row.attempts == 0 && from < at && at <= to

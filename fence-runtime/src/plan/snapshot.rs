@@ -87,8 +87,9 @@ impl Snapshot {
         self.completions.iter().find(|completion| completion.key == key)
     }
 
+    /// A range is never done as a whole.
     pub(crate) fn is_done(&self, row: &WorkRow) -> bool {
-        self.completion(&row.completion_key).is_some()
+        row.units <= 1 && self.completion(&row.completion_key).is_some()
     }
 
     /// The work rows of the job's schedule. Another job may have a row with its `last_key`.
@@ -115,6 +116,11 @@ impl Snapshot {
     /// The row's attempt has not ended, and no takeover has ruled out an open transaction of it.
     pub(super) fn may_still_commit(&self, row: &WorkRow) -> bool {
         self.expiry(row).is_some()
+    }
+
+    /// The row's attempt has the lease, or had it until it expired and may still commit a step.
+    pub(crate) fn is_unreleased(&self, row: &WorkRow) -> bool {
+        self.expiry(row).is_some_and(|until| until > 0)
     }
 
     pub(crate) fn is_running(&self, row: &WorkRow) -> bool {

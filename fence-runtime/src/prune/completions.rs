@@ -20,7 +20,7 @@ pub(super) fn is_needed(record: &Expired, schedules: Option<&[Dependent]>) -> bo
     let may_be_cron = matches!(suffix, Some("" | "+2"));
     let (mut may_have_schedule, mut is_assigned) = (schedules.is_none(), false);
     for row in schedules.into_iter().flatten().filter(|row| row.lease == record.lease) {
-        if row.last_key.as_ref() == Some(&record.key) {
+        if row.last_key.as_ref() == Some(&record.key) || may_be_in_range(row, &record.key) {
             return true;
         }
         let Some(schedule) = row.schedule.as_ref().filter(|it| *it != CONTINUOUS) else { continue };
@@ -37,6 +37,14 @@ pub(super) fn is_needed(record: &Expired, schedules: Option<&[Dependent]>) -> bo
         suffix.is_some_and(|it| it.starts_with("Z/P")) || (may_be_cron && may_have_schedule);
     let is_obsolete = is_assigned && record.is_lease_dormant;
     is_period && record.acquisitions <= ACQUISITIONS_KEPT && !is_obsolete
+}
+
+/// A retry of the range must still find this occurrence done. It compares only dates, because a
+/// repeated hour puts keys out of order.
+fn may_be_in_range(Dependent { first_key, last_key, .. }: &Dependent, key: &str) -> bool {
+    let [first, date, last] = [first_key.as_deref(), Some(key), last_key.as_deref()]
+        .map(|key| key?.get(.."0000-00-00".len()));
+    first.is_some() && first <= date && date <= last
 }
 
 fn after_timestamp(key: &str) -> Option<&str> {

@@ -108,6 +108,14 @@ pub(super) fn log_changes(lease: &LeaseName, job: &Arc<str>, changes: &Changes) 
              run `fence retire` for the old name now"
         );
     }
+    if let Some(other) = &changes.undeclared_name {
+        warn!(
+            target: TARGET, %lease, job, other,
+            "continuing the periods of another name that had another schedule, as after a \
+             rollback. If these are two jobs, each now misses the other's periods: give one of \
+             them a lease of its own"
+        );
+    }
     for (transition, WorkRow { work_key, request_id: request, .. }) in &changes.work {
         if let Transition::CancelRequest(why) = transition {
             warn!(target: TARGET, %lease, job, work_key, request, "{why}");

@@ -339,7 +339,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let interval =
             if polled.pauses.is_empty() { self.poll_interval } else { self.delay_step() };
         self.next_poll = Some(Instant::now() + interval);
-        (self.is_online, self.cursor) = (true, Some(cursor_after(&polled.requests)));
+        let before = self.cursor.replace(cursor_after(&polled.requests));
+        let has_all = before.iter().chain(&self.cursor).all(|it| *it == Cursor::default());
+        self.is_online = true;
         self.set_clock(polled.now, polled.received);
         self.agenda.set_pauses(polled.pauses, polled.now);
         if polled.changed.is_some() || self.retired_since.is_none() {
@@ -350,6 +352,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         }
         let longest = self.delay_step() * LONGEST_DELAY.into();
         self.queues.expire(RETRY_DELAY.max(longest * 2));
+        if has_all {
+            self.forget_ended_requests(&polled.requests);
+        }
         self.receive(polled.requests, polled.received);
         self.cancel_orphans();
         self.report_shortage();

@@ -81,6 +81,16 @@ impl<DB: Backend> EventLoop<'_, DB> {
         self.inbox.queue = ranked.into_iter().map(|it| it.1).collect();
     }
 
+    /// Frees the place in a lease's queue that its requests had, once none of them is pending. An
+    /// attempt of the schedule, another replica or an operator may have ended them.
+    pub(super) fn forget_ended_requests(&mut self, pending: &[Request]) {
+        for lease in self.queues.with_requests() {
+            if pending.iter().all(|it| it.lease != lease) {
+                self.give_way(&lease, None);
+            }
+        }
+    }
+
     /// The place of the first request whose lease runs no other request here.
     pub(super) fn next_request(&self) -> Option<usize> {
         self.inbox.queue.iter().position(|it| !self.slots.has_request_on(&it.lease))

@@ -109,6 +109,12 @@ impl Queues {
         }
     }
 
+    /// The leases for which requests wait.
+    pub(super) fn with_requests(&self) -> Vec<LeaseName> {
+        let queues = self.0.iter().filter(|(_, queue)| queue.iter().any(|it| it.0.is_none()));
+        queues.map(|(lease, _)| lease.clone()).collect()
+    }
+
     /// Drops those that have not come back, such as a request that another replica took.
     pub(super) fn expire(&mut self, after: Duration) {
         self.0.retain(|_, queue| {

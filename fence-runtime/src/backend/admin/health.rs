@@ -55,11 +55,11 @@ pub(super) fn work<P: Sql>(tables: &Tables) -> String {
     )
 }
 
-/// A completion record always wins over a work row.
+/// A completion record wins over a work row, but does not close a whole range.
 pub(super) fn is_not_done(tables: &Tables) -> String {
     format!(
-        "(SELECT 1 FROM {} d WHERE d.lease_name = w.lease_name AND d.work_key = w.completion_key) \
-         IS NULL",
+        "(SELECT 1 FROM {} d WHERE d.lease_name = w.lease_name AND d.work_key = w.completion_key \
+         AND w.units <= 1) IS NULL",
         tables.done()
     )
 }

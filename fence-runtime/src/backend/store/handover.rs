@@ -272,13 +272,21 @@ statements! {
         UNION ALL SELECT 'renamed', job, COUNT(*) FROM {names}
             WHERE is_shared = 1 AND bound_at > $since GROUP BY job
         UNION ALL SELECT 'retired', job, COUNT(*) FROM {schedules}
-            WHERE state IN ('left', 'retired') AND state_since > $since GROUP BY job
+            WHERE state IN ('left', 'retired') AND state_since > $since OR resumed_at > $since
+            GROUP BY job
         UNION ALL SELECT 'dismissed', job, COUNT(*) FROM {work}
             WHERE state = 'dismissed' AND updated_at > $since GROUP BY job
         UNION ALL SELECT 'requested', job, COUNT(*) FROM {work}
             WHERE request_id IS NOT NULL AND requested_at > $since GROUP BY job
         UNION ALL SELECT 'attempted', job, COUNT(*) FROM {work}
             WHERE state <> 'dismissed' AND required = 1 AND started_at > $since GROUP BY job
+        UNION ALL SELECT 'unlisted', job, COUNT(*) FROM {work}
+            WHERE state <> 'dismissed' AND required = 1 AND started_at > $since
+                AND (schedule_id IS NULL OR has_steps = 1) GROUP BY job
+        UNION ALL SELECT 'relisted', s.job, COUNT(*) FROM {state} s
+            JOIN {done} d ON d.lease_name = s.lease_name
+                AND d.work_key BETWEEN s.given_up AND s.skipped
+            WHERE s.unit LIKE 'unfinished-range/%' AND {micros d.done_at} > $since GROUP BY s.job
         UNION ALL SELECT 'running', w.job, COUNT(*) FROM {work} w
             JOIN {leases} l ON l.lease_name = w.lease_name AND l.owner_token = w.owner_token
             WHERE w.started_at >= $since AND l.leased_until > {clock} GROUP BY w.job
@@ -304,7 +312,8 @@ pub(crate) async fn roll_back<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Resu
     if P::has_column(link.conn, tables, "fenced_job_migrations", "version").await? {
         statements.push(P::delete_record(tables, 8));
     }
-    let new = [tables.import(), tables.work(), tables.spans(), tables.names(), tables.schedules()];
+    // A schedule that outlived its work rows would lose their periods in the next import.
+    let new = [tables.import(), tables.schedules(), tables.names(), tables.spans(), tables.work()];
     statements.extend(new.map(|table| format!("DROP TABLE IF EXISTS {table}")));
     if is_migrated(link).await? {
         let state = tables.name("fenced_job_state");

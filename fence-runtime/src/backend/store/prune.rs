@@ -1,7 +1,7 @@
 //! Reads tables page by page in key order, and deletes expired rows by key.
 //!
-//! Each DELETE checks the expiry again: the row may have been replaced since it was read, or the
-//! clock corrected.
+//! Each DELETE checks the expiry again, or a work row's version: the row may have been replaced
+//! since it was read, or the clock corrected.
 
 use std::collections::BTreeSet;
 
@@ -20,21 +20,24 @@ const DORMANT_AFTER: i64 = 7 * DAY;
 
 statements! {
     READ_DEPENDENTS = "
-        SELECT lease_name, last_key, schedule, assigned_until FROM {schedules}
-        WHERE lease_name = $lease";
+        SELECT lease_name, last_key, schedule, assigned_until, NULL AS first_key FROM {schedules}
+        WHERE lease_name = $lease
+        UNION ALL SELECT lease_name, last_key, NULL, NULL, work_key FROM {work}
+        WHERE lease_name = $lease AND units > 1 AND state <> 'dismissed'";
 
     /// Only the completion record shows that such a row is obsolete.
     PRUNE_COMPLETED = "
-        DELETE FROM {work} WHERE lease_name = $lease AND work_key = $key AND completion_key = $key";
+        DELETE FROM {work}
+        WHERE lease_name = $lease AND work_key = $key AND completion_key = $key AND units <= 1";
 
-    PRUNE_WORK = "DELETE FROM {work} WHERE lease_name = $lease AND work_key = $key \
-        AND version = $version";
+    PRUNE_WORK = "
+        DELETE FROM {work} WHERE lease_name = $lease AND work_key = $key AND version = $version";
 
     /// Follows `PRUNE_WORK`, so that work loses its row and its steps together.
     PRUNE_STEPS = "
         DELETE FROM {steps} WHERE lease_name = $lease AND work_key = $key
-            AND NOT EXISTS (SELECT 1 FROM {work} w WHERE w.lease_name = $lease \
-            AND w.work_key = $key)";
+            AND NOT EXISTS (SELECT 1 FROM {work} w
+                WHERE w.lease_name = $lease AND w.work_key = $key)";
 }
 
 /// A row's position in its table, as one SQL literal for each key column.
@@ -90,11 +93,13 @@ impl Table {
                  AND d.work_key = {row}.work_key AND d.fence_token >= {row}.fence_token)"
             ),
             // Required work stays until it is done or dismissed. A schedule removes its other rows
-            // itself, and needs that of its latest occurrence.
+            // itself, and needs that of its latest occurrence. `rerun` reaches back without limit,
+            // so a dismissed occurrence keeps its steps.
             Self::Work => format!(
-                "(EXISTS (SELECT 1 FROM {done} d WHERE d.lease_name = {row}.lease_name \
-                    AND d.work_key = {row}.completion_key) \
+                "(units <= 1 AND EXISTS (SELECT 1 FROM {done} d \
+                    WHERE d.lease_name = {row}.lease_name AND d.work_key = {row}.completion_key) \
                  OR state = 'dismissed' AND updated_at < {now} - retention \
+                    AND (schedule_id IS NULL OR has_steps = 0) \
                     AND NOT EXISTS (SELECT 1 FROM {} s WHERE s.lease_name = {row}.lease_name \
                         AND s.last_key = {row}.work_key) \
                  OR state <> 'dismissed' AND required = 0 AND schedule_id IS NULL \
@@ -254,10 +259,13 @@ pub(crate) async fn forget_completed<P: Sql>(
     records: &[Expired],
 ) -> Result<(), sqlx::Error> {
     let leases = BTreeSet::from_iter(records.iter().map(|record| P::key(&record.lease)));
+    let keys = BTreeSet::from_iter(records.iter().map(|record| P::key(&record.key)));
     let find = format!(
-        "SELECT DISTINCT lease_name, work_key FROM {} WHERE lease_name IN ({})",
+        "SELECT DISTINCT lease_name, work_key FROM {} \
+         WHERE lease_name IN ({}) AND work_key IN ({})",
         table.name(link.tables),
-        Vec::from_iter(leases).join(", ")
+        Vec::from_iter(leases).join(", "),
+        Vec::from_iter(keys).join(", ")
     );
     let delete = if table == Table::Steps { FORGET_COMPLETED } else { PRUNE_COMPLETED };
     for row in link.read(List::text(find)).await?.into_rows() {
@@ -314,15 +322,17 @@ pub(crate) async fn expired_completions<P: Sql>(
     Ok((expired, last))
 }
 
-/// A schedule that may still need a completion record.
+/// A schedule, or a range of missed occurrences, that may still need a completion record.
 pub(crate) struct Dependent {
     pub(crate) lease: String,
+    /// Only a range has one.
+    pub(crate) first_key: Option<String>,
     pub(crate) last_key: Option<String>,
     pub(crate) schedule: Option<String>,
     pub(crate) assigned_until: Option<i64>,
 }
 
-/// The schedules of the records' leases.
+/// Those of the records' leases.
 pub(crate) async fn dependents<P: Sql>(
     link: &mut Link<'_, P>,
     records: &[Expired],
@@ -333,6 +343,7 @@ pub(crate) async fn dependents<P: Sql>(
     Result::from_iter(rows.iter().map(|row| {
         Ok(Dependent {
             lease: row.text("lease_name")?,
+            first_key: row.opt_text("first_key")?,
             last_key: row.opt_text("last_key")?,
             schedule: row.opt_text("schedule")?,
             assigned_until: row.opt_int("assigned_until")?,

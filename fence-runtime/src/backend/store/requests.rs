@@ -47,7 +47,7 @@ statements! {
 }
 
 /// The IDs after which a poll continues, so that the requests of other services hide none of ours.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(crate) struct Cursor {
     pub(crate) others: Option<String>,
     pub(crate) retries: Option<String>,

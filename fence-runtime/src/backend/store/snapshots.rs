@@ -138,7 +138,8 @@ fn detail_statements(target: &Target, snapshot: &Snapshot) -> &'static [Statemen
         (Some(_), _) if has_dismissed => &[FIND_STEP],
         (Some(_), _) => &[],
         (None, true) => &[READ_SPANS, READ_COMPLETIONS],
-        (None, false) => &[READ_JOBS, READ_NAMES, READ_NAMES_ELSEWHERE, READ_COMPLETIONS],
+        // Names first: one that is bound in between then conflicts with the plan's own binding.
+        (None, false) => &[READ_NAMES, READ_JOBS, READ_NAMES_ELSEWHERE, READ_COMPLETIONS],
     }
 }
 

@@ -14,7 +14,10 @@ use crate::{
     backend::{
         End, Identity, Link, List, Protocol, Row, Sql, Values, is_executing, statements, values,
     },
-    plan::{attempt::Attempt, rows::WorkState},
+    plan::{
+        attempt::Attempt,
+        rows::{WorkState, new_version},
+    },
 };
 
 statements! {
@@ -43,6 +46,12 @@ statements! {
         VALUES ($lease, $key, $step, $ordinal, $result, $batches, $cursor,
             $finished, $token, $mark, {now})";
 
+    /// The operator has dismissed work without effects. With a committed step it is owed again.
+    REOPEN_DISMISSED = "
+        UPDATE {work} SET version = $new_version, state = 'running', owner_token = $owner,
+            outcome = NULL
+        WHERE lease_name = $lease AND work_key = $key AND state = 'dismissed'";
+
     /// Makes room for the next record, but only if the stored one is of the batch before.
     PASS_CURSOR = "
         DELETE FROM {steps}
@@ -54,7 +63,6 @@ statements! {
     pub(super) FORGET_COMPLETED = "
         DELETE FROM {steps} WHERE lease_name = $lease AND work_key = $key AND fence_token <= (
             SELECT d.fence_token FROM {done} d WHERE d.lease_name = $lease AND d.work_key = $key)";
-
 }
 
 #[derive(Clone, Debug)]
@@ -66,6 +74,8 @@ pub struct Record {
     /// How many batches have committed. `None` for other steps.
     pub(crate) batches: Option<i64>,
     pub(crate) is_finished: bool,
+    /// The work was dismissed when this run read its records.
+    pub(crate) reopens_work: bool,
 }
 
 impl Record {
@@ -82,8 +92,13 @@ impl Record {
         let values = values!(
             ..of_work(id), step: self.step, ordinal: self.ordinal, result: result, cursor: cursor,
             batches: self.batches, finished: i64::from(self.is_finished), mark: mark,
+            new_version: new_version(),
         );
-        let list = List::default().and_if(self.replaces_another(), &[PASS_CURSOR], &values);
+        let list = List::default().and_if(self.reopens_work, &[REOPEN_DISMISSED], &values).and_if(
+            self.replaces_another(),
+            &[PASS_CURSOR],
+            &values,
+        );
         list.and(&[RECORD_STEP], &values)
     }
 
@@ -95,6 +110,7 @@ impl Record {
             value: row.text(if batches.is_some() { "last_cursor" } else { "result" })?.into(),
             batches,
             is_finished: row.int("finished")? != 0,
+            reopens_work: false,
         })
     }
 }

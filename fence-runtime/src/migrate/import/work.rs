@@ -57,7 +57,14 @@ pub(super) fn convert(
         let attempts = states.iter().find(|it| it.unit == request_key(&request.id));
         add_request(&mut rows, jobs, request, attempts.copied());
     }
-    rows.into_values().map(|row| WorkRow { version: new_version(), ..row }).collect()
+    for row in rows.values_mut() {
+        row.version = new_version();
+        // The old rows have no outcome for an attempt that crashed.
+        if !row.is_open() && row.attempts > 0 {
+            row.outcome.get_or_insert_with(|| LOST.to_owned());
+        }
+    }
+    rows.into_values().collect()
 }
 
 fn is_closed(state: &OldState) -> bool {
@@ -112,7 +119,7 @@ fn add_listed(rows: &mut Rows, jobs: &mut [Job<'_>], state: &OldState, now: i64)
         last_key: state.skipped.clone(),
         units: state.backlog.clamp(0, i32::MAX.into()) + 1,
         attempts: state.attempts,
-        outcome: state.outcome.clone().or((state.attempts > 0).then(|| LOST.to_owned())),
+        outcome: state.outcome.clone(),
         updated_at: state.updated_at,
         ..row
     };
@@ -173,9 +180,6 @@ fn add_once(rows: &mut Rows, state: &OldState, key: &str) {
         (row.requested_at, row.retry_at) = (Some(state.updated_at), Some(state.updated_at));
     } else if is_given_up {
         (row.state, row.cause) = (row.closed_state(), Some(UnfinishedCause::GivenUp));
-    }
-    if row.state != WorkState::Running && row.attempts > 0 && state.outcome.is_none() {
-        row.outcome = Some(LOST.to_owned());
     }
     rows.insert(row.work_key.clone(), row);
 }
