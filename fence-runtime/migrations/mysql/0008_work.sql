@@ -146,7 +146,7 @@ CREATE TABLE IF NOT EXISTS /*prefix*/fenced_job_work (
     -- lost unless `owner_token` still holds the lease. `unfinished`: required, and no longer tried.
     -- `dropped`: not required, and no longer tried. `dismissed`: closed by an operator. A request
     -- makes any of the last three `waiting` again. Dismissed work without steps can also be started
-    -- by `run`, and keeps its state then
+    -- by `run`, and keeps its state until it commits one
     state             VARBINARY(16) NOT NULL,
     -- why fence stopped trying; null if it has not. `given_up`: no attempt was left, or later
     -- occurrences took its place. `missed`: they did so before its first attempt. `too_late`:

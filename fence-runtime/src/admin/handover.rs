@@ -75,20 +75,20 @@ mod rollback {
             for (what, job, count) in changes.await? {
                 let (job, overlap) = (quoted(&job, 100), "its periods can overlap");
                 let n = |noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
-                let (leases, units) = (n("lease"), n("unit"));
+                let [leases, units, rows] = ["lease", "unit", "row"].map(n);
                 let loss = match &*what {
                     "edited" => format!("the schedule edit on {leases}; {overlap}"),
                     "renamed" => format!("its link to another name on {leases}; {overlap}"),
                     "retired" => format!("its retirement on {leases}"),
                     "dismissed" => {
-                        format!("the dismissal of {} of work, which can run again", n("row"))
+                        format!("the dismissal of {rows} of work, which can run again")
                     }
                     "requested" => n("pending request"),
                     "attempted" => {
                         format!("the attempts at {units} of required work that is not done")
                     }
                     "unlisted" => format!(
-                        "the only record of {units} of owed work, which may be half done; first \
+                        "the only record of owed work in {rows}, which may be half done; first \
                          note their keys, which are in fenced_job_work"
                     ),
                     "relisted" => format!(

@@ -330,7 +330,7 @@ impl<DB: Backend> Admin<DB> {
                 return Err(rejected(
                     lease,
                     format!(
-                        "{} is running: wait for its end, or revoke the lease",
+                        "{} is running or has crashed: revoke the lease first",
                         stored.work_key
                     ),
                 ));

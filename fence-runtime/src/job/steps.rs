@@ -27,7 +27,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// * [`ErrorKind::ShuttingDown`] once a shutdown has begun. The run can then not succeed.
     /// * [`ErrorKind::Config`] if the job has no work key, the name is invalid or was used in this
     ///   run, or the result cannot be stored or read.
-    /// * [`ErrorKind::Schema`] without migration 7.
+    /// * [`ErrorKind::Schema`] without migration 8.
     ///
     /// # Cancel safety
     /// As for [`transaction`](Self::transaction).

@@ -107,6 +107,9 @@ fn repair(calendar: &mut Calendar<'_>) {
     calendar.row = ScheduleRow {
         schedule: row.schedule,
         required: row.required,
+        starts_at: row.starts_at.filter(|at| is_time(*at)),
+        resumed_at: row.resumed_at.filter(|at| is_time(*at)),
+        due_after: row.due_after.filter(|at| is_time(*at)),
         assigned_until,
         last_key: row.last_key.filter(|_| assigned_until.is_some()),
         ordinal: Some(row.ordinal).filter(|it| is_time(*it)).unwrap_or(0),

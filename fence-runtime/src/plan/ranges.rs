@@ -117,6 +117,12 @@ impl WorkRow {
         series.filter_map(|it| self.between(it.first()?.at, it.last()?.at)).collect()
     }
 
+    /// `None` for a single unit.
+    pub(crate) fn without_first(&self) -> Option<Self> {
+        let (first, last) = self.bounds().filter(|_| self.units > 1)?;
+        self.between(first + 1, last)
+    }
+
     /// These parts, which are in order, and the rest between them.
     pub(crate) fn split(&self, parts: &[Self]) -> Vec<Self> {
         let mut all = [self.without(parts), parts.to_vec()].concat();

@@ -94,7 +94,8 @@ impl Rules<'_> {
         row.has_scheduler |= self.is_scheduler();
     }
 
-    /// The row as its next attempt leaves it. Dismissed work stays dismissed unless it succeeds.
+    /// The row as its next attempt leaves it. Dismissed work stays dismissed until it commits a
+    /// step or succeeds.
     pub(super) fn attempt(&self, mut row: WorkRow, now: i64) -> WorkRow {
         self.adopt(&mut row);
         (row.required, row.max_attempts) = (self.is_required(&row), self.max_attempts(&row));

@@ -162,6 +162,10 @@ fn advance(calendar: &mut Calendar<'_>, rules: Rules<'_>, schedule: &Schedule) {
     });
     match unsettled.map(|key| (key, snapshot.work.iter().find(|it| it.work_key == *key))) {
         Some((_, Some(other))) if other.schedule_id != Some(row.schedule_id) => {
+            // The period cannot be listed, so a required job is overdue until its next success.
+            if let Some(at) = row.assigned_until.filter(|_| row.required) {
+                calendar.row.on_track_at = schedule.times(at).previous - 1;
+            }
             calendar.skip(Skip { attempts: 0, ..Skip::of(other, SHARED_KEY) });
         }
         // Deleting the completion record of an `every` job's current period repeats that period.

@@ -15,6 +15,9 @@ use crate::{
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_done_period_does_not_close_its_range,
+    another_jobs_key_costs_a_range_only_that_period,
+    a_range_is_not_divided_at_another_jobs_key,
+    a_period_that_is_lost_to_another_job_makes_it_overdue,
     given_up_periods_stay_listed_until_they_are_resolved,
     a_year_of_missed_minutes_is_one_range,
     once_work_is_listed_when_nobody_retries_it,
@@ -362,4 +365,42 @@ async fn a_done_period_does_not_close_its_range<D: Settable>(db: D) {
     assert_eq!(service.listed().await, listed);
     let retried = service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap();
     assert_eq!(retried.requested, 108);
+}
+
+/// Another service has a job on this lease that gives up 02:00 on this day of March.
+async fn give_up_on<D: Settable>(service: &mut Service<D>, day: u32, after: Duration) {
+    let other = Work::cron(format!("0 2 {day} 3 *"), "UTC").name("other").max_attempts(1);
+    service.fail(Some("down"));
+    for wait in [Duration::ZERO, after] {
+        service.deploy(wait, &other).await;
+    }
+    service.fail(None);
+}
+
+async fn another_jobs_key_costs_a_range_only_that_period<D: Settable>(db: D) {
+    let (mut service, work) = (Service::new(db).await, daily().name("bill").required(true));
+    service.deploy(Duration::ZERO, &work).await;
+    give_up_on(&mut service, 20, DAY).await;
+    service.deploy(DAY * 109, &work).await;
+    assert_eq!(service.listed().await, ["03-20 02:00..07-06 02:00 missed x108 0"]);
+}
+
+async fn a_range_is_not_divided_at_another_jobs_key<D: Settable>(db: D) {
+    let (mut service, work) = (Service::new(db).await, daily().name("bill").required(true));
+    service.deploy(Duration::ZERO, &work).await;
+    give_up_on(&mut service, 23, DAY * 4).await;
+    service.deploy(DAY * 106, &work).await;
+    let listed = service.listed().await;
+    service.admin.dismiss(&lease(), None, Some("2027-03-22"), "why").await.unwrap_err();
+    assert_eq!((listed.len(), service.listed().await), (1, listed));
+}
+
+async fn a_period_that_is_lost_to_another_job_makes_it_overdue<D: Settable>(db: D) {
+    let (mut service, work) = (Service::new(db).await, daily().name("bill").required(true));
+    service.deploy(Duration::ZERO, &work).await;
+    give_up_on(&mut service, 20, HOUR * 2).await;
+    for (hours, health) in [(0, Health::Overdue), (24, Health::Ok)] {
+        service.deploy(HOUR * hours, &work).await;
+        assert_eq!(service.summary().await.health, health);
+    }
 }

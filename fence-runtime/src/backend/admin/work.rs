@@ -155,11 +155,13 @@ pub(crate) fn split<P: Sql>(tables: &Tables, ranges: &[Vec<WorkRow>]) -> Write<P
         &["period_end", "next_due_at", "last_key", "units"],
         &set,
     ));
+    // If another job's row has the first key of a range, the insert fails and undoes the split.
     let is_split = format!(
         "EXISTS (SELECT 1 FROM {work} r WHERE r.lease_name = v.lease_name AND r.work_key IN ({}) \
             AND r.version = v.version) \
          AND NOT EXISTS (SELECT 1 FROM {work} w \
-            WHERE w.lease_name = v.lease_name AND w.work_key = v.work_key)",
+            WHERE w.lease_name = v.lease_name AND w.work_key = v.work_key \
+            AND (v.units = 1 OR w.version = v.version))",
         join(firsts.iter().map(|row| P::key(&row.work_key)))
     );
     let rest = ranges.iter().zip(versions).flat_map(|(parts, version)| {

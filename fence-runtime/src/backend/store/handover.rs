@@ -280,9 +280,13 @@ statements! {
             WHERE request_id IS NOT NULL AND requested_at > $since GROUP BY job
         UNION ALL SELECT 'attempted', job, COUNT(*) FROM {work}
             WHERE state <> 'dismissed' AND required = 1 AND started_at > $since GROUP BY job
-        UNION ALL SELECT 'unlisted', job, COUNT(*) FROM {work}
-            WHERE state <> 'dismissed' AND required = 1 AND started_at > $since
-                AND (schedule_id IS NULL OR has_steps = 1) GROUP BY job
+        UNION ALL SELECT 'unlisted', w.job, COUNT(*) FROM {work} w
+            WHERE w.state <> 'dismissed' AND w.required = 1
+                AND (w.started_at > $since AND (w.schedule_id IS NULL OR w.has_steps = 1)
+                    OR w.schedule_id IS NOT NULL AND NOT EXISTS (SELECT 1 FROM {names} n
+                        JOIN {state} o ON o.lease_name = n.lease_name AND o.job = n.job
+                        WHERE n.lease_name = w.lease_name AND n.schedule_id = w.schedule_id))
+            GROUP BY w.job
         UNION ALL SELECT 'relisted', s.job, COUNT(*) FROM {state} s
             JOIN {done} d ON d.lease_name = s.lease_name
                 AND d.work_key BETWEEN s.given_up AND s.skipped

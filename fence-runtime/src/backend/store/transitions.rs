@@ -55,6 +55,12 @@ statements! {
         INSERT INTO {work} ({work_columns}) SELECT {work_values} FROM (SELECT 1 AS one) one
         WHERE {if_saved} IS NOT NULL AND {has_no_row}";
 
+    /// Follows `ADD_WORK` for a range, and stores the rest if another job's row has its first key.
+    ADD_REST = "
+        INSERT INTO {work} ({work_columns}) SELECT {work_values} FROM (SELECT 1 AS one) one
+        WHERE {if_saved} IS NOT NULL AND {has_no_row} AND EXISTS (SELECT 1 FROM {work} o
+            WHERE o.lease_name = $lease AND o.work_key = $first_key AND o.version <> $version)";
+
     /// `ADD_WORK` and `START` in one statement.
     pub(super) START_NEW = "
         INSERT INTO {work} ({work_columns}) SELECT {work_values} FROM (SELECT 1 AS one) one
@@ -207,7 +213,13 @@ pub(super) fn without_lease(
 ) -> List {
     let values = row.values().and(base);
     match transition {
-        Transition::Add => List::of(&[ADD_WORK], &values.with_new_version()),
+        Transition::Add => {
+            let rest = row.without_first().map(|rest| {
+                let values = values!(..rest.values().and(base), first_key: row.work_key);
+                List::of(&[ADD_REST], &values.with_new_version())
+            });
+            List::of(&[ADD_WORK], &values.with_new_version()).then(rest.unwrap_or_default())
+        }
         Transition::Lose => List::of(&[LOSE], &values),
         Transition::PassOver => List::of(&[PASS_OVER], &values),
         Transition::Adopt => List::of(&[ADOPT], &values),

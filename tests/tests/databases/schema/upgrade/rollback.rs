@@ -1,5 +1,7 @@
 //! `Admin::rollback`. `.ci/compat` tests that the old binaries continue afterwards.
 
+use std::time::Duration;
+
 use fence_runtime::{Admin, Backend, ErrorKind, LeaseName, Work};
 use fence_tests::{
     conformance,
@@ -17,6 +19,7 @@ use super::{
 conformance! { on postgres, sqlite, mysql, mariadb:
     it_restores_the_old_tables,
     it_lists_what_would_be_lost,
+    it_warns_of_work_that_the_old_rows_list_wrongly,
     it_is_refused_while_work_runs,
     it_is_refused_after_7_days,
     completion_records_are_kept_for_7_days,
@@ -87,6 +90,27 @@ async fn it_lists_what_would_be_lost<D: TestDb>(db: D) {
     }
     assert_eq!(losses.len(), lost.len(), "{losses:#?}");
     assert_migrated(&db).await;
+}
+
+async fn it_warns_of_work_that_the_old_rows_list_wrongly<D: TestDb>(db: D) {
+    load(&db, 6).await;
+    let fence = upgrade(&db).await;
+    let admin = fence.admin();
+    let fails = job("new", |_| Box::pin(async { Err::<(), _>(anyhow::anyhow!("down")) }));
+    fence.run(fails.work(Work::once("payout").max_attempts(1))).await.unwrap_err();
+    let fails = job("tenant", |_| Box::pin(async { Err::<(), _>(anyhow::anyhow!("down")) }));
+    let yearly = Work::every(Duration::from_hours(8760), Duration::ZERO).required(true);
+    fence.run(fails.work(yearly)).await.unwrap_err();
+    // This writes the completion record that a retry of the range's first period would.
+    fence.run(token_of("range").work(Work::once("2022-12-20T10:00:00Z/PT1H"))).await.unwrap();
+    fence.released().await;
+    let losses = admin.rollback_losses().await.unwrap();
+    for what in ["owed work in 2 rows", "the success of 1 period in a missed range"] {
+        assert!(losses.iter().any(|it| it.contains(what)), "{losses:#?}");
+    }
+
+    admin.rollback().await.unwrap();
+    assert_eq!(unfinished(&upgrade(&db).await.admin()).await, UNFINISHED);
 }
 
 async fn it_is_refused_while_work_runs<D: TestDb>(db: D) {
