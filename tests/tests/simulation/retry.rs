@@ -6,11 +6,11 @@ use fence_runtime::{
     ErrorKind, Work,
     admin::{Health, HistoryOutcome, HistoryQuery, Obstacle, Selector, UnfinishedQuery},
 };
-use fence_tests::{conformance, parked::HOUR};
+use fence_tests::{conformance, jobs::job, parked::HOUR, stepper::Gate};
 
 use crate::{
     clock::Settable,
-    service::{DAY, REQUESTS, Service, bill, billing},
+    service::{DAY, LEASE, REQUESTS, Service, bill, billing, daily, lease},
     world::START,
 };
 
@@ -24,6 +24,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_dismissal_spares_what_the_operator_has_not_seen,
     an_unknown_name_changes_nothing,
     a_trigger_goes_before_retries,
+    a_request_that_another_replica_ends_delays_no_occurrence,
 }
 
 const FIRST: &str = "03-19 02:00..03-20 02:00";
@@ -274,4 +275,38 @@ async fn a_renamed_job_retries_the_work_of_its_old_name<D: Settable>(db: D) {
         (service.total(Selector::all()).await, service.status("t0").await.0),
         (2, Health::Ok)
     );
+}
+
+/// The request has found the lease held, and so has the first place in the lease's queue.
+async fn a_request_that_another_replica_ends_delays_no_occurrence<D: Settable>(db: D) {
+    let mut service = Service::new(db).await;
+    let work = daily().name("bill");
+    service.work(&work).await;
+    service.admin.trigger(&lease(), None, "why").await.unwrap();
+    let other = service.fence.clone();
+    service.restart().await;
+    let mut replica = service.scheduler().job(|| service.job(LEASE, work.clone())).stepped();
+
+    let gate = Gate::new("the holder");
+    let held = gate.clone();
+    let holder = job(LEASE, |_| {
+        Box::pin(async move {
+            held.stop().await;
+            anyhow::Ok(())
+        })
+    });
+    let (ran, ()) = tokio::join!(other.run(holder), async {
+        gate.reached().await;
+        replica.step().await;
+        gate.open();
+    });
+    ran.unwrap();
+    other.released().await;
+    other.scheduler().job(|| service.job(LEASE, work.clone())).stepped().step().await;
+    other.released().await;
+    assert_eq!(service.db.int(REQUESTS).await, 0);
+
+    service.wait(2 * HOUR).await;
+    replica.step().await;
+    assert_eq!(service.billed(), [FIRST]);
 }
