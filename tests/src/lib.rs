@@ -54,6 +54,18 @@ pub fn seeded_rng() -> fastrand::Rng {
     fastrand::Rng::with_seed(seed)
 }
 
+/// The `fence` command that was built with this test.
+///
+/// # Panics
+/// If it has not been built.
+pub fn fence_program() -> std::path::PathBuf {
+    let test = std::env::current_exe().unwrap();
+    let name = format!("fence{}", std::env::consts::EXE_SUFFIX);
+    let program = test.ancestors().nth(2).unwrap().join(name);
+    assert!(program.exists(), "run `cargo test` with `--workspace`, which builds {program:?}");
+    program
+}
+
 /// The program in the README compiles.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]

@@ -84,7 +84,7 @@ async fn on_a_terminal_only_yes_confirms() {
         keyboard.write_all(answer.as_bytes()).unwrap();
         let mut script = Command::new("script");
         script.args(["-qec", r#""$FENCE" raise-floor new 9 --create -m test"#, "/dev/null"]);
-        script.env("FENCE", crate::support::program()).env("DATABASE_URL", db.url());
+        script.env("FENCE", fence_tests::fence_program()).env("DATABASE_URL", db.url());
         let output = script.stdin(stdin).output().unwrap();
         assert_eq!(output.status.code(), Some(code), "{output:?}");
         assert_eq!(db.int(CHANGES).await > 0, code == 0);

@@ -1,27 +1,18 @@
 //! Runs the command, and prepares rows and users for it.
 
 use std::{
-    path::PathBuf,
     process::{Command, Output},
     time::SystemTime,
 };
 
-use fence_tests::{rows, servers::TestDb};
+use fence_tests::{fence_program, rows, servers::TestDb};
 use serde_json::Value;
 
 pub(crate) const PASSWORD: &str = "Secret-1";
 pub(crate) const HOUR: i64 = 3_600_000_000;
 
-pub(crate) fn program() -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    let name = format!("fence{}", std::env::consts::EXE_SUFFIX);
-    let program = test.ancestors().nth(2).unwrap().join(name);
-    assert!(program.exists(), "run `cargo test` with `--workspace`, which builds {program:?}");
-    program
-}
-
 pub(crate) fn command(url: &str, arguments: &str) -> Command {
-    let mut command = Command::new(program());
+    let mut command = Command::new(fence_program());
     command.env_remove("FENCE_SCHEMA").env_remove("FENCE_TABLE_PREFIX").env_remove("FENCE_TZ");
     command.env("DATABASE_URL", url).env("FENCE_ACTOR", "on-call");
     command.arg("--connect-timeout=60s").args(arguments.split_whitespace());

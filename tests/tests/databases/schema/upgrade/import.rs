@@ -1,12 +1,18 @@
 //! The import of format 6: interrupted, concurrent, unfinished, and with damaged rows.
 
+use std::process::Stdio;
+
 use fence_runtime::{
     Admin, Backend, Error, ErrorKind, Fence, LeaseName,
     admin::{Health, Selector, StatusQuery, UnfinishedQuery},
 };
 use fence_tests::{conformance, cut::cut, jobs::token_of, servers::TestDb, stepper::within};
 use futures_util::future::join_all;
-use tokio::sync::Notify;
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    process::Command,
+    sync::Notify,
+};
 
 use super::{
     Log, admin, apply_steps, assert_migrated, builder,
@@ -18,6 +24,7 @@ use super::{
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     it_resumes_after_a_crash_in_each_batch,
+    it_resumes_after_the_command_is_killed_in_each_batch,
     several_importers_share_it,
     the_status_waits_for_it,
     a_scheduler_or_a_run_imports_first,
@@ -117,6 +124,26 @@ async fn it_resumes_after_a_crash_in_each_batch<D: TestDb>(db: D) {
     assert!(commits.iter().any(|rows| (1..MANY_ROWS).contains(&rows.cast_signed())), "{commits:?}");
     assert_same_as_one_import(&db).await;
     assert_eq!(old_rows(&db).await, frozen);
+}
+
+/// The command logs each commit, so the kill meets the batch after it.
+async fn it_resumes_after_the_command_is_killed_in_each_batch<D: TestDb>(db: D) {
+    load_many(&db).await;
+    let mut progress = Vec::new();
+    while db.int(FINISHED).await == 0 {
+        let mut command = Command::new(fence_tests::fence_program());
+        command.arg("migrate").env_clear().env("DATABASE_URL", db.url());
+        let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut log = BufReader::new(child.stderr.take().unwrap()).lines();
+        within("a batch commits", async {
+            while !log.next_line().await.unwrap().unwrap().starts_with("importing") {}
+        })
+        .await;
+        child.kill().await.unwrap();
+        progress.push(db.int(IMPORTED).await);
+    }
+    assert!(progress.is_sorted_by(|a, b| a < b), "{progress:?}");
+    assert_same_as_one_import(&db).await;
 }
 
 async fn several_importers_share_it<D: TestDb>(db: D) {
