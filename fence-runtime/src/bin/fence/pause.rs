@@ -1,6 +1,6 @@
 //! `pause` and `resume`.
 
-use fence_runtime::admin::{LeaseReport, Selector};
+use fence_runtime::admin::{JobsPage, LeaseReport, Selector};
 use serde_json::json;
 
 use crate::{
@@ -87,10 +87,25 @@ async fn warn_of_other_pauses(admin: &AnyAdmin, job: Option<&str>) {
         log("warning: everything is still paused: run `fence resume --all`");
     } else if page.jobs.iter().any(|it| it.pause.is_some()) {
         log("warning: some jobs have a pause of their own: see `fence jobs`");
+    } else if let Some(name) = paused_other_name(admin, &page).await {
+        let job = job.unwrap_or_default();
+        log(&format!("warning: {job} is paused as {name}: run `fence resume --job {name}`"));
     } else if leases > 0 {
         let leases = count(leases as usize, "lease");
         log(&format!("warning: still paused: {leases}. See `fence status --paused`"));
     }
+}
+
+/// A paused name that belongs to one of these jobs, as after a rename.
+async fn paused_other_name(admin: &AnyAdmin, selected: &JobsPage) -> Option<String> {
+    let all = call!(admin, jobs(&Selector::all())).ok()?.jobs;
+    for name in all.into_iter().filter_map(|it| it.pause.and(it.job)) {
+        let same = call!(admin, jobs(&Selector::all().job(&name))).ok()?.jobs;
+        if same.iter().any(|it| selected.jobs.iter().any(|job| job.job == it.job)) {
+            return Some(name);
+        }
+    }
+    None
 }
 
 fn report(PauseArgs { lease, job, all, .. }: &PauseArgs, result: &str, line: String) -> Report {
