@@ -31,8 +31,9 @@ pub enum Command {
     Act(String, Action),
     /// Retires a job on all leases.
     RetireName(String),
-    /// Returns the losses.
-    Rollback,
+    Rollback {
+        force: bool,
+    },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

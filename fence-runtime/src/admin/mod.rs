@@ -32,6 +32,8 @@ mod requests;
 mod retire;
 mod retry;
 mod revoke;
+#[cfg(feature = "migrate")]
+mod rollback;
 mod selector;
 mod status;
 mod steps;

@@ -349,8 +349,7 @@ impl<DB: Backend> Admin<DB> {
                 WorkRow { retry_at: Some(unit.now), completion_key: request_key(&id), ..new }
             }
         };
-        let (has_scheduler, has_steps) =
-            (row.schedule_id.is_some() || row.has_scheduler, row.has_steps);
+        let has_scheduler = row.schedule_id.is_some() || row.has_scheduler;
         let rows =
             [row.requested(Some(id.clone()).filter(|_| has_scheduler), kind, reason, unit.now)];
         let entry = if kind == RequestKind::Trigger {
@@ -359,7 +358,7 @@ impl<DB: Backend> Admin<DB> {
             HistoryOutcome::Rerun
         };
         let actions = [self.action_on(&rows[0], entry, reason)?];
-        let write = work::request(&self.tables, &rows, &actions, is_afresh && has_steps);
+        let write = work::request(&self.tables, &rows, &actions, is_afresh);
         if !self.write(NOT_CONFIRMED, lease, write).await?.contains(&actions[0].id) {
             return Ok(None);
         }

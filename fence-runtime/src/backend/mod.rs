@@ -58,6 +58,8 @@ pub(crate) use session::{Pooler, Purpose, SessionSettings, Sessions, WrongServer
 pub(crate) use setup::{Problems, Setup};
 pub(crate) use sql::{Link, Sql, now};
 use sql::{Query, fetch, has_raised, hex, is_plain};
+#[cfg(feature = "migrate")]
+pub(crate) use store::rollback;
 pub(crate) use store::{
     done, generations, handover, leases, optional, prune, receipts, requests, schedules, snapshots,
     steps, transitions,

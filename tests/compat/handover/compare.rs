@@ -19,6 +19,24 @@ pub struct Reports {
 /// The list, the lease, and the job's name or the work key.
 type Path = (&'static str, String, String);
 
+/// The fields of a job's status that describe its current attempt.
+const OF_AN_ATTEMPT: [&str; 14] = [
+    "accepts_trigger",
+    "attempts",
+    "backlog",
+    "cause",
+    "given_up",
+    "health",
+    "last_error",
+    "last_step",
+    "max_attempts",
+    "next_retry",
+    "next_run",
+    "request_id",
+    "running",
+    "work_key",
+];
+
 fn is_billing_schedule(job: &Value) -> bool {
     !job["schedule"].is_null() && job["job"] != "report"
 }
@@ -152,7 +170,11 @@ impl Lease {
                 self.old.iter().any(|(list, row)| *list == "schedule" && is_outdated(row))
                     || self.new.iter().any(|(_, row)| self.was_hidden(&row["work_key"]))
             }
-            _ if self.is_merged => true,
+            // Format 6 shows a request's attempts apart, and format 7 with the request's work.
+            ("work", "row") if old["request_id"].is_string() => true,
+            ("work", "obstacle") if old["request_id"].is_string() => true,
+            ("lease", "omitted_jobs") => self.is_merged,
+            _ if self.is_merged && OF_AN_ATTEMPT.contains(&field) => true,
             // Of equally urgent work, the status may leave out other entries.
             ("work", "row") => self.old.iter().any(|(_, it)| it["omitted_jobs"].as_u64() > Some(0)),
             ("work", "request_id" | "next_retry") => new["request_id"].is_string(),
@@ -209,13 +231,18 @@ impl World {
         new
     }
 
-    /// Notes the jobs whose periods may overlap, according to the list of losses.
+    /// Forces a rollback that is refused. Only then may the periods of an edited job overlap.
+    /// Returns whether it was forced.
     #[track_caller]
-    pub fn roll_back(&mut self, mut new: Service) {
-        for loss in rows(new.call(Command::Rollback)).iter().map(text) {
-            let lost =
-                self.jobs.iter().filter(|job| loss.contains(&job.name) && loss.contains("overlap"));
-            self.overlapping.extend(lost.map(|job| job.lease.clone()));
-        }
+    pub fn roll_back(&mut self, mut new: Service) -> bool {
+        let Err(refusal) = new.try_call(&Command::Rollback { force: false }) else { return false };
+        assert!(refusal.contains("--force"), "{refusal}");
+        let edited = self.sql(
+            "SELECT lease_name FROM fenced_job_schedules, fenced_job_import
+             WHERE edited_at > finished_at",
+        );
+        self.overlapping.extend(edited.concat());
+        new.call(Command::Rollback { force: true });
+        true
     }
 }

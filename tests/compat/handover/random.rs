@@ -53,13 +53,10 @@ pub fn hand_over(world: &mut World, seed: u64) {
         // Until its lease expires, a crashed run prevents a rollback.
         history.world.pass(HOUR);
         if import == IMPORTS {
-            for _ in 0..3 {
-                history.choose_ends(false);
-                history.world.work(&mut new);
-                history.wait();
-            }
+            history.run_new_release(&mut new);
         }
-        history.world.roll_back(new);
+        let is_forced = history.world.roll_back(new);
+        assert!(!is_forced || import == IMPORTS, "an import alone has made a rollback unsafe");
     }
     history.choose_ends(false);
     let History { world, mut old, absent, .. } = history;
@@ -81,6 +78,22 @@ impl History<'_> {
         if self.rng.u8(..4) == 0 {
             self.wait();
         }
+    }
+
+    /// It renames a job, which the rollback undoes.
+    fn run_new_release(&mut self, new: &mut Service) {
+        let names = Vec::from_iter(self.world.jobs.iter().map(|job| job.name.clone()));
+        for round in 0..3 {
+            if round == 1 {
+                let job = self.world.jobs.iter_mut().rfind(|job| job.name.starts_with("bill"));
+                job.into_iter().for_each(|job| job.name = "format-7".into());
+                new.call(Command::Start { migrate: true });
+            }
+            self.choose_ends(false);
+            self.world.work(new);
+            self.wait();
+        }
+        self.world.jobs.iter_mut().zip(names).for_each(|(job, name)| job.name = name);
     }
 
     fn wait(&mut self) {

@@ -194,8 +194,7 @@ pub fn hand_over(world: &mut World, format: u8) {
     world.pass(DAY);
     world.work(&mut new);
     world.edit(&["steady"], |job| job.end = End::Succeeds);
-    world.roll_back(new);
-    assert!(world.overlapping.is_empty());
+    assert!(!world.roll_back(new), "the rollback was refused");
 
     world.pass(HOUR);
     world.await_served(&mut serving);

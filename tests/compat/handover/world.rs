@@ -36,7 +36,7 @@ pub struct World {
     pub dismissed: Vec<(String, i64, i64)>,
     /// The leases whose periods may have gaps.
     pub retired: BTreeSet<String>,
-    /// The leases whose edit or rename a rollback has lost.
+    /// The leases whose edit a forced rollback has lost.
     pub overlapping: BTreeSet<String>,
 }
 

@@ -142,11 +142,9 @@ impl<DB: Backend> Replica<DB> {
                 json!(admin.retire_selected(&Selector::all().job(job), REASON, |_| ()).await?)
             }
             #[cfg(feature = "format-7")]
-            Command::Rollback => {
-                let losses = admin.rollback_losses().await?;
-                admin.rollback().await?;
-                json!(losses)
-            }
+            Command::Rollback { force: false } => json!(admin.rollback().await?),
+            #[cfg(feature = "format-7")]
+            Command::Rollback { force: true } => json!(admin.force_rollback().await?),
             _ => bail!("format {FORMAT} lacks {command:?}"),
         })
     }

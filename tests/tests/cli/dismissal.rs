@@ -26,6 +26,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     running_work_is_not_rerun_afresh,
     a_retry_by_a_former_name_names_the_job_that_runs,
     retiring_a_former_name_changes_nothing,
+    resume_names_the_former_name_that_is_paused,
+    a_rollback_after_a_dismissal_needs_force,
 }
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
@@ -129,7 +131,8 @@ async fn a_rerun_of_a_dismissed_period_must_be_afresh<D: TestDb>(db: D) {
     fence(db.url(), &format!("{rerun} -y"), 2).has(&["dismissed", "retry", "--afresh"]);
     fence(db.url(), &format!("{rerun} --afresh"), 4).has(&[&key, "deletes the step records"]);
     assert_eq!((db.int(PENDING).await, db.int(RECORDS).await), (0, 1));
-    fence(db.url(), &format!("{rerun} --afresh -y"), 0).has(&["Requested a rerun of pay_out"]);
+    let shown = ["writes must be undone", "Requested a rerun of pay_out", "is in its list"];
+    fence(db.url(), &format!("{rerun} --afresh -y"), 0).has(&shown);
     assert_eq!((db.int(PENDING).await, db.int(RECORDS).await), (1, 0));
     payout.assert_finishes(&db, 2).await;
 }
@@ -204,4 +207,27 @@ async fn retiring_a_former_name_changes_nothing<D: TestDb>(db: D) {
     assert_eq!(admin.retire_selected(&selector, "renamed", |_| ()).await.unwrap(), 0);
     assert_eq!(stored().await, before);
     assert_eq!(db.int(PENDING).await, 1);
+}
+
+async fn resume_names_the_former_name_that_is_paused<D: TestDb>(db: D) {
+    rename(&db).await;
+    for name in ["another --force", "bill"] {
+        fence(db.url(), &format!("pause --job {name} -m why"), 0);
+    }
+    fence(db.url(), "resume --job charge -m why", 0).has(&["`fence resume --job bill`"]);
+    fence(db.url(), "resume --job bill -m why", 0).lacks("warning");
+}
+
+async fn a_rollback_after_a_dismissal_needs_force<D: TestDb>(db: D) {
+    rename(&db).await;
+    fence(db.url(), "dismiss tenant -y -m why", 0);
+    let preview = fence(db.url(), "migrate --rollback --dry-run --json", 0).json();
+    assert_eq!(preview["needs_force"], true);
+    for unforced in ["migrate --rollback", "migrate --rollback -y"] {
+        fence(db.url(), unforced, 2).has(&["a dismissal", "tenant", "--force"]);
+    }
+    fence(db.url(), "migrate --rollback --force", 4);
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_schedules").await, 1);
+    fence(db.url(), "migrate --rollback --force -y", 0).has(&["a dismissal", "Rolled back"]);
+    db.try_sql("SELECT 1 FROM fenced_job_schedules").await.unwrap_err();
 }

@@ -1,4 +1,4 @@
-//! The SQL of the import from the tables of format 6, and of the rollback to them.
+//! The SQL of the import from the tables of format 6.
 
 use super::optional::{FOR_ATTEMPTS, IMPORT};
 use crate::{
@@ -13,6 +13,11 @@ pub(crate) const ROLLBACK_WINDOW: i64 = 7 * 86_400_000_000;
 /// How many rows one INSERT has, and how many of those statements one transaction.
 const ROWS_IN_STATEMENT: usize = 200;
 const STATEMENTS_IN_TRANSACTION: usize = 25;
+
+/// `{old_schedules}`: the old rows `o` of all names of the schedule `s`. It follows `FROM`.
+pub(super) const OLD_SCHEDULES: &str = "
+    {names} n JOIN {state} o ON o.lease_name = n.lease_name AND o.job = n.job
+    WHERE n.lease_name = s.lease_name AND n.schedule_id = s.schedule_id AND o.unit = 'schedule'";
 
 statements! {
     /// It also runs on the service's connection, where SQLite may name columns with their table.
@@ -261,79 +266,4 @@ fn inserts<'a, P: Sql, T: Columns>(
         format!("NOT EXISTS (SELECT 1 FROM {table} t WHERE t.lease_name = v.lease_name{same})");
     let condition = format!("{condition} AND {is_new}");
     rows.chunks(ROWS_IN_STATEMENT).map(move |rows| T::insert::<P>(&table, rows, &condition))
-}
-
-#[cfg(feature = "migrate")]
-statements! {
-    /// What has changed since the import at `$since`, and the work that is running.
-    COUNT_CHANGES = "
-        SELECT 'edited' AS what, job, COUNT(*) AS n FROM {schedules} WHERE edited_at > $since
-            GROUP BY job
-        UNION ALL SELECT 'renamed', job, COUNT(*) FROM {names}
-            WHERE is_shared = 1 AND bound_at > $since GROUP BY job
-        UNION ALL SELECT 'retired', job, COUNT(*) FROM {schedules}
-            WHERE state IN ('left', 'retired') AND state_since > $since OR resumed_at > $since
-            GROUP BY job
-        UNION ALL SELECT 'dismissed', job, COUNT(*) FROM {work}
-            WHERE state = 'dismissed' AND updated_at > $since GROUP BY job
-        UNION ALL SELECT 'requested', job, COUNT(*) FROM {work}
-            WHERE request_id IS NOT NULL AND requested_at > $since GROUP BY job
-        UNION ALL SELECT 'attempted', job, COUNT(*) FROM {work}
-            WHERE state <> 'dismissed' AND required = 1 AND started_at > $since GROUP BY job
-        UNION ALL SELECT 'unlisted', w.job, COUNT(*) FROM {work} w
-            WHERE w.state <> 'dismissed' AND w.required = 1
-                AND (w.started_at > $since AND (w.schedule_id IS NULL OR w.has_steps = 1)
-                    OR w.schedule_id IS NOT NULL AND NOT EXISTS (SELECT 1 FROM {names} n
-                        JOIN {state} o ON o.lease_name = n.lease_name AND o.job = n.job
-                        WHERE n.lease_name = w.lease_name AND n.schedule_id = w.schedule_id))
-            GROUP BY w.job
-        UNION ALL SELECT 'relisted', s.job, COUNT(*) FROM {state} s
-            JOIN {done} d ON d.lease_name = s.lease_name
-                AND d.work_key BETWEEN s.given_up AND s.skipped
-            WHERE s.unit LIKE 'unfinished-range/%' AND {micros d.done_at} > $since GROUP BY s.job
-        UNION ALL SELECT 'running', w.job, COUNT(*) FROM {work} w
-            JOIN {leases} l ON l.lease_name = w.lease_name AND l.owner_token = w.owner_token
-            WHERE w.started_at >= $since AND l.leased_until > {clock} GROUP BY w.job
-        ORDER BY 1, 2";
-}
-
-/// The rows of `COUNT_CHANGES`: the kind of change, the job, and the number of leases or units.
-#[cfg(feature = "migrate")]
-pub(crate) async fn changes<P: Sql>(
-    link: &mut Link<'_, P>,
-    since: i64,
-) -> sqlx::Result<Vec<(String, String, u64)>> {
-    let count = COUNT_CHANGES.inline::<P>(link.tables, &values!(since: since));
-    let rows = link.read(List::text(count)).await?.into_rows();
-    rows.iter().map(|row| Ok((row.text("what")?, row.text("job")?, row.count("n")?))).collect()
-}
-
-/// Undoes migration 8. MySQL commits each statement apart, so they are in an order in which either
-/// this or the migration can be repeated after an interruption.
-#[cfg(feature = "migrate")]
-pub(crate) async fn roll_back<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<()> {
-    let (tables, mut statements) = (link.tables, vec![P::BEGIN_STEP.to_owned()]);
-    if P::has_column(link.conn, tables, "fenced_job_migrations", "version").await? {
-        statements.push(P::delete_record(tables, 8));
-    }
-    // A schedule that outlived its work rows would lose their periods in the next import.
-    let new = [tables.import(), tables.schedules(), tables.names(), tables.spans(), tables.work()];
-    statements.extend(new.map(|table| format!("DROP TABLE IF EXISTS {table}")));
-    if is_migrated(link).await? {
-        let state = tables.name("fenced_job_state");
-        statements.push(format!("ALTER TABLE {state} RENAME COLUMN revision_6 TO revision"));
-    }
-    statements.push(P::COMMIT_STEP.to_owned());
-    fetch::<P>(link.conn, &statements.join("; ")).await.map(drop)
-}
-
-/// Whether migration 8 has stopped the older schedulers.
-#[cfg(feature = "migrate")]
-pub(crate) async fn is_migrated<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<bool> {
-    P::has_column(link.conn, link.tables, "fenced_job_state", "revision_6").await
-}
-
-#[cfg(feature = "migrate")]
-pub(crate) async fn has_import<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<bool> {
-    P::has_column(link.conn, link.tables, IMPORT.name, "id").await
 }

@@ -18,6 +18,8 @@ pub(crate) mod optional;
 pub(crate) mod prune;
 pub(crate) mod receipts;
 pub(crate) mod requests;
+#[cfg(feature = "migrate")]
+pub(crate) mod rollback;
 pub(crate) mod schedules;
 pub(crate) mod snapshots;
 pub(crate) mod steps;
@@ -29,6 +31,7 @@ pub(super) fn fragments() -> Vec<(&'static str, String)> {
         ("{lease_columns}", leases::COLUMNS),
         ("{job_pause}", leases::JOB_PAUSE),
         ("{snapshot_columns}", snapshots::COLUMNS),
+        ("{old_schedules}", handover::OLD_SCHEDULES),
         ("{if_saved}", schedules::IF_SAVED),
         ("{if_held}", transitions::IF_HELD),
         ("{if_live}", transitions::IF_LIVE),

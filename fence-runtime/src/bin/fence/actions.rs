@@ -20,6 +20,9 @@ use crate::{
     time::Clock,
 };
 
+/// fence stores no job arguments, so a request for `once` work that has left its list waits.
+pub(crate) const WHO_STARTS: &str =
+    "A scheduler starts a request once that job, or that `once` item, is in its list.";
 /// For a confirmation without the lease's status.
 const ANY_LOSER: &str = "A run that holds it loses it";
 
@@ -123,12 +126,10 @@ async fn rerun_afresh(
     }
     let job = found.as_ref().map(|it| it.job.as_str()).or(job.as_deref());
     let key = found.as_ref().map_or(key, |it| it.work_key.as_str());
+    log("warning: the steps that it has committed run again, so their writes must be undone");
     if !yes {
-        confirm(&format!(
-            "This deletes the step records of {key} on {lease}, and runs it from the start. Steps \
-             that it has committed run again, so undo their writes first."
-        ))
-        .await?;
+        let effect = format!("This deletes the step records of {key} on {lease}");
+        confirm(&format!("{effect}, and runs it from the start.")).await?;
     }
     let mut report = requested(&call!(admin, rerun_afresh(name, job, key, reason))?, before);
     // The request is stored, so an error here must not fail the command.
@@ -187,7 +188,7 @@ fn requested(request: &Request, before: &LeaseReport) -> Report {
     }
     let lines = [
         format!("Requested a {kind} of {job} on {lease}, with work key {work_key}."),
-        "A replica's scheduler starts it. `fence history` shows the result.".to_owned(),
+        format!("{WHO_STARTS} `fence history` shows the result."),
     ];
     Report::new(lines, json!({ "lease": lease, "result": "requested", "request": request }))
 }

@@ -252,6 +252,9 @@ pub(crate) struct MigrateArgs {
     /// Roll back without asking for confirmation
     #[arg(long, short, requires = "rollback", conflicts_with_all = ["print", "create"])]
     pub(crate) yes: bool,
+    /// Roll back even if the older release could then repeat or lose work
+    #[arg(long, requires = "rollback", conflicts_with_all = ["print", "create"])]
+    pub(crate) force: bool,
     /// Only show what a rollback would lose
     #[arg(long, requires = "rollback", conflicts_with_all = ["print", "create"])]
     pub(crate) dry_run: bool,

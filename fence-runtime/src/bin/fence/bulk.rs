@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::{
     action_args::{RetryArgs, Selection, WorkSelection},
+    actions::WHO_STARTS,
     database::{AnyAdmin, call},
     exit::{Exit, Result},
     output::{Report, log, units},
@@ -93,7 +94,7 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
     if !args.wait {
         let paused = retried.obstacles.get(&Obstacle::Paused).copied().unwrap_or(0);
         if stored > paused {
-            lines.push("The schedulers run them. `fence jobs` shows how many are pending.".into());
+            lines.push(format!("{WHO_STARTS} `fence jobs` shows how many are pending."));
             warn_if_late(admin, selector).await;
         }
         return Ok(Report::new(lines, json));

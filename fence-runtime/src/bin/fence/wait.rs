@@ -36,7 +36,8 @@ pub(crate) async fn wait(
                 }
                 progress.set(total.saturating_sub(pending));
                 let quiet = duration(advanced.elapsed().min(timeout));
-                Ok(format!("no scheduler has started a retry for {quiet}: check the replicas"))
+                let advice = "check the replicas, and that their lists have this work";
+                Ok(format!("no scheduler has started a retry for {quiet}: {advice}"))
             }
             Err(error) if error.kind() == ErrorKind::Database => Err(error.to_string()),
             Err(error) => return Err(error.into()),

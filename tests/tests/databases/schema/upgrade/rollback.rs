@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Admin, Backend, ErrorKind, LeaseName, Work};
+use fence_runtime::{Admin, Backend, ErrorKind, Fence, LeaseName, Work};
 use fence_tests::{
     conformance,
     jobs::{job, token_of},
@@ -20,6 +20,12 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     it_restores_the_old_tables,
     it_lists_what_would_be_lost,
     it_warns_of_work_that_the_old_rows_list_wrongly,
+    it_is_refused_after_an_edit,
+    it_is_refused_after_a_dismissal_or_a_retirement,
+    it_is_refused_for_periods_that_no_old_schedule_assigns,
+    it_is_refused_after_more_successes_than_the_old_release_reads,
+    it_accepts_what_the_old_rows_continue,
+    a_rerun_afresh_deletes_a_step_from_before_a_rollback,
     it_is_refused_while_work_runs,
     it_is_refused_after_7_days,
     completion_records_are_kept_for_7_days,
@@ -49,7 +55,7 @@ async fn it_restores_the_old_tables<D: TestDb>(db: D) {
     catch_up(&fence).await;
     let effects = db.int("SELECT count(*) FROM effects").await;
     fence.released().await;
-    admin(db.pool()).await.rollback().await.unwrap();
+    admin(db.pool()).await.force_rollback().await.unwrap();
 
     assert_eq!((old_rows(&db).await, lines(&db, migrations).await), frozen);
     assert_eq!(db.int("SELECT count(revision) FROM fenced_job_state").await, 22);
@@ -80,10 +86,10 @@ async fn it_lists_what_would_be_lost<D: TestDb>(db: D) {
     admin.rerun(&lease("dismissed"), None, "2022", "why").await.unwrap();
     let losses = admin.rollback_losses().await.unwrap();
     let lost = [
-        ("bill", "the schedule edit on 1 lease"),
-        ("invoice", "its link to another name on 1 lease"),
-        ("bill", "the dismissal of 1 row"),
-        ("bill", "1 pending request"),
+        ("bill", "the schedule edit"),
+        ("invoice", "the other names"),
+        ("given_up", "a dismissal"),
+        ("dismissed", "the pending requests"),
     ];
     for (job, what) in lost {
         assert!(losses.iter().any(|it| it.contains(job) && it.contains(what)), "{losses:#?}");
@@ -96,21 +102,136 @@ async fn it_warns_of_work_that_the_old_rows_list_wrongly<D: TestDb>(db: D) {
     load(&db, 6).await;
     let fence = upgrade(&db).await;
     let admin = fence.admin();
-    let fails = job("new", |_| Box::pin(async { Err::<(), _>(anyhow::anyhow!("down")) }));
-    fence.run(fails.work(Work::once("payout").max_attempts(1))).await.unwrap_err();
-    let fails = job("tenant", |_| Box::pin(async { Err::<(), _>(anyhow::anyhow!("down")) }));
+    fail(&fence, "new", Work::once("payout").max_attempts(1).name("pay")).await;
     let yearly = Work::every(Duration::from_hours(8760), Duration::ZERO).required(true);
-    fence.run(fails.work(yearly)).await.unwrap_err();
+    fail(&fence, "tenant", yearly).await;
     // This writes the completion record that a retry of the range's first period would.
     fence.run(token_of("range").work(Work::once("2022-12-20T10:00:00Z/PT1H"))).await.unwrap();
     fence.released().await;
     let losses = admin.rollback_losses().await.unwrap();
-    for what in ["owed work in 2 rows", "the success of 1 period in a missed range"] {
-        assert!(losses.iter().any(|it| it.contains(what)), "{losses:#?}");
+    for (what, lease) in [("owed work", "new"), ("owed work", "tenant"), ("successes", "range")] {
+        let is_named = |it: &String| it.contains(what) && it.contains(&format!("{lease:?}"));
+        assert!(losses.iter().any(is_named), "{losses:#?}");
     }
 
-    admin.rollback().await.unwrap();
+    assert_needs_force(&admin, "the owed work").await;
+    admin.force_rollback().await.unwrap();
     assert_eq!(unfinished(&upgrade(&db).await.admin()).await, UNFINISHED);
+}
+
+async fn assert_needs_force<DB: Backend>(admin: &Admin<DB>, cause: &str) {
+    let before = unfinished(admin).await;
+    for error in [admin.check_rollback().await, admin.rollback().await].map(Result::unwrap_err) {
+        let text = error.to_string();
+        assert!(text.contains(cause) && text.contains("--force"), "{text}");
+        assert_eq!(error.kind(), ErrorKind::Config);
+    }
+    assert_eq!(unfinished(admin).await, before);
+}
+
+async fn it_is_refused_after_an_edit<D: TestDb>(db: D) {
+    load(&db, 6).await;
+    let fence = upgrade(&db).await;
+    let march = Work::cron("0 0 1 3 *", "Europe/Berlin").catch_up(100).name("bill");
+    _ = fence.run(token_of("edited").work(march)).await;
+    fence.released().await;
+    assert_needs_force(&fence.admin(), "the schedule edit").await;
+    // A scheduler that runs the import has loaded its list before that ends.
+    db.sql(
+        "UPDATE fenced_job_schedules SET edited_at = (SELECT finished_at - 1 FROM fenced_job_import)
+         WHERE lease_name = 'edited'",
+    )
+    .await;
+    assert_needs_force(&fence.admin(), "the schedule edit").await;
+}
+
+async fn it_is_refused_after_a_dismissal_or_a_retirement<D: TestDb>(db: D) {
+    load(&db, 6).await;
+    let admin = upgrade(&db).await.admin();
+    admin.dismiss(&lease("given_up"), None, None, "why").await.unwrap();
+    assert_needs_force(&admin, "a dismissal").await;
+    admin.force_rollback().await.unwrap();
+
+    for (name, job) in [("left", None), ("once:given_up", Some("pay"))] {
+        // The job of `once:given_up` has no steps here, so `retire` closes its work.
+        let admin = upgrade(&db).await.admin();
+        db.sql("UPDATE fenced_job_work SET has_steps = 0").await;
+        admin.retire(&lease(name), job, "why").await.unwrap();
+        assert_needs_force(&admin, "the retirement").await;
+        admin.force_rollback().await.unwrap();
+    }
+}
+
+/// The old row of `left` is inactive, and the old release has no row for `new`.
+async fn it_is_refused_for_periods_that_no_old_schedule_assigns<D: TestDb>(db: D) {
+    load(&db, 6).await;
+    let fence = upgrade(&db).await;
+    fail(&fence, "left", yearly("bill")).await;
+    assert_needs_force(&fence.admin(), "the owed work").await;
+    fence.admin().force_rollback().await.unwrap();
+
+    let fence = upgrade(&db).await;
+    assert!(fence.run(token_of("new").work(yearly("bill"))).await.unwrap_err().is_skipped());
+    fence.admin().check_rollback().await.unwrap();
+    db.sql("UPDATE fenced_job_schedules SET next_due_at = 1 WHERE lease_name = 'new'").await;
+    assert_needs_force(&fence.admin(), "the first due period").await;
+}
+
+async fn it_is_refused_after_more_successes_than_the_old_release_reads<D: TestDb>(db: D) {
+    load(&db, 6).await;
+    let fence = upgrade(&db).await;
+    for key in 1..=200 {
+        if key == 200 {
+            fence.admin().check_rollback().await.unwrap();
+        }
+        fence.run(token_of("rerun").work(Work::once(key.to_string()))).await.unwrap();
+    }
+    assert_needs_force(&fence.admin(), "some successes").await;
+}
+
+/// The second import makes a row that does not know of the step.
+async fn a_rerun_afresh_deletes_a_step_from_before_a_rollback<D: TestDb>(db: D) {
+    const STEPS: &str = "SELECT count(*) FROM fenced_job_steps WHERE lease_name = 'dismissed'";
+    load(&db, 6).await;
+    let fence = upgrade(&db).await;
+    fail(&fence, "dismissed", yearly("bill")).await;
+    fence.admin().rollback().await.unwrap();
+
+    let fence = upgrade(&db).await;
+    fence.run(token_of("dismissed").work(yearly("bill").catch_up(1))).await.unwrap();
+    assert_eq!(db.int(STEPS).await, 1);
+    fence.admin().rerun_afresh(&lease("dismissed"), None, "2024", "undone").await.unwrap();
+    assert_eq!(db.int(STEPS).await, 0);
+}
+
+fn yearly(name: &str) -> Work {
+    Work::cron("0 0 1 1 *", "Europe/Berlin").catch_up(100).name(name)
+}
+
+/// Makes one attempt, which fails after its step.
+async fn fail<DB: Backend>(fence: &Fence<DB>, lease: &str, work: Work) {
+    let fails = job(lease, |ctx| {
+        Box::pin(async {
+            ctx.step("debit", async |_| anyhow::Ok(())).await?;
+            Err::<(), _>(anyhow::anyhow!("down"))
+        })
+    });
+    assert!(!fence.run(fails.work(work)).await.unwrap_err().is_skipped());
+    fence.released().await;
+}
+
+/// The old binary assigns a required job's periods again, and finds the records of their steps.
+async fn it_accepts_what_the_old_rows_continue<D: TestDb>(db: D) {
+    load(&db, 6).await;
+    let fence = upgrade(&db).await;
+    fail(&fence, "dismissed", yearly("invoice")).await;
+    fail(&fence, "once:failed", Work::once("payout").name("pay").max_attempts(2)).await;
+    // Its edit is older than the import.
+    fence.run(bill("edited")).await.unwrap();
+    fence.admin().rerun(&lease("given_up"), None, "2022", "why").await.unwrap();
+    fence.released().await;
+    assert_eq!(fence.admin().rollback_losses().await.unwrap().len(), 4);
+    fence.admin().rollback().await.unwrap();
 }
 
 async fn it_is_refused_while_work_runs<D: TestDb>(db: D) {

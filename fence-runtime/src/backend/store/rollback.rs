@@ -1,0 +1,124 @@
+//! The SQL of the rollback to the tables of format 6.
+
+use super::optional::IMPORT;
+use crate::backend::{Link, List, Protocol, Sql, Statement, fetch, statements, values};
+
+// Each statement selects the job and the lease of what has changed since the import at `$since`.
+statements! {
+    pub(crate) RUNNING = "
+        SELECT w.job, w.lease_name FROM {work} w
+        JOIN {leases} l ON l.lease_name = w.lease_name AND l.owner_token = w.owner_token
+        WHERE w.started_at >= $since AND l.leased_until > {clock}";
+
+    /// `edited_at` is when a replica loaded the schedule, which may be before the import ended. So
+    /// a schedule that none of the job's old rows has is an edit too.
+    pub(crate) EDITED = "
+        SELECT s.job, s.lease_name FROM {schedules} s
+        WHERE s.edited_at > $since OR s.edited_at IS NOT NULL AND s.updated_at >= $since
+            AND NOT EXISTS (SELECT 1 FROM {old_schedules} AND o.schedule = s.schedule)";
+
+    /// Either the row or the history entry may have been pruned.
+    pub(crate) DISMISSED = "
+        SELECT job, lease_name FROM {work} WHERE state = 'dismissed' AND updated_at > $since
+        UNION SELECT job, lease_name FROM {history}
+            WHERE started_at > $since AND outcome = 'dismiss'";
+
+    pub(crate) RETIRED = "
+        SELECT job, lease_name FROM {schedules} WHERE retired_at > $since OR resumed_at > $since
+        UNION SELECT job, lease_name FROM {history}
+            WHERE started_at > $since AND outcome = 'retire'";
+
+    /// The older release finds owed work in two ways: an active, required schedule assigns its
+    /// periods again, or an old row still tries or lists the key.
+    pub(crate) UNLISTED = "
+        SELECT w.job, w.lease_name FROM {work} w
+        LEFT JOIN {schedules} s ON s.lease_name = w.lease_name AND s.schedule_id = w.schedule_id
+        WHERE w.required = 1 AND w.state <> 'dismissed' AND w.updated_at > $since
+            AND NOT (w.kind = 'occurrence' AND COALESCE(w.request_kind, '') <> 'rerun'
+                AND COALESCE(s.required, 0) = 1
+                AND EXISTS (SELECT 1 FROM {old_schedules} AND o.next_at IS NOT NULL))
+            AND NOT EXISTS (SELECT 1 FROM {state} o
+                WHERE o.lease_name = w.lease_name AND COALESCE(o.outcome, '') <> 'retired'
+                AND (o.unit LIKE 'unfinished%' AND w.work_key BETWEEN o.given_up AND o.skipped
+                    OR o.unit LIKE 'work/%' AND o.work_key = w.work_key
+                        AND o.retry_at IS NOT NULL AND o.checkpoint IS NULL))";
+
+    /// To the older release, a job without a row or a completion record is new, and owes nothing.
+    pub(crate) UNSTARTED = "
+        SELECT s.job, s.lease_name FROM {schedules} s
+        WHERE s.required = 1 AND s.state IN ('active', 'rejected') AND s.assigned_until IS NULL
+            AND s.next_due_at <= {now} AND NOT EXISTS (SELECT 1 FROM {old_schedules})";
+
+    /// Part of a missed range has succeeded, or the lease has more new completion records than the
+    /// 200 that the older release reads.
+    pub(crate) RELISTED = "
+        SELECT o.job, o.lease_name FROM {state} o
+            JOIN {done} d ON d.lease_name = o.lease_name
+                AND d.work_key BETWEEN o.given_up AND o.skipped
+            WHERE o.unit LIKE 'unfinished-range/%' AND {micros d.done_at} > $since
+        UNION SELECT s.job, s.lease_name FROM {schedules} s
+            WHERE s.required = 1 AND 200 <= (SELECT COUNT(*) FROM {done} d
+                WHERE d.lease_name = s.lease_name AND {micros d.done_at} > $since)";
+
+    pub(crate) RENAMED = "
+        SELECT job, lease_name FROM {names} WHERE is_shared = 1 AND bound_at > $since";
+
+    pub(crate) REQUESTED = "
+        SELECT job, lease_name FROM {work} WHERE request_id IS NOT NULL AND requested_at > $since";
+
+    pub(crate) ATTEMPTED = "
+        SELECT job, lease_name FROM {work}
+        WHERE state <> 'dismissed' AND required = 1 AND started_at > $since";
+}
+
+/// The jobs that one of these statements has found.
+pub(crate) struct Changed {
+    /// Empty for an action on a whole lease.
+    pub(crate) job: String,
+    pub(crate) leases: u64,
+    pub(crate) first_lease: String,
+}
+
+pub(crate) async fn changed<P: Sql>(
+    link: &mut Link<'_, P>,
+    statement: Statement,
+    since: i64,
+) -> sqlx::Result<Vec<Changed>> {
+    let count = format!(
+        "SELECT job, COUNT(DISTINCT lease_name) AS n, MIN(lease_name) AS first_lease \
+         FROM ({}) changed GROUP BY job ORDER BY job",
+        statement.inline::<P>(link.tables, &values!(since: since))
+    );
+    let rows = link.read(List::text(count)).await?.into_rows();
+    Result::from_iter(rows.iter().map(|row| {
+        let (job, first_lease) = (row.text("job")?, row.text("first_lease")?);
+        Ok(Changed { job, leases: row.count("n")?, first_lease })
+    }))
+}
+
+/// Undoes migration 8. MySQL commits each statement apart, so they are in an order in which either
+/// this or the migration can be repeated after an interruption.
+pub(crate) async fn roll_back<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<()> {
+    let (tables, mut statements) = (link.tables, vec![P::BEGIN_STEP.to_owned()]);
+    if P::has_column(link.conn, tables, "fenced_job_migrations", "version").await? {
+        statements.push(P::delete_record(tables, 8));
+    }
+    // A schedule that outlived its work rows would lose their periods in the next import.
+    let new = [tables.import(), tables.schedules(), tables.names(), tables.spans(), tables.work()];
+    statements.extend(new.map(|table| format!("DROP TABLE IF EXISTS {table}")));
+    if is_migrated(link).await? {
+        let state = tables.name("fenced_job_state");
+        statements.push(format!("ALTER TABLE {state} RENAME COLUMN revision_6 TO revision"));
+    }
+    statements.push(P::COMMIT_STEP.to_owned());
+    fetch::<P>(link.conn, &statements.join("; ")).await.map(drop)
+}
+
+/// Whether migration 8 has stopped the older schedulers.
+pub(crate) async fn is_migrated<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<bool> {
+    P::has_column(link.conn, link.tables, "fenced_job_state", "revision_6").await
+}
+
+pub(crate) async fn has_import<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<bool> {
+    P::has_column(link.conn, link.tables, IMPORT.name, "id").await
+}
