@@ -16,15 +16,9 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// It commits in batches, and calls `progress` with the number of old rows so far. It is safe
     /// to cancel, and to call from several processes at once.
-    pub async fn import(&self, mut progress: impl FnMut(u64) + Send) -> Result<(), Error> {
-        let mut import = self.import_progress().await?;
-        while import.finished_at.is_none() {
-            let batch =
-                self.ask(import::FAILED, import, |link, it| Box::pin(import::batch(link, it)));
-            import = batch.await??;
-            progress(import.rows);
-        }
-        Ok(())
+    pub async fn import(&self, progress: impl FnMut(u64) + Send) -> Result<(), Error> {
+        let so_far = self.import_progress().await?;
+        import::finish(&self.connections, &self.tables, so_far, progress).await
     }
 
     pub(super) async fn import_progress(&self) -> Result<Progress, Error> {

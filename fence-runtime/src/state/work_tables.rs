@@ -32,12 +32,7 @@ impl<DB: Backend> Shared<DB> {
         let checked = self.ask(failed, (), |link, ()| Box::pin(handover::check(link))).await?;
         self.work_tables
             .send_if_modified(|known| checked.is_err() && known.take_if(|it| it.0).is_some());
-        let mut progress = checked?;
-        while progress.finished_at.is_none() {
-            let batch =
-                self.ask(import::FAILED, progress, |link, it| Box::pin(import::batch(link, it)));
-            progress = batch.await??;
-        }
+        import::finish(&self.connections, &self.tables, checked?, drop).await?;
         self.work_tables.send_replace(Some((true, Instant::now())));
         Ok(())
     }

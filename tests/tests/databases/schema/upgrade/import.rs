@@ -1,17 +1,18 @@
 //! The import of format 6: interrupted, concurrent, unfinished, and with damaged rows.
 
-use std::process::Stdio;
+use std::{process::Stdio, time::Duration};
 
 use fence_runtime::{
     Admin, Backend, Error, ErrorKind, Fence, LeaseName,
     admin::{Health, Selector, StatusQuery, UnfinishedQuery},
 };
 use fence_tests::{conformance, cut::cut, jobs::token_of, servers::TestDb, stepper::within};
-use futures_util::future::join_all;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::Command,
+    runtime::Handle,
     sync::Notify,
+    time::sleep,
 };
 
 use super::{
@@ -40,6 +41,11 @@ mod servers {
 mod grants {
     fence_tests::conformance! { on postgres: the_new_tables_get_the_grants_of_the_old }
     use super::the_new_tables_get_the_grants_of_the_old;
+}
+
+mod locked {
+    fence_tests::conformance! { on sqlite: it_outlasts_the_lock_timeout }
+    use super::it_outlasts_the_lock_timeout;
 }
 
 /// The fixture has 22 rows in `fenced_job_state`.
@@ -146,16 +152,44 @@ async fn it_resumes_after_the_command_is_killed_in_each_batch<D: TestDb>(db: D) 
     assert_same_as_one_import(&db).await;
 }
 
+/// Each importer has a thread, as it would have a process. On one thread, the conversion of
+/// batches would delay the start-up queries of the others, up to their timeout on a busy machine.
 async fn several_importers_share_it<D: TestDb>(db: D) {
     load_many(&db).await;
-    let importers = (0..3).map(async |_| {
+    let import = async || {
         let mut progress = Vec::new();
         admin(db.pool()).await.import(|rows| progress.push(rows)).await.unwrap();
         assert!(progress.is_sorted(), "{progress:?}");
         assert_eq!(db.int(FINISHED).await, 1);
+    };
+    let runtime = Handle::current();
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| runtime.block_on(import()));
+        }
+        for _ in 0..2 {
+            scope.spawn(|| drop(runtime.block_on(upgrade(&db))));
+        }
     });
-    tokio::join!(join_all(importers), upgrade(&db), upgrade(&db));
     assert_same_as_one_import(&db).await;
+}
+
+/// The session stands for other importers, which together hold the lock for longer than a lease
+/// query would wait.
+async fn it_outlasts_the_lock_timeout<D: TestDb>(db: D) {
+    load(&db, 6).await;
+    apply_steps(&db).await;
+    let (admin, mut other, log) =
+        (admin(db.pool()).await, db.connect("other").await, Log::default());
+    D::run(&mut other, "BEGIN; UPDATE fenced_job_import SET imported_rows = 0").await.unwrap();
+    let unlock = within("the import retries", async {
+        while !log.contains("the import could not get a lock") {
+            sleep(Duration::from_millis(20)).await;
+        }
+        D::run(&mut other, "COMMIT").await.unwrap();
+    });
+    tokio::join!(unlock, async { log.of(admin.import(|_| ())).await.unwrap() });
+    assert_eq!(unfinished(&admin).await, UNFINISHED);
 }
 
 async fn assert_unavailable<DB: Backend>(admin: &Admin<DB>, cause: &str) {
