@@ -377,7 +377,8 @@ fn only_job<'r>(lease: &LeaseName, rows: &'r [ScheduleRow]) -> Result<&'r str, E
         ([], Some(retired)) => Ok(&retired.job),
         ([], None) => Err(rejected(
             lease,
-            "it has no stored schedule: run its `cron` or `every` job with the scheduler",
+            "it has no stored schedule: run its `cron` or `every` job with the scheduler. \
+             `once` work that is done runs again only under a new key",
         )),
         _ => Err(rejected(
             lease,

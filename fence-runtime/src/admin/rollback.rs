@@ -15,14 +15,15 @@ use crate::{
 };
 
 /// How to find each kind of loss, its name, and the harm that makes a rollback unsafe.
-const LOSSES: [(Statement, &str, Option<&str>); 9] = [
+const LOSSES: [(Statement, &str, Option<&str>); 10] = [
     (rollback::EDITED, "the schedule edit", Some("billed time would run again or be listed")),
     (rollback::DISMISSED, "a dismissal", Some("that work could run again")),
     (rollback::RETIRED, "the retirement or return", Some("a different time would be owed")),
     (rollback::UNLISTED, "the owed work", Some("that would be neither run nor listed")),
-    (rollback::UNSTARTED, "the first due period", Some("that would be neither run nor listed")),
+    (rollback::UNSTARTED, "the start", Some("a period due before a replica starts would be lost")),
     (rollback::RELISTED, "some successes", Some("those periods would be listed as missed")),
-    (rollback::RENAMED, "the other names and their pauses", None),
+    (rollback::UNPAUSED, "the pause", Some("it would run unless that name is paused too")),
+    (rollback::RENAMED, "the other names", None),
     (rollback::REQUESTED, "the pending requests", None),
     (rollback::ATTEMPTED, "the count of attempts", None),
 ];
@@ -43,14 +44,18 @@ impl<DB: Backend> Admin<DB> {
 
     /// Returns the error of [`rollback`](Self::rollback), if that would be refused.
     pub async fn check_rollback(&self) -> Result<(), Error> {
-        match self.losses().await?.iter().find(|loss| loss.is_unsafe) {
-            Some(Loss { text, .. }) => Err(refusal(&format!(
-                "the older release could repeat or lose work. It would lack {text}. \
-                 Keep this release of fence and revert only your own code, or accept the losses \
-                 with `--force` (`Admin::force_rollback`)"
-            ))),
-            None => Ok(()),
-        }
+        let losses = self.losses().await?;
+        let mut harmful = losses.iter().filter(|loss| loss.is_unsafe);
+        let Some(Loss { text, .. }) = harmful.next() else { return Ok(()) };
+        let others = match harmful.count() {
+            0 => String::new(),
+            count => format!(" (the first of {} such losses)", count + 1),
+        };
+        Err(refusal(&format!(
+            "the older release could repeat or lose work. It would lack {text}{others}. Keep this \
+             release of fence and revert only your own code, or accept the losses with `--force` \
+             (`Admin::force_rollback`)"
+        )))
     }
 
     /// Undoes migration 8 and its import, so that a release with format 5 or 6 continues from its

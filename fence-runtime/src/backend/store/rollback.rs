@@ -1,7 +1,10 @@
 //! The SQL of the rollback to the tables of format 6.
 
 use super::optional::IMPORT;
-use crate::backend::{Link, List, Protocol, Sql, Statement, fetch, statements, values};
+use crate::{
+    backend::{Link, List, Protocol, Sql, Statement, fetch, statements, values},
+    model::pauses::{AFTER_RULES, RULE},
+};
 
 // Each statement selects the job and the lease of what has changed since the import at `$since`.
 statements! {
@@ -44,10 +47,11 @@ statements! {
                         AND o.retry_at IS NOT NULL AND o.checkpoint IS NULL))";
 
     /// To the older release, a job without a row or a completion record is new, and owes nothing.
+    /// A period that is not due yet counts too: it may become due before a replica starts.
     pub(crate) UNSTARTED = "
         SELECT s.job, s.lease_name FROM {schedules} s
         WHERE s.required = 1 AND s.state IN ('active', 'rejected') AND s.assigned_until IS NULL
-            AND s.next_due_at <= {now} AND NOT EXISTS (SELECT 1 FROM {old_schedules})";
+            AND s.next_due_at IS NOT NULL AND NOT EXISTS (SELECT 1 FROM {old_schedules})";
 
     /// Part of a missed range has succeeded, or the lease has more new completion records than the
     /// 200 that the older release reads.
@@ -59,6 +63,16 @@ statements! {
         UNION SELECT s.job, s.lease_name FROM {schedules} s
             WHERE s.required = 1 AND 200 <= (SELECT COUNT(*) FROM {done} d
                 WHERE d.lease_name = s.lease_name AND {micros d.done_at} > $since)";
+
+    /// The older release knows no link between names, so a pause would not hold for the others.
+    pub(crate) UNPAUSED = "
+        SELECT other.job, other.lease_name FROM {leases} p
+        JOIN {names} n ON n.is_shared = 1 AND n.job = SUBSTR(p.lease_name, LENGTH($rule) + 1)
+        JOIN {names} other ON other.lease_name = n.lease_name AND other.schedule_id = n.schedule_id
+        WHERE p.lease_name > $rule AND p.lease_name < $after_rules AND p.paused IS NOT NULL
+            AND NOT EXISTS (SELECT 1 FROM {leases} q
+                WHERE q.lease_name > $rule AND q.lease_name < $after_rules AND q.paused IS NOT NULL
+                AND SUBSTR(q.lease_name, LENGTH($rule) + 1) = other.job)";
 
     pub(crate) RENAMED = "
         SELECT job, lease_name FROM {names} WHERE is_shared = 1 AND bound_at > $since";
@@ -84,10 +98,11 @@ pub(crate) async fn changed<P: Sql>(
     statement: Statement,
     since: i64,
 ) -> sqlx::Result<Vec<Changed>> {
+    let values = values!(since: since, rule: RULE, after_rules: AFTER_RULES);
     let count = format!(
         "SELECT job, COUNT(DISTINCT lease_name) AS n, MIN(lease_name) AS first_lease \
          FROM ({}) changed GROUP BY job ORDER BY job",
-        statement.inline::<P>(link.tables, &values!(since: since))
+        statement.inline::<P>(link.tables, &values)
     );
     let rows = link.read(List::text(count)).await?.into_rows();
     Result::from_iter(rows.iter().map(|row| {

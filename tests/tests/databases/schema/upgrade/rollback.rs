@@ -24,6 +24,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     it_is_refused_after_a_dismissal_or_a_retirement,
     it_is_refused_for_periods_that_no_old_schedule_assigns,
     it_is_refused_after_more_successes_than_the_old_release_reads,
+    it_is_refused_until_every_name_of_a_paused_job_is_paused,
     it_accepts_what_the_old_rows_continue,
     a_rerun_afresh_deletes_a_step_from_before_a_rollback,
     it_is_refused_while_work_runs,
@@ -115,6 +116,7 @@ async fn it_warns_of_work_that_the_old_rows_list_wrongly<D: TestDb>(db: D) {
     }
 
     assert_needs_force(&admin, "the owed work").await;
+    assert_needs_force(&admin, "the first of 3 such losses").await;
     admin.force_rollback().await.unwrap();
     assert_eq!(unfinished(&upgrade(&db).await.admin()).await, UNFINISHED);
 }
@@ -172,9 +174,22 @@ async fn it_is_refused_for_periods_that_no_old_schedule_assigns<D: TestDb>(db: D
 
     let fence = upgrade(&db).await;
     assert!(fence.run(token_of("new").work(yearly("bill"))).await.unwrap_err().is_skipped());
-    fence.admin().check_rollback().await.unwrap();
-    db.sql("UPDATE fenced_job_schedules SET next_due_at = 1 WHERE lease_name = 'new'").await;
-    assert_needs_force(&fence.admin(), "the first due period").await;
+    assert_needs_force(&fence.admin(), "the start of").await;
+}
+
+async fn it_is_refused_until_every_name_of_a_paused_job_is_paused<D: TestDb>(db: D) {
+    load(&db, 6).await;
+    let fence = upgrade(&db).await;
+    fence.run(token_of("dismissed").work(yearly("invoice"))).await.unwrap();
+    fence.released().await;
+    let admin = fence.admin();
+    admin.check_rollback().await.unwrap();
+    admin.pause_job("invoice", "why").await.unwrap();
+    assert_needs_force(&admin, r#"the pause of job "bill""#).await;
+    for name in ["bill", "charge"] {
+        admin.pause_job(name, "why").await.unwrap();
+    }
+    admin.rollback().await.unwrap();
 }
 
 async fn it_is_refused_after_more_successes_than_the_old_release_reads<D: TestDb>(db: D) {
