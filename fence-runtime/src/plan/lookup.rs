@@ -78,8 +78,10 @@ impl<'a> Ledger<'a> {
         }
         let assigned = || self.spans.iter().rev().find_map(|span| span.period_of(key));
         let recorded = recorded.filter(|it| it.is_empty() || self.has_forgotten(it.at));
+        // Work that has started can be half done, even if its period is empty.
+        let has_started = row.is_some_and(|(row, _)| row.attempts > 0);
         match row.map(|it| it.1).or_else(assigned).or(recorded) {
-            Some(times) if times.is_empty() => Found::Replaced,
+            Some(times) if times.is_empty() && !has_started => Found::Replaced,
             Some(times) => Found::Assigned(times),
             None => self.unassigned(key).unwrap_or(Found::NeverDue),
         }

@@ -36,6 +36,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_rollback_catches_up_with_a_tenant_that_had_only_left,
     a_returning_name_prefers_its_new_schedule,
     a_run_that_a_new_name_supersedes_costs_no_attempt,
+    listed_work_with_an_empty_period_can_be_rerun,
 }
 
 const DAY: u32 = 1440;
@@ -245,4 +246,12 @@ async fn a_run_that_a_new_name_supersedes_costs_no_attempt<D: Settable>(db: D) {
     let is_listed =
         facts.ever_listed.iter().any(|it| it.tenant == 0 && it.key == facts.runs[0].key);
     assert!(!is_listed, "{:?}", facts.runs);
+}
+
+/// The edit starts a run for the new key, whose time the old schedule has covered.
+async fn listed_work_with_an_empty_period_can_be_rerun<D: Settable>(db: D) {
+    let setup = Setup { has_steps: true, ..setup(Every(12, 0), 0) };
+    let ops = [Deploy(1, Every(24, 12)), Work(1, Fails)];
+    let facts = assert_holds(&mut World::new(db).await, setup, &ops).await;
+    assert!(facts.is_done(0, "2027-03-19T12:00:00Z/P1D"), "{facts:?}");
 }
