@@ -26,18 +26,25 @@ statements! {
         UNION SELECT job, lease_name FROM {history}
             WHERE started_at > $since AND outcome = 'dismiss'";
 
+    /// A job that `run` revives resumes at its latest occurrence, which may be before the import.
     pub(crate) RETIRED = "
-        SELECT job, lease_name FROM {schedules} WHERE retired_at > $since OR resumed_at > $since
+        SELECT s.job, s.lease_name FROM {schedules} s
+            WHERE s.retired_at > $since OR s.resumed_at > $since
+            OR s.state = 'left' AND s.required = 1 AND s.state_since > $since
+            OR s.state = 'active' AND s.resumed_at IS NOT NULL AND s.updated_at > $since
+                AND EXISTS (SELECT 1 FROM {old_schedules} AND o.next_at IS NULL)
+                AND NOT EXISTS (SELECT 1 FROM {old_schedules} AND o.next_at IS NOT NULL)
         UNION SELECT job, lease_name FROM {history}
             WHERE started_at > $since AND outcome = 'retire'";
 
-    /// The older release finds owed work in two ways: an active, required schedule assigns its
-    /// periods again, or an old row still tries or lists the key.
+    /// The older release finds owed work in two ways: an active schedule still tries the period, or
+    /// an old row tries or lists the key. It would not list a period that is unfinished by now if
+    /// the job was not required then, and it does not know what an operator has requested.
     pub(crate) UNLISTED = "
         SELECT w.job, w.lease_name FROM {work} w
         LEFT JOIN {schedules} s ON s.lease_name = w.lease_name AND s.schedule_id = w.schedule_id
         WHERE w.required = 1 AND w.state <> 'dismissed' AND w.updated_at > $since
-            AND NOT (w.kind = 'occurrence' AND COALESCE(w.request_kind, '') <> 'rerun'
+            AND NOT (w.kind = 'occurrence' AND w.state <> 'unfinished' AND w.request_kind IS NULL
                 AND COALESCE(s.required, 0) = 1
                 AND EXISTS (SELECT 1 FROM {old_schedules} AND o.next_at IS NOT NULL))
             AND NOT EXISTS (SELECT 1 FROM {state} o
@@ -66,13 +73,13 @@ statements! {
 
     /// The older release knows no link between names, so a pause would not hold for the others.
     pub(crate) UNPAUSED = "
-        SELECT other.job, other.lease_name FROM {leases} p
-        JOIN {names} n ON n.is_shared = 1 AND n.job = SUBSTR(p.lease_name, LENGTH($rule) + 1)
+        WITH paused_jobs AS (
+            SELECT SUBSTR({lease_key}, LENGTH($rule) + 1) AS job FROM {leases} l
+            WHERE {lease_key} > $rule AND {lease_key} < $after_rules AND l.paused IS NOT NULL)
+        SELECT other.job, other.lease_name FROM paused_jobs p
+        JOIN {names} n ON n.is_shared = 1 AND n.job = p.job
         JOIN {names} other ON other.lease_name = n.lease_name AND other.schedule_id = n.schedule_id
-        WHERE p.lease_name > $rule AND p.lease_name < $after_rules AND p.paused IS NOT NULL
-            AND NOT EXISTS (SELECT 1 FROM {leases} q
-                WHERE q.lease_name > $rule AND q.lease_name < $after_rules AND q.paused IS NOT NULL
-                AND SUBSTR(q.lease_name, LENGTH($rule) + 1) = other.job)";
+        WHERE other.job NOT IN (SELECT job FROM paused_jobs)";
 
     pub(crate) RENAMED = "
         SELECT job, lease_name FROM {names} WHERE is_shared = 1 AND bound_at > $since";

@@ -137,18 +137,20 @@ async fn it_resumes_after_the_command_is_killed_in_each_batch<D: TestDb>(db: D) 
     load_many(&db).await;
     let mut progress = Vec::new();
     while db.int(FINISHED).await == 0 {
+        assert!(progress.len() < 10, "the import does not advance: {progress:?}");
         let mut command = Command::new(fence_tests::fence_program());
         command.arg("migrate").env_clear().env("DATABASE_URL", db.url());
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let mut log = BufReader::new(child.stderr.take().unwrap()).lines();
         within("a batch commits", async {
-            while !log.next_line().await.unwrap().unwrap().starts_with("importing") {}
+            // The log ends early if the server has committed the last batch of a killed command.
+            while log.next_line().await.unwrap().is_some_and(|it| !it.starts_with("importing")) {}
         })
         .await;
         child.kill().await.unwrap();
         progress.push(db.int(IMPORTED).await);
     }
-    assert!(progress.is_sorted_by(|a, b| a < b), "{progress:?}");
+    assert!(progress.is_sorted() && progress[0] > 0, "{progress:?}");
     assert_same_as_one_import(&db).await;
 }
 

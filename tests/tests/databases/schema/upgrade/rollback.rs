@@ -1,8 +1,15 @@
 //! `Admin::rollback`. `.ci/compat` tests that the old binaries continue afterwards.
 
-use std::time::Duration;
+use std::{
+    future::ready,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
-use fence_runtime::{Admin, Backend, ErrorKind, Fence, LeaseName, Work};
+use fence_runtime::{Admin, Backend, Error, ErrorKind, Fence, LeaseName, Work, admin::Selector};
 use fence_tests::{
     conformance,
     jobs::{job, token_of},
@@ -22,6 +29,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     it_warns_of_work_that_the_old_rows_list_wrongly,
     it_is_refused_after_an_edit,
     it_is_refused_after_a_dismissal_or_a_retirement,
+    it_is_refused_after_a_departure_or_a_return,
+    it_is_refused_for_a_period_that_is_given_up_or_retried,
     it_is_refused_for_periods_that_no_old_schedule_assigns,
     it_is_refused_after_more_successes_than_the_old_release_reads,
     it_is_refused_until_every_name_of_a_paused_job_is_paused,
@@ -162,6 +171,45 @@ async fn it_is_refused_after_a_dismissal_or_a_retirement<D: TestDb>(db: D) {
         assert_needs_force(&admin, "the retirement").await;
         admin.force_rollback().await.unwrap();
     }
+}
+
+async fn it_is_refused_after_a_departure_or_a_return<D: TestDb>(db: D) {
+    load(&db, 6).await;
+    let fence = upgrade(&db).await;
+    let is_listed = Arc::new(AtomicBool::new(true));
+    let list = {
+        let is_listed = is_listed.clone();
+        move || ready(Ok::<_, Error>(is_listed.load(SeqCst).then_some("dismissed")))
+    };
+    let mut scheduler = fence.scheduler().each(list, bill).stepped();
+    scheduler.step().await;
+    fence.released().await;
+    fence.admin().check_rollback().await.unwrap();
+    is_listed.store(false, SeqCst);
+    scheduler.step().await;
+    assert_needs_force(&fence.admin(), "departure or return").await;
+    drop(scheduler);
+    fence.admin().force_rollback().await.unwrap();
+
+    // `run` leaves these columns when it revives a job in a period that began before the import.
+    let admin = upgrade(&db).await.admin();
+    db.sql(
+        "UPDATE fenced_job_schedules SET state = 'active', retired_at = NULL, resumed_at = 1,
+         updated_at = (SELECT finished_at + 1 FROM fenced_job_import) WHERE state = 'retired'",
+    )
+    .await;
+    assert_needs_force(&admin, "departure or return").await;
+}
+
+/// The job may not have been required in the older release, which would then list nothing.
+async fn it_is_refused_for_a_period_that_is_given_up_or_retried<D: TestDb>(db: D) {
+    load(&db, 6).await;
+    let fence = upgrade(&db).await;
+    fail(&fence, "dismissed", yearly("bill").max_attempts(1)).await;
+    let admin = fence.admin();
+    assert_needs_force(&admin, "the owed work").await;
+    admin.retry(&Selector::all().lease(&lease("dismissed")), "why", |_| ()).await.unwrap();
+    assert_needs_force(&admin, "the owed work").await;
 }
 
 /// The old row of `left` is inactive, and the old release has no row for `new`.
