@@ -23,7 +23,7 @@ const LOSSES: [(Statement, &str, Option<&str>); 10] = [
         "the retirement, departure or return",
         Some("a different time would be owed"),
     ),
-    (rollback::UNLISTED, "the owed work", Some("that could be neither run nor listed")),
+    (rollback::UNLISTED, "the owed work", Some("that would be neither run nor listed")),
     (rollback::UNSTARTED, "the start", Some("a period due before a replica starts would be lost")),
     (rollback::RELISTED, "some successes", Some("those periods would be listed as missed")),
     (rollback::UNPAUSED, "the pause", Some("it would run unless that name is paused too")),

@@ -232,10 +232,10 @@ impl World {
     }
 
     /// Forces a rollback that is refused. Only then may the periods of an edited job overlap.
-    /// Returns whether it was forced.
+    /// Returns the refusal.
     #[track_caller]
-    pub fn roll_back(&mut self, mut new: Service) -> bool {
-        let Err(refusal) = new.try_call(&Command::Rollback { force: false }) else { return false };
+    pub fn roll_back(&mut self, mut new: Service) -> Option<String> {
+        let refusal = new.try_call(&Command::Rollback { force: false }).err()?;
         assert!(refusal.contains("--force"), "{refusal}");
         let edited = self.sql(
             "SELECT lease_name FROM fenced_job_schedules, fenced_job_import
@@ -243,6 +243,6 @@ impl World {
         );
         self.overlapping.extend(edited.concat());
         new.call(Command::Rollback { force: true });
-        true
+        Some(refusal)
     }
 }

@@ -55,8 +55,8 @@ pub fn hand_over(world: &mut World, seed: u64) {
         if import == IMPORTS {
             history.run_new_release(&mut new);
         }
-        let is_forced = history.world.roll_back(new);
-        assert!(!is_forced || import == IMPORTS, "an import alone has made a rollback unsafe");
+        let refusal = history.world.roll_back(new);
+        assert!(refusal.is_none() || import == IMPORTS, "after an import alone: {refusal:?}");
     }
     history.choose_ends(false);
     let History { world, mut old, absent, .. } = history;

@@ -194,7 +194,9 @@ pub fn hand_over(world: &mut World, format: u8) {
     world.pass(DAY);
     world.work(&mut new);
     world.edit(&["steady"], |job| job.end = End::Succeeds);
-    assert!(!world.roll_back(new), "the rollback was refused");
+    // Format 5 would not list the periods that `range` has missed since.
+    let refusal = world.roll_back(new);
+    assert_eq!(refusal.is_some(), format == 5, "{refusal:?}");
 
     world.pass(HOUR);
     world.await_served(&mut serving);

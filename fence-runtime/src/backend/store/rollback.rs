@@ -6,6 +6,11 @@ use crate::{
     model::pauses::{AFTER_RULES, RULE},
 };
 
+/// Patterns for the line `rules` of an old checkpoint, which ends in 0 if the job is not required.
+/// Format 5 has no such line, and no required jobs.
+const HAS_RULES: &str = "%\nrules %";
+const NOT_REQUIRED: &str = "%\nrules % 0\n%";
+
 // Each statement selects the job and the lease of what has changed since the import at `$since`.
 statements! {
     pub(crate) RUNNING = "
@@ -37,16 +42,16 @@ statements! {
         UNION SELECT job, lease_name FROM {history}
             WHERE started_at > $since AND outcome = 'retire'";
 
-    /// The older release finds owed work in two ways: an active schedule still tries the period, or
-    /// an old row tries or lists the key. It would not list a period that is unfinished by now if
-    /// the job was not required then, and it does not know what an operator has requested.
+    /// The older release finds owed work in two ways: an active, required schedule assigns its
+    /// periods again, or an old row still tries or lists the key. A request may be for a period
+    /// that the old schedule has closed.
     pub(crate) UNLISTED = "
         SELECT w.job, w.lease_name FROM {work} w
         LEFT JOIN {schedules} s ON s.lease_name = w.lease_name AND s.schedule_id = w.schedule_id
         WHERE w.required = 1 AND w.state <> 'dismissed' AND w.updated_at > $since
-            AND NOT (w.kind = 'occurrence' AND w.state <> 'unfinished' AND w.request_kind IS NULL
-                AND COALESCE(s.required, 0) = 1
-                AND EXISTS (SELECT 1 FROM {old_schedules} AND o.next_at IS NOT NULL))
+            AND NOT (w.kind = 'occurrence' AND w.request_kind IS NULL
+                AND EXISTS (SELECT 1 FROM {old_schedules} AND o.next_at IS NOT NULL
+                    AND o.checkpoint LIKE $has_rules AND o.checkpoint NOT LIKE $not_required))
             AND NOT EXISTS (SELECT 1 FROM {state} o
                 WHERE o.lease_name = w.lease_name AND COALESCE(o.outcome, '') <> 'retired'
                 AND (o.unit LIKE 'unfinished%' AND w.work_key BETWEEN o.given_up AND o.skipped
@@ -105,7 +110,7 @@ pub(crate) async fn changed<P: Sql>(
     statement: Statement,
     since: i64,
 ) -> sqlx::Result<Vec<Changed>> {
-    let values = values!(since: since, rule: RULE, after_rules: AFTER_RULES);
+    let values = values!(since: since, rule: RULE, after_rules: AFTER_RULES, has_rules: HAS_RULES, not_required: NOT_REQUIRED);
     let count = format!(
         "SELECT job, COUNT(DISTINCT lease_name) AS n, MIN(lease_name) AS first_lease \
          FROM ({}) changed GROUP BY job ORDER BY job",

@@ -30,7 +30,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     it_is_refused_after_an_edit,
     it_is_refused_after_a_dismissal_or_a_retirement,
     it_is_refused_after_a_departure_or_a_return,
-    it_is_refused_for_a_period_that_is_given_up_or_retried,
+    it_is_refused_for_a_period_that_only_this_release_would_list,
     it_is_refused_for_periods_that_no_old_schedule_assigns,
     it_is_refused_after_more_successes_than_the_old_release_reads,
     it_is_refused_until_every_name_of_a_paused_job_is_paused,
@@ -201,13 +201,24 @@ async fn it_is_refused_after_a_departure_or_a_return<D: TestDb>(db: D) {
     assert_needs_force(&admin, "departure or return").await;
 }
 
-/// The job may not have been required in the older release, which would then list nothing.
-async fn it_is_refused_for_a_period_that_is_given_up_or_retried<D: TestDb>(db: D) {
+async fn it_is_refused_for_a_period_that_only_this_release_would_list<D: TestDb>(db: D) {
     load(&db, 6).await;
     let fence = upgrade(&db).await;
     fail(&fence, "dismissed", yearly("bill").max_attempts(1)).await;
     let admin = fence.admin();
-    assert_needs_force(&admin, "the owed work").await;
+    admin.check_rollback().await.unwrap();
+    let set_old_text = async |text: &str| {
+        let row = "lease_name = 'dismissed' AND unit = 'schedule'";
+        db.sql(format!("UPDATE fenced_job_state SET checkpoint = 'settled 1\n{text}' WHERE {row}"))
+            .await
+    };
+    for not_required in ["", "rules 0 0 0 5 0\nsince 1\n"] {
+        set_old_text(not_required).await;
+        assert_needs_force(&admin, "the owed work").await;
+    }
+    set_old_text("rules 0 0 0 0 2\nsince 10\n").await;
+    admin.check_rollback().await.unwrap();
+    // A retry replaces the request of a failed rerun, whose period the old schedule has closed.
     admin.retry(&Selector::all().lease(&lease("dismissed")), "why", |_| ()).await.unwrap();
     assert_needs_force(&admin, "the owed work").await;
 }
