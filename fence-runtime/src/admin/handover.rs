@@ -7,7 +7,7 @@ use crate::{
         handover::{self, Progress},
     },
     error::Error,
-    migrate::import,
+    state::work_tables::finish_import,
 };
 
 impl<DB: Backend> Admin<DB> {
@@ -18,7 +18,7 @@ impl<DB: Backend> Admin<DB> {
     /// to cancel, and to call from several processes at once.
     pub async fn import(&self, progress: impl FnMut(u64) + Send) -> Result<(), Error> {
         let so_far = self.import_progress().await?;
-        import::finish(&self.connections, &self.tables, so_far, progress).await
+        finish_import(&self.connections, &self.tables, so_far, progress).await
     }
 
     pub(super) async fn import_progress(&self) -> Result<Progress, Error> {

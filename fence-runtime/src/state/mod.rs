@@ -10,4 +10,4 @@ pub(crate) mod name_cache;
 pub(crate) mod pruning;
 pub(crate) mod shared;
 pub(crate) mod stop_signal;
-mod work_tables;
+pub(crate) mod work_tables;

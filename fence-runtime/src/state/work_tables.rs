@@ -1,13 +1,25 @@
 //! Checks that the tables of migration 8 can be used, and imports the older ones if that is due.
 
-use tokio::time::Instant;
+use std::{sync::Arc, time::Duration};
 
-use super::shared::Shared;
+use futures_util::FutureExt;
+use tokio::time::Instant;
+use tracing::debug;
+
+use super::shared::{Shared, ask, is_contention};
 use crate::{
-    backend::{Backend, handover},
+    backend::{
+        Backend, Tables,
+        handover::{self, Progress},
+    },
+    connection::pool::Connections,
     error::Error,
     migrate::import,
 };
+
+/// How long a batch is retried while it cannot get its lock. Importers queue for one lock, so the
+/// timeout of a lease query would be too short.
+const LOCK_RETRY_LIMIT: Duration = Duration::from_secs(60);
 
 impl<DB: Backend> Shared<DB> {
     pub(crate) fn has_work_tables(&self) -> bool {
@@ -32,8 +44,35 @@ impl<DB: Backend> Shared<DB> {
         let checked = self.ask(failed, (), |link, ()| Box::pin(handover::check(link))).await?;
         self.work_tables
             .send_if_modified(|known| checked.is_err() && known.take_if(|it| it.0).is_some());
-        import::finish(&self.connections, &self.tables, checked?, drop).await?;
+        finish_import(&self.connections, &self.tables, checked?, drop).await?;
         self.work_tables.send_replace(Some((true, Instant::now())));
         Ok(())
     }
+}
+
+/// Imports all remaining batches, and calls `report` with the number of old rows after each.
+pub(crate) async fn finish_import<DB: Backend>(
+    connections: &Arc<Connections<DB>>,
+    tables: &Arc<Tables>,
+    mut progress: Progress,
+    mut report: impl FnMut(u64) + Send,
+) -> Result<(), Error> {
+    let mut advanced_at = Instant::now();
+    while progress.finished_at.is_none() {
+        let next = ask(connections, tables, import::FAILED, progress.clone(), |link, it| {
+            Box::pin(import::batch(link, it))
+        });
+        match next.boxed().await {
+            Err(error)
+                if is_contention::<DB>(&error) && advanced_at.elapsed() < LOCK_RETRY_LIMIT =>
+            {
+                debug!(target: import::TARGET, %error, "the import could not get a lock; retrying");
+            }
+            next => {
+                (progress, advanced_at) = (next??, Instant::now());
+                report(progress.rows);
+            }
+        }
+    }
+    Ok(())
 }

@@ -110,7 +110,10 @@ pub(crate) async fn changed<P: Sql>(
     statement: Statement,
     since: i64,
 ) -> sqlx::Result<Vec<Changed>> {
-    let values = values!(since: since, rule: RULE, after_rules: AFTER_RULES, has_rules: HAS_RULES, not_required: NOT_REQUIRED);
+    let values = values!(
+        since: since, rule: RULE, after_rules: AFTER_RULES, has_rules: HAS_RULES,
+        not_required: NOT_REQUIRED
+    );
     let count = format!(
         "SELECT job, COUNT(DISTINCT lease_name) AS n, MIN(lease_name) AS first_lease \
          FROM ({}) changed GROUP BY job ORDER BY job",

@@ -4,20 +4,16 @@
 //! whole leases, and moves a cursor. So the import resumes after a crash, and several replicas can
 //! run it at once.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::collections::BTreeMap;
 
-use futures_util::FutureExt;
-use tokio::time::Instant;
-use tracing::{debug, info};
+use tracing::info;
 
 use crate::{
     backend::{
-        Backend, Link, Protocol, Tables,
+        Link, Protocol,
         handover::{self, Batch, NewRows, Progress},
     },
-    connection::pool::Connections,
     error::{Error, ErrorKind},
-    state::shared::{ask, is_contention},
 };
 
 mod checkpoint;
@@ -25,42 +21,12 @@ mod schedules;
 mod work;
 
 pub(crate) const TARGET: &str = "fence_runtime::migrate";
-const FAILED: &str = "the schedules of the older format could not be imported";
+pub(crate) const FAILED: &str = "the schedules of the older format could not be imported";
 /// The old rows of a batch, apart from the rest of its last lease.
 const BATCH: i64 = 1000;
-/// How long a batch is retried while it cannot get its lock. Importers queue for one lock, so the
-/// timeout of a lease query would be too short.
-const LOCK_RETRY_LIMIT: Duration = Duration::from_secs(60);
-
-/// Imports all remaining batches, and calls `report` with the number of old rows after each.
-pub(crate) async fn finish<DB: Backend>(
-    connections: &Arc<Connections<DB>>,
-    tables: &Arc<Tables>,
-    mut progress: Progress,
-    mut report: impl FnMut(u64) + Send,
-) -> Result<(), Error> {
-    let mut advanced_at = Instant::now();
-    while progress.finished_at.is_none() {
-        let next = ask(connections, tables, FAILED, progress.clone(), |link, it| {
-            Box::pin(batch(link, it))
-        });
-        match next.boxed().await {
-            Err(error)
-                if is_contention::<DB>(&error) && advanced_at.elapsed() < LOCK_RETRY_LIMIT =>
-            {
-                debug!(target: TARGET, %error, "the import could not get a lock; retrying");
-            }
-            next => {
-                (progress, advanced_at) = (next??, Instant::now());
-                report(progress.rows);
-            }
-        }
-    }
-    Ok(())
-}
 
 /// Imports the next batch, unless another replica has. The inner error names a missing privilege.
-async fn batch<P: Protocol>(
+pub(crate) async fn batch<P: Protocol>(
     link: &mut Link<'_, P>,
     Progress { after_lease, now, .. }: &Progress,
 ) -> sqlx::Result<Result<Progress, Error>> {
