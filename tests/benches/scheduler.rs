@@ -21,7 +21,7 @@ use fence_tests::{
 };
 use futures_util::future::join_all;
 use runner::{
-    sorted,
+    resident_bytes, sorted,
     statements::{Statements, TABLES, tuned},
 };
 use sqlx::{AssertSqlSafe, Database, Executor, Pool};
@@ -87,11 +87,6 @@ async fn fence<DB: Statements>(pool: &Pool<DB>) -> Fence<DB> {
     // On SQLite, each further connection must reload its page cache after another one's write.
     let connections = if DB::NAME == "SQLite" { 1 } else { AT_ONCE };
     Fence::builder(pool.clone()).fenced_connections(connections).migrate().build().await.unwrap()
-}
-
-fn resident_bytes() -> usize {
-    let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    pages.split(' ').nth(1).map_or(0, |pages| pages.parse::<usize>().unwrap() * 4096)
 }
 
 async fn idle() {

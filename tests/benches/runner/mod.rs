@@ -134,6 +134,12 @@ async fn work<DB: Backend>(
     Ok(())
 }
 
+/// The resident memory of this process, or 0 on a system other than Linux.
+pub fn resident_bytes() -> usize {
+    let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    pages.split(' ').nth(1).map_or(0, |pages| pages.parse::<usize>().unwrap() * 4096)
+}
+
 /// In ascending order.
 pub fn sorted(numbers: impl Iterator<Item = f64>) -> Vec<f64> {
     let mut numbers: Vec<_> = numbers.collect();
