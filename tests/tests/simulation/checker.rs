@@ -85,7 +85,10 @@ impl Facts {
     /// Whether an attempt has failed, and its work is neither done nor dismissed.
     pub fn owes(&self, tenant: usize) -> bool {
         self.runs.iter().any(|run| {
-            let is_inside = |it: &Listed| run.period.is_some_and(|own| overlap(own, it.period));
+            // An empty period overlaps nothing, so only its key identifies it.
+            let is_inside = |it: &Listed| {
+                it.key == run.key || run.period.is_some_and(|own| overlap(own, it.period))
+            };
             run.tenant == tenant
                 && run.period.is_some()
                 && run.end == End::Fails
