@@ -48,6 +48,8 @@ pub enum ErrorKind {
     Unknown,
     /// The database rejected a statement, or was unreachable.
     Database,
+    /// The job has [postponed](crate::FenceCtx::postpone) its work.
+    Postponed,
 }
 
 /// An error from fence, with its [kind](ErrorKind), its cause, and the lease and fencing token if

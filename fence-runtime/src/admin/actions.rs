@@ -208,7 +208,10 @@ impl<DB: Backend> Admin<DB> {
             job: Some(row.job.clone()),
             work_key: Some(row.work_key.clone()),
             request_id: row.request_id.clone(),
-            due_at: row.request_id.as_ref().and(row.period_end.or(row.first_due_at)),
+            due_at: row
+                .request_id
+                .as_ref()
+                .and(row.period_end.or(row.schedule_id.and(row.first_due_at))),
             ..self.action(&LeaseName::new(row.lease_name.clone())?, kind, reason)
         })
     }

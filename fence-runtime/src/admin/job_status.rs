@@ -10,9 +10,12 @@ use crate::{
         status::{JOBS_LISTED, Judged, ShownWork},
         steps::StepRow,
     },
-    model::run_end::outcome::SUCCEEDED,
+    model::run_end::outcome::{POSTPONED, SUCCEEDED},
     plan::rows::{ScheduleRow, WorkKind, WorkRow},
 };
+
+const STALLED: &str = "never finishing: it keeps failing or being postponed";
+const WAITING: &str = "postponed: the job has asked to continue later";
 
 /// The rows of a lease.
 #[derive(Default)]
@@ -55,14 +58,17 @@ impl Jobs {
             (_, Health::Overdue) if shown.is_hung => {
                 Some("hung: its run has lasted too long".into())
             }
+            (_, Health::Overdue) if shown.is_stalled => Some(STALLED.into()),
             (_, Health::Overdue) => Some(not_started(is_held).into()),
+            _ if row.is_postponed() => Some(WAITING.into()),
             _ => None,
         };
         let key = row.public_key().map(str::to_owned);
         let step = self.steps.iter().find(|step| Some(&step.work_key) == key.as_ref());
         let is_given_up = shown.is_exhausted || (*health == Health::GivenUp && row.cause.is_some());
-        // The limit of `once` work counts on from its forgiven attempts, as its runs' numbers do.
-        let forgiven = if row.kind == WorkKind::Once { row.forgiven_attempts } else { 0 };
+        // The limit counts on from the forgiven attempts, if the numbers of the runs do.
+        let counts_on = row.kind == WorkKind::Once || row.request_kind.is_none();
+        let forgiven = if counts_on { row.forgiven_attempts } else { 0 };
         JobStatus {
             job: row.job.clone(),
             health: *health,
@@ -75,7 +81,7 @@ impl Jobs {
             attempts: count(row.attempts),
             max_attempts: row.max_attempts.map(|max| count(max.saturating_add(forgiven))),
             next_retry: shown.retry_at.filter(|_| row.owner_token.is_some()).map(at),
-            last_error: outcome.clone().filter(|it| it != SUCCEEDED).map(clean),
+            last_error: outcome.clone().filter(|it| it != SUCCEEDED && it != POSTPONED).map(clean),
             last_step: step.map(StepStatus::read),
             backlog: 0,
             skipped: None,
@@ -127,7 +133,7 @@ impl Jobs {
         JobStatus {
             job: job.job.clone(),
             health,
-            cause: cause(job, health, latest, next_run, clock, is_held).map(clean),
+            cause: cause(job, health, (latest, &own), next_run, clock, is_held).map(clean),
             schedule: job
                 .error
                 .as_ref()
@@ -166,11 +172,12 @@ fn not_started(is_held: bool) -> &'static str {
     }
 }
 
-/// See [`JobStatus::cause`]. `latest` is the work of the schedule's latest attempt.
+/// See [`JobStatus::cause`]. `latest` is the work of the schedule's latest attempt, and `own` all
+/// that the schedule tries.
 fn cause(
     job: &ScheduleRow,
     health: Health,
-    latest: Option<&ShownWork>,
+    (latest, own): (Option<&ShownWork>, &[&ShownWork]),
     next_run: Option<i64>,
     clock: &Clock,
     is_held: bool,
@@ -181,7 +188,10 @@ fn cause(
     Some(match &job.error {
         _ if job.is_retired() => "retired: no replica schedules it".into(),
         Some(error) => format!("rejected: {error}"),
-        _ if health != Health::Overdue => return delay,
+        _ if health != Health::Overdue => {
+            return delay.or_else(|| has(|it| it.work.row.is_postponed()).then(|| WAITING.into()));
+        }
+        _ if own.iter().any(|it| it.is_stalled) => STALLED.into(),
         _ if job.is_continuous() && !is_held => match has(|it| it.work.row.attempts > 1) {
             true => "not started: it keeps failing".into(),
             false => "not started: no replica runs the continuous job".into(),

@@ -1,7 +1,10 @@
 //! A lease as the database knows it, and the results of queries about it.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
@@ -24,8 +27,17 @@ pub struct Identity {
     /// What its run does, if that is to be done once.
     pub(crate) work: Option<PieceOfWork>,
     pub(crate) attempt: Option<Arc<Attempt>>,
-    /// Set once the run has read its steps, with the attempt that it stored for them, if any.
-    pub(crate) steps: Arc<OnceLock<Option<Arc<Attempt>>>>,
+    pub(crate) late: Arc<Late>,
+}
+
+/// What a run stores only after its acquire.
+#[derive(Debug, Default)]
+pub(crate) struct Late {
+    /// Work that started without a row gets one at its first step, or when its job gives it up or
+    /// postpones it.
+    pub(crate) attempt: OnceLock<Arc<Attempt>>,
+    /// The run has read its steps.
+    pub(crate) has_steps: AtomicBool,
 }
 
 impl Identity {
@@ -34,17 +46,14 @@ impl Identity {
     }
 
     pub(crate) fn claim(&self) -> Claim {
-        let attempt = self.attempt.as_ref().or(self.attempt_for_steps()).cloned();
+        let attempt = self.attempt.as_ref().or(self.late.attempt.get()).cloned();
         Claim { name: self.name.clone(), owner: self.owner, attempt }
-    }
-
-    pub(super) fn attempt_for_steps(&self) -> Option<&Arc<Attempt>> {
-        self.steps.get()?.as_ref()
     }
 
     /// Whether its work is known to have used steps, in this run or an earlier one.
     pub(crate) fn has_steps(&self) -> bool {
-        self.steps.get().is_some() || self.attempt.as_ref().is_some_and(|it| it.row().has_steps)
+        self.late.has_steps.load(SeqCst)
+            || self.attempt.as_ref().is_some_and(|it| it.row().has_steps)
     }
 
     /// For a rerun, this is not the key of its completion record.
@@ -134,8 +143,8 @@ pub(crate) struct Asked {
     pub(crate) done_at_us: Option<i64>,
     /// The number of the claim's attempt, if it was stored.
     pub(crate) attempt: Option<i64>,
-    /// An operator has dismissed the work, if the acquire was to check that.
-    pub(crate) is_dismissed: bool,
+    /// The work is dismissed, postponed or given up by its job, if the acquire was to check that.
+    pub(crate) is_held_back: bool,
 }
 
 /// How the renewal of one lease was answered.

@@ -75,10 +75,10 @@ impl<DB: Backend> Fence<DB> {
             let mut was_paused = false;
             let mut _pinned = None;
             while !shared.stopping.has_begun() {
-                let (mut name, mut lease) = ("", None);
+                let (mut name, mut lease, mut has_keys) = ("", None, false);
                 let ended = async {
                     let job = job();
-                    name = job.name();
+                    (name, has_keys) = (job.name(), job.work().has_keys());
                     lease = job.lease().lease_name().ok();
                     _pinned = lease.as_ref().map(|lease| shared.seen.pin(lease));
                     run(shared.clone(), job, Caller::Repeat, None).await.map(drop)
@@ -88,6 +88,13 @@ impl<DB: Backend> Fence<DB> {
                 let ended = AssertUnwindSafe(ended).catch_unwind().await;
                 let pause = match ended {
                     Ok(Ok(())) => pause,
+                    // Otherwise the work's row has the delay, and the job's other work goes on.
+                    Ok(Err(RunError::Postponed { delay, .. }))
+                        if !has_keys || !shared.has_work_tables() =>
+                    {
+                        // Jitter takes off up to a tenth.
+                        pause.max(delay.div_f64(0.9))
+                    }
                     _ => pause.max(LEAST_PAUSE_AFTER_FAILURE),
                 };
                 let is_paused = matches!(ended, Ok(Err(RunError::Paused(_))));

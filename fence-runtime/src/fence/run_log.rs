@@ -49,6 +49,9 @@ fn write<T, E: fmt::Display>(
         Ok(Err(error)) if error.is_skipped() => {
             debug!(target: TARGET, lease, job, "not started: {error}")
         }
+        Ok(Err(RunError::Postponed { delay, .. })) => {
+            info!(target: TARGET, lease, job, "the job has postponed its work for {delay:?}");
+        }
         Ok(Err(RunError::Fence(error))) => {
             error!(target: TARGET, lease, job, "not started: {error}")
         }

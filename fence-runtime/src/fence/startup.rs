@@ -46,13 +46,10 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
     let mut startup = Startup::connect(&builder).await?;
     let tables = Box::pin(startup.prepare(&builder, &mut Problems::StopAtFirst)).await?;
     let (Startup { mut conn, connections, limit, .. }, pool) = (startup, builder.pool);
-    // With these tables, the acquire of plain `once` work also checks whether it is dismissed.
-    let mut import = None;
-    if cfg!(feature = "steps") || builder.migrate.is_some() {
-        let link = &mut Link { conn: &mut conn, session: &mut Default::default(), tables: &tables };
-        let checked = answered(limit, Box::pin(handover::check::<DB::Protocol>(link))).await;
-        import = checked.flatten().map_err(not_checked::<DB>)?.ok();
-    }
+    // With these tables, the acquire of plain `once` work also checks whether it may start.
+    let link = &mut Link { conn: &mut conn, session: &mut Default::default(), tables: &tables };
+    let checked = answered(limit, Box::pin(handover::check::<DB::Protocol>(link))).await;
+    let import = checked.flatten().map_err(not_checked::<DB>)?.ok();
     let is_imported = import.map(|import| import.finished_at.is_some());
     close(conn).await;
 

@@ -12,6 +12,7 @@ use crate::{
 };
 
 pub(crate) mod context;
+mod decisions;
 mod intent;
 #[cfg(feature = "steps")]
 mod records;

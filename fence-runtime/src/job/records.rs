@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering::SeqCst},
 };
 
 use tokio::sync::OnceCell;
@@ -17,12 +17,7 @@ use crate::{
     error::{Error, ErrorKind},
     keeper::loss::Loss,
     model::name_rules::check_step,
-    plan::{
-        attempt::{Attempt, Basis},
-        rows::{WorkKind, WorkRow, WorkState},
-        rules::micros,
-        unit::dismissed_with_steps,
-    },
+    plan::{rows::WorkState, unit::dismissed_with_steps},
     text::quoted,
 };
 
@@ -92,14 +87,9 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     }
 
     async fn load(&self, key: &str) -> Result<Mutex<Slots>, Error> {
-        let (id, job) = (&self.term().id, &self.term().info.job);
+        let id = &self.term().id;
         self.shared.require_work_tables().await.map_err(|error| id.named_in(error))?;
-        let has_row = id.attempt.as_ref().is_some_and(|it| it.row().public_key().is_some());
-        let row = WorkRow {
-            retention: id.work.as_ref().and_then(|work| work.kept).map(micros),
-            ..WorkRow::new(id.name.as_str(), job, WorkKind::Once, key, 0)
-        };
-        let new = (!has_row).then(|| Arc::new(Attempt::unplanned(Basis::Unplanned, row, None)));
+        let new = self.term().late_attempt();
         let (failed, about) = ("the job's steps could not be read", (id.clone(), new.clone()));
         let loaded = self
             .shared
@@ -113,7 +103,10 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         if state == WorkState::Dismissed && !records.is_empty() {
             return Err(id.named_in(dismissed_with_steps(key)));
         }
-        id.steps.get_or_init(|| new);
+        id.late.has_steps.store(true, SeqCst);
+        if let Some(new) = new {
+            id.late.attempt.get_or_init(|| new);
+        }
         let mut slots = Slots { is_dismissed: state == WorkState::Dismissed, ..Slots::default() };
         for record in records {
             let bytes = record.value.len();
@@ -180,7 +173,7 @@ impl Call<'_> {
         }
         (*bytes, slot.bytes, *ordinal) = (total, value.len(), ordinal.saturating_add(1));
         let (step, ordinal, reopens_work) = (self.name.clone(), *ordinal, *is_dismissed);
-        Ok(Record { step, ordinal, value, batches, is_finished, reopens_work })
+        Ok(Record { step, ordinal, value, batches, is_finished, reopens_work, new_backoff: None })
     }
 
     pub(super) fn succeed<T>(mut self, value: T) -> T {

@@ -1,6 +1,6 @@
 //! Parts of a job that a later attempt does not repeat.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::SeqCst};
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -187,7 +187,13 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     }
 
     async fn commit(&self, tx: FencedTx<'_, DB, L>, record: Record) -> Result<(), Error> {
-        tx.commit_and(LeaseAfter::Held(self.term().settings.ttl, Some(record))).await
+        let term = self.term();
+        let new_backoff =
+            term.info.backoff_after_progress.filter(|_| !term.has_progressed.load(SeqCst));
+        let record = Record { new_backoff, ..record };
+        tx.commit_and(LeaseAfter::Held(term.settings.ttl, Some(record))).await?;
+        term.has_progressed.store(true, SeqCst);
+        Ok(())
     }
 
     /// Rolls back a step that cannot be recorded.

@@ -226,7 +226,7 @@ impl<DB: Backend> EventLoop<DB> {
             // On SQLite the newer generation may not have been recorded. The run does not wait,
             // because its successor may keep the file locked.
             Some(_) if DB::Protocol::ONE_WRITER && term.loss() == Some(Loss::Outdated) => {
-                release.outcome = Some(RunEnd::new(SUPERSEDED));
+                release.outcome = Some(RunEnd::interrupted(SUPERSEDED));
                 release.until += RELEASE_LIMIT.min(term.settings.ttl);
                 release.answer();
             }

@@ -33,6 +33,10 @@ impl Retry {
         jittered(doubled.min(cap))
     }
 
+    pub(crate) fn longest_delay(&self) -> Duration {
+        self.backoff.unwrap_or(DEFAULT_BACKOFF).1
+    }
+
     pub(super) fn check(&self) -> Result<(), Error> {
         let (first, cap) = self.backoff.unwrap_or(DEFAULT_BACKOFF);
         let message = if first.is_zero() {

@@ -1,4 +1,6 @@
-//! How a run ended, and whether that is a failure.
+//! How a run ended, and what that means for its work.
+
+use std::time::Duration;
 
 /// The words for outcomes in the lease's row. A failure has its error after the word.
 pub(crate) mod outcome {
@@ -7,8 +9,17 @@ pub(crate) mod outcome {
     pub(crate) const LOST: &str = "lost";
     /// By a newer generation.
     pub(crate) const SUPERSEDED: &str = "superseded";
-    /// By its caller, or by the shutdown.
+    /// By its caller, a shutdown or a pause.
     pub(crate) const DROPPED: &str = "dropped";
+    /// By the job itself.
+    pub(crate) const POSTPONED: &str = "postponed";
+}
+
+/// What a job wants done with its work if it returns an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Decision {
+    GiveUp,
+    Postpone(Duration),
 }
 
 /// The end of a run whose job has started.
@@ -16,11 +27,11 @@ pub(crate) mod outcome {
 pub(crate) struct RunEnd {
     /// As the lease's row stores it.
     pub(crate) outcome: String,
-    /// The job returned an error during a shutdown, as it must if it stops early.
-    pub(crate) has_stopped_early: bool,
+    pub(crate) verdict: Verdict,
 }
 
-/// What an end means for the run's work.
+/// What an end means for the run's work. Health and retries follow from the attempts that it leaves
+/// counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Succeeded,
@@ -28,23 +39,16 @@ pub(crate) enum Verdict {
     Failed,
     /// The same, and a transaction of the run may still commit.
     Lost,
+    /// It costs an attempt, and no other follows.
+    GivenUp,
     /// It costs no attempt, and the work is due again at once.
     Interrupted,
+    /// It costs no attempt, and the work is due again after this delay.
+    Postponed(Duration),
 }
 
 impl RunEnd {
-    pub(crate) fn new(outcome: &str) -> Self {
-        Self { outcome: outcome.to_owned(), has_stopped_early: false }
-    }
-
-    /// Health and retries follow from the attempts that this leaves counted.
-    pub(crate) fn verdict(&self) -> Verdict {
-        match &*self.outcome {
-            outcome::SUCCEEDED => Verdict::Succeeded,
-            outcome::DROPPED | outcome::SUPERSEDED => Verdict::Interrupted,
-            _ if self.has_stopped_early => Verdict::Interrupted,
-            outcome if outcome.starts_with(outcome::LOST) => Verdict::Lost,
-            _ => Verdict::Failed,
-        }
+    pub(crate) fn interrupted(outcome: &str) -> Self {
+        Self { outcome: outcome.to_owned(), verdict: Verdict::Interrupted }
     }
 }

@@ -53,11 +53,11 @@ macro_rules! named {
 named! {
     /// The state of a job or lease. The first that applies is reported, and sorts first.
     Health {
-        /// Work has used up its `max_attempts`, or a required period is unfinished.
+        /// Work was given up by its job or after `max_attempts`, or a required period is unfinished.
         GivenUp = "given_up",
         /// An occurrence or a retry has not started within the grace period, two occurrences have
-        /// passed without a success, a run seems to hang, or a continuous job is down. A paused
-        /// lease is never overdue.
+        /// passed without a success, work keeps failing or being postponed, a run seems to hang, or
+        /// a continuous job is down. A paused lease is never overdue.
         Overdue = "overdue",
         /// An attempt failed or was lost and no retry has succeeded yet, or the job is invalid. A
         /// job without stored attempts, or without a work key, is running again once its next run
@@ -123,6 +123,8 @@ named! {
         Dismiss = "dismiss",
         /// The action [`retry`](crate::admin::Admin::retry).
         Retry = "retry",
+        /// The job [postponed](crate::FenceCtx::postpone) its work.
+        Postponed = "postponed",
     }
 }
 
@@ -134,13 +136,13 @@ impl HistoryOutcome {
     /// Whether the entry is a run.
     #[must_use]
     pub fn is_run(self) -> bool {
-        self < Self::Skipped
+        self < Self::Skipped || self == Self::Postponed
     }
 
     /// Whether the entry is an operator's action.
     #[must_use]
     pub fn is_action(self) -> bool {
-        self >= Self::Paused
+        self >= Self::Paused && !self.is_run()
     }
 }
 
@@ -159,7 +161,8 @@ named! {
 named! {
     /// Why required work is [unfinished](crate::admin::UnfinishedWork).
     UnfinishedCause {
-        /// It used up `max_attempts`, or was still failing when it left the `catch_up` window.
+        /// Its job gave it up, it used up `max_attempts`, or it was still failing when it left the
+        /// `catch_up` window.
         GivenUp = "given_up",
         /// It left the `catch_up` window without an attempt.
         Missed = "missed",

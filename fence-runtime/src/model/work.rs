@@ -197,7 +197,8 @@ impl Work {
         self
     }
 
-    /// Gives a unit of work up after this many attempts by all replicas, including the first.
+    /// Gives a unit of work up after this many failed attempts by all replicas. The count, like the
+    /// backoff, starts again whenever the work records a [step](crate::manual::steps) or batch.
     #[must_use]
     pub const fn max_attempts(mut self, attempts: u32) -> Self {
         self.retry.max_attempts = Some(attempts);
@@ -326,6 +327,10 @@ impl Work {
     pub(crate) fn continuous(mut self) -> Self {
         self.retry.backoff.get_or_insert(CONTINUOUS_BACKOFF);
         Self { is_continuous: true, ..self }
+    }
+
+    pub(crate) fn has_keys(&self) -> bool {
+        !matches!(self.kind, Kind::Unnamed)
     }
 
     pub(crate) fn is_once(&self) -> bool {

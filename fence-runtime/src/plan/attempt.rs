@@ -8,7 +8,7 @@ use std::{
 use super::{
     Start,
     changes::Changes,
-    rows::{NEW, WorkKind, WorkRow, WorkState},
+    rows::{NEW, WorkRow, WorkState},
 };
 use crate::model::period::Period;
 
@@ -33,6 +33,8 @@ pub(crate) enum Basis {
     Stored,
     /// Nothing was read, so the database counts the attempt.
     Unplanned,
+    /// The same, for a run that has already started without a row.
+    Late,
     /// It starts nothing: see [`Step::Confirm`](super::Step::Confirm).
     Void,
 }
@@ -56,16 +58,6 @@ impl Attempt {
     pub(crate) fn is_last(&self) -> bool {
         self.row().state == WorkState::Running && self.row().is_exhausted(self.row().max_attempts)
     }
-
-    /// The earlier attempts that a run's number leaves out. A request for a period counts from 1.
-    pub(crate) fn unnumbered(&self) -> i64 {
-        let row = self.row();
-        if row.kind == WorkKind::Once {
-            0
-        } else {
-            row.forgiven_attempts.min(row.attempts - 1).max(0)
-        }
-    }
 }
 
 /// What a job and its telemetry know about their run.
@@ -80,4 +72,8 @@ pub(crate) struct RunInfo {
     pub(crate) rerun_id: Option<String>,
     /// It has a schedule, and is not required only by default.
     pub(crate) may_need_required: bool,
+    /// The backoff once the run has recorded a step. `None` if there is no earlier failure or
+    /// postponement to forget then.
+    #[cfg_attr(not(feature = "steps"), allow(dead_code))]
+    pub(crate) backoff_after_progress: Option<i64>,
 }

@@ -63,6 +63,7 @@ fn next_attempt(snapshot: &Snapshot, rules: Rules<'_>, row: WorkRow) -> (WorkRow
     let (now, ended) = (snapshot.now, snapshot.attempt_end(&row));
     let is_stable = ended.saturating_sub(row.started_at.unwrap_or(now)) >= STABLE_AFTER;
     let due_at = match row.outcome.as_deref() {
+        _ if row.is_postponed() && is_stable => snapshot.retry_at(&row),
         _ if is_stable || row.version == NEW || !row.is_open() || ended > now + CLOCK_TOLERANCE => {
             now
         }

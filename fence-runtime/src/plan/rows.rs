@@ -4,6 +4,7 @@ use crate::{
     limits::PERIODS_KEPT,
     model::{
         period::Times,
+        run_end::outcome::POSTPONED,
         schedule::Schedule,
         status_names::{RequestKind, UnfinishedCause},
     },
@@ -300,6 +301,21 @@ impl WorkRow {
 
     pub(crate) fn is_exhausted(&self, max_attempts: Option<i64>) -> bool {
         max_attempts.is_some_and(|max| self.counted_attempts() >= max)
+    }
+
+    /// The earlier attempts that a run's number leaves out. A request for a period counts from 1.
+    pub(crate) fn unnumbered(&self) -> i64 {
+        match self.kind != WorkKind::Once && self.request_kind.is_some() {
+            true => self.forgiven_attempts.min(self.attempts.saturating_sub(1)).max(0),
+            false => 0,
+        }
+    }
+
+    /// Its job has ended the latest attempt with a delay. An operator's request ends that delay.
+    pub(crate) fn is_postponed(&self) -> bool {
+        self.state == WorkState::Waiting
+            && self.outcome.as_deref() == Some(POSTPONED)
+            && self.backoff.is_some()
     }
 
     /// It is tried only because an operator has asked for that.

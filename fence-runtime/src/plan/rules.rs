@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::rows::{WorkKind, WorkRow, WorkState};
+use super::{
+    rows::{WorkKind, WorkRow, WorkState},
+    snapshot::Snapshot,
+};
 use crate::model::{
     status_names::UnfinishedCause,
     work::{Policy, Required},
@@ -49,7 +52,20 @@ impl Rules<'_> {
 
     /// False for `run`, which starts at once, even if the work was given up.
     pub(super) fn backs_off(&self) -> bool {
-        self.caller != Caller::Run && self.has_backoff()
+        self.caller != Caller::Run
+    }
+
+    /// In microseconds, after this many failures.
+    pub(crate) fn backoff(&self, failures: i64) -> i64 {
+        if self.has_backoff() { micros(self.policy.retry.delay(failures)) } else { 0 }
+    }
+
+    /// When the row's next attempt may start. Even `run` waits for a unit that its job postponed.
+    pub(super) fn due_at(&self, snapshot: &Snapshot, row: &WorkRow) -> i64 {
+        match self.backs_off() || (row.is_postponed() && row.public_key().is_some()) {
+            true => snapshot.retry_at(row).max(snapshot.now),
+            false => snapshot.now,
+        }
     }
 
     pub(super) fn max_attempts(&self, row: &WorkRow) -> Option<i64> {
@@ -69,8 +85,11 @@ impl Rules<'_> {
     /// `max_attempts` was raised, or when its job is back from retirement.
     pub(super) fn reopens(&self, row: &WorkRow) -> bool {
         let had_attempts_left = matches!(row.cause, None | Some(UnfinishedCause::Retired));
-        (had_attempts_left || row.is_exhausted(row.max_attempts))
-            && (!self.backs_off() || !self.is_exhausted(row))
+        let may_continue = had_attempts_left || row.is_exhausted(row.max_attempts);
+        match self.backs_off() {
+            true => may_continue && !self.is_exhausted(row),
+            false => may_continue || row.cause == Some(UnfinishedCause::GivenUp),
+        }
     }
 
     /// Work that is listed or has used steps stays required, whatever the options become.
@@ -94,18 +113,34 @@ impl Rules<'_> {
         row.has_scheduler |= self.is_scheduler();
     }
 
+    /// From when `once` work is late unless it makes progress: the longest backoff after its first
+    /// failure, or after the end of its first postponement.
+    fn deadline(&self, row: &WorkRow, now: i64) -> Option<i64> {
+        let failed_at = row.retry_at.zip(row.backoff).map(|(at, delay)| at.saturating_sub(delay));
+        let stalled_since = match row.counted_attempts() {
+            0 => row.is_postponed().then_some(now),
+            _ => failed_at,
+        };
+        let longest = micros(self.policy.retry.longest_delay());
+        let deadline = row.first_due_at.or(stalled_since.map(|at| at.saturating_add(longest)));
+        // The clock may have been ahead.
+        deadline.min(Some(now + longest))
+    }
+
     /// The row as its next attempt leaves it. Dismissed work stays dismissed until it commits a
     /// step or succeeds.
     pub(super) fn attempt(&self, mut row: WorkRow, now: i64) -> WorkRow {
         self.adopt(&mut row);
+        if row.kind == WorkKind::Once && self.has_backoff() {
+            row.first_due_at = self.deadline(&row, now);
+        }
         (row.required, row.max_attempts) = (self.is_required(&row), self.max_attempts(&row));
         if row.state != WorkState::Dismissed {
             row.state = WorkState::Running;
             row.cause = row.cause.filter(|_| row.required || row.request_id.is_some());
         }
         row.attempts = row.attempts.saturating_add(1);
-        let delay = self.has_backoff().then(|| self.policy.retry.delay(row.counted_attempts()));
-        let backoff = delay.map_or(0, micros);
+        let backoff = self.backoff(row.counted_attempts());
         (row.started_at, row.backoff, row.retry_at) =
             (Some(now), Some(backoff), Some(now + backoff));
         (row.outcome, row.updated_at) = (None, now);

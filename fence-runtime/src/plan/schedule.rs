@@ -256,7 +256,7 @@ impl WorkRow {
         self.state == WorkState::Dropped && matches!(self.cause, Some(GivenUp | TooLate))
     }
 
-    /// A shutdown or a newer generation has ended its latest attempt, if it has had one.
+    /// A shutdown, a pause or a newer generation has ended its latest attempt, if it has had one.
     fn was_interrupted(&self) -> bool {
         self.state == WorkState::Waiting && self.backoff.is_none()
     }
@@ -277,8 +277,8 @@ fn objection(
         return Some((GivenUp, "the clock was ahead when it was due".into()));
     }
     // Half-done work continues, unless it has failed again since the next occurrence was due.
-    let has_failed_since =
-        row.attempts > 0 && row.updated_at >= times.next && !row.was_interrupted();
+    let has_failed = row.attempts > 0 && !row.was_interrupted() && !row.is_postponed();
+    let has_failed_since = has_failed && row.updated_at >= times.next;
     if row.has_steps && row.is_open() && !has_failed_since {
         return None;
     }
@@ -307,8 +307,7 @@ fn choose(
     changes: &mut Changes,
 ) -> Step {
     let Calendar { snapshot, now, row: job, .. } = calendar;
-    let due_at =
-        |row: &WorkRow| if rules.backs_off() { snapshot.retry_at(row).max(*now) } else { *now };
+    let due_at = |row: &WorkRow| rules.due_at(snapshot, row);
     // Interrupted steps go first. Then the fewest attempts do, so that a failure blocks nothing.
     candidates.sort_by_key(|row| {
         (due_at(row), !(row.has_steps && row.was_interrupted()), row.attempts, row.period_end)

@@ -75,7 +75,7 @@ fn plan_row(snapshot: &Snapshot, rules: Rules<'_>, mut row: WorkRow) -> Plan {
         changes.give_up(snapshot, row);
         return Plan { step: given_up, changes };
     }
-    let retry_at = snapshot.retry_at(&row);
+    let due_at = rules.due_at(snapshot, &row);
     let step = match (row.state, &snapshot.details) {
         (WorkState::Dismissed, _) if rules.caller != Caller::Run => given_up,
         (WorkState::Dismissed, None) if row.has_steps => return Step::ReadDetails.into(),
@@ -87,9 +87,7 @@ fn plan_row(snapshot: &Snapshot, rules: Rules<'_>, mut row: WorkRow) -> Plan {
         {
             given_up
         }
-        _ if rules.backs_off() && retry_at > snapshot.now => {
-            Step::Wait { until: Some(retry_at), why: Idle::NotDue }
-        }
+        _ if due_at > snapshot.now => Step::Wait { until: Some(due_at), why: Idle::NotDue },
         _ => Step::start(snapshot, rules.attempt(row.clone(), snapshot.now)),
     };
     if row.version != NEW && !matches!(step, Step::Start(_)) {

@@ -67,7 +67,7 @@ pub(crate) async fn acquire_batch<DB: Backend>(
                     token,
                     work,
                     attempt: Some(attempt.clone()),
-                    steps: Arc::default(),
+                    late: Arc::default(),
                 };
                 let mut term = Term::new(id, job.settings, job.path, sent, job.settings.ttl);
                 term.info = job.info(Some(attempt), Some(attempt.row().attempts), None);

@@ -19,8 +19,8 @@ pub enum RunError<E> {
     Contended(Contended),
     /// The job was skipped because its [work](crate::Work) is already done. This is normal.
     Done(Done),
-    /// The job was skipped because its first occurrence has not come. Under `repeat`, also because
-    /// it waits for a retry or is given up.
+    /// The job was skipped because its first occurrence has not come, or its work is postponed.
+    /// Under `repeat`, also because it waits for a retry or is given up.
     NotDue(NotDue),
     /// The job was skipped because a higher [generation](crate::manual::generations) is recorded.
     /// A job that is superseded after it has started ends with [`RunError::Lost`] instead.
@@ -63,6 +63,16 @@ pub enum RunError<E> {
     /// The job could not be started. With [`wait`](crate::LeaseOptions::wait), an unreachable
     /// database or a locked SQLite file is reported only when the wait ends.
     Fence(Error),
+    /// The job returned this error after [`ctx.give_up`](crate::FenceCtx::give_up).
+    GivenUp(E),
+    /// The job returned an error after [`ctx.postpone`](crate::FenceCtx::postpone). Until the delay
+    /// has passed, runs of that work return [`RunError::NotDue`].
+    Postponed {
+        /// How long the work waits.
+        delay: Duration,
+        /// The error that the job returned.
+        job: E,
+    },
 }
 
 /// The current holder of a contended lease.
@@ -102,7 +112,7 @@ pub struct NotDue {
     pub lease: LeaseName,
     /// The time until the next occurrence or retry, if there is one, by the database's clock.
     pub due_in: Option<Duration>,
-    /// Whether the current work has reached `max_attempts`.
+    /// Whether the current work is given up or dismissed.
     pub is_given_up: bool,
 }
 
@@ -172,11 +182,23 @@ impl<E> RunError<E> {
         matches!(self, Self::Uncommitted(_))
     }
 
+    /// Returns whether the job has [given its work up](crate::FenceCtx::give_up).
+    #[must_use]
+    pub fn is_given_up(&self) -> bool {
+        matches!(self, Self::GivenUp(_))
+    }
+
+    /// Returns whether the job has [postponed](crate::FenceCtx::postpone) its work.
+    #[must_use]
+    pub fn is_postponed(&self) -> bool {
+        matches!(self, Self::Postponed { .. })
+    }
+
     /// The job's own error, if it returned one.
     #[must_use]
     pub fn into_job(self) -> Option<E> {
         match self {
-            Self::Job(error) => Some(error),
+            Self::Job(job) | Self::GivenUp(job) | Self::Postponed { job, .. } => Some(job),
             Self::Lost { job, .. } | Self::Unknown { job, .. } => job,
             Self::Contended(_)
             | Self::Done(_)
@@ -235,7 +257,7 @@ impl<E: fmt::Display> fmt::Display for RunError<E> {
             | Self::ShuttingDown(error)
             | Self::Uncommitted(error)
             | Self::Fence(error) => error.fmt(f),
-            Self::Job(error) => error.fmt(f),
+            Self::Job(job) | Self::GivenUp(job) | Self::Postponed { job, .. } => job.fmt(f),
         }
     }
 }

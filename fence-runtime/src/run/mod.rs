@@ -1,12 +1,10 @@
 //! One run of a job: acquire, drive, judge, release.
 
 use std::{
-    any::Any,
-    fmt,
     future::pending,
-    panic::{AssertUnwindSafe, catch_unwind},
+    panic::AssertUnwindSafe,
     pin::pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::SeqCst},
 };
 
 use futures_util::{
@@ -20,38 +18,40 @@ use tokio::{
 };
 use tracing::Instrument;
 
+pub(crate) use self::ending::{Judged, PANICS_WHEN_SHOWN, Panic, message_of};
 use crate::{
-    backend::{Backend, Outcome, receipts},
-    error::ErrorKind,
+    backend::{Backend, Claim, receipts, transitions::start_late},
     job::{FencedJob, Start, context::FenceCtx},
     keeper::{
         Holding,
-        held_lease::{CUT_SHORT, Ended, Term},
+        held_lease::{Ended, Term},
         loss::Loss,
     },
-    limits::{LONGEST_NOTE, RUN_RELEASE_LIMIT, SETTLE_LIMIT},
+    limits::{RUN_RELEASE_LIMIT, SETTLE_LIMIT},
     model::{
         lease::{FenceToken, LeaseName, OnLost},
         run_end::{RunEnd, Verdict, outcome},
     },
     plan::{
         attempt::RunInfo,
-        changes::{Skip, exhausted},
+        changes::{REFUSED, Skip, exhausted},
     },
     prune,
     run::{
         acquire::acquire,
         completion::{mark_done, prune_records},
+        ending::{end_of, judge},
         error::RunError,
         prepared::{Caller, Prepared},
     },
     state::shared::Shared,
-    telemetry, text,
+    telemetry,
 };
 
 pub(crate) mod acquire;
 pub(crate) mod batch;
 pub(crate) mod completion;
+mod ending;
 pub(crate) mod error;
 pub(crate) mod generation;
 pub(crate) mod prepared;
@@ -99,11 +99,11 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     job: J,
     lease: J::Lease,
     holding: Holding,
-) -> Result<Result<J::Output, RunError<J::Error>>, Panic> {
+) -> Judged<J::Output, J::Error> {
     let term = holding.term().clone();
     let _pinned = shared.seen.pin(&term.id.name);
     let ctx = FenceCtx::new(shared.clone(), term.clone(), lease);
-    term.set_outcome(RunEnd::new(outcome::DROPPED));
+    term.set_outcome(RunEnd::interrupted(outcome::DROPPED));
     prune::background::count_run(shared, &term.id);
     let RunInfo { job: name, work_key, attempt, .. } = &term.info;
     let span =
@@ -129,31 +129,50 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
         Driven::Dropped => Ok(judge(&term, None)),
         Driven::Panicked(panic) => Err(panic),
     };
-    let is_error = matches!(judged, Ok(Err(RunError::Job(_) | RunError::Uncommitted(_))));
-    let has_stopped_early = is_error && shared.stopping.has_begun();
-    let is_between_steps = has_stopped_early && term.is_cut_short();
-    let outcome = match (note_of(&judged), term.loss()) {
-        _ if is_between_steps => outcome::DROPPED.to_owned(),
-        // Any other loss looks like a crash, because the database has ended the run.
-        (note, Some(loss @ Loss::Overrun(_))) if note == outcome::LOST => format!("{note}: {loss}"),
-        (note, _) => note,
-    };
-    let end = RunEnd { outcome, has_stopped_early };
-    if end.verdict() == Verdict::Failed && term.loss().is_none() {
-        report_last_attempt(&term);
+    let end = end_of(&term, &judged, ctx.is_stopping());
+    if matches!(end.verdict, Verdict::GivenUp | Verdict::Postponed(_)) {
+        store_late_attempt(shared, &term).await;
     }
+    report_given_up(&term, end.verdict);
     term.set_outcome(end);
     report.finish();
     release(shared, holding).await;
     judged
 }
 
-/// The release of a failed run gives its work up if no attempt is left.
-fn report_last_attempt(Term { id, info, .. }: &Term) {
-    let Some(row) = id.attempt.as_ref().filter(|it| it.is_last()).map(|it| it.row()) else {
+/// Gives work without a row one, so that the release can store the job's decision there.
+async fn store_late_attempt<DB: Backend>(shared: &Shared<DB>, term: &Term) {
+    let id = &term.id;
+    let Some(attempt) = term.late_attempt().filter(|_| id.late.attempt.get().is_none()) else {
         return;
     };
-    tracking::log_skips(&id.name, &info.job, &[Skip::of(row, &exhausted(row))]);
+    let stored = async {
+        shared.require_work_tables().await?;
+        id.late.attempt.get_or_init(|| attempt.clone());
+        let claim = Claim { attempt: Some(attempt), ..id.claim() };
+        let failed = "the work's row could not be stored";
+        shared.ask(failed, claim, |link, claim| Box::pin(start_late(link, claim))).await
+    };
+    if let Err(error) = Box::pin(stored).await {
+        tracing::warn!(
+            lease = %id.name, job = &*term.info.job, %error,
+            "the job has given up or postponed its work, but other runs may not learn of that"
+        );
+    }
+}
+
+/// The release of a failed run gives its work up if no attempt is left.
+fn report_given_up(term @ Term { id, info, .. }: &Term, verdict: Verdict) {
+    let Some(attempt) = id.claim().attempt else { return };
+    let row = attempt.row();
+    let is_last =
+        attempt.is_last() && (row.max_attempts == Some(1) || !term.has_progressed.load(SeqCst));
+    let why = match verdict {
+        Verdict::GivenUp => REFUSED.to_owned(),
+        Verdict::Failed if is_last && term.loss().is_none() => exhausted(row),
+        _ => return,
+    };
+    tracking::log_skips(&id.name, &info.job, &[Skip::of(row, &why)]);
     if row.required || id.has_steps() {
         tracking::warn_of_unfinished(&id.name, &info.job, &row.work_key, 1);
     }
@@ -208,33 +227,6 @@ impl Drop for RunReport<'_> {
     }
 }
 
-/// What a panic says.
-pub(crate) fn message_of(panic: &Panic) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a message")
-}
-
-pub(crate) const PANICS_WHEN_SHOWN: &str = "its error panics when it is formatted";
-
-/// How a run ended, for the lease's row.
-fn note_of<T, E: fmt::Display>(judged: &Result<Result<T, RunError<E>>, Panic>) -> String {
-    match judged {
-        Ok(Ok(_)) => outcome::SUCCEEDED.into(),
-        Ok(Err(RunError::Lost { .. })) => outcome::LOST.into(),
-        Ok(Err(RunError::Stopped { .. })) => outcome::DROPPED.into(),
-        Ok(Err(error @ RunError::Unknown { .. })) => format!("unknown: {}", cause(error)),
-        Ok(Err(error)) => format!("failed: {}", cause(error)),
-        Err(panic) => format!("panicked: {}", cause(message_of(panic))),
-    }
-}
-
-/// As much as the column has room for. The text of a job's error is the user's code: it may be
-/// endless, or panic.
-fn cause(reason: impl fmt::Display) -> String {
-    let line = || text::error_line(reason, LONGEST_NOTE - "panicked: ".len());
-    catch_unwind(AssertUnwindSafe(line)).unwrap_or_else(|_| PANICS_WHEN_SHOWN.into())
-}
-
 /// Releases the lease, and deletes the receipts of this run, which nobody will look up any more.
 async fn release<DB: Backend>(shared: &Shared<DB>, holding: Holding) {
     let id = holding.term().id.clone();
@@ -243,8 +235,6 @@ async fn release<DB: Backend>(shared: &Shared<DB>, holding: Holding) {
         shared.forget(id.clone(), |link, id| Box::pin(receipts::prune(link, id))).await;
     }
 }
-
-pub(crate) type Panic = Box<dyn Any + Send>;
 
 /// How a job's future ended.
 enum Driven<T, E> {
@@ -290,107 +280,5 @@ async fn drive<DB: Backend, J: FencedJob<Db = DB>>(
         Either::Left((Ok(result), _)) => Driven::Returned(result),
         Either::Left((Err(panic), _)) => Driven::Panicked(panic),
         Either::Right(((), _body)) => Driven::Dropped,
-    }
-}
-
-/// Decides by what the fence has noted, never by the job's error. `None`: the job was dropped.
-fn judge<T, E>(term: &Term, result: Option<Result<T, E>>) -> Result<T, RunError<E>> {
-    let (mut last, id) = (term.last(), &term.id);
-    if term.has_open_transaction() {
-        last = Some(Ended::abandoned("it was leaked: neither committed nor dropped"));
-    }
-    let outcome = outcome_of(&last);
-
-    // After a commit at the end of the job, the loss of the lease changes nothing.
-    let is_done = outcome == Some(Outcome::Committed) && !term.was_refused();
-    let result = match result {
-        Some(Ok(_)) if term.is_cut_short() && !term.is_completed() && term.unknown().is_none() => {
-            let message = format!("the job returned Ok, but {CUT_SHORT}; the next run continues");
-            return Err(RunError::Uncommitted(id.error(ErrorKind::ShuttingDown, message)));
-        }
-        Some(Ok(value)) if is_done => return Ok(value),
-        result => result,
-    };
-    if let Some(why) = term.unknown() {
-        let job = result.and_then(Result::err);
-        return Err(RunError::Unknown { error: id.error(ErrorKind::Unknown, why), job });
-    }
-    let consequence = match outcome {
-        None => "; no fenced transaction had anything to commit",
-        Some(Outcome::Committed) => "; its earlier commits remain",
-        // A dropped transaction's connection is closed, so an early COMMIT goes unnoticed.
-        Some(_) => {
-            "; its last fenced transaction was rolled back, unless the job sent its own COMMIT"
-        }
-    };
-    if let Some(loss) = term.loss() {
-        let (error, job) = (loss.error(id, consequence), result.and_then(Result::err));
-        return Err(RunError::Lost { error, job, last: outcome });
-    }
-    match (result, last.map(|last| last.why).filter(|why| !why.is_empty())) {
-        (Some(Ok(_)), Some(why)) => {
-            let message = format!(
-                "the job returned Ok, but its last fenced transaction was not committed: {why}"
-            );
-            Err(RunError::Uncommitted(id.error(ErrorKind::RolledBack, message)))
-        }
-        (Some(result), _) => result.map_err(RunError::Job),
-        (None, _) => {
-            let message = format!(
-                "the job was dropped at the end of the shutdown's grace period{consequence}"
-            );
-            Err(RunError::Stopped {
-                error: id.error(ErrorKind::ShuttingDown, message),
-                last: outcome,
-            })
-        }
-    }
-}
-
-fn outcome_of(ended: &Option<Ended>) -> Option<Outcome> {
-    ended.as_ref().map(|ended| ended.outcome)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn unknown() -> Ended {
-        Ended::unknown("the answer was lost")
-    }
-
-    #[tokio::test]
-    async fn an_unknown_commit_outranks_everything_but_a_later_commit() {
-        for after in [None, Some(Ended::rolled_back()), Some(Ended::abandoned("dropped"))] {
-            let term = Term::of_a_test();
-            term.set_last(Ended::committed());
-            term.set_last(unknown());
-            after.into_iter().for_each(|ended| term.set_last(ended));
-            term.lose(Loss::Expired);
-            for result in [Some(Ok(())), Some(Err("own")), None] {
-                assert!(judge(&term, result).unwrap_err().is_unknown());
-            }
-        }
-        let term = Term::of_a_test();
-        term.set_last(unknown());
-        term.set_last(Ended::committed());
-        assert!(judge(&term, Some(Err::<(), _>("own"))).unwrap_err().is_unknown());
-        assert!(judge(&term, Some(Ok::<_, ()>(1))).is_ok());
-    }
-
-    #[tokio::test]
-    async fn lost_says_how_the_last_transaction_ended() {
-        for (ended, part) in [
-            (None, "no fenced transaction"),
-            (Some(Ended::committed()), "earlier commits remain"),
-            (Some(Ended::rolled_back()), "was rolled back"),
-        ] {
-            let (term, outcome) = (Term::of_a_test(), outcome_of(&ended));
-            ended.into_iter().for_each(|ended| term.set_last(ended));
-            term.lose(Loss::Expired);
-            let error = judge(&term, None::<Result<(), ()>>).unwrap_err();
-            let RunError::Lost { error, last, .. } = error else { panic!("{error:?}") };
-            assert!(last == outcome && error.to_string().contains(part), "{error}");
-        }
     }
 }

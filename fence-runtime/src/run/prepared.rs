@@ -129,15 +129,19 @@ impl Prepared {
         }
     }
 
-    pub(crate) fn plan(&self, snapshot: &mut Snapshot) -> Plan {
-        snapshot.paused_name = self.paused_name.clone().or(snapshot.paused_name.take());
-        let rules = Rules {
+    fn rules(&self) -> Rules<'_> {
+        Rules {
             policy: &self.policy,
             caller: self.caller,
             has_max_runtime: self.settings.max_runtime.is_some(),
             listed_at: self.listed_at,
             neighbours: &self.neighbours,
-        };
+        }
+    }
+
+    pub(crate) fn plan(&self, snapshot: &mut Snapshot) -> Plan {
+        snapshot.paused_name = self.paused_name.clone().or(snapshot.paused_name.take());
+        let rules = self.rules();
         match (&self.request, &self.policy.schedule) {
             (Some(request), _) => plan_request(snapshot, rules, &request.id),
             (None, Some(schedule)) => plan_schedule(snapshot, rules, schedule),
@@ -158,7 +162,7 @@ impl Prepared {
     /// The completion record that an acquire checks and a success writes.
     pub(super) fn query(&self, attempt: Option<&Attempt>) -> Option<WorkQuery> {
         match attempt.filter(|_| self.policy.schedule.is_some()).map(|it| (it.basis, it.row())) {
-            None | Some((Basis::Unplanned, _)) => self.work.clone(),
+            None | Some((Basis::Unplanned | Basis::Late, _)) => self.work.clone(),
             Some((Basis::Void, _)) => None,
             Some((Basis::New | Basis::Stored, row)) => Some(WorkQuery {
                 key: Key::Named(row.completion_key.as_str().into()),
@@ -187,7 +191,11 @@ impl Prepared {
             let previous_key = row.and_then(|row| row.previous_key.as_deref());
             period.keep_local_times(previous_key, work_key.as_deref())
         });
-        let number = attempts.zip(attempt).map(|(all, it)| all.saturating_sub(it.unnumbered()));
+        let number = attempts.zip(row).map(|(all, row)| all.saturating_sub(row.unnumbered()));
+        let is_first_try = row.is_some_and(|row| {
+            row.counted_attempts() == 1
+                && (row.kind != WorkKind::Once || row.first_due_at.is_none())
+        });
         let rerun = row.filter(|row| row.request_kind == Some(RequestKind::Rerun));
         RunInfo {
             job: self.policy.job.clone(),
@@ -195,6 +203,7 @@ impl Prepared {
             attempt: number.map(|number| number.try_into().unwrap_or(u32::MAX)),
             may_need_required: period.is_some() && self.policy.required == Required::Unset,
             period: period.or_else(|| self.policy.fixed_period.clone()),
+            backoff_after_progress: (!is_first_try).then(|| self.rules().backoff(1)),
             rerun_id: rerun.and_then(|row| row.request_id.clone()),
         }
     }

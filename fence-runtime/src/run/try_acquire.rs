@@ -39,8 +39,8 @@ pub(super) struct Tries<'a> {
     pub(super) claim: Claim,
     /// The job name whose pause the acquire checks.
     pause_of: Arc<str>,
-    /// No plan has read the row of this `once` work, so the acquire checks it for a dismissal.
-    checks_dismissal: bool,
+    /// No plan has read the row of this `once` work, so the acquire checks that it may start.
+    checks_row: bool,
     settings: Settings,
     /// The last try has no answer yet, or none that says that nothing was acquired.
     pub(super) is_pending: bool,
@@ -57,7 +57,7 @@ impl<'a> Tries<'a> {
             keeper,
             claim,
             pause_of: job.policy.job.clone(),
-            checks_dismissal: false,
+            checks_row: false,
             settings: job.settings,
             is_pending: false,
             token_before_lost: None,
@@ -117,8 +117,7 @@ pub(super) async fn plan<DB: Backend>(
     let claim = &mut tries.claim;
     if shared.pool.is_closed() || !(is_planned(shared, job).await? || is_outdated) {
         claim.attempt = shared.history.map(|_| job.unplanned_attempt(Basis::Unplanned));
-        tries.checks_dismissal =
-            cfg!(feature = "steps") && job.once().is_some() && shared.has_work_tables();
+        tries.checks_row = job.once().is_some() && shared.has_work_tables();
         return Ok(None);
     }
     let outdated = Acquired::Outdated { holding: None, completion: None };
@@ -175,7 +174,7 @@ pub(super) async fn try_acquire<DB: Backend>(
         return Err(Error::database(failed, sqlx::Error::PoolClosed).of_lease(name));
     }
     let has_lost_acquire = tries.token_before_lost.is_some();
-    let checks = (tries.pause_of.clone(), tries.checks_dismissal);
+    let checks = (tries.pause_of.clone(), tries.checks_row);
     let about = (
         shared.clone(),
         tries.claim.clone(),
@@ -186,11 +185,11 @@ pub(super) async fn try_acquire<DB: Backend>(
     );
     let acquired = shared.ask_once(failed, about, |link, about| {
         Box::pin(async move {
-            let (shared, claim, floor, job, has_lost_acquire, (pause_of, checks_dismissal)) = about;
+            let (shared, claim, floor, job, has_lost_acquire, (pause_of, checks_row)) = about;
             let Claim { name, owner, attempt, .. } = claim;
             let (settings, work) = (&job.settings, job.query(attempt.as_deref()));
             let (sent, holder) = (Instant::now(), &shared.holder);
-            let wanted = (work.as_ref(), *checks_dismissal);
+            let wanted = (work.as_ref(), *checks_row);
             let asked = leases::acquire(link, claim, *floor, settings, holder, pause_of, wanted);
             let asked = match asked.await? {
                 Ok(asked) => asked,
@@ -208,7 +207,7 @@ pub(super) async fn try_acquire<DB: Backend>(
                 done_token,
                 done_at_us,
                 attempt: number,
-                is_dismissed,
+                is_held_back,
             } = match asked {
                 Some(asked) => asked,
                 None if *floor > 0 => return Ok(Ok(Acquired::SetBack { next: 1 })),
@@ -265,12 +264,12 @@ pub(super) async fn try_acquire<DB: Backend>(
                     token,
                     work,
                     attempt: attempt.clone(),
-                    steps: Arc::default(),
+                    late: Arc::default(),
                 };
                 let mut term = Term::new(id, *settings, job.path, sent, row.remaining());
                 (term.info, term.has_lost_acquire) = (info, *has_lost_acquire);
                 let holding = Holding::new(term, shared.keeper.clone());
-                match is_dismissed || (attempt.is_some() && number.is_none()) {
+                match is_held_back || (attempt.is_some() && number.is_none()) {
                     true => Acquired::Outdated { holding: Some(holding), completion: None },
                     false => Acquired::Ours {
                         holding,

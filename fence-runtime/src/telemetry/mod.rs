@@ -35,8 +35,8 @@ const RENEWAL_DURATION: Histogram =
 const TTL_LEFT: Histogram =
     Histogram("fence_renewal_ttl_left_seconds", "Time that a lease had left when it was renewed.");
 
-const OUTCOMES: [&str; 7] =
-    ["succeeded", "failed", "panicked", "unknown", "lost", "superseded", "dropped"];
+const OUTCOMES: [&str; 8] =
+    ["succeeded", "failed", "panicked", "unknown", "lost", "superseded", "dropped", "postponed"];
 
 /// At level ERROR, so that a job's warnings keep these fields when INFO is filtered out.
 pub(crate) fn run_span(

@@ -82,7 +82,8 @@ pub(super) fn decode<P: Sql>(row: &Row<P>) -> Result<Health, sqlx::Error> {
 /// The latest finished run of the lease row `l` failed or was lost, and was not dismissed.
 pub(super) fn has_failed<P: Sql>(l: &str, now: i64) -> String {
     format!(
-        "({l}outcome NOT IN ('succeeded', 'dropped', 'revoked', 'superseded', 'retired') \
+        "({l}outcome NOT IN \
+            ('succeeded', 'dropped', 'postponed', 'revoked', 'superseded', 'retired') \
          OR ({} BETWEEN 1 AND {now} \
             AND ({l}outcome = 'retired' AND {l}ended_at = {l}leased_until) IS NOT TRUE))",
         P::micros(&format!("{l}leased_until"))
@@ -222,6 +223,8 @@ pub(super) struct Work {
     /// It is unfinished work.
     pub(super) is_listed: String,
     pub(super) is_hung: String,
+    /// It has been failing or postponed for too long without progress.
+    pub(super) is_stalled: String,
     /// Also if its health is `GivenUp`.
     pub(super) is_overdue: String,
     pub(super) outcome: String,
@@ -265,14 +268,23 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
             OR w.kind = 'occurrence' AND s.has_max_runtime = 0))",
         P::micros("l.acquired_at")
     );
+    let is_postponed = "((w.state = 'waiting' AND w.outcome = 'postponed') IS TRUE)";
+    // Time in a run or a postponement does not count until the next attempt starts or ends.
+    let late_then = format!("w.updated_at - {}", now - late);
+    let is_stalled = format!(
+        "((w.kind = 'once' AND w.state IN ('waiting', 'running') AND w.first_due_at < \
+                CASE WHEN {is_running} OR {is_postponed} THEN {late_then} ELSE {late} END \
+            OR w.ordinal IS NOT NULL AND {is_postponed} AND w.next_due_at < {late_then}) IS TRUE)"
+    );
     // A continuous job is down since its latest run ended, or since its series of failures began.
     let down_since = format!(
-        "CASE WHEN w.backoff IS NULL OR {ended} - w.started_at >= {STABLE_AFTER} THEN {ended} \
+        "CASE WHEN {is_postponed} THEN w.retry_at \
+         WHEN w.backoff IS NULL OR {ended} - w.started_at >= {STABLE_AFTER} THEN {ended} \
          ELSE w.first_due_at END"
     );
     // An occurrence is not late while its job catches up with another.
     let is_overdue = format!(
-        "((NOT {is_retired} AND NOT {is_paused} AND ({is_hung} \
+        "((NOT {is_retired} AND NOT {is_paused} AND ({is_hung} OR {is_stalled} \
             OR w.kind = 'continuous' AND {is_waiting} AND {down_since} < {late} \
             OR w.ordinal IS NOT NULL AND {retry_at} < {late} AND NOT EXISTS (SELECT 1 FROM {} o \
                 WHERE o.lease_name = w.lease_name AND o.schedule_id = w.schedule_id \
@@ -282,7 +294,7 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
     );
     // An interrupted attempt is not counted, so every one that has ended and is counted has failed.
     let is_failing = format!(
-        "CASE WHEN NOT {is_running} THEN w.attempts > 0 \
+        "CASE WHEN NOT {is_running} THEN w.attempts > 0 AND NOT {is_postponed} \
          WHEN w.kind = 'continuous' OR w.kind = 'plain' AND {} THEN 1 = 0 \
          ELSE w.attempts > 1 END",
         has_recovered::<P>(now)
@@ -298,5 +310,15 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
          WHEN {is_paused} THEN {PAUSED} WHEN {is_running} THEN {RUNNING} ELSE {OK} END",
         by_lease::<P>(&has_failed::<P>("l.", now), &is_paused, now)
     );
-    Work { is_running, is_exhausted, is_listed, is_hung, is_overdue, outcome, retry_at, health }
+    Work {
+        is_running,
+        is_exhausted,
+        is_listed,
+        is_hung,
+        is_stalled,
+        is_overdue,
+        outcome,
+        retry_at,
+        health,
+    }
 }

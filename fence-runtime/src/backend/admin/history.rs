@@ -87,8 +87,8 @@ fn ending<P: Sql>(tables: &Tables, now: i64) -> (String, String) {
     );
     let outcome = format!(
         "COALESCE(h.outcome, (SELECT CASE WHEN {until} > {now} THEN 'running' WHEN {until} = 0 \
-         AND l.outcome IN ('succeeded', 'dropped', 'revoked', 'superseded') THEN {} END \
-         {own_row}), 'lost')",
+         AND l.outcome IN ('succeeded', 'dropped', 'postponed', 'revoked', 'superseded') \
+         THEN {} END {own_row}), 'lost')",
         P::bytewise("l.outcome")
     );
     let end = format!(

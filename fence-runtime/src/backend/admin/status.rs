@@ -298,6 +298,7 @@ pub(crate) struct ShownWork {
     pub(crate) retry_at: Option<i64>,
     pub(crate) is_running: bool,
     pub(crate) is_hung: bool,
+    pub(crate) is_stalled: bool,
     pub(crate) is_exhausted: bool,
     pub(crate) is_listed: bool,
     /// It has an entry of its own. Otherwise its schedule's entry describes it.
@@ -312,8 +313,17 @@ pub(crate) fn work<P: Sql>(
     clock: &Clock,
     names: &[String],
 ) -> Select<P, ShownWork> {
-    let Work { is_running, is_hung, is_exhausted, is_listed, outcome, retry_at, health, .. } =
-        health::of_work::<P>(tables, clock);
+    let Work {
+        is_running,
+        is_hung,
+        is_stalled,
+        is_exhausted,
+        is_listed,
+        outcome,
+        retry_at,
+        health,
+        ..
+    } = health::of_work::<P>(tables, clock);
     let is_apart = format!(
         "{is_listed} OR w.schedule_id IS NULL \
          OR w.ordinal IS NULL AND w.kind <> 'continuous' AND w.state <> 'dropped' \
@@ -322,6 +332,7 @@ pub(crate) fn work<P: Sql>(
     let flags = [
         ("is_running", &is_running),
         ("is_hung", &is_hung),
+        ("is_stalled", &is_stalled),
         ("is_exhausted", &is_exhausted),
         ("is_listed", &is_listed),
         ("is_apart", &is_apart),
@@ -354,6 +365,7 @@ pub(crate) fn work<P: Sql>(
                 retry_at: row.opt_int("retry_at")?,
                 is_running: row.int("is_running")? != 0,
                 is_hung: row.int("is_hung")? != 0,
+                is_stalled: row.int("is_stalled")? != 0,
                 is_exhausted: row.int("is_exhausted")? != 0,
                 is_listed: row.int("is_listed")? != 0,
                 is_apart: row.int("is_apart")? != 0,

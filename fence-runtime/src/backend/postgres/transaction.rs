@@ -123,7 +123,7 @@ impl Transactions for Pg {
         let values = values!(mark: mark, xid: link.session.xid);
         let list = List::text("SAVEPOINT fence_proof");
         let searches_rows = matches!(lease, LeaseAfter::Released)
-            || lease.record().is_some_and(|record| record.replaces_another());
+            || lease.record().is_some_and(|record| record.searches_rows());
         let list = match searches_rows {
             true => (list.and(&[PROVE_AND_USE_INDEXES], &values))
                 .and_text("RELEASE fence_proof")

@@ -123,7 +123,7 @@ pub(crate) async fn acquire<P: Leases>(
     &Settings { ttl, generation, .. }: &Settings,
     holder: &str,
     job: &str,
-    (work, checks_dismissal): (Option<&WorkQuery>, bool),
+    (work, checks_row): (Option<&WorkQuery>, bool),
 ) -> sqlx::Result<Result<Option<Asked>, String>> {
     // With a period, the key is the period's start by the database's clock, followed by `$work`.
     let (key, period, offset) = match work.map(|work| &work.key) {
@@ -145,7 +145,7 @@ pub(crate) async fn acquire<P: Leases>(
             after.then(transitions::start(claim, holder)).and(&[transitions::READ_ATTEMPT], &run);
         after = after.and_if(attempt.history.is_some(), &[history::LOG_LOST], &run);
     }
-    after = after.and_if(checks_dismissal, &[transitions::FIND_DISMISSED], &values);
+    after = after.and_if(checks_row, &[transitions::FIND_HELD_BACK], &values);
     let acquire = Acquire { values, floor, has_work: work.is_some(), before, after };
     let response = match P::acquire(link, acquire).await {
         Err(error) if has_raised(&error, P::CHECK_GENERATION.1) => return Ok(Ok(None)),
@@ -161,7 +161,7 @@ pub(crate) async fn acquire<P: Leases>(
         done_token: response.int("done_token")?,
         done_at_us: response.int("done_at_us")?,
         attempt: response.int("attempts")?,
-        is_dismissed: response.row_with("is_dismissed").is_some(),
+        is_held_back: response.row_with("is_held_back").is_some(),
     })))
 }
 

@@ -37,6 +37,7 @@ pub(super) fn fragments() -> Vec<(&'static str, String)> {
         ("{if_live}", transitions::IF_LIVE),
         ("{if_released}", transitions::IF_RELEASED),
         ("{is_not_done}", transitions::IS_NOT_DONE),
+        ("{is_held_back}", transitions::IS_HELD_BACK),
         ("{has_no_row}", transitions::HAS_NO_ROW),
     ];
     let lists = [

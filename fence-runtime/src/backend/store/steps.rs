@@ -76,11 +76,19 @@ pub struct Record {
     pub(crate) is_finished: bool,
     /// The work was dismissed when this run read its records.
     pub(crate) reopens_work: bool,
+    /// If this record makes the work's earlier failures stop counting: its backoff from now on.
+    pub(crate) new_backoff: Option<i64>,
 }
 
 impl Record {
-    pub(crate) fn replaces_another(&self) -> bool {
+    fn replaces_another(&self) -> bool {
         self.batches > Some(1)
+    }
+
+    /// Whether writing it has to find existing rows.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn searches_rows(&self) -> bool {
+        self.replaces_another() || self.new_backoff.is_some()
     }
 
     /// What its fenced transaction writes before COMMIT.
@@ -92,14 +100,13 @@ impl Record {
         let values = values!(
             ..of_work(id), step: self.step, ordinal: self.ordinal, result: result, cursor: cursor,
             batches: self.batches, finished: i64::from(self.is_finished), mark: mark,
-            new_version: new_version(),
+            new_version: new_version(), backoff: self.new_backoff,
         );
-        let list = List::default().and_if(self.reopens_work, &[REOPEN_DISMISSED], &values).and_if(
-            self.replaces_another(),
-            &[PASS_CURSOR],
-            &values,
-        );
-        list.and(&[RECORD_STEP], &values)
+        List::default()
+            .and_if(self.reopens_work, &[REOPEN_DISMISSED], &values)
+            .and_if(self.new_backoff.is_some(), &[transitions::PROGRESS], &values)
+            .and_if(self.replaces_another(), &[PASS_CURSOR], &values)
+            .and(&[RECORD_STEP], &values)
     }
 
     fn decode<P: Sql>(row: &Row<P>) -> sqlx::Result<Self> {
@@ -111,6 +118,7 @@ impl Record {
             batches,
             is_finished: row.int("finished")? != 0,
             reopens_work: false,
+            new_backoff: None,
         })
     }
 }

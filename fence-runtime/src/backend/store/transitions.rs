@@ -2,7 +2,7 @@
 //! leaves.
 //!
 //! ```text
-//!               ┌──── FAIL, INTERRUPT, LOSE ────┐
+//!               ┌FAIL, POSTPONE, INTERRUPT, LOSE┐
 //!               ▼                               │
 //! ADD_WORK ─▶ waiting ──────── START ───────▶ running ── COMPLETE ─▶ no row
 //!             │    ▲                            │
@@ -26,7 +26,7 @@ use crate::{
     model::run_end::{RunEnd, Verdict, outcome::SUCCEEDED},
     plan::{
         attempt::{Attempt, Basis},
-        changes::{Skip, Transition, exhausted},
+        changes::{REFUSED, Skip, Transition, exhausted},
         rows::{WorkKind, WorkRow, new_version},
         snapshot::Target,
     },
@@ -49,6 +49,11 @@ pub(super) const IS_NOT_DONE: &str = "
 /// `{has_no_row}`. MySQL's `INSERT IGNORE` would also hide other errors, and so lose the work.
 pub(super) const HAS_NO_ROW: &str = "
     NOT EXISTS (SELECT 1 FROM {work} w WHERE w.lease_name = $lease AND w.work_key = $work_key)";
+/// `{is_held_back}`: the job has postponed this work, or has given it up.
+pub(super) const IS_HELD_BACK: &str = "
+    ((state = 'waiting' AND outcome = 'postponed' AND retry_at > {now}
+      OR state IN ('unfinished', 'dropped') AND cause = 'given_up' AND max_attempts IS NULL)
+     IS TRUE)";
 
 statements! {
     ADD_WORK = "
@@ -76,13 +81,14 @@ statements! {
             AND {if_saved} IS NOT NULL AND {is_not_done}";
 
     /// This and the next count an attempt that has read nothing: it needs a number in the history,
-    /// or has reached its first step.
+    /// or it is late (see `Late`).
     START_UNPLANNED = "
         UPDATE {work} SET version = $new_version, updated_at = {now}, state = 'running',
             required = CASE WHEN has_steps = 1 THEN 1 ELSE required END, attempts = attempts + 1,
             backoff = 0, retry_at = CASE WHEN retry_at IS NOT NULL THEN {now} END,
             owner_token = $owner, started_at = {now}, outcome = NULL
         WHERE lease_name = {if_live} AND work_key = $work_key AND state <> 'dismissed'
+            AND ($is_late = 1 OR NOT {is_held_back})
             AND COALESCE(owner_token, '') <> $owner AND {is_not_done}";
 
     START_NEW_UNPLANNED = "
@@ -99,9 +105,9 @@ statements! {
         SELECT attempts FROM {work}
         WHERE lease_name = $lease AND work_key = $work_key AND owner_token = $owner";
 
-    pub(super) FIND_DISMISSED = "
-        SELECT 1 AS is_dismissed FROM {work}
-        WHERE lease_name = $lease AND work_key = $work AND state = 'dismissed'";
+    pub(super) FIND_HELD_BACK = "
+        SELECT 1 AS is_held_back FROM {work}
+        WHERE lease_name = $lease AND work_key = $work AND (state = 'dismissed' OR {is_held_back})";
 
     /// Before a run's first step. From then on the work is required.
     MARK_STEPS = "
@@ -109,6 +115,14 @@ statements! {
             retry_at = COALESCE(retry_at, {now})
         WHERE lease_name = {if_live} AND work_key = $work_key
             AND (owner_token = $owner OR state = 'dismissed')";
+
+    /// In the transaction of a run's first step or batch. Earlier failures no longer count.
+    pub(super) PROGRESS = "
+        UPDATE {work} SET version = $new_version, forgiven_attempts = attempts - 1,
+            backoff = $backoff, retry_at = started_at + $backoff,
+            first_due_at = CASE WHEN kind <> 'once' THEN first_due_at END
+        WHERE lease_name = $lease AND work_key = $key AND owner_token = $owner
+            AND state = 'running' AND forgiven_attempts < attempts";
 
     /// In the transaction that writes the completion record.
     COMPLETE = "
@@ -141,11 +155,28 @@ statements! {
         WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner
             AND state = 'running' AND attempts - forgiven_attempts >= max_attempts";
 
+    /// The same after `ctx.give_up`. No limit has ended the work, so a higher one does not retry it.
+    GIVE_UP_NOW = "
+        UPDATE {work} SET version = $new_version, updated_at = {now}, outcome = $outcome,
+            state = CASE WHEN required = 1 THEN 'unfinished' ELSE 'dropped' END,
+            cause = CASE WHEN required = 1 OR kind <> 'extra' THEN 'given_up' END,
+            retry_at = {now} + COALESCE(backoff, 0), request_id = NULL, max_attempts = NULL
+        WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner
+            AND state = 'running'";
+
     /// A request for work that is tried anyway has only asked for this attempt.
     FAIL = "
         UPDATE {work} SET version = $new_version, updated_at = {now}, outcome = $outcome,
             state = 'waiting', request_id = NULLIF(request_id, $ended_request),
             retry_at = CASE WHEN retry_at IS NOT NULL THEN {now} + COALESCE(backoff, 0) END
+        WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner
+            AND state = 'running'";
+
+    /// Gives the attempt back, and makes the work wait for the delay that its job has chosen.
+    POSTPONE = "
+        UPDATE {work} SET version = $new_version, updated_at = {now}, state = 'waiting',
+            outcome = $outcome, attempts = attempts - 1, backoff = $delay,
+            retry_at = {now} + $delay, request_id = NULLIF(request_id, $ended_request)
         WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner
             AND state = 'running'";
 
@@ -242,16 +273,23 @@ pub(super) fn start(Claim { name, owner, attempt }: &Claim, holder: &str) -> Lis
     );
     let values = values!(
         ..base, ..row.values(), owner_token: owner, run_job: row.job, public_key: row.public_key(),
-        unnumbered: attempt.unnumbered(),
+        unnumbered: row.unnumbered(), is_late: *basis == Basis::Late,
     );
     let list = schedules::apply(changes, &base, history.is_some());
     let list = match basis {
         Basis::New => list.and(&[START_NEW], &values.with_new_version()),
         Basis::Stored => list.and(&[START], &values),
-        Basis::Unplanned => list.and(&[START_UNPLANNED, START_NEW_UNPLANNED], &values),
+        Basis::Unplanned | Basis::Late => {
+            list.and(&[START_UNPLANNED, START_NEW_UNPLANNED], &values)
+        }
         Basis::Void => return List::default(),
     };
     list.and_if(history.is_some(), &[LOG_START], &values)
+}
+
+/// Stores a late (see `Late`) attempt, unless the run has lost its lease.
+pub(crate) async fn start_late<P: Sql>(link: &mut Link<'_, P>, claim: &Claim) -> sqlx::Result<()> {
+    link.write(start(claim, "")).await.map(drop)
 }
 
 /// The values of the statements that follow a start.
@@ -274,7 +312,7 @@ pub(super) fn mark_steps(id: &Identity, new: Option<&Arc<Attempt>>) -> List {
 
 /// For a transaction that holds the fence's lock, has released the lease, and completes the run.
 pub(super) fn succeed(id: &Identity) -> List {
-    List::from_iter(id.attempt.iter().chain(id.attempt_for_steps()).map(|attempt| {
+    List::from_iter(id.attempt.iter().chain(id.late.attempt.get()).map(|attempt| {
         let values =
             values!(..of_run(&id.claim(), attempt), token: id.token, outcome: Note(SUCCEEDED));
         let is_continuous = attempt.row().kind == WorkKind::Continuous;
@@ -300,23 +338,23 @@ pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
         kind: parts.next(), detail: parts.next().map(Note), holder: None::<Note<'_>>,
         ended_request: row.request_id.as_ref().filter(|_| !row.is_only_requested()),
     );
-    let list = match (end.map(RunEnd::verdict), row.kind) {
+    let give_up = |statement, why: &str| {
+        let entry = attempt.history.map(|_| history::skip(&values, version, &Skip::of(row, why)));
+        List::of(&[statement], &values).then(entry.unwrap_or_default())
+    };
+    let list = match (end.map(|end| end.verdict), row.kind) {
         (Some(Verdict::Succeeded), WorkKind::Continuous) => List::of(&[END_CONTINUOUS], &values),
         (Some(Verdict::Succeeded), _) => List::of(&[COMPLETE_BY_RELEASE], &values),
         (Some(Verdict::Interrupted) | None, _) => List::of(&[INTERRUPT], &values),
-        // The next plan gives it up, once no transaction of this run can commit any more.
-        (Some(Verdict::Lost), _) => List::of(&[FAIL], &values),
-        (Some(Verdict::Failed), _) => {
-            let skip = Skip::of(row, &exhausted(row));
-            let is_logged = attempt.history.is_some() && attempt.is_last();
-            List::of(&[GIVE_UP], &values)
-                .then(if is_logged {
-                    history::skip(&values, version, &skip)
-                } else {
-                    List::default()
-                })
-                .and(&[FAIL], &values)
+        (Some(Verdict::Postponed(delay)), _) => {
+            List::of(&[POSTPONE], &values!(..values, delay: delay))
         }
+        (Some(Verdict::GivenUp), _) => give_up(GIVE_UP_NOW, REFUSED),
+        (Some(Verdict::Failed), _) if attempt.is_last() => {
+            give_up(GIVE_UP, &exhausted(row)).and(&[FAIL], &values)
+        }
+        // After a loss, the next plan gives it up, once no transaction of this run can commit.
+        (Some(Verdict::Failed | Verdict::Lost), _) => List::of(&[FAIL], &values),
     };
     list.and_if(attempt.history.is_some(), &[LOG_RELEASE], &values)
 }

@@ -6,7 +6,7 @@ mod tracked_tx;
 use std::{
     borrow::Cow,
     sync::{
-        Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::Duration,
@@ -22,8 +22,12 @@ use crate::{
     keeper::loss::Loss,
     limits::safety_margin,
     model::lease::Settings,
-    model::run_end::RunEnd,
-    plan::attempt::RunInfo,
+    model::run_end::{Decision, RunEnd},
+    plan::{
+        attempt::{Attempt, Basis, RunInfo},
+        rows::{WorkKind, WorkRow},
+        rules::micros,
+    },
     telemetry,
 };
 
@@ -72,6 +76,9 @@ pub(crate) struct Term {
     /// Set by the first loss: whether a newer generation caused it.
     pub(crate) is_outdated: OnceLock<bool>,
     is_cut_short: AtomicBool,
+    /// A step or batch of this run has committed.
+    pub(crate) has_progressed: AtomicBool,
+    decision: Mutex<Option<Decision>>,
     started: Instant,
     clock: Mutex<Clock>,
     last_poll: Mutex<Instant>,
@@ -146,6 +153,8 @@ impl Term {
             has_lost_acquire: false,
             is_outdated: OnceLock::new(),
             is_cut_short: false.into(),
+            has_progressed: false.into(),
+            decision: Mutex::default(),
             started: sent,
             clock: Mutex::new(clock),
             last_poll: Mutex::new(Instant::now()),
@@ -155,6 +164,20 @@ impl Term {
             transactions: watch::Sender::default(),
             outcome: Mutex::default(),
         }
+    }
+
+    /// The attempt to store for work that has a key but no row yet.
+    pub(crate) fn late_attempt(&self) -> Option<Arc<Attempt>> {
+        let (id, key) = (&self.id, self.info.work_key.as_ref()?);
+        let has_row = id.attempt.as_ref().is_some_and(|it| it.row().public_key().is_some());
+        (!has_row).then(|| {
+            let row = WorkRow {
+                retention: id.work.as_ref().and_then(|work| work.kept).map(micros),
+                attempts: 1,
+                ..WorkRow::new(id.name.as_str(), &self.info.job, WorkKind::Once, key, 0)
+            };
+            Attempt::unplanned(Basis::Late, row, None).into()
+        })
     }
 
     /// Notes how the run ended, or would if it ended now.
@@ -170,6 +193,21 @@ impl Term {
 
     pub(crate) fn is_cut_short(&self) -> bool {
         self.is_cut_short.load(SeqCst)
+    }
+
+    /// The latest decision counts, except that of two postponements the longer one does.
+    pub(crate) fn decide(&self, decision: Option<Decision>) {
+        let mut known = lock(&self.decision);
+        *known = match (*known, decision) {
+            (Some(Decision::Postpone(a)), Some(Decision::Postpone(b))) => {
+                Some(Decision::Postpone(a.max(b)))
+            }
+            _ => decision,
+        };
+    }
+
+    pub(crate) fn decision(&self) -> Option<Decision> {
+        *lock(&self.decision)
     }
 
     /// How the run ended, if its job was started.
@@ -368,7 +406,7 @@ impl Term {
             token: FenceToken::from_database(7).expect("a token"),
             work: None,
             attempt: None,
-            steps: Default::default(),
+            late: Default::default(),
         };
         let ttl = Duration::from_secs(30);
         let settings = Settings::new(options, &Untyped::new("a"), ttl).expect("settings");
