@@ -29,7 +29,7 @@ pub enum ErrorKind {
     /// lease. This call wrote nothing.
     Completed,
     /// An operator has paused the [lease](crate::Fence::pause) or the
-    /// [job](crate::Admin::pause_job): the job was not started.
+    /// [job](crate::Admin::pause_job): the job or a step was not started.
     Paused,
     /// The fence is [shutting down](crate::Fence::shutdown). The job or a step was not started,
     /// or the job was dropped at the end of the grace period.

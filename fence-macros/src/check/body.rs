@@ -62,7 +62,8 @@ fn refuse_transactions(body: TokenStream, context: &Ident) -> TokenStream {
             TokenTree::Group(group) => {
                 let inner = refuse_transactions(group.stream(), context);
                 let is_closure = calls(&out, context, &["transaction", "complete"])
-                    || cfg!(feature = "steps") && calls(&out, context, &["step", "batches"]);
+                    || cfg!(feature = "steps")
+                        && calls(&out, context, &["step", "batches", "batches_with_delay"]);
                 regroup(&group, if is_closure { refuse_in_closure(inner) } else { inner })
             }
             token => token,

@@ -46,7 +46,8 @@ impl<DB: Backend> Fence<DB> {
     }
 
     /// Stops all replicas from starting the lease's jobs until [`resume`](Self::resume). A running
-    /// job continues; use [`revoke`](Self::revoke) to end it.
+    /// job is [told to stop](crate::manual::stopping#pause-a-running-job); [`revoke`](Self::revoke)
+    /// ends one that does not.
     ///
     /// The reason appears in [`RunError::Paused`](crate::RunError::Paused) and
     /// [`leases`](Self::leases). Pausing a lease that was never acquired works, but logs a warning

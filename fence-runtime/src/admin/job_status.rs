@@ -15,6 +15,7 @@ use crate::{
 };
 
 const STALLED: &str = "never finishing: it keeps failing or being postponed";
+const PAUSING: &str = "pausing: its run has not stopped yet";
 const WAITING: &str = "postponed: the job has asked to continue later";
 
 /// The rows of a lease.
@@ -24,6 +25,8 @@ pub(super) struct Jobs {
     pub(super) work: Vec<ShownWork>,
     pub(super) requests: Vec<WorkRow>,
     pub(super) steps: Vec<StepRow>,
+    /// The lease or everything is paused.
+    pub(super) is_paused: bool,
 }
 
 fn count(number: i64) -> u64 {
@@ -50,6 +53,11 @@ impl Jobs {
         (all, omitted)
     }
 
+    fn pausing(&self, shown: &ShownWork) -> Option<String> {
+        let is_paused = self.is_paused || shown.work.paused_name.is_some();
+        (shown.is_running && is_paused).then(|| PAUSING.into())
+    }
+
     fn of_work(&self, shown: &ShownWork, is_held: bool) -> JobStatus {
         let ShownWork { work: Judged { row, health, obstacle, .. }, outcome, .. } = shown;
         let cause = match (row.units, *health) {
@@ -72,7 +80,7 @@ impl Jobs {
         JobStatus {
             job: row.job.clone(),
             health: *health,
-            cause: cause.map(clean),
+            cause: self.pausing(shown).or(cause).map(clean),
             schedule: None,
             request_id: row.request_id.clone(),
             retired: false,
@@ -129,11 +137,12 @@ impl Jobs {
             .last_key
             .clone()
             .filter(|_| !all.clone().any(is_latest) && job.last_key != job.skipped_key);
+        let cause = cause(job, health, (latest, &own), next_run, clock, is_held);
         let is_running = attempt.as_ref().is_some_and(|it| it.running);
         JobStatus {
             job: job.job.clone(),
             health,
-            cause: cause(job, health, (latest, &own), next_run, clock, is_held).map(clean),
+            cause: latest.and_then(|it| self.pausing(it)).or(cause).map(clean),
             schedule: job
                 .error
                 .as_ref()

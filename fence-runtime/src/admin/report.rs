@@ -52,7 +52,7 @@ pub struct JobStatus {
     /// Its health.
     pub health: Health,
     /// Why it is overdue, or does not run. It starts with `rejected`, `retired`, `unfinished`,
-    /// `hung`, `never finishing`, `waiting`, `not started` or `postponed`.
+    /// `hung`, `never finishing`, `waiting`, `not started`, `postponed` or `pausing`.
     pub cause: Option<String>,
     /// For example `every 1d offset 3h`, `30 2 * * * Europe/Berlin` or `continuous`. `None` for
     /// other work.

@@ -10,7 +10,7 @@ use super::{
     actions::{TARGET, rejected},
 };
 use crate::{
-    backend::{Backend, LeaseRow, leases},
+    backend::{Backend, LeaseRow, leases, optional::is_unusable, transitions::interrupt_if_paused},
     error::Error,
     limits::{LEAST_RAISE_LIMIT, RAISE_LIMIT, jittered},
     model::lease::LeaseName,
@@ -108,9 +108,26 @@ impl<DB: Backend> Admin<DB> {
                 Err(error) if started.elapsed() < wait && is_contention::<DB>(&error) => {
                     sleep(jittered(RAISE_PAUSE)).await;
                 }
-                Ok(row) => return Ok(row.map(|row| row.token)),
+                Ok(None) => return Ok(None),
+                Ok(Some(row)) => {
+                    let token = row.token;
+                    self.spare_attempt(row).await.map_err(|error| error.of_lease(lease))?;
+                    return Ok(Some(token));
+                }
                 Err(error) => return Err(error.of_lease(lease)),
             }
+        }
+    }
+
+    /// Gives a revoked run its attempt back if it was paused. The schema may have no work rows.
+    async fn spare_attempt(&self, lease: LeaseRow) -> Result<(), Error> {
+        if lease.outcome.as_deref() != Some("revoked") || lease.owner.is_empty() {
+            return Ok(());
+        }
+        let failed = "the lease has expired, but its run's attempt could not be closed";
+        match self.ask(failed, lease, |link, it| Box::pin(interrupt_if_paused(link, it))).await {
+            Err(error) if error.as_sqlx().is_some_and(is_unusable::<DB::Protocol>) => Ok(()),
+            spared => spared,
         }
     }
 

@@ -235,9 +235,11 @@ impl<DB: Backend> Admin<DB> {
         }
         let reports = names.into_iter().filter_map(|name| {
             let lease = leases.extract_if(.., |(_, row)| row.name == name).next();
-            let (own, jobs) =
+            let (own, mut jobs) =
                 (lease.as_ref().map(|it| it.0), jobs.remove(&name).unwrap_or_default());
             let is_held = lease.as_ref().is_some_and(|(_, row)| row.remaining_us > 0);
+            jobs.is_paused = clock.pauses.of_all().is_some()
+                || lease.as_ref().is_some_and(|(_, row)| row.paused.is_some());
             let paused = jobs.paused_name().and_then(|name| clock.pauses.of(name));
             let (jobs, omitted_jobs) = jobs.statuses(clock, is_held);
             Some(LeaseReport {

@@ -13,6 +13,7 @@ use crate::{
     error::{Error, ErrorKind},
     model::{
         lease::{FenceToken, LeaseName, OwnerToken},
+        pauses::Pauses,
         work::PieceOfWork,
     },
     plan::attempt::Attempt,
@@ -83,7 +84,7 @@ pub(crate) struct Claim {
 /// A row of the lease table. The remaining time is measured by the database's clock, and negative
 /// once the lease has expired.
 #[derive(Clone, Debug)]
-pub struct LeaseRow {
+pub(crate) struct LeaseRow {
     pub(crate) name: String,
     pub(crate) owner: String,
     pub(crate) token: i64,
@@ -149,9 +150,9 @@ pub(crate) struct Asked {
 
 /// How the renewal of one lease was answered.
 #[derive(Debug)]
-pub enum Renewal {
-    /// The lease lives this long from the moment of the answer.
-    Renewed(Duration),
+pub(crate) enum Renewal {
+    /// The lease lives this long from the moment of the answer. With the reason if it is paused.
+    Renewed(Duration, Option<String>),
     /// The row as it is now: of another term, expired or (`None`) deleted; or still that of the
     /// live lease, and then it was only locked.
     Unchanged(Option<LeaseRow>),
@@ -163,11 +164,17 @@ impl Renewal {
     /// From `renewed_us` and the lease's columns, all of which can be NULL.
     pub(super) fn decode<P: Driver>(row: &Row<P>) -> sqlx::Result<Self> {
         Ok(match (row.opt_int("renewed_us")?, row.opt_int("fence_token")?) {
-            (Some(_), _) => Self::Renewed(Duration::from_micros(row.count("renewed_us")?)),
+            (Some(_), _) => Self::Renewed(
+                Duration::from_micros(row.count("renewed_us")?),
+                row.opt_text("paused")?,
+            ),
             (None, token) => Self::Unchanged(token.map(|_| LeaseRow::decode(row)).transpose()?),
         })
     }
 }
+
+/// The results for the leases of a batch, in order, and the pauses of whole jobs.
+pub struct Renewals(pub(crate) Vec<Renewal>, pub(crate) Pauses);
 
 /// A released lease that a scheduler wants.
 #[derive(Clone, Debug)]

@@ -46,7 +46,7 @@ pub(crate) use driver::{Conn, Driver};
 pub(crate) use errors::Errors;
 pub use format::FORMAT;
 pub(crate) use format::Format;
-pub(crate) use lease::{Asked, Claim, Identity, LeaseRow, Renewal, Wanted};
+pub(crate) use lease::{Asked, Claim, Identity, LeaseRow, Renewal, Renewals, Wanted};
 pub(crate) use leases::Leases;
 pub(crate) use migrations::Migrations;
 use named::statements;

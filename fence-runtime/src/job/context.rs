@@ -1,8 +1,8 @@
 //! What a running job holds: its lease, its token, and the only way to a connection.
 
-use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
+use std::{fmt, marker::PhantomData, pin::pin, sync::Arc, time::Duration};
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::select};
 use sqlx::Execute;
 
 use crate::{
@@ -290,6 +290,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 .map_err(|error| self.term.id.named_in(error))?;
             match (self.shared.seen.read_loss(&self.term.id, rows.first()), self.term.deadline()) {
                 (None, _) => {
+                    self.term.note_pause(rows.first().and_then(|row| row.paused.as_deref()));
                     let remaining = rows.first().map(LeaseRow::remaining).unwrap_or_default();
                     return earlier.map_or(Ok(remaining), |loss| Err(self.lose(loss)));
                 }
@@ -332,8 +333,9 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         self.term.loss().is_some()
     }
 
-    /// Resolves when a [shutdown](crate::Fence::shutdown) begins. The lease is renewed during the
-    /// grace period, after which the job is dropped.
+    /// Resolves when a [shutdown](crate::Fence::shutdown) begins, or the run learns of a
+    /// [pause](crate::manual::stopping#pause-a-running-job). An error that the job then returns
+    /// costs no attempt. A shutdown drops the job after its grace period; a pause never does.
     ///
     /// A job with `once`, `every` or `cron` must return an error if it stops early, because `Ok`
     /// records its [work](crate::Work) as done. [Steps](crate::manual::steps) do that for you.
@@ -356,13 +358,13 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn stopping(&self) {
-        self.shared.stopping.begun().await;
+        select(pin!(self.shared.stopping.begun()), pin!(self.term.paused())).await;
     }
 
-    /// Returns whether the fence is shutting down.
+    /// Returns whether [`stopping`](Self::stopping) has resolved.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.shared.stopping.has_begun()
+        self.shared.stopping.has_begun() || self.term.is_paused()
     }
 
     /// How long the job can rely on the lease without another renewal, by the local clock. Zero

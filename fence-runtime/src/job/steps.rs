@@ -1,8 +1,14 @@
 //! Parts of a job that a later attempt does not repeat.
 
-use std::sync::{Arc, atomic::Ordering::SeqCst};
+use std::{
+    pin::pin,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
+use futures_util::future::select;
 use serde::{Serialize, de::DeserializeOwned};
+use tokio::time::timeout;
 
 use super::{
     context::FenceCtx,
@@ -17,6 +23,8 @@ use crate::{
     tx::fenced::FencedTx,
 };
 
+const LONGEST_BATCH_DELAY: Duration = Duration::from_hours(1);
+
 impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Runs `body` in a fenced transaction that commits **exactly once** for this unit of work. The
     /// commit records its result under `name`. A later attempt gets that result, and does not run
@@ -24,7 +32,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ///
     /// # Errors
     /// * As for [`transaction`](Self::transaction). After an error you may call the step again.
-    /// * [`ErrorKind::ShuttingDown`] once a shutdown has begun. The run can then not succeed.
+    /// * [`ErrorKind::ShuttingDown`] once a shutdown has begun, or [`ErrorKind::Paused`] after a
+    ///   pause. The run can then not succeed.
     /// * [`ErrorKind::Config`] if the job has no work key, the name is invalid or was used in this
     ///   run, or the result cannot be stored or read.
     /// * [`ErrorKind::Schema`] without migration 8.
@@ -44,7 +53,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 intent.settle();
                 return Ok(call.succeed(value));
             }
-            self.stop_at_shutdown(&name)?;
+            self.stop_if_told(&name)?;
             let mut open = self.open(intent).await?;
             let done = body(&mut open.tx).await;
             let (tx, value) = open.unless_failed(done).await?;
@@ -76,8 +85,32 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         // Not `AsyncFnMut`, whose future the compiler cannot prove to be `Send`.
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>, C) -> Result<Option<C>, E> + Clone,
     ) -> impl Future<Output = Result<C, E>> {
-        let (name, mut intent) = (Arc::from(name.as_ref()), self.intends_a_step());
+        self.batches_with_delay(name, start, Duration::ZERO, body)
+    }
+
+    /// As [`batches`](Self::batches), and waits for `delay` between two batches, for example to let
+    /// replicas catch up. No transaction is open meanwhile, but the job keeps its lease and its
+    /// slot. A shutdown or a pause ends the wait at once.
+    ///
+    /// # Errors
+    /// As for [`batches`](Self::batches). [`ErrorKind::Config`] for a delay above an hour: use
+    /// [`postpone`](Self::postpone) for that.
+    ///
+    /// # Cancel safety
+    /// As for [`transaction`](Self::transaction).
+    pub fn batches_with_delay<C: Serialize + DeserializeOwned, E: From<Error>>(
+        &self,
+        name: impl AsRef<str>,
+        start: C,
+        delay: Duration,
+        body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>, C) -> Result<Option<C>, E> + Clone,
+    ) -> impl Future<Output = Result<C, E>> {
+        let (name, mut intent) = (Arc::<str>::from(name.as_ref()), self.intends_a_step());
         async move {
+            if delay > LONGEST_BATCH_DELAY {
+                let why = format!("has a delay of {delay:?}, above an hour: use `ctx.postpone`");
+                return Err(self.misuse(&name, &why).into());
+            }
             let (mut call, misuse) =
                 (self.call(&name).await?, |why: String| self.misuse(&name, &why));
             let (mut json, mut count, mut is_finished) = match call.stored.take() {
@@ -91,7 +124,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             };
             while !is_finished {
                 let cursor = decode(&json).map_err(misuse)?;
-                self.stop_at_shutdown(&name)?;
+                self.stop_if_told(&name)?;
                 let mut open = self.open(intent).await?;
                 let done = body.clone()(&mut open.tx, cursor).await;
                 let (tx, next) = open.unless_failed(done).await?;
@@ -107,6 +140,9 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 json = record.value.clone();
                 self.commit(tx, record).await?;
                 intent = self.intends_a_step();
+                if !is_finished && !delay.is_zero() {
+                    self.wait_between_batches(delay).await;
+                }
             }
             let cursor = decode(&json).map_err(misuse)?;
             intent.settle();
@@ -140,7 +176,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 return Ok(call.succeed(value));
             }
             let key = self.work_idempotency_key(&name)?;
-            self.stop_at_shutdown(&name)?;
+            self.stop_if_told(&name)?;
             self.check().await?;
             #[cfg(feature = "testing")]
             let number = self.shared.injectors.before_effect(self.term()).await;
@@ -161,6 +197,15 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         }
     }
 
+    async fn wait_between_batches(&self, delay: Duration) {
+        #[cfg(feature = "testing")]
+        if self.shared.injectors.of(self.term()).is_some() {
+            return;
+        }
+        // The next batch reports why the wait has ended early.
+        let _ = timeout(delay, select(pin!(self.stopping()), pin!(self.lost()))).await;
+    }
+
     fn intends_a_step(&self) -> Intent<'_> {
         Intent::new(
             self.term(),
@@ -176,14 +221,18 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         result.map_err(|why| self.misuse(&record.step, &why))
     }
 
-    fn stop_at_shutdown(&self, name: &str) -> Result<(), Error> {
+    fn stop_if_told(&self, name: &str) -> Result<(), Error> {
         if !self.is_stopping() {
             return Ok(());
         }
         self.term().cut_short();
+        let (kind, cause) = match self.term().is_paused() {
+            true => (ErrorKind::Paused, "a pause"),
+            false => (ErrorKind::ShuttingDown, "a shutdown"),
+        };
         let name = quoted(name, 190);
-        let message = format!("stopped at step {name} by a shutdown; the next run continues there");
-        Err(self.term().id.error(ErrorKind::ShuttingDown, message))
+        let message = format!("stopped at step {name} by {cause}; the next run continues there");
+        Err(self.term().id.error(kind, message))
     }
 
     async fn commit(&self, tx: FencedTx<'_, DB, L>, record: Record) -> Result<(), Error> {

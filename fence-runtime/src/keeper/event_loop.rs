@@ -22,8 +22,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Backend, Claim, Driver, Identity, Leases, Link, Purpose, Renewal, SessionOf, Tables,
-        leases, optional,
+        Backend, Claim, Driver, Identity, Leases, Link, Purpose, Renewal, Renewals, SessionOf,
+        Tables, leases, optional,
     },
     connection::{connector::close, pool::Connections, timeout::unpanicked},
     keeper::{held_lease::Term, loss::Loss},
@@ -84,7 +84,7 @@ struct Running<DB: Backend> {
 /// Each task has the connection with it, or is there to make one.
 enum Task<DB: Backend> {
     Connect(Question<DB, ()>),
-    Renew(Vec<Arc<Term>>, Question<DB, Vec<Renewal>>),
+    Renew(Vec<Arc<Term>>, Question<DB, Renewals>),
     Release(Vec<Release>, Question<DB, Vec<bool>>),
 }
 
@@ -94,7 +94,7 @@ type Started<DB> = (Task<DB>, Option<Duration>);
 /// What has come of the task of the same name.
 enum Done<DB: Backend> {
     Connect(Answer<DB, (), String>),
-    Renew(Answer<DB, Vec<Renewal>, String>),
+    Renew(Answer<DB, Renewals, String>),
     Release(Answer<DB, Vec<bool>, String>),
 }
 
@@ -186,6 +186,10 @@ impl<DB: Backend> EventLoop<DB> {
             Command::Release(term, done) => self.begin_release(&term, done),
             Command::ReleaseLate(claim, settings) => {
                 self.release_late(claim, settings, Instant::now());
+            }
+            Command::Pause(pauses, sent) => {
+                let running = self.roster.terms().into_iter().filter(|it| it.started <= sent);
+                running.for_each(|term| term.note_pauses(&pauses));
             }
             Command::AwaitIdle(done) => self.await_idle.push(done),
             Command::Held(answer) => _ = answer.send(self.roster.terms()),
@@ -379,11 +383,12 @@ impl<DB: Backend> EventLoop<DB> {
                     self.release_again(release, &error);
                 }
             }
-            (Task::Renew(batch, _), Done::Renew(Ok((conn, renewals)))) => {
+            (Task::Renew(batch, _), Done::Renew(Ok((conn, Renewals(renewals, pauses))))) => {
                 self.succeeded(conn);
                 let took_us = sent.elapsed().as_micros();
                 trace!(leases = batch.len(), took_us, "renewal finished");
                 for (place, term) in batch.iter().enumerate() {
+                    term.note_pauses(&pauses);
                     self.renewed(sent, term, renewals.get(place));
                 }
             }
@@ -412,7 +417,8 @@ impl<DB: Backend> EventLoop<DB> {
 
     fn renewed(&mut self, sent: Instant, term: &Term, renewal: Option<&Renewal>) {
         let loss = match renewal {
-            Some(Renewal::Renewed(remaining)) => {
+            Some(Renewal::Renewed(remaining, pause)) => {
+                term.note_pause(pause.as_deref());
                 if term.deadline().is_some() {
                     telemetry::renewed(&term.info.job, sent.elapsed(), term.remaining());
                 }

@@ -7,14 +7,17 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
 
 use crate::{
     backend::{Backend, Claim, Tables},
     connection::pool::Connections,
     error::{Error, ErrorKind},
     keeper::{held_lease::Term, loss::Loss},
-    model::lease::Settings,
+    model::{lease::Settings, pauses::Pauses},
 };
 
 pub(crate) mod held_lease;
@@ -33,6 +36,7 @@ enum Command {
     Renew(Arc<Term>),
     Release(Arc<Term>, Option<oneshot::Sender<()>>),
     ReleaseLate(Claim, Settings),
+    Pause(Pauses, Instant),
     AwaitIdle(oneshot::Sender<()>),
     Held(oneshot::Sender<Vec<Arc<Term>>>),
     Disconnect(oneshot::Sender<()>),
@@ -69,6 +73,14 @@ impl Keeper {
     /// answer said so.
     pub(crate) fn release_late(&self, claim: Claim, settings: Settings) {
         let _ = self.0.send(Command::ReleaseLate(claim, settings));
+    }
+
+    /// Stops the paused runs, except those that began after the query that found the pauses was
+    /// `sent`: their job has been resumed.
+    pub(crate) fn note_pauses(&self, pauses: &Pauses, sent: Instant) {
+        if !pauses.is_empty() {
+            let _ = self.0.send(Command::Pause(pauses.clone(), sent));
+        }
     }
 
     /// Resolves when no lease is held, and none is being released.

@@ -18,6 +18,8 @@ pub(crate) struct Attempt {
     pub(crate) basis: Basis,
     pub(crate) start: Start,
     pub(crate) changes: Changes,
+    /// The other names that are bound to the job's schedule row.
+    pub(crate) other_names: Vec<Arc<str>>,
     /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
     /// The renewal connection may not write these tables. The lease must still be released.
@@ -42,7 +44,14 @@ pub(crate) enum Basis {
 impl Attempt {
     pub(crate) fn planned(start: Start, changes: Changes, history: Option<Duration>) -> Self {
         let basis = if start.row.version == NEW { Basis::New } else { Basis::Stored };
-        Self { basis, start, changes, history, is_unwritable: false.into() }
+        Self {
+            basis,
+            start,
+            changes,
+            other_names: Vec::new(),
+            history,
+            is_unwritable: false.into(),
+        }
     }
 
     pub(crate) fn unplanned(basis: Basis, row: WorkRow, history: Option<Duration>) -> Self {
@@ -65,6 +74,8 @@ impl Attempt {
 pub(crate) struct RunInfo {
     /// The option `name`, or the function's name.
     pub(crate) job: Arc<str>,
+    /// A pause of one of these also stops the run.
+    pub(crate) other_names: Vec<Arc<str>>,
     pub(crate) work_key: Option<Arc<str>>,
     /// `None` if attempts are not counted.
     pub(crate) attempt: Option<u32>,

@@ -33,6 +33,7 @@ pub(crate) struct Snapshot {
     pub(crate) lease: Option<LeaseState>,
     /// `None` if the job's name is not bound on this lease.
     pub(crate) name: Option<NameRow>,
+    pub(crate) other_names: Vec<Arc<str>>,
     pub(crate) schedule: Option<ScheduleRow>,
     pub(crate) work: Vec<WorkRow>,
     /// Includes the records of the work rows, and of the target's key or the schedule's `last_key`.

@@ -36,7 +36,8 @@ pub(super) fn judge<T, E>(term: &Term, result: Option<Result<T, E>>) -> Result<T
     let result = match result {
         Some(Ok(_)) if term.is_cut_short() && !term.is_completed() && term.unknown().is_none() => {
             let message = format!("the job returned Ok, but {CUT_SHORT}; the next run continues");
-            return Err(RunError::Uncommitted(id.error(ErrorKind::ShuttingDown, message)));
+            let kind = if term.is_paused() { ErrorKind::Paused } else { ErrorKind::ShuttingDown };
+            return Err(RunError::Uncommitted(id.error(kind, message)));
         }
         Some(Ok(value)) if is_done => return Ok(value),
         result => result,
@@ -87,8 +88,8 @@ fn decided<E>(term: &Term, job: E) -> RunError<E> {
     }
 }
 
-/// What to store about a run. A job that stops early for a shutdown must return an error, so its
-/// error costs no attempt while it `is_stopping`.
+/// What to store about a run. A job that stops early for a shutdown or a pause must return an error,
+/// so its error costs no attempt while it `is_stopping`.
 pub(super) fn end_of<T, E: fmt::Display>(
     term: &Term,
     judged: &Judged<T, E>,

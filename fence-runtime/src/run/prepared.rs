@@ -150,8 +150,9 @@ impl Prepared {
         }
     }
 
-    pub(crate) fn attempt(&self, start: Start, changes: Changes) -> Arc<Attempt> {
-        Attempt::planned(start, changes, self.history).into()
+    pub(crate) fn attempt(&self, start: Start, changes: Changes, read: &Snapshot) -> Arc<Attempt> {
+        let other_names = read.other_names.clone();
+        Attempt { other_names, ..Attempt::planned(start, changes, self.history) }.into()
     }
 
     /// An attempt that no plan has made.
@@ -197,8 +198,10 @@ impl Prepared {
                 && (row.kind != WorkKind::Once || row.first_due_at.is_none())
         });
         let rerun = row.filter(|row| row.request_kind == Some(RequestKind::Rerun));
+        let bound_names = attempt.into_iter().flat_map(|it| &it.other_names);
         RunInfo {
             job: self.policy.job.clone(),
+            other_names: bound_names.chain(&self.policy.renamed_from).cloned().collect(),
             work_key,
             attempt: number.map(|number| number.try_into().unwrap_or(u32::MAX)),
             may_need_required: period.is_some() && self.policy.required == Required::Unset,

@@ -131,7 +131,7 @@ pub(super) async fn plan<DB: Backend>(
     }
     tries.pause_of = job.policy.job.clone();
     claim.attempt = Some(match step {
-        Step::Start(start) => job.attempt(*start, changes),
+        Step::Start(start) => job.attempt(*start, changes, &snapshot),
         Step::Confirm => job.unplanned_attempt(Basis::Void),
         // The acquire reports the reason.
         Step::Paused { name, .. } => {

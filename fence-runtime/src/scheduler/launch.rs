@@ -115,7 +115,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             let id = candidate.id.clone();
             match step {
                 Step::Start(start) => {
-                    let attempt = candidate.job.attempt(*start, changes);
+                    let attempt = candidate.job.attempt(*start, changes, &snapshot);
                     self.enqueue(candidate, Some(attempt), snapshot);
                 }
                 Step::Confirm => self.enqueue(candidate, None, snapshot),

@@ -60,10 +60,12 @@ pub(super) async fn poll<DB: Backend>(
     if cursor.is_none() {
         Box::pin(shared.check_work_tables()).await?;
     }
+    let sent = Instant::now();
     let polled = shared.ask(failed, cursor.unwrap_or_default(), |link, cursor| {
         Box::pin(requests::poll(link, cursor))
     });
     let (now, pauses, requests) = polled.await?;
+    shared.keeper.note_pauses(&pauses, sent);
     let mut polled = Polled { now, received: Instant::now(), pauses, requests, changed: None };
     if let Some(since) = retired_since {
         let changed =
@@ -88,10 +90,10 @@ pub(super) async fn carry_out<DB: Backend>(
         return Ok(Tried::Again(None));
     };
     let mut held = None;
-    match (step, snapshot.lease.filter(|lease| can_batch(&shared, &job, lease))) {
+    match (step, snapshot.lease.as_ref().filter(|lease| can_batch(&shared, &job, lease))) {
         // Saves a second read. After an error, the full acquire retries and explains it.
         (Step::Start(start), Some(lease)) if !shared.stopping.has_begun() => {
-            let attempt = job.attempt(*start, changes);
+            let attempt = job.attempt(*start, changes, &snapshot);
             let wanted = [Startable { job: job.clone(), attempt, token: lease.token }];
             held = acquire_batch(&shared, wanted.into()).await.unwrap_or_default().pop().flatten();
         }

@@ -82,7 +82,7 @@ impl Injectors {
         }
     }
 
-    fn of(&self, term: &Term) -> Option<Arc<Injector>> {
+    pub(crate) fn of(&self, term: &Term) -> Option<Arc<Injector>> {
         self.runs().get(&term.id.owner).and_then(Weak::upgrade)
     }
 

@@ -164,7 +164,7 @@ async fn a_swallowed_shutdown_completes_nothing<D: TestDb>(db: D) {
             })
         });
         let error = fence.run(job.work(Work::once("pay").max_attempts(1))).await.unwrap_err();
-        assert!(error.to_string().contains("a shutdown has stopped"), "{error}");
+        assert!(error.to_string().contains("a shutdown or a pause has stopped"), "{error}");
         let given_back = "SELECT attempts FROM fenced_job_work WHERE outcome = 'dropped'";
         assert_eq!(db.int(given_back).await, 0);
     }

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use super::My;
 use crate::backend::{
-    Identity, Leases, Link, List, Renewal, Response, Statement, hex, leases::Acquire, statements,
-    values,
+    Identity, Leases, Link, List, Renewals, Response, Statement, hex,
+    leases::{Acquire, read_pauses, renewals_in},
+    statements, values,
 };
 
 statements! {
@@ -150,12 +151,13 @@ impl Leases for My {
     async fn renew(
         link: &mut Link<'_, My>,
         held: &[(Identity, Duration)],
-    ) -> sqlx::Result<Vec<Renewal>> {
+    ) -> sqlx::Result<Renewals> {
         let leases = Vec::from_iter(held.iter().map(|(id, ttl)| {
             let (name, owner) = (hex(id.name.as_str()), hex(&id.owner.to_string()));
             format!("[\"{name}\",\"{owner}\",{},{}]", id.token, ttl.as_micros())
         }));
         let list = List::of(&[RENEW], &values!(leases: format!("[{}]", leases.join(","))));
-        link.write(list).await?.rows_with("renewed_us").map(Renewal::decode).collect()
+        let list = list.and_text(read_pauses::<My>(link.tables));
+        renewals_in(&link.write(list).await?)
     }
 }

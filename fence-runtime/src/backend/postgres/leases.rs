@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::Pg;
 use crate::backend::{
-    Identity, Leases, Link, List, Renewal, Response, Statement, has_raised, hex,
-    leases::{Acquire, READ_LEASE},
+    Identity, Leases, Link, List, Renewals, Response, Statement, has_raised, hex,
+    leases::{Acquire, READ_LEASE, read_pauses, renewals_in},
     statements, values,
 };
 
@@ -101,7 +101,7 @@ impl Leases for Pg {
     async fn renew(
         link: &mut Link<'_, Pg>,
         held: &[(Identity, Duration)],
-    ) -> sqlx::Result<Vec<Renewal>> {
+    ) -> sqlx::Result<Renewals> {
         let each = |item: fn(&(Identity, Duration)) -> String| {
             held.iter().map(item).collect::<Vec<_>>().join(":")
         };
@@ -111,6 +111,7 @@ impl Leases for Pg {
         );
         // Not prepared, because the best join depends on the size of the batch.
         let list = List::text(RENEW.inline::<Pg>(link.tables, &values));
-        link.write(list).await?.rows_with("renewed_us").map(Renewal::decode).collect()
+        let list = list.and_text(read_pauses::<Pg>(link.tables));
+        renewals_in(&link.write(list).await?)
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{Lite, errors::is_busy};
 use crate::backend::{
-    Identity, LeaseRow, Leases, Link, List, Renewal, Response, Statement,
-    leases::{Acquire, READ_LEASE, lease_in},
+    Identity, LeaseRow, Leases, Link, List, Renewal, Renewals, Response, Statement,
+    leases::{Acquire, READ_LEASE, lease_in, pauses_in, read_pauses},
     statements, values,
 };
 use crate::limits::RENEWAL_LIMIT;
@@ -93,7 +93,7 @@ impl Leases for Lite {
     async fn renew(
         link: &mut Link<'_, Lite>,
         held: &[(Identity, Duration)],
-    ) -> sqlx::Result<Vec<Renewal>> {
+    ) -> sqlx::Result<Renewals> {
         if link.tables.writers.is_taken()
             && let Some(ended) = find_ended(link, held).await?
         {
@@ -101,12 +101,13 @@ impl Leases for Lite {
         }
         // Reports the lock before the renewal thread's own timeout, which is a third of the TTL.
         link.session.patience = held.iter().map(|it| (it.1 / 4).min(RENEWAL_LIMIT / 2)).min();
-        let response = match link.write(each(held, &[RENEW, READ_LEASE])).await {
+        let list = each(held, &[RENEW, READ_LEASE]).and_text(read_pauses::<Lite>(link.tables));
+        let response = match link.write(list).await {
             Err(error) if is_busy(&error) => return find_ended(link, held).await?.ok_or(error),
             response => response?,
         };
         // Nobody else can write between the two statements, so a live row was renewed.
-        let renewed = |row: &LeaseRow| Renewal::Renewed(row.remaining());
+        let renewed = |row: &LeaseRow| Renewal::Renewed(row.remaining(), row.paused.clone());
         renewals(&response, held, |row| (row.remaining_us > 0).then(|| renewed(row)))
     }
 }
@@ -116,10 +117,10 @@ impl Leases for Lite {
 async fn find_ended(
     link: &mut Link<'_, Lite>,
     held: &[(Identity, Duration)],
-) -> sqlx::Result<Option<Vec<Renewal>>> {
+) -> sqlx::Result<Option<Renewals>> {
     let rows = link.read(each(held, &[READ_LEASE])).await?;
     let found = renewals(&rows, held, |row| (row.leased_until_us > 0).then_some(Renewal::Blocked))?;
-    Ok(found.iter().any(|it| matches!(it, Renewal::Unchanged(_))).then_some(found))
+    Ok(found.0.iter().any(|it| matches!(it, Renewal::Unchanged(_))).then_some(found))
 }
 
 fn each(held: &[(Identity, Duration)], statements: &[Statement]) -> List {
@@ -131,10 +132,11 @@ fn renewals(
     response: &Response<Lite>,
     held: &[(Identity, Duration)],
     if_ours: impl Fn(&LeaseRow) -> Option<Renewal>,
-) -> sqlx::Result<Vec<Renewal>> {
-    Result::from_iter(response.of(&[READ_LEASE]).zip(held).map(|(result, (id, _))| {
+) -> sqlx::Result<Renewals> {
+    let each = response.of(&[READ_LEASE]).zip(held).map(|(result, (id, _))| {
         let row = result.rows.first().map(LeaseRow::decode).transpose()?;
         let ours = row.as_ref().filter(|row| row.is_of(id)).and_then(&if_ours);
         Ok(ours.unwrap_or(Renewal::Unchanged(row)))
-    }))
+    });
+    Ok(Renewals(each.collect::<sqlx::Result<_>>()?, pauses_in(response)?))
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use super::{generations, history, transitions};
 use crate::{
     backend::{
-        Asked, Claim, Errors, Identity, LeaseRow, Link, List, Note, Query, Renewal, Response, Sql,
-        Statement, Values, Wanted, has_raised, statements, values,
+        Asked, Claim, Errors, Identity, LeaseRow, Link, List, Note, Query, Renewals, Response, Sql,
+        Statement, Tables, Values, Wanted, has_raised, statements, values,
     },
     model::{
         lease::{LeaseName, Settings},
-        pauses::{AFTER_RULES, RULE, rule_of},
+        pauses::{AFTER_RULES, Pauses, RULE, rule_of},
         run_end::RunEnd,
         work::{Key, WorkQuery, end_of_key},
     },
@@ -36,6 +36,10 @@ statements! {
         SELECT {lease_columns} FROM {leases} l WHERE (fence_token > 0 OR paused IS NOT NULL)
             AND NOT ({lease_key} >= $rules AND {lease_key} < $after_rules)
         ORDER BY lease_name";
+
+    READ_PAUSES = "
+        SELECT {lease_key} AS rule_name, {bytes paused} AS reason FROM {leases} l
+        WHERE {lease_key} >= $rules AND {lease_key} < $after_rules AND paused IS NOT NULL";
 
     pub(crate) CREATE_LEASE = "
         INSERT{ignore} INTO {leases} (lease_name, owner_token, fence_token, leased_until)
@@ -93,7 +97,7 @@ pub trait Leases: Sql + Errors {
     fn acquire(link: &mut Link<'_, Self>, acquire: Acquire) -> impl Query<Response<Self>>;
     /// Renews each lease for its TTL, and returns the results in the same order. A locked row is
     /// skipped, so that it does not delay the others.
-    fn renew(link: &mut Link<'_, Self>, held: &[(Identity, Duration)]) -> impl Query<Vec<Renewal>>;
+    fn renew(link: &mut Link<'_, Self>, held: &[(Identity, Duration)]) -> impl Query<Renewals>;
 }
 
 /// An acquire, without the statements that lock and take the lease.
@@ -211,6 +215,25 @@ pub(crate) async fn release<P: Leases>(
     let response = link.write(list.durable(false)).await?;
     let mut left = response.of(&[FIND_UNRELEASED]);
     Ok(ended.iter().map(|_| left.next().is_none_or(|it| it.rows.is_empty())).collect())
+}
+
+/// Follows a renewal in its message, so that runs learn of a pause without a round trip. It is not
+/// prepared: a plan from an empty table would read every lease.
+pub(crate) fn read_pauses<P: Sql>(tables: &Tables) -> String {
+    READ_PAUSES.inline::<P>(tables, &values!(rules: RULE, after_rules: AFTER_RULES))
+}
+
+/// The result of [`read_pauses`].
+pub(crate) fn pauses_in<P: Sql>(response: &Response<P>) -> sqlx::Result<Pauses> {
+    let rows = response.rows_with("rule_name");
+    rows.map(|row| Ok((row.text("rule_name")?, row.text("reason")?))).collect()
+}
+
+/// For a response that has `renewed_us` and the lease's columns for each lease.
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(crate) fn renewals_in<P: Sql>(response: &Response<P>) -> sqlx::Result<Renewals> {
+    let renewals = response.rows_with("renewed_us").map(crate::backend::Renewal::decode);
+    Ok(Renewals(renewals.collect::<sqlx::Result<_>>()?, pauses_in(response)?))
 }
 
 /// Waits until everything that this connection can see has reached the synchronous standbys. A

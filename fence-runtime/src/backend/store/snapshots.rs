@@ -1,5 +1,7 @@
 //! Reads what a plan needs to know about a job.
 
+use std::sync::Arc;
+
 use super::done::{self, READ_COMPLETIONS};
 use crate::{
     backend::{Columns, Link, List, Response, Row, Sql, Statement, Values, statements, values},
@@ -10,8 +12,8 @@ use crate::{
     },
 };
 
-/// `{snapshot_columns}`: of a lease `l`, a name `n`, a schedule `s`, a work row `w`, the completion
-/// record `wd` of that row, and another one `d`.
+/// `{snapshot_columns}`: of a lease `l`, a name `n`, another name `m` of that job, a schedule `s`, a
+/// work row `w`, the completion record `wd` of that row, and another one `d`.
 pub(super) const COLUMNS: &str = "
     {now} AS now_us, l.fence_token, l.owner_token AS lease_owner,
     {micros l.leased_until} AS until_us, length(l.paused) AS is_paused,
@@ -19,7 +21,7 @@ pub(super) const COLUMNS: &str = "
     CASE WHEN n.is_shared = 1 THEN (
         SELECT MIN(o.job) FROM {names} o JOIN {leases} r ON r.lease_name = {rule_of o.job}
         WHERE o.lease_name = $lease AND o.schedule_id = n.schedule_id AND r.paused IS NOT NULL)
-    END AS paused_name,
+    END AS paused_name, m.job AS other_name,
     d.work_key AS done_key, d.fence_token AS done_token, {micros d.done_at} AS done_us,
     wd.fence_token AS row_done_token, {micros wd.done_at} AS row_done_us, {n.*}, {s.*}, {w.*}";
 
@@ -30,6 +32,8 @@ statements! {
         SELECT {snapshot_columns} FROM (SELECT 1 AS one) one
         LEFT JOIN {leases} l ON l.lease_name = $lease
         LEFT JOIN {names} n ON n.lease_name = $lease AND n.job = $job
+        LEFT JOIN {names} m ON n.is_shared = 1 AND m.lease_name = $lease
+            AND m.schedule_id = n.schedule_id AND m.job <> $job
         LEFT JOIN {schedules} s ON s.lease_name = $lease AND s.schedule_id = n.schedule_id
         LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = s.last_key
         LEFT JOIN {work} w ON w.lease_name = $lease
@@ -43,6 +47,8 @@ statements! {
         SELECT {snapshot_columns} FROM (SELECT 1 AS one) one
         LEFT JOIN {leases} l ON l.lease_name = $lease
         LEFT JOIN {names} n ON n.lease_name = $lease AND n.job = $job
+        LEFT JOIN {names} m ON n.is_shared = 1 AND m.lease_name = $lease
+            AND m.schedule_id = n.schedule_id AND m.job <> $job
         LEFT JOIN {schedules} s ON s.lease_name = $lease AND s.schedule_id = n.schedule_id
         LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = $key
         LEFT JOIN {work} w ON w.lease_name = $lease AND w.work_key = $key
@@ -119,8 +125,14 @@ fn decode<P: Sql>(target: &Target, rows: &[Row<P>]) -> sqlx::Result<Snapshot> {
     if row.opt_int("done_token")?.is_some() {
         snapshot.completions.push(done::decode(row)?);
     }
+    // The query returns each work row once for each other name.
+    let first_name = row.opt_text("other_name")?;
     for row in rows {
-        let Some(work) = WorkRow::find(row)? else { continue };
+        let name = row.opt_text("other_name")?;
+        let is_repeat = name != first_name;
+        let name = name.map(Arc::from).filter(|it| !snapshot.other_names.contains(it));
+        snapshot.other_names.extend(name);
+        let Some(work) = WorkRow::find(row)?.filter(|_| !is_repeat) else { continue };
         if let Some(token) = row.opt_int("row_done_token")? {
             let (key, done_at) = (work.completion_key.clone(), row.int("row_done_us")?);
             snapshot.completions.push(Completion { key, token, done_at });

@@ -17,11 +17,13 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use super::{
     history::{self, LOG_CANCEL, LOG_RELEASE, LOG_START, LOG_SUCCESS},
+    leases::{pauses_in, read_pauses},
     schedules::{self, BACK_ON_TRACK},
 };
 use crate::{
     backend::{
-        Claim, Columns, Identity, Link, List, Note, Sql, Statement, Values, statements, values,
+        Claim, Columns, Identity, LeaseRow, Link, List, Note, Sql, Statement, Values, statements,
+        values,
     },
     model::run_end::{RunEnd, Verdict, outcome::SUCCEEDED},
     plan::{
@@ -197,6 +199,16 @@ statements! {
             AND owner_token = (SELECT l.owner_token FROM {leases} l WHERE l.lease_name = $lease
                 AND l.fence_token = $token AND l.outcome = 'superseded')";
 
+    /// The same for a run that an operator has revoked after pausing its lease or its job. The run
+    /// would have stopped by itself, so it has not failed.
+    INTERRUPT_PAUSED = "
+        UPDATE {work} SET version = $new_version, updated_at = {now}, state = 'waiting',
+            outcome = 'revoked', attempts = attempts - 1, backoff = NULL,
+            retry_at = CASE WHEN retry_at IS NOT NULL THEN {now} END
+        WHERE lease_name = $lease AND state = 'running' AND owner_token = $owner
+            AND ($is_lease_paused = 1 OR job = $job OR schedule_id IN (
+                SELECT n.schedule_id FROM {names} n WHERE n.lease_name = $lease AND n.job = $job))";
+
     /// Drops the job's latest `once` work, because a newer generation has another key. Its steps
     /// stay, in case it runs again. The items of a scheduler do not replace each other.
     DROP_REPLACED = "
@@ -357,6 +369,25 @@ pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
         (Some(Verdict::Failed | Verdict::Lost), _) => List::of(&[FAIL], &values),
     };
     list.and_if(attempt.history.is_some(), &[LOG_RELEASE], &values)
+}
+
+/// Follows the first step of a revocation, which has expired this live lease.
+pub(crate) async fn interrupt_if_paused<P: Sql>(
+    link: &mut Link<'_, P>,
+    lease: &LeaseRow,
+) -> sqlx::Result<()> {
+    let pauses = link.read(List::text(read_pauses::<P>(link.tables))).await?;
+    let pauses = pauses_in(&pauses)?;
+    let is_lease_paused = lease.paused.is_some() || pauses.of_all().is_some();
+    let jobs = pauses.iter().map(|(job, _)| job.as_str()).chain(is_lease_paused.then_some(""));
+    let list = List::from_iter(jobs.map(|job| {
+        let values = values!(
+            lease: lease.name, owner: lease.owner, job: job, is_lease_paused: is_lease_paused,
+            new_version: new_version(),
+        );
+        List::of(&[INTERRUPT_PAUSED], &values)
+    }));
+    if list.items.is_empty() { Ok(()) } else { link.write(list).await.map(drop) }
 }
 
 /// Follows a newer generation, once the run with `token` has lost the lease or released it. The

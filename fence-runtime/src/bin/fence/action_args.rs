@@ -22,7 +22,7 @@ pub(crate) enum JobAction {
         #[arg(requires = "work_key")]
         grace: Duration,
     },
-    /// Stop all replicas from starting a job, a lease's jobs, or any; running ones continue
+    /// Stop a job, a lease's jobs, or all; running ones stop at their next step
     Pause {
         #[command(flatten)]
         target: PauseArgs,

@@ -14,12 +14,13 @@ use crate::{
 
 pub(crate) async fn pause(admin: &AnyAdmin, args: &PauseArgs, force: bool) -> Result<Report> {
     let PauseArgs { lease, job, reason, .. } = args;
-    let runs = "Runs in progress continue; `fence revoke` ends one.";
+    let runs = "Runs in progress are told to stop; `fence revoke` ends one at once.";
     let line = match (lease, job) {
         (Some(lease), _) => {
             let (name, before) = &checked_lease(admin, lease).await?;
             call!(admin, pause(name, reason))?;
-            let run = |it| format!(" The run on {it} continues; `fence revoke` ends it.");
+            let run =
+                |it| format!(" The run on {it} is told to stop; `fence revoke` ends it at once.");
             let run = before.as_ref().and_then(holder).map(run);
             format!("Paused {lease}.{}", run.unwrap_or_default())
         }

@@ -121,7 +121,7 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
         Action::Pause if of_many => (
             if of_job { "Pause this job?" } else { "Pause every job?" },
             "No replica starts a run on any lease, including future ones, until this is resumed. \
-             Runs in progress continue.",
+             Runs in progress are told to stop, at no cost in attempts.",
         ),
         Action::Resume if of_many => (
             if of_job { "Resume this job?" } else { "Resume every job?" },
@@ -144,7 +144,7 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
         ),
         Action::Pause => (
             "Pause this lease?",
-            "No replica starts its jobs until it is resumed. A run in progress continues.",
+            "No replica starts its jobs until it is resumed. A run in progress is told to stop.",
         ),
         Action::Resume => ("Resume this lease?", "Replicas start its due jobs again."),
         Action::Trigger => (

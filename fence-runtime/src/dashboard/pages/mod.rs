@@ -125,7 +125,7 @@ fn notice(notice: Notice) -> (&'static str, &'static str) {
         ),
         Notice::Retired => ("good", "The job was retired, or its given-up work was dismissed."),
         Notice::NotRetired => ("good", "Nothing changed: the job is retired, or has a later name."),
-        Notice::JobPaused => ("held", "The pause has begun. Runs in progress continue."),
+        Notice::JobPaused => ("held", "The pause has begun. Runs in progress are told to stop."),
         Notice::JobResumed => ("good", "The pause has ended. Other pauses stay."),
         Notice::Retried => ("busy", "The retries were requested."),
         Notice::NotRetried => ("warn", "No scheduler can run some of the retries now."),

@@ -1,14 +1,12 @@
 //! One term of a lease in this process: until when the lease may be relied on, whether it is lost,
 //! and how the transactions of its job ended.
 
+mod stopping;
 mod tracked_tx;
 
 use std::{
     borrow::Cow,
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -35,7 +33,7 @@ use crate::{
 const TARGET: &str = "fence_runtime::term";
 
 /// See [`Term::cut_short`].
-pub(crate) const CUT_SHORT: &str = "a shutdown has stopped one of the job's steps";
+pub(crate) const CUT_SHORT: &str = "a shutdown or a pause has stopped one of the job's steps";
 
 /// How a transaction with something to commit ended, as its run is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +77,9 @@ pub(crate) struct Term {
     /// A step or batch of this run has committed.
     pub(crate) has_progressed: AtomicBool,
     decision: Mutex<Option<Decision>>,
-    started: Instant,
+    /// Why an operator has paused the job. A resume does not undo it for this run.
+    pause: watch::Sender<Option<String>>,
+    pub(super) started: Instant,
     clock: Mutex<Clock>,
     last_poll: Mutex<Instant>,
     loss: watch::Sender<Option<Loss>>,
@@ -155,6 +155,7 @@ impl Term {
             is_cut_short: false.into(),
             has_progressed: false.into(),
             decision: Mutex::default(),
+            pause: watch::Sender::new(None),
             started: sent,
             clock: Mutex::new(clock),
             last_poll: Mutex::new(Instant::now()),
@@ -183,31 +184,6 @@ impl Term {
     /// Notes how the run ended, or would if it ended now.
     pub(crate) fn set_outcome(&self, outcome: RunEnd) {
         *lock(&self.outcome) = Some(outcome);
-    }
-
-    /// Keeps the run from completing its work, whatever the job makes of a step that was not run.
-    #[cfg(feature = "steps")]
-    pub(crate) fn cut_short(&self) {
-        self.is_cut_short.store(true, SeqCst);
-    }
-
-    pub(crate) fn is_cut_short(&self) -> bool {
-        self.is_cut_short.load(SeqCst)
-    }
-
-    /// The latest decision counts, except that of two postponements the longer one does.
-    pub(crate) fn decide(&self, decision: Option<Decision>) {
-        let mut known = lock(&self.decision);
-        *known = match (*known, decision) {
-            (Some(Decision::Postpone(a)), Some(Decision::Postpone(b))) => {
-                Some(Decision::Postpone(a.max(b)))
-            }
-            _ => decision,
-        };
-    }
-
-    pub(crate) fn decision(&self) -> Option<Decision> {
-        *lock(&self.decision)
     }
 
     /// How the run ended, if its job was started.
