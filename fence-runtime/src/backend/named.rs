@@ -145,6 +145,10 @@ impl List {
         self
     }
 
+    pub(super) fn has(&self, any_of: &[Statement]) -> bool {
+        self.items.iter().any(|item| matches!(item, Item::Named(it, _) if any_of.contains(it)))
+    }
+
     pub(super) fn durable(self, is_durable: bool) -> Self {
         Self { is_durable: Some(is_durable), ..self }
     }

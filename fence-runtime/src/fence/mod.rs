@@ -1,7 +1,8 @@
 //! A fence, which runs jobs over one database.
 
-use std::{fmt, future::Future, sync::Arc};
+use std::{fmt, future::Future, panic::resume_unwind, sync::Arc};
 
+use futures_util::FutureExt;
 use sqlx::Pool;
 
 use crate::{
@@ -9,6 +10,7 @@ use crate::{
     job::FencedJob,
     run::{self, error::RunError, prepared::Caller},
     state::shared::Shared,
+    telemetry::reporting::Reporting,
 };
 
 pub(crate) mod builder;
@@ -18,7 +20,6 @@ mod protect;
 mod prune;
 mod repeat;
 pub(crate) mod resolve;
-pub(crate) mod run_log;
 pub(crate) mod shutdown;
 pub(crate) mod start;
 pub(crate) mod startup;
@@ -48,7 +49,8 @@ impl<DB: Backend> Fence<DB> {
         &self,
         job: J,
     ) -> impl Future<Output = Result<J::Output, RunError<J::Error>>> + Send + use<DB, J> {
-        run::run(self.shared.clone(), job, Caller::Run, None)
+        let run = run::run(self.shared.clone(), job, (Caller::Run, Reporting::default()), None);
+        run.map(|ended| ended.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
     /// Waits until all runs, including waiting ones, have ended and their leases are released.

@@ -5,16 +5,14 @@ use std::{future::Future, panic::AssertUnwindSafe, time::Duration};
 use futures_util::FutureExt;
 use tokio::time::timeout;
 
-use super::{
-    Fence,
-    run_log::{Known, log},
-};
+use super::Fence;
 use crate::{
     backend::Backend,
     job::FencedJob,
     limits::jittered,
     model::lease::Lease,
-    run::{error::RunError, prepared::Caller, run},
+    run::{error::RunError, log, prepared::Caller, run},
+    telemetry::reporting::Reporting,
 };
 
 /// How long a job that is repeated rests at least after a run that did not succeed, so that it
@@ -32,12 +30,8 @@ impl<DB: Backend> Fence<DB> {
     /// A job with `backoff` or `max_attempts` is skipped until its next retry. For jobs with `cron`
     /// or `every`, prefer the [`scheduler`](Self::scheduler), which does not poll each job.
     ///
-    /// Errors and panics do not end the loop. Each run is logged through [`tracing`]:
-    ///
-    /// * `ERROR`: the job could not start, failed or panicked, or its outcome is unknown;
-    /// * `WARN`: the lease was lost, or the job was cancelled or failed during shutdown;
-    /// * `INFO`: success, and the first skip of a paused lease;
-    /// * `DEBUG`: skipped, because the lease is held or the work is done.
+    /// Errors and panics do not end the loop. Each run is
+    /// [logged](crate::manual::monitoring#logs).
     ///
     /// A job that borrows needs `async move` around the call, and no `move` before the closure:
     ///
@@ -72,24 +66,25 @@ impl<DB: Backend> Fence<DB> {
     {
         let shared = self.shared.clone();
         async move {
-            let mut was_paused = false;
+            let (caller, mut was_paused) = ((Caller::Repeat, Reporting::detached(true)), false);
             let mut _pinned = None;
             while !shared.stopping.has_begun() {
-                let (mut name, mut lease, mut has_keys) = ("", None, false);
+                let (mut name, mut lease, mut has_keys) = ("".into(), None, false);
                 let ended = async {
                     let job = job();
-                    (name, has_keys) = (job.name(), job.work().has_keys());
+                    let work = job.work();
+                    (name, has_keys) = (work.job_name(job.name()), work.has_keys());
                     lease = job.lease().lease_name().ok();
                     _pinned = lease.as_ref().map(|lease| shared.seen.pin(lease));
-                    run(shared.clone(), job, Caller::Repeat, None).await.map(drop)
+                    run(shared.clone(), job, caller.clone(), None).await.map(|it| it.map(drop))
                 };
                 // After a panic the closure is called again: what it shares with its jobs must
                 // stand that.
                 let ended = AssertUnwindSafe(ended).catch_unwind().await;
                 let pause = match ended {
-                    Ok(Ok(())) => pause,
+                    Ok(Ok(Ok(()))) => pause,
                     // Otherwise the work's row has the delay, and the job's other work goes on.
-                    Ok(Err(RunError::Postponed { delay, .. }))
+                    Ok(Ok(Err(RunError::Postponed { delay, .. })))
                         if !has_keys || !shared.has_work_tables() =>
                     {
                         // Jitter takes off up to a tenth.
@@ -97,13 +92,8 @@ impl<DB: Backend> Fence<DB> {
                     }
                     _ => pause.max(LEAST_PAUSE_AFTER_FAILURE),
                 };
-                let is_paused = matches!(ended, Ok(Err(RunError::Paused(_))));
-                let known = Known {
-                    is_stopping: shared.stopping.has_begun(),
-                    is_still_paused: is_paused && was_paused,
-                };
-                was_paused = is_paused;
-                log(name, lease.as_ref(), &ended, known);
+                log::not_started(&name, lease.as_ref(), &ended, was_paused);
+                was_paused = matches!(ended, Ok(Ok(Err(RunError::Paused(_)))));
                 drop(ended);
                 let _ = timeout(jittered(pause), shared.stopping.begun()).await;
             }

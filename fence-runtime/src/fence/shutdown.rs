@@ -2,7 +2,7 @@
 
 use std::{fmt, pin::pin, time::Duration};
 
-use futures_util::future::{Either, join, select};
+use futures_util::future::{Either, join_all, join3, select};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -10,6 +10,7 @@ use crate::{
     backend::Backend,
     fence::Fence,
     keeper::held_lease::Term,
+    limits::DISCONNECT_LIMIT,
     model::lease::{FenceToken, LeaseName},
 };
 
@@ -89,7 +90,9 @@ impl<DB: Backend> Fence<DB> {
         let unfinished = unfinished.chain(running.iter().map(|term| Unfinished::new(term, true)));
         let unfinished = unfinished.collect();
 
-        join(shared.connections.close_idle(), shared.keeper.disconnect()).await;
+        let hooks = shared.hooks();
+        let hooks = timeout(DISCONNECT_LIMIT, join_all(hooks.iter().map(|hook| hook.idle())));
+        let _ = join3(shared.connections.close_idle(), shared.keeper.disconnect(), hooks).await;
         unfinished
     }
 }

@@ -13,15 +13,15 @@ use tokio::{
     sync::oneshot,
     task::{JoinError, JoinHandle},
 };
-use tracing::Instrument;
 
-use super::{Fence, run_log};
+use super::Fence;
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
     job::FencedJob,
     model::lease::{FenceToken, Lease, LeaseName},
-    run::{error::RunError, prepared::Caller, run},
+    run::{error::RunError, log, prepared::Caller, run},
+    telemetry::reporting::Reporting,
 };
 
 impl<DB: Backend> Fence<DB> {
@@ -29,7 +29,7 @@ impl<DB: Backend> Fence<DB> {
     /// request handler, where a client's timeout would cancel [`run`](Self::run).
     ///
     /// The run continues when the handle is dropped, and obeys [`shutdown`](Self::shutdown). Its
-    /// result is logged as under [`repeat`](Self::repeat). The job must own its arguments; see
+    /// result is [logged](crate::manual::monitoring#logs). The job must own its arguments; see
     /// [the manual](crate::manual::service) for an example.
     ///
     /// # Errors
@@ -45,17 +45,16 @@ impl<DB: Backend> Fence<DB> {
         J: FencedJob<Db = DB> + 'static,
     {
         let (shared, name, lease) =
-            (self.shared.clone(), job.name(), job.lease().lease_name().ok());
+            (self.shared.clone(), job.work().job_name(job.name()), job.lease().lease_name().ok());
         let (acquired, started) = oneshot::channel();
+        let caller = (Caller::Run, Reporting::detached(false));
         let task = async move {
-            let run = run(shared.clone(), job, Caller::Run, Some(acquired));
+            let run = run(shared, job, caller, Some(acquired));
             let ended = AssertUnwindSafe(run).catch_unwind().await;
-            let known =
-                run_log::Known { is_stopping: shared.stopping.has_begun(), is_still_paused: false };
-            run_log::log(name, lease.as_ref(), &ended, known);
-            ended.unwrap_or_else(|panic| resume_unwind(panic))
+            log::not_started(&name, lease.as_ref(), &ended, false);
+            ended.flatten().unwrap_or_else(|panic| resume_unwind(panic))
         };
-        let task = tokio::spawn(task.in_current_span());
+        let task = tokio::spawn(task);
         match started.await {
             Ok((lease, fence_token)) => Ok(RunHandle { lease, fence_token, task }),
             Err(_) => match joined(task.await) {

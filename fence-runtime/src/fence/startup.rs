@@ -74,6 +74,7 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
             (is_imported == Some(true)).then(|| (true, Instant::now())),
         ),
         importing: Default::default(),
+        hooks: Default::default(),
     };
     if is_imported == Some(false)
         && builder.migrate.is_some()

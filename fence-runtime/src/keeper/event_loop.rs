@@ -18,17 +18,20 @@ use tracing::{debug, trace, warn};
 use super::{
     Command,
     backoff::Backoff,
+    release::Release,
     roster::{Roster, count_failure},
 };
 use crate::{
     backend::{
         Backend, Claim, Driver, Identity, Leases, Link, Purpose, Renewal, Renewals, SessionOf,
-        Tables, leases, optional,
+        Tables,
+        leases::{self, Released},
+        optional,
     },
     connection::{connector::close, pool::Connections, timeout::unpanicked},
     keeper::{held_lease::Term, loss::Loss},
     limits::{LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
-    model::lease::{FenceToken, OwnerToken, Settings},
+    model::lease::{OwnerToken, Settings},
     model::run_end::{RunEnd, outcome::SUPERSEDED},
     telemetry,
 };
@@ -55,21 +58,6 @@ struct EventLoop<DB: Backend> {
     await_idle: Vec<oneshot::Sender<()>>,
 }
 
-/// A lease that is to be released.
-struct Release {
-    claim: Claim,
-    /// `None`: whether the lease was acquired is unknown, and the acquire may still arrive.
-    token: Option<FenceToken>,
-    /// How the run ended, if there was one.
-    outcome: Option<RunEnd>,
-    /// How often the release was confirmed so far.
-    times: u32,
-    /// How long one try may take.
-    limit: Duration,
-    until: Instant,
-    done: Option<oneshot::Sender<()>>,
-}
-
 type Conn<DB> = (<DB as sqlx::Database>::Connection, SessionOf<DB>);
 /// The answer, and the connection that it came by.
 type Answer<DB, T, E> = Result<(Conn<DB>, T), E>;
@@ -85,7 +73,7 @@ struct Running<DB: Backend> {
 enum Task<DB: Backend> {
     Connect(Question<DB, ()>),
     Renew(Vec<Arc<Term>>, Question<DB, Renewals>),
-    Release(Vec<Release>, Question<DB, Vec<bool>>),
+    Release(Vec<Release>, Question<DB, Vec<Released>>),
 }
 
 /// A task, and how long it may take for the most demanding lease in it.
@@ -95,7 +83,7 @@ type Started<DB> = (Task<DB>, Option<Duration>);
 enum Done<DB: Backend> {
     Connect(Answer<DB, (), String>),
     Renew(Answer<DB, Renewals, String>),
-    Release(Answer<DB, Vec<bool>, String>),
+    Release(Answer<DB, Vec<Released>, String>),
 }
 
 pub(super) async fn run<DB: Backend>(
@@ -223,7 +211,9 @@ impl<DB: Backend> EventLoop<DB> {
         }
         let (token, limit) = (Some(token), term.settings.renewal_limit());
         let outcome = term.outcome();
-        let mut release = Release { claim, token, outcome, times: 0, limit, until: now, done };
+        let given_up = term.given_up.get().map(|event| (term.reporting.clone(), event.clone()));
+        let mut release =
+            Release { claim, token, outcome, given_up, times: 0, limit, until: now, done };
         match removed {
             // The job's last transaction has released it.
             _ if term.is_completed() => return release.answer(),
@@ -250,8 +240,16 @@ impl<DB: Backend> EventLoop<DB> {
     fn release_late(&mut self, claim: Claim, settings: Settings, first: Instant) {
         let (owner, limit) = (claim.owner, settings.renewal_limit());
         let until = first + RELEASE_LIMIT.min(settings.ttl);
-        let release =
-            Release { claim, token: None, outcome: None, times: 0, limit, until, done: None };
+        let release = Release {
+            claim,
+            token: None,
+            outcome: None,
+            given_up: None,
+            times: 0,
+            limit,
+            until,
+            done: None,
+        };
         self.releases.insert((first, owner), release);
     }
 
@@ -401,7 +399,8 @@ impl<DB: Backend> EventLoop<DB> {
                 self.succeeded(conn);
                 for (place, release) in batch.into_iter().enumerate() {
                     match released.get(place) {
-                        Some(true) => self.released(release),
+                        Some(Released::Yes) => self.released(release),
+                        Some(Released::AndGivenUp) => self.released(release.reported()),
                         _ => self.release_again(release, LOCKED),
                     }
                 }
@@ -471,17 +470,5 @@ impl<DB: Backend> EventLoop<DB> {
 
     fn failed(&mut self, error: &str) {
         self.backoff.failed(error, self.roster.at_stake());
-    }
-}
-
-impl Release {
-    fn token(&self) -> Option<i64> {
-        self.token.map(FenceToken::get)
-    }
-
-    fn answer(&mut self) {
-        if let Some(done) = self.done.take() {
-            let _ = done.send(());
-        }
     }
 }

@@ -25,6 +25,7 @@ pub(crate) mod loss;
 
 mod backoff;
 mod event_loop;
+mod release;
 mod roster;
 
 /// A handle on the keeper's thread. The thread ends when the last handle is gone and nothing is

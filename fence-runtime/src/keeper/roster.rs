@@ -204,7 +204,7 @@ impl Entry {
         if silence > term.settings.ttl.max(LEAST_SILENCE) && self.reported_silence != Some(since) {
             self.reported_silence = Some(since);
             warn!(
-                lease = %term.id.name, token = %term.id.token, job = term.job, ?silence,
+                lease = %term.id.name, token = %term.id.token, job = &*term.info.job, ?silence,
                 "the run has not been polled for long: is its thread blocked, or its future not \
                  awaited?"
             );

@@ -71,6 +71,7 @@ pub(crate) async fn acquire_batch<DB: Backend>(
                 };
                 let mut term = Term::new(id, job.settings, job.path, sent, job.settings.ttl);
                 term.info = job.info(Some(attempt), Some(attempt.row().attempts), None);
+                term.reporting = job.reporting.clone();
                 shared.seen.note_token(&job.name, token.get());
                 // Dropping it releases the lease of an outdated plan.
                 let holding = Holding::new(term, shared.keeper.clone());

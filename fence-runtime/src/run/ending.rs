@@ -129,12 +129,16 @@ pub(crate) fn message_of(panic: &Panic) -> &str {
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a message")
 }
 
-pub(crate) const PANICS_WHEN_SHOWN: &str = "its error panics when it is formatted";
+const PANICS_WHEN_SHOWN: &str = "its error panics when it is formatted";
 
-/// As much as the column has room for. The text of a job's error is the user's code: it may be
-/// endless, or panic.
+/// As much as the column has room for.
 fn cause(reason: impl fmt::Display) -> String {
-    let line = || text::error_line(reason, LONGEST_NOTE - "panicked: ".len());
+    error_text(reason, LONGEST_NOTE - "panicked: ".len())
+}
+
+/// The text of a job's error is the user's code: it may be endless, have a password, or panic.
+pub(super) fn error_text(error: impl fmt::Display, most: usize) -> String {
+    let line = || text::error_line(error, most);
     catch_unwind(AssertUnwindSafe(line)).unwrap_or_else(|_| PANICS_WHEN_SHOWN.into())
 }
 

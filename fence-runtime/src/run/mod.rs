@@ -1,11 +1,6 @@
 //! One run of a job: acquire, drive, judge, release.
 
-use std::{
-    future::pending,
-    panic::AssertUnwindSafe,
-    pin::pin,
-    sync::{Arc, atomic::Ordering::SeqCst},
-};
+use std::{future::pending, panic::AssertUnwindSafe, pin::pin, sync::Arc};
 
 use futures_util::{
     FutureExt,
@@ -18,7 +13,7 @@ use tokio::{
 };
 use tracing::Instrument;
 
-pub(crate) use self::ending::{Judged, PANICS_WHEN_SHOWN, Panic, message_of};
+pub(crate) use self::ending::{Judged, Panic, message_of};
 use crate::{
     backend::{Backend, Claim, receipts, transitions::start_late},
     job::{FencedJob, Start, context::FenceCtx},
@@ -32,10 +27,7 @@ use crate::{
         lease::{FenceToken, LeaseName, OnLost},
         run_end::{RunEnd, Verdict, outcome},
     },
-    plan::{
-        attempt::RunInfo,
-        changes::{REFUSED, Skip, exhausted},
-    },
+    plan::attempt::RunInfo,
     prune,
     run::{
         acquire::acquire,
@@ -45,7 +37,7 @@ use crate::{
         prepared::{Caller, Prepared},
     },
     state::shared::Shared,
-    telemetry,
+    telemetry::{self, reporting::Reporting},
 };
 
 pub(crate) mod acquire;
@@ -54,22 +46,28 @@ pub(crate) mod completion;
 mod ending;
 pub(crate) mod error;
 pub(crate) mod generation;
+pub(crate) mod log;
 pub(crate) mod prepared;
 pub(crate) mod tracking;
 mod try_acquire;
 pub(crate) mod waiting;
 
+/// The outer error is a panic of the job's body, which has been logged.
 pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
     shared: Arc<Shared<DB>>,
     job: J,
-    caller: Caller,
+    (caller, reporting): (Caller, Reporting),
     acquired: Option<oneshot::Sender<(LeaseName, FenceToken)>>,
-) -> Result<J::Output, RunError<J::Error>> {
+) -> Judged<J::Output, J::Error> {
     let _counted = CountedRun::new(shared.clone());
     let lease = job.lease();
-    let prepared = Prepared::new(&shared, &job, &lease, caller)
-        .inspect_err(|_| telemetry::start_failed(&job.work().job_name(job.name())))
-        .map_err(RunError::Fence)?;
+    let prepared = match Prepared::new(&shared, &job, &lease, caller) {
+        Ok(prepared) => prepared.reported(reporting),
+        Err(error) => {
+            telemetry::start_failed(&job.work().job_name(job.name()));
+            return Ok(Err(RunError::Fence(error)));
+        }
+    };
     telemetry::register(&prepared.policy.job);
     let holding = match Box::pin(acquire(&shared, &prepared)).await {
         Ok(holding) => holding,
@@ -79,7 +77,7 @@ pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
             } else if let RunError::Fence(_) = error {
                 telemetry::start_failed(&prepared.policy.job);
             }
-            return Err(error.of_job());
+            return Ok(Err(error.of_job()));
         }
     };
     let token = holding.term().id.token;
@@ -89,7 +87,7 @@ pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
     }
     let ended = execute(&shared, job, lease, holding).await;
     prune_records(&shared, &prepared, true).await;
-    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    ended
 }
 
 /// Runs a job whose lease is acquired. The lease is released when this ends, even if a transaction
@@ -106,10 +104,16 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     term.set_outcome(RunEnd::interrupted(outcome::DROPPED));
     prune::background::count_run(shared, &term.id);
     let RunInfo { job: name, work_key, attempt, .. } = &term.info;
-    let span =
-        telemetry::run_span(name, &term.id.name, term.id.token, work_key.as_deref(), *attempt);
+    let span = telemetry::run_span(
+        name,
+        &term.id.name,
+        term.id.token,
+        work_key.as_deref(),
+        *attempt,
+        &term.reporting,
+    );
     let report = RunReport { term: &term, started: Instant::now(), is_finished: false };
-    let driven = drive(shared, &ctx, job).instrument(span).await;
+    let driven = drive(shared, &ctx, job).instrument(span.clone()).await;
     // The outcome of a commit whose future was dropped half-way is part of the run's.
     if timeout(SETTLE_LIMIT, term.settled()).await.is_err() {
         term.set_last(Ended::unknown(
@@ -133,7 +137,7 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     if matches!(end.verdict, Verdict::GivenUp | Verdict::Postponed(_)) {
         store_late_attempt(shared, &term).await;
     }
-    report_given_up(&term, end.verdict);
+    span.in_scope(|| log::end(&term, &judged, &end));
     term.set_outcome(end);
     report.finish();
     release(shared, holding).await;
@@ -158,23 +162,6 @@ async fn store_late_attempt<DB: Backend>(shared: &Shared<DB>, term: &Term) {
             lease = %id.name, job = &*term.info.job, %error,
             "the job has given up or postponed its work, but other runs may not learn of that"
         );
-    }
-}
-
-/// The release of a failed run gives its work up if no attempt is left.
-fn report_given_up(term @ Term { id, info, .. }: &Term, verdict: Verdict) {
-    let Some(attempt) = id.claim().attempt else { return };
-    let row = attempt.row();
-    let is_last =
-        attempt.is_last() && (row.max_attempts == Some(1) || !term.has_progressed.load(SeqCst));
-    let why = match verdict {
-        Verdict::GivenUp => REFUSED.to_owned(),
-        Verdict::Failed if is_last && term.loss().is_none() => exhausted(row),
-        _ => return,
-    };
-    tracking::log_skips(&id.name, &info.job, &[Skip::of(row, &why)]);
-    if row.required || id.has_steps() {
-        tracking::warn_of_unfinished(&id.name, &info.job, &row.work_key, 1);
     }
 }
 
@@ -219,7 +206,7 @@ impl Drop for RunReport<'_> {
         telemetry::run_ended(&term.info.job, outcome, self.started.elapsed());
         if !self.is_finished {
             tracing::warn!(
-                lease = %term.id.name, token = %term.id.token, job = term.job,
+                lease = %term.id.name, token = %term.id.token, job = &*term.info.job,
                 "the run was dropped, which cancels its job. Use `Fence::start` for a run that \
                  must outlive its caller"
             );

@@ -26,6 +26,7 @@ use crate::{
         unit::{plan_request, plan_unit},
     },
     state::{name_cache::Pinned, shared::Shared},
+    telemetry::reporting::Reporting,
 };
 
 #[derive(Clone)]
@@ -37,6 +38,7 @@ pub(crate) struct Prepared {
     pub(crate) work: Option<WorkQuery>,
     pub(crate) policy: Policy,
     pub(crate) caller: Caller,
+    pub(crate) reporting: Reporting,
     /// The request that this run carries out.
     pub(crate) request: Option<Request>,
     /// The name under which a scheduler's poll has found the job paused.
@@ -88,12 +90,20 @@ impl Prepared {
             work,
             policy,
             caller,
+            reporting: Reporting { hook: shared.hooks().first().cloned(), ..Reporting::default() },
             request: None,
             paused_name: None,
             listed_at: None,
             has_own_name,
             history,
         })
+    }
+
+    /// Without a hook of its own, the run keeps that of the fence's first scheduler.
+    pub(crate) fn reported(mut self, reporting: Reporting) -> Self {
+        let hook = reporting.hook.clone().or(self.reporting.hook);
+        self.reporting = Reporting { hook, ..reporting };
+        self
     }
 
     /// The key of `once` work, and how long its completion record is kept.

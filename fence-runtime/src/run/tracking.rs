@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::prepared::Prepared;
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
         snapshot::{Completion, Snapshot, Target},
     },
     state::shared::Shared,
-    telemetry,
+    telemetry::{self, given_up::GivenUp, reporting::Reporting},
 };
 
 const TARGET: &str = "fence_runtime::schedule";
@@ -40,7 +40,9 @@ pub(crate) async fn decide<DB: Backend>(
         snapshot.completions.extend_from_slice(known);
         jobs[at].plan(snapshot)
     };
-    plan_and_save(shared, jobs.iter().map(|job| job.target()).collect(), &plan).await
+    // The jobs of one call have one caller.
+    let reporting = jobs.first().map(|job| job.reporting.clone()).unwrap_or_default();
+    plan_and_save(shared, jobs.iter().map(|job| job.target()).collect(), &plan, &reporting).await
 }
 
 /// Stores the changes of each plan that starts nothing. If its rows have changed meanwhile, its
@@ -49,6 +51,7 @@ pub(crate) async fn plan_and_save<DB: Backend>(
     shared: &Shared<DB>,
     targets: Arc<[Target]>,
     plan: &(dyn Fn(usize, &mut Snapshot) -> Plan + Sync),
+    reporting: &Reporting,
 ) -> Result<Vec<(Snapshot, Plan)>, Error> {
     let read =
         shared.ask(NOT_READ, targets.clone(), |link, it| Box::pin(snapshots::read(link, it)));
@@ -90,15 +93,32 @@ pub(crate) async fn plan_and_save<DB: Backend>(
         });
     for (at, is_saved) in changed.into_iter().zip(saved.await?) {
         match is_saved {
-            true => log_changes(&targets[at].lease, &targets[at].job, &planned[at].1.changes),
+            true => {
+                log_changes(&targets[at].lease, &targets[at].job, &planned[at].1.changes, reporting)
+            }
             false => planned[at].1.step = Step::Again,
         }
     }
     Ok(planned)
 }
 
-pub(super) fn log_changes(lease: &LeaseName, job: &Arc<str>, changes: &Changes) {
+pub(super) fn log_changes(
+    lease: &LeaseName,
+    job: &Arc<str>,
+    changes: &Changes,
+    reporting: &Reporting,
+) {
     log_skips(lease, job, &changes.skips);
+    for Skip { key, why, .. } in changes.skips.iter().filter(|skip| skip.attempts > 0) {
+        for (_, row) in changes.work.iter().filter(|it| it.1.work_key == *key) {
+            let event = GivenUp::of(lease, row, why);
+            event.log(&event.error);
+            // A request for it is still pending otherwise.
+            if !row.is_open() {
+                reporting.given_up(event);
+            }
+        }
+    }
     let job = &**job;
     if let Some(other) = &changes.possible_former_name {
         warn!(
@@ -126,32 +146,23 @@ pub(super) fn log_changes(lease: &LeaseName, job: &Arc<str>, changes: &Changes) 
     let listed =
         Vec::from_iter(written.map(|it| &it.1).filter(|it| it.state == WorkState::Unfinished));
     if let Some(first) = listed.first() {
-        warn_of_unfinished(lease, job, &first.work_key, listed.iter().map(|row| row.units).sum());
+        let (first, count) = (&first.work_key, listed.iter().map(|row| row.units).sum::<i64>());
+        warn!(
+            target: TARGET, %lease, job, first, count,
+            "required work is unfinished until you retry or dismiss it; see `fence unfinished`"
+        );
     }
 }
 
-pub(super) fn warn_of_unfinished(lease: &LeaseName, job: &str, first: &str, count: i64) {
-    warn!(
-        target: TARGET, %lease, job, first, count,
-        "required work is unfinished until you retry or dismiss it; see `fence unfinished`"
-    );
-}
-
-pub(super) fn log_skips(lease: &LeaseName, job: &Arc<str>, skips: &[Skip]) {
-    for skip in skips {
-        match skip.attempts {
-            0 => telemetry::skipped(job),
-            _ => telemetry::gave_up(job),
-        }
-    }
+/// Logs the occurrences that are passed over without an attempt.
+fn log_skips(lease: &LeaseName, job: &Arc<str>, skips: &[Skip]) {
+    let skips = Vec::from_iter(skips.iter().filter(|skip| skip.attempts == 0));
+    skips.iter().for_each(|_| telemetry::skipped(job));
     let job = &**job;
-    for group in skips.chunk_by(|a, b| a.why == b.why && a.attempts == 0 && b.attempts == 0) {
+    for group in skips.chunk_by(|a, b| a.why == b.why) {
         match group {
-            [Skip { key: work_key, attempts: 0, why, .. }] => {
+            [Skip { key: work_key, why, .. }] => {
                 warn!(target: TARGET, %lease, job, work_key, "occurrence skipped: {why}");
-            }
-            [Skip { key: work_key, attempts, why, .. }] => {
-                error!(target: TARGET, %lease, job, work_key, attempts, "work given up: {why}");
             }
             [Skip { key: first, why, .. }, .., Skip { key: last, .. }] => {
                 warn!(

@@ -268,6 +268,7 @@ pub(super) async fn try_acquire<DB: Backend>(
                 };
                 let mut term = Term::new(id, *settings, job.path, sent, row.remaining());
                 (term.info, term.has_lost_acquire) = (info, *has_lost_acquire);
+                term.reporting = job.reporting.clone();
                 let holding = Holding::new(term, shared.keeper.clone());
                 match is_held_back || (attempt.is_some() && number.is_none()) {
                     true => Acquired::Outdated { holding: Some(holding), completion: None },
@@ -285,7 +286,8 @@ pub(super) async fn try_acquire<DB: Backend>(
         if *follows_lost {
             telemetry::took_over(&job.policy.job);
             warn!(
-                target: TARGET, lease = %name, token = %holding.term().id.token, job = job.path,
+                target: TARGET, lease = %name, token = %holding.term().id.token,
+                job = &*job.policy.job,
                 "taking over from a lost run: its process ended, stalled or could not renew"
             );
         }
@@ -294,9 +296,10 @@ pub(super) async fn try_acquire<DB: Backend>(
     Ok(acquired)
 }
 
-pub(super) fn announce(Term { id, job, info, .. }: &Term) {
+pub(super) fn announce(Term { id, info, reporting, .. }: &Term) {
+    let job = &*info.job;
     info!(target: TARGET, lease = %id.name, token = %id.token, job, "lease acquired");
     if let Some(attempt) = &id.attempt {
-        log_changes(&id.name, &info.job, &attempt.changes);
+        log_changes(&id.name, &info.job, &attempt.changes, reporting);
     }
 }

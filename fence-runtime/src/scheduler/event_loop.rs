@@ -26,7 +26,7 @@ use crate::{
     prune,
     run::error::{NotStarted, RunError},
     state::shared::Shared,
-    telemetry,
+    telemetry::{self, given_up::Hook, reporting::Reporting},
 };
 
 /// How often an outage is logged.
@@ -55,6 +55,7 @@ pub(super) enum Event<'a, DB: Backend> {
 
 pub(super) struct EventLoop<'a, DB: Backend> {
     pub(super) shared: Arc<Shared<DB>>,
+    pub(super) reporting: Reporting,
     pub(super) agenda: Agenda<'a, DB>,
     /// Dropped at shutdown.
     pub(super) queries: FuturesUnordered<BoxFuture<'a, Event<'a, DB>>>,
@@ -89,11 +90,20 @@ pub(super) struct EventLoop<'a, DB: Backend> {
 
 impl<'a, DB: Backend> EventLoop<'a, DB> {
     pub(super) fn new(scheduler: Scheduler<'a, DB>, spawn: Option<Spawn<'a, DB>>) -> Self {
-        let Scheduler { shared, sources, continuous, concurrency, poll_interval, reload_interval } =
-            scheduler;
+        let Scheduler {
+            shared,
+            sources,
+            continuous,
+            concurrency,
+            poll_interval,
+            reload_interval,
+            ..
+        } = scheduler;
+        let hook = scheduler.on_given_up.map(Hook::new).inspect(|hook| shared.add_hook(hook));
         let now = Instant::now();
         Self {
             shared,
+            reporting: Reporting { hook, ..Reporting::detached(true) },
             agenda: Agenda::new(sources.len()),
             queries: FuturesUnordered::new(),
             runs: FuturesUnordered::new(),

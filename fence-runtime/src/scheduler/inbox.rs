@@ -112,7 +112,13 @@ impl<DB: Backend> EventLoop<'_, DB> {
         self.inbox.tried.insert(request.id.clone(), None);
         self.slots.take(self.slots.requests(), &id);
         let (shared, is_spawned) = (self.shared.clone(), self.spawn.is_some());
-        let run = requests::carry_out(shared, factory, request.clone(), is_spawned);
+        let run = requests::carry_out(
+            shared,
+            factory,
+            request.clone(),
+            self.reporting.clone(),
+            is_spawned,
+        );
         self.runs.push(self.isolated(Box::pin(run.map(|it| Event::Requested(request, it)))));
     }
 

@@ -67,7 +67,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let mut candidates = Vec::with_capacity(taken.len());
         for Taken { id, list, due, listed_at, factory } in taken {
             let (is_new, due) = (due == NEW, if due == NEW { now } else { due });
-            match factory.make(&self.shared) {
+            match factory.make(&self.shared, &self.reporting) {
                 Ok((mut job, body)) => {
                     (job.listed_at, job.paused_name) =
                         (Some(listed_at), self.agenda.paused_name(&id));

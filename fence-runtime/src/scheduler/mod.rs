@@ -10,14 +10,16 @@ use std::{
 };
 
 use tokio::task::{JoinError, JoinHandle, JoinSet};
-use tracing::Instrument;
 
 use self::{
     continuous::Continuous,
     event_loop::{EventLoop, Spawn},
     source::Source,
 };
-use crate::{backend::Backend, fence::Fence, job::FencedJob, state::shared::Shared};
+use crate::{
+    backend::Backend, fence::Fence, job::FencedJob, state::shared::Shared,
+    telemetry::given_up::GivenUp,
+};
 
 mod agenda;
 mod continuous;
@@ -44,6 +46,7 @@ impl<DB: Backend> Fence<DB> {
             concurrency: 4,
             poll_interval: Duration::from_secs(1),
             reload_interval: Duration::from_secs(60),
+            on_given_up: None,
         }
     }
 }
@@ -59,6 +62,7 @@ pub struct Scheduler<'a, DB: Backend> {
     concurrency: usize,
     poll_interval: Duration,
     reload_interval: Duration,
+    on_given_up: Option<Box<dyn Fn(GivenUp) + Send + Sync>>,
 }
 
 impl<'a, DB: Backend> Scheduler<'a, DB> {
@@ -135,9 +139,21 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
         self
     }
 
+    /// Calls `hook` when work is given up after an attempt: by its job, at `max_attempts` or by the
+    /// schedule, also after a crash or a timeout. It runs at most once for each such end, on the
+    /// replica that stores it. If that replica stops just then, only `fence unfinished` has it.
+    ///
+    /// The hook has threads of its own, so it may block or panic without affecting a job. Up to 8
+    /// calls run at once, and 10,000 more wait. The first scheduler of a fence that has a hook also
+    /// gets the work that the fence's other runs give up, such as those of [`Fence::start`].
+    pub fn on_given_up(mut self, hook: impl Fn(GivenUp) + Send + Sync + 'static) -> Self {
+        self.on_given_up = Some(Box::new(hook));
+        self
+    }
+
     /// Runs until [`shutdown`](Fence::shutdown) has begun and the running jobs have ended.
     ///
-    /// Nothing else ends it. Runs are logged as under [`repeat`](Fence::repeat). An invalid job, an
+    /// Nothing else ends it. Runs are [logged](crate::manual::monitoring#logs). An invalid job, an
     /// outage or a missing migration is logged as an error and retried.
     ///
     /// All jobs run on the task that awaits this future, which lets them borrow. One that blocks
@@ -170,7 +186,7 @@ impl<DB: Backend> Scheduler<'static, DB> {
         let spawn: Spawn<'static, DB> = |work| {
             // Dropping the set aborts the task.
             let mut task = JoinSet::new();
-            task.spawn(work.in_current_span());
+            task.spawn(work);
             Box::pin(async move {
                 match task.join_next().await.map(|ended| ended.map_err(JoinError::try_into_panic)) {
                     Some(Ok(event)) => event,
@@ -180,7 +196,7 @@ impl<DB: Backend> Scheduler<'static, DB> {
                 }
             })
         };
-        tokio::spawn(Box::pin(EventLoop::new(self, Some(spawn)).run()).in_current_span())
+        tokio::spawn(Box::pin(EventLoop::new(self, Some(spawn)).run()))
     }
 }
 

@@ -24,6 +24,7 @@ use crate::{
     },
     run::tracking::plan_and_save,
     state::shared::Shared,
+    telemetry::reporting::Reporting,
 };
 
 const ROWS_AT_ONCE: usize = 200;
@@ -156,8 +157,12 @@ async fn store<DB: Backend>(
     all: &[(JobId, Amendment)],
 ) -> Result<Vec<bool>, Error> {
     let targets = all.iter().map(|(id, _)| Target::new(&id.0, &id.1, None)).collect();
-    let planned =
-        plan_and_save(shared, targets, &|at, snapshot| amend(snapshot, &all[at].0.1, &all[at].1))
-            .await?;
+    let planned = plan_and_save(
+        shared,
+        targets,
+        &|at, snapshot| amend(snapshot, &all[at].0.1, &all[at].1),
+        &Reporting::default(),
+    )
+    .await?;
     Ok(planned.iter().map(|(_, plan)| !matches!(plan.step, Step::Again)).collect())
 }

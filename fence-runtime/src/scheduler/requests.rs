@@ -25,6 +25,7 @@ use crate::{
         tracking::{decide, plan_and_save},
     },
     state::shared::Shared,
+    telemetry::reporting::Reporting,
 };
 
 pub(super) struct Polled {
@@ -80,10 +81,11 @@ pub(super) async fn carry_out<DB: Backend>(
     shared: Arc<Shared<DB>>,
     factory: Factory<'_, DB>,
     request: Request,
+    reporting: Reporting,
     is_spawned: bool,
 ) -> Result<Tried, Error> {
     let _counted = CountedRun::new(shared.clone());
-    let (mut job, body) = factory.make(&shared)?;
+    let (mut job, body) = factory.make(&shared, &reporting)?;
     job.request = Some(request);
     let Some((snapshot, Plan { step, changes })) = decide(&shared, &[&job], &[]).await?.pop()
     else {
@@ -134,7 +136,12 @@ pub(super) async fn cancel<DB: Backend>(
     cause: &str,
 ) -> Result<(), Error> {
     let target = [Target::new(&it.lease, &it.job, Some(&it.work_key))].into();
-    plan_and_save(shared, target, &|_, snapshot| request::cancel(snapshot, &it.id, cause))
-        .await
-        .map(drop)
+    plan_and_save(
+        shared,
+        target,
+        &|_, snapshot| request::cancel(snapshot, &it.id, cause),
+        &Reporting::default(),
+    )
+    .await
+    .map(drop)
 }

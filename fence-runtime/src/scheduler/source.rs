@@ -22,7 +22,6 @@ use super::{
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
-    fence::run_log::{Known, log},
     job::FencedJob,
     keeper::{Holding, held_lease::Term},
     limits::LONGEST_NOTE,
@@ -36,7 +35,7 @@ use crate::{
         prepared::{Caller, Prepared},
     },
     state::shared::Shared,
-    telemetry,
+    telemetry::{self, reporting::Reporting},
     text::error_line,
 };
 
@@ -50,8 +49,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) type Source<'a, DB> =
     Box<dyn FnMut() -> BoxFuture<'a, Result<Vec<Factory<'a, DB>>, String>> + Send + 'a>;
 pub(super) type Factory<'a, DB> = Arc<dyn MakeJob<'a, DB> + 'a>;
-/// Runs a job under its lease, logs the result, and returns whether it succeeded. The flag says
-/// that it has a task of its own.
+/// Runs a job under its lease, and returns whether it succeeded. The flag says that it has
+/// a task of its own.
 pub(super) type Body<'a> = Box<dyn FnOnce(Holding, bool) -> BoxFuture<'a, bool> + Send + 'a>;
 
 /// An item of a list, with the function that makes its job.
@@ -61,7 +60,11 @@ pub(super) trait MakeJob<'a, DB: Backend>: Send + Sync {
     /// Where the status shows that the job is invalid, and whether it is required there. `None` if
     /// making it panics.
     fn misconfigured(&self) -> Option<(JobId, bool)>;
-    fn make(&self, shared: &Arc<Shared<DB>>) -> Result<(Prepared, Body<'a>), Error>;
+    fn make(
+        &self,
+        shared: &Arc<Shared<DB>>,
+        reporting: &Reporting,
+    ) -> Result<(Prepared, Body<'a>), Error>;
 }
 
 pub(super) struct Listed<'a, DB: Backend> {
@@ -147,11 +150,16 @@ where
         id.ok()
     }
 
-    fn make(&self, shared: &Arc<Shared<J::Db>>) -> Result<(Prepared, Body<'a>), Error> {
+    fn make(
+        &self,
+        shared: &Arc<Shared<J::Db>>,
+        reporting: &Reporting,
+    ) -> Result<(Prepared, Body<'a>), Error> {
         contained(|| {
             let (job, shared) = (self.1(self.0.clone()), shared.clone());
             let lease = job.lease();
-            let mut prepared = Prepared::new(&shared, &job, &lease, Caller::Scheduler)?;
+            let mut prepared = Prepared::new(&shared, &job, &lease, Caller::Scheduler)?
+                .reported(reporting.clone());
             once_key(&prepared.policy, prepared.work.clone())
                 .map_err(|it| it.of_lease(&prepared.name))?;
             // The scheduler tries again by itself, without using up a slot.
@@ -167,11 +175,7 @@ where
                         }
                         polled
                     });
-                    let ended = ended.await;
-                    let known =
-                        Known { is_stopping: shared.stopping.has_begun(), is_still_paused: false };
-                    log(term.job, Some(&term.id.name), &ended, known);
-                    matches!(ended, Ok(Ok(_)))
+                    matches!(ended.await, Ok(Ok(_)))
                 };
                 // The destructors of the job and of its result can panic too.
                 Box::pin(AssertUnwindSafe(run).catch_unwind().map(|ended| ended.unwrap_or(false)))

@@ -5,7 +5,7 @@ use std::{
     fmt,
     future::Future,
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
 };
 
@@ -28,6 +28,7 @@ use crate::{
     keeper::Keeper,
     limits::{CONTENTION_LIMIT, FORGET_LIMIT, jittered},
     state::{lease_registry::SeenLeases, pruning::Pruning, stop_signal::Stopping},
+    telemetry::given_up::Hook,
 };
 
 const CONTENTION_PAUSE: Duration = Duration::from_millis(10);
@@ -61,6 +62,8 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) work_tables: watch::Sender<Option<(bool, Instant)>>,
     /// Lets one of the runs that wait for the import carry it out.
     pub(crate) importing: tokio::sync::Mutex<()>,
+    /// The `on_given_up` hooks of the fence's schedulers.
+    pub(crate) hooks: Mutex<Vec<Weak<Hook>>>,
 }
 
 /// A question about leases, and what it is about: a function and not a closure, so that it can be
@@ -71,6 +74,17 @@ pub(crate) type Question<DB, About, T> =
 pub(crate) type Answer<'c, T> = Pin<Box<dyn Future<Output = Result<T, sqlx::Error>> + Send + 'c>>;
 
 impl<DB: Backend> Shared<DB> {
+    /// The hooks whose scheduler is running, or that are still being called.
+    pub(crate) fn hooks(&self) -> Vec<Arc<Hook>> {
+        let mut hooks = self.hooks.lock().unwrap_or_else(PoisonError::into_inner);
+        hooks.retain(|hook| hook.strong_count() > 0);
+        hooks.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    pub(crate) fn add_hook(&self, hook: &Arc<Hook>) {
+        self.hooks.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(hook));
+    }
+
     /// Resolves when no run is going on.
     pub(crate) async fn runs_ended(&self) {
         // The sender lives in `self`, so the channel cannot be closed.

@@ -57,7 +57,7 @@ impl Stopping {
     pub(crate) fn note_dropped(&self, term: &Arc<Term>) {
         warn!(
             target: TARGET,
-            lease = %term.id.name, token = %term.id.token, job = term.job,
+            lease = %term.id.name, token = %term.id.token, job = &*term.info.job,
             "the job did not end within the grace period of the shutdown, and is dropped"
         );
         self.list().push(term.clone());

@@ -8,10 +8,17 @@ use std::{
 
 use tracing::{Span, error_span};
 
-use self::metric::{Counter, Gauge, Histogram};
+use self::{
+    metric::{Counter, Gauge, Histogram},
+    reporting::Reporting,
+};
 use crate::model::lease::{FenceToken, LeaseName};
 
+pub(crate) mod given_up;
 mod metric;
+pub(crate) mod reporting;
+
+const RUN: &str = "fence_runtime::run";
 
 const RUNS: Counter = Counter("fence_runs_total", "Runs that ended, by outcome.");
 const START_FAILURES: Counter =
@@ -45,9 +52,15 @@ pub(crate) fn run_span(
     token: FenceToken,
     work_key: Option<&str>,
     attempt: Option<u32>,
+    reporting: &Reporting,
 ) -> Span {
     let (lease, token) = (lease.as_str(), token.get());
-    error_span!(target: "fence_runtime::run", "run", job, lease, token, work_key, attempt)
+    if !reporting.is_detached {
+        return error_span!(target: RUN, "run", job, lease, token, work_key, attempt);
+    }
+    let span = error_span!(target: RUN, parent: None, "run", job, lease, token, work_key, attempt);
+    span.follows_from(reporting.follows_from.clone());
+    span
 }
 
 /// Creates the job's counters at zero: Prometheus sees no increase in a series that starts at one.
@@ -101,7 +114,7 @@ pub(crate) fn skipped(job: &Arc<str>) {
     SKIPPED.add(job, 1);
 }
 
-pub(crate) fn gave_up(job: &Arc<str>) {
+fn gave_up(job: &Arc<str>) {
     GIVEN_UP.add(job, 1);
 }
 

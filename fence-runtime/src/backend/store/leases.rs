@@ -197,24 +197,42 @@ pub(crate) async fn take_all<P: Leases>(
     Ok(taken.collect())
 }
 
-/// Releases leases, and records how their runs ended. Returns false for a row that was locked.
+pub(crate) enum Released {
+    Yes,
+    /// This release has also stored that the run's work is given up.
+    AndGivenUp,
+    RowWasLocked,
+}
+
+/// Releases leases, and records how their runs ended.
 pub(crate) async fn release<P: Leases>(
     link: &mut Link<'_, P>,
     ended: &[(Claim, Option<RunEnd>)],
-) -> sqlx::Result<Vec<bool>> {
-    let is_batch = ended.len() > 1;
+) -> sqlx::Result<Vec<Released>> {
+    let (is_batch, mut may_give_up) = (ended.len() > 1, Vec::new());
     let list = List::from_iter(ended.iter().map(|(claim, end)| {
         let outcome = end.as_ref().map(|end| Note(&end.outcome));
         let values = values!(lease: claim.name, owner: claim.owner, outcome: outcome);
+        let after = transitions::after_release(claim, end.as_ref());
+        may_give_up.push(after.has(transitions::GIVING_UP));
         List::of(if is_batch { P::RELEASE_IN_BATCH } else { P::RELEASE_ALONE }, &values)
-            .then(transitions::after_release(claim, end.as_ref()))
+            .then(after)
             .and_if(is_batch, &[FIND_UNRELEASED], &values)
     }));
     // A crash may bring a released lease back until it expires, but no token: the next takeover is
     // durable, and so is everything before it.
     let response = link.write(list.durable(false)).await?;
     let mut left = response.of(&[FIND_UNRELEASED]);
-    Ok(ended.iter().map(|_| left.next().is_none_or(|it| it.rows.is_empty())).collect())
+    let mut given_up = response.of(transitions::GIVING_UP);
+    let results = may_give_up.into_iter().map(|may_give_up| {
+        let is_given_up = may_give_up && given_up.next().is_some_and(|it| it.changed > 0);
+        match left.next().is_none_or(|it| it.rows.is_empty()) {
+            true if is_given_up => Released::AndGivenUp,
+            true => Released::Yes,
+            false => Released::RowWasLocked,
+        }
+    });
+    Ok(results.collect())
 }
 
 /// Follows a renewal in its message, so that runs learn of a pause without a round trip. It is not

@@ -247,6 +247,9 @@ statements! {
 /// The statements of [`without_lease`] that change a stored row.
 pub(super) const WITHOUT_LEASE: &[Statement] = &[LOSE, PASS_OVER, ADOPT, REMOVE_WORK];
 
+/// The statements of [`after_release`] that give work up. A release has at most one.
+pub(super) const GIVING_UP: &[Statement] = &[GIVE_UP, GIVE_UP_NOW];
+
 /// `base` is from [`schedules::base`].
 pub(super) fn without_lease(
     transition: &Transition,

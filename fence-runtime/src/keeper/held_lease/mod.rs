@@ -26,7 +26,7 @@ use crate::{
         rows::{WorkKind, WorkRow},
         rules::micros,
     },
-    telemetry,
+    telemetry::{self, given_up::GivenUp, reporting::Reporting},
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -69,6 +69,9 @@ pub(crate) struct Term {
     pub(crate) settings: Settings,
     pub(crate) job: &'static str,
     pub(crate) info: RunInfo,
+    pub(crate) reporting: Reporting,
+    /// Set before a release that is expected to give the work up. The keeper reports it if it does.
+    pub(crate) given_up: OnceLock<GivenUp>,
     /// An earlier acquire was not answered, and may still arrive at the database.
     pub(crate) has_lost_acquire: bool,
     /// Set by the first loss: whether a newer generation caused it.
@@ -150,6 +153,8 @@ impl Term {
             settings,
             job,
             info: RunInfo::default(),
+            reporting: Reporting::default(),
+            given_up: OnceLock::new(),
             has_lost_acquire: false,
             is_outdated: OnceLock::new(),
             is_cut_short: false.into(),
@@ -249,7 +254,8 @@ impl Term {
         });
         if is_first {
             let (lease, token) = (&self.id.name, &self.id.token);
-            warn!(target: TARGET, %lease, %token, job = self.job, loss = message, "lease lost");
+            let job = &*self.info.job;
+            warn!(target: TARGET, %lease, %token, job, loss = message, "lease lost");
         }
     }
 

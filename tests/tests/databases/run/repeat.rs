@@ -48,10 +48,9 @@ async fn nothing_but_a_shutdown_ends_it<D: TestDb>(db: D) {
     let outcomes: Vec<_> = outcomes.map(|line| (line.level, line.message)).collect();
     let outcomes: Vec<_> = outcomes.iter().map(|(level, told)| (*level, told.as_str())).collect();
     let succeeded = (Level::INFO, "the job has succeeded");
-    let failed = (Level::ERROR, "the job has failed: failed: the cause");
-    let panicked = (Level::ERROR, "the job has panicked: as a job may");
-    let unspeakable =
-        (Level::ERROR, "the job has failed, and its error panics when it is formatted");
+    let failed = (Level::WARN, "the job has failed: failed: the cause");
+    let panicked = (Level::WARN, "the job has panicked: as a job may");
+    let unspeakable = (Level::WARN, "the job has failed: its error panics when it is formatted");
     let stopped = (Level::WARN, "the job has failed while the service stops: half-way");
     assert_eq!(outcomes, [succeeded, failed, panicked, unspeakable, stopped]);
 }
