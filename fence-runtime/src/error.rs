@@ -50,6 +50,8 @@ pub enum ErrorKind {
     Database,
     /// The job has [postponed](crate::FenceCtx::postpone) its work.
     Postponed,
+    /// An operator has [cancelled](crate::Admin::cancel) the work, so the job was not started.
+    Cancelled,
 }
 
 /// An error from fence, with its [kind](ErrorKind), its cause, and the lease and fencing token if

@@ -14,6 +14,7 @@ use crate::{
 mod actions;
 mod batches;
 mod builder;
+mod cancel;
 mod dismiss;
 mod doctor;
 mod fence;
@@ -24,6 +25,7 @@ mod job_status;
 mod jobs;
 mod lease_status;
 mod occurrences;
+mod open_work;
 mod pauses;
 mod periods;
 mod queries;
@@ -42,13 +44,15 @@ mod unfinished;
 mod values;
 
 pub use crate::model::status_names::{
-    Health, HistoryOutcome, Obstacle, RequestKind, UnfinishedCause,
+    CancelOutcome, Health, HistoryOutcome, Obstacle, RequestKind, UnfinishedCause,
 };
 pub use builder::AdminBuilder;
+pub use cancel::Cancellation;
 pub use doctor::Diagnosis;
 pub use history::{HistoryEntry, HistoryPage, HistoryQuery};
 pub use jobs::{JobSummary, JobsPage, MAX_JOBS};
 pub use lease_status::LeaseStatus;
+pub use open_work::OpenWork;
 pub use periods::{PeriodCounts, RecentPeriods};
 pub use report::{Counts, JobStatus, LeaseReport, Request, StatusPage};
 pub use requests::PastOccurrence;

@@ -53,7 +53,7 @@ impl<DB: Backend> Admin<DB> {
     /// Requests another run of the selected [unfinished work](crate::manual::unfinished), with its
     /// original periods. Work that is done by then does not run, so it is safe to repeat this, to
     /// cancel it, and to call it twice at once. With a lease and a whole key, it also continues
-    /// dismissed work after its committed steps.
+    /// cancelled or dismissed work after its committed steps.
     ///
     /// It returns once the requests are stored; the schedulers carry them out. Each gets the job's
     /// `max_attempts`, or else three, and the work stays listed until it succeeds. `progress` is

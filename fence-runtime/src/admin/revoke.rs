@@ -48,7 +48,7 @@ impl<DB: Backend> Admin<DB> {
         wait: Duration,
     ) -> Result<Revocation, Error> {
         let started = Instant::now();
-        match self.expire(lease, started, wait).await? {
+        match self.expire(lease, None, started, wait).await? {
             Some(token) => {
                 let raised = self.raise(lease, token, 0, started, wait).await?;
                 Ok(raised.map_or(Revocation::Draining { fence_token: token }, |row| {
@@ -67,7 +67,7 @@ impl<DB: Backend> Admin<DB> {
     ) -> Result<Revocation, Error> {
         let started = Instant::now();
         loop {
-            let Some(token) = self.expire(lease, started, wait).await? else {
+            let Some(token) = self.expire(lease, None, started, wait).await? else {
                 self.create(lease).await?;
                 continue;
             };
@@ -92,16 +92,17 @@ impl<DB: Backend> Admin<DB> {
 
     /// Lets the lease expire: no fenced transaction with the token that is returned begins any
     /// more. `None`: there is no such lease.
-    async fn expire(
+    pub(super) async fn expire(
         &self,
         lease: &LeaseName,
+        only_owner: Option<&str>,
         started: Instant,
         wait: Duration,
     ) -> Result<Option<i64>, Error> {
         loop {
-            let name = lease.clone();
-            let expired = self.ask("the revocation was not confirmed", name, |link, name| {
-                Box::pin(leases::expire(link, name))
+            let about = (lease.clone(), only_owner.map(str::to_owned));
+            let expired = self.ask("the revocation was not confirmed", about, |link, about| {
+                Box::pin(leases::expire(link, &about.0, about.1.as_deref()))
             });
             match expired.await {
                 // Only where an open fenced transaction keeps all others from writing.
@@ -133,7 +134,7 @@ impl<DB: Backend> Admin<DB> {
 
     /// The row with its token raised, or as a takeover in the meantime has left it. `None`: fenced
     /// transactions were open all the time.
-    async fn raise(
+    pub(super) async fn raise(
         &self,
         lease: &LeaseName,
         token: i64,

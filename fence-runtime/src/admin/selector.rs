@@ -80,8 +80,9 @@ impl Selector {
         self
     }
 
-    /// Also selects dismissed work that has used steps, if the selector has its lease and its whole
-    /// key. [`retry`](Admin::retry) always does, so this shows what it would continue.
+    /// Also selects cancelled work, and dismissed work that has used steps, if the selector has its
+    /// lease and its whole key. [`retry`](Admin::retry) always does, so this shows what it would
+    /// continue.
     pub fn with_dismissed(mut self) -> Self {
         self.0.with_dismissed = true;
         self

@@ -17,7 +17,7 @@ use super::{
     pages::{self, Page, View, confirm::Facts},
     source::Command,
 };
-use crate::{error::ErrorKind, model::lease::LeaseName};
+use crate::{admin::StatusQuery, error::ErrorKind, model::lease::LeaseName};
 
 #[derive(Deserialize)]
 pub(super) struct Confirmation {
@@ -25,7 +25,7 @@ pub(super) struct Confirmation {
     reason: String,
     /// The token of the run that the operator agreed to revoke.
     token: Option<i64>,
-    /// When the work that the operator agreed to dismiss was read, in microseconds since 1970.
+    /// When the work that the operator agreed to close was read, in microseconds since 1970.
     as_of: Option<u64>,
     /// How many units the operator saw.
     shown: Option<u64>,
@@ -68,6 +68,10 @@ impl Dashboard {
         }
         if matches!(action, Action::Retry | Action::Dismiss) {
             facts.work = Some(self.source.unfinished(&link.selector()?).await?);
+        }
+        if action == Action::Cancel {
+            let now = self.source.status(&StatusQuery::new().limit(1)).await?.now;
+            facts.open = Some((now, self.source.open_work(&link.selector()?).await?));
         }
         if action == Action::Retry {
             let jobs = self.source.jobs(&link.selector()?).await?.jobs.into_iter();
@@ -131,7 +135,7 @@ impl Dashboard {
         let has_subject = |action: &Action| match action {
             Action::Trigger | Action::Rerun | Action::Revoke => link.lease.is_some(),
             Action::Retry | Action::Dismiss => link.job.is_some(),
-            Action::Retire => link.lease.is_some() || link.job.is_some(),
+            Action::Retire | Action::Cancel => link.lease.is_some() || link.job.is_some(),
             Action::Pause | Action::Resume => {
                 link.lease.is_some() || link.job.is_some() || link.all == Some(true)
             }

@@ -48,6 +48,7 @@ pub(super) enum Action {
     Retire,
     Retry,
     Dismiss,
+    Cancel,
 }
 
 #[derive(Clone, Copy, Deserialize, Serialize)]
@@ -66,6 +67,10 @@ pub(super) enum Notice {
     NotRetried,
     Dismissed,
     PartlyDismissed,
+    Cancelled,
+    PartlyCancelled,
+    CompletedFirst,
+    CancelDraining,
 }
 
 impl Link {

@@ -7,8 +7,9 @@ use futures_util::future::BoxFuture;
 use super::link::{Action, Notice};
 use crate::{
     admin::{
-        Admin, Counts, HistoryPage, HistoryQuery, JobsPage, LeaseReport, PastOccurrence,
-        RecentPeriods, Revocation, Selector, StatusPage, StatusQuery, UnfinishedSummary,
+        Admin, CancelOutcome, Counts, HistoryPage, HistoryQuery, JobsPage, LeaseReport, OpenWork,
+        PastOccurrence, RecentPeriods, Revocation, Selector, StatusPage, StatusQuery,
+        UnfinishedSummary,
     },
     backend::Backend,
     error::{Error, ErrorKind},
@@ -43,6 +44,7 @@ pub(super) trait Source: Send + Sync {
     fn knows_job<'a>(&'a self, job: &'a str) -> Reply<'a, bool>;
     fn periods<'a>(&'a self, job: &'a str) -> Reply<'a, RecentPeriods>;
     fn unfinished<'a>(&'a self, selector: &'a Selector) -> Reply<'a, UnfinishedSummary>;
+    fn open_work<'a>(&'a self, selector: &'a Selector) -> Reply<'a, Vec<OpenWork>>;
     fn occurrence<'a>(
         &'a self,
         lease: &'a LeaseName,
@@ -85,6 +87,10 @@ impl<DB: Backend> Source for Admin<DB> {
         Box::pin(self.unfinished_summary(selector))
     }
 
+    fn open_work<'a>(&'a self, selector: &'a Selector) -> Reply<'a, Vec<OpenWork>> {
+        Box::pin(self.open_work(selector))
+    }
+
     fn occurrence<'a>(
         &'a self,
         lease: &'a LeaseName,
@@ -111,6 +117,15 @@ async fn perform<DB: Backend>(admin: &Admin<DB>, command: &Command) -> Result<No
             let count = admin.dismiss_selected(selector, reason, |_| ()).await?;
             Ok(if count < *shown { Notice::PartlyDismissed } else { Notice::Dismissed })
         }
+        (Action::Cancel, ..) => Ok(match admin.cancel(selector, REVOKE_WAIT, reason).await {
+            Err(error) if error.is_unknown() => Notice::CancelDraining,
+            Err(error) => return Err(error),
+            Ok(all) if all.iter().any(|it| it.outcome == CancelOutcome::Completed) => {
+                Notice::CompletedFirst
+            }
+            Ok(all) if (all.len() as u64) < (*shown).max(1) => Notice::PartlyCancelled,
+            Ok(_) => Notice::Cancelled,
+        }),
         (Action::Pause, Some(lease), _) => admin.pause(lease, reason).await.and(Ok(Notice::Paused)),
         (Action::Pause, None, Some(job)) => {
             admin.pause_job(job, reason).await.and(Ok(Notice::JobPaused))

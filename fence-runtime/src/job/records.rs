@@ -17,7 +17,10 @@ use crate::{
     error::{Error, ErrorKind},
     keeper::loss::Loss,
     model::name_rules::check_step,
-    plan::{rows::WorkState, unit::dismissed_with_steps},
+    plan::{
+        rows::WorkState,
+        unit::{cancelled, dismissed_with_steps},
+    },
     text::quoted,
 };
 
@@ -94,20 +97,24 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         let loaded = self
             .shared
             .ask(failed, about, |link, (id, new)| Box::pin(steps::load(link, id, new.as_ref())));
-        let Some((state, records)) =
+        let Some((row, records)) =
             loaded.await.map_err(|error| id.named_in(self.explain(error)))?
         else {
             return Err(self.check().await.err().unwrap_or_else(|| self.lose(Loss::Expired)));
         };
-        // The dismissal came after the acquire.
-        if state == WorkState::Dismissed && !records.is_empty() {
+        // An operator has closed the work since the acquire.
+        let is_dismissed = row.state == WorkState::Dismissed;
+        if row.is_cancelled() {
+            return Err(id.named_in(cancelled(key)));
+        }
+        if is_dismissed && !records.is_empty() {
             return Err(id.named_in(dismissed_with_steps(key)));
         }
         id.late.has_steps.store(true, SeqCst);
         if let Some(new) = new {
             id.late.attempt.get_or_init(|| new);
         }
-        let mut slots = Slots { is_dismissed: state == WorkState::Dismissed, ..Slots::default() };
+        let mut slots = Slots { is_dismissed, ..Slots::default() };
         for record in records {
             let bytes = record.value.len();
             (slots.ordinal, slots.bytes) = (slots.ordinal.max(record.ordinal), slots.bytes + bytes);

@@ -125,6 +125,8 @@ named! {
         Retry = "retry",
         /// The job [postponed](crate::FenceCtx::postpone) its work.
         Postponed = "postponed",
+        /// The action [`cancel`](crate::admin::Admin::cancel).
+        Cancel = "cancel",
     }
 }
 
@@ -173,6 +175,20 @@ named! {
         /// It is work that no active schedule tries, such as `once` work, and its next attempt has
         /// not started within the grace period.
         NotRetried = "not_retried",
+        /// An operator had cancelled it, and has asked for it again.
+        Cancelled = "cancelled",
+    }
+}
+
+named! {
+    /// What came first: a [cancellation](crate::admin::Admin::cancel), a start, or a completion.
+    CancelOutcome {
+        /// The work was not running, and does not start any more.
+        NotRunning = "not_running",
+        /// A run had started it, and was revoked. What that run had committed stays.
+        Revoked = "revoked",
+        /// The work was completed first, so it is done.
+        Completed = "completed",
     }
 }
 

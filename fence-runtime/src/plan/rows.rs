@@ -318,6 +318,11 @@ impl WorkRow {
             && self.backoff.is_some()
     }
 
+    /// Unlike other dismissed work, it starts only after an operator's request.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.state == WorkState::Dismissed && self.cause == Some(UnfinishedCause::Cancelled)
+    }
+
     /// It is tried only because an operator has asked for that.
     pub(crate) fn is_only_requested(&self) -> bool {
         let is_outside_schedule = self.schedule_id.is_some() && self.ordinal.is_none();

@@ -24,6 +24,15 @@ pub(crate) fn dismissed_with_steps(key: &str) -> Error {
     Error::new(ErrorKind::Config, message)
 }
 
+pub(crate) fn cancelled(key: &str) -> Error {
+    let message = format!(
+        "an operator has cancelled the work {}. To run it after all, use `fence retry LEASE --key \
+         KEY`",
+        quoted(key, 190)
+    );
+    Error::new(ErrorKind::Cancelled, message)
+}
+
 /// `new` is the row to use if none is stored.
 pub(crate) fn plan_unit(snapshot: &Snapshot, rules: Rules<'_>, new: WorkRow) -> Plan {
     let stored = snapshot.work.first();
@@ -78,6 +87,7 @@ fn plan_row(snapshot: &Snapshot, rules: Rules<'_>, mut row: WorkRow) -> Plan {
     let due_at = rules.due_at(snapshot, &row);
     let step = match (row.state, &snapshot.details) {
         (WorkState::Dismissed, _) if rules.caller != Caller::Run => given_up,
+        _ if row.is_cancelled() => Step::Fail(cancelled(&row.work_key)),
         (WorkState::Dismissed, None) if row.has_steps => return Step::ReadDetails.into(),
         (WorkState::Dismissed, Some(details)) if details.has_dismissed_steps => {
             Step::Fail(dismissed_with_steps(&row.work_key))

@@ -9,6 +9,7 @@ use super::{
     error::RunError,
 };
 use crate::{
+    error::ErrorKind,
     keeper::held_lease::Term,
     model::{
         lease::LeaseName,
@@ -98,6 +99,9 @@ pub(crate) fn not_started<T, E: fmt::Display>(
         }
         Ok(Ok(Err(error))) if error.is_skipped() => {
             debug!(target: TARGET, lease, job, "not started: {error}");
+        }
+        Ok(Ok(Err(RunError::Fence(error)))) if error.kind() == ErrorKind::Cancelled => {
+            info!(target: TARGET, lease, job, "not started: {error}");
         }
         Ok(Ok(Err(RunError::Fence(error)))) => {
             error!(target: TARGET, lease, job, "not started: {error}");

@@ -16,6 +16,7 @@ use tracing::Instrument;
 pub(crate) use self::ending::{Judged, Panic, message_of};
 use crate::{
     backend::{Backend, Claim, receipts, transitions::start_late},
+    error::ErrorKind,
     job::{FencedJob, Start, context::FenceCtx},
     keeper::{
         Holding,
@@ -74,7 +75,7 @@ pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
         Err(error) => {
             if error.is_done() {
                 prune_records(&shared, &prepared, false).await;
-            } else if let RunError::Fence(_) = error {
+            } else if matches!(&error, RunError::Fence(it) if it.kind() != ErrorKind::Cancelled) {
                 telemetry::start_failed(&prepared.policy.job);
             }
             return Ok(Err(error.of_job()));

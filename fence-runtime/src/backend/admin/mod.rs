@@ -14,6 +14,7 @@ pub(crate) mod actions;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod jobs;
+pub(crate) mod open;
 pub(crate) mod periods;
 pub(crate) mod requests;
 pub(crate) mod retire;

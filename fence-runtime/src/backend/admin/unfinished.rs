@@ -27,7 +27,8 @@ pub(crate) struct Filter {
     pub(crate) is_idle: bool,
     /// Only ranges, or none.
     pub(crate) is_range: Option<bool>,
-    /// Adds dismissed work with steps, if the filter names its lease and its whole key.
+    /// Adds cancelled work, and dismissed work with steps, if the filter names its lease and its
+    /// whole key.
     pub(crate) with_dismissed: bool,
 }
 
@@ -48,6 +49,11 @@ impl UnfinishedRow {
 }
 
 impl Filter {
+    /// The lease and the whole key, if the filter has both.
+    pub(crate) fn unit(&self) -> Option<(&String, &String)> {
+        self.names.lease.as_ref().zip(self.key.as_ref())
+    }
+
     /// Tests the lease and the job of `row`, which is `s` or `w`. Any name of the job matches.
     pub(super) fn scope<P: Sql>(&self, tables: &Tables, clock: &Clock, row: &str) -> String {
         let leases = self.names.on::<P>(tables, clock, &format!("{row}.lease_name"), None);
@@ -61,7 +67,7 @@ impl Filter {
     }
 
     /// Further conditions on the key and the period of `w`.
-    fn work<P: Sql>(&self) -> String {
+    pub(super) fn work<P: Sql>(&self) -> String {
         let key = self.key.iter().map(|key| format!("w.work_key = {}", P::key(key)));
         let prefix = self.key_prefix.iter().map(|it| starts_with::<P>("w.work_key", it));
         let keys = key.chain(prefix).map(|test| format!(" AND (w.units > 1 OR {test})"));
@@ -76,8 +82,8 @@ impl Filter {
         let key = self.key.as_ref().or(self.key_prefix.as_ref());
         if let Some(key) = key.filter(|_| self.with_dismissed && self.names.lease.is_some()) {
             is_selected = format!(
-                "({is_selected} OR w.state = 'dismissed' AND w.has_steps = 1 AND w.work_key = {} \
-                 AND {})",
+                "({is_selected} OR w.state = 'dismissed' AND w.work_key = {} \
+                 AND (w.has_steps = 1 OR w.cause = 'cancelled') AND {})",
                 P::key(key),
                 is_not_done(tables)
             );
@@ -104,6 +110,14 @@ pub(crate) fn total<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> 
     Select { sql, decode: |row| row.count("n") }
 }
 
+/// A further condition, that `w` comes after this position.
+pub(super) fn following<P: Sql>(position: Option<&Position>) -> String {
+    let Some([lease, key]) = position.map(|it| it.each_ref().map(|part| P::key(part))) else {
+        return String::new();
+    };
+    format!(" AND w.lease_name >= {lease} AND (w.lease_name > {lease} OR w.work_key > {key})")
+}
+
 pub(crate) fn page<P: Sql>(
     tables: &Tables,
     clock: &Clock,
@@ -111,10 +125,6 @@ pub(crate) fn page<P: Sql>(
     after: Option<&Position>,
     limit: usize,
 ) -> Select<P, UnfinishedRow> {
-    let after = after.map(|position| {
-        let [lease, key] = position.each_ref().map(|part| P::key(part));
-        format!(" AND w.lease_name >= {lease} AND (w.lease_name > {lease} OR w.work_key > {key})")
-    });
     let sql = format!(
         "SELECT {}, {} AS outcome, {} AS obstacle FROM {}{} \
          ORDER BY w.lease_name, w.work_key LIMIT {limit}",
@@ -122,7 +132,7 @@ pub(crate) fn page<P: Sql>(
         health::of_work::<P>(tables, clock).outcome,
         health::work_obstacle::<P>(tables, clock),
         filter.rows::<P>(tables, clock),
-        after.unwrap_or_default()
+        following::<P>(after)
     );
     Select {
         sql,

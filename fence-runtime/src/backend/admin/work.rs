@@ -1,6 +1,6 @@
-//! An operator's transitions of work rows: request, dismiss, and split a range for either. Each
-//! changes a batch of rows with a few statements, and skips those that have changed since they were
-//! read.
+//! An operator's transitions of work rows: request, dismiss, cancel, and split a range. Each
+//! changes a batch of rows with a few statements. All but `cancel` skip the rows that have changed
+//! since they were read.
 
 use super::{
     Sql, Tables, Write,
@@ -67,6 +67,40 @@ pub(crate) fn dismiss<P: Sql>(
         format!("state = 'dismissed', request_id = NULL, updated_at = {now}, version = {version}");
     let sql = update::<P>(tables, &Vec::from_iter(rows), &["cause", "outcome"], &set);
     record(tables, List::text(sql), actions, version)
+}
+
+/// Dismisses work in whatever state it is by now, so that neither a start nor a failure escapes it.
+/// A start that has read the row earlier finds another version, and does not happen.
+pub(crate) fn cancel<P: Sql>(
+    tables: &Tables,
+    rows: &[&WorkRow],
+    actions: &[Action],
+) -> Write<P, String> {
+    let (version, now) = (new_version(), P::NOW);
+    let is_selected = any_of(rows.iter().map(|row| {
+        format!("{} AND completion_key = {}", is_row::<P>(row), P::key(&row.completion_key))
+    }));
+    let sql = format!(
+        "UPDATE {} SET outcome = CASE WHEN state = 'running' THEN 'revoked' ELSE outcome END, \
+            state = 'dismissed', cause = 'cancelled', request_id = NULL, \
+            retry_at = COALESCE(retry_at, {now}), updated_at = {now}, version = {version} \
+         WHERE {is_selected} AND units = 1 \
+            AND (state <> 'dismissed' OR COALESCE(cause, '') <> 'cancelled')",
+        tables.work()
+    );
+    record(tables, List::text(sql), actions, version)
+}
+
+/// Inserts the row of `once` work, unless that work has one or is done.
+pub(crate) fn add_once<P: Sql>(tables: &Tables, row: WorkRow) -> Write<P> {
+    let (work, is_row) = (tables.work(), is_row::<P>(&row));
+    let is_new = format!(
+        "NOT EXISTS (SELECT 1 FROM {work} WHERE {is_row}) \
+         AND NOT EXISTS (SELECT 1 FROM {} WHERE {is_row})",
+        tables.done()
+    );
+    let sql = WorkRow::insert::<P>(&work, &[WorkRow { version: new_version(), ..row }], &is_new);
+    Write { sql: List::text(sql), decode: |_| Ok(()) }
 }
 
 /// Makes work due now, with all its attempts. The rows have their new `cause` and request columns.

@@ -63,13 +63,21 @@ statements! {
 
     PAUSE = "UPDATE {leases}{primary} SET paused = $reason WHERE lease_name = $lease";
 
-    /// MySQL assigns from left to right, so `leased_until` comes last.
+    /// With the work that the owner has started, if a row says so.
+    READ_HOLDER = "
+        SELECT {lease_columns}, (SELECT MIN(w.work_key) FROM {work} w
+            WHERE w.lease_name = $lease AND w.owner_token = l.owner_token) AS work_key
+        FROM {leases} l WHERE lease_name = $lease";
+
+    /// Of any owner if `$owner` is NULL. MySQL assigns from left to right, so `leased_until` comes
+    /// last.
     REVOKE = "
         UPDATE {leases}{primary}
         SET ended_at = CASE WHEN leased_until > {clock} THEN {clock} ELSE leased_until END,
             outcome = CASE WHEN leased_until > {clock} THEN 'revoked' ELSE 'lost' END,
             leased_until = {released}
-        WHERE lease_name = $lease AND leased_until > {released}";
+        WHERE lease_name = $lease AND leased_until > {released}
+            AND ($owner IS NULL OR owner_token = $owner)";
 }
 
 /// The part of the lease protocol that depends on a database's locks.
@@ -300,12 +308,22 @@ pub(crate) async fn pause<P: Sql>(
     Ok(link.write(list.durable(true)).await?.changed(PAUSE) > 0)
 }
 
+/// The lease's row, and the key of the work that its latest owner has started.
+pub(crate) async fn holder<P: Sql>(
+    link: &mut Link<'_, P>,
+    name: &LeaseName,
+) -> sqlx::Result<Option<(LeaseRow, Option<String>)>> {
+    let response = link.read_primary(List::of(&[READ_HOLDER], &values!(lease: name))).await?;
+    Ok(lease_in(&response)?.zip(Some(response.text("work_key")?)))
+}
+
 /// The first step of a revocation: expires the lease, so that no new fenced transaction begins.
 pub(crate) async fn expire<P: Sql>(
     link: &mut Link<'_, P>,
     name: &LeaseName,
+    only_owner: Option<&str>,
 ) -> sqlx::Result<Option<LeaseRow>> {
-    let list = List::of(&[REVOKE, READ_LEASE], &values!(lease: name));
+    let list = List::of(&[REVOKE, READ_LEASE], &values!(lease: name, owner: only_owner));
     lease_in(&link.write(list.durable(true)).await?)
 }
 

@@ -12,11 +12,12 @@ use super::{
 };
 use crate::{
     backend::{
-        End, Identity, Link, List, Protocol, Row, Sql, Values, is_executing, statements, values,
+        Columns, End, Identity, Link, List, Protocol, Row, Sql, Values, is_executing, statements,
+        values,
     },
     plan::{
         attempt::Attempt,
-        rows::{WorkState, new_version},
+        rows::{WorkRow, new_version},
     },
 };
 
@@ -28,7 +29,7 @@ statements! {
             {fence_lock}";
 
     READ_MARK = "
-        SELECT state FROM {work} WHERE lease_name = $lease AND work_key = $key AND has_steps = 1
+        SELECT {w.*} FROM {work} w WHERE lease_name = $lease AND work_key = $key AND has_steps = 1
             AND (owner_token = $owner OR state = 'dismissed')";
 
     READ_STEPS = "
@@ -50,7 +51,8 @@ statements! {
     REOPEN_DISMISSED = "
         UPDATE {work} SET version = $new_version, state = 'running', owner_token = $owner,
             outcome = NULL
-        WHERE lease_name = $lease AND work_key = $key AND state = 'dismissed'";
+        WHERE lease_name = $lease AND work_key = $key AND state = 'dismissed'
+            AND COALESCE(cause, '') <> 'cancelled'";
 
     /// Makes room for the next record, but only if the stored one is of the batch before.
     PASS_CURSOR = "
@@ -127,13 +129,13 @@ fn of_work(id: &Identity) -> Values {
     values!(..id.values(), key: id.work_key())
 }
 
-/// Marks the run's work and returns its state and its records, or `None` if the run has lost its
+/// Marks the run's work and returns its row and its records, or `None` if the run has lost its
 /// lease. A run whose work has no row yet needs the `new` attempt. It is safe to repeat.
 pub(crate) async fn load<P: Sql>(
     link: &mut Link<'_, P>,
     id: &Identity,
     new: Option<&Arc<Attempt>>,
-) -> sqlx::Result<Option<(WorkState, Vec<Record>)>> {
+) -> sqlx::Result<Option<(WorkRow, Vec<Record>)>> {
     let values = of_work(id);
     let is_rerun =
         id.attempt.as_ref().is_some_and(|it| it.row().completion_key != it.row().work_key);
@@ -142,12 +144,11 @@ pub(crate) async fn load<P: Sql>(
         .and_if(is_rerun, &[FORGET_COMPLETED], &values)
         .and(&[READ_MARK, READ_STEPS], &values);
     let response = link.write(list.durable(true)).await?;
-    let Some(state) = response.text("state")?.filter(|_| response.row_with("held").is_some())
-    else {
+    let Some((row, _)) = response.row_with("w_state").zip(response.row_with("held")) else {
         return Ok(None);
     };
     let records = response.rows_with("step").map(Record::decode).collect::<sqlx::Result<_>>()?;
-    Ok(Some((WorkState::from_word(&state), records)))
+    Ok(Some((WorkRow::decode(row)?, records)))
 }
 
 pub(crate) async fn read<P: Sql>(

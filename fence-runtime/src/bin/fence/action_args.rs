@@ -22,6 +22,8 @@ pub(crate) enum JobAction {
         #[arg(requires = "work_key")]
         grace: Duration,
     },
+    /// Stop waiting or running work for good; later periods still run
+    Cancel(CancelArgs),
     /// Stop a job, a lease's jobs, or all; running ones stop at their next step
     Pause {
         #[command(flatten)]
@@ -158,4 +160,19 @@ pub(crate) struct RetryArgs {
     #[arg(long, default_value = "5m", value_parser = parse_duration, value_name = "DURATION")]
     #[arg(requires = "wait")]
     pub(crate) timeout: Duration,
+}
+
+#[derive(Args)]
+pub(crate) struct CancelArgs {
+    #[command(flatten)]
+    pub(crate) work: WorkSelection,
+    /// One work key of the lease, or a unique prefix of a period's key
+    #[arg(value_name = "KEY", conflicts_with_all = ["key", "at", "prefix"])]
+    pub(crate) work_key: Option<String>,
+    /// How long to wait for open transactions of the work
+    #[arg(long, default_value = "30s", value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) wait: Duration,
+    /// Accept once work that the database does not know; needs its LEASE, KEY and --job
+    #[arg(long, requires_all = ["work_key", "job"], conflicts_with = "dry_run")]
+    pub(crate) force: bool,
 }

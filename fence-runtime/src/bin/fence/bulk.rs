@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// How many rows the confirmation shows.
-const PREVIEW: usize = 10;
+pub(crate) const PREVIEW: usize = 10;
 
 /// An unknown name is an error.
 pub(crate) async fn select(admin: &AnyAdmin, args: &Selection) -> Result<Selector> {
@@ -65,7 +65,9 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
             note_other_names(admin, selector, selection).await?;
         }
         if names_one_unit && count(admin, &listed).await? < total {
-            log("note: the work with that key was dismissed. It continues after its last step");
+            log(
+                "note: the work with that key was dismissed or cancelled. Committed steps are skipped",
+            );
         }
         if total == 0 || selection.yes {
             break total;

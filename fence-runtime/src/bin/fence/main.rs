@@ -4,6 +4,7 @@ mod action_args;
 mod actions;
 mod args;
 mod bulk;
+mod cancel;
 mod cron;
 mod dashboard;
 mod database;
@@ -114,6 +115,7 @@ async fn act(admin: &AnyAdmin, action: &JobAction, zone: &TimeZone) -> Result<Re
             let admin = &each!(map admin, it => it.with_grace_period(*grace));
             bulk::dismiss(admin, work, work_key.as_deref(), zone).await
         }
+        JobAction::Cancel(args) => cancel::run(admin, args, zone).await,
         JobAction::Pause { target, force } => pause::pause(admin, target, *force).await,
         JobAction::Resume(target) => pause::resume(admin, target).await,
         JobAction::Retire(selection) => retire::run(admin, selection, zone).await,

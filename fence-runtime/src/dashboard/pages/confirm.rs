@@ -1,6 +1,6 @@
 //! The form that explains an action and takes its reason.
 
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use maud::{Markup, html};
 
@@ -10,7 +10,7 @@ use super::{
     widgets::{action_label, errors},
 };
 use crate::{
-    admin::{JobSummary, LeaseReport, PastOccurrence, UnfinishedSummary},
+    admin::{JobSummary, LeaseReport, OpenWork, PastOccurrence, UnfinishedSummary},
     dashboard::link::{Action, Link},
     error::Error,
     limits::LONGEST_NOTE,
@@ -23,6 +23,8 @@ pub(crate) struct Facts {
     pub(crate) job: Option<JobSummary>,
     pub(crate) occurrence: Option<Result<PastOccurrence, Error>>,
     pub(crate) work: Option<UnfinishedSummary>,
+    /// The work that is waiting or running, and when it was read.
+    pub(crate) open: Option<(SystemTime, Vec<OpenWork>)>,
     /// The names under which that work would run, other than the one in the link.
     pub(crate) later_names: Vec<String>,
 }
@@ -31,7 +33,8 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
     let (link, report) = (view.link, facts.lease.as_ref());
     let (question, effect) = describe(action, link);
     let is_request = matches!(action, Action::Trigger | Action::Rerun);
-    let is_risky = matches!(action, Action::Rerun | Action::Revoke | Action::Dismiss);
+    let is_risky =
+        matches!(action, Action::Rerun | Action::Revoke | Action::Dismiss | Action::Cancel);
     let is_paused = |it: &LeaseReport| {
         it.job_pause.is_some() || it.lease.as_ref().is_some_and(|lease| lease.paused.is_some())
     };
@@ -67,7 +70,9 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
             }
             .row {
                 button.button.bad[is_risky] { (action_label(action)) }
-                a.button href=(link.subject()) { "Cancel" }
+                a.button href=(link.subject()) {
+                    @if action == Action::Cancel { "Back" } @else { "Cancel" }
+                }
             }
         }
     };
@@ -86,7 +91,7 @@ fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
                 dt { "Leases" } dd { (count(job.leases - job.retired)) }
             }
             @if let Some(key) = occurrence.map(|it| &it.work_key).or(link.key.as_ref()) {
-                dt { "Occurrence" } dd { (name(key)) }
+                dt { @if action == Action::Cancel { "Work key" } @else { "Occurrence" } } dd { (name(key)) }
             }
             @if let Some(it) = occurrence {
                 dt { "Period" }
@@ -98,6 +103,19 @@ fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
                 dd {
                     (lease.holder) ", token " (lease.fence_token)
                     input type="hidden" name="token" value=(lease.fence_token);
+                }
+            }
+            @if let Some((now, open)) = &facts.open {
+                dt { "Running" } dd { (count(open.iter().filter(|it| it.running).count() as u64)) }
+                dt { "Units of work" }
+                dd {
+                    (count(open.len() as u64))
+                    // One unit is cancelled whatever has happened to it since.
+                    @if link.lease.is_none() || link.key.is_none() {
+                        @let time = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+                        input type="hidden" name="as_of" value=(time.as_micros());
+                    }
+                    input type="hidden" name="shown" value=(open.len());
                 }
             }
             @if let Some(work) = &facts.work {
@@ -141,6 +159,11 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
             "Dismiss this work?",
             "It is closed without running, and its pending retries are deleted. Steps that it has \
              committed stay committed, and their records are kept.",
+        ),
+        Action::Cancel => (
+            "Cancel this work?",
+            "It stops for good, and a run of it is revoked. Steps that it has committed stay \
+             committed. Later periods still run.",
         ),
         Action::Pause => (
             "Pause this lease?",

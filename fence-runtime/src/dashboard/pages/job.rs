@@ -30,6 +30,9 @@ pub(crate) fn page(
             .row.end {
                 a.tab href=(Link { history: Some(Entries::All), ..Link::job(job) }) { "History" }
                 @if summary.is_some_and(|it| it.late > 0) { (button(Action::Retire)) }
+                @if summary.is_some_and(|it| it.running + it.failing > 0) {
+                    (button(Action::Cancel))
+                }
                 span { (button(if pause.is_some() { Action::Resume } else { Action::Pause })) }
             }
         }

@@ -102,6 +102,7 @@ fn facts(report: &LeaseReport) -> Markup {
 
 fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
     let button = |action| view.button(action, &report.name, Some(&job.job), None);
+    let is_open = job.running || job.next_retry.is_some();
     let kind = if job.request_id.is_some() { "requested run" } else { "unfinished work" };
     html! {
         tr {
@@ -137,6 +138,9 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
             td.action {
                 @if job.accepts_trigger { (button(Action::Trigger)) }
                 (view.repair(report, job).unwrap_or_default())
+                @if let Some(key) = job.work_key.as_deref().filter(|_| is_open) {
+                    (view.button(Action::Cancel, &report.name, None, Some(key)))
+                }
                 @if is_unfinished_period(job) { (button(Action::Dismiss)) }
                 @else if job.health <= Health::Overdue { (button(Action::Retire)) }
             }

@@ -130,6 +130,18 @@ fn notice(notice: Notice) -> (&'static str, &'static str) {
         Notice::Retried => ("busy", "The retries were requested."),
         Notice::NotRetried => ("warn", "No scheduler can run some of the retries now."),
         Notice::Dismissed => ("good", "The work was dismissed."),
+        Notice::Cancelled => ("good", "The work was cancelled. No write of it commits any more."),
+        Notice::PartlyCancelled => {
+            ("warn", "Work that has started or ended an attempt meanwhile was not cancelled.")
+        }
+        Notice::CompletedFirst => {
+            ("warn", "Work was completed first, and is done: see the history.")
+        }
+        Notice::CancelDraining => (
+            "warn",
+            "The work was cancelled, but a transaction that is open may still commit. Check the \
+             history.",
+        ),
         Notice::PartlyDismissed => {
             ("warn", "Work that is running or has changed was not dismissed.")
         }

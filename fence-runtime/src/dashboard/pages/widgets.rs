@@ -104,6 +104,7 @@ pub(super) fn action_label(action: Action) -> &'static str {
         Action::Retire => "Retire",
         Action::Retry => "Retry",
         Action::Dismiss => "Dismiss",
+        Action::Cancel => "Cancel work",
     }
 }
 
@@ -215,7 +216,8 @@ pub(super) fn job_problem(job: &JobStatus) -> Option<String> {
 /// How the lease's latest run ended, unless it succeeded or was dismissed.
 pub(super) fn last_failure(report: &LeaseReport) -> Option<String> {
     let outcome = report.lease.as_ref()?.outcome.as_deref()?;
-    (!matches!(outcome, SUCCEEDED | "retired")).then(|| format!("Last run {}", explain(outcome)))
+    (!matches!(outcome, SUCCEEDED | "retired" | "postponed"))
+        .then(|| format!("Last run {}", explain(outcome)))
 }
 
 fn sentence(text: &str) -> String {

@@ -1,0 +1,247 @@
+//! Stops units of work for good, also while they run.
+//!
+//! A cancellation first dismisses the work's row, so that no run starts it. Then it revokes the run
+//! that had started before that. Only then can it tell whether that run has completed the work.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use tokio::time::Instant;
+use tracing::info;
+
+use super::{
+    Admin, CancelOutcome, HistoryOutcome, OpenWork, Selector,
+    actions::{BATCH, TARGET, TRIES, check_reason, keeps_changing, rejected},
+};
+use crate::{
+    backend::{
+        Backend,
+        admin::{retire, work},
+        leases,
+    },
+    error::{Error, ErrorKind},
+    model::{
+        lease::{LeaseName, Untyped},
+        name_rules::check_job,
+    },
+    plan::{
+        amend::Amendment,
+        rows::{WorkKind, WorkRow},
+        rules::micros,
+        snapshot::Target,
+    },
+    state::shared::is_contention,
+    text::quoted,
+};
+
+const NOT_CONFIRMED: &str = "the cancellation was not confirmed; it is safe to repeat";
+
+/// What has become of one unit of work. See [`Admin::cancel`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct Cancellation {
+    /// The lease name.
+    pub lease: String,
+    /// The work key.
+    pub work_key: String,
+    /// What came first.
+    pub outcome: CancelOutcome,
+}
+
+/// What was found on the lease of cancelled work.
+enum Holder {
+    /// No run of that work can commit.
+    Idle,
+    /// The same, after a live run was revoked. With its work key, if a row has that.
+    Revoked(Option<String>),
+    /// A fenced transaction is still open.
+    Draining,
+}
+
+impl<DB: Backend> Admin<DB> {
+    /// Stops the selected [open work](Self::open_work) for good: it is dismissed, and a run of it
+    /// is revoked. **Once this returns `Ok`, no fenced write of that work commits.** Committed
+    /// steps stay, and later periods run. Only an operator's request, such as
+    /// [`retry`](Self::retry) with its lease and key, starts it again.
+    ///
+    /// It waits up to `wait` for open fenced transactions. It is safe to repeat.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unknown`] if a transaction is still open after `wait`, and so may commit.
+    /// [`ErrorKind::Config`] if the selector has a lease and a key that the database does not know.
+    pub async fn cancel(
+        &self,
+        selector: &Selector,
+        wait: Duration,
+        reason: &str,
+    ) -> Result<Vec<Cancellation>, Error> {
+        self.prepare_selected(selector, "a cancellation", reason).await?;
+        let open = self.open_work(selector).await?;
+        let Some((name, key)) = selector.0.unit().filter(|_| open.is_empty()) else {
+            return self.cancel_work(&open, wait, reason).await;
+        };
+        let lease = &LeaseName::new(name.clone())?;
+        if self.snapshot(Target::new(lease, "", Some(key))).await?.completion(key).is_none() {
+            let message = format!("no open work has the key {}: check it", quoted(key, 190));
+            return Err(rejected(lease, message));
+        }
+        let (lease, work_key) = (name.clone(), key.clone());
+        Ok(vec![Cancellation { lease, work_key, outcome: CancelOutcome::Completed }])
+    }
+
+    /// As [`cancel`](Self::cancel), for `once` work that the database need not know. It knows such
+    /// work only from its first attempt under a scheduler, with retry options or with the history,
+    /// or from its first step. A mistyped lease or key is not noticed.
+    pub async fn cancel_unknown_work(
+        &self,
+        lease: &LeaseName,
+        job: &str,
+        work_key: &str,
+        wait: Duration,
+        reason: &str,
+    ) -> Result<Vec<Cancellation>, Error> {
+        check_reason(lease, "a cancellation", reason)?;
+        check_job(job)?;
+        let key = Untyped::of_template(work_key.to_owned(), None).checked("work key")?;
+        let clock = &self.require_schedules("a cancellation").await?;
+        self.check_recording(clock).await?;
+        let schedules = self.read(retire::schedules(&self.tables, &[lease.to_string()])).await?;
+        // The row of an occurrence needs its period, which only its schedule can give it.
+        if !schedules.iter().filter_map(|it| it.parsed()).any(|it| it.find(&key).is_some()) {
+            let retention = self.fence.as_ref().and_then(|fence| fence.done_kept).map(micros);
+            let row = WorkRow::new(lease.as_str(), job, WorkKind::Once, &key, clock.now);
+            self.create(lease).await?;
+            let add = work::add_once(&self.tables, WorkRow { retention, ..row });
+            match self.write(NOT_CONFIRMED, lease, add).await {
+                // A run has just stored the row.
+                Err(error) if is_duplicate(&error) => {}
+                added => drop(added?),
+            }
+        }
+        self.cancel(&Selector::all().lease(lease).key(work_key), wait, reason).await
+    }
+
+    /// As [`cancel`](Self::cancel), for exactly the units that [`open_work`](Self::open_work) has
+    /// returned, whatever has happened to them since. Use it after a confirmation.
+    pub async fn cancel_work(
+        &self,
+        work: &[OpenWork],
+        wait: Duration,
+        reason: &str,
+    ) -> Result<Vec<Cancellation>, Error> {
+        let started = Instant::now();
+        self.prepare_selected(&Selector::all(), "a cancellation", reason).await?;
+        for unit in work.iter().filter(|it| it.is_unplanned()) {
+            self.assign(&unit.row).await?;
+        }
+        let rows = Vec::from_iter(work.iter().map(|it| &it.row));
+        for batch in rows.chunks(BATCH) {
+            self.mark_cancelled(batch, reason, started, wait).await?;
+        }
+
+        let mut by_lease = BTreeMap::<&str, Vec<&WorkRow>>::new();
+        rows.iter().for_each(|row| by_lease.entry(&row.lease_name).or_default().push(row));
+        let mut holders = BTreeMap::new();
+        for (name, rows) in by_lease {
+            holders.insert(name, self.revoke_run(&name.parse()?, &rows, started, wait).await?);
+        }
+        info!(target: TARGET, count = rows.len(), reason, "work cancelled");
+        if let Some((lease, _)) = holders.iter().find(|it| matches!(it.1, Holder::Draining)) {
+            let message = "the work starts no other transaction, but one that is open may still \
+                           commit. Repeat the cancellation to wait for it";
+            return Err(Error::new(ErrorKind::Unknown, message).of_lease(lease));
+        }
+
+        let mut results = Vec::with_capacity(rows.len());
+        for batch in rows.chunks(BATCH) {
+            let targets = Result::from_iter(batch.iter().map(|row| {
+                Ok::<_, Error>(Target::new(&row.lease_name.parse()?, "", Some(&row.completion_key)))
+            }));
+            for (row, snapshot) in batch.iter().zip(self.snapshots(targets?).await?) {
+                let outcome = match &holders[&*row.lease_name] {
+                    _ if snapshot.is_done(row) => CancelOutcome::Completed,
+                    Holder::Revoked(key) if key.as_ref().is_none_or(|it| *it == row.work_key) => {
+                        CancelOutcome::Revoked
+                    }
+                    _ => CancelOutcome::NotRunning,
+                };
+                let (lease, work_key) = (row.lease_name.clone(), row.work_key.clone());
+                results.push(Cancellation { lease, work_key, outcome });
+            }
+        }
+        Ok(results)
+    }
+
+    /// Stores the row of a due occurrence, unless a replica has done so.
+    async fn assign(&self, row: &WorkRow) -> Result<(), Error> {
+        let lease = &row.lease_name.parse()?;
+        let unit = Selector::all().lease(lease).job(&row.job).key(&row.work_key);
+        for _ in 0..TRIES {
+            if self.unplanned(&unit).await?.is_empty() {
+                return Ok(());
+            }
+            self.amend(vec![(Target::new(lease, &row.job, None), Amendment::Assign)]).await?;
+        }
+        Err(keeps_changing().of_lease(lease))
+    }
+
+    async fn mark_cancelled(
+        &self,
+        rows: &[&WorkRow],
+        reason: &str,
+        started: Instant,
+        wait: Duration,
+    ) -> Result<(), Error> {
+        let actions = rows.iter().map(|row| self.action_on(row, HistoryOutcome::Cancel, reason));
+        let actions = Result::<Vec<_>, _>::from_iter(actions)?;
+        loop {
+            match self.execute(NOT_CONFIRMED, work::cancel(&self.tables, rows, &actions)).await {
+                // On SQLite, an open fenced transaction blocks all writers.
+                Err(error) if is_contention::<DB>(&error) && started.elapsed() < wait => {}
+                marked => return marked.map(drop),
+            }
+        }
+    }
+
+    /// Makes sure that no run of these dismissed rows can commit. A run of other work is spared.
+    async fn revoke_run(
+        &self,
+        lease: &LeaseName,
+        rows: &[&WorkRow],
+        started: Instant,
+        wait: Duration,
+    ) -> Result<Holder, Error> {
+        // `once` work can start without a row, so a run that has none may be one of these.
+        let has_once = rows.iter().any(|row| row.kind == WorkKind::Once);
+        let mut found = Holder::Idle;
+        for _ in 0..TRIES {
+            let read = self.ask(NOT_CONFIRMED, lease.clone(), |link, lease| {
+                Box::pin(leases::holder(link, lease))
+            });
+            let Some((holder, key)) = read.await.map_err(|error| error.of_lease(lease))? else {
+                // The token is raised below, which waits for an acquire that is under way.
+                self.create(lease).await?;
+                continue;
+            };
+            if !key.as_ref().map_or(has_once, |key| rows.iter().any(|it| it.work_key == *key)) {
+                return Ok(found);
+            }
+            if holder.leased_until_us > 0 {
+                self.expire(lease, Some(&holder.owner), started, wait).await?;
+                found = if holder.remaining_us > 0 { Holder::Revoked(key) } else { found };
+            }
+            match self.raise(lease, holder.token, 0, started, wait).await? {
+                None => return Ok(Holder::Draining),
+                Some(row) if row.owner.is_empty() => return Ok(found),
+                // Another run has acquired the lease since the read.
+                Some(_) => {}
+            }
+        }
+        Err(keeps_changing().of_lease(lease))
+    }
+}
+
+fn is_duplicate(error: &Error) -> bool {
+    let cause = error.as_sqlx().and_then(sqlx::Error::as_database_error);
+    cause.is_some_and(|cause| cause.is_unique_violation())
+}

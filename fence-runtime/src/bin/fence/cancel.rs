@@ -1,0 +1,118 @@
+//! `cancel`.
+
+use std::time::SystemTime;
+
+use fence_runtime::{
+    ErrorKind, LeaseName,
+    admin::{CancelOutcome, Cancellation, OpenWork},
+};
+use jiff::tz::TimeZone;
+use serde_json::json;
+
+use crate::{
+    action_args::{CancelArgs, Selection},
+    bulk::{PREVIEW, select},
+    database::{AnyAdmin, call},
+    exit::{Exit, Failure, Result},
+    output::{Report, log, table, units},
+    prompt::confirm,
+    time::Clock,
+    unfinished::narrow,
+};
+
+const EFFECT: &str = "A run of it is revoked, and steps that it has committed stay committed.";
+const UNKNOWN: &str = "For `once` work that has not started, or runs without a stored row, give its \
+                       LEASE and KEY with --job and --force.";
+
+pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) -> Result<Report> {
+    let CancelArgs { work, work_key, wait, force } = args;
+    let Selection { lease, job, reason, yes, dry_run, .. } = &work.selection;
+    let reason = reason.as_deref().unwrap_or("");
+    if let (true, Some(lease), Some(job), Some(key)) = (*force, lease, job, work_key) {
+        let name = &LeaseName::new(lease.clone())?;
+        if !yes {
+            confirm(&format!("This cancels {key} on {lease}, whether or not it exists. {EFFECT}"))
+                .await?;
+        }
+        return report(call!(admin, cancel_unknown_work(name, job, key, *wait, reason)));
+    }
+    let hint = |mut failure: Failure| {
+        if failure.exit == Exit::Usage && work_key.is_some() {
+            failure.message =
+                format!("{}. {UNKNOWN}", failure.message.trim_end_matches(['.', '?']));
+        }
+        failure
+    };
+    let selector = select(admin, &work.selection).await.map_err(hint)?;
+    let selector = narrow(admin, selector, &work.filter, zone).await?;
+    let unit = work_key.as_ref().map(|key| selector.clone().key(key));
+    let mut open = call!(admin, open_work(unit.as_ref().unwrap_or(&selector)))?;
+    if let Some(prefix) = work_key.as_ref().filter(|key| open.is_empty() && !key.is_empty()) {
+        // `payout:1` does not mean `payout:12`.
+        open = call!(admin, open_work(&selector.key_prefix(prefix)))?;
+        open.retain(|it| it.period_end.is_some());
+        if let [first, _, ..] = &open[..] {
+            let key = &first.work_key;
+            return Err(Exit::Usage
+                .because(format!("{prefix:?} is ambiguous: give a full key, such as {key}")));
+        }
+    }
+    if *dry_run {
+        let json = json!({ "result": "dry_run", "total": open.len(), "work": open });
+        return Ok(Report::new(preview(&open, zone), json));
+    }
+    if let Some(unit) = unit.filter(|_| open.is_empty()) {
+        // It reports whether the work is done or unknown.
+        return report(call!(admin, cancel(&unit, *wait, reason))).map_err(hint);
+    }
+    preview(&open, zone).iter().for_each(|line| log(line));
+    if !open.is_empty() && !yes {
+        confirm(&format!("This stops {} for good. {EFFECT}", units(open.len() as u64))).await?;
+    }
+    report(call!(admin, cancel_work(&open, *wait, reason)))
+}
+
+fn preview(open: &[OpenWork], zone: &TimeZone) -> Vec<String> {
+    if open.is_empty() {
+        return vec![format!("No waiting or running work matches. {UNKNOWN}")];
+    }
+    let clock = Clock { now: SystemTime::now(), zone };
+    let header = ["LEASE", "JOB", "WORK KEY", "PERIOD", "RUNNING", "TRIES", "LAST ERROR"];
+    let rows = open.iter().take(PREVIEW).map(|it| {
+        let period = it.period_start.zip(it.period_end);
+        [
+            it.lease.clone(),
+            it.job.clone(),
+            it.work_key.clone(),
+            period.map_or("-".into(), |(start, end)| clock.range(start, end)),
+            if it.running { "yes" } else { "no" }.to_owned(),
+            it.attempts.to_string(),
+            it.last_error.clone().unwrap_or("-".into()),
+        ]
+    });
+    let mut lines = table([header.map(String::from)].into_iter().chain(rows));
+    lines.extend((open.len() > PREVIEW).then(|| format!("… {} in all.", units(open.len() as u64))));
+    lines
+}
+
+fn report(result: std::result::Result<Vec<Cancellation>, fence_runtime::Error>) -> Result<Report> {
+    let all = match result {
+        Err(error) if error.kind() == ErrorKind::Unknown => {
+            let json = json!({ "result": "draining", "lease": error.lease() });
+            return Ok(Report { exit: Exit::Draining, ..Report::new([error.to_string()], json) });
+        }
+        result => result?,
+    };
+    let with = |outcome| all.iter().filter(move |it| it.outcome == outcome);
+    let [revoked, completed] =
+        [CancelOutcome::Revoked, CancelOutcome::Completed].map(|it| with(it).count());
+    let count = all.len() - completed;
+    let mut lines = vec![match revoked {
+        0 => format!("Cancelled {}; none was running.", units(count as u64)),
+        _ => format!("Cancelled {}, and revoked the runs of {revoked}.", units(count as u64)),
+    }];
+    let late = with(CancelOutcome::Completed);
+    lines.extend(late.map(|it| format!("Too late: {} on {} is done.", it.work_key, it.lease)));
+    let json = json!({ "result": "cancelled", "count": count, "work": all });
+    Ok(Report::new(lines, json).exit_if(completed > 0, Exit::CheckFailed))
+}
