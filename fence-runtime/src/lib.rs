@@ -156,7 +156,7 @@ pub use scheduler::Scheduler;
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub use scheduler::Stepped;
-pub use telemetry::given_up::GivenUp;
+pub use telemetry::{given_up::GivenUp, reporting::DueRuns};
 pub use tx::fenced::{FencedTx, TxOptions};
 #[cfg(feature = "sea-orm")]
 pub use tx::orm::{OrmBackend, OrmConnection, OrmTransaction, OrmWrite};

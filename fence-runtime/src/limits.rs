@@ -70,6 +70,8 @@ pub(crate) const RUN_RELEASE_LIMIT: Duration = s(5);
 pub(crate) const LONGEST_GRACE: Duration = s(365 * 24 * 3600);
 /// How long it then waits until the fence's connections are closed.
 pub(crate) const DISCONNECT_LIMIT: Duration = s(1);
+/// How long it waits for a background task that it has told to end.
+pub(crate) const TASK_END_LIMIT: Duration = ms(250);
 /// How long the outcome of a commit is looked up.
 pub(crate) const LOOK_UP_LIMIT: Duration = s(30);
 /// How long one look-up waits for a transaction that has not ended.

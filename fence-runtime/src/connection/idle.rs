@@ -10,7 +10,8 @@ use std::{
 use futures_util::future::join_all;
 use tokio::{
     runtime::{Handle, Id},
-    time::{Instant, sleep},
+    sync::watch,
+    time::{Instant, timeout},
 };
 
 use super::{hooks::Hooked, timeout::answered};
@@ -44,7 +45,11 @@ pub(super) struct Idle<DB: Backend> {
 }
 
 /// The idle connections of one kind.
-pub(super) struct IdleList<DB: Backend>(Mutex<State<DB>>);
+pub(super) struct IdleList<DB: Backend> {
+    state: Mutex<State<DB>>,
+    /// Makes the reapers check now. Each has a receiver.
+    wake: watch::Sender<()>,
+}
 
 struct State<DB: Backend> {
     /// Oldest first.
@@ -55,7 +60,8 @@ struct State<DB: Backend> {
 
 impl<DB: Backend> IdleList<DB> {
     pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self(Mutex::new(State { idle: Vec::new(), reapers: HashSet::new() })))
+        let state = Mutex::new(State { idle: Vec::new(), reapers: HashSet::new() });
+        Arc::new(Self { state, wake: watch::Sender::new(()) })
     }
 
     pub(super) fn push(self: &Arc<Self>, live: Live<DB>, pool_timeout: Option<Duration>) {
@@ -66,7 +72,7 @@ impl<DB: Backend> IdleList<DB> {
         // One for each runtime, because another runtime may no longer be driven.
         if state.reapers.insert(runtime) {
             drop(state);
-            tokio::spawn(Reaper(Arc::downgrade(self), runtime).run());
+            tokio::spawn(Reaper(Arc::downgrade(self), runtime).run(self.wake.subscribe()));
         }
     }
 
@@ -105,8 +111,14 @@ impl<DB: Backend> IdleList<DB> {
         idle.drain(..most.min(idle.len())).map(|idle| idle.live).collect()
     }
 
+    /// Resolves when the reapers have ended, as they do once no connection is idle.
+    pub(super) async fn reapers_ended(&self) {
+        self.wake.send_replace(());
+        self.wake.closed().await;
+    }
+
     fn state(&self) -> MutexGuard<'_, State<DB>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -121,9 +133,9 @@ pub(super) async fn close_all<DB: Backend>(connections: Vec<Live<DB>>) {
 struct Reaper<DB: Backend>(Weak<IdleList<DB>>, Id);
 
 impl<DB: Backend> Reaper<DB> {
-    async fn run(mut self) {
+    async fn run(mut self, mut wake: watch::Receiver<()>) {
         loop {
-            sleep(IDLE_CHECK_INTERVAL).await;
+            let _ = timeout(IDLE_CHECK_INTERVAL, wake.changed()).await;
             let Some(expired) = self.expired() else { return };
             close_all(expired).await;
         }

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join;
 use sqlx::Connection as _;
 use tokio::{
     runtime::Handle,
@@ -24,7 +25,7 @@ use super::{
 };
 use crate::{
     backend::{Backend, Driver, Link, Purpose, SessionSettings, Sessions, Tables, WrongServer},
-    limits::{CONNECT_RETRY_DELAY, RENEWAL_LIMIT, jittered},
+    limits::{CONNECT_RETRY_DELAY, RENEWAL_LIMIT, TASK_END_LIMIT, jittered},
     model::lease::OwnerToken,
 };
 
@@ -288,6 +289,13 @@ impl<DB: Backend> Connections<DB> {
     /// Closes all idle connections in an orderly way.
     pub(crate) async fn close_idle(&self) {
         close_all(self.drain_idle()).await;
+    }
+
+    /// The same, and ends the tasks that watch over idle connections.
+    pub(crate) async fn shut_down(&self) {
+        let idle = close_all(self.drain_idle());
+        let reapers = join(self.jobs.idle.reapers_ended(), self.leases.idle.reapers_ended());
+        let _ = join(idle, timeout(TASK_END_LIMIT, reapers)).await;
     }
 
     fn drain_idle(&self) -> Vec<Live<DB>> {

@@ -2,7 +2,7 @@
 
 use std::{fmt, pin::pin, time::Duration};
 
-use futures_util::future::{Either, join_all, join3, select};
+use futures_util::future::{Either, join, join_all, join3, select};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -28,7 +28,8 @@ impl<DB: Backend> Fence<DB> {
     /// Running jobs see [`FenceCtx::stopping`](crate::FenceCtx::stopping) and keep their leases for
     /// the grace period. Then they are cancelled at their current await, with
     /// [`RunError::Stopped`](crate::RunError::Stopped). Each lease is released when its job ends.
-    /// Finally the fence closes its own connections; your pool stays open.
+    /// Finally the fence closes its own connections, and ends its thread and its tasks; your pool
+    /// stays open.
     ///
     /// This returns at most 6 s after the grace period. If the database does not respond, it logs a
     /// warning, and a lease may stay held until it expires. When called twice, the earlier deadline
@@ -90,9 +91,11 @@ impl<DB: Backend> Fence<DB> {
         let unfinished = unfinished.chain(running.iter().map(|term| Unfinished::new(term, true)));
         let unfinished = unfinished.collect();
 
+        let have_runs_ended = *shared.runs.borrow() == 0;
+        let tasks = join(shared.pruning.stop(), shared.connections.shut_down());
         let hooks = shared.hooks();
         let hooks = timeout(DISCONNECT_LIMIT, join_all(hooks.iter().map(|hook| hook.idle())));
-        let _ = join3(shared.connections.close_idle(), shared.keeper.disconnect(), hooks).await;
+        let _ = join3(tasks, shared.keeper.disconnect(have_runs_ended), hooks).await;
         unfinished
     }
 }

@@ -116,7 +116,7 @@ pub(super) async fn run<DB: Backend>(
             done = async { running.as_mut().expect("guarded").until(give_up).await },
                 if running.is_some() => this.finish_task(done),
             command = commands.recv(), if !is_closed => match command {
-                Some(command) => this.obey(command).await,
+                Some(command) => is_closed = this.obey(command).await,
                 None => is_closed = true,
             },
             () = sleep_until(wake) => {}
@@ -168,7 +168,8 @@ impl<DB: Backend> EventLoop<DB> {
             && self.roster.is_empty()
     }
 
-    async fn obey(&mut self, command: Command) {
+    /// Returns whether it was the last command.
+    async fn obey(&mut self, command: Command) -> bool {
         match command {
             Command::Renew(term) => self.roster.add(term),
             Command::Release(term, done) => self.begin_release(&term, done),
@@ -181,11 +182,14 @@ impl<DB: Backend> EventLoop<DB> {
             }
             Command::AwaitIdle(done) => self.await_idle.push(done),
             Command::Held(answer) => _ = answer.send(self.roster.terms()),
-            Command::Disconnect(done) => {
+            Command::Disconnect(is_final, done) => {
                 self.disconnect().await;
-                let _ = done.send(());
+                let is_last = is_final && self.is_idle();
+                let _ = done.send(is_last);
+                return is_last;
             }
         }
+        false
     }
 
     /// The clock may stand still meanwhile, because no lease is held.

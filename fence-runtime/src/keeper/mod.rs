@@ -5,11 +5,11 @@
 //! The keeper renews leases, notices their loss, and releases them. A release waits for the renewal
 //! in flight, because both go through the same connection.
 
-use std::sync::Arc;
+use std::{sync::Arc, thread::JoinHandle, time::Duration};
 
 use tokio::{
     sync::{mpsc, oneshot},
-    time::Instant,
+    time::{Instant, sleep},
 };
 
 use crate::{
@@ -17,6 +17,7 @@ use crate::{
     connection::pool::Connections,
     error::{Error, ErrorKind},
     keeper::{held_lease::Term, loss::Loss},
+    limits::TASK_END_LIMIT,
     model::{lease::Settings, pauses::Pauses},
 };
 
@@ -28,10 +29,10 @@ mod event_loop;
 mod release;
 mod roster;
 
-/// A handle on the keeper's thread. The thread ends when the last handle is gone and nothing is
-/// left to release.
+/// A handle on the keeper's thread. The thread ends with a shutdown, or when the last handle is
+/// gone, once nothing is left to release.
 #[derive(Clone)]
-pub(crate) struct Keeper(mpsc::UnboundedSender<Command>);
+pub(crate) struct Keeper(mpsc::UnboundedSender<Command>, Arc<Option<JoinHandle<()>>>);
 
 enum Command {
     Renew(Arc<Term>),
@@ -40,7 +41,8 @@ enum Command {
     Pause(Pauses, Instant),
     AwaitIdle(oneshot::Sender<()>),
     Held(oneshot::Sender<Vec<Arc<Term>>>),
-    Disconnect(oneshot::Sender<()>),
+    /// With whether no run can need the thread again. The response is whether it ends now.
+    Disconnect(bool, oneshot::Sender<bool>),
 }
 
 impl Keeper {
@@ -60,14 +62,14 @@ impl Keeper {
             .map_err(|error| failed("runtime", error))?;
         let (sender, commands) = mpsc::unbounded_channel();
         let (connected, first_attempt) = oneshot::channel();
-        std::thread::Builder::new()
+        let thread = std::thread::Builder::new()
             .name("fence-keeper".into())
             .spawn(move || {
                 runtime.block_on(event_loop::run(connections, tables, commands, connected));
             })
             .map_err(|error| failed("thread", error))?;
         let _ = first_attempt.await;
-        Ok(Self(sender))
+        Ok(Self(sender, Some(thread).into()))
     }
 
     /// Releases a lease in the background that may have been acquired, or may be yet, although no
@@ -98,11 +100,19 @@ impl Keeper {
         held.await.unwrap_or_default()
     }
 
-    /// Closes the keeper's connection, unless there is something to do for it.
-    pub(crate) async fn disconnect(&self) {
+    /// Closes the keeper's connection, unless there is something to do for it. With `is_final`,
+    /// the thread then ends too.
+    pub(crate) async fn disconnect(&self, is_final: bool) {
         let (done, disconnected) = oneshot::channel();
-        let _ = self.0.send(Command::Disconnect(done));
-        let _ = disconnected.await;
+        let _ = self.0.send(Command::Disconnect(is_final, done));
+        let (is_ending, since) = (disconnected.await.unwrap_or(false), std::time::Instant::now());
+        // A join would block this task's thread.
+        while is_ending
+            && since.elapsed() < TASK_END_LIMIT
+            && self.1.iter().any(|thread| !thread.is_finished())
+        {
+            sleep(Duration::from_millis(1)).await;
+        }
     }
 }
 
@@ -155,7 +165,7 @@ mod tests {
     async fn a_keeper_that_is_gone_keeps_nothing() {
         let (sender, commands) = mpsc::unbounded_channel();
         drop(commands);
-        let holding = Holding::new(Term::of_a_test(), Keeper(sender));
+        let holding = Holding::new(Term::of_a_test(), Keeper(sender, None.into()));
         let loss = holding.term().loss();
         assert!(matches!(loss, Some(Loss::Unconfirmed(Some(why))) if why.contains("panicked")));
     }

@@ -29,6 +29,8 @@ pub(crate) struct Rules<'a> {
     pub(crate) has_max_runtime: bool,
     /// Since when a scheduler has had the job with this schedule.
     pub(crate) listed_at: Option<i64>,
+    /// When `run_due` began. It attempts each unit of work at most once.
+    pub(crate) pass_start: Option<i64>,
     /// The other jobs that this process has on the lease.
     pub(crate) neighbours: &'a [Arc<str>],
 }
@@ -62,6 +64,10 @@ impl Rules<'_> {
 
     /// When the row's next attempt may start. Even `run` waits for a unit that its job postponed.
     pub(super) fn due_at(&self, snapshot: &Snapshot, row: &WorkRow) -> i64 {
+        let attempt = self.pass_start.zip(row.started_at);
+        if attempt.is_some_and(|(start, at)| start < at && at <= snapshot.now) {
+            return i64::MAX;
+        }
         match self.backs_off() || (row.is_postponed() && row.public_key().is_some()) {
             true => snapshot.retry_at(row).max(snapshot.now),
             false => snapshot.now,

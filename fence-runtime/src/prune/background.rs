@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 use tracing::{debug, warn};
 
 use super::{Sweep, TABLES, pace::Pace};
@@ -27,10 +30,12 @@ const MIN_DELAY: Duration = Duration::from_millis(50);
 /// Starts the task unless it is running. It ends with the fence.
 pub(crate) fn start<DB: Backend>(shared: &Arc<Shared<DB>>) {
     shared.pruning.start(|wake| {
-        let shared = Arc::downgrade(shared);
+        let (activity, shared) = (shared.pruning.activity.clone(), Arc::downgrade(shared));
         tokio::spawn(async move {
-            let _ = tokio::time::timeout(jittered(START_DELAY), wake.notified()).await;
-            sweep_tables(shared).await;
+            if tokio::time::timeout(jittered(START_DELAY), wake.notified()).await.is_err() {
+                activity.notified().await;
+            }
+            sweep_tables(shared, &activity).await;
         })
     });
 }
@@ -44,8 +49,24 @@ pub(crate) fn count_run<DB: Backend>(shared: &Arc<Shared<DB>>, id: &Identity) {
     }
 }
 
-async fn sweep_tables<DB: Backend>(fence: Weak<Shared<DB>>) {
-    let Some(mut sweeps) = fence.upgrade().map(|shared| first_sweeps(&shared)) else { return };
+/// For a process that is about to end: sweeps a page of each table, and more for each of its runs.
+/// It sends nothing if there was no run.
+pub(crate) async fn sweep_once<DB: Backend>(shared: &Shared<DB>) {
+    let runs = shared.pruning.take_runs();
+    for (mut sweep, mut pace) in first_sweeps(shared).into_iter().filter(|_| runs > 0) {
+        pace.advance(Duration::ZERO, runs);
+        while pace.is_due() {
+            step(shared, &mut sweep, &mut pace).await;
+        }
+    }
+}
+
+/// A sweep starts only after a run or a poll, so that an idle service lets its database sleep.
+async fn sweep_tables<DB: Backend>(fence: Weak<Shared<DB>>, activity: &Notify) {
+    let Some(shared) = fence.upgrade() else { return };
+    shared.pruning.mark_long_lived();
+    let mut sweeps = first_sweeps(&shared);
+    drop(shared);
     let mut previous = Instant::now();
     while let Some(shared) = fence.upgrade().filter(|shared| !shared.stopping.has_begun()) {
         let (now, runs) = (Instant::now(), shared.pruning.take_runs());
@@ -60,13 +81,15 @@ async fn sweep_tables<DB: Backend>(fence: Weak<Shared<DB>>) {
         // Pruning uses a connection, or SQLite's write lock, for at most a quarter of the time.
         let is_busy = sweeps.iter().any(|(_, pace)| pace.is_due());
         sleep((now.elapsed() * 3).max(if is_busy { MIN_DELAY } else { IDLE_DELAY })).await;
+        if !is_busy {
+            activity.notified().await;
+        }
     }
 }
 
 /// The completion records are swept from those of a random run. Replicas then share the table, and
 /// frequent restarts do not keep them from reaching its end.
 fn first_sweeps<DB: Backend>(shared: &Shared<DB>) -> Vec<(Sweep, Pace)> {
-    shared.pruning.mark_long_lived();
     let sweeps = TABLES.into_iter().map(Sweep::new).map(|mut sweep| {
         if let (Table::Completions, Some((lease, key))) = (sweep.table, shared.pruning.sample()) {
             sweep.after = Some(Position::of_completion::<DB::Protocol>(lease.as_str(), &key));

@@ -41,16 +41,17 @@ pub(crate) async fn acquire_batch<DB: Backend>(
     shared: &Arc<Shared<DB>>,
     jobs: Arc<[Startable]>,
 ) -> Result<Vec<Option<Holding>>, Error> {
-    let _counted = CountedRun::new(shared.clone());
+    // The query has a clone, so that a shutdown waits for it even if this future is dropped.
+    let counted = Arc::new(CountedRun::new(shared.clone()));
     let want = |Startable { job, attempt, token }: &Startable| {
         let (name, attempt) = (job.name.clone(), Some(attempt.clone()));
         let claim = Claim { name, owner: OwnerToken::fresh(), attempt };
         Wanted { claim, job: job.policy.job.clone(), token: *token, ttl: job.settings.ttl }
     };
     let wanted: Arc<[Wanted]> = jobs.iter().map(want).collect();
-    let about = (shared.clone(), jobs.clone(), wanted.clone());
+    let about = (shared.clone(), jobs.clone(), wanted.clone(), counted.clone());
     let failed = "the leases could not be acquired";
-    let held = shared.ask_once(failed, about, |link, (shared, jobs, wanted)| {
+    let held = shared.ask_once(failed, about, |link, (shared, jobs, wanted, _)| {
         Box::pin(async move {
             let sent = Instant::now();
             let mut held: Vec<Option<Holding>> = jobs.iter().map(|_| None).collect();

@@ -139,6 +139,7 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
         store_late_attempt(shared, &term).await;
     }
     span.in_scope(|| log::end(&term, &judged, &end));
+    term.reporting.count_run(end.verdict);
     term.set_outcome(end);
     report.finish();
     release(shared, holding).await;

@@ -45,6 +45,8 @@ pub(crate) struct Prepared {
     pub(crate) paused_name: Option<String>,
     /// Since when a scheduler has had the job with this schedule.
     pub(crate) listed_at: Option<i64>,
+    /// When `run_due` began, by the database's clock.
+    pub(crate) pass_start: Option<i64>,
     /// No other job on the lease has its name.
     pub(super) has_own_name: bool,
     neighbours: Vec<Arc<str>>,
@@ -94,6 +96,7 @@ impl Prepared {
             request: None,
             paused_name: None,
             listed_at: None,
+            pass_start: None,
             has_own_name,
             history,
         })
@@ -145,6 +148,7 @@ impl Prepared {
             caller: self.caller,
             has_max_runtime: self.settings.max_runtime.is_some(),
             listed_at: self.listed_at,
+            pass_start: self.pass_start,
             neighbours: &self.neighbours,
         }
     }

@@ -95,8 +95,9 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         }
     }
 
-    /// Replaces the jobs of a list. A job that became invalid has not left it.
-    pub(super) fn reload(&mut self, source: usize, list: List<'a, DB>, seen: &SeenLeases) {
+    /// Replaces the jobs of a list. A job that became invalid has not left it. Returns how many
+    /// are invalid.
+    pub(super) fn reload(&mut self, source: usize, list: List<'a, DB>, seen: &SeenLeases) -> usize {
         self.reloads += 1;
         let (mut errors, listed) = (Vec::new(), list.len());
         for job in list {
@@ -119,6 +120,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             // `once` work leaves its list when it is finished, and has no schedule to retire.
             missing.extend(id.2.is_none().then_some(id));
         }
+        let invalid_count = errors.len();
         // A panic hides which job it is of, so any missing job may still be listed.
         let has_panic = errors.iter().any(|(id, _)| id.is_none());
         let of_list = LeaseName::new(NAMELESS).ok();
@@ -141,6 +143,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         missing.extend(invalid.keys().cloned());
         self.amendments.extend(left.into_iter().map(|id| (id, Amendment::Leave)));
         self.amendments.extend(invalid);
+        invalid_count
     }
 
     fn add(
@@ -308,6 +311,12 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
                 _ => self.outdate(id),
             }
         }
+    }
+
+    /// Whether a job is due, or was due and is about to try again.
+    pub(super) fn has_pending(&self, now: i64) -> bool {
+        let is_pending = |due, misses| due <= now || (misses > 0 && due < i64::MAX);
+        self.entries.values().any(|it| it.due.is_none_or(|due| is_pending(due, it.misses)))
     }
 
     /// The earliest due time of each list.

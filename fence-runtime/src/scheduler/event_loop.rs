@@ -12,6 +12,7 @@ use super::{
     agenda::{Agenda, JobId, schedule_id},
     inbox::{Inbox, REFILL_DELAY, cursor_after},
     launch::{Candidate, Decisions, Ready},
+    pass::Pass,
     requests::{self, Polled, Tried},
     source::{self, List, Source},
     turns::{Contender, Queues, Slots},
@@ -56,6 +57,8 @@ pub(super) enum Event<'a, DB: Backend> {
 pub(super) struct EventLoop<'a, DB: Backend> {
     pub(super) shared: Arc<Shared<DB>>,
     pub(super) reporting: Reporting,
+    /// The state of `run_due`.
+    pub(super) pass: Option<Pass>,
     pub(super) agenda: Agenda<'a, DB>,
     /// Dropped at shutdown.
     pub(super) queries: FuturesUnordered<BoxFuture<'a, Event<'a, DB>>>,
@@ -70,15 +73,15 @@ pub(super) struct EventLoop<'a, DB: Backend> {
     pub(super) is_planning: bool,
     pub(super) acquires: usize,
     /// False from a failed query until the next successful poll.
-    is_online: bool,
+    pub(super) is_online: bool,
     /// A reading of the database's clock.
     pub(super) clock: (i64, Instant),
     /// `None` while a poll is in flight.
     next_poll: Option<Instant>,
     /// Where the next poll continues. Without a cursor, it first checks the tables.
-    cursor: Option<Cursor>,
+    pub(super) cursor: Option<Cursor>,
     /// The lists that are not being loaded, each with the time of its next load and its index.
-    sources: Vec<(Instant, usize, Source<'a, DB>)>,
+    pub(super) sources: Vec<(Instant, usize, Source<'a, DB>)>,
     /// When a poll last looked for retired and rejected jobs, by the database's clock.
     retired_since: Option<i64>,
     pub(super) inbox: Inbox,
@@ -104,6 +107,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         Self {
             shared,
             reporting: Reporting { hook, ..Reporting::detached(true) },
+            pass: None,
             agenda: Agenda::new(sources.len()),
             queries: FuturesUnordered::new(),
             runs: FuturesUnordered::new(),
@@ -132,19 +136,35 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let shared = self.shared.clone();
         prune::background::start(&shared);
         while !shared.stopping.has_begun() {
-            let planning = self.dispatch();
-            let wake = self.refresh(Some(Instant::now())).into_iter().chain(planning).min();
-            tokio::select! {
-                Some(event) = self.runs.next() => self.handle(event),
-                Some(event) = self.queries.next() => self.handle(event),
-                () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
-                () = shared.stopping.begun() => {}
-            }
-            // Jobs that end together free their slots for one batch.
-            while let Some(Some(event)) = self.runs.next().now_or_never() {
-                self.handle(event);
-            }
+            let wake = self.start_due();
+            self.handle_next(wake).await;
         }
+        self.drain().await;
+    }
+
+    /// Starts the queries and runs that are due. Returns when to call it again, if no event will.
+    pub(super) fn start_due(&mut self) -> Option<Instant> {
+        let planning = self.dispatch();
+        self.refresh(Some(Instant::now())).into_iter().chain(planning).min()
+    }
+
+    /// Returns after an event, at `wake`, or when a shutdown begins.
+    pub(super) async fn handle_next(&mut self, wake: Option<Instant>) {
+        let shared = self.shared.clone();
+        tokio::select! {
+            Some(event) = self.runs.next() => self.handle(event),
+            Some(event) = self.queries.next() => self.handle(event),
+            () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
+            () = shared.stopping.begun() => {}
+        }
+        // Jobs that end together free their slots for one batch.
+        while let Some(Some(event)) = self.runs.next().now_or_never() {
+            self.handle(event);
+        }
+    }
+
+    /// Waits for the running jobs, and starts no more.
+    pub(super) async fn drain(&mut self) {
         self.queries.clear();
         // Dropping an event releases the leases in it.
         while self.runs.next().await.is_some() {}
@@ -266,7 +286,10 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
 
     /// Delays a job that is due but cannot start. The delay grows, and ends on a whole interval,
     /// so that such jobs are planned together. A continuous job must take over without that delay.
-    pub(super) fn postpone(&mut self, id: JobId) {
+    pub(super) fn put_off(&mut self, id: JobId) {
+        if self.has_waited_enough(&id.0) {
+            return self.leave_to_holder(id);
+        }
         let interval = i64::try_from(self.delay_step().as_micros()).unwrap_or(1);
         let is_continuous = self.agenda.list_of(&id).is_some_and(|it| self.slots.is_exempt(it));
         let intervals =
@@ -274,16 +297,26 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         self.agenda.set_due(id, (self.now() / interval + intervals).saturating_mul(interval));
     }
 
+    /// The same for a job that is paused or rejected, which `run_due` does not wait for.
+    pub(super) fn set_aside(&mut self, id: JobId) {
+        self.give_way(&id.0, Some(id.clone()));
+        match self.pass {
+            Some(_) => self.agenda.set_due(id, i64::MAX),
+            None => self.put_off(id),
+        }
+    }
+
     /// Logs an error that concerns one job alone.
     pub(super) fn reject(&mut self, id: JobId, error: &Error) {
         error!(target: TARGET, lease = %id.0, job = &*id.1, "not started: {error}");
         telemetry::start_failed(&id.1);
-        self.give_way(&id.0, Some(id.clone()));
-        self.postpone(id);
+        self.reporting.count(|counts| counts.rejected += 1);
+        self.set_aside(id);
     }
 
     pub(super) fn go_offline(&mut self, error: &Error) {
         self.is_online = false;
+        self.pass.iter_mut().for_each(|pass| pass.note_failure(error));
         self.poll_soon(RETRY_DELAY);
         telemetry::scheduler_failed();
         if self.last_error.is_none_or(|at| at.elapsed() >= ERROR_INTERVAL) {
@@ -292,10 +325,11 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         }
     }
 
-    fn handle(&mut self, event: Event<'a, DB>) {
+    pub(super) fn handle(&mut self, event: Event<'a, DB>) {
         match event {
             Event::Listed(index, source, Ok(list)) => {
-                self.agenda.reload(index, list, &self.shared.seen);
+                let invalid = self.agenda.reload(index, list, &self.shared.seen);
+                self.reporting.count(|counts| counts.rejected += invalid as u64);
                 if self.is_online {
                     self.amend();
                 }
@@ -320,6 +354,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Event::Acquired(candidates, held) => self.acquired(candidates, held),
             Event::Ran(list, id, due) => {
                 self.slots.free(list, &id);
+                self.pass.iter_mut().for_each(|pass| pass.note_run(&id.0));
                 self.give_way(&id.0, Some(id.clone()));
                 self.agenda.rest(id, due.unwrap_or(0).max(self.now()));
             }
@@ -335,10 +370,11 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                         self.give_way(&id.0, Some(id.clone()));
                         return self.agenda.rest(id, i64::MAX);
                     }
+                    RunError::Paused(_) | RunError::Superseded(_) => return self.set_aside(id),
                     RunError::Contended(_) => self.queues.join(&id.0, Some(id.clone())),
                     _ => self.give_way(&id.0, Some(id.clone())),
                 }
-                self.postpone(id);
+                self.put_off(id);
             }
             Event::Requested(request, tried) => self.requested(request, tried),
             Event::Cancelled(request) => drop(self.inbox.tried.remove(&request.id)),
@@ -350,6 +386,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             if polled.pauses.is_empty() { self.poll_interval } else { self.delay_step() };
         self.next_poll = Some(Instant::now() + interval);
         let before = self.cursor.replace(cursor_after(&polled.requests));
+        self.shared.pruning.note_activity();
         let has_all = before.iter().chain(&self.cursor).all(|it| *it == Cursor::default());
         self.is_online = true;
         self.set_clock(polled.now, polled.received);
@@ -366,6 +403,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             self.forget_ended_requests(&polled.requests);
         }
         self.receive(polled.requests, polled.received);
+        self.review_requests(before.unwrap_or_default());
         self.cancel_orphans();
         self.report_shortage();
         self.amend();

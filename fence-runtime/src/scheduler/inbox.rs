@@ -106,6 +106,9 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let has_schedule = self.agenda.list_of(&id).is_some_and(|it| !self.slots.is_exempt(it));
         let factory = self.agenda.factory(&id).filter(|_| may_start && has_schedule);
         let Some(factory) = factory.cloned() else { return };
+        if self.pass.as_ref().is_some_and(|pass| !pass.wants(&request)) {
+            return;
+        }
         if !self.has_turn(&request.lease, None, false) {
             return self.inbox.queue.retain(|other| other.lease != request.lease);
         }
@@ -116,13 +119,14 @@ impl<DB: Backend> EventLoop<'_, DB> {
             shared,
             factory,
             request.clone(),
-            self.reporting.clone(),
+            (self.reporting.clone(), self.pass_start()),
             is_spawned,
         );
         self.runs.push(self.isolated(Box::pin(run.map(|it| Event::Requested(request, it)))));
     }
 
     pub(super) fn requested(&mut self, request: Request, tried: Result<Tried, Error>) {
+        self.pass.iter_mut().for_each(|pass| pass.note_request(&request, &tried));
         let (job, id) = (job_of(&request), request.id);
         self.slots.free(self.slots.requests(), &job);
         let delay = match tried {
@@ -146,6 +150,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
                     "not started: {error}"
                 );
                 telemetry::start_failed(&job.1);
+                self.reporting.count(|counts| counts.rejected += 1);
                 Duration::MAX
             }
         };

@@ -71,6 +71,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 Ok((mut job, body)) => {
                     (job.listed_at, job.paused_name) =
                         (Some(listed_at), self.agenda.paused_name(&id));
+                    job.pass_start = self.pass_start();
                     candidates.push(Candidate { id, list, due, is_new, job, body });
                 }
                 Err(error) => {
@@ -118,6 +119,13 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                     let attempt = candidate.job.attempt(*start, changes, &snapshot);
                     self.enqueue(candidate, Some(attempt), snapshot);
                 }
+                Step::Confirm
+                    if self.pass.is_some()
+                        && candidate.job.settings.generation.is_none()
+                        && snapshot.work.iter().any(|row| snapshot.is_running(row)) =>
+                {
+                    self.leave_to_holder(id);
+                }
                 Step::Confirm => self.enqueue(candidate, None, snapshot),
                 // An acquire records the generation, so that no older one runs the next occurrence.
                 Step::Wait { .. }
@@ -142,8 +150,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                         info!(target: TARGET, lease = %id.0, job = &*id.1, "not started: the \
                             lease is paused");
                     }
-                    self.give_way(&id.0, Some(id.clone()));
-                    self.postpone(id);
+                    self.set_aside(id);
                 }
                 Step::Again | Step::ReadDetails => self.retry(candidate),
                 Step::Fail(error) => self.reject(id, &error.of_lease(&candidate.job.name)),
@@ -172,7 +179,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     fn retry(&mut self, Candidate { id, due, .. }: Candidate<'a>) {
         match self.agenda.miss(&id) <= BATCH_MISSES {
             true => self.agenda.set_due(id, due),
-            false => self.postpone(id),
+            false => self.put_off(id),
         }
     }
 
@@ -185,14 +192,13 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let (Candidate { id, job, .. }, lease) = (&candidate, snapshot.lease.unwrap_or_default());
         let (misses, has_generation) = (self.agenda.misses(id), job.settings.generation.is_some());
         if self.agenda.is_paused(id) || lease.is_paused || snapshot.paused_name.is_some() {
-            self.give_way(&id.0, Some(id.clone()));
-            return self.postpone(candidate.id);
+            return self.set_aside(candidate.id);
         }
         // A new generation does not wait for the holder, nor for anybody else.
         let is_held = lease.until > snapshot.now;
         let takes_over = has_generation && (candidate.is_new || is_held);
         if !(takes_over || self.has_turn(&id.0, Some(id.clone()), is_held)) {
-            return self.postpone(candidate.id);
+            return self.put_off(candidate.id);
         }
         if self.ready[candidate.list].len() >= 2 * BATCH {
             return self.agenda.set_due(candidate.id, candidate.due);
@@ -313,6 +319,10 @@ async fn run<'a, DB: Backend>(
     let attempt = holding.term().id.attempt.as_ref();
     let next_at = attempt.and_then(|attempt| attempt.start.next_due);
     let next_at = if id.2.is_some() { Some(i64::MAX) } else { next_at };
+    // Otherwise `run_due` would never end for a job that takes longer than its period.
+    let is_last_of_pass =
+        job.pass_start.zip(attempt).is_some_and(|(start, it)| it.row().period_end > Some(start));
     let has_succeeded = body(holding, is_spawned).await;
-    Event::Ran(list, id, next_at.filter(|_| has_succeeded))
+    let due = if is_last_of_pass { Some(i64::MAX) } else { next_at.filter(|_| has_succeeded) };
+    Event::Ran(list, id, due)
 }

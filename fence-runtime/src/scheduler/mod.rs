@@ -17,8 +17,12 @@ use self::{
     source::Source,
 };
 use crate::{
-    backend::Backend, fence::Fence, job::FencedJob, state::shared::Shared,
-    telemetry::given_up::GivenUp,
+    backend::Backend,
+    error::Error,
+    fence::Fence,
+    job::FencedJob,
+    state::shared::Shared,
+    telemetry::{given_up::GivenUp, reporting::DueRuns},
 };
 
 mod agenda;
@@ -26,6 +30,7 @@ mod continuous;
 mod event_loop;
 mod inbox;
 mod launch;
+mod pass;
 mod reports;
 mod requests;
 mod source;
@@ -53,7 +58,7 @@ impl<DB: Backend> Fence<DB> {
 
 /// Runs jobs when they are due by the database's clock, retries them with a backoff that all
 /// replicas share, and carries out requests. See [Schedules](crate::manual::schedules).
-#[must_use = "call `spawn()` or `run().await`"]
+#[must_use = "call `spawn()`, `run().await` or `run_due().await`"]
 pub struct Scheduler<'a, DB: Backend> {
     shared: Arc<Shared<DB>>,
     sources: Vec<Source<'a, DB>>,
@@ -163,6 +168,29 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// Dropping the future cancels the running jobs, as for [`Fence::run`].
     pub fn run(self) -> impl Future<Output = ()> + Send + use<'a, DB> {
         Box::pin(async { EventLoop::new(self, None).run().await })
+    }
+
+    /// Loads the lists once, runs what is due or requested, including catch-up, and returns. Use it
+    /// in a process that a platform's cron starts: see
+    /// [Run from a platform's cron](crate::manual::schedules#run-from-a-platforms-cron).
+    ///
+    /// Each unit of work gets at most one attempt; a later call retries it once its backoff has
+    /// passed. Concurrent calls share the work. The jobs run on the task that awaits this future.
+    ///
+    /// # Errors
+    /// A job's failure is no error, and is in the counts. Otherwise, some work may not have run:
+    ///
+    /// * [`ErrorKind::Config`](crate::ErrorKind::Config) at once, if there is a
+    ///   [continuous](Self::continuous) job.
+    /// * [`ErrorKind::Database`](crate::ErrorKind::Database) if the database keeps failing, or,
+    ///   after the other lists' jobs have run, if a list could not be loaded.
+    /// * [`ErrorKind::Schema`](crate::ErrorKind::Schema) without migration 8.
+    /// * [`ErrorKind::ShuttingDown`](crate::ErrorKind::ShuttingDown) if a shutdown has ended it.
+    ///
+    /// # Cancel safety
+    /// As for [`run`](Self::run).
+    pub fn run_due(self) -> impl Future<Output = Result<DueRuns, Error>> + Send + use<'a, DB> {
+        Box::pin(pass::run_due(self))
     }
 
     /// For fence's own simulation: a scheduler that works only during [`Stepped::step`].

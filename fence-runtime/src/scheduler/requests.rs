@@ -81,12 +81,12 @@ pub(super) async fn carry_out<DB: Backend>(
     shared: Arc<Shared<DB>>,
     factory: Factory<'_, DB>,
     request: Request,
-    reporting: Reporting,
+    (reporting, pass_start): (Reporting, Option<i64>),
     is_spawned: bool,
 ) -> Result<Tried, Error> {
     let _counted = CountedRun::new(shared.clone());
     let (mut job, body) = factory.make(&shared, &reporting)?;
-    job.request = Some(request);
+    (job.request, job.pass_start) = (Some(request), pass_start);
     let Some((snapshot, Plan { step, changes })) = decide(&shared, &[&job], &[]).await?.pop()
     else {
         return Ok(Tried::Again(None));

@@ -44,6 +44,10 @@ impl Slots {
         self.held[self.requests()].iter().any(|(id, _)| id.0 == *lease)
     }
 
+    pub(super) fn has_run_on(&self, lease: &LeaseName) -> bool {
+        self.held.iter().flatten().any(|(id, _)| id.0 == *lease)
+    }
+
     /// Only the single list of a scheduler may hold all of several slots.
     pub(super) fn has_room(&self, lane: usize) -> bool {
         let is_alone = self.requests() - self.exempt.len() == 1 && lane < self.requests();

@@ -6,9 +6,13 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::Notify, task::JoinHandle, time::Instant};
+use tokio::{
+    sync::Notify,
+    task::JoinHandle,
+    time::{Instant, timeout},
+};
 
-use crate::{backend::prune::Table, model::lease::LeaseName};
+use crate::{backend::prune::Table, limits::TASK_END_LIMIT, model::lease::LeaseName};
 
 /// How often a missing or forbidden table is tried again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3600);
@@ -17,6 +21,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(3600);
 pub(crate) struct Pruning {
     /// Ends the task's start delay.
     pub(crate) wake: Arc<Notify>,
+    /// Wakes a task that is waiting when a run starts or a scheduler polls.
+    pub(crate) activity: Arc<Notify>,
     inner: Mutex<Inner>,
 }
 
@@ -39,7 +45,22 @@ impl Pruning {
         }
     }
 
+    /// Ends the task, for a shutdown.
+    pub(crate) async fn stop(&self) {
+        let task = self.lock().task.take();
+        if let Some(task) = task {
+            task.abort();
+            // Its runtime may no longer be driven.
+            let _ = timeout(TASK_END_LIMIT, task).await;
+        }
+    }
+
+    pub(crate) fn note_activity(&self) {
+        self.activity.notify_waiters();
+    }
+
     pub(crate) fn count_run(&self, lease: &LeaseName, work_key: Option<&Arc<str>>) {
+        self.note_activity();
         let mut inner = self.lock();
         inner.runs += 1;
         if let Some(key) = work_key.filter(|_| fastrand::u64(..inner.runs) == 0) {

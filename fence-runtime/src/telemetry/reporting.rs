@@ -1,10 +1,32 @@
 //! Where a run is reported, apart from the log and the metrics.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tracing::{Id, Span};
 
 use super::given_up::{GivenUp, Hook};
+use crate::model::run_end::Verdict;
+
+/// What [`run_due`](crate::Scheduler::run_due) has done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct DueRuns {
+    /// Runs that succeeded.
+    pub succeeded: u64,
+    /// Runs that failed, panicked or lost their lease.
+    pub failed: u64,
+    /// Runs that postponed their work.
+    pub postponed: u64,
+    /// Runs that a pause stopped.
+    pub interrupted: u64,
+    /// Units of work that were given up: after one of these runs, or after an earlier crash.
+    pub given_up: u64,
+    /// Jobs that were left to another run, which holds their lease.
+    pub contended: u64,
+    /// Jobs that are invalid or could not start. The log has the errors.
+    pub rejected: u64,
+}
 
 /// The default is that of `Fence::run`, whose span is a child of its caller's.
 #[derive(Clone, Default)]
@@ -16,6 +38,7 @@ pub(crate) struct Reporting {
     /// A scheduler or `repeat` starts the job again after a failure.
     pub(crate) is_retried: bool,
     pub(crate) hook: Option<Arc<Hook>>,
+    pub(crate) counts: Option<Arc<Mutex<DueRuns>>>,
 }
 
 impl Reporting {
@@ -25,8 +48,24 @@ impl Reporting {
         Self { is_detached: true, follows_from, is_retried, ..Self::default() }
     }
 
+    pub(crate) fn count(&self, change: impl FnOnce(&mut DueRuns)) {
+        if let Some(counts) = &self.counts {
+            change(&mut counts.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+    }
+
+    pub(crate) fn count_run(&self, verdict: Verdict) {
+        self.count(|counts| match verdict {
+            Verdict::Succeeded => counts.succeeded += 1,
+            Verdict::Failed | Verdict::Lost | Verdict::GivenUp => counts.failed += 1,
+            Verdict::Postponed(_) => counts.postponed += 1,
+            Verdict::Interrupted => counts.interrupted += 1,
+        });
+    }
+
     /// Call it once the database has stored that the work is given up.
     pub(crate) fn given_up(&self, event: GivenUp) {
+        self.count(|counts| counts.given_up += 1);
         if let Some(hook) = &self.hook {
             hook.send(event);
         }
