@@ -1,11 +1,25 @@
 //! The SQL of the test kit.
 
-use super::{Conn, Identity, Sql, Tables, fetch, statements};
+use super::{Conn, Identity, Link, List, Sql, Tables, fetch, statements, values};
+use crate::{model::lease::LeaseName, plan::rows::new_version};
 
 statements! {
     REOPEN_WORK = "DELETE FROM {done} WHERE lease_name = $lease AND fence_token >= $token";
 
     REOPEN_STEPS = "DELETE FROM {steps} WHERE lease_name = $lease AND fence_token >= $token";
+
+    END_DELAYS = "
+        UPDATE {work} SET version = $new_version, backoff = 0, retry_at = {now}
+        WHERE lease_name = $lease AND state = 'waiting' AND retry_at > {now}";
+}
+
+/// Makes the lease's waiting work due now, and returns how many units had a delay.
+pub(crate) async fn end_delays<P: Sql>(
+    link: &mut Link<'_, P>,
+    lease: &LeaseName,
+) -> sqlx::Result<u64> {
+    let list = List::of(&[END_DELAYS], &values!(lease: lease, new_version: new_version()));
+    Ok(link.write(list).await?.changed(END_DELAYS))
 }
 
 /// Deletes the completion records and the steps of this run and of the later runs of its lease.
@@ -13,8 +27,9 @@ pub(crate) async fn delete_completions<P: Sql>(
     conn: &mut Conn<P>,
     tables: &Tables,
     since: &Identity,
+    has_steps: bool,
 ) -> sqlx::Result<()> {
-    if since.has_steps() {
+    if has_steps {
         fetch::<P>(conn, &REOPEN_STEPS.inline::<P>(tables, &since.values())).await?;
     }
     fetch::<P>(conn, &REOPEN_WORK.inline::<P>(tables, &since.values())).await.map(drop)

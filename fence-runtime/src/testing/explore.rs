@@ -1,13 +1,13 @@
 //! Runs a job once for every fault at every transaction boundary.
 
-use std::{panic::AssertUnwindSafe, sync::Arc};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use sqlx::error::BoxDynError;
 
 use super::{
-    Failure,
-    trial::{Trial, in_time, not_injected, revoke},
+    Failure, make_due,
+    trial::{RunResult, Trial, in_time, not_injected, revoke},
 };
 use crate::{
     backend::{Backend, now, testing::delete_completions},
@@ -23,12 +23,19 @@ use crate::{
     state::injector::Injector,
 };
 
+/// How often a job may postpone its work in one scenario.
+const MOST_POSTPONEMENTS: usize = 100;
+
 /// What [`explore`] has tested.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Report {
     /// The scenarios, in order. All have passed, and there is at least one.
     pub scenarios: Vec<(Fault, Point)>,
+    /// The delay of each [postponement](crate::FenceCtx::postpone) without a fault.
+    pub postponements: Vec<Duration>,
+    /// Without a fault, the job [gave its work up](crate::FenceCtx::give_up).
+    pub is_given_up: bool,
 }
 
 /// Runs a job without a fault, and then once for each [`Fault`] at each [`Point`] of that run.
@@ -36,6 +43,9 @@ pub struct Report {
 /// Each scenario calls `setup`, runs `job()` with its fault, lets another `job()` finish the work,
 /// and calls `check`. `setup` must restore the same data every time; the explorer itself deletes
 /// the completion records that its runs write. `check` fails by returning an error or panicking.
+///
+/// Postponed work continues at once. A successor may give the work up only if the job also does so
+/// without a fault; the [`Report`] says whether it does.
 ///
 /// If a `cron` or `every` job calls [`idempotency_key`](crate::FenceCtx::idempotency_key), its next
 /// period runs once too, and must not get the same key.
@@ -85,8 +95,16 @@ async fn explore_all<J: FencedJob>(
     mut check: impl AsyncFnMut() -> Result<(), BoxDynError>,
     next: NextPeriod,
 ) -> Result<Report, Failure> {
-    let mut runs =
-        Runs { fence, job, name: "", occurrence: None, following: None, keys: Vec::new() };
+    let mut runs = Runs {
+        fence,
+        job,
+        name: "",
+        occurrence: None,
+        following: None,
+        keys: Vec::new(),
+        postponements: Vec::new(),
+        is_given_up: false,
+    };
     let mut test = async |scenario, next| {
         let tested = in_time(Box::pin(async {
             caught("`setup`", setup()).await?.map_err(|e| format!("`setup` failed: {e}"))?;
@@ -110,7 +128,7 @@ async fn explore_all<J: FencedJob>(
     for scenario in &scenarios {
         test(Some(*scenario), next).await?;
     }
-    Ok(Report { scenarios })
+    Ok(Report { scenarios, postponements: runs.postponements, is_given_up: runs.is_given_up })
 }
 
 struct Runs<'a, DB: Backend, F> {
@@ -124,6 +142,9 @@ struct Runs<'a, DB: Backend, F> {
     following: Option<Work>,
     /// The arguments of `idempotency_key` in the current scenario.
     keys: Vec<String>,
+    /// This and the next are of the latest scenario without a fault.
+    postponements: Vec<Duration>,
+    is_given_up: bool,
 }
 
 impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
@@ -146,7 +167,7 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
             )
         };
         match plan.map(|(fault, _)| fault) {
-            None => without_fault(trial).await?,
+            None => self.without_fault(trial).await?,
             Some(Fault::Takeover) => {
                 let term = trial.pause().await.map_err(diverged)?;
                 self.successor(&term).await?;
@@ -163,7 +184,8 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
                 let term = injector.term().filter(|_| injector.was_injected());
                 let term = term.ok_or_else(|| diverged(not_injected::<J>(&injector, &result)))?;
                 // Nobody retries a run that reports success, so its work must be complete.
-                if result.is_err() {
+                // Nor is work retried that was given up as expected.
+                if result.is_err_and(|error| !(error.is_given_up() && self.is_given_up)) {
                     self.successor(&term).await?;
                 }
             }
@@ -222,30 +244,73 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
         }
         let work = self.with_occurrence(job.work()).await?;
         revoke(self.fence, first).await?;
-        let mut trial = Trial::new(self.fence, job.options(), work, job, None);
-        let result = trial.finish().await;
-        self.keys.extend(trial.injector.keys());
-        match result {
+        let result = self.continued(first, job, work).await?;
+        match self.after_postponements(first, result).await?.0 {
             Ok(_) | Err(RunError::Done(_)) => Ok(()),
+            Err(RunError::GivenUp(_)) if self.is_given_up => Ok(()),
+            Err(RunError::GivenUp(error)) => Err(format!(
+                "the successor gave the work up, which the job does not without a fault: {error:#}"
+            )),
             Err(error) => Err(format!("the successor could not finish the work: {error:#}")),
         }
     }
-}
 
-async fn without_fault<J: FencedJob>(mut trial: Trial<'_, J>) -> Result<(), String> {
-    let result = trial.finish().await;
-    let commits = trial.injector.possible().iter().any(|(_, at)| matches!(at, Point::Commit(_)));
-    match result {
-        Ok(_) if commits => Ok(()),
-        Ok(_) => {
-            Err("nothing was explored, because the job committed no fenced transaction. Give \
-                      it work in `setup`, and write through its context"
-                .to_owned())
+    /// Runs the job without a fault, and without waiting for a postponement.
+    async fn continued(
+        &mut self,
+        first: &Term,
+        job: J,
+        work: Work,
+    ) -> Result<RunResult<J>, String> {
+        if self.fence.shared.has_work_tables() {
+            make_due(self.fence, &first.id.name).await.map_err(|error| error.to_string())?;
         }
-        Err(error) if error.is_skipped() => Err(format!(
-            "nothing was explored, because the job was skipped ({error}). Use a fresh database"
-        )),
-        Err(error) => Err(format!("the run failed: {error:#}")),
+        let mut trial = Trial::new(self.fence, job.options(), work, job, None);
+        let result = trial.finish().await;
+        self.keys.extend(trial.injector.keys());
+        Ok(result)
+    }
+
+    /// Returns the first result that is no postponement, and the delays before it.
+    async fn after_postponements(
+        &mut self,
+        first: &Term,
+        mut result: RunResult<J>,
+    ) -> Result<(RunResult<J>, Vec<Duration>), String> {
+        let mut delays = Vec::new();
+        while let Err(RunError::Postponed { delay, .. }) = result {
+            if delays.len() == MOST_POSTPONEMENTS {
+                return Err(format!("the job has postponed its work {MOST_POSTPONEMENTS} times"));
+            }
+            delays.push(delay);
+            let job = (self.job)();
+            let work = self.with_occurrence(job.work()).await?;
+            result = self.continued(first, job, work).await?;
+        }
+        Ok((result, delays))
+    }
+
+    async fn without_fault(&mut self, mut trial: Trial<'_, J>) -> Result<(), String> {
+        let mut result = trial.finish().await;
+        let has_decided = result.as_ref().is_err_and(|it| it.is_given_up() || it.is_postponed());
+        let commits =
+            trial.injector.possible().iter().any(|(_, at)| matches!(at, Point::Commit(_)));
+        if let Some(term) = trial.injector.term() {
+            (result, self.postponements) = self.after_postponements(&term, result).await?;
+        }
+        self.is_given_up = result.as_ref().is_err_and(RunError::is_given_up);
+        match result {
+            Ok(_) | Err(RunError::GivenUp(_)) if commits || has_decided => Ok(()),
+            Ok(_) => {
+                let cause = "nothing was explored, because the job committed no fenced transaction. \
+                             Give it work in `setup`, and write through its context";
+                Err(cause.into())
+            }
+            Err(error) if error.is_skipped() => Err(format!(
+                "nothing was explored, because the job was skipped ({error}). Use a fresh database"
+            )),
+            Err(error) => Err(format!("the run failed: {error:#}")),
+        }
     }
 }
 
@@ -253,7 +318,9 @@ async fn without_fault<J: FencedJob>(mut trial: Trial<'_, J>) -> Result<(), Stri
 async fn reopen_work<DB: Backend>(fence: &Fence<DB>, injector: &Injector) -> sqlx::Result<()> {
     let Some(term) = injector.term().filter(|term| term.id.work.is_some()) else { return Ok(()) };
     let mut conn = fence.shared.pool.acquire().await?;
-    delete_completions::<DB::Protocol>(&mut conn, &fence.shared.tables, &term.id).await
+    // A successor that has given the work up has left its steps.
+    let has_steps = cfg!(feature = "steps") && fence.shared.has_work_tables();
+    delete_completions::<DB::Protocol>(&mut conn, &fence.shared.tables, &term.id, has_steps).await
 }
 
 /// Catches a failed assertion, so that the failure can name its scenario.

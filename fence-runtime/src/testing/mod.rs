@@ -5,6 +5,8 @@
 //! | call one terminal write | [`transaction`] |
 //! | run a `cron` or `every` job for a chosen date | [`occurrence`] |
 //! | take a job's lease at a chosen moment | [`takeover`] |
+//! | pause a job at a chosen moment | [`pause`] |
+//! | end a postponement or a backoff | [`make_due`] |
 //! | try every fault at every transaction boundary | [`explore`] |
 //! | the same, followed by the job's next period | [`explore_periods`] |
 //!
@@ -13,6 +15,7 @@
 mod explore;
 mod failure;
 mod occurrence;
+mod stopping;
 mod takeover;
 mod transaction;
 mod trial;
@@ -21,6 +24,7 @@ pub use self::{
     explore::{Report, explore, explore_periods},
     failure::Failure,
     occurrence::{ForOccurrence, occurrence},
+    stopping::{make_due, pause},
     takeover::takeover,
     transaction::{lease, transaction},
 };

@@ -1,5 +1,7 @@
 //! A takeover at a chosen moment.
 
+use std::sync::Arc;
+
 use super::{
     Failure,
     trial::{RunResult, Trial, in_time, revoke},
@@ -7,6 +9,7 @@ use super::{
 use crate::{
     fence::Fence,
     job::FencedJob,
+    keeper::held_lease::Term,
     model::fault::{Fault, Point},
 };
 
@@ -28,18 +31,29 @@ pub async fn takeover<J: FencedJob, T>(
     meanwhile: impl Future<Output = T>,
 ) -> Result<(RunResult<J>, T), Failure> {
     let (name, scenario) = (job.name(), Some((Fault::Takeover, point)));
-    let schedule = job.work().policy(name).ok().and_then(|policy| policy.schedule);
-    if schedule.is_some_and(|schedule| schedule.interval().is_none()) {
-        let cause = "a `cron` job waits for its next occurrence. Wrap the job and its successor in \
-                     `testing::occurrence`";
-        return Err(Failure { job: name, scenario, cause: cause.into() });
-    }
-    let mut trial = Trial::new(fence, job.options(), job.work(), job, scenario);
     let results = in_time(Box::pin(async {
-        let term = trial.pause().await?;
+        let (mut trial, term) = paused_at(fence, job, point).await?;
         revoke(fence, &term).await?;
         let value = meanwhile.await;
         Ok((trial.resume(&term).await, value))
     }));
     results.await.map_err(|cause| Failure { job: name, scenario, cause })
+}
+
+/// Runs the job until the first point from `point` on at which it holds no lock.
+pub(super) async fn paused_at<'a, J: FencedJob + 'a>(
+    fence: &Fence<J::Db>,
+    job: J,
+    point: Point,
+) -> Result<(Trial<'a, J>, Arc<Term>), String> {
+    let schedule = job.work().policy(job.name()).ok().and_then(|policy| policy.schedule);
+    if schedule.is_some_and(|schedule| schedule.interval().is_none()) {
+        let cause = "a `cron` job waits for its next occurrence. Wrap the job and its successor in \
+                     `testing::occurrence`";
+        return Err(cause.into());
+    }
+    let plan = Some((Fault::Takeover, point));
+    let mut trial = Trial::new(fence, job.options(), job.work(), job, plan);
+    let term = trial.pause().await?;
+    Ok((trial, term))
 }
