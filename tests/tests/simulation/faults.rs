@@ -37,6 +37,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_returning_name_prefers_its_new_schedule,
     a_run_that_a_new_name_supersedes_costs_no_attempt,
     listed_work_with_an_empty_period_can_be_rerun,
+    a_trigger_is_accepted_while_an_extra_run_is_retried,
 }
 
 const DAY: u32 = 1440;
@@ -254,4 +255,11 @@ async fn listed_work_with_an_empty_period_can_be_rerun<D: Settable>(db: D) {
     let ops = [Deploy(1, Every(24, 12)), Work(1, Fails)];
     let facts = assert_holds(&mut World::new(db).await, setup, &ops).await;
     assert!(facts.is_done(0, "2027-03-19T12:00:00Z/P1D"), "{facts:?}");
+}
+
+async fn a_trigger_is_accepted_while_an_extra_run_is_retried<D: Settable>(db: D) {
+    let setup = Setup { has_steps: true, ..setup(utc("0 2 * * *"), 0) };
+    let ops = [Trigger(0), Work(1, Fails), Retry(0), Trigger(0)];
+    let runs = assert_holds(&mut World::new(db).await, setup, &ops).await.runs.into_iter();
+    assert_eq!(runs.filter(|run| run.period.is_none() && run.end == Succeeds).count(), 2);
 }

@@ -50,7 +50,7 @@ impl<D: Settable> World<D> {
                     match admin.retry(&selector, "why", |_| ()).await {
                         Ok(retried) if retried.requested == 0 => {}
                         Ok(_) => self.stage(|it| it.facts.requests.push((tenant, key, false))),
-                        Err(error) => assert_eq!(error.kind(), ErrorKind::Config, "{error}"),
+                        Err(error) => ensure!(error.kind() == ErrorKind::Config, "{error}"),
                     }
                 }
             }
@@ -71,7 +71,7 @@ impl<D: Settable> World<D> {
                     Ok(request) => {
                         self.stage(|it| it.facts.requests.push((tenant, request.work_key, false)))
                     }
-                    Err(error) => assert_eq!(error.kind(), ErrorKind::Config, "{error}"),
+                    Err(error) => ensure!(error.kind() == ErrorKind::Config, "{error}"),
                 }
             }
             Op::Rerun(tenant, nth) | Op::RerunAfresh(tenant, nth) => {

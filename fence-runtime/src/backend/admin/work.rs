@@ -142,7 +142,11 @@ fn add<P: Sql>(tables: &Tables, row: WorkRow, action: &Action) -> List {
     let (work, lease, id) = (tables.work(), P::key(&row.lease_name), row.schedule_id.unwrap_or(0));
     let same = match row.kind {
         WorkKind::Extra => {
-            format!("w.schedule_id = {id} AND w.kind = 'extra' AND w.request_id IS NOT NULL")
+            // One with a cause is the retry of an earlier extra run, which is other work.
+            format!(
+                "w.schedule_id = {id} AND w.kind = 'extra' AND w.request_id IS NOT NULL \
+                 AND w.cause IS NULL"
+            )
         }
         _ => "w.work_key = v.work_key".to_owned(),
     };
