@@ -134,6 +134,16 @@ async fn it_resumes_after_a_crash_in_each_batch<D: TestDb>(db: D) {
 
 /// The command logs each commit, so the kill meets the batch after it.
 async fn it_resumes_after_the_command_is_killed_in_each_batch<D: TestDb>(db: D) {
+    // If this process stalls, the command can finish before the kill.
+    for _ in 0..3 {
+        if progress_at_each_kill(db.another().await).await[0] < MANY_ROWS {
+            return;
+        }
+    }
+    panic!("no kill has left the import unfinished");
+}
+
+async fn progress_at_each_kill<D: TestDb>(db: D) -> Vec<i64> {
     load_many(&db).await;
     let mut progress = Vec::new();
     while db.int(FINISHED).await == 0 {
@@ -152,6 +162,7 @@ async fn it_resumes_after_the_command_is_killed_in_each_batch<D: TestDb>(db: D) 
     }
     assert!(progress.is_sorted() && progress[0] > 0, "{progress:?}");
     assert_same_as_one_import(&db).await;
+    progress
 }
 
 /// Each importer has a thread, as it would have a process. On one thread, the conversion of
