@@ -120,6 +120,20 @@ impl<DB: Backend, T, E> Job<'_, DB, T, E> {
     }
 }
 
+impl<DB: Backend, T: Send + 'static, E: Send + 'static> Job<'static, DB, T, E> {
+    /// The same job, whose run first awaits this.
+    pub fn after(self, first: impl Future<Output = ()> + Send + 'static) -> Self {
+        let Self { lease, options, work, body } = self;
+        let body = job(lease.0, move |ctx| {
+            Box::pin(async move {
+                first.await;
+                body(ctx).await
+            })
+        });
+        Self { options, work, ..body }
+    }
+}
+
 impl<DB: Backend, T: Send, E: fmt::Display + Send> FencedJob for Job<'_, DB, T, E> {
     type Db = DB;
     type Lease = Named;

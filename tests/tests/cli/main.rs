@@ -1,6 +1,7 @@
 //! Runs the `fence` command against real databases: `cargo test --workspace --test cli`.
 
 mod actions;
+mod cancel;
 mod cron;
 mod dismissal;
 mod doctor;

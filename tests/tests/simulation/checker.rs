@@ -10,6 +10,7 @@ use fence_runtime::admin::Health;
 use crate::history::{End, Setup, TENANTS};
 
 pub const TTL: Duration = Duration::from_secs(3600);
+pub const POSTPONEMENT: Duration = Duration::from_secs(1800);
 /// In seconds: how long the step records of a dismissed period are kept at least.
 const RETENTION: i64 = 7 * 86_400;
 
@@ -82,7 +83,7 @@ impl Facts {
         self.of(tenant, key).any(|run| run.end == End::Succeeds)
     }
 
-    /// Whether an attempt has failed, and its work is neither done nor dismissed.
+    /// Whether an attempt has failed, and its work is not done, dismissed or postponed.
     pub fn owes(&self, tenant: usize) -> bool {
         self.runs.iter().any(|run| {
             // An empty period overlaps nothing, so only its key identifies it.
@@ -91,7 +92,8 @@ impl Facts {
             };
             run.tenant == tenant
                 && run.period.is_some()
-                && run.end == End::Fails
+                && matches!(run.end, End::Fails | End::GivesUp)
+                && self.of(tenant, &run.key).last().is_some_and(|it| it.end != End::Postpones)
                 && !self.is_done(tenant, &run.key)
                 && !self.dismissed.iter().any(|it| it.tenant == tenant && is_inside(it))
         })
@@ -139,7 +141,7 @@ impl Facts {
         let same = || earlier.iter().filter(|it| (&it.tenant, &it.key) == (tenant, key));
         let count = |ends: &[End]| same().filter(|it| ends.contains(&it.end)).count() as u32;
         let requests = || self.requests.iter().filter(|it| (&it.0, &it.1) == (tenant, key));
-        let failures = count(&[End::Fails, End::Crashes]);
+        let failures = count(&[End::Fails, End::Crashes, End::GivesUp]);
         let repeats = requests().filter(|it| it.2).count() as u32;
         ensure!(count(&[End::Succeeds]) <= repeats, "{key} ran again after its success");
         ensure!(*attempt <= failures + 1, "{key} had attempt {attempt} after {failures} failures");
@@ -151,6 +153,12 @@ impl Facts {
         };
         let counted = failures - same().filter(is_interrupted).count() as u32;
         ensure!(counted < most && *attempt <= setup.max_attempts, "{key} had too many attempts");
+        let closed = count(&[End::GivesUp, End::IsCancelled]) as usize;
+        ensure!(closed <= requests().count(), "{key} ran after it was given up or cancelled");
+        let delay = POSTPONEMENT.as_secs().cast_signed();
+        let is_early =
+            same().next_back().is_some_and(|it| it.end == End::Postpones && *at < it.at + delay);
+        ensure!(!is_early || requests().count() > 0, "{key} ran while it was postponed");
         match period {
             Some((start, end)) => ensure!(start <= end && end <= at, "{key} ran before it was due"),
             None => ensure!(key.starts_with("request/"), "{key} ran without a period"),

@@ -37,6 +37,11 @@ pub enum End {
     ShutsDown,
     /// The other replica is deployed with a higher generation.
     IsSuperseded,
+    GivesUp,
+    Postpones,
+    /// An operator pauses everything while it runs, and resumes it afterwards.
+    IsPaused,
+    IsCancelled,
 }
 
 /// The first number is a replica or a tenant.
@@ -73,6 +78,8 @@ pub enum Op {
     RerunHour(usize, u32),
     /// Of the nth row that is listed.
     Dismiss(usize, usize),
+    /// Of the nth unit of a tenant that is waiting or running.
+    Cancel(usize, usize),
     Retire(usize),
     Prune,
     /// A replica restarts with this name. With a `Deploy`, its schedule changes too.
@@ -149,12 +156,16 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
         }
         let minutes = rng.choice([0, 10, 70, 300, 780, 1440, 1440, 1440, 3000, 12_000]).unwrap();
         ops.extend((minutes > 0).then_some(Op::Wait(minutes)));
-        let end = match rng.u8(..12) {
+        let end = match rng.u8(..17) {
             0..4 => End::Fails,
             4 if has_hangs => End::Crashes,
             5 if has_hangs => End::ShutsDown,
             6 if has_hangs && setup.has_generations => End::IsSuperseded,
             7..9 if setup.has_steps => End::Fails,
+            9 => End::GivesUp,
+            10..12 => End::Postpones,
+            12 if has_hangs => End::IsPaused,
+            13 if has_hangs => End::IsCancelled,
             _ => End::Succeeds,
         };
         ops.extend((rng.u8(..5) > 0).then(|| Op::Work(rng.usize(..REPLICAS), end)));
@@ -164,7 +175,7 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
 
 fn event(rng: &mut Rng, schedules: [Schedule; 3]) -> Option<Op> {
     let (replica, tenant) = (rng.usize(..REPLICAS), rng.usize(..TENANTS));
-    Some(match rng.u8(..26) {
+    Some(match rng.u8(..28) {
         0..3 => Op::Deploy(replica, rng.choice(schedules).unwrap()),
         3..5 => Op::Edit(replica, rng.choice(schedules).unwrap()),
         5..7 => Op::List(replica, tenant, rng.u8(..3) == 0),
@@ -180,6 +191,7 @@ fn event(rng: &mut Rng, schedules: [Schedule; 3]) -> Option<Op> {
         18..21 => Op::Retry(rng.usize(..3)),
         21 => Op::DismissAll(rng.usize(..=TENANTS)),
         22 => Op::ResumeJob,
+        23..25 => Op::Cancel(tenant, rng.usize(..2)),
         _ => return None,
     })
 }

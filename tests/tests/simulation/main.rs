@@ -11,6 +11,7 @@ mod continuous;
 mod damage;
 mod dismissal;
 mod documented;
+mod endings;
 mod faults;
 mod history;
 mod items;

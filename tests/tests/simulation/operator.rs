@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use fence_runtime::{ErrorKind, admin::Selector};
+use fence_runtime::{
+    ErrorKind,
+    admin::{CancelOutcome, Selector},
+};
 
 use crate::{
     checker::{Listed, TTL, ensure},
     clock::Settable,
     history::{End, NAMES, Op, TENANTS},
     replica::Stage,
-    world::World,
+    world::{World, seconds},
 };
 
 impl<D: Settable> World<D> {
@@ -98,6 +101,15 @@ impl<D: Settable> World<D> {
                     self.note_dismissed(vec![row]).await?;
                 }
             }
+            Op::Cancel(tenant, nth) => {
+                let mut open =
+                    admin.open_work(&Selector::all().lease(&self.lease(tenant))).await.unwrap();
+                // The keys of extra runs are random.
+                open.retain(|it| it.period_end.is_some());
+                if let Some(work) = open.get(nth) {
+                    self.cancel(tenant, &work.work_key).await;
+                }
+            }
             Op::Retire(tenant) => {
                 admin.retire(&self.lease(tenant), None, "why").await.unwrap();
                 self.stage(|it| it.facts.excuses.push((tenant, (0, now))));
@@ -117,6 +129,15 @@ impl<D: Settable> World<D> {
             _ => unreachable!("{op:?} is not an operator's"),
         }
         Ok(())
+    }
+
+    pub async fn cancel(&self, tenant: usize, key: &str) -> CancelOutcome {
+        let (admin, unit) = (self.admin(), Selector::all().lease(&self.lease(tenant)).key(key));
+        let work = admin.open_work(&unit).await.unwrap().remove(0);
+        let period = work.period_start.map(seconds).zip(work.period_end.map(seconds));
+        let (key, period, cause) = (key.to_owned(), period.unwrap_or_default(), String::new());
+        self.stage(|it| it.facts.dismissed.push(Listed { tenant, key, period, count: 1, cause }));
+        admin.cancel(&unit, TTL, "why").await.unwrap()[0].outcome
     }
 
     /// Returns the number of units. Running work stays listed, and a crashed run looks alive until

@@ -13,7 +13,7 @@ use fence_tests::{
 };
 
 use crate::{
-    checker::{Facts, Run},
+    checker::{Facts, POSTPONEMENT, Run},
     clock::Settable,
     history::{End, NAMES, REPLICAS, Schedule, Setup, TENANTS},
     world::{World, seconds},
@@ -126,6 +126,13 @@ impl<D: Settable> World<D> {
                             End::Succeeds if tenant == 0 => ctx.complete(async |_| Ok(())).await,
                             End::Succeeds => Ok(()),
                             End::Fails => anyhow::bail!("the bank is closed"),
+                            End::GivesUp => Err(ctx.give_up(anyhow::anyhow!("no such account"))),
+                            End::Postpones => Err(ctx.postpone(POSTPONEMENT).into()),
+                            End::IsPaused => {
+                                hangs.notify_one();
+                                ctx.stopping().await;
+                                anyhow::bail!("stopped")
+                            }
                             _ => {
                                 hangs.notify_one();
                                 pending().await

@@ -8,7 +8,7 @@ use std::{
 
 use fence_runtime::{
     Admin, Backend, Fence, LeaseName, Stepped,
-    admin::{Health, Selector, UnfinishedQuery},
+    admin::{CancelOutcome, Health, Selector, UnfinishedQuery},
 };
 use fence_tests::{parked::HOUR, stepper::within};
 use sqlx::Pool;
@@ -360,6 +360,21 @@ impl<D: Settable> World<D> {
             End::ShutsDown => {
                 tokio::join!(fence.shutdown(Duration::ZERO), async move { scheduler.step().await });
                 self.replace_fence(replica).await;
+            }
+            End::IsPaused => {
+                // Only a poll tells the run, because its renewal is far away.
+                let admin = self.admin();
+                beside(&mut scheduler, admin.pause_all("why")).await;
+                within("the run stops", scheduler.step()).await;
+                admin.resume_all("why").await.unwrap();
+            }
+            End::IsCancelled => {
+                let run = self.stage(|it| it.facts.runs.last().cloned()).unwrap();
+                let cancel = async {
+                    assert_eq!(self.cancel(run.tenant, &run.key).await, CancelOutcome::Revoked);
+                };
+                beside(&mut scheduler, cancel).await;
+                drop(scheduler);
             }
             _ => {
                 (self.generation, self.schedulers) = (self.generation + 1, Default::default());

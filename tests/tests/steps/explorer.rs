@@ -2,11 +2,14 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU32, Ordering::SeqCst},
+    },
 };
 
 use fence_runtime::testing::{self, Failure, Fault, Point, Report};
-use fence_tests::conformance;
+use fence_tests::{conformance, servers::SqliteDb};
 
 use super::*;
 
@@ -93,5 +96,46 @@ async fn it_finds_repeated_debits_and_keys<D: TestDb>(db: D) {
     ] {
         let failure = explore(&db.another().await, bug, periods).await.unwrap_err().to_string();
         assert!(failure.contains(expected), "{failure}");
+    }
+}
+
+/// The job postpones its first run, and then succeeds or gives up. A careless one gives up only in
+/// the scenarios with a fault, which have the later tokens.
+#[tokio::test]
+async fn it_follows_postponements_and_expects_only_the_usual_give_up() {
+    for (refuses, is_careless) in [(false, false), (true, false), (false, true)] {
+        let db = &fence_tests::servers::sqlite().await.unwrap();
+        let (fence, calls) = (fence_with_entries(db).await, &AtomicU32::new(0));
+        let setup = async || {
+            calls.store(0, SeqCst);
+            db.sql("DELETE FROM entries").await;
+            Ok(())
+        };
+        let job = || {
+            let is_first_run = calls.fetch_add(1, SeqCst) == 0;
+            payout::<SqliteDb, _>(move |ctx| {
+                Box::pin(async move {
+                    debit::<SqliteDb>(ctx).await?;
+                    match is_first_run {
+                        true => Err(ctx.postpone(HOUR).into()),
+                        _ if refuses || (is_careless && ctx.fence_token().get() > 2) => {
+                            Err(ctx.give_up(anyhow::anyhow!("refused")))
+                        }
+                        _ => Ok(()),
+                    }
+                })
+            })
+        };
+        let check = async || {
+            assert_eq!(entries(db).await, ["debit"]);
+            Ok(())
+        };
+        match testing::explore(&fence, setup, job, check).await {
+            Ok(report) => {
+                assert!(!is_careless && report.scenarios.len() > 5);
+                assert_eq!((report.postponements, report.is_given_up), (vec![HOUR], refuses));
+            }
+            Err(it) => assert!(is_careless && it.to_string().contains("gave the work up"), "{it}"),
+        }
     }
 }

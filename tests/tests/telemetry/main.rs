@@ -3,6 +3,7 @@
 
 mod alerts;
 mod events;
+mod lifetime;
 
 use std::sync::LazyLock;
 

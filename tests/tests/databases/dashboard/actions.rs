@@ -1,8 +1,18 @@
 //! Actions, and who may perform them.
 
 use axum::Extension;
-use fence_runtime::dashboard::{Actor, Dashboard};
-use fence_tests::{conformance, jobs::token_of, rows, servers::TestDb};
+use fence_runtime::{
+    Work,
+    admin::Selector,
+    dashboard::{Actor, Dashboard},
+};
+use fence_tests::{
+    conformance,
+    jobs::{job, token_of},
+    parked::{HOUR, OFTEN},
+    rows,
+    servers::TestDb,
+};
 
 use super::client::{SAME_ORIGIN, add_overdue_job, get, post, send, with_leases};
 
@@ -134,4 +144,23 @@ async fn an_invalid_action_changes_nothing<D: TestDb>(db: D) {
         post(&app, url, form).await.shows(400, &["Nothing was changed"]);
     }
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_history").await, 0);
+}
+
+#[tokio::test]
+async fn running_work_is_cancelled_from_its_lease_or_its_job() {
+    let db = fence_tests::servers::sqlite().await.unwrap();
+    let fence = db.fence().await;
+    let app = Dashboard::new(fence.admin()).actions(true).router();
+    for (lease, page) in [("a", "/?lease=a"), ("b", "/?job=pay")] {
+        let hangs = job(lease, |_| Box::pin(std::future::pending::<Result<(), String>>()));
+        let work = Work::once("<b>7").name("pay").max_attempts(5);
+        let run = fence.start(hangs.ttl(HOUR).renew(OFTEN).work(work)).await.unwrap();
+        let link = &get(&app, page).await.links("Cancel work")[0];
+        get(&app, link).await.shows(200, &["Cancel this work?", "Running"]).lacks("<b>7");
+        // The form of a job leaves out what has changed since it was shown.
+        post(&app, link, "as_of=1&shown=1").await;
+        assert_eq!(fence.admin().open_work(&Selector::all()).await.unwrap().len(), 1);
+        post(&app, link, "shown=1").await.shows(200, &["was cancelled"]).lacks("Cancel work");
+        assert!(run.await.unwrap_err().is_lost());
+    }
 }

@@ -8,6 +8,7 @@ use fence_tests::{
     conformance,
     jobs::token_of,
     parked::{HOUR, Parked},
+    proxy::Proxy,
     rows,
     servers::{TestDb, postgres},
 };
@@ -175,4 +176,24 @@ async fn an_idle_scheduler_prunes<D: TestDb>(db: D) {
         _ = fence.scheduler().job(leap_day).run() => panic!("the scheduler ended"),
         () = eventually("it is pruned", async || count(&db, "history").await == 0) => {}
     }
+}
+
+/// It lets the delay before the first sweep pass, which is up to a minute.
+#[tokio::test]
+async fn a_scheduler_sends_nothing_between_its_polls() {
+    let Some(db) = postgres().await else { return };
+    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+    let (fence, once) = (builder.build().await.unwrap(), || Work::once("key").max_attempts(1));
+    let job = move || token_of("idle").ttl(HOUR).work(once());
+    fence.scheduler().job(job).poll_interval(HOUR).reload_interval(HOUR).spawn();
+    eventually("the job runs", async || count(&db, "done").await == 1).await;
+    fence.released().await;
+    insert(&db, DONE, [expired(&db, "a", "old")]).await;
+
+    let before = proxy.statements();
+    tokio::time::sleep(Duration::from_secs(62)).await;
+    assert_eq!((proxy.statements(), count(&db, "done").await), (before, 2));
+    fence.run(token_of("other").work(once())).await.unwrap();
+    eventually("a run starts it", async || count(&db, "done WHERE work_key = 'old'").await == 0)
+        .await;
 }

@@ -5,6 +5,7 @@ mod clock;
 mod costs;
 mod edits;
 mod history;
+mod passes;
 mod races;
 mod requests;
 mod retries;
