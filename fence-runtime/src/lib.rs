@@ -74,6 +74,7 @@
 //! | run a job | [`Fence::run`], [`Fence::start`], [`RunError`] |
 //! | run each unit of work once | [`Work`], [`FenceCtx::complete`] |
 //! | continue a job after a crash | [`manual::steps`] |
+//! | give up, postpone, pause or cancel work | [`manual::stopping`] |
 //! | run jobs on a calendar | [`Fence::scheduler`], [`Period`], [`manual::schedules`] |
 //! | repeat a job, stop a service | [`Fence::repeat`], [`Fence::shutdown`] |
 //! | read and write in a job | [`FenceCtx`], [`FencedTx`], [`ReadTx`] |

@@ -1,4 +1,4 @@
-//! `quickstart`, `backfill`, `payout`, `outbox`, `sea_orm` and `agent_plan`.
+//! `quickstart`, `backfill`, `payout`, `platform_cron`, `outbox`, `sea_orm` and `agent_plan`.
 
 fn output_of(name: &str) -> Vec<String> {
     let output = crate::support::example(name).output().expect("the example starts");
@@ -40,6 +40,18 @@ fn payout_resumes_between_its_steps() {
         "debits: 1, transfers: 1",
     ];
     assert_eq!(output_of("payout"), expected);
+}
+
+#[test]
+fn platform_cron_finishes_what_can_be_paid() {
+    let lines = output_of("platform_cron");
+    let expected = [
+        "given up: payout:3, failed: the account is closed",
+        "1 paid, 1 postponed, 1 given up",
+        "1 paid, 0 postponed, 0 given up",
+        "unfinished: payout:3",
+    ];
+    assert_eq!(lines, expected);
 }
 
 #[test]

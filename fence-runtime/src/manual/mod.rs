@@ -12,6 +12,8 @@
 //! * [Schedules](crate::manual::schedules): cron, tenants, catch-up, retries, reruns, continuous
 //!   jobs
 //! * [Steps](crate::manual::steps): long jobs that continue after a crash
+//! * [Give up, postpone and stop](crate::manual::stopping): end retries, wait for a provider, pause
+//!   or cancel a run
 //! * [Generations](crate::manual::generations): let a newer plan supersede an older one
 //! * [Protected tables](crate::manual::protected_tables): make the database reject unfenced writes
 //! * [Testing](crate::manual::testing): test your jobs against takeovers and crashes
@@ -53,7 +55,7 @@ macro_rules! pages {
 
 pages! {
     concepts service
-    transactions schedules steps generations protected_tables testing
+    transactions schedules steps stopping generations protected_tables testing
     operations hosting connections monitoring unfinished incidents dashboard upgrading
     guarantee still_compiles command_line history hazards cost
 }

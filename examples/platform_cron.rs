@@ -1,0 +1,84 @@
+//! A process that a platform's cron starts: it runs what is due, and exits. Here it is invoked
+//! twice, and its bank throttles one payout and refuses another.
+//!
+//! Run it with `cargo run --example platform_cron`.
+
+use std::time::Duration;
+
+use fence_runtime::{Fence, FenceCtx, admin::UnfinishedQuery, fenced_job};
+use sqlx::{Sqlite, SqlitePool, query, query_scalar, sqlite::SqliteConnectOptions};
+
+const TABLES: &str = "
+    CREATE TABLE payouts (id integer PRIMARY KEY, receipt text);
+    INSERT INTO payouts (id) VALUES (1), (2), (3)";
+const THROTTLE: Duration = Duration::from_millis(200);
+
+#[fenced_job(lease = "payout:{id}", once = "pay", backoff = "1m..30m", max_attempts = 5)]
+async fn pay_out(ctx: &FenceCtx<Sqlite>, bank: Bank, id: i64) -> anyhow::Result<()> {
+    let transfer = ctx.effect("transfer", async |key| match bank.transfer(key, id) {
+        Response::Paid(receipt) => Ok(receipt),
+        Response::Throttled(delay) => Err(ctx.postpone(delay).into()),
+        Response::Refused(why) => Err(ctx.give_up(anyhow::anyhow!(why))),
+    });
+    let receipt = transfer.await?;
+    let paid = query("UPDATE payouts SET receipt = $2 WHERE id = $1").bind(id).bind(receipt);
+    ctx.complete(async |tx| tx.terminal(paid).await).await?;
+    Ok(())
+}
+
+/// All that the process does. Two of them may overlap, and then share the work.
+async fn invoke(pool: &SqlitePool, bank: Bank) -> anyhow::Result<()> {
+    let fence = Fence::builder(pool.clone()).migrate().build().await?;
+    let open = || query_scalar("SELECT id FROM payouts WHERE receipt IS NULL").fetch_all(pool);
+    let scheduler = fence.scheduler().each(open, |id: i64| pay_out(bank, id));
+    let scheduler = scheduler.on_given_up(|it| println!("given up: {}, {}", it.lease, it.error));
+    let counts = scheduler.run_due().await;
+    fence.shutdown(Duration::from_secs(5)).await;
+
+    let counts = counts?;
+    println!(
+        "{} paid, {} postponed, {} given up",
+        counts.succeeded, counts.postponed, counts.given_up
+    );
+    Ok(())
+}
+
+/// A mock. A real bank must pay only once for each key.
+#[derive(Clone, Copy)]
+struct Bank {
+    is_busy: bool,
+}
+
+enum Response {
+    Paid(String),
+    Throttled(Duration),
+    Refused(&'static str),
+}
+
+impl Bank {
+    fn transfer(self, key: &str, id: i64) -> Response {
+        match id {
+            2 if self.is_busy => Response::Throttled(THROTTLE),
+            3 => Response::Refused("the account is closed"),
+            _ => Response::Paid(format!("receipt {key}")),
+        }
+    }
+}
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let options = SqliteConnectOptions::new().filename(directory.path().join("payouts.db"));
+    let pool = SqlitePool::connect_with(options.create_if_missing(true)).await?;
+    sqlx::raw_sql(TABLES).execute(&pool).await?;
+
+    invoke(&pool, Bank { is_busy: true }).await?;
+    tokio::time::sleep(2 * THROTTLE).await;
+    invoke(&pool, Bank { is_busy: false }).await?;
+
+    let admin = fence_runtime::Admin::builder(pool).build().await?;
+    for work in admin.unfinished(&UnfinishedQuery::new()).await?.work {
+        println!("unfinished: {}", work.lease);
+    }
+    Ok(())
+}
