@@ -24,6 +24,7 @@ use crate::{
 conformance! { on sqlite, postgres, mysql, mariadb: random_histories_debit_once }
 
 const RECORDED: &str = "SELECT work_key FROM fenced_job_steps";
+const ROWS: &str = "SELECT work_key, state, cause, attempts, request_id FROM fenced_job_work";
 
 #[derive(Clone, Copy, Debug)]
 enum Op {
@@ -275,11 +276,15 @@ async fn random_histories_debit_once<D: Settable>(db: D) {
         };
         let mut ops = vec![Op::Work(End::Fails), Op::Wait(DAY)];
         ops.extend(random_ops(&mut rng));
-        ops.extend([Op::Wait(DAY * 2), Op::Work(End::FailsWithoutSteps), Op::Wait(HOUR * 2)]);
+        // A job that finds its lease held by a request waits for a later poll, so one replica may
+        // stop before it has given up a half-done period.
+        let fails = Op::Work(End::FailsWithoutSteps);
+        ops.extend([Op::Wait(DAY * 2), fails, fails, Op::Wait(HOUR * 2)]);
         for op in &ops {
             play.apply(*op).await;
         }
-        let context = format!("history {has_history}, options {option}, after {ops:?}");
+        let rows = service.db.sql(ROWS).await.values;
+        let context = format!("history {has_history}, options {option}, after {ops:?}: {rows:?}");
         for op in [Op::Dismiss, Op::Prune] {
             play.apply(op).await;
         }
