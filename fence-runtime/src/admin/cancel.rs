@@ -69,6 +69,8 @@ impl<DB: Backend> Admin<DB> {
     /// # Errors
     /// [`ErrorKind::Unknown`] if a transaction is still open after `wait`, and so may commit.
     /// [`ErrorKind::Config`] if the selector has a lease and a key that the database does not know.
+    /// On SQLite an open transaction blocks the cancellation itself. After `wait` that is
+    /// [`ErrorKind::Database`], and the work goes on.
     pub async fn cancel(
         &self,
         selector: &Selector,
@@ -76,6 +78,15 @@ impl<DB: Backend> Admin<DB> {
         reason: &str,
     ) -> Result<Vec<Cancellation>, Error> {
         self.prepare_selected(selector, "a cancellation", reason).await?;
+        self.cancel_selected(selector, wait, reason).await
+    }
+
+    async fn cancel_selected(
+        &self,
+        selector: &Selector,
+        wait: Duration,
+        reason: &str,
+    ) -> Result<Vec<Cancellation>, Error> {
         let open = self.open_work(selector).await?;
         let Some((name, key)) = selector.0.unit().filter(|_| open.is_empty()) else {
             return self.cancel_work(&open, wait, reason).await;
@@ -118,7 +129,7 @@ impl<DB: Backend> Admin<DB> {
                 added => drop(added?),
             }
         }
-        self.cancel(&Selector::all().lease(lease).key(work_key), wait, reason).await
+        self.cancel_selected(&Selector::all().lease(lease).key(work_key), wait, reason).await
     }
 
     /// As [`cancel`](Self::cancel), for exactly the units that [`open_work`](Self::open_work) has
@@ -198,6 +209,11 @@ impl<DB: Backend> Admin<DB> {
             match self.execute(NOT_CONFIRMED, work::cancel(&self.tables, rows, &actions)).await {
                 // On SQLite, an open fenced transaction blocks all writers.
                 Err(error) if is_contention::<DB>(&error) && started.elapsed() < wait => {}
+                Err(error) if is_contention::<DB>(&error) => {
+                    let message = "an open transaction has blocked the cancellation for the whole \
+                                   wait, so the work may go on. Repeat it with a longer wait";
+                    return Err(Error::new(ErrorKind::Database, message));
+                }
                 marked => return marked.map(drop),
             }
         }
@@ -211,7 +227,8 @@ impl<DB: Backend> Admin<DB> {
         started: Instant,
         wait: Duration,
     ) -> Result<Holder, Error> {
-        // `once` work can start without a row, so a run that has none may be one of these.
+        // `once` work can start without a row, so a run that has none may be one of these. So may
+        // an acquire that has not committed yet, unless another run holds the lease.
         let has_once = rows.iter().any(|row| row.kind == WorkKind::Once);
         let mut found = Holder::Idle;
         for _ in 0..TRIES {
@@ -223,7 +240,9 @@ impl<DB: Backend> Admin<DB> {
                 self.create(lease).await?;
                 continue;
             };
-            if !key.as_ref().map_or(has_once, |key| rows.iter().any(|it| it.work_key == *key)) {
+            let is_selected = rows.iter().any(|it| Some(&it.work_key) == key.as_ref());
+            let may_have_no_row = has_once && (key.is_none() || holder.remaining_us <= 0);
+            if !is_selected && !may_have_no_row {
                 return Ok(found);
             }
             if holder.leased_until_us > 0 {

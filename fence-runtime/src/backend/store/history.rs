@@ -59,7 +59,7 @@ statements! {
     LOG_GIVEN_UP = "
         INSERT{ignore} INTO {history} (lease_name, fence_token, id, job, work_key, attempt, holder,
             outcome, detail, previous_at, due_at, next_at, started_at, ended_at, kept_until)
-        SELECT lease_name, 0, $id, job, CASE WHEN kind <> 'plain' THEN work_key END, $attempts,
+        SELECT lease_name, 0, $id, job, CASE WHEN kind <> 'plain' THEN work_key END, attempts,
             COALESCE($holder,
                 (SELECT {bytes l.holder} FROM {leases} l WHERE l.lease_name = $lease)),
             'given_up', $detail, period_start, period_end, next_due_at,
@@ -78,10 +78,22 @@ statements! {
 
 /// `base` has the lease, the holder, the retention `history`, and the `version` of the change.
 pub(super) fn skip(base: &Values, version: i64, Skip { key, times, attempts, why }: &Skip) -> List {
+    if *attempts > 0 {
+        return given_up(base, version, key, why);
+    }
     let values = values!(
-        ..base, id: format!("{key}/{}", digest(&version.to_string())), key: key, attempts: attempts,
-        detail: Note(why), previous: times.map(|it| it.previous), due: times.map(|it| it.at),
-        next: times.map(|it| it.next),
+        ..entry(base, version, key, why), previous: times.map(|it| it.previous),
+        due: times.map(|it| it.at), next: times.map(|it| it.next),
     );
-    List::of(&[if *attempts > 0 { LOG_GIVEN_UP } else { LOG_SKIP }], &values)
+    List::of(&[LOG_SKIP], &values)
+}
+
+/// As [`skip`], for work whose stored row has its attempts.
+pub(super) fn given_up(base: &Values, version: i64, key: &str, why: &str) -> List {
+    List::of(&[LOG_GIVEN_UP], &entry(base, version, key, why))
+}
+
+fn entry(base: &Values, version: i64, key: &str, why: &str) -> Values {
+    let id = format!("{key}/{}", digest(&version.to_string()));
+    values!(..base, id: id, key: key, detail: Note(why))
 }

@@ -25,10 +25,13 @@ use crate::{
         Claim, Columns, Identity, LeaseRow, Link, List, Note, Sql, Statement, Values, statements,
         values,
     },
-    model::run_end::{RunEnd, Verdict, outcome::SUCCEEDED},
+    model::{
+        retry::Retry,
+        run_end::{RunEnd, Verdict, outcome::SUCCEEDED},
+    },
     plan::{
         attempt::{Attempt, Basis},
-        changes::{REFUSED, Skip, Transition, exhausted},
+        changes::{REFUSED, Transition, exhausted},
         rows::{WorkKind, WorkRow, new_version},
         snapshot::Target,
     },
@@ -83,9 +86,11 @@ statements! {
             AND {if_saved} IS NOT NULL AND {is_not_done}";
 
     /// This and the next count an attempt that has read nothing: it needs a number in the history,
-    /// or it is late (see `Late`).
+    /// or it is late (see `Late`). Postponed `once` work gets its deadline, as it does from a plan.
     START_UNPLANNED = "
-        UPDATE {work} SET version = $new_version, updated_at = {now}, state = 'running',
+        UPDATE {work} SET first_due_at = COALESCE(first_due_at,
+                CASE WHEN kind = 'once' AND outcome = 'postponed' THEN {now} + $longest_delay END),
+            version = $new_version, updated_at = {now}, state = 'running',
             required = CASE WHEN has_steps = 1 THEN 1 ELSE required END, attempts = attempts + 1,
             backoff = 0, retry_at = CASE WHEN retry_at IS NOT NULL THEN {now} END,
             owner_token = $owner, started_at = {now}, outcome = NULL
@@ -102,10 +107,12 @@ statements! {
             $owner, {now}, $new_version, {now}
         FROM (SELECT 1 AS one) one WHERE {if_live} IS NOT NULL AND {is_not_done} AND {has_no_row}";
 
-    /// An earlier try with the same owner token may have stored the attempt.
+    /// An earlier try with the same owner token may have stored the attempt. That attempt does not
+    /// count if an operator has cancelled the work between the two tries.
     pub(super) READ_ATTEMPT = "
         SELECT attempts FROM {work}
-        WHERE lease_name = $lease AND work_key = $work_key AND owner_token = $owner";
+        WHERE lease_name = $lease AND work_key = $work_key AND owner_token = $owner
+            AND (state <> 'dismissed' OR COALESCE(cause, '') <> 'cancelled')";
 
     pub(super) FIND_HELD_BACK = "
         SELECT 1 AS is_held_back FROM {work}
@@ -157,7 +164,7 @@ statements! {
         WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner
             AND state = 'running' AND attempts - forgiven_attempts >= max_attempts";
 
-    /// The same after `ctx.give_up`. No limit has ended the work, so a higher one does not retry it.
+    /// The same after `ctx.give_up`. No limit has ended the work, so a higher one retries nothing.
     GIVE_UP_NOW = "
         UPDATE {work} SET version = $new_version, updated_at = {now}, outcome = $outcome,
             state = CASE WHEN required = 1 THEN 'unfinished' ELSE 'dropped' END,
@@ -289,6 +296,7 @@ pub(super) fn start(Claim { name, owner, attempt }: &Claim, holder: &str) -> Lis
     let values = values!(
         ..base, ..row.values(), owner_token: owner, run_job: row.job, public_key: row.public_key(),
         unnumbered: row.unnumbered(), is_late: *basis == Basis::Late,
+        longest_delay: Retry::default().longest_delay(),
     );
     let list = schedules::apply(changes, &base, history.is_some());
     let list = match basis {
@@ -354,7 +362,8 @@ pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
         ended_request: row.request_id.as_ref().filter(|_| !row.is_only_requested()),
     );
     let give_up = |statement, why: &str| {
-        let entry = attempt.history.map(|_| history::skip(&values, version, &Skip::of(row, why)));
+        let entry =
+            attempt.history.map(|_| history::given_up(&values, version, &row.work_key, why));
         List::of(&[statement], &values).then(entry.unwrap_or_default())
     };
     let list = match (end.map(|end| end.verdict), row.kind) {

@@ -21,8 +21,8 @@ use crate::{
 };
 
 const EFFECT: &str = "A run of it is revoked, and steps that it has committed stay committed.";
-const UNKNOWN: &str = "For `once` work that has not started, or runs without a stored row, give its \
-                       LEASE and KEY with --job and --force.";
+const UNKNOWN: &str = "For `once` work that has not started, or runs without a stored row, give \
+                       its LEASE and KEY with --job and --force.";
 
 pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) -> Result<Report> {
     let CancelArgs { work, work_key, wait, force } = args;
@@ -74,7 +74,10 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) ->
 
 fn preview(open: &[OpenWork], zone: &TimeZone) -> Vec<String> {
     if open.is_empty() {
-        return vec![format!("No waiting or running work matches. {UNKNOWN}")];
+        return vec![
+            "No waiting or running work matches. It may be done, or in `fence unfinished`.".into(),
+            UNKNOWN.into(),
+        ];
     }
     let clock = Clock { now: SystemTime::now(), zone };
     let header = ["LEASE", "JOB", "WORK KEY", "PERIOD", "RUNNING", "TRIES", "LAST ERROR"];

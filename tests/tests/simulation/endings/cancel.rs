@@ -21,7 +21,15 @@ conformance! { on postgres, sqlite, mysql, mariadb:
 /// On SQLite, an open transaction blocks the cancellation itself.
 mod servers {
     use super::*;
-    conformance! { on postgres, mysql, mariadb: it_waits_for_an_open_transaction }
+    conformance! { on postgres, mysql, mariadb:
+        it_waits_for_an_open_transaction,
+        it_waits_for_an_acquire_that_has_not_committed,
+    }
+}
+
+mod embedded {
+    use super::*;
+    conformance! { on sqlite: an_open_transaction_blocks_it }
 }
 
 const DONE: &str = "SELECT count(*) FROM fenced_job_done";
@@ -163,6 +171,31 @@ async fn it_waits_for_an_open_transaction<D: Settable>(db: D) {
     };
     let (results, ()) = tokio::join!(service.admin.cancel_work(&shown, MINUTE, "why"), commit);
     assert_eq!(results.unwrap()[0].outcome, Completed);
+    run.await.unwrap();
+}
+
+/// Such an acquire may have checked the row before it was cancelled, and changes no row itself.
+async fn it_waits_for_an_acquire_that_has_not_committed<D: Settable>(db: D) {
+    let (service, provider) = (Service::new(db).await, Provider::new(&[Fails, Fails]));
+    for key in ["pay", "later"] {
+        provider.after(&service, SECOND, &Work::once(key).name("pay"), false).await;
+    }
+    let mut acquire = service.db.session("an acquire").await;
+    acquire.ok("BEGIN").await;
+    let raise = "UPDATE fenced_job_leases SET fence_token = fence_token + 1";
+    acquire.ok(format!("{raise} WHERE lease_name = '{LEASE}'")).await;
+    let error = service.admin.cancel(&unit("pay"), Duration::ZERO, "why").await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unknown);
+    acquire.ok("ROLLBACK").await;
+    assert_eq!(cancel(&service, &unit("pay")).await, [NotRunning]);
+}
+
+async fn an_open_transaction_blocks_it<D: Settable>(db: D) {
+    let service = &Service::new(db).await;
+    let (run, gate) = start(service, payout().max_attempts(5), true).await;
+    let error = service.admin.cancel(&Selector::all(), Duration::ZERO, "why").await.unwrap_err();
+    assert!(error.to_string().contains("the work may go on"), "{error}");
+    gate.open();
     run.await.unwrap();
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, ErrorKind, Fence, RunError};
+use fence_runtime::{Error, ErrorKind, Fence, RunError, Work, admin::Selector};
 use fence_tests::{
     app::{RUNS, eventually, insert},
     jobs::{job, token_of},
@@ -35,6 +35,7 @@ mod on_a_server {
         one_that_arrives_after_a_try_that_was_contended_is_released,
         it_is_looked_for_to_the_end_and_released_once,
         looking_for_it_needs_no_lock,
+        work_that_is_cancelled_between_two_tries_does_not_run,
     }
     use super::{
         dropped_between_two_tries_it_is_released, given_up_it_is_released,
@@ -42,6 +43,7 @@ mod on_a_server {
         one_that_arrives_after_a_try_that_was_contended_is_released,
         one_that_arrives_after_it_was_given_up_is_released,
         one_that_arrives_after_the_run_that_repeated_it_is_released,
+        work_that_is_cancelled_between_two_tries_does_not_run,
     };
 }
 
@@ -111,6 +113,26 @@ where
         (proxy, (fence, keeper))
     })
     .await;
+}
+
+async fn work_that_is_cancelled_between_two_tries_does_not_run<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let (proxy, fence) = behind_a_proxy(&db).await;
+    fence.run(token_of(LEASE)).await.unwrap();
+    proxy.sever_at(D::ACQUIRE, Mode::Cut);
+    let payout = token_of(LEASE).work(Work::once("pay").max_attempts(5));
+    let run = Task::start("a", db.view(), fence.run(payout.ttl(HOUR).wait(HOUR)));
+    eventually("its client has lost it", async || proxy.is_severed()).await;
+    proxy.deliver();
+    let started = "SELECT count(*) FROM fenced_job_work WHERE state = 'running'";
+    eventually("it has arrived", async || db.int(started).await == 1).await;
+
+    db.fence().await.admin().cancel(&Selector::all(), HOUR, "why").await.unwrap();
+    proxy.set(Mode::Pass);
+    let error = run.done().await.unwrap_err();
+    assert!(matches!(&error, RunError::Fence(it) if it.kind() == ErrorKind::Cancelled), "{error}");
 }
 
 /// The first try is delayed, the second one acquires the lease, and the job ends. Then the first
