@@ -74,6 +74,11 @@ impl Rules<'_> {
         }
     }
 
+    /// Whether the occurrence has become due while `run_due` is running.
+    pub(crate) fn is_after_pass_start(&self, row: &WorkRow) -> bool {
+        self.pass_start.is_some_and(|start| row.period_end > Some(start))
+    }
+
     pub(super) fn max_attempts(&self, row: &WorkRow) -> Option<i64> {
         let limit = self.policy.retry.max_attempts().map(i64::from);
         match row.kind {
@@ -120,12 +125,15 @@ impl Rules<'_> {
     }
 
     /// From when `once` work is late unless it makes progress: the longest backoff after its first
-    /// failure, or after the end of its first postponement.
+    /// failure, or after the end of its first postponement. If the attempt that follows starts
+    /// late, as after a pause, that time does not count.
     fn deadline(&self, row: &WorkRow, now: i64) -> Option<i64> {
-        let failed_at = row.retry_at.zip(row.backoff).map(|(at, delay)| at.saturating_sub(delay));
-        let stalled_since = match row.counted_attempts() {
-            0 => row.is_postponed().then_some(now),
-            _ => failed_at,
+        let stalled_since = match row.backoff {
+            _ if row.is_postponed() => Some(now),
+            backoff if self.has_backoff() && row.counted_attempts() > 0 => {
+                backoff.map(|backoff| now.saturating_sub(backoff))
+            }
+            _ => None,
         };
         let longest = micros(self.policy.retry.longest_delay());
         let deadline = row.first_due_at.or(stalled_since.map(|at| at.saturating_add(longest)));
@@ -137,7 +145,7 @@ impl Rules<'_> {
     /// step or succeeds.
     pub(super) fn attempt(&self, mut row: WorkRow, now: i64) -> WorkRow {
         self.adopt(&mut row);
-        if row.kind == WorkKind::Once && self.has_backoff() {
+        if row.kind == WorkKind::Once {
             row.first_due_at = self.deadline(&row, now);
         }
         (row.required, row.max_attempts) = (self.is_required(&row), self.max_attempts(&row));

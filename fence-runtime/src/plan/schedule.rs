@@ -309,8 +309,10 @@ fn choose(
     let Calendar { snapshot, now, row: job, .. } = calendar;
     let due_at = |row: &WorkRow| rules.due_at(snapshot, row);
     // Interrupted steps go first. Then the fewest attempts do, so that a failure blocks nothing.
+    // `run_due` ends a job's turn with an occurrence that is newer than the call, so that is last.
     candidates.sort_by_key(|row| {
-        (due_at(row), !(row.has_steps && row.was_interrupted()), row.attempts, row.period_end)
+        let is_resumed = row.has_steps && row.was_interrupted();
+        (due_at(row), rules.is_after_pass_start(row), !is_resumed, row.attempts, row.period_end)
     });
     let is_due = candidates.first().is_some_and(|row| due_at(row) <= *now);
     let chosen = (is_due && !stores_first && !snapshot.is_paused()).then(|| candidates.remove(0));

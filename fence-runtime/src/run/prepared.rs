@@ -142,7 +142,7 @@ impl Prepared {
         }
     }
 
-    fn rules(&self) -> Rules<'_> {
+    pub(crate) fn rules(&self) -> Rules<'_> {
         Rules {
             policy: &self.policy,
             caller: self.caller,

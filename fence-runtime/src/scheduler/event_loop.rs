@@ -316,7 +316,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
 
     pub(super) fn go_offline(&mut self, error: &Error) {
         self.is_online = false;
-        self.pass.iter_mut().for_each(|pass| pass.note_failure(error));
+        self.pass.iter_mut().for_each(|pass| pass.note_failure(error, self.poll_interval));
         self.poll_soon(RETRY_DELAY);
         telemetry::scheduler_failed();
         if self.last_error.is_none_or(|at| at.elapsed() >= ERROR_INTERVAL) {
@@ -388,6 +388,10 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let before = self.cursor.replace(cursor_after(&polled.requests));
         self.shared.pruning.note_activity();
         let has_all = before.iter().chain(&self.cursor).all(|it| *it == Cursor::default());
+        // One poll does not end an outage, because the plans or the acquires may be what fails.
+        if self.is_online && !self.is_planning && self.acquires == 0 {
+            self.pass.iter_mut().for_each(Pass::note_recovery);
+        }
         self.is_online = true;
         self.set_clock(polled.now, polled.received);
         self.agenda.set_pauses(polled.pauses, polled.now);

@@ -126,9 +126,10 @@ impl<DB: Backend> EventLoop<'_, DB> {
     }
 
     pub(super) fn requested(&mut self, request: Request, tried: Result<Tried, Error>) {
-        self.pass.iter_mut().for_each(|pass| pass.note_request(&request, &tried));
-        let (job, id) = (job_of(&request), request.id);
+        let job = job_of(&request);
         self.slots.free(self.slots.requests(), &job);
+        self.note_request(&request, &tried);
+        let id = request.id;
         let delay = match tried {
             Ok(Tried::Contended) => {
                 self.queues.join(&job.0, None);

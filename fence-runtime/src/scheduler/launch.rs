@@ -320,8 +320,7 @@ async fn run<'a, DB: Backend>(
     let next_at = attempt.and_then(|attempt| attempt.start.next_due);
     let next_at = if id.2.is_some() { Some(i64::MAX) } else { next_at };
     // Otherwise `run_due` would never end for a job that takes longer than its period.
-    let is_last_of_pass =
-        job.pass_start.zip(attempt).is_some_and(|(start, it)| it.row().period_end > Some(start));
+    let is_last_of_pass = attempt.is_some_and(|it| job.rules().is_after_pass_start(it.row()));
     let has_succeeded = body(holding, is_spawned).await;
     let due = if is_last_of_pass { Some(i64::MAX) } else { next_at.filter(|_| has_succeeded) };
     Event::Ran(list, id, due)

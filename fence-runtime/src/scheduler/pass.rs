@@ -29,10 +29,10 @@ use crate::{
 
 /// The delays of jobs that wait for a lease are multiples of this.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long jobs wait for a lease that another process holds for other work.
-const LEASE_WAIT: Duration = Duration::from_secs(10);
-/// How many queries may fail without a run in between.
-const MOST_FAILURES: u8 = 5;
+/// In poll intervals: how long work waits for a lease that another process holds for other work.
+const LEASE_WAIT: u32 = 20;
+/// In poll intervals: how long the queries may keep failing.
+const LONGEST_OUTAGE: u32 = 60;
 /// How often a request is planned while it stays pending.
 const REQUEST_TRIES: u8 = 3;
 /// How long the end of the pass waits for calls of `on_given_up`.
@@ -49,44 +49,31 @@ pub(super) struct Pass {
     has_found_request: bool,
     /// The polls have read all pending requests, and found none to start.
     are_requests_done: bool,
-    failures: u8,
+    failing_since: Option<Instant>,
     error: Option<Error>,
 }
 
 impl Pass {
-    pub(super) fn note_failure(&mut self, error: &Error) {
-        self.failures = self.failures.saturating_add(1);
-        if self.failures >= MOST_FAILURES {
+    pub(super) fn note_failure(&mut self, error: &Error, poll_interval: Duration) {
+        let failing = self.failing_since.get_or_insert_with(Instant::now).elapsed();
+        if failing >= poll_interval * LONGEST_OUTAGE {
             self.error = Some(Error::new(error.kind(), error.to_string()));
         }
     }
 
-    pub(super) fn note_run(&mut self, lease: &LeaseName) {
-        self.waiting_since.remove(lease);
-        self.failures = 0;
+    pub(super) fn note_recovery(&mut self) {
+        self.failing_since = None;
     }
 
-    pub(super) fn note_request(&mut self, request: &Request, tried: &Result<Tried, Error>) {
-        let tries = match tried {
-            Ok(Tried::Contended) if !self.has_waited_enough(&request.lease) => 0,
-            // It may only have changed, without a run.
-            Ok(Tried::Advanced) => {
-                self.note_run(&request.lease);
-                1
-            }
-            _ => REQUEST_TRIES,
-        };
-        *self.request_tries.entry(request.id.clone()).or_default() += tries;
+    pub(super) fn note_run(&mut self, lease: &LeaseName) {
+        self.waiting_since.remove(lease);
+        self.note_recovery();
     }
 
     /// A request that is made during the pass is left to the next one, so that the pass ends.
     pub(super) fn wants(&self, request: &Request) -> bool {
         request.requested_at <= self.start
             && self.request_tries.get(&request.id).is_none_or(|tries| *tries < REQUEST_TRIES)
-    }
-
-    fn has_waited_enough(&mut self, lease: &LeaseName) -> bool {
-        self.waiting_since.entry(lease.clone()).or_insert_with(Instant::now).elapsed() >= LEASE_WAIT
     }
 }
 
@@ -176,9 +163,29 @@ impl<DB: Backend> EventLoop<'_, DB> {
 
     /// Whether the pass gives up waiting for this lease. It always waits for its own runs.
     pub(super) fn has_waited_enough(&mut self, lease: &LeaseName) -> bool {
-        self.pass
-            .as_mut()
-            .is_some_and(|it| !self.slots.has_run_on(lease) && it.has_waited_enough(lease))
+        let Some(pass) = self.pass.as_mut().filter(|_| !self.slots.has_run_on(lease)) else {
+            return false;
+        };
+        let since = pass.waiting_since.entry(lease.clone()).or_insert_with(Instant::now);
+        since.elapsed() >= self.poll_interval * LEASE_WAIT
+    }
+
+    /// Follows a try of a request, once its slot is free.
+    pub(super) fn note_request(&mut self, request: &Request, tried: &Result<Tried, Error>) {
+        if matches!(tried, Ok(Tried::Contended)) {
+            if !self.has_waited_enough(&request.lease) {
+                return;
+            }
+            self.reporting.count(|counts| counts.contended += 1);
+        }
+        let Some(pass) = &mut self.pass else { return };
+        // It may only have changed, without a run.
+        let has_advanced = matches!(tried, Ok(Tried::Advanced));
+        if has_advanced {
+            pass.note_run(&request.lease);
+        }
+        let tries = pass.request_tries.entry(request.id.clone()).or_default();
+        *tries += if has_advanced { 1 } else { REQUEST_TRIES };
     }
 
     /// The process that holds the job's lease does its work, or else a later pass does.

@@ -49,8 +49,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) type Source<'a, DB> =
     Box<dyn FnMut() -> BoxFuture<'a, Result<Vec<Factory<'a, DB>>, String>> + Send + 'a>;
 pub(super) type Factory<'a, DB> = Arc<dyn MakeJob<'a, DB> + 'a>;
-/// Runs a job under its lease, and returns whether it succeeded. The flag says that it has
-/// a task of its own.
+/// Runs a job under its lease, and returns whether it succeeded. The flag says that it has a task
+/// of its own.
 pub(super) type Body<'a> = Box<dyn FnOnce(Holding, bool) -> BoxFuture<'a, bool> + Send + 'a>;
 
 /// An item of a list, with the function that makes its job.

@@ -4,10 +4,15 @@ use fence_runtime::{
     DueRuns, ErrorKind,
     admin::{Health, Selector},
 };
-use fence_tests::{conformance, parked::HOUR, servers::SqliteDb};
+use fence_tests::{
+    conformance,
+    parked::HOUR,
+    servers::{SqliteDb, TestDb},
+    stepper::Gate,
+};
 
 use super::{Reply::*, *};
-use crate::service::{DAY, billing, lease};
+use crate::service::{DAY, billing, daily, lease};
 
 conformance! { on postgres, sqlite, mysql, mariadb: it_catches_up_and_carries_out_requests }
 
@@ -16,6 +21,9 @@ mod logic {
     conformance! { on sqlite:
         each_unit_gets_one_attempt_and_no_backoff_is_awaited,
         it_ends_although_a_job_outlasts_its_period,
+        a_retry_goes_before_a_period_that_ends_during_the_call,
+        a_request_whose_lease_stays_held_is_counted,
+        only_a_long_outage_ends_it,
         paused_and_invalid_jobs_do_not_hold_it_up,
         a_continuous_job_or_a_failed_list_is_an_error,
     }
@@ -70,6 +78,60 @@ async fn it_ends_although_a_job_outlasts_its_period(db: SqliteDb) {
     let jobs = service.fence.scheduler().job(slow).poll_interval(Duration::from_millis(1));
     let succeeded = within("it ends", jobs.run_due()).await.unwrap().succeeded;
     assert!((1..=2).contains(&succeeded), "{succeeded}");
+}
+
+async fn a_retry_goes_before_a_period_that_ends_during_the_call(db: SqliteDb) {
+    let (service, provider) = (&Arc::new(Service::new(db).await), &Provider::new(&[Fails, Fails]));
+    let work = &billing().catch_up(9).max_attempts(9);
+    for (before, duration) in [(SECOND, Duration::ZERO), (DAY * 2, Duration::ZERO), (HOUR, DAY)] {
+        service.wait(before).await;
+        let job = || provider.job::<SqliteDb>(LEASE, work, false).after(takes(service, duration));
+        within("it ends", service.fence.scheduler().job(job).run_due()).await.unwrap();
+    }
+    assert_eq!(provider.calls()[..4], [1, 1, 2, 2]);
+}
+
+/// A job that waits at the gate.
+fn parked<D: Settable>(gate: &Gate) -> Bill<D> {
+    let gate = gate.clone();
+    job(LEASE, |_| {
+        Box::pin(async move {
+            gate.stop().await;
+            Ok(())
+        })
+    })
+}
+
+async fn a_request_whose_lease_stays_held_is_counted<D: Settable>(db: D) {
+    let (service, gate, work) = (Service::new(db).await, Gate::new("other work"), daily());
+    service.work(&work).await;
+    service.admin.trigger(&lease(), None, "why").await.unwrap();
+    let holder = service.fence.start(parked::<D>(&gate).work(payout())).await.unwrap();
+    let jobs = service.fence.scheduler().job(|| service.job(LEASE, work.clone()));
+    let ran = within("it ends", jobs.poll_interval(Duration::from_millis(5)).run_due()).await;
+    assert_eq!(ran.map(|it| (it.succeeded, it.contended)).unwrap(), (0, 1));
+    gate.open();
+    holder.await.unwrap();
+}
+
+async fn only_a_long_outage_ends_it(db: SqliteDb) {
+    // A second is 10 polls of 100 ms, or far more than 60 of 1 ms.
+    for (poll, is_ok) in [(100, true), (1, false)] {
+        let (service, gate) = (Service::new(db.another().await).await, Gate::new("the run"));
+        let jobs = service.fence.scheduler().job(|| parked::<SqliteDb>(&gate).work(payout()));
+        let outage = async {
+            gate.reached().await;
+            service.db.sql("ALTER TABLE fenced_job_work RENAME TO hidden").await;
+            tokio::time::sleep(SECOND).await;
+            if is_ok {
+                service.db.sql("ALTER TABLE hidden RENAME TO fenced_job_work").await;
+            }
+            gate.open();
+        };
+        let pass = within("it ends", jobs.poll_interval(Duration::from_millis(poll)).run_due());
+        let (ran, ()) = tokio::join!(pass, outage);
+        assert_eq!(ran.is_ok(), is_ok, "{ran:?}");
+    }
 }
 
 async fn paused_and_invalid_jobs_do_not_hold_it_up<D: Settable>(db: D) {

@@ -11,6 +11,7 @@ use crate::service::{DAY, billing};
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_backfill_with_occasional_failures_finishes,
     endless_failures_or_postponements_become_overdue,
+    so_do_endless_postponements_without_a_scheduler,
 }
 
 mod logic {
@@ -18,6 +19,7 @@ mod logic {
     conformance! { on sqlite:
         failures_without_progress_still_count,
         one_long_delay_is_not_overdue,
+        a_late_retry_is_not_overdue_at_once,
         a_half_done_period_that_is_always_postponed_is_overdue,
     }
 }
@@ -71,8 +73,8 @@ async fn failures_without_progress_still_count<D: Settable>(db: D) {
 }
 
 async fn endless_failures_or_postponements_become_overdue<D: Settable>(db: D) {
-    let (work, throttles) = (&payout().backoff(MINUTE, MINUTE * 4), Throttles(MINUTE));
-    for replies in [[Fails, Fails], [throttles, throttles], [Fails, throttles]] {
+    let (work, throttles) = (&payout().backoff(SECOND * 90, MINUTE * 4), Throttles(MINUTE));
+    for replies in [[Fails, Fails], [throttles, throttles], [throttles, Fails]] {
         let service = Service::new(db.another().await).await;
         let provider = Provider::new(&replies.repeat(20));
         let mut replica = provider.replica(&service, work, false);
@@ -90,6 +92,26 @@ async fn endless_failures_or_postponements_become_overdue<D: Settable>(db: D) {
         after(&service, MINUTE * 4, &mut replica).await;
         assert_eq!(service.status(LEASE).await.0, Health::Ok);
     }
+}
+
+async fn so_do_endless_postponements_without_a_scheduler<D: Settable>(db: D) {
+    let (service, provider) = (Service::new(db).await, Provider::new(&[Throttles(HOUR); 4]));
+    // The default backoff has a cap of an hour, which counts from the second attempt.
+    for is_overdue in [false, false, false, true] {
+        service.wait(HOUR + SECOND).await;
+        service.fence.run(provider.job::<D>(LEASE, &payout(), false)).await.unwrap_err();
+        service.fence.released().await;
+        assert_eq!(service.status(LEASE).await.1.starts_with("never finishing"), is_overdue);
+    }
+}
+
+/// The job has been paused, for example, between its two failures.
+async fn a_late_retry_is_not_overdue_at_once<D: Settable>(db: D) {
+    let (service, provider) = (Service::new(db).await, Provider::new(&[Fails, Fails]));
+    for time in [SECOND, DAY] {
+        assert_eq!(provider.after(&service, time, &payout(), false).await.len(), 1);
+    }
+    assert_eq!(service.status(LEASE).await.0, Health::Failing);
 }
 
 async fn one_long_delay_is_not_overdue<D: Settable>(db: D) {
