@@ -32,7 +32,7 @@ use crate::{
     keeper::{held_lease::Term, loss::Loss},
     limits::{LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
     model::lease::{OwnerToken, Settings},
-    model::run_end::{RunEnd, outcome::SUPERSEDED},
+    model::run_end::{RunEnd, Verdict, outcome::SUPERSEDED},
     telemetry,
 };
 
@@ -215,7 +215,7 @@ impl<DB: Backend> EventLoop<DB> {
         }
         let (token, limit) = (Some(token), term.settings.renewal_limit());
         let outcome = term.outcome();
-        let given_up = term.given_up.get().map(|event| (term.reporting.clone(), event.clone()));
+        let given_up = term.take_given_up();
         let mut release =
             Release { claim, token, outcome, given_up, times: 0, limit, until: now, done };
         match removed {
@@ -463,6 +463,10 @@ impl<DB: Backend> EventLoop<DB> {
         } else {
             let (lease, token) = (&release.claim.name, release.token());
             warn!(%lease, token, error, "lease not released: it will expire by itself");
+            let verdict = release.outcome.as_ref().map(|end| end.verdict);
+            if matches!(verdict, Some(Verdict::GivenUp | Verdict::Postponed(_))) {
+                warn!(%lease, token, "the job's decision may not be stored, so a retry may follow");
+            }
             release.answer();
         }
     }

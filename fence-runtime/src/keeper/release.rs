@@ -7,7 +7,7 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::{
     backend::Claim,
     model::{lease::FenceToken, run_end::RunEnd},
-    telemetry::{given_up::GivenUp, reporting::Reporting},
+    telemetry::given_up::Expected,
 };
 
 pub(super) struct Release {
@@ -16,7 +16,7 @@ pub(super) struct Release {
     pub(super) token: Option<FenceToken>,
     /// How the run ended, if there was one.
     pub(super) outcome: Option<RunEnd>,
-    pub(super) given_up: Option<(Reporting, GivenUp)>,
+    pub(super) given_up: Option<Expected>,
     /// How often the release was confirmed so far.
     pub(super) times: u32,
     /// How long one try may take.
@@ -31,7 +31,7 @@ impl Release {
     }
 
     pub(super) fn reported(mut self) -> Self {
-        self.given_up.take().into_iter().for_each(|(reporting, event)| reporting.given_up(event));
+        self.given_up.take().into_iter().for_each(Expected::report);
         self
     }
 

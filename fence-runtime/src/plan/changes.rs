@@ -72,7 +72,7 @@ pub(crate) const REFUSED: &str = "the job has asked for no retry";
 
 /// Why work is given up after `max_attempts`.
 pub(crate) fn exhausted(row: &WorkRow) -> String {
-    format!("attempt {} was the last one allowed", row.counted_attempts())
+    format!("attempt {} was the last one allowed", row.attempts.saturating_sub(row.unnumbered()))
 }
 
 impl ScheduleChange {

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::atomic::Ordering::SeqCst};
 
-use tracing::{debug, error, info, warn};
+use tracing::{Span, debug, error, info, warn};
 
 use super::{
     ending::{Judged, Panic, error_text, message_of},
@@ -16,7 +16,7 @@ use crate::{
         run_end::{RunEnd, Verdict},
     },
     plan::changes::{REFUSED, exhausted},
-    telemetry::given_up::GivenUp,
+    telemetry::given_up::{Expected, GivenUp},
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -36,8 +36,11 @@ pub(super) fn end<T, E: fmt::Display>(term: &Term, judged: &Judged<T, E>, end: &
         Ok(Err(error)) => ("failed", error_text(error, LONGEST_ERROR)),
         Err(panic) => ("panicked", error_text(message_of(panic), LONGEST_ERROR)),
     };
-    if let Some(event) = given_up(term, end) {
-        return term.given_up.get_or_init(|| event).log(&error);
+    let event = given_up(term, end);
+    let is_last = event.is_some();
+    if let Some(event) = event {
+        let (span, reporting) = (Span::current(), term.reporting.clone());
+        term.expect_given_up(Expected { event, error: error.clone(), span, reporting });
     }
     macro_rules! log {
         ($level:ident, $($message:tt)+) => {
@@ -46,6 +49,7 @@ pub(super) fn end<T, E: fmt::Display>(term: &Term, judged: &Judged<T, E>, end: &
     }
     // After `start`, no caller may be waiting for the error, and only a scheduler would retry.
     let is_unattended = term.reporting.is_detached
+        && !is_last
         && !term.reporting.is_retried
         && !term.id.attempt.as_ref().is_some_and(|it| it.row().has_scheduler);
     let is_unknown = matches!(judged, Ok(Err(RunError::Unknown { .. })));
@@ -54,6 +58,9 @@ pub(super) fn end<T, E: fmt::Display>(term: &Term, judged: &Judged<T, E>, end: &
         Verdict::Postponed(delay) => log!(info, "the job has postponed its work for {delay:?}"),
         Verdict::Interrupted if term.is_paused() && !is_dropped => {
             log!(info, "the job has stopped for a pause");
+        }
+        Verdict::Interrupted if term.is_cut_short() && !is_dropped => {
+            log!(info, "the job has stopped for a shutdown");
         }
         Verdict::Interrupted if !is_dropped => {
             log!(warn, "the job has failed while the service stops: {error}");

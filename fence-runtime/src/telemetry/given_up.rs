@@ -8,8 +8,9 @@ use std::{
 };
 
 use tokio::{runtime::Handle, sync::watch};
-use tracing::error;
+use tracing::{Span, error};
 
+use super::reporting::Reporting;
 use crate::{model::lease::LeaseName, plan::rows::WorkRow};
 
 const TARGET: &str = "fence_runtime::scheduler";
@@ -62,6 +63,24 @@ impl GivenUp {
             %lease, job, work_key, attempt, attempts = attempt, required = is_required, error,
             "work given up: {reason}"
         );
+    }
+}
+
+/// The event of a run whose release should give its work up. It is reported only if the database
+/// confirms that, because a run that has lost its lease unawares is retried.
+pub(crate) struct Expected {
+    pub(crate) event: GivenUp,
+    /// A longer text of the event's error.
+    pub(crate) error: String,
+    /// The run's.
+    pub(crate) span: Span,
+    pub(crate) reporting: Reporting,
+}
+
+impl Expected {
+    pub(crate) fn report(self) {
+        self.span.in_scope(|| self.event.log(&self.error));
+        self.reporting.given_up(self.event);
     }
 }
 

@@ -26,7 +26,7 @@ use crate::{
         rows::{WorkKind, WorkRow},
         rules::micros,
     },
-    telemetry::{self, given_up::GivenUp, reporting::Reporting},
+    telemetry::{self, given_up::Expected, reporting::Reporting},
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -71,7 +71,7 @@ pub(crate) struct Term {
     pub(crate) info: RunInfo,
     pub(crate) reporting: Reporting,
     /// Set before a release that is expected to give the work up. The keeper reports it if it does.
-    pub(crate) given_up: OnceLock<GivenUp>,
+    given_up: Mutex<Option<Expected>>,
     /// An earlier acquire was not answered, and may still arrive at the database.
     pub(crate) has_lost_acquire: bool,
     /// Set by the first loss: whether a newer generation caused it.
@@ -154,7 +154,7 @@ impl Term {
             job,
             info: RunInfo::default(),
             reporting: Reporting::default(),
-            given_up: OnceLock::new(),
+            given_up: Mutex::default(),
             has_lost_acquire: false,
             is_outdated: OnceLock::new(),
             is_cut_short: false.into(),

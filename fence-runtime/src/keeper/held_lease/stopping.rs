@@ -8,6 +8,7 @@ use super::{TARGET, Term, lock};
 use crate::{
     limits::LONGEST_NOTE,
     model::{pauses::Pauses, run_end::Decision},
+    telemetry::given_up::Expected,
     text::excerpt,
 };
 
@@ -60,5 +61,13 @@ impl Term {
 
     pub(crate) fn decision(&self) -> Option<Decision> {
         *lock(&self.decision)
+    }
+
+    pub(crate) fn expect_given_up(&self, event: Expected) {
+        *lock(&self.given_up) = Some(event);
+    }
+
+    pub(crate) fn take_given_up(&self) -> Option<Expected> {
+        lock(&self.given_up).take()
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use fence_runtime::GivenUp;
-use fence_tests::{app::eventually, conformance, log, parked::HOUR};
+use fence_tests::{app::eventually, conformance, log, parked::HOUR, stepper::Gate};
 use tracing::Level;
 
 use super::{Reply::*, *};
@@ -19,6 +19,7 @@ mod logic {
     conformance! { on sqlite:
         each_failed_attempt_is_one_complete_event,
         a_hook_that_panics_or_hangs_affects_no_job,
+        a_stale_run_that_gives_up_is_not_reported_as_given_up,
     }
 }
 
@@ -40,9 +41,32 @@ async fn each_failed_attempt_is_one_complete_event<D: Settable>(db: D) {
     let expected = [
         (Level::WARN, "pay", "1", "transfer: 503"),
         (Level::WARN, "pay", "2", "a bug"),
+        (Level::WARN, "pay", "3", "transfer: 503"),
         (Level::ERROR, "pay", "3", "transfer: 503"),
     ];
-    assert_eq!(Vec::from_iter(events), expected);
+    // The thread that releases the lease logs the last one, and has its own list.
+    let mut events = Vec::from_iter(events);
+    events.sort_by_key(|it| it.0 == Level::ERROR);
+    assert_eq!(events, expected);
+}
+
+async fn a_stale_run_that_gives_up_is_not_reported_as_given_up<D: Settable>(db: D) {
+    let (service, name, gate) = (Service::new(db).await, &log::lease("stale"), Gate::new("a call"));
+    let inside = gate.clone();
+    let refuses: Bill<D> = job(name, move |ctx| {
+        Box::pin(async move {
+            inside.stop().await;
+            Err(ctx.give_up(anyhow!("closed account")))
+        })
+    });
+    log::capture();
+    let run = service.fence.start(refuses.work(payout().max_attempts(5))).await.unwrap();
+    service.db.fence().await.revoke(&name.parse().unwrap(), MINUTE).await.unwrap();
+    gate.open();
+    run.await.unwrap_err();
+    service.fence.released().await;
+    let lines = log::about(name);
+    assert!(lines.iter().all(|it| it.level != Level::ERROR), "{lines:?}");
 }
 
 async fn the_hook_sees_each_end_once<D: Settable>(db: D) {
