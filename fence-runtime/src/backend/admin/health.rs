@@ -258,9 +258,13 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
          THEN COALESCE({}, 'lost') ELSE 'lost' END",
         P::bytewise("l.outcome")
     );
+    // A pause explains why a scheduler's item is not retried, or why an interrupted run is not.
+    let is_held_up = format!("({is_paused} AND (w.has_scheduler = 1 OR w.backoff IS NULL))");
     // An active schedule lists its own occurrences. Nothing may come back for other work.
-    let is_abandoned =
-        format!("((w.ordinal IS NULL OR {is_retired}) AND ({retry_at} < {late}) IS TRUE)");
+    let is_abandoned = format!(
+        "((w.ordinal IS NULL AND NOT {is_held_up} OR {is_retired}) \
+         AND ({retry_at} < {late}) IS TRUE)"
+    );
     let is_listed =
         format!("(w.required = 1 AND (w.cause IS NOT NULL OR {is_exhausted} OR {is_abandoned}))");
     let is_hung = format!(

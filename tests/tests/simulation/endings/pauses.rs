@@ -68,7 +68,10 @@ async fn the_renewal_stops_a_backfill_at_no_cost<D: Settable>(db: D) {
         let error = within("it stops", run).await.unwrap_err().into_job().unwrap();
         assert_eq!(error.downcast::<Error>().unwrap().kind(), ErrorKind::Paused);
         assert_eq!((service.db.int(ATTEMPTS).await, batches.load(SeqCst).into()), (0, round));
+        // However long the pause lasts, the work is neither overdue nor unfinished.
+        service.wait(DAY).await;
         assert_eq!(service.status(LEASE).await, (Health::Paused, String::new()));
+        assert_eq!(service.listed().await, [""; 0]);
         admin.resume(&lease(), "why").await.unwrap();
         admin.resume_job("pay", "why").await.unwrap();
     }
