@@ -28,8 +28,8 @@ impl<DB: Backend> Admin<DB> {
     }
 
     /// Stops all replicas from starting this job on any lease, also on leases that do not exist
-    /// yet. Its runs are [told to stop](crate::manual::stopping#pause-a-running-job). A job that the
-    /// database does not [know](Self::knows_job) is an error.
+    /// yet. Its runs are [told to stop](crate::manual::stopping#pause-a-running-job). A job that
+    /// the database does not [know](Self::knows_job) is an error.
     ///
     /// [Older releases](crate::manual::upgrading) ignore this pause.
     pub async fn pause_job(&self, job: &str, reason: &str) -> Result<(), Error> {

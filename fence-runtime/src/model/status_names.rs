@@ -53,7 +53,7 @@ macro_rules! named {
 named! {
     /// The state of a job or lease. The first that applies is reported, and sorts first.
     Health {
-        /// Work was given up by its job or after `max_attempts`, or a required period is unfinished.
+        /// Work was given up, or a required period is unfinished.
         GivenUp = "given_up",
         /// An occurrence or a retry has not started within the grace period, two occurrences have
         /// passed without a success, work keeps failing or being postponed, a run seems to hang, or

@@ -88,8 +88,8 @@ fn decided<E>(term: &Term, job: E) -> RunError<E> {
     }
 }
 
-/// What to store about a run. A job that stops early for a shutdown or a pause must return an error,
-/// so its error costs no attempt while it `is_stopping`.
+/// What to store about a run. A job that stops early for a shutdown or a pause must return an
+/// error, so its error costs no attempt while it `is_stopping`.
 pub(super) fn end_of<T, E: fmt::Display>(
     term: &Term,
     judged: &Judged<T, E>,

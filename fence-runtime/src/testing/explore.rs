@@ -302,8 +302,8 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
         match result {
             Ok(_) | Err(RunError::GivenUp(_)) if commits || has_decided => Ok(()),
             Ok(_) => {
-                let cause = "nothing was explored, because the job committed no fenced transaction. \
-                             Give it work in `setup`, and write through its context";
+                let cause = "nothing was explored, because the job committed no fenced \
+                             transaction. Give it work in `setup`, and write through its context";
                 Err(cause.into())
             }
             Err(error) if error.is_skipped() => Err(format!(

@@ -16,8 +16,8 @@ use crate::{
     },
 };
 
-/// Runs `job`, and tells it at `point` that an operator has paused it. Returns the run's result. The
-/// pause is not stored, so `fence.run` then continues the work.
+/// Runs `job`, and tells it at `point` that an operator has paused it. Returns the run's result.
+/// The pause is not stored, so `fence.run` then continues the work.
 ///
 /// If a fenced transaction is open at `point`, the job is told at the next point where none is.
 ///

@@ -12,8 +12,8 @@ use crate::{
     },
 };
 
-/// `{snapshot_columns}`: of a lease `l`, a name `n`, another name `m` of that job, a schedule `s`, a
-/// work row `w`, the completion record `wd` of that row, and another one `d`.
+/// `{snapshot_columns}`: of a lease `l`, a name `n`, another name `m` of that job, a schedule `s`,
+/// a work row `w`, the completion record `wd` of that row, and another one `d`.
 pub(super) const COLUMNS: &str = "
     {now} AS now_us, l.fence_token, l.owner_token AS lease_owner,
     {micros l.leased_until} AS until_us, length(l.paused) AS is_paused,

@@ -65,9 +65,7 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
             note_other_names(admin, selector, selection).await?;
         }
         if names_one_unit && count(admin, &listed).await? < total {
-            log(
-                "note: the work with that key was dismissed or cancelled. Committed steps are skipped",
-            );
+            log("note: that work was dismissed or cancelled. Committed steps are skipped");
         }
         if total == 0 || selection.yes {
             break total;

@@ -91,7 +91,8 @@ fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
                 dt { "Leases" } dd { (count(job.leases - job.retired)) }
             }
             @if let Some(key) = occurrence.map(|it| &it.work_key).or(link.key.as_ref()) {
-                dt { @if action == Action::Cancel { "Work key" } @else { "Occurrence" } } dd { (name(key)) }
+                dt { @if action == Action::Cancel { "Work key" } @else { "Occurrence" } }
+                dd { (name(key)) }
             }
             @if let Some(it) = occurrence {
                 dt { "Period" }
