@@ -227,8 +227,7 @@ impl<DB: Backend> Admin<DB> {
         started: Instant,
         wait: Duration,
     ) -> Result<Holder, Error> {
-        // `once` work can start without a row, so a run that has none may be one of these. So may
-        // an acquire that has not committed yet, unless another run holds the lease.
+        // `once` work can start without a row, so a run that has none may be one of these.
         let has_once = rows.iter().any(|row| row.kind == WorkKind::Once);
         let mut found = Holder::Idle;
         for _ in 0..TRIES {
@@ -241,13 +240,14 @@ impl<DB: Backend> Admin<DB> {
                 continue;
             };
             let is_selected = rows.iter().any(|it| Some(&it.work_key) == key.as_ref());
-            let may_have_no_row = has_once && (key.is_none() || holder.remaining_us <= 0);
-            if !is_selected && !may_have_no_row {
+            // On a free lease, an acquire that has read the row earlier may be about to commit.
+            let is_held = holder.remaining_us > 0;
+            if is_held && !is_selected && (key.is_some() || !has_once) {
                 return Ok(found);
             }
             if holder.leased_until_us > 0 {
                 self.expire(lease, Some(&holder.owner), started, wait).await?;
-                found = if holder.remaining_us > 0 { Holder::Revoked(key) } else { found };
+                found = if is_held { Holder::Revoked(key) } else { found };
             }
             match self.raise(lease, holder.token, 0, started, wait).await? {
                 None => return Ok(Holder::Draining),

@@ -176,18 +176,23 @@ async fn it_waits_for_an_open_transaction<D: Settable>(db: D) {
 
 /// Such an acquire may have checked the row before it was cancelled, and changes no row itself.
 async fn it_waits_for_an_acquire_that_has_not_committed<D: Settable>(db: D) {
-    let (service, provider) = (Service::new(db).await, Provider::new(&[Fails, Fails]));
-    for key in ["pay", "later"] {
-        provider.after(&service, SECOND, &Work::once(key).name("pay"), false).await;
+    for work in [payout(), Work::every(DAY, Duration::ZERO).name("pay")] {
+        let (service, provider) =
+            (Service::new(db.another().await).await, Provider::new(&[Fails; 2]));
+        for work in [work, Work::once("later").name("other")] {
+            provider.after(&service, SECOND, &work, false).await;
+        }
+        let shown = &service.admin.open_work(&Selector::all().job("pay")).await.unwrap();
+        let mut acquire = service.db.session("an acquire").await;
+        acquire.ok("BEGIN").await;
+        let raise = "UPDATE fenced_job_leases SET fence_token = fence_token + 1";
+        acquire.ok(format!("{raise} WHERE lease_name = '{LEASE}'")).await;
+        let error = service.admin.cancel_work(shown, Duration::ZERO, "why").await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Unknown);
+        acquire.ok("ROLLBACK").await;
+        let results = service.admin.cancel_work(shown, MINUTE, "why").await.unwrap();
+        assert_eq!(results[0].outcome, NotRunning);
     }
-    let mut acquire = service.db.session("an acquire").await;
-    acquire.ok("BEGIN").await;
-    let raise = "UPDATE fenced_job_leases SET fence_token = fence_token + 1";
-    acquire.ok(format!("{raise} WHERE lease_name = '{LEASE}'")).await;
-    let error = service.admin.cancel(&unit("pay"), Duration::ZERO, "why").await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unknown);
-    acquire.ok("ROLLBACK").await;
-    assert_eq!(cancel(&service, &unit("pay")).await, [NotRunning]);
 }
 
 async fn an_open_transaction_blocks_it<D: Settable>(db: D) {
