@@ -8,7 +8,7 @@ use std::{
 use super::{
     Start,
     changes::Changes,
-    rows::{NEW, WorkRow, WorkState},
+    rows::{NEW, WorkRow, WorkState, new_version},
 };
 use crate::model::period::Period;
 
@@ -22,6 +22,8 @@ pub(crate) struct Attempt {
     pub(crate) other_names: Vec<Arc<str>>,
     /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
+    /// The row's version after the release. A release that is repeated recognizes its work by it.
+    pub(crate) released_version: i64,
     /// The renewal connection may not write these tables. The lease must still be released.
     pub(crate) is_unwritable: AtomicBool,
 }
@@ -50,6 +52,7 @@ impl Attempt {
             changes,
             other_names: Vec::new(),
             history,
+            released_version: new_version(),
             is_unwritable: false.into(),
         }
     }

@@ -222,7 +222,7 @@ pub(crate) async fn release<P: Leases>(
         let outcome = end.as_ref().map(|end| Note(&end.outcome));
         let values = values!(lease: claim.name, owner: claim.owner, outcome: outcome);
         let after = transitions::after_release(claim, end.as_ref());
-        may_give_up.push(after.has(transitions::GIVING_UP));
+        may_give_up.push(after.has(&[transitions::FIND_GIVEN_UP]));
         List::of(if is_batch { P::RELEASE_IN_BATCH } else { P::RELEASE_ALONE }, &values)
             .then(after)
             .and_if(is_batch, &[FIND_UNRELEASED], &values)
@@ -231,9 +231,9 @@ pub(crate) async fn release<P: Leases>(
     // durable, and so is everything before it.
     let response = link.write(list.durable(false)).await?;
     let mut left = response.of(&[FIND_UNRELEASED]);
-    let mut given_up = response.of(transitions::GIVING_UP);
+    let mut given_up = response.of(&[transitions::FIND_GIVEN_UP]);
     let results = may_give_up.into_iter().map(|may_give_up| {
-        let is_given_up = may_give_up && given_up.next().is_some_and(|it| it.changed > 0);
+        let is_given_up = may_give_up && given_up.next().is_some_and(|it| !it.rows.is_empty());
         match left.next().is_none_or(|it| it.rows.is_empty()) {
             true if is_given_up => Released::AndGivenUp,
             true => Released::Yes,

@@ -173,6 +173,11 @@ statements! {
         WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner
             AND state = 'running'";
 
+    /// Follows either. It also finds the result of an earlier try whose response was lost.
+    pub(super) FIND_GIVEN_UP = "
+        SELECT 1 FROM {work} WHERE lease_name = $lease AND work_key = $work_key
+            AND version = $new_version AND state IN ('unfinished', 'dropped')";
+
     /// A request for work that is tried anyway has only asked for this attempt.
     FAIL = "
         UPDATE {work} SET version = $new_version, updated_at = {now}, outcome = $outcome,
@@ -253,9 +258,6 @@ statements! {
 
 /// The statements of [`without_lease`] that change a stored row.
 pub(super) const WITHOUT_LEASE: &[Statement] = &[LOSE, PASS_OVER, ADOPT, REMOVE_WORK];
-
-/// The statements of [`after_release`] that give work up. A release has at most one.
-pub(super) const GIVING_UP: &[Statement] = &[GIVE_UP, GIVE_UP_NOW];
 
 /// `base` is from [`schedules::base`].
 pub(super) fn without_lease(
@@ -354,8 +356,8 @@ pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
     let attempt = claim.attempt.as_deref().filter(|it| !it.is_unwritable.load(Relaxed));
     let Some(attempt) = attempt else { return List::default() };
     let (row, outcome) = (attempt.row(), end.map(|end| end.outcome.as_str()));
-    let (mut parts, version) =
-        (outcome.unwrap_or("dropped: the job was not started").splitn(2, ": "), new_version());
+    let mut parts = outcome.unwrap_or("dropped: the job was not started").splitn(2, ": ");
+    let version = attempt.released_version;
     let values = values!(
         ..of_run(claim, attempt), new_version: version, outcome: outcome.map(Note),
         kind: parts.next(), detail: parts.next().map(Note), holder: None::<Note<'_>>,
@@ -364,7 +366,7 @@ pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
     let give_up = |statement, why: &str| {
         let entry =
             attempt.history.map(|_| history::given_up(&values, version, &row.work_key, why));
-        List::of(&[statement], &values).then(entry.unwrap_or_default())
+        List::of(&[statement, FIND_GIVEN_UP], &values).then(entry.unwrap_or_default())
     };
     let list = match (end.map(|end| end.verdict), row.kind) {
         (Some(Verdict::Succeeded), WorkKind::Continuous) => List::of(&[END_CONTINUOUS], &values),

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, Fence, OnLost};
+use fence_runtime::{Error, Fence, OnLost, Work};
 use fence_tests::{
     app::{RUNS, eventually, status},
     conformance,
     jobs::job,
     log,
-    parked::{OFTEN, Parked, renewals, renewed_after, row},
+    parked::{HOUR, OFTEN, Parked, renewals, renewed_after, row},
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, TestDb},
     stepper::within,
@@ -24,6 +24,7 @@ conformance! { on postgres, mysql, mariadb:
     far_from_its_server_a_short_lease_is_kept_and_costs_no_other,
     a_network_that_swallows_everything_is_noticed_by_the_deadline,
     replies_that_are_dropped_twice_in_a_row_cost_nothing,
+    a_release_whose_reply_is_lost_still_reports_given_up_work,
     a_job_that_watches_is_signalled_once_and_goes_on,
     a_lease_in_a_hurry_does_not_wait_for_a_dead_connection,
 }
@@ -165,6 +166,24 @@ where
     renewals(&fence, "dropped replies", 2).await;
     assert_eq!(parked.token(), 1);
     parked.end().await;
+}
+
+async fn a_release_whose_reply_is_lost_still_reports_given_up_work<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let ((proxy, fence), lease) = (keeper_behind_proxy(&db).await, &log::lease("refused"));
+    let refuses = job(lease, |ctx| Box::pin(async { Err::<(), _>(ctx.give_up("closed account")) }));
+    log::capture();
+    proxy.mute_at("max_attempts = NULL");
+    let run = fence.start(refuses.ttl(HOUR).work(Work::once("pay"))).await.unwrap();
+    let given_up = "SELECT count(*) FROM fenced_job_work WHERE cause = 'given_up'";
+    eventually("the release arrives", async || db.int(given_up).await == 1).await;
+    proxy.cut().await;
+    run.await.unwrap_err();
+    within("it is repeated", fence.released()).await;
+    let lines = log::about(lease);
+    assert_eq!(lines.iter().filter(|it| it.message.starts_with("work given up")).count(), 1);
 }
 
 /// Each round trip takes 120 ms, and connecting takes several: longer than one try to renew a lease
