@@ -65,7 +65,7 @@ impl Rules<'_> {
     /// When the row's next attempt may start. Even `run` waits for a unit that its job postponed.
     pub(super) fn due_at(&self, snapshot: &Snapshot, row: &WorkRow) -> i64 {
         let attempt = self.pass_start.zip(row.started_at);
-        if attempt.is_some_and(|(start, at)| start < at && at <= snapshot.now) {
+        if attempt.is_some_and(|(start, at)| start <= at && at <= snapshot.now) {
             return i64::MAX;
         }
         match self.backs_off() || (row.is_postponed() && row.public_key().is_some()) {
