@@ -87,7 +87,10 @@ impl Jobs {
             running: shown.is_running,
             next_run: None,
             attempts: count(row.attempts),
-            max_attempts: row.max_attempts.map(|max| count(max.saturating_add(forgiven))),
+            max_attempts: row
+                .max_attempts
+                .filter(|_| !row.is_refused())
+                .map(|max| count(max.saturating_add(forgiven))),
             next_retry: shown.retry_at.filter(|_| row.owner_token.is_some()).map(at),
             last_error: outcome.clone().filter(|it| it != SUCCEEDED && it != POSTPONED).map(clean),
             last_step: step.map(StepStatus::read),

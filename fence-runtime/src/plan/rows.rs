@@ -318,6 +318,11 @@ impl WorkRow {
             && self.backoff.is_some()
     }
 
+    /// Its job has given it up with `ctx.give_up`, so no change of options or state retries it.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.max_attempts == Some(0)
+    }
+
     /// Unlike other dismissed work, it starts only after an operator's request.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.state == WorkState::Dismissed && self.cause == Some(UnfinishedCause::Cancelled)

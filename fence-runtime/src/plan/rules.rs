@@ -98,7 +98,7 @@ impl Rules<'_> {
         let had_attempts_left = matches!(row.cause, None | Some(UnfinishedCause::Retired));
         let may_continue = had_attempts_left || row.is_exhausted(row.max_attempts);
         match self.backs_off() {
-            true => may_continue && !self.is_exhausted(row),
+            true => may_continue && !self.is_exhausted(row) && !row.is_refused(),
             false => may_continue || row.cause == Some(UnfinishedCause::GivenUp),
         }
     }

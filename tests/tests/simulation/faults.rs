@@ -38,6 +38,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_run_that_a_new_name_supersedes_costs_no_attempt,
     listed_work_with_an_empty_period_can_be_rerun,
     a_trigger_is_accepted_while_an_extra_run_is_retried,
+    a_period_that_its_job_gave_up_stays_closed,
 }
 
 const DAY: u32 = 1440;
@@ -262,4 +263,12 @@ async fn a_trigger_is_accepted_while_an_extra_run_is_retried<D: Settable>(db: D)
     let ops = [Trigger(0), Work(1, Fails), Retry(0), Trigger(0)];
     let runs = assert_holds(&mut World::new(db).await, setup, &ops).await.runs.into_iter();
     assert_eq!(runs.filter(|run| run.period.is_none() && run.end == Succeeds).count(), 2);
+}
+
+/// A retirement clears the cause of work that is not required.
+async fn a_period_that_its_job_gave_up_stays_closed<D: Settable>(db: D) {
+    let setup = Setup { max_attempts: 9, required: Some(false), ..setup(utc("0 2 * * *"), 1) };
+    let ops = [Wait(300), Work(0, GivesUp), Retire(1)];
+    let runs = assert_holds(&mut World::new(db).await, setup, &ops).await.runs.into_iter();
+    assert_eq!(runs.filter(|run| run.tenant == 1 && run.key.starts_with("2027-03-20")).count(), 1);
 }

@@ -119,7 +119,8 @@ pub(crate) fn request<P: Sql>(
         _ => {
             let set = format!(
                 "state = CASE WHEN state = 'running' THEN state ELSE 'waiting' END, \
-                 forgiven_attempts = attempts, backoff = NULL, retry_at = {}, version = {version}",
+                 forgiven_attempts = attempts, backoff = NULL, retry_at = {}, version = {version}, \
+                 max_attempts = NULLIF(max_attempts, 0)",
                 P::NOW
             );
             let columns = ["cause", "request_id", "request_kind", "request_reason", "requested_at"];

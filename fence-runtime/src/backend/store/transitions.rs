@@ -57,7 +57,7 @@ pub(super) const HAS_NO_ROW: &str = "
 /// `{is_held_back}`: the job has postponed this work, or has given it up.
 pub(super) const IS_HELD_BACK: &str = "
     ((state = 'waiting' AND outcome = 'postponed' AND retry_at > {now}
-      OR state IN ('unfinished', 'dropped') AND cause = 'given_up' AND max_attempts IS NULL)
+      OR state IN ('unfinished', 'dropped') AND max_attempts = 0)
      IS TRUE)";
 
 statements! {
@@ -164,12 +164,12 @@ statements! {
         WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner
             AND state = 'running' AND attempts - forgiven_attempts >= max_attempts";
 
-    /// The same after `ctx.give_up`. No limit has ended the work, so a higher one retries nothing.
+    /// The same after `ctx.give_up`. The limit 0 marks that, also once the `cause` is cleared.
     GIVE_UP_NOW = "
         UPDATE {work} SET version = $new_version, updated_at = {now}, outcome = $outcome,
             state = CASE WHEN required = 1 THEN 'unfinished' ELSE 'dropped' END,
             cause = CASE WHEN required = 1 OR kind <> 'extra' THEN 'given_up' END,
-            retry_at = {now} + COALESCE(backoff, 0), request_id = NULL, max_attempts = NULL
+            retry_at = {now} + COALESCE(backoff, 0), request_id = NULL, max_attempts = 0
         WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner
             AND state = 'running'";
 

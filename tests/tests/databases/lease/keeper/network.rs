@@ -175,7 +175,7 @@ where
     let ((proxy, fence), lease) = (keeper_behind_proxy(&db).await, &log::lease("refused"));
     let refuses = job(lease, |ctx| Box::pin(async { Err::<(), _>(ctx.give_up("closed account")) }));
     log::capture();
-    proxy.mute_at("max_attempts = NULL");
+    proxy.mute_at("max_attempts = 0");
     let run = fence.start(refuses.ttl(HOUR).work(Work::once("pay"))).await.unwrap();
     let given_up = "SELECT count(*) FROM fenced_job_work WHERE cause = 'given_up'";
     eventually("the release arrives", async || db.int(given_up).await == 1).await;
