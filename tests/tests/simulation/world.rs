@@ -365,7 +365,11 @@ impl<D: Settable> World<D> {
                 // Only a poll tells the run, because its renewal is far away.
                 let admin = self.admin();
                 beside(&mut scheduler, admin.pause_all("why")).await;
-                within("the run stops", scheduler.step()).await;
+                // A poll from before the pause may still be in flight, and a step has only one.
+                let limit = std::time::Duration::from_secs(2);
+                let steps =
+                    async { while tokio::time::timeout(limit, scheduler.step()).await.is_err() {} };
+                within("the run stops", steps).await;
                 admin.resume_all("why").await.unwrap();
             }
             End::IsCancelled => {
