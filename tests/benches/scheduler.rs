@@ -1,30 +1,26 @@
-//! What the scheduler costs when it is idle, how soon it starts a job, and its throughput when many
-//! jobs are due together.
+//! What the scheduler costs when it is idle, how soon it starts a job, and how fast it retries.
+//! `side_by_side` measures a burst of jobs that are due together.
 //!
-//! `cargo bench -p fence-tests --bench scheduler [-- PART…]`, with the parts `idle`, `postgres`,
-//! `mysql`, `mariadb`, `sqlite`, `delayed`, `durable`, `retry` and `paused`. For `durable`, set
-//! `FENCE_TEST_POSTGRES_URL` to a server that has `fsync = on` and its data on a disk.
+//! `cargo bench -p fence-tests --bench scheduler [-- PART…]`, with the parts `idle`, `retry` and
+//! `paused`.
 
 mod runner;
 
-use std::{
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use fence_runtime::{Error, Fence, Work, admin::Selector};
 use fence_tests::{
     jobs::{job, token_of},
     parked::HOUR,
-    proxy::{Mode, Proxy, Route},
-    servers::{ConnectOptionsOf, MariaDb, MySqlDb, PostgresDb, SqliteDb, TestDb},
+    proxy::Proxy,
+    servers::{MySqlDb, PostgresDb, TestDb},
 };
 use futures_util::future::join_all;
 use runner::{
     resident_bytes, sorted,
     statements::{Statements, TABLES, tuned},
 };
-use sqlx::{AssertSqlSafe, Database, Executor, Pool};
+use sqlx::{Database, Executor, Pool};
 use tokio::{sync::mpsc, time::sleep};
 
 const JOBS: usize = 10_000;
@@ -39,22 +35,6 @@ fn main() {
             idle().await;
             replicas().await;
         }
-        if wanted("postgres") {
-            direct(PostgresDb::open().await).await;
-        }
-        if wanted("mysql") {
-            direct(MySqlDb::open().await).await;
-        }
-        if wanted("mariadb") {
-            direct(MariaDb::open().await).await;
-        }
-        if wanted("sqlite") {
-            direct(SqliteDb::open().await).await;
-        }
-        if wanted("durable") {
-            direct(durable().await).await;
-            delayed(durable().await).await;
-        }
         if wanted("retry") {
             retry(PostgresDb::open().await).await;
             retry(MySqlDb::open().await).await;
@@ -62,25 +42,7 @@ fn main() {
         if wanted("paused") {
             paused().await;
         }
-        if wanted("delayed") {
-            delayed(PostgresDb::open().await).await;
-            delayed(MySqlDb::open().await).await;
-            delayed(MariaDb::open().await).await;
-        }
     });
-}
-
-/// A PostgreSQL database in which every commit waits for the disk.
-async fn durable() -> Option<PostgresDb> {
-    let db = PostgresDb::open().await?;
-    if db.text("SHOW fsync").await? != "on" {
-        println!("durable: skipped, because the server has fsync = off");
-        return None;
-    }
-    let name = db.text("SELECT current_database()").await?;
-    db.sql(format!("ALTER DATABASE {name} SET synchronous_commit = on")).await;
-    print!("durable ");
-    Some(db)
 }
 
 async fn fence<DB: Statements>(pool: &Pool<DB>) -> Fence<DB> {
@@ -227,41 +189,6 @@ async fn tables(db: &impl TestDb) {
     db.sql("INSERT INTO shedlock SELECT id, 0, 0, '' FROM runs WHERE id >= 8").await;
 }
 
-async fn direct<D: TestDb<Db: Statements>>(db: Option<D>)
-where
-    for<'c> &'c mut <D::Db as Database>::Connection: Executor<'c, Database = D::Db>,
-{
-    let Some(db) = db else { return };
-    tables(&db).await;
-    compare::<D::Db>(db.product(), &tuned(db.options("bench")), JOBS).await;
-}
-
-async fn delayed<D: TestDb<Db: Statements>>(db: Option<D>)
-where
-    for<'c> &'c mut <D::Db as Database>::Connection: Executor<'c, Database = D::Db>,
-    ConnectOptionsOf<D::Db>: Route,
-{
-    let Some(db) = db else { return };
-    tables(&db).await;
-    let (proxy, through) = Proxy::before(&db, "bench").await;
-    proxy.set(Mode::Delay(Duration::from_millis(1)));
-    compare::<D::Db>(&format!("{}, delayed", db.product()), &tuned(through), JOBS / 10).await;
-}
-
-async fn compare<DB: Statements>(title: &str, pool: &Pool<DB>, jobs: usize)
-where
-    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
-{
-    let mut rounds = Vec::new();
-    for _ in 0..ROUNDS {
-        let (ours, base) = (burst(pool, jobs, 1).await, lock_table(pool, jobs).await);
-        rounds.push((base.div_duration_f64(ours), jobs as f64 / ours.as_secs_f64()));
-    }
-    let ratios = sorted(rounds.iter().map(|round| round.0));
-    let rate = sorted(rounds.iter().map(|round| round.1))[ROUNDS / 2];
-    println!("{title}: {:.2} × the lock table {ratios:.2?}, {rate:.0} jobs/s", ratios[ROUNDS / 2]);
-}
-
 /// The time from the moment at which all jobs are due until the last has committed.
 async fn burst<DB: Statements>(pool: &Pool<DB>, jobs: usize, replicas: usize) -> Duration {
     let fences = join_all((0..replicas).map(|_| fence(pool))).await;
@@ -292,36 +219,4 @@ async fn burst<DB: Statements>(pool: &Pool<DB>, jobs: usize, replicas: usize) ->
     }
     join_all(fences.iter().map(|fence| fence.shutdown(HOUR))).await;
     times[jobs - 1].duration_since(UNIX_EPOCH + Duration::from_secs(due)).unwrap()
-}
-
-/// The same writes between the prepared statements of a lock that does not fence them.
-async fn lock_table<DB: Statements>(pool: &Pool<DB>, jobs: usize) -> Duration
-where
-    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
-{
-    let (now, name) = (DB::NOW, if DB::NAME == "PostgreSQL" { "$1" } else { "?" });
-    let lock = format!(
-        "UPDATE shedlock SET lock_until = {now} + 30, locked_at = {now}, locked_by = 'bench' \
-         WHERE name = {name} AND lock_until <= {now}"
-    );
-    let unlock = format!(
-        "UPDATE shedlock SET lock_until = {now} WHERE name = {name} AND locked_by = 'bench'"
-    );
-    let (next, begin) = (std::sync::Arc::new(AtomicUsize::new(0)), Instant::now());
-    let workers = (0..AT_ONCE).map(|_| {
-        let (pool, next, lock, unlock) = (pool.clone(), next.clone(), lock.clone(), unlock.clone());
-        tokio::spawn(async move {
-            while let Some(n) = Some(next.fetch_add(1, Relaxed)).filter(|n| *n < jobs) {
-                let query = |sql: &str| DB::bind(sqlx::query(AssertSqlSafe(sql.to_owned())), n);
-                query(&lock).execute(&mut *pool.acquire().await?).await?;
-                let mut tx = pool.begin_with(DB::BEGIN).await?;
-                DB::update(n).execute(&mut *tx).await?;
-                tx.commit().await?;
-                query(&unlock).execute(&mut *pool.acquire().await?).await?;
-            }
-            Ok::<_, sqlx::Error>(())
-        })
-    });
-    join_all(workers).await.into_iter().for_each(|ended| ended.unwrap().unwrap());
-    begin.elapsed()
 }
