@@ -1,6 +1,7 @@
 //! A lease as the database knows it, and the results of queries about it.
 
 use std::{
+    ops::RangeInclusive,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering::SeqCst},
@@ -183,5 +184,7 @@ pub(crate) struct Wanted {
     pub(crate) job: Arc<str>,
     /// As last read.
     pub(crate) token: i64,
+    /// See [`Attempt::valid`].
+    pub(crate) valid: RangeInclusive<i64>,
     pub(crate) ttl: Duration,
 }

@@ -1,6 +1,7 @@
 //! What a run writes beside its lease: its work row and its history entry.
 
 use std::{
+    ops::RangeInclusive,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -9,8 +10,13 @@ use super::{
     Start,
     changes::Changes,
     rows::{NEW, WorkRow, WorkState, new_version},
+    snapshot::Snapshot,
 };
 use crate::model::period::Period;
+
+/// How far the database's clock may be from the estimate by which a plan was made, including the
+/// time that the plan waits for a slot.
+const ESTIMATE_TOLERANCE: i64 = 2_000_000;
 
 /// Travels with an acquire, and with the commit or release that ends the run.
 #[derive(Debug)]
@@ -20,6 +26,8 @@ pub(crate) struct Attempt {
     pub(crate) changes: Changes,
     /// The other names that are bound to the job's schedule row.
     pub(crate) other_names: Vec<Arc<str>>,
+    /// A batch acquires the lease only while the database's clock is in this range.
+    pub(crate) valid: RangeInclusive<i64>,
     /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
     /// The row's version after the release. A release that is repeated recognizes its work by it.
@@ -44,13 +52,24 @@ pub(crate) enum Basis {
 }
 
 impl Attempt {
-    pub(crate) fn planned(start: Start, changes: Changes, history: Option<Duration>) -> Self {
+    pub(crate) fn planned(
+        start: Start,
+        changes: Changes,
+        snapshot: &Snapshot,
+        history: Option<Duration>,
+    ) -> Self {
+        let (now, due) = (snapshot.now, start.row.period_end.unwrap_or(0));
+        let valid = match snapshot.is_remembered {
+            true => due.max(now - ESTIMATE_TOLERANCE)..=now.saturating_add(ESTIMATE_TOLERANCE),
+            false => 0..=i64::MAX,
+        };
         let basis = if start.row.version == NEW { Basis::New } else { Basis::Stored };
         Self {
             basis,
             start,
             changes,
-            other_names: Vec::new(),
+            other_names: snapshot.other_names.clone(),
+            valid,
             history,
             released_version: new_version(),
             is_unwritable: false.into(),
@@ -58,8 +77,10 @@ impl Attempt {
     }
 
     pub(crate) fn unplanned(basis: Basis, row: WorkRow, history: Option<Duration>) -> Self {
-        let start = Start { row, next_due: None, is_behind: false, made_up: Vec::new() };
-        Self { basis, ..Self::planned(start, Changes::new(), history) }
+        Self {
+            basis,
+            ..Self::planned(Start::of(row), Changes::new(), &Snapshot::default(), history)
+        }
     }
 
     pub(crate) fn row(&self) -> &WorkRow {

@@ -5,6 +5,7 @@
 //! | [`names`] | which schedule row a job's name belongs to |
 //! | [`calendar`], [`edit`], [`clock_jump`] | which periods become work |
 //! | [`schedule`], [`unit`], [`continuous`] | which work starts, and which is passed over |
+//! | [`on_track`] | what a scheduler may remember in place of reading a job's rows |
 //! | [`amend`] | what changes when a job is rejected or leaves its list |
 //!
 //! A plan takes effect only if the rows that it has read still have their `version`, so replicas
@@ -27,6 +28,7 @@ pub(crate) mod damage;
 mod edit;
 pub(crate) mod lookup;
 mod names;
+pub(crate) mod on_track;
 mod ranges;
 pub(crate) mod request;
 pub(crate) mod rows;
@@ -75,6 +77,14 @@ pub(crate) struct Start {
     pub(crate) is_behind: bool,
     /// The keys of given-up work that a success makes up for.
     pub(crate) made_up: Vec<String>,
+    /// It is the latest occurrence, and the job has no other work, name or pending correction.
+    pub(crate) is_on_time: bool,
+}
+
+impl Start {
+    fn of(row: WorkRow) -> Self {
+        Self { row, next_due: None, is_behind: false, made_up: Vec::new(), is_on_time: false }
+    }
 }
 
 #[derive(Debug, PartialEq)]
@@ -101,6 +111,6 @@ impl Step {
             return Self::paused(snapshot, None);
         }
         let is_behind = row.schedule_id.is_some();
-        Self::Start(Start { row, next_due: None, is_behind, made_up: Vec::new() }.into())
+        Self::Start(Start { is_behind, ..Start::of(row) }.into())
     }
 }

@@ -85,12 +85,15 @@ pub(super) fn bind(
     changes.names = names.map(|name| of.name_row(name, id, is_shared)).collect();
     if let Some(joined) = joined {
         changes.placeholder = of.name.as_ref().map(|it| it.schedule_id);
+        let mut row = joined.clone();
         // The job has been back since its rejection under this name.
         if own.state == JobState::Rejected && joined.is_retired() {
-            let mut row = ScheduleRow { job: job.to_owned(), ..joined.clone() };
+            row.job = job.to_owned();
             row.revive(own.state_since, own.state_since);
-            changes.schedule = Some(ScheduleChange::of_row(joined.clone(), row));
         }
+        // Even an unchanged row gets a new version, so that a replica that plans from memory reads
+        // the new name.
+        changes.schedule = Some(ScheduleChange::of_row(joined.clone(), row));
         return Binding::Joined;
     }
     let lacking = others.iter().find(|row| row.required && row.schedule.is_some());

@@ -76,15 +76,7 @@ pub(super) fn open<'a>(
         row.job == *policy.job || policy.renamed_from.iter().any(|it| **it == row.job);
     changes.undeclared_name =
         (!is_declared && !has_keys_of(&row, schedule)).then(|| row.job.clone());
-    (row.job, row.delay) = (policy.job.to_string(), None);
-    row.required = policy.required.is_on();
-    row.allows_extra_runs = policy.required != Required::Explicitly;
-    row.catch_up = policy.catch_up.into();
-    row.max_attempts = policy.retry.max_attempts().map(i64::from);
-    row.starts_at = Some(policy.starts).filter(|at| *at != 0);
-    row.has_max_runtime = rules.has_max_runtime;
-    // A service may also `run` a job that its scheduler has.
-    row.has_scheduler = rules.is_scheduler() || (row.has_scheduler && rules.caller == Caller::Run);
+    row.set_options(rules);
     Ok((Calendar::new(snapshot, row), changes))
 }
 
@@ -112,6 +104,20 @@ impl Calendar<'_> {
 }
 
 impl ScheduleRow {
+    pub(super) fn set_options(&mut self, rules: Rules<'_>) {
+        let policy = rules.policy;
+        (self.job, self.delay) = (policy.job.to_string(), None);
+        self.required = policy.required.is_on();
+        self.allows_extra_runs = policy.required != Required::Explicitly;
+        self.catch_up = policy.catch_up.into();
+        self.max_attempts = policy.retry.max_attempts().map(i64::from);
+        self.starts_at = Some(policy.starts).filter(|at| *at != 0);
+        self.has_max_runtime = rules.has_max_runtime;
+        // A service may also `run` a job that its scheduler has.
+        self.has_scheduler =
+            rules.is_scheduler() || (self.has_scheduler && rules.caller == Caller::Run);
+    }
+
     /// Monitors the job again. After an operator's `retire`, nothing before `time` is owed.
     pub(super) fn revive(&mut self, time: i64, now: i64) {
         if self.is_retired() {
@@ -339,6 +345,11 @@ fn choose(
     let passed = changes.work.iter().filter(|it| it.0 == Transition::PassOver).map(|it| &it.1);
     let dropped = snapshot.own_work().chain(passed).filter(|it| it.is_dropped_failure());
     let made_up = dropped.map(|it| it.work_key.clone()).collect();
+    let has_other_work = !(snapshot.work.is_empty() && changes.work.is_empty());
+    let has_correction = job.early_from.is_some() || job.newer_schedule.is_some();
+    let is_on_time = !(is_behind || has_other_work || has_correction)
+        && calendar.skips.is_empty()
+        && snapshot.other_names.is_empty();
     let row = rules.attempt(row, *now);
-    Step::Start(Start { row, next_due: until, is_behind, made_up }.into())
+    Step::Start(Start { row, next_due: until, is_behind, made_up, is_on_time }.into())
 }

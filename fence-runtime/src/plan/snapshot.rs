@@ -29,6 +29,9 @@ impl Target {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) now: i64,
+    /// It was not read but derived from [`OnTrack`](super::on_track::OnTrack), so `now` is an
+    /// estimate.
+    pub(crate) is_remembered: bool,
     pub(crate) lease_name: String,
     pub(crate) lease: Option<LeaseState>,
     /// `None` if the job's name is not bound on this lease.

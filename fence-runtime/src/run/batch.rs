@@ -44,9 +44,9 @@ pub(crate) async fn acquire_batch<DB: Backend>(
     // The query has a clone, so that a shutdown waits for it even if this future is dropped.
     let counted = Arc::new(CountedRun::new(shared.clone()));
     let want = |Startable { job, attempt, token }: &Startable| {
-        let (name, attempt) = (job.name.clone(), Some(attempt.clone()));
-        let claim = Claim { name, owner: OwnerToken::fresh(), attempt };
-        Wanted { claim, job: job.policy.job.clone(), token: *token, ttl: job.settings.ttl }
+        let (name, valid) = (job.name.clone(), attempt.valid.clone());
+        let claim = Claim { name, owner: OwnerToken::fresh(), attempt: Some(attempt.clone()) };
+        Wanted { claim, job: job.policy.job.clone(), token: *token, valid, ttl: job.settings.ttl }
     };
     let wanted: Arc<[Wanted]> = jobs.iter().map(want).collect();
     let about = (shared.clone(), jobs.clone(), wanted.clone(), counted.clone());

@@ -18,6 +18,7 @@ use crate::{
         attempt::{Attempt, Basis, RunInfo},
         changes::Changes,
         continuous::plan_continuous,
+        on_track::OnTrack,
         request::Request,
         rows::{WorkKind, WorkRow},
         rules::{Rules, micros},
@@ -164,9 +165,15 @@ impl Prepared {
         }
     }
 
+    /// The plan for a run on time, if the job needs no other. `now` is an estimate.
+    pub(crate) fn plan_from_memory(&self, memory: OnTrack, now: i64) -> Option<(Snapshot, Plan)> {
+        let mut snapshot = memory.snapshot(self.name.as_str(), self.rules(), now)?;
+        let plan = self.plan(&mut snapshot);
+        plan.needs_no_read().then_some((snapshot, plan))
+    }
+
     pub(crate) fn attempt(&self, start: Start, changes: Changes, read: &Snapshot) -> Arc<Attempt> {
-        let other_names = read.other_names.clone();
-        Attempt { other_names, ..Attempt::planned(start, changes, self.history) }.into()
+        Attempt::planned(start, changes, read, self.history).into()
     }
 
     /// An attempt that no plan has made.

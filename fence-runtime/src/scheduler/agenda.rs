@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
+    num::NonZeroI64,
     sync::Arc,
 };
 
@@ -16,7 +17,7 @@ use crate::{
     error::{Error, ErrorKind},
     limits::LONGEST_NOTE,
     model::{lease::LeaseName, pauses::Pauses},
-    plan::amend::Amendment,
+    plan::{amend::Amendment, on_track::OnTrack},
     state::{lease_registry::SeenLeases, name_cache::Pinned},
     text::excerpt,
 };
@@ -56,7 +57,7 @@ struct Entry<'a, DB: Backend> {
     source: usize,
     settings: u64,
     /// When it was first planned with these settings.
-    listed_at: Option<i64>,
+    listed_at: Option<NonZeroI64>,
     reload: u64,
     rank: u32,
     /// `None` while it is being planned or run.
@@ -69,6 +70,8 @@ struct Entry<'a, DB: Backend> {
     is_delayed: bool,
     /// How often in a row it was due but could not start.
     misses: u8,
+    /// Serves one plan, at the time that the run has set.
+    on_track: Option<OnTrack>,
     _pinned: Pinned,
 }
 
@@ -78,6 +81,7 @@ pub(super) struct Taken<'a, DB: Backend> {
     pub(super) list: usize,
     pub(super) due: i64,
     pub(super) listed_at: i64,
+    pub(super) on_track: Option<OnTrack>,
     pub(super) factory: Factory<'a, DB>,
 }
 
@@ -166,6 +170,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
                 is_outdated: false,
                 is_delayed: false,
                 misses: 0,
+                on_track: None,
                 _pinned: seen.pin(&id.0),
             };
             if id.2.is_none() {
@@ -219,6 +224,13 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
             self.amendments.remove(&id);
         }
         self.set_due(id, due);
+    }
+
+    /// Lets the next plan of a job that has succeeded on time do without a read.
+    pub(super) fn remember(&mut self, id: &JobId, on_track: Option<OnTrack>) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.on_track = on_track;
+        }
     }
 
     /// Counts that a due job could not start, and returns the count.
@@ -333,8 +345,17 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         let (due, _, id) = self.queues[self.turn].pop_first()?;
         let entry = self.entries.get_mut(&id)?;
         (entry.due, entry.is_outdated) = (None, false);
-        let listed_at = *entry.listed_at.get_or_insert(now);
-        Some(Taken { id, list: self.turn, due, listed_at, factory: entry.factory.clone() })
+        let listed_at = entry.listed_at.map_or(now, NonZeroI64::get);
+        entry.listed_at = NonZeroI64::new(listed_at);
+        let on_track = entry.on_track.take().filter(|_| due != NEW);
+        Some(Taken {
+            id,
+            list: self.turn,
+            due,
+            listed_at,
+            on_track,
+            factory: entry.factory.clone(),
+        })
     }
 
     /// The jobs of a list that have been due since before this time.
@@ -350,7 +371,8 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
     /// Stores why a due job has not started.
     pub(super) fn delay(&mut self, id: JobId, why: &str) {
         if let Some(entry) = self.entries.get_mut(&id) {
-            entry.is_delayed = true;
+            // Storing the reason changes the version of the job's row.
+            (entry.is_delayed, entry.on_track) = (true, None);
             if id.2.is_none() {
                 self.amendments.entry(id).or_insert_with(|| Amendment::Delay(why.to_owned()));
             }

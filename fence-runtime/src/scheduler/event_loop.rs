@@ -23,7 +23,7 @@ use crate::{
     keeper::Holding,
     limits::jittered,
     model::lease::LeaseName,
-    plan::{amend::Amendment, request::Request, snapshot::CLOCK_TOLERANCE},
+    plan::{amend::Amendment, on_track::OnTrack, request::Request, snapshot::CLOCK_TOLERANCE},
     prune,
     run::error::{NotStarted, RunError},
     state::shared::Shared,
@@ -47,8 +47,8 @@ pub(super) enum Event<'a, DB: Backend> {
     Amended(Vec<(JobId, Amendment)>, Vec<bool>),
     Planned(Vec<Candidate<'a>>, Result<Decisions, Error>),
     Acquired(Vec<Candidate<'a>>, Result<Vec<Option<Holding>>, Error>),
-    /// With the job's list, and the time at which to plan it again.
-    Ran(usize, JobId, Option<i64>),
+    /// With the job's list, the time at which to plan it again, and what to plan it from.
+    Ran(usize, JobId, Option<i64>, Option<OnTrack>),
     NotStarted(usize, JobId, NotStarted),
     Requested(Request, Result<Tried, Error>),
     Cancelled(Request),
@@ -352,10 +352,13 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Event::Amended(amendments, is_done) => self.amended(amendments, &is_done),
             Event::Planned(candidates, decisions) => self.planned(candidates, decisions),
             Event::Acquired(candidates, held) => self.acquired(candidates, held),
-            Event::Ran(list, id, due) => {
+            Event::Ran(list, id, due, on_track) => {
                 self.slots.free(list, &id);
                 self.pass.iter_mut().for_each(|pass| pass.note_run(&id.0));
                 self.give_way(&id.0, Some(id.clone()));
+                // A job that has gone on past its next occurrence has completed long before now.
+                let on_track = on_track.filter(|_| due > Some(self.now()));
+                self.agenda.remember(&id, on_track.map(|it| it.done_at(self.now())));
                 self.agenda.rest(id, due.unwrap_or(0).max(self.now()));
             }
             Event::NotStarted(list, id, why) => {

@@ -16,7 +16,7 @@ use crate::{
     backend::Backend,
     error::Error,
     keeper::Holding,
-    plan::{Plan, Step, amend::Amendment, attempt::Attempt, snapshot::Snapshot},
+    plan::{Plan, Step, amend::Amendment, attempt::Attempt, on_track::OnTrack, snapshot::Snapshot},
     run::{
         CountedRun,
         acquire::acquire,
@@ -43,6 +43,8 @@ pub(super) struct Candidate<'a> {
     list: usize,
     pub(super) due: i64,
     is_new: bool,
+    /// What its plan was made from, if nothing was read.
+    on_track: Option<OnTrack>,
     job: Prepared,
     body: Body<'a>,
 }
@@ -64,15 +66,21 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let (now, room) = (self.now(), self.slots.total().saturating_mul(2).min(BATCH));
         let has_room: Vec<bool> = self.ready.iter().map(|ready| ready.len() < room).collect();
         let taken: Vec<_> = from_fn(|| self.agenda.take(now, &has_room)).take(BATCH).collect();
-        let mut candidates = Vec::with_capacity(taken.len());
-        for Taken { id, list, due, listed_at, factory } in taken {
+        let (mut candidates, mut remembered) = (Vec::new(), Vec::new());
+        for Taken { id, list, due, listed_at, on_track, factory } in taken {
             let (is_new, due) = (due == NEW, if due == NEW { now } else { due });
             match factory.make(&self.shared, &self.reporting) {
                 Ok((mut job, body)) => {
                     (job.listed_at, job.paused_name) =
                         (Some(listed_at), self.agenda.paused_name(&id));
                     job.pass_start = self.pass_start();
-                    candidates.push(Candidate { id, list, due, is_new, job, body });
+                    let plan = on_track.and_then(|memory| job.plan_from_memory(memory, now));
+                    let plan = plan.filter(|(snapshot, _)| {
+                        snapshot.lease.as_ref().is_some_and(|it| can_batch(&self.shared, &job, it))
+                    });
+                    let on_track = on_track.filter(|_| plan.is_some());
+                    remembered.push(plan);
+                    candidates.push(Candidate { id, list, due, is_new, on_track, job, body });
                 }
                 Err(error) => {
                     let is_required = factory.misconfigured().is_some_and(|it| it.1);
@@ -92,7 +100,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let shared = self.shared.clone();
         self.queries.push(Box::pin(async move {
             let jobs: Vec<&Prepared> = candidates.iter().map(|candidate| &candidate.job).collect();
-            let decisions = decide_apart(&shared, &jobs).await;
+            let decisions = decide_rest(&shared, jobs, remembered).await;
             Event::Planned(candidates, decisions)
         }));
         None
@@ -232,7 +240,10 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             }
             self.slots.take(lane, &candidate.id);
             // It is planned again in its slot, which another list would otherwise take each time.
-            let batched = batched.filter(|_| planned.elapsed() <= PLAN_LIFETIME);
+            let batched = match planned.elapsed() <= PLAN_LIFETIME {
+                true => batched,
+                false => batched.and_then(|(_, token)| Some((self.plan_again(&candidate)?, token))),
+            };
             match batched {
                 Some((attempt, token)) => {
                     batch.push(Startable { job: candidate.job.clone(), attempt, token });
@@ -248,6 +259,17 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 Event::Acquired(candidates, acquire_batch(&shared, batch.into()).await)
             }));
         }
+    }
+
+    /// Plans from memory, if the job is still on time after its wait for a slot.
+    fn plan_again(
+        &self,
+        Candidate { id, on_track, job, .. }: &Candidate<'a>,
+    ) -> Option<Arc<Attempt>> {
+        let memory = on_track.filter(|_| !self.agenda.is_delayed(id))?;
+        let (snapshot, Plan { step, changes }) = job.plan_from_memory(memory, self.now())?;
+        let Step::Start(start) = step else { return None };
+        Some(job.attempt(*start, changes, &snapshot))
     }
 
     pub(super) fn acquired(
@@ -279,6 +301,19 @@ pub(super) fn is_rejection<DB: Backend>(error: &Error) -> bool {
     matches!(error.as_sqlx(), Some(sqlx::Error::Database(_)))
         && !is_contention::<DB>(error)
         && !is_lost_answer::<DB>(error)
+}
+
+/// Reads and plans the jobs that have no plan from memory.
+async fn decide_rest<DB: Backend>(
+    shared: &Shared<DB>,
+    mut jobs: Vec<&Prepared>,
+    remembered: Vec<Option<(Snapshot, Plan)>>,
+) -> Result<Decisions, Error> {
+    let mut plans = remembered.iter();
+    jobs.retain(|_| plans.next().is_some_and(Option::is_none));
+    let read = if jobs.is_empty() { Vec::new() } else { decide_apart(shared, &jobs).await? };
+    let mut read = read.into_iter();
+    Ok(remembered.into_iter().filter_map(|plan| plan.or_else(|| read.next())).collect())
 }
 
 /// If the server rejects a batch, plans its jobs one by one: the cause may be one job's name.
@@ -316,12 +351,17 @@ async fn run<'a, DB: Backend>(
             Err(error) => return Event::NotStarted(list, id, error),
         },
     };
-    let attempt = holding.term().id.attempt.as_ref();
+    let term = holding.term().clone();
+    let attempt = term.id.attempt.as_ref();
     let next_at = attempt.and_then(|attempt| attempt.start.next_due);
     let next_at = if id.2.is_some() { Some(i64::MAX) } else { next_at };
     // Otherwise `run_due` would never end for a job that takes longer than its period.
     let is_last_of_pass = attempt.is_some_and(|it| job.rules().is_after_pass_start(it.row()));
     let has_succeeded = body(holding, is_spawned).await;
     let due = if is_last_of_pass { Some(i64::MAX) } else { next_at.filter(|_| has_succeeded) };
-    Event::Ran(list, id, due)
+    // Only the replica that has run the job remembers it. If all did, all but one would send an
+    // acquire that fails, which costs more than the read.
+    let completed = attempt.filter(|_| has_succeeded && term.is_completed());
+    let on_track = completed.and_then(|it| OnTrack::after(it, term.id.token.get(), job.rules()));
+    Event::Ran(list, id, due, on_track)
 }

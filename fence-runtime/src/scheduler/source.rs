@@ -55,8 +55,9 @@ pub(super) type Body<'a> = Box<dyn FnOnce(Holding, bool) -> BoxFuture<'a, bool> 
 
 /// An item of a list, with the function that makes its job.
 pub(super) trait MakeJob<'a, DB: Backend>: Send + Sync {
-    /// The job's identity, and a hash of the settings that decide when it is due.
-    fn identify(&self) -> Result<(JobId, u64), Error>;
+    /// The job's identity, and a hash of the settings that decide when it is due. Jobs with the
+    /// same name share its copy in `names`.
+    fn identify(&self, names: &mut HashSet<Arc<str>>) -> Result<(JobId, u64), Error>;
     /// Where the status shows that the job is invalid, and whether it is required there. `None` if
     /// making it panics.
     fn misconfigured(&self) -> Option<(JobId, bool)>;
@@ -108,14 +109,14 @@ pub(super) async fn load<'a, DB: Backend>(
         }
         Err(_) => return Err(format!("it timed out after {LIST_TIMEOUT:?}")),
     };
-    let mut list = Vec::with_capacity(factories.len());
+    let (mut list, mut names) = (Vec::with_capacity(factories.len()), HashSet::new());
     for factory in factories {
-        let identified = factory.identify().map_err(|error| (factory.misconfigured(), error));
+        let identified = factory.identify(&mut names);
+        let identified = identified.map_err(|error| (factory.misconfigured(), error));
         list.push(identified.map(|(id, settings)| Listed { id, settings, factory }));
         consume_budget().await;
     }
-    let jobs: HashSet<_> = list.iter().flatten().map(|listed| &listed.id.1).collect();
-    jobs.into_iter().for_each(telemetry::register);
+    names.iter().for_each(telemetry::register);
     Ok(list)
 }
 
@@ -125,10 +126,10 @@ where
     F: Fn(T) -> J + Send + Sync,
     J: FencedJob + 'a,
 {
-    fn identify(&self) -> Result<(JobId, u64), Error> {
+    fn identify(&self, names: &mut HashSet<Arc<str>>) -> Result<(JobId, u64), Error> {
         contained(|| {
             let job = self.1(self.0.clone());
-            identify(&job)
+            identify(&job, names)
                 .inspect_err(|_| telemetry::start_failed(&job.work().job_name(job.name())))
         })
     }
@@ -195,7 +196,7 @@ fn warn_if_blocked(term: &Term, took: Duration) {
     }
 }
 
-fn identify(job: &impl FencedJob) -> Result<(JobId, u64), Error> {
+fn identify(job: &impl FencedJob, names: &mut HashSet<Arc<str>>) -> Result<(JobId, u64), Error> {
     let lease = job.lease().lease_name()?;
     let (work, of_lease) = (job.work(), |error: Error| error.of_lease(&lease));
     let policy = work.policy(job.name()).map_err(of_lease)?;
@@ -205,7 +206,9 @@ fn identify(job: &impl FencedJob) -> Result<(JobId, u64), Error> {
     (schedule, policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
     (policy.required, policy.starts, policy.start_within, &policy.renamed_from).hash(&mut settings);
     job.options().generation.hash(&mut settings);
-    Ok((Arc::new((lease, policy.job, key)), settings.finish()))
+    let name = names.get(&policy.job).cloned().unwrap_or(policy.job);
+    names.insert(name.clone());
+    Ok((Arc::new((lease, name, key)), settings.finish()))
 }
 
 /// Rejects a job that nothing makes due.

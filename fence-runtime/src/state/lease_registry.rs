@@ -32,13 +32,16 @@ const FORGET_PAUSE: Duration = Duration::from_secs(3600);
 #[derive(Default)]
 pub(crate) struct SeenLeases(Mutex<NameCache<Seen>>);
 
+/// Returns a type's ID and name. The pointer takes a quarter of their size for each lease.
+type LeaseType = fn() -> (TypeId, &'static str);
+
 #[derive(Default)]
 struct Seen {
     highest_token: i64,
     /// The highest token that a generation in this process has superseded.
     outdated_token: i64,
     /// The type that the lease's name was given by first.
-    lease_type: Option<(TypeId, &'static str)>,
+    lease_type: Option<LeaseType>,
     /// How its jobs name their work, and the first job that does it so.
     key_rules: Vec<(KeyRule, &'static str)>,
     jobs: JobNames,
@@ -95,8 +98,8 @@ impl SeenLeases {
 
     /// Refuses a second type of one name.
     pub(crate) fn check_type<L: 'static>(&self, name: &LeaseName) -> Result<(), Error> {
-        let new = (TypeId::of::<L>(), type_name::<L>());
-        let first = *self.leases().entry(name).lease_type.get_or_insert(new);
+        let new: LeaseType = || (TypeId::of::<L>(), type_name::<L>());
+        let (first, new) = (self.leases().entry(name).lease_type.get_or_insert(new)(), new());
         if first.0 == new.0 {
             return Ok(());
         }

@@ -27,7 +27,9 @@ pub trait Settable: TestDb {
     async fn install(&self, now: &Now) -> Pool<Self::Db>;
 
     /// Follows a change of `now`.
-    async fn sync(&self, _now: i64) {}
+    fn sync(&self, _now: i64) -> impl Future<Output = ()> + Send {
+        async {}
+    }
 }
 
 impl Settable for SqliteDb {
@@ -90,9 +92,16 @@ impl Settable for PostgresDb {
     }
 }
 
-/// A built-in function cannot be replaced, so a proxy writes the time into each query.
+/// A built-in function cannot be replaced, so a proxy writes the time into each query. In a
+/// stored procedure, it writes a function that reads the time from a table.
 impl Settable for InnoDb {
     async fn install(&self, now: &Now) -> Pool<sqlx::MySql> {
+        self.sql(
+            "CREATE TABLE k (now bigint); INSERT INTO k VALUES (0);
+             CREATE FUNCTION simulated_time() RETURNS datetime READS SQL DATA
+                RETURN (SELECT TIMESTAMPADD(SECOND, now, '1970-01-01') FROM k)",
+        )
+        .await;
         let (direct, now) = (self.options("simulated"), now.clone());
         let (listener, server) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), direct.server());
         let through = direct.through(listener.local_addr().unwrap().port());
@@ -102,6 +111,10 @@ impl Settable for InnoDb {
             }
         });
         PoolOptions::new().connect_lazy_with(through.ssl_mode(MySqlSslMode::Disabled))
+    }
+
+    async fn sync(&self, now: i64) {
+        self.sql(format!("UPDATE k SET now = {now}")).await;
     }
 }
 
@@ -119,7 +132,11 @@ async fn forward(mut client: TcpStream, server: String, now: Now) -> std::io::Re
             if let Ok(text) = str::from_utf8(&packet) {
                 // Of the same length.
                 let time = jiff::Timestamp::from_second(now.load(SeqCst)).unwrap();
-                packet = text.replace(CLOCK, &time.strftime("'%Y%m%d%H%M%S'").to_string()).into();
+                let time = match text.contains("CREATE PROCEDURE") {
+                    true => "simulated_time()".to_owned(),
+                    false => time.strftime("'%Y%m%d%H%M%S'").to_string(),
+                };
+                packet = text.replace(CLOCK, &time).into();
             }
             to_server.write_all(&[&header.to_le_bytes(), &*packet].concat()).await?;
         }

@@ -16,6 +16,7 @@ mod faults;
 mod history;
 mod items;
 mod jobs;
+mod on_time;
 mod operator;
 mod pause;
 mod renames;

@@ -67,13 +67,15 @@ impl<D: Settable> Service<D> {
     }
 
     pub async fn wait(&self, time: Duration) {
-        let seconds = time.as_secs().cast_signed();
-        self.db.sync(self.now.fetch_add(seconds, SeqCst) + seconds).await;
+        self.set_clock_by(time.as_secs().cast_signed()).await;
     }
 
     pub async fn rewind(&self, time: Duration) {
-        self.now.fetch_sub(time.as_secs().cast_signed(), SeqCst);
-        self.wait(Duration::ZERO).await;
+        self.set_clock_by(-time.as_secs().cast_signed()).await;
+    }
+
+    pub async fn set_clock_by(&self, seconds: i64) {
+        self.db.sync(self.now.fetch_add(seconds, SeqCst) + seconds).await;
     }
 
     pub fn fail(&self, error: Option<&'static str>) {

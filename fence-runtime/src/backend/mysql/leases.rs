@@ -54,10 +54,11 @@ statements! {
 
     RESERVE_NAME = "INSERT IGNORE INTO {leases} (lease_name) VALUES ($lease)";
 
-    TAKE = "
+    pub(super) TAKE = "
         SELECT COUNT(*) INTO @fence_found FROM {leases} FORCE INDEX (uq_fence)
         WHERE lease_name = $lease AND fence_token = $token AND leased_until = 0 AND paused IS NULL
-            AND @fence_pause IS NULL FOR UPDATE SKIP LOCKED;
+            AND @fence_pause IS NULL AND {now} BETWEEN $valid_from AND $valid_until
+        FOR UPDATE SKIP LOCKED;
         UPDATE {leases} FORCE INDEX (PRIMARY)
         SET owner_token = $owner, fence_token = fence_token + 1, holder = $holder, progress = NULL,
             leased_until = {now} + $ttl, acquired_at = {now}, renewed_at = {now}

@@ -30,6 +30,7 @@ statements! {
         WHERE lease_name = (
             SELECT lease_name FROM {leases} WHERE lease_name = $lease AND fence_token = $token
                 AND leased_until = 'epoch' AND paused IS NULL AND {job_pause} IS NULL
+                AND {now} BETWEEN $valid_from AND $valid_until
             FOR UPDATE SKIP LOCKED)";
 
     CHECK_GENERATION = "

@@ -39,7 +39,7 @@ statements! {
         SET owner_token = $owner, fence_token = fence_token + 1, holder = $holder, progress = NULL,
             leased_until = {now} + $ttl, acquired_at = {now}, renewed_at = {now}
         WHERE lease_name = $lease AND fence_token = $token AND leased_until = 0 AND paused IS NULL
-            AND {job_pause} IS NULL";
+            AND {job_pause} IS NULL AND {now} BETWEEN $valid_from AND $valid_until";
 
     /// RAISE works only in a trigger, so this fails by violating NOT NULL.
     CHECK_GENERATION = "

@@ -84,8 +84,8 @@ statements! {
 pub trait Leases: Sql + Errors {
     /// How many leases are renewed at once. A busy server must still respond soon.
     const BATCH: usize;
-    /// Acquires a released lease that still has `$token`. It locks the row as a takeover does, and
-    /// skips it if it is locked.
+    /// Acquires a released lease that still has `$token`, if the clock is between `$valid_from` and
+    /// `$valid_until`. It locks the row as a takeover does, and skips it if it is locked.
     const TAKE: Statement;
     /// Precedes the [`TAKE`](Self::TAKE) of one job's leases, if that cannot read `{job_pause}`.
     const BEFORE_TAKE: &'static [Statement] = &[];
@@ -188,9 +188,10 @@ pub(crate) async fn take_all<P: Leases>(
     order.sort_by_key(|&at| &wanted[at].claim.name);
     let mut last_job = None;
     let list = List::from_iter(order.iter().map(|&at| {
-        let Wanted { claim: claim @ Claim { name, owner, .. }, job, token, ttl } = &wanted[at];
+        let Wanted { claim, job, token, valid, ttl } = &wanted[at];
         let values = values!(
-            lease: name, owner: owner, token: token, ttl: ttl, holder: holder, rule: rule_of(job),
+            lease: claim.name, owner: claim.owner, token: token, ttl: ttl, holder: holder,
+            rule: rule_of(job), valid_from: valid.start(), valid_until: valid.end(),
         );
         List::default()
             .and_if(last_job.replace(job) != Some(job), P::BEFORE_TAKE, &values)
