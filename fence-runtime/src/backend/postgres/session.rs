@@ -27,6 +27,10 @@ pub struct Session {
     pub(super) settings: SessionSettings,
     /// The pool's hooks have run since the settings were made.
     is_stale: bool,
+    /// `{session_settings}` as fence has made them, once a transaction has read them.
+    expected: Option<String>,
+    /// A hook has changed the settings once, so they are restored after every hook.
+    is_changed_by_hooks: bool,
     /// The hooks have run once without RESET ALL or DISCARD ALL.
     survives_hooks: bool,
 }
@@ -35,6 +39,26 @@ impl Session {
     /// The server session lasts for one transaction.
     pub(super) fn is_pooled(&self) -> bool {
         self.settings.pooler == Pooler::Transaction
+    }
+
+    /// As [`restore`](Self::restore), unless [`confirm`](Self::confirm) can show that it is not
+    /// needed. Few hooks change these settings, and sqlx does not show whether a pool has any.
+    pub(super) fn restore_if_likely(&mut self) -> List {
+        let is_likely = self.is_changed_by_hooks || self.expected.is_none();
+        if is_likely { self.restore() } else { List::default() }
+    }
+
+    /// Whether the next transaction must read `{session_settings}`.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        !self.is_pooled() && (self.is_stale || self.expected.is_none())
+    }
+
+    /// Takes the settings that a transaction has read. False: it must begin again.
+    pub(super) fn confirm(&mut self, found: Option<String>) -> bool {
+        let Some(found) = found.filter(|_| self.is_unconfirmed()) else { return true };
+        self.is_stale = *self.expected.get_or_insert_with(|| found.clone()) != found;
+        self.is_changed_by_hooks |= self.is_stale;
+        !self.is_stale
     }
 
     /// SQL that goes before BEGIN. It commits by itself, so a job's ROLLBACK cannot undo it.

@@ -44,6 +44,14 @@ impl Sql for Pg {
              set_config('enable_seqscan', 'off', true)",
         ),
         ("restore_planner", "set_config('enable_seqscan', current_setting('fence.seqscan'), true)"),
+        // What `Session::restore` sets.
+        (
+            "session_settings",
+            "concat_ws(' ', current_setting('default_transaction_read_only'), \
+             current_setting('idle_in_transaction_session_timeout'), \
+             current_setting('client_connection_check_interval', true), \
+             current_setting('tcp_user_timeout', true))",
+        ),
         ("primary", ""),
         ("fence_index", ""),
         ("fence_lock", " FOR KEY SHARE"),
@@ -146,7 +154,7 @@ async fn send_once(link: &mut Link<'_, Pg>, list: &List) -> (Response<Pg>, sqlx:
                     new.push((response.names.len(), it.name));
                     response.append(&mut message, "", &prepare(&template, values));
                 }
-                let execute = call("EXECUTE", &template, |name| Pg::literal(&values[name]));
+                let execute = call("EXECUTE", &template, |name| argument(&values[name]));
                 response.append(&mut message, it.name, &execute);
             }
         }
@@ -159,6 +167,15 @@ async fn send_once(link: &mut Link<'_, Pg>, list: &List) -> (Response<Pg>, sqlx:
     (response, result)
 }
 
+/// Without a type, so that the server reads it as the parameter's type and need not convert it.
+fn argument(value: &Value) -> String {
+    match value {
+        Value::Int(Some(number)) => format!("'{number}'"),
+        Value::Int(None) | Value::Key(None) | Value::Note(None) => "NULL".to_owned(),
+        text => Pg::literal(text),
+    }
+}
+
 fn prepare(template: &Template, values: &Values) -> String {
     let kind = |name: &str| if let Value::Int(_) = values[name] { "bigint" } else { "text" };
     let number = |name: &str| template.distinct.iter().take_while(|it| *it != name).count() + 1;
@@ -166,8 +183,8 @@ fn prepare(template: &Template, values: &Values) -> String {
     call("PREPARE", template, |name| kind(name).to_owned()) + " AS " + &sql
 }
 
-fn call(verb: &str, template: &Template, argument: impl Fn(&str) -> String) -> String {
-    let arguments: Vec<String> = template.distinct.iter().map(|name| argument(name)).collect();
+fn call(verb: &str, template: &Template, each: impl Fn(&str) -> String) -> String {
+    let arguments: Vec<String> = template.distinct.iter().map(|name| each(name)).collect();
     match arguments.is_empty() {
         true => format!("{verb} {}", template.name),
         false => format!("{verb} {}({})", template.name, arguments.join(", ")),

@@ -30,10 +30,10 @@ pub(super) type Depth = <Postgres as sqlx::Database>::TransactionManager;
 statements! {
     USE_INDEXES = "SELECT {use_indexes}";
 
-    /// The same, and sets the timeouts that are not NULL for this transaction. PostgreSQL 15 would
-    /// count each value of a `SET LOCAL` as another statement.
+    /// The same. It also reads the session's settings, and then sets the timeouts that are not NULL
+    /// for this transaction. PostgreSQL 15 would count each value of a `SET LOCAL` as a statement.
     SET_LIMITS = "
-        SELECT {use_indexes}, concat(
+        SELECT {use_indexes}, {session_settings} AS settings, concat(
             CASE WHEN $idle <> '' THEN
                 set_config('idle_in_transaction_session_timeout', $idle, true) END,
             CASE WHEN $stall <> '' THEN set_config('tcp_user_timeout', $stall, true) END,
@@ -98,16 +98,24 @@ impl Transactions for Pg {
         let (setting, is_pooled) = (protect::setting(link.tables), link.session.is_pooled());
         let values =
             values!(..id.values(), mark: mark, setting: setting, is_pooled: i64::from(is_pooled));
-        let list = (link.session.restore())
-            .and_text(format!("BEGIN ISOLATION LEVEL {} READ WRITE", opening.isolation.level()))
-            .then(pooled::begin(link.session))
-            .then(set_limits(link, opening))
-            .and(&[GUARD], &values)
-            .and_if(opening.receipt, &[WRITE_RECEIPT], &values)
-            .then(pooled::begun(link.session));
-        let found = match send(link, &list, "ROLLBACK").await {
-            (_, Err(error)) if has_raised(&error, "the lease is not held") => return Ok(None),
-            (found, result) => result.map(|()| found)?,
+        let mut before = link.session.restore_if_likely();
+        let found = loop {
+            let list = before
+                .and_text(format!("BEGIN ISOLATION LEVEL {} READ WRITE", opening.isolation.level()))
+                .then(pooled::begin(link.session))
+                .then(set_limits(link, opening))
+                .and(&[GUARD], &values)
+                .and_if(opening.receipt, &[WRITE_RECEIPT], &values)
+                .then(pooled::begun(link.session));
+            let found = match send(link, &list, "ROLLBACK").await {
+                (_, Err(error)) if has_raised(&error, "the lease is not held") => return Ok(None),
+                (found, result) => result.map(|()| found)?,
+            };
+            if link.session.confirm(found.text("settings")?) {
+                break found;
+            }
+            // A restored session needs no confirmation, so the loop runs at most twice.
+            before = List::text("ROLLBACK").then(link.session.restore());
         };
         link.session.xid = found.int("xid")?.ok_or_else(out_of_step)?;
         session_in(&found).map(Some)
@@ -257,8 +265,9 @@ fn why_refused(error: &sqlx::Error) -> &'static str {
 
 fn set_limits(link: &Link<'_, Pg>, opening: &Opening) -> List {
     let (lock, statement) = (opening.lock_limit, opening.statement_limit);
-    let is_set =
-        !link.session.is_pooled() && opening.idle_limit == link.session.settings.idle_limit;
+    // A hook may have removed the session's idle timeout, and the fencing check needs one.
+    let is_set = !(link.session.is_pooled() || link.session.is_unconfirmed())
+        && opening.idle_limit == link.session.settings.idle_limit;
     let idle = (!is_set).then_some(opening.idle_limit);
     let stall = idle.filter(|_| link.session.settings.ends_stalled_clients);
     if idle.or(lock).or(statement).is_none() {

@@ -1,11 +1,14 @@
 //! Prepared statements on PostgreSQL.
 
+use std::sync::{Arc, Mutex};
+
 use fence_runtime::{Error, Fence, Work};
 use fence_tests::{
     app::{RUNS, eventually, insert, on},
     conformance,
     jobs::job,
     parked::HOUR,
+    proxy::Proxy,
     servers::{PostgresDb, TestDb},
 };
 use sqlx::{Executor, Postgres, postgres::PgPoolOptions};
@@ -17,6 +20,9 @@ conformance! { on postgres:
     a_job_may_deallocate,
     plans_from_empty_tables_suit_large_ones,
     a_job_keeps_its_planner_settings,
+    an_unchanged_session_is_not_restored,
+    a_hook_may_change_the_session_at_any_time,
+    the_updates_of_a_run_can_be_hot,
 }
 
 /// Inserts row `n`, then runs `sql`, and commits. Returns the last number that `sql` selects.
@@ -146,4 +152,79 @@ async fn a_job_keeps_its_planner_settings(db: PostgresDb) {
     write(&fence, 3, "SET enable_seqscan = off; SELECT 1", true).await;
     assert_eq!(write(&fence, 4, is_on, true).await, 0);
     assert_eq!(db.text("SELECT string_agg(setting, ' ') FROM seen").await.unwrap(), "on off off");
+}
+
+/// The pool's hooks have run before each run but the first.
+async fn an_unchanged_session_is_not_restored(db: PostgresDb) {
+    let (proxy, builder) = Proxy::before_pool(&db, 1).await;
+    let (proxy, fence) = (Arc::new(proxy), builder.fenced_connections(1).build().await.unwrap());
+    // The ping after the previous run may be counted too, and the first runs prepare and check.
+    eventually("a run sends only BEGIN, the settings and the fencing check", async || {
+        let proxy = proxy.clone();
+        let begins = job("job", move |ctx| {
+            Box::pin(async move {
+                let before = proxy.statements();
+                let tx = ctx.begin().await?;
+                let sent = proxy.statements() - before;
+                tx.commit().await.map(|()| sent)
+            })
+        });
+        fence.run(begins).await.unwrap() == 3
+    })
+    .await;
+}
+
+/// With a TTL of its own, a job sets the idle timeout for its transaction. That must not hide the
+/// session's.
+async fn a_hook_may_change_the_session_at_any_time(db: PostgresDb) {
+    const SETTINGS: &str = "SELECT current_setting('default_transaction_read_only') || ' ' \
+        || current_setting('idle_in_transaction_session_timeout')";
+    for (change, ttl) in [
+        ("SET default_transaction_read_only = off", HOUR),
+        ("SET idle_in_transaction_session_timeout = 0", HOUR),
+        ("SET idle_in_transaction_session_timeout = 0", HOUR * 2),
+    ] {
+        let hook = Arc::new(Mutex::new("SELECT 1"));
+        let in_hook = hook.clone();
+        let pool = PgPoolOptions::new().before_acquire(move |conn, _| {
+            let sql = *in_hook.lock().unwrap();
+            Box::pin(async move { conn.execute(sql).await.map(|_| true) })
+        });
+        let builder = db.builder(pool.connect_lazy_with(db.options("a"))).default_ttl(HOUR);
+        let fence = builder.fenced_connections(1).receipts().build().await.unwrap();
+        let settings = async || {
+            let reads = job("job", |ctx| {
+                Box::pin(async move {
+                    let mut tx = ctx.begin().await?;
+                    let session = format!("ROLLBACK; {SETTINGS}");
+                    let seen = on::<PostgresDb>(tx.executor(), session).await.unwrap().text();
+                    tx.rollback().await;
+                    Ok::<_, Error>(seen.unwrap())
+                })
+            });
+            fence.run(reads.ttl(ttl)).await.unwrap()
+        };
+        let first = settings().await;
+        assert!(first.starts_with("on ") && first != "on 0", "{first}");
+        for sql in ["SELECT 1", change, change] {
+            *hook.lock().unwrap() = sql;
+            assert_eq!(settings().await, first, "after {sql}");
+        }
+    }
+}
+
+/// An update stays on its page if there is room, and if no index has a column that it changes.
+async fn the_updates_of_a_run_can_be_hot(db: PostgresDb) {
+    drop(db.fence().await);
+    let sql = "SELECT string_agg(concat_ws(' ', relname, reloptions, attname), ', '
+            ORDER BY relname, attname)
+        FROM pg_class c JOIN pg_index i ON indrelid = c.oid
+            JOIN pg_attribute ON attrelid = c.oid AND attnum = ANY (indkey)
+        WHERE relname IN ('fenced_job_leases', 'fenced_job_schedules')";
+    assert_eq!(
+        db.text(sql).await.unwrap(),
+        "fenced_job_leases {fillfactor=50} lease_name, \
+         fenced_job_schedules {fillfactor=50} lease_name, \
+         fenced_job_schedules {fillfactor=50} schedule_id"
+    );
 }
