@@ -82,6 +82,12 @@ pub trait TestDb: Sized + Send + Sync + 'static {
     /// A second fresh database on the same server, or in the same journal mode.
     fn another(&self) -> impl Future<Output = Self> + Send;
 
+    /// Decides whether the fences that are built afterwards call stored procedures. A test that
+    /// rewrites fence's statements must turn them off.
+    fn use_routines(&self, _is_on: bool) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Whether the server is MariaDB.
     fn is_mariadb(&self) -> bool {
         false

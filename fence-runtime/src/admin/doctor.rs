@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     backend::{
-        Backend, FORMAT, Format, Link, Migrations, Problems, Tables,
+        Backend, FORMAT, Format, Link, Migrations, Problems, Tables, UnusableRoutine,
         doctor::{self, ConnectionLimit, Diagnostics},
         handover,
         optional::{FOR_ATTEMPTS, GENERATIONS, HISTORY, STEPS},
@@ -28,6 +28,8 @@ pub struct Diagnosis {
     pub errors: Vec<String>,
     /// Risks that `build` accepts, and checks whose result is unknown.
     pub warnings: Vec<String>,
+    /// What would make jobs faster. These are not risks.
+    pub hints: Vec<String>,
     /// The full name of the lease table, if its location could be determined.
     pub lease_table: Option<String>,
     /// The format of the tables. Those of a later release also have every earlier format, so this
@@ -114,6 +116,8 @@ async fn risks<DB: Backend>(
             found.warnings.extend(unusable.map(|error| error.to_string()));
         }
         if found.table_format == Some(FORMAT) {
+            let routine = DB::Protocol::check_routines(conn, tables).await?;
+            routine.into_iter().for_each(|routine| found.note_routine(&routine));
             let link = &mut Link { conn, session: &mut Default::default(), tables };
             match handover::progress::<DB::Protocol>(link).await? {
                 Ok(import) if import.finished_at.is_some() => {}
@@ -134,6 +138,16 @@ async fn risks<DB: Backend>(
 impl Diagnosis {
     fn warn(&mut self, message: &str) {
         self.warnings.push(excerpt(message, LONGEST_FINDING));
+    }
+
+    fn note_routine(&mut self, UnusableRoutine { name, cause, .. }: &UnusableRoutine) {
+        let hint = format!(
+            "stored procedures would save the server about a quarter of its CPU time for each \
+             job, but this login cannot call {name} ({cause}). It needs EXECUTE on the database, \
+             and `fence migrate` must have run as a user with CREATE ROUTINE. Then restart the \
+             service"
+        );
+        self.hints.push(excerpt(hint, LONGEST_FINDING));
     }
 
     fn note_round_trip(&mut self, time: Duration) {

@@ -4,12 +4,22 @@ use std::future::Future;
 
 use super::{Conn, Driver, Tables};
 
+/// An optional routine that this login cannot call.
+pub struct UnusableRoutine {
+    pub(crate) name: String,
+    pub(crate) cause: String,
+    /// It may be missing, and the server is the primary.
+    pub(crate) may_create: bool,
+}
+
 /// What `migrate` needs from a database.
 pub trait Migrations: Driver {
     /// The numbered migrations: version, name, text.
     const MIGRATIONS: &'static [(i64, &'static str, &'static str)];
     /// Prepares format 1 tables for the numbered migrations.
     const FROM_FORMAT_1: &'static str;
+    /// Creates the routines that only make jobs faster, with a `-- step` for each.
+    const ROUTINES: Option<&'static str> = None;
     /// Begins the transaction of one step. DDL queues behind fenced transactions and renewals queue
     /// behind the DDL, so its lock timeout must be short.
     const BEGIN_STEP: &'static str;
@@ -74,6 +84,14 @@ pub trait Migrations: Driver {
         _tables: &Tables,
     ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
         async { Ok(false) }
+    }
+    /// Finds the first of the [`ROUTINES`](Self::ROUTINES) that cannot be called. If there is none,
+    /// the connections of these tables use them from now on.
+    fn check_routines(
+        _conn: &mut Conn<Self>,
+        _tables: &Tables,
+    ) -> impl Future<Output = Result<Option<UnusableRoutine>, sqlx::Error>> + Send {
+        async { Ok(None) }
     }
     /// Whether the error reports a missing privilege.
     fn is_denied(_error: &sqlx::Error) -> bool {

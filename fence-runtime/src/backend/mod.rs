@@ -48,7 +48,7 @@ pub use format::FORMAT;
 pub(crate) use format::Format;
 pub(crate) use lease::{Asked, Claim, Identity, LeaseRow, Renewal, Renewals, Wanted};
 pub(crate) use leases::Leases;
-pub(crate) use migrations::Migrations;
+pub(crate) use migrations::{Migrations, UnusableRoutine};
 use named::statements;
 pub(crate) use named::{List, Statement};
 pub(crate) use probe::Probe;

@@ -64,7 +64,7 @@ impl<P: Driver> Response<P> {
     /// The rows that have this column.
     pub(super) fn rows_with(&self, column: &str) -> impl Iterator<Item = &Row<P>> {
         let rows = self.results.iter().flat_map(|result| &result.rows);
-        rows.filter(move |row| row.0.columns().iter().any(|it| it.name() == column))
+        rows.filter(move |row| row.has(column))
     }
 
     pub(super) fn row_with(&self, column: &str) -> Option<&Row<P>> {
@@ -93,6 +93,10 @@ pub(super) fn out_of_step() -> sqlx::Error {
 pub(crate) struct Row<P: Driver>(pub(super) <P::Db as Database>::Row);
 
 impl<P: Driver> Row<P> {
+    pub(super) fn has(&self, column: &str) -> bool {
+        self.0.columns().iter().any(|it| it.name() == column)
+    }
+
     pub(super) fn opt_int(&self, column: &str) -> sqlx::Result<Option<i64>> {
         P::int(&self.0, column)
     }

@@ -1,5 +1,7 @@
 //! The names of fence's tables and functions in one database.
 
+use std::sync::{Arc, atomic::AtomicBool};
+
 use crate::error::{Error, ErrorKind};
 
 /// Where the tables are.
@@ -12,8 +14,10 @@ pub struct Tables {
     /// Distinguishes these tables from those of another fence in the database.
     pub(super) digest: String,
     pub(super) templates: super::named::Templates,
+    /// This login can call the optional routines.
+    pub(super) has_routines: Arc<AtomicBool>,
     #[cfg(feature = "sqlite")]
-    pub(super) writers: std::sync::Arc<super::sqlite::Writers>,
+    pub(super) writers: Arc<super::sqlite::Writers>,
 }
 
 impl Tables {

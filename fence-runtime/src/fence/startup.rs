@@ -17,8 +17,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Backend, Driver, Errors, Link, Probe, Problems, Purpose, Receipts, SessionSettings,
-        Sessions, Setup, Tables, check_depth, handover, optional,
+        Backend, Driver, Errors, Link, Migrations, Probe, Problems, Purpose, Receipts,
+        SessionSettings, Sessions, Setup, Tables, check_depth, handover, optional,
     },
     connection::{
         connector::{ConnectError, Connector, close},
@@ -50,6 +50,8 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
     let link = &mut Link { conn: &mut conn, session: &mut Default::default(), tables: &tables };
     let checked = answered(limit, Box::pin(handover::check::<DB::Protocol>(link))).await;
     let import = checked.flatten().map_err(not_checked::<DB>)?.ok();
+    let routines = answered(limit, DB::Protocol::check_routines(&mut conn, &tables)).await;
+    routines.flatten().map_err(not_checked::<DB>)?;
     let is_imported = import.map(|import| import.finished_at.is_some());
     close(conn).await;
 

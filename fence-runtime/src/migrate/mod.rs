@@ -17,6 +17,8 @@ pub(crate) use runner::run;
 
 /// Stands in the files where a schema and a table prefix go.
 const PLACEHOLDER: &str = "/*prefix*/";
+/// The same for the table prefix alone.
+const TABLE_PREFIX: &str = "/*table_prefix*/";
 
 /// One migration.
 #[derive(Clone, Debug)]
@@ -54,6 +56,27 @@ pub fn from_format_1<DB: Backend>(
     Ok([conversion::<DB>(&tables)].into_iter().chain(numbered::<DB>(&tables)).collect())
 }
 
+/// Returns the statements that create the optional [stored procedures][procedures] of MySQL and
+/// MariaDB, each of which must be sent as one statement. Other databases have none.
+///
+/// They are not part of [`steps`], because they need the privilege CREATE ROUTINE.
+///
+/// # Errors
+/// [`ErrorKind::Config`](crate::ErrorKind::Config) if the schema or the prefix is not a valid name.
+///
+/// [procedures]: crate::manual::hosting#stored-procedures
+pub fn routines<DB: Backend>(
+    schema: Option<&str>,
+    table_prefix: &str,
+) -> Result<Vec<String>, Error> {
+    Ok(routines_of::<DB>(&Tables::new(DB::Protocol::QUOTE, schema, table_prefix)?))
+}
+
+fn routines_of<DB: Backend>(tables: &Tables) -> Vec<String> {
+    let parts = script::parts(DB::Protocol::ROUTINES.unwrap_or_default()).into_iter();
+    parts.map(|part| fill_in(part.sql.trim().trim_end_matches(';'), tables)).collect()
+}
+
 fn numbered<DB: Backend>(tables: &Tables) -> Vec<Step> {
     DB::Protocol::MIGRATIONS.iter().map(|&file| filled_in(file, tables)).collect()
 }
@@ -63,5 +86,9 @@ fn conversion<DB: Backend>(tables: &Tables) -> Step {
 }
 
 fn filled_in((version, name, sql): (i64, &'static str, &str), tables: &Tables) -> Step {
-    Step { version, name, sql: sql.replace(PLACEHOLDER, tables.prefix()) }
+    Step { version, name, sql: fill_in(sql, tables) }
+}
+
+fn fill_in(sql: &str, tables: &Tables) -> String {
+    sql.replace(PLACEHOLDER, tables.prefix()).replace(TABLE_PREFIX, tables.parts().1)
 }

@@ -12,7 +12,7 @@ use sqlx::{
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
-use super::{conversion, numbered, script};
+use super::{conversion, numbered, routines_of, script};
 use crate::{
     backend::{Backend, Driver, Errors, Format, Migrations, Tables},
     error::{Error, ErrorKind},
@@ -55,7 +55,29 @@ pub(crate) async fn run<DB: Backend<Connection: Migrate>>(
         }
         result => result?,
     }
-    unlocked.map_err(|error| Error::database("could not release the migration lock", error))
+    unlocked.map_err(|error| Error::database("could not release the migration lock", error))?;
+    let created = create_routines::<DB>(conn, tables).await;
+    created.map_err(|error| explain::<DB>(tables, error))
+}
+
+/// Has no record, because a dump may leave the routines out. Jobs work without them, so a rejection
+/// is no error: this role may lack CREATE ROUTINE, or another replica may have been faster.
+async fn create_routines<DB: Backend>(
+    conn: &mut DB::Connection,
+    tables: &Tables,
+) -> Result<(), sqlx::Error> {
+    if !DB::Protocol::check_routines(conn, tables).await?.is_some_and(|it| it.may_create) {
+        return Ok(());
+    }
+    for sql in routines_of::<DB>(tables) {
+        match DB::Protocol::executor(conn).execute(AssertSqlSafe(sql)).await {
+            Err(error @ sqlx::Error::Database(_)) if !DB::Protocol::is_disconnect(&error) => {
+                debug!(target: TARGET, %error, "an optional routine was not created");
+            }
+            result => drop(result?),
+        }
+    }
+    Ok(())
 }
 
 struct Runner<'a, DB: Backend> {

@@ -178,7 +178,12 @@ impl InnoDb {
             server.product.mariadb,
             &server.refreshed,
         );
-        Self { url: with_database(&server.url, &name), name, options, pool, view, server, private }
+        let url = with_database(&server.url, &name);
+        let db = Self { url, name, options, pool, view, server, private };
+        if !uses_routines(server.product.mariadb) {
+            db.use_routines(false).await;
+        }
+        db
     }
 
     /// The server's version, such as `[8, 4, 2]`.
@@ -202,10 +207,18 @@ impl TestDb for InnoDb {
     const UNEXPIRED: &'static str = "9e15";
     const PID: &'static str = "SELECT connection_id()";
     const ACQUIRE: &'static str = "SET owner_token";
-    const COMMIT: &'static str = "/* fence_prove_on_primary */";
+    const COMMIT: &'static str = "fence_commit_";
 
     async fn another(&self) -> Self {
         Self::on(self.server, self.private.clone()).await
+    }
+
+    /// fence neither creates nor calls routines if the first of their names is taken.
+    async fn use_routines(&self, is_on: bool) {
+        self.sql("DROP PROCEDURE IF EXISTS fence_start_v1").await;
+        if !is_on {
+            self.sql("CREATE PROCEDURE fence_start_v1() DO 0").await;
+        }
     }
 
     fn is_mariadb(&self) -> bool {
@@ -272,6 +285,22 @@ impl Drop for InnoDb {
     fn drop(&mut self) {
         // If this fails, the next test binary drops the database.
         _ = self.server.order(AdminCommand::Drop(self.name.clone()));
+    }
+}
+
+/// Each test calls the stored procedures on one of the two servers, and sends their statements on
+/// the other. Its name decides which, unless `FENCE_TEST_ROUTINES` is `on` or `off`.
+fn uses_routines(is_mariadb: bool) -> bool {
+    match std::env::var("FENCE_TEST_ROUTINES").as_deref() {
+        Ok("on") => true,
+        Ok("off") => false,
+        Ok(other) => panic!("FENCE_TEST_ROUTINES is `on` or `off`, not {other:?}"),
+        Err(_) => {
+            let name = std::thread::current().name().unwrap_or_default().to_owned();
+            let name = name.replace("mariadb", "mysql");
+            // A benchmark runs on the main thread.
+            name == "main" || (name.bytes().map(u32::from).sum::<u32>() % 2 == 0) == is_mariadb
+        }
     }
 }
 

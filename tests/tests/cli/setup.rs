@@ -9,6 +9,15 @@ use crate::support::{Reader, fence, format_2};
 
 conformance! { on postgres, sqlite, mysql, mariadb: printed_and_applied_sql_agree }
 
+/// As the `mysql` client does.
+async fn apply(db: &impl TestDb, script: &str) {
+    let delimited = script.strip_prefix("DELIMITER ").and_then(|it| it.split_once('\n'));
+    let Some((delimiter, script)) = delimited else { return drop(db.sql(script).await) };
+    for statement in script.split(delimiter).filter(|it| it.trim() != "DELIMITER ;") {
+        db.sql(statement).await;
+    }
+}
+
 async fn printed_and_applied_sql_agree<D: TestDb>(db: D) {
     let run =
         |arguments: &str, code| fence(db.url(), &format!("{arguments} --table-prefix x_"), code);
@@ -18,13 +27,17 @@ async fn printed_and_applied_sql_agree<D: TestDb>(db: D) {
     run(protect, 3).has(&["there is no table"]);
     db.sql(script).await;
     run("status", 0).has(&["No leases yet"]);
+    if D::NAME == "mysql" {
+        run("doctor", 0).has(&["hint: stored procedures"]);
+        for _ in 0..2 {
+            apply(&db, &run("migrate --print --routines", 0).stdout).await;
+        }
+    }
+    run("doctor", 0).lacks("hint:");
 
     let script = run(&format!("{protect} --print"), 0).stdout;
     db.sql("INSERT INTO ledger VALUES (1)").await;
-    let script = script.trim_start_matches("DELIMITER //").trim_end_matches("//\nDELIMITER ;\n");
-    for statement in script.split("//\n") {
-        db.sql(statement).await;
-    }
+    apply(&db, &script).await;
     run(&format!("{protect} --print"), 0).has(&["Nothing to change"]);
     run("protect ledger --lease other --remove", 2);
     run(&format!("{protect} --remove"), 0);

@@ -8,6 +8,8 @@ use super::{super::Errors, My};
 pub(super) const NO_SUCH_KEY: u16 = 1176;
 /// No right to a database, a table, a column, or in general.
 pub(super) const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
+/// No right to call or change a routine.
+pub(super) const ROUTINE_DENIED: u16 = 1370;
 /// A deadlock, a lock wait that took too long, a lock that was not available (MySQL), a snapshot
 /// that is out of date (MariaDB).
 const CONTENTION: [u16; 4] = [1213, 1205, 3572, 1020];

@@ -1,14 +1,16 @@
 //! Migrating on MySQL and MariaDB.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row};
 
 use super::{
-    super::{Migrations, Tables, tables::quoted_parts},
+    super::{Migrations, Tables, UnusableRoutine, tables::quoted_parts},
     My,
-    errors::{DENIED, number_of},
+    errors::{DENIED, ROUTINE_DENIED, number_of},
+    routines::first_unusable,
 };
 
-const ROUTINE_DENIED: u16 = 1370;
 #[cfg(feature = "migrate")]
 const STATEMENT_TIMEOUT: &str = "/*!80000 max_execution_time*//*M!100600 max_statement_time*/";
 
@@ -24,6 +26,8 @@ impl Migrations for My {
         (8, "work", include_str!("../../../migrations/mysql/0008_work.sql")),
     ];
     const FROM_FORMAT_1: &'static str = include_str!("../../../migrations/from_format_1/mysql.sql");
+    const ROUTINES: Option<&'static str> =
+        Some(include_str!("../../../migrations/routines/mysql_v1.sql"));
     /// The shortest timeout that each server accepts, in seconds.
     const BEGIN_STEP: &'static str =
         "SET SESSION lock_wait_timeout = /*!80000 1*//*M!100600 0*/; START TRANSACTION";
@@ -94,6 +98,15 @@ impl Migrations for My {
         );
         let Some(row) = conn.fetch_all(AssertSqlSafe(sql)).await?.pop() else { return Ok(None) };
         Ok(Some(String::from_utf8_lossy(row.try_get_unchecked(0)?).into_owned()))
+    }
+
+    async fn check_routines(
+        conn: &mut MySqlConnection,
+        tables: &Tables,
+    ) -> Result<Option<UnusableRoutine>, sqlx::Error> {
+        let unusable = first_unusable(conn, tables).await?;
+        tables.has_routines.store(unusable.is_none(), Relaxed);
+        Ok(unusable)
     }
 
     fn is_denied(error: &sqlx::Error) -> bool {

@@ -22,6 +22,7 @@ mod migrations;
 mod probe;
 mod protect;
 mod receipts;
+mod routines;
 mod session;
 mod setup;
 mod sql;

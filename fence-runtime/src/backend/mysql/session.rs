@@ -83,10 +83,15 @@ impl Sessions for My {
 }
 
 const ISOLATION: &str = "/*!80000 transaction_isolation*//*M!100600 tx_isolation*/";
-/// The process list hides a session while it runs another user's routine or trigger. A named lock
-/// shows to every user that the session still exists. A pool's hook may release it.
-const MARK: &str = "@fence_found = IS_USED_LOCK(CONCAT('fence_session_', CONNECTION_ID())) \
-                    OR GET_LOCK(CONCAT('fence_session_', CONNECTION_ID()), 0)";
+/// `{mark_session}`. The process list hides a session while it runs another user's routine or
+/// trigger. A named lock shows to every user that the session still exists. A hook may release it.
+pub(super) const MARK: &str = "\
+    @fence_found = IS_USED_LOCK(CONCAT('fence_session_', CONNECTION_ID())) \
+    OR GET_LOCK(CONCAT('fence_session_', CONNECTION_ID()), 0)";
+/// `{restore_session}`: the assignments of a SET that undo what the pool's hooks may have changed.
+pub(super) const RESTORE: &str = "\
+    SESSION /*!80000 transaction_isolation*//*M!100600 tx_isolation*/ = 'READ-COMMITTED', \
+    SESSION /*!80000 transaction_read_only*//*M!100600 tx_read_only*/ = 1, SESSION autocommit = 0";
 /// How long a statement may take: milliseconds on MySQL, seconds with a fraction on MariaDB.
 const STATEMENT_LIMIT: &str = "/*!80000 max_execution_time*//*M!100600 max_statement_time*/";
 
@@ -96,7 +101,7 @@ pub struct Limits {
     /// How long the session may stand idle, in seconds.
     idle: u64,
     /// The other limits are those of a job, and not those that the session began with.
-    of_job: bool,
+    pub(super) of_job: bool,
     /// The pool's hooks have run since the settings were made.
     is_stale: bool,
 }
@@ -121,6 +126,14 @@ async fn start_session(
 }
 
 impl Limits {
+    /// Returns the idle timeout if the session must be restored, which the caller then does.
+    pub(super) fn take_stale(&mut self, opening: &Opening) -> Option<i64> {
+        std::mem::take(&mut self.is_stale).then(|| {
+            self.idle = seconds(opening.idle_limit);
+            self.idle.cast_signed()
+        })
+    }
+
     /// A statement that gives the session the limits of this transaction; empty if it has them.
     pub(super) fn set_for(&mut self, opening: &Opening) -> List {
         let lock = opening.lock_limit.map(|limit| seconds(limit).to_string());
@@ -141,23 +154,21 @@ impl Limits {
         let mut settings = Vec::new();
         let is_stale = std::mem::take(&mut self.is_stale);
         if is_stale {
-            settings.push(format!(
-                "{ISOLATION} = 'READ-COMMITTED', {READ_ONLY} = 1, autocommit = 0, {MARK}"
-            ));
+            settings.push(format!("{RESTORE}, {MARK}"));
         }
         if is_stale || idle != self.idle {
-            settings.push(format!("wait_timeout = {idle}"));
+            settings.push(format!("SESSION wait_timeout = {idle}"));
         }
         if of_job || self.of_job {
             let lock = lock.unwrap_or_else(|| "@fence_lock_limit".into());
             let statement = statement.unwrap_or_else(|| "@fence_statement_limit".into());
-            settings.push(format!("innodb_lock_wait_timeout = {lock}"));
-            settings.push(format!("{STATEMENT_LIMIT} = {statement}"));
+            settings.push(format!("SESSION innodb_lock_wait_timeout = {lock}"));
+            settings.push(format!("SESSION {STATEMENT_LIMIT} = {statement}"));
         }
         (self.idle, self.of_job) = (idle, of_job);
         match settings.is_empty() {
             true => List::default(),
-            false => List::text(format!("SET SESSION {}", settings.join(", SESSION "))),
+            false => List::text(format!("SET {}", settings.join(", "))),
         }
     }
 }

@@ -3,14 +3,21 @@
 //! There is no conditional SIGNAL outside a routine. To fail with a message, a statement assigns
 //! that message to `completion_type`, and otherwise the value that fence requires anyway.
 
-use std::io;
+use std::{io, sync::atomic::Ordering::Relaxed};
 
 use sqlx::AssertSqlSafe;
+use tracing::warn;
 
-use super::My;
+use super::{
+    My,
+    routines::Routine,
+    session::{MARK, RESTORE},
+};
 use crate::backend::{
     Link, List, Response, Sql, Values, WrongServer, has_raised, hex, named::Item, statements,
 };
+
+const TARGET: &str = "fence_runtime::migrate";
 
 /// `{if_primary}`. A privileged user can write despite `read_only`. Aurora's readers set only
 /// `innodb_read_only`. As text, because MariaDB 12 has more values than on and off.
@@ -29,6 +36,8 @@ impl Sql for My {
     const WORDS: &'static [(&'static str, &'static str)] = &[
         ("now", Self::NOW),
         ("if_primary", IF_PRIMARY),
+        ("restore_session", RESTORE),
+        ("mark_session", MARK),
         ("clock", Self::NOW),
         ("microsecond", "1"),
         ("moment", Self::NOW),
@@ -93,18 +102,75 @@ fn is_demoted_in_commit(found: &Response<My>, error: &sqlx::Error) -> bool {
     WrongServer::is(error) && found.of(&[CHECK_PRIMARY]).next().is_some()
 }
 
+/// Sends a list. If a routine was dropped or its privilege revoked, this continues at that CALL
+/// with the routine's statements, and no later list calls one.
 pub(super) async fn send(link: &mut Link<'_, My>, list: &List) -> (Response<My>, sqlx::Result<()>) {
-    let (mut response, mut message) = (Response::new(), String::new());
-    for item in &list.items {
-        match item {
-            Item::Text(sql) => response.append(&mut message, "", sql),
-            Item::Named(it, values) => {
-                response.append(&mut message, it.name, &it.inline::<My>(link.tables, values));
+    let (mut response, mut rest) = (Response::new(), &list.items[..]);
+    loop {
+        let (message, calls) = compose(rest, link, &mut response);
+        let result = response.receive(link.conn, sqlx::raw_sql(AssertSqlSafe(message))).await;
+        let finished = response.results.len();
+        let failed = calls.iter().find(|call| call.first_result == finished);
+        match (failed, result) {
+            (Some(call), Err(error)) if call.routine.is_unavailable(&error) => {
+                if link.tables.has_routines.swap(false, Relaxed) {
+                    warn!(target: TARGET, %error, "continuing without the stored procedures");
+                }
+                response.names.truncate(finished);
+                rest = call.items;
+            }
+            (_, result) => {
+                let result = result.and_then(|()| count_changes(&mut response));
+                return (response, result.map_err(explain));
             }
         }
     }
-    let result = response.receive(link.conn, sqlx::raw_sql(AssertSqlSafe(message))).await;
-    (response, result.map_err(explain))
+}
+
+/// A CALL in a message.
+struct Call<'l> {
+    routine: &'static Routine,
+    /// From the first item that it replaces to the end of the list.
+    items: &'l [Item],
+    first_result: usize,
+}
+
+fn compose<'l>(
+    mut items: &'l [Item],
+    Link { tables, session, .. }: &Link<'_, My>,
+    response: &mut Response<My>,
+) -> (String, Vec<Call<'l>>) {
+    let (mut message, mut calls) = (String::new(), Vec::new());
+    // MariaDB would apply a job's statement timeout to a whole CALL, and so to its COMMIT.
+    let may_call = tables.has_routines.load(Relaxed) && !session.of_job;
+    while let Some(item) = items.first() {
+        let routine = Routine::for_start_of(items).filter(|_| may_call);
+        let (sent, rest) = items.split_at(routine.map_or(1, |it| it.statements.len()));
+        match (routine, item) {
+            (Some(routine), _) => {
+                calls.push(Call { routine, items, first_result: response.names.len() });
+                // The CALL's own result follows those of its statements.
+                response.names.extend(routine.results.iter().map(|it| it.name));
+                response.append(&mut message, "", &routine.call(sent, tables));
+            }
+            (None, Item::Text(sql)) => response.append(&mut message, "", sql),
+            (None, Item::Named(it, values)) => {
+                response.append(&mut message, it.name, &it.inline::<My>(tables, values));
+            }
+        }
+        items = rest;
+    }
+    (message, calls)
+}
+
+/// A routine reports the rows that a write has matched in a column.
+fn count_changes(response: &mut Response<My>) -> sqlx::Result<()> {
+    for result in &mut response.results {
+        if let Some(row) = result.rows.first().filter(|row| row.has("rows_changed")) {
+            result.changed = row.count("rows_changed")?;
+        }
+    }
+    Ok(())
 }
 
 /// Turns the error of [`CHECK_PRIMARY`] into a [`WrongServer`].

@@ -25,14 +25,20 @@ type Depth = <MySql as Database>::TransactionManager;
 
 statements! {
     /// The triggers of protected tables read the first three. The server parses and answers each
-    /// statement, so this and `PROVE_ON_PRIMARY` include the test of `CHECK_PRIMARY`.
-    IDENTIFY = "
+    /// statement, so this and `COMMIT_PROOF` include the test of `CHECK_PRIMARY`.
+    pub(super) IDENTIFY = "
         SET @fence_held_lease = $lease, @fence_held_token = $token, @fence_held_owner = $owner,
+            @fence_transaction = $mark, completion_type = {if_primary}";
+
+    /// Replaces `IDENTIFY` after the pool's hooks have run, and restores the session too.
+    pub(super) RESUME = "
+        SET {restore_session}, SESSION wait_timeout = $idle, {mark_session},
+            @fence_held_lease = $lease, @fence_held_token = $token, @fence_held_owner = $owner,
             @fence_transaction = $mark, completion_type = {if_primary}";
 
     /// The fencing check. The subquery tests the expiry without a lock, so that a rejected check
     /// holds none, and a renewal can still write the row.
-    GUARD = "
+    pub(super) GUARD = "
         SELECT CONNECTION_ID() AS session
         FROM {leases} FORCE INDEX (uq_fence)
         WHERE lease_name = (SELECT lease_name FROM {leases} FORCE INDEX (PRIMARY)
@@ -49,14 +55,14 @@ statements! {
         FROM {leases} FORCE INDEX (uq_fence) WHERE lease_name = IF(@fence_found, $lease, NULL)
         AND fence_token = $token AND owner_token = $owner LOCK IN SHARE MODE";
 
-    LEAVE_PROOF = "SAVEPOINT fence_transaction_proof";
+    pub(super) LEAVE_PROOF = "SAVEPOINT fence_transaction_proof";
 
     PROVE = "
         RELEASE SAVEPOINT fence_transaction_proof;
         SET completion_type =
             IF(@fence_transaction <=> $mark, 'NO_CHAIN', 'fence_transaction_proof differs')";
 
-    PROVE_ON_PRIMARY = "
+    pub(super) COMMIT_PROOF = "
         RELEASE SAVEPOINT fence_transaction_proof;
         SET completion_type =
             IF(@fence_transaction <=> $mark, {if_primary}, 'fence_transaction_proof differs')";
@@ -65,7 +71,7 @@ statements! {
 
     /// Ends a message, and echoes the ID: a statement that is dropped while sqlx prepares it leaves
     /// sqlx in the middle of another response.
-    CHECK_SESSION = "
+    pub(super) CHECK_SESSION = "
         SELECT $mark AS mark, NOT @@autocommit
             AND /*!80000 @@transaction_read_only*//*M!100600 @@tx_read_only*/
             AND /*!80000 @@transaction_isolation*//*M!100600 @@tx_isolation*/ = 'READ-COMMITTED'
@@ -98,8 +104,10 @@ impl Transactions for My {
         mark: &str,
         opening: &Opening,
     ) -> sqlx::Result<Option<Values>> {
-        let values = values!(..id.values(), mark: mark);
-        let mut list = link.session.set_for(opening).and(&[IDENTIFY], &values);
+        let idle = link.session.take_stale(opening);
+        let values = values!(..id.values(), mark: mark, idle: idle);
+        let identify = if idle.is_some() { RESUME } else { IDENTIFY };
+        let mut list = link.session.set_for(opening).and(&[identify], &values);
         let mut guard = GUARD;
         if opening.isolation != Isolation::ReadCommitted {
             let level = format!("SET TRANSACTION ISOLATION LEVEL {}", opening.isolation.level());
@@ -117,7 +125,7 @@ impl Transactions for My {
             _ => return Self::roll_back(link, mark).await.in_place_of_commit(NESTED, None),
         }
         let values = values!(mark: mark);
-        let list = List::of(&[PROVE_ON_PRIMARY], &values).then(lease.writes(id, mark));
+        let list = List::of(&[COMMIT_PROOF], &values).then(lease.writes(id, mark));
         let (found, result) =
             send(link, &list.and_text("COMMIT").and(&[CHECK_SESSION], &values)).await;
         let error = match result.and_then(|()| is_unchanged(&found, mark)) {

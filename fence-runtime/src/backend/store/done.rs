@@ -14,7 +14,7 @@ use crate::{
 
 statements! {
     /// Fails if the work is done.
-    RECORD_DONE = "
+    pub(crate) RECORD_DONE = "
         INSERT INTO {done} (lease_name, work_key, fence_token, done_at, kept_until)
         VALUES ($lease, $work, $token, {clock}, {clock} + $kept * {microsecond})";
 

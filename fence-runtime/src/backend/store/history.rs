@@ -18,7 +18,7 @@ statements! {
             AND w.lease_name = $lease AND w.work_key = $work_key
             AND w.owner_token = $owner{or_skip}";
 
-    pub(super) LOG_SUCCESS = "
+    pub(crate) LOG_SUCCESS = "
         UPDATE {history}
         SET outcome = 'succeeded', detail = NULL, ended_at = {now}, kept_until = {now} + $history
         WHERE lease_name = $lease AND fence_token = $token AND id = $owner";

@@ -26,7 +26,7 @@ statements! {
 
     /// Stores a plan unless it is outdated. One that starts an attempt also needs `$owner` to have
     /// the lease, and its work not to be done. A run on time changes no other column.
-    ADVANCE = "
+    pub(crate) ADVANCE = "
         UPDATE {schedules} SET version = $new_version, updated_at = {now},
             assigned_until = $assigned_until, last_key = $last_key, ordinal = $ordinal,
             next_due_at = $next_due_at, succeeded_at = $succeeded_at, on_track_at = $on_track_at,

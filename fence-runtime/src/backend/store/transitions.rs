@@ -72,7 +72,7 @@ statements! {
             WHERE o.lease_name = $lease AND o.work_key = $first_key AND o.version <> $version)";
 
     /// `ADD_WORK` and `START` in one statement.
-    pub(super) START_NEW = "
+    pub(crate) START_NEW = "
         INSERT INTO {work} ({work_columns}) SELECT {work_values} FROM (SELECT 1 AS one) one
         WHERE {if_held} IS NOT NULL AND {if_saved} IS NOT NULL AND {is_not_done} AND {has_no_row}";
 
@@ -134,7 +134,7 @@ statements! {
             AND state = 'running' AND forgiven_attempts < attempts";
 
     /// In the transaction that writes the completion record.
-    COMPLETE = "
+    pub(crate) COMPLETE = "
         DELETE FROM {work}
         WHERE lease_name = $lease AND work_key = $work_key AND completion_key = $completion_key";
 

@@ -243,6 +243,9 @@ pub(crate) struct MigrateArgs {
     /// Also print the conversion of format 1 tables
     #[arg(long, requires = "print")]
     pub(crate) from_format_1: bool,
+    /// Print only the optional stored procedures of MySQL and MariaDB
+    #[arg(long, requires = "print", conflicts_with_all = ["from_format_1", "create", "rollback"])]
+    pub(crate) routines: bool,
     /// Create the SQLite file if it does not exist
     #[arg(long, conflicts_with = "print")]
     pub(crate) create: bool,

@@ -136,6 +136,14 @@ impl<'a> Database<'a> {
         each!(self.pool, pool => self.steps(pool, from_format_1))
     }
 
+    pub(crate) fn routines(&self) -> Result<Vec<String>> {
+        each!(self.pool, pool => self.routines_of(pool))
+    }
+
+    fn routines_of<DB: Backend>(&self, _: &Pool<DB>) -> Result<Vec<String>> {
+        Ok(migrate::routines::<DB>(self.options.schema.as_deref(), self.prefix())?)
+    }
+
     fn steps<DB: Backend>(&self, _: &Pool<DB>, from_format_1: bool) -> Result<Vec<Step>> {
         let steps = if from_format_1 { migrate::from_format_1::<DB> } else { migrate::steps::<DB> };
         Ok(steps(self.options.schema.as_deref(), self.prefix())?)

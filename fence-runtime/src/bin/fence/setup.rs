@@ -13,6 +13,9 @@ use crate::{
 };
 
 pub(crate) async fn migrate(db: &Database<'_>, args: MigrateArgs) -> Result<Report> {
+    if args.routines {
+        return Ok(as_script(db, &db.routines()?));
+    }
     if args.print {
         let steps = db.migrations(args.from_format_1)?;
         let scripts = steps.iter().map(|it| format!("-- {} {}\n{}", it.version, it.name, it.sql));
@@ -78,14 +81,7 @@ pub(crate) async fn protect(db: &Database<'_>, args: ProtectArgs) -> Result<Repo
     };
     let sql = db.protection_sql(setup.clone()).await?;
     if args.print {
-        let statements = sql.iter().map(|sql| sql.trim_end().trim_end_matches(';'));
-        let ended_by = |end| statements.map(|sql| format!("{sql}{end}\n")).collect::<String>();
-        let script = match db.is_mysql() {
-            _ if sql.is_empty() => "-- Nothing to change.".to_owned(),
-            true => format!("DELIMITER //\n{}DELIMITER ;", ended_by("//")),
-            false => ended_by(";"),
-        };
-        return Ok(Report::new(lines(&script), json!({ "sql": sql })));
+        return Ok(as_script(db, &sql));
     }
     db.build(Setup { migrate: !sql.is_empty(), ..setup }).await?;
     let ProtectArgs { table, lease, .. } = &args;
@@ -126,6 +122,22 @@ fn lines(script: &str) -> Vec<String> {
     script.lines().map(str::to_owned).collect()
 }
 
+/// For statements that have semicolons inside.
+fn as_script(db: &Database<'_>, sql: &[String]) -> Report {
+    let statements = sql.iter().map(|sql| sql.trim_end().trim_end_matches(';'));
+    let ended_by = |end| statements.map(|sql| format!("{sql}{end}\n")).collect::<String>();
+    let script = match db.is_mysql() {
+        _ if sql.is_empty() => "-- Nothing to change.".to_owned(),
+        // The client ends a statement at its delimiter even between two comments, as in `*//*`.
+        true if sql.concat().contains("//") => {
+            format!("DELIMITER $$\n{}DELIMITER ;", ended_by("$$"))
+        }
+        true => format!("DELIMITER //\n{}DELIMITER ;", ended_by("//")),
+        false => ended_by(";"),
+    };
+    Report::new(lines(&script), json!({ "sql": sql }))
+}
+
 pub(crate) async fn doctor(db: &Database<'_>, args: DoctorArgs) -> Result<Report> {
     let found = db.doctor(Setup { receipts: args.receipts, ..Setup::default() }).await?;
     let table_format = match found.table_format {
@@ -147,6 +159,7 @@ pub(crate) async fn doctor(db: &Database<'_>, args: DoctorArgs) -> Result<Report
         lines.extend(hint(error).map(|hint| format!("  {hint}")));
     }
     lines.extend(found.warnings.iter().map(|warning| format!("warning: {warning}")));
+    lines.extend(found.hints.iter().map(|hint| format!("hint: {hint}")));
     let (errors, warnings) = (found.errors.len(), found.warnings.len());
     lines.push(match errors + warnings {
         0 => "No problems found.".to_owned(),
@@ -161,6 +174,7 @@ pub(crate) async fn doctor(db: &Database<'_>, args: DoctorArgs) -> Result<Report
         "free_connections": found.free_connections,
         "errors": found.errors,
         "warnings": found.warnings,
+        "hints": found.hints,
     });
     let has_failed = errors > 0 || args.strict && warnings > 0;
     Ok(Report::new(lines, json).exit_if(has_failed, Exit::CheckFailed))

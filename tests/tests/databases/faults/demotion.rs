@@ -27,6 +27,17 @@ async fn a_demoted_server_gets_no_write(db: InnoDb) {
     a_commit_behind_the_demotion_is_unknown(&db).await;
     a_completion_record_waits_for_a_primary(&db).await;
     a_batch_behind_the_demotion_costs_no_attempt(&db).await;
+    migrating_creates_no_routine(&db).await;
+}
+
+/// On a replica, the primary's own CREATE would later stop the replication.
+async fn migrating_creates_no_routine(db: &InnoDb) {
+    db.sql("DROP PROCEDURE IF EXISTS fence_start_v1; SET GLOBAL read_only = 1").await;
+    let error = db.builder(db.pool().clone()).build().await.unwrap_err();
+    assert!(error.to_string().contains("read-only"), "{error}");
+    let created = "SELECT count(*) FROM information_schema.ROUTINES \
+                   WHERE ROUTINE_NAME = 'fence_start_v1'";
+    assert_eq!(db.int(created).await, 0);
 }
 
 async fn writer(db: &InnoDb, lease: &str, row: i64) -> Owner {

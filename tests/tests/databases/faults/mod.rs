@@ -41,7 +41,7 @@ async fn write<D: TestDb>(fence: &Fence<D::Db>, sql: &str) -> Result<String, Run
 }
 
 /// A new user with all rights in this database, the password `first`, and a connection limit.
-async fn new_user<D: TestDb>(db: &D, connections: u32) -> String {
+pub async fn new_user<D: TestDb>(db: &D, connections: u32) -> String {
     let user = format!("fence_user_{:x}", fastrand::u64(..));
     if D::NAME == "postgres" {
         // Cheap logins in a debug build. The setting needs PostgreSQL 16.
@@ -61,14 +61,14 @@ async fn new_user<D: TestDb>(db: &D, connections: u32) -> String {
     user
 }
 
-async fn drop_user<D: TestDb>(db: &D, user: &str) {
+pub async fn drop_user<D: TestDb>(db: &D, user: &str) {
     if D::NAME == "postgres" {
         db.sql(format!("DROP OWNED BY {user} CASCADE")).await;
     }
     db.sql(format!("DROP USER {user}")).await;
 }
 
-fn login<D: TestDb>(
+pub fn login<D: TestDb>(
     db: &D,
     user: &str,
     password: &str,

@@ -35,6 +35,7 @@ async fn runs_add_no_digests(db: InnoDb) {
         "--max-digest-length=1024",
     ];
     let Some(db) = db.started_with(options).await else { return };
+    db.use_routines(true).await;
     let fence = db.builder(db.pool().clone()).history(HOUR).receipts().build().await.unwrap();
     let sql = "SELECT DIGEST_TEXT FROM performance_schema.events_statements_summary_by_digest \
                WHERE SCHEMA_NAME = DATABASE()";

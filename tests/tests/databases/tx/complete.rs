@@ -311,9 +311,6 @@ async fn a_takeover_that_waits_for_it_is_in_nobodys_way<D: TestDb>(db: D) {
     }
 }
 
-/// Every message by which a job's connection commits has this, and no other one that it sends.
-const COMMIT: &str = "; COMMIT";
-
 async fn behind_a_proxy<D: TestDb>(db: &D, receipts: bool) -> (Arc<Proxy>, Fence<D::Db>)
 where
     ConnectOptionsOf<D::Db>: Route,
@@ -335,7 +332,7 @@ where
         job(LEASE, move |ctx| {
             Box::pin(async move {
                 // The COMMIT does not arrive.
-                proxy.set_at(COMMIT, Mode::Cut);
+                proxy.set_at(D::COMMIT, Mode::Cut);
                 let mending = async {
                     eventually("it is cut", async || proxy.mode() == Mode::Cut).await;
                     proxy.cut().await;
@@ -345,7 +342,7 @@ where
                 assert!(is_contended::<D>(&next).await);
 
                 // It arrives, and its answer is lost.
-                proxy.set_at(COMMIT, Mode::SwallowAnswers);
+                proxy.set_at(D::COMMIT, Mode::SwallowAnswers);
                 let mending = async {
                     eventually("it is committed", async || count(&*inside, 3).await == 1).await;
                     proxy.cut().await;
@@ -376,7 +373,7 @@ where
         let run = fence.run(
             job(LEASE, move |ctx| {
                 Box::pin(async move {
-                    trapped.set_at(COMMIT, trap);
+                    trapped.set_at(D::COMMIT, trap);
                     complete::<D>(ctx, 2).await
                 })
             })
@@ -411,7 +408,7 @@ where
     let run = fence.run(
         job(LEASE, move |ctx| {
             Box::pin(async move {
-                proxy.mute_at(COMMIT);
+                proxy.mute_at(D::COMMIT);
                 let meanwhile = async {
                     eventually("it is committed", async || count(&*inside, 2).await == 1).await;
                     for (refused, kind) in [

@@ -5,8 +5,8 @@ use fence_tests::{conformance, jobs::token_of, servers::TestDb};
 use futures_util::future::try_join_all;
 
 use super::{
-    assert_continues, assert_migrated, assert_rejected, builder, checksums, dialect, fixture, load,
-    schema,
+    assert_continues, assert_migrated, assert_rejected, builder, checksum, checksums, dialect,
+    fixture, load, schema,
 };
 
 conformance! { on postgres, sqlite, mysql, mariadb:
@@ -28,9 +28,11 @@ fn checksums_are_pinned() {
         let line = |(n, sum): (u8, String)| format!("{} {n} {}\n", dialect::<DB>(), &sum[..64]);
         (1..).zip(checksums).map(line).collect()
     }
+    let routines = migrate::routines::<sqlx::MySql>(Some("fence_fixture"), "").unwrap();
     let found = lines::<sqlx::Postgres>(Some("public"))
         + &lines::<sqlx::MySql>(Some("fence_fixture"))
-        + &lines::<sqlx::Sqlite>(None);
+        + &lines::<sqlx::Sqlite>(None)
+        + &format!("mysql routines {}\n", &checksum(routines.concat())[..64]);
     let pinned = include_str!("../../../../fixtures/checksums.txt");
     assert!(found == pinned, "migrations may be added, but never changed:\n{found}");
 }

@@ -36,16 +36,17 @@ fn fixture<DB: Database>(format: u8) -> String {
 
 /// The checksums of the migrations, in hexadecimal.
 fn checksums<DB: Backend>(schema: Option<&str>) -> Vec<String> {
+    migrate::steps::<DB>(schema, "").unwrap().into_iter().map(|step| checksum(step.sql)).collect()
+}
+
+fn checksum(sql: String) -> String {
     use sqlx::{
         AssertSqlSafe, SqlSafeStr,
         migrate::{Migration, MigrationType},
     };
-    let checksum = |step: migrate::Step| {
-        let sql = AssertSqlSafe(step.sql).into_sql_str();
-        let migration = Migration::new(0, "".into(), MigrationType::Simple, sql, false);
-        migration.checksum.iter().map(|byte| format!("{byte:02x}")).collect()
-    };
-    migrate::steps::<DB>(schema, "").unwrap().into_iter().map(checksum).collect()
+    let sql = AssertSqlSafe(sql).into_sql_str();
+    let migration = Migration::new(0, "".into(), MigrationType::Simple, sql, false);
+    migration.checksum.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 async fn schema<D: TestDb>(db: &D) -> Option<String> {

@@ -142,7 +142,7 @@ where
                     })
                 };
                 let last = if begins { Some(ctx.begin().await?) } else { None };
-                proxy.set_at("; COMMIT", Mode::Hold);
+                proxy.set_at(D::COMMIT, Mode::Hold);
                 tokio::select! {
                     done = write(run) => panic!("nothing can be committed now: {done:?}"),
                     () = eventually("COMMIT is held", async || proxy.mode() == Mode::Hold) => {}

@@ -48,6 +48,7 @@ async fn with_receipts<D: TestDb<Db = MySql>>(db: &D) -> (Proxy, Owner) {
 
 /// A member that has lost its group rolls back locally, while the group may commit.
 async fn a_replication_error_at_commit_is_unknown<D: TestDb<Db = MySql>>(db: D) {
+    db.use_routines(false).await;
     let (proxy, mut a) = with_receipts(&db).await;
     for (numbers, outcome) in [([1213, 1205, 1290], "RolledBack"), ([3100, 3101, 1180], "Unknown")]
     {

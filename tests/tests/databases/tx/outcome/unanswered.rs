@@ -246,6 +246,7 @@ async fn is_released_when_it_arrives<D: TestDb, K>(db: &D, late: impl AsyncFnOnc
 const TOO_SHORT: Mode = Mode::Garble(&[1, 0, 0, 1, 1, 7, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]);
 
 async fn an_answer_over_which_the_driver_panics(db: InnoDb) {
+    db.use_routines(false).await;
     db.sql(RUNS).await;
     let (proxy, fence) = behind_a_proxy(&db).await;
     fence.run(token_of(LEASE)).await.unwrap();

@@ -420,6 +420,7 @@ async fn looks(db: InnoDb, level: Isolation, write: Write) -> (Stage<InnoDb>, Se
 
 /// With a proxy between A's connections and the server.
 pub async fn through_proxy(db: InnoDb, level: Isolation, write: Write) -> (Proxy, Stage<InnoDb>) {
+    db.use_routines(false).await;
     let (proxy, builder) = Proxy::before_pool(&db, 4).await;
     let fence = builder.holder("a").build().await.unwrap();
     let stage = Stage::set_on(db, &fence, level, write, FOR_GOOD).await;
