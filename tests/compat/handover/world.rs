@@ -104,7 +104,6 @@ impl World {
                 "PRAGMA journal_mode = WAL; DROP VIEW IF EXISTS fenced_job_leases_readable;
                  DROP VIEW IF EXISTS fenced_job_format",
             ),
-            // The service's processes replace the clock on the other databases.
             "postgres" => self.sql(
                 "DROP SCHEMA public CASCADE; CREATE SCHEMA public;
                  CREATE TABLE clock AS SELECT 0::bigint AS now;
@@ -117,7 +116,13 @@ impl World {
                      ALTER DATABASE %1$I SET jit = off', current_database());
                  END $$",
             ),
-            _ => Vec::new(),
+            // For stored procedures. In other queries, the service's processes replace the clock.
+            _ => self.sql(
+                "DROP TABLE IF EXISTS clock; DROP FUNCTION IF EXISTS simulated_time;
+                 CREATE TABLE clock (now bigint); INSERT INTO clock VALUES (0);
+                 CREATE FUNCTION simulated_time() RETURNS datetime READS SQL DATA
+                   RETURN (SELECT TIMESTAMPADD(SECOND, now, '1970-01-01') FROM clock)",
+            ),
         };
         let drop = |table| format!("DROP TABLE IF EXISTS fenced_job_{table};");
         self.sql(&String::from_iter(tables.split(' ').map(drop)));
@@ -150,7 +155,7 @@ impl World {
 
     pub fn pass(&mut self, seconds: i64) {
         self.now.set(self.now() + seconds);
-        if kind(&self.url) == "postgres" {
+        if kind(&self.url) != "sqlite" {
             self.sql(&format!("UPDATE clock SET now = {}", self.now()));
         }
     }

@@ -86,7 +86,11 @@ async fn forward(mut client: TcpStream, server: (String, u16)) -> std::io::Resul
             if let Ok(text) = str::from_utf8(&packet) {
                 // Of the same length.
                 let now = Timestamp::from_second(NOW.load(SeqCst)).unwrap();
-                let now = now.strftime("'%Y%m%d%H%M%S'").to_string();
+                let now = match text.contains("CREATE PROCEDURE") {
+                    // The handover creates this function.
+                    true => "simulated_time()".to_owned(),
+                    false => now.strftime("'%Y%m%d%H%M%S'").to_string(),
+                };
                 packet = text.replace("UTC_TIMESTAMP(6)", &now).into();
             }
             to_server.write_all(&[&header.to_le_bytes(), &*packet].concat()).await?;
