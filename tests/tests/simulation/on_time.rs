@@ -103,9 +103,11 @@ async fn what_others_have_changed_counts<D: Settable>(db: D) {
     service.fence.resume(&lease()).await.unwrap();
     assert_eq!(after(HOUR).await, ["03-24 02:00..03-25 02:00"]);
 
+    // That run had waited in a work row, so only this one is remembered.
+    assert_eq!(after(DAY).await, ["03-25 02:00..03-26 02:00"]);
     // The job has a new option, which a reload does not compare.
     has_limit.store(true, SeqCst);
-    assert_eq!(after(DAY).await, ["03-25 02:00..03-26 02:00"]);
+    assert_eq!(after(DAY).await, ["03-26 02:00..03-27 02:00"]);
     assert_eq!(service.db.int("SELECT has_max_runtime FROM fenced_job_schedules").await, 1);
     assert_eq!(service.db.int(WORK_ROWS).await, 0);
 }
