@@ -26,9 +26,18 @@ pub trait Settable: TestDb {
     /// A pool whose connections have the clock.
     async fn install(&self, now: &Now) -> Pool<Self::Db>;
 
-    /// Follows a change of `now`.
+    /// Stores the time for a clock that is read from a table.
     fn sync(&self, _now: i64) -> impl Future<Output = ()> + Send {
         async {}
+    }
+
+    /// Moves the clock. On MySQL and MariaDB, procedures must see the new time before queries do.
+    /// Otherwise a replica could find a job due, and acquire a lease that has already expired.
+    fn move_clock(&self, now: &Now, seconds: i64) -> impl Future<Output = ()> + Send {
+        async move {
+            self.sync(now.load(SeqCst) + seconds).await;
+            now.fetch_add(seconds, SeqCst);
+        }
     }
 }
 

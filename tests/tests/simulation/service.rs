@@ -1,7 +1,7 @@
 //! A service with a settable clock, for tests that drive it by hand.
 
 use std::{
-    sync::{Arc, Mutex, atomic::Ordering::SeqCst},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -75,7 +75,7 @@ impl<D: Settable> Service<D> {
     }
 
     pub async fn set_clock_by(&self, seconds: i64) {
-        self.db.sync(self.now.fetch_add(seconds, SeqCst) + seconds).await;
+        self.db.move_clock(&self.now, seconds).await;
     }
 
     pub fn fail(&self, error: Option<&'static str>) {

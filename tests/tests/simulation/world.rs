@@ -90,7 +90,7 @@ impl<D: Settable> World<D> {
     }
 
     pub async fn pass(&self, seconds: i64) {
-        self.db.sync(self.now.fetch_add(seconds, SeqCst) + seconds).await;
+        self.db.move_clock(&self.now, seconds).await;
     }
 
     pub fn stage<T>(&self, change: impl FnOnce(&mut Stage) -> T) -> T {

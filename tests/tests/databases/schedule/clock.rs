@@ -32,12 +32,17 @@ impl<D: Settable> Clock<D> {
     /// `time` has the form `2027-01-31 09:30`.
     pub(super) async fn set(&self, db: &D, time: &str) {
         let time = TimeZone::UTC.to_timestamp(time.parse::<DateTime>().unwrap()).unwrap();
-        self.now.store(time.as_second(), SeqCst);
-        db.sync(time.as_second()).await;
+        db.move_clock(&self.now, time.as_second() - self.now.load(SeqCst)).await;
     }
 
     pub(super) async fn advance(&self, db: &D, minutes: i64) {
-        db.sync(self.now.fetch_add(minutes * 60, SeqCst) + minutes * 60).await;
+        db.move_clock(&self.now, minutes * 60).await;
+    }
+
+    /// Lets a second pass. A scheduler that finds a lease briefly held retries a few milliseconds
+    /// later by the database's clock, and a clock that stands still would never get there.
+    pub(super) async fn tick(&self, db: &D) {
+        db.move_clock(&self.now, 1).await;
     }
 
     /// Microseconds since 1970, as fence stores times.

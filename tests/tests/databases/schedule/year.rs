@@ -87,7 +87,7 @@ async fn each_occurrence_has_one_effect_or_is_recorded<D: Settable>(db: D) {
         for time in times {
             clock.set(&db, &format!("{day} {time}")).await;
             let settled = async {
-                loop {
+                for poll in 1_u32.. {
                     let crashed = replicas.extract_if(.., |(_, task)| task.is_finished()).count();
                     (crashes, unexpired) = (crashes + crashed, unexpired + crashed);
                     while replicas.len() < 3 {
@@ -101,6 +101,8 @@ async fn each_occurrence_has_one_effect_or_is_recorded<D: Settable>(db: D) {
                     if state.len() == 2 && count("due") == 0 && count("held") == unexpired {
                         clock.advance(&db, 70).await;
                         unexpired = 0;
+                    } else if poll.is_multiple_of(100) {
+                        clock.tick(&db).await;
                     }
                     tokio::time::sleep(POLL / 4).await;
                 }
