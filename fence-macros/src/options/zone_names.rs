@@ -5,6 +5,26 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 const MAX_ZONE_BYTES: usize = 50;
 const FIX: &str = "use an IANA name, such as \"America/New_York\" or \"UTC\"";
+/// Common abbreviations, and the zones that they can mean.
+const ABBREVIATIONS: [(&str, &str); 17] = [
+    ("PST PDT PT", "America/Los_Angeles"),
+    ("MST MDT MT", "America/Denver"),
+    ("MST", "America/Phoenix"),
+    ("CST CDT CT", "America/Chicago"),
+    ("CST", "Asia/Shanghai"),
+    ("EST EDT ET", "America/New_York"),
+    ("AKST AKDT", "America/Anchorage"),
+    ("BRT", "America/Sao_Paulo"),
+    ("BST", "Europe/London"),
+    ("CEST", "Europe/Berlin"),
+    ("EEST", "Europe/Athens"),
+    ("IST", "Asia/Kolkata"),
+    ("SGT", "Asia/Singapore"),
+    ("KST", "Asia/Seoul"),
+    ("JST", "Asia/Tokyo"),
+    ("AEST AEDT", "Australia/Sydney"),
+    ("NZST NZDT", "Pacific/Auckland"),
+];
 
 /// Returns the zone from the first database that has it, or the error message.
 pub(crate) fn find(databases: [&TimeZoneDatabase; 2], name: &str) -> Result<TimeZone, String> {
@@ -16,14 +36,22 @@ pub(crate) fn find(databases: [&TimeZoneDatabase; 2], name: &str) -> Result<Time
         return Err(format!("`tz` ({name:?}) can differ between replicas: {FIX}"));
     }
     if is_one_of(&["EST", "MST"]) {
-        return Err(format!("`tz` ({name:?}) ignores daylight saving time: {FIX}"));
+        let fix = abbreviation(&name.to_ascii_uppercase()).unwrap_or_default();
+        return Err(format!("`tz` ({name:?}) ignores daylight saving time: {fix}"));
     }
     let found = databases.iter().find_map(|database| database.get(name).ok());
     found.filter(|zone| !zone.is_unknown()).ok_or_else(|| {
         let typed = name.trim().replace(' ', "_").to_ascii_uppercase();
-        let fix = fixed_offset(&typed).or_else(|| cities(&typed));
+        let fix = abbreviation(&typed).or_else(|| fixed_offset(&typed)).or_else(|| cities(&typed));
         format!("`tz` ({name:?}) is not a known time zone: {}", fix.as_deref().unwrap_or(FIX))
     })
+}
+
+/// For `PST`.
+fn abbreviation(typed: &str) -> Option<String> {
+    let found = ABBREVIATIONS.iter().filter(|(short, _)| short.split(' ').any(|it| it == typed));
+    let found = Vec::from_iter(found.map(|(_, zone)| format!("{zone:?}")));
+    (!found.is_empty()).then(|| format!("use an IANA name, such as {}", found.join(" or ")))
 }
 
 /// For `GMT+8` or `-05:00`. The sign in the zone's name is the opposite one.

@@ -63,6 +63,9 @@ fn parse(text: &str) -> Result<Expression, String> {
         [_, _, "?", _, _, year] | [_, _, _, _, "?", year] => without_year(&fields, year)?,
         [_, _, _, _, _] | [_, _, _, _, _, _] => &fields,
         [_, _, _, _, _, _, year] => without_year(&fields, year)?,
+        [word] if nickname(&format!("@{word}")).is_ok() => {
+            return Err(format!("lacks its `@`: write \"@{}\"", word.to_ascii_lowercase()));
+        }
         [_] => return Err(format!("has 1 field: {FORMAT}")),
         _ => return Err(format!("has {} fields: {FORMAT}", fields.len())),
     };

@@ -16,7 +16,7 @@ fn it_lists_times_and_explains_mistakes() {
     fence(URL, "cron @daily --tz GMT+8", 2).has(&["Etc/GMT-8"]);
     fence(URL, "cron @daily --tz -05:00", 2).has(&["Etc/GMT+5"]);
     fence(URL, "cron @daily --tz EST", 2).has(&["daylight saving"]);
-    fence(URL, "cron daily", 2).has(&["has 1 field"]);
+    fence(URL, "cron daily", 2).has(&["write \"@daily\""]);
     fence(URL, "cron @daily -n 1001", 2);
 }
 
