@@ -2,11 +2,16 @@
 
 use std::time::SystemTime;
 
-use super::{Admin, HistoryQuery, StatusQuery, queries::check_filters, values::since_1970};
+use super::{
+    Admin, HistoryQuery, MAX_PAGE_SIZE, StatusQuery, queries::check_filters, values::since_1970,
+};
 use crate::{
     backend::{
         Backend,
-        admin::{actions, unfinished::Filter},
+        admin::{
+            actions,
+            unfinished::{self, Filter},
+        },
     },
     error::{Error, ErrorKind},
     model::lease::LeaseName,
@@ -133,6 +138,19 @@ impl<DB: Backend> Admin<DB> {
             true => self.report_clock().await.map(|_| false),
             false => Ok(true),
         }
+    }
+
+    /// Whether the database knows work with the selector's key or time, even if it is done or
+    /// dismissed. That tells a mistyped filter from one whose work is resolved. The key of finished
+    /// work is known only until its completion record is pruned.
+    pub async fn knows_work(&self, selector: &Selector) -> Result<bool, Error> {
+        selector.check()?;
+        let (tables, clock, filter) = (&self.tables, &self.report_clock().await?, &selector.0);
+        if !self.read(unfinished::find_work(tables, clock, filter)).await?.is_empty() {
+            return Ok(true);
+        }
+        let ranges = self.read(unfinished::ranges(tables, clock, filter, MAX_PAGE_SIZE)).await?;
+        Ok(ranges.iter().any(|range| !selector.parts(range).is_empty()))
     }
 
     /// Rejects a job or lease name that matches nothing, because it is probably mistyped.

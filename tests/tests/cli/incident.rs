@@ -70,7 +70,13 @@ async fn outage<D: TestDb>(db: &D) -> (Fence<D::Db>, Shared, JoinHandle<()>) {
 /// Without blocking the replicas, which share the test's runtime.
 async fn run(db: &impl TestDb, arguments: &'static str, code: i32, parts: &'static [&str]) {
     let url = db.url().to_owned();
-    let run = move || _ = fence(&url, arguments, code).has(parts);
+    let run = move || {
+        let output = fence(&url, arguments, code);
+        output.has(parts);
+        for line in ["No work is unfinished", "is paused"].iter().filter(|it| parts.contains(it)) {
+            assert_eq!(output.count(line), 1, "{line}");
+        }
+    };
     tokio::task::spawn_blocking(run).await.unwrap();
 }
 
@@ -78,7 +84,7 @@ async fn an_outage_is_repaired_with_one_command<D: TestDb>(db: D) {
     let (_service, bank, _replica) = outage(&db).await;
     let stored = format!("SELECT count(*) FROM fenced_job_work WHERE outcome LIKE '%{PASSWORD}%'");
     assert_eq!(db.int(stored).await, 0);
-    run(&db, "jobs", 0, &["bill", "4 given up, 2 ok  12"]).await;
+    run(&db, "jobs", 0, &["bill", "unfinished  4 unfinished, 2 ok  12"]).await;
     let grouped =
         &["     12  given_up  failed: https://app:***@bank/0 returned { \"status\": 503 }"];
     run(&db, "unfinished --job bill", 0, grouped).await;
@@ -153,15 +159,33 @@ async fn a_job_is_paused_written_off_and_retired<D: TestDb>(db: D) {
     bank.lock().unwrap().tenants = 7;
     let registered = "SELECT count(*) FROM fenced_job_schedules";
     eventually("a tenant is added", async || db.int(registered).await == 7).await;
-    run(&db, "jobs", 0, &["4 given up, 3 paused", "paused: prices"]).await;
+    run(&db, "jobs", 0, &["4 unfinished, 3 paused", "paused: prices"]).await;
     run(&db, "status tenant:6", 0, &["Job paused", "never"]).await;
     run(&db, "resume --job bill -m why", 0, &["still paused: 1 lease"]).await;
     eventually("it is billed", async || bank.lock().unwrap().invoices.len() == 16).await;
 
-    run(&db, "dismiss --job bill --key 2026-13 -m why", 0, &["another key or time: 12 units"])
-        .await;
+    let other = fence_runtime::Work::every(YEAR, Duration::from_secs(86_399)).name("audit");
+    service.run(fence_tests::jobs::token_of("audit").work(other.required(true))).await.unwrap();
+    let key = db.text("SELECT work_key FROM fenced_job_done WHERE lease_name = 'audit'").await;
+    let of_another_job = format!("unfinished --job bill --key {}", key.unwrap()).leak();
+    for mistyped in [
+        of_another_job,
+        "dismiss --job bill --key 2026-13 -m why",
+        "retry --job bill --key 2026-13 -y -m why --wait",
+        "cancel --job bill --key 2026-13 -y -m why",
+        "unfinished --key 2026-13",
+        "retry --job bill --at 2999-01-01 --dry-run",
+        "unfinished --at 1999-01-01",
+    ] {
+        run(&db, mistyped, 2, &["knows no work with --"]).await;
+    }
     run(&db, "dismiss --job bill -m why", 4, &["12 units"]).await;
     run(&db, "dismiss --job bill --at 730d -y -m why", 0, &["Dismissed 4 units"]).await;
+    // Work that is dismissed or done is known, so a command can be repeated.
+    for resolved in ["dismiss --job bill --at 730d -m why", "unfinished tenant:5 --key 2"] {
+        run(&db, resolved, 0, &[]).await;
+    }
+    run(&db, "unfinished --at 730d", 0, &["another key or time: 8 units"]).await;
     run(&db, "history bill --outcome dismiss,paused", 0, &["dismiss", "prices"]).await;
     service.shutdown(Duration::from_secs(60)).await;
     replica.await.unwrap();
@@ -169,6 +193,6 @@ async fn a_job_is_paused_written_off_and_retired<D: TestDb>(db: D) {
     run(&db, "retire --job bill -y -m why", 0, &["on 7 leases", "stays unfinished"]).await;
     run(&db, "retry --job bill -y -m why", 0, &["8 units of work cannot be retried"]).await;
     run(&db, "dismiss --all -y -m why", 0, &["Dismissed 8 units"]).await;
-    run(&db, "jobs", 0, &["bill  retired"]).await;
+    run(&db, "jobs", 0, &["bill   retired"]).await;
     run(&db, "pause --job bill -m why", 0, &["pause that too"]).await;
 }

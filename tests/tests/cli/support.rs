@@ -52,6 +52,10 @@ impl Shown {
         self
     }
 
+    pub(crate) fn count(&self, part: &str) -> usize {
+        self.all.matches(part).count()
+    }
+
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.stdout).unwrap()
     }

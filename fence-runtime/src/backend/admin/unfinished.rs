@@ -110,6 +110,54 @@ pub(crate) fn total<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> 
     Select { sql, decode: |row| row.count("n") }
 }
 
+/// A row if the selected leases have had work with the filter's key or time, in any state. Ranges
+/// are left to [`ranges`]. A completion record has no period, so the schedules answer for a time.
+pub(crate) fn find_work<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<P, ()> {
+    let (scope, work) = (filter.scope::<P>(tables, clock, "w"), filter.work::<P>());
+    let open = format!("SELECT 1 FROM {} w WHERE {scope} AND w.units <= 1{work}", tables.work());
+    let key = filter.key.iter().map(|key| format!("d.work_key = {}", P::key(key)));
+    let prefix = filter.key_prefix.iter().map(|it| starts_with::<P>("d.work_key", it));
+    let mut leases = filter.names.on::<P>(tables, clock, "d.lease_name", None);
+    if filter.job.is_some() {
+        // A record has no job either. On a lease without a schedule, it may be of any job.
+        let of_lease =
+            format!("SELECT 1 FROM {} s WHERE s.lease_name = d.lease_name", tables.schedules());
+        let of_job = filter.scope::<P>(tables, clock, "s");
+        leases += &format!(" AND (EXISTS ({of_lease} AND {of_job}) OR NOT EXISTS ({of_lease}))");
+    }
+    let done = key.chain(prefix).map(|test| {
+        format!("EXISTS (SELECT 1 FROM {} d WHERE {leases} AND {test})", tables.done())
+    });
+    let assigned = filter.at.map(|at| {
+        format!(
+            "EXISTS (SELECT 1 FROM {} s WHERE {} AND s.assigned_until > {at} \
+                AND (s.span_start <= {at} OR COALESCE(s.registered_at, 0) <= {at}))",
+            tables.schedules(),
+            filter.scope::<P>(tables, clock, "s")
+        )
+    });
+    let past = Vec::from_iter(done.chain(assigned).chain(["1 = 1".to_owned()])).join(" AND ");
+    let sql = format!("SELECT 1 FROM (SELECT 1 AS one) one WHERE EXISTS ({open}) OR {past}");
+    Select { sql, decode: |_| Ok(()) }
+}
+
+/// Up to `limit` ranges of occurrences that may match, also dismissed ones.
+pub(crate) fn ranges<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    filter: &Filter,
+    limit: usize,
+) -> Select<P, WorkRow> {
+    let sql = format!(
+        "SELECT {} FROM {} w WHERE {} AND w.units > 1{} LIMIT {limit}",
+        WorkRow::selected(),
+        tables.work(),
+        filter.scope::<P>(tables, clock, "w"),
+        filter.work::<P>()
+    );
+    Select { sql, decode: WorkRow::decode }
+}
+
 /// A further condition, that `w` comes after this position.
 pub(super) fn following<P: Sql>(position: Option<&Position>) -> String {
     let Some([lease, key]) = position.map(|it| it.each_ref().map(|part| P::key(part))) else {

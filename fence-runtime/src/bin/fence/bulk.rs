@@ -11,8 +11,8 @@ use crate::{
     exit::{Exit, Result},
     output::{Report, log, units},
     prompt::{Progress, confirm},
-    suggest::{known_job, known_lease, known_prefix},
-    unfinished::{self, narrow},
+    suggest::{known_job, known_lease, known_prefix, known_work},
+    unfinished::{self, advice, narrow},
     wait::wait,
 };
 
@@ -34,20 +34,24 @@ pub(crate) async fn select(admin: &AnyAdmin, args: &Selection) -> Result<Selecto
     Ok(selector)
 }
 
-/// Shows the selected work. The inner error is the report of a command that ends here.
+/// Shows the selected work, and returns it with the lines that were shown. The inner error is the
+/// report of a command that ends here.
 async fn preview(
     admin: &AnyAdmin,
     selector: &Selector,
-    args: &Selection,
+    WorkSelection { selection, filter, .. }: &WorkSelection,
     zone: &TimeZone,
-) -> Result<std::result::Result<UnfinishedSummary, Report>> {
+) -> Result<std::result::Result<(UnfinishedSummary, Vec<String>), Report>> {
     let (mut report, summary) = unfinished::list(admin, selector, PREVIEW, zone).await?;
-    if args.dry_run {
+    if summary.total == 0 {
+        known_work(admin, selector, filter).await?;
+    }
+    if selection.dry_run {
         report.json["result"] = json!("dry_run");
         return Ok(Err(report));
     }
     report.lines.iter().for_each(|line| log(line));
-    Ok(Ok(summary))
+    Ok(Ok((summary, report.lines)))
 }
 
 pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -> Result<Report> {
@@ -56,9 +60,9 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
     let names_one_unit = selection.lease.is_some() && filter.key.is_some();
     let selector = &if names_one_unit { listed.clone().with_dismissed() } else { listed.clone() };
     // More work may be listed while the operator reads.
-    let total = loop {
-        let total = match preview(admin, selector, selection, zone).await? {
-            Ok(summary) => summary.total,
+    let (total, shown) = loop {
+        let (total, shown) = match preview(admin, selector, &args.work, zone).await? {
+            Ok((summary, shown)) => (summary.total, shown),
             Err(report) => return Ok(report),
         };
         if total > 0 {
@@ -68,11 +72,11 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
             log("note: that work was dismissed or cancelled. Committed steps are skipped");
         }
         if total == 0 || selection.yes {
-            break total;
+            break (total, shown);
         }
         confirm(&format!("This retries {}.", units(total))).await?;
         if count(admin, selector).await? <= total {
-            break total;
+            break (total, shown);
         }
         log("warning: more work has become unfinished meanwhile");
     };
@@ -86,8 +90,7 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
         (_, 0) => format!("Requested a retry of {}.", units(retried.requested)),
         (_, more) => format!("Requested a retry of {}; {more} had one.", units(retried.requested)),
     }];
-    let obstacles = retried.obstacles.iter();
-    lines.extend(obstacles.map(|(it, count)| format!("{} {}.", units(*count), it.advice())));
+    lines.extend(advice(&retried.obstacles).filter(|line| !shown.contains(line)));
     let mut json = json!(retried);
     json["result"] = json!("requested");
     let stored = retried.requested + retried.already_pending;
@@ -102,6 +105,12 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
     lines.iter().for_each(|line| log(line));
     let pending = wait(admin, selector, stored, args.timeout).await?;
     let (mut report, left) = unfinished::list(admin, selector, PREVIEW, zone).await?;
+    if report.lines == shown {
+        let unchanged = format!("Still unfinished: {}.", units(left.total));
+        report.lines = Vec::from_iter((left.total > 0).then_some(unchanged));
+    }
+    let repeated = Vec::from_iter(advice(&retried.obstacles));
+    report.lines.retain(|line| !repeated.contains(line));
     if pending > 0 {
         report.lines.push(format!("Retries that are still pending: {pending}."));
     }
@@ -136,10 +145,11 @@ async fn warn_if_late(admin: &AnyAdmin, selector: &Selector) {
 
 pub(crate) async fn dismiss(
     admin: &AnyAdmin,
-    WorkSelection { selection, filter, .. }: &WorkSelection,
+    args: &WorkSelection,
     work_key: Option<&str>,
     zone: &TimeZone,
 ) -> Result<Report> {
+    let WorkSelection { selection, filter, .. } = args;
     let Selection { lease, job, reason, yes, .. } = selection;
     let selector = match lease {
         Some(lease) => {
@@ -149,11 +159,10 @@ pub(crate) async fn dismiss(
         None => select(admin, selection).await?,
     };
     let selector = narrow(admin, selector, filter, zone).await?;
-    let UnfinishedSummary { total, now, .. } =
-        match preview(admin, &selector, selection, zone).await? {
-            Ok(summary) => summary,
-            Err(report) => return Ok(report),
-        };
+    let UnfinishedSummary { total, now, .. } = match preview(admin, &selector, args, zone).await? {
+        Ok((summary, _)) => summary,
+        Err(report) => return Ok(report),
+    };
     if total > 0 && !yes {
         let steps = "Steps that it has committed stay committed, and their records are kept.";
         confirm(&format!("This closes {} without running it. {steps}", units(total))).await?;

@@ -16,6 +16,7 @@ use crate::{
     exit::{Exit, Failure, Result},
     output::{Report, log, table, units},
     prompt::confirm,
+    suggest::known_work,
     time::Clock,
     unfinished::narrow,
 };
@@ -47,6 +48,9 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) ->
     let selector = narrow(admin, selector, &work.filter, zone).await?;
     let unit = work_key.as_ref().map(|key| selector.clone().key(key));
     let mut open = call!(admin, open_work(unit.as_ref().unwrap_or(&selector)))?;
+    if open.is_empty() && work_key.is_none() {
+        known_work(admin, &selector, &work.filter).await?;
+    }
     if let Some(prefix) = work_key.as_ref().filter(|key| open.is_empty() && !key.is_empty()) {
         // `payout:1` does not mean `payout:12`.
         open = call!(admin, open_work(&selector.key_prefix(prefix)))?;

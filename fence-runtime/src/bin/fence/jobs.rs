@@ -46,7 +46,12 @@ pub(crate) fn lines(page: &JobsPage, zone: &TimeZone) -> Vec<String> {
 }
 
 fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
-    let health = Health::ALL.iter().map(|it| (job.count(*it), it.as_str().replace('_', " ")));
+    // Missed work has the health `given_up` too, although nothing has tried it.
+    let word = |health: Health| match health {
+        Health::GivenUp if job.unfinished > 0 => "unfinished",
+        health => health.as_str(),
+    };
+    let health = Health::ALL.iter().map(|it| (job.count(*it), word(*it).replace('_', " ")));
     let health = health.filter(|it| it.0 > 0).map(|(number, name)| format!("{number} {name}"));
     let requests = count(job.requests as usize, "request");
     let details = [
@@ -61,7 +66,7 @@ fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
     let next = job.next_run.map_or("-".to_owned(), |time| clock.relative(time));
     [
         job.job.clone().unwrap_or("(no schedule)".into()),
-        if is_gone { "retired".into() } else { job.health.to_string() },
+        if is_gone { "retired".into() } else { word(job.health).into() },
         health
             .filter(|_| !is_gone)
             .reduce(|all, next| format!("{all}, {next}"))

@@ -7,6 +7,7 @@ use fence_runtime::{
 use strsim::osa_distance;
 
 use crate::{
+    args::WorkFilter,
     database::{AnyAdmin, call},
     exit::{Exit, Failure, Result},
 };
@@ -72,6 +73,24 @@ pub(crate) async fn known_prefix<'t>(admin: &AnyAdmin, typed: &'t str) -> Result
         return Err(Exit::Usage.because(format!("{typed:?} is not the prefix of any lease name")));
     }
     Ok(typed)
+}
+
+/// For a filter that has selected nothing. That is no error if its work is done or dismissed, so
+/// that a command can be repeated.
+pub(crate) async fn known_work(
+    admin: &AnyAdmin,
+    selector: &Selector,
+    WorkFilter { key, at }: &WorkFilter,
+) -> Result<()> {
+    let given = [("--key", key), ("--at", at)].into_iter();
+    let given = Vec::from_iter(given.filter_map(|(it, v)| Some(format!("{it} {:?}", v.as_ref()?))));
+    if given.is_empty() || call!(admin, knows_work(selector))? {
+        return Ok(());
+    }
+    Err(Exit::Usage.because(format!(
+        "the database knows no work with {}. `fence unfinished` lists the keys and periods.",
+        given.join(" and ")
+    )))
 }
 
 /// Returns the text to search lease names for, and a job's name. A text that is in no lease name

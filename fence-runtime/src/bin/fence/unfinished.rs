@@ -1,7 +1,9 @@
 //! `unfinished`.
 
+use std::collections::BTreeMap;
+
 use fence_runtime::admin::{
-    Selector, StatusQuery, UnfinishedQuery, UnfinishedSummary, UnfinishedWork,
+    Obstacle, Selector, StatusQuery, UnfinishedQuery, UnfinishedSummary, UnfinishedWork,
 };
 use jiff::tz::TimeZone;
 use serde_json::json;
@@ -11,7 +13,7 @@ use crate::{
     database::{AnyAdmin, call, each},
     exit::{Exit, Result},
     output::{Report, table, units},
-    suggest::{known_prefix, lease_or_job},
+    suggest::{known_prefix, known_work, lease_or_job},
     time::Clock,
 };
 
@@ -27,7 +29,9 @@ pub(crate) async fn run(admin: &AnyAdmin, args: UnfinishedArgs, zone: &TimeZone)
     }
     let selector = narrow(admin, selector, &args.filter, zone).await?;
     let (mut report, summary) = list(admin, &selector, args.limit.get(), zone).await?;
-    if summary.total > 0 {
+    if summary.total == 0 {
+        known_work(admin, &selector, &args.filter).await?;
+    } else {
         let more = if report.json["more"] == true { " Use --all to list the rest." } else { "" };
         report
             .lines
@@ -72,7 +76,7 @@ pub(crate) async fn list(
     };
     let mut lines = vec!["No work is unfinished.".to_owned()];
     if *total == 0 {
-        // A mistyped key or time must not read as an all-clear.
+        // The wrong month must not read as an all-clear.
         let all = UnfinishedQuery::from(selector.clone().any_work()).limit(1);
         if let others @ 1.. = call!(admin, unfinished(&all))?.total {
             let others = format!("Unfinished with another key or time: {}.", units(others));
@@ -86,13 +90,17 @@ pub(crate) async fn list(
         lines.extend(has_more.then(|| "…".to_owned()));
         lines.extend([String::new(), format!("{} unfinished:", units(*total))]);
         lines.extend(groups(&summary));
-        let obstacles = obstacles.iter();
-        lines.extend(obstacles.map(|(it, count)| format!("{} {}.", units(*count), it.advice())));
+        lines.extend(advice(obstacles));
     }
     let json = json!({
         "total": total, "work": work, "more": has_more, "errors": errors, "obstacles": obstacles,
     });
     Ok((Report::new(lines, json), summary))
+}
+
+/// A line for each reason why no scheduler would run a retry.
+pub(crate) fn advice(obstacles: &BTreeMap<Obstacle, u64>) -> impl Iterator<Item = String> {
+    obstacles.iter().map(|(it, count)| format!("{} {}.", units(*count), it.advice()))
 }
 
 fn groups(UnfinishedSummary { total, errors, .. }: &UnfinishedSummary) -> Vec<String> {

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::{
     Page, Refresh, View,
     format::{count, moment, name},
-    widgets::{health_badge, health_style},
+    widgets::health_style,
 };
 use crate::{
     admin::{Health, JobSummary, JobsPage},
@@ -50,8 +50,17 @@ pub(super) fn table(view: View<'_>, page: &JobsPage) -> Markup {
 pub(super) fn badge(job: &JobSummary) -> Markup {
     match job.is_retired() && job.health == Health::Ok {
         true => html! { span.badge.plain { "Retired" } },
-        false => health_badge(job.health),
+        false => {
+            let (tone, text) = style(job, job.health);
+            html! { span.badge.(tone) { (text) } }
+        }
     }
+}
+
+/// Missed work has the health "given up" too, although nothing has tried it.
+fn style(job: &JobSummary, health: Health) -> (&'static str, &'static str) {
+    let (tone, text) = health_style(health);
+    (tone, if health == Health::GivenUp && job.unfinished > 0 { "Unfinished" } else { text })
 }
 
 pub(super) fn next_run(page: &JobsPage, job: &JobSummary) -> Markup {
@@ -63,7 +72,7 @@ pub(super) fn next_run(page: &JobsPage, job: &JobSummary) -> Markup {
 
 fn row(view: View<'_>, page: &JobsPage, job: &JobSummary) -> Markup {
     let link = job.job.as_deref().map_or_else(|| Link::leases(None), Link::job);
-    let parts = Health::ALL.iter().map(|it| (health_style(*it), job.count(*it)));
+    let parts = Health::ALL.iter().map(|it| (style(job, *it), job.count(*it)));
     let parts = Vec::from_iter(parts.filter(|it| it.1 > 0));
     let text = parts.iter().map(|((_, text), n)| format!("{} {}", count(*n), text.to_lowercase()));
     // A single lease among thousands must still be visible.

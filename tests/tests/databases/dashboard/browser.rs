@@ -153,7 +153,7 @@ async fn an_outage_is_seen_and_repaired_in_three_clicks() {
         )
     };
     browser.client.goto(&url).await.unwrap();
-    browser.shows("2 given up").await;
+    browser.shows("2 unfinished").await;
     browser.click("a.name", "503 for tenant").await;
     browser.until(&bars("2 unfinished, 1 done|2 unfinished, 1 done|3 done")).await;
     browser.until("document.querySelectorAll('.errors li').length === 1").await;

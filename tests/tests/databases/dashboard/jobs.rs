@@ -22,7 +22,7 @@ async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown<D: TestDb>(db: D)
         add_unfinished(&db, lease, 1, "failed: postgres://u:secret@db/x is down").await;
     }
     let jobs = get(&app, "/").await;
-    jobs.shows(200, &["(1) Jobs", "bill", "2 given up", "Without a schedule", "1 ok"]);
+    jobs.shows(200, &["(1) Jobs", "bill", "2 unfinished", "Without a schedule", "1 ok"]);
     assert_eq!(get(&app, "/?search=BIL").await.links("class=\"name\""), ["/?job=bill"]);
     let job = get(&app, &jobs.links("bill")[0]).await;
     job.shows(200, &["Unfinished: ", "<b>2</b>", "postgres://u:***@db/x"]).lacks("secret");
