@@ -15,6 +15,8 @@ pub(crate) mod context;
 mod decisions;
 mod intent;
 #[cfg(feature = "steps")]
+mod lossy_json;
+#[cfg(feature = "steps")]
 mod records;
 #[cfg(feature = "steps")]
 mod steps;

@@ -40,7 +40,8 @@ async fn a_step_that_cannot_be_recorded_writes_nothing<D: TestDb>(db: D) {
             for name in ["", " a", "a\n", &"a".repeat(191)] {
                 assert_rejected(returning::<D, _>(ctx, name, 1).await, "step name");
             }
-            assert_rejected(returning::<D, _>(ctx, "a", f64::NAN).await, "cannot be read back");
+            assert_rejected(returning::<D, _>(ctx, "a", f64::NAN).await, "NaN or an infinity");
+            assert_rejected(returning::<D, _>(ctx, "a", Some(None::<i64>)).await, "`Some(None)`");
             assert_rejected(
                 returning::<D, _>(ctx, "a", HashMap::from([((1, 2), 3)])).await,
                 "cannot be stored",
