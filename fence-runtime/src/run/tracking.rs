@@ -145,6 +145,8 @@ pub(super) fn log_changes(
         changes.work.iter().filter(|it| matches!(it.0, Transition::Add | Transition::PassOver));
     let listed =
         Vec::from_iter(written.map(|it| &it.1).filter(|it| it.state == WorkState::Unfinished));
+    let missed = listed.iter().filter(|row| row.attempts == 0).map(|row| row.units.unsigned_abs());
+    reporting.count(|counts| counts.missed += missed.sum::<u64>());
     if let Some(first) = listed.first() {
         let (first, count) = (&first.work_key, listed.iter().map(|row| row.units).sum::<i64>());
         warn!(

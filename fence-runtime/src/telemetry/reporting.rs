@@ -22,6 +22,9 @@ pub struct DueRuns {
     pub interrupted: u64,
     /// Units of work that were given up: after one of these runs, or after an earlier crash.
     pub given_up: u64,
+    /// Required occurrences that were skipped without an attempt, as after downtime, and are now
+    /// listed as unfinished.
+    pub missed: u64,
     /// Jobs that were left to another run, which holds their lease.
     pub contended: u64,
     /// Jobs that are invalid or could not start. The log has the errors.

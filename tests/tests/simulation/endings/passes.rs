@@ -39,15 +39,16 @@ async fn it_catches_up_and_carries_out_requests<D: Settable>(db: D) {
         service.wait(time).await;
         service.restart().await;
         let jobs = service.fence.scheduler().job(|| service.job(LEASE, billing().catch_up(2)));
-        within("it ends", jobs.run_due()).await.unwrap().succeeded
+        let counts = within("it ends", jobs.run_due()).await.unwrap();
+        (counts.succeeded, counts.missed)
     };
-    assert_eq!(invoke(&mut service, SECOND).await, 0);
-    assert_eq!(invoke(&mut service, DAY * 5).await, 3);
+    assert_eq!(invoke(&mut service, SECOND).await, (0, 0));
+    assert_eq!(invoke(&mut service, DAY * 5).await, (3, 2));
     assert_eq!(service.billed()[2], "03-23 02:00..03-24 02:00");
     service.admin.rerun(&lease(), None, "2027-03-24", "why").await.unwrap();
     service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap();
-    assert_eq!(invoke(&mut service, SECOND).await, 3);
-    assert_eq!(invoke(&mut service, SECOND).await, 0);
+    assert_eq!(invoke(&mut service, SECOND).await, (3, 0));
+    assert_eq!(invoke(&mut service, SECOND).await, (0, 0));
     assert_eq!(service.status(LEASE).await.0, Health::Ok);
 }
 
