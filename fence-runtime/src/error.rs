@@ -1,5 +1,4 @@
-//! One error type with a kind: it says what happened and what to do, and names the lease and its
-//! fencing token.
+//! The error type. A message states the cause and the fix, and names the lease and its token.
 
 use std::{error::Error as StdError, fmt};
 
@@ -52,6 +51,12 @@ pub enum ErrorKind {
     Postponed,
     /// An operator has [cancelled](crate::Admin::cancel) the work, so the job was not started.
     Cancelled,
+    /// The transaction of `ctx.guarded` was committed, but its closure failed, usually because the
+    /// response to COMMIT was lost. Do not repeat the transaction.
+    Committed,
+    /// The closure of `ctx.guarded` returned `Ok`, but no transaction that ran its guard was
+    /// committed. Any write that the closure has committed was not fenced.
+    Unguarded,
 }
 
 /// An error from fence, with its [kind](ErrorKind), its cause, and the lease and fencing token if
@@ -195,7 +200,7 @@ impl From<sqlx::Error> for Error {
             sqlx::Error::Io(io) if io.get_ref().is_some_and(|inner| inner.is::<Error>()) => {
                 match io.into_inner().map(|inner| inner.downcast::<Error>()) {
                     Some(Ok(own)) => *own,
-                    // Unreachable after the guard above; a plain answer is better than a panic.
+                    // The match arm has checked the type, but an error is safer than a panic.
                     _ => Self::new(ErrorKind::Database, "the cause of an error was lost"),
                 }
             }

@@ -66,7 +66,7 @@
 //!
 //! | task | see |
 //! |---|---|
-//! | learn the terms, and how to run a job | [`manual::concepts`] |
+//! | start with the tutorial | [`manual::first_job`] |
 //! | define a job | [`fenced_job`](macro@fenced_job), [`FencedJob`] |
 //! | give a lease a type | [`Lease`](macro@Lease) |
 //! | set up a fence | [`FenceBuilder`], [`migrate`] |
@@ -80,6 +80,7 @@
 //! | read and write in a job | [`FenceCtx`], [`FencedTx`], [`ReadTx`] |
 //! | make a terminal write | [`terminal_write`](macro@terminal_write), [`FencedTx::terminal`], [`Written`] |
 //! | use SeaORM in a job | [`manual::transactions`] |
+//! | use Diesel, tokio-postgres or sqlx 0.8 in a job | [`manual::other_drivers`] |
 //! | resolve unknown commits | [`FenceBuilder::receipts`] |
 //! | inspect, pause or stop jobs | [`Fence::leases`], [`Fence::pause`], [`Fence::revoke`] |
 //! | check health, read the history, rerun a job | [`Admin`], [`manual::history`] |
@@ -157,8 +158,12 @@ pub use scheduler::Scheduler;
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub use scheduler::Stepped;
+/// The version of sqlx that fence uses, for a service that has another one or none.
+pub use sqlx;
 pub use telemetry::{given_up::GivenUp, reporting::DueRuns};
 pub use tx::fenced::{FencedTx, TxOptions};
+#[cfg(feature = "postgres")]
+pub use tx::guard::Guard;
 #[cfg(feature = "sea-orm")]
 pub use tx::orm::{OrmBackend, OrmConnection, OrmTransaction, OrmWrite};
 pub use tx::read::ReadTx;

@@ -131,7 +131,14 @@ fn unit_of_work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
             quote!(#rt::Work::cron(#(#values),*))
         }
         Work::Every { period, offset } => {
-            let (period, offset) = (millis(*period, rt), millis(*offset, rt));
+            let [period, offset] = [period, offset].map(|it| match it {
+                Delay::Literal(duration) => millis(*duration, rt),
+                Delay::Expression(value) => {
+                    let (bindings, replaced) = with_arguments(job, value);
+                    let span = value.span().resolved_at(Span::mixed_site());
+                    quote_spanned!(span=> { #bindings #rt::Interval::duration(&(#replaced)) })
+                }
+            });
             quote!(#rt::Work::every(#period, #offset))
         }
     })

@@ -79,7 +79,9 @@ fn invalid_and_ambiguous_input_is_explained() {
 fn an_offset_can_be_a_time_of_day() {
     for (text, expected) in [("03:00", 3 * HOUR), ("0:30", 30 * MINUTE), ("23:59:59", DAY - 1000)] {
         let work = options(&format!("every = \"1 day\", offset = {text:?}")).unwrap().work;
-        let Some(Work::Every { offset, .. }) = work else { panic!("{text}") };
+        let Some(Work::Every { offset: super::Delay::Literal(offset), .. }) = work else {
+            panic!("{text}")
+        };
         assert_eq!(offset, Duration::from_millis(expected));
     }
     assert!(error(r#"every = "1h", offset = "00:30""#).contains("ambiguous"));
@@ -89,7 +91,7 @@ fn an_offset_can_be_a_time_of_day() {
 #[test]
 fn hints_for_unquoted_values_keep_the_meaning() {
     for value in ["300", "1M", "Duration::from_secs(5)", "TTL", "P1D", "2 * 60"] {
-        assert_eq!(hints(&error(&format!("every = {value}"))), [0; 0], "{value}");
+        assert_eq!(hints(&error(&format!("wait = {value}"))), [0; 0], "{value}");
     }
     for value in ["90m", "1h30min", "1.5h"] {
         assert_eq!(hints(&error(&format!("every = {value}"))), [90 * MINUTE], "{value}");

@@ -1,5 +1,5 @@
 //! The options of each attribute, and the rules between options, such as `renew` and `ttl`. Parsing
-//! goes on after a mistake, to report all of them.
+//! continues after a mistake, to report all of them.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::{
         duration::{DisplayDuration, ShortClock, UNITS},
         key_value::{Entries, Entry, runtime},
         lease::{Lease, Name, string},
-        schedule::Policy,
+        schedule::{Delay, Policy},
     },
 };
 
@@ -23,6 +23,7 @@ mod cron_syntax;
 pub(crate) mod duration;
 #[cfg(test)]
 mod duration_tests;
+mod every;
 pub(crate) mod expression;
 pub(crate) mod key_value;
 pub(crate) mod lease;
@@ -78,12 +79,12 @@ pub(crate) struct JobOptions {
     pub(crate) krate: Path,
 }
 
-/// Which pieces of work are done once.
+/// The option that names a job's units of work.
 pub(crate) enum Work {
     /// `once = "{month}"`
     Once(Name),
     /// `every = "1d"`
-    Every { period: Duration, offset: Duration },
+    Every { period: Delay, offset: Delay },
     /// The values of `cron` and `tz`.
     Cron(Box<[Expr; 2]>),
 }
@@ -101,13 +102,16 @@ pub(crate) struct TerminalOptions {
 }
 
 impl JobOptions {
-    /// Whether an option speaks of the parameter.
+    /// Whether an option uses the parameter.
     pub(crate) fn uses(&self, param: &Param) -> bool {
         self.lease.as_ref().is_some_and(|lease| lease.uses(param))
             || self.generation.as_ref().is_some_and(|value| expression::uses(value, param))
             || self.policy.expressions().any(|value| expression::uses(value, param))
             || matches!(&self.work, Some(Work::Cron(values))
                 if values.iter().any(|value| expression::uses(value, param)))
+            || matches!(&self.work, Some(Work::Every { period, offset })
+                if [period, offset].into_iter().filter_map(Delay::expression)
+                    .any(|value| expression::uses(value, param)))
             || matches!((&self.work, &param.ident), (Some(Work::Once(key)), Some(ident))
                 if key.uses(&names::plain(ident)))
     }
@@ -263,26 +267,11 @@ fn check_renew(
     }
 }
 
-/// ```text
-/// every = "1d", offset = "25h"
-///                        ^^^^^ `offset` (25h) must be shorter than `every` (24h)
-/// ```
+/// Parses `once`, `every` and `offset`.
 fn work(options: &mut Entries, is_method: bool, errors: &mut Errors) -> Option<Work> {
     let once = options.take("once");
     let every_is_missing = !options.has("every");
-    let every = options.take("every").and_then(|entry| SpannedDuration::parse(entry, errors));
-    // Within a period of an hour or less, `00:30` could be minutes and seconds.
-    let clock = match &every {
-        Some(every) if every.duration <= Duration::from_hours(1) => ShortClock::Ambiguous,
-        _ => ShortClock::HoursAndMinutes,
-    };
-    let offset =
-        options.take("offset").and_then(|entry| SpannedDuration::parse_with(entry, clock, errors));
-    if let Some(offset) = &offset
-        && every_is_missing
-    {
-        errors.push(&offset.value, "`offset` requires `every`: add it, or remove `offset`");
-    }
+    let every = every::parse(options, is_method, errors);
     if let Some(Entry { value, .. }) = once {
         if !every_is_missing {
             errors.push(&value, "`once` and `every` cannot be combined: remove one");
@@ -298,26 +287,7 @@ fn work(options: &mut Entries, is_method: bool, errors: &mut Errors) -> Option<W
         return Name::parse("work key", &literal, PlaceholderKind::of_job(is_method), errors)
             .map(Work::Once);
     }
-    let every = every?;
-    for (name, option) in [("every", Some(&every)), ("offset", offset.as_ref())] {
-        if let Some(SpannedDuration { duration, value }) = option
-            && duration.subsec_nanos() != 0
-        {
-            let found = DisplayDuration(*duration);
-            errors.push(value, format!("`{name}` ({found}) must be whole seconds"));
-        }
-    }
-    if every.duration.is_zero() {
-        errors.push(&every.value, "`every` must be at least a second");
-    } else if let Some(offset) = &offset
-        && offset.duration >= every.duration
-    {
-        let (found, every) = (DisplayDuration(offset.duration), DisplayDuration(every.duration));
-        let message = format!("`offset` ({found}) must be shorter than `every` ({every})");
-        errors.push(&offset.value, message);
-    }
-    let offset = offset.map(|offset| offset.duration).unwrap_or_default();
-    Some(Work::Every { period: every.duration, offset })
+    every
 }
 
 fn generation(Entry { value, .. }: Entry, is_method: bool, errors: &mut Errors) -> Option<Expr> {

@@ -37,10 +37,16 @@ pub(crate) struct Policy {
     pub(crate) start_within: Option<Delay>,
 }
 
-/// The value of `start_within`.
+/// The value of `start_within`, `every` or `offset`.
 pub(crate) enum Delay {
     Literal(Duration),
     Expression(Box<Expr>),
+}
+
+impl Delay {
+    pub(super) fn expression(&self) -> Option<&Expr> {
+        if let Self::Expression(value) = self { Some(value) } else { None }
+    }
 }
 
 impl Policy {
@@ -96,10 +102,7 @@ impl Policy {
 
     /// The values that may use the job's parameters.
     pub(super) fn expressions(&self) -> impl Iterator<Item = &Expr> {
-        let delay = match &self.start_within {
-            Some(Delay::Expression(value)) => Some(&**value),
-            _ => None,
-        };
+        let delay = self.start_within.as_ref().and_then(Delay::expression);
         self.starts.iter().chain(delay).filter(|value| string(value).is_none())
     }
 }

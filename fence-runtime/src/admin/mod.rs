@@ -1,5 +1,5 @@
 //! Status, history and operator actions. The `fence` command and the dashboard are built on
-//! [`Admin`]. See [Status and history](crate::manual::history).
+//! [`Admin`]. See [Health and history](crate::manual::history).
 
 use std::{fmt, sync::Arc, time::Duration};
 

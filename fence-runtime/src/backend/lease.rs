@@ -20,13 +20,13 @@ use crate::{
     plan::attempt::Attempt,
 };
 
-/// One term of a lease, from its acquisition to its release or loss, as the database knows it.
+/// One acquisition of a lease, until its release or loss.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub(crate) name: LeaseName,
     pub(crate) owner: OwnerToken,
     pub(crate) token: FenceToken,
-    /// What its run does, if that is to be done once.
+    /// The run's unit of work, if it has one.
     pub(crate) work: Option<PieceOfWork>,
     pub(crate) attempt: Option<Arc<Attempt>>,
     pub(crate) late: Arc<Late>,
@@ -40,6 +40,10 @@ pub(crate) struct Late {
     pub(crate) attempt: OnceLock<Arc<Attempt>>,
     /// The run has read its steps.
     pub(crate) has_steps: AtomicBool,
+    /// The run has lent a guard, so it may have receipts.
+    pub(crate) has_guards: AtomicBool,
+    /// The guards that have committed, and whose receipts are not deleted yet.
+    pub(crate) committed_guards: std::sync::Mutex<Vec<String>>,
 }
 
 impl Identity {
@@ -96,11 +100,11 @@ pub(crate) struct LeaseRow {
     pub(crate) acquired_at_us: i64,
     pub(crate) renewed_at_us: i64,
     pub(crate) progress: Option<String>,
-    /// How the last run ended that has ended, and when.
+    /// The outcome and the end of the latest finished run.
     pub(crate) outcome: Option<String>,
     pub(crate) ended_at_us: Option<i64>,
     pub(crate) succeeded_at_us: Option<i64>,
-    /// Why nobody may acquire the lease.
+    /// The reason for the lease's pause, if it is paused.
     pub(crate) paused: Option<String>,
 }
 
@@ -133,14 +137,14 @@ impl LeaseRow {
     }
 }
 
-/// The answer to an acquire.
+/// The response to an acquire.
 #[derive(Debug)]
 pub(crate) struct Asked {
-    /// As it is afterwards: its owner token tells whether the lease was acquired.
+    /// The row after the acquire. Its owner token shows whether the acquire succeeded.
     pub(crate) row: LeaseRow,
-    /// The key of the work that was asked for, if that is to be done once.
+    /// The work key that the acquire checked, if the job has one.
     pub(crate) work: Option<String>,
-    /// By which run and when it was done.
+    /// The token and the time of the work's completion record, if it has one.
     pub(crate) done_token: Option<i64>,
     pub(crate) done_at_us: Option<i64>,
     /// The number of the claim's attempt, if it was stored.
@@ -149,13 +153,13 @@ pub(crate) struct Asked {
     pub(crate) is_held_back: bool,
 }
 
-/// How the renewal of one lease was answered.
+/// The result of renewing one lease.
 #[derive(Debug)]
 pub(crate) enum Renewal {
-    /// The lease lives this long from the moment of the answer. With the reason if it is paused.
+    /// The time until the lease expires, and the reason for its pause if it is paused.
     Renewed(Duration, Option<String>),
-    /// The row as it is now: of another term, expired or (`None`) deleted; or still that of the
-    /// live lease, and then it was only locked.
+    /// The current row: it has another owner, has expired, or was deleted (`None`). If it is still
+    /// this run's and live, it was only locked.
     Unchanged(Option<LeaseRow>),
     /// Another transaction has the file locked, so the expiry that can be read may be outdated.
     Blocked,

@@ -51,6 +51,8 @@ pub(crate) use leases::Leases;
 pub(crate) use migrations::{Migrations, UnusableRoutine};
 use named::statements;
 pub(crate) use named::{List, Statement};
+#[cfg(feature = "postgres")]
+pub(crate) use postgres::guard;
 pub(crate) use probe::Probe;
 pub(crate) use receipts::{FORGET_AT_ONCE, Receipts};
 pub(crate) use response::{Response, Row};
@@ -72,15 +74,17 @@ pub use transaction::{Isolation, Outcome};
 pub(crate) use values::Values;
 use values::{Note, values};
 
-/// A database that `fence` knows: `sqlx::Postgres`, `sqlx::MySql` (which is MariaDB too) and
-/// `sqlx::Sqlite`, each behind the feature of its name.
+/// A supported database: `Postgres`, `MySql` (also for MariaDB) or `Sqlite` of sqlx 0.9. Each needs
+/// the feature of its name.
 ///
-/// The trait is sealed: the guarantee rests on the measured behaviour of each server, so a database
-/// is added here, with the conformance suite, or not at all.
+/// The trait is sealed, because the guarantee depends on the tested locking behavior of each
+/// server.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a database that `fence` knows",
-    note = "`sqlx::Postgres`, `sqlx::MySql` and `sqlx::Sqlite` are, each with the feature of its \
-            name: `postgres`, `mysql` or `sqlite` of `fence-runtime`"
+    note = "fence needs `Postgres`, `MySql` or `Sqlite` of sqlx 0.9, and the feature `postgres`, \
+            `mysql` or `sqlite` of `fence-runtime`",
+    note = "if your service uses another version of sqlx, take the type from \
+            `fence_runtime::sqlx`, and see `fence_runtime::manual::other_drivers`"
 )]
 pub trait Backend: Database<Arguments: IntoArguments<Self>> {
     /// The protocol on this database. An associated type, so that none of its functions gets in the
@@ -89,10 +93,10 @@ pub trait Backend: Database<Arguments: IntoArguments<Self>> {
     type Protocol: Protocol<Db = Self>;
 }
 
-/// Everything that `fence` asks of a database.
+/// Everything that fence needs from a database.
 ///
-/// None of the futures may be dropped half-way on a connection that is used again: callers let them
-/// go on in the background (see `connection/timeout.rs`).
+/// Callers must not drop these futures half-way on a connection that is reused. They let them
+/// finish in the background: see `connection/timeout.rs`.
 pub trait Protocol: Leases + Transactions + Receipts + Setup + Sessions + Probe {}
 
 impl<P: Leases + Transactions + Receipts + Setup + Sessions + Probe> Protocol for P {}

@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use super::{Sql, Tables, Values, store};
+use super::{Sql, Tables, Values, store, values::Value};
 use crate::model::pauses::RULE;
 
 /// SQL for one lease. Only on MySQL can it consist of several statements.
@@ -147,6 +147,18 @@ impl List {
 
     pub(super) fn has(&self, any_of: &[Statement]) -> bool {
         self.items.iter().any(|item| matches!(item, Item::Named(it, _) if any_of.contains(it)))
+    }
+
+    /// The value that must be bound before the list is sent as text.
+    pub(super) fn secret(&self) -> Option<&str> {
+        let values = self.items.iter().flat_map(|item| match item {
+            Item::Named(_, values) => &*values.0,
+            Item::Text(_) => &[],
+        });
+        values.into_iter().find_map(|(_, value)| match value {
+            Value::Secret(text) => Some(&**text),
+            _ => None,
+        })
     }
 
     pub(super) fn durable(self, is_durable: bool) -> Self {

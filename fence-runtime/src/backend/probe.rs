@@ -1,10 +1,10 @@
 //! Queries by which `build` finds out where a connection leads.
 
-use std::future::Future;
+use std::{future::Future, time::Duration};
 
 use sqlx::{AssertSqlSafe, Executor};
 
-use super::{Conn, Driver, SessionSettings, Tables};
+use super::{Conn, Driver, Options, SessionSettings, Tables};
 use crate::error::Error;
 
 /// An empty table that is created before a new lease table. It tells that table from those of
@@ -18,6 +18,17 @@ pub struct Place {
     pub(crate) has_leases: bool,
     /// It has the table [`HOME`].
     pub(crate) is_marked: bool,
+}
+
+/// The name under which the server knows a prepared statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StatementName {
+    /// sqlx's own. Every sqlx client uses the same names, so they collide in a shared session.
+    OfSqlx,
+    /// PgBouncer renames statements in transaction mode, and never in session mode.
+    OfPgBouncer,
+    /// Without a statement cache, sqlx names no statement.
+    Other,
 }
 
 /// Inspects connections.
@@ -73,12 +84,21 @@ pub trait Probe: Driver {
         async { Ok(false) }
     }
 
-    /// Does the server see prepared statements under sqlx's names, which all clients use? Runs in a
-    /// transaction.
-    fn sees_statement_names(
-        _conn: &mut Conn<Self>,
+    /// Does a connection with these options prove, within `limit`, that it keeps its server session
+    /// between transactions?
+    fn keeps_session(
+        _options: Options<Self::Db>,
+        _other: &mut Conn<Self>,
+        _limit: Duration,
     ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
-        async { Ok(false) }
+        async { Ok(true) }
+    }
+
+    /// How the server names a statement that sqlx prepares. Runs in a transaction.
+    fn statement_name(
+        _conn: &mut Conn<Self>,
+    ) -> impl Future<Output = Result<StatementName, sqlx::Error>> + Send {
+        async { Ok(StatementName::Other) }
     }
 
     /// The command with which the last statement of [`Purpose::Hooks`](super::Purpose::Hooks) has

@@ -26,6 +26,9 @@ pub trait Sql: Driver {
     /// The lease table's key in byte order, in a form that can use its index.
     const LEASE_KEY: &'static str = "l.lease_name";
 
+    /// Reads the [`Value::Secret`] that was bound before the message. SQLite binds every value.
+    const SECRET: &'static str = "";
+
     /// The literal for a [`Value::Key`].
     fn key(value: &str) -> String;
     /// The literal for a [`Value::Note`].
@@ -42,6 +45,7 @@ pub trait Sql: Driver {
             Value::Int(Some(number)) => number.to_string(),
             Value::Key(Some(key)) => Self::key(key),
             Value::Note(Some(note)) => Self::note(note),
+            Value::Secret(_) => Self::SECRET.to_owned(),
             null => Self::null(null).to_owned(),
         }
     }

@@ -18,6 +18,9 @@ pub enum Value {
     Key(Option<Arc<str>>),
     /// Free text, which may lose characters that the database cannot store.
     Note(Option<Arc<str>>),
+    /// Text that must not appear in the text of a statement, which sqlx and the server may log. It
+    /// is bound as a parameter, which costs a server one more round trip. A list has at most one.
+    Secret(Arc<str>),
 }
 
 /// Values by name. A statement takes those that it needs.
@@ -57,6 +60,19 @@ impl Index<&str> for Values {
 
 /// Marks text as a [`Value::Note`].
 pub(super) struct Note<'t>(pub(super) &'t str);
+
+/// Marks a step's result or cursor as a [`Value::Secret`].
+pub(super) struct SecretJson<'t>(pub(super) &'t Arc<str>);
+
+impl Parameter for SecretJson<'_> {
+    fn value(this: Option<&Self>) -> Value {
+        match this.map(|json| json.0.clone()) {
+            // Most steps return `()`, which is not worth a round trip.
+            Some(json) if &*json != "null" => Value::Secret(json),
+            null => Value::Key(null),
+        }
+    }
+}
 
 /// The type decides the kind of value, so that a NULL has one too.
 pub(super) trait Parameter {

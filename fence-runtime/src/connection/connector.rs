@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures_util::future::{Either, select};
-use sqlx::{ConnectOptions, Connection, Pool};
+use sqlx::{ConnectOptions, Connection, Executor, Pool};
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep, timeout, timeout_at},
@@ -23,7 +23,7 @@ use super::{
     timeout::{answered, no_answer, unpanicked},
 };
 use crate::{
-    backend::{Backend, Options, Pooler, Purpose, SessionOf, Sessions, options_of},
+    backend::{Backend, Driver, Options, Pooler, Purpose, SessionOf, Sessions, options_of},
     limits::{CONNECT_RETRY_DELAY, DISCONNECT_LIMIT, LONGEST_GRACE, jittered},
 };
 
@@ -118,8 +118,22 @@ impl<DB: Backend> Connector<DB> {
             Err(_) if is_reachable.load(Relaxed) => return Err(ConnectError::Hook),
             Err(_) => return Err(no_answer(limit).into()),
         };
-        answered(self.response_timeout, DB::Protocol::prepare(&mut conn, purpose)).await??;
+        answered(self.response_timeout, self.prepare(&mut conn, purpose)).await??;
         Ok(conn)
+    }
+
+    /// Behind a pooler in session mode, a new connection can wait in the pooler's queue.
+    pub(super) fn may_queue(&self) -> bool {
+        self.pooler == Some(Pooler::Session)
+    }
+
+    async fn prepare(&self, conn: &mut DB::Connection, purpose: Purpose) -> sqlx::Result<()> {
+        // The pooler assigns a server connection at the first query. Without this one, the first
+        // renewal would find that the jobs have taken them all.
+        if self.may_queue() {
+            DB::Protocol::executor(conn).execute("SELECT 1").await?;
+        }
+        DB::Protocol::prepare(conn, purpose).await
     }
 
     /// Resolves when a plain connection meets an error that a pool would retry silently. It keeps
@@ -155,7 +169,7 @@ impl<DB: Backend> Connector<DB> {
     ) -> Result<DB::Connection, ConnectError> {
         let connected = answered(limit, async {
             let mut conn = self.options(purpose).connect().await?;
-            DB::Protocol::prepare(&mut conn, purpose).await.map(|()| conn)
+            self.prepare(&mut conn, purpose).await.map(|()| conn)
         });
         Ok(connected.await??)
     }

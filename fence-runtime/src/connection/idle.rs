@@ -94,6 +94,12 @@ impl<DB: Backend> IdleList<DB> {
         }
     }
 
+    /// Whether [`pop`](Self::pop) would return a connection.
+    pub(super) fn has_usable(&self) -> bool {
+        let here = Handle::current().id();
+        self.state().idle.iter().any(|idle| idle.runtime == here)
+    }
+
     /// Starts `after_release` on the connections of a run that has ended.
     pub(super) fn release(&self, run: OwnerToken, limit: Duration) {
         let here = Handle::current().id();

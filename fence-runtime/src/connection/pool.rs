@@ -3,7 +3,7 @@
 //! When the server is out of connections, renewal comes first, then lease queries, then jobs.
 
 use std::{
-    future::Future,
+    future::{Future, pending},
     io,
     ops::{Deref, DerefMut},
     sync::Arc,
@@ -29,12 +29,14 @@ use crate::{
     model::lease::OwnerToken,
 };
 
-/// A connection for questions about leases that was idle for longer is pinged before it is used.
+/// A connection for lease queries is pinged before use if it was idle for longer than this.
 const PING_AFTER: Duration = Duration::from_secs(1);
 /// When a connection that was idle and does not respond is replaced.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before connecting to a full server again, unless a connection is returned sooner.
 const FULL_SERVER_DELAY: Duration = Duration::from_secs(1);
+/// How long a new connection may take before it counts as waiting in a pooler's queue.
+const QUEUED_AFTER: Duration = Duration::from_millis(500);
 
 /// How many lease queries run at once. Each is short.
 pub(crate) const LEASE_CONNECTIONS: usize = 4;
@@ -106,6 +108,13 @@ impl<DB: Backend> Connections<DB> {
         })
     }
 
+    /// The settings of job connections.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn job_settings(&self) -> SessionSettings {
+        let Purpose::Jobs(settings) = self.jobs.purpose else { return SessionSettings::default() };
+        settings
+    }
+
     fn kind(&self, user: User) -> &Kind<DB> {
         match user {
             User::Run(_) => &self.jobs,
@@ -136,7 +145,11 @@ impl<DB: Backend> Connections<DB> {
                 break reused;
             }
             // Boxed, because connecting is rare and its future is large.
-            let error = match Box::pin(self.connect(user, limit)).await {
+            let connected = tokio::select! {
+                connected = Box::pin(self.connect(user, limit)) => connected,
+                () = Box::pin(self.make_room_in_pooler(user)) => continue,
+            };
+            let error = match connected {
                 Ok(live) => break (live, false),
                 Err(ConnectError::Server(error)) => error,
                 Err(hook) => return Err(hook.into()),
@@ -185,6 +198,21 @@ impl<DB: Backend> Connections<DB> {
         let has_room = !spare.is_empty();
         close_all(spare).await;
         has_room
+    }
+
+    /// A full pooler queues a new connection where a full server would reject it. This makes room
+    /// meanwhile, and resolves when an idle connection can serve instead.
+    async fn make_room_in_pooler(&self, user: User) {
+        if !self.connector.may_queue() {
+            return pending().await;
+        }
+        loop {
+            sleep(QUEUED_AFTER).await;
+            if self.kind(user).idle.has_usable() {
+                return;
+            }
+            self.make_room(user).await;
+        }
     }
 
     /// An idle connection, and whether it may have died unnoticed.
@@ -241,7 +269,15 @@ impl<DB: Backend> Connections<DB> {
 
     /// A connection for the renewal thread. If the server is full, the others make room.
     pub(crate) async fn for_renewal(&self) -> Result<DB::Connection, sqlx::Error> {
-        match self.connector.connect_for_renewal(RENEWAL_LIMIT).await {
+        let mut connecting = Box::pin(self.connector.connect_for_renewal(RENEWAL_LIMIT));
+        let connected = loop {
+            match timeout(QUEUED_AFTER, &mut connecting).await {
+                Ok(connected) => break connected,
+                Err(_) if self.connector.may_queue() => self.discard_idle(),
+                Err(_) => {}
+            }
+        };
+        match connected {
             Err(ConnectError::Server(error)) if DB::Protocol::is_full(&error) => {}
             connected => return Ok(connected?),
         }

@@ -14,11 +14,11 @@ use crate::{
     text::quoted,
 };
 
-/// What a service may say for how long the keys of its work are kept, if not for ever.
+/// The allowed range of a retention.
 const LEAST_KEPT: Duration = Duration::from_secs(60);
 const MOST_KEPT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// How many connections for jobs there are, unless the builder says otherwise.
+/// The default number of job connections.
 const JOB_CONNECTIONS: usize = 4;
 
 impl<DB: Backend> Fence<DB> {
@@ -180,7 +180,7 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// the lookup fails too. Default: off.
     ///
     /// Each fenced transaction writes a row to `fenced_job_receipts`, which is deleted when the run
-    /// ends. [Unknown commits](crate::manual::transactions#unknown-commits) shows a bounded retry
+    /// ends. [Unknown commits](crate::manual::side_effects#unknown-commits) shows a bounded retry
     /// loop.
     pub fn receipts(mut self) -> Self {
         self.receipts = true;
@@ -242,7 +242,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// Without the feature `migrate` its name is all that the compiler could complain about.
+    /// A stub, so that the compiler names the missing feature instead of a missing method.
     #[cfg(not(feature = "migrate"))]
     #[doc(hidden)]
     pub fn migrate(self) -> Self
@@ -277,7 +277,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         self.pooler() == Pooler::Transaction
     }
 
-    /// Refuses what needs no database to be wrong.
+    /// Rejects invalid options before connecting.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let wrong = |message: &str| Err(Error::new(ErrorKind::Config, message));
         check_ttl(self.default_ttl)?;

@@ -7,7 +7,7 @@ use tracing::warn;
 
 use super::startup::not_checked;
 use crate::{
-    backend::{Backend, Driver, Migrations, Probe, Purpose},
+    backend::{Backend, Driver, Migrations, Pooler, Probe, Purpose, probe::StatementName},
     connection::{
         connector::Connector,
         pool::{Connections, User},
@@ -17,21 +17,48 @@ use crate::{
     limits::POOLER_PROBE_LIMIT,
 };
 
-/// Uses no job connection, whose settings would reach the pooler's other clients.
+/// How long a pooler in session mode has to deliver a notification.
+const PROOF_LIMIT: Duration = Duration::from_secs(4);
+
+/// Rejects a pooler in transaction mode. Uses no job connection, whose settings would reach the
+/// pooler's other clients.
 pub(super) async fn reject<DB: Backend>(
     connections: &Arc<Connections<DB>>,
     conn: &mut DB::Connection,
     limit: Duration,
 ) -> Result<(), Error> {
+    let wrong = |cause: &str| {
+        let fix = "Give fence the server's address with `.direct(options)`, or add \
+                   `.transaction_pooler()` if only the pooler is reachable";
+        Err(Error::new(ErrorKind::Config, format!("{cause}. {fix}")))
+    };
+    let transaction_mode = "the connections go through a pooler in transaction mode";
+    let name = answered(limit, Box::pin(statement_name::<DB>(conn))).await;
+    if name.flatten().map_err(not_checked::<DB>)? == StatementName::OfPgBouncer {
+        return wrong(transaction_mode);
+    }
+    // With `.session_pooler()`, fence makes its sessions read-only, so it needs proof that no other
+    // client gets them. Otherwise it uses start-up options, which a pooler does not pass on.
+    if connections.connector.pooler == Some(Pooler::Session) {
+        let options = connections.connector.options(Purpose::Setup);
+        let proof = Box::pin(DB::Protocol::keeps_session(options, conn, PROOF_LIMIT));
+        if !answered(limit + PROOF_LIMIT, proof).await.flatten().map_err(not_checked::<DB>)? {
+            return wrong(
+                "the pooler did not deliver a notification to an idle connection, so it seems to \
+                 run in transaction mode",
+            );
+        }
+    }
     match shares_sessions(connections, conn, true, limit).await? {
-        true => Err(Error::new(
-            ErrorKind::Config,
-            "the connections go through a pooler in transaction mode. Give fence the server's \
-             address with `.direct(options)`, or add `.transaction_pooler()` if only the pooler \
-             is reachable",
-        )),
+        true => wrong(transaction_mode),
         false => Ok(()),
     }
+}
+
+async fn statement_name<DB: Backend>(conn: &mut DB::Connection) -> sqlx::Result<StatementName> {
+    DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_PINNED).await?;
+    let name = DB::Protocol::statement_name(conn).await?;
+    DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await.map(|_| name)
 }
 
 /// Checks the pooler and the pool's hooks. No check depends on a session, so they also pass without
@@ -75,7 +102,8 @@ pub(super) async fn check<DB: Backend>(
     if found.sees_names && shares_sessions(connections, conn, false, limit).await? {
         return wrong(
             "the pooler does not track prepared statements. Use PgBouncer 1.21 or later with \
-             `max_prepared_statements` above 0, or add `statement-cache-capacity=0` to the URL",
+             `max_prepared_statements` above 0. Otherwise add `statement-cache-capacity=0` to the \
+             URL, and run every query of the service that has parameters inside a transaction",
         );
     }
     Ok(())
@@ -96,7 +124,7 @@ async fn inspect<DB: Backend>(
     DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_PINNED).await?;
     let settings = DB::Protocol::changed_settings(conn).await?;
     let hook = Box::pin(session_hook(connector, conn)).await?;
-    let sees_names = DB::Protocol::sees_statement_names(conn).await?;
+    let sees_names = DB::Protocol::statement_name(conn).await? == StatementName::OfSqlx;
     DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await?;
     Ok(Findings { hook, settings, sees_names })
 }

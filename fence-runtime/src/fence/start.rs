@@ -30,7 +30,7 @@ impl<DB: Backend> Fence<DB> {
     ///
     /// The run continues when the handle is dropped, and obeys [`shutdown`](Self::shutdown). Its
     /// result is [logged](crate::manual::monitoring#logs). The job must own its arguments; see
-    /// [the manual](crate::manual::service) for an example.
+    /// [the manual](crate::manual::methods#start-a-job-from-a-request) for an example.
     ///
     /// # Errors
     /// Why the job did not start: it was [skipped](RunError::is_skipped), or [`RunError::Fence`].

@@ -37,8 +37,7 @@ use crate::{
     },
 };
 
-/// How long a question of the builder may take, even where the pool's limit for a connection is
-/// shorter.
+/// The minimum timeout of a start-up query, even if the pool's `acquire_timeout` is shorter.
 const LEAST_BUILD_LIMIT: Duration = Duration::from_secs(5);
 const BUILD_PAUSE: Duration = Duration::from_millis(50);
 
@@ -69,6 +68,8 @@ pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
         #[cfg(feature = "testing")]
         injectors: Default::default(),
         receipts: builder.receipts,
+        #[cfg(feature = "postgres")]
+        has_receipts: Default::default(),
         done_kept: builder.done_kept,
         history: builder.history,
         advised: Default::default(),

@@ -31,7 +31,7 @@ pub struct FenceCtx<DB: Backend, L = Untyped> {
     lease: L,
     #[cfg(feature = "steps")]
     pub(super) records: super::records::Records,
-    /// Leases of which one is a subtype of the other are different leases.
+    /// Invariant, so that a subtype of a lease type counts as another lease.
     invariant: PhantomData<fn(L) -> L>,
 }
 
@@ -168,7 +168,16 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         &self,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        self.committed(body, LeaseAfter::Held(self.term.settings.ttl, None))
+        self.transaction_with(TxOptions::new(), body)
+    }
+
+    /// Like [`transaction`](Self::transaction), with another isolation level or other timeouts.
+    pub fn transaction_with<T, E: From<Error>>(
+        &self,
+        options: TxOptions,
+        body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.committed(options, body, LeaseAfter::Held(self.term.settings.ttl, None))
     }
 
     /// Runs the job's last [`transaction`](Self::transaction). Its commit atomically releases the
@@ -177,9 +186,6 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ///
     /// Call it last. After the commit other runs can start, and [`lost`](Self::lost) does not
     /// report them. If the transaction rolls back, the job still holds the lease and can continue.
-    ///
-    /// On PostgreSQL the release needs the transaction's original role and `search_path`. If `body`
-    /// changes them (`SET LOCAL ROLE …`), it must reset them before it returns.
     ///
     /// ```no_run
     /// # use fence_runtime::{Error, FenceCtx};
@@ -202,17 +208,28 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         &self,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        self.committed(body, LeaseAfter::Released)
+        self.complete_with(TxOptions::new(), body)
+    }
+
+    /// Like [`complete`](Self::complete), with another isolation level or other timeouts. For
+    /// example, raise [`idle_limit`](TxOptions::idle_limit) if `body` waits for an HTTP call.
+    pub fn complete_with<T, E: From<Error>>(
+        &self,
+        options: TxOptions,
+        body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.committed(options, body, LeaseAfter::Released)
     }
 
     fn committed<T, E: From<Error>>(
         &self,
+        options: TxOptions,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
         lease: LeaseAfter,
     ) -> impl Future<Output = Result<T, E>> {
         let intent = self.intends_to_write();
         async move {
-            let mut open = self.open(intent).await?;
+            let mut open = self.open(intent, options).await?;
             let done = body(&mut open.tx).await;
             let (tx, value) = open.unless_failed(done).await?;
             tx.commit_and(lease).await?;
@@ -297,11 +314,10 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 (Some(_), _) if self.term.is_completing() => {
                     return Err(self.term.completed(ErrorKind::Unknown));
                 }
-                // A transaction is open whose guard has renewed the lease: others still see the row
-                // before that.
+                // On SQLite, an open transaction has renewed the lease, but other connections still
+                // see the old expiry.
                 (Some(Loss::Expired), None) => return Ok(self.remaining()),
-                // Such a transaction has ended meanwhile, or a renewal came: the answer may be
-                // older.
+                // The lease was renewed meanwhile, so the row that was read may be outdated.
                 (Some(Loss::Expired), after) if after != before => {}
                 (Some(loss), _) => return Err(self.lose(loss)),
             }
@@ -402,7 +418,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             .map_err(|error| id.named_in(error))?;
         match noted {
             true => Ok(()),
-            // The lease's row says why.
+            // `check` reads the lease's row, which shows the cause.
             false => match self.check().await {
                 Ok(_) => Err(self.lose(Loss::Expired)),
                 Err(error) => Err(error),

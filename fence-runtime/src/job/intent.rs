@@ -5,7 +5,7 @@ use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
     keeper::held_lease::{Ended, Term},
-    tx::fenced::FencedTx,
+    tx::fenced::{FencedTx, TxOptions},
 };
 
 /// A write that the job wants to make. Unless it is settled, dropping it counts as an
@@ -19,6 +19,14 @@ impl<'c> Intent<'c> {
 
     pub(super) fn settle(mut self) {
         self.0 = None;
+    }
+
+    /// Follows the attempt to begin. A rejection has already been noted, with its own reason.
+    pub(super) fn settle_unless_failed<T>(self, begun: &Result<T, Error>) {
+        use ErrorKind::{Completed, Lost, RolledBack};
+        if let Ok(_) | Err(Lost | Completed | RolledBack) = begun.as_ref().map_err(Error::kind) {
+            self.settle();
+        }
     }
 }
 
@@ -62,15 +70,13 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         Intent::new(self.term(), why)
     }
 
-    pub(super) async fn open(&self, intent: Intent<'_>) -> Result<Open<'_, DB, L>, Error> {
-        let begun = self.begin().await;
-        // What was refused has been noted already, with its reason.
-        let refused = |error: &Error| {
-            matches!(error.kind(), ErrorKind::Lost | ErrorKind::Completed | ErrorKind::RolledBack)
-        };
-        if begun.as_ref().map_or_else(refused, |_| true) {
-            intent.settle();
-        }
+    pub(super) async fn open(
+        &self,
+        intent: Intent<'_>,
+        options: TxOptions,
+    ) -> Result<Open<'_, DB, L>, Error> {
+        let begun = self.begin_with(options).await;
+        intent.settle_unless_failed(&begun);
         let why = "its closure was dropped before it had ended";
         begun.map(|tx| Open { intent: Intent::new(self.term(), why), tx })
     }

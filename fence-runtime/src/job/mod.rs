@@ -13,6 +13,8 @@ use crate::{
 
 pub(crate) mod context;
 mod decisions;
+#[cfg(feature = "postgres")]
+mod guarded;
 mod intent;
 #[cfg(feature = "steps")]
 mod lossy_json;

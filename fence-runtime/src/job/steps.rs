@@ -20,7 +20,7 @@ use crate::{
     backend::{Backend, LeaseAfter, steps::Record},
     error::{Error, ErrorKind},
     text::quoted,
-    tx::fenced::FencedTx,
+    tx::fenced::{FencedTx, TxOptions},
 };
 
 const LONGEST_BATCH_DELAY: Duration = Duration::from_hours(1);
@@ -54,7 +54,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 return Ok(call.succeed(value));
             }
             self.stop_if_told(&name)?;
-            let mut open = self.open(intent).await?;
+            let mut open = self.open(intent, TxOptions::new()).await?;
             let done = body(&mut open.tx).await;
             let (tx, value) = open.unless_failed(done).await?;
             let (record, value) = match record(&call, value, None) {
@@ -125,7 +125,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             while !is_finished {
                 let cursor = decode(&json).map_err(misuse)?;
                 self.stop_if_told(&name)?;
-                let mut open = self.open(intent).await?;
+                let mut open = self.open(intent, TxOptions::new()).await?;
                 let done = body.clone()(&mut open.tx, cursor).await;
                 let (tx, next) = open.unless_failed(done).await?;
                 (count, is_finished) = (count.saturating_add(1), next.is_none());
@@ -191,7 +191,11 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             self.shared.injectors.after_effect(self.term(), number).await;
             let (record, value) =
                 record(&call, value, None).map_err(|why| self.misuse(&name, &why))?;
-            let (tx, ()) = self.open(intent).await?.unless_failed(Ok::<_, Error>(())).await?;
+            let (tx, ()) = self
+                .open(intent, TxOptions::new())
+                .await?
+                .unless_failed(Ok::<_, Error>(()))
+                .await?;
             self.commit(tx, record).await?;
             Ok(call.succeed(value))
         }

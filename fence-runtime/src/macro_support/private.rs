@@ -109,12 +109,34 @@ impl<T: StartWithin> StartWithin for &T {
     }
 }
 
+/// The value of `every` or `offset`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a duration for `every` or `offset`",
+    note = "use a literal such as \"5m\", or a `std::time::Duration`"
+)]
+pub trait Interval {
+    /// The duration.
+    fn duration(&self) -> Duration;
+}
+
+impl Interval for Duration {
+    fn duration(&self) -> Duration {
+        *self
+    }
+}
+
+impl<T: Interval> Interval for &T {
+    fn duration(&self) -> Duration {
+        T::duration(self)
+    }
+}
+
 /// A parameter in a template.
 pub fn value<'a, T: Placeholder>(name: &'static str, value: &'a T) -> Piece<'a> {
     Piece::Value(name, value)
 }
 
-/// What can stand in the template of a lease.
+/// A type that can fill a placeholder in a template.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be used in a template: it does not implement `Display`",
     label = "does not implement `Display`",
@@ -124,7 +146,7 @@ pub trait Placeholder: Display {}
 
 impl<T: Display> Placeholder for T {}
 
-/// What the option `once` says: the template, with `{}` for each placeholder, and its value.
+/// The value of `once`: its template, with `{}` for each placeholder, and the resulting key.
 #[must_use]
 pub fn once(template: &'static str, key: Untyped) -> Work {
     Work::of_template(template, key)
@@ -136,11 +158,11 @@ pub const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// What the attribute makes of a job: its arguments, and how to run it. As [`Job`] it is a
+/// A job's arguments and its function, as the attribute generates them. [`Job`] makes it a
 /// [`FencedJob`].
 ///
-/// Nothing is asked of the types here, so that a wrong one is told of once: where the constructor
-/// names it.
+/// The types have no bounds here, so that the compiler reports a wrong one only once, at the
+/// constructor.
 pub trait Body: Send + Sized {
     /// What the first parameter refers to.
     type Context: 'static;
@@ -155,7 +177,7 @@ pub trait Body: Send + Sized {
     /// The lease to acquire.
     fn lease(&self) -> Self::Lease;
 
-    /// What the options `once` and `every` say.
+    /// The job's unit of work, from its options.
     fn work(&self) -> Work {
         Work::unnamed()
     }
@@ -285,7 +307,7 @@ pub trait Returnable: Send {}
 #[diagnostic::do_not_recommend]
 impl<T: Send> Returnable for T {}
 
-/// An error that says why the job failed.
+/// An error type that a job may return.
 #[diagnostic::on_unimplemented(
     message = "a fenced job cannot fail with `{Self}`: it does not implement `Display`",
     label = "does not implement `Display`",

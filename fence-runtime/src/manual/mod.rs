@@ -1,44 +1,55 @@
-//! The manual, in reading order.
+//! The manual. Read the tutorial in order, and the other pages when you need them.
 //!
-//! **Start**
+//! **Tutorial**
 //!
-//! * [Concepts](crate::manual::concepts): terms, a takeover, how to run a job, and its stored state
-//! * [Service](crate::manual::service): start and stop, requests, methods, errors
+//! * [Your first job](crate::manual::first_job): run a job, and see a stale write rejected
+//! * [Concepts](crate::manual::concepts): leases, tokens, units of work, and how to run a job
+//! * [Add it to a service](crate::manual::service): dependencies, the scheduler, and shutdown
+//! * [Go to production](crate::manual::production): a checklist, an alert, and a first incident
 //!
 //! **Write jobs**
 //!
-//! * [Transactions](crate::manual::transactions): sqlx, SeaORM and Diesel; side effects and unknown
-//!   commits
-//! * [Schedules](crate::manual::schedules): cron, tenants, catch-up, retries, reruns, continuous
+//! * [Transactions](crate::manual::transactions): sqlx and SeaORM, timeouts, VACUUM
+//! * [Other drivers](crate::manual::other_drivers): Diesel, tokio-postgres and sqlx 0.8
+//! * [Methods and handlers](crate::manual::methods): jobs as methods, from requests, and their
+//!   errors
+//! * [Schedules](crate::manual::schedules): cron, periods, catch-up, retries, tenants, continuous
 //!   jobs
+//! * [Platform cron](crate::manual::platform_cron): jobs without a process that always runs
+//! * [Change or remove a job](crate::manual::changing_jobs): schedule edits, renames, and tenants
+//!   that leave
 //! * [Steps](crate::manual::steps): long jobs that continue after a crash
-//! * [Give up, postpone and stop](crate::manual::stopping): end retries, wait for a provider, pause
-//!   or cancel a run
+//! * [Give up, postpone and stop](crate::manual::stopping): end retries, pause or cancel a run
+//! * [Side effects](crate::manual::side_effects): payments, emails, and unknown commits
 //! * [Generations](crate::manual::generations): let a newer plan supersede an older one
 //! * [Protected tables](crate::manual::protected_tables): make the database reject unfenced writes
 //! * [Testing](crate::manual::testing): test your jobs against takeovers and crashes
 //!
 //! **Operate**
 //!
-//! * [Tables](crate::manual::operations): tables, privileges and retention
-//! * [Hosting](crate::manual::hosting): poolers, tested versions, and what differs on each database
-//! * [Connections](crate::manual::connections): pool hooks, tenants, failover, connection limits
-//! * [Monitoring](crate::manual::monitoring): spans, metrics, alert rules
-//! * [Unfinished work](crate::manual::unfinished): required work that was given up or missed
-//! * [Incidents](crate::manual::incidents): did it run, why did it fail; retry, pause or retire a
-//!   job
+//! * [Hosting](crate::manual::hosting): poolers, tested versions, SQLite
+//! * [Connections](crate::manual::connections): pool hooks, tenant schemas, failover, connection
+//!   limits
+//! * [Monitoring](crate::manual::monitoring): metrics, alert rules, logs
 //! * [Dashboard](crate::manual::dashboard): a web interface for your service
-//! * [Upgrading](crate::manual::upgrading): older formats, rolling deploys, dump and restore
+//! * [Incidents](crate::manual::incidents): did it run, why did it fail; retry, rerun or pause
+//! * [Backups](crate::manual::backups): dump, restore, and move to another schema
+//! * [Upgrading](crate::manual::upgrading): what to do for each release
 //!
 //! **Reference**
 //!
 //! * [Guarantee](crate::manual::guarantee): what holds on each database
+//! * [Unfinished work](crate::manual::unfinished): required work that was given up or missed
 //! * [What still compiles](crate::manual::still_compiles): unfenced writes that the compiler cannot
 //!   see
+//! * [MySQL and MariaDB](crate::manual::mysql): server settings, upserts, generated IDs
+//! * [Tables and privileges](crate::manual::operations): migrations, grants and retention
+//! * [Stored state](crate::manual::stored_state): read fence's tables with SQL
+//! * [Health and history](crate::manual::history): each health value, and the API of `Admin`
 //! * [Command line](crate::manual::command_line): the `fence` command and its exit codes
-//! * [Status and history](crate::manual::history): health, and the actions of `Admin`
 //! * [Failures](crate::manual::hazards): each failure, its result and its tests
 //! * [Cost](crate::manual::cost): round trips and benchmarks
+//! * [Alternatives](crate::manual::alternatives): an advisory lock, ShedLock or a queue
 
 // A page's links lead to files, for readers of the repository. The first definition of a label
 // counts, so rustdoc gets those of `links.md` instead.
@@ -54,23 +65,16 @@ macro_rules! pages {
 }
 
 pages! {
-    concepts service
-    transactions schedules steps stopping generations protected_tables testing
-    operations hosting connections monitoring unfinished incidents dashboard upgrading
-    guarantee still_compiles command_line history hazards cost
+    first_job concepts service production
+    transactions other_drivers methods schedules platform_cron changing_jobs steps stopping
+    side_effects generations protected_tables testing
+    hosting connections monitoring dashboard incidents backups upgrading
+    guarantee unfinished still_compiles mysql operations stored_state history command_line hazards
+    cost alternatives
 }
-
-/// See [`service`](crate::manual::service#jobs-as-methods).
-pub mod methods {}
-
-/// See [`hosting`](crate::manual::hosting#mysql-and-mariadb).
-pub mod mysql {}
 
 /// See [`operations`](crate::manual::operations#retention).
 pub mod retention {}
 
 /// See [`transactions`](crate::manual::transactions#returning-rows).
 pub mod returning {}
-
-/// See [`transactions`](crate::manual::transactions#side-effects).
-pub mod side_effects {}

@@ -64,7 +64,7 @@ pub fn from_format_1<DB: Backend>(
 /// # Errors
 /// [`ErrorKind::Config`](crate::ErrorKind::Config) if the schema or the prefix is not a valid name.
 ///
-/// [procedures]: crate::manual::hosting#stored-procedures
+/// [procedures]: crate::manual::mysql#stored-procedures
 pub fn routines<DB: Backend>(
     schema: Option<&str>,
     table_prefix: &str,

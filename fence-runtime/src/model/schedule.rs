@@ -241,7 +241,7 @@ impl fmt::Debug for Schedule {
 pub(super) fn check_every(period: Duration, offset: Duration) -> Result<(), Error> {
     let is_whole = |duration: Duration| duration.subsec_nanos() == 0;
     if !is_whole(period) || period.is_zero() || period > LONGEST_PERIOD {
-        let message = format!("`every` ({period:?}) must be whole seconds, up to 365 days");
+        let message = format!("`every` ({period:?}) must be whole seconds, from 1 s to 365 days");
         return Err(Error::new(ErrorKind::Config, message));
     }
     if !is_whole(offset) || offset >= period {

@@ -1,4 +1,4 @@
-//! Work that is done once: what a job says about it, and what the database is asked.
+//! A job's unit of work and its options, and the query for its completion record.
 #![cfg_attr(
     not(any(feature = "mysql", feature = "postgres", feature = "sqlite")),
     allow(dead_code)
@@ -111,7 +111,7 @@ impl Work {
     /// period does that period's work at once.
     ///
     /// The key is the ISO 8601 interval, such as `2026-11-30T03:00:00Z/P1D`. Changing `period` or
-    /// `offset` changes the key. [Schedules](crate::manual::schedules) describes which period runs
+    /// `offset` changes the key. [The manual](crate::manual::changing_jobs) says which period runs
     /// next. Without the table `fenced_job_schedules`, **the current period's work is done again**.
     #[must_use]
     pub const fn every(period: Duration, offset: Duration) -> Self {
@@ -182,7 +182,7 @@ impl Work {
 
     /// Names a former [`name`](Self::name) of this job. The job continues that name's periods, even
     /// if its schedule has changed too, and a pause of either name holds. Call it once for each
-    /// former name, up to 20 times. See [Rename a job](crate::manual::schedules#rename-a-job).
+    /// former name, up to 20 times. See [Rename a job](crate::manual::changing_jobs#rename-a-job).
     #[must_use]
     pub fn renamed_from(mut self, name: impl Into<String>) -> Self {
         self.renamed_from.push(name.into().into());
@@ -343,7 +343,8 @@ impl Work {
         name.unwrap_or_else(|| default_name(path))
     }
 
-    /// By which rule the job's runs get their keys. Two jobs of one rule have the same ones.
+    /// The rule by which the job's runs get their work keys. Two jobs with one rule get the same
+    /// keys.
     pub(crate) fn rule(&self) -> Option<KeyRule> {
         match &self.kind {
             Kind::Once(_, template) => template.map(KeyRule::Template),
@@ -352,7 +353,8 @@ impl Work {
         }
     }
 
-    /// Checks it. `kept`: for how long it is known that a key's work is done, if not for ever.
+    /// Validates the work. `kept` is the minimum retention of its completion record, or `None` for
+    /// ever.
     pub(crate) fn query(self, kept: Option<Duration>) -> Result<Option<WorkQuery>, Error> {
         match self.kind {
             Kind::Unnamed => Ok(None),
@@ -430,7 +432,7 @@ pub(crate) enum KeyRule {
     Periods(Duration, Duration),
 }
 
-/// Is this piece of work done?
+/// The completion record that an acquire looks for.
 #[derive(Clone, Debug)]
 pub(crate) struct WorkQuery {
     pub(crate) key: Key,
@@ -449,8 +451,7 @@ pub(crate) enum Key {
     },
 }
 
-/// What stands behind the begin of a period in its key. With its length, because periods of
-/// different lengths may begin together: when a job becomes a weekly one, its last day is no week.
+/// The end of a period's key. It includes the length, because a day and a week can start together.
 pub(crate) fn end_of_key(seconds: u64) -> String {
     const MINUTE: u64 = 60;
     const HOUR: u64 = 60 * MINUTE;
@@ -463,10 +464,10 @@ pub(crate) fn end_of_key(seconds: u64) -> String {
     }
 }
 
-/// A piece of work, as its row names it.
+/// A unit of work, as its completion record names it.
 #[derive(Clone, Debug)]
 pub(crate) struct PieceOfWork {
     pub(crate) key: Arc<str>,
-    /// For how long it is known that it is done. `None`: for ever.
+    /// The minimum retention of the completion record. `None`: for ever.
     pub(crate) kept: Option<Duration>,
 }

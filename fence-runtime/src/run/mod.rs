@@ -146,7 +146,7 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     judged
 }
 
-/// Gives work without a row one, so that the release can store the job's decision there.
+/// Inserts a row for work that has none, so that the release can store the job's decision.
 async fn store_late_attempt<DB: Backend>(shared: &Shared<DB>, term: &Term) {
     let id = &term.id;
     let Some(attempt) = term.late_attempt().filter(|_| id.late.attempt.get().is_none()) else {
@@ -167,8 +167,8 @@ async fn store_late_attempt<DB: Backend>(shared: &Shared<DB>, term: &Term) {
     }
 }
 
-/// [`Fence::released`](crate::Fence::released) waits until this is dropped: the last part of the
-/// run, after the keeper was told what to release.
+/// Counts a run until its lease is handed to the keeper for release.
+/// [`Fence::released`](crate::Fence::released) waits for that.
 pub(crate) struct CountedRun<DB: Backend>(Arc<Shared<DB>>);
 
 impl<DB: Backend> CountedRun<DB> {
@@ -216,11 +216,11 @@ impl Drop for RunReport<'_> {
     }
 }
 
-/// Releases the lease, and deletes the receipts of this run, which nobody will look up any more.
+/// Releases the lease, and deletes the run's receipts, which are no longer needed.
 async fn release<DB: Backend>(shared: &Shared<DB>, holding: Holding) {
     let id = holding.term().id.clone();
     let _ = timeout(RUN_RELEASE_LIMIT, holding.release()).await;
-    if shared.receipts {
+    if shared.receipts || id.late.has_guards.load(std::sync::atomic::Ordering::SeqCst) {
         shared.forget(id.clone(), |link, id| Box::pin(receipts::prune(link, id))).await;
     }
 }
@@ -233,8 +233,8 @@ enum Driven<T, E> {
     Panicked(Panic),
 }
 
-/// Polls the job until it ends, its lease is lost, or the grace time of a shutdown is over. The
-/// job's future is gone completely when this returns: only then may the lease be released.
+/// Polls the job until it ends, its lease is lost, or a shutdown's grace period is over. It drops
+/// the job's future before it returns, because only then may the lease be released.
 async fn drive<DB: Backend, J: FencedJob<Db = DB>>(
     shared: &Shared<DB>,
     ctx: &FenceCtx<DB, J::Lease>,

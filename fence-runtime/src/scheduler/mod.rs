@@ -172,7 +172,7 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
 
     /// Loads the lists once, runs what is due or requested, including catch-up, and returns. Use it
     /// in a process that a platform's cron starts: see
-    /// [Run from a platform's cron](crate::manual::schedules#run-from-a-platforms-cron).
+    /// [Run from a platform's cron](crate::manual::platform_cron).
     ///
     /// Each unit of work gets at most one attempt; a later call retries it once its backoff has
     /// passed. Concurrent calls share the work. The jobs run on the task that awaits this future.

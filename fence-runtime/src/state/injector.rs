@@ -115,6 +115,8 @@ struct State {
     keys: Vec<String>,
     /// The open transactions that a takeover would wait for.
     locks: usize,
+    /// Another driver's COMMIT is no point, because the kit cannot stop it.
+    has_guarded_commit: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -141,6 +143,12 @@ impl Injector {
 
     pub(crate) fn possible(&self) -> Vec<(Fault, Point)> {
         self.0.borrow().possible.clone()
+    }
+
+    /// Whether the run has reached the commit of a fenced transaction.
+    pub(crate) fn commits(&self) -> bool {
+        let State { possible, has_guarded_commit, .. } = &*self.0.borrow();
+        *has_guarded_commit || possible.iter().any(|(_, at)| matches!(at, Point::Commit(_)))
     }
 
     pub(crate) fn keys(&self) -> Vec<String> {
@@ -242,6 +250,11 @@ impl Hooks {
         }
         let reset = io::Error::new(io::ErrorKind::ConnectionReset, "injected by the test kit");
         End::lost_answer("the connection failed during COMMIT", sqlx::Error::Io(reset))
+    }
+
+    #[cfg(feature = "postgres")]
+    pub(crate) fn note_guarded_commit(&self) {
+        self.0.iter().for_each(|open| open.injector.update(|it| it.has_guarded_commit = true));
     }
 
     pub(crate) async fn after(mut self) {

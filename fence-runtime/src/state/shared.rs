@@ -1,4 +1,4 @@
-//! What all handles of one fence share, and how the fence asks the database about leases.
+//! The state that all handles of a fence share, and its lease queries.
 
 use std::{
     collections::HashSet,
@@ -41,7 +41,7 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) connections: Arc<Connections<DB>>,
     pub(crate) tables: Arc<Tables>,
     pub(crate) keeper: Keeper,
-    /// How many runs are going on, also those whose lease is not acquired yet.
+    /// The number of active runs, including those that have not acquired their lease yet.
     pub(crate) runs: watch::Sender<usize>,
     pub(crate) stopping: Stopping,
     pub(crate) holder: String,
@@ -50,13 +50,16 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) seen: SeenLeases,
     #[cfg(feature = "testing")]
     pub(crate) injectors: super::injector::Injectors,
-    /// Fenced transactions write receipts, by which a lost answer to COMMIT is looked up.
+    /// Fenced transactions write receipts, to look up a COMMIT whose response was lost.
     pub(crate) receipts: bool,
-    /// For how long it is known that the work of a key is done. `None`: for ever.
+    /// Set once the first guard has found that the fence may write receipts.
+    #[cfg(feature = "postgres")]
+    pub(crate) has_receipts: tokio::sync::OnceCell<()>,
+    /// The minimum retention of the completion records of `once` work. `None`: for ever.
     pub(crate) done_kept: Option<Duration>,
     /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
-    /// The jobs that were told about the option `required`.
+    /// The jobs for which the warning about the option `required` was logged.
     pub(crate) advised: Mutex<HashSet<Arc<str>>>,
     /// Whether the tables of migration 8 are usable and imported, and when that was checked.
     pub(crate) work_tables: watch::Sender<Option<(bool, Instant)>>,
@@ -66,8 +69,7 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) hooks: Mutex<Vec<Weak<Hook>>>,
 }
 
-/// A question about leases, and what it is about: a function and not a closure, so that it can be
-/// asked again.
+/// A lease query and its arguments. It is a function and not a closure, so that it can be retried.
 pub(crate) type Question<DB, About, T> =
     for<'c> fn(&'c mut Link<'c, <DB as Backend>::Protocol>, &'c About) -> Answer<'c, T>;
 
@@ -85,14 +87,14 @@ impl<DB: Backend> Shared<DB> {
         self.hooks.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(hook));
     }
 
-    /// Resolves when no run is going on.
+    /// Resolves when no run is active.
     pub(crate) async fn runs_ended(&self) {
         // The sender lives in `self`, so the channel cannot be closed.
         let _ = self.runs.subscribe().wait_for(|runs| *runs == 0).await;
     }
 
-    /// Asks one question about leases: again when others have locked what it needs, or when the
-    /// connection has died. Dropped, it goes on in the background. `failed` begins the error.
+    /// Runs a lease query, and retries it after a lock conflict or a disconnect. If the future is
+    /// dropped, the query finishes in the background. `failed` is the start of the error message.
     pub(crate) async fn ask<About, T>(
         &self,
         failed: &'static str,
@@ -107,8 +109,8 @@ impl<DB: Backend> Shared<DB> {
         ask(&self.connections, &self.tables, failed, about, question).boxed().await
     }
 
-    /// Deletes rows that nobody needs any more: `question` deletes at most [`FORGET_AT_ONCE`] of
-    /// them, and returns how many. What stays harms nothing: a later run deletes it.
+    /// Prunes rows with a query that deletes at most [`FORGET_AT_ONCE`] and returns their number. A
+    /// later run deletes what is left after a failure.
     pub(crate) async fn forget<About>(&self, about: About, question: Question<DB, About, u64>)
     where
         About: Clone + fmt::Debug + Send + Sync + 'static,
@@ -123,8 +125,8 @@ impl<DB: Backend> Shared<DB> {
         }
     }
 
-    /// As [`ask`](Self::ask), but not again when the connection has died: the question may still
-    /// arrive, and the caller must know.
+    /// As [`ask`](Self::ask), but without a retry after a disconnect. The query may still reach the
+    /// server, and the caller must handle that.
     pub(crate) async fn ask_once<About, T>(
         &self,
         failed: &'static str,
@@ -203,12 +205,12 @@ pub(crate) fn is_contention<DB: Backend>(error: &Error) -> bool {
     error.as_sqlx().is_some_and(DB::Protocol::is_contention)
 }
 
-/// The connection has died, so that the question may have arrived or may arrive yet.
+/// The connection has failed, so the query may have run, or may still run.
 pub(crate) fn is_lost_answer<DB: Backend>(error: &Error) -> bool {
     error.as_sqlx().is_some_and(is_disconnect::<DB>)
 }
 
-/// An error of the database, with what to do about it where its own text does not say that.
+/// A database error, with the fix added if the server's message lacks it.
 pub(crate) fn database_error<DB: Backend>(doing: &str, error: sqlx::Error) -> Error {
     if let Some(cause) = Unavailable::of(&error) {
         return Error::database(format!("{doing}, because {cause}"), sqlx::Error::PoolTimedOut);

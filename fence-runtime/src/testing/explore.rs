@@ -293,8 +293,7 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
     async fn without_fault(&mut self, mut trial: Trial<'_, J>) -> Result<(), String> {
         let mut result = trial.finish().await;
         let has_decided = result.as_ref().is_err_and(|it| it.is_given_up() || it.is_postponed());
-        let commits =
-            trial.injector.possible().iter().any(|(_, at)| matches!(at, Point::Commit(_)));
+        let commits = trial.injector.commits();
         if let Some(term) = trial.injector.term() {
             (result, self.postponements) = self.after_postponements(&term, result).await?;
         }

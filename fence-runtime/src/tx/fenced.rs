@@ -20,7 +20,8 @@ use crate::{
     },
 };
 
-/// The isolation level and timeouts for [`FenceCtx::begin_with`](crate::FenceCtx::begin_with).
+/// The isolation level and timeouts of one transaction, for methods such as
+/// [`FenceCtx::complete_with`](crate::FenceCtx::complete_with).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TxOptions {
     isolation: Isolation,
@@ -78,7 +79,7 @@ impl TxOptions {
         self
     }
 
-    fn opening(self, ttl: Duration, receipt: bool) -> Opening {
+    pub(super) fn opening(self, ttl: Duration, receipt: bool) -> Opening {
         Opening {
             isolation: self.isolation,
             idle_limit: self.idle_limit.unwrap_or_else(|| idle_limit(ttl)),
@@ -107,7 +108,7 @@ impl TxOptions {
 pub struct FencedTx<'c, DB: Backend, L = Untyped> {
     pub(super) inner: FencedTransaction<DB>,
     lease: &'c L,
-    /// Leases of which one is a subtype of the other are different leases.
+    /// Invariant, so that a subtype of a lease type counts as another lease.
     invariant: PhantomData<fn(L) -> L>,
 }
 

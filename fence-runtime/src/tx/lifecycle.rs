@@ -31,7 +31,7 @@ use crate::{
 
 const IN_PART: &str = "whether part of the transaction was committed is unknown";
 
-/// A fenced transaction without its borrow of the context: this part can go on in the background.
+/// A fenced transaction without its borrow of the context, so that it can end in the background.
 pub(crate) struct FencedTransaction<DB: Backend> {
     tx: Transaction<DB>,
     pub(crate) shared: Arc<Shared<DB>>,
@@ -48,8 +48,8 @@ pub(crate) struct FencedTransaction<DB: Backend> {
     hooks: Hooks,
 }
 
-/// A renewal between the snapshot and the lock of a guard makes the guard fail at a strict
-/// isolation level. That is no loss, and the transaction begins again.
+/// At a strict isolation level, a renewal between the snapshot and the lock makes the fencing check
+/// fail. The lease is not lost then, so the transaction begins again.
 const BEGIN_TRIES: usize = 10;
 
 impl<DB: Backend> FencedTransaction<DB> {
@@ -60,22 +60,12 @@ impl<DB: Backend> FencedTransaction<DB> {
     ) -> Result<Self, Error> {
         #[cfg(feature = "testing")]
         let hooks = shared.injectors.before(term, Kind::Fenced).await;
-        let refused = |loss: Loss| {
-            let error = loss.error(&term.id, "; this transaction wrote nothing");
-            term.refuse(loss);
-            error
-        };
-        let completed = || {
-            let why = "it was rejected, because `ctx.complete` releases the lease";
-            term.set_last(Ended::abandoned(why));
-            term.completed(ErrorKind::RolledBack)
-        };
         if term.is_completed() {
-            return Err(completed());
+            return Err(after_completion(term));
         }
-        // The database does not know of this limit.
+        // The database does not enforce `max_runtime`.
         if let Some(overrun) = term.overrun() {
-            return Err(refused(overrun));
+            return Err(refused(term, overrun));
         }
         let mut tries = 0;
         loop {
@@ -86,7 +76,7 @@ impl<DB: Backend> FencedTransaction<DB> {
             let error = match begun.await {
                 Ok(Some(mut transaction)) => {
                     if let Some(loss) = shared.seen.earlier_loss(term) {
-                        let error = refused(loss);
+                        let error = refused(term, loss);
                         ToTheEnd::new(transaction.runtime(), transaction.roll_back()).await;
                         return Err(error);
                     }
@@ -95,11 +85,11 @@ impl<DB: Backend> FencedTransaction<DB> {
                     let transaction = Self { hooks, ..transaction };
                     return Ok(transaction);
                 }
-                Ok(None) if term.is_completing() => return Err(completed()),
+                Ok(None) if term.is_completing() => return Err(after_completion(term)),
                 Ok(None) => match why_refused(shared, &term.id).await {
-                    Some(loss) => return Err(refused(loss)),
-                    // By its row the lease is held by this term: the guard met a renewal, or ran
-                    // on a former primary.
+                    Some(loss) => return Err(refused(term, loss)),
+                    // This run still holds the lease. The check has met a renewal, or has run on a
+                    // former primary.
                     None => {
                         shared.connections.discard_idle();
                         sqlx::Error::BeginFailed
@@ -125,7 +115,7 @@ impl<DB: Backend> FencedTransaction<DB> {
         self.tx.runtime()
     }
 
-    /// For SQL of the job: from now on there is something to commit.
+    /// The transaction for the job's SQL. From now on, dropping it counts as a lost write.
     pub(crate) fn used(&mut self) -> &mut Transaction<DB> {
         let why = "it was dropped without a commit or a rollback";
         self.tx.tracked().if_dropped(Ended::abandoned(why));
@@ -133,7 +123,8 @@ impl<DB: Backend> FencedTransaction<DB> {
         &mut self.tx
     }
 
-    /// The transaction's limit, if the server may have ended it for standing idle.
+    /// The idle timeout, if the transaction has been idle for so long that the server may have
+    /// ended it.
     pub(crate) fn idle_for_too_long(&self) -> Option<Duration> {
         let used = self.tx.last_lent().unwrap_or(self.used);
         let is_too_long = !DB::Protocol::ONE_WRITER && used.elapsed() >= self.idle_limit;
@@ -185,7 +176,7 @@ impl<DB: Backend> FencedTransaction<DB> {
             let step = lease.record().filter(|_| !self.shared.receipts);
             let step = step.map(|record| (record.step.clone(), watch.session.clone()));
             let found = receipts::look_up(&self.shared, &term.id, &mark, step).await;
-            // A receipt tells that the transaction was rolled back, but not why.
+            // A receipt shows that the transaction was rolled back, but not why.
             let why = if found.outcome == Outcome::RolledBack { end.why } else { found.why };
             end = End { why, error: end.error, ..found };
         }
@@ -239,7 +230,7 @@ impl<DB: Backend> FencedTransaction<DB> {
         id.error(ErrorKind::Unknown, message)
     }
 
-    /// Rolls back because the job asks for it. Must not be dropped half-way.
+    /// Rolls back at the job's request. Must not be dropped half-way.
     pub(crate) async fn roll_back(mut self) {
         match self.poison {
             // A terminal write that has failed is no success, whatever the job makes of its error.
@@ -247,8 +238,8 @@ impl<DB: Backend> FencedTransaction<DB> {
             None => self.tx.tracked().rolled_back(),
         }
         let (end, mut tracked) = self.tx.roll_back().await;
-        // Where the database cannot tell, a deadlock is the most likely reason, and then nothing
-        // was committed.
+        // MySQL cannot distinguish an early COMMIT from a deadlock. The deadlock is more likely,
+        // and commits nothing.
         let can_tell = DB::Protocol::TELLS_EARLY_COMMITS || end.why == NO_TRANSACTION;
         if end.outcome == Outcome::Unknown && can_tell {
             tracked.ended(Ended::unknown(format!("{IN_PART}: {}", end.why)));
@@ -258,8 +249,21 @@ impl<DB: Backend> FencedTransaction<DB> {
     }
 }
 
-/// What to say beside an error of the connection: not every server says itself that it has ended
-/// an idle transaction. `limit`: this one's, if it had stood idle for longer.
+/// Notes that a transaction was rejected because the lease is lost, and returns its error.
+pub(super) fn refused(term: &Term, loss: Loss) -> Error {
+    let error = loss.error(&term.id, "; this transaction wrote nothing");
+    term.refuse(loss);
+    error
+}
+
+/// The same for a transaction that follows `ctx.complete`.
+pub(super) fn after_completion(term: &Term) -> Error {
+    term.set_last(Ended::abandoned("it was rejected, because `ctx.complete` releases the lease"));
+    term.completed(ErrorKind::RolledBack)
+}
+
+/// A hint for a disconnect, because not every server reports that it has ended an idle transaction.
+/// `limit` is the idle timeout, if it was exceeded.
 pub(crate) fn idle_hint<DB: Backend>(
     limit: Option<Duration>,
     error: Option<&sqlx::Error>,
@@ -273,7 +277,7 @@ pub(crate) fn idle_hint<DB: Backend>(
     }
 }
 
-/// `None`: the guard has refused. Must not be dropped half-way.
+/// Returns `None` if the fencing check has failed. Must not be dropped half-way.
 async fn begin_on<DB: Backend>(
     mut conn: Connection<DB>,
     shared: Arc<Shared<DB>>,
@@ -303,8 +307,7 @@ async fn begin_on<DB: Backend>(
     }))
 }
 
-/// What the lease's row says about a guard that has refused. `None`: the lease is held by this
-/// term.
+/// Reads why the fencing check has failed. `None`: this run still holds the lease.
 pub(crate) async fn why_refused<DB: Backend>(shared: &Shared<DB>, id: &Identity) -> Option<Loss> {
     let row =
         shared.ask("", id.name.clone(), |link, name| Box::pin(leases::select(link, Some(name))));

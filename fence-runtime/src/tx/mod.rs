@@ -3,6 +3,8 @@
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod executor;
 pub(crate) mod fenced;
+#[cfg(feature = "postgres")]
+pub(crate) mod guard;
 pub(crate) mod lifecycle;
 #[cfg(feature = "query-macros")]
 mod mapped_query;

@@ -7,6 +7,7 @@ use tracing::debug;
 
 use crate::{
     backend::{Backend, End, Identity, Values, receipts, steps},
+    error::Error,
     limits::{LOOK_UP_LIMIT, jittered},
     state::shared::Shared,
 };
@@ -16,35 +17,50 @@ const LOOK_UP_PAUSE: Duration = Duration::from_millis(100);
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::receipts";
 
-/// Looks up how the fenced transaction with this mark ended, until the database can tell or the
-/// time is over. The connection of the transaction must be closed by then. Without a receipt, it
-/// needs the name of its `step` and its server session.
+/// Why a lookup has timed out.
+pub(super) enum Undecided {
+    StillOpen,
+    Unreachable,
+}
+
+/// Looks up how the fenced transaction `mark` ended. Its connection must be closed by then. Without
+/// a receipt, the lookup needs the name of its `step` and its server session.
 pub(crate) async fn look_up<DB: Backend>(
     shared: &Shared<DB>,
     id: &Identity,
     mark: &str,
     step: Option<(Arc<str>, Values)>,
 ) -> End {
-    let mut so_far = "the response to COMMIT was lost, and the receipt could not be confirmed in \
-                      time";
+    let ask = || {
+        let about = (id.clone(), mark.to_owned(), step.clone());
+        shared.ask("the receipt could not be read", about, |link, (id, mark, step)| match step {
+            Some((step, session)) => Box::pin(steps::look_up(link, id, step, mark, session)),
+            None => Box::pin(receipts::look_up(link, id, mark)),
+        })
+    };
+    let why = match until_known(id, ask).await {
+        Ok(end) => return end,
+        Err(Undecided::StillOpen) => {
+            "the response to COMMIT was lost, and the transaction is still open on the server"
+        }
+        Err(Undecided::Unreachable) => {
+            "the response to COMMIT was lost, and the receipt could not be confirmed in time"
+        }
+    };
+    End::unknown(why, None)
+}
+
+/// Repeats a query until it has a result. The query returns `None` while the transaction is open.
+pub(super) async fn until_known<T, F: Future<Output = Result<Option<T>, Error>>>(
+    id: &Identity,
+    query: impl Fn() -> F,
+) -> Result<T, Undecided> {
+    let mut so_far = Undecided::Unreachable;
     let looking = async {
         loop {
-            let about = (id.clone(), mark.to_owned(), step.clone());
-            let answer =
-                shared.ask("the receipt could not be read", about, |link, (id, mark, step)| {
-                    match step {
-                        Some((step, session)) => {
-                            Box::pin(steps::look_up(link, id, step, mark, session))
-                        }
-                        None => Box::pin(receipts::look_up(link, id, mark)),
-                    }
-                });
-            match answer.await {
-                Ok(Some(end)) => return end,
-                Ok(None) => {
-                    so_far = "the response to COMMIT was lost, and the transaction is still open \
-                              on the server";
-                }
+            match query().await {
+                Ok(Some(found)) => return found,
+                Ok(None) => so_far = Undecided::StillOpen,
                 Err(error) => {
                     let (lease, token) = (&id.name, &id.token);
                     debug!(
@@ -56,8 +72,5 @@ pub(crate) async fn look_up<DB: Backend>(
             sleep(jittered(LOOK_UP_PAUSE)).await;
         }
     };
-    match timeout(LOOK_UP_LIMIT, looking).await {
-        Ok(end) => end,
-        Err(_) => End::unknown(so_far, None),
-    }
+    timeout(LOOK_UP_LIMIT, looking).await.map_err(|_| so_far)
 }

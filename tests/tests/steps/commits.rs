@@ -13,7 +13,7 @@ use fence_tests::{
 use super::*;
 
 conformance! { on postgres, pgbouncer, mysql, mariadb:
-    a_step_has_the_round_trips_of_a_transaction,
+    a_step_takes_one_more_round_trip_for_its_result,
     a_commit_that_arrives_late_is_waited_for,
     a_lost_commit_is_unknown_once_the_lease_is_lost,
 }
@@ -27,7 +27,7 @@ where
     (proxy.into(), builder.default_ttl(HOUR).build().await.unwrap())
 }
 
-async fn a_step_has_the_round_trips_of_a_transaction<D: TestDb>(db: D)
+async fn a_step_takes_one_more_round_trip_for_its_result<D: TestDb>(db: D)
 where
     ConnectOptionsOf<D::Db>: Route,
 {
@@ -37,13 +37,15 @@ where
         let proxy = proxy.clone();
         let job = payout::<D, ()>(move |ctx| {
             Box::pin(async move {
-                // Opens the connection, and prepares the statement.
+                // Opens the connection, prepares the statements, and reads the records.
                 ctx.transaction(async |tx| add::<D>(tx, "a").await).await?;
+                ctx.step("first", async |_| anyhow::Ok(1)).await?;
                 let mut marks = vec![proxy.round_trips()];
                 ctx.transaction(async |tx| add::<D>(tx, "a").await).await?;
                 marks.push(proxy.round_trips());
                 for number in 0..10 {
-                    ctx.step(format!("{number}"), async |tx| add::<D>(tx, "a").await).await?;
+                    ctx.step(format!("{number}"), async |tx| add::<D>(tx, "a").await.map(drop))
+                        .await?;
                 }
                 marks.push(proxy.round_trips());
                 let batches = ctx.batches("lines", 1, async |tx, at: i64| {
@@ -56,8 +58,8 @@ where
         });
         counts.push(fence.run(job).await.unwrap_err().to_string());
     }
-    // One more reads the records. The second attempt needs no other.
-    assert_eq!(counts, ["[3, 31, 30]", "[3, 1, 0]"]);
+    // The steps return `()`, and each batch binds its cursor. The second attempt sends nothing.
+    assert_eq!(counts, ["[3, 30, 40]", "[3, 0, 0]"]);
 }
 
 /// The client's connection is closed at the step's COMMIT, which the server has not seen yet.

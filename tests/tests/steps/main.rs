@@ -4,6 +4,7 @@ mod commits;
 mod explorer;
 mod misuse;
 mod owners;
+mod privacy;
 mod processes;
 mod records;
 mod shapes;

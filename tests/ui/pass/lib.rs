@@ -6,6 +6,8 @@
 mod generation;
 #[cfg(test)]
 mod methods;
+#[cfg(test)]
+mod pool_wrapper;
 mod reexported;
 mod signatures;
 mod strict;

@@ -27,6 +27,8 @@ mod escape {
     mod context_through_a_channel;
     #[path = "fence-has-no-pool.rs"]
     mod fence_has_no_pool;
+    #[path = "guard-out-of-its-closure.rs"]
+    mod guard_out_of_its_closure;
     #[path = "read-kept.rs"]
     mod read_kept;
     #[path = "transaction-as-connection.rs"]
@@ -253,6 +255,8 @@ mod options {
     mod duration_in_months;
     #[path = "duration-without-unit.rs"]
     mod duration_without_unit;
+    #[path = "every-of-another-type.rs"]
+    mod every_of_another_type;
     #[path = "generation.rs"]
     mod generation;
     #[path = "lease-that-can-fail.rs"]
@@ -417,6 +421,8 @@ mod testing {
     mod transaction_escapes;
 }
 mod types {
+    #[path = "another-sqlx.rs"]
+    mod another_sqlx;
     #[path = "argument-not-send.rs"]
     mod argument_not_send;
     #[path = "borrowed-fan-out.rs"]

@@ -5,7 +5,7 @@
 
 use std::{io, sync::atomic::Ordering::Relaxed};
 
-use sqlx::AssertSqlSafe;
+use sqlx::{AssertSqlSafe, MySqlConnection};
 use tracing::warn;
 
 use super::{
@@ -14,7 +14,8 @@ use super::{
     session::{MARK, RESTORE},
 };
 use crate::backend::{
-    Link, List, Response, Sql, Values, WrongServer, has_raised, hex, named::Item, statements,
+    Link, List, Response, Sql, Values, WrongServer, has_raised, hex, named::Item, new_mark,
+    statements, values,
 };
 
 const TARGET: &str = "fence_runtime::migrate";
@@ -26,6 +27,11 @@ pub(super) const IF_PRIMARY: &str = "IF(CONCAT(@@GLOBAL.read_only) IN ('0', 'OFF
 
 statements! {
     pub(super) CHECK_PRIMARY = "SET completion_type = {if_primary}";
+
+    /// If the job has dropped a query while sqlx prepared it, sqlx can take that query for
+    /// [`bind_secret`]'s. The variable would then hold the value of an earlier step.
+    CHECK_SECRET = "
+        SET completion_type = IF(@fence_secret_id <=> $id, 'NO_CHAIN', 'fence: no value is bound')";
 }
 
 pub(super) const DEMOTED: &str =
@@ -49,6 +55,7 @@ impl Sql for My {
         ("or_skip", ""),
         ("or_update", "ON DUPLICATE KEY UPDATE"),
     ];
+    const SECRET: &'static str = "@fence_secret";
 
     fn key(value: &str) -> String {
         bytes(value)
@@ -105,6 +112,17 @@ fn is_demoted_in_commit(found: &Response<My>, error: &sqlx::Error) -> bool {
 /// Sends a list. If a routine was dropped or its privilege revoked, this continues at that CALL
 /// with the routine's statements, and no later list calls one.
 pub(super) async fn send(link: &mut Link<'_, My>, list: &List) -> (Response<My>, sqlx::Result<()>) {
+    let checked;
+    let list = match list.secret() {
+        None => list,
+        Some(secret) => match bind_secret(link.conn, secret).await {
+            Ok(check) => {
+                checked = check.then(list.clone());
+                &checked
+            }
+            Err(error) => return (Response::new(), Err(error)),
+        },
+    };
     let (mut response, mut rest) = (Response::new(), &list.items[..]);
     loop {
         let (message, calls) = compose(rest, link, &mut response);
@@ -125,6 +143,13 @@ pub(super) async fn send(link: &mut Link<'_, My>, list: &List) -> (Response<My>,
             }
         }
     }
+}
+
+/// Returns the statement that proves that the server has received the value.
+async fn bind_secret(conn: &mut MySqlConnection, secret: &str) -> sqlx::Result<List> {
+    let (bind, id) = (sqlx::query("SET @fence_secret = ?, @fence_secret_id = ?"), new_mark());
+    bind.bind(secret.as_bytes()).bind(id.as_bytes()).execute(conn).await?;
+    Ok(List::of(&[CHECK_SECRET], &values!(id: id)))
 }
 
 /// A CALL in a message.

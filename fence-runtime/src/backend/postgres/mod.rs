@@ -12,6 +12,7 @@ use super::{Backend, Driver, driver::driver, statement::Dialect};
 
 mod doctor;
 mod errors;
+pub(crate) mod guard;
 mod leases;
 mod migrations;
 mod pooled;
@@ -42,12 +43,12 @@ impl Driver for Pg {
     type Session = session::Session;
 }
 
-/// How long a transaction may stand idle.
+/// The setting for a transaction's idle timeout.
 const IDLE_LIMIT: &str = "idle_in_transaction_session_timeout";
-/// How long the server waits for a client that reads no answer, which the idle limit does not end.
+/// The setting that ends a client that has stopped reading. The idle timeout does not cover that.
 const STALL_LIMIT: &str = "tcp_user_timeout";
 
-/// A limit as a setting takes it, where 0 is no limit.
+/// A timeout as the value of a setting. It is at least 1, because 0 would disable it.
 fn milliseconds(limit: Duration) -> u128 {
     limit.as_millis().clamp(1, i32::MAX as u128)
 }

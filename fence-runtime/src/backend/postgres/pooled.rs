@@ -15,7 +15,7 @@ use super::{
     sql::send,
     transaction::{CHECK_SESSION, Depth, ENDED_EARLY},
 };
-use crate::backend::{End, Link, List, statements, values};
+use crate::backend::{End, Link, List, SessionSettings, statements, values};
 
 statements! {
     /// The server session outlives the transaction, so `began` identifies it within the session.
@@ -29,9 +29,13 @@ const TRIES: usize = 4;
 
 /// Follows BEGIN.
 pub(super) fn begin(session: &Session) -> List {
+    if session.is_pooled() { check_client(&session.settings) } else { List::default() }
+}
+
+/// Makes the server end a statement of this transaction when its client has gone.
+pub(super) fn check_client(settings: &SessionSettings) -> List {
     let interval = || milliseconds(CLIENT_CHECK_PAUSE).to_string();
-    let values = values!(check: session.settings.checks_clients.then(interval));
-    List::default().and_if(session.is_pooled(), &[BEGIN_POOLED], &values)
+    List::of(&[BEGIN_POOLED], &values!(check: settings.checks_clients.then(interval)))
 }
 
 /// Follows the fencing check. Unlike a query, this savepoint also identifies a failed transaction.

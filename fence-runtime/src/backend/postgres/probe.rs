@@ -1,11 +1,16 @@
 //! Search path, supported settings and poolers on PostgreSQL.
 
-use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, postgres::PgRow};
+use std::time::Duration;
+
+use sqlx::{
+    AssertSqlSafe, Connection, Executor, PgConnection, Row,
+    postgres::{PgConnectOptions, PgListener, PgPoolOptions, PgRow},
+};
 
 use super::{
     super::{
         Probe, SessionSettings,
-        probe::{HOME, Place},
+        probe::{HOME, Place, StatementName},
     },
     Pg, STALL_LIMIT,
     errors::is_unprepared,
@@ -74,7 +79,7 @@ impl Probe for Pg {
     async fn session_settings(conn: &mut PgConnection) -> Result<SessionSettings, sqlx::Error> {
         let check = "SELECT set_config('client_connection_check_interval', '300', true)";
         let checks_clients = conn.execute(check).await.is_ok();
-        // Where the system cannot, the server says so in its log, each time, and shows 0.
+        // On a system without support, the server logs a message and shows 0.
         let stall = format!(
             "BEGIN; SET LOCAL {STALL_LIMIT} = 300; SELECT current_setting('{STALL_LIMIT}'); COMMIT"
         );
@@ -84,7 +89,7 @@ impl Probe for Pg {
         Ok(SessionSettings { checks_clients, ends_stalled_clients, ..SessionSettings::default() })
     }
 
-    /// By an advisory lock, which belongs to one database of one server.
+    /// Compares by an advisory lock, which belongs to one database of one server.
     async fn is_elsewhere(
         conn: &mut PgConnection,
         other: &mut PgConnection,
@@ -123,15 +128,35 @@ impl Probe for Pg {
         Ok(false)
     }
 
-    /// A pooler that tracks prepared statements renames them. Without a cache, sqlx names none.
-    async fn sees_statement_names(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
-        let sql = "SELECT EXISTS (SELECT FROM pg_prepared_statements \
-                   WHERE statement = current_query() AND starts_with(name, 'sqlx'))";
-        match sqlx::query_scalar(sql).fetch_one(&mut *conn).await {
-            Ok(is_seen) => conn.clear_cached_statements().await.map(|()| is_seen),
-            Err(error) if is_unprepared(&error) => Ok(true),
-            Err(error) => Err(error),
-        }
+    /// A notification reaches an idle client only if that client still has its server session.
+    async fn keeps_session(
+        options: PgConnectOptions,
+        other: &mut PgConnection,
+        limit: Duration,
+    ) -> Result<bool, sqlx::Error> {
+        let channel = format!("fence_probe_{:016x}", fastrand::u64(..));
+        let pool = PgPoolOptions::new().max_connections(1).connect_lazy_with(options);
+        let mut listener = PgListener::connect_with(&pool).await?;
+        listener.listen(&channel).await?;
+        other.execute(AssertSqlSafe(format!("NOTIFY {channel}"))).await?;
+        let received = tokio::time::timeout(limit, listener.recv()).await;
+        drop(listener);
+        pool.close().await;
+        Ok(received.ok().transpose()?.is_some())
+    }
+
+    async fn statement_name(conn: &mut PgConnection) -> Result<StatementName, sqlx::Error> {
+        let sql = "SELECT min(name) FROM pg_prepared_statements WHERE statement = current_query()";
+        let name: Option<String> = match sqlx::query_scalar(sql).fetch_one(&mut *conn).await {
+            Err(error) if is_unprepared(&error) => return Ok(StatementName::OfSqlx),
+            name => name?,
+        };
+        conn.clear_cached_statements().await?;
+        Ok(match name {
+            Some(name) if name.starts_with("sqlx") => StatementName::OfSqlx,
+            Some(name) if name.starts_with("PGBOUNCER_") => StatementName::OfPgBouncer,
+            _ => StatementName::Other,
+        })
     }
 
     async fn session_command(
@@ -192,9 +217,8 @@ async fn backend(conn: &mut PgConnection) -> Result<i32, sqlx::Error> {
     conn.fetch_one(sqlx::raw_sql("SELECT pg_backend_pid()")).await?.try_get(0)
 }
 
-/// What one connection answers while the other is inside a transaction. `None`: no answer, because
-/// both share the one connection of a pooler, or because the server is slow, for which it is not to
-/// be refused.
+/// Runs a query on one connection while the other is inside a transaction. Returns `None` after a
+/// timeout: both share a pooler's only connection, or the server is slow.
 async fn ask_beside(
     inside: &mut PgConnection,
     first: String,

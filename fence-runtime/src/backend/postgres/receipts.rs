@@ -9,16 +9,23 @@ use crate::{
     limits::LOOK_UP_LOCK_LIMIT,
 };
 
+/// For how many takeovers the receipts of a guard outlive their run. fence cannot see why a guard
+/// has failed, so a stale owner needs them to learn that it has not committed.
+pub(super) const GUARDS_KEPT: i64 = 1000;
+
 statements! {
     /// Only an insert notices the row of an open transaction, and waits for it.
     AWAIT_RECEIPT = "
         INSERT INTO {receipts} (lease_name, fence_token, mark) VALUES ($lease, $token, $mark)
         ON CONFLICT DO NOTHING";
 
+    /// The number is [`GUARDS_KEPT`].
     PRUNE_RECEIPTS = "
         DELETE FROM {receipts} WHERE ctid = ANY (ARRAY(
             SELECT ctid FROM {receipts} WHERE lease_name = $lease
-                AND (fence_token = $token OR fence_token < $token - 1) LIMIT $limit))";
+                AND (fence_token = $token OR fence_token < $token - 1000
+                    OR fence_token < $token - 1 AND NOT starts_with(mark, 'guard_'))
+            LIMIT $limit))";
 }
 
 impl Receipts for Pg {

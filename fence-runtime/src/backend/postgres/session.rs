@@ -24,6 +24,8 @@ pub struct Session {
     pub(super) prepared: Option<HashSet<&'static str>>,
     /// The server's ID of the latest fenced transaction.
     pub(super) xid: i64,
+    /// The role with which that transaction began.
+    pub(super) role: String,
     pub(super) settings: SessionSettings,
     /// The pool's hooks have run since the settings were made.
     is_stale: bool,

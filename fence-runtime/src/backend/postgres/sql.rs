@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use sqlx::{AssertSqlSafe, Executor};
+use sqlx::{AssertSqlSafe, Connection, Executor};
 
 use super::{Pg, errors::is_unprepared};
 use crate::backend::{
@@ -62,6 +62,7 @@ impl Sql for Pg {
     // The planner charges every row for subqueries that few rows run, and would compile the query.
     const REPORT_SETTINGS: &'static str = "SET LOCAL jit = off; ";
     const LEASE_KEY: &'static str = "l.lease_name COLLATE \"C\"";
+    const SECRET: &'static str = "current_setting('fence.secret')";
 
     fn key(value: &str) -> String {
         text(value)
@@ -130,10 +131,18 @@ pub(super) async fn send(
     list: &List,
     undo: &'static str,
 ) -> (Response<Pg>, sqlx::Result<()>) {
+    if let Some(secret) = list.secret() {
+        let bind = sqlx::query("SELECT set_config('fence.secret', $1, true) IS NULL").bind(secret);
+        let may_prepare = link.session.prepared.is_some() || link.session.is_pooled();
+        if let Err(error) = bind.persistent(may_prepare).execute(&mut *link.conn).await {
+            return (Response::new(), Err(error));
+        }
+    }
     let sent = send_once(link, list).await;
     if sent.1.as_ref().is_err_and(is_unprepared)
         && link.session.prepared.take().is_some()
         && link.conn.execute(undo).await.is_ok()
+        && link.conn.clear_cached_statements().await.is_ok()
     {
         return send_once(link, list).await;
     }

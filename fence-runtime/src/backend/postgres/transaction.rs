@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     backend::{
-        End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, Transactions,
-        Values, WrongServer, fetch, has_raised,
+        End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, SessionSettings,
+        Tables, Transactions, Values, WrongServer, fetch, has_raised,
         receipts::WRITE_RECEIPT,
         response::out_of_step,
         statements,
@@ -40,18 +40,16 @@ statements! {
             CASE WHEN $lock <> '' THEN set_config('lock_timeout', $lock, true) END,
             CASE WHEN $statement <> '' THEN set_config('statement_timeout', $statement, true) END)";
 
-    RESTORE_PLANNER = "SELECT {restore_planner}";
-
     /// The fencing check. It tests the expiry before the lock, because a rejected check must not
     /// take it, and after the lock, because the wait may have been long. `$setting` names the lease
     /// to triggers. `fence.committed` stays set only if this transaction commits, and never
     /// behind a transaction pooler.
-    GUARD = "
+    pub(super) GUARD = "
         WITH held AS MATERIALIZED (
             SELECT leased_until FROM {leases} WHERE lease_name = $lease AND owner_token = $owner
                 AND fence_token = $token AND leased_until > {clock} FOR KEY SHARE)
         SELECT CASE WHEN count(*) = 0 THEN 'fence: the lease is not held' END::int,
-            txid_current() AS xid, pg_backend_pid() AS session,
+            txid_current() AS xid, pg_backend_pid() AS session, current_setting('role') AS role,
             set_config($setting, $lease, true),
             set_config('fence.committed', $mark, $is_pooled = 1), {restore_planner}
         FROM held WHERE leased_until > {clock}";
@@ -61,11 +59,18 @@ statements! {
                 THEN 'fence: this is another transaction' END::int,
             $mark AS mark, current_setting('default_transaction_read_only') AS read_only";
 
-    PROVE_AND_USE_INDEXES = "
+    /// The same before fence's own writes. They run as the role that began the transaction,
+    /// because the job may have switched to one that cannot write fence's tables.
+    PROVE_BEFORE_WRITES = "
         SELECT CASE WHEN txid_current_if_assigned() IS DISTINCT FROM $xid
                 THEN 'fence: this is another transaction' END::int,
             $mark AS mark, current_setting('default_transaction_read_only') AS read_only,
-            {use_indexes}";
+            {use_indexes}, set_config('fence.role', current_setting('role'), true),
+            set_config('role', $role, true)";
+
+    /// The job's deferred triggers run at COMMIT, with the job's settings.
+    AFTER_WRITES = "
+        SELECT {restore_planner}, set_config('role', current_setting('fence.role'), true)";
 
     pub(super) CHECK_SESSION = "
         SELECT $mark AS mark, current_setting('default_transaction_read_only') AS read_only,
@@ -95,9 +100,7 @@ impl Transactions for Pg {
         mark: &str,
         opening: &Opening,
     ) -> sqlx::Result<Option<Values>> {
-        let (setting, is_pooled) = (protect::setting(link.tables), link.session.is_pooled());
-        let values =
-            values!(..id.values(), mark: mark, setting: setting, is_pooled: i64::from(is_pooled));
+        let values = guard_values(link.tables, id, mark, link.session.is_pooled());
         let mut before = link.session.restore_if_likely();
         let found = loop {
             let list = before
@@ -118,6 +121,7 @@ impl Transactions for Pg {
             before = List::text("ROLLBACK").then(link.session.restore());
         };
         link.session.xid = found.int("xid")?.ok_or_else(out_of_step)?;
+        link.session.role = found.text("role")?.ok_or_else(out_of_step)?;
         session_in(&found).map(Some)
     }
 
@@ -128,16 +132,14 @@ impl Transactions for Pg {
             _ => return Self::roll_back(link, mark).await.in_place_of_commit(NESTED, None),
         }
         // The savepoint keeps the job's writes if the job has deallocated the statements.
-        let values = values!(mark: mark, xid: link.session.xid);
-        let list = List::text("SAVEPOINT fence_proof");
-        let searches_rows = matches!(lease, LeaseAfter::Released)
-            || lease.record().is_some_and(|record| record.searches_rows());
-        let list = match searches_rows {
-            true => (list.and(&[PROVE_AND_USE_INDEXES], &values))
+        let values = values!(mark: mark, xid: link.session.xid, role: link.session.role);
+        let (list, writes) = (List::text("SAVEPOINT fence_proof"), lease.writes(id, mark));
+        let list = match writes.items.is_empty() {
+            true => list.and(&[PROVE], &values),
+            false => (list.and(&[PROVE_BEFORE_WRITES], &values))
                 .and_text("RELEASE fence_proof")
-                .then(lease.writes(id, mark))
-                .and(&[RESTORE_PLANNER], &values),
-            false => list.and(&[PROVE], &values).then(lease.writes(id, mark)),
+                .then(writes)
+                .and(&[AFTER_WRITES], &values),
         };
         let undo = "ROLLBACK TO fence_proof; RELEASE fence_proof";
         let sent = send(link, &list.and_text("COMMIT"), undo).await;
@@ -263,13 +265,23 @@ fn why_refused(error: &sqlx::Error) -> &'static str {
     }
 }
 
+/// The values of `GUARD`. If the session `is_shared`, the statement leaves no setting in it.
+pub(super) fn guard_values(tables: &Tables, id: &Identity, mark: &str, is_shared: bool) -> Values {
+    values!(..id.values(), mark: mark, setting: protect::setting(tables), is_pooled: is_shared)
+}
+
 fn set_limits(link: &Link<'_, Pg>, opening: &Opening) -> List {
-    let (lock, statement) = (opening.lock_limit, opening.statement_limit);
     // A hook may have removed the session's idle timeout, and the fencing check needs one.
     let is_set = !(link.session.is_pooled() || link.session.is_unconfirmed())
         && opening.idle_limit == link.session.settings.idle_limit;
-    let idle = (!is_set).then_some(opening.idle_limit);
-    let stall = idle.filter(|_| link.session.settings.ends_stalled_clients);
+    limits(&link.session.settings, opening, !is_set)
+}
+
+/// Precedes `GUARD`.
+pub(super) fn limits(settings: &SessionSettings, opening: &Opening, sets_idle: bool) -> List {
+    let (lock, statement) = (opening.lock_limit, opening.statement_limit);
+    let idle = sets_idle.then_some(opening.idle_limit);
+    let stall = idle.filter(|_| settings.ends_stalled_clients);
     if idle.or(lock).or(statement).is_none() {
         return List::of(&[USE_INDEXES], &Values::default());
     }

@@ -71,6 +71,7 @@ pub(super) async fn send(link: &mut Link<'_, Lite>, list: List) -> sqlx::Result<
                     let bind = |name: &String| match &values[name.as_str()] {
                         Value::Int(number) => arguments.add(number),
                         Value::Key(text) | Value::Note(text) => arguments.add(text.clone()),
+                        Value::Secret(text) => arguments.add(text.clone()),
                     };
                     template.parameters.iter().try_for_each(bind).map_err(sqlx::Error::Encode)?;
                 }

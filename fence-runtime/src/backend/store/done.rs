@@ -44,16 +44,24 @@ fn success(id: &Identity) -> Values {
 
 /// What the fenced transaction of `ctx.complete` writes before its COMMIT.
 pub(crate) fn complete(id: &Identity) -> List {
-    let statements: &[_] = if id.work.is_some() { &[RECORD_DONE, RELEASE] } else { &[RELEASE] };
-    List::of(statements, &success(id)).then(transitions::succeed(id)).then(steps::forget(id))
+    write_record(id).then(release(id))
+}
+
+/// Once this has committed, the work is done, whatever state its work row has. Its steps are
+/// deleted in the same commit, or a rerun would skip them.
+pub(crate) fn write_record(id: &Identity) -> List {
+    List::default().and_if(id.work.is_some(), &[RECORD_DONE], &success(id)).then(steps::forget(id))
+}
+
+/// Releases the lease after a success, and deletes the work's row.
+pub(crate) fn release(id: &Identity) -> List {
+    List::of(&[RELEASE], &success(id)).then(transitions::succeed(id))
 }
 
 /// The same as a transaction of its own, for a job that returned without `ctx.complete`. Returns
 /// whether this run has completed the work. It is safe to repeat.
 pub(crate) async fn record<P: Leases>(link: &mut Link<'_, P>, id: &Identity) -> sqlx::Result<bool> {
-    let list = List::of(&[RECORD_IF_HELD, RELEASE], &success(id))
-        .then(transitions::succeed(id))
-        .then(steps::forget(id));
+    let list = List::of(&[RECORD_IF_HELD], &success(id)).then(steps::forget(id)).then(release(id));
     let Err(error) = link.write(list.durable(true)).await else { return Ok(true) };
     let kind = error.as_database_error().map(|error| error.kind());
     if !matches!(kind, Some(NotNullViolation | UniqueViolation)) {

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     backend::{
         Columns, End, Identity, Link, List, Protocol, Row, Sql, Values, is_executing, statements,
-        values,
+        values, values::SecretJson,
     },
     plan::{
         attempt::Attempt,
@@ -83,21 +83,11 @@ pub struct Record {
 }
 
 impl Record {
-    fn replaces_another(&self) -> bool {
-        self.batches > Some(1)
-    }
-
-    /// Whether writing it has to find existing rows.
-    #[cfg(feature = "postgres")]
-    pub(crate) fn searches_rows(&self) -> bool {
-        self.replaces_another() || self.new_backoff.is_some()
-    }
-
     /// What its fenced transaction writes before COMMIT.
     pub(crate) fn write(&self, id: &Identity, mark: &str) -> List {
         let (result, cursor) = match self.batches {
-            Some(_) => (None, Some(&self.value)),
-            None => (Some(&self.value), None),
+            Some(_) => (None, Some(SecretJson(&self.value))),
+            None => (Some(SecretJson(&self.value)), None),
         };
         let values = values!(
             ..of_work(id), step: self.step, ordinal: self.ordinal, result: result, cursor: cursor,
@@ -107,7 +97,7 @@ impl Record {
         List::default()
             .and_if(self.reopens_work, &[REOPEN_DISMISSED], &values)
             .and_if(self.new_backoff.is_some(), &[transitions::PROGRESS], &values)
-            .and_if(self.replaces_another(), &[PASS_CURSOR], &values)
+            .and_if(self.batches > Some(1), &[PASS_CURSOR], &values)
             .and(&[RECORD_STEP], &values)
     }
 

@@ -7,6 +7,7 @@ mod home;
 mod hooks;
 mod pooler;
 mod scarcity;
+mod session_pooler;
 mod silence;
 mod transaction_pooler;
 mod writers;

@@ -58,6 +58,15 @@ async fn later(_ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
     Ok(())
 }
 
+#[fenced_job(lease = "a", every = config.0, offset = offset)]
+async fn configured(
+    _ctx: &FenceCtx<Sqlite>,
+    config: &(Duration,),
+    offset: Duration,
+) -> Result<(), Error> {
+    Ok(())
+}
+
 #[test]
 fn options_reach_the_work() {
     let tenant = || Tenant { cron: "0 3 * * *".into(), zone: ZONE };
@@ -66,6 +75,7 @@ fn options_reach_the_work() {
     for (found, expected) in [
         (late(Some("2027-03-01".into()), minute).work(), bounded.clone().required(false)),
         (later().work(), bounded),
+        (configured(&(minute * 5,), minute).work(), Work::every(minute * 5, minute)),
         (tenant().method(ZONE).work(), at_three.clone().catch_up(2)),
         (fields(tenant()).work(), at_three.clone()),
         (computed(3).work(), at_three),

@@ -4,6 +4,7 @@ pub(crate) mod complete;
 pub(crate) mod control;
 pub(crate) mod escape;
 pub(crate) mod limits;
+pub(crate) mod maintenance;
 pub(crate) mod orm;
 pub(crate) mod outcome;
 pub(crate) mod query_macros;

@@ -1,0 +1,99 @@
+//! Fenced transactions through another PostgreSQL driver.
+
+use std::fmt::Display;
+
+use futures_util::FutureExt;
+use sqlx::Postgres;
+
+use super::context::FenceCtx;
+use crate::{
+    error::Error,
+    limits::LONGEST_NOTE,
+    text::error_line,
+    tx::{
+        fenced::TxOptions,
+        guard::{Closure, Guard, LentGuard},
+    },
+};
+
+impl<L> FenceCtx<Postgres, L> {
+    /// Fences one transaction of another driver, such as Diesel, tokio-postgres or sqlx 0.8. `body`
+    /// begins the transaction, runs [`guard.sql()`](Guard::sql) in it, writes, and commits. fence
+    /// then looks up whether it has committed. See [Other drivers](crate::manual::other_drivers).
+    ///
+    /// # Errors
+    /// * The error of `body`, if the transaction did not commit and the lease is still held.
+    /// * [`Lost`](crate::ErrorKind::Lost) if it did not commit, and the lease is lost.
+    /// * [`Committed`](crate::ErrorKind::Committed) if it did commit, but `body` failed, as after a
+    ///   lost response to COMMIT. Do not repeat the transaction.
+    /// * [`Unguarded`](crate::ErrorKind::Unguarded) if `body` returned `Ok` without committing a
+    ///   transaction that ran the guard. If the job returns it, the work is given up.
+    /// * [`Unknown`](crate::ErrorKind::Unknown) if the lookup finds no answer within 30 s.
+    /// * [`Schema`](crate::ErrorKind::Schema), without running `body`, if the fence's role may not
+    ///   write `fenced_job_receipts`.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the lookup continues in the background, and the run waits for it.
+    /// If your driver leaves the transaction open, fence terminates its server session.
+    pub fn guarded<T, E: From<Error> + Display>(
+        &self,
+        body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.guarded_with(TxOptions::new(), body)
+    }
+
+    /// Like [`guarded`](Self::guarded), with other timeouts. Your driver sets the isolation level.
+    pub fn guarded_with<T, E: From<Error> + Display>(
+        &self,
+        options: TxOptions,
+        body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.lend_guard(options, false, body)
+    }
+
+    /// Runs the job's last [`guarded`](Self::guarded) transaction. Its guard also writes the
+    /// completion record, so your writes and that record commit together. fence then releases the
+    /// lease. As with [`complete`](Self::complete), call it last.
+    ///
+    /// # Errors
+    /// As for [`guarded`](Self::guarded). After [`Committed`](crate::ErrorKind::Committed), the
+    /// work is done and is not retried.
+    pub fn complete_guarded<T, E: From<Error> + Display>(
+        &self,
+        body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.complete_guarded_with(TxOptions::new(), body)
+    }
+
+    /// Like [`complete_guarded`](Self::complete_guarded), with other timeouts. Your driver sets the
+    /// isolation level.
+    pub fn complete_guarded_with<T, E: From<Error> + Display>(
+        &self,
+        options: TxOptions,
+        body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.lend_guard(options, true, body)
+    }
+
+    fn lend_guard<T, E: From<Error> + Display>(
+        &self,
+        options: TxOptions,
+        completes: bool,
+        body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        let intent = self.intends_to_write();
+        async move {
+            // Boxed, or the compiler checks this large future for `Send` again in each job.
+            let lent = LentGuard::new(&self.shared, self.term(), options, completes).boxed().await;
+            intent.settle_unless_failed(&lent);
+            let lent = lent?;
+            let done = body(&lent.guard).await;
+            let closure = match &done {
+                Ok(_) => Closure::Succeeded,
+                Err(error) => Closure::Failed(error_line(error, LONGEST_NOTE)),
+            };
+            lent.settle(closure).await?;
+            done
+        }
+    }
+}
