@@ -95,11 +95,13 @@ async fn the_documented_privileges_are_enough(db: PostgresDb) {
     rig.db.sql(grants).await;
     let client = &mut rig.client().await;
     client.send("SET ROLE pg_monitor").await.unwrap();
-    for work in [Work::once("pay"), Work::unnamed()] {
+    // Only required work has a row in `fenced_job_work`, which the guard must not need.
+    let required = Work::every(HOUR, Duration::ZERO).required(true);
+    for work in [Work::once("pay"), Work::unnamed(), required] {
         let job = payout(|ctx, _| Box::pin(pay(ctx, client)));
         rig.fence.run(job.with_work(work)).await.unwrap();
     }
-    assert_eq!(rig.paid().await, "1 2");
+    assert_eq!(rig.db.int("SELECT count(*) FROM payouts").await, 3);
 }
 
 async fn a_long_run_keeps_few_receipts(db: PostgresDb) {
