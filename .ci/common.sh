@@ -34,6 +34,14 @@ step() {
   echo "== done in $((SECONDS - from)) s"
 }
 
+# Runs tests. If any fail, repeats their messages, so that the end of a long log shows the cause.
+with_failures_last() {
+  local log=$FENCE_CI_SERVERS/tests.log code=0
+  "$@" 2>&1 | tee "$log" || code=$?
+  if [ $code != 0 ]; then grep -a -A 3 'panicked at' "$log" | tail -n 40 | cut -c 1-500 || true; fi
+  return $code
+}
+
 # Starts Docker unless it is running, and provides the default images and PgBouncer.
 start_docker() {
   timeout 10 docker version >/dev/null 2>&1 || owns_docker=true
