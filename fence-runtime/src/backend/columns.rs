@@ -45,6 +45,13 @@ pub(super) fn constant_table<P: Sql>(
     columns: &[&str],
     rows: impl Iterator<Item = Values>,
 ) -> String {
+    if P::HAS_VALUES_TABLE {
+        let rows = Vec::from_iter(rows.map(|values| {
+            let literals = Vec::from_iter(columns.iter().map(|name| P::literal(&values[*name])));
+            format!("({})", literals.join(", "))
+        }));
+        return format!("(VALUES {}) v ({})", rows.join(", "), columns.join(", "));
+    }
     let selects = rows.enumerate().map(|(at, values)| {
         let column = |name: &&str| match P::literal(&values[*name]) {
             literal if at == 0 => format!("{literal} AS {name}"),

@@ -25,6 +25,8 @@ pub trait Sql: Driver {
     const REPORT_SETTINGS: &'static str = "";
     /// The lease table's key in byte order, in a form that can use its index.
     const LEASE_KEY: &'static str = "l.lease_name";
+    /// Whether a table of constants is written with `VALUES`, and not with `UNION ALL`.
+    const HAS_VALUES_TABLE: bool = false;
 
     /// Reads the [`Value::Secret`] that was bound before the message. SQLite binds every value.
     const SECRET: &'static str = "";

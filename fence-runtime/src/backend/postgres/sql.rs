@@ -62,6 +62,8 @@ impl Sql for Pg {
     // The planner charges every row for subqueries that few rows run, and would compile the query.
     const REPORT_SETTINGS: &'static str = "SET LOCAL jit = off; ";
     const LEASE_KEY: &'static str = "l.lease_name COLLATE \"C\"";
+    // The time to plan a `UNION ALL` grows with the square of its rows.
+    const HAS_VALUES_TABLE: bool = true;
     const SECRET: &'static str = "current_setting('fence.secret')";
 
     fn key(value: &str) -> String {
