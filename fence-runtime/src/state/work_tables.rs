@@ -14,7 +14,7 @@ use crate::{
     },
     connection::pool::Connections,
     error::Error,
-    migrate::import,
+    migrate::import::{self, TARGET},
 };
 
 /// How long a batch is retried while it cannot get its lock. Importers queue for one lock, so the
@@ -62,17 +62,36 @@ pub(crate) async fn finish_import<DB: Backend>(
         let next = ask(connections, tables, import::FAILED, progress.clone(), |link, it| {
             Box::pin(import::batch(link, it))
         });
-        match next.boxed().await {
-            Err(error)
-                if is_contention::<DB>(&error) && advanced_at.elapsed() < LOCK_RETRY_LIMIT =>
-            {
-                debug!(target: import::TARGET, %error, "the import could not get a lock; retrying");
-            }
-            next => {
-                (progress, advanced_at) = (next??, Instant::now());
-                report(progress.rows);
-            }
-        }
+        progress = match next.boxed().await {
+            Ok(next) => next?,
+            // Importers queue for one lock. So among many, a batch can fail with a lock timeout or
+            // a response timeout while the import advances.
+            Err(error) => match progress_beyond(connections, tables, &progress).boxed().await {
+                Some(later) => {
+                    debug!(target: TARGET, %error, "a failed batch is already stored");
+                    later
+                }
+                None if is_contention::<DB>(&error) && advanced_at.elapsed() < LOCK_RETRY_LIMIT => {
+                    debug!(target: TARGET, %error, "the import could not get a lock; retrying");
+                    continue;
+                }
+                None => return Err(error),
+            },
+        };
+        advanced_at = Instant::now();
+        report(progress.rows);
     }
     Ok(())
+}
+
+/// The stored progress, if it can be read and has advanced from `known`.
+async fn progress_beyond<DB: Backend>(
+    connections: &Arc<Connections<DB>>,
+    tables: &Arc<Tables>,
+    known: &Progress,
+) -> Option<Progress> {
+    let read =
+        ask(connections, tables, import::FAILED, (), |link, ()| Box::pin(handover::progress(link)));
+    let stored = read.await.ok()?.ok()?;
+    (stored.rows > known.rows || stored.finished_at.is_some()).then_some(stored)
 }

@@ -12,6 +12,7 @@ use tokio::{
     process::Command,
     runtime::Handle,
     sync::Notify,
+    task::block_in_place,
     time::sleep,
 };
 
@@ -27,6 +28,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     it_resumes_after_a_crash_in_each_batch,
     it_resumes_after_the_command_is_killed_in_each_batch,
     several_importers_share_it,
+    a_failed_batch_is_an_error_unless_another_importer_has_stored_it,
     the_status_waits_for_it,
     a_scheduler_or_a_run_imports_first,
     an_unreadable_row_becomes_a_rejected_job,
@@ -185,6 +187,33 @@ async fn several_importers_share_it<D: TestDb>(db: D) {
         }
     });
     assert_same_as_one_import(&db).await;
+}
+
+/// Among many importers, a batch can time out in the queue for their lock. A missing table makes it
+/// fail without a wait.
+async fn a_failed_batch_is_an_error_unless_another_importer_has_stored_it<D: TestDb>(db: D) {
+    load_many(&db).await;
+    let (admin, runtime) = (admin(db.pool()).await, Handle::current());
+    let rename = async |from: &str, to: &str| {
+        db.sql(format!("ALTER TABLE fenced_job_{from} RENAME TO fenced_job_{to}")).await;
+    };
+    rename("requests", "hidden").await;
+    let error = admin.import(|_| ()).await.unwrap_err();
+    assert!(error.to_string().contains("fenced_job_requests"), "{error}");
+    rename("hidden", "requests").await;
+
+    let mut progress = Vec::new();
+    let overtake = |rows: u64| {
+        if progress.is_empty() {
+            block_in_place(|| {
+                runtime.block_on(admin.import(|_| ())).unwrap();
+                runtime.block_on(rename("requests", "hidden"));
+            });
+        }
+        progress.push(rows.cast_signed());
+    };
+    admin.import(overtake).await.unwrap();
+    assert!(matches!(progress[..], [..MANY_ROWS, MANY_ROWS]), "{progress:?}");
 }
 
 /// The session stands for other importers, which together hold the lock for longer than a lease
