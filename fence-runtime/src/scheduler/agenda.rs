@@ -41,6 +41,9 @@ pub(super) struct Agenda<'a, DB: Backend> {
     /// One for each list, so that a long list cannot starve the others. Ordered by time, then by a
     /// random number, so that replicas start with different jobs.
     queues: Vec<BTreeSet<(i64, u32, JobId)>>,
+    /// The jobs that are being planned or run, each with whether one of this scheduler's runs has
+    /// released its lease since it was taken.
+    taken: HashMap<JobId, bool>,
     /// For each list, the jobs that it has had and that are neither scheduled nor retired.
     missing: Vec<HashSet<JobId>>,
     /// What is still to be stored about jobs that do not run.
@@ -70,6 +73,8 @@ struct Entry<'a, DB: Backend> {
     is_delayed: bool,
     /// How often in a row it was due but could not start.
     misses: u8,
+    /// How many of those misses it has waited after. The first ones may be retried at once.
+    waits: u8,
     /// Serves one plan, at the time that the run has set.
     on_track: Option<OnTrack>,
     _pinned: Pinned,
@@ -90,6 +95,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         Self {
             entries: HashMap::new(),
             queues: vec![BTreeSet::new(); sources],
+            taken: HashMap::new(),
             missing: vec![HashSet::new(); sources],
             amendments: HashMap::new(),
             parked: HashMap::new(),
@@ -170,6 +176,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
                 is_outdated: false,
                 is_delayed: false,
                 misses: 0,
+                waits: 0,
                 on_track: None,
                 _pinned: seen.pin(&id.0),
             };
@@ -203,6 +210,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
     /// Sets when to plan a job again. If it has left its list, it is retired again: the plan or the
     /// run that has just ended may have revived it.
     pub(super) fn set_due(&mut self, id: JobId, due: i64) {
+        self.taken.remove(&id);
         let Some(entry) = self.entries.get_mut(&id) else {
             if id.2.is_none() && !self.missing.iter().any(|missing| missing.contains(&id)) {
                 self.amendments.entry(id).or_insert(Amendment::Leave);
@@ -219,7 +227,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
     /// As [`set_due`](Self::set_due), for a job that has run or has nothing to do.
     pub(super) fn rest(&mut self, id: JobId, mut due: i64) {
         if let Some(entry) = self.entries.get_mut(&id) {
-            (entry.misses, entry.is_delayed) = (0, false);
+            (entry.misses, entry.waits, entry.is_delayed) = (0, 0, false);
             due = if entry.is_outdated { NEW } else { due };
             self.amendments.remove(&id);
         }
@@ -238,6 +246,24 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         let Some(entry) = self.entries.get_mut(id) else { return 0 };
         entry.misses = entry.misses.saturating_add(1);
         entry.misses
+    }
+
+    /// Counts a miss after which the job waits, and returns the number of its waits in a row.
+    pub(super) fn count_wait(&mut self, id: &JobId) -> u8 {
+        self.miss(id);
+        let Some(entry) = self.entries.get_mut(id) else { return 0 };
+        entry.waits = entry.waits.saturating_add(1);
+        entry.waits
+    }
+
+    /// Notes that a run has ended, for the jobs whose plan or acquire may have seen it running.
+    pub(super) fn note_release(&mut self, lease: &LeaseName) {
+        self.taken.iter_mut().for_each(|(id, is_released)| *is_released |= id.0 == *lease);
+    }
+
+    /// Whether a run has released the job's lease since the job was taken.
+    pub(super) fn was_released(&self, id: &JobId) -> bool {
+        self.taken.get(id) == Some(&true)
     }
 
     pub(super) fn misses(&self, id: &JobId) -> u8 {
@@ -345,6 +371,7 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         let (due, _, id) = self.queues[self.turn].pop_first()?;
         let entry = self.entries.get_mut(&id)?;
         (entry.due, entry.is_outdated) = (None, false);
+        self.taken.insert(id.clone(), false);
         let listed_at = entry.listed_at.map_or(now, NonZeroI64::get);
         entry.listed_at = NonZeroI64::new(listed_at);
         let on_track = entry.on_track.take().filter(|_| due != NEW);

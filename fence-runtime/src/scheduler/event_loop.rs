@@ -287,13 +287,17 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     /// Delays a job that is due but cannot start. The delay grows, and ends on a whole interval,
     /// so that such jobs are planned together. A continuous job must take over without that delay.
     pub(super) fn put_off(&mut self, id: JobId) {
+        // The job may have seen the lease held by a run that has ended since, and can wake nobody.
+        if self.agenda.was_released(&id) {
+            return self.agenda.set_due(id, self.now());
+        }
         if self.has_waited_enough(&id.0) {
             return self.leave_to_holder(id);
         }
         let interval = i64::try_from(self.delay_step().as_micros()).unwrap_or(1);
         let is_continuous = self.agenda.list_of(&id).is_some_and(|it| self.slots.is_exempt(it));
-        let intervals =
-            i64::from(self.agenda.miss(&id).min(if is_continuous { 1 } else { LONGEST_DELAY }));
+        let longest = if is_continuous { 1 } else { LONGEST_DELAY };
+        let intervals = i64::from(self.agenda.count_wait(&id).min(longest));
         self.agenda.set_due(id, (self.now() / interval + intervals).saturating_mul(interval));
     }
 
@@ -354,6 +358,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Event::Acquired(candidates, held) => self.acquired(candidates, held),
             Event::Ran(list, id, due, on_track) => {
                 self.slots.free(list, &id);
+                self.agenda.note_release(&id.0);
                 self.pass.iter_mut().for_each(|pass| pass.note_run(&id.0));
                 self.give_way(&id.0, Some(id.clone()));
                 // A job that has gone on past its next occurrence has completed long before now.

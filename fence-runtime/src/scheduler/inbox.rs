@@ -137,6 +137,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
                 return self.inbox.queue.retain(|other| other.lease != job.0);
             }
             Ok(Tried::Advanced) => {
+                self.agenda.note_release(&job.0);
                 self.inbox.refills = 2;
                 Duration::ZERO
             }

@@ -129,6 +129,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 }
                 Step::Confirm
                     if self.pass.is_some()
+                        && !self.agenda.was_released(&id)
                         && candidate.job.settings.generation.is_none()
                         && snapshot.work.iter().any(|row| snapshot.is_running(row)) =>
                 {

@@ -25,6 +25,12 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     the_pause_of_a_new_name_counts,
 }
 
+/// The delay is the scheduler's own logic, and SQLite's triggers can make an acquire miss.
+mod delays {
+    fence_tests::conformance! { on sqlite: immediate_retries_do_not_lengthen_the_first_delay }
+    use super::immediate_retries_do_not_lengthen_the_first_delay;
+}
+
 const NONE: [&str; 0] = [];
 
 /// It never looks for edits by itself, so only an acquire can notice one.
@@ -71,6 +77,24 @@ async fn a_run_on_time_reads_nothing<D: Settable>(db: D) {
     let done = START + 26 * 3600 + 6;
     assert!((done..done + 30).contains(&(stored / 1_000_000)), "{stored}");
     assert_eq!(service.db.fence_token(LEASE).await, 4);
+}
+
+/// Three batches and one single acquire miss. A delay for each would be four polls, or 20 s.
+async fn immediate_retries_do_not_lengthen_the_first_delay<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    let scheduler = service.fence.scheduler().poll_interval(Duration::from_secs(5));
+    let mut replica = scheduler.job(|| service.job(LEASE, daily())).stepped();
+    replica.step().await;
+    service.wait(HOUR * 2).await;
+    let trigger = "CREATE TRIGGER misses BEFORE UPDATE ON fenced_job_leases";
+    service.db.sql(format!("{trigger} BEGIN SELECT RAISE(IGNORE); END")).await;
+    replica.step().await;
+    assert_eq!(service.billed(), NONE);
+
+    service.db.sql("DROP TRIGGER misses").await;
+    service.wait(Duration::from_secs(14)).await;
+    replica.step().await;
+    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00"]);
 }
 
 async fn what_others_have_changed_counts<D: Settable>(db: D) {

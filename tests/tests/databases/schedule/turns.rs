@@ -5,7 +5,10 @@ use std::{
     sync::{Arc, Mutex, mpsc},
 };
 
-use fence_tests::{conformance, log, stepper::within};
+use fence_tests::{
+    conformance, log,
+    stepper::{Gate, within},
+};
 use tokio::sync::{Semaphore, mpsc::unbounded_channel};
 
 use super::*;
@@ -17,6 +20,12 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_spawned_job_may_block,
     a_job_that_blocks_the_scheduler_is_named,
     a_failed_query_is_retried_before_the_next_poll,
+}
+
+/// The test holds a plan back with a row lock, and finds that in PostgreSQL's view of sessions.
+mod outdated_plans {
+    fence_tests::conformance! { on postgres: a_release_during_a_plan_is_not_missed }
+    use super::a_release_during_a_plan_is_not_missed;
 }
 
 const BILLED: &str = "SELECT count(*) FROM effects";
@@ -109,6 +118,54 @@ async fn jobs_on_one_lease_take_turns<D: TestDb>(db: D) {
     });
     assert!(order.iter().filter(|name| **name == "other").count() >= 4, "{order:?}");
     assert!(order[1..].iter().filter(|name| **name == "busy").count() >= 4, "{order:?}");
+}
+
+/// `waiting` is planned while `holder` has the lease, and that plan arrives after the release.
+async fn a_release_during_a_plan_is_not_missed<D: TestDb>(db: D) {
+    const DONE: &str = "SELECT count(*) FROM fenced_job_done WHERE work_key = 'waiting'";
+    const HELD: &str = "SELECT count(*) FROM fenced_job_leases WHERE leased_until > now()";
+    const BLOCKED: &str = "SELECT count(*) FROM pg_stat_activity
+                           WHERE datname = current_database() AND wait_event_type = 'Lock'";
+    for is_triggered in [false, true] {
+        let db = db.another().await;
+        let (fence, gate) = (replica(&db, "a").await, Gate::new("the holder runs"));
+        let names = Mutex::new(vec!["holder"]);
+        let named = |name: &'static str| -> TestJob<D> {
+            let (gate, future) = (gate.clone(), yearly().starts("2200-01-01"));
+            let holder = job(LEASE, move |_| Box::pin(async move { Ok(gate.stop().await) }));
+            match name {
+                "holder" => holder.work(if is_triggered { future } else { yearly() }.name(name)),
+                "waiting" => job(LEASE, |_| Box::pin(async { Ok(()) })).work(Work::once(name)),
+                _ => writing::<D>(name, future),
+            }
+        };
+        let list = || std::future::ready(anyhow::Ok(names.lock().unwrap().clone()));
+        let mut replica = fence.scheduler().each(list, named).stepped();
+        if is_triggered {
+            replica.step().await;
+            fence.admin().trigger(&LEASE.parse().unwrap(), None, "why").await.unwrap();
+        }
+        tokio::select! {
+            () = replica.step() => unreachable!(),
+            () = gate.reached() => {}
+        }
+
+        // `slow` is in the same batch, and its registration waits for this session. `holder` leaves
+        // the list, because its next plan would wake `waiting` too.
+        *names.lock().unwrap() = vec!["waiting", "slow"];
+        let mut session = db.session("lock").await;
+        let insert = "INSERT INTO fenced_job_leases (lease_name, owner_token, fence_token, \
+                      leased_until) VALUES ('slow', gen_random_uuid(), 1, 'epoch')";
+        session.ok(format!("BEGIN; {insert}")).await;
+        tokio::join!(replica.step(), async {
+            await_rows(&db, BLOCKED, &["1"]).await;
+            gate.open();
+            await_rows(&db, HELD, &["0"]).await;
+            fence.released().await;
+            session.ok("ROLLBACK").await;
+        });
+        assert_eq!(db.int(DONE).await, 1, "triggered: {is_triggered}");
+    }
 }
 
 /// Blocks its thread until the sender is dropped.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use fence_runtime::{
-    Admin, Backend, Error, Fence, FenceCtx, Work,
+    Admin, Backend, Error, Fence, FenceCtx, Scheduler, Work,
     admin::{HistoryQuery, StatusQuery, UnfinishedQuery},
 };
 use fence_tests::{
@@ -17,7 +17,11 @@ use sqlx::AssertSqlSafe;
 
 use super::{assert_migrated, builder, lines, load};
 
-conformance! { on postgres, sqlite, mysql, mariadb: it_opens_whole, a_scheduler_continues_it }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    it_opens_whole,
+    a_scheduler_continues_it,
+    run_due_continues_it,
+}
 
 pub(super) const UNFINISHED: [&str; 6] = [
     "given_up bill 2023-01-01T00:00:00: 1 given_up after 2",
@@ -121,7 +125,8 @@ retried is given_up
     assert!(shown == expected, "{shown}");
 }
 
-async fn a_scheduler_continues_it<D: TestDb>(db: D) {
+/// `renamed` is rolled back to its first name.
+fn scheduler<DB: Backend>(fence: &Fence<DB>) -> Scheduler<'static, DB> {
     const YEARLY: [&str; 11] = [
         "crashed",
         "dismissed",
@@ -135,12 +140,15 @@ async fn a_scheduler_continues_it<D: TestDb>(db: D) {
         "retired",
         "retried",
     ];
+    const ONCE: [&str; 3] = ["once:dismissed", "once:failed", "once:given_up"];
+    let scheduler = fence.scheduler().each(|| async { Ok::<_, Error>(YEARLY) }, bill);
+    scheduler.each(|| async { Ok::<_, Error>(ONCE) }, pay)
+}
+
+async fn a_scheduler_continues_it<D: TestDb>(db: D) {
     load(&db, 6).await;
     let fence = upgrade(&db).await;
-    let once = ["once:dismissed", "once:failed", "once:given_up"];
-    // `renamed` is rolled back to its first name.
-    let scheduler = fence.scheduler().each(|| async { Ok::<_, Error>(YEARLY) }, bill);
-    let mut scheduler = scheduler.each(move || async move { Ok::<_, Error>(once) }, pay).stepped();
+    let mut scheduler = scheduler(&fence).stepped();
     let requests = "SELECT count(request_id) FROM fenced_job_work WHERE lease_name <> 'report'";
     within("the scheduler catches up", async {
         loop {
@@ -152,24 +160,36 @@ async fn a_scheduler_continues_it<D: TestDb>(db: D) {
         }
     })
     .await;
+    assert_continued(&db, &fence).await;
+}
 
+/// The requests of `rerun` and `retried` compete with their schedules for the lease.
+async fn run_due_continues_it<D: TestDb>(db: D) {
+    load(&db, 6).await;
+    let fence = upgrade(&db).await;
+    let runs = scheduler(&fence).run_due().await.unwrap();
+    assert_eq!(runs.contended, 0);
+    assert_continued(&db, &fence).await;
+}
+
+async fn assert_continued<D: TestDb>(db: &D, fence: &Fence<D::Db>) {
     let repeated = "SELECT lease, work_key, step FROM effects
                     GROUP BY lease, work_key, step HAVING count(*) > 1 ORDER BY 3";
     let rerun = ["rerun 2021-01-01T00:00:00 debit", "rerun 2021-01-01T00:00:00 done"];
-    assert_eq!(lines(&db, repeated).await, rerun);
+    assert_eq!(lines(db, repeated).await, rerun);
     let continued = "SELECT lease, work_key, attempt FROM effects
                      WHERE format = 7 AND attempt > 1 ORDER BY lease";
     let expected =
         ["crashed 2023-01-01T00:00:00 2", "failed 2023-01-01T00:00:00 2", "once:failed payout 2"];
-    assert_eq!(lines(&db, continued).await, expected);
+    assert_eq!(lines(db, continued).await, expected);
     let after_a_gap = "SELECT DISTINCT lease, work_key FROM effects e
         WHERE format = 7 AND period_start > 1600000000 AND NOT EXISTS (SELECT 1 FROM effects
             WHERE lease = e.lease AND step = 'done' AND period_end = e.period_start) ORDER BY 1";
     let gaps = ["dismissed 2024-01-01T00:00:00", "given_up 2024-01-01T00:00:00"];
-    assert_eq!(lines(&db, after_a_gap).await, gaps);
+    assert_eq!(lines(db, after_a_gap).await, gaps);
     let stopped = "SELECT lease FROM effects WHERE step = 'done' AND job <> 'pay'
                    GROUP BY lease HAVING max(work_key) < '2026' ORDER BY 1";
-    assert_eq!(lines(&db, stopped).await, ["range", "report", "retired"]);
+    assert_eq!(lines(db, stopped).await, ["range", "report", "retired"]);
     assert_eq!(
         db.int("SELECT count(*) FROM effects WHERE lease LIKE 'once:%' AND format = 7").await,
         1
