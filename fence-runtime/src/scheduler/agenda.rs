@@ -41,8 +41,7 @@ pub(super) struct Agenda<'a, DB: Backend> {
     /// One for each list, so that a long list cannot starve the others. Ordered by time, then by a
     /// random number, so that replicas start with different jobs.
     queues: Vec<BTreeSet<(i64, u32, JobId)>>,
-    /// The jobs that are being planned or run, each with whether one of this scheduler's runs has
-    /// released its lease since it was taken.
+    /// The jobs that are being planned or run, each with the answer of [`Self::was_released`].
     taken: HashMap<JobId, bool>,
     /// For each list, the jobs that it has had and that are neither scheduled nor retired.
     missing: Vec<HashSet<JobId>>,
@@ -73,7 +72,7 @@ struct Entry<'a, DB: Backend> {
     is_delayed: bool,
     /// How often in a row it was due but could not start.
     misses: u8,
-    /// How many of those misses it has waited after. The first ones may be retried at once.
+    /// How many of those misses were followed by a delay. The others were retried at once.
     waits: u8,
     /// Serves one plan, at the time that the run has set.
     on_track: Option<OnTrack>,
@@ -256,12 +255,12 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
         entry.waits
     }
 
-    /// Notes that a run has ended, for the jobs whose plan or acquire may have seen it running.
+    /// Notes the end of a run or a request. A plan or an acquire may have seen it hold the lease.
     pub(super) fn note_release(&mut self, lease: &LeaseName) {
         self.taken.iter_mut().for_each(|(id, is_released)| *is_released |= id.0 == *lease);
     }
 
-    /// Whether a run has released the job's lease since the job was taken.
+    /// Whether a run or a request has ended on the job's lease since the job was taken.
     pub(super) fn was_released(&self, id: &JobId) -> bool {
         self.taken.get(id) == Some(&true)
     }
@@ -355,6 +354,14 @@ impl<'a, DB: Backend> Agenda<'a, DB> {
     pub(super) fn has_pending(&self, now: i64) -> bool {
         let is_pending = |due, misses| due <= now || (misses > 0 && due < i64::MAX);
         self.entries.values().any(|it| it.due.is_none_or(|due| is_pending(due, it.misses)))
+    }
+
+    /// Keeps the jobs due that were due at `before`, after the clock's estimate has gone back.
+    pub(super) fn keep_due(&mut self, before: i64, now: i64) {
+        let due = self.queues.iter().flat_map(|it| it.iter().take_while(|it| it.0 <= before));
+        for id in Vec::from_iter(due.filter(|it| it.0 > now).map(|it| it.2.clone())) {
+            self.set_due(id, now);
+        }
     }
 
     /// The earliest due time of each list.

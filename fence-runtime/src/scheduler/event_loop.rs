@@ -260,8 +260,11 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     }
 
     fn call_first(&mut self, lease: &LeaseName) {
-        if let Some(Some(job)) = self.queues.first(lease) {
-            self.agenda.wake(job.clone());
+        match self.queues.first(lease) {
+            Some(Some(job)) => self.agenda.wake(job.clone()),
+            // Only a poll brings the lease's requests back.
+            Some(None) => _ = self.poll_soon(REFILL_DELAY),
+            None => {}
         }
     }
 
@@ -281,13 +284,19 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             warn!(target: TARGET, "the database's clock went back; planning all jobs again");
             self.agenda.reset();
         }
+        let before = self.now();
         self.clock = (now, read);
+        // A slow response sets the estimate back, and `run_due` ends when no job is due.
+        if self.pass.is_some() {
+            self.agenda.keep_due(before, self.now());
+        }
     }
 
     /// Delays a job that is due but cannot start. The delay grows, and ends on a whole interval,
     /// so that such jobs are planned together. A continuous job must take over without that delay.
     pub(super) fn put_off(&mut self, id: JobId) {
-        // The job may have seen the lease held by a run that has ended since, and can wake nobody.
+        // The plan may have seen the lease held by a run that has since ended. No later event would
+        // wake the job.
         if self.agenda.was_released(&id) {
             return self.agenda.set_due(id, self.now());
         }
@@ -333,6 +342,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         match event {
             Event::Listed(index, source, Ok(list)) => {
                 let invalid = self.agenda.reload(index, list, &self.shared.seen);
+                self.queues.retain_jobs(|id| self.agenda.contains(id));
                 self.reporting.count(|counts| counts.rejected += invalid as u64);
                 if self.is_online {
                     self.amend();

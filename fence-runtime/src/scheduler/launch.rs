@@ -127,6 +127,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                     let attempt = candidate.job.attempt(*start, changes, &snapshot);
                     self.enqueue(candidate, Some(attempt), snapshot);
                 }
+                // After a release here, the running attempt may have been this pass's own request.
                 Step::Confirm
                     if self.pass.is_some()
                         && !self.agenda.was_released(&id)
@@ -185,11 +186,16 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         until
     }
 
-    fn retry(&mut self, Candidate { id, due, .. }: Candidate<'a>) {
-        match self.agenda.miss(&id) <= BATCH_MISSES {
-            true => self.agenda.set_due(id, due),
-            false => self.put_off(id),
+    fn retry(&mut self, candidate: Candidate<'a>) {
+        match self.agenda.miss(&candidate.id) <= BATCH_MISSES {
+            true => self.put_back(candidate),
+            false => self.put_off(candidate.id),
         }
+    }
+
+    /// The job keeps its place, and stays due even if the clock's estimate has gone back.
+    fn put_back(&mut self, Candidate { id, due, .. }: Candidate<'a>) {
+        self.agenda.set_due(id, due.min(self.now()));
     }
 
     fn enqueue(
@@ -210,7 +216,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             return self.put_off(candidate.id);
         }
         if self.ready[candidate.list].len() >= 2 * BATCH {
-            return self.agenda.set_due(candidate.id, candidate.due);
+            return self.put_back(candidate);
         }
         let is_plain = misses < BATCH_MISSES && can_batch(&self.shared, job, &lease);
         let batched = attempt.filter(|_| is_plain).map(|attempt| (attempt, lease.token));
@@ -236,7 +242,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 || (self.agenda.is_paused(&candidate.id) && !candidate.is_new)
                 || batch.iter().any(|other| other.job.name == candidate.job.name)
             {
-                self.agenda.set_due(candidate.id, candidate.due);
+                self.put_back(candidate);
                 continue;
             }
             self.slots.take(lane, &candidate.id);

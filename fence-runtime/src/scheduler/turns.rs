@@ -113,6 +113,13 @@ impl Queues {
         }
     }
 
+    /// Drops the jobs that have left their list, which would never take their turn.
+    pub(super) fn retain_jobs(&mut self, is_listed: impl Fn(&JobId) -> bool) {
+        for queue in self.0.values_mut() {
+            queue.retain(|it| it.0.as_ref().is_none_or(&is_listed));
+        }
+    }
+
     /// The leases for which requests wait.
     pub(super) fn with_requests(&self) -> Vec<LeaseName> {
         let queues = self.0.iter().filter(|(_, queue)| queue.iter().any(|it| it.0.is_none()));

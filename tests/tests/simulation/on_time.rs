@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use fence_runtime::Stepped;
+use fence_runtime::{Stepped, Work};
 use fence_tests::{conformance, parked::HOUR, stepper::within};
 use tokio::sync::Notify;
 
@@ -25,10 +25,13 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     the_pause_of_a_new_name_counts,
 }
 
-/// The delay is the scheduler's own logic, and SQLite's triggers can make an acquire miss.
+/// The delays are the scheduler's own logic, so one database is enough.
 mod delays {
-    fence_tests::conformance! { on sqlite: immediate_retries_do_not_lengthen_the_first_delay }
-    use super::immediate_retries_do_not_lengthen_the_first_delay;
+    fence_tests::conformance! { on sqlite:
+        immediate_retries_do_not_lengthen_the_first_delay,
+        a_job_that_leaves_its_list_gives_up_its_turn,
+    }
+    use super::*;
 }
 
 const NONE: [&str; 0] = [];
@@ -79,7 +82,8 @@ async fn a_run_on_time_reads_nothing<D: Settable>(db: D) {
     assert_eq!(service.db.fence_token(LEASE).await, 4);
 }
 
-/// Three batches and one single acquire miss. A delay for each would be four polls, or 20 s.
+/// The acquire fails three times in a batch, then alone. If each failure counted, the first delay
+/// would be 20 s.
 async fn immediate_retries_do_not_lengthen_the_first_delay<D: Settable>(db: D) {
     let service = Service::new(db).await;
     let scheduler = service.fence.scheduler().poll_interval(Duration::from_secs(5));
@@ -92,9 +96,25 @@ async fn immediate_retries_do_not_lengthen_the_first_delay<D: Settable>(db: D) {
     assert_eq!(service.billed(), NONE);
 
     service.db.sql("DROP TRIGGER misses").await;
-    service.wait(Duration::from_secs(14)).await;
+    service.wait(Duration::from_secs(18)).await;
     replica.step().await;
     assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00"]);
+}
+
+async fn a_job_that_leaves_its_list_gives_up_its_turn<D: Settable>(db: D) {
+    let (service, keys) = (Service::new(db).await, Mutex::new(vec!["first"]));
+    service.fence.run(service.job(LEASE, Work::once("earlier"))).await.unwrap();
+    service.db.sql(format!("UPDATE fenced_job_leases SET leased_until = {}", D::UNEXPIRED)).await;
+    let list = || std::future::ready(anyhow::Ok(keys.lock().unwrap().clone()));
+    let scheduler = service.fence.scheduler().poll_interval(Duration::from_secs(5));
+    let mut replica = scheduler.each(list, |key| service.job(LEASE, Work::once(key))).stepped();
+    replica.step().await;
+
+    *keys.lock().unwrap() = vec!["second"];
+    service.db.expire(LEASE).await;
+    replica.step().await;
+    let done = "SELECT count(*) FROM fenced_job_done WHERE work_key = 'second'";
+    assert_eq!(service.db.int(done).await, 1);
 }
 
 async fn what_others_have_changed_counts<D: Settable>(db: D) {

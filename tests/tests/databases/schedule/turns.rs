@@ -9,6 +9,7 @@ use fence_tests::{
     conformance, log,
     stepper::{Gate, within},
 };
+use futures_util::FutureExt;
 use tokio::sync::{Semaphore, mpsc::unbounded_channel};
 
 use super::*;
@@ -17,12 +18,13 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_hanging_list_leaves_a_slot_and_is_named,
     requests_leave_a_slot,
     jobs_on_one_lease_take_turns,
+    a_waiting_request_starts_before_the_next_poll,
     a_spawned_job_may_block,
     a_job_that_blocks_the_scheduler_is_named,
     a_failed_query_is_retried_before_the_next_poll,
 }
 
-/// The test holds a plan back with a row lock, and finds that in PostgreSQL's view of sessions.
+/// The test blocks a plan with a row lock, and detects that in `pg_stat_activity`.
 mod outdated_plans {
     fence_tests::conformance! { on postgres: a_release_during_a_plan_is_not_missed }
     use super::a_release_during_a_plan_is_not_missed;
@@ -120,11 +122,43 @@ async fn jobs_on_one_lease_take_turns<D: TestDb>(db: D) {
     assert!(order[1..].iter().filter(|name| **name == "busy").count() >= 4, "{order:?}");
 }
 
+async fn a_waiting_request_starts_before_the_next_poll<D: TestDb>(db: D) {
+    const REQUESTS: &str = "SELECT count(request_id) FROM fenced_job_work";
+    log::capture();
+    let (fence, other) = (replica(&db, "a").await, replica(&db, "b").await);
+    let idle = |work: Work| -> TestJob<D> { job(LEASE, |_| Box::pin(async { Ok(()) })).work(work) };
+    let triggered = || idle(yearly().starts("2200-01-01").name("triggered"));
+    fence.scheduler().job(triggered).stepped().step().await;
+    fence.admin().trigger(&LEASE.parse().unwrap(), None, "why").await.unwrap();
+
+    let gate = Gate::new("the holder runs");
+    let stop = gate.clone();
+    let holder: TestJob<D> =
+        job(LEASE, move |_| Box::pin(async move { stop.stop().map(Ok).await }));
+    let jobs = fence.scheduler().poll_interval(HOUR).job(triggered);
+    let (held, (), ()) = tokio::join!(
+        other.run(holder),
+        async {
+            gate.reached().await;
+            // This job is planned every few seconds until it has had the lease.
+            jobs.job(|| idle(Work::once("due").name("due"))).run().await;
+        },
+        async {
+            is_logged("lease contended").await;
+            gate.open();
+            await_rows(&db, REQUESTS, &["0"]).await;
+            await_rows(&db, "SELECT 1 FROM fenced_job_done WHERE work_key = 'due'", &["1"]).await;
+            fence.shutdown(HOUR).await;
+        }
+    );
+    held.unwrap();
+}
+
 /// `waiting` is planned while `holder` has the lease, and that plan arrives after the release.
 async fn a_release_during_a_plan_is_not_missed<D: TestDb>(db: D) {
     const DONE: &str = "SELECT count(*) FROM fenced_job_done WHERE work_key = 'waiting'";
     const HELD: &str = "SELECT count(*) FROM fenced_job_leases WHERE leased_until > now()";
-    const BLOCKED: &str = "SELECT count(*) FROM pg_stat_activity
+    const BLOCKED: &str = "SELECT least(count(*), 1) FROM pg_stat_activity
                            WHERE datname = current_database() AND wait_event_type = 'Lock'";
     for is_triggered in [false, true] {
         let db = db.another().await;
@@ -132,7 +166,7 @@ async fn a_release_during_a_plan_is_not_missed<D: TestDb>(db: D) {
         let names = Mutex::new(vec!["holder"]);
         let named = |name: &'static str| -> TestJob<D> {
             let (gate, future) = (gate.clone(), yearly().starts("2200-01-01"));
-            let holder = job(LEASE, move |_| Box::pin(async move { Ok(gate.stop().await) }));
+            let holder = job(LEASE, move |_| Box::pin(async move { gate.stop().map(Ok).await }));
             match name {
                 "holder" => holder.work(if is_triggered { future } else { yearly() }.name(name)),
                 "waiting" => job(LEASE, |_| Box::pin(async { Ok(()) })).work(Work::once(name)),

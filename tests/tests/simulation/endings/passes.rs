@@ -21,6 +21,7 @@ mod logic {
     conformance! { on sqlite:
         each_unit_gets_one_attempt_and_no_backoff_is_awaited,
         it_ends_although_a_job_outlasts_its_period,
+        it_catches_up_although_polls_set_its_clock_back,
         a_retry_goes_before_a_period_that_ends_during_the_call,
         a_request_whose_lease_stays_held_is_counted,
         only_a_long_outage_ends_it,
@@ -69,6 +70,18 @@ async fn each_unit_gets_one_attempt_and_no_backoff_is_awaited(db: SqliteDb) {
     assert_eq!(within("it ends", invoke()).await, [1, 2, 1, 1, 0]);
     service.wait(MINUTE).await;
     assert_eq!(within("it ends", invoke()).await, [2, 0, 0, 0, 0]);
+}
+
+/// The simulated clock stands still, so each poll sets the scheduler's estimate of it back.
+async fn it_catches_up_although_polls_set_its_clock_back(db: SqliteDb) {
+    let service = Service::new(db).await;
+    let bill = |tenant: u32| service.job(&format!("t{tenant}"), billing().catch_up(9));
+    for expected in [0, 40, 40, 40, 40, 40] {
+        let jobs = service.fence.scheduler().poll_interval(Duration::from_millis(10));
+        let jobs = jobs.each(async || anyhow::Ok(0..10), bill);
+        assert_eq!(within("it ends", jobs.run_due()).await.unwrap().succeeded, expected);
+        service.wait(DAY * 4).await;
+    }
 }
 
 async fn it_ends_although_a_job_outlasts_its_period(db: SqliteDb) {

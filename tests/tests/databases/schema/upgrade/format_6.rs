@@ -167,8 +167,8 @@ async fn a_scheduler_continues_it<D: TestDb>(db: D) {
 async fn run_due_continues_it<D: TestDb>(db: D) {
     load(&db, 6).await;
     let fence = upgrade(&db).await;
-    let runs = scheduler(&fence).run_due().await.unwrap();
-    assert_eq!(runs.contended, 0);
+    let runs = within("it ends", scheduler(&fence).run_due()).await.unwrap();
+    assert_eq!((runs.contended, runs.rejected), (0, 0), "{runs:?}");
     assert_continued(&db, &fence).await;
 }
 
