@@ -4,13 +4,14 @@ use std::{
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
+        mpsc,
     },
     time::Duration,
 };
 
 use fence_runtime::{Stepped, Work};
 use fence_tests::{conformance, parked::HOUR, stepper::within};
-use tokio::sync::Notify;
+use tokio::{sync::Notify, task::block_in_place};
 
 use crate::{
     clock::Settable,
@@ -189,33 +190,34 @@ async fn the_clock_of_the_database_decides<D: Settable>(db: D) {
     assert_eq!(days_after(DAY, Some(48)).await, [2, 4, 4]);
 }
 
-/// A replica of the next release binds the job's new name, and is killed before it does more.
+/// A replica of the next release binds the job's new name, and freezes before it does more.
 async fn the_pause_of_a_new_name_counts<D: Settable>(db: D) {
-    let service = Service::new(db).await;
+    let service = Arc::new(Service::new(db).await);
     let mut old = replica(&service, || service.job(LEASE, daily().name("bill")));
     after(Duration::ZERO, &service, &mut old).await;
     assert_eq!(after(HOUR * 2, &service, &mut old).await.len(), 1);
 
-    let (calls, is_bound) = (AtomicU32::new(0), Notify::new());
-    let renamed = || {
+    let (is_bound, (thaw, thawed)) = (Arc::new(Notify::new()), mpsc::channel::<()>());
+    let (calls, thawed) = (AtomicU32::new(0), Mutex::new(thawed));
+    let (shared, has_bound) = (service.clone(), is_bound.clone());
+    let renamed = move || {
         // It is made for its list, for the plan that binds the name, and for the next plan.
         if calls.fetch_add(1, SeqCst) == 2 {
-            is_bound.notify_one();
+            has_bound.notify_one();
+            _ = block_in_place(|| thawed.lock().unwrap().recv());
         }
-        service.job(LEASE, daily().name("charge"))
+        shared.job(LEASE, daily().name("charge"))
     };
     let fence = service.db.builder(service.pool.clone()).build().await.unwrap();
     let mut new = fence.scheduler().job(renamed).stepped();
-    tokio::select! {
-        biased;
-        () = is_bound.notified() => {}
-        () = new.step() => panic!("the replica has not planned twice"),
-    }
-    drop(new);
+    let new = tokio::spawn(async move { new.step().await });
+    within("the replica plans twice", is_bound.notified()).await;
     let names =
         "SELECT count(*) FROM fenced_job_names n, fenced_job_schedules s WHERE s.job = 'bill'";
     assert_eq!(service.db.int(names).await, 2);
 
     service.admin.pause_unknown_job("charge", "why").await.unwrap();
     assert_eq!(after(DAY, &service, &mut old).await, NONE);
+    drop(thaw);
+    new.await.unwrap();
 }
