@@ -71,7 +71,8 @@ pub(crate) enum Step {
 pub(crate) struct Start {
     /// With the values of the new attempt, and the version that was read.
     pub(crate) row: WorkRow,
-    /// When the job's other work is due.
+    /// When the job's other work becomes due. `None`, which has the job planned again at once, also
+    /// if some is due already: the scheduler's estimate of the clock may be behind that time.
     pub(crate) next_due: Option<i64>,
     /// A success must update the schedule row. One that is on time leaves it alone.
     pub(crate) is_behind: bool,

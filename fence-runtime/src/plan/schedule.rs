@@ -351,5 +351,6 @@ fn choose(
         && calendar.skips.is_empty()
         && snapshot.other_names.is_empty();
     let row = rules.attempt(row, *now);
-    Step::Start(Start { row, next_due: until, is_behind, made_up, is_on_time }.into())
+    let next_due = until.filter(|at| at > now);
+    Step::Start(Start { row, next_due, is_behind, made_up, is_on_time }.into())
 }

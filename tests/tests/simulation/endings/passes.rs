@@ -22,6 +22,7 @@ mod logic {
         each_unit_gets_one_attempt_and_no_backoff_is_awaited,
         it_ends_although_a_job_outlasts_its_period,
         it_catches_up_although_polls_set_its_clock_back,
+        it_catches_up_although_its_clock_is_behind,
         a_retry_goes_before_a_period_that_ends_during_the_call,
         a_request_whose_lease_stays_held_is_counted,
         only_a_long_outage_ends_it,
@@ -79,6 +80,17 @@ async fn it_catches_up_although_polls_set_its_clock_back(db: SqliteDb) {
     for expected in [0, 40, 40, 40, 40, 40] {
         let jobs = service.fence.scheduler().poll_interval(Duration::from_millis(10));
         let jobs = jobs.each(async || anyhow::Ok(0..10), bill);
+        assert_eq!(within("it ends", jobs.run_due()).await.unwrap().succeeded, expected);
+        service.wait(DAY * 4).await;
+    }
+}
+
+/// As after a slow poll, the plans read a later time than the scheduler estimates.
+async fn it_catches_up_although_its_clock_is_behind(db: SqliteDb) {
+    let (service, work) = (&Arc::new(Service::new(db).await), billing().catch_up(9));
+    let slow = || service.job(LEASE, work.clone()).after(takes(service, MINUTE));
+    for expected in [0, 4] {
+        let jobs = service.fence.scheduler().job(slow);
         assert_eq!(within("it ends", jobs.run_due()).await.unwrap().succeeded, expected);
         service.wait(DAY * 4).await;
     }

@@ -32,6 +32,12 @@ pub(super) const UNFINISHED: [&str; 6] = [
     "retried bill 2023-01-01T00:00:00: 1 given_up after 2",
 ];
 
+/// The leases whose schedule has not caught up.
+const BEHIND: &str = "SELECT lease FROM effects WHERE step = 'done' AND job <> 'pay'
+                      GROUP BY lease HAVING max(work_key) < '2026' ORDER BY 1";
+/// Those of them that are retired, or that the scheduler does not list.
+const STOPPED: [&str; 3] = ["range", "report", "retired"];
+
 pub(super) async fn upgrade<D: TestDb>(db: &D) -> Fence<D::Db> {
     let builder = builder(db).response_timeout(LIMIT).default_ttl(Duration::from_hours(1));
     builder.migrate().build().await.unwrap()
@@ -151,12 +157,8 @@ async fn a_scheduler_continues_it<D: TestDb>(db: D) {
     let mut scheduler = scheduler(&fence).stepped();
     let requests = "SELECT count(request_id) FROM fenced_job_work WHERE lease_name <> 'report'";
     within("the scheduler catches up", async {
-        loop {
-            let is_last = db.int(requests).await == 0;
+        while db.int(requests).await > 0 || lines(&db, BEHIND).await.len() > STOPPED.len() {
             scheduler.step().await;
-            if is_last {
-                break;
-            }
         }
     })
     .await;
@@ -187,9 +189,7 @@ async fn assert_continued<D: TestDb>(db: &D, fence: &Fence<D::Db>) {
             WHERE lease = e.lease AND step = 'done' AND period_end = e.period_start) ORDER BY 1";
     let gaps = ["dismissed 2024-01-01T00:00:00", "given_up 2024-01-01T00:00:00"];
     assert_eq!(lines(db, after_a_gap).await, gaps);
-    let stopped = "SELECT lease FROM effects WHERE step = 'done' AND job <> 'pay'
-                   GROUP BY lease HAVING max(work_key) < '2026' ORDER BY 1";
-    assert_eq!(lines(db, stopped).await, ["range", "report", "retired"]);
+    assert_eq!(lines(db, BEHIND).await, STOPPED);
     assert_eq!(
         db.int("SELECT count(*) FROM effects WHERE lease LIKE 'once:%' AND format = 7").await,
         1
