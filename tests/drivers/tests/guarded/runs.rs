@@ -48,8 +48,9 @@ async fn a_crash_before_the_release_repeats_nothing(db: PostgresDb) {
     proxy.set_at("fence_lock_own", Mode::Swallow);
     let mut run = Box::pin(crashing.run(make()));
     tokio::select! {
-        ended = &mut run => panic!("{ended:?}"),
+        biased;
         () = eventually("the release is sent", async || !proxy.is_armed()) => std::mem::forget(run),
+        ended = &mut run => panic!("{ended:?}"),
     }
     assert_eq!(rig.db.int("SELECT count(*) FROM fenced_job_work").await, 1);
     assert_eq!(rig.db.int("SELECT count(*) FROM fenced_job_steps").await, 0, "a rerun runs them");

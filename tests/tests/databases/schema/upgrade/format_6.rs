@@ -32,6 +32,8 @@ pub(super) const UNFINISHED: [&str; 6] = [
     "retried bill 2023-01-01T00:00:00: 1 given_up after 2",
 ];
 
+const RETRIED: &str = "SELECT lease, work_key, attempt FROM effects
+                       WHERE format = 7 AND attempt > 1 ORDER BY lease";
 /// The leases whose schedule has not caught up.
 const BEHIND: &str = "SELECT lease FROM effects WHERE step = 'done' AND job <> 'pay'
                       GROUP BY lease HAVING max(work_key) < '2026' ORDER BY 1";
@@ -157,7 +159,10 @@ async fn a_scheduler_continues_it<D: TestDb>(db: D) {
     let mut scheduler = scheduler(&fence).stepped();
     let requests = "SELECT count(request_id) FROM fenced_job_work WHERE lease_name <> 'report'";
     within("the scheduler catches up", async {
-        while db.int(requests).await > 0 || lines(&db, BEHIND).await.len() > STOPPED.len() {
+        while db.int(requests).await > 0
+            || lines(&db, BEHIND).await.len() > STOPPED.len()
+            || lines(&db, RETRIED).await.len() < 3
+        {
             scheduler.step().await;
         }
     })
@@ -179,11 +184,9 @@ async fn assert_continued<D: TestDb>(db: &D, fence: &Fence<D::Db>) {
                     GROUP BY lease, work_key, step HAVING count(*) > 1 ORDER BY 3";
     let rerun = ["rerun 2021-01-01T00:00:00 debit", "rerun 2021-01-01T00:00:00 done"];
     assert_eq!(lines(db, repeated).await, rerun);
-    let continued = "SELECT lease, work_key, attempt FROM effects
-                     WHERE format = 7 AND attempt > 1 ORDER BY lease";
     let expected =
         ["crashed 2023-01-01T00:00:00 2", "failed 2023-01-01T00:00:00 2", "once:failed payout 2"];
-    assert_eq!(lines(db, continued).await, expected);
+    assert_eq!(lines(db, RETRIED).await, expected);
     let after_a_gap = "SELECT DISTINCT lease, work_key FROM effects e
         WHERE format = 7 AND period_start > 1600000000 AND NOT EXISTS (SELECT 1 FROM effects
             WHERE lease = e.lease AND step = 'done' AND period_end = e.period_start) ORDER BY 1";
