@@ -1,6 +1,6 @@
 //! Three replicas try to close the books for the same month, and exactly one does.
 //!
-//! Run it with `cargo run --example quickstart`. It uses a temporary SQLite file.
+//! Run it with `cargo run -p quickstart`. It uses a temporary SQLite file.
 
 use fence_runtime::{Error, Fence, FenceCtx, fenced_job};
 use sqlx::{Sqlite, SqlitePool, sqlite::SqliteConnectOptions};
