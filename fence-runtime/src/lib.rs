@@ -90,12 +90,18 @@
 
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
+// Without a database, the module `compiled` has no copy of any function, so nothing calls them.
+#![cfg_attr(
+    not(any(feature = "mysql", feature = "postgres", feature = "sqlite")),
+    allow(dead_code, unused_imports, unreachable_pub)
+)]
 
 #[doc(hidden)]
 #[path = "macro_support/private.rs"]
 pub mod __private;
 pub mod admin;
 mod backend;
+mod compiled;
 mod connection;
 #[cfg(feature = "dashboard")]
 pub mod dashboard;

@@ -25,6 +25,8 @@ fn read(path: &Path) -> String {
 const RUNTIME: &str = "text error limits model plan telemetry backend migrate connection keeper \
                        state prune tx job run fence scheduler admin macro_support testing \
                        dashboard manual";
+/// It only forwards calls, from any folder of the runtime to any other.
+const BOUNDARY: &str = "compiled";
 const MACROS: &str = "diag names function check options model expand snapshots";
 
 /// The modules that code names behind `crate::`, also in a group: `use crate::{a::B, c}`.
@@ -68,7 +70,7 @@ fn check(source: &str, order: &str) {
     for entry in fs::read_dir(root().join(source)).unwrap() {
         let path = entry.unwrap().path();
         let module = path.file_stem().unwrap().to_str().unwrap();
-        if module == "lib" || module == "bin" {
+        if module == "lib" || module == "bin" || module == BOUNDARY {
             continue;
         }
         let place = order.iter().position(|listed| *listed == module);
@@ -76,6 +78,7 @@ fn check(source: &str, order: &str) {
         for file in files(&path).iter().filter(|file| file.extension().is_some_and(|e| e == "rs")) {
             let mut found = BTreeSet::new();
             used(read(file).parse().unwrap(), &mut found);
+            found.remove(BOUNDARY);
             found.retain(|module| !order[..=place].contains(&module.as_str()));
             assert!(found.is_empty(), "{} uses {found:?}, which come after it", file.display());
         }
@@ -90,6 +93,20 @@ fn runtime_folders_use_only_earlier_folders() {
 #[test]
 fn macro_folders_use_only_earlier_folders() {
     check("fence-macros/src", MACROS);
+}
+
+/// A method that did the work itself would be compiled again in each crate that calls it.
+#[test]
+fn admin_methods_call_their_compiled_copy() {
+    let mut count = 0;
+    for file in files(&root().join("fence-runtime/src/admin")) {
+        for rest in read(&file).split("pub async fn ").skip(1) {
+            let (method, _) = rest.split_once("\n    }").unwrap();
+            assert!(method.contains("compiled::"), "{}: {method}", file.display());
+            count += 1;
+        }
+    }
+    assert!(count > 40, "only {count} methods were found");
 }
 
 /// Tables cannot be wrapped, and snapshots are as the macros make them.

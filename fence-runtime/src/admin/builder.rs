@@ -7,6 +7,7 @@ use sqlx::Pool;
 use super::{Admin, DEFAULT_GRACE_PERIOD, DEFAULT_HUNG_AFTER};
 use crate::{
     backend::Backend,
+    compiled,
     error::Error,
     fence::{Fence, builder::FenceBuilder, startup},
 };
@@ -58,7 +59,7 @@ impl<DB: Backend> AdminBuilder<DB> {
     /// As for [`Admin`].
     pub async fn build(self) -> Result<Admin<DB>, Error> {
         self.fence.check()?;
-        let (connections, tables) = Box::pin(startup::locate(self.fence)).await?;
+        let (connections, tables) = compiled::locate(self.fence).await?;
         let admin = Admin {
             connections,
             tables: Arc::new(tables),

@@ -9,6 +9,7 @@ use crate::{
         handover,
         optional::{FOR_ATTEMPTS, GENERATIONS, HISTORY, STEPS},
     },
+    compiled,
     connection::{connector::close, pool::LEASE_CONNECTIONS, timeout::answered},
     error::Error,
     fence::{builder::FenceBuilder, startup::Startup},
@@ -53,11 +54,11 @@ impl<DB: Backend> FenceBuilder<DB> {
     pub async fn doctor(mut self) -> Result<Diagnosis, Error> {
         self.check()?;
         self.migrate = None;
-        Box::pin(diagnose(self)).await
+        compiled::diagnose(self).await
     }
 }
 
-async fn diagnose<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Diagnosis, Error> {
+pub(crate) async fn diagnose<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Diagnosis, Error> {
     let mut startup = Startup::connect(&builder).await?;
     let mut errors = Vec::new();
     let stopped = startup.prepare(&builder, &mut Problems::Collect(&mut errors)).await.err();

@@ -4,6 +4,7 @@ use tracing::info;
 
 use crate::{
     backend::{Backend, generations},
+    compiled,
     error::{Error, ErrorKind},
     fence::Fence,
     model::lease::LeaseName,
@@ -17,6 +18,10 @@ impl<DB: Backend> Fence<DB> {
     /// [`ErrorKind::Schema`] if the generation table or a privilege on it is missing, or
     /// [`ErrorKind::Database`].
     pub async fn generation(&self, lease: &LeaseName) -> Result<Option<i64>, Error> {
+        compiled::fence_generation(self, lease).await
+    }
+
+    pub(crate) async fn generation_inner(&self, lease: &LeaseName) -> Result<Option<i64>, Error> {
         let failed = "the generation could not be read";
         let found = self
             .shared
@@ -37,6 +42,15 @@ impl<DB: Backend> Fence<DB> {
     /// # Cancel safety
     /// After a cancellation the change may still take effect. It is safe to call again.
     pub async fn reset_generation(
+        &self,
+        lease: &LeaseName,
+        from: i64,
+        to: i64,
+    ) -> Result<(), Error> {
+        compiled::fence_reset_generation(self, lease, from, to).await
+    }
+
+    pub(crate) async fn reset_generation_inner(
         &self,
         lease: &LeaseName,
         from: i64,

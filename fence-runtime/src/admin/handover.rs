@@ -6,6 +6,7 @@ use crate::{
         Backend,
         handover::{self, Progress},
     },
+    compiled,
     error::Error,
     state::work_tables::finish_import,
 };
@@ -16,7 +17,14 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// It commits in batches, and calls `progress` with the number of old rows so far. It is safe
     /// to cancel, and to call from several processes at once.
-    pub async fn import(&self, progress: impl FnMut(u64) + Send) -> Result<(), Error> {
+    pub async fn import(&self, mut progress: impl FnMut(u64) + Send) -> Result<(), Error> {
+        compiled::admin_import(self, &mut progress).await
+    }
+
+    pub(crate) async fn import_inner(
+        &self,
+        progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<(), Error> {
         let so_far = self.import_progress().await?;
         finish_import(&self.connections, &self.tables, so_far, progress).await
     }

@@ -12,6 +12,7 @@ use crate::{
         Backend,
         admin::history::{self, Filter, HistoryRow, Position},
     },
+    compiled,
     error::Error,
     model::lease::LeaseName,
 };
@@ -148,6 +149,10 @@ impl<DB: Backend> Admin<DB> {
     /// Returns a page of the history, newest first. Runs are recorded only by a fence that was
     /// built with `.history(retention)`.
     pub async fn history(&self, query: &HistoryQuery) -> Result<HistoryPage, Error> {
+        compiled::admin_history(self, query).await
+    }
+
+    pub(crate) async fn history_inner(&self, query: &HistoryQuery) -> Result<HistoryPage, Error> {
         check_filters(query.filter.texts().chain(&query.after))?;
         let mut filter = query.filter.clone();
         if let Some(cursor) = &query.after {

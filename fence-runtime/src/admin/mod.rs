@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use crate::{
     backend::{Backend, Driver, Tables},
+    compiled,
     connection::pool::Connections,
     fence::Fence,
     state::shared::Shared,
@@ -16,7 +17,7 @@ mod batches;
 mod builder;
 mod cancel;
 mod dismiss;
-mod doctor;
+pub(crate) mod doctor;
 mod fence;
 mod generations;
 mod handover;
@@ -133,6 +134,10 @@ impl<DB: Backend> Admin<DB> {
     /// Closes idle connections. Call it before a tool exits, so that the server logs no aborted
     /// connection. The handle stays usable.
     pub async fn close(&self) {
+        compiled::admin_close(self).await
+    }
+
+    pub(crate) async fn close_inner(&self) {
         self.connections.close_idle().await;
     }
 }

@@ -11,6 +11,7 @@ use crate::{
         Backend,
         admin::{open, retire},
     },
+    compiled,
     error::{Error, ErrorKind},
     model::lease::LeaseName,
     plan::{
@@ -78,6 +79,13 @@ impl<DB: Backend> Admin<DB> {
     /// With a lease, the selector also finds due occurrences that no replica has seen yet. With a
     /// whole key too, it finds that unit in any state, unless it is done.
     pub async fn open_work(&self, selector: &Selector) -> Result<Vec<OpenWork>, Error> {
+        compiled::admin_open_work(self, selector).await
+    }
+
+    pub(crate) async fn open_work_inner(
+        &self,
+        selector: &Selector,
+    ) -> Result<Vec<OpenWork>, Error> {
         selector.check()?;
         let clock = &self.require_schedules("open work").await?;
         // First, so that an occurrence which is stored between the two reads is not missed.

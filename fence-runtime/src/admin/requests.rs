@@ -17,6 +17,7 @@ use crate::{
         Backend,
         admin::{requests, retire, work},
     },
+    compiled,
     error::Error,
     model::{lease::LeaseName, schedule::Schedule},
     plan::{
@@ -75,6 +76,15 @@ impl<DB: Backend> Admin<DB> {
     /// without a period, or an error if the job has `required = true`. If a request for that
     /// work is pending, that one is returned.
     pub async fn trigger(
+        &self,
+        lease: &LeaseName,
+        job: Option<&str>,
+        reason: &str,
+    ) -> Result<Request, Error> {
+        compiled::admin_trigger(self, lease, job, reason).await
+    }
+
+    pub(crate) async fn trigger_inner(
         &self,
         lease: &LeaseName,
         job: Option<&str>,
@@ -140,6 +150,16 @@ impl<DB: Backend> Admin<DB> {
         work_key: &str,
         reason: &str,
     ) -> Result<Request, Error> {
+        compiled::admin_rerun(self, lease, job, work_key, reason).await
+    }
+
+    pub(crate) async fn rerun_inner(
+        &self,
+        lease: &LeaseName,
+        job: Option<&str>,
+        work_key: &str,
+        reason: &str,
+    ) -> Result<Request, Error> {
         let wish = Wish { lease, kind: RequestKind::Rerun, reason, is_afresh: false };
         self.request_rerun(wish, job, work_key).await
     }
@@ -150,6 +170,16 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// Work that is running is an error.
     pub async fn rerun_afresh(
+        &self,
+        lease: &LeaseName,
+        job: Option<&str>,
+        work_key: &str,
+        reason: &str,
+    ) -> Result<Request, Error> {
+        compiled::admin_rerun_afresh(self, lease, job, work_key, reason).await
+    }
+
+    pub(crate) async fn rerun_afresh_inner(
         &self,
         lease: &LeaseName,
         job: Option<&str>,
@@ -199,6 +229,15 @@ impl<DB: Backend> Admin<DB> {
 
     /// Returns the occurrence that [`rerun`](Self::rerun) would run, or its error.
     pub async fn occurrence(
+        &self,
+        lease: &LeaseName,
+        job: Option<&str>,
+        work_key: &str,
+    ) -> Result<PastOccurrence, Error> {
+        compiled::admin_occurrence(self, lease, job, work_key).await
+    }
+
+    pub(crate) async fn occurrence_inner(
         &self,
         lease: &LeaseName,
         job: Option<&str>,

@@ -9,6 +9,7 @@ use crate::{
         handover::{Progress, ROLLBACK_WINDOW},
         rollback::{self, Changed},
     },
+    compiled,
     error::{Error, ErrorKind},
     migrate::import,
     text::quoted,
@@ -43,11 +44,19 @@ impl<DB: Backend> Admin<DB> {
     /// Describes what a rollback would lose. It returns the error of
     /// [`force_rollback`](Self::force_rollback), if that would fail.
     pub async fn rollback_losses(&self) -> Result<Vec<String>, Error> {
+        compiled::admin_rollback_losses(self).await
+    }
+
+    pub(crate) async fn rollback_losses_inner(&self) -> Result<Vec<String>, Error> {
         Ok(self.losses().await?.into_iter().map(|loss| loss.text).collect())
     }
 
     /// Returns the error of [`rollback`](Self::rollback), if that would be refused.
     pub async fn check_rollback(&self) -> Result<(), Error> {
+        compiled::admin_check_rollback(self).await
+    }
+
+    pub(crate) async fn check_rollback_inner(&self) -> Result<(), Error> {
         let losses = self.losses().await?;
         let mut harmful = losses.iter().filter(|loss| loss.is_unsafe);
         let Some(Loss { text, .. }) = harmful.next() else { return Ok(()) };
@@ -71,6 +80,10 @@ impl<DB: Backend> Admin<DB> {
     /// than 7 days after the import; and while a job of this release is running. It is safe to
     /// repeat after an interruption. A later upgrade imports again.
     pub async fn rollback(&self) -> Result<(), Error> {
+        compiled::admin_rollback(self).await
+    }
+
+    pub(crate) async fn rollback_inner(&self) -> Result<(), Error> {
         self.check_rollback().await?;
         self.drop_new_tables().await
     }
@@ -78,6 +91,10 @@ impl<DB: Backend> Admin<DB> {
     /// As [`rollback`](Self::rollback), but accepts all [losses](Self::rollback_losses). **The
     /// older release may then run a period twice, or run dismissed work.**
     pub async fn force_rollback(&self) -> Result<(), Error> {
+        compiled::admin_force_rollback(self).await
+    }
+
+    pub(crate) async fn force_rollback_inner(&self) -> Result<(), Error> {
         self.losses().await?;
         self.drop_new_tables().await
     }

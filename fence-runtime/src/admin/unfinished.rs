@@ -15,6 +15,7 @@ use crate::{
             unfinished::{self, Filter, Position, UnfinishedRow},
         },
     },
+    compiled,
     error::Error,
     model::lease::LeaseName,
     plan::rows::WorkRow,
@@ -134,6 +135,13 @@ pub struct UnfinishedWork {
 impl<DB: Backend> Admin<DB> {
     /// Returns a page of [unfinished work](crate::manual::unfinished). It needs no history.
     pub async fn unfinished(&self, query: &UnfinishedQuery) -> Result<UnfinishedPage, Error> {
+        compiled::admin_unfinished(self, query).await
+    }
+
+    pub(crate) async fn unfinished_inner(
+        &self,
+        query: &UnfinishedQuery,
+    ) -> Result<UnfinishedPage, Error> {
         let UnfinishedQuery { selector, after, limit } = query;
         selector.check().and(check_filters(after))?;
         let position = after.as_deref().map(|cursor| {

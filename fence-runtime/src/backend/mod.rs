@@ -9,6 +9,8 @@
 
 use sqlx::{Database, IntoArguments, Pool};
 
+use crate::compiled;
+
 pub(crate) mod admin;
 mod columns;
 pub(crate) mod doctor;
@@ -91,6 +93,11 @@ pub trait Backend: Database<Arguments: IntoArguments<Self>> {
     /// way of a user's own trait over databases.
     #[doc(hidden)]
     type Protocol: Protocol<Db = Self>;
+
+    /// fence's generic functions, compiled for this database.
+    #[doc(hidden)]
+    #[expect(private_bounds, reason = "only fence calls these functions")]
+    type Compiled: compiled::Functions<Self>;
 }
 
 /// Everything that fence needs from a database.

@@ -4,9 +4,10 @@ use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use sqlx::Pool;
 
-use super::{Fence, startup};
+use super::Fence;
 use crate::{
     backend::{Backend, Driver, Options, Pooler, Probe, Tables},
+    compiled,
     connection::connector::OptionsSource,
     error::{Error, ErrorKind},
     limits::{ANSWER_LIMIT, DEFAULT_TTL, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT},
@@ -226,7 +227,7 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// As [`build`](Self::build), for an unknown table or column, or a different trigger.
     pub async fn protection_sql(self) -> Result<Vec<String>, Error> {
         self.check()?;
-        Box::pin(startup::protection_sql(self)).await
+        compiled::protection_sql(self).await
     }
 
     /// Creates or [upgrades](crate::manual::upgrading) the tables in `build`. If they are current,
@@ -237,7 +238,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         DB::Connection: sqlx::migrate::Migrate,
     {
         self.migrate = Some(|conn, tables, create_schema, is_pooled| {
-            Box::pin(crate::migrate::run::<DB>(conn, tables, create_schema, is_pooled))
+            compiled::migrate::<DB>(conn, tables, create_schema, is_pooled)
         });
         self
     }
@@ -260,7 +261,7 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// [`ErrorKind::Database`]. No connection or thread is left behind.
     pub async fn build(self) -> Result<Fence<DB>, Error> {
         self.check()?;
-        let shared = Box::pin(startup::start(self)).await?;
+        let shared = compiled::start_fence(self).await?;
         Ok(Fence { shared: Arc::new(shared) })
     }
 

@@ -1,6 +1,6 @@
 //! Prunes on request.
 
-use crate::{backend::Backend, error::Error, fence::Fence, prune};
+use crate::{backend::Backend, compiled, error::Error, fence::Fence};
 
 impl<DB: Backend> Fence<DB> {
     /// Deletes the expired history and completion records of all leases now, in small batches.
@@ -14,7 +14,7 @@ impl<DB: Backend> Fence<DB> {
     /// # Cancel safety
     /// Dropping the future stops pruning after the current batch.
     pub async fn prune(&self) -> Result<(), Error> {
-        prune::everything(&self.shared).await
+        compiled::prune_everything(&self.shared).await
     }
 
     /// Ends the delay before background pruning. For fence's own tests.

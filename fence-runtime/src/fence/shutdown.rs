@@ -8,6 +8,7 @@ use tracing::{info, warn};
 
 use crate::{
     backend::Backend,
+    compiled,
     fence::Fence,
     keeper::held_lease::Term,
     limits::DISCONNECT_LIMIT,
@@ -62,6 +63,10 @@ impl<DB: Backend> Fence<DB> {
     /// # Cancel safety
     /// The shutdown continues if the future is dropped.
     pub async fn shutdown(&self, grace: Duration) -> Vec<Unfinished> {
+        compiled::shutdown(self, grace).await
+    }
+
+    pub(crate) async fn shutdown_inner(&self, grace: Duration) -> Vec<Unfinished> {
         let shared = &self.shared;
         info!(target: TARGET, ?grace, "shutting down");
         shared.stopping.begin(grace);

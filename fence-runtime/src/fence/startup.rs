@@ -41,7 +41,7 @@ use crate::{
 const LEAST_BUILD_LIMIT: Duration = Duration::from_secs(5);
 const BUILD_PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shared<DB>, Error> {
+pub(crate) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shared<DB>, Error> {
     let mut startup = Startup::connect(&builder).await?;
     let tables = Box::pin(startup.prepare(&builder, &mut Problems::StopAtFirst)).await?;
     let (Startup { mut conn, connections, limit, .. }, pool) = (startup, builder.pool);
@@ -201,7 +201,7 @@ impl<DB: Backend> Startup<DB> {
     }
 }
 
-pub(super) async fn protection_sql<DB: Backend>(
+pub(crate) async fn protection_sql<DB: Backend>(
     builder: FenceBuilder<DB>,
 ) -> Result<Vec<String>, Error> {
     let Startup { mut conn, limit, connections, rules, .. } = Startup::connect(&builder).await?;

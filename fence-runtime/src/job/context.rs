@@ -2,20 +2,19 @@
 
 use std::{fmt, marker::PhantomData, pin::pin, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt, future::select};
+use futures_util::future::select;
 use sqlx::Execute;
 
 use crate::{
-    backend::{Backend, LeaseAfter, LeaseRow, leases},
+    backend::{Backend, LeaseAfter},
+    compiled,
     error::{Error, ErrorKind},
-    keeper::{held_lease::Term, loss::Loss},
-    limits::LONGEST_NOTE,
+    keeper::held_lease::Term,
     model::{
         lease::{FenceToken, LeaseName, OwnerToken, Untyped},
         period::Period,
     },
     state::shared::Shared,
-    text::{first_line, hide_passwords},
     tx::{
         fenced::{FencedTx, TxOptions},
         read::ReadTx,
@@ -133,8 +132,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Cancel safety
     /// If cancelled, it finishes in the background and frees its connection.
     pub async fn read(&self) -> Result<ReadTx<'_, DB>, Error> {
-        // Boxed, or the compiler checks this large future for `Send` again in each job.
-        ReadTx::begin(&self.shared, &self.term).boxed().await
+        compiled::begin_read(&self.shared, &self.term).await
     }
 
     /// Runs `body` in a fenced transaction. Commits if it returns `Ok`, and rolls back otherwise.
@@ -294,34 +292,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// [`ErrorKind::Lost`], [`ErrorKind::Completed`] or [`ErrorKind::Database`].
     /// [`ErrorKind::Unknown`] while the commit of [`complete`](Self::complete) is pending.
     pub async fn check(&self) -> Result<Duration, Error> {
-        loop {
-            let before = self.term.deadline();
-            let earlier = self.shared.seen.earlier_loss(&self.term);
-            let name = self.lease_name().clone();
-            let rows = self
-                .shared
-                .ask("the lease could not be checked", name, |link, name| {
-                    Box::pin(leases::select(link, Some(name)))
-                })
-                .await
-                .map_err(|error| self.term.id.named_in(error))?;
-            match (self.shared.seen.read_loss(&self.term.id, rows.first()), self.term.deadline()) {
-                (None, _) => {
-                    self.term.note_pause(rows.first().and_then(|row| row.paused.as_deref()));
-                    let remaining = rows.first().map(LeaseRow::remaining).unwrap_or_default();
-                    return earlier.map_or(Ok(remaining), |loss| Err(self.lose(loss)));
-                }
-                (Some(_), _) if self.term.is_completing() => {
-                    return Err(self.term.completed(ErrorKind::Unknown));
-                }
-                // On SQLite, an open transaction has renewed the lease, but other connections still
-                // see the old expiry.
-                (Some(Loss::Expired), None) => return Ok(self.remaining()),
-                // The lease was renewed meanwhile, so the row that was read may be outdated.
-                (Some(Loss::Expired), after) if after != before => {}
-                (Some(loss), _) => return Err(self.lose(loss)),
-            }
-        }
+        compiled::check_lease(&self.shared, &self.term).await
     }
 
     /// Resolves when the lease is lost. Use it with `on_lost = "signal"`; other jobs are dropped at
@@ -401,29 +372,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Errors
     /// As for [`check`](Self::check).
     pub async fn progress(&self, text: &str) -> Result<(), Error> {
-        let id = &self.term.id;
-        if self.shared.seen.earlier_loss(&self.term).is_some() {
-            self.check().await?;
-        }
-        let note = (
-            id.clone(),
-            first_line(hide_passwords(&first_line(text, 2 * LONGEST_NOTE)), LONGEST_NOTE),
-        );
-        let noted = self
-            .shared
-            .ask("the progress note could not be stored", note, |link, (id, text)| {
-                Box::pin(leases::set_progress(link, id, text))
-            })
-            .await
-            .map_err(|error| id.named_in(error))?;
-        match noted {
-            true => Ok(()),
-            // `check` reads the lease's row, which shows the cause.
-            false => match self.check().await {
-                Ok(_) => Err(self.lose(Loss::Expired)),
-                Err(error) => Err(error),
-            },
-        }
+        compiled::store_progress(&self.shared, &self.term, text).await
     }
 
     /// Derives an idempotency key for an external service, such as a payment provider, from the
@@ -460,12 +409,6 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
 
     pub(crate) fn term(&self) -> &Arc<Term> {
         &self.term
-    }
-
-    pub(super) fn lose(&self, loss: Loss) -> Error {
-        let error = loss.error(&self.term.id, "");
-        self.term.lose(loss);
-        error
     }
 }
 

@@ -2,17 +2,17 @@
 
 use std::fmt::Display;
 
-use futures_util::FutureExt;
 use sqlx::Postgres;
 
 use super::context::FenceCtx;
 use crate::{
+    compiled,
     error::Error,
     limits::LONGEST_NOTE,
     text::error_line,
     tx::{
         fenced::TxOptions,
-        guard::{Closure, Guard, LentGuard},
+        guard::{Closure, Guard},
     },
 };
 
@@ -83,8 +83,7 @@ impl<L> FenceCtx<Postgres, L> {
     ) -> impl Future<Output = Result<T, E>> {
         let intent = self.intends_to_write();
         async move {
-            // Boxed, or the compiler checks this large future for `Send` again in each job.
-            let lent = LentGuard::new(&self.shared, self.term(), options, completes).boxed().await;
+            let lent = compiled::lend_guard(&self.shared, self.term(), options, completes).await;
             intent.settle_unless_failed(&lent);
             let lent = lent?;
             let done = body(&lent.guard).await;

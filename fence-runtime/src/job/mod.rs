@@ -16,10 +16,11 @@ mod decisions;
 #[cfg(feature = "postgres")]
 mod guarded;
 mod intent;
+pub(crate) mod lease_queries;
 #[cfg(feature = "steps")]
 mod lossy_json;
 #[cfg(feature = "steps")]
-mod records;
+pub(crate) mod records;
 #[cfg(feature = "steps")]
 mod steps;
 #[cfg(feature = "steps")]

@@ -7,20 +7,25 @@ use std::{
 
 use tokio::sync::OnceCell;
 
-use super::context::FenceCtx;
+use super::{
+    context::FenceCtx,
+    lease_queries::{check, lose},
+};
 use crate::{
     backend::{
         Backend,
         optional::{STEPS, WORK},
         steps::{self, Record},
     },
+    compiled,
     error::{Error, ErrorKind},
-    keeper::loss::Loss,
+    keeper::{held_lease::Term, loss::Loss},
     model::name_rules::check_step,
     plan::{
         rows::WorkState,
         unit::{cancelled, dismissed_with_steps},
     },
+    state::shared::Shared,
     text::quoted,
 };
 
@@ -32,7 +37,7 @@ const MAX_STORED_BYTES: usize = 64 << 20;
 pub(super) type Records = OnceCell<Mutex<Slots>>;
 
 #[derive(Default)]
-pub(super) struct Slots {
+pub(crate) struct Slots {
     by_name: HashMap<Arc<str>, Slot>,
     ordinal: i64,
     bytes: usize,
@@ -76,68 +81,78 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         if term.is_completing() {
             return Err(term.completed(ErrorKind::RolledBack));
         }
-        let slots = self.records.get_or_try_init(|| Box::pin(self.load(key))).await?;
+        let load = || compiled::load_steps(&self.shared, term, key);
+        let slots = self.records.get_or_try_init(load).await?;
         let (phase, stored) = lock(slots).enter(name).map_err(|why| self.misuse(name, &why))?;
         let mut call = Call { slots, name: name.clone(), stored, ends_as: Phase::Ended };
         if phase == Phase::Ended {
-            let (failed, about) = ("the step could not be read", (term.id.clone(), name.clone()));
-            let read = self
-                .shared
-                .ask(failed, about, |link, (id, name)| Box::pin(steps::read(link, id, name)));
-            call.stored = read.await.map_err(|error| term.id.named_in(error))?;
+            call.stored = compiled::read_step(&self.shared, term, name).await?;
         }
         Ok(call)
-    }
-
-    async fn load(&self, key: &str) -> Result<Mutex<Slots>, Error> {
-        let id = &self.term().id;
-        self.shared.require_work_tables().await.map_err(|error| id.named_in(error))?;
-        let new = self.term().late_attempt();
-        let (failed, about) = ("the job's steps could not be read", (id.clone(), new.clone()));
-        let loaded = self
-            .shared
-            .ask(failed, about, |link, (id, new)| Box::pin(steps::load(link, id, new.as_ref())));
-        let Some((row, records)) =
-            loaded.await.map_err(|error| id.named_in(self.explain(error)))?
-        else {
-            return Err(self.check().await.err().unwrap_or_else(|| self.lose(Loss::Expired)));
-        };
-        // An operator has closed the work since the acquire.
-        let is_dismissed = row.state == WorkState::Dismissed;
-        if row.is_cancelled() {
-            return Err(id.named_in(cancelled(key)));
-        }
-        if is_dismissed && !records.is_empty() {
-            return Err(id.named_in(dismissed_with_steps(key)));
-        }
-        id.late.has_steps.store(true, SeqCst);
-        if let Some(new) = new {
-            id.late.attempt.get_or_init(|| new);
-        }
-        let mut slots = Slots { is_dismissed, ..Slots::default() };
-        for record in records {
-            let bytes = record.value.len();
-            (slots.ordinal, slots.bytes) = (slots.ordinal.max(record.ordinal), slots.bytes + bytes);
-            let name = record.step.clone();
-            slots
-                .by_name
-                .insert(name, Slot { phase: Phase::Uncalled, stored: Some(record), bytes });
-        }
-        Ok(slots.into())
-    }
-
-    /// Names the migration or the privilege that steps need.
-    fn explain(&self, error: Error) -> Error {
-        let explained = [STEPS, WORK].into_iter().find_map(|table| {
-            let cause = error.as_sqlx().filter(|cause| cause.to_string().contains(table.name))?;
-            table.explain::<DB::Protocol>(&self.shared.tables, cause)
-        });
-        explained.unwrap_or(error)
     }
 
     pub(super) fn misuse(&self, name: &str, why: &str) -> Error {
         self.term().id.error(ErrorKind::Config, format!("step {} {why}", quoted(name, 190)))
     }
+}
+
+/// Reads the record of one step, whose earlier call in this run may have committed.
+pub(crate) async fn read<DB: Backend>(
+    shared: &Shared<DB>,
+    term: &Term,
+    name: &Arc<str>,
+) -> Result<Option<Record>, Error> {
+    let failed = "the step could not be read";
+    let about = (term.id.clone(), name.clone());
+    let read = shared.ask(failed, about, |link, (id, name)| Box::pin(steps::read(link, id, name)));
+    read.await.map_err(|error| term.id.named_in(error))
+}
+
+/// Reads the records of all steps of the work with this key.
+pub(crate) async fn load<DB: Backend>(
+    shared: &Shared<DB>,
+    term: &Term,
+    key: &str,
+) -> Result<Mutex<Slots>, Error> {
+    let id = &term.id;
+    shared.require_work_tables().await.map_err(|error| id.named_in(error))?;
+    let new = term.late_attempt();
+    let (failed, about) = ("the job's steps could not be read", (id.clone(), new.clone()));
+    let loaded =
+        shared.ask(failed, about, |link, (id, new)| Box::pin(steps::load(link, id, new.as_ref())));
+    let Some((row, records)) = loaded.await.map_err(|error| id.named_in(explain(shared, error)))?
+    else {
+        return Err(check(shared, term).await.err().unwrap_or_else(|| lose(term, Loss::Expired)));
+    };
+    // An operator has closed the work since the acquire.
+    let is_dismissed = row.state == WorkState::Dismissed;
+    if row.is_cancelled() {
+        return Err(id.named_in(cancelled(key)));
+    }
+    if is_dismissed && !records.is_empty() {
+        return Err(id.named_in(dismissed_with_steps(key)));
+    }
+    id.late.has_steps.store(true, SeqCst);
+    if let Some(new) = new {
+        id.late.attempt.get_or_init(|| new);
+    }
+    let mut slots = Slots { is_dismissed, ..Slots::default() };
+    for record in records {
+        let bytes = record.value.len();
+        (slots.ordinal, slots.bytes) = (slots.ordinal.max(record.ordinal), slots.bytes + bytes);
+        let name = record.step.clone();
+        slots.by_name.insert(name, Slot { phase: Phase::Uncalled, stored: Some(record), bytes });
+    }
+    Ok(slots.into())
+}
+
+/// Names the migration or the privilege that steps need.
+fn explain<DB: Backend>(shared: &Shared<DB>, error: Error) -> Error {
+    let explained = [STEPS, WORK].into_iter().find_map(|table| {
+        let cause = error.as_sqlx().filter(|cause| cause.to_string().contains(table.name))?;
+        table.explain::<DB::Protocol>(&shared.tables, cause)
+    });
+    explained.unwrap_or(error)
 }
 
 impl Slots {

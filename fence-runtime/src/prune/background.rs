@@ -17,6 +17,7 @@ use crate::{
         Backend, Identity,
         prune::{Position, Table},
     },
+    compiled,
     limits::jittered,
     state::shared::Shared,
 };
@@ -30,14 +31,21 @@ const MIN_DELAY: Duration = Duration::from_millis(50);
 /// Starts the task unless it is running. It ends with the fence.
 pub(crate) fn start<DB: Backend>(shared: &Arc<Shared<DB>>) {
     shared.pruning.start(|wake| {
-        let (activity, shared) = (shared.pruning.activity.clone(), Arc::downgrade(shared));
-        tokio::spawn(async move {
-            if tokio::time::timeout(jittered(START_DELAY), wake.notified()).await.is_err() {
-                activity.notified().await;
-            }
-            sweep_tables(shared, &activity).await;
-        })
+        let activity = shared.pruning.activity.clone();
+        tokio::spawn(compiled::sweep_after_delay(Arc::downgrade(shared), wake, activity))
     });
+}
+
+/// The body of the task. `wake` ends the delay early.
+pub(crate) async fn sweep_after_delay<DB: Backend>(
+    fence: Weak<Shared<DB>>,
+    wake: Arc<Notify>,
+    activity: Arc<Notify>,
+) {
+    if tokio::time::timeout(jittered(START_DELAY), wake.notified()).await.is_err() {
+        activity.notified().await;
+    }
+    sweep_tables(fence, &activity).await;
 }
 
 /// Speeds up the sweep if this run writes rows that expire.

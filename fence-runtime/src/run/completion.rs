@@ -1,6 +1,6 @@
 //! Marks the work of a run as done, and deletes old marks.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
@@ -26,10 +26,10 @@ const MARK_PAUSE: Duration = Duration::from_millis(100);
 /// Success is a write too: where the job's last transaction has not marked its work as done, the
 /// run does so, and has succeeded only with the mark. Whoever has lost the lease hears of it here:
 /// another run does the work again.
-pub(crate) async fn mark_done<DB: Backend, E>(
+pub(crate) async fn mark_done<DB: Backend>(
     shared: &Shared<DB>,
     term: &Arc<Term>,
-) -> Result<(), RunError<E>> {
+) -> Result<(), RunError<Infallible>> {
     let id = &term.id;
     if id.work.is_none() || term.is_completed() {
         return Ok(());
@@ -63,7 +63,7 @@ pub(crate) async fn mark_done<DB: Backend, E>(
     }
 }
 
-async fn lost<DB: Backend, E>(shared: &Shared<DB>, term: &Term) -> RunError<E> {
+async fn lost<DB: Backend>(shared: &Shared<DB>, term: &Term) -> RunError<Infallible> {
     let loss = why_refused(shared, &term.id).await.or_else(|| shared.seen.earlier_loss(term));
     let consequence = "; the job returned Ok, but this run has not marked its work as done, so \
                        another run repeats it. Make the last write with `ctx.complete` to commit \

@@ -216,7 +216,7 @@ impl<E> RunError<E> {
 /// Why a job did not start.
 pub(crate) type NotStarted = RunError<Infallible>;
 
-impl NotStarted {
+impl RunError<Infallible> {
     pub(crate) fn of_job<E>(self) -> RunError<E> {
         match self {
             Self::Contended(it) => RunError::Contended(it),
@@ -225,11 +225,11 @@ impl NotStarted {
             Self::Superseded(it) => RunError::Superseded(it),
             Self::Paused(it) => RunError::Paused(it),
             Self::ShuttingDown(it) => RunError::ShuttingDown(it),
-            Self::Fence(error)
-            | Self::Uncommitted(error)
-            | Self::Lost { error, .. }
-            | Self::Stopped { error, .. }
-            | Self::Unknown { error, .. } => RunError::Fence(error),
+            Self::Fence(error) => RunError::Fence(error),
+            Self::Uncommitted(error) => RunError::Uncommitted(error),
+            Self::Lost { error, last, .. } => RunError::Lost { error, job: None, last },
+            Self::Stopped { error, last } => RunError::Stopped { error, last },
+            Self::Unknown { error, .. } => RunError::Unknown { error, job: None },
         }
     }
 }

@@ -16,6 +16,7 @@ use tracing::Instrument;
 pub(crate) use self::ending::{Judged, Panic, message_of};
 use crate::{
     backend::{Backend, Claim, receipts, transitions::start_late},
+    compiled,
     error::ErrorKind,
     job::{FencedJob, Start, context::FenceCtx},
     keeper::{
@@ -31,8 +32,6 @@ use crate::{
     plan::attempt::RunInfo,
     prune,
     run::{
-        acquire::acquire,
-        completion::{mark_done, prune_records},
         ending::{end_of, judge},
         error::RunError,
         prepared::{Caller, Prepared},
@@ -70,11 +69,11 @@ pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
         }
     };
     telemetry::register(&prepared.policy.job);
-    let holding = match Box::pin(acquire(&shared, &prepared)).await {
+    let holding = match compiled::acquire(&shared, &prepared).await {
         Ok(holding) => holding,
         Err(error) => {
             if error.is_done() {
-                prune_records(&shared, &prepared, false).await;
+                compiled::prune_records(&shared, &prepared, false).await;
             } else if matches!(&error, RunError::Fence(it) if it.kind() != ErrorKind::Cancelled) {
                 telemetry::start_failed(&prepared.policy.job);
             }
@@ -87,7 +86,7 @@ pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
         let _ = acquired.send((prepared.name.clone(), token));
     }
     let ended = execute(&shared, job, lease, holding).await;
-    prune_records(&shared, &prepared, true).await;
+    compiled::prune_records(&shared, &prepared, true).await;
     ended
 }
 
@@ -128,7 +127,10 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     shared.connections.run_ended(term.id.owner);
     let judged = match driven {
         Driven::Returned(result) => Ok(match judge(&term, Some(result)) {
-            Ok(value) => mark_done(shared, &term).await.map(|()| value),
+            Ok(value) => {
+                let marked = compiled::mark_done(shared, &term).await;
+                marked.map(|()| value).map_err(RunError::of_job)
+            }
             failed => failed,
         }),
         Driven::Dropped => Ok(judge(&term, None)),
@@ -136,18 +138,18 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     };
     let end = end_of(&term, &judged, ctx.is_stopping());
     if matches!(end.verdict, Verdict::GivenUp | Verdict::Postponed(_)) {
-        store_late_attempt(shared, &term).await;
+        compiled::store_late_attempt(shared, &term).await;
     }
     span.in_scope(|| log::end(&term, &judged, &end));
     term.reporting.count_run(end.verdict);
     term.set_outcome(end);
     report.finish();
-    release(shared, holding).await;
+    compiled::release(shared, holding).await;
     judged
 }
 
 /// Inserts a row for work that has none, so that the release can store the job's decision.
-async fn store_late_attempt<DB: Backend>(shared: &Shared<DB>, term: &Term) {
+pub(crate) async fn store_late_attempt<DB: Backend>(shared: &Shared<DB>, term: &Term) {
     let id = &term.id;
     let Some(attempt) = term.late_attempt().filter(|_| id.late.attempt.get().is_none()) else {
         return;
@@ -217,7 +219,7 @@ impl Drop for RunReport<'_> {
 }
 
 /// Releases the lease, and deletes the run's receipts, which are no longer needed.
-async fn release<DB: Backend>(shared: &Shared<DB>, holding: Holding) {
+pub(crate) async fn release<DB: Backend>(shared: &Shared<DB>, holding: Holding) {
     let id = holding.term().id.clone();
     let _ = timeout(RUN_RELEASE_LIMIT, holding.release()).await;
     if shared.receipts || id.late.has_guards.load(std::sync::atomic::Ordering::SeqCst) {
@@ -243,31 +245,36 @@ async fn drive<DB: Backend, J: FencedJob<Db = DB>>(
     // In a block, because a job that is implemented by hand may panic before it returns its future.
     let run = async { job.run(ctx, Start::acquired()).await };
     let body = Box::pin(AssertUnwindSafe(run).catch_unwind());
-    let settings = &ctx.term().settings;
     // A job that uses up tokio's budget at every poll would otherwise never be dropped.
-    let over = pin!(unconstrained(async {
-        let note_polls = async {
-            loop {
-                ctx.term().polled();
-                sleep(settings.renewal_limit()).await;
-            }
-        };
-        let lost = async {
-            match settings.on_lost {
-                OnLost::Drop => ctx.lost().await,
-                OnLost::Signal => pending().await,
-            }
-        };
-        let out_of_time = async {
-            shared.stopping.over().await;
-            shared.stopping.note_dropped(ctx.term());
-        };
-        select(select(pin!(lost), pin!(out_of_time)), pin!(note_polls)).await;
-    }));
+    let over = unconstrained(compiled::interruption(shared, ctx.term()));
     // The body is polled first: the loss of the lease does not matter to a job that has ended.
     match select(body, over).await {
         Either::Left((Ok(result), _)) => Driven::Returned(result),
         Either::Left((Err(panic), _)) => Driven::Panicked(panic),
         Either::Right(((), _body)) => Driven::Dropped,
     }
+}
+
+/// Resolves when the job must be dropped: its lease is lost, or a shutdown's grace period is over.
+pub(crate) async fn interruption<DB: Backend>(shared: &Shared<DB>, term: &Arc<Term>) {
+    let settings = &term.settings;
+    let note_polls = async {
+        loop {
+            term.polled();
+            sleep(settings.renewal_limit()).await;
+        }
+    };
+    let lost = async {
+        match settings.on_lost {
+            OnLost::Drop => {
+                term.lost().await;
+            }
+            OnLost::Signal => pending().await,
+        }
+    };
+    let out_of_time = async {
+        shared.stopping.over().await;
+        shared.stopping.note_dropped(term);
+    };
+    select(select(pin!(lost), pin!(out_of_time)), pin!(note_polls)).await;
 }

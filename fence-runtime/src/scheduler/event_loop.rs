@@ -54,7 +54,7 @@ pub(super) enum Event<'a, DB: Backend> {
     Cancelled(Request),
 }
 
-pub(super) struct EventLoop<'a, DB: Backend> {
+pub(crate) struct EventLoop<'a, DB: Backend> {
     pub(super) shared: Arc<Shared<DB>>,
     pub(super) reporting: Reporting,
     /// The state of `run_due`.
@@ -92,7 +92,7 @@ pub(super) struct EventLoop<'a, DB: Backend> {
 }
 
 impl<'a, DB: Backend> EventLoop<'a, DB> {
-    pub(super) fn new(scheduler: Scheduler<'a, DB>, spawn: Option<Spawn<'a, DB>>) -> Self {
+    pub(super) fn new(scheduler: Scheduler<'a, DB>) -> Self {
         let Scheduler {
             shared,
             sources,
@@ -111,7 +111,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             agenda: Agenda::new(sources.len()),
             queries: FuturesUnordered::new(),
             runs: FuturesUnordered::new(),
-            spawn,
+            spawn: None,
             ready: sources.iter().map(|_| VecDeque::new()).collect(),
             slots: Slots::new(concurrency, sources.len(), continuous),
             queues: Queues::default(),
@@ -132,7 +132,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         }
     }
 
-    pub(super) async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let shared = self.shared.clone();
         prune::background::start(&shared);
         while !shared.stopping.has_begun() {
@@ -172,7 +172,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
 
     /// Loads the lists and polls once, without waiting for a timer, and does all that follows.
     #[cfg(feature = "testing")]
-    pub(super) async fn step(&mut self) {
+    pub(crate) async fn step(&mut self) {
         self.inbox.tried.retain(|_, time| time.is_none());
         self.refresh(None);
         while let Some(event) = self.queries.next().await {

@@ -18,6 +18,7 @@ use self::{
 };
 use crate::{
     backend::Backend,
+    compiled,
     error::Error,
     fence::Fence,
     job::FencedJob,
@@ -27,10 +28,10 @@ use crate::{
 
 mod agenda;
 mod continuous;
-mod event_loop;
+pub(crate) mod event_loop;
 mod inbox;
 mod launch;
-mod pass;
+pub(crate) mod pass;
 mod reports;
 mod requests;
 mod source;
@@ -167,7 +168,7 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// # Cancel safety
     /// Dropping the future cancels the running jobs, as for [`Fence::run`].
     pub fn run(self) -> impl Future<Output = ()> + Send + use<'a, DB> {
-        Box::pin(async { EventLoop::new(self, None).run().await })
+        Box::pin(async { compiled::run_scheduler(EventLoop::new(self)).await })
     }
 
     /// Loads the lists once, runs what is due or requested, including catch-up, and returns. Use it
@@ -190,14 +191,14 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// # Cancel safety
     /// As for [`run`](Self::run).
     pub fn run_due(self) -> impl Future<Output = Result<DueRuns, Error>> + Send + use<'a, DB> {
-        Box::pin(pass::run_due(self))
+        compiled::run_due(self)
     }
 
     /// For fence's own simulation: a scheduler that works only during [`Stepped::step`].
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     pub fn stepped(self) -> Stepped<'a, DB> {
-        Stepped(EventLoop::new(self, None))
+        Stepped(EventLoop::new(self))
     }
 }
 
@@ -211,21 +212,28 @@ impl<DB: Backend> Scheduler<'static, DB> {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn spawn(self) -> JoinHandle<()> {
-        let spawn: Spawn<'static, DB> = |work| {
-            // Dropping the set aborts the task.
-            let mut task = JoinSet::new();
-            task.spawn(work);
-            Box::pin(async move {
-                match task.join_next().await.map(|ended| ended.map_err(JoinError::try_into_panic)) {
-                    Some(Ok(event)) => event,
-                    Some(Err(Ok(panic))) => resume_unwind(panic),
-                    // The runtime is shutting down.
-                    _ => pending().await,
-                }
-            })
-        };
-        tokio::spawn(Box::pin(EventLoop::new(self, Some(spawn)).run()))
+        let event_loop = EventLoop::new(self);
+        tokio::spawn(compiled::run_scheduler_with_tasks(event_loop))
     }
+}
+
+/// Runs the loop with a task for each run and each list.
+pub(crate) async fn run_with_tasks<DB: Backend>(mut event_loop: EventLoop<'static, DB>) {
+    let spawn: Spawn<'static, DB> = |work| {
+        // Dropping the set aborts the task.
+        let mut task = JoinSet::new();
+        task.spawn(work);
+        Box::pin(async move {
+            match task.join_next().await.map(|ended| ended.map_err(JoinError::try_into_panic)) {
+                Some(Ok(event)) => event,
+                Some(Err(Ok(panic))) => resume_unwind(panic),
+                // The runtime is shutting down.
+                _ => pending().await,
+            }
+        })
+    };
+    event_loop.spawn = Some(spawn);
+    event_loop.run().await;
 }
 
 /// See [`Scheduler::stepped`].
@@ -236,7 +244,7 @@ pub struct Stepped<'a, DB: Backend>(EventLoop<'a, DB>);
 impl<DB: Backend> Stepped<'_, DB> {
     /// Loads the lists, polls, and runs all that is due. Cancelling it cancels no job.
     pub async fn step(&mut self) {
-        self.0.step().await;
+        compiled::step_scheduler(&mut self.0).await;
     }
 }
 

@@ -77,13 +77,13 @@ impl Pass {
     }
 }
 
-pub(super) async fn run_due<DB: Backend>(scheduler: Scheduler<'_, DB>) -> Result<DueRuns, Error> {
+pub(crate) async fn run_due<DB: Backend>(scheduler: Scheduler<'_, DB>) -> Result<DueRuns, Error> {
     if !scheduler.continuous.is_empty() {
         let message = "`run_due` cannot run a continuous job, which never ends. Give that job to a \
                        scheduler that uses `spawn` or `run`";
         return Err(Error::new(ErrorKind::Config, message));
     }
-    let mut this = EventLoop::new(scheduler, None);
+    let mut this = EventLoop::new(scheduler);
     this.poll_interval = this.poll_interval.min(POLL_INTERVAL);
     this.reporting.counts = Some(Arc::new(Mutex::default()));
 

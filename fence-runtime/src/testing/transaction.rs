@@ -4,6 +4,7 @@ use std::convert::Infallible;
 
 use crate::{
     backend::Backend,
+    compiled,
     error::{Error, ErrorKind},
     fence::Fence,
     job::context::FenceCtx,
@@ -13,7 +14,6 @@ use crate::{
         work::Work,
     },
     run::{
-        acquire::acquire,
         error::RunError,
         prepared::{Caller, Prepared},
     },
@@ -48,7 +48,7 @@ pub async fn transaction<DB: Backend, L: Lease, T, E: From<Error>>(
         Work::unnamed(),
         Caller::Run,
     )?;
-    let acquired = Box::pin(acquire(shared, &job));
+    let acquired = compiled::acquire(shared, &job);
     let holding = acquired.await.map_err(not_acquired)?;
     let ctx = FenceCtx::new(shared.clone(), holding.term().clone(), lease);
     let result = Box::pin(ctx.transaction(body)).await;

@@ -2,11 +2,11 @@
 
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
-use futures_util::FutureExt;
 use sqlx::{Connection, Execute, Executor, Transaction};
 
 use crate::{
     backend::{Backend, Isolation, LeaseAfter, Opening},
+    compiled,
     connection::timeout::ToTheEnd,
     error::Error,
     keeper::held_lease::Term,
@@ -120,8 +120,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
         options: TxOptions,
     ) -> Result<Self, Error> {
         let opening = options.opening(term.settings.ttl, shared.receipts);
-        // Boxed, or the compiler checks this large future for `Send` again in each job.
-        let inner = FencedTransaction::begin(shared, term, opening).boxed().await?;
+        let inner = compiled::begin(shared, term, opening).await?;
         Ok(Self { inner, lease, invariant: PhantomData })
     }
 
@@ -291,7 +290,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
 
     pub(crate) async fn commit_and(self, lease: LeaseAfter) -> Result<(), Error> {
         let mut inner = self.inner;
-        ToTheEnd::new(inner.runtime(), inner.commit(lease)).await
+        ToTheEnd::new(inner.runtime(), compiled::commit(inner, lease)).await
     }
 
     /// Rolls back. If fence detects that the job's own COMMIT has committed part of the
@@ -301,7 +300,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// Once polled, the rollback continues in the background.
     pub async fn rollback(self) {
         let mut inner = self.inner;
-        ToTheEnd::new(inner.runtime(), inner.roll_back()).await;
+        ToTheEnd::new(inner.runtime(), compiled::roll_back(inner)).await;
     }
 }
 

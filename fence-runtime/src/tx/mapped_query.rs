@@ -16,6 +16,7 @@ use sqlx_core::describe::Describe;
 
 use crate::{
     backend::Backend,
+    compiled,
     error::Error,
     tx::{
         returning::{Fetch, ReturningQuery, UNDECODED},
@@ -63,7 +64,7 @@ impl<'c, DB: Backend> Executor<'c> for WriteExecutor<'c, '_, DB> {
     {
         let statement = statement(query);
         let rows = async move {
-            let (rows, outcome) = match self.write.run(statement, true).await {
+            let (rows, outcome) = match compiled::run_write(self.write, statement, true).await {
                 Ok((rows, written)) => (rows, Ok(written)),
                 Err(error) => (Vec::new(), Err(error)),
             };

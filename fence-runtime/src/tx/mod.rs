@@ -13,6 +13,6 @@ pub(crate) mod orm;
 pub(crate) mod read;
 pub(crate) mod receipts;
 pub(crate) mod returning;
-mod silence;
+pub(crate) mod silence;
 pub(crate) mod terminal_write;
 mod transaction;

@@ -11,6 +11,7 @@ use crate::{
 };
 use crate::{
     backend::{Backend, End, Outcome, Transactions, new_mark},
+    compiled,
     connection::{
         pool::Connection,
         timeout::{ToTheEnd, answered},
@@ -74,6 +75,10 @@ impl<DB: Backend> ReadTx<'_, DB> {
     /// # Cancel safety
     /// Once polled, it continues in the background.
     pub async fn close(self) -> Result<(), Error> {
+        compiled::close_read(self).await
+    }
+
+    pub(crate) async fn close_inner(self) -> Result<(), Error> {
         let mut tx = self.tx;
         ToTheEnd::new(tx.runtime(), async move {
             tx.tracked().ending();

@@ -10,6 +10,7 @@ use sqlx::{
 
 use crate::{
     backend::Backend,
+    compiled,
     error::Error,
     tx::{
         lifecycle::FencedTransaction,
@@ -157,7 +158,7 @@ async fn fetch<DB: Backend, O>(
     statement: Result<Statement<DB>, Error>,
     decode: fn(DB::Row) -> sqlx::Result<O>,
 ) -> Result<(Vec<O>, Written), Error> {
-    let (rows, written) = write.run(statement, true).await?;
+    let (rows, written) = compiled::run_write(write, statement, true).await?;
     let rows: sqlx::Result<_> = rows.into_iter().map(decode).collect();
     Ok((rows.map_err(|error| write.failed(UNDECODED, error))?, written))
 }

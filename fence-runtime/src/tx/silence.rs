@@ -23,6 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     backend::{Backend, Driver, Tables, Values, is_executing},
+    compiled,
     connection::pool::Connections,
     limits::LEAST_CONNECT_LIMIT,
     state::shared::{Shared, ask},
@@ -34,7 +35,7 @@ const IDLE_CHECKS: u8 = 3;
 const MIN_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Watches the connection of one transaction.
-pub(super) struct Watch<DB: Backend> {
+pub(crate) struct Watch<DB: Backend> {
     connections: Arc<Connections<DB>>,
     pub(super) tables: Arc<Tables>,
     pub(super) session: Values,
@@ -44,7 +45,7 @@ pub(super) struct Watch<DB: Backend> {
 
 /// The waker of a statement. It notes that the socket has made progress.
 #[derive(Default)]
-pub(super) struct Traffic {
+pub(crate) struct Traffic {
     is_seen: AtomicBool,
     task: AtomicWaker,
 }
@@ -77,7 +78,7 @@ impl<DB: Backend> Watch<DB> {
             return response;
         }
         let (watch, traffic) = (self.clone(), Arc::<Traffic>::default());
-        let mut silence = Box::pin(self.clone().silence(Some(traffic.clone())));
+        let mut silence = compiled::silence(self.clone(), Some(traffic.clone()));
         let (waker, mut has_failed) = (Waker::from(traffic.clone()), false);
         Box::pin(stream::poll_fn(move |cx| {
             if !watch.is_silent() {
@@ -106,7 +107,7 @@ impl<DB: Backend> Watch<DB> {
 
     /// Resolves when the session is gone. If a `statement` is known to be waiting, it also resolves
     /// when the session stays idle.
-    pub(super) async fn silence(self: Arc<Self>, statement: Option<Arc<Traffic>>) {
+    pub(crate) async fn silence(self: Arc<Self>, statement: Option<Arc<Traffic>>) {
         let has_traffic = || statement.as_ref().is_some_and(|it| it.is_seen.swap(false, Relaxed));
         let (mut idle_checks, mut has_failed) = (0, false);
         while idle_checks < IDLE_CHECKS {

@@ -22,6 +22,7 @@ use crate::{
             why_not_a_write,
         },
     },
+    compiled,
     error::{Error, ErrorKind},
     text::excerpt,
     tx::lifecycle::{FencedTransaction, idle_hint},
@@ -91,7 +92,7 @@ struct Response<DB: Database> {
     rows: Vec<DB::Row>,
 }
 
-pub(super) struct Statement<DB: Database> {
+pub(crate) struct Statement<DB: Database> {
     sql: SqlStr,
     arguments: Option<DB::Arguments>,
     persistent: bool,
@@ -128,7 +129,7 @@ impl<'t, DB: Backend> Terminal<'t, DB> {
         self
     }
 
-    async fn write(mut self) -> Result<Written, Error> {
+    pub(crate) async fn write(mut self) -> Result<Written, Error> {
         let written = match self.statement {
             Some(statement) => self.write.run(statement, false).await?.1,
             None if self.write.rows.contains(&0) => Written { rows: 0, last_insert_id: None },
@@ -157,7 +158,7 @@ impl<'t, DB: Backend> PendingWrite<'t, DB> {
     }
 
     /// Runs the statement and checks its row count. With `fetch`, returns the rows that it wrote.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         &mut self,
         statement: Result<Statement<DB>, Error>,
         fetch: bool,
@@ -324,7 +325,7 @@ impl<'t, DB: Backend> IntoFuture for Terminal<'t, DB> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 't>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.write())
+        compiled::terminal_write(self)
     }
 }
 

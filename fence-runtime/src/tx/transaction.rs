@@ -12,6 +12,7 @@ use super::orm::{Access, OrmConnection};
 use super::silence::Watch;
 use crate::{
     backend::{Backend, Driver, End, Link, Transactions},
+    compiled,
     connection::{pool::Connection, timeout::answered},
     keeper::{
         held_lease::{Term, TrackedTx},
@@ -116,7 +117,8 @@ impl<DB: Backend> Transaction<DB> {
     pub(crate) fn lend(&mut self) -> &mut DB::Connection {
         if !DB::Protocol::ONE_WRITER && self.lent.is_none() {
             let (term, runtime) = (self.term().clone(), self.runtime());
-            let lost = self.watch.clone().silence(None).map(move |()| term.lose(Loss::Silent));
+            let lost =
+                compiled::silence(self.watch.clone(), None).map(move |()| term.lose(Loss::Silent));
             self.lent.insert(JoinSet::new()).spawn_on(lost, &runtime);
         }
         self.for_job()

@@ -31,6 +31,7 @@ mod triggers;
 
 impl Backend for MySql {
     type Protocol = My;
+    type Compiled = crate::compiled::Copies;
 }
 
 /// The protocol on MySQL and MariaDB.

@@ -27,6 +27,7 @@ mod transaction;
 
 impl Backend for Postgres {
     type Protocol = Pg;
+    type Compiled = crate::compiled::Copies;
 }
 
 /// The protocol on PostgreSQL.

@@ -27,6 +27,7 @@ pub(super) use writers::Writers;
 
 impl Backend for Sqlite {
     type Protocol = Lite;
+    type Compiled = crate::compiled::Copies;
 }
 
 /// The protocol on SQLite.

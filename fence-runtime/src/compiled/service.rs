@@ -1,0 +1,58 @@
+//! The compiled functions that start and stop a fence, prune, and run a scheduler.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use tokio::sync::Notify;
+
+use crate::{
+    error::Error,
+    fence::{Fence, builder::FenceBuilder, shutdown::Unfinished, startup},
+    prune,
+    scheduler::{self, Scheduler, event_loop::EventLoop},
+    state::shared::Shared,
+    telemetry::reporting::DueRuns,
+};
+
+compile_once! {
+    trait ServiceFunctions;
+
+    fn start_fence(builder: FenceBuilder<DB>) -> Result<Shared<DB>, Error>
+        = startup::start;
+
+    fn protection_sql(builder: FenceBuilder<DB>) -> Result<Vec<String>, Error>
+        = startup::protection_sql;
+
+    #[cfg(feature = "migrate")]
+    fn migrate(
+        conn: &'a mut <DB as sqlx::Database>::Connection,
+        tables: &'a crate::backend::Tables,
+        create_schema: bool,
+        is_pooled: bool,
+    ) -> Result<(), Error>
+        = crate::migrate::run::<DB>;
+
+    fn shutdown(fence: &'a Fence<DB>, grace: Duration) -> Vec<Unfinished>
+        = Fence::shutdown_inner;
+
+    fn prune_everything(shared: &'a Shared<DB>) -> Result<(), Error>
+        = prune::everything;
+
+    fn sweep_after_delay(fence: Weak<Shared<DB>>, wake: Arc<Notify>, activity: Arc<Notify>) -> ()
+        = prune::background::sweep_after_delay;
+
+    fn run_scheduler(event_loop: EventLoop<'a, DB>) -> ()
+        = EventLoop::run;
+
+    fn run_scheduler_with_tasks(event_loop: EventLoop<'static, DB>) -> ()
+        = scheduler::run_with_tasks;
+
+    fn run_due(scheduler: Scheduler<'a, DB>) -> Result<DueRuns, Error>
+        = scheduler::pass::run_due;
+
+    #[cfg(feature = "testing")]
+    fn step_scheduler(event_loop: &'a mut EventLoop<'_, DB>) -> ()
+        = EventLoop::step;
+}
