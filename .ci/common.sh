@@ -1,4 +1,4 @@
-# Sourced by `run` and `versions`: the tests' settings, their servers, and the clean-up at exit.
+# Sourced by `run`, `release` and `versions`: the tests' settings, their servers, and the clean-up.
 # shellcheck shell=bash
 export DOCKER_HOST=${DOCKER_HOST:-unix:///var/run/docker.sock}
 # The clean-up removes only the containers with this label.
@@ -6,12 +6,11 @@ FENCE_TEST_LABEL=ci-$$-$(date +%s)
 # Where `.ci/servers` keeps its state, apart from servers that a developer has started.
 FENCE_CI_SERVERS=$(mktemp -d)
 export FENCE_TEST_LABEL FENCE_CI_SERVERS
-# No test may be skipped, and every server is a container of this run.
-export FENCE_TEST_REQUIRE=all
+# Every server is a container of this run.
 unset FENCE_TEST_POSTGRES_URL FENCE_TEST_MYSQL_URL FENCE_TEST_MARIADB_URL
 # Most tests wait for a server most of the time.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-16}
-# The build is used once, so it needs no incremental state and no debug information.
+# As in the workspace's profile, for the programs that are built outside it.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0
 
 owns_docker=false

@@ -1,11 +1,10 @@
 //! A service on Diesel bills each day once, although its first run is taken over.
 //!
-//! Run it with `cargo run --example diesel`. It starts PostgreSQL in Docker, or creates a temporary
-//! database on the server of `FENCE_TEST_POSTGRES_URL`.
+//! Run it with `cargo run --example diesel --features servers`. It starts PostgreSQL in Docker, or
+//! creates a temporary database on the server of `FENCE_TEST_POSTGRES_URL`.
 
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context;
 use diesel::{ExpressionMethods, QueryDsl, QueryResult};
 use diesel_async::{
     AsyncConnection, AsyncPgConnection, RunQueryDsl, SimpleAsyncConnection,
@@ -62,7 +61,7 @@ async fn bill(
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let database = postgres().await.context("this example needs a PostgreSQL server")?;
+    let database = postgres().await;
     let pool = Pool::builder(AsyncDieselConnectionManager::new(database.url())).build()?;
     let mut conn = pool.get().await?;
     conn.batch_execute(

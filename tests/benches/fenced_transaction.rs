@@ -1,8 +1,9 @@
 //! What does a fenced transaction cost, compared with the same write in a transaction of a tuned
 //! sqlx pool?
 //!
-//! `cargo bench -p fence-tests --bench fenced_transaction`, against the servers of the tests. Their
-//! settings decide whether commits are durable. It ends with the table of the manual's page `cost`.
+//! `cargo bench -p fence-tests --features servers --bench fenced_transaction`, against the servers
+//! of the tests. Their settings decide whether commits are durable. It ends with the table of the
+//! manual's page `cost`.
 
 mod runner;
 
@@ -27,32 +28,30 @@ fn main() {
             "| fenced ÷ tuned pool | 1 client | 8 clients | 8 clients, delayed |".to_owned(),
             "|---|---|---|---|".to_owned(),
         ];
-        table.extend(server("PostgreSQL", PostgresDb::open().await).await);
-        table.extend(server("PostgreSQL through PgBouncer", PooledDb::open().await).await);
-        table.extend(server("MySQL", MySqlDb::open().await).await);
-        table.extend(server("MariaDB", MariaDb::open().await).await);
-        if let Some(db) = SqliteDb::open().await {
-            db.sql(TABLES).await;
-            let ratios = measure(&db, "SQLite (WAL)", db.options("bench")).await;
-            table.push(format!("| SQLite | {} | – |", ratios.join(" | ")));
-        }
+        table.push(server("PostgreSQL", PostgresDb::open().await).await);
+        table.push(server("PostgreSQL through PgBouncer", PooledDb::open().await).await);
+        table.push(server("MySQL", MySqlDb::open().await).await);
+        table.push(server("MariaDB", MariaDb::open().await).await);
+        let db = SqliteDb::open().await;
+        db.sql(TABLES).await;
+        let ratios = measure(&db, "SQLite (WAL)", db.options("bench")).await;
+        table.push(format!("| SQLite | {} | – |", ratios.join(" | ")));
         println!("\n{}", table.join("\n"));
     });
 }
 
 /// The table's row for a server that is near, and far away.
-async fn server<D: TestDb<Db: Statements>>(name: &str, db: Option<D>) -> Option<String>
+async fn server<D: TestDb<Db: Statements>>(name: &str, db: D) -> String
 where
     ConnectOptionsOf<D::Db>: Route,
     for<'c> &'c mut <D::Db as Database>::Connection: Executor<'c, Database = D::Db>,
 {
-    let db = db?;
     db.sql(TABLES).await;
     let (proxy, far_away) = Proxy::before(&db, "bench").await;
     proxy.set(Mode::Delay(DISTANCE));
     let mut ratios = measure(&db, name, db.options("bench")).await;
     ratios.extend(measure(&db, &format!("{name}, behind a network"), far_away).await.pop());
-    Some(format!("| {name} | {} |", ratios.join(" | ")))
+    format!("| {name} | {} |", ratios.join(" | "))
 }
 
 /// The ratio for each crew.

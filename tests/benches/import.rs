@@ -1,6 +1,7 @@
 //! The time and the memory of the import from format 6, and the time of a bulk `retire`.
 //!
-//! `cargo bench -p fence-tests --bench import`, against the servers of the tests.
+//! `cargo bench -p fence-tests --features servers --bench import`, against the servers of the
+//! tests.
 
 mod runner;
 
@@ -37,8 +38,7 @@ fn main() {
     });
 }
 
-async fn measure<D: TestDb>(name: &str, db: Option<D>) {
-    let Some(db) = db else { return };
+async fn measure<D: TestDb>(name: &str, db: D) {
     fill(&db).await;
     // No import can be faster than a copy that stays in the database and builds no index.
     let started = Instant::now();

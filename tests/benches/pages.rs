@@ -1,6 +1,6 @@
 //! Does a page of leases or runs get slower as the tables grow tenfold?
 //!
-//! `cargo bench -p fence-tests --bench pages`, against the servers of the tests.
+//! `cargo bench -p fence-tests --features servers --bench pages`, against the servers of the tests.
 
 mod runner;
 
@@ -58,8 +58,7 @@ fn queries(leases: usize) -> [(&'static str, Query); 13] {
     ]
 }
 
-async fn measure<D: TestDb>(name: &str, db: Option<D>) {
-    let Some(small) = db else { return };
+async fn measure<D: TestDb>(name: &str, small: D) {
     let (large, started) = (small.another().await, Instant::now());
     let admins = [small.fence().await.admin(), large.fence().await.admin()];
     tokio::join!(fill(&small, LEASES / 10), fill(&large, LEASES));

@@ -1,7 +1,7 @@
 //! How much longer does a fenced transaction take on a protected table?
 //!
-//! `cargo bench -p fence-tests --bench protect`, against the servers of the tests. It prints a
-//! table for the manual's page `cost`.
+//! `cargo bench -p fence-tests --features servers --bench protect`, against the servers of the
+//! tests. It prints a table for the manual's page `cost`.
 
 mod runner;
 
@@ -34,8 +34,7 @@ fn main() {
 }
 
 /// Updates the tables in turns, and prints the ratios of the median times.
-async fn measure<D: TestDb>(name: &str, db: Option<D>) {
-    let Some(db) = db else { return };
+async fn measure<D: TestDb>(name: &str, db: D) {
     let rows = (0..ROWS).map(|id| format!("({id}, 7, 0)")).collect::<Vec<_>>().join(",");
     for table in TABLES {
         db.sql(format!("CREATE TABLE {table} (id int PRIMARY KEY, tenant bigint, n bigint)")).await;

@@ -1,7 +1,8 @@
 //! What does it cost to renew ten thousand leases of one process, compared with one plain UPDATE of
 //! as many rows?
 //!
-//! `cargo bench -p fence-tests --bench renewal`, against the server of the tests.
+//! `cargo bench -p fence-tests --features servers --bench renewal`, against the server of the
+//! tests.
 
 mod runner;
 
@@ -29,23 +30,19 @@ const TICKS: u32 = 5;
 
 fn main() {
     runner::main(async {
-        if let Some(db) = PostgresDb::open().await {
-            measure("PostgreSQL", &db, &db.fence().await).await;
-        }
-        if let Some(db) = MySqlDb::open().await {
-            measure("MySQL", &db, &db.fence().await).await;
-        }
-        if let Some(db) = MariaDb::open().await {
-            measure("MariaDB", &db, &db.fence().await).await;
-        }
-        if let Some(db) = SqliteDb::open().await {
-            // `synchronous` is off only to acquire the leases faster: the keeper connects with
-            // SQLite's default.
-            let options = db.options("bench").synchronous(SqliteSynchronous::Off);
-            let pool = SqlitePoolOptions::new().max_connections(2).connect_lazy_with(options);
-            let builder = Fence::builder(pool).keeper_options(db.options("keeper"));
-            measure("SQLite (WAL)", &db, &builder.migrate().build().await.expect("a fence")).await;
-        }
+        let db = PostgresDb::open().await;
+        measure("PostgreSQL", &db, &db.fence().await).await;
+        let db = MySqlDb::open().await;
+        measure("MySQL", &db, &db.fence().await).await;
+        let db = MariaDb::open().await;
+        measure("MariaDB", &db, &db.fence().await).await;
+        let db = SqliteDb::open().await;
+        // `synchronous` is off only to acquire the leases faster: the keeper connects with
+        // SQLite's default.
+        let options = db.options("bench").synchronous(SqliteSynchronous::Off);
+        let pool = SqlitePoolOptions::new().max_connections(2).connect_lazy_with(options);
+        let builder = Fence::builder(pool).keeper_options(db.options("keeper"));
+        measure("SQLite (WAL)", &db, &builder.migrate().build().await.expect("a fence")).await;
     });
 }
 

@@ -1,8 +1,8 @@
 //! What does a whole run cost (acquire, one fenced write, release), compared with the same write
 //! under a lock that does not fence it? `complete` releases with the write's own commit.
 //!
-//! `cargo bench -p fence-tests --bench run`, against the servers of the tests. Their settings
-//! decide whether commits are durable.
+//! `cargo bench -p fence-tests --features servers --bench run`, against the servers of the tests.
+//! Their settings decide whether commits are durable.
 
 mod runner;
 
@@ -34,11 +34,10 @@ enum Run {
     DoesNothing,
 }
 
-async fn measure<D: TestDb<Db: Statements>>(title: &str, db: Option<D>)
+async fn measure<D: TestDb<Db: Statements>>(title: &str, db: D)
 where
     for<'c> &'c mut <D::Db as Database>::Connection: Executor<'c, Database = D::Db>,
 {
-    let Some(db) = db else { return };
     db.sql(TABLES).await;
     let pool = tuned(db.options("bench"));
     let fence = Fence::builder(pool.clone()).fenced_connections(8).migrate().build();

@@ -1,8 +1,8 @@
 //! What the scheduler costs when it is idle, how soon it starts a job, and how fast it retries.
 //! `side_by_side` measures a burst of jobs that are due together.
 //!
-//! `cargo bench -p fence-tests --bench scheduler [-- PART…]`, with the parts `idle`, `retry` and
-//! `paused`.
+//! `cargo bench -p fence-tests --features servers --bench scheduler [-- PART…]`, with the parts
+//! `idle`, `retry` and `paused`.
 
 mod runner;
 
@@ -52,7 +52,7 @@ async fn fence<DB: Statements>(pool: &Pool<DB>) -> Fence<DB> {
 }
 
 async fn idle() {
-    let Some(db) = PostgresDb::open().await else { return };
+    let db = PostgresDb::open().await;
     let (proxy, through) = Proxy::before(&db, "bench").await;
     let (fence, before) = (fence::<sqlx::Postgres>(&tuned(through)).await, resident_bytes());
     let tenant = |n: usize| {
@@ -92,7 +92,7 @@ async fn idle() {
 }
 
 async fn paused() {
-    let Some(db) = PostgresDb::open().await else { return };
+    let db = PostgresDb::open().await;
     let (proxy, through) = Proxy::before(&db, "bench").await;
     let fence = fence::<sqlx::Postgres>(&tuned(through)).await;
     fence.admin().pause_unknown_job("bill", "benchmark").await.unwrap();
@@ -111,11 +111,10 @@ async fn paused() {
 }
 
 /// Retries four missed periods of each tenant, beside a job that is due every second.
-async fn retry<D: TestDb<Db: Statements>>(db: Option<D>)
+async fn retry<D: TestDb<Db: Statements>>(db: D)
 where
     for<'c> &'c mut <D::Db as Database>::Connection: Executor<'c, Database = D::Db>,
 {
-    let Some(db) = db else { return };
     tables(&db).await;
     let (pool, year) = (tuned(db.options("bench")), HOUR * 24 * 365);
     for round in 0..ROUNDS {
@@ -173,7 +172,7 @@ async fn tenants(count: usize) -> Result<std::ops::Range<usize>, Error> {
 
 async fn replicas() {
     for replicas in [1, 3] {
-        let Some(db) = PostgresDb::open().await else { return };
+        let db = PostgresDb::open().await;
         tables(&db).await;
         let (proxy, through) = Proxy::before(&db, "bench").await;
         burst::<sqlx::Postgres>(&tuned(through), JOBS, replicas).await;

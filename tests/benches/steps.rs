@@ -1,7 +1,8 @@
 //! What does a step cost beside a fenced transaction, and how do time and memory grow with the
 //! number of steps?
 //!
-//! `cargo bench -p fence-tests --bench steps`. It ends with the tables of the manual's page `cost`.
+//! `cargo bench -p fence-tests --features servers --bench steps`. It ends with the tables of the
+//! manual's page `cost`.
 
 mod runner;
 
@@ -56,12 +57,11 @@ fn main() {
             "\n| step ÷ transaction | 1 client | 8 clients | µs a step | µs a batch | \
              µs a replay | bytes a step |\n|---|---|---|---|---|---|---|"
         );
-        rows.into_iter().flatten().for_each(|row| println!("{row}"));
+        rows.into_iter().for_each(|row| println!("{row}"));
     });
 }
 
-async fn measure<D: TestDb<Db: Statements>>(name: &str, db: Option<D>) -> Option<String> {
-    let db = db?;
+async fn measure<D: TestDb<Db: Statements>>(name: &str, db: D) -> String {
     db.sql(TABLES).await;
     let fence = db.fence_as("bench").await;
     let transaction = once(|ctx, client| {
@@ -80,7 +80,7 @@ async fn measure<D: TestDb<Db: Statements>>(name: &str, db: Option<D>) -> Option
     }
     let (few, many) = (growth(&fence, 1000).await, growth(&fence, 10_000).await);
     cells.extend(few.iter().zip(many).map(|(few, many)| format!("{few:.1}, {many:.1}")));
-    Some(format!("| {name} | {} |", cells.join(" | ")))
+    format!("| {name} | {} |", cells.join(" | "))
 }
 
 /// For each of `count`: the time of a step, of a batch and of a replay, and the bytes that stay.

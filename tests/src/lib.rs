@@ -8,9 +8,10 @@
 //! // postgres::…, sqlite::…, sqlite_rollback::…, mysql::…, mariadb::…
 //! async fn a_takeover_raises_the_token<D: TestDb>(db: D) {}
 //!
+//! #[cfg(feature = "servers")]
 //! #[tokio::test]
 //! async fn postgres_only() {
-//!     let Some(db) = postgres().await else { return }; // a skip has been reported
+//!     let db = postgres().await;
 //! }
 //! ```
 #![forbid(unsafe_code)]

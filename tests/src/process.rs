@@ -1,5 +1,5 @@
 //! Tests whose other side is a process of its own, which can be killed or have a wrong clock: the
-//! test binary again, with one test that does nothing in any other process.
+//! test binary again, with one `#[ignore]` test as its main function.
 
 use std::path::{Path, PathBuf};
 
@@ -14,22 +14,33 @@ const DATABASE: &str = "FENCE_TEST_PROCESS_DATABASE";
 /// If the system does not say which program this is.
 pub fn process(name: &str, url: &str) -> Command {
     let mut process = Command::new(std::env::current_exe().expect("this program"));
-    process.args(["--exact", name, "--nocapture"]).env(DATABASE, url).kill_on_drop(true);
+    process
+        .args(["--ignored", "--exact", name, "--nocapture"])
+        .env(DATABASE, url)
+        .kill_on_drop(true);
     process
 }
 
 /// The URL of the database, in a process that [`process`] has made.
-pub fn database_of_this_process() -> Option<String> {
-    std::env::var(DATABASE).ok()
+///
+/// # Panics
+/// In any other process.
+pub fn database_of_this_process() -> String {
+    std::env::var(DATABASE).expect("another test starts this one as a child process")
 }
 
-/// The library that makes the clock of a process wrong, if it is installed.
-pub fn libfaketime() -> Option<PathBuf> {
+/// The library that makes the clock of a process wrong.
+///
+/// # Panics
+/// If it is not installed.
+pub fn libfaketime() -> PathBuf {
     let folders = [Path::new("/usr/lib"), Path::new("/usr/local/lib"), Path::new("/usr/lib64")];
     let of_the_machine =
         std::fs::read_dir("/usr/lib").into_iter().flatten().flatten().map(|entry| entry.path());
     let all = folders.into_iter().map(Path::to_path_buf).chain(of_the_machine);
-    all.map(|folder| folder.join("faketime/libfaketimeMT.so.1")).find(|library| library.is_file())
+    all.map(|folder| folder.join("faketime/libfaketimeMT.so.1"))
+        .find(|library| library.is_file())
+        .expect("there is no libfaketime. To run this test, install the package `faketime`")
 }
 
 /// Makes the clock of a process wrong, but not the monotonic one, by which Rust counts deadlines:

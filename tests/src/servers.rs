@@ -5,17 +5,14 @@
 //!    test gets a new database on that server, dropped when the test ends (or, after a kill, when
 //!    the next test binary starts);
 //! 2. a container of `postgres:18`, `mysql:8.4`, `mariadb:11.8` (or `FENCE_TEST_POSTGRES_IMAGE` and
-//!    so on), one per test binary, which is gone whatever way the binary ends;
-//! 3. else the test is skipped, with one line `FENCE-SKIP <database>: <why>; <what to do>` on
-//!    stderr.
+//!    so on), one per test binary, which is gone whatever way the binary ends.
 //!
-//! `FENCE_TEST_REQUIRE=all` (or a list such as `postgres,sqlite`) turns a skip into a failure.
-//! SQLite needs nothing: a file in a temporary directory. PgBouncer, before PostgreSQL, needs
-//! `pgbouncer` 1.21 or later, or its path in `FENCE_TEST_PGBOUNCER`; workers whose clock is wrong
-//! need the package `faketime`.
+//! A test fails if its server cannot be started. So a test that needs a server, or a program such
+//! as PgBouncer or Chromium, is compiled only with the feature `servers`. SQLite needs nothing: it
+//! is a file in a temporary directory.
 //!
 //! A database here is a type that implements [`TestDb`]; another one needs a file beside
-//! `postgres.rs`, its name in [`DATABASES`] and a line in [`conformance!`](crate::conformance).
+//! `postgres.rs` and a line in [`conformance!`](crate::conformance).
 
 mod container;
 mod machine;
@@ -28,7 +25,6 @@ mod standby;
 use std::{
     future::Future,
     hash::{BuildHasher, RandomState},
-    io::Write,
     panic::{AssertUnwindSafe, resume_unwind},
     sync::OnceLock,
     time::Duration,
@@ -50,10 +46,6 @@ use crate::{
     stepper::{Answer, Answers, Done, Session, View},
     witness,
 };
-
-/// What `FENCE_TEST_REQUIRE` may name.
-pub const DATABASES: &[&str] =
-    &["postgres", "sqlite", "mysql", "mariadb", "pgbouncer", "faketime", "chromium", "promtool"];
 
 /// The options by which a connection of this database is made.
 pub type ConnectOptionsOf<DB> = <<DB as Database>::Connection as Connection>::Options;
@@ -216,13 +208,13 @@ async fn build<DB: Backend>(builder: FenceBuilder<DB>) -> Fence<DB> {
     builder.build().await.unwrap_or_else(|error| panic!("no fence: {error}"))
 }
 
-/// A fresh PostgreSQL database, or a skip.
-pub async fn postgres() -> Option<PostgresDb> {
+/// A fresh PostgreSQL database.
+pub async fn postgres() -> PostgresDb {
     PostgresDb::open().await
 }
 
 /// A fresh SQLite file in WAL mode.
-pub async fn sqlite() -> Option<SqliteDb> {
+pub async fn sqlite() -> SqliteDb {
     SqliteDb::open().await
 }
 
@@ -237,35 +229,6 @@ pub fn start_all() -> Result<Vec<(&'static str, String)>, String> {
             .map(|start| scope.spawn(start));
         starting.map(|thread| thread.join().expect("no panic")).into_iter().collect()
     })
-}
-
-/// Says that this test cannot run here, or fails it where `FENCE_TEST_REQUIRE` wants it run.
-///
-/// The line goes straight to stderr: libtest hides what a passing test prints with `eprintln!`.
-pub fn skip(database: &str, why: &str, what_to_do: &str) {
-    let thread = std::thread::current();
-    let test = match thread.name() {
-        Some(name) if name != "main" => format!("{name}: "),
-        _ => String::new(),
-    };
-    let why = why.lines().map(str::trim).collect::<Vec<_>>().join(" ");
-    assert!(!required(database), "FENCE_TEST_REQUIRE wants {database}: {why}; {what_to_do}");
-    // One write for the whole line, so that lines of parallel tests do not mix.
-    let line = format!("FENCE-SKIP {database}: {test}{why}; {what_to_do}\n");
-    _ = std::io::stderr().lock().write_all(line.as_bytes());
-}
-
-fn required(database: &str) -> bool {
-    let list = std::env::var("FENCE_TEST_REQUIRE").unwrap_or_default();
-    let mut named = list.split(',').map(str::trim).filter(|name| !name.is_empty());
-    named.clone().for_each(|name| {
-        // A misspelt name would require nothing, silently.
-        assert!(
-            name == "all" || DATABASES.contains(&name),
-            "FENCE_TEST_REQUIRE names {name:?}: it may be `all` or a list of {DATABASES:?}"
-        );
-    });
-    named.any(|name| name == "all" || name == database)
 }
 
 /// Tells this process's databases and containers from those of others.
@@ -284,20 +247,17 @@ fn test_limit() -> Duration {
 /// [`conformance!`](crate::conformance) expands to.
 ///
 /// The body runs more than once only if it needs [real time](crate::witness) and did not get it.
-pub fn on<D: TestDb, F: Future<Output = ()>>(
-    open: impl AsyncFn() -> Option<D>,
-    body: impl Fn(D) -> F,
-) {
+pub fn on<D: TestDb, F: Future<Output = ()>>(open: impl AsyncFn() -> D, body: impl Fn(D) -> F) {
     block_on(rounds_on(&|| Box::pin(open()), &|db| Box::pin(body(db))));
 }
 
 /// The futures are boxed so that this function is not compiled again for each test.
 async fn rounds_on<'t, D: TestDb>(
-    open: &dyn Fn() -> LocalBoxFuture<'t, Option<D>>,
+    open: &dyn Fn() -> LocalBoxFuture<'t, D>,
     body: &dyn Fn(D) -> LocalBoxFuture<'t, ()>,
 ) {
     for round in 1.. {
-        let Some(db) = open().await else { return };
+        let db = open().await;
         let view = db.view().clone();
         let test =
             AssertUnwindSafe(tokio::time::timeout(test_limit(), body(db))).catch_unwind().await;
@@ -317,7 +277,7 @@ async fn rounds_on<'t, D: TestDb>(
 
 /// Runs generic test bodies, `async fn name<D: TestDb>(db: D)`, on every database: the tests are
 /// called `postgres::name`, `sqlite::name` (WAL), `sqlite_rollback::name` (rollback journal),
-/// `mysql::name` and `mariadb::name`.
+/// `mysql::name` and `mariadb::name`. Those on a server exist only with the feature `servers`.
 ///
 /// ```ignore
 /// conformance! {
@@ -343,14 +303,26 @@ macro_rules! conformance {
     (@each ($($database:ident),+) $tests:tt) => {
         $($crate::conformance! { @on $database $tests })+
     };
-    (@on postgres $tests:tt) => { $crate::conformance! { @module postgres PostgresDb $tests } };
+    (@on postgres $tests:tt) => {
+        #[cfg(feature = "servers")]
+        $crate::conformance! { @module postgres PostgresDb $tests }
+    };
     (@on sqlite $tests:tt) => { $crate::conformance! { @module sqlite SqliteDb $tests } };
     (@on sqlite_rollback $tests:tt) => {
         $crate::conformance! { @module sqlite_rollback SqliteRollbackDb $tests }
     };
-    (@on mysql $tests:tt) => { $crate::conformance! { @module mysql MySqlDb $tests } };
-    (@on mariadb $tests:tt) => { $crate::conformance! { @module mariadb MariaDb $tests } };
-    (@on pgbouncer $tests:tt) => { $crate::conformance! { @module pgbouncer PooledDb $tests } };
+    (@on mysql $tests:tt) => {
+        #[cfg(feature = "servers")]
+        $crate::conformance! { @module mysql MySqlDb $tests }
+    };
+    (@on mariadb $tests:tt) => {
+        #[cfg(feature = "servers")]
+        $crate::conformance! { @module mariadb MariaDb $tests }
+    };
+    (@on pgbouncer $tests:tt) => {
+        #[cfg(feature = "servers")]
+        $crate::conformance! { @module pgbouncer PooledDb $tests }
+    };
     (@module $module:ident $db:ident ($($(#[$meta:meta])* $test:ident),+)) => {
         mod $module {
             $(

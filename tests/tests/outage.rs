@@ -62,7 +62,7 @@ const LONG: Duration = Duration::from_secs(60);
 /// Runs one test at a time on each machine, because an outage affects every database on it.
 fn alone<D: TestDb, F: Future<Output = ()>>(
     server: &str,
-    open: impl AsyncFn() -> Option<D>,
+    open: impl AsyncFn() -> D,
     body: impl Fn(D, Machine) -> F,
 ) {
     static MACHINES: [Mutex<()>; 3] = [const { Mutex::new(()) }; 3];

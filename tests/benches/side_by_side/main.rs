@@ -1,7 +1,8 @@
 //! Compares the CPU time for each job between releases of fence and a baseline without fencing.
 //! All variants run at the same time, so that a noisy machine slows them alike.
 //!
-//! `cargo bench -p fence-tests --bench side_by_side -- DATABASE [OPTION…] [RELEASE…]`, on Linux.
+//! `cargo bench -p fence-tests --features servers --bench side_by_side -- DATABASE [OPTION…]
+//! [RELEASE…]`, on Linux.
 //!
 //! | argument | meaning |
 //! |---|---|
@@ -73,8 +74,7 @@ fn main() {
 }
 
 /// `all_jobs`: how many jobs the releases together can finish well within a period.
-async fn compare<D: TestDb>(db: Option<D>, all_jobs: usize, options: &Options) {
-    let Some(db) = db else { return };
+async fn compare<D: TestDb>(db: D, all_jobs: usize, options: &Options) {
     let Options { is_burst, delay, releases } = options;
     let jobs = all_jobs / releases.len().max(2) / if delay.is_some() { 2 } else { 1 };
     let (baseline, workload) =

@@ -1,6 +1,6 @@
 //! The throughput of a guarded transaction beside the same driver's plain transaction.
 //!
-//! `cargo bench -p fence-tests-drivers`
+//! `cargo bench -p fence-tests-drivers --features servers`
 
 use std::time::{Duration, Instant};
 
@@ -62,7 +62,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let db = postgres().await.context("no PostgreSQL")?;
+    let db = postgres().await;
     db.sql(PAYOUTS).await;
     let (proxy, builder) = Proxy::before_pool(&db, 1).await;
     proxy.set(Mode::Delay(Duration::from_millis(1)));

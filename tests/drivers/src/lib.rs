@@ -1,4 +1,5 @@
 //! Three PostgreSQL drivers behind one interface. Each uses its own API for transactions.
+#![cfg(feature = "servers")]
 
 use anyhow::{Result, bail};
 use diesel::sql_types::BigInt;

@@ -31,6 +31,7 @@ pub(super) fn is_kept() -> bool {
     KEEP_DATA.load(Ordering::Relaxed)
 }
 
+#[cfg(feature = "servers")]
 pub(super) fn register_container(image: &str, name: String) {
     let kind = image.split(':').next().unwrap_or(image).to_owned();
     let mut here = CONTAINERS.lock().unwrap_or_else(PoisonError::into_inner);

@@ -24,7 +24,7 @@ use super::{
     TestDb,
     container::{self, Recipe, Running},
     machine::is_kept,
-    run_id, skip, with_database,
+    run_id, with_database,
 };
 use crate::stepper::{self, Answer, Answers, Session, View};
 
@@ -32,8 +32,11 @@ use crate::stepper::{self, Answer, Answers, Session, View};
 pub enum MySqlDb {}
 
 impl MySqlDb {
-    /// A fresh database, or `None` after reporting a skip.
-    pub async fn open() -> Option<InnoDb> {
+    /// A fresh database.
+    ///
+    /// # Panics
+    /// If the server cannot be started.
+    pub async fn open() -> InnoDb {
         InnoDb::open(&MYSQL).await
     }
 }
@@ -42,8 +45,11 @@ impl MySqlDb {
 pub enum MariaDb {}
 
 impl MariaDb {
-    /// A fresh database, or `None` after reporting a skip.
-    pub async fn open() -> Option<InnoDb> {
+    /// A fresh database.
+    ///
+    /// # Panics
+    /// If the server cannot be started.
+    pub async fn open() -> InnoDb {
         InnoDb::open(&MARIADB).await
     }
 }
@@ -139,30 +145,24 @@ static MARIADB: Product = Product {
 };
 
 impl InnoDb {
-    async fn open(product: &'static Product) -> Option<Self> {
-        match server(product) {
-            Ok(server) => Some(Self::on(server, None).await),
-            Err(why) => {
-                skip(product.name, why, product.what_to_do);
-                None
-            }
-        }
+    async fn open(product: &'static Product) -> Self {
+        let Product { name, what_to_do, .. } = product;
+        let server = server(product).unwrap_or_else(|why| {
+            panic!("no {name} server: {why}. To run this test, {what_to_do}")
+        });
+        Self::on(server, None).await
     }
 
     /// A database on a server of its own, started with these options besides the usual ones: always
-    /// in a container, removed with the database. `None` if there is no server, and then a line
-    /// `FENCE-SKIP` has been written.
-    pub async fn started_with(&self, options: &'static [&'static str]) -> Option<Self> {
-        match start(self.server.product, String::new(), options) {
-            Ok(server) => {
-                let server = &*Box::leak(Box::new(server));
-                Some(Self::on(server, Some(Arc::new(PrivateServer(server)))).await)
-            }
-            Err(why) => {
-                skip(self.product(), &why, "start Docker");
-                None
-            }
-        }
+    /// in a container, removed with the database.
+    ///
+    /// # Panics
+    /// If the container cannot be started.
+    pub async fn started_with(&self, options: &'static [&'static str]) -> Self {
+        let server = start(self.server.product, String::new(), options)
+            .unwrap_or_else(|why| panic!("this test needs Docker for a server of its own: {why}"));
+        let server = &*Box::leak(Box::new(server));
+        Self::on(server, Some(Arc::new(PrivateServer(server)))).await
     }
 
     async fn on(server: &'static Server, private: Option<Arc<PrivateServer>>) -> Self {
@@ -391,37 +391,24 @@ fn start(
         .name(format!("{} of the tests", product.name))
         .spawn(move || super::block_on(serve(product, url, options, ready)))
         .map_err(|error| error.to_string())?;
-    match started.recv() {
-        Ok(Ok(server)) => Ok(server),
-        Ok(Err(NoServer::Nowhere(why))) => Err(why),
-        Ok(Err(NoServer::Broken(why))) => panic!("{why}"),
-        Err(_) => panic!("the thread that starts {} panicked", product.name),
-    }
-}
-
-enum NoServer {
-    /// There is no server on this machine: a skip.
-    Nowhere(String),
-    /// There is a server, but it cannot be used: a failure.
-    Broken(String),
+    started.recv().expect("the thread that starts the server does not panic")
 }
 
 async fn serve(
     product: &'static Product,
     url: String,
     options: &'static [&'static str],
-    ready: mpsc::Sender<Result<Server, NoServer>>,
+    ready: mpsc::Sender<Result<Server, String>>,
 ) {
     let start = async {
         let (url, running) = if url.is_empty() {
-            let (url, running) = in_container(product, options).await.map_err(NoServer::Nowhere)?;
+            let (url, running) = in_container(product, options).await?;
             (url, Some(running))
         } else {
             (url, None)
         };
         let opened = administer(product, &url).await;
-        let (options, admin) =
-            opened.map_err(|error| NoServer::Broken(format!("{}: {error}", product.url)))?;
+        let (options, admin) = opened.map_err(|error| format!("{}: {error}", product.url))?;
         Ok((url, options, admin, running))
     };
     // `_running` lives as long as this thread: until `Stop`, or the end of the process.

@@ -14,10 +14,9 @@ use sqlx::postgres::PgConnectOptions;
 use super::{
     PostgresDb,
     container::{free_port, in_path},
-    run_id, skip,
+    run_id,
 };
 
-/// What `FENCE_TEST_REQUIRE` may name.
 const NAME: &str = "pgbouncer";
 const PROGRAM: &str = "FENCE_TEST_PGBOUNCER";
 /// Fewer server connections than one fence opens. Rotating them exposes any use of a session.
@@ -37,16 +36,16 @@ const SETTINGS: &str = "
 pub enum PooledDb {}
 
 impl PooledDb {
-    /// A fresh database, or `None` after reporting a skip.
-    pub async fn open() -> Option<PostgresDb> {
-        let db = PostgresDb::open().await?;
-        match bouncer(&db.direct(NAME), "") {
-            Ok(port) => Some(db.behind(port)),
-            Err(why) => {
-                skip(NAME, &why, &format!("install PgBouncer 1.21 or later, or set {PROGRAM}"));
-                None
-            }
-        }
+    /// A fresh database.
+    ///
+    /// # Panics
+    /// If PostgreSQL or PgBouncer cannot be started.
+    pub async fn open() -> PostgresDb {
+        let db = PostgresDb::open().await;
+        let port = bouncer(&db.direct(NAME), "").unwrap_or_else(|why| {
+            panic!("{why}. To run this test, install PgBouncer 1.21 or later, or set {PROGRAM}")
+        });
+        db.behind(port)
     }
 }
 

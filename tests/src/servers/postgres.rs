@@ -22,7 +22,7 @@ use super::{
     TestDb,
     container::{self, Recipe, Running},
     machine::is_kept,
-    run_id, skip, with_database,
+    run_id, with_database,
 };
 use crate::stepper::{self, Answer, Answers, Session, View};
 
@@ -42,15 +42,14 @@ pub struct PostgresDb {
 }
 
 impl PostgresDb {
-    /// A fresh database, or `None` after reporting a skip.
-    pub async fn open() -> Option<Self> {
-        let server = match server() {
-            Ok(server) => server,
-            Err(why) => {
-                skip(Self::NAME, why, WHAT_TO_DO);
-                return None;
-            }
-        };
+    /// A fresh database.
+    ///
+    /// # Panics
+    /// If the server cannot be started.
+    pub async fn open() -> Self {
+        let server = server().unwrap_or_else(|why| {
+            panic!("no PostgreSQL server: {why}. To run this test, {WHAT_TO_DO}")
+        });
         static NEXT: AtomicU32 = AtomicU32::new(1);
         let name = format!("{}{}", prefix(run_id()), NEXT.fetch_add(1, Ordering::Relaxed));
         server.order(AdminCommand::Create(name.clone())).unwrap_or_else(|error| {
@@ -62,14 +61,7 @@ impl PostgresDb {
         let options = server.options.clone().database(&name);
         let pool = pool(&options, "pool", 10);
         let view = View::postgres(connect(&options, "view").await);
-        Some(Self {
-            url: with_database(&server.url, &name),
-            name,
-            options,
-            pooler: None,
-            pool,
-            view,
-        })
+        Self { url: with_database(&server.url, &name), name, options, pooler: None, pool, view }
     }
 
     pub(super) fn behind(mut self, port: u16) -> Self {
@@ -102,7 +94,7 @@ impl TestDb for PostgresDb {
     const COMMIT: &'static str = "SAVEPOINT fence_proof";
 
     async fn another(&self) -> Self {
-        Self::open().await.expect("the server is running")
+        Self::open().await
     }
 
     fn url(&self) -> &str {
@@ -206,12 +198,7 @@ fn server() -> Result<&'static Server, &'static str> {
             .name("postgres of the tests".into())
             .spawn(move || super::block_on(serve(ready)))
             .map_err(|error| error.to_string())?;
-        match started.recv() {
-            Ok(Ok(server)) => Ok(server),
-            Ok(Err(NoServer::Nowhere(why))) => Err(why),
-            Ok(Err(NoServer::Broken(why))) => panic!("{why}"),
-            Err(_) => panic!("the thread that starts PostgreSQL panicked"),
-        }
+        started.recv().expect("the thread that starts PostgreSQL does not panic")
     });
     server.as_ref().map_err(String::as_str)
 }
@@ -221,24 +208,17 @@ pub(super) fn start() -> Result<(&'static str, String), String> {
     server().map(|server| (URL, server.url.clone())).map_err(str::to_owned)
 }
 
-enum NoServer {
-    /// There is no server on this machine: a skip.
-    Nowhere(String),
-    /// There is a server, but it cannot be used: a failure.
-    Broken(String),
-}
-
-async fn serve(ready: mpsc::Sender<Result<Server, NoServer>>) {
+async fn serve(ready: mpsc::Sender<Result<Server, String>>) {
     let start = async {
         let (name, url, running) = match std::env::var(URL) {
             Ok(url) if !url.is_empty() && !is_kept() => (URL, url, None),
             _ => {
-                let (url, running) = in_container().await.map_err(NoServer::Nowhere)?;
+                let (url, running) = in_container().await?;
                 ("the PostgreSQL container", url, Some(running))
             }
         };
         let (options, mut admin) =
-            administer(&url).await.map_err(|error| NoServer::Broken(format!("{name}: {error}")))?;
+            administer(&url).await.map_err(|error| format!("{name}: {error}"))?;
         if running.is_some() {
             // The server hashes the password for each connection, 4,096 times by default. Before
             // PostgreSQL 16 the setting does not exist, and this fails without harm.

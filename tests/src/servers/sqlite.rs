@@ -23,9 +23,9 @@ pub type SqliteDb = SqliteFile;
 pub enum SqliteRollbackDb {}
 
 impl SqliteRollbackDb {
-    /// A fresh file. Never `None`: SQLite needs no server.
-    pub async fn open() -> Option<SqliteFile> {
-        Some(SqliteFile::create(false).await)
+    /// A fresh file.
+    pub async fn open() -> SqliteFile {
+        SqliteFile::create(false).await
     }
 }
 
@@ -41,9 +41,9 @@ pub struct SqliteFile {
 }
 
 impl SqliteFile {
-    /// A fresh file in WAL mode. Never `None`: SQLite needs no server.
-    pub async fn open() -> Option<Self> {
-        Some(Self::create(true).await)
+    /// A fresh file in WAL mode.
+    pub async fn open() -> Self {
+        Self::create(true).await
     }
 
     async fn create(is_wal: bool) -> Self {

@@ -14,7 +14,7 @@ use tokio::{
     process::{Child, Command},
 };
 
-use super::{container, postgres::pool, run_id, skip};
+use super::{container, postgres::pool, run_id};
 use crate::{
     app::eventually,
     stepper::{Done, run_postgres, within},
@@ -49,18 +49,21 @@ pub struct Node {
 }
 
 impl Cluster {
-    /// Starts both nodes. Returns `None`, and reports a skip, if no container can be started.
-    pub async fn start() -> Option<Self> {
-        let cluster = Self::start_primary().await?;
+    /// Starts both nodes.
+    ///
+    /// # Panics
+    /// If no container can be started.
+    pub async fn start() -> Self {
+        let cluster = Self::start_primary().await;
         cluster.standby.follow(&cluster.primary).await;
-        Some(cluster)
+        cluster
     }
 
     /// Starts the primary only. [`Node::follow`] starts the standby.
-    pub async fn start_primary() -> Option<Self> {
-        let what_to_do = "start Docker, with host networking";
-        let cluster = Self::container().await.map_err(|why| skip("postgres", &why, what_to_do));
-        let cluster = cluster.ok()?;
+    pub async fn start_primary() -> Self {
+        let cluster = Self::container()
+            .await
+            .unwrap_or_else(|why| panic!("this test needs Docker with host networking: {why}"));
         let init = format!(
             "echo $PGPASSWORD >/nodes/password
              initdb --no-sync -E UTF8 --locale=C -U postgres -A password --pwfile=/nodes/password
@@ -68,7 +71,7 @@ impl Cluster {
         );
         cluster.primary.shell(&init).await;
         cluster.primary.start().await;
-        Some(cluster)
+        cluster
     }
 
     async fn container() -> Result<Self, String> {

@@ -71,13 +71,13 @@ async fn no_terminal_and_no_yes_changes_nothing<D: TestDb>(db: D) {
     assert_eq!(db.int(CHANGES).await, 0);
 }
 
-/// `script` gives the command a terminal.
-#[cfg(target_os = "linux")]
+/// `script` gives the command a terminal. Some distributions do not install that program.
+#[cfg(all(target_os = "linux", feature = "servers"))]
 #[tokio::test]
 async fn on_a_terminal_only_yes_confirms() {
     use std::{io::Write, process::Command};
 
-    let db = sqlite().await.unwrap();
+    let db = sqlite().await;
     fence(db.url(), "migrate", 0);
     for (answer, code) in [("\n", 4), ("no\n", 4), ("y\n", 0)] {
         let (stdin, mut keyboard) = std::io::pipe().unwrap();

@@ -45,10 +45,11 @@ async fn broken_innodb_tables_and_a_limited_user(db: InnoDb) {
     ]);
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn mariadb_server_settings() {
-    let Some(db) = MariaDb::open().await else { return };
-    let Some(db) = db.started_with(&["--log-bin=binlog"]).await else { return };
+    let db = MariaDb::open().await;
+    let db = db.started_with(&["--log-bin=binlog"]).await;
     fence(db.url(), "migrate", 0);
     db.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 1, GLOBAL sync_binlog = 1").await;
     fence(db.url(), "doctor --strict", 1).has(&["ALL PRIVILEGES on *.*"]);
@@ -73,9 +74,10 @@ async fn mariadb_server_settings() {
     ]);
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn broken_postgres_tables_and_a_limited_role() {
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     fence(db.url(), "migrate --schema jobs", 0);
     fence(db.url(), "doctor", 1).has(&["there is no table", "exist: jobs.fenced_job_leases"]);
     fence(db.url(), "migrate", 0);
@@ -112,9 +114,10 @@ async fn broken_postgres_tables_and_a_limited_role() {
     ]);
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test(flavor = "multi_thread")]
 async fn postgres_server_settings_a_standby_and_a_slow_network() {
-    let Some(Cluster { primary, standby, .. }) = &Cluster::start_primary().await else { return };
+    let Cluster { primary, standby, .. } = &Cluster::start_primary().await;
     let url = |port| primary.options("doctor").port(port).to_url_lossy().to_string();
     fence(&url(primary.port()), "migrate", 0);
     standby.follow(primary).await;
@@ -139,9 +142,10 @@ async fn postgres_server_settings_a_standby_and_a_slow_network() {
     shown.has(&settings).has(&["0 errors", "max_connections leaves", "a round trip takes"]);
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn a_transaction_pooler() {
-    let Some(db) = PooledDb::open().await else { return };
+    let db = PooledDb::open().await;
     let url = db.url();
     fence(url, "migrate --transaction-pooler", 0);
     fence(url, "doctor", 1).has(&["pooler in transaction mode", "1 error,"]);
@@ -152,7 +156,7 @@ async fn a_transaction_pooler() {
 
 #[tokio::test]
 async fn it_prints_the_version_and_both_formats() {
-    let (db, version) = (sqlite().await.unwrap(), env!("CARGO_PKG_VERSION"));
+    let (db, version) = (sqlite().await, env!("CARGO_PKG_VERSION"));
     let facts = |code| {
         let text = fence(db.url(), "doctor", code).stdout;
         let json = fence(db.url(), "doctor --json", code).json();
@@ -171,7 +175,7 @@ async fn it_prints_the_version_and_both_formats() {
 
 #[tokio::test]
 async fn a_broken_sqlite_file() {
-    let db = fence_tests::servers::SqliteRollbackDb::open().await.unwrap();
+    let db = fence_tests::servers::SqliteRollbackDb::open().await;
     db.sql(
         "CREATE TABLE fenced_job_leases (lease_name TEXT COLLATE NOCASE, fence_token TEXT,
              PRIMARY KEY (lease_name, fence_token));
@@ -194,7 +198,7 @@ async fn a_broken_sqlite_file() {
 
 #[tokio::test]
 async fn the_builder_checks_its_own_options_and_does_not_migrate() {
-    let db = sqlite().await.unwrap();
+    let db = sqlite().await;
     fence(db.url(), "migrate", 0);
     db.sql("CREATE TABLE ledger (id int)").await;
     let options = db.options("doctor").synchronous(SqliteSynchronous::Off);
@@ -205,9 +209,10 @@ async fn the_builder_checks_its_own_options_and_does_not_migrate() {
     db.sql("INSERT INTO ledger VALUES (1)").await;
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn the_builder_reports_each_table_that_history_needs() {
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     db.sql(format_2("postgres")).await;
     let builder = Fence::builder(db.pool().clone()).history(Duration::from_hours(24));
     let errors = builder.doctor().await.unwrap().errors;

@@ -1,5 +1,8 @@
 //! Runs the `fence` command against real databases: `cargo test --workspace --test cli`.
 
+// Some functions and imports serve only the tests on servers.
+#![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
+
 mod actions;
 mod cancel;
 mod cron;

@@ -140,7 +140,7 @@ async fn stored_text_shows_no_control_character_or_password<D: TestDb>(db: D) {
 
 #[tokio::test]
 async fn an_env_file_names_the_database_unless_one_is_given() {
-    let (db, folder) = (sqlite().await.unwrap(), tempfile::tempdir().unwrap());
+    let (db, folder) = (sqlite().await, tempfile::tempdir().unwrap());
     fence(db.url(), "migrate", 0);
     let run = |file: String, url: Option<&str>| {
         std::fs::write(folder.path().join(".env"), file).unwrap();

@@ -46,9 +46,10 @@ async fn printed_and_applied_sql_agree<D: TestDb>(db: D) {
     db.try_sql("INSERT INTO ledger VALUES (3)").await.unwrap_err();
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn a_migration_that_a_service_could_skip_still_fails() {
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     db.sql(format_2("postgres")).await;
     let user = Reader::new(&db).await;
     db.sql(format!("GRANT ALL ON ALL TABLES IN SCHEMA public TO {}", user.name)).await;
@@ -60,7 +61,7 @@ async fn a_migration_that_a_service_could_skip_still_fails() {
 
 #[tokio::test]
 async fn a_mistyped_path_creates_no_file() {
-    let db = sqlite().await.unwrap();
+    let db = sqlite().await;
     let file = db.folder().join("typo.db");
     let url = format!("sqlite:{}?mode=rwc", file.display());
     for command in ["status", "doctor", "migrate", "pause a -m test", "protect t --lease a"] {

@@ -1,6 +1,9 @@
 //! The test harness itself: other tests rely on it when they assert that a session waits, or that a
 //! test has a database of its own.
 
+// Some functions and imports serve only the tests on servers.
+#![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
+
 mod proxy;
 
 use std::{
@@ -80,9 +83,10 @@ async fn an_owner_is_driven_step_by_step<D: TestDb>(db: D) {
 const RUNS: &str =
     "CREATE TABLE runs (id bigint PRIMARY KEY, note text); INSERT INTO runs VALUES (1, 'new')";
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn postgres_the_view_shows_who_waits_for_whom() {
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     db.sql(RUNS).await;
     let (mut a, mut b, mut c) =
         (db.session("a").await, db.session("b").await, db.session("c").await);
@@ -101,18 +105,18 @@ async fn postgres_the_view_shows_who_waits_for_whom() {
     assert!(["abc", "acb"].contains(&note.as_str()), "{note}");
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 #[should_panic(expected = "should wait for a lock, but it ended")]
 async fn postgres_a_step_that_does_not_wait_fails_the_test() {
-    let Some(db) = postgres().await else {
-        panic!("should wait for a lock, but it ended: skipped")
-    };
+    let db = postgres().await;
     db.session("a").await.start("SELECT 1").blocked().await;
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn postgres_a_task_meets_the_test_at_a_gate_and_waits_for_a_lock() {
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     db.sql(RUNS).await;
     let mut a = db.session("a").await;
     a.ok("BEGIN; UPDATE runs SET note = 'a'").await;
@@ -135,9 +139,10 @@ async fn postgres_a_task_meets_the_test_at_a_gate_and_waits_for_a_lock() {
     assert_eq!(db.text("SELECT note FROM runs").await.as_deref(), Some("newb"));
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn postgres_a_proxy_counts_what_sqlx_sends() {
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     db.sql(RUNS).await;
     let direct = db.options("a");
     let proxy = Proxy::to(format!("{}:{}", direct.get_host(), direct.get_port())).await.unwrap();
@@ -156,7 +161,7 @@ async fn postgres_a_proxy_counts_what_sqlx_sends() {
 
 #[tokio::test]
 async fn sqlite_a_session_that_would_wait_is_busy() {
-    let db = SqliteDb::open().await.unwrap();
+    let db = SqliteDb::open().await;
     db.sql(RUNS).await;
     let (mut a, mut b) = (db.session("a").await, db.session("b").await);
     a.ok("BEGIN IMMEDIATE; UPDATE runs SET note = 'a'").await;
@@ -171,7 +176,7 @@ async fn sqlite_a_session_that_would_wait_is_busy() {
 
 #[tokio::test]
 async fn sqlite_a_file_goes_with_its_test() {
-    let db = SqliteDb::open().await.unwrap();
+    let db = SqliteDb::open().await;
     let folder = db.folder().to_owned();
     sqlx::raw_sql(AssertSqlSafe(RUNS.to_owned())).execute(db.pool()).await.unwrap();
     assert!(folder.join("test.db").exists());

@@ -81,7 +81,7 @@ async fn live<D: Settable, J: FencedJob<Db = D::Db>>(
 
 #[tokio::test]
 async fn the_readme_closes_each_day_once() {
-    let service = Service::new(sqlite().await.unwrap()).await;
+    let service = Service::new(sqlite().await).await;
     let tables = "CREATE TABLE entries (booked_at); CREATE TABLE closings (since, until, entries)";
     service.db.sql(tables).await;
     let later = Work::every(Duration::from_hours(24), Duration::from_hours(5));
@@ -92,9 +92,10 @@ async fn the_readme_closes_each_day_once() {
     assert_eq!(service.db.text(periods).await.unwrap(), expected);
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn postgres_the_manual_bills_each_period_once() {
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     let service = Service::new(db).await;
     let tables = "CREATE TABLE closings (until timestamptz);
                   CREATE TABLE invoices (tenant bigint, since timestamptz, until timestamptz)";

@@ -5,6 +5,9 @@
 //! `FENCE_TEST_ROUNDS` histories run on SQLite, and a tenth of that on each server. A failure
 //! prints a shortened history, which can be pasted into `faults.rs`.
 
+// Some functions and imports serve only the tests on servers.
+#![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
+
 mod checker;
 mod clock;
 mod continuous;

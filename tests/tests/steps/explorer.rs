@@ -104,7 +104,7 @@ async fn it_finds_repeated_debits_and_keys<D: TestDb>(db: D) {
 #[tokio::test]
 async fn it_follows_postponements_and_expects_only_the_usual_give_up() {
     for (refuses, is_careless) in [(false, false), (true, false), (false, true)] {
-        let db = &fence_tests::servers::sqlite().await.unwrap();
+        let db = &fence_tests::servers::sqlite().await;
         let (fence, calls) = (fence_with_entries(db).await, &AtomicU32::new(0));
         let setup = async || {
             calls.store(0, SeqCst);

@@ -1,9 +1,14 @@
 //! Steps, batches and effects. Those that need a clock are in `simulation`.
 
+// Some functions and imports serve only the tests on servers.
+#![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
+
+#[cfg(feature = "servers")]
 mod commits;
 mod explorer;
 mod misuse;
 mod owners;
+#[cfg(feature = "servers")]
 mod privacy;
 mod processes;
 mod records;

@@ -189,10 +189,11 @@ async fn pay_out<D: TestDb>(
     }
 }
 
-/// The process that [`Worker`] starts. In any other process this test does nothing.
+/// The process that [`Worker`] starts.
 #[tokio::test]
+#[ignore = "runs as a child process"]
 async fn a_worker() {
-    let Some(url) = database_of_this_process() else { return };
+    let url = database_of_this_process();
     let work = async {
         match &url[..5] {
             "postg" => work::<PostgresDb>(&url).await,

@@ -1,8 +1,7 @@
 //! Checks the manual's alert rules with `promtool`.
 
-use std::{fs, io::ErrorKind, path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
-use fence_tests::servers::skip;
 use serde_json::{Value, json};
 
 use crate::MANUAL;
@@ -80,12 +79,8 @@ fn the_alerts_fire_and_resolve() {
     fs::write(folder.join("rules.yml"), rules).unwrap();
     fs::write(folder.join("tests.yml"), tests.to_string()).unwrap();
     for arguments in [["check", "rules", "rules.yml"], ["test", "rules", "tests.yml"]] {
-        let output = match Command::new("promtool").args(arguments).current_dir(&folder).output() {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                return skip("promtool", "it is not on the PATH", "install Prometheus's promtool");
-            }
-            output => output.unwrap(),
-        };
+        let output = Command::new("promtool").args(arguments).current_dir(&folder).output();
+        let output = output.expect("to run this test, install `promtool` of Prometheus");
         let text = [output.stdout, output.stderr].concat();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
     }

@@ -24,7 +24,7 @@ type TestJob = Job<'static, Sqlite, i64, Error>;
 
 async fn setup() -> (SqliteDb, Fence<Sqlite>) {
     scrape();
-    let db = sqlite().await.expect("SQLite needs no server");
+    let db = sqlite().await;
     let fence = db.fence().await;
     (db, fence)
 }
@@ -143,10 +143,11 @@ async fn failed_renewals_are_counted() {
     rises("renewal_failures_total", "renew").await;
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn an_unknown_commit_is_counted() {
     scrape();
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     let (proxy, builder) = Proxy::before_pool(&db, 2).await;
     let fence = builder.build().await.unwrap();
     proxy.set_at(PostgresDb::COMMIT, Mode::SwallowAnswers);

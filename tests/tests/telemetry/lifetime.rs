@@ -42,7 +42,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Spans {
 
 #[tokio::test]
 async fn a_spawned_run_has_a_root_span_and_lets_its_callers_close() {
-    let (db, spans) = (sqlite().await.unwrap(), Spans::default());
+    let (db, spans) = (sqlite().await, Spans::default());
     let fence = db.fence().await;
     let _default =
         tracing::subscriber::set_default(tracing_subscriber::registry().with(spans.clone()));
@@ -81,7 +81,7 @@ async fn a_shutdown_leaves_no_task_and_no_thread() {
         names.filter(|name| name.starts_with("fence-")).count()
     };
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
-    let db = sqlite().await.unwrap();
+    let db = sqlite().await;
     let pool = db.pool().clone();
     eventually("the pool rests", async || pool.num_idle() == pool.size() as usize).await;
     let before = tasks();

@@ -1,6 +1,10 @@
 //! The span of a run, the metrics, and the manual's alert rules. They have a process of their own,
 //! because the recorder is global.
 
+// Some functions and imports serve only the tests on servers.
+#![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
+
+#[cfg(feature = "servers")]
 mod alerts;
 mod events;
 mod lifetime;

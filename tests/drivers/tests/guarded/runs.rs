@@ -159,7 +159,7 @@ async fn the_explorer_finds_a_write_before_the_completion(db: PostgresDb) {
 }
 
 async fn a_standby_rejects_the_guard(_: PostgresDb) {
-    let Some(cluster) = Cluster::start().await else { return };
+    let cluster = Cluster::start().await;
     let pool: PgPool = cluster.primary.pool("fence");
     let fence = Fence::builder(pool).migrate().build().await.unwrap();
     let Cluster { primary, standby, .. } = &cluster;

@@ -145,9 +145,10 @@ async fn steps_need_the_privileges_in_the_manual<D: TestDb>(db: D) {
     drop_user(&db, &user).await;
 }
 
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn slow_reports_leave_connections_for_jobs() {
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     let fence = db.fence().await;
     let mut lock = db.session("lock").await;
     lock.ok("BEGIN; LOCK TABLE fenced_job_history").await;

@@ -129,7 +129,7 @@ async fn pages_have_each_matching_name_once<D: TestDb>(db: D) {
 
 #[tokio::test]
 async fn json_has_names_and_rfc_3339_times() {
-    let Some(db) = fence_tests::servers::sqlite().await else { return };
+    let db = fence_tests::servers::sqlite().await;
     let rig = Rig::new(db).await;
     rig.lease("a", "ended_at=9223372036854775807").await;
     rig.schedule("a", "next_due_at=1500000").await;

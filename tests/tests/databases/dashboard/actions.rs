@@ -148,7 +148,7 @@ async fn an_invalid_action_changes_nothing<D: TestDb>(db: D) {
 
 #[tokio::test]
 async fn running_work_is_cancelled_from_its_lease_or_its_job() {
-    let db = fence_tests::servers::sqlite().await.unwrap();
+    let db = fence_tests::servers::sqlite().await;
     let fence = db.fence().await;
     let app = Dashboard::new(fence.admin()).actions(true).router();
     for (lease, page) in [("a", "/?lease=a"), ("b", "/?job=pay")] {

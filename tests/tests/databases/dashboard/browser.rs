@@ -14,7 +14,7 @@ use fantoccini::{Client, ClientBuilder, Locator};
 use fence_runtime::{Error, FenceCtx, dashboard::Dashboard, fenced_job};
 use fence_tests::{
     app::eventually,
-    servers::{SqliteDb, TestDb, skip},
+    servers::{SqliteDb, TestDb},
     witness,
 };
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -41,8 +41,8 @@ async fn bill(ctx: &FenceCtx<Sqlite>, tenant: &'static str, reruns: Reruns) -> R
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_searches_pauses_and_reruns() {
     let _machine = witness::whole_machine().await;
-    let Some(browser) = Browser::start().await else { return };
-    let db = SqliteDb::open().await.unwrap();
+    let browser = Browser::start().await;
+    let db = SqliteDb::open().await;
     let fence = db.builder(db.pool().clone()).history(Duration::from_secs(86_400));
     let (fence, reruns) = (fence.build().await.unwrap(), Reruns::default());
     let seen = reruns.clone();
@@ -130,8 +130,8 @@ async fn invoice(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_outage_is_seen_and_repaired_in_three_clicks() {
     let _machine = witness::whole_machine().await;
-    let Some(browser) = Browser::start().await else { return };
-    let (db, is_open) = (SqliteDb::open().await.unwrap(), Arc::new(AtomicBool::new(false)));
+    let browser = Browser::start().await;
+    let (db, is_open) = (SqliteDb::open().await, Arc::new(AtomicBool::new(false)));
     let (fence, bank) = (db.fence().await, is_open.clone());
     let since = SystemTime::now() - Duration::from_hours(3 * 365 * 24);
     let job = move |tenant| invoice(tenant, since, bank.clone());
@@ -173,11 +173,9 @@ struct Browser {
 }
 
 impl Browser {
-    async fn start() -> Option<Self> {
-        if let Err(error) = Command::new("chromedriver").arg("--version").output().await {
-            skip("chromium", &format!("chromedriver: {error}"), "install Chromium and its driver");
-            return None;
-        }
+    async fn start() -> Self {
+        let version = Command::new("chromedriver").arg("--version").output().await;
+        version.expect("to run this test, install Chromium and its `chromedriver`");
         // However the test ends, the pipe closes. The shell then ends its own process group.
         let script = r#"profile=$(mktemp -d) || exit; TMPDIR=$profile chromedriver --port=0 &
             exec >/dev/null; cat; trap '' TERM; kill -TERM -$$; sleep 1; rm -rf "$profile""#;
@@ -211,7 +209,7 @@ impl Browser {
         let options = [("goog:chromeOptions".to_owned(), json!({ "args": args }))];
         let mut builder = ClientBuilder::new(HttpConnector::new());
         let client = builder.capabilities(options.into_iter().collect()).connect(&url).await;
-        Some(Self { client: client.unwrap(), _driver: driver })
+        Self { client: client.unwrap(), _driver: driver }
     }
 
     async fn run(&self, script: &str) {

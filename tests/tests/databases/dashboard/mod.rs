@@ -1,7 +1,7 @@
 //! The dashboard, through HTTP requests and in a browser.
 
 mod actions;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "servers"))]
 mod browser;
 mod client;
 mod jobs;

@@ -101,7 +101,7 @@ async fn a_read_outlives_the_idle_timeout_of_transactions(db: PostgresDb) {
 }
 
 async fn the_server_counts_no_aborted_connection(db: InnoDb) {
-    let Some(db) = db.started_with(&[]).await else { return };
+    let db = db.started_with(&[]).await;
     fence_tests::witness::real_time_without_server(Duration::from_secs(2)).await;
     let status = if db.is_mariadb() { "information_schema" } else { "performance_schema" };
     let aborted = format!(

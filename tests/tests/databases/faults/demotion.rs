@@ -21,7 +21,7 @@ conformance! { on mysql, mariadb: a_demoted_server_gets_no_write, doctor_names_t
 
 /// The cases share a server of their own. Each uses connections from before the demotion.
 async fn a_demoted_server_gets_no_write(db: InnoDb) {
-    let Some(db) = db.started_with(&[]).await else { return };
+    let db = db.started_with(&[]).await;
     db.sql(RUNS).await;
     open_connections_are_rejected(&db).await;
     a_commit_behind_the_demotion_is_unknown(&db).await;

@@ -41,7 +41,7 @@ async fn read<D: TestDb>(
 
 #[tokio::test]
 async fn postgres_a_former_primary_serves_no_read() {
-    let Some(cluster) = Cluster::start().await else { return };
+    let cluster = Cluster::start().await;
     let (old, new) = (&cluster.primary, &cluster.standby);
     old.sql("CREATE TABLE counter AS SELECT 0 AS n").await;
     let pool = old.pool("a");
@@ -75,7 +75,7 @@ async fn postgres_a_former_primary_serves_no_read() {
 
 /// The test's user may write despite `read_only`, so no statement fails by itself.
 async fn a_read_on_a_replica_is_rejected(db: InnoDb) {
-    let Some(db) = db.started_with(&[]).await else { return };
+    let db = db.started_with(&[]).await;
     db.sql("CREATE TABLE counter AS SELECT 5 AS n").await;
     let fence = db.fence().await;
     assert_eq!(read::<InnoDb>(&fence, async {}).await.unwrap(), 5);

@@ -1,14 +1,22 @@
 //! Poolers, pool hooks, failover and broken connections.
 
 mod connecting;
+#[cfg(feature = "servers")]
 mod demotion;
+#[cfg(feature = "servers")]
 mod failover;
+#[cfg(feature = "servers")]
 mod home;
 mod hooks;
+#[cfg(feature = "servers")]
 mod pooler;
+#[cfg(feature = "servers")]
 mod scarcity;
+#[cfg(feature = "servers")]
 mod session_pooler;
+#[cfg(feature = "servers")]
 mod silence;
+#[cfg(feature = "servers")]
 mod transaction_pooler;
 mod writers;
 

@@ -22,12 +22,14 @@ async fn the_kit_works_under_sqlx_test<D: TestDb>(db: D) {
     assert!(!output.contains("failed to delete") && !output.contains("held onto"), "{output}");
 }
 
+#[cfg(feature = "servers")]
 #[sqlx::test]
 #[ignore = "runs as a child process"]
 async fn child_postgres(pool: sqlx::PgPool) {
     everything::<PostgresDb>(pool).await;
 }
 
+#[cfg(feature = "servers")]
 #[sqlx::test]
 #[ignore = "runs as a child process"]
 async fn child_mysql(pool: sqlx::MySqlPool) {

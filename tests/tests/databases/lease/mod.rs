@@ -6,6 +6,7 @@ mod eviction;
 pub(crate) mod generations;
 pub(crate) mod keeper;
 pub(crate) mod names;
+#[cfg(feature = "servers")]
 pub(crate) mod plans;
 pub(crate) mod set_back;
 pub(crate) mod turns;

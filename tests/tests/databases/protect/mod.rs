@@ -3,8 +3,10 @@
 mod backfill;
 mod changes;
 mod file;
+#[cfg(feature = "servers")]
 mod innodb;
 mod install;
+#[cfg(feature = "servers")]
 mod pg;
 mod routes;
 mod rows;

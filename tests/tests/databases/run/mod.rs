@@ -7,7 +7,9 @@ pub(crate) mod methods;
 pub(crate) mod once;
 pub(crate) mod pruning;
 mod repeat;
+#[cfg(feature = "servers")]
 pub(crate) mod revoke_wait;
+#[cfg(feature = "servers")]
 pub(crate) mod round_trips;
 mod schedule_options;
 pub(crate) mod shutdown;

@@ -143,9 +143,10 @@ async fn live_and_given_up_work_is_kept<D: TestDb>(db: D) {
 }
 
 /// Another replica may have pruned the record, and a new run written it again.
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn a_record_that_is_renewed_after_it_was_read_is_kept() {
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     let fence = db.fence().await;
     insert(&db, DONE, [expired(&db, "a", "key")]).await;
     let mut tx = db.pool().begin().await.unwrap();
@@ -179,9 +180,10 @@ async fn an_idle_scheduler_prunes<D: TestDb>(db: D) {
 }
 
 /// It lets the delay before the first sweep pass, which is up to a minute.
+#[cfg(feature = "servers")]
 #[tokio::test]
 async fn a_scheduler_sends_nothing_between_its_polls() {
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     let (proxy, builder) = Proxy::before_pool(&db, 2).await;
     let (fence, once) = (builder.build().await.unwrap(), || Work::once("key").max_attempts(1));
     let job = move || token_of("idle").ttl(HOUR).work(once());

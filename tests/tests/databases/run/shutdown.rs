@@ -232,11 +232,11 @@ async fn a_process_that_is_told_to_stop<D: TestDb>(db: D) {
     }
 }
 
-/// The process that [`a_process_that_is_told_to_stop`] starts. In any other process this test does
-/// nothing.
+/// The process that [`a_process_that_is_told_to_stop`] starts.
 #[tokio::test]
+#[ignore = "runs as a child process"]
 async fn a_service() {
-    let Some(url) = database_of_this_process() else { return };
+    let url = database_of_this_process();
     match url.split(':').next() {
         Some("postgres") => serve::<sqlx::Postgres>(&url).await,
         Some("sqlite") => serve::<sqlx::Sqlite>(&url).await,

@@ -6,11 +6,13 @@ mod costs;
 mod edits;
 mod history;
 mod passes;
+#[cfg(feature = "servers")]
 mod races;
 mod requests;
 mod retries;
 mod tenants;
 mod turns;
+#[cfg(feature = "servers")]
 mod year;
 
 use std::time::Duration;

@@ -34,7 +34,7 @@ async fn runs_add_no_digests(db: InnoDb) {
         "--performance-schema-digests-size=2000",
         "--max-digest-length=1024",
     ];
-    let Some(db) = db.started_with(options).await else { return };
+    let db = db.started_with(options).await;
     db.use_routines(true).await;
     let fence = db.builder(db.pool().clone()).history(HOUR).receipts().build().await.unwrap();
     let sql = "SELECT DIGEST_TEXT FROM performance_schema.events_statements_summary_by_digest \
@@ -45,7 +45,7 @@ async fn runs_add_no_digests(db: InnoDb) {
 
 #[tokio::test]
 async fn postgres_runs_add_no_entries() {
-    let Some(cluster) = Cluster::start_primary().await else { return };
+    let cluster = Cluster::start_primary().await;
     let db = &cluster.primary;
     db.sql("ALTER SYSTEM SET shared_preload_libraries = 'pg_stat_statements'").await;
     db.stop().await;

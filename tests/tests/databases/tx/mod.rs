@@ -11,4 +11,5 @@ pub(crate) mod query_macros;
 pub(crate) mod race;
 pub(crate) mod receipts;
 pub(crate) mod returning;
+#[cfg(feature = "servers")]
 pub(crate) mod upsert;

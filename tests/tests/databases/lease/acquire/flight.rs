@@ -96,7 +96,7 @@ impl Server for InnoDb {
 /// Serialisation failures are not merely retried: at READ COMMITTED they cannot happen.
 #[tokio::test]
 async fn postgres_lease_statements_are_read_committed_whatever_the_default() {
-    let Some(db) = postgres().await else { return };
+    let db = postgres().await;
     db.sql(
         "DO $$
          BEGIN

@@ -1,6 +1,7 @@
 //! Acquiring: one winner whatever the number of contenders and the server's default isolation,
 //! tokens that only rise, and what must not stand in the way of a takeover or undo it.
 
+#[cfg(feature = "servers")]
 mod flight;
 
 use std::{
@@ -48,6 +49,7 @@ macro_rules! whatever_the_default {
     };
     (@one $test:ident $level:ident $name:ident $db:ident) => {
         pastey::paste! {
+            #[cfg(feature = "servers")]
             #[test]
             fn [<$name _ $level _ $test>]() {
                 let level = stringify!($level).replace('_', " ");

@@ -2,8 +2,11 @@
 //! decides who may start. The fencing token decides who may finish, whatever the clocks do.
 
 mod steps;
+#[cfg(feature = "servers")]
 mod worker;
+#[cfg(feature = "servers")]
 mod years;
+#[cfg(feature = "servers")]
 mod zones;
 
 /// The lease of every test.

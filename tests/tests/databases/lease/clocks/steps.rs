@@ -28,8 +28,17 @@ conformance! { on postgres, mysql, mariadb, sqlite:
     back_nobody_takes_over_and_nobody_relies_on_it_for_longer,
     back_a_release_stays_one,
     forward_the_lease_is_free_and_its_holder_refused,
-    forward_in_a_fenced_transaction_nobody_takes_over,
     wherever_it_steps_one_term_at_a_time_can_write,
+}
+
+/// On SQLite nobody can write to the table during a fenced transaction, so the test could not shift
+/// its times. The tests in `race` show that nobody can take over there either.
+mod on_servers {
+    use super::forward_in_a_fenced_transaction_nobody_takes_over;
+
+    fence_tests::conformance! { on postgres, mysql, mariadb:
+        forward_in_a_fenced_transaction_nobody_takes_over,
+    }
 }
 
 const HOUR: i64 = 3600;
@@ -129,11 +138,6 @@ async fn forward_the_lease_is_free_and_its_holder_refused<D: TestDb>(db: D) {
 }
 
 async fn forward_in_a_fenced_transaction_nobody_takes_over<D: TestDb>(db: D) {
-    if D::NAME.starts_with("sqlite") {
-        // On SQLite nobody can write to the table during a fenced transaction, so the test cannot
-        // shift its times. The tests in `race` show that nobody can take over either.
-        return;
-    }
     db.sql(RUNS).await;
     let mut a = Owner::start(&db, "a", LEASE).await.unwrap();
     a.ok(Begin(TxOptions::new())).await;

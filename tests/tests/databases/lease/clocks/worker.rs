@@ -14,7 +14,7 @@ use fence_tests::{
     jobs::{job, token_of},
     parked::{OFTEN, renewals},
     process::{database_of_this_process, libfaketime, process, with_wrong_clock},
-    servers::{TestDb, skip},
+    servers::TestDb,
     stepper::within,
     witness::real_time,
 };
@@ -32,9 +32,7 @@ const TTL: Duration = Duration::from_secs(3);
 const HOUR: i64 = 3600;
 
 async fn a_worker_whose_clock_is_wrong_and_jumps<D: TestDb>(db: D) {
-    let Some(library) = libfaketime() else {
-        return skip("faketime", "there is no libfaketime", "install the package `faketime`");
-    };
+    let library = libfaketime();
     real_time(&db, TTL).await;
     db.sql(RUNS).await;
     let fence = db.fence().await;
@@ -151,10 +149,11 @@ fn set(clock: &Path, wrong: i64) {
     std::fs::rename(new, clock).unwrap();
 }
 
-/// The process that [`Worker`] starts. In any other process this test does nothing.
+/// The process that [`Worker`] starts.
 #[tokio::test]
+#[ignore = "runs as a child process"]
 async fn a_worker() {
-    let Some(url) = database_of_this_process() else { return };
+    let url = database_of_this_process();
     if url.starts_with("postgres") {
         work::<sqlx::Postgres>(&url).await;
     } else {

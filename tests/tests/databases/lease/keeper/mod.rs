@@ -5,10 +5,14 @@
 //! [`TTL`] in real time.
 
 mod blocked;
+#[cfg(feature = "servers")]
 mod crowd;
 mod files;
+#[cfg(feature = "servers")]
 mod network;
+#[cfg(feature = "servers")]
 mod refusals;
+#[cfg(feature = "servers")]
 mod release;
 
 use std::time::Duration;

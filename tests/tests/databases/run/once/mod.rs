@@ -1,6 +1,8 @@
 //! Work that is done once: `once = "{month}"` and `every = "1d"`.
 
+#[cfg(feature = "servers")]
 mod between;
+#[cfg(feature = "servers")]
 mod mark;
 mod replicas;
 

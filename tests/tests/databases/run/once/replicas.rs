@@ -12,7 +12,7 @@ use fence_tests::{
     jobs::{Job, job},
     process::{database_of_this_process, libfaketime, process, with_wrong_clock},
     seeded_rng,
-    servers::{TestDb, skip},
+    servers::TestDb,
     stepper::within,
     witness::whole_machine,
 };
@@ -29,14 +29,10 @@ const EFFECTS: &str = "SELECT count(*) FROM effects";
 const OFFSET: &str = "FENCE_TEST_OFFSET";
 
 async fn each_period_is_done_once<D: TestDb>(db: D) {
-    let library = libfaketime();
-    if library.is_none() {
-        return skip("faketime", "there is no libfaketime", "install the package `faketime`");
-    }
     // On SQLite all processes share the host's clock, and only one can write.
     let (library, replicas) = match D::NAME {
         "sqlite" => (None, 4),
-        _ => (library, 8),
+        _ => (Some(libfaketime()), 8),
     };
     let _busy = whole_machine().await;
     db.sql("CREATE TABLE effects (period BIGINT NOT NULL)").await;
@@ -77,11 +73,11 @@ async fn each_period_is_done_once<D: TestDb>(db: D) {
     }
 }
 
-/// The process that [`each_period_is_done_once`] starts. In any other process this test does
-/// nothing.
+/// The process that [`each_period_is_done_once`] starts.
 #[tokio::test]
+#[ignore = "runs as a child process"]
 async fn a_replica() {
-    let Some(url) = database_of_this_process() else { return };
+    let url = database_of_this_process();
     match url.split(':').next() {
         Some("postgres") => ask::<sqlx::Postgres>(&url).await,
         Some("sqlite") => ask::<sqlx::Sqlite>(&url).await,

@@ -3,9 +3,11 @@
 //! stands in the error, and then the fence works.
 
 mod config;
+#[cfg(feature = "servers")]
 mod innodb;
 mod migrations;
 mod reach;
+#[cfg(feature = "servers")]
 mod roles;
 mod session;
 mod table;

@@ -99,7 +99,7 @@ async fn a_keeper_that_cannot_connect(db: PostgresDb) {
 }
 
 async fn a_keeper_in_a_database_without_the_table(db: PostgresDb) {
-    let other = PostgresDb::open().await.unwrap();
+    let other = PostgresDb::open().await;
     a_keeper_is_refused_there(&db, &other).await;
 }
 
@@ -113,7 +113,7 @@ async fn a_keeper_in_another_database<D: TestDb>(db: D) {
 /// On MySQL every statement names the database, so the keeper may have another current one. Only
 /// the server must be the same.
 async fn a_keeper_on_another_server(db: InnoDb) {
-    let (beside, other) = (db.another().await, MariaDb::open().await.unwrap());
+    let (beside, other) = (db.another().await, MariaDb::open().await);
     let fence = builder(&db)
         .keeper_options(beside.options("setup keeper"))
         .migrate()

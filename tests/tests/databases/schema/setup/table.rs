@@ -148,11 +148,7 @@ async fn a_column_of_another_type(db: PostgresDb) {
 async fn a_collation_that_does_not_compare_bytes(db: PostgresDb) {
     let made = "CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', \
                 deterministic = false)";
-    if let Err(refused) = db.try_sql(made).await {
-        // A server that was built without ICU has no such collations.
-        assert!(refused.message.contains("ICU"), "{refused}");
-        return;
-    }
+    db.try_sql(made).await.expect("this test needs a server that was built with ICU");
     migrated(&db).await;
     for column in ["lease_name", "owner_token"] {
         db.sql(format!(

@@ -1,12 +1,15 @@
 //! Databases that another release wrote, and databases that were copied or renamed.
 
+#[cfg(feature = "servers")]
 mod copies;
 mod doctor;
 mod format_5;
 mod format_6;
+mod format_7;
 mod formats;
 mod future;
 mod import;
+#[cfg(feature = "servers")]
 mod locks;
 pub(crate) mod roles;
 mod rollback;

@@ -21,5 +21,7 @@
 //! itself stops the stale write.
 
 mod everywhere;
+#[cfg(feature = "servers")]
 mod innodb;
+#[cfg(feature = "servers")]
 mod postgres;

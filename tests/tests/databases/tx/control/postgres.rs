@@ -120,13 +120,13 @@ struct Stage {
 
 impl Stage {
     /// Creates the tables and opens A's transaction.
-    async fn set(isolation: &str, write: Write) -> Option<Self> {
-        let db = postgres().await?;
+    async fn set(isolation: &str, write: Write) -> Self {
+        let db = postgres().await;
         db.sql(format!("{LEASES} {RUNS}")).await;
         let (mut a, b, c) = (db.session("a").await, db.session("b").await, db.session("c").await);
         a.ok(format!("BEGIN ISOLATION LEVEL {isolation}")).await;
         let expirer = db.session("expirer").await;
-        Some(Self { db, write, a, b, c, expirer })
+        Self { db, write, a, b, c, expirer }
     }
 
     /// A's term ends and B takes over. Both are committed when this returns: nothing of A keeps
@@ -159,14 +159,14 @@ impl Stage {
 }
 
 async fn i1upd(isolation: &str, write: Write) {
-    let Some(mut stage) = Stage::set(isolation, write).await else { return };
+    let mut stage = Stage::set(isolation, write).await;
     let write = stage.behind_c("UPDATE runs SET note = 'c' WHERE run_id = 1").await;
     assert_eq!(write.ok().await.rows, 1);
     stage.a_commits_and_the_fence_has_lost().await;
 }
 
 async fn i1lck(isolation: &str, write: Write) {
-    let Some(mut stage) = Stage::set(isolation, write).await else { return };
+    let mut stage = Stage::set(isolation, write).await;
     let holds = "SELECT 1 FROM runs WHERE run_id = 1 FOR UPDATE; \
                  SELECT 1 FROM drafts WHERE run_id = 1 FOR UPDATE";
     let write = stage.behind_c(holds).await;
@@ -175,7 +175,7 @@ async fn i1lck(isolation: &str, write: Write) {
 }
 
 async fn i2(isolation: &str, write: Write) {
-    let Some(mut stage) = Stage::set(isolation, write).await else { return };
+    let mut stage = Stage::set(isolation, write).await;
     stage.b.ok("BEGIN; SELECT 1 FROM runs WHERE run_id = 1 FOR UPDATE").await;
     let mut write = stage.a.start(stage.write.sql);
     write.blocked_by(&stage.b).await;
@@ -189,14 +189,14 @@ async fn i2(isolation: &str, write: Write) {
 }
 
 async fn i3(isolation: &str, write: Write) {
-    let Some(mut stage) = Stage::set(isolation, write).await else { return };
+    let mut stage = Stage::set(isolation, write).await;
     assert_eq!(stage.a.ok(stage.write.sql).await.rows, 1);
     stage.take_over().await;
     stage.a_commits_and_the_fence_has_lost().await;
 }
 
 async fn i4(isolation: &str, write: Write) {
-    let Some(mut stage) = Stage::set(isolation, write).await else { return };
+    let mut stage = Stage::set(isolation, write).await;
     assert_eq!(stage.a.ok(CHECK).await.int(), 1);
     stage.take_over().await;
     assert_eq!(stage.a.ok(stage.write.sql).await.rows, 1);
@@ -204,7 +204,7 @@ async fn i4(isolation: &str, write: Write) {
 }
 
 async fn i5(isolation: &str, write: Write) {
-    let Some(mut stage) = Stage::set(isolation, write).await else { return };
+    let mut stage = Stage::set(isolation, write).await;
     stage.a.ok("SELECT * FROM runs").await;
     stage.take_over().await;
     assert_eq!(stage.a.ok(stage.write.sql).await.rows, 1);
@@ -306,7 +306,7 @@ cells! {
 
 /// Here the database itself stops the stale write, by a serialisation failure.
 async fn is_saved_i1upd(isolation: &str, write: Write) {
-    let Some(mut stage) = Stage::set(isolation, write).await else { return };
+    let mut stage = Stage::set(isolation, write).await;
     let write = stage.behind_c("UPDATE runs SET note = 'c' WHERE run_id = 1").await;
     assert_eq!(write.answer().await.unwrap_err().code, "40001");
     stage.a.ok("ROLLBACK").await;

@@ -7,6 +7,8 @@
 
 mod common;
 mod file;
+#[cfg(feature = "servers")]
 mod innodb;
+#[cfg(feature = "servers")]
 mod server;
 mod stage;

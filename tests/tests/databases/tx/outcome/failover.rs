@@ -42,7 +42,7 @@ async fn waits_again(primary: &Node, mut is_finished: impl FnMut() -> bool) -> b
 }
 
 async fn a_receipt_counts_only_once_it_is_replicated(db: PostgresDb) {
-    let Some(Cluster { primary, standby, .. }) = &Cluster::start().await else { return };
+    let Cluster { primary, standby, .. } = &Cluster::start().await;
     primary.set_synchronous(true).await;
     primary.sql(RUNS).await;
     let pool = primary.pool("a");
@@ -71,7 +71,7 @@ async fn a_receipt_counts_only_once_it_is_replicated(db: PostgresDb) {
 
 /// The retry finds its work done, so it would write nothing and wait for nothing.
 async fn a_retried_lease_query_waits_for_replication(_: PostgresDb) {
-    let Some(Cluster { primary, .. }) = &Cluster::start_primary().await else { return };
+    let Cluster { primary, .. } = &Cluster::start_primary().await;
     let fence = Fence::builder(primary.pool("a")).migrate().build().await.unwrap();
     let (gate, (start, started)) = (Gate::new("the job"), tokio::sync::watch::channel(false));
     let inside = gate.clone();
@@ -105,7 +105,7 @@ async fn a_retried_lease_query_waits_for_replication(_: PostgresDb) {
 }
 
 async fn a_superseded_run_begins_nothing_on_a_lagging_standby(db: PostgresDb) {
-    let Some(Cluster { primary, standby, .. }) = &Cluster::start().await else { return };
+    let Cluster { primary, standby, .. } = &Cluster::start().await;
     primary.sql(RUNS).await;
     let pool = primary.pool("a");
     let fence = Fence::builder(pool.clone()).migrate().build().await.unwrap();
@@ -144,7 +144,7 @@ async fn a_superseded_run_begins_nothing_on_a_lagging_standby(db: PostgresDb) {
 }
 
 async fn success_and_pause_survive_a_crash(_: PostgresDb) {
-    let Some(Cluster { primary, .. }) = &Cluster::start_primary().await else { return };
+    let Cluster { primary, .. } = &Cluster::start_primary().await;
     primary.sql("ALTER DATABASE postgres SET synchronous_commit = off").await;
     let fence = Fence::builder(primary.pool("a")).migrate().build().await.unwrap();
     let lease = LeaseName::new(LEASE).unwrap();

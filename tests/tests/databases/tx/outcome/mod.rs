@@ -2,12 +2,16 @@
 //! wrong one.
 
 mod dropped;
+#[cfg(feature = "servers")]
 mod failover;
+#[cfg(feature = "servers")]
 mod in_doubt;
 mod pool;
 mod refused;
 mod runtimes;
+#[cfg(feature = "servers")]
 mod text;
+#[cfg(feature = "servers")]
 mod unanswered;
 mod unknown;
 

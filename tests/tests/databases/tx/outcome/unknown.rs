@@ -244,7 +244,7 @@ where
 /// The connection is killed, or the network cut, while the server is in the middle of COMMIT.
 async fn a_connection_that_is_lost_in_commit(db: InnoDb) {
     // A server of its own, because the lock stops all writes on the server.
-    let Some(db) = db.started_with(&[]).await else { return };
+    let db = db.started_with(&[]).await;
     db.sql(RUNS).await;
     let (proxy, fence) = behind_a_proxy(&db).await;
     let mut c = db.session("c").await;

@@ -13,9 +13,13 @@
 //! change. `control` drives naive fences through the same interleavings, and they lose; its table
 //! explains the names I1upd to I5.
 
+#[cfg(feature = "servers")]
 mod broken;
+#[cfg(feature = "servers")]
 mod innodb;
+#[cfg(feature = "servers")]
 mod postgres;
+#[cfg(feature = "servers")]
 mod server;
 mod sqlite;
 mod stage;
@@ -84,6 +88,7 @@ macro_rules! race_matrix {
 }
 
 /// The interleavings for every server with row locks.
+#[cfg(feature = "servers")]
 macro_rules! server_matrix {
     ($($db:ident = $type:ident),+) => {
         $(race_matrix! {
@@ -112,8 +117,10 @@ macro_rules! server_matrix {
     };
 }
 
+#[cfg(feature = "servers")]
 server_matrix! { postgres = PostgresDb, mysql = MySqlDb, mariadb = MariaDb }
 
+#[cfg(feature = "servers")]
 race_matrix! { in_turn pgbouncer = PooledDb in server [
     waits_on_changed_target,
     waits_on_target_of_the_next_owner,
@@ -124,6 +131,7 @@ race_matrix! { in_turn pgbouncer = PooledDb in server [
     revoked_between_write_and_commit,
 ] }
 
+#[cfg(feature = "servers")]
 race_matrix! {
     postgres = PostgresDb
     on [read_committed ReadCommitted, repeatable_read RepeatableRead,
@@ -132,6 +140,7 @@ race_matrix! {
     waits_on_target_that_changes,
 }
 
+#[cfg(feature = "servers")]
 race_matrix! { in_turn postgres = PostgresDb in postgres [
     takeover_while_guard_looks,
     // A's transaction has ended, but A goes on as if it were open.
@@ -141,6 +150,7 @@ race_matrix! { in_turn postgres = PostgresDb in postgres [
 ] }
 
 // More ways to end it. Each has a close relative above, which runs at every level.
+#[cfg(feature = "servers")]
 race_matrix! {
     once postgres = PostgresDb on [read_committed ReadCommitted] in postgres:
     killed_between_guard_and_write,
@@ -148,6 +158,7 @@ race_matrix! {
     left_by_chain_between_write_and_commit,
 }
 
+#[cfg(feature = "servers")]
 race_matrix! {
     once postgres = PostgresDb
     on [read_committed ReadCommitted, repeatable_read RepeatableRead,
@@ -161,6 +172,7 @@ race_matrix! {
 }
 
 /// The interleavings for InnoDB, on both servers.
+#[cfg(feature = "servers")]
 macro_rules! innodb_matrix {
     ($($db:ident = $type:ident),+) => {
         $(
@@ -205,9 +217,11 @@ macro_rules! innodb_matrix {
     };
 }
 
+#[cfg(feature = "servers")]
 innodb_matrix! { mysql = MySqlDb, mariadb = MariaDb }
 
 /// The fence of MySQL and MariaDB without one of its parts.
+#[cfg(feature = "servers")]
 macro_rules! broken_matrix {
     ($($db:ident = $type:ident),+) => {
         $(
@@ -230,6 +244,7 @@ macro_rules! broken_matrix {
     };
 }
 
+#[cfg(feature = "servers")]
 broken_matrix! { mysql = MySqlDb, mariadb = MariaDb }
 
 /// The interleavings for SQLite, in both journal modes.

@@ -1,6 +1,8 @@
 //! The answer to COMMIT is lost, and the outcome is looked up by the transaction's receipt.
 
+#[cfg(feature = "servers")]
 mod cuts;
+#[cfg(feature = "servers")]
 mod look_up;
 mod rows;
 mod setup;

@@ -154,12 +154,9 @@ async fn whatever_the_session_has_set(db: InnoDb) {
 
 /// Settings of the server also apply to the connections of the keeper.
 async fn whatever_the_server_has_set(db: InnoDb) {
-    let Some(db) = db
+    let db = db
         .started_with(&["--innodb-rollback-on-timeout=ON", "--character-set-server=latin1"])
-        .await
-    else {
-        return;
-    };
+        .await;
     db.sql(RUNS).await;
     migrated(&db).await;
     let isolation = if db.is_mariadb() { "tx_isolation" } else { "transaction_isolation" };
@@ -213,7 +210,7 @@ async fn whatever_the_server_has_set(db: InnoDb) {
 
 async fn a_server_with_statement_based_replication(db: InnoDb) {
     const OPTIONS: &[&str] = &["--log-bin=bin", "--server-id=1", "--binlog-format=STATEMENT"];
-    let Some(db) = db.started_with(OPTIONS).await else { return };
+    let db = db.started_with(OPTIONS).await;
     // The migrations are run by hand, because `build` refuses this server.
     for step in migrate::steps::<MySql>(None, "").unwrap() {
         db.sql(step.sql).await;
@@ -227,7 +224,7 @@ async fn a_server_with_statement_based_replication(db: InnoDb) {
 }
 
 async fn a_server_that_only_reads_is_refused(db: InnoDb) {
-    let Some(db) = db.started_with(&[]).await else { return };
+    let db = db.started_with(&[]).await;
     migrated(&db).await;
     db.sql("SET GLOBAL read_only = 1").await;
     refused(&db, &["read-only", "primary"]).await;
@@ -243,7 +240,7 @@ async fn a_server_that_is_one_of_several_writers_is_refused(db: InnoDb) {
             "--loose-group-replication-single-primary-mode=OFF",
         ],
     };
-    let Some(db) = db.started_with(options).await else { return };
+    let db = db.started_with(options).await;
     for step in migrate::steps::<MySql>(None, "").unwrap() {
         db.sql(step.sql).await;
     }
@@ -261,7 +258,7 @@ async fn a_server_that_is_one_of_several_writers_is_refused(db: InnoDb) {
 
 /// MySQL accepts this option only when its data directory is created, so only MariaDB is tested.
 async fn names_of_tables_in_lower_case(db: InnoDb) {
-    let Some(db) = db.started_with(&["--lower-case-table-names=1"]).await else { return };
+    let db = db.started_with(&["--lower-case-table-names=1"]).await;
     let fence = builder(&db).migrate().build().await.unwrap();
     works(&fence, "lower case").await;
     db.sql("CREATE DATABASE MyJobs").await;

@@ -115,9 +115,7 @@ async fn a_lock_wait_that_took_too_long_then_writes_then_rollback(db: InnoDb) {
 }
 
 async fn a_lock_wait_that_took_too_long_where_it_undoes_everything(db: InnoDb) {
-    let Some(db) = db.started_with(&["--innodb-rollback-on-timeout=ON"]).await else {
-        return;
-    };
+    let db = db.started_with(&["--innodb-rollback-on-timeout=ON"]).await;
     let stage = Stage::new(db).await;
     let (mut a, mut c) = waited_in_vain(&stage).await;
     for run in 3..6 {
