@@ -1,6 +1,6 @@
-//! Formats 1 and 2 open with all their rows.
+//! Formats 1 to 4 open with all their rows.
 
-use fence_runtime::{Backend, Fence, migrate};
+use fence_runtime::{Backend, Fence, RunError, migrate};
 use fence_tests::{conformance, jobs::token_of, servers::TestDb};
 use futures_util::future::try_join_all;
 
@@ -15,6 +15,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     an_interrupted_conversion_resumes,
     format_2_is_upgraded,
     format_2_works_without_migrating,
+    formats_3_and_4_work_with_and_without_migrating,
     resolve_turns_on_receipts,
 }
 
@@ -22,9 +23,12 @@ conformance! { on postgres, sqlite, mysql, mariadb:
 fn checksums_are_pinned() {
     fn lines<DB: Backend>(schema: Option<&str>) -> String {
         let checksums = checksums::<DB>(schema);
-        assert!(checksums[..3].iter().all(|checksum| fixture::<DB>(2).contains(checksum)));
-        assert!(checksums[..6].iter().all(|checksum| fixture::<DB>(5).contains(checksum)));
-        assert!(checksums[..7].iter().all(|checksum| fixture::<DB>(6).contains(checksum)));
+        for format in 2..=7 {
+            let sql = fixture::<DB>(format);
+            // Format 2 has three migrations, and each later format adds one.
+            let applied = &checksums[..=usize::from(format)];
+            assert!(applied.iter().all(|checksum| sql.contains(checksum)), "format {format}");
+        }
         let line = |(n, sum): (u8, String)| format!("{} {n} {}\n", dialect::<DB>(), &sum[..64]);
         (1..).zip(checksums).map(line).collect()
     }
@@ -101,6 +105,23 @@ async fn format_2_works_without_migrating<D: TestDb>(db: D) {
     assert!(error.contains("migration 5: build with"), "{error}");
     builder(&db).migrate().build().await.unwrap();
     assert_eq!(plan().await.unwrap(), 1);
+}
+
+async fn formats_3_and_4_work_with_and_without_migrating<D: TestDb>(db: D) {
+    for (format, migrates) in [(3, false), (3, true), (4, false), (4, true)] {
+        let db = db.another().await;
+        load(&db, format).await;
+        if migrates {
+            builder(&db).migrate().build().await.unwrap();
+            assert_migrated(&db).await;
+        }
+        let fence = builder(&db).build().await.unwrap();
+        assert_continues(&db, &fence, format).await;
+        if format == 4 {
+            let run = fence.run(token_of("plan").generation(6)).await;
+            assert!(matches!(&run, Err(RunError::Superseded(by)) if by.highest == 7), "{run:?}");
+        }
+    }
 }
 
 #[expect(deprecated)]
