@@ -32,6 +32,12 @@ impl Line {
     pub fn field(&self, name: &str) -> Option<&str> {
         self.fields.iter().find(|(field, _)| *field == name).map(|(_, value)| value.as_str())
     }
+
+    /// Whether this is the warning about a job that blocks the scheduler. A stall of the machine,
+    /// or the backtrace of a panic, can cause it in any test.
+    pub fn reports_blocking(&self) -> bool {
+        self.message.starts_with("the job blocked the scheduler")
+    }
 }
 
 /// The events of each thread. Kept apart, because tests read them again and again while hundreds of

@@ -247,7 +247,7 @@ async fn a_job_that_blocks_the_scheduler_is_named<D: TestDb>(db: D) {
         .work(yearly())
     };
     scheduler(&fence).job(blocks).stepped().step().await;
-    let line = log::here().into_iter().find(|it| it.message.contains("blocked the scheduler"));
+    let line = log::here().into_iter().find(log::Line::reports_blocking);
     assert_eq!(line.unwrap().field("lease"), Some(LEASE));
 }
 

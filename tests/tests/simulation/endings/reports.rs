@@ -32,7 +32,8 @@ async fn each_failed_attempt_is_one_complete_event<D: Settable>(db: D) {
     for _ in 0..5 {
         after(&service, HOUR, &mut replica).await;
     }
-    let lines = log::about(name);
+    let mut lines = log::about(name);
+    lines.retain(|line| !line.reports_blocking());
     assert!(lines.iter().all(|it| it.field("job").is_none_or(|job| job == "pay")), "{lines:?}");
     let events = lines.iter().filter(|it| it.level <= Level::WARN).map(|it| {
         let [key, attempt, error] = ["work_key", "attempt", "error"].map(|name| it.field(name));
