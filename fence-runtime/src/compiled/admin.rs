@@ -299,4 +299,8 @@ compile_once! {
         wait: Duration,
     ) -> Result<Revocation, Error>
         = Fence::revoke_inner;
+
+    #[cfg(feature = "testing")]
+    fn make_due(fence: &'a Fence<DB>, lease: &'a LeaseName) -> Result<u64, Error>
+        = crate::testing::stopping::make_due_inner;
 }

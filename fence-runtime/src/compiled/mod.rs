@@ -6,7 +6,8 @@
 //! which forwards to a copy that is compiled here, once for each enabled database.
 //!
 //! The files beside this one list those functions. A call costs one allocation, for its future.
-//! Only code that depends on a user's type, such as a job or a closure, belongs outside.
+//! The user's crate still compiles what depends on its own types, such as a job or a closure, and
+//! thin adapters such as those for SeaORM and the dashboard.
 
 use crate::backend::Backend;
 
@@ -81,7 +82,7 @@ pub(crate) trait Functions<DB: Backend>:
 {
 }
 
-/// Has the copy of each function for each enabled database.
+/// Implements the traits of [`Functions`] for each enabled database.
 pub enum Copies {}
 
 impl<DB: Backend> Functions<DB> for Copies where

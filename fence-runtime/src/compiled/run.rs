@@ -34,6 +34,9 @@ compile_once! {
     fn interruption(shared: &'a Shared<DB>, term: &'a Arc<Term>) -> ()
         = run::interruption;
 
+    fn settle(shared: &'a Shared<DB>, term: &'a Term) -> ()
+        = run::settle;
+
     fn mark_done(shared: &'a Shared<DB>, term: &'a Arc<Term>) -> Result<(), RunError<Infallible>>
         = run::completion::mark_done;
 

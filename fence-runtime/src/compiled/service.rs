@@ -43,8 +43,8 @@ compile_once! {
     fn sweep_after_delay(fence: Weak<Shared<DB>>, wake: Arc<Notify>, activity: Arc<Notify>) -> ()
         = prune::background::sweep_after_delay;
 
-    fn run_scheduler(event_loop: EventLoop<'a, DB>) -> ()
-        = EventLoop::run;
+    fn run_scheduler(scheduler: Scheduler<'a, DB>) -> ()
+        = Scheduler::run_inner;
 
     fn run_scheduler_with_tasks(event_loop: EventLoop<'static, DB>) -> ()
         = scheduler::run_with_tasks;

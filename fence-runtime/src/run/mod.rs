@@ -114,17 +114,7 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     );
     let report = RunReport { term: &term, started: Instant::now(), is_finished: false };
     let driven = drive(shared, &ctx, job).instrument(span.clone()).await;
-    // The outcome of a commit whose future was dropped half-way is part of the run's.
-    if timeout(SETTLE_LIMIT, term.settled()).await.is_err() {
-        term.set_last(Ended::unknown(
-            "whether the last transaction was committed is unknown: its future was leaked",
-        ));
-    }
-    // The keeper has no access to the registry.
-    if let Some(Loss::Superseded { token, .. }) = term.loss() {
-        shared.seen.note_token(&term.id.name, token);
-    }
-    shared.connections.run_ended(term.id.owner);
+    compiled::settle(shared, &term).await;
     let judged = match driven {
         Driven::Returned(result) => Ok(match judge(&term, Some(result)) {
             Ok(value) => {
@@ -146,6 +136,21 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     report.finish();
     compiled::release(shared, holding).await;
     judged
+}
+
+/// Waits for the transactions of a job that has ended, and frees its connections.
+pub(crate) async fn settle<DB: Backend>(shared: &Shared<DB>, term: &Term) {
+    // The outcome of a commit whose future was dropped half-way is part of the run's.
+    if timeout(SETTLE_LIMIT, term.settled()).await.is_err() {
+        term.set_last(Ended::unknown(
+            "whether the last transaction was committed is unknown: its future was leaked",
+        ));
+    }
+    // The keeper has no access to the registry.
+    if let Some(Loss::Superseded { token, .. }) = term.loss() {
+        shared.seen.note_token(&term.id.name, token);
+    }
+    shared.connections.run_ended(term.id.owner);
 }
 
 /// Inserts a row for work that has none, so that the release can store the job's decision.

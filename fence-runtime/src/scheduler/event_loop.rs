@@ -132,7 +132,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         }
     }
 
-    pub(crate) async fn run(mut self) {
+    pub(super) async fn run(mut self) {
         let shared = self.shared.clone();
         prune::background::start(&shared);
         while !shared.stopping.has_begun() {

@@ -168,7 +168,11 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// # Cancel safety
     /// Dropping the future cancels the running jobs, as for [`Fence::run`].
     pub fn run(self) -> impl Future<Output = ()> + Send + use<'a, DB> {
-        Box::pin(async { compiled::run_scheduler(EventLoop::new(self)).await })
+        compiled::run_scheduler(self)
+    }
+
+    pub(crate) async fn run_inner(self) {
+        EventLoop::new(self).run().await;
     }
 
     /// Loads the lists once, runs what is due or requested, including catch-up, and returns. Use it

@@ -15,7 +15,7 @@
 mod explore;
 mod failure;
 mod occurrence;
-mod stopping;
+pub(crate) mod stopping;
 mod takeover;
 mod transaction;
 mod trial;
