@@ -15,7 +15,7 @@ pub(super) struct Running {
 
 #[cfg(not(feature = "servers"))]
 pub(super) async fn start(_: Recipe) -> Result<Running, String> {
-    Err("this build cannot start a container, because it lacks `--features servers`".into())
+    panic!("this test needs a server: give it `#[cfg(feature = \"servers\")]`")
 }
 
 /// What a server needs to run in a container.

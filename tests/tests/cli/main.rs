@@ -1,4 +1,5 @@
-//! Runs the `fence` command against real databases: `cargo test --workspace --test cli`.
+//! Runs the `fence` command against real databases:
+//! `cargo test --workspace --features servers --test cli`.
 
 // Some functions and imports serve only the tests on servers.
 #![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]

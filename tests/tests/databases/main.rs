@@ -14,5 +14,6 @@ mod protect;
 mod run;
 mod schedule;
 mod schema;
+#[cfg(feature = "servers")]
 mod statements;
 mod tx;

@@ -80,7 +80,7 @@ fn the_alerts_fire_and_resolve() {
     fs::write(folder.join("tests.yml"), tests.to_string()).unwrap();
     for arguments in [["check", "rules", "rules.yml"], ["test", "rules", "tests.yml"]] {
         let output = Command::new("promtool").args(arguments).current_dir(&folder).output();
-        let output = output.expect("to run this test, install `promtool` of Prometheus");
+        let output = output.expect("to run this test, install Prometheus's `promtool`");
         let text = [output.stdout, output.stderr].concat();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
     }

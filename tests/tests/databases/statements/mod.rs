@@ -1,10 +1,7 @@
 //! fence's statements as the server sees them: prepared once, planned well, and few.
 
-#[cfg(feature = "servers")]
 mod prepared;
-#[cfg(feature = "servers")]
 mod routines;
-#[cfg(feature = "servers")]
 mod statistics;
 
 use std::{
