@@ -72,6 +72,7 @@ impl<D: Settable> Service<D> {
     fn logged(&self, level: Level, part: &str) -> usize {
         log::about(&self.lease)
             .iter()
+            .filter(|it| !it.reports_blocking())
             .filter(|it| it.level == level && it.message.contains(part))
             .count()
     }
