@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use fence_runtime::{Fence, sqlx::Postgres};
 use fence_tests::{
     jobs::job,

@@ -48,7 +48,7 @@ pub(super) fn free_port(number: u32) -> Result<u16, String> {
 }
 
 pub(super) fn client() -> Result<PathBuf, &'static str> {
-    ["docker", "podman"].into_iter().find_map(in_path).ok_or("no `docker` command in PATH")
+    ["docker", "podman"].into_iter().find_map(in_path).ok_or("Docker is not installed")
 }
 
 pub(super) fn in_path(program: &str) -> Option<PathBuf> {

@@ -43,8 +43,9 @@ const START: Duration = Duration::from_secs(300);
 /// # Errors
 /// Why there is none, in one sentence.
 pub(crate) async fn start(recipe: Recipe) -> Result<Running, String> {
+    client()?;
     match start_once(&recipe).await {
-        Err(_) if client().is_ok() => start_once(&recipe).await,
+        Err(_) => start_once(&recipe).await,
         started => started,
     }
 }
