@@ -18,7 +18,7 @@ use fence_tests::{
     servers::TestDb,
     stepper::{Gate, within},
 };
-use futures_util::poll;
+use futures_util::future::poll_immediate;
 use tokio::task::JoinSet;
 
 use super::{HOUR, LEASE};
@@ -192,11 +192,11 @@ async fn a_shutdown_waits_until_every_lease_is_released<D: TestDb>(db: D) {
     };
     eventually("all are held", async || held().await == 5).await;
     let mut released = pin!(fence.released());
-    assert!(poll!(&mut released).is_pending());
+    assert!(poll_immediate(&mut released).await.is_none());
     // When this lease is released, the keeper has also received the request of `released()`, which
     // was sent before.
     fence.run(token_of("shutdown:other")).await.unwrap();
-    assert!(poll!(&mut released).is_pending(), "five runs go on");
+    assert!(poll_immediate(&mut released).await.is_none(), "five runs go on");
     runs.abort_all();
     within("all are released", released).await;
     // At once: `released()` has waited for the last release.
@@ -209,12 +209,12 @@ async fn a_shutdown_waits_for_a_run_that_has_no_answer_yet<D: TestDb>(db: D) {
     let fence = db.fence().await;
     // The background releases the lease again and again for as long as it lives.
     let mut run = Box::pin(fence.run(token_of(LEASE).ttl(Duration::from_millis(100))));
-    assert!(poll!(&mut run).is_pending());
+    assert!(poll_immediate(&mut run).await.is_none());
     let mut released = pin!(fence.released());
-    assert!(poll!(&mut released).is_pending());
+    assert!(poll_immediate(&mut released).await.is_none());
     // As above.
     fence.run(token_of("shutdown:other")).await.unwrap();
-    assert!(poll!(&mut released).is_pending(), "it is still asking");
+    assert!(poll_immediate(&mut released).await.is_none(), "it is still asking");
     drop(run);
     within("it is released", released).await;
 }
