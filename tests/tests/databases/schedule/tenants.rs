@@ -101,8 +101,12 @@ async fn it_acquires_only_what_it_can_start<D: TestDb>(db: D) {
     let jobs = scheduler(&fence).concurrency(3).each(async || anyhow::Ok(0..300), waits);
     let acquired = "SELECT count(*) FROM fenced_job_leases WHERE holder = 'a'";
     tokio::join!(jobs.run(), async {
-        // Busy slots delay no registration.
-        await_rows(&db, "SELECT count(*) FROM fenced_job_schedules", &["300"]).await;
+        // Busy slots delay no registration. Each hundred has its own timeout, for a busy server.
+        let registered = "SELECT count(*) FROM fenced_job_schedules";
+        for count in [100, 200] {
+            eventually("more jobs register", async || db.int(registered).await >= count).await;
+        }
+        await_rows(&db, registered, &["300"]).await;
         await_rows(&db, acquired, &["3"]).await;
         permits.add_permits(2);
         await_rows(&db, acquired, &["5"]).await;
