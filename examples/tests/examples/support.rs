@@ -14,6 +14,9 @@ use serde_json::Value;
 const KNOWN: [(&str, i64); 3] =
     [("missing_at_bank", 23), ("missing_in_books", 17), ("other_amount", 32)];
 
+/// The examples that cargo builds only with the feature `servers`.
+const NEED_SERVERS: [&str; 1] = ["diesel"];
+
 /// The executable of an example, built if it is missing. `cargo test` rebuilds outdated examples,
 /// but `cargo test --test NAME` does not.
 pub fn example(name: &str) -> Command {
@@ -31,6 +34,9 @@ pub fn example(name: &str) -> Command {
         };
         let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         build.args(["build", "--workspace", "--profile", profile, "--example", name]);
+        if NEED_SERVERS.contains(&name) {
+            build.args(["--features", "servers"]);
+        }
         let built = build.status().is_ok_and(|status| status.success());
         assert!(built, "the example {name} cannot be built");
     }
