@@ -5,8 +5,9 @@ use std::sync::Arc;
 use super::{Admin, values::micros};
 use crate::{
     backend::{
-        Backend, List, Migrations, Row, Sql,
+        Backend, LeaseRow, List, Migrations, Row, Sql,
         admin::{self, Select, Write, health::Clock, status},
+        blockers,
         optional::Presence,
     },
     error::{Error, ErrorKind},
@@ -43,6 +44,18 @@ impl<DB: Backend> Admin<DB> {
         let about = (DB::Protocol::REPORT_SETTINGS.to_owned() + &select, self.permit().await?);
         let rows = self.ask(NOT_READ, about, |link, (sql, _)| Box::pin(link.read(List::text(sql))));
         Ok(rows.await.map_err(|error| explain::<DB>(error, NOT_READ, "SELECT"))?.into_rows())
+    }
+
+    /// See [`blockers::find`].
+    pub(super) async fn blockers(
+        &self,
+        leases: Vec<LeaseRow>,
+    ) -> Result<Vec<(String, i64)>, Error> {
+        if leases.is_empty() {
+            return Ok(Vec::new());
+        }
+        let about = (leases, self.permit().await?);
+        self.ask(NOT_READ, about, |link, (leases, _)| Box::pin(blockers::find(link, leases))).await
     }
 
     /// It travels with the query, which continues when its caller is cancelled.

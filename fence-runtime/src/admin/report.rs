@@ -40,6 +40,9 @@ pub struct LeaseReport {
     pub jobs: Vec<JobStatus>,
     /// How many more there are.
     pub omitted_jobs: u64,
+    /// The process IDs of PostgreSQL sessions that block a takeover, because they still have a
+    /// fenced transaction of the former holder open. `pg_terminate_backend` ends such a session.
+    pub blocking_sessions: Vec<i64>,
 }
 
 /// A job's schedule, or a unit of work outside a schedule that was attempted and is not done.

@@ -229,6 +229,8 @@ impl<DB: Backend> Admin<DB> {
             return Ok(Vec::new());
         }
         let mut leases = self.read(status::leases(&self.tables, clock, &names)).await?;
+        let suspects = leases.iter().map(|(_, row)| row).filter(|row| row.may_be_blocked());
+        let blockers = self.blockers(suspects.cloned().collect()).await?;
         let mut jobs = BTreeMap::<String, Jobs>::new();
         if clock.has_schedules {
             for it in self.read(status::schedules(&self.tables, clock, &names)).await? {
@@ -258,7 +260,9 @@ impl<DB: Backend> Admin<DB> {
                 || lease.as_ref().is_some_and(|(_, row)| row.paused.is_some());
             let paused = jobs.paused_name().and_then(|name| clock.pauses.of(name));
             let (jobs, omitted_jobs) = jobs.statuses(clock, is_held);
+            let blockers = blockers.iter().filter(|(lease, _)| *lease == name);
             Some(LeaseReport {
+                blocking_sessions: blockers.map(|(_, session)| *session).collect(),
                 job_pause: paused.or(clock.pauses.of_all()).cloned().map(clean),
                 now: at(clock.now),
                 name,

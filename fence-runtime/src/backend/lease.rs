@@ -3,7 +3,7 @@
 use std::{
     ops::RangeInclusive,
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::Duration,
@@ -15,6 +15,7 @@ use crate::{
     model::{
         lease::{FenceToken, LeaseName, OwnerToken},
         pauses::Pauses,
+        run_end::outcome::SUCCEEDED,
         work::PieceOfWork,
     },
     plan::attempt::Attempt,
@@ -40,10 +41,24 @@ pub(crate) struct Late {
     pub(crate) attempt: OnceLock<Arc<Attempt>>,
     /// The run has read its steps.
     pub(crate) has_steps: AtomicBool,
-    /// The run has lent a guard, so it may have receipts.
-    pub(crate) has_guards: AtomicBool,
-    /// The guards that have committed, and whose receipts are not deleted yet.
-    pub(crate) committed_guards: std::sync::Mutex<Vec<String>>,
+    /// The run has used another driver, whose transactions always write receipts.
+    pub(crate) has_receipts: AtomicBool,
+    spent_receipts: Mutex<Vec<String>>,
+}
+
+impl Late {
+    /// Notes that the receipt of the transaction `mark` is no longer needed. Returns how many such
+    /// receipts wait for their deletion.
+    pub(crate) fn spend_receipt(&self, mark: &str) -> usize {
+        let mut spent = self.spent_receipts.lock().unwrap_or_else(PoisonError::into_inner);
+        spent.push(mark.to_owned());
+        spent.len()
+    }
+
+    pub(crate) fn take_spent_receipts(&self) -> Vec<String> {
+        let mut spent = self.spent_receipts.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut spent)
+    }
 }
 
 impl Identity {
@@ -130,6 +145,13 @@ impl LeaseRow {
 
     pub(crate) fn remaining(&self) -> Duration {
         Duration::from_micros(self.remaining_us.try_into().unwrap_or(0))
+    }
+
+    /// The lease has ended without a success, so its owner may have left a transaction open.
+    pub(crate) fn may_be_blocked(&self) -> bool {
+        let was_released = self.leased_until_us == 0;
+        let has_failed = self.outcome.as_deref().is_some_and(|outcome| outcome != SUCCEEDED);
+        self.remaining_us <= 0 && !self.owner.is_empty() && (!was_released || has_failed)
     }
 
     pub(crate) fn is_of(&self, id: &Identity) -> bool {

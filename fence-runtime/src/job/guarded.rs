@@ -34,7 +34,8 @@ impl<L> FenceCtx<Postgres, L> {
     ///
     /// # Cancel safety
     /// If the future is dropped, the lookup continues in the background, and the run waits for it.
-    /// If your driver leaves the transaction open, fence terminates its server session.
+    /// fence cancels a statement that is still running. If your driver then leaves the transaction
+    /// open, fence terminates its server session.
     pub fn guarded<T, E: From<Error> + Display>(
         &self,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
@@ -42,7 +43,7 @@ impl<L> FenceCtx<Postgres, L> {
         self.guarded_with(TxOptions::new(), body)
     }
 
-    /// Like [`guarded`](Self::guarded), with other timeouts. Your driver sets the isolation level.
+    /// Like [`guarded`](Self::guarded), with a stricter isolation level or other timeouts.
     pub fn guarded_with<T, E: From<Error> + Display>(
         &self,
         options: TxOptions,
@@ -57,7 +58,7 @@ impl<L> FenceCtx<Postgres, L> {
     ///
     /// # Errors
     /// As for [`guarded`](Self::guarded). After [`Committed`](crate::ErrorKind::Committed), the
-    /// work is done and is not retried.
+    /// work is done and is not retried, and the status shows the closure's error.
     pub fn complete_guarded<T, E: From<Error> + Display>(
         &self,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
@@ -65,8 +66,8 @@ impl<L> FenceCtx<Postgres, L> {
         self.complete_guarded_with(TxOptions::new(), body)
     }
 
-    /// Like [`complete_guarded`](Self::complete_guarded), with other timeouts. Your driver sets the
-    /// isolation level.
+    /// Like [`complete_guarded`](Self::complete_guarded), with a stricter isolation level or other
+    /// timeouts.
     pub fn complete_guarded_with<T, E: From<Error> + Display>(
         &self,
         options: TxOptions,

@@ -227,7 +227,7 @@ impl Drop for RunReport<'_> {
 pub(crate) async fn release<DB: Backend>(shared: &Shared<DB>, holding: Holding) {
     let id = holding.term().id.clone();
     let _ = timeout(RUN_RELEASE_LIMIT, holding.release()).await;
-    if shared.receipts || id.late.has_guards.load(std::sync::atomic::Ordering::SeqCst) {
+    if shared.receipts || id.late.has_receipts.load(std::sync::atomic::Ordering::SeqCst) {
         shared.forget(id.clone(), |link, id| Box::pin(receipts::prune(link, id))).await;
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::{
-    backend::{Asked, Backend, Claim, Identity, generations, leases},
+    backend::{Asked, Backend, Claim, Identity, blockers, generations, leases},
     error::Error,
     keeper::{Holding, Keeper, held_lease::Term},
     limits::LONGEST_NOTE,
@@ -242,6 +242,9 @@ pub(super) async fn try_acquire<DB: Backend>(
                 return Ok(Ok(Acquired::SetBack { next: row.token + 1 }));
             }
             if !is_ours {
+                if row.may_be_blocked() {
+                    blockers::end_stalled(link, &row.name).await?;
+                }
                 let contended = Contended {
                     lease: name.clone(),
                     fence_token: row.token,

@@ -3,7 +3,7 @@
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
 };
@@ -26,8 +26,10 @@ use crate::{
         held_lease::{CUT_SHORT, Ended, Term, TrackedTx},
         loss::Loss,
     },
+    limits::LONGEST_NOTE,
     model::run_end::Decision,
     state::shared::Shared,
+    text::error_line,
     tx::{
         fenced::TxOptions,
         lifecycle::{after_completion, refused, why_refused},
@@ -119,7 +121,7 @@ impl LentGuard {
         let (mark, opening) = (guard::new_mark(), options.opening(term.settings.ttl, true));
         let settings = shared.connections.job_settings();
         let sql = guard::sql(&shared.tables, &settings, &term.id, &mark, &opening, completes);
-        term.id.late.has_guards.store(true, SeqCst);
+        term.id.late.has_receipts.store(true, SeqCst);
         let mut tracked = TrackedTx::beginning(term.clone());
         tracked.handed_over();
         tracked.if_dropped(Ended::unknown(
@@ -171,7 +173,7 @@ impl Pending {
         };
         let result = match (end.outcome, closure, loss) {
             (Outcome::Committed, closure, _) => {
-                self.committed(&term).await;
+                self.committed(&term, &closure).await;
                 let message = format!("the guarded transaction was committed{cause}");
                 match closure {
                     Closure::Failed(_) => Err(term.id.error(ErrorKind::Committed, message)),
@@ -230,7 +232,7 @@ impl Pending {
             mark: self.mark.clone(),
             is_confirmed: matches!(closure, Closure::Succeeded),
             is_dropped: matches!(closure, Closure::Dropped),
-            earlier: std::mem::take(&mut *lock(&term.id.late.committed_guards)),
+            earlier: term.id.late.take_spent_receipts(),
         };
         let failed = "the receipt could not be read";
         let ask = || {
@@ -246,17 +248,27 @@ impl Pending {
         }
     }
 
-    async fn committed(&mut self, term: &Term) {
-        lock(&term.id.late.committed_guards).push(self.mark.clone());
+    async fn committed(&mut self, term: &Term, closure: &Closure) {
+        let mut late_error = None;
+        match closure {
+            // After any other end, a thread may still retry the guard, which the receipt prevents.
+            Closure::Succeeded => _ = term.id.late.spend_receipt(&self.mark),
+            Closure::Failed(error) => {
+                let error = format!("after the commit that completed the work: {error}");
+                late_error = Some(error_line(error, LONGEST_NOTE - "failed: …".len()));
+            }
+            Closure::Dropped => {}
+        }
         #[cfg(feature = "testing")]
         self.hooks.note_guarded_commit();
         if self.completes {
             self.tracked.completing();
             let failed = "the lease could not be released";
             let release = || {
-                let ask = self
-                    .shared
-                    .ask(failed, term.id.clone(), |link, id| Box::pin(guard::release(link, id)));
+                let about = (term.id.clone(), late_error.clone());
+                let ask = self.shared.ask(failed, about, |link, (id, error)| {
+                    Box::pin(guard::release(link, id, error.as_deref()))
+                });
                 ask.map_ok(Some)
             };
             if until_known(&term.id, release).await.is_err() {
@@ -277,8 +289,4 @@ async fn verify_receipts(shared: &Shared<Postgres>) -> Result<(), Error> {
         })
     });
     verified.await?
-}
-
-fn lock(marks: &Mutex<Vec<String>>) -> MutexGuard<'_, Vec<String>> {
-    marks.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -211,6 +211,9 @@ impl<DB: Backend> FencedTransaction<DB> {
             }
         };
         drop(tracked);
+        if result.is_ok() && self.shared.receipts {
+            receipts::spend(&self.shared, &term.id, &mark).await;
+        }
         #[cfg(feature = "testing")]
         self.hooks.after().await;
         result

@@ -13,6 +13,8 @@ use crate::{
 };
 
 const LOOK_UP_PAUSE: Duration = Duration::from_millis(100);
+/// How many receipts a run collects before it deletes them.
+const SPENT_BATCH: usize = 500;
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::receipts";
@@ -48,6 +50,13 @@ pub(crate) async fn look_up<DB: Backend>(
         }
     };
     End::unknown(why, None)
+}
+
+/// Follows a confirmed commit. Deleting its receipt keeps a run of weeks from filling the table.
+pub(super) async fn spend<DB: Backend>(shared: &Shared<DB>, id: &Identity, mark: &str) {
+    if id.late.spend_receipt(mark) >= SPENT_BATCH {
+        shared.forget(id.clone(), |link, id| Box::pin(receipts::prune_spent(link, id))).await;
+    }
 }
 
 /// Repeats a query until it has a result. The query returns `None` while the transaction is open.

@@ -5,8 +5,9 @@ use sqlx::MySqlConnection;
 use super::{My, setup::writable};
 use crate::{
     backend::{
-        List, Receipts, Statement, Tables, Values, new_mark, receipts::WRITE_RECEIPT, statements,
-        values,
+        List, Receipts, Statement, Tables, Values, new_mark,
+        receipts::{DELETE_RECEIPT, WRITE_RECEIPT},
+        statements, values,
     },
     error::Error,
 };
@@ -15,9 +16,6 @@ statements! {
     LOCK_RECEIPT = "
         SELECT 1 FROM {receipts} WHERE lease_name = $lease AND fence_token = $token AND mark = $mark
         FOR UPDATE NOWAIT";
-
-    DELETE_RECEIPT = "
-        DELETE FROM {receipts} WHERE lease_name = $lease AND fence_token = $token AND mark = $mark";
 
     PRUNE_RECEIPTS = "
         DELETE FROM {receipts} WHERE lease_name = $lease

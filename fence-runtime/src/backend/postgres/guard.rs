@@ -8,14 +8,15 @@ use super::{
     leases::LIMIT_WAIT,
     pooled,
     receipts::GUARDS_KEPT,
-    transaction::{GUARD, guard_values, limits},
+    transaction::{AFTER_WRITES, BEFORE_WRITES, GUARD, guard_values, limits},
 };
 use crate::{
     backend::{
-        End, Errors, Identity, LeaseRow, Link, List, Opening, SessionSettings, Tables, done,
-        has_raised,
+        End, Errors, Identity, Isolation, LeaseRow, Link, List, Note, Opening, SessionSettings,
+        Tables, done, has_raised,
         leases::{self, READ_LEASE},
         named::Item,
+        receipts::{self, GUARD_PREFIX},
         statements, values,
     },
     limits::LOOK_UP_LOCK_LIMIT,
@@ -32,10 +33,14 @@ statements! {
             pg_advisory_xact_lock_shared($lock)
         FROM used";
 
+    /// While a statement runs, a pool may have queued its ROLLBACK and another request behind it,
+    /// so only the statement is cancelled. A session that stays idle has nothing queued.
     END_GUARD = "
-        SELECT pg_terminate_backend(pid) FROM pg_locks
-        WHERE locktype = 'advisory' AND objsubid = 1
-            AND (classid::bigint << 32) + objid::bigint = $lock";
+        SELECT CASE WHEN a.state = 'active' THEN pg_cancel_backend(a.pid)
+            WHEN starts_with(a.state, 'idle in transaction')
+                AND a.state_change < {clock} - interval '1 second'
+            THEN pg_terminate_backend(a.pid) END
+        FROM {advisory_locks} k, pg_stat_get_activity(k.pid) a WHERE k.key = $lock";
 
     /// Waits for the guard's transaction. The second row tells this receipt from the guard's own,
     /// also if the statement is repeated after a lost response.
@@ -50,8 +55,14 @@ statements! {
         SELECT mark AS unused FROM {receipts}
         WHERE lease_name = $lease AND fence_token = $token AND mark = $unused";
 
-    FORGET_GUARD = "
-        DELETE FROM {receipts} WHERE lease_name = $lease AND fence_token = $token AND mark = $mark";
+    /// This and the next follow the release. The work stays done.
+    NOTE_LATE_ERROR = "
+        UPDATE {leases} SET outcome = 'failed: ' || $error
+        WHERE lease_name = $lease AND owner_token = $owner";
+
+    LOG_LATE_ERROR = "
+        UPDATE {history} SET outcome = 'failed', detail = $error
+        WHERE lease_name = $lease AND fence_token = $token AND id = $owner";
 
     /// Also after the lease has expired, unless another run has acquired it.
     LOCK_OWN = "
@@ -62,7 +73,7 @@ statements! {
 
 /// The random ID of a guard. `PRUNE_RECEIPTS` knows a guard's receipts by this prefix.
 pub(crate) fn new_mark() -> String {
-    format!("guard_{}", uuid::Uuid::new_v4().simple())
+    format!("{GUARD_PREFIX}{}", uuid::Uuid::new_v4().simple())
 }
 
 /// The key of a guard's advisory lock: the last 60 bits of its ID.
@@ -82,12 +93,23 @@ pub(crate) fn sql(
     completes: bool,
 ) -> String {
     let values = values!(..guard_values(tables, id, mark, true), lock: lock_of(mark));
+    let mut list = List::default();
+    // The default must not weaken a level that the job has set through its driver.
+    if opening.isolation != Isolation::ReadCommitted {
+        list = List::text(format!("SET TRANSACTION ISOLATION LEVEL {}", opening.isolation.level()));
+    }
     // SAVEPOINT fails outside an explicit transaction, where the lock would end with this message.
-    let list = List::text("SAVEPOINT fence_guard; RELEASE fence_guard")
+    list = list
+        .and_text("SAVEPOINT fence_guard; RELEASE fence_guard")
         .then(pooled::check_client(settings))
         .then(limits(settings, opening, true))
-        .and(&[GUARD, USE_GUARD], &values)
-        .then(if completes { done::write_record(id) } else { List::default() });
+        .and(&[GUARD, USE_GUARD], &values);
+    if completes {
+        list = list
+            .and(&[BEFORE_WRITES], &values)
+            .then(done::write_record(id))
+            .and(&[AFTER_WRITES], &values);
+    }
     let statements = list.items.iter().map(|item| match item {
         Item::Named(statement, values) => statement.inline::<Pg>(tables, values),
         Item::Text(sql) => sql.clone(),
@@ -104,8 +126,7 @@ pub(crate) struct LookUp {
     pub(crate) is_confirmed: bool,
     /// The closure was cancelled. Diesel and others then leave its transaction open.
     pub(crate) is_dropped: bool,
-    /// The run's earlier guards that have committed. Their receipts are deleted, so that a job that
-    /// runs for weeks does not fill the table.
+    /// The run's spent receipts, which the lookup deletes without another round trip.
     pub(crate) earlier: Vec<String>,
 }
 
@@ -116,11 +137,10 @@ pub(crate) async fn look_up(
 ) -> sqlx::Result<Option<(End, Option<LeaseRow>)>> {
     let unused = format!("{mark}_unused");
     let values = values!(..id.values(), mark: mark, unused: unused, timeout: LOOK_UP_LOCK_LIMIT);
-    let forget = |mark: &String| List::of(&[FORGET_GUARD], &values!(..id.values(), mark: mark));
     let list = List::of(&[LIMIT_WAIT, CLOSE_GUARD, FIND_UNUSED, READ_LEASE], &values)
-        .then(earlier.iter().map(forget).collect());
-    // A crash of the server also ends every transaction that could still run the guard.
-    let found = match link.write(list.durable(false)).await {
+        .then(receipts::deletion(id, earlier));
+    // A thread that outlives its closure can reconnect after a crash of the server, and retry.
+    let found = match link.write(list.durable(!is_confirmed)).await {
         Err(error) if Pg::is_lock_timeout(&error) => {
             if *is_dropped {
                 // Without the privilege this fails, and the idle timeout ends the transaction.
@@ -144,8 +164,20 @@ pub(crate) async fn look_up(
 
 /// Releases the lease after a guard has committed the completion record. If another run has the
 /// lease by now, that run has found the record. It is safe to repeat.
-pub(crate) async fn release(link: &mut Link<'_, Pg>, id: &Identity) -> sqlx::Result<()> {
-    match link.write(List::of(&[LOCK_OWN], &id.values()).then(done::release(id))).await {
+///
+/// An `error` of the closure becomes the run's outcome, because some of its writes may be missing.
+pub(crate) async fn release(
+    link: &mut Link<'_, Pg>,
+    id: &Identity,
+    error: Option<&str>,
+) -> sqlx::Result<()> {
+    let values = values!(..id.values(), error: error.map(Note));
+    let has_history = id.attempt.as_ref().is_some_and(|attempt| attempt.history.is_some());
+    let list = List::of(&[LOCK_OWN], &values)
+        .then(done::release(id))
+        .and_if(error.is_some(), &[NOTE_LATE_ERROR], &values)
+        .and_if(error.is_some() && has_history, &[LOG_LATE_ERROR], &values);
+    match link.write(list).await {
         Err(error) if has_raised(&error, "the lease has another owner") => Ok(()),
         released => released.map(drop),
     }

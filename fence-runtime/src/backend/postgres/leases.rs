@@ -79,6 +79,26 @@ statements! {
 
     /// The lock is written to the WAL, so COMMIT waits for the synchronous standbys.
     AWAIT_REPLICATION = "SELECT fence_token FROM {leases} WHERE lease_name = $lease FOR KEY SHARE";
+
+    /// By the advisory lock that `GUARD` takes. `$owners` has `:` between its items.
+    FIND_BLOCKERS = "
+        SELECT owner, k.pid AS session FROM unnest(string_to_array($owners, ':')) owner
+        JOIN {advisory_locks} k ON k.key = hashtextextended(owner, 0) ORDER BY k.pid";
+
+    /// Sessions belong to the login role. A role that the pool's hook has set may read fence's
+    /// tables, but may not end those sessions.
+    READ_EXPIRED_OWNER = "
+        SELECT set_config('fence.owner', COALESCE(MAX(owner_token), ''), true),
+            set_config('role', 'none', true)
+        FROM {leases} WHERE lease_name = $lease AND leased_until <= {clock}";
+
+    /// Five seconds are the shortest default idle timeout.
+    END_STALLED = "
+        SELECT a.pid AS session, pg_terminate_backend(a.pid)
+        FROM {advisory_locks} k, pg_stat_get_activity(k.pid) a
+        WHERE k.key = hashtextextended(current_setting('fence.owner'), 0)
+            AND a.state = 'active' AND a.wait_event = 'ClientRead'
+            AND a.state_change < {clock} - interval '5 seconds'";
 }
 
 impl Leases for Pg {
@@ -88,6 +108,8 @@ impl Leases for Pg {
     const RAISE: &'static [Statement] = &[LIMIT_WAIT, RAISE_TOKEN, AWAIT_REPLICATION];
     const CHECK_GENERATION: (Statement, &'static str) = (CHECK_GENERATION, "generation changed");
     const AWAIT_REPLICATION: Option<Statement> = Some(AWAIT_REPLICATION);
+    const FIND_BLOCKERS: Option<Statement> = Some(FIND_BLOCKERS);
+    const END_STALLED: &'static [Statement] = &[READ_EXPIRED_OWNER, END_STALLED];
 
     async fn acquire(link: &mut Link<'_, Pg>, acquire: Acquire) -> sqlx::Result<Response<Pg>> {
         match link.write(acquire.around(&[ACQUIRE])).await {

@@ -19,12 +19,13 @@ statements! {
         INSERT INTO {receipts} (lease_name, fence_token, mark) VALUES ($lease, $token, $mark)
         ON CONFLICT DO NOTHING";
 
-    /// The number is [`GUARDS_KEPT`].
+    /// The number is [`GUARDS_KEPT`]. A guard's receipt is what keeps its SQL from committing
+    /// later, so it must outlive the release: an old snapshot still sees the lease as held.
     PRUNE_RECEIPTS = "
         DELETE FROM {receipts} WHERE ctid = ANY (ARRAY(
             SELECT ctid FROM {receipts} WHERE lease_name = $lease
-                AND (fence_token = $token OR fence_token < $token - 1000
-                    OR fence_token < $token - 1 AND NOT starts_with(mark, 'guard_'))
+                AND (fence_token < $token - 1000 OR NOT starts_with(mark, 'guard_')
+                    AND (fence_token = $token OR fence_token < $token - 1))
             LIMIT $limit))";
 }
 

@@ -44,6 +44,23 @@ impl Sql for Pg {
              set_config('enable_seqscan', 'off', true)",
         ),
         ("restore_planner", "set_config('enable_seqscan', current_setting('fence.seqscan'), true)"),
+        // At SERIALIZABLE, a bitmap scan locks whole pages, which hold the rows of other leases.
+        (
+            "no_bitmaps",
+            "set_config('fence.bitmapscan', current_setting('enable_bitmapscan'), true), \
+             set_config('enable_bitmapscan', 'off', true)",
+        ),
+        (
+            "restore_bitmaps",
+            "set_config('enable_bitmapscan', current_setting('fence.bitmapscan'), true)",
+        ),
+        // The sessions of this database with their advisory locks.
+        (
+            "advisory_locks",
+            "(SELECT pid, (classid::bigint << 32) | objid::bigint AS key FROM pg_locks \
+              WHERE locktype = 'advisory' AND objsubid = 1 AND pid IS NOT NULL AND database = \
+                (SELECT oid FROM pg_database WHERE datname = current_database()))",
+        ),
         // What `Session::restore` sets.
         (
             "session_settings",

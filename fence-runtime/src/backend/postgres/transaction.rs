@@ -43,7 +43,7 @@ statements! {
     /// The fencing check. It tests the expiry before the lock, because a rejected check must not
     /// take it, and after the lock, because the wait may have been long. `$setting` names the lease
     /// to triggers. `fence.committed` stays set only if this transaction commits, and never
-    /// behind a transaction pooler.
+    /// behind a transaction pooler. The advisory lock only shows which sessions the owner has.
     pub(super) GUARD = "
         WITH held AS MATERIALIZED (
             SELECT leased_until FROM {leases} WHERE lease_name = $lease AND owner_token = $owner
@@ -51,6 +51,7 @@ statements! {
         SELECT CASE WHEN count(*) = 0 THEN 'fence: the lease is not held' END::int,
             txid_current() AS xid, pg_backend_pid() AS session, current_setting('role') AS role,
             set_config($setting, $lease, true),
+            pg_try_advisory_xact_lock_shared(hashtextextended($owner, 0)),
             set_config('fence.committed', $mark, $is_pooled = 1), {restore_planner}
         FROM held WHERE leased_until > {clock}";
 
@@ -65,12 +66,18 @@ statements! {
         SELECT CASE WHEN txid_current_if_assigned() IS DISTINCT FROM $xid
                 THEN 'fence: this is another transaction' END::int,
             $mark AS mark, current_setting('default_transaction_read_only') AS read_only,
-            {use_indexes}, set_config('fence.role', current_setting('role'), true),
+            {use_indexes}, {no_bitmaps}, set_config('fence.role', current_setting('role'), true),
             set_config('role', $role, true)";
 
+    /// Precedes fence's own writes in a transaction of another driver.
+    pub(super) BEFORE_WRITES = "
+        SELECT {use_indexes}, {no_bitmaps},
+            set_config('fence.role', current_setting('role'), true)";
+
     /// The job's deferred triggers run at COMMIT, with the job's settings.
-    AFTER_WRITES = "
-        SELECT {restore_planner}, set_config('role', current_setting('fence.role'), true)";
+    pub(super) AFTER_WRITES = "
+        SELECT {restore_planner}, {restore_bitmaps},
+            set_config('role', current_setting('fence.role'), true)";
 
     pub(super) CHECK_SESSION = "
         SELECT $mark AS mark, current_setting('default_transaction_read_only') AS read_only,

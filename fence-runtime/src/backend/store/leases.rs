@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{generations, history, transitions};
+use super::{blockers, generations, history, transitions};
 use crate::{
     backend::{
         Asked, Claim, Errors, Identity, LeaseRow, Link, List, Note, Query, Renewals, Response, Sql,
@@ -99,6 +99,10 @@ pub trait Leases: Sql + Errors {
     const CHECK_GENERATION: (Statement, &'static str);
     /// Makes the commit wait for the synchronous standbys, although nothing changes.
     const AWAIT_REPLICATION: Option<Statement> = None;
+    /// Selects `owner` and `session` for the open fenced transactions of `$owners`.
+    const FIND_BLOCKERS: Option<Statement> = None;
+    /// See [`blockers::end_stalled`]. Empty if a timeout of the server ends such sessions.
+    const END_STALLED: &'static [Statement] = &[];
 
     /// See [`acquire`]. The response has `job_pause`, the lease's row afterwards, and with
     /// work the columns `work_key`, `done_token` and `done_at_us`.
@@ -339,7 +343,10 @@ pub(crate) async fn raise<P: Leases>(
 ) -> sqlx::Result<Option<LeaseRow>> {
     let values = values!(lease: name, token: from, floor: floor, timeout: timeout);
     match link.write(List::of(P::RAISE, &values).and(&[READ_LEASE], &values).durable(true)).await {
-        Err(error) if P::is_lock_timeout(&error) => Ok(None),
+        Err(error) if P::is_lock_timeout(&error) => {
+            blockers::end_stalled(link, name.as_str()).await?;
+            Ok(None)
+        }
         response => Ok(lease_in(&response?)?.filter(|row| row.token != from)),
     }
 }

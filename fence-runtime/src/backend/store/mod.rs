@@ -9,6 +9,7 @@
 use super::Columns;
 use crate::plan::rows::{NameRow, ScheduleRow, Span, WorkRow};
 
+pub(crate) mod blockers;
 pub(crate) mod done;
 pub(crate) mod generations;
 pub(crate) mod handover;

@@ -10,6 +10,8 @@ use crate::{
 
 /// How many receipts one statement deletes.
 pub(crate) const FORGET_AT_ONCE: u64 = 10_000;
+/// The start of a guard's ID.
+pub(crate) const GUARD_PREFIX: &str = "guard_";
 
 statements! {
     /// A fenced transaction runs this when it begins.
@@ -19,6 +21,9 @@ statements! {
     FIND_RECEIPT = "
         SELECT mark FROM {receipts}
         WHERE lease_name = $lease AND fence_token = $token AND mark = $mark";
+
+    pub(crate) DELETE_RECEIPT = "
+        DELETE FROM {receipts} WHERE lease_name = $lease AND fence_token = $token AND mark = $mark";
 }
 
 /// What receipts need from a database.
@@ -61,8 +66,28 @@ pub(crate) async fn look_up<P: Receipts>(
     }))
 }
 
+/// Deletes the receipts of these transactions of a run.
+pub(crate) fn deletion(id: &Identity, marks: &[String]) -> List {
+    let delete = |mark: &String| List::of(&[DELETE_RECEIPT], &values!(..id.values(), mark: mark));
+    marks.iter().map(delete).collect()
+}
+
+/// Deletes the run's [spent](crate::backend::lease::Late::spend_receipt) receipts, and returns how
+/// many.
+pub(crate) async fn prune_spent<P: Receipts>(
+    link: &mut Link<'_, P>,
+    id: &Identity,
+) -> sqlx::Result<u64> {
+    let list = deletion(id, &id.late.take_spent_receipts());
+    Ok(link.write(list.durable(false)).await?.changed(DELETE_RECEIPT))
+}
+
 /// Deletes receipts after a run has ended, and returns how many.
 pub(crate) async fn prune<P: Receipts>(link: &mut Link<'_, P>, id: &Identity) -> sqlx::Result<u64> {
     let values = values!(..id.values(), limit: FORGET_AT_ONCE.cast_signed());
-    Ok(link.write(List::of(&[P::PRUNE_RECEIPTS], &values)).await?.changed(P::PRUNE_RECEIPTS))
+    // `PRUNE_RECEIPTS` cannot tell which receipts of guards are spent.
+    let mut guards = id.late.take_spent_receipts();
+    guards.retain(|mark| mark.starts_with(GUARD_PREFIX));
+    let list = deletion(id, &guards).and(&[P::PRUNE_RECEIPTS], &values);
+    Ok(link.write(list).await?.changed(P::PRUNE_RECEIPTS))
 }

@@ -133,6 +133,7 @@ fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
     let is_held = lease.remaining.is_some();
     let error = job.and_then(|job| job.last_error.clone());
     let parts = [
+        blockers(report).map(|sessions| format!("blocked by {sessions}")),
         job.filter(|job| job.retired).map(|job| format!("{} is retired", job.job)),
         job.filter(|job| !job.retired).and_then(|job| job.cause.clone()),
         lease.paused.as_ref().map(|reason| format!("paused: {reason}")),
@@ -148,12 +149,18 @@ fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
     Vec::from_iter(parts.into_iter().flatten()).join("; ")
 }
 
+fn blockers(report: &LeaseReport) -> Option<String> {
+    let ids = Vec::from_iter(report.blocking_sessions.iter().map(i64::to_string));
+    (!ids.is_empty()).then(|| format!("database session {}", ids.join(", ")))
+}
+
 /// A label and its value. One without a value is left out.
 type Field = (&'static str, Option<String>);
 
 fn details(report: &LeaseReport, clock: &Clock<'_>) -> Vec<String> {
     let mut fields =
         vec![("Lease", Some(report.name.clone())), ("Health", Some(report.health.to_string()))];
+    fields.push(("Blocked by", blockers(report)));
     fields.push(("Job paused", report.job_pause.clone()));
     match &report.lease {
         Some(lease) => fields.extend(lease_fields(lease, clock)),

@@ -84,6 +84,12 @@ fn facts(report: &LeaseReport) -> Markup {
                 div { dt { "Last success" } dd { (moment(lease.succeeded_at, now, "never")) } }
                 div { dt { "Last run ended" } dd { (moment(lease.ended_at, now, "never")) } }
             }
+            @for session in &report.blocking_sessions {
+                p.callout.bad {
+                    b { "Blocked by database session " (session) ". " }
+                    "No run can start until its transaction ends."
+                }
+            }
             @if let Some(progress) = &lease.progress {
                 @if lease.remaining.is_some() {
                     p.callout.busy { b { "Progress: " } (progress) }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use fence_runtime::{Error, ErrorKind, Fence, FenceCtx, Protect, Work, sqlx::Postgres};
 use fence_tests::{
+    app::eventually,
     owner::Named,
     parked::HOUR,
     servers::{PostgresDb, TestDb},
@@ -35,9 +36,12 @@ macro_rules! with_each_driver {
 mod commits;
 #[rustfmt::skip]
 mod documented;
+mod isolation;
+mod leftovers;
 mod misuse;
 mod payout;
 mod runs;
+mod stalls;
 mod takeovers;
 
 const LEASE: &str = "payout:7";
@@ -76,6 +80,16 @@ impl Rig {
     async fn paid(&self) -> String {
         let tokens = "SELECT string_agg(token::text, ' ' ORDER BY token) FROM payouts";
         self.db.text(tokens).await.unwrap_or_default()
+    }
+
+    /// Waits until a session of this database meets the condition, and returns its process ID.
+    async fn session_where(&self, condition: &str) -> i64 {
+        let find = format!(
+            "SELECT COALESCE(max(pid), 0) FROM pg_stat_activity
+             WHERE datname = current_database() AND {condition}"
+        );
+        eventually(condition, async || self.db.int(&find).await > 0).await;
+        self.db.int(&find).await
     }
 
     async fn is_done(&self) -> bool {

@@ -12,6 +12,7 @@ type Closure<'j, T> =
     dyn for<'c> FnOnce(&'c Ctx, &'c &'j ()) -> Body<'c, T, anyhow::Error> + Send + 'j;
 
 pub struct Payout<'j, T = ()> {
+    lease: String,
     options: LeaseOptions,
     work: Work,
     body: Box<Closure<'j, T>>,
@@ -22,7 +23,7 @@ pub fn payout<'j, T>(
     body: impl for<'c> FnOnce(&'c Ctx, &'c &'j ()) -> Body<'c, T, anyhow::Error> + Send + 'j,
 ) -> Payout<'j, T> {
     let options = LeaseOptions::new().ttl(HOUR).on_lost(OnLost::Signal);
-    Payout { options, work: Work::once("pay"), body: Box::new(body) }
+    Payout { lease: LEASE.into(), options, work: Work::once("pay"), body: Box::new(body) }
 }
 
 impl<T> Payout<'_, T> {
@@ -32,6 +33,10 @@ impl<T> Payout<'_, T> {
 
     pub fn renew(self, interval: Duration) -> Self {
         Self { options: self.options.renew(interval), ..self }
+    }
+
+    pub fn with_lease(self, lease: String) -> Self {
+        Self { lease, ..self }
     }
 
     pub fn with_work(self, work: Work) -> Self {
@@ -50,7 +55,7 @@ impl<T: Send> FencedJob for Payout<'_, T> {
     }
 
     fn lease(&self) -> Named {
-        Named(LEASE.into())
+        Named(self.lease.clone())
     }
 
     fn options(&self) -> LeaseOptions {

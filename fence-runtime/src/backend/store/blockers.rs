@@ -1,0 +1,49 @@
+//! The server sessions whose open fenced transactions block the takeover of an expired lease.
+
+use tracing::{debug, warn};
+
+use crate::backend::{LeaseRow, Leases, Link, List, values};
+
+/// Returns the IDs of the blocking sessions, each with the name of its lease.
+pub(crate) async fn find<P: Leases>(
+    link: &mut Link<'_, P>,
+    leases: &[LeaseRow],
+) -> sqlx::Result<Vec<(String, i64)>> {
+    let Some(find) = P::FIND_BLOCKERS else { return Ok(Vec::new()) };
+    let owners = Vec::from_iter(leases.iter().map(|lease| lease.owner.as_str()));
+    let response = link.read(List::of(&[find], &values!(owners: owners.join(":")))).await?;
+    let mut found = Vec::new();
+    for row in response.rows_with("session") {
+        let owner = row.text("owner")?;
+        if let Some(lease) = leases.iter().find(|lease| lease.owner == owner) {
+            found.push((lease.name.clone(), row.int("session")?));
+        }
+    }
+    Ok(found)
+}
+
+/// Ends the blocking sessions that wait for their client in the middle of a statement, as in
+/// `COPY FROM STDIN`. The server's idle timeout does not apply to them.
+pub(crate) async fn end_stalled<P: Leases>(
+    link: &mut Link<'_, P>,
+    lease: &str,
+) -> sqlx::Result<()> {
+    if P::END_STALLED.is_empty() {
+        return Ok(());
+    }
+    match link.write(List::of(P::END_STALLED, &values!(lease: lease))).await {
+        Ok(response) => {
+            for row in response.rows_with("session") {
+                let session = row.int("session")?;
+                warn!(lease, session, "ended a stalled session that blocked the takeover");
+            }
+            Ok(())
+        }
+        // Usually a missing privilege. The status names the session, for an operator to end it.
+        Err(error @ sqlx::Error::Database(_)) if !P::is_disconnect(&error) => {
+            debug!(lease, %error, "could not end a stalled session that blocks the takeover");
+            Ok(())
+        }
+        Err(error) => Err(error),
+    }
+}
