@@ -76,6 +76,8 @@ pub struct Table {
     pub(crate) warnings: Vec<String>,
     /// The GRANT without which `triggers` may be incomplete.
     pub(crate) missing_grant: Option<String>,
+    /// MySQL: the columns whose new value the server computes, such as AUTO_INCREMENT.
+    pub(super) computed: Vec<String>,
     /// PostgreSQL: the quoted names of partitions or inheriting tables, at any depth.
     pub(super) descendants: Vec<String>,
     /// PostgreSQL: the table has partitions, or is one.
@@ -110,7 +112,7 @@ pub struct Trigger {
     /// The part of the definition that identifies the lease table.
     pub(super) fence: String,
     pub(crate) create: String,
-    /// A new partition lacks it, which must not stop a service from restarting.
+    /// A new partition or an earlier install lacks it, which must not stop a service from starting.
     pub(crate) is_optional: bool,
 }
 
@@ -167,7 +169,8 @@ impl Event {
     pub(super) fn of(rule: &Rule) -> impl Iterator<Item = Self> {
         let insert = rule.scope.has_inserts().then_some(Self::Insert);
         let delete = rule.scope.has_deletes().then_some(Self::Delete);
-        [insert, Some(Self::Update), delete].into_iter().flatten()
+        let update = (!rule.scope.allows_updates).then_some(Self::Update);
+        [insert, update, delete].into_iter().flatten()
     }
 
     pub(super) fn keyword(self) -> &'static str {

@@ -74,6 +74,20 @@ impl<L> Protect<L> {
         self
     }
 
+    /// Protects only INSERT. Any connection may update and delete. You can combine it with
+    /// [`only_deletes`](Self::only_deletes).
+    pub fn only_inserts(mut self) -> Self {
+        self.scope.allows_updates = true;
+        self.inserts()
+    }
+
+    /// Protects only DELETE and, on PostgreSQL, TRUNCATE. Use it for a table that request handlers
+    /// fill and a job drains.
+    pub fn only_deletes(mut self) -> Self {
+        self.scope.allows_updates = true;
+        self.deletes()
+    }
+
     /// Accepts that a foreign key's CASCADE or SET NULL changes protected rows on MySQL and
     /// MariaDB, where it runs no trigger. Without this, `build` rejects such a key. Other
     /// databases check cascaded writes like any other; there, this only turns off a warning.
@@ -92,20 +106,30 @@ pub(crate) struct Scope {
     pub(crate) columns: Option<Vec<String>>,
     inserts: bool,
     deletes: bool,
+    pub(crate) allows_updates: bool,
     pub(crate) allows_cascades: bool,
 }
 
 impl Scope {
+    pub(crate) fn has_every_write(&self) -> bool {
+        self.columns.is_none() && !self.allows_updates
+    }
+
+    /// Whether `.inserts()` or `.deletes()` was called where it changes nothing.
+    pub(crate) fn has_redundant_option(&self) -> bool {
+        self.has_every_write() && (self.inserts || self.deletes)
+    }
+
     pub(crate) fn has_inserts(&self) -> bool {
-        self.inserts || self.columns.is_none()
+        self.inserts || self.has_every_write()
     }
 
     pub(crate) fn has_deletes(&self) -> bool {
-        self.deletes || self.columns.is_none()
+        self.deletes || self.has_every_write()
     }
 
     pub(crate) fn has_column(&self, name: &str) -> bool {
-        self.columns.as_ref().is_none_or(|columns| columns.iter().any(|column| column == name))
+        self.has_every_write() || self.columns.iter().flatten().any(|column| column == name)
     }
 
     /// Describes the action by which a foreign key on `column` makes a protected write.
@@ -125,7 +149,8 @@ impl Scope {
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         (self.has_inserts() && other.has_inserts())
             || (self.has_deletes() && other.has_deletes())
-            || self.columns.as_ref().is_none_or(|ours| ours.iter().any(|it| other.has_column(it)))
+            || self.has_every_write()
+            || self.columns.iter().flatten().any(|it| other.has_column(it))
     }
 }
 
@@ -156,6 +181,12 @@ impl Rule {
         }
         if scope.columns.as_ref().is_some_and(Vec::is_empty) {
             return Err(invalid("lists no column: omit `.columns` to protect every write"));
+        }
+        if scope.columns.is_some() && scope.allows_updates {
+            return Err(invalid(
+                "combines `.columns` with `.only_inserts()` or `.only_deletes()`, which protect no \
+                 update: use `.inserts()` or `.deletes()` instead",
+            ));
         }
         let parts = parse(lease).map_err(|why| {
             invalid(&format!("has the invalid lease {}: {why}", quoted(lease, MAX_NAME_BYTES)))

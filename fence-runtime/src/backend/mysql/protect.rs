@@ -5,7 +5,7 @@ use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row, mysql::MySqlRow};
 use super::{
     My,
     errors::number_of,
-    triggers::{IS_REPAIR, changed, in_schema, qualified, trigger},
+    triggers::{IS_REPAIR, Timing, changed, in_schema, qualified, trigger},
 };
 use crate::{
     backend::{
@@ -43,9 +43,9 @@ impl Protection for My {
         };
         (table.schema, table.name) = (schema, name);
 
-        let sql = "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE FROM information_schema.COLUMNS \
-                   WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
-        for [name, kind, full] in catalog(conn, sql, &table).await? {
+        let sql = "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, EXTRA \
+                   FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
+        for [name, kind, full, extra] in catalog(conn, sql, &table).await? {
             let storage = match &*kind {
                 _ if full == "binary(16)" => Storage::BinaryUuid,
                 "tinyint" | "smallint" | "mediumint" | "int" | "bigint" => Storage::Raw,
@@ -56,6 +56,9 @@ impl Protection for My {
                 && rule.placeholders().any(|it| *it == name)
             {
                 table.ambiguity = Some(format!("placeholder {name:?} is {full}, so {why}"));
+            }
+            if extra.contains("auto_increment") || extra.contains("GENERATED") {
+                table.computed.push(name.clone());
             }
             table.columns.push((name, storage));
         }
@@ -95,7 +98,10 @@ impl Protection for My {
     }
 
     fn triggers(tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger> {
-        Event::of(rule).map(|event| trigger(tables, rule, table, event)).collect()
+        let of_timing = |timing: Timing| {
+            Event::of(rule).map(move |event| trigger(tables, rule, table, event, timing))
+        };
+        of_timing(Timing::After).chain(of_timing(Timing::Before)).collect()
     }
 
     fn ddl_advice(error: &sqlx::Error) -> Option<&'static str> {
@@ -132,7 +138,7 @@ async fn read_triggers(
         if table.columns.iter().any(|(name, _)| name.contains('`')) {
             let sql = format!("SHOW CREATE TRIGGER {}", in_schema(rule, &name));
             let [_, _, mut original] = texts(&conn.fetch_one(AssertSqlSafe(sql)).await?)?;
-            body = original.split_off(original.find(&format!("IF (@{name}")).unwrap_or(0));
+            body = original.split_off(original.find(&format!("IF (@{PREFIX}")).unwrap_or(0));
         }
         let mut fault = missing_column(table, &body).filter(|_| sees_columns);
         if definer != user {

@@ -8,8 +8,8 @@ use super::{
     super::{
         Tables,
         protect::{
-            Event, REJECTED, Storage, Table, Trigger, compact, identifier, joined, lease_parts,
-            rejection,
+            Event, PREFIX, REJECTED, Storage, Table, Trigger, compact, identifier, joined,
+            lease_parts, rejection,
         },
     },
     bytes,
@@ -18,8 +18,35 @@ use crate::model::protect::Rule;
 
 pub(super) const IS_REPAIR: &str = "CAST(@fence_repair AS BINARY) <=> 'on'";
 
-pub(super) fn trigger(tables: &Tables, rule: &Rule, table: &Table, event: Event) -> Trigger {
-    let (name, rows) = (event.trigger_name(rule, table), event.rows(rule));
+/// Each protected write has a trigger of each timing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Timing {
+    /// A handler in the user's function or trigger can swallow the error. The server then undoes
+    /// nothing, so the write must be rejected before it happens.
+    Before,
+    /// Sees the final row, with generated values and the changes of the user's own triggers.
+    After,
+}
+
+pub(super) fn trigger(
+    tables: &Tables,
+    rule: &Rule,
+    table: &Table,
+    event: Event,
+    timing: Timing,
+) -> Trigger {
+    let rows = event.rows(rule);
+    let after_name = event.trigger_name(rule, table);
+    let (name, keyword) = match timing {
+        Timing::Before => (after_name.replace(PREFIX, &format!("{PREFIX}pre")), "BEFORE"),
+        Timing::After => (after_name.clone(), "AFTER"),
+    };
+    // Before an insert, a computed placeholder has no value yet, so any held lease passes.
+    let knows_lease = timing == Timing::After
+        || event != Event::Insert
+        || !rule.placeholders().any(|column| table.computed.contains(column));
+    // Two triggers that make the same check share its result.
+    let cache = if knows_lease { &after_name } else { &name };
     // Without its database if possible, so that a dump can be restored under another name.
     let leases = tables.leases();
     let leases = leases.strip_prefix(&format!("`{}`.", table.schema)).unwrap_or(&leases);
@@ -29,9 +56,13 @@ pub(super) fn trigger(tables: &Tables, rule: &Rule, table: &Table, event: Event)
     });
     // DATABASE() is the trigger's: one statement can write tables of equal names in two databases.
     let checked = format!("CONCAT(UTC_TIMESTAMP(6), CAST(DATABASE() AS BINARY){values})");
-    let is_ours = joined(rows, " AND ", |row| format!("held_lease = {}", lease(rule, table, row)));
+    let is_ours = if knows_lease {
+        joined(rows, " AND ", |row| format!("held_lease = {}", lease(rule, table, row)))
+    } else {
+        "held_lease IS NOT NULL".to_owned()
+    };
     let body = format!(
-        "IF (@{name} = {checked}) IS NOT TRUE AND {if_changed}NOT ({IS_REPAIR}) THEN BEGIN
+        "IF (@{cache} = {checked}) IS NOT TRUE AND {if_changed}NOT ({IS_REPAIR}) THEN BEGIN
   DECLARE held_lease VARBINARY(190) DEFAULT @fence_held_lease;
   DECLARE held_token BIGINT DEFAULT @fence_held_token;
   DECLARE held_owner VARBINARY(64) DEFAULT @fence_held_owner;
@@ -45,22 +76,22 @@ pub(super) fn trigger(tables: &Tables, rule: &Rule, table: &Table, event: Event)
     SET @fence_error = CONVERT({} USING utf8mb4);
     SIGNAL SQLSTATE '{REJECTED}' SET MESSAGE_TEXT = @fence_error;
   END IF;
-  SET @{name} = {checked};
+  SET @{cache} = {checked};
 END; END IF",
         bytes(&message(rule, table)),
     );
-    let timing = format!("AFTER {}", event.keyword());
+    let when = format!("{keyword} {}", event.keyword());
     Trigger {
         create: format!(
-            "CREATE TRIGGER {} {timing} ON {} FOR EACH ROW\n{body}",
+            "CREATE TRIGGER {} {when} ON {} FOR EACH ROW\n{body}",
             in_schema(rule, &name),
             in_schema(rule, &table.name)
         ),
-        definition: compact(&(timing + &body)),
+        definition: compact(&(when + &body)),
         fence: compact(&format!("FROM {leases} FORCE")),
         name,
         table: qualified(table),
-        is_optional: false,
+        is_optional: timing == Timing::Before,
     }
 }
 

@@ -131,7 +131,9 @@ impl Protection for Pg {
     fn triggers(tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger> {
         let scope = &rule.scope;
         // A row that moves between partitions runs the AFTER triggers of DELETE and INSERT only.
-        let moves = table.is_partitioned && !(scope.has_inserts() && scope.has_deletes());
+        let moves = table.is_partitioned
+            && !scope.allows_updates
+            && !(scope.has_inserts() && scope.has_deletes());
         let events = Event::of(rule)
             .chain(moves.then_some(Event::Move))
             .chain(scope.has_deletes().then_some(Event::Truncate));

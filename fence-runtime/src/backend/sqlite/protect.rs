@@ -70,7 +70,7 @@ impl Protection for Lite {
             if is_here { table.triggers.push(trigger) } else { table.elsewhere.push(trigger) }
         }
         // Otherwise the INSERT or UPDATE that replaces a row needs that row's lease anyway.
-        let is_partial = scope.columns.is_some() || rule.placeholders().next().is_some();
+        let is_partial = !scope.has_every_write() || rule.placeholders().next().is_some();
         if scope.has_deletes() && is_partial && !is_recursive {
             let gap = "is not fully protected: REPLACE deletes rows without running a trigger. Add \
                        `.pragma(\"recursive_triggers\", \"on\")` to the connect options";

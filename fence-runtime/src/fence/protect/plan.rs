@@ -234,7 +234,12 @@ fn warnings(rule: &Rule, table: &Table) -> impl Iterator<Item = String> {
         ))
     });
     let ambiguity = table.ambiguity.iter().map(|why| format!("may reject every write: {why}"));
-    let all = cascades.chain(ambiguity).chain(table.warnings.clone());
+    let redundant = rule.scope.has_redundant_option().then(|| {
+        "is protected against every write, because `.inserts()` and `.deletes()` only add to \
+         `.columns`. To protect one kind of write, use `.only_inserts()` or `.only_deletes()`"
+            .to_owned()
+    });
+    let all = cascades.chain(ambiguity).chain(redundant).chain(table.warnings.clone());
     all.map(|warning| format!("table {:?} {warning}", table.name))
 }
 

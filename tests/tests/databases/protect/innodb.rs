@@ -14,6 +14,58 @@ conformance! { on mysql, mariadb:
     a_trigger_does_not_deadlock_with_a_waiting_revocation,
     each_statement_of_a_message_or_procedure_is_checked,
     a_write_in_a_raw_transaction_locks_the_lease,
+    a_handler_cannot_keep_a_rejected_write,
+    computed_columns_do_not_reject_a_correct_write,
+}
+
+/// The table first has only the AFTER triggers, as earlier releases installed them.
+async fn a_handler_cannot_keep_a_rejected_write(db: InnoDb) {
+    let writes = "DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END;
+        INSERT INTO invoices VALUES (3, 1, 'new', '');
+        UPDATE invoices SET status = 'paid' WHERE id = 1;
+        DELETE FROM invoices WHERE id = 2;";
+    db.sql(format!(
+        "{INVOICES}; CREATE TABLE events (n int);
+         CREATE FUNCTION swallows() RETURNS int DETERMINISTIC BEGIN {writes} RETURN 1; END;
+         CREATE TRIGGER swallows AFTER INSERT ON events FOR EACH ROW BEGIN {writes} END"
+    ))
+    .await;
+    db.fence().await;
+    for statement in verifying(&db, invoices()).protection_sql().await.unwrap() {
+        if statement.contains(" AFTER ") {
+            db.sql(statement).await;
+        }
+    }
+    let rows = "SELECT GROUP_CONCAT(id, status ORDER BY id) FROM invoices";
+    let mut session = db.session("service").await;
+    session.ok("BEGIN; SELECT swallows()").await;
+    assert_eq!(session.ok(rows).await.text().unwrap(), "1paid,3new");
+    session.ok("ROLLBACK").await;
+    assert!(warns(verifying(&db, invoices()), "missing trigger").await);
+
+    let fence = protect(&db, invoices()).await;
+    for route in ["SELECT swallows()", "INSERT INTO events VALUES (1)"] {
+        db.sql(route).await;
+        fenced::<InnoDb>(&fence, "tenant:9:billing", route).await.unwrap();
+        assert_eq!(db.text(rows).await.unwrap(), "1new,2new", "{route}");
+    }
+}
+
+async fn computed_columns_do_not_reject_a_correct_write(db: InnoDb) {
+    for kind in ["STORED", "VIRTUAL"] {
+        db.sql(format!(
+            "DROP TABLE IF EXISTS orders; CREATE TABLE orders (
+                id int AUTO_INCREMENT PRIMARY KEY, n int, twice int AS (2 * n) {kind}, note text)"
+        ))
+        .await;
+        let orders = Protect::table("orders").columns(["twice", "n"]).inserts().deletes();
+        let fence = protect(&db, orders.lease("order:{id}:{twice}")).await;
+        let insert = "INSERT INTO orders (n) VALUES (2)";
+        fenced::<InnoDb>(&fence, "order:1:4", insert).await.unwrap();
+        assert_rejected(fenced::<InnoDb>(&fence, "order:1:4", insert).await);
+        db.sql("UPDATE orders SET note = 'not protected'").await;
+        fenced::<InnoDb>(&fence, "order:1:4", "DELETE FROM orders").await.unwrap();
+    }
 }
 
 async fn a_trigger_does_not_deadlock_with_a_waiting_revocation(db: InnoDb) {

@@ -6,6 +6,7 @@ mod file;
 #[cfg(feature = "servers")]
 mod innodb;
 mod install;
+mod one_kind;
 #[cfg(feature = "servers")]
 mod pg;
 mod routes;
