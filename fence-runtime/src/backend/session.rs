@@ -22,6 +22,8 @@ pub enum Purpose {
     Jobs(SessionSettings),
     /// Runs the pool's hooks under this random ID, by which another connection finds their SQL.
     Hooks(u64),
+    /// The service's own queries through `Fence::read_only_pool`.
+    ReadOnly(SessionSettings),
 }
 
 /// What is between the fence and a PostgreSQL server.
@@ -49,6 +51,9 @@ pub struct SessionSettings {
 
 /// Sets up connections.
 pub trait Sessions: Driver {
+    /// Makes a session reject writes.
+    const MAKE_READ_ONLY: &'static str;
+
     /// Rejects connect options with which a job would not work.
     fn check_options(_options: &Options<Self::Db>) -> Result<(), Error> {
         Ok(())

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use crate::{
     error::Error,
-    fence::{Fence, builder::FenceBuilder, shutdown::Unfinished, startup},
+    fence::{Fence, builder::FenceBuilder, read_only, shutdown::Unfinished, startup},
     prune,
     scheduler::{self, Scheduler, event_loop::EventLoop},
     state::shared::Shared,
@@ -36,6 +36,9 @@ compile_once! {
 
     fn shutdown(fence: &'a Fence<DB>, grace: Duration) -> Vec<Unfinished>
         = Fence::shutdown_inner;
+
+    fn follow_service_pool(fence: Weak<Shared<DB>>, closed: sqlx::pool::CloseEvent) -> ()
+        = read_only::follow_service_pool;
 
     fn prune_everything(shared: &'a Shared<DB>) -> Result<(), Error>
         = prune::everything;

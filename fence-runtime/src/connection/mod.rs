@@ -4,4 +4,5 @@ pub(crate) mod connector;
 mod hooks;
 mod idle;
 pub(crate) mod pool;
+pub(crate) mod read_only;
 pub(crate) mod timeout;

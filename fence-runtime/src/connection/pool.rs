@@ -109,7 +109,6 @@ impl<DB: Backend> Connections<DB> {
     }
 
     /// The settings of job connections.
-    #[cfg(feature = "postgres")]
     pub(crate) fn job_settings(&self) -> SessionSettings {
         let Purpose::Jobs(settings) = self.jobs.purpose else { return SessionSettings::default() };
         settings

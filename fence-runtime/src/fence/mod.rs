@@ -18,6 +18,7 @@ mod home;
 mod pooler;
 mod protect;
 mod prune;
+pub(crate) mod read_only;
 mod repeat;
 pub(crate) mod resolve;
 pub(crate) mod shutdown;

@@ -58,6 +58,7 @@ pub(crate) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
         pool,
         keeper: Keeper::start(connections.clone(), tables.clone()).await?,
         connections,
+        read_only: Default::default(),
         tables: Arc::new(tables),
         runs: watch::Sender::new(0),
         stopping: Stopping::default(),

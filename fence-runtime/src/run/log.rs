@@ -22,6 +22,9 @@ use crate::{
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::repeat";
 const LONGEST_ERROR: usize = 4000;
+const READ_ONLY_ADVICE: &str = ". The write ran on a read-only connection. Run it on \
+    `tx.connection()` inside `ctx.transaction` or `ctx.complete`, or with another driver inside \
+    those of `ctx.on(&db)`";
 
 /// For a run whose job has started. If its release will give the work up, this also leaves that
 /// event on the term.
@@ -54,6 +57,7 @@ pub(super) fn end<T, E: fmt::Display>(term: &Term, judged: &Judged<T, E>, end: &
         && !term.id.attempt.as_ref().is_some_and(|it| it.row().has_scheduler);
     let is_unknown = matches!(judged, Ok(Err(RunError::Unknown { .. })));
     let is_dropped = matches!(judged, Ok(Err(RunError::Stopped { .. })));
+    let advice = if is_read_only_error(&error) { READ_ONLY_ADVICE } else { "" };
     match end.verdict {
         Verdict::Postponed(delay) => log!(info, "the job has postponed its work for {delay:?}"),
         Verdict::Interrupted if term.is_paused() && !is_dropped => {
@@ -63,13 +67,19 @@ pub(super) fn end<T, E: fmt::Display>(term: &Term, judged: &Judged<T, E>, end: &
             log!(info, "the job has stopped for a shutdown");
         }
         Verdict::Interrupted if !is_dropped => {
-            log!(warn, "the job has failed while the service stops: {error}");
+            log!(warn, "the job has failed while the service stops: {error}{advice}");
         }
         Verdict::Failed | Verdict::GivenUp if is_unattended || is_unknown => {
-            log!(error, "the job has {what}: {error}");
+            log!(error, "the job has {what}: {error}{advice}");
         }
-        _ => log!(warn, "the job has {what}: {error}"),
+        _ => log!(warn, "the job has {what}: {error}{advice}"),
     }
+}
+
+/// By the text of PostgreSQL, MySQL or SQLite, because a job's error can have any type.
+fn is_read_only_error(error: &str) -> bool {
+    let texts = ["in a read-only transaction", "in a READ ONLY transaction", "a readonly database"];
+    texts.iter().any(|text| error.contains(text))
 }
 
 fn given_up(term: &Term, end: &RunEnd) -> Option<GivenUp> {

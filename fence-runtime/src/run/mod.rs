@@ -103,6 +103,9 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     let ctx = FenceCtx::new(shared.clone(), term.clone(), lease);
     term.set_outcome(RunEnd::interrupted(outcome::DROPPED));
     prune::background::count_run(shared, &term.id);
+    if let Some(read_only) = shared.read_only.get() {
+        read_only.update_options();
+    }
     let RunInfo { job: name, work_key, attempt, .. } = &term.info;
     let span = telemetry::run_span(
         name,

@@ -5,7 +5,7 @@ use std::{
     fmt,
     future::Future,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 
@@ -22,6 +22,7 @@ use crate::{
     connection::{
         connector::Unavailable,
         pool::{Connections, User},
+        read_only::ReadOnlyPool,
         timeout::is_disconnect,
     },
     error::Error,
@@ -39,6 +40,7 @@ const TARGET: &str = "fence_runtime::shared";
 pub(crate) struct Shared<DB: Backend> {
     pub(crate) pool: Pool<DB>,
     pub(crate) connections: Arc<Connections<DB>>,
+    pub(crate) read_only: OnceLock<ReadOnlyPool<DB>>,
     pub(crate) tables: Arc<Tables>,
     pub(crate) keeper: Keeper,
     /// The number of active runs, including those that have not acquired their lease yet.

@@ -19,6 +19,10 @@ use crate::limits::READ_IDLE_LIMIT;
 const LONGEST_WAIT: u32 = 2_147_483;
 
 impl Sessions for My {
+    /// Without autocommit, a hook's query has begun a transaction, which would stay writable.
+    const MAKE_READ_ONLY: &'static str =
+        "SET SESSION TRANSACTION READ ONLY; COMMIT AND NO CHAIN NO RELEASE";
+
     fn options(options: MySqlConnectOptions, _: Purpose) -> MySqlConnectOptions {
         options
     }

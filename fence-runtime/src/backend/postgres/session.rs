@@ -73,11 +73,16 @@ impl Session {
 }
 
 impl Sessions for Pg {
+    const MAKE_READ_ONLY: &'static str = "SET default_transaction_read_only = on";
+
     /// Start-up options are safer than `SET`, because RESET and DISCARD ALL return to them.
     fn options(options: PgConnectOptions, purpose: Purpose) -> PgConnectOptions {
         match purpose {
             Purpose::Jobs(settings) if settings.pooler == Pooler::None => {
                 options.options(parameters(&settings))
+            }
+            Purpose::ReadOnly(settings) if settings.pooler == Pooler::None => {
+                options.options([("default_transaction_read_only", "on")])
             }
             Purpose::Hooks(id) => options.application_name(&super::probe::hook_name(id)),
             _ => options,

@@ -27,6 +27,8 @@ pub struct Session {
 }
 
 impl Sessions for Lite {
+    const MAKE_READ_ONLY: &'static str = "PRAGMA query_only = on";
+
     /// Connections that share a cache wait for one another without a timeout: `ctx.check` would
     /// wait for the fenced transaction in which it is called.
     fn check_options(options: &SqliteConnectOptions) -> Result<(), Error> {

@@ -1,0 +1,73 @@
+//! The pool from which the state of jobs is built.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use sqlx::{Pool, pool::CloseEvent};
+use tokio::{runtime::Handle, time::timeout};
+
+use super::Fence;
+use crate::{
+    backend::{Backend, Pooler},
+    compiled,
+    connection::read_only::ReadOnlyPool,
+    error::{Error, ErrorKind},
+    state::shared::Shared,
+};
+
+/// How often the pool takes over the service's connect options. Each run's start does so too.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
+
+impl<DB: Backend> Fence<DB> {
+    /// Returns a pool like your own, whose sessions cannot write. Build the state of your jobs from
+    /// it. Their repositories read as before, and a write that bypasses the context fails the first
+    /// time it runs, unless its own SQL asks for READ WRITE.
+    ///
+    /// It has your pool's options and hooks, opens no connection until it is used, and closes when
+    /// your pool does. Every call returns the same pool. See
+    /// [The read-only pool](crate::manual::connections#the-read-only-pool) for its cost.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`] behind a pooler in transaction mode, or outside a tokio runtime.
+    pub fn read_only_pool(&self) -> Result<Pool<DB>, Error> {
+        let shared = &self.shared;
+        if shared.connections.job_settings().pooler == Pooler::Transaction {
+            let message = "a pooler in transaction mode shares its sessions, so fence cannot make \
+                them read-only. Give your jobs a pool that logs in as another role, after \
+                `ALTER ROLE … SET default_transaction_read_only = on`";
+            return Err(Error::new(ErrorKind::Config, message));
+        }
+        let runtime = Handle::try_current().map_err(|_| {
+            Error::new(ErrorKind::Config, "call `read_only_pool` inside a tokio runtime")
+        })?;
+        let read_only = shared.read_only.get_or_init(|| {
+            let closed = shared.pool.close_event();
+            runtime.spawn(compiled::follow_service_pool(Arc::downgrade(shared), closed));
+            ReadOnlyPool::new(&shared.connections)
+        });
+        read_only.update_options();
+        Ok(read_only.pool.clone())
+    }
+}
+
+/// Updates the read-only pool until the fence is dropped, or the service's pool is `closed`.
+pub(crate) async fn follow_service_pool<DB: Backend>(
+    fence: Weak<Shared<DB>>,
+    mut closed: CloseEvent,
+) {
+    loop {
+        let is_closed = timeout(UPDATE_INTERVAL, &mut closed).await.is_ok();
+        let Some(shared) = fence.upgrade() else { return };
+        let Some(read_only) = shared.read_only.get() else { continue };
+        if is_closed {
+            read_only.pool.close().await;
+            return read_only.close_spares().await;
+        }
+        read_only.update_options();
+        if read_only.pool.size() == 0 {
+            read_only.close_spares().await;
+        }
+    }
+}
