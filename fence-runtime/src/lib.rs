@@ -105,6 +105,8 @@ mod compiled;
 mod connection;
 #[cfg(feature = "dashboard")]
 pub mod dashboard;
+#[cfg(feature = "postgres")]
+mod driver;
 mod error;
 mod fence;
 mod job;
@@ -132,6 +134,8 @@ mod tx;
 
 pub use admin::{Admin, LeaseStatus, Revocation};
 pub use backend::{Backend, FORMAT, Isolation, Outcome};
+#[cfg(feature = "postgres")]
+pub use driver::{Driver, DriverError, DriverFuture, Fenced};
 pub use error::{Error, ErrorKind};
 #[allow(deprecated)]
 pub use fence::resolve::Resolve;
@@ -147,6 +151,8 @@ pub use fence_macros::terminal_write;
 #[cfg(feature = "cron")]
 pub use jiff;
 pub use job::context::FenceCtx;
+#[cfg(feature = "postgres")]
+pub use job::on_driver::DriverCtx;
 pub use job::{BoxJob, FencedJob, Start};
 pub use limits::{DEFAULT_TTL, MAX_TTL, MIN_TTL};
 pub use macro_support::raw_handle::RawHandle;
@@ -170,6 +176,8 @@ pub use telemetry::{given_up::GivenUp, reporting::DueRuns};
 pub use tx::fenced::{FencedTx, TxOptions};
 #[cfg(feature = "postgres")]
 pub use tx::guard::Guard;
+#[cfg(feature = "postgres")]
+pub use tx::on_driver::{DriverRead, DriverTx};
 #[cfg(feature = "sea-orm")]
 pub use tx::orm::{OrmBackend, OrmConnection, OrmTransaction, OrmWrite};
 pub use tx::read::ReadTx;

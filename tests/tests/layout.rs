@@ -23,7 +23,7 @@ fn read(path: &Path) -> String {
 }
 
 const RUNTIME: &str = "text error limits model plan telemetry backend migrate connection keeper \
-                       state prune tx job run fence scheduler admin macro_support testing \
+                       state prune driver tx job run fence scheduler admin macro_support testing \
                        dashboard manual";
 /// It only forwards calls, from any folder of the runtime to any other.
 const BOUNDARY: &str = "compiled";

@@ -21,6 +21,9 @@ const TRANSACTION: &str = "a fenced transaction is not an executor: use \
 const CLOSURE: &str =
     "a future returned by a plain closure cannot borrow the transaction: write `async |tx| …`";
 
+const ESCAPE: &str = "the connection cannot leave its closure, where its transaction ends: run the \
+    queries inside the closure, and return their results";
+
 /// Refuses the context and its transactions as the executor of a query in a job.
 pub(crate) fn refuse_in_job(item: &mut Item) {
     if let Some(context) = first_name(item) {
@@ -64,6 +67,8 @@ fn refuse_transactions(body: TokenStream, context: &Ident) -> TokenStream {
                 let is_closure = calls(&out, context, &["transaction", "complete"])
                     || cfg!(feature = "steps")
                         && calls(&out, context, &["step", "batches", "batches_with_delay"]);
+                let inner =
+                    if calls_on_driver(&out, context) { refuse_escape(inner) } else { inner };
                 regroup(&group, if is_closure { refuse_in_closure(inner) } else { inner })
             }
             token => token,
@@ -89,6 +94,35 @@ fn calls(before: &[TokenTree], context: &Ident, methods: &[&str]) -> bool {
     };
     let is_context = of == context && !is_punct(before.last(), '.');
     is_context && is_punct(Some(dot), '.') && methods.iter().any(|method| called == method)
+}
+
+/// Whether the tokens end in `context.on(…).method`.
+fn calls_on_driver(before: &[TokenTree], context: &Ident) -> bool {
+    let [on @ .., TokenTree::Group(_), dot, TokenTree::Ident(_)] = before else { return false };
+    is_punct(Some(dot), '.') && calls(on, context, &["on"])
+}
+
+/// Refuses a closure that ends in `Ok(tx.connection())`. The borrow checker rejects every other way
+/// to keep the connection, but cannot name the fix.
+fn refuse_escape(closure: TokenStream) -> TokenStream {
+    let tokens = Vec::from_iter(closure.clone());
+    let mut parameters = tokens.iter().skip_while(|token| !is_punct(Some(token), '|'));
+    let Some(TokenTree::Ident(transaction)) = parameters.nth(1) else { return closure };
+    let body = match tokens.last() {
+        Some(TokenTree::Group(block)) if block.delimiter() == Delimiter::Brace => {
+            Vec::from_iter(block.stream())
+        }
+        _ => tokens.clone(),
+    };
+    if let [.., ok, TokenTree::Group(value)] = &body[..]
+        && is_word(Some(ok), "Ok")
+        && let [call @ .., TokenTree::Group(_)] = &Vec::from_iter(value.stream())[..]
+        && call.len() == 3
+        && calls(call, transaction, &["connection"])
+    {
+        return quote_spanned!(value.span()=> ::core::compile_error!(#ESCAPE));
+    }
+    closure
 }
 
 /// Refuses `|tx| async …` and `|tx| Box::pin(async …)`, and in `async |tx| …` the transaction as an

@@ -10,6 +10,7 @@ use syn::{
     visit_mut::VisitMut,
 };
 
+use super::sealed_pools;
 use crate::function::{
     params::{self, Param, Params},
     signature::{find_ident, ungroup},
@@ -24,10 +25,18 @@ pub(crate) fn checks(list: &[Param], params: &Params) -> TokenStream {
         types.visit(&param.field_type);
         types.check("admit", param.span)
     });
-    admitted.collect()
+    admitted.chain(sealed_pools::checks(params)).collect()
 }
 
-/// The same for the type of a method's `self`.
+/// The types of all values that can be obtained from a parameter, the outermost first.
+pub(super) fn reachable_types(param: &Param, params: &Params) -> Vec<Type> {
+    let generics = bounds_in_where(&params.generics);
+    let mut types = ReachableTypes::new(&params.impl_traits, &generics);
+    types.visit(&param.field_type);
+    types.found
+}
+
+/// As [`checks`], for the type of a method's `self`.
 pub(crate) fn receiver_check(sig: &Signature) -> Option<TokenStream> {
     let mut types = ReachableTypes::new(&[], &sig.generics);
     types.push(&parse_quote!(Self));

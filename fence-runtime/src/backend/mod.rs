@@ -54,7 +54,7 @@ pub(crate) use migrations::{Migrations, UnusableRoutine};
 use named::statements;
 pub(crate) use named::{List, Statement};
 #[cfg(feature = "postgres")]
-pub(crate) use postgres::guard;
+pub(crate) use postgres::{guard, on_driver};
 pub(crate) use probe::Probe;
 pub(crate) use receipts::{FORGET_AT_ONCE, Receipts};
 pub(crate) use response::{Response, Row};
@@ -70,7 +70,7 @@ pub(crate) use store::{
 };
 pub(crate) use tables::Tables;
 pub(crate) use transaction::{
-    End, LeaseAfter, NO_TRANSACTION, Opening, Transactions, is_executing, new_mark,
+    End, LeaseAfter, NESTED, NO_TRANSACTION, Opening, Transactions, is_executing, new_mark,
 };
 pub use transaction::{Isolation, Outcome};
 pub(crate) use values::Values;

@@ -149,6 +149,15 @@ impl List {
         self.items.iter().any(|item| matches!(item, Item::Named(it, _) if any_of.contains(it)))
     }
 
+    /// One message with all values written in, for a connection that fence does not own.
+    pub(super) fn inline<P: Sql>(&self, tables: &Tables) -> String {
+        let statements = self.items.iter().map(|item| match item {
+            Item::Named(statement, values) => statement.inline::<P>(tables, values),
+            Item::Text(sql) => sql.clone(),
+        });
+        Vec::from_iter(statements).join("; ")
+    }
+
     /// The value that must be bound before the list is sent as text.
     pub(super) fn secret(&self) -> Option<&str> {
         let values = self.items.iter().flat_map(|item| match item {

@@ -147,8 +147,7 @@ pub(super) const AROUND_COMMIT: &str = "the connection failed during COMMIT";
 /// sqlx counts no transaction on the connection.
 pub(crate) const NO_TRANSACTION: &str = "a nested `begin()` was cancelled, or the connection was \
                                          replaced (`mem::swap` on `tx.connection()`)";
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-pub(super) const NESTED: &str = "a nested transaction or savepoint was still open";
+pub(crate) const NESTED: &str = "a nested transaction or savepoint was still open";
 
 /// The random ID of one transaction. The response to its COMMIT echoes it, and it is the key of its
 /// receipt.

@@ -38,6 +38,10 @@ macro_rules! values {
 pub(super) use values;
 
 impl Values {
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|(known, _)| *known == name)
+    }
+
     /// These values, and those of the others that have another name.
     pub(super) fn and(&self, others: &Self) -> Self {
         Self(self.0.iter().chain(&*others.0).cloned().collect())

@@ -225,14 +225,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
         lease: LeaseAfter,
     ) -> impl Future<Output = Result<T, E>> {
-        let intent = self.intends_to_write();
-        async move {
-            let mut open = self.open(intent, options).await?;
-            let done = body(&mut open.tx).await;
-            let (tx, value) = open.unless_failed(done).await?;
-            tx.commit_and(lease).await?;
-            Ok(value)
-        }
+        self.transact(self.intends_to_write(), options, body, |value| Ok((value, lease)))
     }
 
     /// Begins a fenced transaction that you must commit. Prefer [`transaction`](Self::transaction),

@@ -82,11 +82,11 @@ impl<L> FenceCtx<Postgres, L> {
         completes: bool,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        let intent = self.intends_to_write();
+        let mut intent = self.intends_to_write();
         async move {
             let lent = compiled::lend_guard(&self.shared, self.term(), options, completes).await;
-            intent.settle_unless_failed(&lent);
-            let lent = lent?;
+            let lent = intent.check(lent)?;
+            intent.settle();
             let done = body(&lent.guard).await;
             let closure = match &done {
                 Ok(_) => Closure::Succeeded,

@@ -2,11 +2,13 @@
 
 use super::context::FenceCtx;
 use crate::{
-    backend::Backend,
+    backend::{Backend, LeaseAfter},
     error::{Error, ErrorKind},
     keeper::held_lease::{Ended, Term},
     tx::fenced::{FencedTx, TxOptions},
 };
+
+pub(super) const NOT_RECORDED: &str = "its step could not be recorded";
 
 /// A write that the job wants to make. Unless it is settled, dropping it counts as an
 /// [abandoned](Ended::abandoned) transaction.
@@ -21,12 +23,13 @@ impl<'c> Intent<'c> {
         self.0 = None;
     }
 
-    /// Follows the attempt to begin. A rejection has already been noted, with its own reason.
-    pub(super) fn settle_unless_failed<T>(self, begun: &Result<T, Error>) {
+    /// Passes on the result of a try to begin. A rejection has been noted with its own reason.
+    pub(super) fn check<T>(&mut self, begun: Result<T, Error>) -> Result<T, Error> {
         use ErrorKind::{Completed, Lost, RolledBack};
-        if let Ok(_) | Err(Lost | Completed | RolledBack) = begun.as_ref().map_err(Error::kind) {
-            self.settle();
+        if let Err(Lost | Completed | RolledBack) = begun.as_ref().map_err(Error::kind) {
+            self.0 = None;
         }
+        begun
     }
 }
 
@@ -38,31 +41,6 @@ impl Drop for Intent<'_> {
     }
 }
 
-/// A transaction that a closure of the job works in.
-pub(super) struct Open<'c, DB: Backend, L> {
-    /// Dropped before `tx`, which then notes a more exact reason if SQL has run.
-    intent: Intent<'c>,
-    pub(super) tx: FencedTx<'c, DB, L>,
-}
-
-impl<'c, DB: Backend, L> Open<'c, DB, L> {
-    /// Rolls back if the closure has failed.
-    pub(super) async fn unless_failed<T, E>(
-        self,
-        done: Result<T, E>,
-    ) -> Result<(FencedTx<'c, DB, L>, T), E> {
-        let Self { intent, tx } = self;
-        intent.settle();
-        match done {
-            Ok(value) => Ok((tx, value)),
-            Err(error) => {
-                tx.rollback().await;
-                Err(error)
-            }
-        }
-    }
-}
-
 impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Call it before the first await, so that it covers a future that is never polled.
     pub(super) fn intends_to_write(&self) -> Intent<'_> {
@@ -70,14 +48,35 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         Intent::new(self.term(), why)
     }
 
-    pub(super) async fn open(
+    /// Runs `body` in a fenced transaction. `closing` turns its value into the result, and into
+    /// what fence writes before the commit.
+    pub(super) async fn transact<T, U, E: From<Error>>(
         &self,
-        intent: Intent<'_>,
+        mut intent: Intent<'_>,
         options: TxOptions,
-    ) -> Result<Open<'_, DB, L>, Error> {
-        let begun = self.begin_with(options).await;
-        intent.settle_unless_failed(&begun);
-        let why = "its closure was dropped before it had ended";
-        begun.map(|tx| Open { intent: Intent::new(self.term(), why), tx })
+        body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
+        closing: impl FnOnce(T) -> Result<(U, LeaseAfter), Error>,
+    ) -> Result<U, E> {
+        let mut tx = intent.check(self.begin_with(options).await)?;
+        intent.settle();
+        // Dropped before `tx`, which then notes a more exact reason if SQL has run.
+        let running = Intent::new(self.term(), "its closure was dropped before it had ended");
+        let done = body(&mut tx).await;
+        running.settle();
+        match done.map(closing) {
+            Ok(Ok((value, lease))) => {
+                tx.commit_and(lease).await?;
+                Ok(value)
+            }
+            Ok(Err(error)) => {
+                let _abandoned = Intent::new(self.term(), NOT_RECORDED);
+                tx.rollback().await;
+                Err(error.into())
+            }
+            Err(error) => {
+                tx.rollback().await;
+                Err(error)
+            }
+        }
     }
 }

@@ -19,8 +19,12 @@ mod intent;
 pub(crate) mod lease_queries;
 #[cfg(feature = "steps")]
 mod lossy_json;
+#[cfg(feature = "postgres")]
+pub(crate) mod on_driver;
 #[cfg(feature = "steps")]
 pub(crate) mod records;
+#[cfg(feature = "steps")]
+mod step_runner;
 #[cfg(feature = "steps")]
 mod steps;
 #[cfg(feature = "steps")]

@@ -5,15 +5,17 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering::SeqCst},
 };
 
+use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::OnceCell;
 
 use super::{
     context::FenceCtx,
     lease_queries::{check, lose},
+    stored_value::encode,
 };
 use crate::{
     backend::{
-        Backend,
+        Backend, LeaseAfter,
         optional::{STEPS, WORK},
         steps::{self, Record},
     },
@@ -64,10 +66,21 @@ enum Phase {
 
 /// One call of a step. No other call has its name meanwhile.
 pub(super) struct Call<'c> {
-    slots: &'c Mutex<Slots>,
-    name: Arc<str>,
+    pub(super) recorder: Recorder<'c>,
     pub(super) stored: Option<Record>,
     ends_as: Phase,
+}
+
+/// Makes the records of one step.
+#[derive(Clone)]
+pub(super) struct Recorder<'c> {
+    slots: &'c Mutex<Slots>,
+    term: &'c Term,
+    pub(super) name: Arc<str>,
+}
+
+fn misuse(term: &Term, name: &str, why: &str) -> Error {
+    term.id.error(ErrorKind::Config, format!("step {} {why}", quoted(name, 190)))
 }
 
 fn lock(slots: &Mutex<Slots>) -> MutexGuard<'_, Slots> {
@@ -84,7 +97,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         let load = || compiled::load_steps(&self.shared, term, key);
         let slots = self.records.get_or_try_init(load).await?;
         let (phase, stored) = lock(slots).enter(name).map_err(|why| self.misuse(name, &why))?;
-        let mut call = Call { slots, name: name.clone(), stored, ends_as: Phase::Ended };
+        let recorder = Recorder { slots, term, name: name.clone() };
+        let mut call = Call { recorder, stored, ends_as: Phase::Ended };
         if phase == Phase::Ended {
             call.stored = compiled::read_step(&self.shared, term, name).await?;
         }
@@ -92,7 +106,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     }
 
     pub(super) fn misuse(&self, name: &str, why: &str) -> Error {
-        self.term().id.error(ErrorKind::Config, format!("step {} {why}", quoted(name, 190)))
+        misuse(self.term(), name, why)
     }
 }
 
@@ -176,28 +190,47 @@ impl Slots {
     }
 }
 
-impl Call<'_> {
+impl Recorder<'_> {
+    pub(super) fn misuse(&self, why: &str) -> Error {
+        misuse(self.term, &self.name, why)
+    }
+
+    /// Returns the step's result as it will be stored, and its record.
+    pub(super) fn result<T: Serialize + DeserializeOwned>(
+        &self,
+        value: T,
+    ) -> Result<(T, LeaseAfter), Error> {
+        let (json, value) = encode(value).map_err(|why| self.misuse(&why))?;
+        Ok((value, self.record(json, None, true)?))
+    }
+
     /// The record to commit next.
     pub(super) fn record(
         &self,
         value: Arc<str>,
         batches: Option<i64>,
         is_finished: bool,
-    ) -> Result<Record, String> {
+    ) -> Result<LeaseAfter, Error> {
         let Slots { by_name, ordinal, bytes, is_dismissed } = &mut *lock(self.slots);
         let slot = by_name.entry(self.name.clone()).or_default();
         let total = *bytes - slot.bytes + value.len();
         if total > MAX_STORED_BYTES {
-            return Err(format!(
+            return Err(self.misuse(&format!(
                 "takes the results of this work above {MAX_STORED_BYTES} bytes. Store large \
                  results in a table of your own"
-            ));
+            )));
         }
         (*bytes, slot.bytes, *ordinal) = (total, value.len(), ordinal.saturating_add(1));
         let (step, ordinal, reopens_work) = (self.name.clone(), *ordinal, *is_dismissed);
-        Ok(Record { step, ordinal, value, batches, is_finished, reopens_work, new_backoff: None })
+        let is_first = !self.term.has_progressed.load(SeqCst);
+        let new_backoff = self.term.info.backoff_after_progress.filter(|_| is_first);
+        let record =
+            Record { step, ordinal, value, batches, is_finished, reopens_work, new_backoff };
+        Ok(LeaseAfter::Held(self.term.settings.ttl, Some(record)))
     }
+}
 
+impl Call<'_> {
     pub(super) fn succeed<T>(mut self, value: T) -> T {
         self.ends_as = Phase::Succeeded;
         value
@@ -206,7 +239,7 @@ impl Call<'_> {
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
-        if let Some(slot) = lock(self.slots).by_name.get_mut(&self.name) {
+        if let Some(slot) = lock(self.recorder.slots).by_name.get_mut(&self.recorder.name) {
             slot.phase = self.ends_as;
         }
     }

@@ -3,4 +3,7 @@
 
 pub(crate) mod pool_write;
 pub(crate) mod raw_handle;
+pub(crate) mod sealed_pools;
+#[cfg(feature = "postgres")]
+mod sealed_queries;
 pub(crate) mod template;

@@ -22,6 +22,7 @@ pub use crate::{
     macro_support::{
         pool_write::{Ask, Pass, ask},
         raw_handle::{admit, keep, probe},
+        sealed_pools::{admit_beside, beside, role},
         template::{Piece, template},
     },
     model::{
@@ -318,20 +319,25 @@ pub trait Reason: Display {}
 #[diagnostic::do_not_recommend]
 impl<E: Display> Reason for E {}
 
-/// What the first parameter of a terminal write refers to: the only implementor is [`FencedTx`].
+/// What the first parameter of a terminal write refers to: a [`FencedTx`] or a `DriverTx`.
 #[diagnostic::on_unimplemented(
     message = "the first parameter of a terminal write must be `&mut FencedTx<'_, DB>`, found \
                `&mut {Self}`",
     label = "not a `FencedTx`",
     note = "put `tx: &mut FencedTx<'_, DB>` first: only a fenced transaction checks the fencing \
-            token"
+            token",
+    note = "with another driver, write `tx: &mut DriverTx<'_, Pool>`"
 )]
 pub trait TerminalTx {}
 
 #[diagnostic::do_not_recommend]
 impl<DB: Backend, L> TerminalTx for FencedTx<'_, DB, L> {}
 
-/// Compiles only if `T` is a [`FencedTx`].
+#[cfg(feature = "postgres")]
+#[diagnostic::do_not_recommend]
+impl<D: crate::driver::Driver, L> TerminalTx for crate::tx::on_driver::DriverTx<'_, D, L> {}
+
+/// Compiles only if `T` is a fenced transaction.
 pub fn terminal_tx<T: TerminalTx + ?Sized>() {}
 
 /// What a terminal write returns: `Result<Written, E>` or `Result<(T, Written), E>`.

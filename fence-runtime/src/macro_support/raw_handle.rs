@@ -113,30 +113,34 @@ mod orm {
 
 /// What writes under the lease of its own run, or proves that this was done. A function has one:
 /// its first parameter.
-pub trait Fenced {}
+pub trait OfOneRun {}
 
-impl<DB: Backend, L> Fenced for FenceCtx<DB, L> {}
-impl<DB: Backend, L> Fenced for FencedTx<'_, DB, L> {}
-impl<DB: Backend> Fenced for Terminal<'_, DB> {}
-impl<DB: Backend, Q> Fenced for Returning<'_, DB, Q> {}
-impl Fenced for Written {}
+impl<DB: Backend, L> OfOneRun for FenceCtx<DB, L> {}
+impl<DB: Backend, L> OfOneRun for FencedTx<'_, DB, L> {}
+impl<DB: Backend> OfOneRun for Terminal<'_, DB> {}
+impl<DB: Backend, Q> OfOneRun for Returning<'_, DB, Q> {}
+impl OfOneRun for Written {}
+#[cfg(feature = "postgres")]
+impl<D, L> OfOneRun for crate::job::on_driver::DriverCtx<'_, D, L> {}
+#[cfg(feature = "postgres")]
+impl<D: crate::driver::Driver, L> OfOneRun for crate::tx::on_driver::DriverTx<'_, D, L> {}
 
 /// A tuple with a raw handle at position `N`, or a wrapper of one. An implementation of
 /// [`RawHandle`] per position would overlap, so position 0 is `RawHandle` itself and the others
 /// have a trait each.
 pub trait RawAt<const N: usize> {}
 
-/// `$wrapper` is a raw handle, or [`Fenced`], if `T` is.
+/// `$wrapper` is a raw handle, or [`OfOneRun`], if `T` is.
 macro_rules! see_through {
     ($([$($generics:tt)*] $wrapper:ty;)*) => {$(
         impl<T: RawHandle + ?Sized, $($generics)*> RawHandle for $wrapper {}
         impl<const N: usize, T: RawAt<N> + ?Sized, $($generics)*> RawAt<N> for $wrapper {}
-        impl<T: Fenced + ?Sized, $($generics)*> Fenced for $wrapper {}
+        impl<T: OfOneRun + ?Sized, $($generics)*> OfOneRun for $wrapper {}
     )*};
     (sized: $([$($generics:tt)*] $wrapper:ty;)*) => {$(
         impl<T: RawHandle, $($generics)*> RawHandle for $wrapper {}
         impl<T: RawAt<N>, $($generics)* const N: usize> RawAt<N> for $wrapper {}
-        impl<T: Fenced, $($generics)*> Fenced for $wrapper {}
+        impl<T: OfOneRun, $($generics)*> OfOneRun for $wrapper {}
     )*};
 }
 
@@ -264,8 +268,8 @@ stages! {
     Raw 13: [T: RawAt<5> + ?Sized];
     Raw 14: [T: Deref<Target: RawHandle> + ?Sized];
     Raw 15: [T: Deref<Target: Deref<Target: RawHandle>> + ?Sized];
-    Other 16: [T: Fenced + ?Sized];
-    Other 17: [T: Deref<Target: Fenced> + ?Sized];
+    Other 16: [T: OfOneRun + ?Sized];
+    Other 17: [T: Deref<Target: OfOneRun> + ?Sized];
 }
 
 #[cfg(feature = "sea-orm")]

@@ -16,7 +16,7 @@ use crate::{
     run::{error::RunError, prepared::Prepared},
     state::shared::Shared,
     telemetry,
-    tx::lifecycle::why_refused,
+    tx::admission::why_refused,
 };
 
 /// How long a run tries to mark its work as done.

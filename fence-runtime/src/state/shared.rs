@@ -54,7 +54,7 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) injectors: super::injector::Injectors,
     /// Fenced transactions write receipts, to look up a COMMIT whose response was lost.
     pub(crate) receipts: bool,
-    /// Set once the first guard has found that the fence may write receipts.
+    /// Set once the first use of another driver has found that the fence may write receipts.
     #[cfg(feature = "postgres")]
     pub(crate) has_receipts: tokio::sync::OnceCell<()>,
     /// The minimum retention of the completion records of `once` work. `None`: for ever.

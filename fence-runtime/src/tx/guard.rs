@@ -17,7 +17,7 @@ use tracing::warn;
 use crate::state::injector::{Hooks, Kind};
 use crate::{
     backend::{
-        Backend, End, Outcome, Receipts,
+        End, Outcome,
         guard::{self, LookUp},
     },
     connection::timeout::ToTheEnd,
@@ -31,9 +31,9 @@ use crate::{
     state::shared::Shared,
     text::error_line,
     tx::{
+        admission::{after_completion, refused, why_refused},
         fenced::TxOptions,
-        lifecycle::{after_completion, refused, why_refused},
-        receipts::{Undecided, until_known},
+        receipts::{Undecided, require_receipts, until_known},
     },
 };
 
@@ -99,8 +99,7 @@ impl LentGuard {
         options: TxOptions,
         completes: bool,
     ) -> Result<Self, Error> {
-        let verified = shared.has_receipts.get_or_try_init(|| verify_receipts(shared)).await;
-        verified.map_err(|error| term.id.named_in(error))?;
+        require_receipts(shared, &term.id).await?;
         #[cfg(feature = "testing")]
         let hooks = shared.injectors.before(term, Kind::Fenced).await;
         if term.is_completing() {
@@ -121,7 +120,6 @@ impl LentGuard {
         let (mark, opening) = (guard::new_mark(), options.opening(term.settings.ttl, true));
         let settings = shared.connections.job_settings();
         let sql = guard::sql(&shared.tables, &settings, &term.id, &mark, &opening, completes);
-        term.id.late.has_receipts.store(true, SeqCst);
         let mut tracked = TrackedTx::beginning(term.clone());
         tracked.handed_over();
         tracked.if_dropped(Ended::unknown(
@@ -278,15 +276,4 @@ impl Pending {
         }
         self.tracked.ended(Ended::committed());
     }
-}
-
-/// Without the privilege, fence could not find out whether the driver has committed.
-async fn verify_receipts(shared: &Shared<Postgres>) -> Result<(), Error> {
-    let failed = "the table of receipts could not be checked";
-    let verified = shared.ask(failed, (), |link, ()| {
-        Box::pin(async move {
-            Ok(<Postgres as Backend>::Protocol::verify_receipts(link.conn, link.tables).await)
-        })
-    });
-    verified.await?
 }

@@ -52,6 +52,25 @@ pub(crate) async fn look_up<DB: Backend>(
     End::unknown(why, None)
 }
 
+/// Precedes a transaction of another driver, whose commit fence can look up only by its receipt.
+#[cfg(feature = "postgres")]
+pub(super) async fn require_receipts<DB: Backend>(
+    shared: &Shared<DB>,
+    id: &Identity,
+) -> Result<(), Error> {
+    use crate::backend::Receipts;
+
+    let verify = || async {
+        let verified = shared.ask("the table of receipts could not be checked", (), |link, ()| {
+            Box::pin(async move { Ok(DB::Protocol::verify_receipts(link.conn, link.tables).await) })
+        });
+        verified.await?
+    };
+    shared.has_receipts.get_or_try_init(verify).await.map_err(|error| id.named_in(error))?;
+    id.late.has_receipts.store(true, std::sync::atomic::Ordering::SeqCst);
+    Ok(())
+}
+
 /// Follows a confirmed commit. Deleting its receipt keeps a run of weeks from filling the table.
 pub(super) async fn spend<DB: Backend>(shared: &Shared<DB>, id: &Identity, mark: &str) {
     if id.late.spend_receipt(mark) >= SPENT_BATCH {

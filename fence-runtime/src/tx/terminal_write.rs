@@ -34,8 +34,8 @@ use crate::{
 /// it has written in a fenced transaction. The write is permanent once that transaction commits.
 #[derive(Debug, Eq)]
 pub struct Written {
-    rows: u64,
-    last_insert_id: Option<u64>,
+    pub(super) rows: u64,
+    pub(super) last_insert_id: Option<u64>,
 }
 
 /// Compares the number of rows.

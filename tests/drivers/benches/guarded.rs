@@ -1,11 +1,11 @@
-//! The throughput of a guarded transaction beside the same driver's plain transaction.
+//! The throughput of `ctx.on` and of a guard, each beside the same driver's plain transaction.
 //!
 //! `cargo bench -p fence-tests-drivers --features servers`
 
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use fence_runtime::{Fence, sqlx::Postgres};
+use fence_runtime::{Fence, Fenced, sqlx::Postgres};
 use fence_tests::{
     jobs::job,
     proxy::{Mode, Proxy, Route},
@@ -14,6 +14,7 @@ use fence_tests::{
 use fence_tests_drivers::{
     Driver, PAYOUTS,
     Step::{Pay, Sql},
+    pools,
 };
 use futures_util::future::try_join_all;
 
@@ -55,6 +56,49 @@ async fn rate(
     rates.map(|rate| rate.map_err(|error| anyhow::anyhow!("{error}"))).sum()
 }
 
+/// As [`rate`], where each client has a pool of one connection.
+macro_rules! pooled_rate {
+    ($driver:ident, $fence:expr, $url:expr, $clients:expr, $is_fenced:expr) => {{
+        use pools::$driver::{pay, plain, pool};
+        let runs = (0..$clients).map(|number| {
+            let pool = pool($url, 1);
+            let db = Fenced::new(pool.clone());
+            tokio::spawn($fence.run(job(format!("client {number}"), move |ctx| {
+                Box::pin(async move {
+                    plain(&pool).await?;
+                    let started = Instant::now();
+                    let mut count = 0_u32;
+                    while started.elapsed() < ROUND {
+                        if $is_fenced {
+                            let db = ctx.on(&db);
+                            db.transaction(async |tx| pay(tx.connection(), 1).await).await?;
+                        } else {
+                            plain(&pool).await?;
+                        }
+                        count += 1;
+                    }
+                    anyhow::Ok(f64::from(count) / started.elapsed().as_secs_f64())
+                })
+            })))
+        });
+        let rates = try_join_all(runs).await?.into_iter();
+        rates.map(|rate| rate.map_err(|error| anyhow::anyhow!("{error}"))).sum()
+    }};
+}
+
+async fn pooled_rate(
+    fence: &Fence<Postgres>,
+    (driver, url): (Driver, &str),
+    clients: usize,
+    is_fenced: bool,
+) -> Result<f64> {
+    match driver {
+        Driver::Diesel => pooled_rate!(diesel_async, fence, url, clients, is_fenced),
+        Driver::Tokio => pooled_rate!(deadpool_postgres, fence, url, clients, is_fenced),
+        Driver::Sqlx => pooled_rate!(sqlx08, fence, url, clients, is_fenced),
+    }
+}
+
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
@@ -69,7 +113,7 @@ async fn main() -> Result<()> {
     let server = db.options("driver").server();
     let delayed_url = db.url().replace(&server, &format!("127.0.0.1:{}", proxy.port()));
     let (direct, delayed) = (db.fence().await, builder.build().await?);
-    println!("| driver | route | clients | plain | guarded | guarded ÷ plain |");
+    println!("| driver | route | clients | `ctx.on` | ÷ plain | guard | ÷ plain |");
     for driver in [Driver::Diesel, Driver::Tokio, Driver::Sqlx] {
         for (route, fence, url) in
             [("direct", &direct, db.url()), ("delayed", &delayed, &delayed_url)]
@@ -79,12 +123,15 @@ async fn main() -> Result<()> {
                 for _ in 0..ROUNDS {
                     let plain = rate(fence, (driver, url), clients, false).await?;
                     let guarded = rate(fence, (driver, url), clients, true).await?;
-                    rounds.push([plain, guarded, guarded / plain]);
+                    let pooled = pooled_rate(fence, (driver, url), clients, false).await?;
+                    let fenced = pooled_rate(fence, (driver, url), clients, true).await?;
+                    rounds.push([fenced, fenced / pooled, guarded, guarded / plain]);
                 }
-                let [plain, guarded, ratio] =
-                    [0, 1, 2].map(|at| median(rounds.iter().map(|it| it[at]).collect()));
+                let [fenced, fenced_ratio, guarded, ratio] =
+                    [0, 1, 2, 3].map(|at| median(rounds.iter().map(|it| it[at]).collect()));
                 println!(
-                    "| {driver:?} | {route} | {clients} | {plain:.0} | {guarded:.0} | {ratio:.2} |"
+                    "| {driver:?} | {route} | {clients} | {fenced:.0} | {fenced_ratio:.2} | \
+                     {guarded:.0} | {ratio:.2} |"
                 );
             }
         }

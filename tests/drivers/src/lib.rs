@@ -7,6 +7,8 @@ use diesel_async::{AsyncConnection, AsyncPgConnection, RunQueryDsl, SimpleAsyncC
 use futures_util::future::BoxFuture;
 use sqlx::{Connection, Executor, PgConnection};
 
+pub mod pools;
+
 /// The table that [`Step::Pay`] writes.
 pub const PAYOUTS: &str = "CREATE TABLE payouts (token bigint)";
 const PAY: &str = "INSERT INTO payouts VALUES ($1)";

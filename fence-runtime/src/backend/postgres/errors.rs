@@ -12,6 +12,7 @@ pub(super) const OUTSIDE: &str = "25P01";
 pub(super) const ABORTED: &str = "25P02";
 pub(super) const CANCELED: &str = "57014";
 pub(super) const NO_SUCH_CURSOR: &str = "34000";
+pub(super) const NO_SUCH_SAVEPOINT: &str = "3B001";
 pub(super) const NO_PRIVILEGE: &str = "42501";
 pub(super) const LOCKED: &str = "55P03";
 /// The server has ended the session, because its transaction had stood idle for too long.

@@ -15,7 +15,6 @@ use crate::{
         End, Errors, Identity, Isolation, LeaseRow, Link, List, Note, Opening, SessionSettings,
         Tables, done, has_raised,
         leases::{self, READ_LEASE},
-        named::Item,
         receipts::{self, GUARD_PREFIX},
         statements, values,
     },
@@ -76,8 +75,8 @@ pub(crate) fn new_mark() -> String {
     format!("{GUARD_PREFIX}{}", uuid::Uuid::new_v4().simple())
 }
 
-/// The key of a guard's advisory lock: the last 60 bits of its ID.
-fn lock_of(mark: &str) -> i64 {
+/// The key of a transaction's advisory lock: the last 60 bits of its ID.
+pub(super) fn lock_of(mark: &str) -> i64 {
     i64::from_str_radix(&mark[mark.len() - 15..], 16).unwrap_or_default()
 }
 
@@ -110,11 +109,7 @@ pub(crate) fn sql(
             .then(done::write_record(id))
             .and(&[AFTER_WRITES], &values);
     }
-    let statements = list.items.iter().map(|item| match item {
-        Item::Named(statement, values) => statement.inline::<Pg>(tables, values),
-        Item::Text(sql) => sql.clone(),
-    });
-    Vec::from_iter(statements).join("; ")
+    list.inline::<Pg>(tables)
 }
 
 /// What to look up after a guard's closure.

@@ -15,6 +15,7 @@ mod errors;
 pub(crate) mod guard;
 mod leases;
 mod migrations;
+pub(crate) mod on_driver;
 mod pooled;
 mod probe;
 mod protect;

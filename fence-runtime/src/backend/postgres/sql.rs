@@ -28,6 +28,9 @@ statements! {
 const PLAN_ONCE: &str = "SET LOCAL enable_seqscan = off; SET LOCAL jit = off; \
     SET LOCAL plan_cache_mode = force_generic_plan";
 
+/// Stores a [`Value::Secret`] for the rest of the transaction.
+pub(crate) const BIND_SECRET: &str = "SELECT set_config('fence.secret', $1, true) IS NULL";
+
 impl Sql for Pg {
     const NOW: &'static str = "(date_part('epoch', clock_timestamp()) * 1000000)::bigint";
     const WORDS: &'static [(&'static str, &'static str)] = &[
@@ -151,7 +154,7 @@ pub(super) async fn send(
     undo: &'static str,
 ) -> (Response<Pg>, sqlx::Result<()>) {
     if let Some(secret) = list.secret() {
-        let bind = sqlx::query("SELECT set_config('fence.secret', $1, true) IS NULL").bind(secret);
+        let bind = sqlx::query(BIND_SECRET).bind(secret);
         let may_prepare = link.session.prepared.is_some() || link.session.is_pooled();
         if let Err(error) = bind.persistent(may_prepare).execute(&mut *link.conn).await {
             return (Response::new(), Err(error));

@@ -93,6 +93,9 @@ statements! {
         SELECT (wait_event_type IS DISTINCT FROM 'Client')::int AS is_executing
         FROM pg_stat_get_activity($session::int) WHERE pid <> pg_backend_pid()
             AND ($began IS NULL OR (state = 'idle' OR {micros xact_start} <> $began) IS NOT TRUE)";
+
+    /// The same for a transaction of another driver, whose process ID fence does not know.
+    FIND_BY_LOCK = "SELECT 1 AS is_executing FROM {advisory_locks} k WHERE k.key = $lock";
 }
 
 pub(super) const ENDED_EARLY: &str = "the job's own COMMIT or ROLLBACK had ended the transaction, \
@@ -246,7 +249,8 @@ impl Transactions for Pg {
 
     /// A role that the pool's hook has set may not see the sessions of the login role.
     fn find_session(session: &Values) -> List {
-        List::text("SET LOCAL ROLE NONE").and(&[FIND_SESSION], session)
+        let find = if session.has("lock") { FIND_BY_LOCK } else { FIND_SESSION };
+        List::text("SET LOCAL ROLE NONE").and(&[find], session)
     }
 }
 

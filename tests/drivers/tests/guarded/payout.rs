@@ -31,6 +31,11 @@ impl<T> Payout<'_, T> {
         Self { options: self.options.wait(wait), ..self }
     }
 
+    #[allow(dead_code, reason = "only the tests of `Fenced` use it")]
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self { options: self.options.ttl(ttl), ..self }
+    }
+
     pub fn renew(self, interval: Duration) -> Self {
         Self { options: self.options.renew(interval), ..self }
     }

@@ -1,0 +1,93 @@
+//! The pools of other PostgreSQL drivers, and what fence needs from them.
+
+use std::{fmt, sync::Arc};
+
+use futures_util::future::BoxFuture;
+
+pub use self::error::DriverError;
+
+#[cfg(feature = "deadpool-postgres")]
+mod deadpool;
+#[cfg(feature = "diesel-async")]
+mod diesel;
+mod error;
+#[cfg(feature = "sqlx08")]
+mod old_sqlx;
+
+/// Another driver's pool, sealed so that a job can use it only through
+/// [`ctx.on(&db)`](crate::FenceCtx::on). It is cheap to clone.
+/// See [Other drivers](crate::manual::other_drivers).
+pub struct Fenced<D>(pub(crate) Arc<D>);
+
+impl<D: Driver> Fenced<D> {
+    /// Seals a pool. It must lead to the database that has fence's tables.
+    pub fn new(pool: D) -> Self {
+        Self(Arc::new(pool))
+    }
+}
+
+impl<D> Clone for Fenced<D> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<D> fmt::Debug for Fenced<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Fenced").finish_non_exhaustive()
+    }
+}
+
+/// The result of a [`Driver`]'s operation.
+pub type DriverFuture<'a, T = ()> = BoxFuture<'a, Result<T, DriverError>>;
+
+/// The pool of a PostgreSQL driver on which fence can run transactions.
+///
+/// The features `diesel-async`, `deadpool-postgres` and `sqlx08` implement it. For another pool,
+/// implement it on a type of your own.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a pool that `Fenced` supports",
+    note = "enable the feature `diesel-async` (0.10, with deadpool), `deadpool-postgres` (0.15) or \
+            `sqlx08` of `fence-runtime`",
+    note = "with sqlx 0.9, call `ctx.transaction(async |tx| …)` without a `Fenced`"
+)]
+pub trait Driver: Send + Sync + 'static {
+    /// A connection of the pool. Dropping it returns it there.
+    type Lent: Send;
+    /// An open transaction on such a connection.
+    type Transaction<'t>: Send;
+    /// What a job runs its queries on. A transaction that it begins there must be a savepoint.
+    type Connection<'t>;
+
+    /// Takes a connection from the pool.
+    fn lend(&self) -> DriverFuture<'_, Self::Lent>;
+
+    /// Closes a connection at once, also if a statement is running. The pool must not get it back.
+    fn discard(conn: Self::Lent);
+
+    /// Begins a transaction, and runs `sql` first in it, as [`send`](Self::send) does.
+    fn begin(conn: &mut Self::Lent, sql: String) -> DriverFuture<'_, Self::Transaction<'_>>;
+
+    /// Lends the transaction to the job.
+    fn connection<'a, 't>(tx: &'a mut Self::Transaction<'t>) -> &'a mut Self::Connection<'t>;
+
+    /// Runs several statements without parameters.
+    fn send<'a>(tx: &'a mut Self::Transaction<'_>, sql: &'a str) -> DriverFuture<'a>;
+
+    /// Runs one statement, with `text` bound to `$1`.
+    fn send_bound<'a>(
+        tx: &'a mut Self::Transaction<'_>,
+        sql: &'a str,
+        text: &'a str,
+    ) -> DriverFuture<'a>;
+
+    /// Whether the driver counts exactly one open transaction. If the job has left a nested one
+    /// open, [`commit`](Self::commit) would only release its savepoint.
+    fn is_outermost(tx: &mut Self::Transaction<'_>) -> bool;
+
+    /// Sends COMMIT, and waits for its response.
+    fn commit<'t>(tx: Self::Transaction<'t>) -> DriverFuture<'t>;
+
+    /// Sends ROLLBACK, and waits for its response.
+    fn roll_back<'t>(tx: Self::Transaction<'t>) -> DriverFuture<'t>;
+}

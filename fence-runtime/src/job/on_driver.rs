@@ -1,0 +1,201 @@
+//! The context's transactions and steps, on another driver's pool.
+
+use std::fmt;
+#[cfg(feature = "steps")]
+use std::{sync::Arc, time::Duration};
+
+#[cfg(feature = "steps")]
+use serde::{Serialize, de::DeserializeOwned};
+use sqlx::Postgres;
+
+use super::{
+    context::FenceCtx,
+    intent::{Intent, NOT_RECORDED},
+};
+use crate::{
+    backend::LeaseAfter,
+    driver::{Driver, Fenced},
+    error::Error,
+    model::lease::Untyped,
+    tx::{
+        fenced::TxOptions,
+        on_driver::{
+            DriverRead, DriverTx,
+            lifecycle::{Commit, Lifecycle},
+            read::read,
+        },
+    },
+};
+
+impl<L> FenceCtx<Postgres, L> {
+    /// Runs the next read, transaction or step on a connection of `db`.
+    /// See [Other drivers](crate::manual::other_drivers).
+    pub fn on<'c, D: Driver>(&'c self, db: &'c Fenced<D>) -> DriverCtx<'c, D, L> {
+        DriverCtx { ctx: self, pool: &db.0 }
+    }
+}
+
+/// A job's context with another driver's pool, from [`FenceCtx::on`].
+///
+/// Its methods have the errors of the context's. A COMMIT that gets no response is looked up, as
+/// with [`receipts`](crate::FenceBuilder::receipts).
+///
+/// # Cancel safety
+/// Dropping a method's future closes its connection, which rolls the transaction back. If COMMIT
+/// may have been sent, the run waits until its outcome is known.
+#[must_use = "call a method such as `transaction` or `complete`"]
+pub struct DriverCtx<'c, D, L = Untyped> {
+    ctx: &'c FenceCtx<Postgres, L>,
+    pool: &'c D,
+}
+
+impl<D: Driver, L> DriverCtx<'_, D, L> {
+    /// Runs `body` in a read-only transaction, whose queries all see one snapshot.
+    pub fn read<T, E: From<Error>>(
+        self,
+        body: impl AsyncFnOnce(&mut DriverRead<'_, D>) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        read(&self.ctx.shared, self.ctx.term(), self.pool, body)
+    }
+
+    /// Runs `body` in a fenced transaction, as [`FenceCtx::transaction`] does.
+    pub fn transaction<T, E: From<Error>>(
+        self,
+        body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.transaction_with(TxOptions::new(), body)
+    }
+
+    /// Like [`transaction`](Self::transaction), with another isolation level or other timeouts.
+    pub fn transaction_with<T, E: From<Error>>(
+        self,
+        options: TxOptions,
+        body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        let lease = LeaseAfter::Held(self.ctx.term().settings.ttl, None);
+        self.transact(self.ctx.intends_to_write(), options, body, |value| Ok((value, lease)))
+    }
+
+    /// Runs the job's last transaction, as [`FenceCtx::complete`] does. Its commit also records the
+    /// work as done, and releases the lease.
+    pub fn complete<T, E: From<Error>>(
+        self,
+        body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.complete_with(TxOptions::new(), body)
+    }
+
+    /// Like [`complete`](Self::complete), with another isolation level or other timeouts.
+    pub fn complete_with<T, E: From<Error>>(
+        self,
+        options: TxOptions,
+        body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        let intent = self.ctx.intends_to_write();
+        self.transact(intent, options, body, |value| Ok((value, LeaseAfter::Released)))
+    }
+
+    /// Commits `body` exactly once for this unit of work, as [`FenceCtx::step`] does.
+    #[cfg(feature = "steps")]
+    pub fn step<T: Serialize + DeserializeOwned, E: From<Error>>(
+        self,
+        name: impl AsRef<str>,
+        body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.ctx.run_step(Arc::from(name.as_ref()), move |intent, recorder| {
+            self.transact(intent, TxOptions::new(), body, move |value| recorder.result(value))
+        })
+    }
+
+    /// Commits each batch exactly once with its cursor, as [`FenceCtx::batches`] does.
+    #[cfg(feature = "steps")]
+    pub fn batches<C: Serialize + DeserializeOwned, E: From<Error>>(
+        self,
+        name: impl AsRef<str>,
+        start: C,
+        body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>, C) -> Result<Option<C>, E> + Clone,
+    ) -> impl Future<Output = Result<C, E>> {
+        self.batches_with_delay(name, start, Duration::ZERO, body)
+    }
+
+    /// Also waits between two batches, as [`FenceCtx::batches_with_delay`] does.
+    #[cfg(feature = "steps")]
+    pub fn batches_with_delay<C: Serialize + DeserializeOwned, E: From<Error>>(
+        self,
+        name: impl AsRef<str>,
+        start: C,
+        delay: Duration,
+        body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>, C) -> Result<Option<C>, E> + Clone,
+    ) -> impl Future<Output = Result<C, E>> {
+        self.ctx.run_batches(
+            Arc::from(name.as_ref()),
+            start,
+            delay,
+            move |intent, batch, cursor| {
+                let body = body.clone();
+                self.transact(
+                    intent,
+                    TxOptions::new(),
+                    async move |tx| body(tx, cursor).await,
+                    move |next| batch.record(next),
+                )
+            },
+        )
+    }
+
+    /// As [`FenceCtx::transact`].
+    async fn transact<T, U, E: From<Error>>(
+        self,
+        mut intent: Intent<'_>,
+        options: TxOptions,
+        body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
+        closing: impl FnOnce(T) -> Result<(U, LeaseAfter), Error>,
+    ) -> Result<U, E> {
+        let Self { ctx, pool } = self;
+        let mut lifecycle =
+            intent.check(Lifecycle::start(&ctx.shared, ctx.term(), options).await)?;
+        let mut lent;
+        let open = loop {
+            lent = lifecycle.lend(pool).await?;
+            let failure = match lifecycle.begin(&mut lent).await {
+                Ok(open) => break open,
+                Err(failure) => failure,
+            };
+            drop(lent);
+            intent.check(lifecycle.allow_retry(failure).await)?;
+        };
+        intent.settle();
+        lifecycle.hand_over()?;
+
+        let mut tx = DriverTx::new(open, &ctx.term().id, ctx.lease());
+        let done = lifecycle.channel.watch(body(&mut tx)).await;
+        let (error, reason) = match done.map(closing) {
+            Ok(Ok((value, lease))) => {
+                let commit = Commit::send(lifecycle, tx, lease).await;
+                lent.give_back(&commit.end);
+                commit.outcome().await?;
+                return Ok(value);
+            }
+            Ok(Err(error)) => (error.into(), Some(NOT_RECORDED)),
+            Err(error) => (error, None),
+        };
+        let end = lifecycle.roll_back(tx, reason).await;
+        lent.give_back(&end);
+        lifecycle.finish().await;
+        Err(error)
+    }
+}
+
+impl<D, L> Clone for DriverCtx<'_, D, L> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<D, L> Copy for DriverCtx<'_, D, L> {}
+
+impl<D, L> fmt::Debug for DriverCtx<'_, D, L> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("DriverCtx").field(self.ctx).finish()
+    }
+}

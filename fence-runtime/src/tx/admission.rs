@@ -1,0 +1,94 @@
+//! Whether a run may begin a fenced transaction, on fence's connection or another driver's.
+
+use crate::{
+    backend::{Backend, Driver, Errors, Identity, leases},
+    error::{Error, ErrorKind},
+    keeper::{
+        held_lease::{Ended, Term},
+        loss::Loss,
+    },
+    state::shared::{Shared, database_error},
+};
+
+/// At a strict isolation level, a renewal between the snapshot and the lock makes the fencing check
+/// fail. The lease is not lost then, so the transaction begins again.
+const BEGIN_TRIES: usize = 10;
+
+/// Why one try to begin has failed.
+pub(crate) enum NotBegun {
+    /// By the fencing check.
+    Rejected,
+    Failed(sqlx::Error),
+}
+
+/// Precedes the first try.
+pub(super) fn check(term: &Term) -> Result<(), Error> {
+    if term.is_completed() {
+        return Err(after_completion(term));
+    }
+    // The database does not enforce `max_runtime`.
+    match term.overrun() {
+        Some(overrun) => Err(refused(term, overrun)),
+        None => Ok(()),
+    }
+}
+
+/// Returns the job's error, unless another try should follow this many `tries`.
+pub(super) async fn allow_retry<DB: Backend>(
+    shared: &Shared<DB>,
+    term: &Term,
+    failure: NotBegun,
+    tries: usize,
+) -> Result<(), Error> {
+    let error = match failure {
+        NotBegun::Rejected if term.is_completing() => return Err(after_completion(term)),
+        NotBegun::Rejected => match why_refused(shared, &term.id).await {
+            Some(loss) => return Err(refused(term, loss)),
+            // The check has met a renewal, or has run on a former primary.
+            None => {
+                shared.connections.discard_idle();
+                let cause = "the lease is held, but not in the database that this connection \
+                             reaches; connect to the primary that has fence's tables";
+                sqlx::Error::Configuration(cause.into())
+            }
+        },
+        NotBegun::Failed(error)
+            if !DB::Protocol::ONE_WRITER && DB::Protocol::is_contention(&error) =>
+        {
+            error
+        }
+        NotBegun::Failed(error) => return Err(not_opened::<DB>(&term.id, error)),
+    };
+    if tries < BEGIN_TRIES { Ok(()) } else { Err(not_opened::<DB>(&term.id, error)) }
+}
+
+/// Notes that a transaction was rejected because the lease is lost, and returns its error.
+pub(super) fn refused(term: &Term, loss: Loss) -> Error {
+    let error = loss.error(&term.id, "; this transaction wrote nothing");
+    term.refuse(loss);
+    error
+}
+
+/// The same for a transaction that follows `ctx.complete`.
+pub(super) fn after_completion(term: &Term) -> Error {
+    term.set_last(Ended::abandoned("it was rejected, because `ctx.complete` releases the lease"));
+    term.completed(ErrorKind::RolledBack)
+}
+
+/// Reads why the fencing check has failed. `None`: this run still holds the lease.
+pub(crate) async fn why_refused<DB: Backend>(shared: &Shared<DB>, id: &Identity) -> Option<Loss> {
+    let row =
+        shared.ask("", id.name.clone(), |link, name| Box::pin(leases::select(link, Some(name))));
+    match row.await {
+        Ok(rows) => shared.seen.read_loss(id, rows.first()),
+        // The lease may still be there to be released.
+        Err(_) => {
+            let why = "a fenced transaction was rejected, and the lease row could not be read";
+            Some(Loss::Unconfirmed(Some(why.into())))
+        }
+    }
+}
+
+pub(super) fn not_opened<DB: Backend>(id: &Identity, error: sqlx::Error) -> Error {
+    id.named_in(database_error::<DB>("a fenced transaction could not be opened", error))
+}

@@ -1,0 +1,96 @@
+//! Sends fence's own statements through another driver, each with a timeout.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use futures_util::future::{Either, select};
+use sqlx::Postgres;
+
+use crate::{
+    backend::{End, new_mark, on_driver},
+    compiled,
+    connection::timeout::answered,
+    driver::{Driver, DriverFuture},
+    keeper::{held_lease::Term, loss::Loss},
+    state::shared::Shared,
+    tx::silence::Watch,
+};
+
+/// A connection of the driver's pool. Dropping it closes it, because it may be in a transaction.
+pub(crate) struct Lent<D: Driver>(Option<D::Lent>);
+
+impl<D: Driver> Lent<D> {
+    /// Returns the connection to its pool, if its transaction has ended cleanly.
+    pub(crate) fn give_back(mut self, end: &End) {
+        if end.reusable {
+            self.0 = None;
+        }
+    }
+}
+
+impl<D: Driver> Drop for Lent<D> {
+    fn drop(&mut self) {
+        if let Some(conn) = self.0.take() {
+            D::discard(conn);
+        }
+    }
+}
+
+/// The operations that a fenced transaction and a read have in common.
+pub(crate) struct Channel {
+    pub(super) shared: Arc<Shared<Postgres>>,
+    pub(super) term: Arc<Term>,
+    /// The transaction's ID.
+    pub(super) mark: String,
+    timeout: Duration,
+}
+
+impl Channel {
+    pub(super) fn new(shared: &Arc<Shared<Postgres>>, term: &Arc<Term>) -> Self {
+        let timeout = shared.connections.connector.response_timeout;
+        Self { shared: shared.clone(), term: term.clone(), mark: new_mark(), timeout }
+    }
+
+    pub(super) async fn response<T>(&self, request: DriverFuture<'_, T>) -> sqlx::Result<T> {
+        answered(self.timeout, request).await?.map_err(|error| error.0)
+    }
+
+    /// deadpool waits for ever by default, and the run would keep its lease meanwhile.
+    pub(super) async fn lend<D: Driver>(&self, pool: &D) -> sqlx::Result<Lent<D>> {
+        let lent = tokio::time::timeout(self.timeout, pool.lend()).await;
+        let conn = lent.map_err(|_| sqlx::Error::PoolTimedOut)?.map_err(|error| error.0)?;
+        Ok(Lent(Some(conn)))
+    }
+
+    pub(super) async fn begin<'t, D: Driver>(
+        &self,
+        lent: &'t mut Lent<D>,
+        sql: String,
+    ) -> sqlx::Result<D::Transaction<'t>> {
+        let conn = lent.0.as_mut().expect("a connection is there until it is given back");
+        self.response(D::begin(conn, sql)).await
+    }
+
+    /// Awaits the job's closure. fence cannot interrupt the driver's statements, so the run loses
+    /// its lease if the transaction disappears from the server.
+    pub(crate) async fn watch<T>(&self, closure: impl Future<Output = T>) -> T {
+        let watch =
+            Watch::new(&self.shared, on_driver::session(&self.mark), self.term.settings.ttl);
+        match select(pin!(closure), compiled::silence(watch, None)).await {
+            Either::Left((result, _)) => result,
+            Either::Right(((), closure)) => {
+                self.term.lose(Loss::Silent);
+                closure.await
+            }
+        }
+    }
+
+    /// The outcome is unknown if the job had already ended the transaction.
+    pub(super) async fn roll_back<D: Driver>(&self, mut open: D::Transaction<'_>) -> End {
+        if let Err(error) = self.response(D::send(&mut open, on_driver::PROVE_ROLLBACK)).await {
+            return on_driver::end_after(error);
+        }
+        let is_clean =
+            D::is_outermost(&mut open) && self.response(D::roll_back(open)).await.is_ok();
+        End::rolled_back().reusable(is_clean)
+    }
+}

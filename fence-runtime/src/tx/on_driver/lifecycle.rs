@@ -1,0 +1,235 @@
+//! Begins, commits and rolls back a fenced transaction of another driver.
+//!
+//! The driver's transaction borrows its connection, so it cannot end in the background. If the job
+//! is dropped, the connection is closed. If COMMIT may have been sent, its receipt is looked up.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use sqlx::Postgres;
+use tokio::{runtime::Handle, time::Instant};
+
+use super::{
+    DriverTx,
+    channel::{Channel, Lent},
+};
+#[cfg(feature = "testing")]
+use crate::state::injector::{Hooks, Kind};
+use crate::{
+    backend::{End, LeaseAfter, NESTED, Opening, on_driver},
+    connection::timeout::ToTheEnd,
+    driver::Driver,
+    error::Error,
+    keeper::held_lease::{Ended, Term, TrackedTx},
+    state::shared::Shared,
+    tx::{
+        admission::{self, NotBegun},
+        fenced::TxOptions,
+        lifecycle::idle_hint,
+        outcome, receipts,
+    },
+};
+
+/// All of a transaction that does not depend on its driver. Methods return boxed futures where they
+/// query the database, so that the user's crate does not compile those queries.
+pub(crate) struct Lifecycle {
+    pub(crate) channel: Channel,
+    tracked: TrackedTx,
+    opening: Opening,
+    tries: usize,
+    begun: Instant,
+    #[cfg(feature = "testing")]
+    hooks: Hooks,
+}
+
+impl Lifecycle {
+    #[inline(never)]
+    pub(crate) fn start<'a>(
+        shared: &'a Arc<Shared<Postgres>>,
+        term: &'a Arc<Term>,
+        options: TxOptions,
+    ) -> BoxFuture<'a, Result<Self, Error>> {
+        Box::pin(async move {
+            receipts::require_receipts(shared, &term.id).await?;
+            #[cfg(feature = "testing")]
+            let hooks = shared.injectors.before(term, Kind::Fenced).await;
+            admission::check(term)?;
+            Ok(Self {
+                channel: Channel::new(shared, term),
+                tracked: TrackedTx::beginning(term.clone()),
+                opening: options.opening(term.settings.ttl, true),
+                tries: 0,
+                begun: Instant::now(),
+                #[cfg(feature = "testing")]
+                hooks,
+            })
+        })
+    }
+
+    pub(crate) async fn lend<D: Driver>(&self, pool: &D) -> Result<Lent<D>, Error> {
+        let lent = self.channel.lend(pool).await;
+        lent.map_err(|error| admission::not_opened::<Postgres>(&self.channel.term.id, error))
+    }
+
+    pub(crate) async fn begin<'t, D: Driver>(
+        &self,
+        lent: &'t mut Lent<D>,
+    ) -> Result<D::Transaction<'t>, NotBegun> {
+        let Channel { shared, term, mark, .. } = &self.channel;
+        let settings = shared.connections.job_settings();
+        let sql = on_driver::begin(&shared.tables, &settings, &term.id, mark, &self.opening);
+        match self.channel.begin(lent, sql).await {
+            Err(error) if on_driver::is_rejected(&error) => Err(NotBegun::Rejected),
+            begun => begun.map_err(NotBegun::Failed),
+        }
+    }
+
+    /// Returns the job's error, unless [`begin`](Self::begin) should be retried.
+    #[inline(never)]
+    pub(crate) fn allow_retry(&mut self, failure: NotBegun) -> BoxFuture<'_, Result<(), Error>> {
+        self.tries += 1;
+        let Channel { shared, term, .. } = &self.channel;
+        Box::pin(admission::allow_retry(shared, term, failure, self.tries))
+    }
+
+    /// Precedes the job's closure.
+    pub(crate) fn hand_over(&mut self) -> Result<(), Error> {
+        let Channel { shared, term, .. } = &self.channel;
+        if let Some(loss) = shared.seen.earlier_loss(term) {
+            return Err(admission::refused(term, loss));
+        }
+        self.begun = Instant::now();
+        self.tracked.handed_over();
+        self.tracked.if_dropped(Ended::abandoned("it was dropped before its commit"));
+        Ok(())
+    }
+
+    /// Rolls back after an error of the job, or for fence's own `reason`.
+    pub(crate) async fn roll_back<D: Driver, L>(
+        &mut self,
+        tx: DriverTx<'_, D, L>,
+        reason: Option<&'static str>,
+    ) -> End {
+        outcome::before_rollback(&mut self.tracked, reason.or(tx.poison));
+        let end = self.channel.roll_back::<D>(tx.open).await;
+        outcome::of_rollback(&mut self.tracked, &end);
+        end
+    }
+
+    /// Follows the end of the transaction, once its connection is given back.
+    pub(crate) async fn finish(self) {
+        drop(self.tracked);
+        #[cfg(feature = "testing")]
+        self.hooks.after().await;
+    }
+
+    /// Proves the transaction, and makes fence's own writes. The error is how it has ended instead.
+    async fn prepare_commit<'t, D: Driver, L>(
+        &self,
+        tx: DriverTx<'t, D, L>,
+        lease: &LeaseAfter,
+    ) -> Result<D::Transaction<'t>, End> {
+        let DriverTx { mut open, poison, .. } = tx;
+        let nested = (!D::is_outermost(&mut open)).then_some(NESTED);
+        if let Some(why) = poison.or(nested).or(outcome::obstacle(&self.channel.term, lease)) {
+            return Err(self.channel.roll_back::<D>(open).await.in_place_of_commit(why, None));
+        }
+        match self.send_closing::<D>(&mut open, lease).await {
+            Ok(()) => Ok(open),
+            Err(error) if on_driver::is_aborted(&error) => {
+                let end = self.channel.roll_back::<D>(open).await;
+                Err(end.in_place_of_commit("a statement in it had failed", error))
+            }
+            Err(error) => Err(on_driver::end_after(error)),
+        }
+    }
+
+    async fn send_closing<D: Driver>(
+        &self,
+        open: &mut D::Transaction<'_>,
+        lease: &LeaseAfter,
+    ) -> sqlx::Result<()> {
+        let Channel { shared, term, mark, .. } = &self.channel;
+        let closing = on_driver::closing(&shared.tables, &term.id, mark, lease);
+        if let Some(secret) = &closing.secret {
+            self.channel.response(D::send_bound(open, on_driver::BIND_SECRET, secret)).await?;
+        }
+        self.channel.response(D::send(open, &closing.sql)).await
+    }
+
+    async fn report(mut self, mut end: End, lease: LeaseAfter) -> Result<(), Error> {
+        let Channel { shared, term, mark, .. } = &self.channel;
+        let idle = Some(self.opening.idle_limit).filter(|limit| self.begun.elapsed() >= *limit);
+        if end.is_unanswered {
+            let found = receipts::look_up(shared, &term.id, mark, None).await;
+            end = outcome::after_lookup(end, found);
+        }
+        let hint = idle_hint::<Postgres>(idle, end.error.as_ref());
+        let result = outcome::of_commit(&mut self.tracked, end, &lease, &hint);
+        if result.is_ok() {
+            receipts::spend(shared, &term.id, mark).await;
+        }
+        self.finish().await;
+        result
+    }
+}
+
+/// A transaction that the job wants committed. If this is dropped, its outcome is reported in the
+/// background, and the run waits for that.
+pub(crate) struct Commit {
+    /// `None` once the report has started.
+    lifecycle: Option<Lifecycle>,
+    lease: LeaseAfter,
+    /// How the transaction ends if its connection is closed now.
+    pub(crate) end: End,
+    runtime: Handle,
+}
+
+impl Commit {
+    pub(crate) async fn send<D: Driver, L>(
+        mut lifecycle: Lifecycle,
+        tx: DriverTx<'_, D, L>,
+        lease: LeaseAfter,
+    ) -> Self {
+        outcome::before_commit(&mut lifecycle.tracked, &lease);
+        let end = End::rolled_back().in_place_of_commit("it was dropped before its commit", None);
+        let mut commit = Self { lifecycle: None, lease, end, runtime: Handle::current() };
+        let lifecycle = &*commit.lifecycle.insert(lifecycle);
+        let open = match lifecycle.prepare_commit(tx, &commit.lease).await {
+            Ok(open) => open,
+            Err(end) => {
+                commit.end = end;
+                return commit;
+            }
+        };
+        commit.end = End::lost_answer("it was dropped during its commit", None);
+        let committing = async {
+            match lifecycle.channel.response(D::commit(open)).await {
+                Ok(()) => End::committed().reusable(true),
+                Err(error) => End::lost_answer("its COMMIT failed", error),
+            }
+        };
+        #[cfg(feature = "testing")]
+        let committing = lifecycle.hooks.commit(committing);
+        commit.end = committing.await;
+        commit
+    }
+
+    /// Call it after giving the connection back, because a lookup waits for an open transaction.
+    pub(crate) async fn outcome(mut self) -> Result<(), Error> {
+        self.start_report().expect("only this method and `drop` start the report").await
+    }
+
+    #[inline(never)]
+    fn start_report(&mut self) -> Option<ToTheEnd<Result<(), Error>>> {
+        let lifecycle = self.lifecycle.take()?;
+        let end = std::mem::replace(&mut self.end, End::rolled_back());
+        Some(ToTheEnd::new(self.runtime.clone(), lifecycle.report(end, self.lease.clone())))
+    }
+}
+
+impl Drop for Commit {
+    fn drop(&mut self) {
+        drop(self.start_report());
+    }
+}

@@ -1,0 +1,58 @@
+//! Runs a job's closure in a read-only transaction of another driver.
+
+use std::sync::Arc;
+
+use sqlx::Postgres;
+
+use super::{DriverRead, channel::Channel};
+#[cfg(feature = "testing")]
+use crate::state::injector::Kind;
+use crate::{
+    backend::{Isolation, on_driver},
+    driver::Driver,
+    error::{Error, ErrorKind},
+    keeper::held_lease::Term,
+    limits::READ_IDLE_LIMIT,
+    state::shared::Shared,
+    tx::fenced::TxOptions,
+};
+
+const SNAPSHOT: TxOptions =
+    TxOptions::new().isolation(Isolation::RepeatableRead).idle_limit(READ_IDLE_LIMIT);
+
+pub(crate) async fn read<D: Driver, T, E: From<Error>>(
+    shared: &Arc<Shared<Postgres>>,
+    term: &Arc<Term>,
+    pool: &D,
+    body: impl AsyncFnOnce(&mut DriverRead<'_, D>) -> Result<T, E>,
+) -> Result<T, E> {
+    #[cfg(feature = "testing")]
+    let hooks = shared.injectors.before(term, Kind::Read { may_block_writers: false }).await;
+    let channel = Channel::new(shared, term);
+    let settings = shared.connections.job_settings();
+    let opening = SNAPSHOT.opening(term.settings.ttl, false);
+    let sql = on_driver::begin_read(&shared.tables, &settings, &term.id, &channel.mark, &opening);
+    let not_opened =
+        |error: sqlx::Error| term.id.named_in(Error::database("a read could not be opened", error));
+
+    let mut lent = channel.lend(pool).await.map_err(not_opened)?;
+    let open = channel.begin(&mut lent, sql).await.map_err(not_opened)?;
+    #[cfg(feature = "testing")]
+    hooks.inside().await;
+    let result;
+    let end = {
+        let mut read = DriverRead { open };
+        result = channel.watch(body(&mut read)).await;
+        channel.roll_back::<D>(read.open).await
+    };
+    lent.give_back(&end);
+    #[cfg(feature = "testing")]
+    hooks.after().await;
+
+    let value = result?;
+    if end.error.is_some() {
+        let message = format!("the read-only transaction ended early: {}", end.why);
+        return Err(term.id.error(ErrorKind::RolledBack, message).because(end.error).into());
+    }
+    Ok(value)
+}

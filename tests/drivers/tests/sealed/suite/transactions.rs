@@ -1,0 +1,136 @@
+//! What a job can do inside a transaction or a read.
+
+use fence_runtime::{Isolation, Protect};
+use tokio::sync::{Barrier, oneshot};
+
+use super::*;
+
+conformance! { on postgres, pgbouncer:
+    the_write_the_completion_and_the_release_commit_together,
+    nested_transactions_are_savepoints,
+    a_cancelled_nested_transaction_is_not_committed,
+    a_write_of_no_row_prevents_the_commit,
+    a_read_has_one_snapshot_and_cannot_write,
+    tenants_with_steps_complete_at_serializable,
+}
+
+async fn the_write_the_completion_and_the_release_commit_together(db: PostgresDb) {
+    let rig = &Rig::new(db).await;
+    let builder = rig.db.builder(rig.db.pool().clone());
+    builder.protect(Protect::table("payouts").lease(LEASE)).build().await.unwrap();
+    let job = payout(|ctx, _| {
+        Box::pin(async move {
+            let insert = "INSERT INTO payouts VALUES (1)";
+            assert_has(
+                rig.script(ctx, &[insert], Err(anyhow::anyhow!("its own"))).await,
+                "its own",
+            );
+            assert_eq!(driver::size(&rig.pool), 1, "a rollback keeps the connection");
+            rig.script(ctx, &[insert, "SET LOCAL ROLE pg_monitor"], Ok(())).await?;
+            assert_eq!(kind(&rig.pay(ctx).await), Some(ErrorKind::Completed));
+            assert_has(driver::unfenced(&rig.pool, insert).await, "needs a fenced transaction");
+            Ok(())
+        })
+    });
+    assert!(rig.fence.run(job).await.unwrap_err().is_uncommitted());
+    assert!(rig.fence.run(rig.correct()).await.unwrap_err().is_done());
+    assert_eq!(rig.paid().await, "1");
+    eventually("the pruning", async || rig.count("fenced_job_receipts").await == 0).await;
+}
+
+async fn nested_transactions_are_savepoints(db: PostgresDb) {
+    let rig = &Rig::new(db).await;
+    let job = payout(|ctx, _| {
+        Box::pin(ctx.on(&rig.sealed).complete(async move |tx| {
+            driver::nested(tx.connection(), 1, Box::pin(async { Ok(()) })).await?;
+            driver::nested(tx.connection(), 2, Box::pin(async { bail!("undo") }))
+                .await
+                .unwrap_err();
+            assert_eq!(rig.paid().await, "");
+            Ok(())
+        }))
+    });
+    rig.fence.run(job).await.unwrap();
+    assert_eq!(rig.paid().await, "1");
+}
+
+/// Diesel leaves it open, so nothing commits. The others roll it back.
+async fn a_cancelled_nested_transaction_is_not_committed(db: PostgresDb) {
+    let rig = &Rig::new(db).await;
+    let job = payout(|ctx, _| {
+        Box::pin(ctx.on(&rig.sealed).complete(async move |tx| {
+            pay(tx.connection(), 1).await?;
+            let (reached, is_reached) = oneshot::channel();
+            let hang = Box::pin(async move {
+                reached.send(()).unwrap();
+                std::future::pending().await
+            });
+            tokio::select! {
+                ended = driver::nested(tx.connection(), 2, hang) => ended,
+                _ = is_reached => Ok(()),
+            }
+        }))
+    });
+    let run = rig.fence.run(job).await;
+    assert_eq!(rig.paid().await, if run.is_ok() { "1" } else { "" }, "{run:?}");
+}
+
+async fn a_write_of_no_row_prevents_the_commit(db: PostgresDb) {
+    let rig = &Rig::new(db).await;
+    let ignores = payout(|ctx, _| {
+        Box::pin(ctx.on(&rig.sealed).complete(async move |tx| {
+            let rows = pay(tx.connection(), 1).await?;
+            assert_eq!(tx.written(rows)?.rows(), 1);
+            assert_eq!(tx.written(0).unwrap_err().kind(), ErrorKind::Unwritten);
+            Ok(())
+        }))
+    });
+    assert!(rig.fence.run(ignores).await.unwrap_err().to_string().contains("changed no row"));
+    assert_eq!(rig.paid().await, "");
+}
+
+async fn a_read_has_one_snapshot_and_cannot_write(db: PostgresDb) {
+    let rig = &Rig::new(db).await;
+    let job = payout(|ctx, _| {
+        Box::pin(async move {
+            let read = ctx.on(&rig.sealed).read(async |tx| {
+                rig.db.sql("INSERT INTO payouts VALUES (7)").await;
+                rig.db.sql("BEGIN; LOCK fenced_job_leases; COMMIT").await;
+                send(tx.connection(), "SELECT 1 / (count(*) = 0)::int FROM payouts").await?;
+                pay(tx.connection(), 1).await
+            });
+            assert_has(read.await, "read-only transaction");
+            let ended = ctx.on(&rig.sealed).read(async |tx| send(tx.connection(), "COMMIT").await);
+            assert_has(ended.await, "ended early");
+            Ok(())
+        })
+    });
+    rig.fence.run(job).await.unwrap();
+    assert_eq!(rig.paid().await, "7");
+}
+
+async fn tenants_with_steps_complete_at_serializable(db: PostgresDb) {
+    let rig = &Rig::new(db).await;
+    let barrier = &Barrier::new(2);
+    let tenant = |number: i64| {
+        let job = payout(move |ctx, _| {
+            Box::pin(async move {
+                for effect in 0..5 {
+                    ctx.effect(format!("call {effect}"), async |_| anyhow::Ok(())).await?;
+                }
+                let options = TxOptions::new().isolation(Isolation::Serializable);
+                let paid = ctx.on(&rig.sealed).complete_with(options, async |tx| {
+                    let level = "current_setting('transaction_isolation') = 'serializable'";
+                    send(tx.connection(), &format!("SELECT 1 / ({level})::int")).await?;
+                    pay(tx.connection(), number).await?;
+                    barrier.wait().await;
+                    Ok(())
+                });
+                paid.await
+            })
+        });
+        rig.fence.run(job.with_lease(format!("tenant:{number}")))
+    };
+    let results = tokio::join!(tenant(1), tenant(2));
+    assert_eq!(rig.paid().await, "1 2", "{results:?}");
+}

@@ -1,0 +1,1 @@
+//! trybuild enables the features of dependencies only through a library.

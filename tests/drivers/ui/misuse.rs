@@ -1,0 +1,149 @@
+//! Misuse of `Fenced` does not compile with any driver, and its error names the fix.
+//!
+//! Each case is a correct program with one replacement. The test looks for a part of the message,
+//! so that it passes on every compiler.
+
+use std::{env, fs, path::PathBuf, process::Command};
+
+const CORRECT: &str = r#"
+#![allow(unused)]
+use fence_runtime::{DriverTx, FenceCtx, Fenced, Lease, Written, fenced_job, terminal_write};
+use fence_runtime::sqlx::Postgres;
+
+#[derive(Lease)]
+#[lease(name = "payouts")]
+struct Payouts;
+
+#[derive(Lease)]
+#[lease(name = "billing")]
+struct Billing;
+
+type Shared = std::sync::Arc<Pool>;
+
+#[terminal_write]
+async fn mark_paid(tx: &mut DriverTx<'_, Pool, Payouts>, id: i64) -> anyhow::Result<Written> {
+    let rows = update!(tx.connection()).await?;
+    Ok(tx.written(rows)?)
+}
+
+#[fenced_job(lease = Payouts)]
+async fn pay(ctx: &FenceCtx<Postgres, Payouts>, mut db: Fenced<Pool>) -> anyhow::Result<()> {
+    // before
+    ctx.on(&db).complete(async |tx| mark_paid(tx, 7).await).await?;
+    Ok(())
+}
+
+#[fenced_job(lease = "guards")]
+async fn guarded(ctx: &FenceCtx<Postgres>, pool: Pool, name: String) -> anyhow::Result<()> {
+    Ok(())
+}
+
+#[fenced_job(lease = "two-drivers")]
+async fn copy(ctx: &FenceCtx<Postgres>, to: Fenced<Pool>, from: Other) -> anyhow::Result<()> {
+    Ok(())
+}
+
+// handler
+fn main() {}
+"#;
+
+const DIESEL: &str = r#"
+use diesel_async::RunQueryDsl;
+type Pool = diesel_async::pooled_connection::deadpool::Pool<Conn>;
+type Conn = diesel_async::AsyncPgConnection;
+type Plain<'t> = &'t mut Conn;
+type Other = sqlx::PgPool;
+macro_rules! update { ($on:expr) => { diesel::sql_query("UPDATE").execute($on) } }
+macro_rules! query { ($db:ident) => { update!(&mut $db) } }
+macro_rules! lend { ($db:ident) => { $db.get() } }
+"#;
+
+const DEADPOOL: &str = r#"
+use deadpool_postgres::{Client as Conn, Pool, Transaction as Plain};
+type Other = sqlx::PgPool;
+macro_rules! update { ($on:expr) => { $on.execute("UPDATE", &[]) } }
+macro_rules! query { ($db:ident) => { update!($db.get().await?) } }
+macro_rules! lend { ($db:ident) => { $db.get() } }
+"#;
+
+const SQLX: &str = r#"
+use sqlx::{PgConnection as Conn, PgPool as Pool, PgTransaction as Plain};
+type Other = deadpool_postgres::Pool;
+macro_rules! update { ($on:expr) => { sqlx::query_scalar::<_, i64>("UPDATE").fetch_one($on) } }
+macro_rules! query { ($db:ident) => { update!(&$db) } }
+macro_rules! lend { ($db:ident) => { $db.begin() } }
+"#;
+
+const NO_QUERY: &str = "use `tx.connection()` inside `ctx.on(&db).transaction";
+const NO_POOL: &str = "remove this parameter";
+
+/// The name of a case, the correct text, its replacement, and a part of the error.
+const CASES: &[[&str; 4]] = &[
+    ["query", "// before", "query!(db).await?;", NO_QUERY],
+    ["lend", "// before", "lend!(db).await?;", NO_QUERY],
+    ["pool", "mut db", "pool: Pool, db", NO_POOL],
+    ["alias", "mut db", "pool: Option<Shared>, db", NO_POOL],
+    ["connection", "mut db", "conn: &mut Conn, db", NO_POOL],
+    ["transaction", "mut db", "plain: &mut Plain<'_>, db", NO_POOL],
+    [
+        "terminal_pool",
+        "// handler",
+        "#[terminal_write]
+         async fn f(tx: &mut DriverTx<'_, Pool>, pool: &Pool) -> anyhow::Result<Written> {
+             Ok(tx.written(1)?)
+         }",
+        NO_POOL,
+    ],
+    ["returned", "mark_paid(tx, 7).await", "anyhow::Ok(tx.connection())", "inside the closure"],
+    [
+        "kept",
+        "// before",
+        "let mut kept = None;
+         ctx.on(&db).read(async |tx| anyhow::Ok(kept = Some(tx.connection()))).await?;",
+        "lifetime may not live long enough",
+    ],
+    [
+        "plain",
+        "// handler",
+        "async fn handler(tx: &mut Plain<'_>) { mark_paid(tx, 7).await; }",
+        "expected mutable reference `&mut DriverTx<",
+    ],
+    ["other_lease", "Pool, Payouts>", "Pool, Billing>", "Billing>`"],
+];
+
+fn folder() -> PathBuf {
+    PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("sealed-misuse")
+}
+
+#[test]
+#[ignore = "a child process of the next test"]
+fn compile_the_cases() {
+    trybuild::TestCases::new().compile_fail(folder().join("*.rs"));
+}
+
+#[test]
+fn misuse_of_a_sealed_pool_does_not_compile() {
+    _ = fs::remove_dir_all(folder());
+    fs::create_dir_all(folder()).unwrap();
+    let mut expected = Vec::new();
+    for (driver, prelude) in [("diesel", DIESEL), ("deadpool", DEADPOOL), ("sqlx", SQLX)] {
+        let program = CORRECT.replace("type Shared", &format!("{prelude}type Shared"));
+        for [name, correct, wrong, message] in CASES {
+            let file = folder().join(format!("{driver}_{name}.rs"));
+            fs::write(&file, program.replace(correct, wrong)).unwrap();
+            expected.push((file.with_extension("stderr"), message));
+        }
+    }
+    // In this mode, trybuild fails if a case compiles, and otherwise saves its errors.
+    let mut child = Command::new(env::current_exe().unwrap());
+    child.args(["--ignored", "compile_the_cases"]).env("TRYBUILD", "overwrite");
+    let output = child.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    for (file, message) in expected {
+        let errors = fs::read_to_string(&file).unwrap();
+        // Any other error would mean that the program is wrong without its replacement too.
+        let is_expected = errors.split("\nerror").all(|error| error.contains(message));
+        assert!(is_expected, "{}:\n{errors}", file.display());
+    }
+}
