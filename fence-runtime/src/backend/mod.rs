@@ -13,6 +13,8 @@ use crate::compiled;
 
 pub(crate) mod admin;
 mod columns;
+#[cfg(feature = "testing")]
+pub(crate) mod contents;
 pub(crate) mod doctor;
 mod driver;
 mod errors;

@@ -8,6 +8,8 @@ statements! {
 
     REOPEN_STEPS = "DELETE FROM {steps} WHERE lease_name = $lease AND fence_token >= $token";
 
+    DELETE_ATTEMPTS = "DELETE FROM {work} WHERE lease_name = $lease AND work_key = $key";
+
     END_DELAYS = "
         UPDATE {work} SET version = $new_version, backoff = 0, retry_at = {now}
         WHERE lease_name = $lease AND state = 'waiting' AND retry_at > {now}";
@@ -20,6 +22,16 @@ pub(crate) async fn end_delays<P: Sql>(
 ) -> sqlx::Result<u64> {
     let list = List::of(&[END_DELAYS], &values!(lease: lease, new_version: new_version()));
     Ok(link.write(list).await?.changed(END_DELAYS))
+}
+
+/// Deletes the row of the run's work, which has its attempts and its backoff.
+pub(crate) async fn delete_attempts<P: Sql>(
+    link: &mut Link<'_, P>,
+    id: &Identity,
+) -> sqlx::Result<()> {
+    let Some(attempt) = id.claim().attempt else { return Ok(()) };
+    let values = values!(lease: id.name, key: attempt.row().work_key);
+    link.write(List::of(&[DELETE_ATTEMPTS], &values)).await.map(drop)
 }
 
 /// Deletes the completion records and the steps of this run and of the later runs of its lease.

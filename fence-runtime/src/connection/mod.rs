@@ -1,7 +1,7 @@
 //! The fence's own database connections.
 
 pub(crate) mod connector;
-mod hooks;
+pub(crate) mod hooks;
 mod idle;
 pub(crate) mod pool;
 pub(crate) mod read_only;

@@ -117,6 +117,10 @@ struct State {
     locks: usize,
     /// Another driver's COMMIT is no point, because the kit cannot stop it.
     has_guarded_commit: bool,
+    /// See [`Injector::fail_commits`].
+    fails_commits: bool,
+    /// The commits that the kit can no longer stop, and that have not ended.
+    committing: Vec<Point>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -171,6 +175,21 @@ impl Injector {
 
     pub(crate) fn resume(&self) {
         self.update(|state| state.phase = Phase::Injected);
+    }
+
+    /// Whether a fenced transaction may commit while the run is paused.
+    pub(crate) fn is_committing(&self) -> bool {
+        !self.0.borrow().committing.is_empty()
+    }
+
+    /// Resumes a paused run, all of whose commits now fail. It pauses again for a takeover, after
+    /// the first of them or at its end.
+    pub(crate) fn fail_commits(&self) {
+        self.update(|state| {
+            state.fails_commits = true;
+            state.plan = Some((Fault::Takeover, Point::End));
+            state.phase = Phase::Planned;
+        });
     }
 
     /// Lets commits that wait in the background roll back.
@@ -242,7 +261,7 @@ impl Hooks {
     /// After a fault, the caller closes the connection as it does after a real one.
     pub(crate) async fn commit(&self, commit: impl Future<Output = End>) -> End {
         let fault = self.inside().await;
-        if matches!(fault, None | Some(Fault::LostResponse)) {
+        if matches!(fault, None | Some(Fault::LostResponse)) && self.allow_commit() {
             let end = commit.await;
             if fault.is_none() {
                 return end;
@@ -250,6 +269,19 @@ impl Hooks {
         }
         let reset = io::Error::new(io::ErrorKind::ConnectionReset, "injected by the test kit");
         End::lost_answer("the connection failed during COMMIT", sqlx::Error::Io(reset))
+    }
+
+    /// Call it at the last moment at which the commit can be made to fail. False: it must fail.
+    pub(crate) fn allow_commit(&self) -> bool {
+        let Some(open) = &self.0 else { return true };
+        open.injector.update(|state| {
+            if !state.fails_commits {
+                state.committing.push(open.inside);
+            } else if state.phase == Phase::Planned {
+                state.phase = Phase::Due;
+            }
+            !state.fails_commits
+        })
     }
 
     #[cfg(feature = "postgres")]
@@ -264,7 +296,12 @@ impl Hooks {
     }
 
     fn close(&mut self) -> Option<Open> {
-        self.0.take().inspect(|open| open.injector.update(|state| state.locks -= open.locks))
+        let open = self.0.take()?;
+        open.injector.update(|state| {
+            state.locks -= open.locks;
+            state.committing.retain(|point| *point != open.inside);
+        });
+        Some(open)
     }
 }
 

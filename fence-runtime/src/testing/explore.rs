@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// How often a job may postpone its work in one scenario.
-const MOST_POSTPONEMENTS: usize = 100;
+pub(super) const MOST_POSTPONEMENTS: usize = 100;
 
 /// What [`explore`] has tested.
 #[derive(Clone, Debug)]
@@ -223,12 +223,7 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
         if let Some(occurrence) = &self.occurrence {
             return Ok(occurrence.clone());
         }
-        let failed = |error| format!("the database's clock could not be read: {error}");
-        let mut conn = self.fence.shared.pool.acquire().await.map_err(failed)?;
-        let now = now::<DB::Protocol>(&mut conn).await.map_err(failed)?;
-        let latest = work.fixed(|schedule| {
-            schedule.latest(now).ok_or_else(|| "the database's clock is out of range".into())
-        });
+        let latest = latest_occurrence(self.fence, work).await?;
         Ok(self.occurrence.insert(latest).clone())
     }
 
@@ -313,8 +308,24 @@ impl<DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'_, DB, F> {
     }
 }
 
+/// Pins scheduled work to the occurrence that became due last.
+pub(super) async fn latest_occurrence<DB: Backend>(
+    fence: &Fence<DB>,
+    work: Work,
+) -> Result<Work, String> {
+    let failed = |error| format!("the database's clock could not be read: {error}");
+    let mut conn = fence.shared.pool.acquire().await.map_err(failed)?;
+    let now = now::<DB::Protocol>(&mut conn).await.map_err(failed)?;
+    Ok(work.fixed(|schedule| {
+        schedule.latest(now).ok_or_else(|| "the database's clock is out of range".into())
+    }))
+}
+
 /// Lets the next scenario do the same unit of work again.
-async fn reopen_work<DB: Backend>(fence: &Fence<DB>, injector: &Injector) -> sqlx::Result<()> {
+pub(super) async fn reopen_work<DB: Backend>(
+    fence: &Fence<DB>,
+    injector: &Injector,
+) -> sqlx::Result<()> {
     let Some(term) = injector.term().filter(|term| term.id.work.is_some()) else { return Ok(()) };
     let mut conn = fence.shared.pool.acquire().await?;
     // A successor that has given the work up has left its steps.
@@ -323,7 +334,7 @@ async fn reopen_work<DB: Backend>(fence: &Fence<DB>, injector: &Injector) -> sql
 }
 
 /// Catches a failed assertion, so that the failure can name its scenario.
-async fn caught<T>(what: &str, step: impl Future<Output = T>) -> Result<T, String> {
+pub(super) async fn caught<T>(what: &str, step: impl Future<Output = T>) -> Result<T, String> {
     let result = AssertUnwindSafe(step).catch_unwind().await;
     result.map_err(|panic| format!("{what} panicked: {}", message_of(&panic)))
 }

@@ -2,6 +2,7 @@
 //!
 //! | task | function |
 //! |---|---|
+//! | find writes that bypass the fence | [`assert_fenced()`] |
 //! | call one terminal write | [`transaction`] |
 //! | run a `cron` or `every` job for a chosen date | [`occurrence`] |
 //! | take a job's lease at a chosen moment | [`takeover`] |
@@ -12,6 +13,8 @@
 //!
 //! [The manual](crate::manual::testing) has examples.
 
+mod assert_fenced;
+mod bypasses;
 mod explore;
 mod failure;
 mod occurrence;
@@ -21,6 +24,7 @@ mod transaction;
 mod trial;
 
 pub use self::{
+    assert_fenced::{AssertFenced, assert_fenced},
     explore::{Report, explore, explore_periods},
     failure::Failure,
     occurrence::{ForOccurrence, occurrence},

@@ -119,8 +119,8 @@ pub(super) async fn revoke<DB: Backend>(fence: &Fence<DB>, term: &Term) -> Resul
 pub(super) async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     timeout(SCENARIO_TIMEOUT, work).await.unwrap_or_else(|_| {
         Err(format!(
-            "the scenario did not end within {SCENARIO_TIMEOUT:?}. A paused run keeps its locks, \
-             so do not share a mutex between it and its successor"
+            "the scenario did not end within {SCENARIO_TIMEOUT:?}. The job must end by itself. A \
+             paused run keeps its locks, so do not share a mutex between it and its successor"
         ))
     })
 }

@@ -120,6 +120,8 @@ impl LentGuard {
         let (mark, opening) = (guard::new_mark(), options.opening(term.settings.ttl, true));
         let settings = shared.connections.job_settings();
         let sql = guard::sql(&shared.tables, &settings, &term.id, &mark, &opening, completes);
+        #[cfg(feature = "testing")]
+        let sql = if hooks.allow_commit() { sql } else { sql + guard::FAIL_COMMIT };
         let mut tracked = TrackedTx::beginning(term.clone());
         tracked.handed_over();
         tracked.if_dropped(Ended::unknown(

@@ -1,5 +1,6 @@
 //! What stops or finds a job's write that bypasses its context.
 
+mod assertion;
 mod read_only_pool;
 
 use fence_runtime::{FenceCtx, Work};

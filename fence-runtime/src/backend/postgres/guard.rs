@@ -70,6 +70,11 @@ statements! {
             AND fence_token = $token FOR KEY SHARE) own";
 }
 
+/// The test kit appends this to a guard. The server runs the query of such a cursor at COMMIT.
+#[cfg(feature = "testing")]
+pub(crate) const FAIL_COMMIT: &str = "; DECLARE fence_fails CURSOR WITH HOLD FOR \
+    SELECT ('fence: the test kit has made this commit fail' || left(random()::text, 0))::int";
+
 /// The random ID of a guard. `PRUNE_RECEIPTS` knows a guard's receipts by this prefix.
 pub(crate) fn new_mark() -> String {
     format!("{GUARD_PREFIX}{}", uuid::Uuid::new_v4().simple())

@@ -1,0 +1,143 @@
+//! Reads a checksum of each of the service's tables, for `testing::assert_fenced`.
+
+use std::{
+    collections::BTreeMap,
+    hash::{DefaultHasher, Hash, Hasher},
+};
+
+use futures_util::TryStreamExt;
+use sqlx::{AssertSqlSafe, Executor};
+
+use super::{Conn, Sql, Tables, fetch, protect::identifier, statement::Dialect};
+
+/// The limits of one table, which is read twice for each scenario.
+const MAX_ROWS: usize = 100_000;
+const MAX_BYTES: usize = 256 << 20;
+
+/// The checksums by table.
+pub(crate) type Contents = BTreeMap<TableName, u64>;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TableName {
+    schema: String,
+    name: String,
+}
+
+impl TableName {
+    pub(crate) fn qualified(&self) -> String {
+        format!("{}.{}", self.schema, self.name)
+    }
+}
+
+/// Selects `schema_name`, `name` and `col` for each column to compare.
+fn list_columns(dialect: Dialect) -> &'static str {
+    match dialect {
+        // Each write makes a new version of its row, even if it changes no value. So the ID of the
+        // writing transaction is enough. A partition is read through its parent.
+        Dialect::Postgres => {
+            "SELECT nspname::text AS schema_name, relname::text AS name, 'xmin' AS col
+             FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
+             WHERE relkind IN ('r', 'p', 'm') AND relispopulated AND NOT relispartition
+                AND NOT starts_with(nspname::text, 'pg_') AND nspname <> 'information_schema'"
+        }
+        Dialect::MySql => {
+            "SELECT TABLE_SCHEMA AS schema_name, TABLE_NAME AS name, COLUMN_NAME AS col
+             FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME NOT IN (
+                SELECT TABLE_NAME FROM information_schema.TABLES
+                WHERE TABLE_SCHEMA = DATABASE() AND TABLE_TYPE IN ('VIEW', 'SEQUENCE'))
+             ORDER BY ORDINAL_POSITION"
+        }
+        // A virtual table has no root page, and keeps its rows in ordinary tables.
+        Dialect::Sqlite => {
+            "SELECT 'main' AS schema_name, t.name AS name, c.name AS col
+             FROM sqlite_master t, pragma_table_info(t.name) c
+             WHERE t.type = 'table' AND t.rootpage > 0 AND t.name NOT GLOB 'sqlite_*'
+             ORDER BY c.cid"
+        }
+    }
+}
+
+/// Leaves out fence's tables and the `exempt` ones. The error is a message for the user.
+pub(crate) async fn read<P: Sql>(
+    conn: &mut Conn<P>,
+    tables: &Tables,
+    exempt: &[String],
+) -> Result<Contents, String> {
+    let listed = begin::<P>(conn).await;
+    let listed = listed.map_err(|error| format!("the tables could not be listed: {error}"))?;
+    let mut contents = Contents::new();
+    for (table, columns) in listed {
+        let name = table.qualified();
+        if tables.is_own(&table.name) || exempt.contains(&table.name) || exempt.contains(&name) {
+            continue;
+        }
+        let why = match checksum::<P>(conn, &table, &columns).await {
+            Ok(Some(sum)) => {
+                contents.insert(table, sum);
+                continue;
+            }
+            Ok(None) => format!("it has more than {MAX_ROWS} rows or {MAX_BYTES} bytes"),
+            Err(error) => error.to_string(),
+        };
+        return Err(format!(
+            "table {name:?} cannot be compared: {why}. To leave it out, add `.except({name:?})`"
+        ));
+    }
+    fetch::<P>(conn, "ROLLBACK").await.map_err(|error| error.to_string())?;
+    Ok(contents)
+}
+
+/// Begins a transaction, and returns the tables with their columns.
+async fn begin<P: Sql>(conn: &mut Conn<P>) -> sqlx::Result<BTreeMap<TableName, Vec<String>>> {
+    fetch::<P>(conn, "BEGIN").await?;
+    if P::DIALECT == Dialect::Postgres {
+        // A policy that would hide rows then causes an error.
+        fetch::<P>(conn, "SET LOCAL row_security = off").await?;
+    }
+    let mut listed = BTreeMap::<TableName, Vec<String>>::new();
+    for row in fetch::<P>(conn, list_columns(P::DIALECT)).await? {
+        let table = TableName { schema: row.text("schema_name")?, name: row.text("name")? };
+        listed.entry(table).or_default().push(row.text("col")?);
+    }
+    Ok(listed)
+}
+
+/// It does not depend on the order of the rows. `None`: the table is above a limit.
+async fn checksum<P: Sql>(
+    conn: &mut Conn<P>,
+    table: &TableName,
+    columns: &[String],
+) -> sqlx::Result<Option<u64>> {
+    let quoted = |name: &str| identifier(P::QUOTE, name);
+    let aliases = Vec::from_iter((0..columns.len()).map(|number| format!("c{number}")));
+    // Servers send every type as text in the response to an unprepared query.
+    let selected = columns.iter().zip(&aliases).map(|(column, alias)| match P::DIALECT {
+        Dialect::Sqlite => format!("quote({}) AS {alias}", quoted(column)),
+        _ => format!("{} AS {alias}", quoted(column)),
+    });
+    let sql = format!(
+        "SELECT {} FROM {}.{} LIMIT {}",
+        Vec::from_iter(selected).join(", "),
+        quoted(&table.schema),
+        quoted(&table.name),
+        MAX_ROWS + 1
+    );
+    let mut rows = P::executor(conn).fetch(sqlx::raw_sql(AssertSqlSafe(sql)));
+    let mut sum = 0_u64;
+    let mut count = 0;
+    let mut bytes = 0;
+    while let Some(row) = rows.try_next().await? {
+        let mut hasher = DefaultHasher::new();
+        for alias in &aliases {
+            let value = P::bytes(&row, alias)?;
+            bytes += value.map_or(0, <[u8]>::len);
+            value.hash(&mut hasher);
+        }
+        sum = sum.wrapping_add(hasher.finish());
+        count += 1;
+        if count > MAX_ROWS || bytes > MAX_BYTES {
+            return Ok(None);
+        }
+    }
+    Ok(Some(sum))
+}

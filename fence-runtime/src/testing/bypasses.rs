@@ -1,0 +1,262 @@
+//! The scenarios of `assert_fenced`. In each, no fenced transaction can commit between two reads of
+//! the tables, so any difference is an unfenced write.
+
+use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
+
+use sqlx::error::BoxDynError;
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep},
+};
+
+use super::{
+    AssertFenced,
+    explore::{MOST_POSTPONEMENTS, caught, latest_occurrence, reopen_work},
+    make_due,
+    trial::{Trial, in_time, revoke},
+};
+use crate::{
+    backend::{
+        Backend, Purpose,
+        contents::{self, Contents, TableName},
+        testing::delete_attempts,
+    },
+    connection::hooks::Hooked,
+    job::FencedJob,
+    model::{
+        fault::{Fault, Point},
+        work::Work,
+    },
+    run::error::RunError,
+    state::injector::Injector,
+};
+
+/// How long a task that the job has spawned and not awaited gets for its write.
+const LEAST_TASK_GRACE: Duration = Duration::from_millis(50);
+const LONGEST_TASK_GRACE: Duration = Duration::from_secs(1);
+
+/// What keeps fenced transactions from committing.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Obstacle {
+    Takeover,
+    /// The run keeps its lease, so it also enters its next transaction and passes `ctx.check`.
+    FailingCommit,
+}
+
+#[derive(Clone, Copy)]
+struct Scenario {
+    /// How many undisturbed runs postpone the work first.
+    earlier_runs: usize,
+    obstacle: Obstacle,
+    point: Point,
+}
+
+impl Scenario {
+    /// Later points come first, so that a failure names the last point before the write.
+    fn all(earlier_runs: usize, possible: &[(Fault, Point)]) -> impl Iterator<Item = Self> {
+        possible.iter().rev().filter_map(move |&(fault, point)| {
+            let obstacle = match (fault, point) {
+                (Fault::Takeover, _) => Obstacle::Takeover,
+                (
+                    Fault::Crash,
+                    Point::Start | Point::BeforeTransaction(_) | Point::AfterTransaction(_),
+                ) => Obstacle::FailingCommit,
+                _ => return None,
+            };
+            Some(Self { earlier_runs, obstacle, point })
+        })
+    }
+}
+
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.earlier_runs > 0 {
+            write!(f, "run {}, ", self.earlier_runs + 1)?;
+        }
+        match (self.obstacle, self.point) {
+            (Obstacle::Takeover, point) => write!(f, "takeover {point}"),
+            (_, Point::BeforeTransaction(n)) => write!(f, "failed commit of transaction {n}"),
+            (_, point) => write!(f, "commits disabled {point}"),
+        }
+    }
+}
+
+pub(super) struct Search<'a, DB: Backend, S, F> {
+    test: AssertFenced<'a, DB, S, F>,
+    /// Not of the service's pool, whose connections a paused job may hold.
+    conn: Hooked<DB>,
+    name: &'static str,
+    /// The work of all runs, if the job has a schedule.
+    occurrence: Option<Work>,
+    /// The runs since the last `setup`.
+    runs: Vec<Arc<Injector>>,
+}
+
+impl<'a, DB: Backend, J, S, F> Search<'a, DB, S, F>
+where
+    J: FencedJob<Db = DB> + 'a,
+    S: AsyncFnMut() -> Result<(), BoxDynError>,
+    F: FnMut() -> J,
+{
+    pub(super) async fn run(test: AssertFenced<'a, DB, S, F>) -> Result<(), String> {
+        let connector = &test.fence.shared.connections.connector;
+        let conn = Box::pin(connector.connect(Purpose::Setup, connector.acquire_timeout())).await;
+        let conn = conn.map_err(|error| error.to_string())?;
+        let mut search = Self { test, conn, name: "", occurrence: None, runs: Vec::new() };
+
+        let scenarios = in_time(Box::pin(search.list_scenarios())).await?;
+        let name = search.name;
+        let commits = search.runs.iter().any(|run| run.commits());
+        search.reopen().await?;
+        for scenario in scenarios {
+            let tested = in_time(Box::pin(search.test(scenario))).await;
+            tested.map_err(|cause| format!("job `{name}`, {scenario}: {cause}"))?;
+            search.reopen().await?;
+        }
+        search.conn.close().await;
+        if !commits {
+            return Err(format!("job `{name}` wrote nothing. Give it work in `setup`"));
+        }
+        Ok(())
+    }
+
+    /// Runs the job without a fault until its work has ended.
+    async fn list_scenarios(&mut self) -> Result<Vec<Scenario>, String> {
+        self.set_up().await?;
+        // Rejects a table that is too large before the job runs.
+        self.contents().await?;
+        let tasks = alive_tasks();
+        let mut scenarios = Vec::new();
+        for earlier_runs in 0..MOST_POSTPONEMENTS {
+            let mut trial = self.trial(None).await?;
+            let result = trial.finish().await;
+            scenarios.extend(Scenario::all(earlier_runs, &trial.injector.possible()));
+            match result {
+                Err(RunError::Postponed { .. }) => {}
+                Ok(_) | Err(RunError::GivenUp(_)) => {
+                    await_tasks(tasks).await;
+                    scenarios.sort_by_key(|scenario| scenario.obstacle);
+                    return Ok(scenarios);
+                }
+                Err(error) => {
+                    return Err(format!("job `{}`, without a fault: {error:#}", self.name));
+                }
+            }
+        }
+        Err(format!("job `{}` has postponed its work {MOST_POSTPONEMENTS} times", self.name))
+    }
+
+    async fn test(&mut self, scenario: Scenario) -> Result<(), String> {
+        self.set_up().await?;
+        for _ in 0..scenario.earlier_runs {
+            drop(self.trial(None).await?.finish().await);
+        }
+        // A run can pause for a crash at any point, and for a takeover only without a lock.
+        let pause = match scenario.obstacle {
+            Obstacle::Takeover => Fault::Takeover,
+            Obstacle::FailingCommit => Fault::Crash,
+        };
+        let mut trial = self.trial(Some((pause, scenario.point))).await?;
+        let term = trial.pause().await.map_err(|cause| {
+            format!("{cause}. Make `setup` restore everything that decides what the job does")
+        })?;
+        // A concurrent commit of the job would look like an unfenced write.
+        if trial.injector.is_committing() {
+            trial.injector.resume();
+            drop(trial.finish().await);
+            return Ok(());
+        }
+
+        let before = self.contents().await?;
+        let tasks = alive_tasks();
+        let fence = self.test.fence;
+        let continued = async move {
+            if scenario.obstacle == Obstacle::FailingCommit {
+                trial.injector.fail_commits();
+                if trial.pause().await.is_err() {
+                    return Ok(());
+                }
+            }
+            revoke(fence, &term).await?;
+            drop(trial.resume(&term).await);
+            Ok::<_, String>(())
+        };
+        // A job may unwrap the error that the scenario causes.
+        caught("the job", continued).await.unwrap_or(Ok(()))?;
+        await_tasks(tasks).await;
+        compare(&before, &self.contents().await?)
+    }
+
+    async fn set_up(&mut self) -> Result<(), String> {
+        (self.test.setup)().await.map_err(|error| format!("`setup` failed: {error}"))
+    }
+
+    async fn trial(&mut self, plan: Option<(Fault, Point)>) -> Result<Trial<'a, J>, String> {
+        let fence = self.test.fence;
+        if let Some(postponed) = self.runs.last().and_then(|run| run.term()) {
+            make_due(fence, &postponed.id.name).await.map_err(|error| error.to_string())?;
+        }
+        let job = (self.test.job)();
+        self.name = job.name();
+        let work = job.work();
+        let is_scheduled = work.policy(self.name).is_ok_and(|policy| policy.schedule.is_some());
+        if is_scheduled && self.occurrence.is_none() {
+            self.occurrence = Some(latest_occurrence(fence, work.clone()).await?);
+        }
+        let mut options = job.options();
+        // A job with a generation renews every second, and would notice the takeover.
+        options.generation = None;
+        let trial = Trial::new(fence, options, self.occurrence.clone().unwrap_or(work), job, plan);
+        self.runs.push(trial.injector.clone());
+        Ok(trial)
+    }
+
+    async fn contents(&mut self) -> Result<Contents, String> {
+        let tables = &self.test.fence.shared.tables;
+        contents::read::<DB::Protocol>(&mut self.conn, tables, &self.test.exempt).await
+    }
+
+    /// Deletes what fence has stored about the work, so that the next scenario does it again.
+    async fn reopen(&mut self) -> Result<(), String> {
+        let fence = self.test.fence;
+        let failed = "the job's work could not be reset";
+        for run in self.runs.drain(..) {
+            let Some(term) = run.term() else { continue };
+            revoke(fence, &term).await?;
+            reopen_work(fence, &run).await.map_err(|error| format!("{failed}: {error}"))?;
+            let deleted = fence
+                .shared
+                .ask(failed, term.id.clone(), |link, id| Box::pin(delete_attempts(link, id)));
+            deleted.await.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+}
+
+fn compare(before: &Contents, after: &Contents) -> Result<(), String> {
+    let tables = before.keys().chain(after.keys());
+    let changed = tables.filter(|table| before.get(table) != after.get(table));
+    let names = BTreeSet::from_iter(changed.map(TableName::qualified));
+    if names.is_empty() {
+        return Ok(());
+    }
+    let names = Vec::from_iter(names.iter().map(|name| format!("table {name:?}"))).join(" and ");
+    Err(format!(
+        "an unfenced write changed {names}. Run it on the connection of a fenced transaction, or \
+         allow it with `.except(…)`"
+    ))
+}
+
+fn alive_tasks() -> usize {
+    Handle::current().metrics().num_alive_tasks()
+}
+
+/// Waits until the runtime has no more tasks than `before`. Some never end, such as that of a new
+/// connection.
+async fn await_tasks(before: usize) {
+    let deadline = Instant::now() + LONGEST_TASK_GRACE;
+    sleep(LEAST_TASK_GRACE).await;
+    while alive_tasks() > before && Instant::now() < deadline {
+        sleep(LEAST_TASK_GRACE).await;
+    }
+}
