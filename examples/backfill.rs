@@ -61,3 +61,17 @@ async fn main() -> anyhow::Result<()> {
     println!("{converted} of {rows} rows were converted exactly once");
     Ok(())
 }
+
+#[cfg(test)]
+#[sqlx::test]
+async fn the_job_is_fenced(pool: SqlitePool) -> anyhow::Result<()> {
+    use fence_runtime::testing::assert_fenced;
+
+    sqlx::raw_sql(TABLES).execute(&pool).await?;
+    let fence = Fence::builder(pool.clone()).migrate().build().await?;
+    let setup = async || {
+        Ok(sqlx::raw_sql("UPDATE prices SET amount = 7").execute(&pool).await.map(drop)?)
+    };
+    assert_fenced(&fence, setup, || convert_prices(None)).await;
+    Ok(())
+}

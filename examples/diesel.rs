@@ -11,7 +11,7 @@ use diesel_async::{
     pooled_connection::{AsyncDieselConnectionManager, deadpool},
 };
 use fence_runtime::{
-    Fence, FenceCtx, Protect, fenced_job,
+    Fence, FenceCtx, Fenced, fenced_job,
     sqlx::{PgPool, Postgres},
 };
 use fence_tests::servers::{TestDb, postgres};
@@ -40,54 +40,60 @@ async fn add_invoice(
 #[fenced_job(lease = "billing", every = "1d", required = true, on_lost = "signal")]
 async fn bill(
     ctx: &FenceCtx<Postgres>,
-    pool: Pool,
+    db: Fenced<Pool>,
     stall: Option<oneshot::Receiver<()>>,
 ) -> anyhow::Result<()> {
     if let Some(stall) = stall {
         let _ = stall.await;
     }
-    let (period, mut conn) = (ctx.period()?, pool.get().await?);
+    let period = ctx.period()?;
     // The invoice and the record that this day is done commit together.
-    ctx.complete_guarded(async |guard| {
-        conn.transaction(async |conn| {
-            conn.batch_execute(guard.sql()).await?; // fails if the lease is lost
-            add_invoice(conn, period.previous(), period.at()).await?;
-            anyhow::Ok(())
+    ctx.on(&db)
+        .complete(async |tx| {
+            add_invoice(tx.connection(), period.previous(), period.at()).await?;
+            Ok(())
         })
         .await
-    })
-    .await
+}
+
+/// Returns the fence, and a pool that can write only in fenced transactions.
+async fn start(url: &str) -> anyhow::Result<(Fence<Postgres>, Pool)> {
+    let table = "CREATE TABLE invoices (
+        id bigserial PRIMARY KEY, period_start timestamp NOT NULL, period_end timestamp NOT NULL)";
+    AsyncPgConnection::establish(url).await?.batch_execute(table).await?;
+    let fence = Fence::builder(PgPool::connect_lazy(url)?).migrate().build().await?;
+    let separator = if url.contains('?') { '&' } else { '?' };
+    let read_only = format!("{url}{separator}options=-c%20default_transaction_read_only%3Don");
+    Ok((fence, Pool::builder(AsyncDieselConnectionManager::new(read_only)).build()?))
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let database = postgres().await;
-    let pool = Pool::builder(AsyncDieselConnectionManager::new(database.url())).build()?;
-    let mut conn = pool.get().await?;
-    conn.batch_execute(
-        "CREATE TABLE invoices (
-            id bigserial PRIMARY KEY,
-            period_start timestamp NOT NULL,
-            period_end timestamp NOT NULL)",
-    )
-    .await?;
-
-    // The compiler cannot see Diesel's writes, so the database must reject unfenced ones.
-    let protection = Protect::table("invoices").lease("billing");
-    let builder = Fence::builder(PgPool::connect_lazy(database.url())?);
-    let fence = builder.protect(protection).migrate().build().await?;
+    let (fence, pool) = start(database.url()).await?;
+    let db = Fenced::new(pool.clone());
 
     let (resume, stall) = oneshot::channel();
-    let stalled = fence.start(bill(pool.clone(), Some(stall))).await?;
+    let stalled = fence.start(bill(db.clone(), Some(stall))).await?;
     fence.revoke(&"billing".parse()?, Duration::from_secs(5)).await?;
-    fence.run(bill(pool.clone(), None)).await?;
+    fence.run(bill(db.clone(), None)).await?;
     drop(resume);
     println!("the stalled run is rejected: {}", stalled.await.is_err_and(|it| it.is_lost()));
 
+    let mut conn = pool.get().await?;
     let unfenced = add_invoice(&mut conn, SystemTime::now(), SystemTime::now()).await;
-    println!("a write without a guard is rejected: {}", unfenced.is_err());
+    println!("an unfenced write is rejected: {}", unfenced.is_err());
     let count: i64 = invoices::table.count().get_result(&mut conn).await?;
     println!("invoices in the database: {count}");
     fence.shutdown(Duration::from_secs(5)).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_job_is_fenced() -> anyhow::Result<()> {
+    let database = postgres().await;
+    let (fence, pool) = start(database.url()).await?;
+    let db = Fenced::new(pool);
+    fence_runtime::testing::assert_fenced(&fence, async || Ok(()), || bill(db.clone(), None)).await;
     Ok(())
 }

@@ -14,22 +14,27 @@ use tokio::time::{sleep, timeout};
 const OUTBOX: &str = "CREATE TABLE outbox (invoice int PRIMARY KEY, cents int);
                       INSERT INTO outbox VALUES (1, 1200), (2, 350), (3, 9900)";
 
-/// Sends each payment, then deletes its row. A failure between the two causes a second request.
 #[fenced_job(lease = "outbox:relay")]
 async fn relay(ctx: &FenceCtx<Sqlite>, provider: &Provider) -> anyhow::Result<()> {
     while !ctx.is_stopping() {
-        let next = sqlx::query_as("SELECT invoice, cents FROM outbox ORDER BY invoice LIMIT 1");
-        let next: Option<(i64, i64)> = next.fetch_optional(ctx.read().await?.executor()).await?;
-        let Some((invoice, cents)) = next else {
+        if !pay_next(ctx, provider).await? {
             let _ = timeout(Duration::from_secs(1), ctx.stopping()).await;
-            continue;
-        };
-        // Every owner of the lease computes the same key, so the provider can detect a repeat.
-        provider.pay(ctx.idempotency_key(&format!("invoice:{invoice}")), cents)?;
-        ctx.execute(sqlx::query("DELETE FROM outbox WHERE invoice = $1").bind(invoice)).await?;
-        println!("token {}: paid invoice {invoice}", ctx.fence_token());
+        }
     }
     Ok(())
+}
+
+/// Sends a payment, then deletes its row. A failure between the two causes a second request.
+/// Returns false if the outbox is empty.
+async fn pay_next(ctx: &FenceCtx<Sqlite>, provider: &Provider) -> anyhow::Result<bool> {
+    let next = sqlx::query_as("SELECT invoice, cents FROM outbox ORDER BY invoice LIMIT 1");
+    let next: Option<(i64, i64)> = next.fetch_optional(ctx.read().await?.executor()).await?;
+    let Some((invoice, cents)) = next else { return Ok(false) };
+    // Every owner of the lease computes the same key, so the provider can detect a repeat.
+    provider.pay(ctx.idempotency_key(&format!("invoice:{invoice}")), cents)?;
+    ctx.execute(sqlx::query("DELETE FROM outbox WHERE invoice = $1").bind(invoice)).await?;
+    println!("token {}: paid invoice {invoice}", ctx.fence_token());
+    Ok(true)
 }
 
 /// A mock payment API, with the cents for each key. Its second response is lost.
@@ -67,4 +72,25 @@ async fn main() -> anyhow::Result<()> {
         stopped = stop_when_empty => stopped.map(drop),
         () = scheduler.run() => Ok(()),
     }
+}
+
+/// The relay never ends, so its test runs one pass.
+#[cfg(test)]
+#[fenced_job(lease = "outbox:relay")]
+async fn one_pass(ctx: &FenceCtx<Sqlite>) -> anyhow::Result<bool> {
+    pay_next(ctx, &Provider::default()).await
+}
+
+#[cfg(test)]
+#[sqlx::test]
+async fn the_job_is_fenced(pool: SqlitePool) -> anyhow::Result<()> {
+    use fence_runtime::testing::assert_fenced;
+
+    sqlx::raw_sql(OUTBOX).execute(&pool).await?;
+    let fence = Fence::builder(pool.clone()).migrate().build().await?;
+    let setup = async || {
+        Ok(sqlx::raw_sql("REPLACE INTO outbox VALUES (1, 1200)").execute(&pool).await.map(drop)?)
+    };
+    assert_fenced(&fence, setup, one_pass).await;
+    Ok(())
 }

@@ -83,3 +83,19 @@ async fn main() -> anyhow::Result<()> {
     println!("debits: {debits}, transfers: {}", fs::read_dir(directory.join("bank"))?.count());
     Ok(())
 }
+
+#[cfg(test)]
+#[sqlx::test]
+async fn the_job_is_fenced(pool: SqlitePool) -> anyhow::Result<()> {
+    use fence_runtime::testing::assert_fenced;
+
+    sqlx::raw_sql(TABLES).execute(&pool).await?;
+    let fence = Fence::builder(pool.clone()).migrate().build().await?;
+    let directory = tempfile::tempdir()?;
+    let bank = Bank { transfers: directory.path().into(), kills_caller: false };
+    let setup = async || {
+        Ok(sqlx::raw_sql("UPDATE payouts SET receipt = NULL").execute(&pool).await.map(drop)?)
+    };
+    assert_fenced(&fence, setup, || pay_out(bank.clone(), 7)).await;
+    Ok(())
+}

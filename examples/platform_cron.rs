@@ -82,3 +82,17 @@ async fn main() -> anyhow::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+#[sqlx::test]
+async fn the_job_is_fenced(pool: SqlitePool) -> anyhow::Result<()> {
+    use fence_runtime::testing::assert_fenced;
+
+    sqlx::raw_sql(TABLES).execute(&pool).await?;
+    let fence = Fence::builder(pool.clone()).migrate().build().await?;
+    let setup = async || {
+        Ok(sqlx::raw_sql("UPDATE payouts SET receipt = NULL").execute(&pool).await.map(drop)?)
+    };
+    assert_fenced(&fence, setup, || pay_out(Bank { is_busy: false }, 1)).await;
+    Ok(())
+}

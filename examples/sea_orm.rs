@@ -9,6 +9,8 @@ use sea_orm::{ActiveValue::Set, ConnectionTrait, Database, DbErr, EntityTrait};
 use sqlx::Sqlite;
 use tokio::sync::oneshot;
 
+const TABLE: &str = "CREATE TABLE invoices (id integer PRIMARY KEY, month text, fence_token int)";
+
 /// The table `invoices`.
 #[allow(missing_docs)]
 pub mod invoice {
@@ -58,8 +60,7 @@ async fn main() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("billing.db");
     let db = Database::connect(format!("sqlite://{}?mode=rwc", file.display())).await?;
-    let table = "CREATE TABLE invoices (id integer PRIMARY KEY, month text, fence_token int)";
-    db.execute_unprepared(table).await?;
+    db.execute_unprepared(TABLE).await?;
     let fence = Fence::builder(db.get_sqlite_connection_pool().clone()).migrate().build().await?;
 
     let (resume, delay) = oneshot::channel();
@@ -71,5 +72,16 @@ async fn main() -> anyhow::Result<()> {
     for invoice in invoices(&db).await? {
         println!("invoice {} for {}, token {}", invoice.id, invoice.month, invoice.fence_token);
     }
+    Ok(())
+}
+
+#[cfg(test)]
+#[sqlx::test]
+async fn the_job_is_fenced(pool: sqlx::SqlitePool) -> anyhow::Result<()> {
+    use fence_runtime::testing::assert_fenced;
+
+    sqlx::raw_sql(TABLE).execute(&pool).await?;
+    let fence = Fence::builder(pool).migrate().build().await?;
+    assert_fenced(&fence, async || Ok(()), || bill("2026-01", None)).await;
     Ok(())
 }

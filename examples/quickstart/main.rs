@@ -5,14 +5,14 @@
 use fence_runtime::{Error, Fence, FenceCtx, fenced_job};
 use sqlx::{Sqlite, SqlitePool, sqlite::SqliteConnectOptions};
 
-const TABLES: &str = "
+pub(crate) const TABLES: &str = "
     CREATE TABLE entries (month text, cents int);
     CREATE TABLE closings (month text, cents int);
     INSERT INTO entries VALUES ('2026-01', 1200), ('2026-01', 350), ('2026-02', 9900)";
 
 /// `lease` allows one run at a time across all replicas. `once` skips a month that is done.
 #[fenced_job(lease = "ledger:closing", once = "{month}")]
-async fn close_books(ctx: &FenceCtx<Sqlite>, month: &str) -> Result<i64, Error> {
+pub(crate) async fn close_books(ctx: &FenceCtx<Sqlite>, month: &str) -> Result<i64, Error> {
     // A job reaches the database through `ctx`, not through a pool.
     let mut read = ctx.read().await?;
     let sum = sqlx::query_scalar("SELECT coalesce(sum(cents), 0) FROM entries WHERE month = $1");

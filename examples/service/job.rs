@@ -20,9 +20,22 @@ pub(crate) fn invoices() -> Protect {
     Protect::table("invoices").lease("tenant:{tenant}:billing")
 }
 
-/// The scheduler reloads this list, so tenants can come and go.
-pub(crate) async fn tenants(pool: &SqlitePool) -> sqlx::Result<Vec<String>> {
-    sqlx::query_scalar("SELECT DISTINCT tenant FROM orders ORDER BY tenant").fetch_all(pool).await
+/// A repository. The one that jobs get has the read-only pool, so it cannot bypass the fence.
+pub(crate) struct Orders {
+    pub(crate) pool: SqlitePool,
+}
+
+impl Orders {
+    /// The scheduler reloads this list, so tenants can come and go.
+    pub(crate) async fn tenants(&self) -> sqlx::Result<Vec<String>> {
+        let tenants = sqlx::query_scalar("SELECT DISTINCT tenant FROM orders ORDER BY tenant");
+        tenants.fetch_all(&self.pool).await
+    }
+
+    async fn total(&self, tenant: &str) -> sqlx::Result<i64> {
+        let total = sqlx::query_scalar("SELECT sum(cents) FROM orders WHERE tenant = ?");
+        total.bind(tenant).fetch_one(&self.pool).await
+    }
 }
 
 /// Runs every three seconds for the demo. A nightly job would use `cron = "30 2 * * *"`, and the
@@ -38,13 +51,11 @@ pub(crate) async fn tenants(pool: &SqlitePool) -> sqlx::Result<Vec<String>> {
 )]
 pub(crate) async fn bill(
     ctx: &FenceCtx<Sqlite>,
+    orders: &Orders,
     tenant: String,
     replica: &str,
 ) -> anyhow::Result<()> {
-    let mut read = ctx.read().await?;
-    let cents = sqlx::query_scalar("SELECT sum(cents) FROM orders WHERE tenant = ?").bind(&tenant);
-    let cents: i64 = cents.fetch_one(read.executor()).await?;
-    read.close().await?;
+    let cents = orders.total(&tenant).await?;
 
     // Slow work. No transaction is open, and the lease is renewed in the background.
     for page in 1..=4 {
@@ -62,5 +73,17 @@ pub(crate) async fn bill(
         .bind(cents)
         .bind(replica);
     ctx.complete(async |tx| tx.terminal(invoice).await).await?;
+    Ok(())
+}
+
+#[cfg(test)]
+#[sqlx::test]
+async fn the_job_is_fenced(pool: SqlitePool) -> anyhow::Result<()> {
+    use fence_runtime::{Fence, testing::assert_fenced};
+
+    sqlx::raw_sql(TABLES).execute(&pool).await?;
+    let fence = Fence::builder(pool).migrate().build().await?;
+    let orders = Orders { pool: fence.read_only_pool()? };
+    assert_fenced(&fence, async || Ok(()), || bill(&orders, "alba".into(), "test")).await;
     Ok(())
 }

@@ -10,7 +10,7 @@ use sqlx::{
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::job::{bill, invoices, tenants};
+use crate::job::{Orders, bill, invoices};
 
 pub(crate) fn pool(file: &Path) -> SqlitePool {
     let options = SqliteConnectOptions::new().filename(file).create_if_missing(true);
@@ -25,13 +25,14 @@ pub(crate) async fn serve(name: &str, file: &Path) -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).with_writer(std::io::stderr).init();
     let mut terminate = signal(SignalKind::terminate())?;
     let (pool, name) = (pool(file), name.to_owned());
-    let builder = Fence::builder(pool.clone()).holder(&name).protect(invoices());
+    let builder = Fence::builder(pool).holder(&name).protect(invoices());
     let fence = builder.history(Duration::from_secs(3600)).build().await?;
 
+    let orders = Orders { pool: fence.read_only_pool()? };
     let jobs = fence.clone();
     tokio::spawn(async move {
         jobs.scheduler()
-            .each(|| tenants(&pool), |tenant| bill(tenant, &name))
+            .each(|| orders.tenants(), |tenant| bill(&orders, tenant, &name))
             .concurrency(1)
             .poll_interval(Duration::from_millis(200))
             .run()

@@ -12,7 +12,7 @@ use serde::Serialize;
 use sqlx::SqlitePool;
 use tokio::time::sleep;
 
-use crate::job::tenants;
+use crate::job::Orders;
 
 pub(crate) struct Report {
     pool: SqlitePool,
@@ -37,7 +37,7 @@ pub(crate) struct Totals {
 impl Report {
     /// Prints the header.
     pub(crate) async fn begin(pool: SqlitePool) -> anyhow::Result<Self> {
-        let tenants = tenants(&pool).await?;
+        let tenants = Orders { pool: pool.clone() }.tenants().await?;
         print_row("period", &tenants)?;
         Ok(Self { pool, tenants, periods: Vec::new() })
     }

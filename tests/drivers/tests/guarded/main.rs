@@ -34,8 +34,6 @@ macro_rules! with_each_driver {
 }
 
 mod commits;
-#[rustfmt::skip]
-mod documented;
 mod isolation;
 mod leftovers;
 mod misuse;

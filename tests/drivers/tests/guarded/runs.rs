@@ -180,7 +180,7 @@ async fn a_standby_rejects_the_guard(_: PostgresDb) {
 async fn the_example_runs(db: PostgresDb) {
     let output = support::example("diesel").output().unwrap();
     let expected = "the stalled run is rejected: true\n\
-                    a write without a guard is rejected: true\n\
+                    an unfenced write is rejected: true\n\
                     invoices in the database: 1\n";
     assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{output:?}");
     drop(db);

@@ -1,76 +1,151 @@
 //! The examples of the manual's page `other_drivers`, word for word.
 
-use super::{Ctx, PostgresDb, TestDb, Work, payout};
+use fence_runtime::testing::assert_fenced;
+use fence_tests::servers::{PostgresDb, TestDb};
+use fence_tests_drivers::pools;
 
-fence_tests::conformance! { on postgres: they_write_once }
+use crate::{assert_has, payout::payout};
+
+fence_tests::conformance! { on postgres: they_are_fenced_and_write_once, their_pools_are_read_only }
 
 #[test]
 fn they_are_those_of_the_manual() {
     let page = include_str!("../../../../fence-runtime/docs/other_drivers.md");
     let examples = page.split("```rust,ignore\n").skip(1).filter_map(|it| it.split("```").next());
-    let parts = Vec::from_iter(examples.flat_map(|example| example.split("\n\n")));
-    assert_eq!(parts.len(), 5);
-    parts.iter().for_each(|part| assert!(include_str!("documented.rs").contains(part), "{part}"));
+    let examples = Vec::from_iter(examples);
+    assert_eq!(examples.len(), 4);
+    for example in examples {
+        assert!(include_str!("documented.rs").contains(example), "{example}");
+    }
 }
 
-async fn they_write_once(db: PostgresDb) {
-    db.sql("CREATE TABLE invoices (cents bigint)").await;
-    let (fence, url) = (db.fence().await, db.url());
-    let manager = diesel_async::pooled_connection::AsyncDieselConnectionManager::new(url);
-    fence.run(bill(Pool::builder(manager).build().unwrap())).await.unwrap();
-    let job = payout(|ctx, _| Box::pin(with_sqlx(ctx, url, 20)));
-    fence.run(job.with_work(Work::once("sqlx"))).await.unwrap();
-    fence.run(payout(|ctx, _| Box::pin(with_tokio_postgres(ctx, url, 300)))).await.unwrap();
-    assert_eq!(db.int("SELECT sum(cents)::bigint FROM invoices").await, 321);
+async fn they_are_fenced_and_write_once(db: PostgresDb) {
+    db.sql("CREATE TABLE ledger (id bigint, cents bigint);
+            CREATE TABLE payouts AS SELECT 7 AS id, 200 AS cents, false AS paid").await;
+    let (fence, diesel) = start(db.url()).await.unwrap();
+    let sqlx = sqlx_pool(db.url()).unwrap();
+    let clients = clients(db.url()).unwrap();
+    let setup = async || {
+        db.sql("DELETE FROM ledger; UPDATE payouts SET paid = false").await;
+        Ok(())
+    };
+    assert_fenced(&fence, setup, || pay(diesel.clone(), 7)).await;
+    assert_fenced(&fence, setup, || fee(sqlx.clone(), 7)).await;
+    assert_fenced(&fence, setup, || bonus(clients.clone(), 7)).await;
+    assert_fenced(&fence, setup, || open_ledger(db.url().into())).await;
+
+    setup().await.unwrap();
+    fence.run(pay(diesel, 7)).await.unwrap();
+    fence.run(fee(sqlx, 7)).await.unwrap();
+    fence.run(bonus(clients, 7)).await.unwrap();
+    fence.run(open_ledger(db.url().into())).await.unwrap();
+    assert_eq!(db.int("SELECT sum(cents)::bigint FROM ledger").await, 1000 - 200 - 30 + 5);
 }
 
-async fn add_invoice<T>(conn: &mut AsyncPgConnection, _: T, _: T) -> diesel::QueryResult<()> {
-    conn.batch_execute("INSERT INTO invoices VALUES (1)").await
+async fn their_pools_are_read_only(db: PostgresDb) {
+    let (fence, diesel) = start(db.url()).await.unwrap();
+    macro_rules! escape {
+        ($driver:ident, $ctx:ident, $db:expr) => {
+            let db = $db;
+            let escaped = $ctx.on(&db).transaction(async |tx| {
+                pools::$driver::send(tx.connection(), "COMMIT; CREATE TABLE escaped ()").await
+            });
+            assert_has(escaped.await, "read-only transaction");
+        };
+    }
+    let url = db.url();
+    let job = payout(|ctx, _| Box::pin(async move {
+        escape!(diesel_async, ctx, diesel);
+        escape!(sqlx08, ctx, sqlx_pool(url)?);
+        escape!(deadpool_postgres, ctx, clients(url)?);
+        Ok(())
+    }));
+    assert!(fence.run(job).await.unwrap_err().is_unknown());
 }
 
-use diesel_async::{AsyncConnection, AsyncPgConnection, SimpleAsyncConnection};
-use fence_runtime::{FenceCtx, fenced_job, sqlx::Postgres};
+use diesel::{sql_query, sql_types::BigInt};
+use diesel_async::{AsyncPgConnection, RunQueryDsl};
+use diesel_async::pooled_connection::{AsyncDieselConnectionManager, deadpool};
+use fence_runtime::{DriverTx, Fence, FenceCtx, Fenced, Written, fenced_job, terminal_write};
+use fence_runtime::sqlx::{PgPool, Postgres};
 
-type Pool = diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>;
+type Pool = deadpool::Pool<AsyncPgConnection>;
 
-#[fenced_job(lease = "billing", every = "1d", required = true)]
-async fn bill(ctx: &FenceCtx<Postgres>, pool: Pool) -> anyhow::Result<()> {
-    let (period, mut conn) = (ctx.period()?, pool.get().await?);
-    // The invoice and the record that this day is done commit together.
+/// An ordinary Diesel function.
+async fn debit(conn: &mut AsyncPgConnection, id: i64) -> anyhow::Result<()> {
+    let insert = sql_query("INSERT INTO ledger SELECT id, -cents FROM payouts WHERE id = $1");
+    insert.bind::<BigInt, _>(id).execute(conn).await?;
+    Ok(())
+}
+
+/// Only a fenced transaction can call this one.
+#[terminal_write]
+async fn mark_paid(tx: &mut DriverTx<'_, Pool>, id: i64) -> anyhow::Result<Written> {
+    let update = sql_query("UPDATE payouts SET paid = true WHERE id = $1 AND NOT paid");
+    let rows = update.bind::<BigInt, _>(id).execute(tx.connection()).await?;
+    Ok(tx.written(rows)?) // no row is an error
+}
+
+#[fenced_job(lease = "payout:{id}", once = "pay")]
+async fn pay(ctx: &FenceCtx<Postgres>, db: Fenced<Pool>, id: i64) -> anyhow::Result<()> {
+    ctx.on(&db).step("debit", async |tx| debit(tx.connection(), id).await).await?;
+    ctx.on(&db).complete(async |tx| mark_paid(tx, id).await).await?;
+    Ok(())
+}
+
+async fn start(url: &str) -> anyhow::Result<(Fence<Postgres>, Fenced<Pool>)> {
+    let fence = Fence::builder(PgPool::connect_lazy(url)?).migrate().build().await?;
+    let separator = if url.contains('?') { '&' } else { '?' };
+    let read_only = format!("{url}{separator}options=-c%20default_transaction_read_only%3Don");
+    let pool = Pool::builder(AsyncDieselConnectionManager::new(read_only)).build()?;
+    Ok((fence, Fenced::new(pool)))
+}
+
+fn sqlx_pool(url: &str) -> anyhow::Result<Fenced<sqlx::PgPool>> {
+    let options: sqlx::postgres::PgConnectOptions = url.parse()?;
+    let options = options.options([("default_transaction_read_only", "on")]);
+    Ok(Fenced::new(sqlx::PgPool::connect_lazy_with(options)))
+}
+
+#[fenced_job(lease = "fee:{id}", once = "book")]
+async fn fee(ctx: &FenceCtx<Postgres>, db: Fenced<sqlx::PgPool>, id: i64) -> anyhow::Result<()> {
+    ctx.on(&db).complete(async |tx| {
+        let insert = sqlx::query("INSERT INTO ledger VALUES ($1, -30)").bind(id);
+        insert.execute(tx.connection()).await?;
+        Ok(())
+    }).await
+}
+
+type Clients = deadpool_postgres::Pool;
+
+fn clients(url: &str) -> anyhow::Result<Fenced<Clients>> {
+    let mut config: tokio_postgres::Config = url.parse()?;
+    config.options("-c default_transaction_read_only=on");
+    let manager = deadpool_postgres::Manager::new(config, tokio_postgres::NoTls);
+    Ok(Fenced::new(Clients::builder(manager).build()?))
+}
+
+#[fenced_job(lease = "bonus:{id}", once = "book")]
+async fn bonus(ctx: &FenceCtx<Postgres>, db: Fenced<Clients>, id: i64) -> anyhow::Result<()> {
+    ctx.on(&db).complete(async |tx| {
+        tx.connection().execute("INSERT INTO ledger VALUES ($1, 5)", &[&id]).await?;
+        Ok(())
+    }).await
+}
+
+use diesel::{Connection, PgConnection, connection::SimpleConnection};
+
+#[fenced_job(lease = "ledger:opening", once = "open")]
+async fn open_ledger(ctx: &FenceCtx<Postgres>, url: String) -> anyhow::Result<()> {
     ctx.complete_guarded(async |guard| {
-        conn.transaction(async |conn| {
-            conn.batch_execute(guard.sql()).await?; // fails if the lease is lost
-            add_invoice(conn, period.previous(), period.at()).await?;
-            anyhow::Ok(())
-        })
-        .await
-    })
-    .await
-}
-
-async fn with_sqlx(ctx: &Ctx, url: &str, cents: i64) -> anyhow::Result<()> {
-let pool = sqlx::PgPool::connect(url).await?;
-// sqlx 0.8
-ctx.complete_guarded(async |guard| {
-    let mut tx = pool.begin().await?;
-    sqlx::Executor::execute(&mut *tx, guard.sql()).await?;
-    sqlx::query("INSERT INTO invoices (cents) VALUES ($1)").bind(cents).execute(&mut *tx).await?;
-    anyhow::Ok(tx.commit().await?)
-})
-.await?;
-Ok(())
-}
-
-async fn with_tokio_postgres(ctx: &Ctx, url: &str, cents: i64) -> anyhow::Result<()> {
-let (mut client, socket) = tokio_postgres::connect(url, tokio_postgres::NoTls).await?;
-tokio::spawn(socket);
-// tokio-postgres
-ctx.complete_guarded(async |guard| {
-    let tx = client.transaction().await?;
-    tx.batch_execute(guard.sql()).await?;
-    tx.execute("INSERT INTO invoices (cents) VALUES ($1)", &[&cents]).await?;
-    anyhow::Ok(tx.commit().await?)
-})
-.await?;
-Ok(())
+        let guard = guard.sql().to_owned();
+        tokio::task::spawn_blocking(move || {
+            let mut conn = PgConnection::establish(&url)?; // or take one from your pool
+            conn.build_transaction().read_write().run(|conn| {
+                conn.batch_execute(&guard)?; // fails if the lease is lost
+                conn.batch_execute("INSERT INTO ledger VALUES (0, 1000)")?;
+                Ok(())
+            })
+        }).await?
+    }).await
 }

@@ -4,6 +4,12 @@
 use fence_runtime::{Error, ErrorKind, FenceCtx, sqlx::Postgres};
 use fence_tests::owner::Named;
 
+#[rustfmt::skip]
+mod documented;
+#[path = "../../../../examples/diesel.rs"]
+#[allow(dead_code, reason = "only its test runs here")]
+mod example;
+mod one_driver;
 #[path = "../guarded/payout.rs"]
 #[allow(dead_code, reason = "the tests of guards use the rest")]
 mod payout;
