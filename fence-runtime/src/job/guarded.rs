@@ -34,8 +34,8 @@ impl<L> FenceCtx<Postgres, L> {
     ///
     /// # Cancel safety
     /// If the future is dropped, the lookup continues in the background, and the run waits for it.
-    /// fence cancels a statement that is still running. If your driver then leaves the transaction
-    /// open, fence terminates its server session.
+    /// fence cancels a statement that is still running. If the transaction then still locks the
+    /// lease, fence terminates its server session.
     pub fn guarded<T, E: From<Error> + Display>(
         &self,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
@@ -43,7 +43,7 @@ impl<L> FenceCtx<Postgres, L> {
         self.guarded_with(TxOptions::new(), body)
     }
 
-    /// Like [`guarded`](Self::guarded), with a stricter isolation level or other timeouts.
+    /// Like [`guarded`](Self::guarded), with another isolation level or other timeouts.
     pub fn guarded_with<T, E: From<Error> + Display>(
         &self,
         options: TxOptions,
@@ -66,7 +66,7 @@ impl<L> FenceCtx<Postgres, L> {
         self.complete_guarded_with(TxOptions::new(), body)
     }
 
-    /// Like [`complete_guarded`](Self::complete_guarded), with a stricter isolation level or other
+    /// Like [`complete_guarded`](Self::complete_guarded), with another isolation level or other
     /// timeouts.
     pub fn complete_guarded_with<T, E: From<Error> + Display>(
         &self,

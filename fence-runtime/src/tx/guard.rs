@@ -232,6 +232,7 @@ impl Pending {
             mark: self.mark.clone(),
             is_confirmed: matches!(closure, Closure::Succeeded),
             is_dropped: matches!(closure, Closure::Dropped),
+            cancelled_at: Arc::default(),
             earlier: term.id.late.take_spent_receipts(),
         };
         let failed = "the receipt could not be read";

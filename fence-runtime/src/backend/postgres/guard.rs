@@ -3,6 +3,11 @@
 //! A guard's transaction inserts a receipt. After the job's closure, fence inserts the same receipt
 //! itself. If that succeeds, the guard has not committed, and now never can.
 
+use std::{
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
+
 use super::{
     Pg,
     leases::LIMIT_WAIT,
@@ -21,6 +26,9 @@ use crate::{
     limits::LOOK_UP_LOCK_LIMIT,
 };
 
+/// How long the transaction of a dropped closure has to end, before its session is terminated.
+const CANCEL_GRACE: Duration = Duration::from_secs(2);
+
 statements! {
     /// The advisory lock only identifies the transaction for `END_GUARD`.
     USE_GUARD = "
@@ -32,14 +40,12 @@ statements! {
             pg_advisory_xact_lock_shared($lock)
         FROM used";
 
-    /// While a statement runs, a pool may have queued its ROLLBACK and another request behind it,
-    /// so only the statement is cancelled. A session that stays idle has nothing queued.
+    /// A pool may have queued a ROLLBACK and another request behind the running statement, so that
+    /// statement is cancelled first. A transaction that outlasts this has no ROLLBACK queued.
     END_GUARD = "
-        SELECT CASE WHEN a.state = 'active' THEN pg_cancel_backend(a.pid)
-            WHEN starts_with(a.state, 'idle in transaction')
-                AND a.state_change < {clock} - interval '1 second'
-            THEN pg_terminate_backend(a.pid) END
-        FROM {advisory_locks} k, pg_stat_get_activity(k.pid) a WHERE k.key = $lock";
+        SELECT CASE WHEN $terminates = 1 THEN pg_terminate_backend(k.pid)
+            ELSE pg_cancel_backend(k.pid) END
+        FROM {advisory_locks} k WHERE k.key = $lock";
 
     /// Waits for the guard's transaction. The second row tells this receipt from the guard's own,
     /// also if the statement is repeated after a lost response.
@@ -126,6 +132,8 @@ pub(crate) struct LookUp {
     pub(crate) is_confirmed: bool,
     /// The closure was cancelled. Diesel and others then leave its transaction open.
     pub(crate) is_dropped: bool,
+    /// When a lookup has first cancelled the transaction's statement.
+    pub(crate) cancelled_at: Arc<OnceLock<Instant>>,
     /// The run's spent receipts, which the lookup deletes without another round trip.
     pub(crate) earlier: Vec<String>,
 }
@@ -133,7 +141,7 @@ pub(crate) struct LookUp {
 /// Returns how the guard's transaction ended, and the lease's row. `None` while it is still open.
 pub(crate) async fn look_up(
     link: &mut Link<'_, Pg>,
-    LookUp { id, mark, is_confirmed, is_dropped, earlier }: &LookUp,
+    LookUp { id, mark, is_confirmed, is_dropped, cancelled_at, earlier }: &LookUp,
 ) -> sqlx::Result<Option<(End, Option<LeaseRow>)>> {
     let unused = format!("{mark}_unused");
     let values = values!(..id.values(), mark: mark, unused: unused, timeout: LOOK_UP_LOCK_LIMIT);
@@ -143,9 +151,11 @@ pub(crate) async fn look_up(
     let found = match link.write(list.durable(!is_confirmed)).await {
         Err(error) if Pg::is_lock_timeout(&error) => {
             if *is_dropped {
+                let terminates = cancelled_at.get_or_init(Instant::now).elapsed() > CANCEL_GRACE;
+                let values = values!(lock: lock_of(mark), terminates: terminates);
                 // Without the privilege this fails, and the idle timeout ends the transaction.
                 let end = List::text("SET LOCAL ROLE NONE");
-                let _ = link.write(end.and(&[END_GUARD], &values!(lock: lock_of(mark)))).await;
+                let _ = link.write(end.and(&[END_GUARD], &values)).await;
             }
             return Ok(None);
         }

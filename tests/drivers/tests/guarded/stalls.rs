@@ -10,6 +10,7 @@ fence_tests::conformance! { on postgres:
     a_scheduler_ends_the_copy_of_a_guard,
     a_revocation_ends_the_copy_of_a_fenced_transaction,
     without_the_privilege_the_status_names_the_session,
+    the_copy_of_a_dropped_closure_is_ended,
 }
 
 const COPY: &str = "COPY payouts FROM STDIN";
@@ -36,6 +37,26 @@ async fn a_scheduler_ends_the_copy_of_a_guard(db: PostgresDb) {
     });
     assert!(rig.fence.run(frozen).await.unwrap_err().is_lost());
     assert_eq!(rig.paid().await, "");
+}
+
+/// A COPY that waits for its client ignores a cancellation.
+async fn the_copy_of_a_dropped_closure_is_ended(db: PostgresDb) {
+    let rig = &Rig::new(db, Driver::Tokio).await;
+    let conn = &mut PgConnection::connect(rig.db.url()).await.unwrap();
+    let dropped = payout(|ctx, _| {
+        Box::pin(async move {
+            let copying = ctx.guarded(async |guard| {
+                conn.execute(format!("BEGIN; {}", guard.sql()).as_str()).await?;
+                let _copy = conn.copy_in_raw(COPY).await?;
+                std::future::pending().await
+            });
+            tokio::select! {
+                ended = copying => ended,
+                _ = rig.session_where("query LIKE 'COPY%'") => Ok(()),
+            }
+        })
+    });
+    assert!(rig.fence.run(dropped).await.unwrap_err().is_uncommitted());
 }
 
 /// Awaits `meanwhile` in the middle of a COPY.
