@@ -82,6 +82,12 @@ impl Protection for My {
                 user may run it. Run the service as a user without DROP on the table or database";
             table.warnings.push(gap.into());
         }
+        if allows_upserts(rule) {
+            let gap = "is not fully protected: a HANDLER in a function or trigger can keep a \
+                rejected insert. Replace `.inserts()` by a second protection with \
+                `.only_inserts()`, which also rejects every unfenced upsert";
+            table.warnings.push(gap.into());
+        }
         read_triggers(conn, rule, &mut table, sees_columns).await?;
         table.missing_grant =
             (!sees_triggers).then(|| format!("GRANT TRIGGER ON {} TO …", qualified(&table)));
@@ -98,10 +104,12 @@ impl Protection for My {
     }
 
     fn triggers(tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger> {
-        let of_timing = |timing: Timing| {
-            Event::of(rule).map(move |event| trigger(tables, rule, table, event, timing))
-        };
-        of_timing(Timing::After).chain(of_timing(Timing::Before)).collect()
+        let after = Event::of(rule).map(|event| (event, Timing::After));
+        let before = Event::of(rule)
+            .filter(|event| *event != Event::Insert || !allows_upserts(rule))
+            .map(|event| (event, Timing::Before));
+        let all = after.chain(before);
+        all.map(|(event, timing)| trigger(tables, rule, table, event, timing)).collect()
     }
 
     fn ddl_advice(error: &sqlx::Error) -> Option<&'static str> {
@@ -110,6 +118,12 @@ impl Protection for My {
              the SQL from `protection_sql` as a user with SUPER)",
         )
     }
+}
+
+/// With `.columns(…).inserts()`, any connection may upsert other columns of an existing row. A
+/// BEFORE INSERT trigger would reject that.
+fn allows_upserts(rule: &Rule) -> bool {
+    rule.scope.columns.is_some() && rule.scope.has_inserts()
 }
 
 fn ambiguity(column_type: &str) -> Option<&'static str> {

@@ -42,9 +42,9 @@ pub(super) fn trigger(
         Timing::After => (after_name.clone(), "AFTER"),
     };
     // Before an insert, a computed placeholder has no value yet, so any held lease passes.
-    let knows_lease = timing == Timing::After
-        || event != Event::Insert
-        || !rule.placeholders().any(|column| table.computed.contains(column));
+    let is_before_insert = timing == Timing::Before && event == Event::Insert;
+    let knows_lease =
+        !(is_before_insert && rule.placeholders().any(|column| table.computed.contains(column)));
     // Two triggers that make the same check share its result.
     let cache = if knows_lease { &after_name } else { &name };
     // Without its database if possible, so that a dump can be restored under another name.
@@ -56,11 +56,15 @@ pub(super) fn trigger(
     });
     // DATABASE() is the trigger's: one statement can write tables of equal names in two databases.
     let checked = format!("CONCAT(UTC_TIMESTAMP(6), CAST(DATABASE() AS BINARY){values})");
-    let is_ours = if knows_lease {
-        joined(rows, " AND ", |row| format!("held_lease = {}", lease(rule, table, row)))
-    } else {
-        "held_lease IS NOT NULL".to_owned()
-    };
+    let mut is_ours = "held_lease IS NOT NULL".to_owned();
+    if knows_lease {
+        is_ours = joined(rows, " AND ", |row| format!("held_lease = {}", lease(rule, table, row)));
+    }
+    if is_before_insert {
+        // An upsert of an existing row may omit a placeholder. With a NULL, nothing is cached.
+        let is_omitted = |column: &str| format!(" OR NEW.{} IS NULL", identifier('`', column));
+        is_ours += &joined(rule.placeholders(), "", is_omitted);
+    }
     let body = format!(
         "IF (@{cache} = {checked}) IS NOT TRUE AND {if_changed}NOT ({IS_REPAIR}) THEN BEGIN
   DECLARE held_lease VARBINARY(190) DEFAULT @fence_held_lease;

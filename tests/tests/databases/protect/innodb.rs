@@ -16,6 +16,22 @@ conformance! { on mysql, mariadb:
     a_write_in_a_raw_transaction_locks_the_lease,
     a_handler_cannot_keep_a_rejected_write,
     computed_columns_do_not_reject_a_correct_write,
+    upserts_of_existing_rows_keep_working,
+}
+
+async fn upserts_of_existing_rows_keep_working(db: InnoDb) {
+    db.sql(INVOICES).await;
+    let upsert = "INSERT INTO invoices (id) VALUES (1) ON DUPLICATE KEY UPDATE note = 'x'";
+    let status = || invoices().columns(["status"]);
+    assert!(warns(verifying(&db, status().inserts()).migrate(), "HANDLER").await);
+    db.sql(upsert).await;
+
+    let advised = verifying(&db, status()).protect(invoices().only_inserts());
+    assert!(!warns(advised.migrate(), "HANDLER").await);
+    assert_rejected(db.try_sql(upsert).await);
+    let fence = db.fence().await;
+    fenced::<InnoDb>(&fence, ONE, upsert).await.unwrap();
+    assert_rejected(fenced::<InnoDb>(&fence, ONE, "INSERT INTO invoices (id) VALUES (3)").await);
 }
 
 /// The table first has only the AFTER triggers, as earlier releases installed them.
@@ -58,8 +74,9 @@ async fn computed_columns_do_not_reject_a_correct_write(db: InnoDb) {
                 id int AUTO_INCREMENT PRIMARY KEY, n int, twice int AS (2 * n) {kind}, note text)"
         ))
         .await;
-        let orders = Protect::table("orders").columns(["twice", "n"]).inserts().deletes();
-        let fence = protect(&db, orders.lease("order:{id}:{twice}")).await;
+        let orders = Protect::table("orders").lease("order:{id}:{twice}");
+        protect(&db, orders.clone().only_inserts()).await;
+        let fence = protect(&db, orders.columns(["twice", "n"]).deletes()).await;
         let insert = "INSERT INTO orders (n) VALUES (2)";
         fenced::<InnoDb>(&fence, "order:1:4", insert).await.unwrap();
         assert_rejected(fenced::<InnoDb>(&fence, "order:1:4", insert).await);
