@@ -90,6 +90,8 @@ pub struct End {
     /// No answer came, or none that belongs to the question. A receipt may still tell the outcome
     /// of a commit; a rollback happens when the connection is closed.
     pub(crate) is_unanswered: bool,
+    /// The job's SQL had ended the transaction, and may have committed it without fence's record.
+    pub(crate) is_early: bool,
     /// The connection is outside of every transaction, and its session is as it was made.
     pub(crate) reusable: bool,
     /// How long the lease lives from the commit on, where that has renewed it.
@@ -98,7 +100,15 @@ pub struct End {
 
 impl End {
     fn new(outcome: Outcome, why: &'static str, error: Option<sqlx::Error>) -> Self {
-        Self { outcome, why, error, is_unanswered: false, reusable: false, renewed: None }
+        Self {
+            outcome,
+            why,
+            error,
+            is_unanswered: false,
+            is_early: false,
+            reusable: false,
+            renewed: None,
+        }
     }
 
     pub(crate) fn committed() -> Self {
@@ -111,6 +121,10 @@ impl End {
 
     pub(crate) fn unknown(why: &'static str, error: impl Into<Option<sqlx::Error>>) -> Self {
         Self::new(Outcome::Unknown, why, error.into())
+    }
+
+    pub(crate) fn early(why: &'static str, error: impl Into<Option<sqlx::Error>>) -> Self {
+        Self { is_early: true, ..Self::unknown(why, error) }
     }
 
     /// A COMMIT whose answer was lost.

@@ -1,6 +1,6 @@
 //! sqlx 0.8.
 
-use futures_util::TryFutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use sqlx08::{
     Connection, Error, Executor, PgConnection, PgPool, Postgres, Row, Transaction,
     TransactionManager, pool::PoolConnection, postgres::PgTransactionManager,
@@ -26,6 +26,7 @@ impl Driver for PgPool {
     }
 
     fn connection<'a, 't>(tx: &'a mut Self::Transaction<'t>) -> &'a mut Self::Connection<'t> {
+        contain(tx);
         tx
     }
 
@@ -66,6 +67,16 @@ impl Driver for PgPool {
 
     fn roll_back<'t>(tx: Self::Transaction<'t>) -> DriverFuture<'t> {
         Box::pin(tx.rollback().map_err(convert))
+    }
+}
+
+/// sqlx rolls the whole transaction back when a nested `begin()` fails or is cancelled. This queues
+/// a read-only one in its place, so that the job's later writes fail.
+fn contain(conn: &mut PgConnection) {
+    if PgTransactionManager::get_transaction_depth(conn) == 0 {
+        // The first poll queues the statement. At depth 0, dropping the future queues no ROLLBACK.
+        let begin = PgTransactionManager::begin(conn, Some("BEGIN READ ONLY".into()));
+        drop(begin.now_or_never());
     }
 }
 

@@ -4,6 +4,7 @@ use std::{
     any::Any,
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
+    sync::atomic::Ordering::SeqCst,
 };
 
 use super::error::RunError;
@@ -106,7 +107,10 @@ pub(super) fn end_of<T, E: fmt::Display>(
             // Any other loss looks like a crash, because the database has ended the run.
             (RunError::Lost { .. }, _) => (outcome::LOST.into(), Verdict::Lost),
             (RunError::Unknown { .. }, _) => {
-                (format!("unknown: {}", cause(error)), Verdict::Failed)
+                let would_repeat =
+                    term.has_ended_early.load(SeqCst) && term.info.work_key.is_some();
+                let verdict = if would_repeat { Verdict::GivenUp } else { Verdict::Failed };
+                (format!("unknown: {}", cause(error)), verdict)
             }
             (RunError::Postponed { delay, .. }, _) => {
                 (outcome::POSTPONED.into(), Verdict::Postponed(*delay))

@@ -1,5 +1,7 @@
 //! Reports the end of a fenced transaction to its run and its job, whichever driver has run it.
 
+use std::sync::atomic::Ordering::SeqCst;
+
 use crate::{
     backend::{End, LeaseAfter, Outcome},
     error::{Error, ErrorKind},
@@ -7,6 +9,8 @@ use crate::{
 };
 
 const IN_PART: &str = "whether part of the transaction was committed is unknown";
+const AFTER_EARLY_END: &str =
+    "leave the end of the transaction to fence, and read its rows before you retry";
 
 /// Why the run must not make this commit: work whose steps were stopped is not complete.
 pub(super) fn obstacle(term: &Term, lease: &LeaseAfter) -> Option<&'static str> {
@@ -51,6 +55,7 @@ pub(super) fn of_commit(
         }
         Outcome::Unknown => {
             let advice = match lease.record() {
+                _ if end.is_early => AFTER_EARLY_END,
                 Some(_) => "a retry of its step commits only if it was not",
                 None => "read its rows before you retry",
             };
@@ -59,7 +64,7 @@ pub(super) fn of_commit(
                 end.why
             );
             let error = Error::new(ErrorKind::Unknown, message).because(end.error);
-            tracked.ended(Ended::unknown(error.to_string()));
+            note_unknown(tracked, end.is_early, error.to_string());
             Err(term.id.named_in(error))
         }
     }
@@ -77,7 +82,11 @@ pub(super) fn before_rollback(tracked: &mut TrackedTx, poison: Option<&'static s
 /// After a rollback that the job has asked for.
 pub(super) fn of_rollback(tracked: &mut TrackedTx, end: &End) {
     if end.outcome == Outcome::Unknown {
-        tracked.ended(Ended::unknown(format!("{IN_PART}: {}", end.why)));
+        let mut message = format!("{IN_PART}: {}", end.why);
+        if end.is_early {
+            message = format!("{message}; {AFTER_EARLY_END}");
+        }
+        note_unknown(tracked, end.is_early, message);
     }
 }
 
@@ -88,6 +97,11 @@ pub(super) fn of_refusal(tracked: &mut TrackedTx, end: &End, why: &str) -> Error
         return tracked.term().id.error(ErrorKind::RolledBack, message);
     }
     let message = format!("{why}; and {IN_PART}: {}", end.why);
-    tracked.ended(Ended::unknown(message.clone()));
+    note_unknown(tracked, end.is_early, message.clone());
     tracked.term().id.error(ErrorKind::Unknown, message)
+}
+
+fn note_unknown(tracked: &mut TrackedTx, is_early: bool, message: String) {
+    tracked.term().has_ended_early.fetch_or(is_early, SeqCst);
+    tracked.ended(Ended::unknown(message));
 }

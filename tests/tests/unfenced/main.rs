@@ -1,6 +1,7 @@
 //! What stops or finds a job's write that bypasses its context.
 
 mod assertion;
+mod raw_commit;
 mod read_only_pool;
 
 use fence_runtime::{FenceCtx, Work};

@@ -139,7 +139,7 @@ impl Transactions for My {
         let is_in = |numbers: &[u16]| number_of(&error).is_some_and(|it| numbers.contains(&it));
         if has_ended(&error) {
             let reusable = roll_back(link, mark, List::default()).await.reusable;
-            End::unknown(ENDED_EARLY, error).reusable(reusable)
+            End::early(ENDED_EARLY, error).reusable(reusable)
         } else if WrongServer::is(&error) || is_in(&NOT_COMMITTED) {
             let rolled_back = roll_back(link, mark, List::default()).await;
             rolled_back.in_place_of_commit("the server rejected the commit", error)

@@ -14,8 +14,9 @@ use super::{
     transaction::{AFTER_WRITES, BEFORE_WRITES, ENDED_EARLY, GUARD, guard_values, limits},
 };
 use crate::backend::{
-    End, Identity, LeaseAfter, List, Opening, SessionSettings, Tables, Values, has_raised,
-    receipts::WRITE_RECEIPT, statements, values,
+    End, Identity, LeaseAfter, Link, List, Opening, SessionSettings, Tables, Values, has_raised,
+    receipts::{FIND_RECEIPT, WRITE_RECEIPT},
+    statements, values,
 };
 
 statements! {
@@ -115,8 +116,18 @@ pub(crate) fn is_aborted(error: &sqlx::Error) -> bool {
 /// How a transaction ends whose connection is closed after this error, without a COMMIT of fence.
 pub(crate) fn end_after(error: sqlx::Error) -> End {
     match code_of(&error).as_deref() {
-        Some(OUTSIDE | NO_SUCH_SAVEPOINT) => End::unknown(ENDED_EARLY, error),
+        Some(OUTSIDE | NO_SUCH_SAVEPOINT) => End::early(ENDED_EARLY, error),
         Some(_) => End::rolled_back().in_place_of_commit("PostgreSQL rejected it", error),
         None => End::rolled_back().in_place_of_commit("the connection failed", error),
     }
+}
+
+/// For a transaction for which fence has sent no COMMIT. If it has a receipt, the job has sent one.
+pub(crate) async fn find_early_commit(
+    link: &mut Link<'_, Pg>,
+    id: &Identity,
+    mark: &str,
+) -> sqlx::Result<Option<End>> {
+    let list = List::of(&[FIND_RECEIPT], &values!(..id.values(), mark: mark));
+    Ok(link.read_primary(list).await?.row_with("mark").map(|_| End::early(ENDED_EARLY, None)))
 }

@@ -57,7 +57,7 @@ pub(super) async fn roll_back(link: &mut Link<'_, Pg>, mark: &str, is_proven: bo
             _ => return End::unconfirmed(),
         }
     }
-    End::unknown(ENDED_EARLY, None)
+    End::early(ENDED_EARLY, None)
 }
 
 /// sqlx rolls a failed or cancelled nested `begin()` back twice, and so ends the fenced

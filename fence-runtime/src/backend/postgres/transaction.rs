@@ -166,7 +166,7 @@ impl Transactions for Pg {
             }
             Err(error) => match (after_refusal(link, mark, is_proven).await, why_refused(&error)) {
                 // The connection may be another one, with other prepared statements.
-                (_, ENDED_EARLY) => End::unknown(ENDED_EARLY, error),
+                (_, ENDED_EARLY) => End::early(ENDED_EARLY, error),
                 (rolled_back, why) => rolled_back.in_place_of_commit(why, error),
             },
         }
@@ -195,7 +195,7 @@ impl Transactions for Pg {
             return match (has("mark", &echo), has("committed", mark)) {
                 // A COPY that was dropped half-way leaves sqlx one response behind.
                 (false, _) => End::unconfirmed(),
-                (_, true) => End::unknown(ENDED_EARLY, None).reusable(has("read_only", "on")),
+                (_, true) => End::early(ENDED_EARLY, None).reusable(has("read_only", "on")),
                 (_, false) => End::rolled_back().reusable(has("read_only", "on")),
             };
         }

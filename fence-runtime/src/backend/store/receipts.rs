@@ -18,7 +18,7 @@ statements! {
     pub(crate) WRITE_RECEIPT =
         "INSERT INTO {receipts} (lease_name, fence_token, mark) VALUES ($lease, $token, $mark)";
 
-    FIND_RECEIPT = "
+    pub(crate) FIND_RECEIPT = "
         SELECT mark FROM {receipts}
         WHERE lease_name = $lease AND fence_token = $token AND mark = $mark";
 

@@ -79,6 +79,8 @@ pub(crate) struct Term {
     is_cut_short: AtomicBool,
     /// A step or batch of this run has committed.
     pub(crate) has_progressed: AtomicBool,
+    /// The job's SQL has ended a fenced transaction. Each retry would repeat what that committed.
+    pub(crate) has_ended_early: AtomicBool,
     decision: Mutex<Option<Decision>>,
     /// Why an operator has paused the job. A resume does not undo it for this run.
     pause: watch::Sender<Option<String>>,
@@ -159,6 +161,7 @@ impl Term {
             is_outdated: OnceLock::new(),
             is_cut_short: false.into(),
             has_progressed: false.into(),
+            has_ended_early: false.into(),
             decision: Mutex::default(),
             pause: watch::Sender::new(None),
             started: sent,

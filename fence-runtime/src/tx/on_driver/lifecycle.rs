@@ -16,7 +16,7 @@ use super::{
 #[cfg(feature = "testing")]
 use crate::state::injector::{Hooks, Kind};
 use crate::{
-    backend::{End, LeaseAfter, NESTED, Opening, on_driver},
+    backend::{End, LeaseAfter, NESTED, Opening, Outcome, on_driver},
     connection::timeout::ToTheEnd,
     driver::Driver,
     error::Error,
@@ -112,8 +112,24 @@ impl Lifecycle {
     ) -> End {
         outcome::before_rollback(&mut self.tracked, reason.or(tx.poison));
         let end = self.channel.roll_back::<D>(tx.open).await;
+        let end = self.check_rollback(end).await;
         outcome::of_rollback(&mut self.tracked, &end);
         end
+    }
+
+    /// A connection that has failed could not prove that its transaction was still open.
+    #[inline(never)]
+    fn check_rollback(&self, end: End) -> BoxFuture<'_, End> {
+        Box::pin(async move {
+            if end.reusable || end.outcome != Outcome::RolledBack {
+                return end;
+            }
+            let Channel { shared, term, mark, .. } = &self.channel;
+            let found = shared.ask("", (term.id.clone(), mark.clone()), |link, (id, mark)| {
+                Box::pin(on_driver::find_early_commit(link, id, mark))
+            });
+            found.await.ok().flatten().unwrap_or(end)
+        })
     }
 
     /// Follows the end of the transaction, once its connection is given back.
@@ -163,6 +179,8 @@ impl Lifecycle {
         if end.is_unanswered {
             let found = receipts::look_up(shared, &term.id, mark, None).await;
             end = outcome::after_lookup(end, found);
+        } else {
+            end = self.check_rollback(end).await;
         }
         let hint = idle_hint::<Postgres>(idle, end.error.as_ref());
         let result = outcome::of_commit(&mut self.tracked, end, &lease, &hint);

@@ -1,4 +1,4 @@
-//! What does not depend on the driver.
+//! Tests that need only one of the drivers.
 
 use std::{panic::AssertUnwindSafe, time::Duration};
 
@@ -9,7 +9,7 @@ use fence_tests_drivers::{
     pools::{deadpool_postgres, sqlx08},
 };
 use futures_util::FutureExt;
-use sqlx::Executor;
+use sqlx::{Connection, Executor};
 
 use crate::{assert_has, payout::payout};
 
@@ -17,6 +17,21 @@ fence_tests::conformance! { on postgres:
     assert_fenced_finds_the_pool_in_place_of_the_transaction,
     a_long_run_deletes_its_receipts,
     a_wrong_or_exhausted_pool_is_an_error,
+    no_write_follows_a_failed_nested_begin_of_sqlx,
+}
+
+async fn no_write_follows_a_failed_nested_begin_of_sqlx(db: PostgresDb) {
+    db.sql(PAYOUTS).await;
+    let sealed = &Fenced::new(sqlx08::pool(db.url(), 1));
+    let ignores_errors = payout(|ctx, _| {
+        Box::pin(ctx.on(sealed).complete(async |tx| {
+            sqlx08::send(tx.connection(), "SELECT 1 / 0").await.unwrap_err();
+            tx.connection().begin().await.map(drop).unwrap_err();
+            assert_has(sqlx08::pay(tx.connection(), 1).await, "read-only transaction");
+            Ok(())
+        }))
+    });
+    assert!(db.fence().await.run(ignores_errors).await.unwrap_err().is_unknown());
 }
 
 async fn assert_fenced_finds_the_pool_in_place_of_the_transaction(db: PostgresDb) {

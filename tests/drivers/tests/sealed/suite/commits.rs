@@ -64,18 +64,28 @@ async fn ignored_errors_and_rejected_commits_are_no_success(db: PostgresDb) {
     assert_eq!(rig.paid().await, "");
 }
 
+/// A retry would repeat what the job has committed, so the work is given up.
 async fn after_a_raw_commit_the_work_is_not_done(db: PostgresDb) {
     let rig = &Rig::new(db).await;
-    for sql in ["COMMIT", "ROLLBACK", "COMMIT AND CHAIN", "COMMIT; BEGIN; SELECT 1 / 0"] {
+    for sql in [
+        "COMMIT",
+        "ROLLBACK",
+        "COMMIT AND CHAIN",
+        "COMMIT; BEGIN; SELECT 1 / 0",
+        "COMMIT; SELECT pg_terminate_backend(pg_backend_pid())",
+    ] {
         for end in [Ok(()), Err(anyhow::anyhow!("a later write has failed"))] {
+            let lease = fence_tests::log::lease("script");
             let script =
                 payout(|ctx, _| Box::pin(async move { rig.script(ctx, &[sql], end).await }));
-            let error = rig.fence.run(script).await.unwrap_err();
+            let error = rig.fence.run(script.with_lease(lease)).await.unwrap_err();
             assert!(error.is_unknown(), "{sql}: {error}");
             assert_eq!(driver::size(&rig.pool), 0, "the connection is closed");
         }
     }
+    rig.fence.released().await;
     assert_eq!(rig.count("fenced_job_done").await, 0);
+    assert_eq!(rig.count("fenced_job_work WHERE cause = 'given_up'").await, 10);
 }
 
 /// The run's result matches the table, and the pool's next user gets no open transaction.
