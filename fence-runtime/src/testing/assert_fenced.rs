@@ -14,7 +14,7 @@ use crate::{backend::Backend, fence::Fence, job::FencedJob};
 /// transaction commit: once by taking the lease away, and once by making the next commit fail. If a
 /// table still changes, a write has bypassed the fence.
 ///
-/// `setup` runs before each scenario, and must restore the data that gives the job its work.
+/// `setup` runs before each scenario, and must let the job make each of its writes again.
 /// Nothing else may write to the database meanwhile. See
 /// [the manual](crate::manual::testing#find-unfenced-writes) for an example and the limits.
 ///

@@ -81,6 +81,15 @@ impl fmt::Display for Scenario {
     }
 }
 
+/// What the job does without a fault.
+#[derive(Default)]
+struct Undisturbed {
+    scenarios: Vec<Scenario>,
+    changed: BTreeSet<String>,
+    commits: bool,
+    error: Option<String>,
+}
+
 pub(super) struct Search<'a, DB: Backend, S, F> {
     test: AssertFenced<'a, DB, S, F>,
     /// Not of the service's pool, whose connections a paused job may hold.
@@ -104,46 +113,59 @@ where
         let conn = conn.map_err(|error| error.to_string())?;
         let mut search = Self { test, conn, name: "", occurrence: None, runs: Vec::new() };
 
-        let scenarios = in_time(Box::pin(search.list_scenarios())).await?;
+        let first = in_time(Box::pin(search.run_undisturbed())).await?;
+        let second = in_time(Box::pin(search.run_undisturbed())).await?;
         let name = search.name;
-        let commits = search.runs.iter().any(|run| run.commits());
-        search.reopen().await?;
-        for scenario in scenarios {
+        for scenario in second.scenarios {
             let tested = in_time(Box::pin(search.test(scenario))).await;
             tested.map_err(|cause| format!("job `{name}`, {scenario}: {cause}"))?;
             search.reopen().await?;
         }
         search.conn.close().await;
-        if !commits {
-            return Err(format!("job `{name}` wrote nothing. Give it work in `setup`"));
+        if let Some(error) = first.error.or(second.error) {
+            return Err(format!("job `{name}`, without a fault: {error}"));
+        }
+        // An unfenced write of the first run would change nothing in the scenarios.
+        if let Some(table) = first.changed.difference(&second.changed).next() {
+            return Err(format!(
+                "job `{name}` changed table {table:?} only in its first run, so that write was not \
+                 tested. Undo it in `setup`"
+            ));
+        }
+        if !first.commits {
+            return Err(format!("job `{name}` committed nothing. Give it work in `setup`"));
         }
         Ok(())
     }
 
     /// Runs the job without a fault until its work has ended.
-    async fn list_scenarios(&mut self) -> Result<Vec<Scenario>, String> {
+    async fn run_undisturbed(&mut self) -> Result<Undisturbed, String> {
         self.set_up().await?;
-        // Rejects a table that is too large before the job runs.
-        self.contents().await?;
+        let before = self.contents().await?;
         let tasks = alive_tasks();
-        let mut scenarios = Vec::new();
-        for earlier_runs in 0..MOST_POSTPONEMENTS {
+        let mut found = Undisturbed::default();
+        for earlier_runs in 0.. {
             let mut trial = self.trial(None).await?;
             let result = trial.finish().await;
-            scenarios.extend(Scenario::all(earlier_runs, &trial.injector.possible()));
+            found.scenarios.extend(Scenario::all(earlier_runs, &trial.injector.possible()));
+            found.commits |= trial.injector.commits();
             match result {
-                Err(RunError::Postponed { .. }) => {}
-                Ok(_) | Err(RunError::GivenUp(_)) => {
-                    await_tasks(tasks).await;
-                    scenarios.sort_by_key(|scenario| scenario.obstacle);
-                    return Ok(scenarios);
+                Err(RunError::Postponed { .. }) if earlier_runs < MOST_POSTPONEMENTS => {}
+                Err(RunError::Postponed { .. }) => {
+                    return Err(format!("the job postponed its work {MOST_POSTPONEMENTS} times"));
                 }
+                Ok(_) | Err(RunError::GivenUp(_)) => break,
                 Err(error) => {
-                    return Err(format!("job `{}`, without a fault: {error:#}", self.name));
+                    found.error = Some(format!("{error:#}"));
+                    break;
                 }
             }
         }
-        Err(format!("job `{}` has postponed its work {MOST_POSTPONEMENTS} times", self.name))
+        await_tasks(tasks).await;
+        found.scenarios.sort_by_key(|scenario| scenario.obstacle);
+        found.changed = changed_tables(&before, &self.contents().await?);
+        self.reopen().await?;
+        Ok(found)
     }
 
     async fn test(&mut self, scenario: Scenario) -> Result<(), String> {
@@ -233,10 +255,14 @@ where
     }
 }
 
-fn compare(before: &Contents, after: &Contents) -> Result<(), String> {
+fn changed_tables(before: &Contents, after: &Contents) -> BTreeSet<String> {
     let tables = before.keys().chain(after.keys());
     let changed = tables.filter(|table| before.get(table) != after.get(table));
-    let names = BTreeSet::from_iter(changed.map(TableName::qualified));
+    changed.map(TableName::qualified).collect()
+}
+
+fn compare(before: &Contents, after: &Contents) -> Result<(), String> {
+    let names = changed_tables(before, after);
     if names.is_empty() {
         return Ok(());
     }

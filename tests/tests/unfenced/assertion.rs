@@ -194,8 +194,23 @@ async fn it_passes_correct_jobs<D: TestDb>(db: D) {
 
 async fn it_fails_if_it_cannot_test<D: TestDb>(db: D) {
     let app = App::new(db).await;
-    app.expect("wrote nothing", |_, _| Box::pin(async { Ok(()) })).await;
+    app.expect("committed nothing", |_, _| Box::pin(async { Ok(()) })).await;
     app.expect("without a fault", |ctx, _| Box::pin(step::<D>(ctx, ""))).await;
+    app.db.sql("CREATE TABLE holds (n integer); INSERT INTO holds VALUES (1)").await;
+    app.expect("holds\" only in its first run", |ctx, pool| {
+        Box::pin(async move {
+            bypass::<D>(pool, "DELETE FROM holds").await?;
+            step::<D>(ctx, "first").await
+        })
+    })
+    .await;
+    app.expect(FOUND, |ctx, pool| {
+        Box::pin(async move {
+            bypass::<D>(pool, INSERT).await?;
+            step::<D>(ctx, "").await
+        })
+    })
+    .await;
     let fill = "INSERT INTO audit VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9);
         CREATE TABLE big AS SELECT a.n FROM audit a, audit b, audit c, audit d, audit e;
         INSERT INTO big VALUES (1)";
