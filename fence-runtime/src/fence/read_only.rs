@@ -25,8 +25,9 @@ impl<DB: Backend> Fence<DB> {
     /// it. Their repositories read as before, and a write that bypasses the context fails the first
     /// time it runs, unless its own SQL asks for READ WRITE.
     ///
-    /// It has your pool's options and hooks, opens no connection until it is used, and closes when
-    /// your pool does. Every call returns the same pool. See
+    /// It has your pool's options and hooks, and opens no connection until it is used. While the
+    /// fence exists, it follows your pool's connect options, and closes with it. Every call
+    /// returns the same pool. See
     /// [The read-only pool](crate::manual::connections#the-read-only-pool) for its cost.
     ///
     /// # Errors
