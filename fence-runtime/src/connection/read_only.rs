@@ -4,7 +4,12 @@
 //! sqlx can neither chain hooks nor return them. So this pool has fence's hooks, and they run those
 //! of the service by swapping the connection into a [`Hooked`] and back.
 
-use std::{mem::swap, sync::Arc, time::Duration};
+use std::{
+    mem::swap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
 
 use sqlx::{Connection, Executor, Pool, pool::PoolOptions};
 use tokio::{sync::Mutex, time::timeout};
@@ -66,7 +71,10 @@ impl<DB: Backend> ReadOnlyPool<DB> {
 
     /// Takes over a changed password or host. sqlx has no hook that runs before it connects.
     pub(crate) fn update_options(&self) {
-        self.pool.set_connect_options(self.hooks.connect_options());
+        // The function of `direct_with` is the user's code. If it panics, the old options stay.
+        if let Ok(options) = catch_unwind(AssertUnwindSafe(|| self.hooks.connect_options())) {
+            self.pool.set_connect_options(options);
+        }
     }
 
     pub(crate) async fn close_spares(&self) {

@@ -47,19 +47,20 @@ pub(super) async fn allow_retry<DB: Backend>(
             // The check has met a renewal, or has run on a former primary.
             None => {
                 shared.connections.discard_idle();
-                let cause = "the lease is held, but not in the database that this connection \
-                             reaches; connect to the primary that has fence's tables";
-                sqlx::Error::Configuration(cause.into())
+                let message = "a fenced transaction could not be opened: the lease is held, but \
+                    not in the database that this connection reaches. Connect to the primary that \
+                    has fence's tables";
+                term.id.named_in(Error::database(message, sqlx::Error::BeginFailed))
             }
         },
         NotBegun::Failed(error)
             if !DB::Protocol::ONE_WRITER && DB::Protocol::is_contention(&error) =>
         {
-            error
+            not_opened::<DB>(&term.id, error)
         }
         NotBegun::Failed(error) => return Err(not_opened::<DB>(&term.id, error)),
     };
-    if tries < BEGIN_TRIES { Ok(()) } else { Err(not_opened::<DB>(&term.id, error)) }
+    if tries < BEGIN_TRIES { Ok(()) } else { Err(error) }
 }
 
 /// Notes that a transaction was rejected because the lease is lost, and returns its error.

@@ -122,6 +122,39 @@ async fn it_is_lazy_and_follows_the_services_pool<D: TestDb>(db: D) {
     eventually("it is closed", async || pool.is_closed() && pool.size() == 0).await;
 }
 
+#[tokio::test]
+async fn a_panic_in_direct_with_keeps_the_former_options() {
+    let db = fence_tests::servers::sqlite().await;
+    let vault = Arc::new(Mutex::new(Some(db.options("a"))));
+    let source = vault.clone();
+    let builder = db.builder(db.pool().clone());
+    let direct = move || source.lock().unwrap().clone().expect("the vault is down");
+    let fence = builder.direct_with(direct).build().await.unwrap();
+    fence.read_only_pool().unwrap();
+    *vault.lock().unwrap() = None;
+    let options = fence.read_only_pool().unwrap().connect_options();
+    assert_eq!(options.get_filename(), db.options("a").get_filename());
+}
+
+#[cfg(feature = "servers")]
+mod without_autocommit {
+    use super::*;
+
+    conformance! { on mysql, mariadb: a_hook_leaves_no_writable_transaction }
+
+    async fn a_hook_leaves_no_writable_transaction<D: TestDb>(db: D) {
+        db.sql(ENTRIES).await;
+        let service = PoolOptions::new().before_acquire(|conn, _| {
+            let sql = format!("{}; SET autocommit = 0; {COUNT}", make_writable::<D>());
+            Box::pin(async move { Ok(D::run(conn, &sql).await.is_ok()) })
+        });
+        let fence = db.builder(service.connect_lazy_with(db.options("a"))).build().await.unwrap();
+        let pool = fence.read_only_pool().unwrap();
+        pool.acquire().await.unwrap().return_to_pool().await;
+        run::<D>(&pool, INSERT).await.unwrap_err();
+    }
+}
+
 #[cfg(feature = "servers")]
 mod sessions {
     use fence_tests::servers::PostgresDb;

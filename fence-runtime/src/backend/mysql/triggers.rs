@@ -18,7 +18,8 @@ use crate::model::protect::Rule;
 
 pub(super) const IS_REPAIR: &str = "CAST(@fence_repair AS BINARY) <=> 'on'";
 
-/// Each protected write has a trigger of each timing.
+/// A protected write has a trigger of each timing, except for an insert whose rule allows upserts:
+/// a BEFORE trigger cannot tell whether such an insert will become an update.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Timing {
     /// A handler in the user's function or trigger can swallow the error. The server then undoes

@@ -102,6 +102,10 @@ async fn without_the_privilege_the_status_names_the_session(db: PostgresDb) {
         assert_eq!(revoked, Revocation::Draining { fence_token: 1 });
         assert!(other.run(token_of(LEASE)).await.unwrap_err().is_contended());
         assert_eq!(blockers().await, [session]);
+        let mut status = std::process::Command::new(fence_tests::fence_program());
+        let status = status.arg("status").env("DATABASE_URL", rig.db.url()).output().unwrap();
+        let status = String::from_utf8(status.stdout).unwrap();
+        assert!(status.contains(&format!("blocked by database session {session}")), "{status}");
     });
     rig.fence.run(frozen).await.unwrap();
     assert_eq!(blockers().await, [0_i64; 0]);

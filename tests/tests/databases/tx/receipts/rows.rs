@@ -17,6 +17,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_receipt_comes_and_goes_with_its_transaction,
     those_of_a_run_that_was_dropped_go_two_terms_later,
     many_are_deleted_in_parts,
+    a_long_run_deletes_those_that_it_has_spent,
     without_resolution_there_are_none,
 }
 
@@ -63,6 +64,19 @@ async fn a_receipt_comes_and_goes_with_its_transaction<D: TestDb>(db: D) {
     }));
     failed.await.unwrap_err();
     assert_eq!(receipts(&db).await, 0);
+}
+
+async fn a_long_run_deletes_those_that_it_has_spent<D: TestDb>(db: D) {
+    let mut looks = db.session("looks").await;
+    let relay = job(LEASE, move |ctx| {
+        Box::pin(async move {
+            for _ in 0..503 {
+                ctx.begin().await?.commit().await?;
+            }
+            Ok::<_, Error>(looks.ok("SELECT count(*) FROM fenced_job_receipts").await.int())
+        })
+    });
+    assert_eq!(fence(&db).await.run(relay).await.unwrap(), 3);
 }
 
 async fn those_of_a_run_that_was_dropped_go_two_terms_later<D: TestDb>(db: D) {
