@@ -13,6 +13,8 @@ use crate::{
 
 pub(crate) mod context;
 mod decisions;
+#[cfg(feature = "steps")]
+mod effect;
 #[cfg(feature = "postgres")]
 mod guarded;
 mod intent;

@@ -22,7 +22,7 @@ use crate::{
     compiled,
     error::{Error, ErrorKind},
     keeper::{held_lease::Term, loss::Loss},
-    model::name_rules::check_step,
+    model::{name_rules::check_step, run_end::Decision},
     plan::{
         rows::WorkState,
         unit::{cancelled, dismissed_with_steps},
@@ -191,7 +191,9 @@ impl Slots {
 }
 
 impl Recorder<'_> {
-    pub(super) fn misuse(&self, why: &str) -> Error {
+    /// Gives the work up if the job returns an error, because a retry would get the same value.
+    pub(super) fn unstorable(&self, why: &str) -> Error {
+        self.term.decide(Some(Decision::GiveUp));
         misuse(self.term, &self.name, why)
     }
 
@@ -200,7 +202,7 @@ impl Recorder<'_> {
         &self,
         value: T,
     ) -> Result<(T, LeaseAfter), Error> {
-        let (json, value) = encode(value).map_err(|why| self.misuse(&why))?;
+        let (json, value) = encode(value).map_err(|why| self.unstorable(&why))?;
         Ok((value, self.record(json, None, true)?))
     }
 
@@ -215,7 +217,7 @@ impl Recorder<'_> {
         let slot = by_name.entry(self.name.clone()).or_default();
         let total = *bytes - slot.bytes + value.len();
         if total > MAX_STORED_BYTES {
-            return Err(self.misuse(&format!(
+            return Err(self.unstorable(&format!(
                 "takes the results of this work above {MAX_STORED_BYTES} bytes. Store large \
                  results in a table of your own"
             )));

@@ -49,7 +49,7 @@ impl Batch<'_> {
         let batches = self.start.batches.saturating_add(1);
         let is_finished = next.is_none();
         let cursor = match next {
-            Some(next) => encode(next).map_err(|why| self.recorder.misuse(&why))?.0,
+            Some(next) => encode(next).map_err(|why| self.recorder.unstorable(&why))?.0,
             None => self.start.cursor,
         };
         let lease = self.recorder.record(cursor.clone(), Some(batches), is_finished)?;
@@ -113,7 +113,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                     return Err(misuse(format!("was recorded without batches. {RENAME}")).into());
                 }
                 None => {
-                    let (cursor, _) = encode(start).map_err(misuse)?;
+                    let (cursor, _) =
+                        encode(start).map_err(|why| call.recorder.unstorable(&why))?;
                     Position { cursor, batches: 0, is_finished: false }
                 }
             };
@@ -143,7 +144,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         let _ = timeout(delay, select(pin!(self.stopping()), pin!(self.lost()))).await;
     }
 
-    fn intends_a_step(&self) -> Intent<'_> {
+    pub(super) fn intends_a_step(&self) -> Intent<'_> {
         Intent::new(
             self.term(),
             "it is a step that was never awaited, was dropped, or failed to start",

@@ -23,7 +23,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// * [`ErrorKind::ShuttingDown`] once a shutdown has begun, or [`ErrorKind::Paused`] after a
     ///   pause. The run can then not succeed.
     /// * [`ErrorKind::Config`] if the job has no work key, the name is invalid or was used in this
-    ///   run, or the result cannot be stored or read.
+    ///   run, or the result cannot be stored or read. A result that cannot be stored gives the
+    ///   work up.
     /// * [`ErrorKind::Schema`] without migration 8.
     ///
     /// # Cancel safety
@@ -85,44 +86,6 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 async move |tx| body(tx, cursor).await,
                 move |next| batch.record(next),
             )
-        })
-    }
-
-    /// Calls another system **at least once** for this unit of work, always with the same key: that
-    /// of [`work_idempotency_key`](Self::work_idempotency_key). The other system must use the key
-    /// to detect a repeat.
-    ///
-    /// `body` runs outside any transaction, after a [`check`](Self::check) of the lease. A fenced
-    /// write then records its result, which a later attempt gets without running `body`.
-    ///
-    /// # Errors
-    /// As for [`step`](Self::step). After any error, the effect may have happened.
-    ///
-    /// # Cancel safety
-    /// The effect may have happened without being recorded.
-    pub fn effect<T: Serialize + DeserializeOwned, E: From<Error>>(
-        &self,
-        name: impl AsRef<str>,
-        body: impl AsyncFnOnce(&str) -> Result<T, E>,
-    ) -> impl Future<Output = Result<T, E>> {
-        self.run_step(Arc::from(name.as_ref()), move |intent, recorder| async move {
-            let key = self.work_idempotency_key(&recorder.name)?;
-            self.check().await?;
-            #[cfg(feature = "testing")]
-            let number = self.shared.injectors.before_effect(self.term()).await;
-            let value = match body(&key).await {
-                Ok(value) => value,
-                Err(error) => {
-                    intent.settle();
-                    return Err(error);
-                }
-            };
-            #[cfg(feature = "testing")]
-            self.shared.injectors.after_effect(self.term(), number).await;
-            let recorded = recorder.result(value)?;
-            let commit =
-                self.transact(intent, TxOptions::new(), async |_| Ok(()), |()| Ok(recorded));
-            commit.await.map_err(|error: Error| error.into())
         })
     }
 }

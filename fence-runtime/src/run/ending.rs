@@ -4,7 +4,6 @@ use std::{
     any::Any,
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::atomic::Ordering::SeqCst,
 };
 
 use super::error::RunError;
@@ -12,7 +11,7 @@ use crate::{
     backend::Outcome,
     error::ErrorKind,
     keeper::{
-        held_lease::{CUT_SHORT, Ended, Term},
+        held_lease::{CUT_SHORT, Ended, Halt, Term},
         loss::Loss,
     },
     limits::LONGEST_NOTE,
@@ -31,9 +30,10 @@ pub(super) fn judge<T, E>(term: &Term, result: Option<Result<T, E>>) -> Result<T
         last = Some(Ended::abandoned("it was leaked: neither committed nor dropped"));
     }
     let outcome = outcome_of(&last);
+    let halt = halt_of(term);
 
     // After a commit at the end of the job, the loss of the lease changes nothing.
-    let is_done = outcome == Some(Outcome::Committed) && !term.was_refused();
+    let is_done = outcome == Some(Outcome::Committed) && !term.was_refused() && halt.is_none();
     let result = match result {
         Some(Ok(_)) if term.is_cut_short() && !term.is_completed() && term.unknown().is_none() => {
             let message = format!("the job returned Ok, but {CUT_SHORT}; the next run continues");
@@ -59,6 +59,10 @@ pub(super) fn judge<T, E>(term: &Term, result: Option<Result<T, E>>) -> Result<T
         let (error, job) = (loss.error(id, consequence), result.and_then(Result::err));
         return Err(RunError::Lost { error, job, last: outcome });
     }
+    if let (Some(Ok(_)), Some(halt)) = (&result, halt) {
+        let message = format!("the job returned Ok, but {halt}");
+        return Err(RunError::Uncommitted(id.error(ErrorKind::RolledBack, message)));
+    }
     match (result, last.map(|last| last.why).filter(|why| !why.is_empty())) {
         (Some(Ok(_)), Some(why)) => {
             let message = format!(
@@ -79,12 +83,22 @@ pub(super) fn judge<T, E>(term: &Term, result: Option<Result<T, E>>) -> Result<T
     }
 }
 
+/// A halt after the work's completion changes nothing.
+fn halt_of(term: &Term) -> Option<Halt> {
+    term.halted().filter(|_| !term.is_completed())
+}
+
 /// The job's error, with the decision that goes with it.
 fn decided<E>(term: &Term, job: E) -> RunError<E> {
+    let halt = halt_of(term);
+    if halt.as_ref().is_some_and(Halt::is_final) {
+        return RunError::GivenUp(job);
+    }
+    // A job that gives up on every error must not do so for an error of fence.
+    let may_give_up = !term.is_cut_short() && halt.is_none();
     match term.decision().filter(|_| !term.is_completed()) {
         Some(Decision::Postpone(delay)) => RunError::Postponed { delay, job },
-        // A job that gives up on every error must not do so because a step was stopped.
-        Some(Decision::GiveUp) if !term.is_cut_short() => RunError::GivenUp(job),
+        Some(Decision::GiveUp) if may_give_up => RunError::GivenUp(job),
         _ => RunError::Job(job),
     }
 }
@@ -107,10 +121,7 @@ pub(super) fn end_of<T, E: fmt::Display>(
             // Any other loss looks like a crash, because the database has ended the run.
             (RunError::Lost { .. }, _) => (outcome::LOST.into(), Verdict::Lost),
             (RunError::Unknown { .. }, _) => {
-                let would_repeat =
-                    term.has_ended_early.load(SeqCst) && term.info.work_key.is_some();
-                let verdict = if would_repeat { Verdict::GivenUp } else { Verdict::Failed };
-                (format!("unknown: {}", cause(error)), verdict)
+                (format!("unknown: {}", cause(error)), Verdict::Failed)
             }
             (RunError::Postponed { delay, .. }, _) => {
                 (outcome::POSTPONED.into(), Verdict::Postponed(*delay))
@@ -124,6 +135,9 @@ pub(super) fn end_of<T, E: fmt::Display>(
             _ => (failed(error), Verdict::Failed),
         },
     };
+    if verdict != Verdict::Lost && halt_of(term).is_some_and(|halt| halt.is_final()) {
+        return RunEnd { outcome, verdict: Verdict::GivenUp };
+    }
     RunEnd { outcome, verdict }
 }
 

@@ -4,7 +4,7 @@ use crate::{
     backend::{Backend, Driver, Errors, Identity, leases},
     error::{Error, ErrorKind},
     keeper::{
-        held_lease::{Ended, Term},
+        held_lease::{Ended, Halt, Term},
         loss::Loss,
     },
     state::shared::{Shared, database_error},
@@ -27,10 +27,22 @@ pub(super) fn check(term: &Term) -> Result<(), Error> {
         return Err(after_completion(term));
     }
     // The database does not enforce `max_runtime`.
-    match term.overrun() {
-        Some(overrun) => Err(refused(term, overrun)),
+    if let Some(overrun) = term.overrun() {
+        return Err(refused(term, overrun));
+    }
+    match term.halted() {
+        Some(halt) => Err(after_halt(term, &halt)),
         None => Ok(()),
     }
+}
+
+/// The error for a transaction or an effect of a halted run.
+pub(crate) fn after_halt(term: &Term, halt: &Halt) -> Error {
+    if let Some(loss) = term.loss() {
+        return refused(term, loss);
+    }
+    let message = format!("this run commits nothing more, because {halt}. Return this error");
+    term.id.error(ErrorKind::RolledBack, message)
 }
 
 /// Returns the job's error, unless another try should follow this many `tries`.

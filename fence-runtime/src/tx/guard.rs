@@ -31,7 +31,7 @@ use crate::{
     state::shared::Shared,
     text::error_line,
     tx::{
-        admission::{after_completion, refused, why_refused},
+        admission::{self, after_completion, refused, why_refused},
         fenced::TxOptions,
         receipts::{Undecided, require_receipts, until_known},
     },
@@ -105,9 +105,7 @@ impl LentGuard {
         if term.is_completing() {
             return Err(after_completion(term));
         }
-        if let Some(loss) = term.overrun() {
-            return Err(refused(term, loss));
-        }
+        admission::check(term)?;
         if let Some(loss) = shared.seen.earlier_loss(term) {
             // The row names the new owner, unless it was set back.
             let read = why_refused(shared, &term.id).await.filter(Loss::is_confirmed);

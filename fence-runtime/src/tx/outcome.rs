@@ -1,19 +1,21 @@
 //! Reports the end of a fenced transaction to its run and its job, whichever driver has run it.
 
-use std::sync::atomic::Ordering::SeqCst;
-
 use crate::{
     backend::{End, LeaseAfter, Outcome},
     error::{Error, ErrorKind},
-    keeper::held_lease::{CUT_SHORT, Ended, Term, TrackedTx},
+    keeper::held_lease::{CUT_SHORT, Ended, Halt, Term, TrackedTx},
 };
 
 const IN_PART: &str = "whether part of the transaction was committed is unknown";
 const AFTER_EARLY_END: &str =
     "leave the end of the transaction to fence, and read its rows before you retry";
 
-/// Why the run must not make this commit: work whose steps were stopped is not complete.
+/// Why the run must not make this commit.
 pub(super) fn obstacle(term: &Term, lease: &LeaseAfter) -> Option<&'static str> {
+    if term.halted().is_some() {
+        return Some("an effect or another transaction of this run may be unrecorded");
+    }
+    // Work whose steps were stopped is not complete.
     (matches!(lease, LeaseAfter::Released) && term.is_cut_short()).then_some(CUT_SHORT)
 }
 
@@ -102,6 +104,8 @@ pub(super) fn of_refusal(tracked: &mut TrackedTx, end: &End, why: &str) -> Error
 }
 
 fn note_unknown(tracked: &mut TrackedTx, is_early: bool, message: String) {
-    tracked.term().has_ended_early.fetch_or(is_early, SeqCst);
+    if is_early {
+        tracked.term().halt(Halt::EndedEarly);
+    }
     tracked.ended(Ended::unknown(message));
 }

@@ -14,18 +14,24 @@ async fn a_retry_repeats_nothing<D: TestDb>(db: D) {
     let fence = db.fence().await;
     let debit = || {
         let debit = job("payout", |ctx: &Ctx<D>| {
-            Box::pin(ctx.step("debit", async |tx| {
-                on::<D>(tx.executor(), INSERT).await.unwrap();
-                _ = on::<D>(tx.executor(), "COMMIT").await;
+            Box::pin(async move {
+                for last in ["COMMIT", "SELECT 1"] {
+                    let step = ctx.step("debit", async |tx| {
+                        on::<D>(tx.executor(), INSERT).await.unwrap();
+                        _ = on::<D>(tx.executor(), last).await;
+                        Ok::<_, Error>(())
+                    });
+                    _ = step.await;
+                }
                 Ok::<_, Error>(())
-            }))
+            })
         });
         debit.work(Work::once("pay"))
     };
-    for _ in 0..2 {
-        assert_eq!(fence.scheduler().job(debit).run_due().await.unwrap().succeeded, 0);
+    // SQLite rejects that COMMIT, so there the job's own retry is the only write.
+    for succeeded in [u64::from(D::NAME == "sqlite"), 0] {
+        assert_eq!(fence.scheduler().job(debit).run_due().await.unwrap().succeeded, succeeded);
         make_due(&fence, &"payout".parse().unwrap()).await.unwrap();
     }
-    // SQLite rejects that COMMIT.
-    assert_eq!(db.int(COUNT).await, i64::from(D::NAME != "sqlite"));
+    assert_eq!(db.int(COUNT).await, 1);
 }

@@ -1,6 +1,7 @@
 //! One term of a lease in this process: until when the lease may be relied on, whether it is lost,
 //! and how the transactions of its job ended.
 
+mod halt;
 mod stopping;
 mod tracked_tx;
 
@@ -13,7 +14,7 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use tracing::warn;
 
-pub(crate) use self::tracked_tx::TrackedTx;
+pub(crate) use self::{halt::Halt, tracked_tx::TrackedTx};
 use crate::{
     backend::{Identity, Outcome},
     error::{Error, ErrorKind},
@@ -79,8 +80,7 @@ pub(crate) struct Term {
     is_cut_short: AtomicBool,
     /// A step or batch of this run has committed.
     pub(crate) has_progressed: AtomicBool,
-    /// The job's SQL has ended a fenced transaction. Each retry would repeat what that committed.
-    pub(crate) has_ended_early: AtomicBool,
+    halts: Mutex<Vec<Halt>>,
     decision: Mutex<Option<Decision>>,
     /// Why an operator has paused the job. A resume does not undo it for this run.
     pause: watch::Sender<Option<String>>,
@@ -161,7 +161,7 @@ impl Term {
             is_outdated: OnceLock::new(),
             is_cut_short: false.into(),
             has_progressed: false.into(),
-            has_ended_early: false.into(),
+            halts: Mutex::default(),
             decision: Mutex::default(),
             pause: watch::Sender::new(None),
             started: sent,
