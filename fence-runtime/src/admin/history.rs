@@ -141,7 +141,7 @@ pub struct HistoryEntry {
     pub ended_at: Option<SystemTime>,
     /// What happened.
     pub outcome: HistoryOutcome,
-    /// The error or the reason, on one line.
+    /// The error or the reason, on one line. For a success, the steps that it has left unused.
     pub detail: Option<String>,
 }
 

@@ -16,6 +16,7 @@ use crate::{
         lease::{FenceToken, LeaseName, OwnerToken},
         pauses::Pauses,
         run_end::outcome::SUCCEEDED,
+        unused_steps::UnusedSteps,
         work::PieceOfWork,
     },
     plan::attempt::Attempt,
@@ -44,6 +45,7 @@ pub(crate) struct Late {
     /// The run has used another driver, whose transactions always write receipts.
     pub(crate) has_receipts: AtomicBool,
     spent_receipts: Mutex<Vec<String>>,
+    pub(crate) unused_steps: UnusedSteps,
 }
 
 impl Late {

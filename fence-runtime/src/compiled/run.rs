@@ -40,6 +40,9 @@ compile_once! {
     fn mark_done(shared: &'a Shared<DB>, term: &'a Arc<Term>) -> Result<(), RunError<Infallible>>
         = run::completion::mark_done;
 
+    fn read_step_names(shared: &'a Shared<DB>, term: &'a Term) -> ()
+        = run::completion::read_step_names;
+
     fn store_late_attempt(shared: &'a Shared<DB>, term: &'a Term) -> ()
         = run::store_late_attempt;
 

@@ -97,6 +97,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         let load = || compiled::load_steps(&self.shared, term, key);
         let slots = self.records.get_or_try_init(load).await?;
         let (phase, stored) = lock(slots).enter(name).map_err(|why| self.misuse(name, &why))?;
+        term.id.late.unused_steps.names().remove(name);
         let recorder = Recorder { slots, term, name: name.clone() };
         let mut call = Call { recorder, stored, ends_as: Phase::Ended };
         if phase == Phase::Ended {
@@ -157,6 +158,7 @@ pub(crate) async fn load<DB: Backend>(
         let name = record.step.clone();
         slots.by_name.insert(name, Slot { phase: Phase::Uncalled, stored: Some(record), bytes });
     }
+    *id.late.unused_steps.names() = slots.by_name.keys().cloned().collect();
     Ok(slots.into())
 }
 

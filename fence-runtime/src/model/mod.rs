@@ -26,6 +26,7 @@ mod searches;
 pub(crate) mod start;
 mod start_syntax;
 pub(crate) mod status_names;
+pub(crate) mod unused_steps;
 pub(crate) mod work;
 #[cfg(feature = "cron")]
 mod zone_names;

@@ -5,7 +5,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    backend::{Backend, done},
+    backend::{Backend, done, steps},
     error::ErrorKind,
     keeper::{
         held_lease::{Ended, Term, TrackedTx},
@@ -60,6 +60,16 @@ pub(crate) async fn mark_done<DB: Backend>(
                 }
             }
         }
+    }
+}
+
+/// Lets the completion report unused records, even if the job calls no step and so reads none.
+pub(crate) async fn read_step_names<DB: Backend>(shared: &Shared<DB>, term: &Term) {
+    let id = &term.id;
+    let failed = "the job's steps could not be read";
+    match shared.ask(failed, id.clone(), |link, id| Box::pin(steps::names(link, id))).await {
+        Ok(names) => id.late.unused_steps.names().extend(names),
+        Err(error) => tracing::warn!(lease = %id.name, %error, "unused steps may go unreported"),
     }
 }
 

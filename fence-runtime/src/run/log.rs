@@ -31,6 +31,12 @@ const READ_ONLY_ADVICE: &str = ". The write ran on a read-only connection. Run i
 pub(super) fn end<T, E: fmt::Display>(term: &Term, judged: &Judged<T, E>, end: &RunEnd) {
     let (lease, job) = (term.id.name.as_str(), &*term.info.job);
     let (work_key, attempt) = (term.info.work_key.as_deref(), term.info.attempt);
+    if let Some(note) = term.id.late.unused_steps.note().filter(|_| term.is_completed()) {
+        warn!(
+            target: TARGET, lease, job, work_key, attempt,
+            "the work is done, but {note}. Check that their writes agree with its result"
+        );
+    }
     let (what, error) = match judged {
         Ok(Ok(_)) if term.reporting.is_detached => {
             return info!(target: TARGET, lease, job, work_key, attempt, "the job has succeeded");

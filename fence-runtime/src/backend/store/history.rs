@@ -23,6 +23,11 @@ statements! {
         SET outcome = 'succeeded', detail = NULL, ended_at = {now}, kept_until = {now} + $history
         WHERE lease_name = $lease AND fence_token = $token AND id = $owner";
 
+    /// Follows `LOG_SUCCESS`, whose text is part of a released routine on MySQL.
+    pub(super) LOG_NOTE = "
+        UPDATE {history} SET detail = $detail
+        WHERE lease_name = $lease AND fence_token = $token AND id = $owner";
+
     /// Only if this run has released the lease: a stale holder records nothing.
     pub(super) LOG_RELEASE = "
         UPDATE {history}

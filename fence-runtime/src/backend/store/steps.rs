@@ -36,6 +36,8 @@ statements! {
         SELECT step, ordinal, result, batches, last_cursor, finished FROM {steps}
         WHERE lease_name = $lease AND work_key = $key";
 
+    READ_STEP_NAMES = "SELECT step FROM {steps} WHERE lease_name = $lease AND work_key = $key";
+
     READ_STEP = "
         SELECT step, ordinal, result, batches, last_cursor, finished, mark FROM {steps}
         WHERE lease_name = $lease AND work_key = $key AND step = $step";
@@ -148,6 +150,15 @@ pub(crate) async fn read<P: Sql>(
 ) -> sqlx::Result<Option<Record>> {
     let list = List::of(&[READ_STEP], &values!(..of_work(id), step: step));
     link.read_primary(list).await?.row_with("step").map(Record::decode).transpose()
+}
+
+/// The names of the recorded steps of the run's work.
+pub(crate) async fn names<P: Sql>(
+    link: &mut Link<'_, P>,
+    id: &Identity,
+) -> sqlx::Result<Vec<Arc<str>>> {
+    let response = link.read_primary(List::of(&[READ_STEP_NAMES], &of_work(id))).await?;
+    response.rows_with("step").map(|row| row.text("step").map(Arc::from)).collect()
 }
 
 /// For the transaction that completes the run.

@@ -16,7 +16,7 @@
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use super::{
-    history::{self, LOG_CANCEL, LOG_RELEASE, LOG_START, LOG_SUCCESS},
+    history::{self, LOG_CANCEL, LOG_NOTE, LOG_RELEASE, LOG_START, LOG_SUCCESS},
     leases::{pauses_in, read_pauses},
     schedules::{self, BACK_ON_TRACK},
 };
@@ -342,12 +342,16 @@ pub(super) fn succeed(id: &Identity) -> List {
             values!(..of_run(&id.claim(), attempt), token: id.token, outcome: Note(SUCCEEDED));
         let is_continuous = attempt.row().kind == WorkKind::Continuous;
         let end = if is_continuous { END_CONTINUOUS } else { COMPLETE };
+        let note = attempt.history.and_then(|_| id.late.unused_steps.note());
+        let log_note =
+            |note: &String| List::of(&[LOG_NOTE], &values!(..values, detail: Note(note)));
         let make_up = |key: &String| List::of(&[MAKE_UP], &values!(..values, work_key: key));
         List::default()
             .and_if(attempt.start.is_behind, &[BACK_ON_TRACK], &values)
             .and(&[end], &values)
             .then(attempt.start.made_up.iter().map(make_up).collect())
             .and_if(attempt.history.is_some(), &[LOG_SUCCESS], &values)
+            .then(note.iter().map(log_note).collect())
     }))
 }
 
