@@ -62,17 +62,19 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         self.check().await?;
         call.enter_body()?;
         #[cfg(feature = "testing")]
-        let number = self.shared.injectors.before_effect(self.term()).await;
+        let number = self.shared.injectors.before_effect(self.term(), &recorder.name).await?;
         let value = match body(&key).await {
             Ok(value) => value,
             Err(error) => {
+                #[cfg(feature = "testing")]
+                self.shared.injectors.note_path(self.term(), |it| it.effect_failed(&recorder.name));
                 intent.settle();
                 return Err(error);
             }
         };
         call.start_recording();
         #[cfg(feature = "testing")]
-        self.shared.injectors.after_effect(self.term(), number).await;
+        self.shared.injectors.after_effect(self.term(), &recorder.name, number).await;
         let unstorable = Halt::UnstorableEffect(recorder.name.clone());
         let recorded = recorder.result(value).inspect_err(|_| self.term().halt(unstorable))?;
         let commit = self.transact(intent, TxOptions::new(), async |_| Ok(()), |()| Ok(recorded));

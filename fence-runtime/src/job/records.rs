@@ -103,6 +103,10 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         if phase == Phase::Ended {
             call.stored = compiled::read_step(&self.shared, term, name).await?;
         }
+        #[cfg(feature = "testing")]
+        if call.stored.as_ref().is_none_or(|record| !record.is_finished) {
+            self.shared.injectors.note_path(term, |path| path.started.push(name.clone()));
+        }
         Ok(call)
     }
 

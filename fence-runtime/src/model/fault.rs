@@ -43,6 +43,8 @@ pub enum Fault {
     LostCommit,
     /// The database commits, and the connection fails before the response arrives.
     LostResponse,
+    /// The effect's closure fails, and the run continues but does not complete its work.
+    FailedEffect,
 }
 
 impl fmt::Display for Point {
@@ -69,6 +71,7 @@ impl fmt::Display for Fault {
             Self::Crash => "crash",
             Self::LostCommit => "lost COMMIT",
             Self::LostResponse => "lost response",
+            Self::FailedEffect => "provider error",
         })
     }
 }

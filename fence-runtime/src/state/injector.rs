@@ -12,6 +12,9 @@ use tokio::{
     task::{coop::consume_budget, unconstrained},
 };
 
+use super::step_path::StepPath;
+#[cfg(feature = "steps")]
+use crate::error::Error;
 use crate::{
     backend::End,
     keeper::held_lease::Term,
@@ -56,21 +59,34 @@ impl Injectors {
         Hooks(Some(Open { injector, inside, after, locks }))
     }
 
-    /// Returns the effect's number.
+    /// Returns the effect's number, or the error with which its closure is to fail.
     #[cfg(feature = "steps")]
-    pub(crate) async fn before_effect(&self, term: &Term) -> u32 {
-        let Some(injector) = self.of(term) else { return 0 };
+    pub(crate) async fn before_effect(&self, term: &Term, name: &Arc<str>) -> Result<u32, Error> {
+        let Some(injector) = self.of(term) else { return Ok(0) };
         let number = injector.update(|state| {
             state.effects += 1;
             state.effects
         });
-        injector.pass(Point::BeforeEffect(number)).await;
-        number
+        if injector.pass(Point::BeforeEffect(number)).await != Some(Fault::FailedEffect) {
+            return Ok(number);
+        }
+        self.note_path(term, |path| path.effect_failed(name));
+        // The run must leave its records to a successor, as if it crashed before its last commit.
+        term.cut_short();
+        Err(sqlx::Error::Io(io::Error::other("a provider error, injected by the test kit")).into())
     }
 
     #[cfg(feature = "steps")]
-    pub(crate) async fn after_effect(&self, term: &Term, number: u32) {
+    pub(crate) fn note_path(&self, term: &Term, change: impl FnOnce(&mut StepPath)) {
         if let Some(injector) = self.of(term) {
+            injector.update(|state| change(&mut state.path));
+        }
+    }
+
+    #[cfg(feature = "steps")]
+    pub(crate) async fn after_effect(&self, term: &Term, name: &Arc<str>, number: u32) {
+        if let Some(injector) = self.of(term) {
+            injector.update(|state| state.path.effect_succeeded(name));
             injector.pass(Point::AfterEffect(number)).await;
         }
     }
@@ -113,6 +129,7 @@ struct State {
     effects: u32,
     /// See [`Injectors::note_key`].
     keys: Vec<String>,
+    path: StepPath,
     /// The open transactions that a takeover would wait for.
     locks: usize,
     /// Another driver's COMMIT is no point, because the kit cannot stop it.
@@ -157,6 +174,10 @@ impl Injector {
 
     pub(crate) fn keys(&self) -> Vec<String> {
         self.0.borrow().keys.clone()
+    }
+
+    pub(crate) fn path(&self) -> StepPath {
+        self.0.borrow().path.clone()
     }
 
     pub(crate) fn was_injected(&self) -> bool {
@@ -212,6 +233,10 @@ impl Injector {
                 faults.extend([Fault::LostCommit, Fault::LostResponse]);
             }
             state.possible.extend(faults.iter().map(|fault| (*fault, point)));
+            // `explore` tries this fault apart from the scenarios that it reports.
+            if let Point::BeforeEffect(_) = point {
+                faults.push(Fault::FailedEffect);
+            }
 
             let (fault, planned) = state.plan?;
             if state.phase == Phase::Planned && point == planned {
@@ -222,7 +247,7 @@ impl Injector {
             }
             state.phase = match fault {
                 Fault::Takeover | Fault::Crash => Phase::Paused,
-                Fault::LostCommit | Fault::LostResponse => Phase::Injected,
+                Fault::LostCommit | Fault::LostResponse | Fault::FailedEffect => Phase::Injected,
             };
             Some(fault)
         })

@@ -9,5 +9,7 @@ mod lease_registry_tests;
 pub(crate) mod name_cache;
 pub(crate) mod pruning;
 pub(crate) mod shared;
+#[cfg(feature = "testing")]
+pub(crate) mod step_path;
 pub(crate) mod stop_signal;
 pub(crate) mod work_tables;

@@ -18,6 +18,7 @@ mod bypasses;
 mod explore;
 mod failure;
 mod occurrence;
+mod scenarios;
 pub(crate) mod stopping;
 mod takeover;
 mod transaction;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     Failure,
-    trial::{RunResult, Trial, in_time, revoke},
+    trial::{RunResult, Trial, beside_paused_run, revoke},
 };
 use crate::{
     fence::Fence,
@@ -31,7 +31,7 @@ pub async fn takeover<J: FencedJob, T>(
     meanwhile: impl Future<Output = T>,
 ) -> Result<(RunResult<J>, T), Failure> {
     let (name, scenario) = (job.name(), Some((Fault::Takeover, point)));
-    let results = in_time(Box::pin(async {
+    let results = beside_paused_run(Box::pin(async {
         let (mut trial, term) = paused_at(fence, job, point).await?;
         revoke(fence, &term).await?;
         let value = meanwhile.await;

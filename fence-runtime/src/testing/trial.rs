@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// A scenario of the test kit that takes longer counts as deadlocked.
-const SCENARIO_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const SCENARIO_TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum time that a resumed job under test runs before the kit reports the loss to it.
 const LEAST_UNNOTICED_TAKEOVER: Duration = Duration::from_secs(2);
 
@@ -115,8 +115,20 @@ pub(super) async fn revoke<DB: Backend>(fence: &Fence<DB>, term: &Term) -> Resul
     }
 }
 
-/// Turns a deadlock into a failure.
+/// Turns a job that does not end into a failure.
 pub(super) async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    timeout(SCENARIO_TIMEOUT, work).await.unwrap_or_else(|_| {
+        Err(format!(
+            "the job did not return within {SCENARIO_TIMEOUT:?}. For a continuous job, test one \
+             pass of its loop"
+        ))
+    })
+}
+
+/// The same for a takeover, in which the successor can wait for the paused run.
+pub(super) async fn beside_paused_run<T>(
+    work: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
     timeout(SCENARIO_TIMEOUT, work).await.unwrap_or_else(|_| {
         Err(format!(
             "the scenario did not end within {SCENARIO_TIMEOUT:?}. The job must end by itself. A \

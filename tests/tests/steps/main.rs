@@ -5,6 +5,7 @@
 
 #[cfg(feature = "servers")]
 mod commits;
+mod effect_errors;
 mod explorer;
 mod misuse;
 mod owners;

@@ -1,0 +1,268 @@
+//! The runs of one scenario of `explore`: the run with the fault, and its successors.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    explore::{MOST_POSTPONEMENTS, NextPeriod, caught, latest_occurrence},
+    make_due,
+    trial::{RunResult, Trial, not_injected, revoke},
+};
+use crate::{
+    backend::Backend,
+    fence::Fence,
+    job::FencedJob,
+    keeper::held_lease::Term,
+    model::{
+        fault::{Fault, Point},
+        lease::Lease,
+        work::Work,
+    },
+    run::error::RunError,
+    state::injector::Injector,
+};
+
+/// A scenario whose runs have ended.
+pub(super) struct Played {
+    /// That of its first run.
+    pub(super) injector: Arc<Injector>,
+    /// Whether the data must now be as after a run without a fault.
+    pub(super) is_checkable: bool,
+}
+
+pub(super) struct Runs<'a, DB: Backend, F> {
+    fence: &'a Fence<DB>,
+    job: F,
+    /// Empty until the first job is made, which may depend on `setup`.
+    pub(super) name: &'static str,
+    /// The work of the first run, if the job has a schedule.
+    occurrence: Option<Work>,
+    /// The work of the period after that.
+    following: Option<Work>,
+    /// The arguments of `idempotency_key` in the current scenario.
+    keys: Vec<String>,
+    /// The runs of the current scenario after its first.
+    successors: Vec<Arc<Injector>>,
+    /// This and the next two are of the latest scenario without a fault.
+    usual_steps: Vec<Arc<str>>,
+    pub(super) postponements: Vec<Duration>,
+    pub(super) is_given_up: bool,
+}
+
+impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
+    pub(super) fn new(fence: &'a Fence<DB>, job: F) -> Self {
+        Self {
+            fence,
+            job,
+            name: "",
+            occurrence: None,
+            following: None,
+            keys: Vec::new(),
+            successors: Vec::new(),
+            usual_steps: Vec::new(),
+            postponements: Vec::new(),
+            is_given_up: false,
+        }
+    }
+
+    /// Whether the job has a next period, and idempotency keys that could recur in it.
+    pub(super) fn may_repeat_keys(&self) -> bool {
+        self.following.is_some() && !self.keys.is_empty()
+    }
+
+    pub(super) async fn scenario(
+        &mut self,
+        plan: Option<(Fault, Point)>,
+    ) -> Result<Played, String> {
+        let job = (self.job)();
+        self.name = job.name();
+        let mut options = job.options();
+        if let Some((Fault::Takeover, _)) = plan {
+            // The first scenario has recorded the generation. Here it would only renew the lease
+            // every second, and so notice the takeover whenever the successor is slow.
+            options.generation = None;
+        }
+        let work = self.with_occurrence(job.work()).await?;
+        (self.following, self.keys) = (work.clone().next_occurrence(), Vec::new());
+        let mut trial = Trial::new(self.fence, options, work, job, plan);
+        let injector = trial.injector.clone();
+        self.successors.clear();
+        let diverged = |cause| {
+            format!(
+                "{cause}. Make `setup` restore everything that decides which steps the job takes"
+            )
+        };
+        match plan.map(|(fault, _)| fault) {
+            None => self.without_fault(trial).await?,
+            Some(Fault::FailedEffect) => return self.after_failed_effect(trial).await,
+            Some(Fault::Takeover) => {
+                let term = trial.pause().await.map_err(diverged)?;
+                self.successor(&term).await?;
+                drop(trial.resume(&term).await);
+            }
+            Some(Fault::Crash) => {
+                let term = trial.pause().await.map_err(diverged)?;
+                drop(trial);
+                term.settled().await;
+                self.successor(&term).await?;
+            }
+            Some(Fault::LostCommit | Fault::LostResponse) => {
+                let result = trial.finish().await;
+                let term = injector.term().filter(|_| injector.was_injected());
+                let term = term.ok_or_else(|| diverged(not_injected::<J>(&injector, &result)))?;
+                // Nobody retries a run that reports success, so its work must be complete.
+                // Nor is work retried that was given up as expected.
+                if result.is_err_and(|error| !(error.is_given_up() && self.is_given_up)) {
+                    self.successor(&term).await?;
+                }
+            }
+        }
+        self.keys.extend(injector.keys());
+        Ok(Played { injector, is_checkable: true })
+    }
+
+    /// A job may answer a provider's error in any way, even with a panic, and `check` is not
+    /// written for that. So the scenario counts only if the job has continued with other steps, and
+    /// its successor has then called the same effect again.
+    async fn after_failed_effect(&mut self, mut trial: Trial<'_, J>) -> Result<Played, String> {
+        drop(caught("the job", trial.finish()).await);
+        let mut played = Played { injector: trial.injector.clone(), is_checkable: false };
+        let Some(first) = played.injector.term() else { return Ok(played) };
+        let finished = caught("the job", self.successor(&first)).await.flatten();
+        let Some(detour) = played.injector.path().detour() else { return Ok(played) };
+        let has_repeated = |run: &Arc<Injector>| run.path().started.contains(&detour.effect);
+        if !self.successors.iter().any(has_repeated) {
+            return Ok(played);
+        }
+        if let Some(last) = self.successors.last().and_then(|run| run.term()) {
+            let unused = last.id.late.unused_steps.names();
+            let is_stray =
+                |step: &&Arc<str>| unused.contains(*step) && !self.usual_steps.contains(step);
+            if let Some(step) = detour.steps.iter().find(is_stray) {
+                return Err(detour.explain(step));
+            }
+        }
+        finished?;
+        played.is_checkable = true;
+        Ok(played)
+    }
+
+    pub(super) async fn next_period(&mut self, next: NextPeriod) -> Result<(), String> {
+        let unscheduled = "`explore_periods` requires a job with `cron` or `every`";
+        let (work, job) = (self.following.clone().ok_or(unscheduled)?, (self.job)());
+        let mut trial = Trial::new(self.fence, job.options(), work, job, None);
+        // A probed period has no data from `setup`, and may fail in any way.
+        let result = caught("the job", trial.finish()).await;
+        if let Some(step) = trial.injector.keys().iter().find(|step| self.keys.contains(step)) {
+            return Err(format!(
+                "two consecutive periods got the same key from `idempotency_key({step:?})`, so the \
+                 second would be ignored as a repeat. Use `work_idempotency_key` or `effect`"
+            ));
+        }
+        match (next, trial.injector.term()) {
+            (NextPeriod::Checked, _) => {
+                result?.map(drop).map_err(|error| format!("the next period failed: {error:#}"))
+            }
+            (_, Some(term)) if !matches!(result, Ok(Ok(_))) => revoke(self.fence, &term).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Gives all runs the same occurrence, even if the next one becomes due during the test.
+    async fn with_occurrence(&mut self, work: Work) -> Result<Work, String> {
+        if !work.policy(self.name).is_ok_and(|policy| policy.schedule.is_some()) {
+            return Ok(work);
+        }
+        if let Some(occurrence) = &self.occurrence {
+            return Ok(occurrence.clone());
+        }
+        let latest = latest_occurrence(self.fence, work).await?;
+        Ok(self.occurrence.insert(latest).clone())
+    }
+
+    async fn successor(&mut self, first: &Term) -> Result<(), String> {
+        let job = (self.job)();
+        let lease = job.lease().lease_name().map_err(|error| error.to_string())?;
+        if lease != first.id.name {
+            return Err(format!(
+                "the successor has the lease {lease:?} instead of {:?}. Return the same job from \
+                 every call",
+                first.id.name
+            ));
+        }
+        let work = self.with_occurrence(job.work()).await?;
+        revoke(self.fence, first).await?;
+        let result = self.continued(first, job, work).await?;
+        match self.after_postponements(first, result).await?.0 {
+            Ok(_) | Err(RunError::Done(_)) => Ok(()),
+            Err(RunError::GivenUp(_)) if self.is_given_up => Ok(()),
+            Err(RunError::GivenUp(error)) => Err(format!(
+                "the successor gave the work up, which the job does not without a fault: {error:#}"
+            )),
+            Err(error) => Err(format!("the successor could not finish the work: {error:#}")),
+        }
+    }
+
+    /// Runs the job without a fault, and without waiting for a postponement.
+    async fn continued(
+        &mut self,
+        first: &Term,
+        job: J,
+        work: Work,
+    ) -> Result<RunResult<J>, String> {
+        if self.fence.shared.has_work_tables() {
+            make_due(self.fence, &first.id.name).await.map_err(|error| error.to_string())?;
+        }
+        let mut trial = Trial::new(self.fence, job.options(), work, job, None);
+        let result = trial.finish().await;
+        self.keys.extend(trial.injector.keys());
+        self.successors.push(trial.injector.clone());
+        Ok(result)
+    }
+
+    /// Returns the first result that is no postponement, and the delays before it.
+    async fn after_postponements(
+        &mut self,
+        first: &Term,
+        mut result: RunResult<J>,
+    ) -> Result<(RunResult<J>, Vec<Duration>), String> {
+        let mut delays = Vec::new();
+        while let Err(RunError::Postponed { delay, .. }) = result {
+            if delays.len() == MOST_POSTPONEMENTS {
+                return Err(format!("the job has postponed its work {MOST_POSTPONEMENTS} times"));
+            }
+            delays.push(delay);
+            let job = (self.job)();
+            let work = self.with_occurrence(job.work()).await?;
+            result = self.continued(first, job, work).await?;
+        }
+        Ok((result, delays))
+    }
+
+    async fn without_fault(&mut self, mut trial: Trial<'_, J>) -> Result<(), String> {
+        let mut result = trial.finish().await;
+        let has_decided = result.as_ref().is_err_and(|it| it.is_given_up() || it.is_postponed());
+        let commits = trial.injector.commits();
+        if let Some(term) = trial.injector.term() {
+            (result, self.postponements) = self.after_postponements(&term, result).await?;
+        }
+        self.is_given_up = result.as_ref().is_err_and(RunError::is_given_up);
+        self.usual_steps = trial.injector.path().started;
+        // The test's own provider has failed, and the job has ended its work on that basis.
+        let last = self.successors.last().unwrap_or(&trial.injector);
+        if let Some(detour) = last.path().detour().filter(|_| result.is_ok() || self.is_given_up) {
+            return Err(detour.explain(&detour.steps[0]));
+        }
+        match result {
+            Ok(_) | Err(RunError::GivenUp(_)) if commits || has_decided => Ok(()),
+            Ok(_) => {
+                let cause = "nothing was explored, because the job committed no fenced \
+                             transaction. Give it work in `setup`, and write through its context";
+                Err(cause.into())
+            }
+            Err(error) if error.is_skipped() => Err(format!(
+                "nothing was explored, because the job was skipped ({error}). Use a fresh database"
+            )),
+            Err(error) => Err(format!("the run failed: {error:#}")),
+        }
+    }
+}
