@@ -1,5 +1,6 @@
 //! The fence's own database connections.
 
+pub(crate) mod budget;
 pub(crate) mod connector;
 pub(crate) mod hooks;
 mod idle;

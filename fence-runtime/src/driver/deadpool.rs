@@ -14,6 +14,10 @@ impl Driver for Pool {
     type Transaction<'t> = Transaction<'t>;
     type Connection<'t> = Transaction<'t>;
 
+    fn max_connections(&self) -> Option<usize> {
+        Some(self.status().max_size)
+    }
+
     fn lend(&self) -> DriverFuture<'_, Self::Lent> {
         Box::pin(self.get().map_err(|error| match error {
             PoolError::Backend(error) => convert(error),

@@ -15,6 +15,10 @@ impl Driver for Pool<AsyncPgConnection> {
     type Transaction<'t> = &'t mut AsyncPgConnection;
     type Connection<'t> = AsyncPgConnection;
 
+    fn max_connections(&self) -> Option<usize> {
+        Some(self.status().max_size)
+    }
+
     fn lend(&self) -> DriverFuture<'_, Self::Lent> {
         Box::pin(self.get().map_err(DriverError::other))
     }

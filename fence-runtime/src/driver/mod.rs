@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc};
 use futures_util::future::BoxFuture;
 
 pub use self::error::DriverError;
+use crate::connection::budget::Budget;
 
 #[cfg(feature = "deadpool-postgres")]
 mod deadpool;
@@ -17,18 +18,23 @@ mod old_sqlx;
 /// Another driver's pool, sealed so that a job can use it only through
 /// [`ctx.on(&db)`](crate::FenceCtx::on). It is cheap to clone.
 /// See [Other drivers](crate::manual::other_drivers).
-pub struct Fenced<D>(pub(crate) Arc<D>);
+pub struct Fenced<D> {
+    pub(crate) pool: Arc<D>,
+    pub(crate) budget: Arc<Budget>,
+}
 
 impl<D: Driver> Fenced<D> {
-    /// Seals a pool. It must lead to the database that has fence's tables.
+    /// Seals a pool. It must lead to the database that has fence's tables. Seal it once and clone
+    /// the result, so that fence can keep jobs from starving each other of its connections.
     pub fn new(pool: D) -> Self {
-        Self(Arc::new(pool))
+        let budget = Budget::new(usize::MAX, "the size of the `Fenced` pool");
+        Self { pool: Arc::new(pool), budget }
     }
 }
 
 impl<D> Clone for Fenced<D> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self { pool: self.pool.clone(), budget: self.budget.clone() }
     }
 }
 
@@ -58,6 +64,11 @@ pub trait Driver: Send + Sync + 'static {
     type Transaction<'t>: Send;
     /// What a job runs its queries on. A transaction that it begins there must be a savepoint.
     type Connection<'t>;
+
+    /// How many connections the pool can have. If it is known, reads leave one to transactions.
+    fn max_connections(&self) -> Option<usize> {
+        None
+    }
 
     /// Takes a connection from the pool.
     fn lend(&self) -> DriverFuture<'_, Self::Lent>;

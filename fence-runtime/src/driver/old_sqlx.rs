@@ -13,6 +13,10 @@ impl Driver for PgPool {
     type Transaction<'t> = Transaction<'t, Postgres>;
     type Connection<'t> = PgConnection;
 
+    fn max_connections(&self) -> Option<usize> {
+        self.options().get_max_connections().try_into().ok()
+    }
+
     fn lend(&self) -> DriverFuture<'_, Self::Lent> {
         Box::pin(self.acquire().map_err(convert))
     }

@@ -98,8 +98,9 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// How many fenced transactions and reads can be open at once. Further ones wait for up to the
-    /// pool's `acquire_timeout`. Default: 4.
+    /// How many fenced transactions and reads can be open at once. Of two or more, reads leave one
+    /// to transactions. Further ones [wait](crate::manual::connections#when-all-are-in-use).
+    /// Default: 4.
     ///
     /// These [connections](crate::manual::connections) are opened on demand, beside the pool's.
     pub fn fenced_connections(mut self, most: usize) -> Self {

@@ -21,6 +21,7 @@ use crate::{
         SessionSettings, Sessions, Setup, Tables, check_depth, handover, optional,
     },
     connection::{
+        budget::Access,
         connector::{ConnectError, Connector, close},
         pool::{Connections, User},
         timeout::answered,
@@ -267,7 +268,10 @@ async fn check_job_connection<DB: Backend>(
         true => pooled().because(error),
         false => database_error::<DB>("could not open a job connection", error),
     };
-    let mut conn = connections.take(User::Run(OwnerToken::fresh())).await.map_err(failed)?;
+    let mut conn = connections
+        .take(User::Run(OwnerToken::fresh(), Access::Transaction))
+        .await
+        .map_err(failed)?;
     if !is_pooled
         && !answered(limit, DB::Protocol::has_settings(&mut conn))
             .await

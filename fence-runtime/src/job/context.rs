@@ -123,8 +123,9 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
 
     /// Begins a read-only transaction whose queries all see one snapshot.
     ///
-    /// Inside a fenced transaction, use [`FencedTx::executor`] instead. This method takes a second
-    /// connection, so jobs that already hold one can block each other.
+    /// A job can open transactions while it holds a read. Inside a fenced transaction, read through
+    /// [`FencedTx::executor`]: this method takes a second connection, and fails if the holders of
+    /// all connections wait for one.
     ///
     /// # Errors
     /// [`ErrorKind::Database`].

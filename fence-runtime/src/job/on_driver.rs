@@ -31,7 +31,7 @@ impl<L> FenceCtx<Postgres, L> {
     /// Runs the next read, transaction or step on a connection of `db`.
     /// See [Other drivers](crate::manual::other_drivers).
     pub fn on<'c, D: Driver>(&'c self, db: &'c Fenced<D>) -> DriverCtx<'c, D, L> {
-        DriverCtx { ctx: self, pool: &db.0 }
+        DriverCtx { ctx: self, pool: db }
     }
 }
 
@@ -46,7 +46,7 @@ impl<L> FenceCtx<Postgres, L> {
 #[must_use = "call a method such as `transaction` or `complete`"]
 pub struct DriverCtx<'c, D, L = Untyped> {
     ctx: &'c FenceCtx<Postgres, L>,
-    pool: &'c D,
+    pool: &'c Fenced<D>,
 }
 
 impl<D: Driver, L> DriverCtx<'_, D, L> {

@@ -13,6 +13,7 @@ use crate::{
         Transactions, new_mark,
     },
     connection::{
+        budget::Access,
         pool::Connection,
         timeout::{ToTheEnd, answered, is_disconnect},
     },
@@ -56,7 +57,7 @@ impl<DB: Backend> FencedTransaction<DB> {
         let mut tries = 0;
         loop {
             tries += 1;
-            let begun = shared.connections.begin(term.id.owner, |conn| {
+            let begun = shared.connections.begin(term.id.owner, Access::Transaction, |conn| {
                 begin_on(conn, shared.clone(), TrackedTx::beginning(term.clone()), opening)
             });
             let failure = match begun.await {
@@ -66,7 +67,7 @@ impl<DB: Backend> FencedTransaction<DB> {
                         ToTheEnd::new(transaction.runtime(), transaction.roll_back()).await;
                         return Err(error);
                     }
-                    transaction.tx.tracked().handed_over();
+                    transaction.tx.hand_over();
                     #[cfg(feature = "testing")]
                     let transaction = Self { hooks, ..transaction };
                     return Ok(transaction);

@@ -13,6 +13,7 @@ use crate::{
     backend::{Backend, End, Outcome, Transactions, new_mark},
     compiled,
     connection::{
+        budget::Access,
         pool::Connection,
         timeout::{ToTheEnd, answered},
     },
@@ -44,13 +45,13 @@ impl<DB: Backend> ReadTx<'_, DB> {
             let kind = Kind::Read { may_block_writers: DB::Protocol::ONE_WRITER };
             shared.injectors.before(term, kind).await
         };
-        let begun = shared.connections.begin(term.id.owner, |conn| {
+        let begun = shared.connections.begin(term.id.owner, Access::Read, |conn| {
             begin_on(conn, shared.clone(), TrackedTx::beginning(term.clone()))
         });
         let mut tx = begun.await.map_err(|error| {
             term.id.named_in(database_error::<DB>("a read could not be opened", error))
         })?;
-        tx.tracked().handed_over();
+        tx.hand_over();
         #[cfg(feature = "testing")]
         hooks.inside().await;
         Ok(Self {

@@ -2,34 +2,40 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use futures_util::future::{Either, select};
+use futures_util::future::{BoxFuture, Either, select};
 use sqlx::Postgres;
 
 use crate::{
     backend::{End, new_mark, on_driver},
     compiled,
-    connection::timeout::answered,
-    driver::{Driver, DriverFuture},
+    connection::{
+        budget::{Access, Budget, LoanState, Permit, probe::unprobed},
+        timeout::answered,
+    },
+    driver::{Driver, DriverFuture, Fenced},
     keeper::{held_lease::Term, loss::Loss},
     state::shared::Shared,
     tx::silence::Watch,
 };
 
 /// A connection of the driver's pool. Dropping it closes it, because it may be in a transaction.
-pub(crate) struct Lent<D: Driver>(Option<D::Lent>);
+pub(crate) struct Lent<D: Driver> {
+    conn: Option<D::Lent>,
+    _permit: Permit,
+}
 
 impl<D: Driver> Lent<D> {
     /// Returns the connection to its pool, if its transaction has ended cleanly.
     pub(crate) fn give_back(mut self, end: &End) {
         if end.reusable {
-            self.0 = None;
+            self.conn = None;
         }
     }
 }
 
 impl<D: Driver> Drop for Lent<D> {
     fn drop(&mut self) {
-        if let Some(conn) = self.0.take() {
+        if let Some(conn) = self.conn.take() {
             D::discard(conn);
         }
     }
@@ -55,10 +61,27 @@ impl Channel {
     }
 
     /// deadpool waits for ever by default, and the run would keep its lease meanwhile.
-    pub(super) async fn lend<D: Driver>(&self, pool: &D) -> sqlx::Result<Lent<D>> {
-        let lent = tokio::time::timeout(self.timeout, pool.lend()).await;
+    pub(super) async fn lend<D: Driver>(
+        &self,
+        db: &Fenced<D>,
+        access: Access,
+    ) -> sqlx::Result<Lent<D>> {
+        // A deadpool can be resized, and has the size 0 once it is closed.
+        db.budget.resize(db.pool.max_connections().unwrap_or(usize::MAX).max(1));
+        let permit = self.permit(&db.budget, access).await?;
+        let lent = tokio::time::timeout(self.timeout, db.pool.lend()).await;
         let conn = lent.map_err(|_| sqlx::Error::PoolTimedOut)?.map_err(|error| error.0)?;
-        Ok(Lent(Some(conn)))
+        permit.set_state(LoanState::WithJob);
+        Ok(Lent { conn: Some(conn), _permit: permit })
+    }
+
+    #[inline(never)]
+    fn permit<'a>(
+        &'a self,
+        budget: &'a Arc<Budget>,
+        access: Access,
+    ) -> BoxFuture<'a, sqlx::Result<Permit>> {
+        Box::pin(async move { Ok(budget.acquire(self.term.id.owner, access, self.timeout).await?) })
     }
 
     pub(super) async fn begin<'t, D: Driver>(
@@ -66,7 +89,7 @@ impl Channel {
         lent: &'t mut Lent<D>,
         sql: String,
     ) -> sqlx::Result<D::Transaction<'t>> {
-        let conn = lent.0.as_mut().expect("a connection is there until it is given back");
+        let conn = lent.conn.as_mut().expect("a connection is there until it is given back");
         self.response(D::begin(conn, sql)).await
     }
 
@@ -75,7 +98,7 @@ impl Channel {
     pub(crate) async fn watch<T>(&self, closure: impl Future<Output = T>) -> T {
         let watch =
             Watch::new(&self.shared, on_driver::session(&self.mark), self.term.settings.ttl);
-        match select(pin!(closure), compiled::silence(watch, None)).await {
+        match select(pin!(closure), pin!(unprobed(compiled::silence(watch, None)))).await {
             Either::Left((result, _)) => result,
             Either::Right(((), closure)) => {
                 self.term.lose(Loss::Silent);

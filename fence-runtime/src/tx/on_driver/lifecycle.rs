@@ -17,8 +17,8 @@ use super::{
 use crate::state::injector::{Hooks, Kind};
 use crate::{
     backend::{End, LeaseAfter, NESTED, Opening, Outcome, on_driver},
-    connection::timeout::ToTheEnd,
-    driver::Driver,
+    connection::{budget::Access, timeout::ToTheEnd},
+    driver::{Driver, Fenced},
     error::Error,
     keeper::held_lease::{Ended, Term, TrackedTx},
     state::shared::Shared,
@@ -66,8 +66,8 @@ impl Lifecycle {
         })
     }
 
-    pub(crate) async fn lend<D: Driver>(&self, pool: &D) -> Result<Lent<D>, Error> {
-        let lent = self.channel.lend(pool).await;
+    pub(crate) async fn lend<D: Driver>(&self, pool: &Fenced<D>) -> Result<Lent<D>, Error> {
+        let lent = self.channel.lend(pool, Access::Transaction).await;
         lent.map_err(|error| admission::not_opened::<Postgres>(&self.channel.term.id, error))
     }
 

@@ -9,11 +9,12 @@ use super::{DriverRead, channel::Channel};
 use crate::state::injector::Kind;
 use crate::{
     backend::{Isolation, on_driver},
-    driver::Driver,
+    connection::budget::Access,
+    driver::{Driver, Fenced},
     error::{Error, ErrorKind},
     keeper::held_lease::Term,
     limits::READ_IDLE_LIMIT,
-    state::shared::Shared,
+    state::shared::{Shared, database_error},
     tx::fenced::TxOptions,
 };
 
@@ -23,7 +24,7 @@ const SNAPSHOT: TxOptions =
 pub(crate) async fn read<D: Driver, T, E: From<Error>>(
     shared: &Arc<Shared<Postgres>>,
     term: &Arc<Term>,
-    pool: &D,
+    pool: &Fenced<D>,
     body: impl AsyncFnOnce(&mut DriverRead<'_, D>) -> Result<T, E>,
 ) -> Result<T, E> {
     #[cfg(feature = "testing")]
@@ -32,10 +33,11 @@ pub(crate) async fn read<D: Driver, T, E: From<Error>>(
     let settings = shared.connections.job_settings();
     let opening = SNAPSHOT.opening(term.settings.ttl, false);
     let sql = on_driver::begin_read(&shared.tables, &settings, &term.id, &channel.mark, &opening);
-    let not_opened =
-        |error: sqlx::Error| term.id.named_in(Error::database("a read could not be opened", error));
+    let not_opened = |error: sqlx::Error| {
+        term.id.named_in(database_error::<Postgres>("a read could not be opened", error))
+    };
 
-    let mut lent = channel.lend(pool).await.map_err(not_opened)?;
+    let mut lent = channel.lend(pool, Access::Read).await.map_err(not_opened)?;
     let open = channel.begin(&mut lent, sql).await.map_err(not_opened)?;
     #[cfg(feature = "testing")]
     hooks.inside().await;

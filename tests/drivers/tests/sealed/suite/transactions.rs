@@ -12,6 +12,30 @@ conformance! { on postgres, pgbouncer:
     a_write_of_no_row_prevents_the_commit,
     a_read_has_one_snapshot_and_cannot_write,
     tenants_with_steps_complete_at_serializable,
+    tenants_that_write_inside_a_read_all_finish,
+}
+
+async fn tenants_that_write_inside_a_read_all_finish(db: PostgresDb) {
+    let rig = &Rig::new(db).await;
+    let started = &Barrier::new(8);
+    let tenants = (0..8).map(|tenant| {
+        let job = payout(|ctx, _| {
+            Box::pin(async move {
+                started.wait().await;
+                ctx.on(&rig.sealed).read(async |_| rig.pay(ctx).await).await
+            })
+        });
+        rig.fence.run(job.with_lease(format!("tenant:{tenant}")))
+    });
+    futures_util::future::try_join_all(tenants).await.unwrap();
+    assert_eq!(rig.count("payouts").await, 8);
+
+    let single = &Fenced::new(driver::pool(rig.db.url(), 1));
+    let nested = payout(|ctx, _| {
+        Box::pin(ctx.on(single).read(async |_| ctx.on(single).complete(async |_| Ok(())).await))
+    });
+    let error = rig.fence.run(nested).await.unwrap_err().to_string();
+    assert!(error.contains("one more. Raise the size of the `Fenced` pool above 1"), "{error}");
 }
 
 async fn the_write_the_completion_and_the_release_commit_together(db: PostgresDb) {

@@ -2,10 +2,11 @@
 //!
 //! When the server is out of connections, renewal comes first, then lease queries, then jobs.
 
+mod in_use;
+
 use std::{
     future::{Future, pending},
     io,
-    ops::{Deref, DerefMut},
     sync::Arc,
     time::Duration,
 };
@@ -18,13 +19,16 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
+use self::in_use::Admission;
+pub(crate) use self::in_use::Connection;
 use super::{
+    budget::{Access, Budget},
     connector::{ConnectError, Connector, Unavailable},
     idle::{Idle, IdleList, Live, close_all},
-    timeout::{ToTheEnd, answered, is_disconnect},
+    timeout::{answered, is_disconnect},
 };
 use crate::{
-    backend::{Backend, Driver, Link, Purpose, SessionSettings, Sessions, Tables, WrongServer},
+    backend::{Backend, Driver, Purpose, SessionSettings, Sessions, WrongServer},
     limits::{CONNECT_RETRY_DELAY, RENEWAL_LIMIT, TASK_END_LIMIT, jittered},
     model::lease::OwnerToken,
 };
@@ -47,7 +51,7 @@ const REPORT_CONNECTIONS: usize = 2;
 #[derive(Clone, Copy)]
 pub(crate) enum User {
     /// A fenced transaction or a read of this run.
-    Run(OwnerToken),
+    Run(OwnerToken, Access),
     LeaseQuery,
 }
 
@@ -55,6 +59,8 @@ pub(crate) struct Connections<DB: Backend> {
     pub(crate) connector: Connector<DB>,
     jobs: Kind<DB>,
     leases: Kind<DB>,
+    job_budget: Arc<Budget>,
+    lease_permits: Arc<Semaphore>,
     reports: Arc<Semaphore>,
     /// Held while renewal waits for room on the server.
     renewal_queue: Mutex<()>,
@@ -64,7 +70,6 @@ pub(crate) struct Connections<DB: Backend> {
 /// The connections for one purpose.
 struct Kind<DB: Backend> {
     purpose: Purpose,
-    permits: Arc<Semaphore>,
     idle: Arc<IdleList<DB>>,
     /// Cloned into every open connection.
     open: Arc<()>,
@@ -73,9 +78,8 @@ struct Kind<DB: Backend> {
 }
 
 impl<DB: Backend> Kind<DB> {
-    fn new(purpose: Purpose, most: usize) -> Self {
-        let permits = Arc::new(Semaphore::new(most.min(Semaphore::MAX_PERMITS)));
-        Self { purpose, permits, idle: IdleList::new(), open: Arc::new(()), queue: Mutex::new(()) }
+    fn new(purpose: Purpose) -> Self {
+        Self { purpose, idle: IdleList::new(), open: Arc::new(()), queue: Mutex::new(()) }
     }
 
     fn open(&self) -> usize {
@@ -86,7 +90,7 @@ impl<DB: Backend> Kind<DB> {
 impl User {
     fn run(self) -> Option<OwnerToken> {
         match self {
-            Self::Run(run) => Some(run),
+            Self::Run(run, _) => Some(run),
             Self::LeaseQuery => None,
         }
     }
@@ -100,8 +104,10 @@ impl<DB: Backend> Connections<DB> {
     ) -> Arc<Self> {
         Arc::new(Self {
             connector,
-            jobs: Kind::new(Purpose::Jobs(settings), jobs),
-            leases: Kind::new(Purpose::Leases, LEASE_CONNECTIONS),
+            jobs: Kind::new(Purpose::Jobs(settings)),
+            leases: Kind::new(Purpose::Leases),
+            job_budget: Budget::new(jobs, "`fenced_connections`"),
+            lease_permits: Arc::new(Semaphore::new(LEASE_CONNECTIONS)),
             reports: Arc::new(Semaphore::new(REPORT_CONNECTIONS)),
             renewal_queue: Mutex::new(()),
             returned: Notify::new(),
@@ -116,7 +122,7 @@ impl<DB: Backend> Connections<DB> {
 
     fn kind(&self, user: User) -> &Kind<DB> {
         match user {
-            User::Run(_) => &self.jobs,
+            User::Run(..) => &self.jobs,
             User::LeaseQuery => &self.leases,
         }
     }
@@ -132,9 +138,13 @@ impl<DB: Backend> Connections<DB> {
     /// An idle connection or a new one. Waits for the pool's `acquire_timeout`.
     pub(crate) async fn take(self: &Arc<Self>, user: User) -> Result<Connection<DB>, sqlx::Error> {
         let (kind, limit) = (self.kind(user), self.connector.acquire_timeout());
-        let deadline = Instant::now() + limit;
-        let permit = timeout_at(deadline, kind.permits.clone().acquire_owned()).await;
-        let permit = permit.map_err(|_| all_in_use(user))?.map_err(|_| sqlx::Error::PoolClosed)?;
+        let requested = Instant::now();
+        let admission = self.admit(user, limit).await?;
+        let deadline = match user {
+            // A job may have waited for much longer than the timeout.
+            User::Run(..) => Instant::now() + limit,
+            User::LeaseQuery => requested + limit,
+        };
         let mut first_in_queue = None;
         let (live, is_unverified) = loop {
             // After the deadline, one last attempt finds the cause.
@@ -171,13 +181,32 @@ impl<DB: Backend> Connections<DB> {
             sleep(jittered(CONNECT_RETRY_DELAY)).await;
         };
         let (home, runtime) = (self.clone(), Handle::current());
-        Ok(Connection { live: Some(live), is_unverified, user, home, runtime, _permit: permit })
+        Ok(Connection { live: Some(live), is_unverified, user, home, runtime, admission })
+    }
+
+    async fn admit(&self, user: User, limit: Duration) -> Result<Admission, Unavailable> {
+        if let User::Run(run, access) = user {
+            return self.job_budget.acquire(run, access, limit).await.map(Admission::Job);
+        }
+        match timeout(limit, self.lease_permits.clone().acquire_owned()).await {
+            Ok(Ok(permit)) => Ok(Admission::LeaseQuery { _permit: permit }),
+            _ => Err(Unavailable(format!(
+                "all {LEASE_CONNECTIONS} connections for lease queries stayed in use"
+            ))),
+        }
+    }
+
+    fn free_permits(&self, user: User) -> usize {
+        match user {
+            User::Run(..) => self.job_budget.free(),
+            User::LeaseQuery => self.lease_permits.available_permits(),
+        }
     }
 
     /// Waits for the tasks that a full server has rejected and that come before this one.
     async fn give_way(&self, user: User, is_first: bool) {
         drop(self.renewal_queue.lock().await);
-        if let User::Run(_) = user {
+        if let User::Run(..) = user {
             drop(self.leases.queue.lock().await);
         }
         if !is_first {
@@ -188,9 +217,9 @@ impl<DB: Backend> Connections<DB> {
     /// Closes idle connections that the other kind can spare. False: there were none.
     async fn make_room(&self, user: User) -> bool {
         let spare = match (user, self.kind(user).open()) {
-            (User::Run(_), 0) => self.leases.idle.drain(1),
+            (User::Run(..), 0) => self.leases.idle.drain(1),
             // A job may send a lease query while it holds a transaction.
-            (User::Run(_), _) => self.leases.idle.drain(self.leases.open().saturating_sub(1)),
+            (User::Run(..), _) => self.leases.idle.drain(self.leases.open().saturating_sub(1)),
             (User::LeaseQuery, 0) => self.jobs.idle.drain(1),
             (User::LeaseQuery, _) => Vec::new(),
         };
@@ -219,7 +248,7 @@ impl<DB: Backend> Connections<DB> {
         let kind = self.kind(user);
         loop {
             let Idle { mut live, since, .. } =
-                kind.idle.pop(user.run(), kind.permits.available_permits())?;
+                kind.idle.pop(user.run(), self.free_permits(user))?;
             // An acquire on a dying connection may arrive although its response is lost, so lease
             // queries ping first. A transaction simply begins again on another connection.
             let pings = user.run().is_none() && since.elapsed() >= PING_AFTER;
@@ -293,6 +322,7 @@ impl<DB: Backend> Connections<DB> {
     pub(crate) async fn begin<T, W>(
         self: &Arc<Self>,
         run: OwnerToken,
+        access: Access,
         attempt: impl Fn(Connection<DB>) -> W,
     ) -> Result<T, sqlx::Error>
     where
@@ -301,7 +331,7 @@ impl<DB: Backend> Connections<DB> {
     {
         let mut is_retry = false;
         loop {
-            let conn = self.take(User::Run(run)).await?;
+            let conn = self.take(User::Run(run, access)).await?;
             let may_retry = conn.is_unverified && !is_retry;
             match conn.first_request(&attempt).await {
                 Err(error) if may_retry && is_unusable::<DB>(&error) => is_retry = true,
@@ -355,17 +385,6 @@ impl<DB: Backend> Connections<DB> {
     }
 }
 
-fn all_in_use(user: User) -> Unavailable {
-    Unavailable(match user {
-        User::Run(_) => "all job connections stayed in use. Raise `fenced_connections`; note that \
-                         `ctx.read()` inside a transaction takes a second connection"
-            .to_owned(),
-        User::LeaseQuery => {
-            format!("all {LEASE_CONNECTIONS} connections for lease queries stayed in use")
-        }
-    })
-}
-
 fn is_timeout(error: &sqlx::Error) -> bool {
     matches!(error, sqlx::Error::Io(io) if io.kind() == io::ErrorKind::TimedOut)
 }
@@ -373,99 +392,4 @@ fn is_timeout(error: &sqlx::Error) -> bool {
 /// The connection is dead, or its server is not the primary.
 fn is_unusable<DB: Backend>(error: &sqlx::Error) -> bool {
     is_disconnect::<DB>(error) || DB::Protocol::is_read_only(error) || WrongServer::is(error)
-}
-
-/// A connection in use. Dropping it closes it: only [`finished`](Self::finished) keeps it.
-pub(crate) struct Connection<DB: Backend> {
-    /// `None` only while the value is being consumed.
-    live: Option<Live<DB>>,
-    /// It was idle, and may have died unnoticed.
-    is_unverified: bool,
-    user: User,
-    home: Arc<Connections<DB>>,
-    runtime: Handle,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl<DB: Backend> Connection<DB> {
-    pub(crate) fn runtime(&self) -> &Handle {
-        &self.runtime
-    }
-
-    pub(crate) fn response_timeout(&self) -> Duration {
-        self.home.connector.response_timeout
-    }
-
-    /// Runs the first request after [`Connections::take`], with a timeout, and to its end even if
-    /// the future is dropped. An idle connection that stays silent counts as disconnected.
-    pub(crate) fn first_request<T, W>(
-        self,
-        request: impl FnOnce(Self) -> W,
-    ) -> ToTheEnd<Result<T, sqlx::Error>>
-    where
-        T: Send + 'static,
-        W: Future<Output = Result<T, sqlx::Error>> + Send + 'static,
-    {
-        let (home, runtime) = (self.home.clone(), self.runtime.clone());
-        let may_be_silent = self.is_unverified && !DB::Protocol::ONE_WRITER;
-        let limit = if may_be_silent { home.silence_timeout() } else { self.response_timeout() };
-        let request = request(self);
-        ToTheEnd::new(runtime, async move {
-            answered(limit, request).await.flatten().map_err(|error| {
-                if is_timeout(&error) || is_unusable::<DB>(&error) {
-                    home.discard_idle();
-                }
-                match error {
-                    sqlx::Error::Io(silence) if may_be_silent && is_timeout(&error) => {
-                        io::Error::new(io::ErrorKind::ConnectionAborted, silence).into()
-                    }
-                    error => error,
-                }
-            })
-        })
-    }
-
-    pub(crate) fn link<'c>(&'c mut self, tables: &'c Tables) -> Link<'c, DB::Protocol> {
-        let live = self.live.as_mut().expect("a connection is there until it is consumed");
-        Link { conn: &mut live.conn, session: &mut live.session, tables }
-    }
-
-    /// Keeps the connection for the next user. It must be outside of every transaction.
-    pub(crate) fn finished(mut self) {
-        if let Some(live) = self.live.take() {
-            let _inside = self.runtime.enter();
-            self.home.put_back(self.user, live);
-        }
-    }
-
-    /// Resolves when the database has ended what was open on the connection.
-    pub(crate) async fn close(mut self) {
-        if let Some(live) = self.live.take() {
-            live.conn.close().await;
-        }
-    }
-}
-
-impl<DB: Backend> Deref for Connection<DB> {
-    type Target = DB::Connection;
-
-    fn deref(&self) -> &DB::Connection {
-        &self.live.as_ref().expect("a connection is there until it is consumed").conn
-    }
-}
-
-impl<DB: Backend> DerefMut for Connection<DB> {
-    fn deref_mut(&mut self) -> &mut DB::Connection {
-        &mut self.live.as_mut().expect("a connection is there until it is consumed").conn
-    }
-}
-
-impl<DB: Backend> Drop for Connection<DB> {
-    fn drop(&mut self) {
-        if let Some(live) = self.live.take() {
-            let _inside = self.runtime.enter();
-            drop(live);
-        }
-        self.home.returned.notify_waiters();
-    }
 }

@@ -1,0 +1,127 @@
+//! A connection that a job or a lease query is using.
+
+use std::{
+    io,
+    ops::{Deref, DerefMut},
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::{runtime::Handle, sync::OwnedSemaphorePermit};
+
+use super::{Connections, User, is_timeout, is_unusable};
+use crate::{
+    backend::{Backend, Driver, Link, Tables},
+    connection::{
+        budget::{LoanState, Permit},
+        idle::Live,
+        timeout::{ToTheEnd, answered},
+    },
+};
+
+/// Counts a connection towards the limit of its kind.
+pub(super) enum Admission {
+    Job(Permit),
+    LeaseQuery { _permit: OwnedSemaphorePermit },
+}
+
+/// A connection in use. Dropping it closes it: only [`finished`](Self::finished) keeps it.
+pub(crate) struct Connection<DB: Backend> {
+    /// `None` only while the value is being consumed.
+    pub(super) live: Option<Live<DB>>,
+    /// It was idle, and may have died unnoticed.
+    pub(super) is_unverified: bool,
+    pub(super) user: User,
+    pub(super) home: Arc<Connections<DB>>,
+    pub(super) runtime: Handle,
+    pub(super) admission: Admission,
+}
+
+impl<DB: Backend> Connection<DB> {
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
+    pub(crate) fn set_state(&self, state: LoanState) {
+        if let Admission::Job(permit) = &self.admission {
+            permit.set_state(state);
+        }
+    }
+
+    pub(crate) fn response_timeout(&self) -> Duration {
+        self.home.connector.response_timeout
+    }
+
+    /// Runs the first request after [`Connections::take`], with a timeout, and to its end even if
+    /// the future is dropped. An idle connection that stays silent counts as disconnected.
+    pub(crate) fn first_request<T, W>(
+        self,
+        request: impl FnOnce(Self) -> W,
+    ) -> ToTheEnd<Result<T, sqlx::Error>>
+    where
+        T: Send + 'static,
+        W: Future<Output = Result<T, sqlx::Error>> + Send + 'static,
+    {
+        let (home, runtime) = (self.home.clone(), self.runtime.clone());
+        let may_be_silent = self.is_unverified && !DB::Protocol::ONE_WRITER;
+        let limit = if may_be_silent { home.silence_timeout() } else { self.response_timeout() };
+        let request = request(self);
+        ToTheEnd::new(runtime, async move {
+            answered(limit, request).await.flatten().map_err(|error| {
+                if is_timeout(&error) || is_unusable::<DB>(&error) {
+                    home.discard_idle();
+                }
+                match error {
+                    sqlx::Error::Io(silence) if may_be_silent && is_timeout(&error) => {
+                        io::Error::new(io::ErrorKind::ConnectionAborted, silence).into()
+                    }
+                    error => error,
+                }
+            })
+        })
+    }
+
+    pub(crate) fn link<'c>(&'c mut self, tables: &'c Tables) -> Link<'c, DB::Protocol> {
+        let live = self.live.as_mut().expect("a connection is there until it is consumed");
+        Link { conn: &mut live.conn, session: &mut live.session, tables }
+    }
+
+    /// Keeps the connection for the next user. It must be outside of every transaction.
+    pub(crate) fn finished(mut self) {
+        if let Some(live) = self.live.take() {
+            let _inside = self.runtime.enter();
+            self.home.put_back(self.user, live);
+        }
+    }
+
+    /// Resolves when the database has ended what was open on the connection.
+    pub(crate) async fn close(mut self) {
+        if let Some(live) = self.live.take() {
+            live.conn.close().await;
+        }
+    }
+}
+
+impl<DB: Backend> Deref for Connection<DB> {
+    type Target = DB::Connection;
+
+    fn deref(&self) -> &DB::Connection {
+        &self.live.as_ref().expect("a connection is there until it is consumed").conn
+    }
+}
+
+impl<DB: Backend> DerefMut for Connection<DB> {
+    fn deref_mut(&mut self) -> &mut DB::Connection {
+        &mut self.live.as_mut().expect("a connection is there until it is consumed").conn
+    }
+}
+
+impl<DB: Backend> Drop for Connection<DB> {
+    fn drop(&mut self) {
+        if let Some(live) = self.live.take() {
+            let _inside = self.runtime.enter();
+            drop(live);
+        }
+        self.home.returned.notify_waiters();
+    }
+}
