@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{hooks::Hooked, timeout::answered};
+use super::{hooks::Hooked, io_thread::IoThread, timeout::answered};
 use crate::{
     backend::{Backend, SessionOf, Sessions},
     limits::DISCONNECT_LIMIT,
@@ -32,16 +32,37 @@ pub(super) struct Live<DB: Backend> {
     pub(super) made: Instant,
     /// The run whose session state it may hold.
     pub(super) run: Option<OwnerToken>,
+    /// With this, every runtime can use the connection.
+    pub(super) io_thread: Option<Arc<IoThread>>,
     /// Counts the open connections of one kind.
     pub(super) _open: Arc<()>,
+}
+
+impl<DB: Backend> Live<DB> {
+    /// The runtime that polls the socket. Only call it where the connection is usable.
+    fn runtime(&self) -> Handle {
+        self.io_thread.as_ref().map_or_else(Handle::current, |thread| thread.runtime.clone())
+    }
+
+    /// Keeps the I/O thread until the connection is closed.
+    pub(super) async fn close(self) {
+        self.conn.close().await;
+    }
 }
 
 pub(super) struct Idle<DB: Backend> {
     pub(super) live: Live<DB>,
     pub(super) since: Instant,
     limit: Duration,
-    /// The runtime that polls the connection's socket. No other one can rely on it.
+    /// The runtime that polls the connection's socket.
     runtime: Id,
+}
+
+impl<DB: Backend> Idle<DB> {
+    /// A runtime of the service may have stopped, so no other one can rely on its sockets.
+    fn is_usable_on(&self, runtime: Id) -> bool {
+        self.runtime == runtime || self.live.io_thread.is_some()
+    }
 }
 
 /// The idle connections of one kind.
@@ -67,20 +88,22 @@ impl<DB: Backend> IdleList<DB> {
     pub(super) fn push(self: &Arc<Self>, live: Live<DB>, pool_timeout: Option<Duration>) {
         let limits = [pool_timeout, DB::Protocol::idle_timeout(&live.session)];
         let limit = limits.into_iter().flatten().fold(IDLE_TIMEOUT, Duration::min);
-        let (runtime, mut state) = (Handle::current().id(), self.state());
+        let handle = live.runtime();
+        let runtime = handle.id();
+        let mut state = self.state();
         state.idle.push(Idle { live, since: Instant::now(), limit, runtime });
         // One for each runtime, because another runtime may no longer be driven.
         if state.reapers.insert(runtime) {
             drop(state);
-            tokio::spawn(Reaper(Arc::downgrade(self), runtime).run(self.wake.subscribe()));
+            handle.spawn(Reaper(Arc::downgrade(self), runtime).run(self.wake.subscribe()));
         }
     }
 
-    /// The connection that `run` used last, else a released one, else any of this runtime. If there
+    /// The connection that `run` used last, else a released one, else any usable one. If there
     /// is none, at most `spare` connections of other runtimes stay open.
     pub(super) fn pop(&self, run: Option<OwnerToken>, spare: usize) -> Option<Idle<DB>> {
         let (here, idle) = (Handle::current().id(), &mut self.state().idle);
-        let usable = idle.iter().enumerate().filter(|(_, idle)| idle.runtime == here);
+        let usable = idle.iter().enumerate().filter(|(_, idle)| idle.is_usable_on(here));
         // Of those whose hooks are still running, the oldest is ready first.
         let rank = |(at, Idle { live, .. }): &(usize, &Idle<DB>)| {
             (live.run == run, live.run.is_none(), Reverse(live.conn.is_releasing().then_some(*at)))
@@ -97,16 +120,18 @@ impl<DB: Backend> IdleList<DB> {
     /// Whether [`pop`](Self::pop) would return a connection.
     pub(super) fn has_usable(&self) -> bool {
         let here = Handle::current().id();
-        self.state().idle.iter().any(|idle| idle.runtime == here)
+        self.state().idle.iter().any(|idle| idle.is_usable_on(here))
     }
 
     /// Starts `after_release` on the connections of a run that has ended.
     pub(super) fn release(&self, run: OwnerToken, limit: Duration) {
         let here = Handle::current().id();
-        for Idle { live, runtime, .. } in &mut self.state().idle {
-            if live.run == Some(run) && *runtime == here {
-                live.run = None;
-                live.conn.release(limit);
+        for idle in &mut self.state().idle {
+            if idle.live.run == Some(run) && idle.is_usable_on(here) {
+                let runtime = idle.live.runtime();
+                let _inside = runtime.enter();
+                idle.live.run = None;
+                idle.live.conn.release(limit);
             }
         }
     }
@@ -130,7 +155,7 @@ impl<DB: Backend> IdleList<DB> {
 
 /// Closes connections so that the server does not count them as aborted.
 pub(super) async fn close_all<DB: Backend>(connections: Vec<Live<DB>>) {
-    let closing = join_all(connections.into_iter().map(|live| live.conn.close()));
+    let closing = join_all(connections.into_iter().map(Live::close));
     // They are gone afterwards, whatever the result.
     let _ = answered(DISCONNECT_LIMIT, closing).await;
 }

@@ -4,6 +4,7 @@ pub(crate) mod budget;
 pub(crate) mod connector;
 pub(crate) mod hooks;
 mod idle;
+mod io_thread;
 pub(crate) mod pool;
 pub(crate) mod read_only;
 pub(crate) mod timeout;

@@ -97,7 +97,7 @@ impl<DB: Backend> Connection<DB> {
     /// Resolves when the database has ended what was open on the connection.
     pub(crate) async fn close(mut self) {
         if let Some(live) = self.live.take() {
-            live.conn.close().await;
+            live.close().await;
         }
     }
 }

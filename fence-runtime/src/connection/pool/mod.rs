@@ -7,7 +7,7 @@ mod in_use;
 use std::{
     future::{Future, pending},
     io,
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -25,6 +25,7 @@ use super::{
     budget::{Access, Budget},
     connector::{ConnectError, Connector, Unavailable},
     idle::{Idle, IdleList, Live, close_all},
+    io_thread::{IoThread, opening_on},
     timeout::{answered, is_disconnect},
 };
 use crate::{
@@ -57,6 +58,9 @@ pub(crate) enum User {
 
 pub(crate) struct Connections<DB: Backend> {
     pub(crate) connector: Connector<DB>,
+    /// The runtime on which the fence was built.
+    pub(crate) own_runtime: Handle,
+    io_thread: std::sync::Mutex<Weak<IoThread>>,
     jobs: Kind<DB>,
     leases: Kind<DB>,
     job_budget: Arc<Budget>,
@@ -104,6 +108,8 @@ impl<DB: Backend> Connections<DB> {
     ) -> Arc<Self> {
         Arc::new(Self {
             connector,
+            own_runtime: Handle::current(),
+            io_thread: Default::default(),
             jobs: Kind::new(Purpose::Jobs(settings)),
             leases: Kind::new(Purpose::Leases),
             job_budget: Budget::new(jobs, "`fenced_connections`"),
@@ -276,7 +282,9 @@ impl<DB: Backend> Connections<DB> {
         settings: SessionSettings,
     ) -> Result<bool, sqlx::Error> {
         live.conn.release(self.connector.response_timeout);
-        if !live.conn.acquire(self.connector.options(self.jobs.purpose)).await? {
+        // `before_acquire` can have the connection replaced by a new one.
+        let acquired = Box::pin(live.conn.acquire(self.connector.options(self.jobs.purpose)));
+        if !opening_on(live.io_thread.as_deref(), acquired).await? {
             return Ok(false);
         }
         DB::Protocol::resume_session(&mut live.conn, &mut live.session, &settings).await
@@ -284,7 +292,11 @@ impl<DB: Backend> Connections<DB> {
 
     async fn connect(&self, user: User, limit: Duration) -> Result<Live<DB>, ConnectError> {
         let kind = self.kind(user);
-        let mut conn = self.connector.connect(kind.purpose, limit).await?;
+        let is_elsewhere = Handle::current().id() != self.own_runtime.id();
+        let io_thread = is_elsewhere.then(|| IoThread::get(&self.io_thread));
+        let io_thread = io_thread.transpose().map_err(sqlx::Error::Io)?;
+        let connecting = Box::pin(self.connector.connect(kind.purpose, limit));
+        let mut conn = opening_on(io_thread.as_deref(), connecting).await?;
         let session = match &kind.purpose {
             Purpose::Jobs(settings) => {
                 let started = DB::Protocol::start_session(&mut conn, settings);
@@ -292,7 +304,14 @@ impl<DB: Backend> Connections<DB> {
             }
             purpose => self.connector.session(*purpose),
         };
-        Ok(Live { conn, session, made: Instant::now(), run: user.run(), _open: kind.open.clone() })
+        Ok(Live {
+            conn,
+            session,
+            made: Instant::now(),
+            run: user.run(),
+            io_thread,
+            _open: kind.open.clone(),
+        })
     }
 
     /// A connection for the renewal thread. If the server is full, the others make room.
