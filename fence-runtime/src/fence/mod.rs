@@ -15,6 +15,7 @@ use crate::{
 
 pub(crate) mod builder;
 mod home;
+mod own_runtime;
 mod pooler;
 mod protect;
 mod prune;

@@ -14,7 +14,7 @@ use tokio::{
     task::{JoinError, JoinHandle},
 };
 
-use super::Fence;
+use super::{Fence, own_runtime::spawn_on};
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
@@ -31,6 +31,10 @@ impl<DB: Backend> Fence<DB> {
     /// The run continues when the handle is dropped, and obeys [`shutdown`](Self::shutdown). Its
     /// result is [logged](crate::manual::monitoring#logs). The job must own its arguments; see
     /// [the manual](crate::manual::methods#start-a-job-from-a-request) for an example.
+    ///
+    /// The task runs on the tokio runtime that built the fence, so it outlives a worker of
+    /// actix-web. It stays on the caller's if that runtime has ended or does not respond for 2 s,
+    /// or if only the caller's is multi-threaded.
     ///
     /// # Errors
     /// Why the job did not start: it was [skipped](RunError::is_skipped), or [`RunError::Fence`].
@@ -54,7 +58,10 @@ impl<DB: Backend> Fence<DB> {
             log::not_started(&name, lease.as_ref(), &ended, false);
             ended.flatten().unwrap_or_else(|panic| resume_unwind(panic))
         };
-        let task = tokio::spawn(task);
+        let (report, spawned) = oneshot::channel();
+        let spawn = Box::new(move || drop(report.send(tokio::spawn(task))));
+        spawn_on(&self.shared.connections.own_runtime, spawn);
+        let task = spawned.await.map_err(|_| runtime_ended())?;
         match started.await {
             Ok((lease, fence_token)) => Ok(RunHandle { lease, fence_token, task }),
             Err(_) => match joined(task.await) {
@@ -113,10 +120,12 @@ impl<T, E> fmt::Debug for RunHandle<T, E> {
 fn joined<T, E>(task: Result<Result<T, RunError<E>>, JoinError>) -> Result<T, RunError<E>> {
     task.unwrap_or_else(|error| match error.try_into_panic() {
         Ok(panic) => resume_unwind(panic),
-        Err(_) => {
-            let message = "the run's tokio runtime ended, so its outcome is unknown. Call \
-                           `Fence::shutdown` before the runtime ends";
-            Err(RunError::Unknown { error: Error::new(ErrorKind::Unknown, message), job: None })
-        }
+        Err(_) => Err(runtime_ended()),
     })
+}
+
+fn runtime_ended<E>() -> RunError<E> {
+    let message = "the run's tokio runtime ended, so its outcome is unknown. Call \
+                   `Fence::shutdown` before the runtime ends";
+    RunError::Unknown { error: Error::new(ErrorKind::Unknown, message), job: None }
 }
