@@ -19,7 +19,7 @@ use crate::{
 compile_once! {
     trait ServiceFunctions;
 
-    fn start_fence(builder: FenceBuilder<DB>) -> Result<Shared<DB>, Error>
+    fn start_fence(builder: FenceBuilder<DB>) -> Result<Arc<Shared<DB>>, Error>
         = startup::start;
 
     fn protection_sql(builder: FenceBuilder<DB>) -> Result<Vec<String>, Error>

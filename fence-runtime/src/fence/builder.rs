@@ -263,7 +263,7 @@ impl<DB: Backend> FenceBuilder<DB> {
     pub async fn build(self) -> Result<Fence<DB>, Error> {
         self.check()?;
         let shared = compiled::start_fence(self).await?;
-        Ok(Fence { shared: Arc::new(shared) })
+        Ok(Fence { shared })
     }
 
     pub(super) fn pooler(&self) -> Pooler {

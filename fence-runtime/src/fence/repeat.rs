@@ -20,8 +20,9 @@ use crate::{
 const LEAST_PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 impl<DB: Backend> Fence<DB> {
-    /// Runs a job repeatedly until [`shutdown`](Self::shutdown). `pause` is the delay between runs,
-    /// less up to 10 % of jitter. After a skipped or failed run it is at least a second.
+    /// Runs a job repeatedly until [`shutdown`](Self::shutdown), or until the pool is closed.
+    /// `pause` is the delay between runs, less up to 10 % of jitter. After a skipped or failed run
+    /// it is at least a second.
     ///
     /// Every replica can call this, and one at a time gets the lease. Each has its own delay, so
     /// without `every` three replicas run a short job about three times per `pause`. A short delay,
@@ -68,7 +69,7 @@ impl<DB: Backend> Fence<DB> {
         async move {
             let (caller, mut was_paused) = ((Caller::Repeat, Reporting::detached(true)), false);
             let mut _pinned = None;
-            while !shared.stopping.has_begun() {
+            while !shared.is_closing() {
                 let (mut name, mut lease, mut has_keys) = ("".into(), None, false);
                 let ended = async {
                     let job = job();
@@ -95,7 +96,7 @@ impl<DB: Backend> Fence<DB> {
                 log::not_started(&name, lease.as_ref(), &ended, was_paused);
                 was_paused = matches!(ended, Ok(Ok(Err(RunError::Paused(_)))));
                 drop(ended);
-                let _ = timeout(jittered(pause), shared.stopping.begun()).await;
+                let _ = timeout(jittered(pause), shared.closing()).await;
             }
         }
     }

@@ -1,8 +1,9 @@
 //! The end of a fence: no run begins any more, and those that go on have some time left.
 
-use std::{fmt, pin::pin, time::Duration};
+use std::{fmt, pin::pin, sync::Weak, time::Duration};
 
 use futures_util::future::{Either, join, join_all, join3, select};
+use sqlx::pool::CloseEvent;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -13,6 +14,7 @@ use crate::{
     keeper::held_lease::Term,
     limits::DISCONNECT_LIMIT,
     model::lease::{FenceToken, LeaseName},
+    state::shared::Shared,
 };
 
 /// How long a shutdown waits after its grace time for the end of the jobs that it drops, and after
@@ -103,6 +105,17 @@ impl<DB: Backend> Fence<DB> {
         let _ = join3(tasks, shared.keeper.disconnect(have_runs_ended), hooks).await;
         unfinished
     }
+}
+
+/// Closes the fence's connections once its pool is `closed` and the last run has ended, so that a
+/// test's database can be dropped without a shutdown.
+pub(super) async fn disconnect_with_pool<DB: Backend>(fence: Weak<Shared<DB>>, closed: CloseEvent) {
+    closed.await;
+    let Some(shared) = fence.upgrade() else { return };
+    shared.runs_ended().await;
+    shared.keeper.idle().await;
+    shared.pruning.stop().await;
+    join(shared.connections.close_idle(), shared.keeper.disconnect(false)).await;
 }
 
 /// A job that did not end within the grace period of a [shutdown](Fence::shutdown).

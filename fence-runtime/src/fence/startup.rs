@@ -14,6 +14,7 @@ use super::{
     home::{self, Home},
     pooler,
     protect::{Plan, Rules},
+    shutdown::disconnect_with_pool,
 };
 use crate::{
     backend::{
@@ -42,7 +43,9 @@ use crate::{
 const LEAST_BUILD_LIMIT: Duration = Duration::from_secs(5);
 const BUILD_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shared<DB>, Error> {
+pub(crate) async fn start<DB: Backend>(
+    builder: FenceBuilder<DB>,
+) -> Result<Arc<Shared<DB>>, Error> {
     let mut startup = Startup::connect(&builder).await?;
     let tables = Box::pin(startup.prepare(&builder, &mut Problems::StopAtFirst)).await?;
     let (Startup { mut conn, connections, limit, .. }, pool) = (startup, builder.pool);
@@ -87,6 +90,9 @@ pub(crate) async fn start<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Shar
     {
         warn!(target: import::TARGET, %error, "the import has stopped; a scheduler resumes it");
     }
+    let shared = Arc::new(shared);
+    let closed = shared.pool.close_event();
+    shared.keeper.spawn(Box::pin(disconnect_with_pool(Arc::downgrade(&shared), closed)));
     Ok(shared)
 }
 

@@ -317,6 +317,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Resolves when a [shutdown](crate::Fence::shutdown) begins, or the run learns of a
     /// [pause](crate::manual::stopping#pause-a-running-job). An error that the job then returns
     /// costs no attempt. A shutdown drops the job after its grace period; a pause never does.
+    /// For a continuous job, it also resolves when the fence's pool is closed.
     ///
     /// A job with `once`, `every` or `cron` must return an error if it stops early, because `Ok`
     /// records its [work](crate::Work) as done. [Steps](crate::manual::steps) do that for you.
@@ -339,13 +340,20 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn stopping(&self) {
-        select(pin!(self.shared.stopping.begun()), pin!(self.term.paused())).await;
+        let paused = pin!(self.term.paused());
+        if self.term.info.is_continuous {
+            select(pin!(self.shared.closing()), paused).await;
+        } else {
+            select(pin!(self.shared.stopping.begun()), paused).await;
+        }
     }
 
     /// Returns whether [`stopping`](Self::stopping) has resolved.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.shared.stopping.has_begun() || self.term.is_paused()
+        self.shared.stopping.has_begun()
+            || self.term.is_paused()
+            || (self.term.info.is_continuous && self.shared.is_closing())
     }
 
     /// How long the job can rely on the lease without another renewal, by the local clock. Zero

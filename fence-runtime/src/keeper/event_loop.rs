@@ -182,6 +182,7 @@ impl<DB: Backend> EventLoop<DB> {
             }
             Command::AwaitIdle(done) => self.await_idle.push(done),
             Command::Held(answer) => _ = answer.send(self.roster.terms()),
+            Command::Spawn(task) => drop(tokio::spawn(task)),
             Command::Disconnect(is_final, done) => {
                 self.disconnect().await;
                 let is_last = is_final && self.is_idle();

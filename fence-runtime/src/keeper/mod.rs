@@ -7,6 +7,7 @@
 
 use std::{sync::Arc, thread::JoinHandle, time::Duration};
 
+use futures_util::future::BoxFuture;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep},
@@ -36,6 +37,7 @@ pub(crate) struct Keeper(mpsc::UnboundedSender<Command>, Arc<Option<JoinHandle<(
 
 enum Command {
     Renew(Arc<Term>),
+    Spawn(BoxFuture<'static, ()>),
     Release(Arc<Term>, Option<oneshot::Sender<()>>),
     ReleaseLate(Claim, Settings),
     Pause(Pauses, Instant),
@@ -84,6 +86,11 @@ impl Keeper {
         if !pauses.is_empty() {
             let _ = self.0.send(Command::Pause(pauses.clone(), sent));
         }
+    }
+
+    /// Runs a task that must not block, for at most as long as the keeper's thread lives.
+    pub(crate) fn spawn(&self, task: BoxFuture<'static, ()>) {
+        let _ = self.0.send(Command::Spawn(task));
     }
 
     /// Resolves when no lease is held, and none is being released.

@@ -105,6 +105,7 @@ pub(crate) struct RunInfo {
     pub(crate) attempt: Option<u32>,
     pub(crate) period: Option<Period>,
     pub(crate) rerun_id: Option<String>,
+    pub(crate) is_continuous: bool,
     /// It has a schedule, and is not required only by default.
     pub(crate) may_need_required: bool,
     /// The backoff once the run has recorded a step. `None` if there is no earlier failure or

@@ -228,6 +228,7 @@ impl Prepared {
             may_need_required: period.is_some() && self.policy.required == Required::Unset,
             period: period.or_else(|| self.policy.fixed_period.clone()),
             backoff_after_progress: (!is_first_try).then(|| self.rules().backoff(1)),
+            is_continuous: self.policy.is_continuous,
             rerun_id: rerun.and_then(|row| row.request_id.clone()),
         }
     }

@@ -135,7 +135,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     pub(super) async fn run(mut self) {
         let shared = self.shared.clone();
         prune::background::start(&shared);
-        while !shared.stopping.has_begun() {
+        while !shared.is_closing() {
             let wake = self.start_due();
             self.handle_next(wake).await;
         }
@@ -148,14 +148,14 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         self.refresh(Some(Instant::now())).into_iter().chain(planning).min()
     }
 
-    /// Returns after an event, at `wake`, or when a shutdown begins.
+    /// Returns after an event, at `wake`, or when the fence is closing.
     pub(super) async fn handle_next(&mut self, wake: Option<Instant>) {
         let shared = self.shared.clone();
         tokio::select! {
             Some(event) = self.runs.next() => self.handle(event),
             Some(event) = self.queries.next() => self.handle(event),
             () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
-            () = shared.stopping.begun() => {}
+            () = shared.closing() => {}
         }
         // Jobs that end together free their slots for one batch.
         while let Some(Some(event)) = self.runs.next().now_or_never() {

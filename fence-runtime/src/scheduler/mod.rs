@@ -157,7 +157,8 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
         self
     }
 
-    /// Runs until [`shutdown`](Fence::shutdown) has begun and the running jobs have ended.
+    /// Runs until [`shutdown`](Fence::shutdown) has begun or the fence's pool is closed, and the
+    /// running jobs have ended.
     ///
     /// Nothing else ends it. Runs are [logged](crate::manual::monitoring#logs). An invalid job, an
     /// outage or a missing migration is logged as an error and retried.

@@ -123,6 +123,9 @@ impl<DB: Backend> EventLoop<'_, DB> {
 
     async fn run_pass(&mut self) -> Result<(), Error> {
         while !self.shared.stopping.has_begun() {
+            if self.shared.pool.is_closed() {
+                return Err(Error::database("`run_due` has stopped", sqlx::Error::PoolClosed));
+            }
             let Some(pass) = &mut self.pass else { break };
             pass.error.take().map_or(Ok(()), Err)?;
             let are_requests_done = pass.are_requests_done;

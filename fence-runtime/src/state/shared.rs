@@ -4,12 +4,12 @@ use std::{
     collections::HashSet,
     fmt,
     future::Future,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::select};
 use sqlx::Pool;
 use tokio::{
     sync::watch,
@@ -87,6 +87,16 @@ impl<DB: Backend> Shared<DB> {
 
     pub(crate) fn add_hook(&self, hook: &Arc<Hook>) {
         self.hooks.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(hook));
+    }
+
+    /// Whether no run can start any more: a shutdown has begun, or the service's pool is closed.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.stopping.has_begun() || self.pool.is_closed()
+    }
+
+    /// Resolves when [`is_closing`](Self::is_closing) becomes true.
+    pub(crate) async fn closing(&self) {
+        select(pin!(self.stopping.begun()), self.pool.close_event()).await;
     }
 
     /// Resolves when no run is active.

@@ -396,7 +396,10 @@ impl<DB: Backend> Connections<DB> {
 
     fn put_back(&self, user: User, live: Live<DB>) {
         let options = self.connector.pool.options();
-        if options.get_max_lifetime().is_some_and(|most| live.made.elapsed() > most) {
+        let is_old = options.get_max_lifetime().is_some_and(|most| live.made.elapsed() > most);
+        // A lease query can end after the last run, when the idle connections are already closed.
+        let is_unneeded = user.run().is_none() && self.connector.pool.is_closed();
+        if is_old || is_unneeded {
             tokio::spawn(close_all(vec![live]));
             return;
         }
