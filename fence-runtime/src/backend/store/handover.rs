@@ -1,9 +1,12 @@
 //! The SQL of the import from the tables of format 6.
 
-use super::optional::{FOR_ATTEMPTS, IMPORT};
+use super::{
+    optional::{FOR_ATTEMPTS, IMPORT},
+    rollback::is_migrated,
+};
 use crate::{
     backend::{Columns, Link, List, Protocol, Row, Sql, fetch, statements, values},
-    error::Error,
+    error::{Error, ErrorKind},
     model::period::Times,
     plan::rows::{NameRow, ScheduleRow, Span, WorkRow},
 };
@@ -25,6 +28,9 @@ statements! {
         SELECT after_lease AS after_lease, imported_rows AS imported_rows,
             finished_at AS finished_at, {now} AS now_us
         FROM {import}";
+
+    READ_TIME_IF_NO_OLD_STATE = "
+        SELECT {now} AS now_us FROM (SELECT 1) n WHERE NOT EXISTS (SELECT 1 FROM {state})";
 
     FIND_LAST_LEASE = "
         SELECT lease_name FROM {state} WHERE lease_name > $after
@@ -79,14 +85,40 @@ pub(crate) async fn progress<P: Protocol>(
         Err(error) => return IMPORT.explain::<P>(link.tables, &error).map(Err).ok_or(error),
         Ok(rows) => rows,
     };
-    // The migration inserts the row last, once it has stopped the older schedulers.
-    let Some(row) = rows.first() else { return Ok(Err(IMPORT.missing(link.tables))) };
+    let Some(row) = rows.first() else { return Box::pin(without_row(link)).await };
     Ok(Ok(Progress {
         after_lease: row.text("after_lease")?,
         rows: row.count("imported_rows")?,
         finished_at: row.opt_int("finished_at")?,
         now: row.int("now_us")?,
     }))
+}
+
+/// Migration 8 inserts the row last, but a test cleaner or a schema-only dump loses it. The import
+/// then counts as finished long ago, if the older schedulers are stopped and have left no rows.
+async fn without_row<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<Result<Progress, Error>> {
+    if is_migrated(link).await? {
+        let read = READ_TIME_IF_NO_OLD_STATE.inline::<P>(link.tables, &Default::default());
+        let rows = match fetch::<P>(link.conn, &read).await {
+            Err(error) if P::is_denied(&error) => Vec::new(),
+            rows => rows?,
+        };
+        if let Some(row) = rows.first() {
+            let now = row.int("now_us")?;
+            return Ok(Ok(Progress {
+                after_lease: String::new(),
+                rows: 0,
+                finished_at: Some(0),
+                now,
+            }));
+        }
+    }
+    let message = format!(
+        "table {} lacks the row that migration 8 inserts last. Apply that migration again, with \
+         the SQL from `fence_runtime::migrate::steps`",
+        link.tables.import()
+    );
+    Ok(Err(Error::new(ErrorKind::Schema, message)))
 }
 
 /// As [`progress`], after a check that this role can store attempts.
