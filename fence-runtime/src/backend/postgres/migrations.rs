@@ -25,29 +25,22 @@ impl Migrations for Pg {
     const BEGIN_STEP: &'static str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
         SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = '50ms'";
 
-    /// The lock belongs to the session. The transaction only scopes the settings.
+    /// The lock belongs to the session, so it outlasts the transaction.
     #[cfg(feature = "migrate")]
     async fn lock_migrations(conn: &mut PgConnection, _: &Tables) -> Result<(), sqlx::Error> {
-        conn.execute("BEGIN; SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = 0").await?;
-        sqlx::migrate::Migrate::lock(conn).await?;
-        conn.execute("COMMIT").await.map(drop)
+        begin_with_lock(conn, "pg_try_advisory_lock").await?;
+        conn.execute(Self::COMMIT_STEP).await.map(drop)
     }
 
-    /// sqlx derives the key in this way, and does not expose it.
     #[cfg(feature = "migrate")]
     async fn lock_migration_step(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
-        let database: String = conn.fetch_one("SELECT current_database()").await?.try_get(0)?;
-        let checksum = crc::Crc::<u32>::new(&crc::CRC_32_ISO_HDLC).checksum(database.as_bytes());
-        let sql = format!("SELECT pg_advisory_xact_lock({})", 0x3d32_ad9e * i64::from(checksum));
+        let sql = format!("SELECT pg_advisory_xact_lock({})", lock_key(conn).await?);
         conn.execute(AssertSqlSafe(sql)).await.map(drop)
     }
 
     #[cfg(feature = "migrate")]
     async fn begin_locked_step(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
-        let begin = format!("{}; SET LOCAL lock_timeout = 0", Self::BEGIN_STEP);
-        conn.execute(AssertSqlSafe(begin)).await?;
-        Self::lock_migration_step(conn).await?;
-        conn.execute("SET LOCAL lock_timeout = '50ms'").await.map(drop)
+        begin_with_lock(conn, "pg_try_advisory_xact_lock").await
     }
 
     #[cfg(feature = "migrate")]
@@ -87,6 +80,33 @@ impl Migrations for Pg {
     fn is_denied(error: &sqlx::Error) -> bool {
         code_of(error).as_deref() == Some(NO_PRIVILEGE)
     }
+}
+
+/// Begins a step in which the function `try_lock` has taken the lock of sqlx's migrator.
+///
+/// It polls, and has no transaction open in between. The lock's holder may be running `CREATE INDEX
+/// CONCURRENTLY`, which waits for every older snapshot, including that of a waiting statement.
+#[cfg(feature = "migrate")]
+async fn begin_with_lock(conn: &mut PgConnection, try_lock: &str) -> Result<(), sqlx::Error> {
+    use crate::limits::{MIGRATION_PAUSE, jittered};
+
+    loop {
+        conn.execute(Pg::BEGIN_STEP).await?;
+        let sql = format!("SELECT {try_lock}({})", lock_key(conn).await?);
+        if conn.fetch_one(AssertSqlSafe(sql)).await?.try_get(0)? {
+            return Ok(());
+        }
+        conn.execute("ROLLBACK /* fence waits for another migration */").await?;
+        tokio::time::sleep(jittered(MIGRATION_PAUSE * 2)).await;
+    }
+}
+
+/// sqlx derives the key in this way, and does not expose it.
+#[cfg(feature = "migrate")]
+async fn lock_key(conn: &mut PgConnection) -> Result<i64, sqlx::Error> {
+    let database: String = conn.fetch_one("SELECT current_database()").await?.try_get(0)?;
+    let checksum = crc::Crc::<u32>::new(&crc::CRC_32_ISO_HDLC).checksum(database.as_bytes());
+    Ok(0x3d32_ad9e * i64::from(checksum))
 }
 
 /// Unlike `to_regclass`, this needs no privilege on the schema.

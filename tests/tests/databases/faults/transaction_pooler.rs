@@ -180,7 +180,9 @@ async fn a_migration_waits_for_a_direct_one(db: PostgresDb) {
     let mut direct = db.connect("direct").await;
     direct.lock().await.unwrap();
     let build = Task::start("a", db.view(), db.builder(db.pool_as("a", 1)).build());
-    build.blocked().await;
+    let waiting = "SELECT count(*) FROM pg_stat_activity
+        WHERE datname = current_database() AND query LIKE 'ROLLBACK /* fence waits%'";
+    eventually("it waits", async || db.int(waiting).await > 0).await;
     assert_eq!(
         db.int("SELECT count(*) FROM pg_class WHERE relname = 'fenced_job_leases'").await,
         0

@@ -80,7 +80,8 @@ async fn the_wait_for_another_migration_ignores_session_timeouts(db: PostgresDb)
         db.options("hasty").options([("statement_timeout", "3s"), ("lock_timeout", "1s")]);
     let pool = sqlx::PgPool::connect_lazy_with(options);
     let waited = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()
-                     AND wait_event = 'advisory' AND query_start < now() - interval '3.2s'";
+                     AND query LIKE 'ROLLBACK /* fence waits%'
+                     AND backend_start < now() - interval '3.2s'";
     let (built, ()) = tokio::join!(Fence::builder(pool).migrate().build(), async {
         eventually("the wait outlasts the timeouts", async || db.int(waited).await == 1).await;
         other.unlock().await.unwrap();
