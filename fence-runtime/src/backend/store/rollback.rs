@@ -1,8 +1,8 @@
 //! The SQL of the rollback to the tables of format 6.
 
-use super::optional::IMPORT;
+use super::optional::{IMPORT, NAMES, SCHEDULES, SPANS, WORK};
 use crate::{
-    backend::{Link, List, Protocol, Sql, Statement, fetch, statements, values},
+    backend::{Link, List, Protocol, Sql, Statement, statements, values},
     model::pauses::{AFTER_RULES, RULE},
 };
 
@@ -129,19 +129,29 @@ pub(crate) async fn changed<P: Sql>(
 /// Undoes migration 8. MySQL commits each statement apart, so they are in an order in which either
 /// this or the migration can be repeated after an interruption.
 pub(crate) async fn roll_back<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<()> {
-    let (tables, mut statements) = (link.tables, vec![P::BEGIN_STEP.to_owned()]);
+    let tables = link.tables;
+    let mut changed = Vec::new();
+    let mut statements = Vec::new();
     if P::has_column(link.conn, tables, "fenced_job_migrations", "version").await? {
+        changed.push(tables.migrations());
         statements.push(P::delete_record(tables, 8));
     }
     // A schedule that outlived its work rows would lose their periods in the next import.
-    let new = [tables.import(), tables.schedules(), tables.names(), tables.spans(), tables.work()];
-    statements.extend(new.map(|table| format!("DROP TABLE IF EXISTS {table}")));
+    for table in [IMPORT, SCHEDULES, NAMES, SPANS, WORK] {
+        if table.exists::<P>(link.conn, tables).await? != Some(false) {
+            changed.push(tables.name(table.name));
+            statements.push(format!("DROP TABLE IF EXISTS {}", tables.name(table.name)));
+        }
+    }
     if is_migrated(link).await? {
         let state = tables.name("fenced_job_state");
         statements.push(format!("ALTER TABLE {state} RENAME COLUMN revision_6 TO revision"));
+        changed.push(state);
     }
-    statements.push(P::COMMIT_STEP.to_owned());
-    fetch::<P>(link.conn, &statements.join("; ")).await.map(drop)
+    if statements.is_empty() {
+        return Ok(());
+    }
+    P::change_tables(link.conn, &changed, &statements.join("; ")).await
 }
 
 /// Whether migration 8 has stopped the older schedulers.
