@@ -57,6 +57,9 @@ impl Transactions for Lite {
         let values = values!(..id.values(), ttl: opening.ttl, mark: mark);
         let list = List::of(&[GUARD], &values).and_if(opening.receipt, &[WRITE_RECEIPT], &values);
         link.session.turn = writers::await_turn(link).await?;
+        if let Some(turn) = &mut link.session.turn {
+            turn.yield_to_others().await;
+        }
         begin(link, "BEGIN IMMEDIATE").await?;
         link.tables.writers.advance();
         Ok((send(link, list).await?.changed(GUARD) > 0).then(Values::default))

@@ -30,16 +30,59 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The file is also free between two turns, so a writer passes only after this many free checks.
 const FREE_CHECKS: u8 = 3;
 
+/// A fifth of sqlx's default `busy_timeout`, so that a waiting writer gets several chances.
+const LONGEST_STREAK: Duration = Duration::from_secs(1);
+/// SQLite's busy handler retries every 100 ms, so each waiting writer tries once during this time.
+const GAP: Duration = Duration::from_millis(120);
+
 #[derive(Debug, Default)]
 pub(crate) struct Writers {
     queue: tokio::sync::Mutex<()>,
     /// Only the first in the queue waits for this, and renewal, which skips the queue.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    turn: Arc<tokio::sync::Mutex<Streak>>,
     /// How many writers have locked the file.
     served: AtomicUsize,
 }
 
-pub(super) type Turn = Option<OwnedMutexGuard<()>>;
+/// The turns since the file was last free for a whole [`GAP`].
+#[derive(Debug, Default)]
+struct Streak {
+    locked_for: Duration,
+    last_end: Option<Instant>,
+}
+
+/// `None`: this writer has passed one that does not use its turn.
+pub(super) type Turn = Option<HeldTurn>;
+
+pub(super) struct HeldTurn {
+    streak: OwnedMutexGuard<Streak>,
+    since: Instant,
+}
+
+impl HeldTurn {
+    fn new(mut streak: OwnedMutexGuard<Streak>) -> Self {
+        if streak.last_end.is_some_and(|end| end.elapsed() >= GAP) {
+            *streak = Streak::default();
+        }
+        Self { streak, since: Instant::now() }
+    }
+
+    /// After a long streak, leaves the file to writers outside the queue, such as request handlers.
+    pub(super) async fn yield_to_others(&mut self) {
+        if self.streak.locked_for >= LONGEST_STREAK {
+            sleep(GAP).await;
+            *self.streak = Streak::default();
+            self.since = Instant::now();
+        }
+    }
+}
+
+impl Drop for HeldTurn {
+    fn drop(&mut self) {
+        self.streak.locked_for += self.since.elapsed();
+        self.streak.last_end = Some(Instant::now());
+    }
+}
 
 impl Writers {
     /// All fences on a file share its queue.
@@ -70,7 +113,7 @@ pub(super) async fn await_turn(link: &mut Link<'_, Lite>) -> sqlx::Result<Turn> 
     let patience = link.session.patience;
     let mut queued = pin!(async {
         let _first = if patience.is_none() { Some(writers.queue.lock().await) } else { None };
-        writers.turn.clone().lock_owned().await
+        HeldTurn::new(writers.turn.clone().lock_owned().await)
     });
     let mut turn = timeout(CHECK_INTERVAL, &mut queued).await.ok();
     if turn.is_some() {
