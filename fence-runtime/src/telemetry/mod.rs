@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use tracing::{Span, error_span};
+use tracing::{Level, Span, span};
 
 use self::{
     metric::{Counter, Gauge, Histogram},
@@ -45,7 +45,8 @@ const TTL_LEFT: Histogram =
 const OUTCOMES: [&str; 8] =
     ["succeeded", "failed", "panicked", "unknown", "lost", "superseded", "dropped", "postponed"];
 
-/// At level ERROR, so that a job's warnings keep these fields when INFO is filtered out.
+/// At level INFO, because some formatters log the start and end of a span at its level. If INFO is
+/// filtered out it has level WARN, so that a job's warnings keep these fields.
 pub(crate) fn run_span(
     job: &str,
     lease: &LeaseName,
@@ -55,10 +56,22 @@ pub(crate) fn run_span(
     reporting: &Reporting,
 ) -> Span {
     let (lease, token) = (lease.as_str(), token.get());
-    if !reporting.is_detached {
-        return error_span!(target: RUN, "run", job, lease, token, work_key, attempt);
+    // The level of a span must be a constant.
+    macro_rules! at {
+        ($level:expr) => {
+            if reporting.is_detached {
+                span!(
+                    target: RUN, parent: None, $level, "run", job, lease, token, work_key, attempt
+                )
+            } else {
+                span!(target: RUN, $level, "run", job, lease, token, work_key, attempt)
+            }
+        };
     }
-    let span = error_span!(target: RUN, parent: None, "run", job, lease, token, work_key, attempt);
+    let mut span = at!(Level::INFO);
+    if span.is_disabled() {
+        span = at!(Level::WARN);
+    }
     span.follows_from(reporting.follows_from.clone());
     span
 }
