@@ -249,8 +249,21 @@ fn not_connected<DB: Backend>(
                        from the connect options";
             Error::database(format!("{doing}; {fix}"), error)
         }
+        error if lacks_tls(&error) => {
+            let fix = "the connection has no TLS. If the server needs it, enable `tls-rustls` on \
+                       sqlx 0.9, which does not share the features of sqlx 0.8 or another driver";
+            Error::database(format!("{doing}; {fix}"), error)
+        }
         error => database_error::<DB>(&doing, error),
     }
+}
+
+/// By the texts of sqlx, PostgreSQL, PgBouncer and MySQL, most of which have no code of their own.
+fn lacks_tls(error: &sqlx::Error) -> bool {
+    let error = error.to_string();
+    let texts =
+        ["without TLS support", "no encryption", "SSL off", "SSL required", "insecure transport"];
+    texts.iter().any(|text| error.contains(text))
 }
 
 async fn check_job_connection<DB: Backend>(
