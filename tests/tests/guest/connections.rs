@@ -1,0 +1,169 @@
+//! Jobs do not starve each other of connections.
+
+use std::sync::Arc;
+
+use fence_tests::log;
+use futures_util::future::{join_all, try_join_all};
+use sqlx::pool::PoolOptions;
+use tokio::sync::Barrier;
+
+use super::*;
+
+conformance! { on postgres, mysql, mariadb, sqlite:
+    tenants_that_write_during_a_read_all_finish,
+    nested_jobs_and_concurrent_steps_finish,
+    one_connection_serves_all_but_a_nested_request,
+}
+
+mod timeouts {
+    use super::*;
+
+    conformance! { on sqlite:
+        a_long_read_times_nobody_out,
+        a_second_read_gets_the_last_connection,
+        a_deadlock_beside_a_timer_times_out,
+    }
+}
+
+mod on_a_server {
+    use super::*;
+
+    conformance! { on postgres, mysql, mariadb: a_deadlock_fails_one_of_its_jobs }
+}
+
+const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// With a timeout of an hour, a test ends only if nothing waits for that timeout.
+async fn fence_with<D: TestDb>(db: &D, connections: usize, timeout: Duration) -> Fence<D::Db> {
+    let pool = PoolOptions::new().acquire_timeout(timeout).connect_lazy_with(db.options("a"));
+    db.builder(pool).fenced_connections(connections).build().await.unwrap()
+}
+
+async fn write_during_a_read<D: TestDb>(ctx: &Ctx<D>) -> Result<()> {
+    let read = ctx.read().await?;
+    insert::<D>(ctx).await?;
+    Ok(read.close().await?)
+}
+
+async fn tenants_that_write_during_a_read_all_finish<D: TestDb>(db: D) {
+    db.sql(ENTRIES).await;
+    for connections in [2, 4] {
+        let fence = fence_with(&db, connections, HOUR).await;
+        let started = Arc::new(Barrier::new(8));
+        let tenants = (0..8).map(|tenant| {
+            let started = started.clone();
+            let job =
+                job(format!("tenant:{tenant}"), |ctx| Box::pin(write_during_a_read::<D>(ctx)));
+            fence.run(job.after(async move { _ = started.wait().await }))
+        });
+        within("all tenants", try_join_all(tenants)).await.unwrap();
+    }
+    assert_eq!(db.int(COUNT).await, 16);
+}
+
+async fn nested_jobs_and_concurrent_steps_finish<D: TestDb>(db: D) {
+    db.sql(ENTRIES).await;
+    let fence = fence_with(&db, 2, HOUR).await;
+    let tenants = (0..3).map(|tenant| {
+        let nested = fence.run(inserts::<D>(&format!("inner:{tenant}")));
+        let outer = job(format!("outer:{tenant}"), |ctx: &Ctx<D>| {
+            Box::pin(async move {
+                try_join_all((0..3).map(|_| write_during_a_read::<D>(ctx))).await?;
+                let read = ctx.read().await?;
+                nested.await?;
+                let steps = ["a", "b", "c"].map(|name| {
+                    ctx.step(name, async |tx| tx.terminal(sqlx::query(INSERT)).await.map(drop))
+                });
+                try_join_all(steps).await?;
+                anyhow::Ok(read.close().await?)
+            })
+        });
+        fence.run(outer.work(Work::once("all")))
+    });
+    within("all tenants", try_join_all(tenants)).await.unwrap();
+    assert_eq!(db.int(COUNT).await, 21);
+}
+
+async fn one_connection_serves_all_but_a_nested_request<D: TestDb>(db: D) {
+    db.sql(ENTRIES).await;
+    let fence = fence_with(&db, 1, HOUR).await;
+    let nested = fence.run(inserts::<D>("inner"));
+    let outer = job("outer", |ctx: &Ctx<D>| {
+        Box::pin(async move {
+            let read = ctx.read().await?;
+            let own = insert::<D>(ctx).await.unwrap_err().to_string();
+            for error in [own, nested.await.unwrap_err().to_string()] {
+                assert!(error.contains("Raise `fenced_connections` above 1"), "{error}");
+            }
+            // Another branch of the job returns the connection, after work of its own.
+            let closed = async {
+                ctx.check().await?;
+                Ok(read.close().await?)
+            };
+            tokio::try_join!(insert::<D>(ctx), closed)?;
+            // SQLite returns this connection in the background.
+            drop(ctx.read().await?);
+            insert::<D>(ctx).await
+        })
+    });
+    within("the job", fence.run(outer)).await.unwrap();
+    assert_eq!(db.int(COUNT).await, 2);
+}
+
+async fn a_deadlock_fails_one_of_its_jobs<D: TestDb>(db: D) {
+    let fence = fence_with(&db, 3, HOUR).await;
+    let begun = Arc::new(Barrier::new(3));
+    let tenants = (0..3).map(|tenant| {
+        let begun = begun.clone();
+        fence.run(job(format!("tenant:{tenant}"), |ctx: &Ctx<D>| {
+            Box::pin(async move {
+                let tx = ctx.begin().await?;
+                begun.wait().await;
+                ctx.read().await?.close().await?;
+                anyhow::Ok(tx.commit().await?)
+            })
+        }))
+    });
+    let results = within("all tenants", join_all(tenants)).await;
+    let errors = Vec::from_iter(results.into_iter().filter_map(Result::err));
+    assert!(matches!(&*errors, [it] if it.to_string().contains("wait for one more")), "{errors:?}");
+}
+
+async fn a_long_read_times_nobody_out(db: SqliteDb) {
+    log::capture();
+    db.sql(ENTRIES).await;
+    let fence = fence_with(&db, 2, SHORT_TIMEOUT).await;
+    let tenants = (0..3).map(|tenant| {
+        fence.run(job(format!("tenant:{tenant}"), |ctx| {
+            Box::pin(async move {
+                let _read = ctx.read().await?;
+                let has_waited = || log::here().iter().any(|it| it.message.contains("has waited"));
+                eventually("the timeout passes", || std::future::ready(has_waited())).await;
+                insert::<SqliteDb>(ctx).await
+            })
+        }))
+    });
+    try_join_all(tenants).await.unwrap();
+    assert_eq!(db.int(COUNT).await, 3);
+}
+
+async fn a_second_read_gets_the_last_connection(db: SqliteDb) {
+    async fn look_up_rows(ctx: &Ctx<SqliteDb>) -> Result<()> {
+        let _outer = ctx.read().await?;
+        for _ in 0..200 {
+            ctx.read().await?.close().await?;
+        }
+        Ok(())
+    }
+    let plain = job("job", |ctx| Box::pin(look_up_rows(ctx)));
+    within("the job", fence_with(&db, 2, HOUR).await.run(plain)).await.unwrap();
+    // Beside a timer, only the first lookup waits for the timeout.
+    let timed = job("job", |ctx| Box::pin(within("the job", look_up_rows(ctx))));
+    fence_with(&db, 2, SHORT_TIMEOUT).await.run(timed).await.unwrap();
+}
+
+async fn a_deadlock_beside_a_timer_times_out(db: SqliteDb) {
+    let timed = job("job", |ctx| Box::pin(within("the job", write_during_a_read::<SqliteDb>(ctx))));
+    let error = fence_with(&db, 1, SHORT_TIMEOUT).await.run(timed).await.unwrap_err();
+    assert!(error.to_string().contains("`fenced_connections`"), "{error}");
+}
