@@ -61,7 +61,9 @@ async fn start(url: &str) -> anyhow::Result<(Fence<Postgres>, Pool)> {
     let table = "CREATE TABLE invoices (
         id bigserial PRIMARY KEY, period_start timestamp NOT NULL, period_end timestamp NOT NULL)";
     AsyncPgConnection::establish(url).await?.batch_execute(table).await?;
-    let fence = Fence::builder(PgPool::connect_lazy(url)?).migrate().build().await?;
+    // In a schema of their own, fence's tables stay out of `diesel print-schema`.
+    let fence =
+        Fence::builder(PgPool::connect_lazy(url)?).schema("fence").migrate().build().await?;
     let separator = if url.contains('?') { '&' } else { '?' };
     let read_only = format!("{url}{separator}options=-c%20default_transaction_read_only%3Don");
     Ok((fence, Pool::builder(AsyncDieselConnectionManager::new(read_only)).build()?))

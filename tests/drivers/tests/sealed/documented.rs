@@ -60,7 +60,7 @@ async fn their_pools_are_read_only(db: PostgresDb) {
         escape!(deadpool_postgres, ctx, clients(url)?);
         Ok(())
     }));
-    assert!(fence.run(job).await.unwrap_err().is_unknown());
+    assert!(fence.run(job.with_work(fence_runtime::Work::unnamed())).await.unwrap_err().is_unknown());
 }
 
 use diesel::{sql_query, sql_types::BigInt};
@@ -94,7 +94,7 @@ async fn pay(ctx: &FenceCtx<Postgres>, db: Fenced<Pool>, id: i64) -> anyhow::Res
 }
 
 async fn start(url: &str) -> anyhow::Result<(Fence<Postgres>, Fenced<Pool>)> {
-    let fence = Fence::builder(PgPool::connect_lazy(url)?).migrate().build().await?;
+    let fence = Fence::builder(PgPool::connect_lazy(url)?).schema("fence").migrate().build().await?;
     let separator = if url.contains('?') { '&' } else { '?' };
     let read_only = format!("{url}{separator}options=-c%20default_transaction_read_only%3Don");
     let pool = Pool::builder(AsyncDieselConnectionManager::new(read_only)).build()?;
