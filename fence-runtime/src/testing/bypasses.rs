@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use sqlx::error::BoxDynError;
 use tokio::{
     runtime::Handle,
@@ -113,6 +114,14 @@ where
         let conn = conn.map_err(|error| error.to_string())?;
         let mut search = Self { test, conn, name: "", occurrence: None, runs: Vec::new() };
 
+        // A table that cannot be compared fails the test before the job runs.
+        in_time(Box::pin(search.set_up())).await?;
+        in_time(Box::pin(search.contents())).await?;
+        // A write that `setup` does not undo changes a table only in the very first run.
+        let opening =
+            Scenario { earlier_runs: 0, obstacle: Obstacle::FailingCommit, point: Point::Start };
+        let opened = in_time(Box::pin(search.test(opening).map(Ok))).await?;
+        search.reopen().await?;
         let first = in_time(Box::pin(search.run_undisturbed())).await?;
         let second = in_time(Box::pin(search.run_undisturbed())).await?;
         let name = search.name;
@@ -125,6 +134,7 @@ where
         if let Some(error) = first.error.or(second.error) {
             return Err(format!("job `{name}`, without a fault: {error}"));
         }
+        opened.map_err(|cause| format!("job `{name}`, {opening}: {cause}"))?;
         // An unfenced write of the first run would change nothing in the scenarios.
         if let Some(table) = first.changed.difference(&second.changed).next() {
             return Err(format!(

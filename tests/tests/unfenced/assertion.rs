@@ -199,6 +199,14 @@ async fn it_fails_if_it_cannot_test<D: TestDb>(db: D) {
     app.db.sql("CREATE TABLE holds (n integer); INSERT INTO holds VALUES (1)").await;
     app.expect("holds\" only in its first run", |ctx, pool| {
         Box::pin(async move {
+            step::<D>(ctx, "first").await?;
+            bypass::<D>(pool, "DELETE FROM holds").await
+        })
+    })
+    .await;
+    app.db.sql("INSERT INTO holds VALUES (1)").await;
+    app.expect("at the start of the job: an unfenced write", |ctx, pool| {
+        Box::pin(async move {
             bypass::<D>(pool, "DELETE FROM holds").await?;
             step::<D>(ctx, "first").await
         })
