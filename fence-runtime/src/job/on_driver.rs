@@ -21,6 +21,7 @@ use crate::{
         fenced::TxOptions,
         on_driver::{
             DriverRead, DriverTx,
+            early_commit::RunningClosure,
             lifecycle::{Commit, Lifecycle},
             read::read,
         },
@@ -168,7 +169,9 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
         lifecycle.hand_over()?;
 
         let mut tx = DriverTx::new(open, &ctx.term().id, ctx.lease());
+        let running = RunningClosure::new(&lifecycle.channel);
         let done = lifecycle.channel.watch(body(&mut tx)).await;
+        running.returned();
         let (error, reason) = match done.map(closing) {
             Ok(Ok((value, lease))) => {
                 let commit = Commit::send(lifecycle, tx, lease).await;

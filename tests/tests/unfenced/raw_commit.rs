@@ -35,3 +35,29 @@ async fn a_retry_repeats_nothing<D: TestDb>(db: D) {
     }
     assert_eq!(db.int(COUNT).await, 1);
 }
+
+#[cfg(feature = "servers")]
+mod pooled {
+    use fence_tests::servers::PostgresDb;
+    use sqlx::{Connection, Executor};
+
+    use super::*;
+
+    fence_tests::conformance! { on pgbouncer: a_write_after_a_failed_nested_begin_is_not_retried }
+
+    async fn a_write_after_a_failed_nested_begin_is_not_retried(db: PostgresDb) {
+        db.sql(ENTRIES).await;
+        let debit = || {
+            let debit = job("payout", |ctx: &Ctx<PostgresDb>| {
+                Box::pin(ctx.step("debit", async |tx| {
+                    let conn = tx.connection();
+                    conn.execute("SELECT 1 / 0").await.unwrap_err();
+                    conn.begin().await.map(drop).unwrap_err();
+                    conn.execute(INSERT).await.map(drop)
+                }))
+            });
+            debit.work(Work::once("pay"))
+        };
+        assert_eq!(db.fence().await.scheduler().job(debit).run_due().await.unwrap().given_up, 1);
+    }
+}

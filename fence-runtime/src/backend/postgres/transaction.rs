@@ -137,7 +137,7 @@ impl Transactions for Pg {
 
     async fn commit(link: &mut Link<'_, Pg>, id: &Identity, mark: &str, lease: &LeaseAfter) -> End {
         match Depth::get_transaction_depth(link.conn) {
-            0 => return End::unknown(NO_TRANSACTION, None),
+            0 => return ended_by_sqlx(link.session),
             1 => {}
             _ => return Self::roll_back(link, mark).await.in_place_of_commit(NESTED, None),
         }
@@ -175,7 +175,7 @@ impl Transactions for Pg {
     async fn roll_back(link: &mut Link<'_, Pg>, mark: &str) -> End {
         let Link { conn, tables, session } = link;
         if Depth::get_transaction_depth(conn) == 0 {
-            return End::unknown(NO_TRANSACTION, None);
+            return ended_by_sqlx(session);
         }
         // Each first try may only have received the error of a statement that was dropped half-way.
         while Depth::get_transaction_depth(conn) > 1 {
@@ -313,4 +313,13 @@ fn confirm(
     }
     let is_intact = link.session.is_pooled() || found.text("read_only")?.as_deref() == Some("on");
     Ok(result.is_ok() && is_intact)
+}
+
+/// Behind a pooler, the job's writes since that end have been committed one by one.
+fn ended_by_sqlx(session: &super::session::Session) -> End {
+    if session.is_pooled() {
+        End::early(NO_TRANSACTION, None)
+    } else {
+        End::unknown(NO_TRANSACTION, None)
+    }
 }

@@ -42,6 +42,7 @@ impl<D: Driver> Drop for Lent<D> {
 }
 
 /// The operations that a fenced transaction and a read have in common.
+#[derive(Clone)]
 pub(crate) struct Channel {
     pub(super) shared: Arc<Shared<Postgres>>,
     pub(super) term: Arc<Term>,
@@ -105,6 +106,15 @@ impl Channel {
                 closure.await
             }
         }
+    }
+
+    /// If fence has sent no COMMIT, a visible receipt shows that the job has.
+    pub(super) async fn find_early_commit(&self) -> Option<End> {
+        let about = (self.term.id.clone(), self.mark.clone());
+        let found = self.shared.ask("", about, |link, (id, mark)| {
+            Box::pin(on_driver::find_early_commit(link, id, mark))
+        });
+        found.await.ok().flatten()
     }
 
     /// The outcome is unknown if the job had already ended the transaction.

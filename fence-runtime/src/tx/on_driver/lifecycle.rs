@@ -124,11 +124,7 @@ impl Lifecycle {
             if end.reusable || end.outcome != Outcome::RolledBack {
                 return end;
             }
-            let Channel { shared, term, mark, .. } = &self.channel;
-            let found = shared.ask("", (term.id.clone(), mark.clone()), |link, (id, mark)| {
-                Box::pin(on_driver::find_early_commit(link, id, mark))
-            });
-            found.await.ok().flatten().unwrap_or(end)
+            self.channel.find_early_commit().await.unwrap_or(end)
         })
     }
 

@@ -11,6 +11,7 @@ use crate::{
 };
 
 mod channel;
+pub(crate) mod early_commit;
 pub(crate) mod lifecycle;
 pub(crate) mod read;
 

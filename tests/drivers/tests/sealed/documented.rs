@@ -60,7 +60,9 @@ async fn their_pools_are_read_only(db: PostgresDb) {
         escape!(deadpool_postgres, ctx, clients(url)?);
         Ok(())
     }));
-    assert!(fence.run(job.with_work(fence_runtime::Work::unnamed())).await.unwrap_err().is_unknown());
+    // A job with a work key could open no transaction after its first COMMIT.
+    let job = job.with_work(fence_runtime::Work::unnamed());
+    assert!(fence.run(job).await.unwrap_err().is_unknown());
 }
 
 use diesel::{sql_query, sql_types::BigInt};

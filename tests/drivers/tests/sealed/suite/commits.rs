@@ -9,11 +9,34 @@ conformance! { on postgres, pgbouncer:
     a_commit_that_arrives_late_is_found,
     ignored_errors_and_rejected_commits_are_no_success,
     after_a_raw_commit_the_work_is_not_done,
+    a_raw_commit_in_a_dropped_closure_gives_the_work_up,
     a_cancellation_at_each_await_has_a_known_outcome,
     a_dropped_statement_does_not_reach_the_next_borrower,
 }
 
 const INSERT: &str = "INSERT INTO payouts VALUES (9)";
+
+/// fence reports the lease as lost when it notices that the transaction is gone.
+async fn a_raw_commit_in_a_dropped_closure_gives_the_work_up(db: PostgresDb) {
+    // The lookup has a timeout of 3 s.
+    fence_tests::witness::real_time(&db, Duration::from_secs(3)).await;
+    let rig = &Rig::new(db).await;
+    let stalls = payout::<()>(|ctx, _| {
+        Box::pin(async move {
+            let step = ctx.on(&rig.sealed).step("debit", async |tx| {
+                send(tx.connection(), &format!("{INSERT}; COMMIT")).await?;
+                std::future::pending().await
+            });
+            tokio::select! {
+                result = step => result,
+                () = ctx.lost() => bail!("lost"),
+            }
+        })
+    });
+    let ttl = Duration::from_secs(20);
+    assert!(rig.fence.run(stalls.ttl(ttl).renew(ttl / 4)).await.unwrap_err().is_unknown());
+    assert_eq!(rig.count("fenced_job_work WHERE state = 'unfinished'").await, 1);
+}
 
 async fn a_lost_commit_is_rolled_back(db: PostgresDb) {
     let (proxy, rig) = &Rig::behind_proxy(db).await;
