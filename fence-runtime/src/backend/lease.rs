@@ -175,6 +175,8 @@ pub(crate) struct Asked {
     pub(crate) attempt: Option<i64>,
     /// The work is dismissed, postponed or given up by its job, if the acquire was to check that.
     pub(crate) is_held_back: bool,
+    /// The same check has found that an earlier attempt used steps.
+    pub(crate) has_earlier_steps: bool,
 }
 
 /// The result of renewing one lease.

@@ -43,6 +43,8 @@ pub struct Opening {
     pub(crate) ttl: Duration,
     /// The transaction writes a receipt.
     pub(crate) receipt: bool,
+    /// It writes only the record of an effect, which even a halted run may commit.
+    pub(crate) records_effect: bool,
 }
 
 /// What a fenced transaction leaves of the lease when it is committed.

@@ -9,7 +9,7 @@ use std::{
     future::poll_fn,
     io,
     pin::pin,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use tokio::{
@@ -17,21 +17,21 @@ use tokio::{
     sync::oneshot,
 };
 
-/// The thread ends when its last connection has dropped this.
+/// The thread ends when the fence and all connections have dropped this.
 pub(super) struct IoThread {
     pub(super) runtime: Handle,
     _stop: oneshot::Sender<()>,
 }
 
 impl IoThread {
-    /// Returns the thread that `known` refers to, or starts a new one.
-    pub(super) fn get(known: &Mutex<Weak<Self>>) -> io::Result<Arc<Self>> {
+    /// Returns the thread in `known`, or starts a new one.
+    pub(super) fn get(known: &Mutex<Option<Arc<Self>>>) -> io::Result<Arc<Self>> {
         let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(running) = known.upgrade() {
+        if let Some(running) = known.clone() {
             return Ok(running);
         }
         let started = Arc::new(Self::start()?);
-        *known = Arc::downgrade(&started);
+        *known = Some(started.clone());
         Ok(started)
     }
 

@@ -72,12 +72,13 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 return Err(error);
             }
         };
-        call.start_recording();
         #[cfg(feature = "testing")]
-        self.shared.injectors.after_effect(self.term(), &recorder.name, number).await;
+        self.shared.injectors.after_effect(self.term(), &recorder.name, number).await?;
+        call.start_recording();
         let unstorable = Halt::UnstorableEffect(recorder.name.clone());
         let recorded = recorder.result(value).inspect_err(|_| self.term().halt(unstorable))?;
-        let commit = self.transact(intent, TxOptions::new(), async |_| Ok(()), |()| Ok(recorded));
+        let commit =
+            self.transact(intent, TxOptions::EFFECT_RECORD, async |_| Ok(()), |()| Ok(recorded));
         commit.await.map_err(|error: Error| error.into())
     }
 }
@@ -95,7 +96,8 @@ impl<'c> EffectCall<'c> {
         Self { term, halt: Halt::UnsettledEffect(name), halts_on_drop: true }
     }
 
-    /// A halted run may repeat only the effect that has halted it.
+    /// A halted run may repeat only the effect that has halted it first. A later one could be the
+    /// refund for it.
     fn enter_body(&mut self) -> Result<(), Error> {
         if let Some(other) = self.term.halted().filter(|halt| *halt != self.halt) {
             return Err(after_halt(self.term, &other));
@@ -106,7 +108,6 @@ impl<'c> EffectCall<'c> {
 
     fn start_recording(&mut self) {
         self.halts_on_drop = true;
-        self.term.lift(&self.halt);
     }
 
     /// The job gets the recorded result.

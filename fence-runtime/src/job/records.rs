@@ -22,7 +22,7 @@ use crate::{
     compiled,
     error::{Error, ErrorKind},
     keeper::{held_lease::Term, loss::Loss},
-    model::{name_rules::check_step, run_end::Decision},
+    model::name_rules::check_step,
     plan::{
         rows::WorkState,
         unit::{cancelled, dismissed_with_steps},
@@ -199,7 +199,7 @@ impl Slots {
 impl Recorder<'_> {
     /// Gives the work up if the job returns an error, because a retry would get the same value.
     pub(super) fn unstorable(&self, why: &str) -> Error {
-        self.term.decide(Some(Decision::GiveUp));
+        self.term.unstorable_steps().insert(self.name.clone());
         misuse(self.term, &self.name, why)
     }
 
@@ -240,6 +240,7 @@ impl Recorder<'_> {
 
 impl Call<'_> {
     pub(super) fn succeed<T>(mut self, value: T) -> T {
+        self.recorder.term.unstorable_steps().remove(&self.recorder.name);
         self.ends_as = Phase::Succeeded;
         value
     }

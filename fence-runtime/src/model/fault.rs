@@ -43,7 +43,8 @@ pub enum Fault {
     LostCommit,
     /// The database commits, and the connection fails before the response arrives.
     LostResponse,
-    /// The effect's closure fails, and the run continues but does not complete its work.
+    /// The effect's closure fails. Before the call, the run continues but cannot complete its work.
+    /// After the call, it is like a timeout although the provider has acted.
     FailedEffect,
 }
 

@@ -60,7 +60,8 @@ pub(super) fn judge<T, E>(term: &Term, result: Option<Result<T, E>>) -> Result<T
         return Err(RunError::Lost { error, job, last: outcome });
     }
     if let (Some(Ok(_)), Some(halt)) = (&result, halt) {
-        let message = format!("the job returned Ok, but {halt}");
+        let work = if halt.is_final() { "given up" } else { "not done" };
+        let message = format!("the job returned Ok, but {halt}, so its work is {work}");
         return Err(RunError::Uncommitted(id.error(ErrorKind::RolledBack, message)));
     }
     match (result, last.map(|last| last.why).filter(|why| !why.is_empty())) {

@@ -117,7 +117,7 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
         &term.reporting,
     );
     let report = RunReport { term: &term, started: Instant::now(), is_finished: false };
-    if term.id.has_steps() {
+    if term.has_earlier_steps {
         compiled::read_step_names(shared, &term).await;
     }
     let driven = drive(shared, &ctx, job).instrument(span.clone()).await;

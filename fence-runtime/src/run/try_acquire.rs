@@ -208,6 +208,7 @@ pub(super) async fn try_acquire<DB: Backend>(
                 done_at_us,
                 attempt: number,
                 is_held_back,
+                has_earlier_steps,
             } = match asked {
                 Some(asked) => asked,
                 None if *floor > 0 => return Ok(Ok(Acquired::SetBack { next: 1 })),
@@ -271,6 +272,7 @@ pub(super) async fn try_acquire<DB: Backend>(
                 };
                 let mut term = Term::new(id, *settings, job.path, sent, row.remaining());
                 (term.info, term.has_lost_acquire) = (info, *has_lost_acquire);
+                term.has_earlier_steps |= has_earlier_steps;
                 term.reporting = job.reporting.clone();
                 let holding = Holding::new(term, shared.keeper.clone());
                 match is_held_back || (attempt.is_some() && number.is_none()) {

@@ -39,6 +39,9 @@ impl Injectors {
     pub(crate) async fn before(&self, term: &Term, kind: Kind) -> Hooks {
         let Some(injector) = self.of(term) else { return Hooks::default() };
         let number = injector.update(|state| {
+            if kind == Kind::Fenced {
+                state.path.transaction_begun();
+            }
             let begun = if kind == Kind::Fenced { &mut state.fenced } else { &mut state.reads };
             *begun += 1;
             *begun
@@ -70,10 +73,9 @@ impl Injectors {
         if injector.pass(Point::BeforeEffect(number)).await != Some(Fault::FailedEffect) {
             return Ok(number);
         }
-        self.note_path(term, |path| path.effect_failed(name));
         // The run must leave its records to a successor, as if it crashed before its last commit.
         term.cut_short();
-        Err(sqlx::Error::Io(io::Error::other("a provider error, injected by the test kit")).into())
+        Err(injector.fail_effect(name))
     }
 
     #[cfg(feature = "steps")]
@@ -84,11 +86,18 @@ impl Injectors {
     }
 
     #[cfg(feature = "steps")]
-    pub(crate) async fn after_effect(&self, term: &Term, name: &Arc<str>, number: u32) {
-        if let Some(injector) = self.of(term) {
-            injector.update(|state| state.path.effect_succeeded(name));
-            injector.pass(Point::AfterEffect(number)).await;
+    pub(crate) async fn after_effect(
+        &self,
+        term: &Term,
+        name: &Arc<str>,
+        number: u32,
+    ) -> Result<(), Error> {
+        let Some(injector) = self.of(term) else { return Ok(()) };
+        if injector.pass(Point::AfterEffect(number)).await == Some(Fault::FailedEffect) {
+            return Err(injector.fail_effect(name));
         }
+        injector.update(|state| state.path.effect_succeeded(name));
+        Ok(())
     }
 
     /// The run has derived an idempotency key that does not depend on its work key.
@@ -176,6 +185,12 @@ impl Injector {
         self.0.borrow().keys.clone()
     }
 
+    #[cfg(feature = "steps")]
+    fn fail_effect(&self, name: &Arc<str>) -> Error {
+        self.update(|state| state.path.effect_failed(name));
+        sqlx::Error::Io(io::Error::other("a provider error, injected by the test kit")).into()
+    }
+
     pub(crate) fn path(&self) -> StepPath {
         self.0.borrow().path.clone()
     }
@@ -234,7 +249,7 @@ impl Injector {
             }
             state.possible.extend(faults.iter().map(|fault| (*fault, point)));
             // `explore` tries this fault apart from the scenarios that it reports.
-            if let Point::BeforeEffect(_) = point {
+            if let Point::BeforeEffect(_) | Point::AfterEffect(_) = point {
                 faults.push(Fault::FailedEffect);
             }
 

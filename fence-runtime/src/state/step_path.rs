@@ -15,9 +15,10 @@ pub(crate) struct StepPath {
 struct FailedEffect {
     name: Arc<str>,
     steps_before: usize,
+    precedes_transaction: bool,
 }
 
-/// The steps that a run has started after the error of an effect. There is at least one.
+/// What a run has done after the error of an effect: plain transactions, or these steps.
 pub(crate) struct Detour {
     pub(crate) effect: Arc<str>,
     pub(crate) steps: Vec<Arc<str>>,
@@ -25,18 +26,28 @@ pub(crate) struct Detour {
 
 impl StepPath {
     pub(crate) fn effect_failed(&mut self, name: &Arc<str>) {
-        self.failures.push(FailedEffect { name: name.clone(), steps_before: self.started.len() });
+        self.failures.push(FailedEffect {
+            name: name.clone(),
+            steps_before: self.started.len(),
+            precedes_transaction: false,
+        });
     }
 
     pub(crate) fn effect_succeeded(&mut self, name: &Arc<str>) {
         self.failures.retain(|failure| failure.name != *name);
     }
 
+    pub(crate) fn transaction_begun(&mut self) {
+        for failure in &mut self.failures {
+            failure.precedes_transaction = true;
+        }
+    }
+
     pub(crate) fn detour(&self) -> Option<Detour> {
         let failure = self.failures.first()?;
         let later = self.started.iter().skip(failure.steps_before);
         let steps = Vec::from_iter(later.filter(|step| **step != failure.name).cloned());
-        (!steps.is_empty()).then(|| Detour { effect: failure.name.clone(), steps })
+        failure.precedes_transaction.then(|| Detour { effect: failure.name.clone(), steps })
     }
 }
 

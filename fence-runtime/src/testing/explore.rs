@@ -48,7 +48,7 @@ pub struct Report {
 /// Postponed work continues at once. A successor may give the work up only if the job also does so
 /// without a fault; the [`Report`] says whether it does.
 ///
-/// Each effect also fails once, to find a job whose steps depend on that unrecorded error.
+/// Each effect also fails, before and after its call, to find a job that acts on that error.
 ///
 /// If a `cron` or `every` job calls [`idempotency_key`](crate::FenceCtx::idempotency_key), its next
 /// period runs once too, and must not get the same key.
@@ -124,7 +124,8 @@ async fn explore_all<J: FencedJob>(
         test(None, NextPeriod::Probed).await?;
     }
     for scenario in &scenarios {
-        if let (Fault::Crash, point @ Point::BeforeEffect(_)) = *scenario {
+        if let (Fault::Crash, point @ (Point::BeforeEffect(_) | Point::AfterEffect(_))) = *scenario
+        {
             test(Some((Fault::FailedEffect, point)), next).await?;
         }
         test(Some(*scenario), next).await?;

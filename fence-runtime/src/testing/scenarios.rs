@@ -121,11 +121,14 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
     }
 
     /// A job may answer a provider's error in any way, even with a panic, and `check` is not
-    /// written for that. So the scenario counts only if the job has continued with other steps, and
-    /// its successor has then called the same effect again.
+    /// written for that. So the scenario counts only if the run succeeds, or if it goes on to write
+    /// and its successor then calls the same effect again.
     async fn after_failed_effect(&mut self, mut trial: Trial<'_, J>) -> Result<Played, String> {
-        drop(caught("the job", trial.finish()).await);
-        let mut played = Played { injector: trial.injector.clone(), is_checkable: false };
+        let has_succeeded = matches!(caught("the job", trial.finish()).await, Ok(Ok(_)));
+        let mut played = Played { injector: trial.injector.clone(), is_checkable: has_succeeded };
+        if has_succeeded {
+            return Ok(played);
+        }
         let Some(first) = played.injector.term() else { return Ok(played) };
         let finished = caught("the job", self.successor(&first)).await.flatten();
         let Some(detour) = played.injector.path().detour() else { return Ok(played) };
@@ -249,8 +252,10 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
         self.usual_steps = trial.injector.path().started;
         // The test's own provider has failed, and the job has ended its work on that basis.
         let last = self.successors.last().unwrap_or(&trial.injector);
-        if let Some(detour) = last.path().detour().filter(|_| result.is_ok() || self.is_given_up) {
-            return Err(detour.explain(&detour.steps[0]));
+        if let Some(detour) = last.path().detour().filter(|_| result.is_ok() || self.is_given_up)
+            && let Some(step) = detour.steps.first()
+        {
+            return Err(detour.explain(step));
         }
         match result {
             Ok(_) | Err(RunError::GivenUp(_)) if commits || has_decided => Ok(()),

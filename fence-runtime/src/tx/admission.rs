@@ -1,7 +1,7 @@
 //! Whether a run may begin a fenced transaction, on fence's connection or another driver's.
 
 use crate::{
-    backend::{Backend, Driver, Errors, Identity, leases},
+    backend::{Backend, Driver, Errors, Identity, Opening, leases},
     error::{Error, ErrorKind},
     keeper::{
         held_lease::{Ended, Halt, Term},
@@ -22,7 +22,7 @@ pub(crate) enum NotBegun {
 }
 
 /// Precedes the first try.
-pub(super) fn check(term: &Term) -> Result<(), Error> {
+pub(super) fn check(term: &Term, opening: &Opening) -> Result<(), Error> {
     if term.is_completed() {
         return Err(after_completion(term));
     }
@@ -31,8 +31,8 @@ pub(super) fn check(term: &Term) -> Result<(), Error> {
         return Err(refused(term, overrun));
     }
     match term.halted() {
-        Some(halt) => Err(after_halt(term, &halt)),
-        None => Ok(()),
+        Some(halt) if !opening.records_effect => Err(after_halt(term, &halt)),
+        _ => Ok(()),
     }
 }
 

@@ -28,9 +28,13 @@ pub struct TxOptions {
     idle_limit: Option<Duration>,
     lock_limit: Option<Duration>,
     statement_limit: Option<Duration>,
+    records_effect: bool,
 }
 
 impl TxOptions {
+    #[cfg(feature = "steps")]
+    pub(crate) const EFFECT_RECORD: Self = Self { records_effect: true, ..Self::new() };
+
     /// The defaults: READ COMMITTED, an idle timeout equal to the lease's TTL (at least 5 s), and
     /// the session's other timeouts.
     #[must_use]
@@ -40,6 +44,7 @@ impl TxOptions {
             idle_limit: None,
             lock_limit: None,
             statement_limit: None,
+            records_effect: false,
         }
     }
 
@@ -85,6 +90,7 @@ impl TxOptions {
             idle_limit: self.idle_limit.unwrap_or_else(|| idle_limit(ttl)),
             lock_limit: self.lock_limit,
             statement_limit: self.statement_limit,
+            records_effect: self.records_effect,
             ttl,
             receipt,
         }

@@ -105,7 +105,8 @@ impl LentGuard {
         if term.is_completing() {
             return Err(after_completion(term));
         }
-        admission::check(term)?;
+        let opening = options.opening(term.settings.ttl, true);
+        admission::check(term, &opening)?;
         if let Some(loss) = shared.seen.earlier_loss(term) {
             // The row names the new owner, unless it was set back.
             let read = why_refused(shared, &term.id).await.filter(Loss::is_confirmed);
@@ -115,7 +116,7 @@ impl LentGuard {
             term.set_last(Ended::abandoned(CUT_SHORT));
             return Err(term.id.error(ErrorKind::RolledBack, format!("not run: {CUT_SHORT}")));
         }
-        let (mark, opening) = (guard::new_mark(), options.opening(term.settings.ttl, true));
+        let mark = guard::new_mark();
         let settings = shared.connections.job_settings();
         let sql = guard::sql(&shared.tables, &settings, &term.id, &mark, &opening, completes);
         #[cfg(feature = "testing")]

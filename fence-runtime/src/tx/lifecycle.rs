@@ -9,8 +9,7 @@ use tokio::{runtime::Handle, time::Instant};
 use crate::state::injector::{Hooks, Kind};
 use crate::{
     backend::{
-        Backend, Driver, End, Isolation, LeaseAfter, NO_TRANSACTION, Opening, Outcome,
-        Transactions, new_mark,
+        Backend, Driver, End, LeaseAfter, NO_TRANSACTION, Opening, Outcome, Transactions, new_mark,
     },
     connection::{
         budget::Access,
@@ -36,9 +35,7 @@ pub(crate) struct FencedTransaction<DB: Backend> {
     pub(crate) savepoints: u32,
     /// Why the transaction can only be rolled back.
     pub(crate) poison: Option<&'static str>,
-    #[cfg_attr(not(feature = "sea-orm"), allow(dead_code))]
-    pub(super) isolation: Isolation,
-    idle_limit: Duration,
+    pub(super) opening: Opening,
     /// When the job last had the connection.
     used: Instant,
     #[cfg(feature = "testing")]
@@ -53,7 +50,7 @@ impl<DB: Backend> FencedTransaction<DB> {
     ) -> Result<Self, Error> {
         #[cfg(feature = "testing")]
         let hooks = shared.injectors.before(term, Kind::Fenced).await;
-        admission::check(term)?;
+        admission::check(term, &opening)?;
         let mut tries = 0;
         loop {
             tries += 1;
@@ -100,8 +97,8 @@ impl<DB: Backend> FencedTransaction<DB> {
     /// ended it.
     pub(crate) fn idle_for_too_long(&self) -> Option<Duration> {
         let used = self.tx.last_lent().unwrap_or(self.used);
-        let is_too_long = !DB::Protocol::ONE_WRITER && used.elapsed() >= self.idle_limit;
-        is_too_long.then_some(self.idle_limit)
+        let is_too_long = !DB::Protocol::ONE_WRITER && used.elapsed() >= self.opening.idle_limit;
+        is_too_long.then_some(self.opening.idle_limit)
     }
 
     /// Runs a statement of fence's own.
@@ -117,7 +114,8 @@ impl<DB: Backend> FencedTransaction<DB> {
     pub(crate) async fn commit(mut self, lease: LeaseAfter) -> Result<(), Error> {
         let silent = self.tx.watch.is_silent().then_some(SILENT);
         let poison = self.poison.or(self.tx.reclaim());
-        if let Some(why) = poison.or(silent).or(outcome::obstacle(self.term(), &lease)) {
+        let obstacle = outcome::obstacle(self.term(), &self.opening, &lease);
+        if let Some(why) = poison.or(silent).or(obstacle) {
             return Err(self.refuse_commit(why).await);
         }
         let (term, idle) = (self.term().clone(), self.idle_for_too_long());
@@ -209,15 +207,13 @@ async fn begin_on<DB: Backend>(
         tracked.suspend_deadline();
     }
     let tx = Transaction::new(conn, tracked, mark, Watch::new(&shared, session, opening.ttl));
-    let (idle_limit, used) = (opening.idle_limit, Instant::now());
     Ok(Some(FencedTransaction {
         tx,
         shared,
         savepoints: 0,
         poison: None,
-        isolation: opening.isolation,
-        idle_limit,
-        used,
+        opening,
+        used: Instant::now(),
         #[cfg(feature = "testing")]
         hooks: Hooks::default(),
     }))

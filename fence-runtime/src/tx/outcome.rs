@@ -1,7 +1,7 @@
 //! Reports the end of a fenced transaction to its run and its job, whichever driver has run it.
 
 use crate::{
-    backend::{End, LeaseAfter, Outcome},
+    backend::{End, LeaseAfter, Opening, Outcome},
     error::{Error, ErrorKind},
     keeper::held_lease::{CUT_SHORT, Ended, Halt, Term, TrackedTx},
 };
@@ -11,8 +11,8 @@ const AFTER_EARLY_END: &str =
     "leave the end of the transaction to fence, and read its rows before you retry";
 
 /// Why the run must not make this commit.
-pub(super) fn obstacle(term: &Term, lease: &LeaseAfter) -> Option<&'static str> {
-    if term.halted().is_some() {
+pub(super) fn obstacle(term: &Term, opening: &Opening, lease: &LeaseAfter) -> Option<&'static str> {
+    if term.halted().is_some() && !opening.records_effect {
         return Some("an effect or another transaction of this run may be unrecorded");
     }
     // Work whose steps were stopped is not complete.

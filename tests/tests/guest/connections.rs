@@ -20,6 +20,7 @@ mod timeouts {
 
     conformance! { on sqlite:
         a_long_read_times_nobody_out,
+        a_long_read_times_no_other_branch_out,
         a_second_read_gets_the_last_connection,
         a_deadlock_beside_a_timer_times_out,
     }
@@ -129,21 +130,27 @@ async fn a_deadlock_fails_one_of_its_jobs<D: TestDb>(db: D) {
     assert!(matches!(&*errors, [it] if it.to_string().contains("wait for one more")), "{errors:?}");
 }
 
+async fn write_after_a_long_read(ctx: &Ctx<SqliteDb>) -> Result<()> {
+    let _read = ctx.read().await?;
+    let has_waited = || log::here().iter().any(|it| it.message.contains("has waited"));
+    eventually("the timeout passes", || std::future::ready(has_waited())).await;
+    insert::<SqliteDb>(ctx).await
+}
+
 async fn a_long_read_times_nobody_out(db: SqliteDb) {
     log::capture();
     db.sql(ENTRIES).await;
     let fence = fence_with(&db, 2, SHORT_TIMEOUT).await;
-    let tenants = (0..3).map(|tenant| {
-        fence.run(job(format!("tenant:{tenant}"), |ctx| {
-            Box::pin(async move {
-                let _read = ctx.read().await?;
-                let has_waited = || log::here().iter().any(|it| it.message.contains("has waited"));
-                eventually("the timeout passes", || std::future::ready(has_waited())).await;
-                insert::<SqliteDb>(ctx).await
-            })
-        }))
-    });
-    try_join_all(tenants).await.unwrap();
+    let tenant = |lease| fence.run(job(lease, |ctx| Box::pin(write_after_a_long_read(ctx))));
+    try_join_all(["a", "b", "c"].map(tenant)).await.unwrap();
+    assert_eq!(db.int(COUNT).await, 3);
+}
+
+async fn a_long_read_times_no_other_branch_out(db: SqliteDb) {
+    log::capture();
+    db.sql(ENTRIES).await;
+    let branches = job("job", |ctx| Box::pin(try_join_all([ctx; 3].map(write_after_a_long_read))));
+    fence_with(&db, 2, SHORT_TIMEOUT).await.run(branches).await.unwrap();
     assert_eq!(db.int(COUNT).await, 3);
 }
 

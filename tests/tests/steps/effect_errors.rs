@@ -11,11 +11,11 @@ use fence_runtime::{
     testing::{explore, make_due},
 };
 use fence_tests::{
-    conformance, log,
+    conformance,
     servers::{SqliteDb, sqlite},
 };
 
-use super::*;
+use super::{log::Log, *};
 
 conformance! { on postgres, mysql, mariadb, sqlite:
     no_refund_follows_an_unrecorded_transfer,
@@ -70,7 +70,10 @@ async fn no_refund_follows_an_unrecorded_transfer<D: TestDb>(db: D) {
     let repeats_the_effect = payout::<D, ()>(move |ctx| {
         Box::pin(async move {
             unrecorded_transfer(ctx, &*in_job).await;
+            let notify = || ctx.effect("notify", async |_| anyhow::Ok(()));
+            notify().await.unwrap_err();
             transfer::<D>(ctx).await?;
+            notify().await?;
             Ok(debit::<D>(ctx).await.map(drop)?)
         })
     });
@@ -101,6 +104,35 @@ async fn a_cancelled_record_stops_an_open_transaction() {
     });
     fence_with_entries(&db).await.run(job).await.unwrap_err();
     assert_eq!(entries(&db).await, ["debit"]);
+}
+
+#[tokio::test]
+async fn an_effect_in_flight_is_recorded_during_a_shutdown() {
+    let db = sqlite().await;
+    let fence = db.fence().await;
+    let stopped = fence.clone();
+    let job = payout::<SqliteDb, ()>(|ctx| {
+        Box::pin(ctx.effect("in flight", async move |_| {
+            tokio::spawn(async move { stopped.shutdown(HOUR).await });
+            ctx.stopping().await;
+            transfer::<SqliteDb>(ctx).await.unwrap_err();
+            Ok(())
+        }))
+    });
+    fence.run(job).await.unwrap_err();
+    assert_eq!(db.int(RECORDS).await, 1);
+}
+
+#[tokio::test]
+async fn a_step_that_succeeds_with_another_result_gives_nothing_up() {
+    let job = payout::<SqliteDb, ()>(|ctx| {
+        Box::pin(async {
+            ctx.step("rate", async |_| anyhow::Ok(f64::NAN)).await.unwrap_err();
+            ctx.step("rate", async |_| anyhow::Ok(0.0)).await?;
+            bail!("the bank is down")
+        })
+    });
+    assert!(!sqlite().await.fence().await.run(job).await.unwrap_err().is_given_up());
 }
 
 async fn an_unstorable_result_gives_the_work_up<D: TestDb>(db: D) {
@@ -134,11 +166,11 @@ async fn an_unstorable_result_gives_the_work_up<D: TestDb>(db: D) {
 }
 
 async fn unused_records_are_reported<D: TestDb>(db: D) {
-    log::capture();
     db.sql(ENTRIES).await;
     let fence = db.builder(db.pool().clone()).history(HOUR).build().await.unwrap();
     for case in ["completes", "returns", "no steps", "same path"] {
-        let lease = log::lease(case);
+        Log::start();
+        let lease = case.to_owned();
         let refunds = job::<_, (), _>(&lease, |ctx| {
             Box::pin(async {
                 refund::<D>(ctx).await?;
@@ -166,7 +198,7 @@ async fn unused_records_are_reported<D: TestDb>(db: D) {
         let query = HistoryQuery::new().lease(&lease.parse().unwrap());
         let history = fence.admin().history(&query).await.unwrap().entries;
         let is_noted = history[0].detail.iter().any(names_it);
-        let is_logged = log::about(&lease).iter().any(|line| names_it(&line.message));
+        let is_logged = names_it(&Log::take());
         assert_eq!([is_noted, is_logged], [case != "same path"; 2], "{case}");
     }
 }
@@ -175,6 +207,8 @@ async fn unused_records_are_reported<D: TestDb>(db: D) {
 #[derive(Clone, Copy, Debug)]
 enum OnError {
     Refund,
+    RefundInTransaction,
+    RefundAndComplete,
     /// In a step that both paths have.
     Settle,
     RecordItAndRefund,
@@ -194,6 +228,14 @@ async fn pay(ctx: &Ctx<SqliteDb>, on_error: OnError, is_refused: bool) -> anyhow
             refund::<SqliteDb>(ctx).await?;
             return Ok(());
         }
+        (Err(_), OnError::RefundInTransaction) => {
+            ctx.transaction(async |tx| add::<SqliteDb>(tx, "refund").await).await?;
+            return Ok(());
+        }
+        (Err(_), OnError::RefundAndComplete) => {
+            ctx.complete(async |tx| add::<SqliteDb>(tx, "refund").await).await?;
+            return Ok(());
+        }
         (Err(_), OnError::Settle) => "refund",
         (Err(error), OnError::GiveUp) => return Err(ctx.give_up(error)),
         (Err(error), OnError::RecordItAndRefund) => return Err(error),
@@ -209,6 +251,8 @@ async fn explore_finds_a_path_that_depends_on_an_unrecorded_error() {
         (OnError::Refund, false, found),
         (OnError::Refund, true, found),
         (OnError::Settle, false, Some("provider error before effect 1: `check`")),
+        (OnError::RefundInTransaction, false, Some("provider error before effect 1: `check`")),
+        (OnError::RefundAndComplete, false, Some("provider error after effect 1: `check`")),
         (OnError::RecordItAndRefund, true, None),
         (OnError::Ignore, false, None),
         (OnError::GiveUp, false, None),

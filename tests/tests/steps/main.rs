@@ -7,6 +7,7 @@
 mod commits;
 mod effect_errors;
 mod explorer;
+mod log;
 mod misuse;
 mod owners;
 #[cfg(feature = "servers")]

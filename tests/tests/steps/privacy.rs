@@ -1,12 +1,9 @@
 //! What a step returns stays out of logs, and what it does to its role stays out of fence's writes.
 
-use std::{cell::RefCell, io};
-
 use fence_runtime::TxOptions;
 use fence_tests::{app::on, conformance, servers::PostgresDb};
-use tracing_subscriber::{filter::dynamic_filter_fn, fmt, prelude::*};
 
-use super::*;
+use super::{log::Log, *};
 
 conformance! { on postgres, pgbouncer, mysql, mariadb: no_result_or_cursor_is_logged }
 
@@ -18,35 +15,6 @@ mod on_postgres {
 mod without_a_pooler {
     fence_tests::conformance! { on postgres: a_result_is_bound_after_deallocate }
     use super::a_result_is_bound_after_deallocate;
-}
-
-thread_local! {
-    /// Every event of this thread, at every level, once a test has set it.
-    static LOG: RefCell<Option<Vec<u8>>> = const { RefCell::new(None) };
-}
-
-struct Log;
-
-impl Log {
-    fn start() {
-        let is_on = dynamic_filter_fn(|_, _| LOG.with_borrow(Option::is_some));
-        // The first test installs the subscriber.
-        _ = tracing_subscriber::registry()
-            .with(is_on)
-            .with(fmt::layer().with_writer(|| Log))
-            .try_init();
-        LOG.set(Some(Vec::new()));
-    }
-}
-
-impl io::Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        LOG.with_borrow_mut(|log| log.as_mut().map_or(Ok(bytes.len()), |log| log.write(bytes)))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 /// sqlx logs the text of every statement. On SQLite, fence binds all values.
@@ -70,7 +38,7 @@ async fn no_result_or_cursor_is_logged<D: TestDb>(db: D) {
         });
         assert_eq!(fence.run(job).await.is_err(), is_first);
     }
-    let log = String::from_utf8(LOG.take().unwrap()).unwrap();
+    let log = Log::take();
     let hex: String = KEY.bytes().map(|byte| format!("{byte:02x}")).collect();
     assert!(log.contains("fence_record_step"), "sqlx logs fence's statements");
     assert!(!log.contains(KEY) && !log.contains(&hex));

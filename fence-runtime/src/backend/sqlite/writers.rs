@@ -34,6 +34,8 @@ const FREE_CHECKS: u8 = 3;
 const LONGEST_STREAK: Duration = Duration::from_secs(1);
 /// SQLite's busy handler retries every 100 ms, so each waiting writer tries once during this time.
 const GAP: Duration = Duration::from_millis(120);
+// A longer gap would let the queued writers pass the one that leaves it.
+const _: () = assert!(GAP.as_millis() < CHECK_INTERVAL.as_millis() * FREE_CHECKS as u128);
 
 #[derive(Debug, Default)]
 pub(crate) struct Writers {

@@ -177,7 +177,8 @@ pub(crate) async fn acquire<P: Leases>(
         done_token: response.int("done_token")?,
         done_at_us: response.int("done_at_us")?,
         attempt: response.int("attempts")?,
-        is_held_back: response.row_with("is_held_back").is_some(),
+        is_held_back: response.int("is_held_back")? == Some(1),
+        has_earlier_steps: response.int("has_earlier_steps")? == Some(1),
     })))
 }
 

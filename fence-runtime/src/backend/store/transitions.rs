@@ -115,8 +115,9 @@ statements! {
             AND (state <> 'dismissed' OR COALESCE(cause, '') <> 'cancelled')";
 
     pub(super) FIND_HELD_BACK = "
-        SELECT 1 AS is_held_back FROM {work}
-        WHERE lease_name = $lease AND work_key = $work AND (state = 'dismissed' OR {is_held_back})";
+        SELECT CASE WHEN state = 'dismissed' OR {is_held_back} THEN 1 ELSE 0 END AS is_held_back,
+            has_steps AS has_earlier_steps
+        FROM {work} WHERE lease_name = $lease AND work_key = $work";
 
     /// Before a run's first step. From then on the work is required.
     MARK_STEPS = "

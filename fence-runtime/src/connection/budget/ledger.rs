@@ -35,12 +35,23 @@ enum Priority {
 
 struct Request {
     job: Job,
+    run: OwnerToken,
+    /// The loans that its run or the outermost run was using when it was made. They may be kept
+    /// until it is served. The job's other loans belong to concurrent branches.
+    inside: Vec<Ticket>,
     /// Dropping it refuses the request.
     grant: oneshot::Sender<()>,
 }
 
+impl Request {
+    fn is_inside_transaction(&self) -> bool {
+        self.inside.iter().any(|loan| loan.access == Access::Transaction)
+    }
+}
+
 struct Loan {
     job: Job,
+    run: OwnerToken,
     state: LoanState,
     /// Its job has already waited a whole timeout for a further read, and need not do so again.
     unlocks_reserve: bool,
@@ -73,18 +84,25 @@ impl Ledger {
     pub(super) fn request(
         &mut self,
         job: Job,
+        run: OwnerToken,
         access: Access,
         grant: oneshot::Sender<()>,
     ) -> Ticket {
+        let may_enclose = |loan: &Loan| {
+            (loan.run == run || loan.run == job) && loan.state != LoanState::InTransit
+        };
+        let enclosing = self.loans.iter().filter(|(_, loan)| may_enclose(loan));
+        let inside = enclosing.map(|(ticket, _)| *ticket).collect();
+        let request = Request { job, run, inside, grant };
         let may_use_reserve = self.loans.values().any(|it| it.job == job && it.unlocks_reserve);
         let priority = match access {
             Access::Read if may_use_reserve => Priority::Reserve,
-            Access::Read if self.holds(job, Access::Transaction) => Priority::InsideTransaction,
+            Access::Read if request.is_inside_transaction() => Priority::InsideTransaction,
             _ => Priority::Normal,
         };
         self.tickets += 1;
         let ticket = Ticket { priority, number: self.tickets, access };
-        self.queue(access).insert(ticket, Request { job, grant });
+        self.queue(access).insert(ticket, request);
         self.serve();
         ticket
     }
@@ -94,6 +112,7 @@ impl Ledger {
         self.queue(ticket.access).remove(&ticket);
         if let Some(loan) = self.loans.get(&ticket) {
             self.transaction_progress += 1;
+            // While reads are at their limit, only a reader's work brings the next read closer.
             if self.has_room_for_read() || self.holds(loan.job, Access::Read) {
                 self.read_progress += 1;
             }
@@ -129,12 +148,17 @@ impl Ledger {
         }
     }
 
-    /// Whether a job holds a read and waits for no connection, so that it should end by itself.
-    pub(super) fn has_working_reader(&self) -> bool {
-        self.holders(Access::Read).any(|job| self.requests().all(|(_, it)| it.job != job))
+    /// Whether a request may outwait its timeout, because some read needs no further connection
+    /// and should end by itself. One inside a transaction may not, because that holds locks.
+    pub(super) fn is_behind_working_read(&self, ticket: Ticket) -> bool {
+        let request = self.reads.get(&ticket).or(self.transactions.get(&ticket));
+        let is_working = |read: &Ticket| self.requests().all(|(_, it)| !it.inside.contains(read));
+        let mut reads = self.loans.keys().filter(|loan| loan.access == Access::Read);
+        !request.is_some_and(Request::is_inside_transaction) && reads.any(is_working)
     }
 
-    /// For a request that would otherwise time out. False: no connection is free.
+    /// Serves a request that would otherwise time out, and lets its job's further reads use the
+    /// reserve without that wait. False: no connection is free.
     pub(super) fn grant_reserve(&mut self, ticket: Ticket, job: Job) -> bool {
         if self.free() > 0 {
             for loan in self.loans.values_mut().filter(|loan| loan.job == job) {
@@ -163,12 +187,15 @@ impl Ledger {
         read.into_iter().chain(self.transactions.keys().next()).min().copied()
     }
 
-    /// Every holder waits for another connection. The latest of their requests gets the reserve if
-    /// that is free. Otherwise it fails, so that its job frees connections for the others.
+    /// Every holder waits for another connection. The most deeply nested of their requests gets the
+    /// reserve if that is free. Otherwise it fails, so that its job frees connections.
     fn end_deadlock(&mut self) {
         let is_holder = |job: Job| self.loans.values().any(|loan| loan.job == job);
         let of_holders = self.requests().filter(|(_, request)| is_holder(request.job));
-        let Some((&ticket, _)) = of_holders.max_by_key(|(ticket, _)| ticket.number) else { return };
+        let deepest = of_holders.max_by_key(|(ticket, request)| {
+            (request.is_inside_transaction(), request.inside.len(), ticket.number)
+        });
+        let Some((&ticket, _)) = deepest else { return };
         if self.free() > 0 {
             self.grant(ticket);
         } else if let Some(refused) = self.queue(ticket.access).remove(&ticket) {
@@ -177,8 +204,8 @@ impl Ledger {
     }
 
     fn grant(&mut self, ticket: Ticket) {
-        if let Some(Request { job, grant }) = self.queue(ticket.access).remove(&ticket) {
-            let loan = Loan { job, state: LoanState::InTransit, unlocks_reserve: false };
+        if let Some(Request { job, run, grant, .. }) = self.queue(ticket.access).remove(&ticket) {
+            let loan = Loan { job, run, state: LoanState::InTransit, unlocks_reserve: false };
             self.loans.insert(ticket, loan);
             // If the request is being cancelled, the drop of its permit returns the loan.
             let _ = grant.send(());
@@ -214,5 +241,37 @@ impl Ledger {
             Access::Read => &mut self.reads,
             Access::Transaction => &mut self.transactions,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot::{Receiver, error::TryRecvError};
+
+    use super::{Access::*, *};
+
+    fn request(ledger: &mut Ledger, job: Job, access: Access) -> (Ticket, Receiver<()>) {
+        let (grant, response) = oneshot::channel();
+        let ticket = ledger.request(job, job, access, grant);
+        ledger.set_state(ticket, LoanState::WithJob);
+        (ticket, response)
+    }
+
+    #[test]
+    fn a_read_inside_a_transaction_gives_way_to_a_streaming_job() {
+        let ledger = &mut Ledger { size: 2, ..Ledger::default() };
+        let [streams, nests] = [(); 2].map(|()| Job::fresh());
+        request(ledger, streams, Read);
+        let (transaction, _) = request(ledger, nests, Transaction);
+        let (ticket, mut nested) = request(ledger, nests, Read);
+        assert!(!ledger.is_behind_working_read(ticket));
+
+        let (_, mut write) = request(ledger, streams, Transaction);
+        ledger.block(nests);
+        assert_eq!(nested.try_recv(), Err(TryRecvError::Empty));
+        ledger.block(streams);
+        assert_eq!(nested.try_recv(), Err(TryRecvError::Closed));
+        ledger.remove(transaction);
+        assert_eq!(write.try_recv(), Ok(()));
     }
 }

@@ -66,7 +66,7 @@ impl Budget {
     ) -> Result<Permit, Unavailable> {
         let job = probe::job_of(run);
         let (grant, mut granted) = oneshot::channel();
-        let ticket = self.ledger().request(job, access, grant);
+        let ticket = self.ledger().request(job, run, access, grant);
         let permit = Permit { budget: self.clone(), ticket };
         if granted.is_empty() {
             // Futures that have ended during this poll may still hold clones of its waker.
@@ -83,8 +83,9 @@ impl Budget {
         granted: &mut oneshot::Receiver<()>,
         limit: Duration,
     ) -> Result<(), Unavailable> {
-        let mut advanced_at = Instant::now();
-        let mut has_warned = false;
+        let started = Instant::now();
+        let mut advanced_at = started;
+        let mut warn_after = limit;
         loop {
             let progress = self.ledger().progress(ticket.access);
             if let Ok(response) = timeout(limit, &mut *granted).await {
@@ -94,15 +95,18 @@ impl Budget {
             let mut ledger = self.ledger();
             if ledger.progress(ticket.access) != progress {
                 advanced_at = Instant::now();
-            } else if !ledger.has_working_reader() || advanced_at.elapsed() >= LONGEST_STALL {
+            } else if !ledger.is_behind_working_read(ticket)
+                || advanced_at.elapsed() >= LONGEST_STALL
+            {
                 let is_granted = ledger.grant_reserve(ticket, job);
                 drop(ledger);
                 return if is_granted { Ok(()) } else { Err(self.shortage("stayed in use")) };
             }
             drop(ledger);
-            if !has_warned {
-                has_warned = true;
-                warn!("a job has waited {limit:?} for a connection; raise {}", self.setting);
+            let waited = started.elapsed();
+            if waited >= warn_after {
+                warn_after = waited * 4;
+                warn!("a job has waited {waited:.0?} for a connection; raise {}", self.setting);
             }
         }
     }

@@ -7,7 +7,7 @@ mod in_use;
 use std::{
     future::{Future, pending},
     io,
-    sync::{Arc, Weak},
+    sync::{Arc, PoisonError},
     time::Duration,
 };
 
@@ -60,7 +60,7 @@ pub(crate) struct Connections<DB: Backend> {
     pub(crate) connector: Connector<DB>,
     /// The runtime on which the fence was built.
     pub(crate) own_runtime: Handle,
-    io_thread: std::sync::Mutex<Weak<IoThread>>,
+    io_thread: std::sync::Mutex<Option<Arc<IoThread>>>,
     jobs: Kind<DB>,
     leases: Kind<DB>,
     job_budget: Arc<Budget>,
@@ -380,6 +380,7 @@ impl<DB: Backend> Connections<DB> {
         let idle = close_all(self.drain_idle());
         let reapers = join(self.jobs.idle.reapers_ended(), self.leases.idle.reapers_ended());
         let _ = join(idle, timeout(TASK_END_LIMIT, reapers)).await;
+        *self.io_thread.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     fn drain_idle(&self) -> Vec<Live<DB>> {

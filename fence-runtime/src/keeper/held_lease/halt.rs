@@ -2,6 +2,7 @@
 //!
 //! fence halts a run when something has happened that its records do not show. A job that handles
 //! the error and continues could otherwise refund a transfer that has succeeded, or debit twice.
+//! Effects that have happened are still recorded, so that the retry need not repeat them.
 
 use std::{fmt, sync::Arc};
 
@@ -32,7 +33,7 @@ impl fmt::Display for Halt {
         match self {
             Self::UnsettledEffect(name) => write!(
                 f,
-                "the effect {} may have happened, and fence could not record or read its result",
+                "the effect {} may have happened, and its call has ended without a result",
                 quoted(name, 190)
             ),
             Self::UnstorableEffect(name) => write!(

@@ -7,6 +7,7 @@ mod tracked_tx;
 
 use std::{
     borrow::Cow,
+    collections::HashSet,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::AtomicBool},
     time::Duration,
 };
@@ -75,12 +76,15 @@ pub(crate) struct Term {
     given_up: Mutex<Option<Expected>>,
     /// An earlier acquire was not answered, and may still arrive at the database.
     pub(crate) has_lost_acquire: bool,
+    /// An earlier attempt at its work has used steps.
+    pub(crate) has_earlier_steps: bool,
     /// Set by the first loss: whether a newer generation caused it.
     pub(crate) is_outdated: OnceLock<bool>,
     is_cut_short: AtomicBool,
     /// A step or batch of this run has committed.
     pub(crate) has_progressed: AtomicBool,
     halts: Mutex<Vec<Halt>>,
+    unstorable_steps: Mutex<HashSet<Arc<str>>>,
     decision: Mutex<Option<Decision>>,
     /// Why an operator has paused the job. A resume does not undo it for this run.
     pause: watch::Sender<Option<String>>,
@@ -151,6 +155,7 @@ impl Term {
     ) -> Self {
         let clock = Clock { deadline: deadline(sent, remaining, &settings), suspended_by: 0 };
         Self {
+            has_earlier_steps: id.has_steps(),
             id,
             settings,
             job,
@@ -162,6 +167,7 @@ impl Term {
             is_cut_short: false.into(),
             has_progressed: false.into(),
             halts: Mutex::default(),
+            unstorable_steps: Mutex::default(),
             decision: Mutex::default(),
             pause: watch::Sender::new(None),
             started: sent,

@@ -1,6 +1,9 @@
 //! Why a run ends early while it still holds its lease: a pause, or its job's own decision.
 
-use std::sync::atomic::Ordering::SeqCst;
+use std::{
+    collections::HashSet,
+    sync::{Arc, MutexGuard, atomic::Ordering::SeqCst},
+};
 
 use tracing::info;
 
@@ -60,7 +63,13 @@ impl Term {
     }
 
     pub(crate) fn decision(&self) -> Option<Decision> {
-        *lock(&self.decision)
+        let own = *lock(&self.decision);
+        own.or((!self.unstorable_steps().is_empty()).then_some(Decision::GiveUp))
+    }
+
+    /// The steps whose result could not be stored, and that have not succeeded since.
+    pub(crate) fn unstorable_steps(&self) -> MutexGuard<'_, HashSet<Arc<str>>> {
+        lock(&self.unstorable_steps)
     }
 
     pub(crate) fn expect_given_up(&self, event: Expected) {

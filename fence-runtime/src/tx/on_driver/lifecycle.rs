@@ -53,11 +53,12 @@ impl Lifecycle {
             receipts::require_receipts(shared, &term.id).await?;
             #[cfg(feature = "testing")]
             let hooks = shared.injectors.before(term, Kind::Fenced).await;
-            admission::check(term)?;
+            let opening = options.opening(term.settings.ttl, true);
+            admission::check(term, &opening)?;
             Ok(Self {
                 channel: Channel::new(shared, term),
                 tracked: TrackedTx::beginning(term.clone()),
-                opening: options.opening(term.settings.ttl, true),
+                opening,
                 tries: 0,
                 begun: Instant::now(),
                 #[cfg(feature = "testing")]
@@ -143,7 +144,8 @@ impl Lifecycle {
     ) -> Result<D::Transaction<'t>, End> {
         let DriverTx { mut open, poison, .. } = tx;
         let nested = (!D::is_outermost(&mut open)).then_some(NESTED);
-        if let Some(why) = poison.or(nested).or(outcome::obstacle(&self.channel.term, lease)) {
+        let obstacle = outcome::obstacle(&self.channel.term, &self.opening, lease);
+        if let Some(why) = poison.or(nested).or(obstacle) {
             return Err(self.channel.roll_back::<D>(open).await.in_place_of_commit(why, None));
         }
         match self.send_closing::<D>(&mut open, lease).await {

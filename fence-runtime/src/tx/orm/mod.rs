@@ -68,7 +68,7 @@ impl<DB: OrmBackend, L> FencedTx<'_, DB, L> {
     ///
     /// Use [`terminal_orm`](Self::terminal_orm) for a write that must change a row.
     pub fn orm(&mut self) -> &OrmConnection<DB> {
-        let isolation = self.inner.isolation;
+        let isolation = self.inner.opening.isolation;
         self.inner.used().orm(Access { isolation, is_read_only: false })
     }
 }
