@@ -39,13 +39,6 @@ pub trait Migrations: Driver {
     ) -> impl Future<Output = Result<(), sqlx::Error>> + Send {
         async { Ok(()) }
     }
-    /// Takes that lock until the end of the open transaction, with the transaction's timeouts.
-    #[cfg(feature = "migrate")]
-    fn lock_migration_step(
-        _conn: &mut Conn<Self>,
-    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send {
-        async { Ok(()) }
-    }
     /// Begins a step that has that lock, and waits for it whatever timeouts the session has.
     #[cfg(feature = "migrate")]
     fn begin_locked_step(

@@ -22,10 +22,13 @@ pub trait Protection: Migrations {
     /// Two tables of a schema can have triggers of the same name.
     const NAMES_ARE_PER_TABLE: bool = false;
 
-    /// Begins a transaction for DDL on a user's table. Renewals do not queue behind it, so it can
-    /// wait longer than a migration, and gets its turn on a table that is never idle.
-    fn begin_ddl(_table: Option<&str>) -> String {
-        Self::BEGIN_STEP.into()
+    /// Begins the DDL on a user's table.
+    const BEGIN_DDL: &'static str = Self::BEGIN_STEP;
+
+    /// Precedes that DDL. Renewals do not queue behind it, so it can wait longer than a migration,
+    /// and gets its turn on a table that is never idle.
+    fn lock_for_ddl(_table: Option<&str>) -> Option<String> {
+        None
     }
     /// Looks up the rule's table. A missing table has an obstacle.
     fn describe(

@@ -1,5 +1,6 @@
 //! The service's test suite, its migrator, and its own writes.
 
+use fence_runtime::Protect;
 use fence_tests::{
     parked::{OFTEN, renewals},
     servers::PostgresDb,
@@ -85,19 +86,25 @@ async fn the_fence_ends_with_its_pool<D: TestDb>(db: D) {
 async fn an_index_is_built_while_fence_waits_for_the_lock(db: PostgresDb) {
     db.sql(ENTRIES).await;
     let mut migrator = db.connect("migrator").await;
-    migrator.lock().await.unwrap();
-    let build = tokio::spawn(db.builder(db.pool_as("a", 1)).build());
-    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()
-        AND (wait_event = 'advisory' OR query LIKE 'ROLLBACK /* fence waits%')";
-    eventually("fence waits", async || db.int(waiting).await > 0).await;
     // So that a deadlock ends this session's statement, and not fence's.
     migrator.execute("SET deadlock_timeout = '10ms'").await.unwrap();
-    migrator.execute("CREATE INDEX CONCURRENTLY ON entries (n)").await.unwrap();
-    db.try_sql("SELECT FROM fenced_job_leases").await.unwrap_err();
-    migrator.unlock().await.unwrap();
-    build.await.unwrap().unwrap();
-    // fence has released the lock.
-    migrator.lock().await.unwrap();
+    let builder = || db.builder(db.pool_as("a", 1));
+    let protecting = builder().protect(Protect::table("entries").lease("job"));
+    for builder in [builder(), protecting] {
+        migrator.lock().await.unwrap();
+        let since = db.text("SELECT now()::text").await.unwrap();
+        let build = tokio::spawn(builder.build());
+        let waiting = format!(
+            "SELECT count(*) FROM pg_stat_activity
+             WHERE datname = current_database() AND query_start > '{since}'
+                 AND (wait_event = 'advisory' OR query LIKE 'ROLLBACK /* fence waits%')"
+        );
+        eventually("fence waits", || async { db.int(&waiting).await > 0 }).await;
+        migrator.execute("CREATE INDEX CONCURRENTLY ON entries (n)").await.unwrap();
+        assert!(!build.is_finished());
+        migrator.unlock().await.unwrap();
+        build.await.unwrap().unwrap();
+    }
 }
 
 async fn handlers_write_between_batches(db: SqliteDb) {

@@ -21,9 +21,7 @@ use crate::{
 const BINARY_LOG_NEEDS_SUPER: u16 = 1419;
 
 impl Protection for My {
-    fn begin_ddl(_: Option<&str>) -> String {
-        "SET SESSION lock_wait_timeout = 1".into()
-    }
+    const BEGIN_DDL: &'static str = "SET SESSION lock_wait_timeout = 1";
 
     async fn describe(conn: &mut MySqlConnection, rule: &Rule) -> Result<Table, sqlx::Error> {
         let mut table = Table { name: rule.scope.table.clone(), ..Table::default() };

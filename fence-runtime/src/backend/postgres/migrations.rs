@@ -33,12 +33,6 @@ impl Migrations for Pg {
     }
 
     #[cfg(feature = "migrate")]
-    async fn lock_migration_step(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
-        let sql = format!("SELECT pg_advisory_xact_lock({})", lock_key(conn).await?);
-        conn.execute(AssertSqlSafe(sql)).await.map(drop)
-    }
-
-    #[cfg(feature = "migrate")]
     async fn begin_locked_step(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
         begin_with_lock(conn, "pg_try_advisory_xact_lock").await
     }

@@ -34,17 +34,16 @@ impl Protection for Pg {
 
     /// Autovacuum yields only after `deadlock_timeout`, so first wait for a lock that conflicts
     /// with it but not with writes. LOCK fails with only TRIGGER, and on a foreign table.
-    fn begin_ddl(table: Option<&str>) -> String {
+    fn lock_for_ddl(table: Option<&str>) -> Option<String> {
         let lock = joined(table, "", |it| format!("LOCK {it} IN SHARE UPDATE EXCLUSIVE MODE;"));
         let lock = literal(&format!(
             "BEGIN {lock} EXCEPTION WHEN insufficient_privilege OR wrong_object_type THEN END"
         ));
-        format!(
-            "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL statement_timeout = 0;
-             SELECT set_config('lock_timeout', (least(setting::int, 30000) + 1000)::text, true)
+        Some(format!(
+            "SELECT set_config('lock_timeout', (least(setting::int, 30000) + 1000)::text, true)
                FROM pg_settings WHERE name = 'deadlock_timeout';
              DO {lock}; SET LOCAL lock_timeout = '500ms'"
-        )
+        ))
     }
 
     async fn describe(conn: &mut PgConnection, rule: &Rule) -> Result<Table, sqlx::Error> {

@@ -95,11 +95,16 @@ async fn apply<DB: Backend>(
     change: &Change,
     unlocked: Option<(&Tables, &Rules)>,
 ) -> Result<(), sqlx::Error> {
-    let begin = DB::Protocol::begin_ddl(change.table.as_deref());
-    DB::Protocol::executor(conn).execute(AssertSqlSafe(begin)).await?;
+    // The migration lock comes before the table's, because its holder may be indexing that table.
+    match unlocked {
+        Some(_) => DB::Protocol::begin_locked_step(conn).await?,
+        None => _ = DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_DDL).await?,
+    }
+    if let Some(lock) = DB::Protocol::lock_for_ddl(change.table.as_deref()) {
+        DB::Protocol::executor(conn).execute(AssertSqlSafe(lock)).await?;
+    }
     let mut is_needed = true;
     if let Some((tables, rules)) = unlocked {
-        DB::Protocol::lock_migration_step(conn).await?;
         let now = Plan::read::<DB>(conn, tables, rules).await?;
         is_needed = now.changes.iter().any(|it| it.sql == change.sql);
     }
