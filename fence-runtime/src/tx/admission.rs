@@ -22,7 +22,8 @@ pub(crate) enum NotBegun {
 }
 
 /// Precedes the first try.
-pub(super) fn check(term: &Term, opening: &Opening) -> Result<(), Error> {
+pub(super) async fn check(term: &Term, opening: &Opening) -> Result<(), Error> {
+    term.doubts_cleared().await;
     if term.is_completed() {
         return Err(after_completion(term));
     }

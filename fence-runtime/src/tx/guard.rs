@@ -106,7 +106,7 @@ impl LentGuard {
             return Err(after_completion(term));
         }
         let opening = options.opening(term.settings.ttl, true);
-        admission::check(term, &opening)?;
+        admission::check(term, &opening).await?;
         if let Some(loss) = shared.seen.earlier_loss(term) {
             // The row names the new owner, unless it was set back.
             let read = why_refused(shared, &term.id).await.filter(Loss::is_confirmed);

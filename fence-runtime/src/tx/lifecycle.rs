@@ -50,7 +50,7 @@ impl<DB: Backend> FencedTransaction<DB> {
     ) -> Result<Self, Error> {
         #[cfg(feature = "testing")]
         let hooks = shared.injectors.before(term, Kind::Fenced).await;
-        admission::check(term, &opening)?;
+        admission::check(term, &opening).await?;
         let mut tries = 0;
         loop {
             tries += 1;

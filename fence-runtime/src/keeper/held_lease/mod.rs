@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, time::Instant};
+use tokio::{sync::watch, task::unconstrained, time::Instant};
 use tracing::warn;
 
 pub(crate) use self::{halt::Halt, tracked_tx::TrackedTx};
@@ -131,6 +131,8 @@ struct Transactions {
     open: usize,
     /// By the job or in the background.
     beginning_or_ending: usize,
+    /// Dropped, and being looked up because the job may have committed them itself.
+    in_doubt: usize,
     /// Being committed, and their commit releases the lease.
     completing: usize,
     /// One of these was committed.
@@ -363,6 +365,12 @@ impl Term {
     pub(crate) async fn settled(&self) {
         let mut transactions = self.transactions.subscribe();
         let _ = transactions.wait_for(|transactions| transactions.beginning_or_ending == 0).await;
+    }
+
+    /// Waits until it is known whether a dropped transaction halts the run.
+    pub(crate) async fn doubts_cleared(&self) {
+        let mut transactions = self.transactions.subscribe();
+        let _ = unconstrained(transactions.wait_for(|it| it.in_doubt == 0)).await;
     }
 
     /// After the job's future has gone, an open transaction can only have been leaked.

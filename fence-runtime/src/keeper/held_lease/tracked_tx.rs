@@ -16,6 +16,7 @@ pub(crate) struct TrackedTx {
     left: Option<Turn>,
     suspends: bool,
     completes: bool,
+    is_in_doubt: bool,
     /// What the run is told if this is dropped before the transaction's end is known.
     if_dropped: Option<Ended>,
 }
@@ -29,8 +30,16 @@ impl TrackedTx {
             left: None,
             suspends: false,
             completes: false,
+            is_in_doubt: false,
             if_dropped: None,
         }
+    }
+
+    /// No other transaction of the run begins until this is dropped.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn doubt(&mut self) {
+        self.is_in_doubt = true;
+        self.term.transactions.send_modify(|transactions| transactions.in_doubt += 1);
     }
 
     /// Nobody can take over, or renew, until the transaction ends: the local deadline stands still.
@@ -122,6 +131,9 @@ impl Drop for TrackedTx {
     fn drop(&mut self) {
         self.stop_completing(false);
         self.dropped();
+        if self.is_in_doubt {
+            self.term.transactions.send_modify(|transactions| transactions.in_doubt -= 1);
+        }
         if self.suspends {
             lock(&self.term.clock).suspended_by -= 1;
         }

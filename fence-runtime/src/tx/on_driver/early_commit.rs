@@ -32,6 +32,7 @@ impl Drop for RunningClosure<'_> {
     fn drop(&mut self) {
         let Some(channel) = self.channel.cloned() else { return };
         let mut tracked = TrackedTx::beginning(channel.term.clone());
+        tracked.doubt();
         self.runtime.spawn(async move {
             if let Ok(Some(end)) = timeout(LOOKUP_TIMEOUT, channel.find_early_commit()).await {
                 outcome::of_rollback(&mut tracked, &end);

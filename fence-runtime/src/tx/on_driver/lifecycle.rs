@@ -54,7 +54,7 @@ impl Lifecycle {
             #[cfg(feature = "testing")]
             let hooks = shared.injectors.before(term, Kind::Fenced).await;
             let opening = options.opening(term.settings.ttl, true);
-            admission::check(term, &opening)?;
+            admission::check(term, &opening).await?;
             Ok(Self {
                 channel: Channel::new(shared, term),
                 tracked: TrackedTx::beginning(term.clone()),

@@ -16,25 +16,27 @@ conformance! { on postgres, pgbouncer:
 
 const INSERT: &str = "INSERT INTO payouts VALUES (9)";
 
-/// fence reports the lease as lost when it notices that the transaction is gone.
 async fn a_raw_commit_in_a_dropped_closure_gives_the_work_up(db: PostgresDb) {
     // The lookup has a timeout of 3 s.
     fence_tests::witness::real_time(&db, Duration::from_secs(3)).await;
     let rig = &Rig::new(db).await;
+    let committed = &tokio::sync::Notify::new();
     let stalls = payout::<()>(|ctx, _| {
         Box::pin(async move {
             let step = ctx.on(&rig.sealed).step("debit", async |tx| {
                 send(tx.connection(), &format!("{INSERT}; COMMIT")).await?;
+                committed.notify_one();
                 std::future::pending().await
             });
             tokio::select! {
-                result = step => result,
-                () = ctx.lost() => bail!("lost"),
+                result = step => return result,
+                () = committed.notified() => {}
             }
+            assert_has(ctx.begin().await.map(drop).map_err(Into::into), "commits nothing more");
+            Ok(())
         })
     });
-    let ttl = Duration::from_secs(20);
-    assert!(rig.fence.run(stalls.ttl(ttl).renew(ttl / 4)).await.unwrap_err().is_unknown());
+    assert!(rig.fence.run(stalls).await.unwrap_err().is_unknown());
     assert_eq!(rig.count("fenced_job_work WHERE state = 'unfinished'").await, 1);
 }
 
