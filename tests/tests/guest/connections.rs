@@ -36,6 +36,9 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// With a timeout of an hour, a test ends only if nothing waits for that timeout.
 async fn fence_with<D: TestDb>(db: &D, connections: usize, timeout: Duration) -> Fence<D::Db> {
+    if timeout == SHORT_TIMEOUT {
+        fence_tests::witness::real_time(db, timeout).await;
+    }
     let pool = PoolOptions::new().acquire_timeout(timeout).connect_lazy_with(db.options("a"));
     db.builder(pool).fenced_connections(connections).build().await.unwrap()
 }

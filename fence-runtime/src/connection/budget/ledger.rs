@@ -43,12 +43,6 @@ struct Request {
     grant: oneshot::Sender<()>,
 }
 
-impl Request {
-    fn is_inside_transaction(&self) -> bool {
-        self.inside.iter().any(|loan| loan.access == Access::Transaction)
-    }
-}
-
 struct Loan {
     job: Job,
     run: OwnerToken,
@@ -97,7 +91,7 @@ impl Ledger {
         let may_use_reserve = self.loans.values().any(|it| it.job == job && it.unlocks_reserve);
         let priority = match access {
             Access::Read if may_use_reserve => Priority::Reserve,
-            Access::Read if request.is_inside_transaction() => Priority::InsideTransaction,
+            Access::Read if self.is_inside_transaction(&request) => Priority::InsideTransaction,
             _ => Priority::Normal,
         };
         self.tickets += 1;
@@ -154,7 +148,7 @@ impl Ledger {
         let request = self.reads.get(&ticket).or(self.transactions.get(&ticket));
         let is_working = |read: &Ticket| self.requests().all(|(_, it)| !it.inside.contains(read));
         let mut reads = self.loans.keys().filter(|loan| loan.access == Access::Read);
-        !request.is_some_and(Request::is_inside_transaction) && reads.any(is_working)
+        !request.is_some_and(|it| self.is_inside_transaction(it)) && reads.any(is_working)
     }
 
     /// Serves a request that would otherwise time out, and lets its job's further reads use the
@@ -193,7 +187,7 @@ impl Ledger {
         let is_holder = |job: Job| self.loans.values().any(|loan| loan.job == job);
         let of_holders = self.requests().filter(|(_, request)| is_holder(request.job));
         let deepest = of_holders.max_by_key(|(ticket, request)| {
-            (request.is_inside_transaction(), request.inside.len(), ticket.number)
+            (self.is_inside_transaction(request), request.inside.len(), ticket.number)
         });
         let Some((&ticket, _)) = deepest else { return };
         if self.free() > 0 {
@@ -215,6 +209,11 @@ impl Ledger {
     /// Reads leave one connection to transactions, unless there is only one.
     fn has_room_for_read(&self) -> bool {
         self.holders(Access::Read).count() < self.size.saturating_sub(1).max(1)
+    }
+
+    fn is_inside_transaction(&self, request: &Request) -> bool {
+        let mut open = request.inside.iter().filter(|loan| self.loans.contains_key(loan));
+        open.any(|loan| loan.access == Access::Transaction)
     }
 
     fn change_states(&mut self, job: Job, from: LoanState, to: LoanState) {
@@ -255,6 +254,17 @@ mod tests {
         let ticket = ledger.request(job, job, access, grant);
         ledger.set_state(ticket, LoanState::WithJob);
         (ticket, response)
+    }
+
+    #[test]
+    fn a_transaction_that_has_ended_shortens_no_wait() {
+        let ledger = &mut Ledger { size: 2, ..Ledger::default() };
+        let job = Job::fresh();
+        request(ledger, Job::fresh(), Read);
+        let (transaction, _) = request(ledger, job, Transaction);
+        let (read, _) = request(ledger, job, Read);
+        ledger.remove(transaction);
+        assert!(ledger.is_behind_working_read(read));
     }
 
     #[test]
