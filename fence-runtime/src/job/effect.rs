@@ -73,7 +73,12 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             }
         };
         #[cfg(feature = "testing")]
-        self.shared.injectors.after_effect(self.term(), &recorder.name, number).await?;
+        if let Err(error) =
+            self.shared.injectors.after_effect(self.term(), &recorder.name, number).await
+        {
+            intent.settle();
+            return Err(error.into());
+        }
         call.start_recording();
         let unstorable = Halt::UnstorableEffect(recorder.name.clone());
         let recorded = recorder.result(value).inspect_err(|_| self.term().halt(unstorable))?;

@@ -213,6 +213,7 @@ enum OnError {
     Settle,
     RecordItAndRefund,
     Ignore,
+    Return,
     GiveUp,
 }
 
@@ -236,6 +237,7 @@ async fn pay(ctx: &Ctx<SqliteDb>, on_error: OnError, is_refused: bool) -> anyhow
             ctx.complete(async |tx| add::<SqliteDb>(tx, "refund").await).await?;
             return Ok(());
         }
+        (Err(_), OnError::Return) => return Ok(()),
         (Err(_), OnError::Settle) => "refund",
         (Err(error), OnError::GiveUp) => return Err(ctx.give_up(error)),
         (Err(error), OnError::RecordItAndRefund) => return Err(error),
@@ -253,6 +255,7 @@ async fn explore_finds_a_path_that_depends_on_an_unrecorded_error() {
         (OnError::Settle, false, Some("provider error before effect 1: `check`")),
         (OnError::RefundInTransaction, false, Some("provider error before effect 1: `check`")),
         (OnError::RefundAndComplete, false, Some("provider error after effect 1: `check`")),
+        (OnError::Return, false, Some("provider error after effect 1: `check`")),
         (OnError::RecordItAndRefund, true, None),
         (OnError::Ignore, false, None),
         (OnError::GiveUp, false, None),
