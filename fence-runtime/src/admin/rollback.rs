@@ -6,7 +6,7 @@ use super::{Admin, queries::explain};
 use crate::{
     backend::{
         Backend, Statement,
-        handover::{Progress, ROLLBACK_WINDOW},
+        handover::{self, Progress, ROLLBACK_WINDOW},
         rollback::{self, Changed},
     },
     compiled,
@@ -109,7 +109,7 @@ impl<DB: Backend> Admin<DB> {
 
     async fn losses(&self) -> Result<Vec<Loss>, Error> {
         let failed = "the tables could not be checked";
-        if !self.ask(failed, (), |link, ()| Box::pin(rollback::is_migrated(link))).await? {
+        if !self.ask(failed, (), |link, ()| Box::pin(handover::is_migrated(link))).await? {
             return Err(refusal("migration 8 is not applied"));
         }
         // An interrupted rollback may have dropped the new tables already.

@@ -1,9 +1,6 @@
 //! The SQL of the import from the tables of format 6.
 
-use super::{
-    optional::{FOR_ATTEMPTS, IMPORT},
-    rollback::is_migrated,
-};
+use super::optional::{FOR_ATTEMPTS, IMPORT};
 use crate::{
     backend::{Columns, Link, List, Protocol, Row, Sql, fetch, statements, values},
     error::{Error, ErrorKind},
@@ -119,6 +116,11 @@ async fn without_row<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<Result
         link.tables.import()
     );
     Ok(Err(Error::new(ErrorKind::Schema, message)))
+}
+
+/// Whether migration 8 has stopped the older schedulers.
+pub(crate) async fn is_migrated<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<bool> {
+    P::has_column(link.conn, link.tables, "fenced_job_state", "revision_6").await
 }
 
 /// As [`progress`], after a check that this role can store attempts.

@@ -1,6 +1,9 @@
 //! The SQL of the rollback to the tables of format 6.
 
-use super::optional::{IMPORT, NAMES, SCHEDULES, SPANS, WORK};
+use super::{
+    handover::is_migrated,
+    optional::{IMPORT, NAMES, SCHEDULES, SPANS, WORK},
+};
 use crate::{
     backend::{Link, List, Protocol, Sql, Statement, statements, values},
     model::pauses::{AFTER_RULES, RULE},
@@ -152,11 +155,6 @@ pub(crate) async fn roll_back<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Resu
         return Ok(());
     }
     P::change_tables(link.conn, &changed, &statements.join("; ")).await
-}
-
-/// Whether migration 8 has stopped the older schedulers.
-pub(crate) async fn is_migrated<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<bool> {
-    P::has_column(link.conn, link.tables, "fenced_job_state", "revision_6").await
 }
 
 pub(crate) async fn has_import<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<bool> {
