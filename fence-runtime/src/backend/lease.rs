@@ -105,7 +105,7 @@ pub(crate) struct Claim {
 
 /// A row of the lease table. The remaining time is measured by the database's clock, and negative
 /// once the lease has expired.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseRow {
     pub(crate) name: String,
     pub(crate) owner: String,
@@ -162,7 +162,7 @@ impl LeaseRow {
 }
 
 /// The response to an acquire.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Asked {
     /// The row after the acquire. Its owner token shows whether the acquire succeeded.
     pub(crate) row: LeaseRow,

@@ -42,7 +42,6 @@ use crate::{
 };
 
 pub(crate) mod acquire;
-pub(crate) mod batch;
 pub(crate) mod completion;
 mod ending;
 pub(crate) mod error;
@@ -50,7 +49,6 @@ pub(crate) mod generation;
 pub(crate) mod log;
 pub(crate) mod prepared;
 pub(crate) mod tracking;
-mod try_acquire;
 pub(crate) mod waiting;
 
 /// The outer error is a panic of the job's body, which has been logged.

@@ -19,8 +19,10 @@ use crate::{
     plan::{Plan, Step, amend::Amendment, attempt::Attempt, on_track::OnTrack, snapshot::Snapshot},
     run::{
         CountedRun,
-        acquire::acquire,
-        batch::{Startable, acquire_batch, can_batch},
+        acquire::{
+            acquire,
+            batch::{Startable, acquire_batch, can_batch},
+        },
         prepared::Prepared,
         tracking::decide,
     },
@@ -263,7 +265,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             self.acquires += 1;
             let shared = self.shared.clone();
             self.runs.push(Box::pin(async move {
-                Event::Acquired(candidates, acquire_batch(&shared, batch.into()).await)
+                Event::Acquired(candidates, acquire_batch(&shared, batch).await)
             }));
         }
     }

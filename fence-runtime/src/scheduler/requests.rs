@@ -19,8 +19,10 @@ use crate::{
     },
     run::{
         CountedRun,
-        acquire::acquire,
-        batch::{Startable, acquire_batch, can_batch},
+        acquire::{
+            acquire,
+            batch::{Startable, acquire_batch, can_batch},
+        },
         error::RunError,
         tracking::{decide, plan_and_save},
     },

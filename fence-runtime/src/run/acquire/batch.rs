@@ -1,0 +1,114 @@
+//! Acquires the leases of many planned jobs in one round trip.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+
+use super::{
+    classify::{Sent, classify},
+    won::Held,
+};
+use crate::{
+    backend::{Asked, Backend, Claim, LeaseRow, Link, Wanted, leases::take_all},
+    error::Error,
+    keeper::Holding,
+    model::{lease::OwnerToken, work::Key},
+    plan::{attempt::Attempt, rules::micros, snapshot::LeaseState},
+    run::{CountedRun, prepared::Prepared},
+    state::shared::{Shared, is_lost_answer},
+};
+
+/// A job whose lease was released with `token` when `attempt` was planned.
+pub(crate) struct Startable {
+    pub(crate) job: Prepared,
+    pub(crate) attempt: Arc<Attempt>,
+    pub(crate) token: i64,
+}
+
+/// Whether [`acquire_batch`] can take the lease. It knows no takeovers, generations or floors.
+pub(crate) fn can_batch<DB: Backend>(
+    shared: &Shared<DB>,
+    job: &Prepared,
+    lease: &LeaseState,
+) -> bool {
+    lease.is_released()
+        && job.settings.generation.is_none()
+        && lease.token >= shared.seen.highest_token(&job.name)
+}
+
+/// The jobs must have different leases. `None`: another run came first, or the plan is outdated.
+/// If dropped, it continues in the background and releases what it acquires.
+pub(crate) async fn acquire_batch<DB: Backend>(
+    shared: &Arc<Shared<DB>>,
+    jobs: Vec<Startable>,
+) -> Result<Vec<Option<Holding>>, Error> {
+    let batch = Arc::new(Batch {
+        shared: shared.clone(),
+        wanted: jobs.iter().map(Startable::wanted).collect(),
+        jobs,
+        _counted: CountedRun::new(shared.clone()),
+    });
+    let failed = "the leases could not be acquired";
+    let response = shared.ask_once(failed, batch.clone(), |link, it| Box::pin(it.run(link))).await;
+    if response.as_ref().is_err_and(is_lost_answer::<DB>) {
+        for (wanted, startable) in batch.wanted.iter().zip(&batch.jobs) {
+            shared.keeper.release_late(wanted.claim.clone(), startable.job.settings);
+        }
+    }
+    Ok(join_all(response?.into_iter().map(|held| async { held?.confirm().await })).await)
+}
+
+struct Batch<DB: Backend> {
+    shared: Arc<Shared<DB>>,
+    jobs: Vec<Startable>,
+    wanted: Vec<Wanted>,
+    /// Makes a shutdown wait for the query, even if its caller is dropped.
+    _counted: CountedRun<DB>,
+}
+
+impl<DB: Backend> Batch<DB> {
+    async fn run(&self, link: &mut Link<'_, DB::Protocol>) -> sqlx::Result<Vec<Option<Held>>> {
+        let Self { shared, jobs, wanted, .. } = self;
+        let claims = jobs.iter().zip(wanted);
+        let sent = Vec::from_iter(claims.map(|(it, wanted)| Sent::now(&it.job, &wanted.claim)));
+        let mut held = Vec::from_iter(jobs.iter().map(|_| None));
+        for (index, is_started) in take_all(link, wanted, &shared.holder).await? {
+            let startable = &jobs[index];
+            let sent = &sent[index];
+            if let Ok(won) = classify(sent, startable.response(sent.claim, is_started)) {
+                shared.seen.note_token(&sent.claim.name, won.token);
+                held[index] = won.hold(&startable.job, sent, &shared.keeper).ok();
+            }
+        }
+        Ok(held)
+    }
+}
+
+impl Startable {
+    fn wanted(&self) -> Wanted {
+        let attempt = Some(self.attempt.clone());
+        Wanted {
+            claim: Claim { name: self.job.name.clone(), owner: OwnerToken::fresh(), attempt },
+            job: self.job.policy.job.clone(),
+            token: self.token,
+            valid: self.attempt.valid.clone(),
+            ttl: self.job.settings.ttl,
+        }
+    }
+
+    /// A batch reads no rows back. The row of a lease that it has taken follows from what it sent.
+    fn response(&self, claim: &Claim, is_started: bool) -> Asked {
+        let row = LeaseRow {
+            owner: claim.owner.to_string(),
+            token: self.token.saturating_add(1),
+            remaining_us: micros(self.job.settings.ttl),
+            ..LeaseRow::default()
+        };
+        let work = self.job.query(Some(&self.attempt)).and_then(|work| match work.key {
+            Key::Named(key) => Some(key.to_string()),
+            Key::Period { .. } => None,
+        });
+        let attempt = is_started.then_some(self.attempt.row().attempts);
+        Asked { row, work, attempt, ..Asked::default() }
+    }
+}

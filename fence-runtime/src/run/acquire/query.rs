@@ -1,0 +1,105 @@
+//! Sends one acquire, and the queries that some of its responses need.
+
+use std::sync::Arc;
+
+use super::{
+    classify::{Refusal, Sent, classify},
+    intent::Intent,
+    won::Held,
+};
+use crate::{
+    backend::{Backend, Claim, Link, blockers, generations, leases},
+    error::Error,
+    keeper::Keeper,
+    limits::LONGEST_NOTE,
+    run::prepared::Prepared,
+    state::shared::Shared,
+    text::excerpt,
+};
+
+const FAILED: &str = "the lease could not be acquired";
+
+/// The error is that of a token which is out of range.
+type Response = Result<Result<Held, Refusal>, Error>;
+
+/// It owns its values, because it continues in the background if its caller is dropped. A lease
+/// that it acquires then is released at once.
+struct Query {
+    job: Prepared,
+    claim: Claim,
+    floor: i64,
+    pause_of: Arc<str>,
+    checks_row: bool,
+    follows_lost_try: bool,
+    holder: String,
+    keeper: Keeper,
+}
+
+pub(super) async fn send<DB: Backend>(
+    shared: &Shared<DB>,
+    intent: &Intent<'_>,
+    floor: i64,
+) -> Response {
+    if shared.pool.is_closed() {
+        // The service has closed its pool, so no job may start. Running jobs may still end.
+        return Err(Error::database(FAILED, sqlx::Error::PoolClosed));
+    }
+    let query = Arc::new(Query {
+        job: intent.job.clone(),
+        claim: intent.claim.clone(),
+        floor,
+        pause_of: intent.pause_of.clone(),
+        checks_row: intent.checks_row,
+        follows_lost_try: intent.floor_of_lost_try.is_some(),
+        holder: shared.holder.clone(),
+        keeper: shared.keeper.clone(),
+    });
+    shared.ask_once(FAILED, query, |link, query| Box::pin(query.run::<DB>(link))).await?
+}
+
+impl Query {
+    async fn run<DB: Backend>(&self, link: &mut Link<'_, DB::Protocol>) -> sqlx::Result<Response> {
+        let Self { job, claim, floor, holder, pause_of, .. } = self;
+        let follows_lost_try = self.follows_lost_try;
+        let sent = Sent { floor: *floor, follows_lost_try, ..Sent::now(job, claim) };
+        let work = job.query(claim.attempt.as_deref());
+        let checks = (work.as_ref(), self.checks_row);
+        let acquire = leases::acquire(link, claim, *floor, &job.settings, holder, pause_of, checks);
+        let classified = match acquire.await? {
+            Ok(Some(response)) => classify(&sent, response),
+            Ok(None) => Err(self.explain_missing_row::<DB>(link).await?),
+            Err(reason) => Err(Refusal::Paused(excerpt(reason, LONGEST_NOTE))),
+        };
+        match classified {
+            Ok(won) => {
+                if follows_lost_try {
+                    leases::await_replication(link, &claim.name).await?;
+                }
+                Ok(won.hold(job, &sent, &self.keeper).map(Ok))
+            }
+            Err(refusal) => {
+                if matches!(refusal, Refusal::Held { may_be_stalled: true, .. }) {
+                    blockers::end_stalled(link, claim.name.as_str()).await?;
+                }
+                Ok(Ok(Err(refusal)))
+            }
+        }
+    }
+
+    async fn explain_missing_row<DB: Backend>(
+        &self,
+        link: &mut Link<'_, DB::Protocol>,
+    ) -> sqlx::Result<Refusal> {
+        if let Some(generation) = self.job.settings.generation {
+            let recorded = generations::read(link, &self.claim.name).await?;
+            if recorded.is_none_or(|recorded| recorded.generation != generation) {
+                return Ok(Refusal::OtherGeneration);
+            }
+        }
+        if self.floor > 0 {
+            return Ok(Refusal::SetBack { next: 1 });
+        }
+        // The row that another contender had just inserted was rolled back. The query is retried.
+        Err(sqlx::Error::RowNotFound)
+    }
+}

@@ -1,0 +1,88 @@
+//! Hands a lease that was acquired to the keeper, which renews it until it is dropped.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::{TARGET, classify::Sent};
+use crate::{
+    backend::{Claim, Identity},
+    error::Error,
+    keeper::{Holding, Keeper, held_lease::Term},
+    limits::RUN_RELEASE_LIMIT,
+    model::{lease::FenceToken, work::PieceOfWork},
+    run::{prepared::Prepared, tracking::log_changes},
+    telemetry,
+};
+
+/// A lease that the database has given to this run.
+#[derive(Debug)]
+pub(super) struct Won {
+    pub(super) token: i64,
+    pub(super) remaining: Duration,
+    pub(super) work_key: Option<String>,
+    /// The number of attempts in the work row, including this one.
+    pub(super) attempt: Option<i64>,
+    pub(super) has_earlier_steps: bool,
+    /// The previous holder has let the lease expire.
+    pub(super) follows_lost_run: bool,
+    /// The work may not start after all, so the lease must be released again.
+    pub(super) is_outdated: bool,
+}
+
+/// A lease that the keeper renews. Dropping it releases the lease in the background.
+pub(super) struct Held {
+    holding: Holding,
+    won: Won,
+}
+
+impl Won {
+    /// Call it inside the query's future, which continues if its caller is dropped.
+    pub(super) fn hold(
+        self,
+        job: &Prepared,
+        sent: &Sent<'_>,
+        keeper: &Keeper,
+    ) -> Result<Held, Error> {
+        let Claim { name, owner, attempt } = sent.claim.clone();
+        let token = FenceToken::from_database(self.token)?;
+        let key: Option<Arc<str>> = self.work_key.as_deref().map(Arc::from);
+        let info = job.info(attempt.as_deref(), self.attempt, key.clone());
+        let kept = job.query(attempt.as_deref()).and_then(|work| work.kept);
+        let work = key.map(|key| PieceOfWork { key, kept });
+        let id = Identity { name, owner, token, work, attempt, late: Arc::default() };
+
+        let mut term = Term::new(id, job.settings, job.path, sent.at, self.remaining);
+        term.info = info;
+        term.has_lost_acquire = sent.follows_lost_try;
+        term.has_earlier_steps |= self.has_earlier_steps;
+        term.reporting = job.reporting.clone();
+        Ok(Held { holding: Holding::new(term, keeper.clone()), won: self })
+    }
+}
+
+impl Held {
+    /// Logs the start of the run. If its plan was outdated, it waits for the release instead, so
+    /// that the next plan finds the lease free.
+    pub(super) async fn confirm(self) -> Option<Holding> {
+        if self.won.is_outdated {
+            let _ = timeout(RUN_RELEASE_LIMIT, self.holding.release()).await;
+            return None;
+        }
+        let Term { id, info, reporting, .. } = &**self.holding.term();
+        let job = &*info.job;
+        if self.won.follows_lost_run {
+            telemetry::took_over(&info.job);
+            warn!(
+                target: TARGET, lease = %id.name, token = %id.token, job,
+                "taking over from a lost run: its process ended, stalled or could not renew"
+            );
+        }
+        info!(target: TARGET, lease = %id.name, token = %id.token, job, "lease acquired");
+        if let Some(attempt) = &id.attempt {
+            log_changes(&id.name, &info.job, &attempt.changes, reporting);
+        }
+        Some(self.holding)
+    }
+}
