@@ -1,8 +1,8 @@
-//! What the scheduler costs when it is idle, how soon it starts a job, and how fast it retries.
-//! `side_by_side` measures a burst of jobs that are due together.
+//! What the scheduler costs with several replicas or a paused job, and how fast it retries.
+//! `side_by_side` measures a burst of jobs that are due together, and an idle scheduler.
 //!
 //! `cargo bench -p fence-tests --features servers --bench scheduler [-- PART…]`, with the parts
-//! `idle`, `retry` and `paused`.
+//! `replicas`, `retry` and `paused`.
 
 mod runner;
 
@@ -16,10 +16,7 @@ use fence_tests::{
     servers::{MySqlDb, PostgresDb, TestDb},
 };
 use futures_util::future::join_all;
-use runner::{
-    resident_bytes, sorted,
-    statements::{Statements, TABLES, tuned},
-};
+use runner::statements::{Statements, TABLES, tuned};
 use sqlx::{Database, Executor, Pool};
 use tokio::{sync::mpsc, time::sleep};
 
@@ -31,8 +28,7 @@ fn main() {
     runner::main(async {
         let parts: Vec<String> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
         let wanted = |part: &str| parts.is_empty() || parts.iter().any(|it| it == part);
-        if wanted("idle") {
-            idle().await;
+        if wanted("replicas") {
             replicas().await;
         }
         if wanted("retry") {
@@ -49,46 +45,6 @@ async fn fence<DB: Statements>(pool: &Pool<DB>) -> Fence<DB> {
     // On SQLite, each further connection must reload its page cache after another one's write.
     let connections = if DB::NAME == "SQLite" { 1 } else { AT_ONCE };
     Fence::builder(pool.clone()).fenced_connections(connections).migrate().build().await.unwrap()
-}
-
-async fn idle() {
-    let db = PostgresDb::open().await;
-    let (proxy, through) = Proxy::before(&db, "bench").await;
-    let (fence, before) = (fence::<sqlx::Postgres>(&tuned(through)).await, resident_bytes());
-    let tenant = |n: usize| {
-        token_of(format!("tenant:{n}:billing")).work(Work::cron("30 2 29 2 *", "Europe/Berlin"))
-    };
-    for count in [JOBS, 10 * JOBS] {
-        let running = tokio::spawn(fence.scheduler().each(move || tenants(count), tenant).run());
-        while db.int("SELECT count(*) FROM fenced_job_schedules").await < count as i64 {
-            sleep(Duration::from_millis(500)).await;
-        }
-        sleep(Duration::from_secs(1)).await;
-        let sent = proxy.statements();
-        sleep(Duration::from_secs(10)).await;
-        let rate = (proxy.statements() - sent) as f64 / 10.0;
-        let bytes = resident_bytes().saturating_sub(before) / count;
-        println!("{count} idle schedules: {rate:.1} statements/s, {bytes} bytes each");
-        running.abort();
-    }
-    let (started, mut delays) = mpsc::unbounded_channel();
-    let timed = move |n: usize| {
-        let started = started.clone();
-        job(format!("timed:{n}"), move |ctx| {
-            _ = started.send(ctx.period().unwrap().at().elapsed().unwrap_or_default());
-            Box::pin(async { Ok::<_, Error>(()) })
-        })
-        .work(Work::cron("* * * * * *", "UTC"))
-    };
-    tokio::spawn(fence.scheduler().each(|| tenants(JOBS), tenant).each(|| tenants(5), timed).run());
-    let mut seen = Vec::new();
-    while seen.len() < 110 {
-        seen.push(delays.recv().await.unwrap().as_secs_f64() * 1e3);
-    }
-    // The first ones fall into the start-up.
-    let seen = sorted(seen.into_iter().skip(10));
-    println!("start after the due time: median {:.0} ms, p99 {:.0} ms", seen[50], seen[98]);
-    fence.shutdown(HOUR).await;
 }
 
 async fn paused() {

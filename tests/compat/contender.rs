@@ -2,8 +2,9 @@
 //! therefore use only the API of 549b891.
 //!
 //! `contender URL WORKLOAD JOBS` prints 0 when it is ready, and then the number of jobs that it has
-//! finished in each round. A `burst` starts its rounds by its schedule. The other workloads start
-//! at one line of input and stop at the next.
+//! finished in each round. A `burst` starts its rounds by its schedule. Single transactions and
+//! the baselines start at one line of input and stop at the next. `idle` only has schedules that
+//! are not due, and `timed` adds five jobs that print their start delay every second.
 
 use std::{
     sync::{
@@ -86,6 +87,18 @@ async fn scheduled<DB: Dialect>(
     Ok(())
 }
 
+#[fenced_job(lease = "tenant:{tenant}:billing", cron = "30 2 29 2 *", tz = "Europe/Berlin")]
+async fn idle<DB: Dialect>(_: &FenceCtx<DB>, tenant: usize) -> Result<(), Error> {
+    Ok(())
+}
+
+#[fenced_job(lease = "timed:{number}", cron = "* * * * * *", tz = "UTC")]
+async fn timed<DB: Dialect>(ctx: &FenceCtx<DB>, number: usize) -> Result<(), Error> {
+    let due = ctx.period().expect("a scheduled job has a period").at();
+    println!("{}", due.elapsed().unwrap_or_default().as_micros());
+    Ok(())
+}
+
 #[fenced_job(lease = "client:{client}")]
 async fn transactions<DB: Dialect>(
     ctx: &FenceCtx<DB>,
@@ -141,6 +154,12 @@ where
             let rows = move || async move { Ok::<_, Error>(0..jobs) };
             let scheduler = fence().await?.scheduler().concurrency(AT_ONCE);
             tokio::spawn(scheduler.each(rows, move |row| scheduled(row, rounds.clone())).run());
+        }
+        "idle" | "timed" => {
+            let list = |count: usize| move || async move { Ok::<_, Error>(0..count) };
+            let timed_jobs = if workload == "timed" { 5 } else { 0 };
+            let scheduler = fence().await?.scheduler().each(list(rounds.jobs), idle);
+            tokio::spawn(scheduler.each(list(timed_jobs), timed).run());
         }
         "transaction" => {
             let fence = fence().await?;

@@ -8,17 +8,22 @@
 //! |---|---|
 //! | `postgres`, `mysql`, `mariadb`, `sqlite` | the database. Its settings decide on durability |
 //! | `transaction` | single transactions beside a tuned pool, not a burst beside a lock table |
+//! | `idle` | on PostgreSQL: registration, memory, idle statements and the start delay |
 //! | `delayed` | a proxy adds 1 to 2 ms each way |
 //! | a git revision, or the path of a built contender | runs that in place of the default releases |
 
 mod cpu;
+mod idle;
 #[path = "../runner/mod.rs"]
 mod runner;
 mod variant;
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use fence_tests::servers::{MariaDb, MySqlDb, PostgresDb, SqliteDb, TestDb};
+use fence_tests::{
+    proxy::Mode,
+    servers::{MariaDb, MySqlDb, PostgresDb, SqliteDb, TestDb},
+};
 use futures_util::future::join_all;
 use runner::sorted;
 use tokio::time::sleep;
@@ -34,7 +39,7 @@ const SETTLING: Duration = Duration::from_millis(200);
 
 struct Options {
     is_burst: bool,
-    delay: Option<Duration>,
+    delay: Option<Mode>,
     releases: Vec<String>,
 }
 
@@ -58,17 +63,20 @@ fn main() {
         let [_, transaction, delayed, mysql, mariadb, sqlite, _] =
             ["--bench", "transaction", "delayed", "mysql", "mariadb", "sqlite", "postgres"]
                 .map(&mut has);
+        let is_idle = has("idle");
         if arguments.is_empty() {
-            let earlier = if transaction { "549b891" } else { "c950d53" };
-            arguments = vec![earlier.to_owned(), WORKING_TREE.to_owned()];
+            arguments = vec!["afd1b4e".to_owned(), WORKING_TREE.to_owned()];
         }
-        let delay = delayed.then_some(Duration::from_millis(1));
+        if is_idle {
+            return idle::compare(PostgresDb::open().await, &arguments).await;
+        }
+        let delay = delayed.then_some(Mode::Delay(Duration::from_millis(1)));
         let options = Options { is_burst: !transaction, delay, releases: arguments };
         match (mysql, mariadb, sqlite) {
             (true, ..) => compare(MySqlDb::open().await, 720, &options).await,
             (_, true, _) => compare(MariaDb::open().await, 600, &options).await,
             (.., true) => compare(SqliteDb::open().await, 2000, &options).await,
-            _ => compare(PostgresDb::open().await, 2400, &options).await,
+            _ => compare(PostgresDb::open().await, 1200, &options).await,
         }
     });
 }
@@ -138,7 +146,7 @@ async fn round<D: TestDb>(variants: &mut [Variant<D>], is_burst: bool) -> Vec<Fi
     }
     let start = Instant::now();
     let (looping, bursts) = variants.split_at_mut(if is_burst { 1 } else { variants.len() });
-    let finish = async |it: &mut Variant<D>| (it.finished_jobs().await, start.elapsed());
+    let finish = async |it: &mut Variant<D>| (it.next_figure().await, start.elapsed());
     join_all(looping.iter_mut().map(Variant::toggle)).await;
     let bursts = join_all(bursts.iter_mut().map(finish)).await;
     if !is_burst {

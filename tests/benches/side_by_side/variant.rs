@@ -49,35 +49,35 @@ pub fn program(release: &str) -> PathBuf {
 pub struct Variant<D> {
     process: Child,
     output: Lines<BufReader<ChildStdout>>,
-    _proxy: Option<Proxy>,
-    db: D,
+    proxy: Option<Proxy>,
+    pub db: D,
 }
 
 impl<D: TestDb> Variant<D> {
-    /// With `delay`, everything between it and its server arrives that much later.
+    /// With a `mode`, it reaches its server through a proxy.
     pub async fn start(
         db: D,
         program: &Path,
         (workload, jobs): (&str, usize),
-        delay: Option<Duration>,
+        mode: Option<Mode>,
     ) -> Self {
         let rows: Vec<String> = (8..jobs).map(|row| format!("({row}, 0)")).collect();
         db.sql(crate::runner::statements::TABLES).await;
         db.sql(format!("INSERT INTO runs VALUES {}", rows.join(","))).await;
         db.sql("INSERT INTO shedlock SELECT id, 0, 0, '' FROM runs WHERE id >= 8").await;
         let (mut url, mut proxy) = (db.url().to_owned(), None);
-        if let Some(delay) = delay {
+        if let Some(mode) = mode {
             let server = url.split('/').nth(2).and_then(|it| it.rsplit('@').next()).unwrap();
             let proxy = proxy.insert(Proxy::to(server).await.expect("a free port"));
-            proxy.set(Mode::Delay(delay));
+            proxy.set(mode);
             url = url.replace(server, &format!("127.0.0.1:{}", proxy.port()));
         }
         let mut command = Command::new(program);
         command.args([&url, workload, &jobs.to_string()]).kill_on_drop(true);
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(process.stdout.take().unwrap()).lines();
-        let mut variant = Self { process, output, _proxy: proxy, db };
-        variant.finished_jobs().await;
+        let mut variant = Self { process, output, proxy, db };
+        variant.next_figure().await;
         variant
     }
 
@@ -86,10 +86,19 @@ impl<D: TestDb> Variant<D> {
         self.process.stdin.as_mut().unwrap().write_all(b"\n").await.unwrap();
     }
 
-    /// Waits for the end of a round.
-    pub async fn finished_jobs(&mut self) -> f64 {
+    /// Waits for a line of output, such as the number of jobs at the end of a round.
+    pub async fn next_figure(&mut self) -> f64 {
         let line = timeout(Duration::from_secs(60), self.output.next_line()).await;
         line.expect("the round ends").unwrap().expect("the contender runs").parse().unwrap()
+    }
+
+    /// How many statements it has sent through its proxy.
+    pub fn statements(&self) -> u64 {
+        self.proxy.as_ref().expect("it has a proxy").statements()
+    }
+
+    pub fn resident_bytes(&self) -> usize {
+        crate::runner::resident_bytes_of(self.process.id().unwrap())
     }
 
     /// The CPU time of the client and of the server.
