@@ -72,8 +72,7 @@ pub(crate) struct Start {
     /// With the values of the new attempt, and the version that was read.
     pub(crate) row: WorkRow,
     /// When the job's next work becomes due. `None` if some is due already, or none is known: the
-    /// job is then planned again at once. A past time would not do, because the scheduler's
-    /// estimate of the clock may be behind it.
+    /// job is then planned again at once.
     pub(crate) next_due: Option<i64>,
     /// A success must update the schedule row. One that is on time leaves it alone.
     pub(crate) is_behind: bool,

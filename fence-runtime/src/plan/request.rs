@@ -36,11 +36,6 @@ pub(crate) fn retry_id(row: &WorkRow) -> String {
     format!("{RETRY}{job:020x}-{order}")
 }
 
-/// Sorts after all retries of the job and lease that this ID is for.
-pub(crate) fn after_retries_like(id: &str) -> String {
-    format!("{}.", id.rsplit_once('-').filter(|it| it.0.len() > RETRY.len()).map_or(id, |it| it.0))
-}
-
 impl WorkRow {
     /// The row with an operator's request. Without an ID, no scheduler is to carry that out.
     pub(crate) fn requested(
@@ -55,8 +50,8 @@ impl WorkRow {
     }
 }
 
-/// A pending request, as a scheduler's poll finds it.
-#[derive(Clone, Debug)]
+/// Identifies a request, and the job that is to carry it out.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Request {
     pub(crate) id: String,
     pub(crate) lease: LeaseName,
@@ -64,7 +59,21 @@ pub(crate) struct Request {
     pub(crate) job: Arc<str>,
     pub(crate) work_key: Arc<str>,
     pub(crate) kind: WorkKind,
+}
+
+impl Request {
+    pub(crate) fn is_retry(&self) -> bool {
+        self.id.as_str() > RETRY
+    }
+}
+
+/// A request as a scheduler's poll finds it.
+#[derive(Clone, Debug)]
+pub(crate) struct Pending {
+    pub(crate) request: Request,
     pub(crate) requested_at: i64,
+    /// The version of its work row.
+    pub(crate) version: i64,
     /// Since when its job has been retired.
     pub(crate) retired_at: Option<i64>,
 }

@@ -13,7 +13,7 @@ use crate::{
 /// An enum that is stored as a word. A word from a later release is read as the first variant.
 macro_rules! stored {
     ($name:ident { $($variant:ident = $word:literal),+ $(,)? }) => {
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
         pub(crate) enum $name {
             #[default]
             $($variant,)+

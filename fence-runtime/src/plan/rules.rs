@@ -1,6 +1,6 @@
 //! What a job's options and its caller mean for a work row.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use super::{
     rows::{WorkKind, WorkRow, WorkState},
@@ -22,6 +22,15 @@ pub(crate) enum Caller {
     Scheduler,
 }
 
+/// What a plan needs to know about the call of `run_due` that makes it.
+#[derive(Clone)]
+pub(crate) struct InPass {
+    /// When the call began, by the database's clock.
+    pub(crate) start: i64,
+    /// The job's work keys that the call has run. It attempts each at most once.
+    pub(crate) attempted: Arc<HashSet<String>>,
+}
+
 #[derive(Clone, Copy)]
 pub(crate) struct Rules<'a> {
     pub(crate) policy: &'a Policy,
@@ -29,8 +38,7 @@ pub(crate) struct Rules<'a> {
     pub(crate) has_max_runtime: bool,
     /// Since when a scheduler has had the job with this schedule.
     pub(crate) listed_at: Option<i64>,
-    /// When `run_due` began. It attempts each unit of work at most once.
-    pub(crate) pass_start: Option<i64>,
+    pub(crate) pass: Option<&'a InPass>,
     /// The other jobs that this process has on the lease.
     pub(crate) neighbours: &'a [Arc<str>],
 }
@@ -64,19 +72,20 @@ impl Rules<'_> {
 
     /// When the row's next attempt may start. Even `run` waits for a unit that its job postponed.
     pub(super) fn due_at(&self, snapshot: &Snapshot, row: &WorkRow) -> i64 {
-        let attempt = self.pass_start.zip(row.started_at);
-        if attempt.is_some_and(|(start, at)| start <= at && at <= snapshot.now) {
-            return i64::MAX;
-        }
         match self.backs_off() || (row.is_postponed() && row.public_key().is_some()) {
             true => snapshot.retry_at(row).max(snapshot.now),
             false => snapshot.now,
         }
     }
 
+    /// Whether `run_due` leaves the row's next attempt to its next call.
+    pub(super) fn is_attempted(&self, row: &WorkRow) -> bool {
+        self.pass.is_some_and(|pass| pass.attempted.contains(&row.work_key))
+    }
+
     /// Whether the occurrence has become due while `run_due` is running.
     pub(crate) fn is_after_pass_start(&self, row: &WorkRow) -> bool {
-        self.pass_start.is_some_and(|start| row.period_end > Some(start))
+        self.pass.is_some_and(|pass| row.period_end > Some(pass.start))
     }
 
     pub(super) fn max_attempts(&self, row: &WorkRow) -> Option<i64> {

@@ -45,6 +45,26 @@ pub(crate) fn plan_schedule(snapshot: &Snapshot, rules: Rules<'_>, schedule: &Sc
     Plan { step, changes }
 }
 
+/// The keys of the occurrences that are running, or would start if the lease were free.
+pub(crate) fn due_occurrences(
+    snapshot: &Snapshot,
+    rules: Rules<'_>,
+    schedule: &Schedule,
+) -> Vec<String> {
+    if stop_if_damaged(snapshot).is_some() {
+        return Vec::new();
+    }
+    let new = || ScheduleRow::new(&snapshot.lease_name, 0, &rules.policy.job, snapshot.now);
+    let mut row = snapshot.schedule.clone().unwrap_or_else(new);
+    row.set_options(rules);
+    let mut calendar = Calendar::new(snapshot, row);
+    advance(&mut calendar, rules, schedule);
+    let (candidates, _) = review(&mut calendar, rules, &mut Changes::new());
+    let due = candidates.iter().filter(|row| rules.due_at(snapshot, row) <= snapshot.now);
+    let running = snapshot.own_work().filter(|row| snapshot.is_running(row));
+    due.chain(running).map(|row| row.work_key.clone()).collect()
+}
+
 /// Finds the row of a scheduled or continuous job, and gives it the job's name and options. The
 /// error is the plan if the job cannot go on yet.
 pub(super) fn open<'a>(
@@ -314,6 +334,7 @@ fn choose(
 ) -> Step {
     let Calendar { snapshot, now, row: job, .. } = calendar;
     let due_at = |row: &WorkRow| rules.due_at(snapshot, row);
+    let attempted = Vec::from_iter(candidates.extract_if(.., |row| rules.is_attempted(row)));
     // Interrupted steps go first. Then the fewest attempts do, so that a failure blocks nothing.
     // `run_due` ends a job's turn with an occurrence that is newer than the call, so that is last.
     candidates.sort_by_key(|row| {
@@ -323,6 +344,7 @@ fn choose(
     let is_due = candidates.first().is_some_and(|row| due_at(row) <= *now);
     let chosen = (is_due && !stores_first && !snapshot.is_paused()).then(|| candidates.remove(0));
     let until = candidates.iter().map(due_at).chain(job.next_due_at).min();
+    candidates.extend(attempted);
     let has_retries = !candidates.is_empty();
     for row in candidates {
         let required = if row.is_open() { rules.is_required(&row) } else { row.required };

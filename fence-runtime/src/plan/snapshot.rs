@@ -106,7 +106,7 @@ impl Snapshot {
         self.details.as_ref().is_some_and(|it| it.has_dismissed_steps)
     }
 
-    pub(super) fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.paused_name.is_some() || self.lease.as_ref().is_some_and(|it| it.is_paused)
     }
 

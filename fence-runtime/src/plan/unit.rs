@@ -97,6 +97,7 @@ fn plan_row(snapshot: &Snapshot, rules: Rules<'_>, mut row: WorkRow) -> Plan {
         {
             given_up
         }
+        _ if rules.is_attempted(&row) => Step::Wait { until: None, why: Idle::NotDue },
         _ if due_at > snapshot.now => Step::Wait { until: Some(due_at), why: Idle::NotDue },
         _ => Step::start(snapshot, rules.attempt(row.clone(), snapshot.now)),
     };

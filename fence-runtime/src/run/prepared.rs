@@ -14,15 +14,15 @@ use crate::{
         work::{Key, Policy, Required, Work, WorkQuery},
     },
     plan::{
-        Plan, Start,
+        Plan, Start, Step,
         attempt::{Attempt, Basis, RunInfo},
         changes::Changes,
         continuous::plan_continuous,
         on_track::OnTrack,
         request::Request,
         rows::{WorkKind, WorkRow},
-        rules::{Rules, micros},
-        schedule::plan_schedule,
+        rules::{InPass, Rules, micros},
+        schedule::{due_occurrences, plan_schedule},
         snapshot::{Snapshot, Target},
         unit::{plan_request, plan_unit},
     },
@@ -41,13 +41,12 @@ pub(crate) struct Prepared {
     pub(crate) caller: Caller,
     pub(crate) reporting: Reporting,
     /// The request that this run carries out.
-    pub(crate) request: Option<Request>,
+    pub(crate) request: Option<Arc<Request>>,
     /// The name under which a scheduler's poll has found the job paused.
     pub(crate) paused_name: Option<String>,
     /// Since when a scheduler has had the job with this schedule.
     pub(crate) listed_at: Option<i64>,
-    /// When `run_due` began, by the database's clock.
-    pub(crate) pass_start: Option<i64>,
+    pub(crate) pass: Option<InPass>,
     /// No other job on the lease has its name.
     pub(super) has_own_name: bool,
     neighbours: Vec<Arc<str>>,
@@ -97,7 +96,7 @@ impl Prepared {
             request: None,
             paused_name: None,
             listed_at: None,
-            pass_start: None,
+            pass: None,
             has_own_name,
             history,
         })
@@ -149,7 +148,7 @@ impl Prepared {
             caller: self.caller,
             has_max_runtime: self.settings.max_runtime.is_some(),
             listed_at: self.listed_at,
-            pass_start: self.pass_start,
+            pass: self.pass.as_ref(),
             neighbours: &self.neighbours,
         }
     }
@@ -162,6 +161,16 @@ impl Prepared {
             (None, Some(schedule)) => plan_schedule(snapshot, rules, schedule),
             (None, None) if self.policy.is_continuous => plan_continuous(snapshot, rules),
             (None, None) => plan_unit(snapshot, rules, self.unscheduled_row(snapshot.now)),
+        }
+    }
+
+    /// The keys of the units of work that are due by this plan, whether or not they can start.
+    pub(crate) fn due_work(&self, snapshot: &Snapshot, step: &Step) -> Vec<String> {
+        match (step, self.target().key, &self.policy.schedule) {
+            (Step::Wait { .. }, ..) | (_, None, None) => Vec::new(),
+            (_, Some(key), _) => vec![key.to_string()],
+            (Step::Fail(_) | Step::NameInUse(_), ..) => Vec::new(),
+            (_, None, Some(schedule)) => due_occurrences(snapshot, self.rules(), schedule),
         }
     }
 

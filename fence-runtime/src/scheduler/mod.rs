@@ -1,4 +1,6 @@
 //! Runs many scheduled jobs from one loop, without a leader or a queue.
+//!
+//! [`core`](self::core) makes the decisions, and [`event_loop`] does the I/O. Read them first.
 
 use std::{
     convert::Infallible,
@@ -11,8 +13,11 @@ use std::{
 
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
+#[cfg(feature = "testing")]
+pub use self::stepped::Stepped;
 use self::{
     continuous::Continuous,
+    core::Mode,
     event_loop::{EventLoop, Spawn},
     source::Source,
 };
@@ -26,16 +31,20 @@ use crate::{
     telemetry::{given_up::GivenUp, reporting::DueRuns},
 };
 
-mod agenda;
+mod catalog;
+mod clock;
 mod continuous;
+mod core;
 pub(crate) mod event_loop;
-mod inbox;
 mod launch;
+mod lists;
 pub(crate) mod pass;
+mod planning;
+mod poll;
 mod reports;
-mod requests;
 mod source;
-mod turns;
+#[cfg(feature = "testing")]
+mod stepped;
 
 const TARGET: &str = "fence_runtime::scheduler";
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(1);
@@ -173,7 +182,7 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     }
 
     pub(crate) async fn run_inner(self) {
-        EventLoop::new(self).run().await;
+        EventLoop::new(self, Mode::Service).run().await;
     }
 
     /// Loads the lists once, runs what is due or requested, including catch-up, and returns. Use it
@@ -203,7 +212,7 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     pub fn stepped(self) -> Stepped<'a, DB> {
-        Stepped(EventLoop::new(self))
+        Stepped(EventLoop::new(self, Mode::Service))
     }
 }
 
@@ -217,7 +226,7 @@ impl<DB: Backend> Scheduler<'static, DB> {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn spawn(self) -> JoinHandle<()> {
-        let event_loop = EventLoop::new(self);
+        let event_loop = EventLoop::new(self, Mode::Service);
         tokio::spawn(compiled::run_scheduler_with_tasks(event_loop))
     }
 }
@@ -230,7 +239,7 @@ pub(crate) async fn run_with_tasks<DB: Backend>(mut event_loop: EventLoop<'stati
         task.spawn(work);
         Box::pin(async move {
             match task.join_next().await.map(|ended| ended.map_err(JoinError::try_into_panic)) {
-                Some(Ok(event)) => event,
+                Some(Ok(response)) => response,
                 Some(Err(Ok(panic))) => resume_unwind(panic),
                 // The runtime is shutting down.
                 _ => pending().await,
@@ -239,18 +248,6 @@ pub(crate) async fn run_with_tasks<DB: Backend>(mut event_loop: EventLoop<'stati
     };
     event_loop.spawn = Some(spawn);
     event_loop.run().await;
-}
-
-/// See [`Scheduler::stepped`].
-#[cfg(feature = "testing")]
-pub struct Stepped<'a, DB: Backend>(EventLoop<'a, DB>);
-
-#[cfg(feature = "testing")]
-impl<DB: Backend> Stepped<'_, DB> {
-    /// Loads the lists, polls, and runs all that is due. Cancelling it cancels no job.
-    pub async fn step(&mut self) {
-        compiled::step_scheduler(&mut self.0).await;
-    }
 }
 
 impl<DB: Backend> fmt::Debug for Scheduler<'_, DB> {

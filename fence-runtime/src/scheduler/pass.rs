@@ -1,40 +1,32 @@
-//! `run_due`: the scheduler's loop, with the rules by which it ends.
+//! `run_due`: runs the event loop until the core has finished, and counts the work that is left.
 
 use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
+    collections::{HashMap, HashSet},
+    sync::Arc,
     time::Duration,
 };
 
-use futures_util::StreamExt;
 use tokio::time::{Instant, timeout};
 
 use super::{
     Scheduler,
-    agenda::JobId,
-    event_loop::{Event, EventLoop},
-    inbox::{REFILL_DELAY, job_of},
-    requests::{self, Tried},
+    core::{Core, JobId, Key, Mode, Obstacle, State},
+    event_loop::EventLoop,
     source,
 };
 use crate::{
-    backend::{Backend, requests::Cursor},
+    backend::Backend,
     error::{Error, ErrorKind},
     limits::FORGET_LIMIT,
-    model::lease::LeaseName,
-    plan::request::Request,
+    plan::rules::InPass,
     prune,
     telemetry::reporting::DueRuns,
 };
 
-/// The delays of jobs that wait for a lease are multiples of this.
+/// The longest poll interval of a pass. Its wait for a lease lasts about 20 intervals.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// In poll intervals: how long work waits for a lease that another process holds for other work.
-const LEASE_WAIT: u32 = 20;
 /// In poll intervals: how long the queries may keep failing.
 const LONGEST_OUTAGE: u32 = 60;
-/// How often a request is planned while it stays pending.
-const REQUEST_TRIES: u8 = 3;
 /// How long the end of the pass waits for calls of `on_given_up`.
 const HOOK_WAIT: Duration = Duration::from_secs(5);
 
@@ -42,18 +34,35 @@ const HOOK_WAIT: Duration = Duration::from_secs(5);
 pub(super) struct Pass {
     /// By the database's clock.
     start: i64,
-    /// Since when each lease has been waited for.
-    waiting_since: HashMap<LeaseName, Instant>,
-    request_tries: HashMap<String, u8>,
-    /// A poll has found a request to start since the polls were last at their first page.
-    has_found_request: bool,
-    /// The polls have read all pending requests, and found none to start.
-    are_requests_done: bool,
+    /// The work keys that were due at each key's latest plan, if there were any.
+    due: HashMap<Key, Vec<String>>,
+    /// The work keys that each job has run, by its schedule or for a request.
+    attempted: HashMap<JobId, Arc<HashSet<String>>>,
     failing_since: Option<Instant>,
     error: Option<Error>,
 }
 
 impl Pass {
+    pub(super) fn of_job(&self, job: &JobId) -> InPass {
+        InPass {
+            start: self.start,
+            attempted: self.attempted.get(job).cloned().unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn note_due(&mut self, key: &Key, work_keys: Vec<String>) {
+        if work_keys.is_empty() {
+            self.due.remove(key);
+        } else {
+            self.due.insert(key.clone(), work_keys);
+        }
+    }
+
+    pub(super) fn note_attempt(&mut self, job: JobId, work_key: &str) {
+        Arc::make_mut(self.attempted.entry(job).or_default()).insert(work_key.to_owned());
+        self.note_recovery();
+    }
+
     pub(super) fn note_failure(&mut self, error: &Error, poll_interval: Duration) {
         let failing = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         if failing >= poll_interval * LONGEST_OUTAGE {
@@ -65,150 +74,141 @@ impl Pass {
         self.failing_since = None;
     }
 
-    pub(super) fn note_run(&mut self, lease: &LeaseName) {
-        self.waiting_since.remove(lease);
-        self.note_recovery();
-    }
-
-    /// A request that is made during the pass is left to the next one, so that the pass ends.
-    pub(super) fn wants(&self, request: &Request) -> bool {
-        request.requested_at <= self.start
-            && self.request_tries.get(&request.id).is_none_or(|tries| *tries < REQUEST_TRIES)
+    /// Adds the units that were due and have not run. A unit can be due both by its schedule and by
+    /// a request, and counts once.
+    fn count_rest(&self, core: &Core, counts: &mut DueRuns) {
+        let mut counted = HashSet::new();
+        for (key, state) in core.states() {
+            let Some(count) = count_for(state, counts) else { continue };
+            let Some(due) = self.due.get(key) else {
+                // What an invalid job has to do is unknown, so the job itself counts.
+                if matches!(state, State::Blocked(Obstacle::Rejected, _)) {
+                    *count += 1;
+                }
+                continue;
+            };
+            let attempted = self.of_job(&key.job()).attempted;
+            for work_key in due.iter().filter(|work_key| !attempted.contains(*work_key)) {
+                if counted.insert((key.lease(), work_key)) {
+                    *count += 1;
+                }
+            }
+        }
     }
 }
 
-pub(crate) async fn run_due<DB: Backend>(scheduler: Scheduler<'_, DB>) -> Result<DueRuns, Error> {
+/// The count for the due work of a key that has ended the pass in this state.
+fn count_for(state: State, counts: &mut DueRuns) -> Option<&mut u64> {
+    match state {
+        State::Sleeping | State::Done => None,
+        State::Blocked(obstacle, _) => Some(match obstacle {
+            Obstacle::HeldElsewhere | Obstacle::RunningElsewhere => &mut counts.contended,
+            Obstacle::Paused | Obstacle::Superseded => &mut counts.blocked,
+            Obstacle::Rejected => &mut counts.rejected,
+        }),
+        // A pass does not finish while a key is in one of these states.
+        State::New
+        | State::Ready
+        | State::Queued
+        | State::Called
+        | State::Planning
+        | State::Planned
+        | State::Acquiring
+        | State::Running => Some(&mut counts.contended),
+    }
+}
+
+pub(crate) async fn run_due<DB: Backend>(
+    mut scheduler: Scheduler<'_, DB>,
+) -> Result<DueRuns, Error> {
     if !scheduler.continuous.is_empty() {
         let message = "`run_due` cannot run a continuous job, which never ends. Give that job to a \
                        scheduler that uses `spawn` or `run`";
         return Err(Error::new(ErrorKind::Config, message));
     }
-    let mut this = EventLoop::new(scheduler);
-    this.poll_interval = this.poll_interval.min(POLL_INTERVAL);
-    this.reporting.counts = Some(Arc::new(Mutex::default()));
+    scheduler.poll_interval = scheduler.poll_interval.min(POLL_INTERVAL);
+    let mut event_loop = EventLoop::new(scheduler, Mode::Pass);
+    event_loop.reporting.counts = Some(Arc::default());
 
-    let listed = this.load_lists().await;
-    let polled = requests::poll(this.shared.clone(), None, None).await?;
-    this.pass = Some(Pass { start: polled.now, ..Pass::default() });
-    this.handle(Event::Polled(Ok(polled)));
-    let ran = this.run_pass().await;
-    this.drain().await;
-    if let Some(hook) = &this.reporting.hook {
+    let listed = event_loop.load_lists().await;
+    event_loop.begin_pass().await?;
+    let ran = event_loop.run_pass().await;
+    event_loop.drain().await;
+    if let Some(hook) = &event_loop.reporting.hook {
         let _ = timeout(HOOK_WAIT, hook.idle()).await;
     }
     ran.and(listed)?;
 
     let mut counts = DueRuns::default();
-    this.reporting.count(|so_far| counts = so_far.clone());
+    event_loop.reporting.count(|so_far| counts = so_far.clone());
     // The process may end before background pruning begins.
-    let _ = timeout(FORGET_LIMIT, prune::background::sweep_once(&this.shared)).await;
+    let _ = timeout(FORGET_LIMIT, prune::background::sweep_once(&event_loop.shared)).await;
     Ok(counts)
 }
 
 impl<DB: Backend> EventLoop<'_, DB> {
-    /// Leaves no list to reload. Returns the error of the first that has failed.
+    /// Returns the error of the first list that has failed.
     async fn load_lists(&mut self) -> Result<(), Error> {
         let mut result = Ok(());
-        for (_, index, mut list) in std::mem::take(&mut self.sources) {
-            let jobs = source::load(&mut list).await;
+        for mut list in std::mem::take(&mut self.lists) {
+            let jobs = source::load(&mut list.source).await;
             if let Err(cause) = &jobs {
-                let message = format!("list {} could not be loaded: {cause}", index + 1);
+                let message = format!("list {} could not be loaded: {cause}", list.index + 1);
                 result = result.and(Err(Error::new(ErrorKind::Database, message)));
             }
-            self.handle(Event::Listed(index, list, jobs));
+            self.listed(list, jobs);
         }
-        self.sources.clear();
         result
     }
 
+    /// The first poll is not retried, so the call fails at once if the database is down.
+    async fn begin_pass(&mut self) -> Result<(), Error> {
+        let cursor = self.core.begin_poll();
+        let polled = self.poll(cursor).await?;
+        self.pass = Some(Pass { start: polled.now, ..Pass::default() });
+        self.polled(polled);
+        Ok(())
+    }
+
     async fn run_pass(&mut self) -> Result<(), Error> {
-        while !self.shared.stopping.has_begun() {
-            if self.shared.pool.is_closed() {
-                return Err(Error::database("`run_due` has stopped", sqlx::Error::PoolClosed));
+        loop {
+            self.check_pass()?;
+            if self.core.is_finished() {
+                break;
             }
-            let Some(pass) = &mut self.pass else { break };
-            pass.error.take().map_or(Ok(()), Err)?;
-            let are_requests_done = pass.are_requests_done;
-            if !self.is_online {
-                self.poll_soon(POLL_INTERVAL);
-            } else if self.runs.is_empty()
-                && self.queries.is_empty()
-                && !self.agenda.has_pending(self.now())
-            {
-                if are_requests_done {
-                    self.store_amendments().await;
-                    return Ok(());
-                }
-                self.poll_soon(REFILL_DELAY);
-            }
-            let wake = self.start_due();
-            self.handle_next(wake).await;
+            let next_timer = self.tick();
+            self.await_responses(next_timer).await;
         }
-        let message = "a shutdown has ended `run_due`, so some work that is due may not have run";
-        Err(Error::new(ErrorKind::ShuttingDown, message))
+        if let Some(pass) = &self.pass {
+            self.reporting.count(|counts| pass.count_rest(&self.core, counts));
+        }
+        self.store_amendments().await;
+        Ok(())
     }
 
-    /// Stores why jobs were rejected, for as long as that gets anywhere.
+    /// Returns an error if the pass must end early.
+    fn check_pass(&mut self) -> Result<(), Error> {
+        if self.shared.stopping.has_begun() {
+            let message =
+                "a shutdown has ended `run_due`, so some work that is due may not have run";
+            return Err(Error::new(ErrorKind::ShuttingDown, message));
+        }
+        if self.shared.pool.is_closed() {
+            return Err(Error::database("`run_due` has stopped", sqlx::Error::PoolClosed));
+        }
+        self.pass.as_mut().and_then(|pass| pass.error.take()).map_or(Ok(()), Err)
+    }
+
+    /// Stores why jobs were rejected, for as long as that makes progress.
     async fn store_amendments(&mut self) {
-        let mut left = usize::MAX;
-        while self.agenda.amendments.len() < left {
-            left = self.agenda.amendments.len();
+        self.finish_queries().await;
+        loop {
+            let before = self.catalog.amendments.len();
             self.amend();
-            while let Some(event) = self.queries.next().await {
-                self.handle(event);
-            }
-        }
-    }
-
-    pub(super) fn pass_start(&self) -> Option<i64> {
-        self.pass.as_ref().map(|pass| pass.start)
-    }
-
-    /// Whether the pass gives up waiting for this lease. It always waits for its own runs.
-    pub(super) fn has_waited_enough(&mut self, lease: &LeaseName) -> bool {
-        let Some(pass) = self.pass.as_mut().filter(|_| !self.slots.has_run_on(lease)) else {
-            return false;
-        };
-        let since = pass.waiting_since.entry(lease.clone()).or_insert_with(Instant::now);
-        since.elapsed() >= self.poll_interval * LEASE_WAIT
-    }
-
-    /// Follows a try of a request, once its slot is free.
-    pub(super) fn note_request(&mut self, request: &Request, tried: &Result<Tried, Error>) {
-        if matches!(tried, Ok(Tried::Contended)) {
-            if !self.has_waited_enough(&request.lease) {
+            self.finish_queries().await;
+            if self.catalog.amendments.len() >= before {
                 return;
             }
-            self.reporting.count(|counts| counts.contended += 1);
         }
-        let Some(pass) = &mut self.pass else { return };
-        // It may only have changed, without a run.
-        let has_advanced = matches!(tried, Ok(Tried::Advanced));
-        if has_advanced {
-            pass.note_run(&request.lease);
-        }
-        let tries = pass.request_tries.entry(request.id.clone()).or_default();
-        *tries += if has_advanced { 1 } else { REQUEST_TRIES };
-    }
-
-    /// The process that holds the job's lease does its work, or else a later pass does.
-    pub(super) fn leave_to_holder(&mut self, id: JobId) {
-        // If this pass holds it for a request, the end of that has the job planned again.
-        if !self.slots.has_run_on(&id.0) {
-            self.reporting.count(|counts| counts.contended += 1);
-        }
-        self.set_aside(id);
-    }
-
-    /// Follows a poll that began at the cursor `from`.
-    pub(super) fn review_requests(&mut self, from: Cursor) {
-        let Some(pass) = &mut self.pass else { return };
-        let has_request = self.inbox.queue.iter().any(|request| {
-            let job = job_of(request);
-            pass.wants(request) && self.agenda.contains(&job) && !self.agenda.is_paused(&job)
-        });
-        let is_first_page = from == Cursor::default();
-        pass.has_found_request = has_request || (pass.has_found_request && !is_first_page);
-        pass.are_requests_done = !pass.has_found_request && self.cursor == Some(Cursor::default());
     }
 }

@@ -2,17 +2,14 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::{
     TARGET,
-    agenda::JobId,
-    event_loop::{ERROR_INTERVAL, Event, EventLoop},
-    inbox::job_of,
-    launch::is_rejection,
-    requests,
+    core::{Event, JobId, Key},
+    event_loop::{EventLoop, Response},
+    planning::is_rejection,
 };
 use crate::{
     backend::Backend,
@@ -20,11 +17,13 @@ use crate::{
     plan::{
         Step,
         amend::{Amendment, amend},
+        rules::micros,
         snapshot::Target,
     },
     run::tracking::plan_and_save,
     state::shared::Shared,
-    telemetry::reporting::Reporting,
+    telemetry::{self, reporting::Reporting},
+    text::excerpt,
 };
 
 const ROWS_AT_ONCE: usize = 200;
@@ -32,97 +31,130 @@ const ROWS_AT_ONCE: usize = 200;
 /// and before its status shows it.
 const LOGGED_AFTER: u32 = 10;
 const STORED_AFTER: u32 = 30;
+/// How often an outage or a shortage of slots is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// How many holders of slots a message names.
+const HOLDERS_NAMED: usize = 4;
+
+#[derive(Default)]
+pub(super) struct Reports {
+    is_amending: bool,
+    outage: LogLimit,
+    shortage: LogLimit,
+}
+
+/// When a message was last logged.
+#[derive(Default)]
+struct LogLimit(Option<Instant>);
+
+impl LogLimit {
+    fn admits(&mut self) -> bool {
+        let is_due = self.0.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+        if is_due {
+            self.0 = Some(Instant::now());
+        }
+        is_due
+    }
+}
 
 impl<DB: Backend> EventLoop<'_, DB> {
+    /// Logs an error that concerns one key alone.
+    pub(super) fn report_rejection(&self, key: &Key, error: &Error) {
+        let id = key.job();
+        let request = key.request().map(|request| &*request.id);
+        error!(target: TARGET, lease = %id.lease, job = &*id.name, request, "not started: {error}");
+        telemetry::start_failed(&id.name);
+    }
+
+    pub(super) fn report_outage(&mut self, error: &Error) {
+        if let Some(pass) = &mut self.pass {
+            pass.note_failure(error, self.poll_interval);
+        }
+        telemetry::scheduler_failed();
+        if self.reports.outage.admits() {
+            error!(target: TARGET, "scheduled jobs are delayed; retrying: {error}");
+        }
+    }
+
     /// Stores some of the pending amendments.
     pub(super) fn amend(&mut self) {
-        if self.is_amending || self.agenda.amendments.is_empty() {
+        if self.reports.is_amending || self.catalog.amendments.is_empty() {
             return;
         }
-        self.is_amending = true;
-        let some = self.agenda.amendments.extract_if(|_, _| true).take(ROWS_AT_ONCE);
-        let (shared, amendments) = (self.shared.clone(), Vec::from_iter(some));
+        self.reports.is_amending = true;
+        let pending = self.catalog.amendments.extract_if(|_, _| true);
+        let amendments = Vec::from_iter(pending.take(ROWS_AT_ONCE));
+        let shared = self.shared.clone();
         self.queries.push(Box::pin(async move {
-            let is_done = amend_apart(&shared, &amendments).await.unwrap_or_else(|error| {
+            let are_stored = amend_apart(&shared, &amendments).await.unwrap_or_else(|error| {
                 warn!(target: TARGET, "cannot store the status of idle jobs; retrying: {error}");
-                Vec::new()
+                vec![false; amendments.len()]
             });
-            Event::Amended(amendments, is_done)
+            Response::Amended { amendments, are_stored }
         }));
     }
 
-    pub(super) fn amended(&mut self, amendments: Vec<(JobId, Amendment)>, is_done: &[bool]) {
-        self.is_amending = false;
-        for (at, (id, amendment)) in amendments.into_iter().enumerate() {
-            match (amendment, is_done.get(at) == Some(&true)) {
-                (Amendment::Leave, true) => {
-                    info!(
-                        target: TARGET, lease = %id.0, job = &*id.1,
-                        "job retired: it left its list"
-                    );
-                    self.agenda.replan(id);
-                }
-                (amendment, false) if !self.agenda.contains(&id) => {
-                    self.agenda.amendments.entry(id).or_insert(amendment);
-                }
-                _ => {}
+    pub(super) fn amended(&mut self, amendments: Vec<(JobId, Amendment)>, are_stored: &[bool]) {
+        self.reports.is_amending = false;
+        let mut retired = Vec::new();
+        for ((id, amendment), &is_stored) in amendments.into_iter().zip(are_stored) {
+            if is_stored && amendment == Amendment::Leave {
+                let job = &*id.name;
+                info!(target: TARGET, lease = %id.lease, job, "job retired: it left its list");
+                retired.push(id);
+            } else if !is_stored && !self.catalog.items.contains_key(&id) {
+                self.catalog.amendments.entry(id).or_insert(amendment);
             }
         }
-        if is_done.len() == ROWS_AT_ONCE && is_done.iter().all(|is_done| *is_done) {
+        // A job that has returned to its list meanwhile must be revived.
+        self.notify(Event::Changed(retired));
+        if are_stored.len() == ROWS_AT_ONCE && !are_stored.contains(&false) {
             self.amend();
         }
     }
 
-    /// Cancels the requests of jobs that no replica has revived in two of its reloads.
-    pub(super) fn cancel_orphans(&mut self) {
-        let before = self.before(self.reload_interval * 2);
-        for request in &self.inbox.queue {
-            if request.retired_at.is_some_and(|at| at < before)
-                && !self.agenda.contains(&job_of(request))
-                && !self.inbox.tried.contains_key(&request.id)
-            {
-                self.inbox.tried.insert(request.id.clone(), None);
-                let (shared, request) = (self.shared.clone(), request.clone());
-                self.queries.push(Box::pin(async move {
-                    // After an error, the next poll finds it again.
-                    requests::cancel(&shared, &request, "its job is retired").map(drop).await;
-                    Event::Cancelled(request)
-                }));
-            }
-        }
-    }
-
-    /// Names who holds the slots that due jobs wait for.
+    /// Names the jobs that hold the slots which due jobs wait for.
     pub(super) fn report_shortage(&mut self) {
         let interval = self.poll_interval.min(Duration::from_secs(1));
         let Some(id) = self.waiting(interval * LOGGED_AFTER).next().cloned() else { return };
-        let holders = self.slots.holders();
-        if self.last_shortage.is_none_or(|at| at.elapsed() >= ERROR_INTERVAL) {
-            self.last_shortage = Some(Instant::now());
+        let holders = self.describe_slots();
+        if self.reports.shortage.admits() {
             warn!(
-                target: TARGET, lease = %id.0, job = &*id.1,
+                target: TARGET, lease = %id.lease, job = &*id.name,
                 "due jobs wait for a slot: {holders}. Raise `concurrency`, or set `max_runtime`"
             );
         }
         let why = format!("waiting for a slot on {}: {holders}", self.shared.holder);
-        let late = self.waiting(interval * STORED_AFTER).filter(|id| !self.agenda.is_delayed(id));
+        let is_unreported =
+            |id: &&JobId| self.catalog.items.get(id).is_some_and(|it| !it.is_delayed);
+        let late = self.waiting(interval * STORED_AFTER).filter(is_unreported);
         for id in Vec::from_iter(late.take(ROWS_AT_ONCE).cloned()) {
-            self.agenda.delay(id, &why);
+            self.catalog.delay(id, &why);
         }
     }
 
-    /// The jobs that have been due for this long, and have no slot to start in.
+    /// The jobs that have waited this long for a slot.
     fn waiting(&self, at_least: Duration) -> impl Iterator<Item = &JobId> {
-        let before = self.before(at_least);
-        let full = self.ready.iter().enumerate().filter(|(list, _)| !self.slots.has_room(*list));
-        full.flat_map(move |(list, ready)| {
-            let planned = ready.iter().map(|it| &it.candidate).filter(move |it| it.due < before);
-            planned.map(|it| &it.id).chain(self.agenda.due_before(list, before))
+        let before = self.clock.now().local - micros(at_least);
+        self.core.waiting_for_slot(before).filter_map(|key| match key {
+            Key::Job(id) => Some(id),
+            Key::Request(_) => None,
         })
     }
 
-    fn before(&self, age: Duration) -> i64 {
-        self.now().saturating_sub(age.as_micros().try_into().unwrap_or(i64::MAX))
+    /// Names the jobs that have had their slots longest.
+    fn describe_slots(&self) -> String {
+        let now = self.clock.now().local;
+        let mut holders = Vec::from_iter(self.core.slot_holders());
+        holders.sort_by_key(|(_, since)| *since);
+        let named = holders.iter().take(HOLDERS_NAMED).map(|(key, since)| {
+            let seconds = (now - since) / 1_000_000;
+            format!("{} on {} for {seconds}s", key.job().name, excerpt(key.lease(), 60))
+        });
+        let named = Vec::from_iter(named).join(", ");
+        let total = self.core.concurrency();
+        let reserve = if holders.len() < total { "; the last is kept for other lists" } else { "" };
+        format!("{} of {total} slots are held, by {named}{reserve}", holders.len())
     }
 }
 
@@ -134,9 +166,9 @@ async fn amend_apart<DB: Backend>(
 ) -> Result<Vec<bool>, Error> {
     match store(shared, amendments).await {
         Err(error) if is_rejection::<DB>(&error) => {}
-        is_done => return is_done,
+        are_stored => return are_stored,
     }
-    let mut is_done = Vec::new();
+    let mut are_stored = Vec::new();
     for (key, mut amendment) in amendments.iter().cloned() {
         if let Amendment::Reject { error: text, .. } | Amendment::Delay(text) = &mut amendment {
             *text = text.replace(|c: char| !c.is_ascii(), "?");
@@ -144,23 +176,26 @@ async fn amend_apart<DB: Backend>(
         // A job that is still invalid is reported again at the next reload.
         let may_drop = amendment != Amendment::Leave;
         match store(shared, &[(key, amendment)]).await {
-            Err(error) if is_rejection::<DB>(&error) => is_done.push(may_drop),
-            one => is_done.extend(one?),
+            Err(error) if is_rejection::<DB>(&error) => are_stored.push(may_drop),
+            one => are_stored.extend(one?),
         }
     }
-    Ok(is_done)
+    Ok(are_stored)
 }
 
-/// Returns for each amendment whether it is done with. The others must be repeated.
+/// Returns for each amendment whether it is stored. The others must be retried.
 async fn store<DB: Backend>(
     shared: &Shared<DB>,
     all: &[(JobId, Amendment)],
 ) -> Result<Vec<bool>, Error> {
-    let targets = all.iter().map(|(id, _)| Target::new(&id.0, &id.1, None)).collect();
+    let targets = all.iter().map(|(id, _)| Target::new(&id.lease, &id.name, None)).collect();
     let planned = plan_and_save(
         shared,
         targets,
-        &|at, snapshot| amend(snapshot, &all[at].0.1, &all[at].1),
+        &|at, snapshot| {
+            let (id, amendment) = &all[at];
+            amend(snapshot, &id.name, amendment)
+        },
         &Reporting::default(),
     )
     .await?;

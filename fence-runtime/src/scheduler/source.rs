@@ -15,10 +15,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{task::coop::consume_budget, time::timeout};
 use tracing::warn;
 
-use super::{
-    TARGET,
-    agenda::{JobId, schedule_id},
-};
+use super::{TARGET, core::JobId};
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
@@ -146,7 +143,8 @@ where
             } else {
                 ""
             };
-            Ok((schedule_id(&lease, &format!("{}{note}", work.job_name(job.name()))), is_required))
+            let name = format!("{}{note}", work.job_name(job.name()));
+            Ok((JobId::of_schedule(&lease, &name), is_required))
         });
         id.ok()
     }
@@ -208,7 +206,7 @@ fn identify(job: &impl FencedJob, names: &mut HashSet<Arc<str>>) -> Result<(JobI
     job.options().generation.hash(&mut settings);
     let name = names.get(&policy.job).cloned().unwrap_or(policy.job);
     names.insert(name.clone());
-    Ok((Arc::new((lease, name, key)), settings.finish()))
+    Ok((JobId::new(lease, name, key), settings.finish()))
 }
 
 /// Rejects a job that nothing makes due.

@@ -7,7 +7,8 @@ use tracing::{Id, Span};
 use super::given_up::{GivenUp, Hook};
 use crate::model::run_end::Verdict;
 
-/// What [`run_due`](crate::Scheduler::run_due) has done.
+/// What [`run_due`](crate::Scheduler::run_due) has done. Each unit of work that was due, such as
+/// one period of a job, has been run or is in one of the other counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -25,10 +26,14 @@ pub struct DueRuns {
     /// Required occurrences that were skipped without an attempt, as after downtime, and are now
     /// listed as unfinished.
     pub missed: u64,
-    /// Jobs that were left to another run, which holds their lease.
+    /// Units of work that another process is running, or whose lease it holds.
     pub contended: u64,
-    /// Jobs that are invalid or could not start. The log has the errors.
+    /// Units of work that could not start because of an error, and invalid jobs, which count once
+    /// each. The log has the errors.
     pub rejected: u64,
+    /// Units of work that may not start: their job or lease is paused, or the lease has a newer
+    /// generation.
+    pub blocked: u64,
 }
 
 /// The default is that of `Fence::run`, whose span is a child of its caller's.

@@ -46,7 +46,16 @@ const DAY: u32 = 1440;
 fn setup(schedule: Schedule, catch_up: u32) -> Setup {
     let (required, has_history, has_generations) = (None, true, false);
     let (max_attempts, has_steps) = (1, false);
-    Setup { schedule, catch_up, max_attempts, required, has_history, has_generations, has_steps }
+    Setup {
+        schedule,
+        catch_up,
+        max_attempts,
+        required,
+        has_history,
+        has_generations,
+        has_steps,
+        concurrency: 1,
+    }
 }
 
 fn utc(expression: &'static str) -> Schedule {

@@ -26,6 +26,8 @@ pub struct Setup {
     pub has_generations: bool,
     /// Each run first passes the step `debit`.
     pub has_steps: bool,
+    /// Above 1 only in a history without runs that hang, which are handled one at a time.
+    pub concurrency: usize,
 }
 
 /// How a run ends.
@@ -51,6 +53,8 @@ pub enum Op {
     Wait(u32),
     /// A replica does all that is due.
     Work(usize, End),
+    /// A replica restarts, calls `run_due` and stops. None of its runs hangs.
+    RunDue(usize, End),
     /// A replica restarts with this schedule.
     Deploy(usize, Schedule),
     /// A replica's list has this schedule from its next reload.
@@ -132,6 +136,9 @@ fn schedule(rng: &mut Rng) -> Schedule {
 pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
     // Few schedules, so that edits are often rollbacks.
     let schedules = [(); 3].map(|()| schedule(rng));
+    let has_renames = rng.bool();
+    // The comparison of effects ends at the first run that hangs.
+    let has_hangs = if has_renames { rng.u8(..3) == 0 } else { rng.u8(..4) > 0 };
     let setup = Setup {
         schedule: schedules[0],
         catch_up: rng.choice([0, 0, 1, 3]).unwrap(),
@@ -140,10 +147,8 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
         has_history: rng.bool(),
         has_generations: rng.u8(..4) == 0,
         has_steps: rng.u8(..3) == 0,
+        concurrency: if has_hangs { 1 } else { rng.usize(2..=4) },
     };
-    let has_renames = rng.bool();
-    // The comparison of effects ends at the first run that hangs.
-    let has_hangs = !has_renames || rng.u8(..3) == 0;
     let mut ops = Vec::new();
     for _ in 0..rng.u8(4..14) {
         if has_renames && rng.u8(..5) < 2 {
@@ -168,7 +173,9 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
             13 if has_hangs => End::IsCancelled,
             _ => End::Succeeds,
         };
-        ops.extend((rng.u8(..5) > 0).then(|| Op::Work(rng.usize(..REPLICAS), end)));
+        let returns = matches!(end, End::Succeeds | End::Fails | End::GivesUp | End::Postpones);
+        let work = if returns && rng.u8(..4) == 0 { Op::RunDue } else { Op::Work };
+        ops.extend((rng.u8(..5) > 0).then(|| work(rng.usize(..REPLICAS), end)));
     }
     (setup, ops)
 }

@@ -14,6 +14,7 @@ mod continuous;
 mod damage;
 mod dismissal;
 mod documented;
+mod due_counts;
 mod endings;
 mod faults;
 mod history;
@@ -32,6 +33,7 @@ mod status;
 mod step_histories;
 mod steps;
 mod unfinished;
+mod wake_ups;
 mod world;
 
 use fence_tests::{conformance, servers::TestDb};

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use fence_runtime::{Stepped, Work};
+use fence_runtime::{Scheduler, Work};
 use fence_tests::{
     jobs::{Job, job},
     parked::HOUR,
@@ -78,7 +78,7 @@ impl<D: Settable> World<D> {
         }
     }
 
-    pub fn start(&self, replica: usize) -> Stepped<'static, D::Db> {
+    pub fn scheduler(&self, replica: usize) -> Scheduler<'static, D::Db> {
         let (stage, listing) = (self.stage.clone(), self.stage.clone());
         let (now, hangs, generation) = (self.now.clone(), self.hangs.clone(), self.generation);
         // As from a table, a replica learns of an edit at its next reload.
@@ -147,10 +147,9 @@ impl<D: Settable> World<D> {
             let job = job.work(work.name(job_name).backoff(BACKOFF, BACKOFF));
             if setup.has_generations { job.generation(generation) } else { job }
         };
-        let scheduler = self.fence_of(replica).scheduler().concurrency(1).each(list, bill);
-        scheduler
-            .poll_interval(Duration::from_millis(200))
-            .reload_interval(Duration::ZERO)
-            .stepped()
+        let concurrency = self.stage(|it| it.setup.concurrency);
+        let scheduler =
+            self.fence_of(replica).scheduler().concurrency(concurrency).each(list, bill);
+        scheduler.poll_interval(Duration::from_millis(200)).reload_interval(Duration::ZERO)
     }
 }

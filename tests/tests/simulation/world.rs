@@ -242,9 +242,13 @@ impl<D: Settable> World<D> {
         let now = self.now();
         match op {
             Op::Wait(minutes) => self.pass(i64::from(minutes) * 60).await,
-            Op::Work(replica, end) => {
+            Op::Work(replica, end) | Op::RunDue(replica, end) => {
                 let runs = self.stage(|it| it.facts.runs.len());
-                self.work(replica, end).await;
+                if matches!(op, Op::Work(..)) {
+                    self.work(replica, end).await;
+                } else {
+                    self.run_due(replica, end).await?;
+                }
                 ensure!(
                     self.stage(|it| it.paused_names.is_empty() || it.facts.runs.len() == runs),
                     "a paused job ran"
@@ -304,8 +308,25 @@ impl<D: Settable> World<D> {
         Ok(())
     }
 
-    /// Steps a replica until its requests are carried out, or a run hangs.
-    async fn work(&mut self, replica: usize, end: End) {
+    /// Checks that the counts match the runs, and that no due work is left uncounted.
+    async fn run_due(&mut self, replica: usize, end: End) -> Result<(), String> {
+        self.schedulers[replica] = None;
+        self.prepare_work(replica, end).await;
+        let runs = || self.stage(|it| it.facts.runs.len() as u64);
+        let before = runs();
+        let scheduler = self.scheduler(replica).poll_interval(Duration::from_millis(20));
+        let counts = within("`run_due` ends", scheduler.run_due()).await.unwrap();
+        let after = runs();
+        let counted = counts.succeeded + counts.failed + counts.postponed;
+        ensure!(counted == after - before, "{} runs, but {counts:?}", after - before);
+
+        within("a replica works", self.scheduler(replica).stepped().step()).await;
+        within("leases are released", self.fence_of(replica).released()).await;
+        ensure!(runs() == after, "`run_due` has left work that could run: {counts:?}");
+        Ok(())
+    }
+
+    async fn prepare_work(&self, replica: usize, end: End) {
         self.stage(|it| {
             it.end = end;
             // `retire --job` leaves a gap only if the job returns under that name.
@@ -316,7 +337,13 @@ impl<D: Settable> World<D> {
             }
         });
         self.declare_rename(replica).await;
-        let mut scheduler = self.schedulers[replica].take().unwrap_or_else(|| self.start(replica));
+    }
+
+    /// Steps a replica until its requests are carried out, or a run hangs.
+    async fn work(&mut self, replica: usize, end: End) {
+        self.prepare_work(replica, end).await;
+        let mut scheduler =
+            self.schedulers[replica].take().unwrap_or_else(|| self.scheduler(replica).stepped());
         if self.stage(|it| it.is_compared) && self.db.int(REQUESTS).await > 0 {
             // A request races with the plan that passes over its period. Here the plan wins.
             self.admin().pause_all("the plan goes first").await.unwrap();

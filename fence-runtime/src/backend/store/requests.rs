@@ -7,7 +7,7 @@ use crate::{
         pauses::{AFTER_RULES, Pauses, RULE},
     },
     plan::{
-        request::{RETRY, Request},
+        request::{Pending, RETRY, Request},
         rows::WorkKind,
     },
 };
@@ -19,24 +19,26 @@ statements! {
     /// Retries have a page of their own, so that they hide no trigger.
     POLL = "
         SELECT {now} AS now_us, r.request_id AS id, r.lease_name, COALESCE(n.job, r.job) AS job,
-            r.kind, r.work_key, r.requested_at,
+            r.kind, r.work_key, r.requested_at, r.version,
             CASE WHEN s.state IN ('left', 'retired') THEN s.state_since END AS retired_at,
             NULL AS job_pause
         FROM (SELECT 1 AS one) one
         LEFT JOIN (
             SELECT * FROM (
-                SELECT request_id, lease_name, job, kind, work_key, requested_at, schedule_id
+                SELECT request_id, lease_name, job, kind, work_key, requested_at, version,
+                    schedule_id
                 FROM {work} WHERE request_id > $after AND request_id < $retries
                 ORDER BY request_id LIMIT $limit) a
             UNION ALL
             SELECT * FROM (
-                SELECT request_id, lease_name, job, kind, work_key, requested_at, schedule_id
+                SELECT request_id, lease_name, job, kind, work_key, requested_at, version,
+                    schedule_id
                 FROM {work} WHERE request_id > $after_retry
                 ORDER BY request_id LIMIT $limit) b) r ON 1 = 1
         LEFT JOIN {schedules} s ON s.lease_name = r.lease_name AND s.schedule_id = r.schedule_id
         LEFT JOIN {names} n ON n.lease_name = r.lease_name AND n.schedule_id = r.schedule_id
         UNION ALL
-        SELECT {now}, NULL, {lease_key}, NULL, NULL, NULL, NULL, NULL, {bytes paused}
+        SELECT {now}, NULL, {lease_key}, NULL, NULL, NULL, NULL, NULL, NULL, {bytes paused}
         FROM {leases} l
         WHERE {lease_key} >= $rules AND {lease_key} < $after_rules AND paused IS NOT NULL";
 
@@ -47,7 +49,7 @@ statements! {
 }
 
 /// The IDs after which a poll continues, so that the requests of other services hide none of ours.
-#[derive(Clone, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Cursor {
     pub(crate) others: Option<String>,
     pub(crate) retries: Option<String>,
@@ -57,7 +59,7 @@ pub(crate) struct Cursor {
 pub(crate) async fn poll<P: Sql>(
     link: &mut Link<'_, P>,
     Cursor { others, retries }: &Cursor,
-) -> sqlx::Result<(i64, Pauses, Vec<Request>)> {
+) -> sqlx::Result<(i64, Pauses, Vec<Pending>)> {
     let values = values!(
         after: others.as_deref().unwrap_or(""), after_retry: retries.as_deref().unwrap_or(RETRY),
         retries: RETRY, limit: REQUESTS_READ as i64, rules: RULE, after_rules: AFTER_RULES,
@@ -69,12 +71,16 @@ pub(crate) async fn poll<P: Sql>(
         if let Some(reason) = row.opt_text("job_pause")? {
             pauses.push((row.text("lease_name")?, reason));
         } else if let Some(Ok(lease)) = row.opt_text("lease_name")?.map(LeaseName::new) {
-            requests.push(Request {
+            let request = Request {
                 id: row.text("id")?,
                 lease,
                 job: row.text("job")?.into(),
                 work_key: row.text("work_key")?.into(),
                 kind: WorkKind::from_word(&row.text("kind")?),
+            };
+            requests.push(Pending {
+                request,
+                version: row.int("version")?,
                 requested_at: row.opt_int("requested_at")?.unwrap_or(0),
                 retired_at: row.opt_int("retired_at")?,
             });

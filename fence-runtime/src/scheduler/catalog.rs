@@ -1,0 +1,206 @@
+//! The jobs in a scheduler's lists: how to make each, and what has changed at a reload.
+
+use std::{
+    collections::{HashMap, HashSet},
+    num::NonZeroI64,
+};
+
+use tracing::{error, warn};
+
+use super::{
+    TARGET,
+    core::JobId,
+    source::{Factory, Invalid, List, Listed, NAMELESS},
+};
+use crate::{
+    backend::Backend,
+    error::{Error, ErrorKind},
+    model::lease::LeaseName,
+    plan::{amend::Amendment, on_track::OnTrack},
+    state::{lease_registry::SeenLeases, name_cache::Pinned},
+};
+
+/// How many invalid jobs one reload logs.
+const ERRORS_LOGGED: usize = 10;
+
+pub(super) struct Catalog<'a, DB: Backend> {
+    pub(super) items: HashMap<JobId, Item<'a, DB>>,
+    /// For each list, the jobs that it has had and that are neither scheduled nor retired.
+    missing: Vec<HashSet<JobId>>,
+    /// What is still to be stored about jobs that do not run.
+    pub(super) amendments: HashMap<JobId, Amendment>,
+}
+
+pub(super) struct Item<'a, DB: Backend> {
+    pub(super) factory: Factory<'a, DB>,
+    list: usize,
+    /// A hash of the settings that decide when the job is due.
+    settings: u64,
+    /// When it was first planned with these settings.
+    pub(super) listed_at: Option<NonZeroI64>,
+    /// Set only during a reload, once the new list is known to have the job.
+    is_reloaded: bool,
+    /// Its status says that it waits for a slot.
+    pub(super) is_delayed: bool,
+    /// Lets the next plan do without a read.
+    pub(super) on_track: Option<OnTrack>,
+    _pinned: Pinned,
+}
+
+#[derive(Default)]
+pub(super) struct Reloaded {
+    /// New and edited jobs.
+    pub(super) changed: Vec<JobId>,
+    /// Jobs that are gone or have become invalid.
+    pub(super) left: Vec<JobId>,
+    pub(super) invalid: usize,
+}
+
+impl<'a, DB: Backend> Catalog<'a, DB> {
+    pub(super) fn new(lists: usize) -> Self {
+        let missing = vec![HashSet::new(); lists];
+        Self { items: HashMap::new(), missing, amendments: HashMap::new() }
+    }
+
+    /// Replaces the jobs of a list.
+    pub(super) fn reload(
+        &mut self,
+        list: usize,
+        jobs: List<'a, DB>,
+        seen: &SeenLeases,
+    ) -> Reloaded {
+        let listed = jobs.len();
+        let mut reloaded = Reloaded::default();
+        let mut invalid = Vec::new();
+        for job in jobs {
+            match job.and_then(|job| self.add(list, job, seen)) {
+                Ok(changed) => reloaded.changed.extend(changed),
+                Err(error) => invalid.push(error),
+            }
+        }
+        let has_left = |_: &JobId, item: &mut Item<'a, DB>| {
+            item.list == list && !std::mem::take(&mut item.is_reloaded)
+        };
+        reloaded.left = self.items.extract_if(has_left).map(|(id, _)| id).collect();
+        reloaded.invalid = invalid.len();
+        let with_rows = reloaded.left.iter().filter(|id| id.has_schedule_row());
+        self.missing[list].extend(with_rows.cloned());
+
+        let retired = self.amend_missing(list, invalid);
+        if retired > listed.max(1) {
+            warn!(
+                target: TARGET, list = list + 1, left = retired, listed,
+                "most jobs have left their list and are retired: check the list's query"
+            );
+        }
+        reloaded
+    }
+
+    /// Returns the job if it is new or edited.
+    fn add(
+        &mut self,
+        list: usize,
+        Listed { id, settings, factory }: Listed<'a, DB>,
+        seen: &SeenLeases,
+    ) -> Result<Option<JobId>, Invalid> {
+        let Some(item) = self.items.get_mut(&id) else {
+            let item = Item {
+                factory,
+                list,
+                settings,
+                listed_at: None,
+                is_reloaded: true,
+                is_delayed: false,
+                on_track: None,
+                _pinned: seen.pin(&id.lease),
+            };
+            if id.has_schedule_row() {
+                seen.note_job(&id.lease, &id.name);
+            }
+            self.amendments.remove(&id);
+            self.items.insert(id.clone(), item);
+            return Ok(Some(id));
+        };
+        if item.list != list || item.is_reloaded {
+            return Err(listed_twice(&id));
+        }
+        item.factory = factory;
+        item.is_reloaded = true;
+        if item.settings == settings {
+            return Ok(None);
+        }
+        item.settings = settings;
+        item.listed_at = None;
+        Ok(Some(id))
+    }
+
+    /// Rejects the invalid jobs, and retires the other missing ones. Returns how many it retires.
+    fn amend_missing(&mut self, list: usize, invalid: Vec<Invalid>) -> usize {
+        for (_, error) in invalid.iter().take(ERRORS_LOGGED) {
+            error!(
+                target: TARGET, lease = error.lease(), invalid = invalid.len(),
+                "job not scheduled: {error}"
+            );
+        }
+        // A panic hides which job it is of, so any missing job may still be listed.
+        let has_panic = invalid.iter().any(|(id, _)| id.is_none());
+        let rejections = invalid.into_iter().filter_map(|invalid| rejection(list, invalid));
+        let rejected: HashMap<JobId, Amendment> =
+            rejections.filter(|(id, _)| !self.items.contains_key(id)).collect();
+
+        let missing = &mut self.missing[list];
+        missing.retain(|id| !self.items.contains_key(id));
+        let left =
+            Vec::from_iter(missing.extract_if(|id| !has_panic && !rejected.contains_key(id)));
+        let retired = left.len();
+        missing.extend(rejected.keys().cloned());
+        self.amendments.extend(left.into_iter().map(|id| (id, Amendment::Leave)));
+        self.amendments.extend(rejected);
+        retired
+    }
+
+    /// Retires a job that has left its list once more, unless it is only invalid.
+    pub(super) fn retire_again(&mut self, id: JobId) {
+        let is_invalid = self.missing.iter().any(|missing| missing.contains(&id));
+        if id.has_schedule_row() && !is_invalid && !self.items.contains_key(&id) {
+            self.amendments.entry(id).or_insert(Amendment::Leave);
+        }
+    }
+
+    /// Stores why a due job has not started.
+    pub(super) fn delay(&mut self, id: JobId, why: &str) {
+        let Some(item) = self.items.get_mut(&id) else { return };
+        item.is_delayed = true;
+        // Storing the reason changes the version of the job's row.
+        item.on_track = None;
+        if id.has_schedule_row() {
+            self.amendments.entry(id).or_insert_with(|| Amendment::Delay(why.to_owned()));
+        }
+    }
+
+    /// Forgets the delay or rejection of a job that has run or has nothing to do.
+    pub(super) fn clear_reports(&mut self, id: &JobId) {
+        if let Some(item) = self.items.get_mut(id) {
+            item.is_delayed = false;
+            self.amendments.remove(id);
+        }
+    }
+}
+
+/// The status shows the error of a job that has no name under the number of its list.
+fn rejection(list: usize, (job, error): Invalid) -> Option<(JobId, Amendment)> {
+    let nameless = LeaseName::new(NAMELESS).ok()?;
+    let of_list = || (JobId::of_schedule(&nameless, &format!("list {}", list + 1)), false);
+    let (id, is_required) = job.unwrap_or_else(of_list);
+    Some((id, Amendment::Reject { error: error.to_string(), is_required }))
+}
+
+fn listed_twice(id: &JobId) -> Invalid {
+    let message = format!(
+        "the job `{}` is listed twice for this lease, and only the first runs. Give each item its \
+         own lease, as in \"tenant:{{tenant}}\", or its own `once` key, or each job its own `name`",
+        id.name
+    );
+    let second = JobId::of_schedule(&id.lease, &format!("{} (listed twice)", id.name));
+    (Some((second, false)), Error::new(ErrorKind::Config, message).of_lease(&id.lease))
+}

@@ -1,0 +1,153 @@
+//! Gives a key its next state when its plan, acquire or run has ended.
+
+use super::{
+    BATCH, Command, Core, Key, Mode, Obstacle, Outcome, State,
+    queues::Lane,
+    state::{Mark, Recheck},
+};
+
+/// After this many misses a key is acquired alone, which finds out why. After more, it waits.
+pub(super) const MOST_MISSES: u8 = 3;
+/// The longest delay of a blocked key, in steps. Each delay is one step longer than the previous.
+const LONGEST_DELAY: u8 = 10;
+/// How many delays a pass waits for a lease. Together they last about 20 steps.
+const DELAYS_IN_PASS: u8 = 6;
+/// How many plans a lane keeps. Registration can plan many more jobs than there are slots for.
+const MOST_PLANNED: usize = 2 * BATCH;
+
+impl Core {
+    /// The outcome of a marked key may be out of date, and is not used.
+    pub(super) fn settle(&mut self, key: &Key, outcome: Outcome) {
+        let Some(entry) = self.entries.get_mut(key) else { return };
+        let mark = entry.mark.take();
+        let has_changed_rows = entry.state == State::Running || outcome == Outcome::Done;
+        if outcome == Outcome::Failed {
+            self.go_offline();
+        }
+        match mark {
+            None => self.apply(key, outcome),
+            Some(Mark::Woken) => {
+                self.set_state(key, State::Done);
+                self.wake(key);
+            }
+            Some(Mark::Removed) => {
+                self.set_state(key, State::Done);
+                self.remove(key);
+                if let Key::Job(job) = key {
+                    self.commands.push(Command::Retire(job.clone()));
+                }
+            }
+        }
+        // The request may have been for work that its job tries too, which has a new backoff now.
+        if key.request().is_some() && has_changed_rows {
+            self.wake(&Key::Job(key.job()));
+        }
+    }
+
+    fn apply(&mut self, key: &Key, outcome: Outcome) {
+        let misses = self.count(key, &outcome);
+        match outcome {
+            Outcome::Start if self.may_keep_plan(key) => self.set_state(key, State::Planned),
+            Outcome::Start => self.set_state(key, State::Ready),
+            Outcome::TakeOver => self.set_state(key, State::Planned),
+            Outcome::PlanNext => self.set_state_at(key, State::Ready, self.now.local),
+            Outcome::Sleep(until) => self.set_state_at(key, State::Sleeping, until),
+            Outcome::Done => {
+                self.set_state(key, State::Done);
+                if key.request().is_some() {
+                    self.remove(key);
+                }
+            }
+            Outcome::Outdated if misses > MOST_MISSES => {
+                self.wait_for_lease(key, Obstacle::HeldElsewhere);
+            }
+            Outcome::Outdated | Outcome::Failed => self.plan_again(key),
+            Outcome::Blocked(obstacle) if obstacle.is_held() => self.wait_for_lease(key, obstacle),
+            Outcome::Blocked(obstacle) => self.block(key, obstacle),
+            Outcome::JobPaused { name, next_due } => self.wait_for_resume(key, &name, next_due),
+        }
+    }
+
+    /// Updates the key's counters, and returns its misses.
+    fn count(&mut self, key: &Key, outcome: &Outcome) -> u8 {
+        let Some(entry) = self.entries.get_mut(key) else { return 0 };
+        match outcome {
+            Outcome::PlanNext | Outcome::Sleep(_) | Outcome::Done | Outcome::JobPaused { .. } => {
+                entry.misses = 0;
+                entry.delays = 0;
+            }
+            Outcome::Outdated | Outcome::Failed => entry.misses = entry.misses.saturating_add(1),
+            Outcome::Start | Outcome::TakeOver | Outcome::Blocked(_) => {}
+        }
+        // A generation is registered by its acquire, and nothing is registered after an error.
+        entry.is_new &= matches!(
+            outcome,
+            Outcome::TakeOver | Outcome::Failed | Outcome::Blocked(Obstacle::Rejected)
+        );
+        entry.misses
+    }
+
+    fn may_keep_plan(&self, key: &Key) -> bool {
+        let lane = self.lane(key);
+        let has_room = lane.is_some_and(|lane| self.planned.len_of(&lane) < MOST_PLANNED);
+        self.leads_queue(key) || (has_room && self.has_turn(key))
+    }
+
+    /// The key keeps its place in its lane. A request also keeps its turn, so that the retries of
+    /// a lease run oldest first.
+    fn plan_again(&mut self, key: &Key) {
+        let state = if key.request().is_some() && self.leads_queue(key) {
+            State::Called
+        } else if self.entries.get(key).is_some_and(|entry| entry.is_new) {
+            State::New
+        } else {
+            State::Ready
+        };
+        self.set_state(key, state);
+    }
+
+    fn wait_for_lease(&mut self, key: &Key, obstacle: Obstacle) {
+        let Some(turn) = self.turns.get(key.lease()).filter(|turn| turn.owner == *key) else {
+            // Without the turn, the key may have seen a run of this scheduler.
+            return self.set_state(key, State::Ready);
+        };
+        let is_wait_over = turn.delays >= DELAYS_IN_PASS || obstacle == Obstacle::RunningElsewhere;
+        if self.mode == Mode::Pass && is_wait_over {
+            self.set_state(key, State::Blocked(obstacle, Recheck::Never));
+        } else {
+            self.delay(key, obstacle, turn.delays);
+        }
+    }
+
+    fn block(&mut self, key: &Key, obstacle: Obstacle) {
+        let earlier_delays = self.entries.get(key).map_or(0, |entry| entry.delays);
+        match self.mode {
+            Mode::Service => self.delay(key, obstacle, earlier_delays),
+            Mode::Pass => self.set_state(key, State::Blocked(obstacle, Recheck::Never)),
+        }
+    }
+
+    fn wait_for_resume(&mut self, key: &Key, name: &str, next_due: Option<i64>) {
+        self.confirm_pause(name);
+        let blocked = |recheck| State::Blocked(Obstacle::Paused, recheck);
+        match next_due.filter(|_| self.mode == Mode::Service) {
+            Some(time) => self.set_state_at(key, blocked(Recheck::AtDueTime), time),
+            None => self.set_state(key, blocked(Recheck::Never)),
+        }
+    }
+
+    /// A delay ends on a whole step, so that blocked keys are planned together. That of a
+    /// continuous job does not grow, because it must take over soon.
+    fn delay(&mut self, key: &Key, obstacle: Obstacle, earlier_delays: u8) {
+        let is_continuous = self.lane(key).is_some_and(|lane| self.slots.is_exempt(&lane));
+        let longest = if is_continuous { 1 } else { LONGEST_DELAY };
+        let steps = i64::from(earlier_delays.saturating_add(1).min(longest));
+        let step = self.polls.short_interval();
+        let end = (self.now.local / step + steps) * step;
+        self.set_state_at(key, State::Blocked(obstacle, Recheck::AfterDelay), end);
+    }
+
+    pub(super) fn lane(&self, key: &Key) -> Option<Lane> {
+        self.entries.get(key).map(|entry| Lane::of(key, entry.list))
+    }
+}

@@ -1,0 +1,28 @@
+//! Tests of the core, which need no database.
+
+mod random;
+mod rules;
+mod world;
+
+use super::*;
+use crate::plan::{
+    request::{Pending, Request},
+    rows::WorkKind,
+};
+
+const SECOND: i64 = 1_000_000;
+
+fn job(lease: &str, name: &str) -> JobId {
+    JobId::of_schedule(&lease.parse().unwrap(), name)
+}
+
+fn pending(id: &str, job: &JobId, version: i64) -> Pending {
+    let request = Request {
+        id: id.into(),
+        lease: job.lease.clone(),
+        job: job.name.clone(),
+        work_key: id.into(),
+        kind: WorkKind::Occurrence,
+    };
+    Pending { request, requested_at: 0, version, retired_at: None }
+}

@@ -1,0 +1,194 @@
+//! One order of events for each rule of the core.
+
+use super::*;
+
+struct Driver {
+    core: Core,
+    now: Now,
+    /// The batch whose plans the core waits for.
+    planning: Vec<Key>,
+    started: Vec<Key>,
+}
+
+impl Driver {
+    /// Each job is registered, and sleeps until the database's clock shows one second.
+    fn new(concurrency: usize, lists: &[&[JobId]]) -> Self {
+        let core = Core::new(Config {
+            mode: Mode::Service,
+            concurrency,
+            lists: lists.len(),
+            continuous: Vec::new(),
+            poll_interval: 3600 * SECOND,
+            seed: 0,
+        });
+        let mut this = Self { core, now: Now::default(), planning: vec![], started: vec![] };
+        for (list, jobs) in lists.iter().enumerate() {
+            this.send(Event::Listed { list, changed: jobs.to_vec(), left: Vec::new() });
+        }
+        this.poll(Vec::new());
+        this.plan_all(Outcome::Sleep(SECOND));
+        this
+    }
+
+    fn send(&mut self, event: Event) {
+        self.core.handle(self.now, event);
+        self.tick();
+    }
+
+    fn tick(&mut self) {
+        for command in self.core.tick(self.now) {
+            match command {
+                Command::Plan(batch) => self.planning.extend(batch.into_iter().map(|it| it.key)),
+                Command::Start { key, .. } => self.started.push(key),
+                Command::Poll(_) | Command::Discard(_) | Command::Retire(_) => {}
+            }
+        }
+        self.core.assert_invariants();
+    }
+
+    fn set_clock(&mut self, time: i64) {
+        self.now.database = time;
+        self.tick();
+    }
+
+    fn poll(&mut self, requests: Vec<Pending>) {
+        self.send(Event::Polled { paused: PausedNames::new(), requests });
+    }
+
+    /// Responds to the current batch, and returns its size.
+    fn plan(&mut self, outcome: Outcome) -> usize {
+        let outcomes = Vec::from_iter(self.planning.drain(..).map(|key| (key, outcome.clone())));
+        let size = outcomes.len();
+        self.send(Event::Planned(outcomes));
+        size
+    }
+
+    fn plan_all(&mut self, outcome: Outcome) {
+        while !self.planning.is_empty() {
+            self.plan(outcome.clone());
+        }
+    }
+
+    /// Ends the oldest run, and returns its key.
+    fn end_run(&mut self, outcome: Outcome) -> Key {
+        let key = self.started.remove(0);
+        self.send(Event::Acquired(key.clone()));
+        self.send(Event::Ended(key.clone(), outcome));
+        key
+    }
+
+    /// The job names of the next runs, if every key always has more work.
+    fn next_runs(&mut self, count: usize) -> String {
+        String::from_iter((0..count).map(|_| {
+            self.plan_all(Outcome::Start);
+            self.end_run(Outcome::PlanNext).job().name.to_string()
+        }))
+    }
+}
+
+fn tenants(name: &str, count: usize) -> Vec<JobId> {
+    (0..count).map(|tenant| job(&format!("{name}{tenant}"), name)).collect()
+}
+
+#[test]
+fn a_ready_job_runs_although_the_clock_goes_back() {
+    let mut driver = Driver::new(1, &[&tenants("a", 200)]);
+    driver.set_clock(SECOND);
+    driver.set_clock(0);
+    for _ in 0..200 {
+        driver.plan_all(Outcome::Start);
+        driver.end_run(Outcome::Done);
+    }
+    assert!(driver.core.is_finished());
+}
+
+#[test]
+fn due_jobs_are_planned_in_full_batches() {
+    let mut driver = Driver::new(1, &[&tenants("a", 150)]);
+    driver.set_clock(SECOND);
+    assert_eq!([(); 3].map(|()| driver.plan(Outcome::Done)), [64, 64, 22]);
+}
+
+#[test]
+fn a_long_list_takes_turns_with_a_short_one() {
+    let mut driver = Driver::new(1, &[&tenants("a", 500), &tenants("b", 2)]);
+    driver.set_clock(SECOND);
+    assert!(driver.next_runs(9).contains("abababab"));
+}
+
+#[test]
+fn every_job_of_a_busy_list_runs_once_in_each_round() {
+    let jobs = ["a", "b", "c", "d", "e"].map(|name| job(name, name));
+    let mut driver = Driver::new(2, &[&jobs]);
+    driver.set_clock(SECOND);
+    let round = driver.next_runs(5);
+    assert!(jobs.iter().all(|job| round.contains(&*job.name)), "{round}");
+    assert_eq!(driver.next_runs(10), round.repeat(2));
+}
+
+#[test]
+fn a_job_takes_turns_with_the_many_retries_of_its_lease() {
+    let jobs = [job("lease", "a"), job("lease", "r")];
+    let mut driver = Driver::new(4, &[&jobs]);
+    driver.poll((0..150).map(|n| pending(&format!("retry-{n:03}"), &jobs[1], 1)).collect());
+    driver.set_clock(SECOND);
+    assert!(driver.next_runs(6).contains('a'));
+}
+
+#[test]
+fn a_job_without_a_slot_does_not_block_its_lease() {
+    let jobs = tenants("a", 2);
+    let mut driver = Driver::new(2, &[&jobs, &[]]);
+    driver.set_clock(SECOND);
+    driver.plan_all(Outcome::Start);
+    let waiting = jobs.iter().find(|job| **job != driver.started[0].job()).unwrap();
+    let other = job(waiting.lease.as_str(), "b");
+    driver.send(Event::Listed { list: 1, changed: vec![other.clone()], left: Vec::new() });
+    driver.plan_all(Outcome::Start);
+    assert_eq!(driver.started[1..], [Key::Job(other)]);
+}
+
+#[test]
+fn a_plan_from_before_an_edit_starts_nothing() {
+    let jobs = tenants("a", 1);
+    let mut driver = Driver::new(1, &[&jobs]);
+    driver.set_clock(SECOND);
+    driver.send(Event::Changed(jobs));
+    driver.plan(Outcome::Start);
+    assert_eq!((driver.started.len(), driver.planning.len()), (0, 1));
+}
+
+#[test]
+fn only_a_new_generation_starts_beside_a_run_of_its_lease() {
+    for (outcome, runs) in [(Outcome::Start, 1), (Outcome::TakeOver, 2)] {
+        let mut driver = Driver::new(2, &[&[job("lease", "old")]]);
+        driver.set_clock(SECOND);
+        driver.plan(Outcome::Start);
+        driver.send(Event::Listed { list: 0, changed: vec![job("lease", "new")], left: vec![] });
+        assert_eq!(driver.plan(outcome), 1);
+        assert_eq!(driver.started.len(), runs);
+    }
+}
+
+#[test]
+fn one_job_checks_a_held_lease_for_all_that_wait() {
+    let jobs = Vec::from_iter((0..50).map(|n| job("lease", &n.to_string())));
+    let mut driver = Driver::new(4, &[&jobs]);
+    driver.set_clock(SECOND);
+    for delay in [5, 10, 15] {
+        assert_eq!(driver.plan(Outcome::Blocked(Obstacle::HeldElsewhere)), 1);
+        assert_eq!(driver.core.next_timer().unwrap() / SECOND + 1, delay);
+        driver.now.local += delay * SECOND;
+        driver.tick();
+    }
+}
+
+#[test]
+fn a_postponed_request_wakes_only_when_its_row_changes() {
+    let jobs = tenants("a", 1);
+    let mut driver = Driver::new(1, &[&jobs]);
+    for (version, plans) in [(1, 1), (1, 0), (2, 1)] {
+        driver.poll(vec![pending("retry-1", &jobs[0], version)]);
+        assert_eq!(driver.plan(Outcome::Sleep(100 * SECOND)), plans);
+    }
+}

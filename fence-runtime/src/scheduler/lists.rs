@@ -1,0 +1,74 @@
+//! Reloads the user's lists of jobs.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::error;
+
+use super::{
+    TARGET,
+    catalog::Reloaded,
+    core::Event,
+    event_loop::{EventLoop, Response},
+    source::{self, List, Source},
+};
+use crate::{backend::Backend, limits::jittered, telemetry};
+
+/// The longest delay after a list has failed.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+pub(super) struct UserList<'a, DB: Backend> {
+    pub(super) index: usize,
+    pub(super) source: Source<'a, DB>,
+    pub(super) next_load: Instant,
+}
+
+impl<'a, DB: Backend> UserList<'a, DB> {
+    pub(super) fn all(sources: Vec<Source<'a, DB>>) -> Vec<Self> {
+        let next_load = Instant::now();
+        let indexed = sources.into_iter().enumerate();
+        indexed.map(|(index, source)| Self { index, source, next_load }).collect()
+    }
+}
+
+impl<'a, DB: Backend> EventLoop<'a, DB> {
+    /// Returns when the next list is due.
+    pub(super) fn reload_due_lists(&mut self) -> Option<Instant> {
+        let now = Instant::now();
+        for mut list in Vec::from_iter(self.lists.extract_if(.., |list| list.next_load <= now)) {
+            self.queries.push(self.isolated(Box::pin(async move {
+                let jobs = source::load(&mut list.source).await;
+                Response::Listed(list, jobs)
+            })));
+        }
+        self.lists.iter().map(|list| list.next_load).min()
+    }
+
+    pub(super) fn listed(&mut self, list: UserList<'a, DB>, jobs: Result<List<'a, DB>, String>) {
+        let delay = match jobs {
+            Ok(jobs) => {
+                self.replace_jobs(list.index, jobs);
+                jittered(self.reload_interval)
+            }
+            Err(cause) => {
+                telemetry::scheduler_failed();
+                error!(
+                    target: TARGET, list = list.index + 1,
+                    "a list of jobs could not be loaded; keeping the previous one: {cause}"
+                );
+                self.reload_interval.min(RETRY_DELAY)
+            }
+        };
+        self.lists.push(UserList { next_load: Instant::now() + delay, ..list });
+    }
+
+    fn replace_jobs(&mut self, list: usize, jobs: List<'a, DB>) {
+        let Reloaded { changed, left, invalid } =
+            self.catalog.reload(list, jobs, &self.shared.seen);
+        self.reporting.count(|counts| counts.rejected += invalid as u64);
+        self.notify(Event::Listed { list, changed, left });
+        if self.core.is_online() {
+            self.amend();
+        }
+    }
+}

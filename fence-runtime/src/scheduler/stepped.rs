@@ -1,0 +1,50 @@
+//! A scheduler for fence's own simulation, in which a test sets the database's clock.
+
+use futures_util::StreamExt;
+use tokio::time::Instant;
+
+use super::event_loop::{EventLoop, Response};
+use crate::{backend::Backend, compiled};
+
+/// See [`Scheduler::stepped`](super::Scheduler::stepped).
+pub struct Stepped<'a, DB: Backend>(pub(super) EventLoop<'a, DB>);
+
+impl<DB: Backend> Stepped<'_, DB> {
+    /// Loads the lists, polls, and runs all that is due. Cancelling it cancels no job.
+    pub async fn step(&mut self) {
+        compiled::step_scheduler(&mut self.0).await;
+    }
+}
+
+impl<DB: Backend> EventLoop<'_, DB> {
+    /// Local time passes only as the poll finds the database's clock advanced. So no delay ends
+    /// during a step, and the invariants show a lost wake-up before the next poll could hide it.
+    pub(crate) async fn step(&mut self) {
+        let local = *self.clock.fixed_local.get_or_insert(0);
+        for list in &mut self.lists {
+            list.next_load = Instant::now();
+        }
+        self.reload_due_lists();
+        self.finish_queries().await;
+
+        let cursor = self.core.begin_poll();
+        let polled = self.poll(cursor).await;
+        if let Ok(polled) = &polled {
+            self.clock.fixed_local = Some(local + self.clock.advance_to(polled.now).max(0));
+        }
+        self.handle(Response::Polled(polled));
+        self.finish_queries().await;
+        self.amend();
+        loop {
+            if !self.shared.stopping.has_begun() {
+                self.tick();
+                self.core.assert_invariants();
+            }
+            tokio::select! {
+                Some(response) = self.runs.next() => self.handle(response),
+                Some(response) = self.queries.next() => self.handle(response),
+                else => break,
+            }
+        }
+    }
+}
