@@ -88,6 +88,12 @@ impl Start {
     }
 }
 
+/// One unit of work, or a range of missed periods, for the counts of `run_due`.
+pub(crate) struct DueWork {
+    pub(crate) key: String,
+    pub(crate) units: u64,
+}
+
 #[derive(Debug, PartialEq)]
 pub(crate) enum Idle {
     NotDue,

@@ -2,7 +2,7 @@
 //! passed over.
 
 use super::{
-    Idle, Plan, Start, Step,
+    DueWork, Idle, Plan, Start, Step,
     calendar::{Calendar, MISSED, SHARED_KEY},
     changes::{Changes, Skip, Transition},
     damage::stop_if_damaged,
@@ -45,12 +45,14 @@ pub(crate) fn plan_schedule(snapshot: &Snapshot, rules: Rules<'_>, schedule: &Sc
     Plan { step, changes }
 }
 
-/// The keys of the occurrences that are running, or would start if the lease were free.
+/// The occurrences that are running, or would start if the lease were free. `with_skipped` adds the
+/// required ones that such a start would list as unfinished.
 pub(crate) fn due_occurrences(
     snapshot: &Snapshot,
     rules: Rules<'_>,
     schedule: &Schedule,
-) -> Vec<String> {
+    with_skipped: bool,
+) -> Vec<DueWork> {
     if stop_if_damaged(snapshot).is_some() {
         return Vec::new();
     }
@@ -59,10 +61,15 @@ pub(crate) fn due_occurrences(
     row.set_options(rules);
     let mut calendar = Calendar::new(snapshot, row);
     advance(&mut calendar, rules, schedule);
-    let (candidates, _) = review(&mut calendar, rules, &mut Changes::new());
+    let mut changes = Changes::new();
+    let (candidates, _) = review(&mut calendar, rules, &mut changes);
+    let written = changes.work.iter().filter(|(transition, _)| *transition != Transition::Remove);
+    let skipped = written.map(|(_, row)| row).filter(|row| with_skipped && row.required);
     let due = candidates.iter().filter(|row| rules.due_at(snapshot, row) <= snapshot.now);
     let running = snapshot.own_work().filter(|row| snapshot.is_running(row));
-    due.chain(running).map(|row| row.work_key.clone()).collect()
+    let work =
+        |row: &WorkRow| DueWork { key: row.work_key.clone(), units: row.units.unsigned_abs() };
+    due.chain(running).chain(skipped).map(work).collect()
 }
 
 /// Finds the row of a scheduled or continuous job, and gives it the job's name and options. The

@@ -14,7 +14,7 @@ use crate::{
         work::{Key, Policy, Required, Work, WorkQuery},
     },
     plan::{
-        Plan, Start, Step,
+        DueWork, Plan, Start, Step,
         attempt::{Attempt, Basis, RunInfo},
         changes::Changes,
         continuous::plan_continuous,
@@ -164,13 +164,17 @@ impl Prepared {
         }
     }
 
-    /// The keys of the units of work that are due by this plan, whether or not they can start.
-    pub(crate) fn due_work(&self, snapshot: &Snapshot, step: &Step) -> Vec<String> {
+    /// The work that is due by this plan, whether or not it can start.
+    pub(crate) fn due_work(&self, snapshot: &Snapshot, step: &Step) -> Vec<DueWork> {
+        // Any other plan has stored and counted what it skips.
+        let is_unsaved = matches!(step, Step::Start(_) | Step::Confirm);
         match (step, self.target().key, &self.policy.schedule) {
             (Step::Wait { .. }, ..) | (_, None, None) => Vec::new(),
-            (_, Some(key), _) => vec![key.to_string()],
+            (_, Some(key), _) => vec![DueWork { key: key.to_string(), units: 1 }],
             (Step::Fail(_) | Step::NameInUse(_), ..) => Vec::new(),
-            (_, None, Some(schedule)) => due_occurrences(snapshot, self.rules(), schedule),
+            (_, None, Some(schedule)) => {
+                due_occurrences(snapshot, self.rules(), schedule, is_unsaved)
+            }
         }
     }
 

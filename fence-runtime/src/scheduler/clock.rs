@@ -29,13 +29,13 @@ impl Clock {
     }
 
     /// How far the database's clock has moved from the previous reading to this one.
-    pub(super) fn advance_to(&self, reading: i64) -> i64 {
+    pub(super) fn change_until(&self, reading: i64) -> i64 {
         reading.saturating_sub(self.reading)
     }
 
     /// Returns whether the clock has gone back so far that stored times no longer count.
     pub(super) fn set(&mut self, reading: i64, read_at: Instant) -> bool {
-        let has_gone_back = self.advance_to(reading) < -CLOCK_TOLERANCE;
+        let has_gone_back = self.change_until(reading) < -CLOCK_TOLERANCE;
         self.reading = reading;
         self.read_at = read_at;
         has_gone_back

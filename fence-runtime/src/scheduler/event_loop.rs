@@ -17,7 +17,7 @@ use super::{
     Scheduler,
     catalog::Catalog,
     clock::Clock,
-    core::{Command, Config, Core, Event, JobId, Key, Mode},
+    core::{Command, Config, Core, Event, JobId, Key, Mode, Outcome},
     launch::{Batches, Ran},
     lists::UserList,
     pass::Pass,
@@ -47,9 +47,16 @@ pub(super) enum Response<'a, DB: Backend> {
     Planned(Plans<'a>),
     BatchAcquired(Vec<Candidate<'a>>, Result<Vec<Option<Holding>>, Error>),
     Acquired(Box<Candidate<'a>>, Result<Holding, NotStarted>),
+    /// The key has changed since it got its slot, so no acquire was sent.
+    Withdrawn(Key),
     Ran(Ran),
-    Amended { amendments: Vec<(JobId, Amendment)>, are_stored: Vec<bool> },
-    Cancelled { request_id: String },
+    Amended {
+        amendments: Vec<(JobId, Amendment)>,
+        are_stored: Vec<bool>,
+    },
+    Cancelled {
+        request_id: String,
+    },
 }
 
 pub(crate) struct EventLoop<'a, DB: Backend> {
@@ -159,6 +166,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Response::BatchAcquired(candidates, held) => self.batch_acquired(candidates, held),
             Response::Acquired(candidate, Ok(holding)) => self.start_run(*candidate, holding),
             Response::Acquired(candidate, Err(why)) => self.not_acquired(candidate.key, why),
+            Response::Withdrawn(key) => self.notify(Event::Ended(key, Outcome::Outdated)),
             Response::Ran(ran) => self.ran(ran),
             Response::Amended { amendments, are_stored } => self.amended(amendments, &are_stored),
             Response::Cancelled { request_id } => self.cancelled(&request_id),

@@ -46,8 +46,12 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         match self.planned.remove(&key) {
             Some(planned) if may_batch => self.batches.waiting.push_back(planned),
             Some(planned) => self.acquire_alone(planned.candidate),
-            None => self.notify(Event::Ended(key, Outcome::Outdated)),
+            None => self.withdraw(key),
         }
+    }
+
+    fn withdraw(&mut self, key: Key) {
+        self.runs.push(Box::pin(async { Response::Withdrawn(key) }));
     }
 
     pub(super) fn send_batches(&mut self) {
@@ -62,7 +66,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         while batch.len() < BATCH
             && let Some(mut planned) = self.batches.waiting.pop_front()
         {
-            if let Some(startable) = self.startable(&mut planned) {
+            if self.core.is_marked(&planned.candidate.key) {
+                self.withdraw(planned.candidate.key);
+            } else if let Some(startable) = self.startable(&mut planned) {
                 batch.push(startable);
                 candidates.push(planned.candidate);
             } else {
@@ -153,7 +159,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         self.notify(Event::Ended(key, outcome));
     }
 
-    pub(super) fn start_run(&mut self, candidate: Candidate<'a>, holding: Holding) {
+    pub(super) fn start_run(&mut self, mut candidate: Candidate<'a>, holding: Holding) {
         // It is counted before the check, so that a shutdown either waits for it or prevents it.
         let counted = CountedRun::new(self.shared.clone());
         if self.shared.stopping.has_begun() {
@@ -162,7 +168,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         if let Some(pass) = &mut self.pass
             && let Some(attempt) = &holding.term().id.attempt
         {
-            pass.note_attempt(candidate.key.job(), &attempt.row().work_key);
+            pass.note_attempt(&mut candidate, &attempt.row().work_key);
         }
         self.notify(Event::Acquired(candidate.key.clone()));
         let is_spawned = self.spawn.is_some();

@@ -131,8 +131,8 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// How many jobs this replica runs at once, at least 1. Default: 4.
     ///
     /// Raise [`fenced_connections`](crate::FenceBuilder::fenced_connections) with it, or jobs wait
-    /// for each other's transactions. Of several slots, neither one of several lists nor the
-    /// requests of operators get all.
+    /// for each other's transactions. See [Slots](crate::manual::schedules#slots) for how lists
+    /// and the requests of operators share them.
     pub fn concurrency(mut self, jobs: usize) -> Self {
         self.concurrency = jobs.max(1);
         self

@@ -12,13 +12,14 @@ use super::{
     Scheduler,
     core::{Core, JobId, Key, Mode, Obstacle, State},
     event_loop::EventLoop,
+    planning::Candidate,
     source,
 };
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
     limits::FORGET_LIMIT,
-    plan::rules::InPass,
+    plan::{DueWork, rules::InPass},
     prune,
     telemetry::reporting::DueRuns,
 };
@@ -34,8 +35,8 @@ const HOOK_WAIT: Duration = Duration::from_secs(5);
 pub(super) struct Pass {
     /// By the database's clock.
     start: i64,
-    /// The work keys that were due at each key's latest plan, if there were any.
-    due: HashMap<Key, Vec<String>>,
+    /// The work that was due at each key's latest plan, if there was any.
+    due: HashMap<Key, Vec<DueWork>>,
     /// The work keys that each job has run, by its schedule or for a request.
     attempted: HashMap<JobId, Arc<HashSet<String>>>,
     failing_since: Option<Instant>,
@@ -50,15 +51,18 @@ impl Pass {
         }
     }
 
-    pub(super) fn note_due(&mut self, key: &Key, work_keys: Vec<String>) {
-        if work_keys.is_empty() {
+    pub(super) fn note_due(&mut self, key: &Key, work: Vec<DueWork>) {
+        if work.is_empty() {
             self.due.remove(key);
         } else {
-            self.due.insert(key.clone(), work_keys);
+            self.due.insert(key.clone(), work);
         }
     }
 
-    pub(super) fn note_attempt(&mut self, job: JobId, work_key: &str) {
+    pub(super) fn note_attempt(&mut self, candidate: &mut Candidate<'_>, work_key: &str) {
+        // The run does not need the set. While it shares it, the insert would copy the whole set.
+        candidate.job.pass = Some(InPass { start: self.start, attempted: Arc::default() });
+        let job = candidate.key.job();
         Arc::make_mut(self.attempted.entry(job).or_default()).insert(work_key.to_owned());
         self.note_recovery();
     }
@@ -88,9 +92,9 @@ impl Pass {
                 continue;
             };
             let attempted = self.of_job(&key.job()).attempted;
-            for work_key in due.iter().filter(|work_key| !attempted.contains(*work_key)) {
-                if counted.insert((key.lease(), work_key)) {
-                    *count += 1;
+            for work in due.iter().filter(|work| !attempted.contains(&work.key)) {
+                if counted.insert((key.lease(), &work.key)) {
+                    *count += work.units;
                 }
             }
         }

@@ -30,7 +30,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let cursor = self.core.begin_poll();
         let polled = self.poll(cursor).await;
         if let Ok(polled) = &polled {
-            self.clock.fixed_local = Some(local + self.clock.advance_to(polled.now).max(0));
+            self.clock.fixed_local = Some(local + self.clock.change_until(polled.now).max(0));
         }
         self.handle(Response::Polled(polled));
         self.finish_queries().await;

@@ -25,6 +25,7 @@ mod logic {
     use super::*;
     conformance! { on sqlite:
         superseded_work_is_counted,
+        missed_periods_of_a_held_lease_are_counted,
         each_waiting_period_is_counted_once,
         a_request_and_the_running_job_of_its_lease_are_counted,
         a_request_that_is_always_outdated_is_counted,
@@ -60,6 +61,15 @@ async fn superseded_work_is_counted(db: SqliteDb) {
     let older = |key| service.job(LEASE, Work::once(key).required(true)).generation(1);
     let scheduler = service.fence.scheduler().each(async || anyhow::Ok(["done", "owed"]), older);
     assert_eq!(counts(scheduler).await, "blocked: 1");
+}
+
+async fn missed_periods_of_a_held_lease_are_counted(db: SqliteDb) {
+    let service = Service::new(db).await;
+    service.work(&billing()).await;
+    service.wait(DAY * 3).await;
+    service.hold_leases().await;
+    let scheduler = service.fence.scheduler().poll_interval(FAST_POLL);
+    assert_eq!(counts(scheduler.job(|| service.job(LEASE, billing()))).await, "contended: 3");
 }
 
 /// One of the three periods also has a trigger.

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 
 use super::{
     classify::{Sent, classify},
-    won::Held,
+    won::Acquired,
 };
 use crate::{
     backend::{Asked, Backend, Claim, LeaseRow, Link, Wanted, leases::take_all},
@@ -67,7 +67,7 @@ struct Batch<DB: Backend> {
 }
 
 impl<DB: Backend> Batch<DB> {
-    async fn run(&self, link: &mut Link<'_, DB::Protocol>) -> sqlx::Result<Vec<Option<Held>>> {
+    async fn run(&self, link: &mut Link<'_, DB::Protocol>) -> sqlx::Result<Vec<Option<Acquired>>> {
         let Self { shared, jobs, wanted, .. } = self;
         let claims = jobs.iter().zip(wanted);
         let sent = Vec::from_iter(claims.map(|(it, wanted)| Sent::now(&it.job, &wanted.claim)));

@@ -5,6 +5,7 @@ use tokio::time::Instant;
 use super::won::Won;
 use crate::{
     backend::{Asked, Claim},
+    error::Error,
     limits::LONGEST_NOTE,
     model::run_end::outcome::LOST,
     plan::snapshot::Completion,
@@ -58,6 +59,8 @@ pub(super) enum Refusal {
     Superseded(Superseded),
     /// The recorded generation has changed just before the acquire.
     OtherGeneration,
+    /// The lease's row has a token that is out of range.
+    InvalidToken(Error),
     /// The next token would be one that this process has already seen.
     SetBack {
         next: i64,

@@ -157,6 +157,10 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
             Refusal::Outdated(completion) => self.after_outdated_plan(completion),
             Refusal::OtherGeneration => Ok(Duration::ZERO),
             Refusal::SetBack { next } => Err(RunError::Fence(token_set_back(lease, next, floor))),
+            Refusal::InvalidToken(error) => {
+                self.intent.may_hold_lease = true;
+                Err(RunError::Fence(error.of_lease(lease)))
+            }
             Refusal::Superseded(superseded) => {
                 debug!(target: TARGET, "{superseded}");
                 Err(RunError::Superseded(superseded))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{
     classify::{Refusal, Sent, classify},
     intent::Intent,
-    won::Held,
+    won::Acquired,
 };
 use crate::{
     backend::{Backend, Claim, Link, blockers, generations, leases},
@@ -19,8 +19,7 @@ use crate::{
 
 const FAILED: &str = "the lease could not be acquired";
 
-/// The error is that of a token which is out of range.
-type Response = Result<Result<Held, Refusal>, Error>;
+type Response = Result<Acquired, Refusal>;
 
 /// It owns its values, because it continues in the background if its caller is dropped. A lease
 /// that it acquires then is released at once.
@@ -39,7 +38,7 @@ pub(super) async fn send<DB: Backend>(
     shared: &Shared<DB>,
     intent: &Intent<'_>,
     floor: i64,
-) -> Response {
+) -> Result<Response, Error> {
     if shared.pool.is_closed() {
         // The service has closed its pool, so no job may start. Running jobs may still end.
         return Err(Error::database(FAILED, sqlx::Error::PoolClosed));
@@ -54,7 +53,7 @@ pub(super) async fn send<DB: Backend>(
         holder: shared.holder.clone(),
         keeper: shared.keeper.clone(),
     });
-    shared.ask_once(FAILED, query, |link, query| Box::pin(query.run::<DB>(link))).await?
+    shared.ask_once(FAILED, query, |link, query| Box::pin(query.run::<DB>(link))).await
 }
 
 impl Query {
@@ -75,13 +74,13 @@ impl Query {
                 if follows_lost_try {
                     leases::await_replication(link, &claim.name).await?;
                 }
-                Ok(won.hold(job, &sent, &self.keeper).map(Ok))
+                Ok(won.hold(job, &sent, &self.keeper).map_err(Refusal::InvalidToken))
             }
             Err(refusal) => {
                 if matches!(refusal, Refusal::Held { may_be_stalled: true, .. }) {
                     blockers::end_stalled(link, claim.name.as_str()).await?;
                 }
-                Ok(Ok(Err(refusal)))
+                Ok(Err(refusal))
             }
         }
     }

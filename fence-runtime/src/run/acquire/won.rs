@@ -32,7 +32,7 @@ pub(super) struct Won {
 }
 
 /// A lease that the keeper renews. Dropping it releases the lease in the background.
-pub(super) struct Held {
+pub(super) struct Acquired {
     holding: Holding,
     won: Won,
 }
@@ -44,7 +44,7 @@ impl Won {
         job: &Prepared,
         sent: &Sent<'_>,
         keeper: &Keeper,
-    ) -> Result<Held, Error> {
+    ) -> Result<Acquired, Error> {
         let Claim { name, owner, attempt } = sent.claim.clone();
         let token = FenceToken::from_database(self.token)?;
         let key: Option<Arc<str>> = self.work_key.as_deref().map(Arc::from);
@@ -58,11 +58,11 @@ impl Won {
         term.has_lost_acquire = sent.follows_lost_try;
         term.has_earlier_steps |= self.has_earlier_steps;
         term.reporting = job.reporting.clone();
-        Ok(Held { holding: Holding::new(term, keeper.clone()), won: self })
+        Ok(Acquired { holding: Holding::new(term, keeper.clone()), won: self })
     }
 }
 
-impl Held {
+impl Acquired {
     /// Logs the start of the run. If its plan was outdated, it waits for the release instead, so
     /// that the next plan finds the lease free.
     pub(super) async fn confirm(self) -> Option<Holding> {

@@ -29,10 +29,14 @@ impl Core {
 
     pub(super) fn start_planned(&mut self) {
         while let Some(key) = self.next_to_start() {
-            self.set_state(&key, State::Acquiring);
-            let may_batch = self.entries.get(&key).is_some_and(|it| it.misses < MOST_MISSES);
-            self.commands.push(Command::Start { key, may_batch });
+            self.start(key);
         }
+    }
+
+    pub(super) fn start(&mut self, key: Key) {
+        self.set_state(&key, State::Acquiring);
+        let may_batch = self.entries.get(&key).is_some_and(|entry| entry.misses < MOST_MISSES);
+        self.commands.push(Command::Start { key, may_batch });
     }
 
     /// A free slot goes to the lane that holds the fewest. Triggers go before retries.
@@ -54,9 +58,7 @@ impl Core {
         for share in [BATCH / 4, BATCH] {
             self.fill(&mut batch, share, Self::next_new);
             self.fill(&mut batch, share, Self::next_ready);
-            if !self.slots.is_full() {
-                self.pass_unusable_turns();
-            }
+            self.unblock_leases();
             self.fill(&mut batch, share, Self::next_called);
         }
         if !batch.is_empty() {

@@ -27,10 +27,7 @@ impl Core {
         match state {
             State::New | State::Called | State::Planning => self.is_planning,
             State::Ready => self.is_planning || !has_slot,
-            // A continuous job needs no slot, but waits its turn behind a key that does.
-            State::Queued => {
-                self.is_planning || !has_slot || is_lease_in_use || self.slots.is_full()
-            }
+            State::Queued => self.is_planning || !has_slot || is_lease_in_use,
             State::Planned => !has_slot,
             State::Blocked(..) => state.keeps_turn() == self.has_turn(key),
             State::Acquiring | State::Running | State::Sleeping | State::Done => true,

@@ -27,7 +27,7 @@
 //!
 //! The invariant: a ready key, a free lease and a free slot always produce a command.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 pub(super) use self::{
     key::{JobId, Key},
@@ -99,6 +99,8 @@ pub(super) struct Core {
     delays: Queue,
 
     turns: HashMap<LeaseName, Turn>,
+    /// Includes each lease whose owner waits for a slot while other keys are queued.
+    contested: BTreeSet<LeaseName>,
     slots: Slots,
     requests: Requests,
     polls: Polls,
@@ -120,6 +122,7 @@ impl Core {
             alarms: Queue::new(),
             delays: Queue::new(),
             turns: HashMap::new(),
+            contested: BTreeSet::new(),
             slots: Slots::new(config.concurrency, config.lists, config.continuous),
             requests: Requests::default(),
             polls: Polls::new(config.poll_interval),
@@ -187,6 +190,11 @@ impl Core {
     /// Whether the key has been blocked at its previous plan too.
     pub(super) fn was_blocked(&self, key: &Key) -> bool {
         self.entries.get(key).is_some_and(|entry| entry.delays > 0)
+    }
+
+    /// Whether the key has changed or was removed since its query began.
+    pub(super) fn is_marked(&self, key: &Key) -> bool {
+        self.entries.get(key).is_some_and(|entry| entry.mark.is_some())
     }
 
     /// Whether a plan or an acquire is in flight.

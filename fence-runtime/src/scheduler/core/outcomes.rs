@@ -45,7 +45,7 @@ impl Core {
     }
 
     fn apply(&mut self, key: &Key, outcome: Outcome) {
-        let misses = self.count(key, &outcome);
+        let misses = self.update_entry(key, &outcome);
         match outcome {
             Outcome::Start if self.may_keep_plan(key) => self.set_state(key, State::Planned),
             Outcome::Start => self.set_state(key, State::Ready),
@@ -61,6 +61,10 @@ impl Core {
             Outcome::Outdated if misses > MOST_MISSES => {
                 self.wait_for_lease(key, Obstacle::HeldElsewhere);
             }
+            // One key whose acquire always fails must not keep a service offline.
+            Outcome::Failed if misses > MOST_MISSES && self.mode == Mode::Service => {
+                self.block(key, Obstacle::Rejected);
+            }
             Outcome::Outdated | Outcome::Failed => self.plan_again(key),
             Outcome::Blocked(obstacle) if obstacle.is_held() => self.wait_for_lease(key, obstacle),
             Outcome::Blocked(obstacle) => self.block(key, obstacle),
@@ -68,14 +72,15 @@ impl Core {
         }
     }
 
-    /// Updates the key's counters, and returns its misses.
-    fn count(&mut self, key: &Key, outcome: &Outcome) -> u8 {
+    /// Updates the key's counters and whether it is new. Returns its misses.
+    fn update_entry(&mut self, key: &Key, outcome: &Outcome) -> u8 {
         let Some(entry) = self.entries.get_mut(key) else { return 0 };
         match outcome {
             Outcome::PlanNext | Outcome::Sleep(_) | Outcome::Done | Outcome::JobPaused { .. } => {
                 entry.misses = 0;
                 entry.delays = 0;
             }
+            Outcome::Failed if entry.state == State::Planning => {}
             Outcome::Outdated | Outcome::Failed => entry.misses = entry.misses.saturating_add(1),
             Outcome::Start | Outcome::TakeOver | Outcome::Blocked(_) => {}
         }
@@ -87,6 +92,7 @@ impl Core {
         entry.misses
     }
 
+    /// The head of a queue always keeps its plan, or each queued key would be planned in vain.
     fn may_keep_plan(&self, key: &Key) -> bool {
         let lane = self.lane(key);
         let has_room = lane.is_some_and(|lane| self.planned.len_of(&lane) < MOST_PLANNED);
@@ -120,11 +126,25 @@ impl Core {
     }
 
     fn block(&mut self, key: &Key, obstacle: Obstacle) {
-        let earlier_delays = self.entries.get(key).map_or(0, |entry| entry.delays);
-        match self.mode {
-            Mode::Service => self.delay(key, obstacle, earlier_delays),
-            Mode::Pass => self.set_state(key, State::Blocked(obstacle, Recheck::Never)),
+        if self.mode == Mode::Pass {
+            return self.set_state(key, State::Blocked(obstacle, Recheck::Never));
         }
+        let earlier_delays = self.entries.get(key).map_or(0, |entry| entry.delays);
+        if obstacle == Obstacle::Paused {
+            // They are paused too, and there can be thousands, so they get no query of their own.
+            for retry in self.retries_behind(key) {
+                self.delay(&retry, obstacle, earlier_delays);
+            }
+        }
+        self.delay(key, obstacle, earlier_delays);
+    }
+
+    /// If the key is a retry, the retries of its job that are queued for its lease.
+    fn retries_behind(&self, key: &Key) -> Vec<Key> {
+        let own = self.lane(key).filter(|lane| matches!(lane, Lane::Retries(_)));
+        let queued = self.turns.get(key.lease()).into_iter().flat_map(|turn| turn.queued.iter());
+        let of_job = queued.filter(|(lane, _)| Some(lane) == own.as_ref());
+        of_job.flat_map(|(_, queue)| queue.values().cloned()).collect()
     }
 
     fn wait_for_resume(&mut self, key: &Key, name: &str, next_due: Option<i64>) {
@@ -136,15 +156,24 @@ impl Core {
         }
     }
 
-    /// A delay ends on a whole step, so that blocked keys are planned together. That of a
-    /// continuous job does not grow, because it must take over soon.
+    /// A delay ends on a whole step, so that blocked keys are planned together.
     fn delay(&mut self, key: &Key, obstacle: Obstacle, earlier_delays: u8) {
-        let is_continuous = self.lane(key).is_some_and(|lane| self.slots.is_exempt(&lane));
-        let longest = if is_continuous { 1 } else { LONGEST_DELAY };
+        let longest = if self.is_urgent(key, obstacle) { 1 } else { LONGEST_DELAY };
         let steps = i64::from(earlier_delays.saturating_add(1).min(longest));
         let step = self.polls.short_interval();
         let end = (self.now.local / step + steps) * step;
         self.set_state_at(key, State::Blocked(obstacle, Recheck::AfterDelay), end);
+    }
+
+    /// A continuous job and a trigger must start soon after their lease is free. So the delay of
+    /// the key that checks the lease for them does not grow.
+    fn is_urgent(&self, key: &Key, obstacle: Obstacle) -> bool {
+        let is_urgent = |lane: &Lane| {
+            self.slots.is_exempt(lane) || (*lane == Lane::Triggers && obstacle.is_held())
+        };
+        let turn = self.turns.get(key.lease()).filter(|_| obstacle.is_held());
+        let has_urgent_queue = turn.is_some_and(|turn| turn.queued.lanes().any(is_urgent));
+        self.mode == Mode::Service && (has_urgent_queue || self.lane(key).iter().any(is_urgent))
     }
 
     pub(super) fn lane(&self, key: &Key) -> Option<Lane> {

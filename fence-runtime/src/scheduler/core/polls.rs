@@ -98,7 +98,7 @@ impl Core {
         }
     }
 
-    fn poll_within(&mut self, delay: i64) {
+    pub(super) fn poll_within(&mut self, delay: i64) {
         if let Some(next) = &mut self.polls.next {
             *next = (*next).min(self.now.local + delay);
         }

@@ -16,6 +16,8 @@ use crate::{
 
 /// How many requests of one kind a service keeps in memory. It takes more as these end.
 const MOST_KNOWN: usize = 200_000;
+/// The pace at which pages of known requests are read again, to find new ones between them.
+const PAGES_PER_INTERVAL: i64 = 5;
 
 #[derive(Default)]
 pub(super) struct Requests {
@@ -77,7 +79,7 @@ impl Requests {
 
 impl Pages {
     /// Moves past a page. Returns the known requests that would be on it if they were pending.
-    fn turn(&mut self, page: &[Pending]) -> Vec<Key> {
+    fn advance(&mut self, page: &[Pending]) -> Vec<Key> {
         let ids = BTreeSet::from_iter(page.iter().map(|it| &it.request.id));
         let last = ids.last().filter(|_| ids.len() >= REQUESTS_READ).map(|id| (*id).clone());
         let start = self.after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -97,8 +99,8 @@ impl Core {
         let is_closed = self.mode == Mode::Pass && self.requests.are_all_read();
         let (mut retries, mut triggers): (Vec<Pending>, Vec<Pending>) =
             polled.into_iter().partition(|it| it.request.is_retry());
-        let mut ended = self.requests.triggers.turn(&triggers);
-        ended.extend(self.requests.retries.turn(&retries));
+        let mut ended = self.requests.triggers.advance(&triggers);
+        ended.extend(self.requests.retries.advance(&retries));
         for key in ended {
             self.remove(&key);
         }
@@ -116,6 +118,8 @@ impl Core {
         let has_more_pages = self.requests.cursor() != Cursor::default();
         if has_more_pages && (has_new || !self.requests.are_all_read()) {
             self.poll_soon();
+        } else if has_more_pages {
+            self.poll_within(self.polls.short_interval() / PAGES_PER_INTERVAL);
         }
     }
 

@@ -20,6 +20,7 @@ pub(crate) enum State {
     Running,
     Sleeping,
     Blocked(Obstacle, Recheck),
+    /// It has no timer and is in no queue. Every key begins and ends in this state.
     Done,
 }
 
@@ -60,7 +61,7 @@ pub(super) struct Entry {
     pub(super) mark: Option<Mark>,
     /// The job's current settings have not been registered yet.
     pub(super) is_new: bool,
-    /// How often in a row its plan was outdated or its query has failed.
+    /// How often in a row its plan was outdated or its acquire has failed.
     pub(super) misses: u8,
     /// How many delays in a row it has waited without the lease's turn.
     pub(super) delays: u8,

@@ -1,5 +1,5 @@
 //! Adds, wakes and removes keys. Every change of state goes through [`Core::set_state_at`], which
-//! also frees the slot and passes the turn on, so no caller can forget either.
+//! also frees the slot and hands the turn on, so no caller can forget either.
 
 use super::{
     Command, Core, Key, State,
@@ -103,8 +103,11 @@ impl Core {
         } else if old_state.has_slot() && !state.has_slot() {
             self.slots.free(key);
         }
+        if state == State::Planned && self.leads_queue(key) {
+            self.contested.insert(key.lease().clone());
+        }
         if !state.keeps_turn() && self.has_turn(key) {
-            self.pass_turn(key.lease());
+            self.hand_on_turn(key.lease());
         }
     }
 

@@ -3,7 +3,7 @@
 //! `FENCE_TEST_EVENTS=1000000 cargo test -p fence-runtime --lib scheduler` runs more of them.
 
 use super::{
-    world::{LISTS, Row, World},
+    world::{CONTINUOUS, LISTS, Row, World},
     *,
 };
 
@@ -68,6 +68,28 @@ fn a_pass_ends_with_all_due_work_run_or_blocked() {
     });
 }
 
+/// Every job always has more work, so a job runs only if the others let it.
+#[test]
+fn no_job_starves_under_constant_load() {
+    for_each_seed(Mode::Service, |world| {
+        const BACKLOG: usize = 300;
+        world.has_faults = false;
+        world.jobs.truncate(12);
+        // A continuous job keeps its lease, so it needs one of its own.
+        if let Some(continuous) = world.jobs.get_mut(CONTINUOUS) {
+            continuous.id = job("own", &continuous.id.name);
+        }
+        for job in &mut world.jobs {
+            job.owed = (-(BACKLOG as i64)..0).collect();
+        }
+        list_all(world);
+        run_until(world, |world| {
+            assert!(world.jobs.iter().all(|job| !job.owed.is_empty()), "a job starves");
+            world.jobs.iter().all(|job| job.owed.len() <= BACKLOG - 3)
+        });
+    });
+}
+
 /// Time passes only while nothing is in flight, and only until the core's next timer. So a key
 /// that nothing will wake stays as it is.
 fn run_until(world: &mut World, mut is_over: impl FnMut(&mut World) -> bool) {
@@ -95,7 +117,8 @@ fn list_all(world: &mut World) {
 /// Adds a job to a list, or edits it.
 fn list(world: &mut World, index: usize) {
     let job = &mut world.jobs[index];
-    let list = *job.list.get_or_insert(world.rng.usize(..LISTS));
+    let new_list = if index == CONTINUOUS { LISTS } else { world.rng.usize(..LISTS) };
+    let list = *job.list.get_or_insert(new_list);
     let changed = vec![job.id.clone()];
     world.send(Event::Listed { list, changed, left: Vec::new() });
 }
@@ -115,7 +138,8 @@ fn reload(world: &mut World) {
 /// An operator makes or repeats requests, or another replica ends one.
 fn change_requests(world: &mut World) {
     let rng = &mut world.rng;
-    let job = &world.jobs[rng.usize(..world.jobs.len())].id;
+    let index = rng.usize(..world.jobs.len());
+    let job = &world.jobs[if index == CONTINUOUS { 0 } else { index }].id;
     let kind = if rng.bool() { "retry" } else { "a" };
     let count = if rng.u16(..400) == 0 { 230 } else { rng.usize(1..3) };
     for number in 0..count {

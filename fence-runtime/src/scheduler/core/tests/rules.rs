@@ -192,3 +192,38 @@ fn a_postponed_request_wakes_only_when_its_row_changes() {
         assert_eq!(driver.plan(Outcome::Sleep(100 * SECOND)), plans);
     }
 }
+
+#[test]
+fn one_query_checks_all_retries_of_a_paused_lease() {
+    let jobs = tenants("a", 1);
+    let mut driver = Driver::new(4, &[&jobs]);
+    driver.poll((0..150).map(|n| pending(&format!("retry-{n:03}"), &jobs[0], 1)).collect());
+    assert_eq!(driver.plan(Outcome::Blocked(Obstacle::Paused)), 1);
+    assert_eq!(driver.planning, []);
+}
+
+#[test]
+fn the_delay_does_not_grow_while_a_trigger_waits_for_the_lease() {
+    let jobs = tenants("a", 1);
+    let mut driver = Driver::new(4, &[&jobs]);
+    driver.set_clock(SECOND);
+    driver.poll(vec![pending("a", &jobs[0], 1)]);
+    for _ in 0..5 {
+        assert_eq!(driver.planning.len(), 1);
+        driver.plan_all(Outcome::Blocked(Obstacle::HeldElsewhere));
+        driver.now.local += 5 * SECOND;
+        driver.tick();
+    }
+}
+
+/// The first list has the only slot that it may hold whenever the shared lease becomes free.
+#[test]
+fn a_job_of_a_busy_list_is_not_overtaken_for_ever() {
+    let mut busy = tenants("a", 3);
+    let mut driver = Driver::new(2, &[&busy, &[job("shared", "b")]]);
+    driver.set_clock(SECOND);
+    driver.plan_all(Outcome::Start);
+    busy = vec![job("shared", "x")];
+    driver.send(Event::Listed { list: 0, changed: busy, left: Vec::new() });
+    assert!(driver.next_runs(20).contains('x'));
+}

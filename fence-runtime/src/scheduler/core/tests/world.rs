@@ -8,7 +8,9 @@ use fastrand::Rng;
 use super::*;
 use crate::backend::requests::{Cursor, REQUESTS_READ};
 
+/// The ordinary lists. One more has the job [`CONTINUOUS`].
 pub(super) const LISTS: usize = 3;
+pub(super) const CONTINUOUS: usize = 5;
 
 pub(super) struct Job {
     pub(super) id: JobId,
@@ -58,8 +60,8 @@ impl World {
         let core = Core::new(Config {
             mode,
             concurrency: rng.usize(1..6),
-            lists: LISTS,
-            continuous: Vec::new(),
+            lists: LISTS + 1,
+            continuous: Vec::from_iter((mode == Mode::Service).then_some(LISTS)),
             poll_interval: rng.choice([SECOND / 2, 60 * SECOND]).unwrap(),
             seed,
         });
@@ -124,7 +126,8 @@ impl World {
         assert!(is_alone || self.taken_over.contains(key.lease()), "two runs on {}", key.lease());
         assert!(self.job(&key).list.is_some(), "{key:?} has left its list");
         assert!(self.started.insert(key.clone()), "{key:?} runs twice");
-        assert!(self.started.len() <= self.core.concurrency());
+        let with_slot = self.started.iter().filter(|it| *it.job().name != CONTINUOUS.to_string());
+        assert!(with_slot.count() <= self.core.concurrency());
         self.in_flight.push(InFlight::Acquire(key));
     }
 
@@ -180,8 +183,9 @@ impl World {
 
     fn plan(&mut self, ToPlan { key, is_new }: &ToPlan) -> Outcome {
         if self.is_unlucky() {
-            let faults = [Outcome::Outdated, Outcome::Blocked(Obstacle::Rejected)];
-            return self.rng.choice(faults).unwrap();
+            let obstacles = [Obstacle::Rejected, Obstacle::Superseded, Obstacle::RunningElsewhere];
+            let obstacle = obstacles.get(self.rng.usize(..5));
+            return obstacle.map_or(Outcome::Outdated, |it| Outcome::Blocked(*it));
         }
         if *is_new && self.job(key).has_generation {
             return Outcome::TakeOver;
