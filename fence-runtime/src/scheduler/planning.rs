@@ -3,7 +3,7 @@
 use std::{num::NonZeroI64, sync::Arc};
 
 use tokio::time::Instant;
-use tracing::info;
+use tracing::{debug, info};
 
 use super::{
     TARGET,
@@ -131,6 +131,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let polled_pause = self.polling.paused_name(&job.policy.job);
         snapshot.paused_name = snapshot.paused_name.or(polled_pause);
         let outcome = outcome_of(&candidate, &snapshot, &plan.step);
+        if let Outcome::Blocked(Obstacle::HeldElsewhere | Obstacle::RunningElsewhere) = outcome {
+            debug!(target: TARGET, lease = %key.job().lease, "lease contended");
+        }
         if !matches!(outcome, Outcome::Start | Outcome::TakeOver) {
             self.note_idle_plan(key, plan.step, snapshot.now);
             return outcome;
