@@ -236,6 +236,8 @@ async fn a_file_that_may_only_be_read(db: SqliteFile) {
 
 async fn a_file_that_somebody_writes_to_meanwhile(db: SqliteFile) {
     let mut writer = db.session("writer").await;
+    // With a rollback journal, the COMMIT must wait for a read of `build` to end.
+    writer.ok("PRAGMA busy_timeout = 10000").await;
     writer.ok("BEGIN IMMEDIATE; CREATE TABLE t (n int)").await;
     let build = tokio::spawn(builder(&db).migrate().build());
     tokio::time::sleep(Duration::from_millis(100)).await;
