@@ -145,11 +145,12 @@ impl<D: Settable> Play<'_, D> {
                 }
             }
             Op::Start(item, end) => {
-                // Dismissed work starts if it has no record, and stays dismissed if it fails.
+                // Dismissed work starts if it has no record. It stays dismissed if it fails before
+                // it has committed a step.
                 let key = format!("item:{item}");
-                let has_record = self.book.lock().unwrap().debited.contains(&key);
-                let age = if has_record { None } else { reopen(&key) };
-                if self.fence.run(self.job(Some(item), end)).await.is_err() {
+                let has_record = || self.book.lock().unwrap().debited.contains(&key);
+                let age = if has_record() { None } else { reopen(&key) };
+                if self.fence.run(self.job(Some(item), end)).await.is_err() && !has_record() {
                     self.book.lock().unwrap().dismissed.extend(age.map(|age| (key, age)));
                 }
             }
