@@ -39,6 +39,8 @@ pub(super) struct Pass {
     due: HashMap<Key, Vec<DueWork>>,
     /// The work keys that each job has run, by its schedule or for a request.
     attempted: HashMap<JobId, Arc<HashSet<String>>>,
+    /// A poll has found a request for a job name that is in no list.
+    pub(super) has_unknown_requests: bool,
     failing_since: Option<Instant>,
     error: Option<Error>,
 }
@@ -175,19 +177,29 @@ impl<DB: Backend> EventLoop<'_, DB> {
     }
 
     async fn run_pass(&mut self) -> Result<(), Error> {
-        loop {
-            self.check_pass()?;
-            if self.core.is_finished() {
-                break;
-            }
-            let next_timer = self.tick();
-            self.await_responses(next_timer).await;
+        self.run_until_finished().await?;
+        // After a rename, a poll finds the former name's requests only once the new name is bound.
+        if self.pass.as_ref().is_some_and(|pass| pass.has_unknown_requests) {
+            self.finish_queries().await;
+            self.core.read_requests_again();
+            self.run_until_finished().await?;
         }
         if let Some(pass) = &self.pass {
             self.reporting.count(|counts| pass.count_rest(&self.core, counts));
         }
         self.store_amendments().await;
         Ok(())
+    }
+
+    async fn run_until_finished(&mut self) -> Result<(), Error> {
+        loop {
+            self.check_pass()?;
+            if self.core.is_finished() {
+                return Ok(());
+            }
+            let next_timer = self.tick();
+            self.await_responses(next_timer).await;
+        }
     }
 
     /// Returns an error if the pass must end early.

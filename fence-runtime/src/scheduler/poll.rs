@@ -110,6 +110,10 @@ impl<DB: Backend> EventLoop<'_, DB> {
 
         let paused = pauses.iter().map(|(job, _)| job.clone()).collect();
         self.polling.set_pauses(pauses);
+        if let Some(pass) = &mut self.pass {
+            let mut jobs = requests.iter().map(|it| JobId::of_request(&it.request));
+            pass.has_unknown_requests |= jobs.any(|job| !self.catalog.items.contains_key(&job));
+        }
         self.notify(Event::Polled { paused, requests });
         self.report_shortage();
         self.amend();

@@ -25,6 +25,7 @@ mod logic {
     use super::*;
     conformance! { on sqlite:
         superseded_work_is_counted,
+        the_first_call_after_a_rename_runs_the_former_names_request,
         missed_periods_of_a_held_lease_are_counted,
         each_waiting_period_is_counted_once,
         a_request_and_the_running_job_of_its_lease_are_counted,
@@ -53,6 +54,17 @@ async fn it_reads_all_pages_of_retries<D: Settable>(db: D) {
     let service = Service::new(db).await;
     let scheduler = service.fence.scheduler().job(service.with_many_retries().await);
     assert_eq!(counts(scheduler).await, "succeeded: 20, postponed: 200");
+}
+
+async fn the_first_call_after_a_rename_runs_the_former_names_request(db: SqliteDb) {
+    let mut service = Service::new(db).await;
+    for hours in [0, 2] {
+        service.deploy(HOUR * hours, &billing()).await;
+    }
+    service.admin.rerun(&lease(), None, "2027-03-20", "why").await.unwrap();
+    service.restart().await;
+    let renamed = || service.job(LEASE, billing().name("invoice"));
+    assert_eq!(counts(service.fence.scheduler().job(renamed)).await, "succeeded: 1");
 }
 
 async fn superseded_work_is_counted(db: SqliteDb) {

@@ -94,6 +94,15 @@ impl Pages {
 }
 
 impl Core {
+    /// Makes a pass read all pages once more before it finishes. No poll may be in flight.
+    pub(crate) fn read_requests_again(&mut self) {
+        for pages in [&mut self.requests.triggers, &mut self.requests.retries] {
+            pages.after = None;
+            pages.has_reached_end = false;
+        }
+        self.poll_soon();
+    }
+
     pub(super) fn receive(&mut self, polled: Vec<Pending>) {
         // A pass leaves later requests to the next one, so that it ends.
         let is_closed = self.mode == Mode::Pass && self.requests.are_all_read();
