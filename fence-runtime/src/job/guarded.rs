@@ -27,7 +27,7 @@ impl<L> FenceCtx<Postgres, L> {
     /// * [`Committed`](crate::ErrorKind::Committed) if it did commit, but `body` failed, as after a
     ///   lost response to COMMIT. Do not repeat the transaction.
     /// * [`Unguarded`](crate::ErrorKind::Unguarded) if `body` returned `Ok` without committing a
-    ///   transaction that ran the guard. If the job returns it, the work is given up.
+    ///   transaction that ran the guard. If the job then returns any error, the work is given up.
     /// * [`Unknown`](crate::ErrorKind::Unknown) if the lookup finds no answer within 30 s.
     /// * [`Schema`](crate::ErrorKind::Schema), without running `body`, if the fence's role may not
     ///   write `fenced_job_receipts`.
