@@ -28,6 +28,8 @@ use crate::{
 pub(super) type Depth = <Postgres as sqlx::Database>::TransactionManager;
 
 statements! {
+    /// Makes cached plans use an index, for about 4 % of a transaction's CPU time. Choosing the
+    /// index in an argument instead, so that a transaction begins with two statements, saved none.
     USE_INDEXES = "SELECT {use_indexes}";
 
     /// The same. It also reads the session's settings, and then sets the timeouts that are not NULL

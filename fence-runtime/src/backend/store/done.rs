@@ -44,6 +44,8 @@ fn success(id: &Identity) -> Values {
 
 /// What the fenced transaction of `ctx.complete` writes before its COMMIT.
 pub(crate) fn complete(id: &Identity) -> List {
+    // On PostgreSQL, one statement for all these writes saved only 2 % of a job's CPU time, and
+    // would need a second copy of their SQL.
     write_record(id).then(release(id))
 }
 
