@@ -5,59 +5,64 @@
 //! has taken over, so every takeover raises a *fencing token*. The database checks that token in
 //! the transaction that writes, and rejects the old owner.
 //!
-//! This job works on the table `runs (run_id bigint PRIMARY KEY, status text NOT NULL, fence_token
-//! bigint NOT NULL DEFAULT 0)`. It claims a row with its token, and finishes the row only if nobody
-//! has claimed it since.
+//! This job closes the books once a day, on whichever replica acquires the lease first. It reads
+//! the table `entries (booked_at, cents)`, and writes to `closings (since, until, entries)`.
 //!
 //! ```
 //! # #[cfg(all(feature = "sqlite", feature = "migrate"))] {
-//! use fence_runtime::{Error, Fence, FenceCtx, FencedTx, Written, fenced_job, terminal_write};
-//! use sqlx::Sqlite;
+//! use std::time::{Duration, SystemTime, UNIX_EPOCH};
 //!
-//! #[terminal_write]
-//! async fn finish_run(tx: &mut FencedTx<'_, Sqlite>, run: i64) -> Result<Written, Error> {
-//!     let sql = "UPDATE runs SET status = 'done'
-//!                WHERE run_id = ? AND fence_token = ? AND status <> 'done'";
-//!     // No row changed is an error.
-//!     tx.terminal(sqlx::query(sql).bind(run).bind(tx.fence_token())).await
-//! }
+//! use fence_runtime::{Fence, FenceCtx, Protect, fenced_job};
+//! use sqlx::{Sqlite, SqlitePool};
 //!
-//! /// False: the run is done already.
-//! async fn claim(tx: &mut FencedTx<'_, Sqlite>, run: i64) -> Result<bool, Error> {
-//!     let status = sqlx::query_scalar("SELECT status FROM runs WHERE run_id = ?").bind(run);
-//!     let status: String = status.fetch_one(tx.executor()).await?;
-//!     if status == "done" {
-//!         return Ok(false);
-//!     }
-//!     let sql = "UPDATE runs SET fence_token = ?1 WHERE run_id = ?2 AND fence_token <= ?1";
-//!     tx.terminal(sqlx::query(sql).bind(tx.fence_token()).bind(run)).await?;
-//!     Ok(true)
-//! }
+//! /// Due at 03:00 UTC. With `required`, a day that fails or is missed is listed as unfinished.
+//! #[fenced_job(lease = "ledger:closing", every = "1d", offset = "3h", required = true)]
+//! async fn close_books(ctx: &FenceCtx<Sqlite>) -> anyhow::Result<()> {
+//!     // Select by the job's period, not by the clock, so that a late run closes the right day.
+//!     let period = ctx.period()?;
+//!     let (since, until) = (seconds(period.previous())?, seconds(period.at())?);
+//!     let count = "SELECT count(*) FROM entries WHERE booked_at >= $1 AND booked_at < $2";
+//!     let count = sqlx::query_scalar(count).bind(since).bind(until);
+//!     let mut read = ctx.read().await?;
+//!     let entries: i64 = count.fetch_one(read.executor()).await?;
+//!     read.close().await?;
 //!
-//! #[fenced_job(lease = "admin:reconciliation", ttl = "30s")]
-//! async fn reconcile(ctx: &FenceCtx<Sqlite>, run: i64) -> Result<(), Error> {
-//!     if !ctx.transaction(async |tx| claim(tx, run).await).await? {
-//!         return Ok(());
-//!     }
-//!     // long work: no transaction is open, and the lease is renewed meanwhile
-//!     ctx.complete(async |tx| finish_run(tx, run).await).await?; // releases the lease too
+//!     // … an hour of work: no transaction is open, and the lease is renewed meanwhile …
+//!
+//!     // One commit makes the write, records this period as done and releases the lease.
+//!     let closing = sqlx::query("INSERT INTO closings VALUES ($1, $2, $3)");
+//!     let closing = closing.bind(since).bind(until).bind(entries);
+//!     ctx.complete(async |tx| tx.terminal(closing).await).await?;
 //!     Ok(())
 //! }
 //!
-//! async fn start(pool: sqlx::SqlitePool) -> Result<(), Box<dyn std::error::Error>> {
-//!     let fence = Fence::builder(pool).migrate().build().await?; // once, when the service starts
-//!     match fence.run(reconcile(42)).await {
-//!         Err(e) if e.is_contended() => {} // another instance has it: normal
-//!         done => done?,
-//!     }
+//! fn seconds(time: SystemTime) -> anyhow::Result<i64> {
+//!     Ok(time.duration_since(UNIX_EPOCH)?.as_secs().try_into()?)
+//! }
+//!
+//! async fn serve(pool: SqlitePool) -> anyhow::Result<()> {
+//!     // The database rejects writes to `closings` outside a fenced transaction of this lease.
+//!     let closings = Protect::table("closings").lease("ledger:closing");
+//!     let fence = Fence::builder(pool).protect(closings).migrate().build().await?;
+//!
+//!     fence.scheduler().job(close_books).spawn();
+//!
+//!     // … serve requests until the process is told to stop …
+//!
+//!     // A running job gets 20 s to finish. Then it is cancelled, and its lease released.
+//!     fence.shutdown(Duration::from_secs(20)).await;
 //!     Ok(())
 //! }
 //! # }
 //! ```
 //!
+//! To operate jobs, use [`Admin`], which [`Fence::admin`] returns. It reports health, history and
+//! unfinished work, and it retries, pauses and cancels jobs. The
+//! [`fence` command](manual::command_line) and the [dashboard](manual::dashboard) are built on it.
+//!
 //! # The guarantee
 //!
-//! Once a takeover with token *n* + 1, or a [revocation](Fence::revoke), has committed, no fenced
+//! Once a takeover with token *n* + 1, or a [revocation](Admin::revoke), has committed, no fenced
 //! transaction with a token ≤ *n* commits. The database's clock decides when a lease expires; local
 //! time only makes a worker give up early. Side effects and writes through other connections are
 //! not fenced. [`manual::guarantee`] has the details and the other exceptions.
@@ -82,8 +87,9 @@
 //! | use SeaORM in a job | [`manual::transactions`] |
 //! | use Diesel, tokio-postgres or sqlx 0.8 in a job | [`manual::other_drivers`] |
 //! | resolve unknown commits | [`FenceBuilder::receipts`] |
-//! | inspect, pause or stop jobs | [`Fence::leases`], [`Fence::pause`], [`Fence::revoke`] |
-//! | check health, read the history, rerun a job | [`Admin`], [`manual::history`] |
+//! | check health, read the history | [`Admin::status`], [`Admin::history`], [`manual::history`] |
+//! | find and retry unfinished work | [`Admin::unfinished`], [`Admin::retry`], [`manual::incidents`] |
+//! | pause or stop jobs as an operator | [`Admin::pause_job`], [`Admin::cancel`], [`Admin::revoke`] |
 //! | keep your pool-holding types out of jobs | [`RawHandle`] |
 //! | test a job under takeovers and crashes | [`manual::testing`] |
 //! | integrate, operate and upgrade | the [`manual`] |
