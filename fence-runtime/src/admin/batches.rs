@@ -28,7 +28,7 @@ const PARTS_AT_ONCE: usize = 1000;
 pub(super) enum Cut {
     /// Each selected series of occurrences.
     Parts,
-    /// Each selected occurrence, unless its job is retired.
+    /// Each selected occurrence, if a retry can be stored for it.
     Occurrences,
 }
 
@@ -105,7 +105,7 @@ impl<'a> Batches<'a> {
     ) -> Option<Vec<WorkRow>> {
         let mut parts = self.selector.parts(row);
         if self.cut == Cut::Occurrences {
-            let is_retried = *obstacle != Some(Obstacle::Retired);
+            let is_retried = obstacle.is_none_or(Obstacle::stores_retry);
             parts = parts
                 .iter()
                 .filter(|_| is_retried)

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use tracing::info;
 
 use super::{
-    Admin, HistoryOutcome, MAX_PAGE_SIZE, Selector,
-    actions::{TARGET, list, rejected, unknown_job},
+    Admin, HistoryOutcome, MAX_PAGE_SIZE, Selector, WorkAction,
+    actions::{BATCH, TARGET, list, rejected, unknown_job},
     batches::{Batches, Cut},
     occurrences::candidates,
     queries::check_filters,
@@ -15,6 +15,7 @@ use crate::{
     backend::{
         Backend,
         admin::{
+            conflicts::{self, Conflict},
             unfinished::{Filter, UnfinishedRow},
             work,
         },
@@ -87,8 +88,16 @@ impl<DB: Backend> Admin<DB> {
         let Some(text) = work_key else { return Ok(selector) };
         let with_prefix = selector.clone().key_prefix(text);
         let rows = self.rows_after(clock, &with_prefix, &mut None, MAX_PAGE_SIZE).await?;
-        let key = choose(&rows, text, clock.now);
-        Ok(selector.key(key.map_err(|why| rejected(lease, why))?))
+        match choose(&rows, text, clock.now) {
+            Ok(key) => Ok(selector.key(key)),
+            Err(mut why) => {
+                if rows.is_empty() {
+                    let advice = self.advice(WorkAction::Dismiss, &with_prefix).await?;
+                    why.extend(advice.first().map(|advice| format!(": {advice}")));
+                }
+                Err(rejected(lease, why))
+            }
+        }
     }
 
     /// As [`dismiss`](Self::dismiss), for all selected work. It commits in batches, and calls
@@ -144,6 +153,41 @@ impl<DB: Backend> Admin<DB> {
         let (lease, job) = (selector.0.names.lease.as_deref(), selector.0.job.as_deref());
         info!(target: TARGET, lease, job, count, reason, "unfinished work dismissed");
         Ok(count)
+    }
+
+    /// Closes the [conflicts](crate::manual::changing_jobs#conflicts) of two names that the
+    /// selected jobs have, and returns their number. One returns if both names are still in use.
+    ///
+    /// Under `run_due`, a name that is gone otherwise counts as in use for three more occurrences.
+    pub async fn dismiss_conflicts(&self, selector: &Selector, reason: &str) -> Result<u64, Error> {
+        compiled::admin_dismiss_conflicts(self, selector, reason).await
+    }
+
+    pub(crate) async fn dismiss_conflicts_inner(
+        &self,
+        selector: &Selector,
+        reason: &str,
+    ) -> Result<u64, Error> {
+        let clock = &self.prepare_selected(selector, "an action", reason).await?;
+        let mut closed = BTreeSet::new();
+        if !clock.has_conflicts {
+            return Ok(0);
+        }
+        loop {
+            let mut found =
+                self.read(conflicts::selected(&self.tables, clock, &selector.0, BATCH)).await?;
+            // A scheduler may have reported one again already.
+            found.retain(|it| closed.insert((it.lease.clone(), it.names.clone())));
+            if found.is_empty() {
+                return Ok(closed.len() as u64);
+            }
+            let mut actions = Vec::new();
+            for Conflict { lease, names: [one, other], .. } in &found {
+                let reason = format!("the conflict of {one} and {other}: {reason}");
+                actions.push(self.action(&lease.parse()?, HistoryOutcome::Dismiss, &reason));
+            }
+            self.execute(NOT_CONFIRMED, conflicts::dismiss(&self.tables, &found, &actions)).await?;
+        }
     }
 }
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::{
     backend::{
-        Backend, FORMAT, Format, Link, Migrations, Problems, Tables, UnusableRoutine,
+        Backend, Format, Link, Migrations, Problems, Tables, UnusableRoutine,
         doctor::{self, ConnectionLimit, Diagnostics},
         handover,
-        optional::{FOR_ATTEMPTS, GENERATIONS, HISTORY, STEPS},
+        optional::{FOR_ATTEMPTS, GENERATIONS, HISTORY, LIVE_NAMES, STEPS, WORK},
     },
     compiled,
     connection::{connector::close, pool::LEASE_CONNECTIONS, timeout::answered},
@@ -100,7 +100,10 @@ async fn risks<DB: Backend>(
     let Some(tables) = tables else { return Ok(()) };
     let format = Format::read::<DB::Protocol>(conn, tables).await?;
     found.table_format = format.number::<DB::Protocol>(conn, tables).await?;
-    if found.table_format.is_none() && format.usable && format.reject_newer(tables).is_ok() {
+    let is_supported = format.reject_newer(tables).is_ok();
+    let has_work = is_supported && WORK.exists::<DB::Protocol>(conn, tables).await? == Some(true);
+    // If the work table is visible, only the optional table is hidden, and that gets a hint.
+    if found.table_format.is_none() && format.usable && is_supported && !has_work {
         found.warn(
             "the format of the tables is unknown, because the server hides tables from a login \
              without privileges on them. Run this check as the owner of the tables to see it",
@@ -116,7 +119,10 @@ async fn risks<DB: Backend>(
             };
             found.warnings.extend(unusable.map(|error| error.to_string()));
         }
-        if found.table_format == Some(FORMAT) {
+        if has_work {
+            // The table is optional, so `--strict` must not fail without it.
+            let unusable = LIVE_NAMES.check::<DB::Protocol>(conn, tables).await?.err();
+            found.hints.extend(unusable.map(|error| error.to_string()));
             let routine = DB::Protocol::check_routines(conn, tables).await?;
             routine.into_iter().for_each(|routine| found.note_routine(&routine));
             let link = &mut Link { conn, session: &mut Default::default(), tables };

@@ -1,17 +1,22 @@
 //! Describes the schedules and the work of one lease.
 
 use super::{
-    Health, JobStatus, Request, StepStatus,
+    Health, JobStatus, Request, StepStatus, WorkAction,
     values::{at, clean},
 };
 use crate::{
     backend::admin::{
+        conflicts::Conflict,
         health::Clock,
         status::{JOBS_LISTED, Judged, ShownWork},
         steps::StepRow,
     },
     model::run_end::outcome::{POSTPONED, SUCCEEDED},
-    plan::rows::{ScheduleRow, WorkKind, WorkRow},
+    plan::{
+        phase::Delay,
+        rows::{ScheduleRow, WorkRow},
+    },
+    text::excerpt,
 };
 
 const STALLED: &str = "never finishing: it keeps failing or being postponed";
@@ -24,6 +29,7 @@ pub(super) struct Jobs {
     pub(super) schedules: Vec<Judged<ScheduleRow>>,
     pub(super) work: Vec<ShownWork>,
     pub(super) requests: Vec<WorkRow>,
+    pub(super) conflicts: Vec<Conflict>,
     pub(super) steps: Vec<StepRow>,
     /// The lease or everything is paused.
     pub(super) is_paused: bool,
@@ -68,15 +74,17 @@ impl Jobs {
             }
             (_, Health::Overdue) if shown.is_stalled => Some(STALLED.into()),
             (_, Health::Overdue) => Some(not_started(is_held).into()),
-            _ if row.is_postponed() => Some(WAITING.into()),
+            _ if row.phase().delay() == Delay::Postponed => Some(WAITING.into()),
             _ => None,
         };
         let key = row.public_key().map(str::to_owned);
         let step = self.steps.iter().find(|step| Some(&step.work_key) == key.as_ref());
         let is_given_up = shown.is_exhausted || (*health == Health::GivenUp && row.cause.is_some());
-        // The limit counts on from the forgiven attempts, if the numbers of the runs do.
-        let counts_on = row.kind == WorkKind::Once || row.request_kind.is_none();
-        let forgiven = if counts_on { row.forgiven_attempts } else { 0 };
+        let has_effect = |action: &WorkAction| shown.unit().is_affected_by(*action);
+        // `trigger` and `retire` act on a schedule as a whole, which has an entry of its own.
+        let is_for_unit = |action: &WorkAction| {
+            row.schedule_id.is_none() || !matches!(action, WorkAction::Trigger | WorkAction::Retire)
+        };
         JobStatus {
             job: row.job.clone(),
             health: *health,
@@ -87,10 +95,7 @@ impl Jobs {
             running: shown.is_running,
             next_run: None,
             attempts: count(row.attempts),
-            max_attempts: row
-                .max_attempts
-                .filter(|_| !row.is_refused())
-                .map(|max| count(max.saturating_add(forgiven))),
+            max_attempts: row.last_allowed_attempt().map(count),
             next_retry: shown.retry_at.filter(|_| row.owner_token.is_some()).map(at),
             last_error: outcome.clone().filter(|it| it != SUCCEEDED && it != POSTPONED).map(clean),
             last_step: step.map(StepStatus::read),
@@ -100,6 +105,13 @@ impl Jobs {
             work_key: key.filter(|_| row.units == 1),
             obstacle: *obstacle,
             accepts_trigger: false,
+            actions: WorkAction::ALL
+                .iter()
+                .copied()
+                .filter(has_effect)
+                .filter(is_for_unit)
+                .collect(),
+            unfinished: if shown.is_listed { count(row.units) } else { 0 },
             requests: Vec::new(),
         }
     }
@@ -131,8 +143,8 @@ impl Jobs {
             .filter(|it| it.work.health == Health::GivenUp)
             .max_by_key(|it| it.work.row.updated_at);
         let has_periods = !job.is_continuous() && !job.is_retired();
-        let is_due =
-            job.next_due_at.is_some_and(|at| at <= clock.now) || all.clone().any(is_latest);
+        let is_due = job.next_due_at.is_some_and(|at| at <= clock.now)
+            || all.clone().any(|it| it.unit().is_affected_by(WorkAction::Trigger));
         let requests = self.requests.iter().filter(|it| it.schedule_id == Some(job.schedule_id));
         let attempt = latest.map(|it| self.of_work(it, is_held));
         // The latest occurrence has run if it has left no work row, and was not skipped.
@@ -140,8 +152,25 @@ impl Jobs {
             .last_key
             .clone()
             .filter(|_| !all.clone().any(is_latest) && job.last_key != job.skipped_key);
-        let cause = cause(job, health, (latest, &own), next_run, clock, is_held);
+        let conflict = self.conflicts.iter().find(|it| it.schedule_id == job.schedule_id);
+        let conflict = conflict.filter(|_| !job.is_retired()).map(Conflict::describe);
+        let has_conflict = conflict.is_some();
+        let cause =
+            conflict.or_else(|| cause(job, health, (latest, &own), next_run, clock, is_held));
         let is_running = attempt.as_ref().is_some_and(|it| it.running);
+        let has_extra_runs = has_periods && job.allows_extra_runs;
+        let accepts_trigger = obstacle.is_none() && !is_running && (has_extra_runs || is_due);
+        let is_retried =
+            latest.and_then(|it| it.retry_at).is_some_and(|at| at >= clock.overdue_before);
+        let is_in_use = is_running || is_retried || has_conflict;
+        let is_late = judged.health <= Health::Failing || health == Health::Overdue;
+        let has_dropped_work =
+            own.iter().any(|it| it.work.health == Health::GivenUp && !it.is_listed);
+        let accepts_retire = !job.is_retired() && ((is_late && !is_in_use) || has_dropped_work);
+        let mut actions = attempt.as_ref().map_or(vec![WorkAction::Pause], |it| it.actions.clone());
+        actions.extend(accepts_trigger.then_some(WorkAction::Trigger));
+        actions.extend(accepts_retire.then_some(WorkAction::Retire));
+        actions.sort();
         JobStatus {
             job: job.job.clone(),
             health,
@@ -168,12 +197,26 @@ impl Jobs {
             skipped: job.skipped_key.clone(),
             given_up: given_up.map(|it| it.work.row.work_key.clone()),
             obstacle: *obstacle,
-            accepts_trigger: has_periods
-                && obstacle.is_none()
-                && !is_running
-                && (job.allows_extra_runs || is_due),
+            accepts_trigger,
+            actions,
+            unfinished: own
+                .iter()
+                .filter(|it| it.is_listed)
+                .map(|it| count(it.work.row.units))
+                .sum(),
             requests: requests.map(Request::read).collect(),
         }
+    }
+}
+
+impl Conflict {
+    pub(super) fn describe(&self) -> String {
+        let [one, other] = self.names.each_ref().map(|name| excerpt(name, 100));
+        format!(
+            "conflict: `{one}` and `{other}` are both in use, and each gets only some of the \
+             periods. If they are one job, add `renamed_from`. Otherwise give one of them another \
+             lease and a new `starts`. `fence dismiss` closes a conflict that is fixed"
+        )
     }
 }
 
@@ -201,7 +244,8 @@ fn cause(
         _ if job.is_retired() => "retired: no replica schedules it".into(),
         Some(error) => format!("rejected: {error}"),
         _ if health != Health::Overdue => {
-            return delay.or_else(|| has(|it| it.work.row.is_postponed()).then(|| WAITING.into()));
+            let is_postponed = has(|it| it.work.row.phase().delay() == Delay::Postponed);
+            return delay.or_else(|| is_postponed.then(|| WAITING.into()));
         }
         _ if own.iter().any(|it| it.is_stalled) => STALLED.into(),
         _ if job.is_continuous() && !is_held => match has(|it| it.work.row.attempts > 1) {

@@ -1,6 +1,6 @@
 //! A row for each job, however many leases it has.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::{collections::BTreeMap, fmt, time::SystemTime};
 
 use super::{
     Admin, Health, Selector,
@@ -9,7 +9,11 @@ use super::{
 use crate::{
     backend::{
         Backend,
-        admin::jobs::{self, JobPart},
+        admin::{
+            failures::{self, FailedWork},
+            health::Clock,
+            jobs::{self, JobPart},
+        },
     },
     compiled,
     error::{Error, ErrorKind},
@@ -66,19 +70,71 @@ pub struct JobSummary {
     pub with_pause: u64,
     /// The leases on which it is retired, whatever their health.
     pub retired: u64,
+    /// The leases on which it has a [conflict](crate::manual::changing_jobs#conflicts) of
+    /// two names.
+    pub conflicts: u64,
     /// Its units of [unfinished work](Admin::unfinished).
     pub unfinished: u64,
+    /// Its units that are waiting or running, which [`cancel`](Admin::cancel) would stop.
+    pub open_work: u64,
     /// Its pending triggers, reruns and retries.
     pub requests: u64,
     /// When the oldest of them was stored.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub oldest_request: Option<SystemTime>,
-    /// The earliest time at which an occurrence or its retry is due.
+    /// The earliest time at which an occurrence is due, or a backoff or a postponement ends.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub next_run: Option<SystemTime>,
     /// The latest success on any lease. `None` for a named job without a schedule.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub last_success: Option<SystemTime>,
+    /// The failure that came last, among those that no success has made up for.
+    pub latest_failure: Option<Failure>,
+}
+
+/// A failed attempt. It displays as `attempt 2 of 5 failed: …`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct Failure {
+    /// The lease name.
+    pub lease: String,
+    /// The work key, if the job has keys.
+    pub work_key: Option<String>,
+    /// How the attempt ended: `failed: …`, `lost` and so on.
+    pub error: String,
+    /// The attempts at that work so far. `None` if they are not counted.
+    pub attempts: Option<u64>,
+    /// The job's limit, if it has one.
+    pub max_attempts: Option<u64>,
+    /// When the work may be retried. `None` if nothing retries it.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub next_retry: Option<SystemTime>,
+}
+
+impl Failure {
+    fn read(FailedWork { row, error, retry_at }: FailedWork) -> Self {
+        Self {
+            work_key: row.public_key().map(str::to_owned),
+            error: clean(error),
+            attempts: Some(row.attempts.unsigned_abs()),
+            max_attempts: row.last_allowed_attempt().map(i64::unsigned_abs),
+            next_retry: retry_at.map(at),
+            lease: row.lease_name,
+        }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.attempts, self.max_attempts) {
+            (Some(attempt), Some(limit)) => {
+                write!(f, "attempt {attempt} of {limit} {}", self.error)
+            }
+            (Some(attempt), None) => write!(f, "attempt {attempt} {}", self.error),
+            (None, _) => write!(f, "last run {}", self.error),
+        }
+    }
 }
 
 impl<DB: Backend> Admin<DB> {
@@ -108,9 +164,44 @@ impl<DB: Backend> Admin<DB> {
             let pause = job.as_ref().and_then(|job| clock.pauses.of_own(job)).cloned().map(clean);
             JobSummary::sum(job, pause, &parts)
         }));
+        self.add_failures(clock, selector, &mut jobs).await?;
         jobs.sort_by_key(|it| (it.health.min(Health::Running), it.is_retired(), it.job.is_none()));
         let paused = clock.pauses.of_all().cloned().map(clean);
         Ok(JobsPage { now: at(clock.now), has_schedules: clock.has_schedules, paused, jobs })
+    }
+
+    /// Healthy jobs cost no query.
+    async fn add_failures(
+        &self,
+        clock: &Clock,
+        selector: &Selector,
+        jobs: &mut [JobSummary],
+    ) -> Result<(), Error> {
+        let unhealthy = jobs.iter_mut().filter(|it| it.health <= Health::Failing);
+        let mut unhealthy = BTreeMap::from_iter(unhealthy.map(|it| (it.job.clone(), it)));
+        if let Some(others) = unhealthy.remove(&None) {
+            let found =
+                self.read(failures::of_other_leases(&self.tables, clock, &selector.0)).await?;
+            others.latest_failure = found.into_iter().next().map(|(lease, error)| Failure {
+                lease,
+                work_key: None,
+                error: clean(error),
+                attempts: None,
+                max_attempts: None,
+                next_retry: None,
+            });
+        }
+        if unhealthy.is_empty() {
+            return Ok(());
+        }
+        for failed in
+            self.read(failures::of_jobs(&self.tables, clock, &selector.0, MAX_JOBS)).await?
+        {
+            if let Some(job) = unhealthy.get_mut(&Some(failed.row.job.clone())) {
+                job.latest_failure = Some(Failure::read(failed));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -137,6 +228,9 @@ impl JobSummary {
             with_pause: sum(|it| it.with_pause),
             retired: sum(|it| it.retired),
             unfinished: sum(|it| it.unfinished),
+            conflicts: sum(|it| it.conflicts),
+            open_work: sum(|it| it.open_work),
+            latest_failure: None,
             requests: sum(|it| it.requests),
             oldest_request: parts.iter().filter_map(|it| it.requested_at).min().map(at),
             next_run: parts.iter().filter_map(|it| it.next_at).min().map(at),

@@ -13,6 +13,7 @@ use crate::{
 };
 
 mod actions;
+mod advice;
 mod batches;
 mod builder;
 mod cancel;
@@ -29,9 +30,12 @@ mod occurrences;
 mod open_work;
 mod pauses;
 mod periods;
+#[cfg(feature = "testing")]
+mod phases;
 mod queries;
 mod report;
 mod requests;
+mod rerun;
 mod retire;
 mod retry;
 mod revoke;
@@ -41,22 +45,23 @@ mod selector;
 mod status;
 mod steps;
 mod summary;
+mod trigger;
 mod unfinished;
 mod values;
 
 pub use crate::model::status_names::{
-    CancelOutcome, Health, HistoryOutcome, Obstacle, RequestKind, UnfinishedCause,
+    CancelOutcome, Health, HistoryOutcome, Obstacle, RequestKind, UnfinishedCause, WorkAction,
 };
 pub use builder::AdminBuilder;
 pub use cancel::Cancellation;
 pub use doctor::Diagnosis;
 pub use history::{HistoryEntry, HistoryPage, HistoryQuery};
-pub use jobs::{JobSummary, JobsPage, MAX_JOBS};
+pub use jobs::{Failure, JobSummary, JobsPage, MAX_JOBS};
 pub use lease_status::LeaseStatus;
 pub use open_work::OpenWork;
 pub use periods::{PeriodCounts, RecentPeriods};
 pub use report::{Counts, JobStatus, LeaseReport, Request, StatusPage};
-pub use requests::PastOccurrence;
+pub use rerun::PastOccurrence;
 pub use retry::{PendingRetries, Retried};
 pub use revoke::Revocation;
 pub use selector::Selector;

@@ -11,6 +11,7 @@ use crate::{
     compiled,
     error::Error,
     model::schedule::Schedule,
+    plan::rows::CONTINUOUS,
 };
 
 /// How many past periods are reported.
@@ -21,7 +22,7 @@ const PERIODS: usize = 14;
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct RecentPeriods {
-    /// The schedule that most of the job's leases have.
+    /// The schedule that most of the job's leases have, or `continuous`.
     pub schedule: Option<String>,
     /// Whether some have another one. Their work counts under the nearest key before its own.
     pub has_other_schedules: bool,
@@ -60,7 +61,8 @@ impl<DB: Backend> Admin<DB> {
         let (clock, filter) = (&self.require_schedules("a job's periods").await?, &selector.0);
         let schedules = self.read(periods::schedules(&self.tables, clock, filter)).await?;
         let Some(schedule) = schedules.first().and_then(|it| Schedule::parse(&it.0).ok()) else {
-            return Ok(RecentPeriods::default());
+            let continuous = schedules.into_iter().map(|it| it.0).find(|it| it == CONTINUOUS);
+            return Ok(RecentPeriods { schedule: continuous, ..RecentPeriods::default() });
         };
         // Leases in a zone further east may have reached the next key.
         let past = successors(schedule.after(clock.now), |it| schedule.latest(it.at - 1));

@@ -6,7 +6,7 @@ use super::{Admin, values::micros};
 use crate::{
     backend::{
         Backend, LeaseRow, List, Migrations, Row, Sql,
-        admin::{self, Select, Write, health::Clock, status},
+        admin::{self, Select, Write, conflicts, health::Clock, status},
         blockers,
         optional::Presence,
     },
@@ -101,14 +101,34 @@ impl<DB: Backend> Admin<DB> {
             [self.grace_period, self.hung_after].map(|age| now - micros(age));
         let pauses = self.read(status::pauses(&self.tables)).await?.into_iter().collect();
         let has_schedules = has_history && handover.is_none();
-        Ok(Clock { now, overdue_before, hung_before, has_history, has_schedules, handover, pauses })
+        Ok(Clock {
+            now,
+            overdue_before,
+            hung_before,
+            has_history,
+            has_schedules,
+            handover,
+            pauses,
+            has_conflicts: false,
+        })
     }
 
     /// For a report of health, which must not leave out the jobs that an older format has.
     pub(super) async fn report_clock(&self) -> Result<Clock, Error> {
-        let clock = self.clock().await?;
-        let Some(why) = &clock.handover else { return Ok(clock) };
-        Err(Error::new(ErrorKind::Schema, format!("the state of jobs is unknown: {why}")))
+        let mut clock = self.clock().await?;
+        if let Some(why) = &clock.handover {
+            return Err(Error::new(
+                ErrorKind::Schema,
+                format!("the state of jobs is unknown: {why}"),
+            ));
+        }
+        if clock.has_schedules {
+            let about = (clock.clone(), self.permit().await?);
+            let found = self
+                .ask(NOT_READ, about, |link, (clock, _)| Box::pin(conflicts::exist(link, clock)));
+            clock.has_conflicts = found.await?;
+        }
+        Ok(clock)
     }
 
     pub(super) async fn require_history(&self) -> Result<Clock, Error> {

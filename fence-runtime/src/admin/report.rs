@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use super::{Health, LeaseStatus, Obstacle, RequestKind, StepStatus};
+use super::{Health, LeaseStatus, Obstacle, RequestKind, StepStatus, WorkAction};
 
 /// A page of [`Admin::status`](super::Admin::status).
 #[derive(Clone, Debug)]
@@ -45,6 +45,14 @@ pub struct LeaseReport {
     pub blocking_sessions: Vec<i64>,
 }
 
+impl LeaseReport {
+    /// Its health as a [word](Health::word).
+    #[must_use]
+    pub fn health_word(&self) -> &'static str {
+        self.health.word(self.jobs.iter().map(|job| job.unfinished).sum())
+    }
+}
+
 /// A job's schedule, or a unit of work outside a schedule that was attempted and is not done.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -55,7 +63,7 @@ pub struct JobStatus {
     /// Its health.
     pub health: Health,
     /// Why it is overdue, or does not run. It starts with `rejected`, `retired`, `unfinished`,
-    /// `hung`, `never finishing`, `waiting`, `not started`, `postponed` or `pausing`.
+    /// `hung`, `never finishing`, `waiting`, `not started`, `postponed`, `pausing` or `conflict`.
     pub cause: Option<String>,
     /// For example `every 1d offset 3h`, `30 2 * * * Europe/Berlin` or `continuous`. `None` for
     /// other work.
@@ -93,6 +101,11 @@ pub struct JobStatus {
     pub obstacle: Option<Obstacle>,
     /// Whether a [trigger](super::Admin::trigger) would start a run now.
     pub accepts_trigger: bool,
+    /// The actions that have an effect on this work, or for a schedule on its latest attempt. A
+    /// schedule has `Retire` only if no replica seems to run it, because one would revive it.
+    pub actions: Vec<WorkAction>,
+    /// How many units of [unfinished work](super::Admin::unfinished) it has.
+    pub unfinished: u64,
     /// The schedule's pending requests: the oldest 100.
     pub requests: Vec<Request>,
 }

@@ -1,322 +1,76 @@
-//! Triggers and reruns: stored requests that one replica's scheduler carries out.
-
-use std::time::SystemTime;
+//! Stores a trigger or a rerun as a request, which one replica's scheduler carries out.
 
 use tracing::info;
 use uuid::Uuid;
 
 use super::{
-    Admin, HistoryOutcome, HistoryQuery, Request, RequestKind,
-    actions::{TARGET, TRIES, check_reason, keeps_changing, list, rejected, unknown_job},
-    occurrences::{self, SUGGESTIONS},
-    queries::check_filters,
+    Admin, HistoryOutcome, Request, RequestKind, WorkAction,
+    actions::{TARGET, list, rejected, unknown_job},
     values::{at, clean},
 };
 use crate::{
     backend::{
         Backend,
-        admin::{requests, retire, work},
+        admin::{retire, work},
     },
-    compiled,
     error::Error,
     model::{lease::LeaseName, schedule::Schedule},
     plan::{
-        amend::Amendment,
-        lookup::{Found, Ledger},
-        request::{NO_EXTRA_RUN, request_key},
-        rows::{JobState, NEW, ScheduleRow, WorkKind, WorkRow, WorkState},
+        conflict::SHARED_KEY,
+        phase::Phase,
+        request::request_key,
+        rows::{JobState, NEW, ScheduleRow, WorkKind, WorkRow},
         snapshot::{Snapshot, Target},
         unit::dismissed_with_steps,
     },
 };
 
-const NOT_CONFIRMED: &str = "the request was not confirmed; check the history before repeating it";
+pub(super) const NOT_CONFIRMED: &str =
+    "the request was not confirmed; check the history before repeating it";
 
-/// The result of [`Admin::occurrence`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[non_exhaustive]
-pub struct PastOccurrence {
-    /// The job's name.
-    pub job: String,
-    /// The full key.
-    pub work_key: String,
-    /// Where its period starts.
-    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
-    pub period_start: SystemTime,
-    /// Where its period ends, which is when it became due.
-    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
-    pub period_end: SystemTime,
-    /// A completion record or the history shows a success. Both are pruned in time.
-    pub has_succeeded: bool,
-    /// What is known of it, for an operator to read.
-    pub last_outcome: String,
+/// The active job that a request is for.
+pub(super) struct Job {
+    pub(super) row: ScheduleRow,
+    pub(super) snapshot: Snapshot,
 }
 
-/// The job that a request is for.
-struct Job {
-    row: ScheduleRow,
-    schedule: Schedule,
-    snapshot: Snapshot,
+impl Job {
+    pub(super) fn schedule(&self, lease: &LeaseName) -> Result<Schedule, Error> {
+        if self.row.is_continuous() {
+            let why =
+                "is continuous, and has no periods: to start it now, use `fence trigger LEASE`";
+            return Err(rejected(lease, format!("job {:?} {why}", self.row.job)));
+        }
+        let text = self.row.schedule.as_deref().unwrap_or_default();
+        Schedule::parse(text).map_err(|error| error.of_lease(lease))
+    }
 }
 
 /// What an operator asks for.
 #[derive(Clone, Copy)]
-struct Wish<'a> {
-    lease: &'a LeaseName,
-    kind: RequestKind,
-    reason: &'a str,
-    is_afresh: bool,
+pub(super) struct Wish<'a> {
+    pub(super) lease: &'a LeaseName,
+    pub(super) kind: RequestKind,
+    pub(super) reason: &'a str,
+    pub(super) is_afresh: bool,
+}
+
+/// What a request needs, given the stored row of its key.
+enum Decision {
+    /// Make this row due, with the new request.
+    Request(WorkRow),
+    /// Make this row due. It keeps the request that it has.
+    Wake(WorkRow),
+    /// This row has a request, and does not wait for a delay.
+    Pending(WorkRow),
+    /// Delete this row, whose work is done, and decide again.
+    Remove(WorkRow),
+    /// The row has changed since the caller has read it.
+    Outdated,
 }
 
 impl<DB: Backend> Admin<DB> {
-    /// Requests a run of a scheduled job now. `job` may be `None` if the lease has one.
-    ///
-    /// If the latest occurrence is unfinished, the run retries it. Otherwise it is an extra run
-    /// without a period, or an error if the job has `required = true`. If a request for that
-    /// work is pending, that one is returned.
-    pub async fn trigger(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        reason: &str,
-    ) -> Result<Request, Error> {
-        compiled::admin_trigger(self, lease, job, reason).await
-    }
-
-    pub(crate) async fn trigger_inner(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        reason: &str,
-    ) -> Result<Request, Error> {
-        check_reason(lease, "a trigger", reason)?;
-        let wish = Wish { lease, kind: RequestKind::Trigger, reason, is_afresh: false };
-        for _ in 0..TRIES {
-            let Job { row, schedule, snapshot } = self.job(lease, job, "a trigger").await?;
-            if row.first_unassigned(&schedule).is_some_and(|it| it.at <= snapshot.now) {
-                self.amend(vec![(Target::new(lease, &row.job, None), Amendment::Assign)]).await?;
-                continue;
-            }
-            let ledger = Ledger::new(&snapshot, &row, &[]);
-            let is_dismissed = |key: &String| {
-                snapshot
-                    .work
-                    .iter()
-                    .any(|it| it.work_key == *key && it.state == WorkState::Dismissed)
-            };
-            let latest = row
-                .last_key
-                .as_ref()
-                .filter(|key| snapshot.completion(key).is_none() && !is_dismissed(key));
-            let pending = snapshot
-                .own_work()
-                .find(|it| it.kind == WorkKind::Extra && it.request_id.is_some());
-            let new = match (latest.map(|key| (key, ledger.find(key, None))), pending) {
-                (Some((key, Found::Assigned(times))), _) => ledger.row(key, times),
-                (_, Some(pending)) => return Ok(Request::read(pending)),
-                _ if row.allows_extra_runs => {
-                    let key = request_key(&Uuid::new_v4().to_string());
-                    WorkRow {
-                        first_due_at: Some(snapshot.now),
-                        ..row.work(WorkKind::Extra, &key, snapshot.now)
-                    }
-                }
-                _ => {
-                    return Err(rejected(
-                        lease,
-                        format!("{NO_EXTRA_RUN}: to repeat a period, use `rerun`"),
-                    ));
-                }
-            };
-            if let Some(request) = self.store(wish, new).await? {
-                return Ok(request);
-            }
-        }
-        Err(keeps_changing().of_lease(lease))
-    }
-
-    /// Requests another run of a past occurrence, with its original period. `work_key` is its key,
-    /// or a unique prefix such as `2027-03-02`. `job` may be `None` if the lease has one. It also
-    /// repeats work that is done; [`retry`](Self::retry) does not.
-    ///
-    /// An occurrence that was never due, or is waiting for its first run, is an error. So is one
-    /// that was dismissed after it had committed steps. If a request for it is pending, that one is
-    /// returned.
-    pub async fn rerun(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        work_key: &str,
-        reason: &str,
-    ) -> Result<Request, Error> {
-        compiled::admin_rerun(self, lease, job, work_key, reason).await
-    }
-
-    pub(crate) async fn rerun_inner(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        work_key: &str,
-        reason: &str,
-    ) -> Result<Request, Error> {
-        let wish = Wish { lease, kind: RequestKind::Rerun, reason, is_afresh: false };
-        self.request_rerun(wish, job, work_key).await
-    }
-
-    /// As [`rerun`](Self::rerun), but deletes the records of the work's steps, so that **its
-    /// committed steps run again**. Undo them first. `work_key` may also be the whole key of `once`
-    /// work that is not done; unless a scheduler has that, the service's own `run` starts it.
-    ///
-    /// Work that is running is an error.
-    pub async fn rerun_afresh(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        work_key: &str,
-        reason: &str,
-    ) -> Result<Request, Error> {
-        compiled::admin_rerun_afresh(self, lease, job, work_key, reason).await
-    }
-
-    pub(crate) async fn rerun_afresh_inner(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        work_key: &str,
-        reason: &str,
-    ) -> Result<Request, Error> {
-        let wish = Wish { lease, kind: RequestKind::Rerun, reason, is_afresh: true };
-        self.request_rerun(wish, job, work_key).await
-    }
-
-    async fn request_rerun(
-        &self,
-        wish: Wish<'_>,
-        job: Option<&str>,
-        text: &str,
-    ) -> Result<Request, Error> {
-        let lease = wish.lease;
-        check_reason(lease, "a rerun", wish.reason)?;
-        check_filters([text])?;
-        self.require_schedules("a rerun").await?;
-        for _ in 0..TRIES {
-            let unit = self.snapshot(Target::new(lease, "", Some(text))).await?;
-            let once = unit.work.iter().find(|it| it.kind == WorkKind::Once && !unit.is_done(it));
-            let once = once.filter(|it| job.is_none_or(|job| job == it.job));
-            let new = match once {
-                Some(row) if wish.is_afresh => row.clone(),
-                Some(_) if unit.has_dismissed_steps() => {
-                    return Err(dismissed_with_steps(text).of_lease(lease));
-                }
-                _ => {
-                    let (_, new, stored) = self.resolve(lease, job, text).await?;
-                    if let Some(range) = stored.filter(|it| it.units > 1) {
-                        let parts = range.split(range.with_key(&new.work_key).as_slice());
-                        self.write(NOT_CONFIRMED, lease, work::split(&self.tables, &[parts]))
-                            .await?;
-                        continue;
-                    }
-                    new
-                }
-            };
-            if let Some(request) = self.store(wish, new).await? {
-                return Ok(request);
-            }
-        }
-        Err(keeps_changing().of_lease(lease))
-    }
-
-    /// Returns the occurrence that [`rerun`](Self::rerun) would run, or its error.
-    pub async fn occurrence(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        work_key: &str,
-    ) -> Result<PastOccurrence, Error> {
-        compiled::admin_occurrence(self, lease, job, work_key).await
-    }
-
-    pub(crate) async fn occurrence_inner(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        work_key: &str,
-    ) -> Result<PastOccurrence, Error> {
-        let (Job { row: job, .. }, new, stored) = self.resolve(lease, job, work_key).await?;
-        let entries = HistoryQuery::new().lease(lease).work_key(&new.work_key);
-        let entries = self.history(&entries).await?.entries;
-        let has_succeeded = self.is_done(lease, &new.work_key).await?
-            || entries.iter().any(|it| it.outcome == HistoryOutcome::Succeeded);
-        let recorded = entries
-            .into_iter()
-            .find(|it| !it.outcome.is_action() || it.outcome == HistoryOutcome::Dismiss);
-        let with = |what: String, detail: Option<String>| {
-            detail.map_or(what.clone(), |it| format!("{what}: {it}"))
-        };
-        let listed = stored.as_ref().filter(|it| it.required && it.state != WorkState::Dismissed);
-        let (cause, error) =
-            (listed.and_then(|it| it.cause), stored.and_then(|it| it.outcome).map(clean));
-        let last_outcome = match (cause, recorded, error) {
-            _ if has_succeeded => HistoryOutcome::Succeeded.to_string(),
-            (Some(cause), _, error) => with(format!("unfinished, {cause}"), error),
-            (_, Some(entry), _) => with(entry.outcome.to_string(), entry.detail),
-            (.., Some(error)) => error,
-            _ if job.required => {
-                "unknown; it is not listed as unfinished, so it may have succeeded".into()
-            }
-            _ => HistoryOutcome::Unknown.to_string(),
-        };
-        let [period_start, period_end] =
-            [new.period_start, new.period_end].map(|it| at(it.unwrap_or(0)));
-        let (job, work_key) = (job.job, new.work_key);
-        Ok(PastOccurrence { job, work_key, period_start, period_end, has_succeeded, last_outcome })
-    }
-
-    /// Returns a new row for the occurrence that an operator means, and the stored row or range
-    /// that has it.
-    async fn resolve(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        text: &str,
-    ) -> Result<(Job, WorkRow, Option<WorkRow>), Error> {
-        check_filters([text])?;
-        let job = self.job(lease, job, "a rerun").await?;
-        let of_job = (lease, job.row.schedule_id);
-        let recorded =
-            self.read(requests::recorded(&self.tables, of_job, text, SUGGESTIONS)).await?;
-        let rows =
-            self.read(requests::rows_with_prefix(&self.tables, of_job, text, SUGGESTIONS)).await?;
-        let ledger = Ledger::new(&job.snapshot, &job.row, &rows);
-        let (key, mut found) =
-            occurrences::resolve(&job.schedule, &ledger, &recorded, text, job.snapshot.now)
-                .map_err(|why| rejected(lease, why))?;
-        // A release without these tables may have run it.
-        let is_done = self.is_done(lease, &key).await?;
-        if is_done && found == Found::BeforeRegistration {
-            found = ledger.find(&key, ledger.assumed(&key, true));
-        }
-        let why = match found {
-            Found::Waiting(_) if !is_done => {
-                "is still waiting for its first run: check that the lease is not paused and that a \
-                 replica runs the job"
-            }
-            Found::Waiting(times) | Found::Assigned(times) => {
-                let new = ledger.row(&key, times);
-                return Ok((job, new, rows.into_iter().find(|row| row.with_key(&key).is_some())));
-            }
-            Found::Replaced => {
-                "has no period, because the schedule changed: rerun the one before or after it"
-            }
-            Found::BeforeRegistration | Found::NeverDue => {
-                "is from before the job was scheduled: check the date"
-            }
-        };
-        Err(rejected(lease, format!("{key} {why}")))
-    }
-
-    async fn job(
+    pub(super) async fn job(
         &self,
         lease: &LeaseName,
         name: Option<&str>,
@@ -332,80 +86,111 @@ impl<DB: Backend> Admin<DB> {
         let Some(row) = snapshot.schedule.clone() else {
             return Err(unknown_job(lease, name, rows.iter().map(|row| &*row.job)));
         };
-        let why = match (row.state, &row.error, &row.schedule) {
-            _ if row.is_retired() => "is retired: start a replica that schedules it".to_owned(),
-            _ if row.is_continuous() => "is continuous: to restart it, revoke its lease".to_owned(),
-            (JobState::Active, _, Some(text)) => {
-                let schedule = Schedule::parse(text).map_err(|error| error.of_lease(lease))?;
-                return Ok(Job { row, schedule, snapshot });
+        let why = match row.state {
+            JobState::Active if row.schedule.is_some() => return Ok(Job { row, snapshot }),
+            JobState::Left | JobState::Retired => {
+                "is retired: start a replica that schedules it".to_owned()
             }
-            (_, error, _) => format!("is rejected: {}", clean(error.clone().unwrap_or_default())),
+            _ => format!("is rejected: {}", clean(row.error.clone().unwrap_or_default())),
         };
         Err(rejected(lease, format!("job {:?} {why}", row.job)))
     }
 
-    async fn is_done(&self, lease: &LeaseName, key: &str) -> Result<bool, Error> {
-        Ok(self.snapshot(Target::new(lease, "", Some(key))).await?.completion(key).is_some())
-    }
-
     /// Stores a request for the key of `new`, in that row unless there is one. `None`: the key's
     /// row has changed, so the caller must decide again.
-    async fn store(&self, wish: Wish<'_>, new: WorkRow) -> Result<Option<Request>, Error> {
+    pub(super) async fn store(
+        &self,
+        wish: Wish<'_>,
+        new: WorkRow,
+    ) -> Result<Option<Request>, Error> {
         let Wish { lease, kind, reason, is_afresh } = wish;
-        let unit = self.snapshot(Target::new(lease, "", Some(&new.work_key))).await?;
-        let id = match new.kind {
+        let snapshot = self.snapshot(Target::new(lease, "", Some(&new.work_key))).await?;
+        let mut id = match new.kind {
             WorkKind::Extra => new.work_key.trim_start_matches(&request_key("")).to_owned(),
             _ => Uuid::new_v4().to_string(),
         };
-        let row = match (unit.work.first(), unit.completion(&new.work_key)) {
-            (Some(stored), _) if unit.is_done(stored) => {
-                return self
-                    .write(NOT_CONFIRMED, lease, work::remove(&self.tables, stored))
-                    .await
-                    .map(|_| None);
-            }
-            (Some(stored), _) if stored.units > 1 => return Ok(None),
-            (Some(stored), _) if is_afresh && unit.is_unreleased(stored) => {
-                return Err(rejected(
-                    lease,
-                    format!(
-                        "{} is running or has crashed: revoke the lease first",
-                        stored.work_key
-                    ),
-                ));
-            }
-            (Some(stored), _) if !is_afresh && stored.request_id.is_some() => {
-                return Ok(Some(Request::read(stored)));
-            }
-            (Some(stored), _) if !is_afresh && unit.has_dismissed_steps() => {
-                return Err(dismissed_with_steps(&stored.work_key).of_lease(lease));
-            }
-            (Some(stored), _) => stored.clone(),
-            (None, _) if new.version != NEW => return Ok(None),
-            (None, None) => WorkRow { retry_at: Some(unit.now), ..new },
-            (None, Some(_)) if kind == RequestKind::Trigger => return Ok(None),
-            (None, Some(_)) => {
-                WorkRow { retry_at: Some(unit.now), completion_key: request_key(&id), ..new }
-            }
+        let decision = match snapshot.work.first() {
+            Some(stored) => decide(wish, &snapshot, stored, &new)?,
+            None => decide_without_row(wish, &snapshot, new, &id),
         };
-        let has_scheduler = row.schedule_id.is_some() || row.has_scheduler;
-        let rows =
-            [row.requested(Some(id.clone()).filter(|_| has_scheduler), kind, reason, unit.now)];
+        let row = match decision {
+            Decision::Request(row) => {
+                let has_scheduler = row.schedule_id.is_some() || row.has_scheduler;
+                row.requested(has_scheduler.then(|| id.clone()), kind, reason, snapshot.now)
+            }
+            Decision::Wake(row) => {
+                id = row.request_id.clone().unwrap_or(id);
+                row
+            }
+            Decision::Pending(row) => return Ok(Some(Request::read(&row))),
+            Decision::Remove(row) => {
+                self.write(NOT_CONFIRMED, lease, work::remove(&self.tables, &row)).await?;
+                return Ok(None);
+            }
+            Decision::Outdated => return Ok(None),
+        };
+
         let entry = if kind == RequestKind::Trigger {
             HistoryOutcome::Trigger
         } else {
             HistoryOutcome::Rerun
         };
-        let actions = [self.action_on(&rows[0], entry, reason)?];
-        let write = work::request(&self.tables, &rows, &actions, is_afresh);
+        let actions = [self.action_on(&row, entry, reason)?];
+        let write = work::request(&self.tables, std::slice::from_ref(&row), &actions, is_afresh);
         if !self.write(NOT_CONFIRMED, lease, write).await?.contains(&actions[0].id) {
             return Ok(None);
         }
-        let request = Request { id, ..Request::read(&rows[0]) };
+        let request = Request { id, ..Request::read(&row) };
         let Request { id, job, work_key, .. } = &request;
         info!(target: TARGET, %lease, job, %kind, work_key, id, reason, "run requested");
         Ok(Some(request))
     }
+}
+
+fn decide(
+    wish: Wish<'_>,
+    snapshot: &Snapshot,
+    row: &WorkRow,
+    new: &WorkRow,
+) -> Result<Decision, Error> {
+    let unit = snapshot.unit(row);
+    let key = &row.work_key;
+    let is_pending = row.request_id.is_some() && !wish.is_afresh;
+    let refuse = |why: String| Err(rejected(wish.lease, why));
+    Ok(match unit.phase {
+        Phase::Done => Decision::Remove(row.clone()),
+        _ if row.schedule_id != new.schedule_id => {
+            return refuse(format!("{key} cannot run: {SHARED_KEY}"));
+        }
+        _ if row.units > 1 => Decision::Outdated,
+        _ if wish.is_afresh && snapshot.is_unreleased(row) => {
+            return refuse(format!("{key} is running or has crashed: revoke the lease first"));
+        }
+        _ if is_pending && unit.is_delayed => Decision::Wake(row.clone()),
+        _ if is_pending => Decision::Pending(row.clone()),
+        // The run's success would delete the request together with the row.
+        Phase::Running if wish.kind == RequestKind::Trigger => Decision::Outdated,
+        Phase::Running => return refuse(unit.advice(WorkAction::Rerun)),
+        Phase::Dismissed(_) | Phase::Cancelled
+            if snapshot.has_dismissed_steps() && !wish.is_afresh =>
+        {
+            return Err(dismissed_with_steps(key).of_lease(wish.lease));
+        }
+        // A later success has made up for it. With an ordinal, its schedule would drop it again.
+        Phase::Stopped | Phase::Refused if row.cause.is_none() => {
+            Decision::Request(WorkRow { ordinal: None, ..row.clone() })
+        }
+        _ => Decision::Request(row.clone()),
+    })
+}
+
+fn decide_without_row(wish: Wish<'_>, snapshot: &Snapshot, new: WorkRow, id: &str) -> Decision {
+    let is_done = snapshot.completion(&new.work_key).is_some();
+    if new.version != NEW || (is_done && wish.kind == RequestKind::Trigger) {
+        return Decision::Outdated;
+    }
+    let completion_key = if is_done { request_key(id) } else { new.completion_key.clone() };
+    Decision::Request(WorkRow { retry_at: Some(snapshot.now), completion_key, ..new })
 }
 
 /// The job that a request without a name is for.
@@ -417,6 +202,7 @@ fn only_job<'r>(lease: &LeaseName, rows: &'r [ScheduleRow]) -> Result<&'r str, E
         ([], None) => Err(rejected(
             lease,
             "it has no stored schedule: run its `cron` or `every` job with the scheduler. \
+             To start `once` work, use `fence retry LEASE --key KEY` or the service's own `run`. \
              `once` work that is done runs again only under a new key",
         )),
         _ => Err(rejected(

@@ -96,7 +96,9 @@ impl<DB: Backend> Admin<DB> {
     /// Retires the selected jobs on all their leases, and returns how many it has retired. Unlike
     /// [`retire`](Self::retire), one call is always enough, and all required work stays listed.
     ///
-    /// A job that is selected by its name alone and returns under another name still catches up.
+    /// If the selector has a job and no lease, a required job still owes the time until it returns.
+    /// Under the same name, those periods are listed as
+    /// [`WhileRetired`](super::UnfinishedCause::WhileRetired). Under another name, it catches up.
     ///
     /// It commits in batches, and calls `progress` with the number so far. It is safe to cancel
     /// and to repeat. A selector with a key or a time is an error.

@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 use tracing::info;
 
 use super::{
-    Admin, HistoryOutcome, Obstacle, RequestKind, Selector,
+    Admin, HistoryOutcome, Obstacle, RequestKind, Selector, UnfinishedCause,
     actions::TARGET,
     batches::{Batches, Cut},
 };
 use crate::{
     backend::{
         Backend,
-        admin::{unfinished, work},
+        admin::{
+            unfinished::{self, UnfinishedRow},
+            work,
+        },
     },
     compiled,
     error::Error,
-    plan::{
-        request::retry_id,
-        rows::{WorkRow, WorkState},
-    },
+    plan::{phase::Phase, request::retry_id, rows::WorkRow},
 };
 
 const NOT_CONFIRMED: &str = "not all retries were confirmed; it is safe to repeat this";
@@ -33,7 +33,7 @@ pub struct Retried {
     pub requested: u64,
     /// Those that already had one.
     pub already_pending: u64,
-    /// Those that no scheduler runs now. Unless it is `Once` or `Retired`, their request waits.
+    /// Those that no scheduler runs now. Each obstacle says whether their request is stored.
     pub obstacles: BTreeMap<Obstacle, u64>,
 }
 
@@ -54,7 +54,7 @@ impl<DB: Backend> Admin<DB> {
     /// Requests another run of the selected [unfinished work](crate::manual::unfinished), with its
     /// original periods. Work that is done by then does not run, so it is safe to repeat this, to
     /// cancel it, and to call it twice at once. With a lease and a whole key, it also continues
-    /// cancelled or dismissed work after its committed steps.
+    /// cancelled or dismissed work after its committed steps, and ends a backoff or a postponement.
     ///
     /// It returns once the requests are stored; the schedulers carry them out. Each gets the job's
     /// `max_attempts`, or else three, and the work stays listed until it succeeds. `progress` is
@@ -81,23 +81,13 @@ impl<DB: Backend> Admin<DB> {
         while let Some(batch) = batches.next(self, clock).await? {
             let (mut rows, mut actions, mut requested) = (Vec::new(), Vec::new(), Vec::new());
             for it in batch {
-                let has_scheduler =
-                    !matches!(it.obstacle, Some(Obstacle::Once | Obstacle::Retired));
-                // The service's own `run` continues dismissed `once` work once it is listed again.
-                let is_reopened =
-                    it.obstacle == Some(Obstacle::Once) && it.work.state == WorkState::Dismissed;
-                if it.work.request_id.is_none()
-                    && it.work.units == 1
-                    && (has_scheduler || is_reopened)
-                {
-                    let id = has_scheduler.then(|| retry_id(&it.work));
-                    let row = WorkRow { cause: Some(it.cause), ..it.work.clone() };
-                    let row = row.requested(id, RequestKind::Retry, reason, clock.now);
+                if let Some(row) = requested_row(&it, selector, reason, clock.now) {
                     actions.push(self.action_on(&row, HistoryOutcome::Retry, reason)?);
                     rows.push(row);
                     requested.push(it);
                     continue;
                 }
+                let has_scheduler = it.obstacle.is_none_or(Obstacle::stores_retry);
                 let units =
                     selector.parts(&it.work).iter().map(|part| part.units.unsigned_abs()).sum();
                 // This build cannot read the schedule of a range that is still whole.
@@ -145,6 +135,31 @@ impl<DB: Backend> Admin<DB> {
         let [total, blocked, active] = counts.first().copied().unwrap_or_default();
         Ok(PendingRetries { total, blocked, active })
     }
+}
+
+/// The row with its request, if a retry changes it.
+fn requested_row(
+    it: &UnfinishedRow,
+    selector: &Selector,
+    reason: &str,
+    now: i64,
+) -> Option<WorkRow> {
+    let mut row = it.work.clone();
+    let ends_delay = it.is_delayed && selector.0.named_key() == Some(&row.work_key);
+    if row.request_id.is_some() || row.units > 1 {
+        return ends_delay.then_some(row);
+    }
+    let id = match (it.obstacle, row.phase()) {
+        (obstacle, _) if obstacle.is_none_or(Obstacle::stores_retry) => Some(retry_id(&row)),
+        // No scheduler has this work, so the retry only lets the service's own `run` start it.
+        (Some(Obstacle::Once), Phase::Dismissed(_) | Phase::Cancelled) => None,
+        (Some(Obstacle::Once), _) if ends_delay => None,
+        _ => return None,
+    };
+    if it.cause != UnfinishedCause::Waiting {
+        row.cause = Some(it.cause);
+    }
+    Some(row.requested(id, RequestKind::Retry, reason, now))
 }
 
 impl Retried {

@@ -15,7 +15,7 @@ use crate::{
     },
     compiled,
     error::{Error, ErrorKind},
-    model::lease::LeaseName,
+    model::{lease::LeaseName, schedule::Schedule},
     plan::rows::WorkRow,
     text::quoted,
 };
@@ -86,9 +86,9 @@ impl Selector {
         self
     }
 
-    /// Also selects cancelled work, and dismissed work that has used steps, if the selector has its
-    /// lease and its whole key. [`retry`](Admin::retry) always does, so this shows what it would
-    /// continue.
+    /// Also selects cancelled work, dismissed work that has used steps, and work that waits for its
+    /// backoff or is postponed, if the selector has its lease and its whole key.
+    /// [`retry`](Admin::retry) always does, so this shows what it would start.
     pub fn with_dismissed(mut self) -> Self {
         self.0.with_dismissed = true;
         self
@@ -108,6 +108,23 @@ impl Selector {
     /// Whether it can select a part of a range.
     pub(super) fn selects_work(&self) -> bool {
         self.0.key.is_some() || self.0.key_prefix.is_some() || self.0.at.is_some()
+    }
+
+    /// Whether it selects a single occurrence of the row's schedule. A short prefix does not.
+    pub(super) fn names_one_period(&self, row: &WorkRow) -> bool {
+        let Filter { key, key_prefix, at, .. } = &self.0;
+        if key.is_some() || at.is_some() {
+            return true;
+        }
+        let Some(prefix) = key_prefix else { return false };
+        let [part] = &self.parts(row)[..] else { return false };
+        let schedule = part.schedule.as_ref().and_then(|it| Schedule::parse(it).ok());
+        let Some((schedule, end)) = schedule.zip(part.period_end) else {
+            return *prefix == part.work_key;
+        };
+        let neighbours = [schedule.latest(end.saturating_sub(1)), schedule.after(end)];
+        let is_unique = neighbours.iter().flatten().all(|it| !it.key.starts_with(prefix));
+        part.units == 1 && (is_unique || *prefix == part.work_key)
     }
 
     /// The selected parts of a row, in order.

@@ -12,6 +12,7 @@ use crate::{
     backend::{
         Backend,
         admin::{
+            conflicts,
             health::Clock,
             requests,
             status::{self, NameFilter},
@@ -235,6 +236,11 @@ impl<DB: Backend> Admin<DB> {
         if clock.has_schedules {
             for it in self.read(status::schedules(&self.tables, clock, &names)).await? {
                 jobs.entry(it.row.lease_name.clone()).or_default().schedules.push(it);
+            }
+            if clock.has_conflicts {
+                for it in self.read(conflicts::of_leases(&self.tables, clock, &names)).await? {
+                    jobs.entry(it.lease.clone()).or_default().conflicts.push(it);
+                }
             }
             let work = self.read(status::work(&self.tables, clock, &names)).await?;
             let open = BTreeSet::from_iter(work.iter().map(|it| it.work.row.lease_name.clone()));

@@ -166,14 +166,22 @@ impl<DB: Backend> Admin<DB> {
     pub(super) async fn rows_after(
         &self,
         clock: &Clock,
-        Selector(filter): &Selector,
+        selector: &Selector,
         after: &mut Option<Position>,
         limit: usize,
     ) -> Result<Vec<UnfinishedRow>, Error> {
-        let page = unfinished::page(&self.tables, clock, filter, after.as_ref(), limit + 1);
+        let page = unfinished::page(&self.tables, clock, &selector.0, after.as_ref(), limit + 1);
         let mut rows = self.read(page).await?;
         let has_more = rows.len() > limit;
         rows.truncate(limit);
+        for row in &mut rows {
+            let needs_key =
+                row.cause == UnfinishedCause::WhileRetired && !selector.names_one_period(&row.work);
+            let is_retriable = row.obstacle.is_none_or(Obstacle::stores_retry);
+            if needs_key && is_retriable && row.work.request_id.is_none() {
+                row.obstacle = Some(Obstacle::NeedsKey);
+            }
+        }
         *after = rows.last().filter(|_| has_more).map(UnfinishedRow::position);
         Ok(rows)
     }

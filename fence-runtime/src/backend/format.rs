@@ -2,12 +2,12 @@
 
 use super::{
     Conn, Migrations, Protocol, Tables,
-    optional::{GENERATIONS, HISTORY, STEPS, WORK},
+    optional::{GENERATIONS, HISTORY, LIVE_NAMES, STEPS, WORK},
 };
 use crate::error::{Error, ErrorKind};
 
 /// The format of the tables that this release creates. See [Upgrading](crate::manual::upgrading).
-pub const FORMAT: u64 = 7;
+pub const FORMAT: u64 = 8;
 /// Precedes the number in the schema's note. Formats 1 and 2 have no note.
 const NOTE: &str = "fence: oldest compatible format ";
 
@@ -51,6 +51,11 @@ impl Format {
         let has_note = self.oldest_compatible.is_some();
         for (format, added) in [(7, WORK), (6, STEPS), (5, HISTORY), (4, GENERATIONS)] {
             match added.exists::<P>(conn, tables).await? {
+                // A rollback by a 0.3 release undoes format 7, and leaves the table of format 8.
+                Some(true) if format == 7 => {
+                    let has_live_names = LIVE_NAMES.exists::<P>(conn, tables).await?;
+                    return Ok(has_live_names.map(|exists| if exists { 8 } else { 7 }));
+                }
                 Some(true) => return Ok(Some(format)),
                 None if has_note => return Ok(None),
                 // Format 3 adds the note, so a schema without it hides no later table.

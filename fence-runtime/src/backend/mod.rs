@@ -67,8 +67,8 @@ use sql::{Query, fetch, has_raised, hex, is_plain};
 #[cfg(feature = "migrate")]
 pub(crate) use store::rollback;
 pub(crate) use store::{
-    blockers, done, generations, handover, leases, optional, prune, receipts, requests, schedules,
-    snapshots, steps, transitions,
+    blockers, done, generations, handover, leases, live_names, optional, prune, receipts, requests,
+    schedules, snapshots, steps, transitions,
 };
 pub(crate) use tables::Tables;
 pub(crate) use transaction::{

@@ -81,6 +81,10 @@ impl Tables {
         self.name("fenced_job_names")
     }
 
+    pub(crate) fn live_names(&self) -> String {
+        self.name("fenced_job_live_names")
+    }
+
     pub(crate) fn spans(&self) -> String {
         self.name("fenced_job_spans")
     }

@@ -7,7 +7,7 @@ use crate::{
         Admin, Cancellation, Counts, Diagnosis, HistoryPage, HistoryQuery, JobsPage, LeaseReport,
         LeaseStatus, OpenWork, PastOccurrence, PendingRetries, RecentPeriods, Request, Retried,
         Revocation, Selector, StatusPage, StatusQuery, UnfinishedPage, UnfinishedQuery,
-        UnfinishedSummary, doctor,
+        UnfinishedSummary, WorkAction, doctor,
     },
     backend::Tables,
     connection::pool::Connections,
@@ -24,6 +24,10 @@ compile_once! {
 
     fn diagnose(builder: FenceBuilder<DB>) -> Result<Diagnosis, Error>
         = doctor::diagnose;
+
+    fn admin_advice(admin: &'a Admin<DB>, action: WorkAction, selector: &'a Selector)
+        -> Result<Vec<String>, Error>
+        = Admin::advice_inner;
 
     fn admin_cancel(
         admin: &'a Admin<DB>,
@@ -54,6 +58,14 @@ compile_once! {
     #[cfg(feature = "migrate")]
     fn admin_check_rollback(admin: &'a Admin<DB>) -> Result<(), Error>
         = Admin::check_rollback_inner;
+
+    #[cfg(feature = "testing")]
+    fn admin_compare_phases(admin: &'a Admin<DB>) -> Result<Vec<Result<String, String>>, Error>
+        = Admin::compare_phases_inner;
+
+    fn admin_dismiss_conflicts(admin: &'a Admin<DB>, selector: &'a Selector, reason: &'a str)
+        -> Result<u64, Error>
+        = Admin::dismiss_conflicts_inner;
 
     fn admin_close(admin: &'a Admin<DB>) -> ()
         = Admin::close_inner;

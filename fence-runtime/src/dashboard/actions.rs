@@ -66,7 +66,10 @@ impl Dashboard {
         } else if let Some(job) = &link.job {
             facts.job = self.job(job).await?.jobs.pop();
         }
-        if matches!(action, Action::Retry | Action::Dismiss) {
+        if action == Action::Retry {
+            facts.work = Some(self.source.unfinished(&link.selector()?.with_dismissed()).await?);
+        }
+        if action == Action::Dismiss {
             facts.work = Some(self.source.unfinished(&link.selector()?).await?);
         }
         if action == Action::Cancel {
@@ -97,7 +100,7 @@ impl Dashboard {
             return Err(Failure(StatusCode::CONFLICT, message));
         }
         if let Some(shown) = form.shown.filter(|_| action == Action::Retry)
-            && self.source.unfinished(&link.selector()?).await?.total > shown
+            && self.source.unfinished(&link.selector()?.with_dismissed()).await?.total > shown
         {
             let message = "More work is unfinished than the form showed. Check the job again.";
             return Err(Failure(StatusCode::CONFLICT, message.into()));

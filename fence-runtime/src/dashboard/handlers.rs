@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     admin::{
-        Health, HistoryOutcome, HistoryPage, HistoryQuery, JobsPage, LeaseReport, Selector,
-        StatusQuery,
+        Health, HistoryOutcome, HistoryPage, HistoryQuery, JobStatus, JobsPage, LeaseReport,
+        Selector, StatusQuery,
     },
     error::{Error, ErrorKind},
     model::lease::{LeaseName, MAX_NAME_BYTES},
@@ -80,7 +80,8 @@ impl Dashboard {
             (None, Some(job)) => {
                 let (jobs, periods) = (self.job(job).await?, self.source.periods(job).await?);
                 let work = self.source.unfinished(&link.selector()?).await?;
-                pages::job::page(view, job, &jobs, &periods, &work)
+                let late = self.late_entries(job, &jobs).await?;
+                pages::job::page(view, job, &jobs, &periods, &work, &late)
             }
             (None, None) => match self.source.jobs(&Selector::all()).await? {
                 jobs if jobs.jobs.iter().any(|it| it.job.is_some()) || jobs.paused.is_some() => {
@@ -89,6 +90,20 @@ impl Dashboard {
                 _ => self.leases(view).await?,
             },
         })
+    }
+
+    /// The schedules of a job on the first leases where it is overdue.
+    async fn late_entries(&self, job: &str, page: &JobsPage) -> Result<Vec<JobStatus>, Error> {
+        let Some(summary) = page.jobs.first().filter(|it| it.late > 0) else {
+            return Ok(Vec::new());
+        };
+        let health = if summary.overdue > 0 { Health::Overdue } else { Health::GivenUp };
+        let leases =
+            self.source.status(&StatusQuery::new().job(job).health(&[health])).await?.leases;
+        let entries = leases.into_iter().flat_map(|lease| lease.jobs);
+        Ok(entries
+            .filter(|it| Some(&it.job) == summary.job.as_ref() && it.schedule.is_some())
+            .collect())
     }
 
     async fn leases(&self, view: View<'_>) -> Result<Page, Error> {

@@ -14,7 +14,7 @@ use crate::{
         lease::{FenceToken, LeaseName, OwnerToken, Untyped},
         period::Period,
     },
-    state::shared::Shared,
+    state::shared::{Advice, Shared},
     tx::{
         fenced::{FencedTx, TxOptions},
         read::ReadTx,
@@ -95,9 +95,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 false => "the job has no period: give it the option `cron` or `every`",
             };
         let info = &self.term.info;
-        if info.may_need_required
-            && self.shared.advised.lock().is_ok_and(|mut jobs| jobs.insert(info.job.clone()))
-        {
+        if info.may_need_required && self.shared.warns_of(Advice::SetRequired, &info.job) {
             tracing::warn!(
                 target: "fence_runtime::schedule", job = &*info.job,
                 "the job uses `ctx.period()`, but a missed or given-up period is forgotten at its \

@@ -24,7 +24,7 @@ use crate::{
     keeper::{held_lease::Term, loss::Loss},
     model::name_rules::check_step,
     plan::{
-        rows::WorkState,
+        phase::Phase as WorkPhase,
         unit::{cancelled, dismissed_with_steps},
     },
     state::shared::Shared,
@@ -144,8 +144,8 @@ pub(crate) async fn load<DB: Backend>(
         return Err(check(shared, term).await.err().unwrap_or_else(|| lose(term, Loss::Expired)));
     };
     // An operator has closed the work since the acquire.
-    let is_dismissed = row.state == WorkState::Dismissed;
-    if row.is_cancelled() {
+    let is_dismissed = matches!(row.phase(), WorkPhase::Dismissed(_));
+    if row.phase() == WorkPhase::Cancelled {
         return Err(id.named_in(cancelled(key)));
     }
     if is_dismissed && !records.is_empty() {

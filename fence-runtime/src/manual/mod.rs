@@ -40,11 +40,12 @@
 //!
 //! * [Guarantee](crate::manual::guarantee): what holds on each database
 //! * [Unfinished work](crate::manual::unfinished): required work that was given up or missed
+//! * [Actions](crate::manual::actions): what each command does to work in each phase
 //! * [What still compiles](crate::manual::still_compiles): unfenced writes that the compiler cannot
 //!   see
 //! * [MySQL and MariaDB](crate::manual::mysql): server settings, upserts, generated IDs
 //! * [Tables and privileges](crate::manual::operations): migrations, grants and retention
-//! * [Stored state](crate::manual::stored_state): read fence's tables with SQL
+//! * [Stored state](crate::manual::stored_state): fence's tables and columns, and queries on them
 //! * [Health and history](crate::manual::history): each health value, and the API of `Admin`
 //! * [Command line](crate::manual::command_line): the `fence` command and its exit codes
 //! * [Failures](crate::manual::hazards): each failure, its result and its tests
@@ -69,8 +70,8 @@ pages! {
     transactions other_drivers methods schedules platform_cron changing_jobs steps stopping
     side_effects generations protected_tables testing
     hosting connections monitoring dashboard incidents backups upgrading
-    guarantee unfinished still_compiles mysql operations stored_state history command_line hazards
-    cost alternatives
+    guarantee unfinished actions still_compiles mysql operations stored_state history command_line
+    hazards cost alternatives
 }
 
 /// See [`operations`](crate::manual::operations#retention).

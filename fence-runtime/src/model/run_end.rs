@@ -7,6 +7,8 @@ pub(crate) mod outcome {
     pub(crate) const SUCCEEDED: &str = "succeeded";
     /// The lease has expired, or another run has taken it over.
     pub(crate) const LOST: &str = "lost";
+    /// By an operator.
+    pub(crate) const REVOKED: &str = "revoked";
     /// By a newer generation.
     pub(crate) const SUPERSEDED: &str = "superseded";
     /// By its caller, a shutdown or a pause.

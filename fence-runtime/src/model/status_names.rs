@@ -57,7 +57,8 @@ named! {
         GivenUp = "given_up",
         /// An occurrence or a retry has not started within the grace period, two occurrences have
         /// passed without a success, work keeps failing or being postponed, a run seems to hang, or
-        /// a continuous job is down. A paused lease is never overdue.
+        /// a continuous job is down. A paused lease is not overdue for those reasons. A job is also
+        /// overdue while it has a [conflict](crate::manual::changing_jobs#conflicts) of two names.
         Overdue = "overdue",
         /// An attempt failed or was lost and no retry has succeeded yet, or the job is invalid. A
         /// job without stored attempts, or without a work key, is running again once its next run
@@ -77,6 +78,18 @@ impl Health {
     #[must_use]
     pub fn needs_attention(self) -> bool {
         self < Self::Running
+    }
+
+    /// The word for this health in the text of the `fence` command and in the dashboard.
+    /// `unfinished` is the number of listed units of what it describes. Such work has the health
+    /// `GivenUp` even if it was missed, and its word is "unfinished".
+    #[must_use]
+    pub const fn word(self, unfinished: u64) -> &'static str {
+        match self {
+            Self::GivenUp if unfinished > 0 => "unfinished",
+            Self::GivenUp => "given up",
+            _ => self.as_str(),
+        }
     }
 }
 
@@ -161,6 +174,28 @@ named! {
 }
 
 named! {
+    /// What an operator can do with a unit of work. See [Actions](crate::manual::actions).
+    WorkAction {
+        /// [`trigger`](crate::admin::Admin::trigger).
+        Trigger = "trigger",
+        /// [`retry`](crate::admin::Admin::retry), with the unit's lease and key.
+        Retry = "retry",
+        /// [`rerun`](crate::admin::Admin::rerun).
+        Rerun = "rerun",
+        /// [`cancel`](crate::admin::Admin::cancel).
+        Cancel = "cancel",
+        /// [`dismiss`](crate::admin::Admin::dismiss).
+        Dismiss = "dismiss",
+        /// [`retire`](crate::admin::Admin::retire).
+        Retire = "retire",
+        /// [`pause`](crate::admin::Admin::pause).
+        Pause = "pause",
+        /// [`revoke`](crate::admin::Admin::revoke).
+        Revoke = "revoke",
+    }
+}
+
+named! {
     /// Why required work is [unfinished](crate::admin::UnfinishedWork).
     UnfinishedCause {
         /// Its job gave it up, it used up `max_attempts`, or it was still failing when it left the
@@ -177,6 +212,15 @@ named! {
         NotRetried = "not_retried",
         /// An operator had cancelled it, and has asked for it again.
         Cancelled = "cancelled",
+        /// It was due while `retire --job` had retired its job on all leases. Another lease may
+        /// have run it, so only a retry that names its key or its time runs it.
+        WhileRetired = "while_retired",
+        /// It was skipped, because another job on its lease has used its work key. Only a dismissal
+        /// closes it.
+        Conflict = "conflict",
+        /// It is not unfinished, but waits for its backoff or is postponed. Only
+        /// [`with_dismissed`](crate::admin::Selector::with_dismissed) selects it.
+        Waiting = "waiting",
     }
 }
 
@@ -205,10 +249,21 @@ named! {
         NoScheduler = "no_scheduler",
         /// The lease, the job or everything is paused.
         Paused = "paused",
+        /// The work has the cause [`WhileRetired`](UnfinishedCause::WhileRetired), and the selector
+        /// does not name that one period. No retry is stored.
+        NeedsKey = "needs_key",
+        /// The work has the cause [`Conflict`](UnfinishedCause::Conflict). No retry is stored,
+        /// because it could continue the steps of the other job.
+        Conflict = "conflict",
     }
 }
 
 impl Obstacle {
+    /// Whether a retry is stored all the same, and waits.
+    pub(crate) fn stores_retry(self) -> bool {
+        matches!(self, Self::Rejected | Self::NoScheduler | Self::Paused)
+    }
+
     /// The cause and the fix, to follow a number of units.
     #[must_use]
     pub fn advice(self) -> &'static str {
@@ -218,6 +273,14 @@ impl Obstacle {
             Self::Rejected => "must wait: the job is rejected as invalid. Fix its options",
             Self::NoScheduler => "must wait: no scheduler has the job. Add it to one",
             Self::Paused => "must wait: the job or its lease is paused. Resume it",
+            Self::Conflict => {
+                "cannot be retried: another job has used its work key. Unless a rerun or another \
+                 lease has run the period, settle it yourself. Then use `fence dismiss`"
+            }
+            Self::NeedsKey => {
+                "cannot be retried in bulk: the job was retired, and another lease may have run \
+                 the period. Check that, then use `fence retry` with that period's `--key`"
+            }
         }
     }
 }

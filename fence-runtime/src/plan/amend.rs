@@ -74,9 +74,14 @@ fn reject(calendar: &mut Calendar<'_>, job: &str, error: &str, is_required: bool
     if calendar.row.is_retired() {
         // The replica's list may be outdated, so an operator's retirement is kept for `leave`.
         let retired_at = calendar.row.retired_at;
+        let retired_name = calendar.row.retired_name.clone();
+        let has_same_name = retired_name.as_ref().is_none_or(|name| name == job);
         calendar.row.job = job.to_owned();
-        calendar.row.revive(calendar.now, calendar.now);
-        calendar.row.retired_at = retired_at.filter(|_| calendar.row.resumed_at >= retired_at);
+        calendar.revive(calendar.now);
+        if has_same_name {
+            calendar.row.retired_at = retired_at;
+            calendar.row.retired_name = retired_name;
+        }
     }
     let (row, now) = (&mut calendar.row, calendar.now);
     // The options of its last valid schedule still apply to that schedule's periods.

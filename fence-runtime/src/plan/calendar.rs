@@ -7,6 +7,8 @@ use std::iter::successors;
 
 use super::{
     changes::{ScheduleChange, Skip},
+    conflict::SHARED_KEY,
+    retirement::Absence,
     rows::{NEW, ScheduleRow, Span, SpanKind, WorkRow, WorkState},
     snapshot::Snapshot,
 };
@@ -22,8 +24,6 @@ const SKIPS_LISTED: usize = 100;
 const SPANS_KEPT: usize = 50;
 
 pub(super) const MISSED: &str = "not started before a later one was due";
-pub(super) const SHARED_KEY: &str =
-    "another job on this lease has the same work key. Give one of them a lease of its own";
 
 impl ScheduleRow {
     /// Nothing before this time is owed.
@@ -85,17 +85,36 @@ pub(super) struct Calendar<'a> {
     pub(super) due: Vec<WorkRow>,
     pub(super) skips: Vec<Skip>,
     pub(super) reopened: Option<(i64, i64)>,
+    pub(super) absence: Option<Absence>,
+    /// See [`ScheduleChange::conflicts`].
+    pub(super) conflicts: Vec<WorkRow>,
 }
 
 impl<'a> Calendar<'a> {
     pub(super) fn new(snapshot: &'a Snapshot, row: ScheduleRow) -> Self {
         let spans = snapshot.details.as_ref().map(|it| it.spans.clone()).unwrap_or_default();
-        let (now, due, skips) = (snapshot.now, Vec::new(), Vec::new());
-        let mut calendar = Self { snapshot, now, row, spans, due, skips, reopened: None };
+        let mut calendar = Self {
+            snapshot,
+            now: snapshot.now,
+            row,
+            spans,
+            due: Vec::new(),
+            skips: Vec::new(),
+            reopened: None,
+            absence: None,
+            conflicts: Vec::new(),
+        };
         if let Some(key) = calendar.row.last_key.clone() {
             calendar.note_success(&key);
         }
         calendar
+    }
+
+    /// Whether the periods that this plan assigns are required. They became due under the stored
+    /// options, so new options can raise that, but not lower it.
+    pub(super) fn is_required(&self) -> bool {
+        let stored = self.snapshot.schedule.as_ref();
+        self.row.required || stored.is_some_and(|it| it.required && it.schedule.is_some())
     }
 
     /// Returns whether the key is done.
@@ -123,14 +142,19 @@ impl<'a> Calendar<'a> {
 
     /// Assigns the occurrences that are due. The latest `window` stay open; the rest are missed.
     pub(super) fn assign(&mut self, schedule: &Schedule, window: usize) {
-        while let Some(early) = self.take_early() {
-            self.assign_until(schedule, window, early.starts_at);
-            self.pass_early(schedule, early);
-        }
         self.assign_until(schedule, window, self.now);
     }
 
-    fn assign_until(&mut self, schedule: &Schedule, window: usize, until: i64) {
+    /// The same for the occurrences up to this time.
+    pub(super) fn assign_until(&mut self, schedule: &Schedule, window: usize, until: i64) {
+        while let Some(early) = self.take_early(until) {
+            self.assign_series(schedule, window, early.starts_at);
+            self.pass_early(schedule, early);
+        }
+        self.assign_series(schedule, window, until);
+    }
+
+    fn assign_series(&mut self, schedule: &Schedule, window: usize, until: i64) {
         let Some(first) = self.row.first_unassigned(schedule).filter(|it| it.at <= until) else {
             return;
         };
@@ -167,13 +191,24 @@ impl<'a> Calendar<'a> {
         if done.is_some_and(|it| it.done_at < *at) {
             // Another time zone has used the key earlier, so the next occurrence takes this time.
             self.row.due_after = self.row.due_after.max(Some(*at));
+            // If that was another job, it would take every key, and this job would never run.
+            let empty = Times { previous: *at, ..schedule.times(*at) };
+            self.claim(&self.row.occurrence(key, empty, self.now));
             return None;
         }
         let row = self.extend(schedule, self.row.next_period(schedule, *at), occurrence);
+        self.claim(&row);
         if done.is_some() && warns_if_done {
             self.skip(Skip::of(&row, SHARED_KEY));
         }
         (!self.note_success(key)).then_some(row)
+    }
+
+    /// Lists a required occurrence if another job turns out to have its key.
+    fn claim(&mut self, occurrence: &WorkRow) {
+        if self.is_required() && self.snapshot.has_other_jobs {
+            self.conflicts.push(occurrence.clone().into_conflict());
+        }
     }
 
     /// Assigns any number of occurrences in bounded time.
@@ -186,6 +221,7 @@ impl<'a> Calendar<'a> {
         let why = format!("{MISSED}, nor was any up to {}", last.key);
         self.skip(Skip { key: first.key.clone(), times: None, attempts: 0, why });
         let row = self.extend(schedule, self.row.next_period(schedule, first.at), first);
+        self.claim(&row);
         (self.row.assigned_until, self.row.last_key) = (Some(last.at), Some(last.key.clone()));
         WorkRow {
             period_end: Some(last.at),
@@ -199,17 +235,19 @@ impl<'a> Calendar<'a> {
 
     /// Lists these rows if the job is required, without the occurrences that are done.
     fn miss(&mut self, rows: Vec<WorkRow>) {
-        let done = || self.snapshot.completions.iter();
+        let snapshot = self.snapshot;
+        let done = || snapshot.completions.iter();
         let rows = Vec::from_iter(rows.into_iter().flat_map(|row| {
             let mut parts = Vec::from_iter(done().filter_map(|it| row.with_key(&it.key)));
             parts.sort_by_key(|it| it.period_end);
+            parts.iter().for_each(|part| self.claim(part));
             row.without(&parts)
         }));
         let last_series = rows.chunk_by(|a, b| a.period_end == b.period_start).next_back();
         let ends = |rows: &[WorkRow]| rows.first()?.period_start.zip(rows.last()?.period_end);
         let Some((starts_at, ends_at)) = last_series.and_then(ends) else { return };
         self.note_missed(starts_at, ends_at);
-        if self.row.required {
+        if self.is_required() {
             // The list shows these, and the job must be healthy once they are resolved.
             self.row.on_track_at = self.row.on_track_at.max(ends_at);
             let (state, cause) = (WorkState::Unfinished, Some(Missed));
@@ -232,7 +270,7 @@ impl<'a> Calendar<'a> {
         }
         (self.row.assigned_until, self.row.last_key) = (Some(times.at), Some(it.key.clone()));
         self.row.ordinal += 1;
-        let (ordinal, required) = (Some(self.row.ordinal), self.row.required);
+        let (ordinal, required) = (Some(self.row.ordinal), self.is_required());
         WorkRow { previous_key, ordinal, required, ..self.row.occurrence(&it.key, times, self.now) }
     }
 
@@ -279,6 +317,8 @@ impl<'a> Calendar<'a> {
             added_spans: without(&self.spans, stored),
             row: self.row,
             reopened: self.reopened,
+            absence: self.absence,
+            conflicts: self.conflicts,
         }
     }
 }

@@ -1,6 +1,9 @@
 //! The rows that a plan writes, apart from the attempt that it starts.
 
 use super::{
+    conflict::Sighting,
+    phase::Phase,
+    retirement::Absence,
     rows::{NEW, NameRow, ScheduleRow, Span, WorkKind, WorkRow, WorkState, new_version},
     snapshot::Snapshot,
 };
@@ -16,6 +19,8 @@ pub(crate) struct Changes {
     pub(crate) names: Vec<NameRow>,
     /// The `schedule_id` of a row that has only shown an error, and is no longer needed.
     pub(crate) placeholder: Option<i64>,
+    /// The row that the job had before a late `renamed_from`. It has no period.
+    pub(crate) abandoned: Option<ScheduleRow>,
     /// Each row has its new values, and the version that was read.
     pub(crate) work: Vec<(Transition, WorkRow)>,
     pub(crate) skips: Vec<Skip>,
@@ -24,6 +29,11 @@ pub(crate) struct Changes {
     /// The name that the job's row had with another schedule, unless `renamed_from` has that name.
     /// It is only logged.
     pub(crate) undeclared_name: Option<String>,
+    /// A name in `renamed_from` that stays another job, because this one has periods of its own. It
+    /// is only logged.
+    pub(crate) late_former_name: Option<String>,
+    /// These are stored apart from the rest, because their table is optional.
+    pub(crate) sightings: Vec<Sighting>,
 }
 
 #[derive(Clone, Debug)]
@@ -35,6 +45,11 @@ pub(crate) struct ScheduleChange {
     pub(crate) added_spans: Vec<Span>,
     /// The missed work between these times is due again, because the clock has gone back.
     pub(crate) reopened: Option<(i64, i64)>,
+    /// The untried periods that this retirement has listed need a retry with their key.
+    pub(crate) absence: Option<Absence>,
+    /// A row for each new period whose key another job may have. The database adds it only if that
+    /// is so, because both jobs may be storing that key at this moment.
+    pub(crate) conflicts: Vec<WorkRow>,
 }
 
 /// The transitions of a work row that need no lease. See
@@ -78,8 +93,15 @@ pub(crate) fn exhausted(row: &WorkRow) -> String {
 impl ScheduleChange {
     /// Changes only the row itself.
     pub(super) fn of_row(read: ScheduleRow, row: ScheduleRow) -> Self {
-        let (removed_spans, added_spans) = (Vec::new(), Vec::new());
-        Self { read: Some(read), row, removed_spans, added_spans, reopened: None }
+        Self {
+            read: Some(read),
+            row,
+            removed_spans: Vec::new(),
+            added_spans: Vec::new(),
+            reopened: None,
+            absence: None,
+            conflicts: Vec::new(),
+        }
     }
 
     /// Whether more changes than the columns that a run on time moves.
@@ -114,10 +136,13 @@ impl Changes {
             schedule: None,
             names: Vec::new(),
             placeholder: None,
+            abandoned: None,
             work: Vec::new(),
             skips: Vec::new(),
             possible_former_name: None,
             undeclared_name: None,
+            late_former_name: None,
+            sightings: Vec::new(),
         }
     }
 
@@ -156,7 +181,7 @@ impl Changes {
     pub(super) fn keep_waiting(&mut self, snapshot: &Snapshot, row: WorkRow) {
         if row.version == NEW {
             self.work.push((Transition::Add, row));
-        } else if row.state == WorkState::Running && !snapshot.may_still_commit(&row) {
+        } else if matches!(row.phase(), Phase::Lost(_)) && !snapshot.may_still_commit(&row) {
             self.work.push((Transition::Lose, WorkRow { outcome: snapshot.outcome(&row), ..row }));
         } else if !snapshot.work.contains(&row) {
             self.work.push((Transition::Adopt, row));

@@ -63,9 +63,9 @@ impl Calendar<'_> {
         self.row.early_from = early.map(|it| it.starts_at).min();
     }
 
-    /// Removes the first `early` span, if the clock has reached it.
-    pub(super) fn take_early(&mut self) -> Option<Span> {
-        let from = self.row.early_from.filter(|from| *from < self.now)?;
+    /// Removes the first `early` span, if it starts before this time.
+    pub(super) fn take_early(&mut self, until: i64) -> Option<Span> {
+        let from = self.row.early_from.filter(|from| *from < until)?;
         let at =
             self.spans.iter().position(|it| (it.kind, it.starts_at) == (SpanKind::Early, from));
         let span = self.spans.remove(at?);

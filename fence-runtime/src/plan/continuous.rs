@@ -2,6 +2,7 @@
 
 use super::{
     Idle, Plan, Step,
+    phase::Delay,
     rows::{CONTINUOUS, NEW, WorkKind, WorkRow},
     rules::{Rules, micros},
     schedule::open,
@@ -31,7 +32,7 @@ pub(crate) fn plan_continuous(snapshot: &Snapshot, rules: Rules<'_>) -> Plan {
                        Run `fence retire` for it, or give it another `name`";
         return Step::Fail(Error::new(ErrorKind::Config, message)).into();
     }
-    let is_registration = calendar.is_registration(CONTINUOUS);
+    let is_registration = calendar.is_registration(CONTINUOUS) || !changes.names.is_empty();
     calendar.row.revive(now, now);
     calendar.close_span();
     let job = &mut calendar.row;
@@ -59,18 +60,22 @@ pub(crate) fn plan_continuous(snapshot: &Snapshot, rules: Rules<'_>) -> Plan {
 }
 
 /// The row before its next attempt, and when that is due.
-fn next_attempt(snapshot: &Snapshot, rules: Rules<'_>, row: WorkRow) -> (WorkRow, i64) {
+fn next_attempt(snapshot: &Snapshot, rules: Rules<'_>, mut row: WorkRow) -> (WorkRow, i64) {
     let (now, ended) = (snapshot.now, snapshot.attempt_end(&row));
+    // A trigger only ends the delay, so the start closes its request.
+    let is_triggered = row.request_id.take().is_some() && row.phase().delay() == Delay::None;
     let is_stable = ended.saturating_sub(row.started_at.unwrap_or(now)) >= STABLE_AFTER;
-    let due_at = match row.outcome.as_deref() {
-        _ if row.is_postponed() && is_stable => snapshot.retry_at(&row),
+    let has_succeeded = row.outcome.as_deref() == Some(SUCCEEDED);
+    let due_at = match row.phase().delay() {
+        _ if is_triggered => now,
+        Delay::Postponed if is_stable => snapshot.retry_at(&row),
         _ if is_stable || row.version == NEW || !row.is_open() || ended > now + CLOCK_TOLERANCE => {
             now
         }
         // A job that returns at once must not spin.
-        Some(SUCCEEDED) => ended.saturating_add(micros(rules.policy.retry.delay(1))),
-        _ if row.backoff.is_some() => return (row.clone(), snapshot.retry_at(&row)),
-        _ => now,
+        _ if has_succeeded => ended.saturating_add(micros(rules.policy.retry.delay(1))),
+        Delay::Backoff | Delay::Postponed => return (row.clone(), snapshot.retry_at(&row)),
+        Delay::None => now,
     };
     (WorkRow { attempts: 0, first_due_at: Some(now), ..row }, due_at)
 }

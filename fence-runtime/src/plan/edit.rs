@@ -49,7 +49,7 @@ impl Calendar<'_> {
         let replaced = former.and_then(|former| {
             // What is due only since `listed_at` is left to the replicas with the former schedule.
             let was_due = self.row.first_unassigned(&former)?.at <= listed_at;
-            if was_due && (self.row.required || !is_resized) {
+            if was_due && (self.is_required() || !is_resized) {
                 self.assign(&former, window);
             }
             Some(former.times(self.row.first_unassigned(&former)?.at))

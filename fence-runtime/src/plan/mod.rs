@@ -2,9 +2,13 @@
 //!
 //! | file | decides |
 //! |---|---|
+//! | [`phase`] | what the columns of a work row mean |
 //! | [`names`] | which schedule row a job's name belongs to |
 //! | [`calendar`], [`edit`], [`clock_jump`] | which periods become work |
 //! | [`schedule`], [`unit`], [`continuous`] | which work starts, and which is passed over |
+//! | [`retirement`] | what a retired job owes when it returns |
+//! | [`conflict`] | what shows that two jobs take each other's periods |
+//! | [`effects`] | which of an operator's actions has an effect in which phase |
 //! | [`on_track`] | what a scheduler may remember in place of reading a job's rows |
 //! | [`amend`] | what changes when a job is rejected or leaves its list |
 //!
@@ -23,18 +27,24 @@ pub(crate) mod attempt;
 mod calendar;
 pub(crate) mod changes;
 mod clock_jump;
+pub(crate) mod conflict;
 pub(crate) mod continuous;
 pub(crate) mod damage;
 mod edit;
+pub(crate) mod effects;
 pub(crate) mod lookup;
 mod names;
 pub(crate) mod on_track;
+pub(crate) mod phase;
 mod ranges;
 pub(crate) mod request;
+pub(crate) mod retirement;
 pub(crate) mod rows;
 pub(crate) mod rules;
 pub(crate) mod schedule;
 pub(crate) mod snapshot;
+#[cfg(test)]
+mod tests;
 pub(crate) mod unit;
 
 pub(crate) struct Plan {
@@ -59,6 +69,8 @@ pub(crate) enum Step {
     },
     /// The plan needs [`Snapshot::details`].
     ReadDetails,
+    /// The job's name is bound only when its scheduler has loaded all lists.
+    AwaitLists,
     /// The job is planned again once the changes are stored.
     Again,
     /// The job cannot run.

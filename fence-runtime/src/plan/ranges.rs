@@ -68,7 +68,9 @@ impl WorkRow {
 
     pub(crate) fn with_key(&self, key: &str) -> Option<Self> {
         if self.units <= 1 {
-            return (self.work_key == key).then(|| self.clone());
+            // A conflict also has the key of its period.
+            let has_key = self.work_key == key || self.last_key.as_deref() == Some(key);
+            return has_key.then(|| self.clone());
         }
         let at = self.range_schedule()?.find(key)?.at;
         self.between(at, at)

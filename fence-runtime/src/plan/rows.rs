@@ -1,10 +1,10 @@
-//! The rows of the tables of migration 8, which describes each column.
+//! The rows of the tables of schedules and work. The manual page `stored_state` describes each
+//! column, and [`phase`](super::phase) decodes a work row.
 
 use crate::{
     limits::PERIODS_KEPT,
     model::{
         period::Times,
-        run_end::outcome::POSTPONED,
         schedule::Schedule,
         status_names::{RequestKind, UnfinishedCause},
     },
@@ -53,6 +53,7 @@ stored!(WorkKind {
     Extra = "extra",
     Continuous = "continuous",
     Plain = "plain",
+    Conflict = "conflict",
 });
 stored!(SpanKind { Gap = "gap", Assigned = "assigned", Missed = "missed", Early = "early" });
 
@@ -289,11 +290,6 @@ impl WorkRow {
         Some(Times { previous: self.period_start?, at: self.period_end?, next: self.next_due_at? })
     }
 
-    /// It is still being tried.
-    pub(crate) fn is_open(&self) -> bool {
-        matches!(self.state, WorkState::Waiting | WorkState::Running)
-    }
-
     /// The attempts that count towards `max_attempts`.
     pub(crate) fn counted_attempts(&self) -> i64 {
         self.attempts.saturating_sub(self.forgiven_attempts).max(0)
@@ -309,23 +305,6 @@ impl WorkRow {
             true => self.forgiven_attempts.min(self.attempts.saturating_sub(1)).max(0),
             false => 0,
         }
-    }
-
-    /// Its job has ended the latest attempt with a delay. An operator's request ends that delay.
-    pub(crate) fn is_postponed(&self) -> bool {
-        self.state == WorkState::Waiting
-            && self.outcome.as_deref() == Some(POSTPONED)
-            && self.backoff.is_some()
-    }
-
-    /// Its job has given it up with `ctx.give_up`, so no change of options or state retries it.
-    pub(crate) fn is_refused(&self) -> bool {
-        self.max_attempts == Some(0)
-    }
-
-    /// Unlike other dismissed work, it starts only after an operator's request.
-    pub(crate) fn is_cancelled(&self) -> bool {
-        self.state == WorkState::Dismissed && self.cause == Some(UnfinishedCause::Cancelled)
     }
 
     /// It is tried only because an operator has asked for that.

@@ -3,6 +3,7 @@
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use super::{
+    phase::{Delay, Phase},
     rows::{WorkKind, WorkRow, WorkState},
     snapshot::Snapshot,
 };
@@ -41,6 +42,8 @@ pub(crate) struct Rules<'a> {
     pub(crate) pass: Option<&'a InPass>,
     /// The other jobs that this process has on the lease.
     pub(crate) neighbours: &'a [Arc<str>],
+    /// A list of the job's scheduler has not loaded yet, so a neighbour may be missing.
+    pub(crate) awaits_lists: bool,
 }
 
 pub(crate) fn micros(duration: Duration) -> i64 {
@@ -54,6 +57,11 @@ impl Rules<'_> {
 
     pub(super) fn is_neighbour(&self, job: &str) -> bool {
         self.neighbours.iter().any(|it| **it == *job)
+    }
+
+    /// Whether this is the job's name, or one in its `renamed_from`.
+    pub(crate) fn is_own_name(&self, name: &str) -> bool {
+        *self.policy.job == *name || self.policy.renamed_from.iter().any(|it| **it == *name)
     }
 
     fn has_backoff(&self) -> bool {
@@ -72,9 +80,11 @@ impl Rules<'_> {
 
     /// When the row's next attempt may start. Even `run` waits for a unit that its job postponed.
     pub(super) fn due_at(&self, snapshot: &Snapshot, row: &WorkRow) -> i64 {
-        match self.backs_off() || (row.is_postponed() && row.public_key().is_some()) {
-            true => snapshot.retry_at(row).max(snapshot.now),
-            false => snapshot.now,
+        let is_postponed = row.phase().delay() == Delay::Postponed && row.public_key().is_some();
+        if self.backs_off() || is_postponed {
+            snapshot.retry_at(row).max(snapshot.now)
+        } else {
+            snapshot.now
         }
     }
 
@@ -106,19 +116,24 @@ impl Rules<'_> {
     pub(super) fn reopens(&self, row: &WorkRow) -> bool {
         let had_attempts_left = matches!(row.cause, None | Some(UnfinishedCause::Retired));
         let may_continue = had_attempts_left || row.is_exhausted(row.max_attempts);
-        match self.backs_off() {
-            true => may_continue && !self.is_exhausted(row) && !row.is_refused(),
-            false => may_continue || row.cause == Some(UnfinishedCause::GivenUp),
+        match row.phase() {
+            Phase::Stopped | Phase::Refused if !self.backs_off() => {
+                may_continue || row.cause == Some(UnfinishedCause::GivenUp)
+            }
+            Phase::Stopped => may_continue && !self.is_exhausted(row),
+            _ => false,
         }
     }
 
-    /// Work that is listed or has used steps stays required, whatever the options become.
+    /// The options can make a period required, but never lower that. Other work stays required once
+    /// it is listed or has used steps.
     pub(super) fn is_required(&self, row: &WorkRow) -> bool {
         let by_options = match (row.kind, self.policy.required) {
             (WorkKind::Once, Required::Unset) => self.is_scheduler() || row.required,
             (WorkKind::Once, required) => required.is_on(),
             (WorkKind::Occurrence, required) if row.ordinal.is_some() => {
-                required.is_on() && row.times().is_some_and(|times| !times.is_empty())
+                let has_period = row.times().is_some_and(|times| !times.is_empty());
+                has_period && (required.is_on() || row.required)
             }
             _ => false,
         };
@@ -137,12 +152,11 @@ impl Rules<'_> {
     /// failure, or after the end of its first postponement. If the attempt that follows starts
     /// late, as after a pause, that time does not count.
     fn deadline(&self, row: &WorkRow, now: i64) -> Option<i64> {
-        let stalled_since = match row.backoff {
-            _ if row.is_postponed() => Some(now),
-            backoff if self.has_backoff() && row.counted_attempts() > 0 => {
-                backoff.map(|backoff| now.saturating_sub(backoff))
-            }
-            _ => None,
+        let has_failed = self.has_backoff() && row.counted_attempts() > 0;
+        let stalled_since = match row.phase() {
+            Phase::Waiting(Delay::Postponed) => Some(now),
+            Phase::Waiting(Delay::None) | Phase::Lost(Delay::None) => None,
+            _ => has_failed.then(|| now.saturating_sub(row.delay_length())),
         };
         let longest = micros(self.policy.retry.longest_delay());
         let deadline = row.first_due_at.or(stalled_since.map(|at| at.saturating_add(longest)));
@@ -158,7 +172,7 @@ impl Rules<'_> {
             row.first_due_at = self.deadline(&row, now);
         }
         (row.required, row.max_attempts) = (self.is_required(&row), self.max_attempts(&row));
-        if row.state != WorkState::Dismissed {
+        if !matches!(row.phase(), Phase::Dismissed(_) | Phase::Cancelled) {
             row.state = WorkState::Running;
             row.cause = row.cause.filter(|_| row.required || row.request_id.is_some());
         }

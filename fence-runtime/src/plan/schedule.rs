@@ -3,10 +3,12 @@
 
 use super::{
     DueWork, Idle, Plan, Start, Step,
-    calendar::{Calendar, MISSED, SHARED_KEY},
+    calendar::{Calendar, MISSED},
     changes::{Changes, Skip, Transition},
+    conflict::{SHARED_KEY, sightings},
     damage::stop_if_damaged,
     names::{Binding, bind, has_keys_of},
+    phase::{Delay, Phase},
     rows::{JobState, NEW, ScheduleRow, WorkKind, WorkRow, WorkState, is_time},
     rules::{Caller, Rules, micros},
     snapshot::Snapshot,
@@ -21,6 +23,15 @@ use crate::{
 };
 
 pub(crate) fn plan_schedule(snapshot: &Snapshot, rules: Rules<'_>, schedule: &Schedule) -> Plan {
+    let mut plan = plan_periods(snapshot, rules, schedule);
+    // A process that has both names rejects one of them instead.
+    if !matches!(plan.step, Step::NameInUse(_)) {
+        plan.changes.sightings = sightings(snapshot, rules, schedule);
+    }
+    plan
+}
+
+fn plan_periods(snapshot: &Snapshot, rules: Rules<'_>, schedule: &Schedule) -> Plan {
     let (mut calendar, mut changes) = match open(snapshot, rules, schedule.text()) {
         Ok(opened) => opened,
         Err(plan) => return *plan,
@@ -39,6 +50,14 @@ pub(crate) fn plan_schedule(snapshot: &Snapshot, rules: Rules<'_>, schedule: &Sc
     let step = choose(&calendar, rules, candidates, stores_first, &mut changes);
     if needs_lock && !matches!(step, Step::Start(_)) {
         return Step::Confirm.into();
+    }
+    // A run on time needs no check. Its start is refused if the key is done, and if another job
+    // stores a row for the key at this moment, the next plan finds that row.
+    if let Step::Start(start) = &step
+        && !snapshot.has_other_work
+        && Some(&start.row.work_key) == calendar.row.last_key.as_ref()
+    {
+        calendar.conflicts.retain(|it| it.last_key != calendar.row.last_key);
     }
     changes.skips.splice(..0, calendar.skips.drain(..));
     changes.schedule = Some(calendar.into_change());
@@ -84,6 +103,7 @@ pub(super) fn open<'a>(
         Binding::Own(row) => *row,
         Binding::Joined => return Err(Plan { step: Step::Again, changes }.into()),
         Binding::NeedsDetails => return Err(Box::new(Step::ReadDetails.into())),
+        Binding::AwaitsLists => return Err(Box::new(Step::AwaitLists.into())),
     };
     if rules.is_neighbour(&row.job) {
         let message = format!(
@@ -99,8 +119,7 @@ pub(super) fn open<'a>(
     if snapshot.own_work().any(|work| snapshot.is_running(work)) {
         return Err(Box::new(Step::Confirm.into()));
     }
-    let is_declared =
-        row.job == *policy.job || policy.renamed_from.iter().any(|it| **it == row.job);
+    let is_declared = rules.is_own_name(&row.job);
     changes.undeclared_name =
         (!is_declared && !has_keys_of(&row, schedule)).then(|| row.job.clone());
     row.set_options(rules);
@@ -144,24 +163,6 @@ impl ScheduleRow {
         self.has_scheduler =
             rules.is_scheduler() || (self.has_scheduler && rules.caller == Caller::Run);
     }
-
-    /// Monitors the job again. After an operator's `retire`, nothing before `time` is owed.
-    pub(super) fn revive(&mut self, time: i64, now: i64) {
-        if self.is_retired() {
-            self.on_track_at = now;
-            // Retiring a name on all leases is what follows a rename, and leaves no gap.
-            if self.retired_name.as_ref().is_some_and(|name| *name != self.job) {
-                self.retired_at = None;
-            }
-            if self.retired_at.is_some() {
-                self.resumed_at = Some(time.min(now + 1));
-            }
-            // A replica that had the job before its retirement may only have an outdated list.
-            self.retired_at.take_if(|at| *at < time);
-            self.retired_name.take_if(|_| self.retired_at.is_none());
-        }
-        self.set_state(JobState::Active, None, now);
-    }
 }
 
 /// Brings the calendar up to the clock.
@@ -179,12 +180,8 @@ fn advance(calendar: &mut Calendar<'_>, rules: Rules<'_>, schedule: &Schedule) {
     if let Some(starts) = row.starts_at.filter(|at| row.assigned_until.is_none() && *at <= now) {
         row.registered_at = row.registered_at.min(Some(starts - 1));
     }
-    // A job that `run` starts has not been away if only its latest occurrence has passed.
-    let untried = snapshot.own_work().filter(|it| it.attempts == 0 && it.cause == Some(Retired));
-    let next = untried.filter_map(|it| it.period_end).max();
-    let next = next.or_else(|| Some(row.first_unassigned(schedule)?.at));
-    let next = next.filter(|at| is_time(*at) && schedule.after(*at).is_none_or(|it| it.at > now));
-    row.revive(rules.listed_at.unwrap_or(next.unwrap_or(i64::MAX).min(start + 1)), now);
+    let returned_at = rules.listed_at.unwrap_or_else(|| return_by_run(calendar, schedule, start));
+    calendar.revive(returned_at);
     calendar.switch_to(schedule, rules.listed_at.map_or(now, |at| at.min(now)), window);
 
     let row = &calendar.row;
@@ -194,11 +191,12 @@ fn advance(calendar: &mut Calendar<'_>, rules: Rules<'_>, schedule: &Schedule) {
             && snapshot.schedule.as_ref().is_some_and(|stored| stored.last_key == row.last_key)
     });
     match unsettled.map(|key| (key, snapshot.work.iter().find(|it| it.work_key == *key))) {
-        Some((_, Some(other))) if other.schedule_id != Some(row.schedule_id) => {
-            // The period cannot be listed, so a required job is overdue until its next success.
-            if let Some(at) = row.assigned_until.filter(|_| row.required) {
-                calendar.row.on_track_at = schedule.times(at).previous - 1;
-            }
+        Some((key, Some(other))) if other.schedule_id != Some(row.schedule_id) => {
+            let times = row.open_span().and_then(|span| span.period_of(key));
+            let times = times.or(row.assigned_until.map(|at| schedule.times(at)));
+            let own =
+                times.filter(|_| calendar.is_required()).map(|it| row.occurrence(key, it, now));
+            calendar.conflicts.extend(own.map(WorkRow::into_conflict));
             calendar.skip(Skip { attempts: 0, ..Skip::of(other, SHARED_KEY) });
         }
         // Deleting the completion record of an `every` job's current period repeats that period.
@@ -210,6 +208,21 @@ fn advance(calendar: &mut Calendar<'_>, rules: Rules<'_>, schedule: &Schedule) {
         _ => {}
     }
     calendar.assign(schedule, window);
+}
+
+/// Since when a job that `run` or `repeat` starts counts as back, if it was retired. It has not
+/// been away if only its latest occurrence has passed, unless another lease may have run that one.
+fn return_by_run(calendar: &Calendar<'_>, schedule: &Schedule, start: i64) -> i64 {
+    if calendar.owes_its_absence() {
+        return calendar.now + 1;
+    }
+    let own_work = calendar.snapshot.own_work();
+    let untried = own_work.filter(|it| it.attempts == 0 && it.cause == Some(Retired));
+    let next = untried.filter_map(|it| it.period_end).max();
+    let next = next.or_else(|| Some(calendar.row.first_unassigned(schedule)?.at));
+    let is_latest =
+        |at: &i64| is_time(*at) && schedule.after(*at).is_none_or(|it| it.at > calendar.now);
+    next.filter(is_latest).unwrap_or(i64::MAX).min(start + 1)
 }
 
 /// Passes over the work that may no longer run, and returns the rest. The flag says that an attempt
@@ -260,8 +273,7 @@ fn review(
         } else if row.version == NEW {
             changes.work.push((Transition::Add, row));
             continue;
-        } else if row.state != WorkState::Dismissed
-            && (is_latest || row.cause == Some(Retired))
+        } else if (is_latest || row.cause == Some(Retired))
             && objection.is_none()
             && rules.reopens(&row)
         {
@@ -288,11 +300,6 @@ impl WorkRow {
     fn is_dropped_failure(&self) -> bool {
         self.state == WorkState::Dropped && matches!(self.cause, Some(GivenUp | TooLate))
     }
-
-    /// A shutdown, a pause or a newer generation has ended its latest attempt, if it has had one.
-    fn was_interrupted(&self) -> bool {
-        self.state == WorkState::Waiting && self.backoff.is_none()
-    }
 }
 
 /// Why the schedule must not try this occurrence.
@@ -310,7 +317,8 @@ fn objection(
         return Some((GivenUp, "the clock was ahead when it was due".into()));
     }
     // Half-done work continues, unless it has failed again since the next occurrence was due.
-    let has_failed = row.attempts > 0 && !row.was_interrupted() && !row.is_postponed();
+    let has_failed =
+        row.attempts > 0 && !matches!(row.phase(), Phase::Waiting(Delay::None | Delay::Postponed));
     let has_failed_since = has_failed && row.updated_at >= times.next;
     if row.has_steps && row.is_open() && !has_failed_since {
         return None;
@@ -345,7 +353,7 @@ fn choose(
     // Interrupted steps go first. Then the fewest attempts do, so that a failure blocks nothing.
     // `run_due` ends a job's turn with an occurrence that is newer than the call, so that is last.
     candidates.sort_by_key(|row| {
-        let is_resumed = row.has_steps && row.was_interrupted();
+        let is_resumed = row.has_steps && row.phase() == Phase::Waiting(Delay::None);
         (due_at(row), rules.is_after_pass_start(row), !is_resumed, row.attempts, row.period_end)
     });
     let is_due = candidates.first().is_some_and(|row| due_at(row) <= *now);

@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
-use super::rows::{NameRow, ScheduleRow, Span, WorkRow, WorkState};
-use crate::model::{lease::LeaseName, run_end::outcome::LOST};
+use super::rows::{NameRow, ScheduleRow, Span, WorkRow};
+use crate::model::{
+    lease::LeaseName,
+    run_end::outcome::{LOST, REVOKED, SUPERSEDED},
+};
 
 /// How far the clock may step back before stored times stop counting.
 pub(crate) const CLOCK_TOLERANCE: i64 = 60_000_000;
@@ -17,12 +20,14 @@ pub(crate) struct Target {
     pub(crate) key: Option<Arc<str>>,
     /// Further names whose pause applies to that row.
     pub(crate) renamed_from: Vec<Arc<str>>,
+    /// The job has `renamed_from`, so its details include the lease's other jobs.
+    pub(crate) declares_rename: bool,
 }
 
 impl Target {
     pub(crate) fn new(lease: &LeaseName, job: &str, key: Option<&str>) -> Self {
         let (lease, job, key) = (lease.clone(), job.into(), key.map(Arc::from));
-        Self { lease, job, key, renamed_from: Vec::new() }
+        Self { lease, job, key, renamed_from: Vec::new(), declares_rename: false }
     }
 }
 
@@ -38,6 +43,10 @@ pub(crate) struct Snapshot {
     pub(crate) name: Option<NameRow>,
     pub(crate) other_names: Vec<Arc<str>>,
     pub(crate) schedule: Option<ScheduleRow>,
+    /// The lease has another schedule row. Only the snapshot of a schedule knows that.
+    pub(crate) has_other_jobs: bool,
+    /// Such a job has a work row that could have this job's next key.
+    pub(crate) has_other_work: bool,
     pub(crate) work: Vec<WorkRow>,
     /// Includes the records of the work rows, and of the target's key or the schedule's `last_key`.
     pub(crate) completions: Vec<Completion>,
@@ -51,10 +60,12 @@ pub(crate) struct Snapshot {
 pub(crate) struct Details {
     /// Of the job's schedule, oldest first.
     pub(crate) spans: Vec<Span>,
-    /// The lease's jobs and their names. Empty if this job has had a schedule.
+    /// The lease's jobs and their names. Empty if this job has had a schedule, and has no
+    /// `renamed_from`.
     pub(crate) jobs: Vec<ScheduleRow>,
     pub(crate) names: Vec<NameRow>,
-    /// The names that other leases have bound together with this job's. Empty in that case too.
+    /// The names that other leases have bound together with this job's. Empty if this job has had a
+    /// schedule.
     pub(crate) names_elsewhere: Vec<String>,
     /// The target's work is dismissed, and has records of steps.
     pub(crate) has_dismissed_steps: bool,
@@ -67,14 +78,14 @@ pub(crate) struct LeaseState {
     /// 0 after a release.
     pub(crate) until: i64,
     pub(crate) is_paused: bool,
-    /// `lost`, `revoked` or `superseded`, if that is how its latest run ended.
-    pub(crate) loss: Option<String>,
+    /// How its latest run ended.
+    pub(crate) outcome: Option<String>,
 }
 
 impl LeaseState {
     /// Its last holder released it.
     pub(crate) fn is_released(&self) -> bool {
-        self.until == 0 && self.loss.is_none()
+        self.until == 0 && !matches!(self.outcome.as_deref(), Some(LOST | REVOKED | SUPERSEDED))
     }
 }
 
@@ -91,11 +102,6 @@ impl Snapshot {
         self.completions.iter().find(|completion| completion.key == key)
     }
 
-    /// A range is never done as a whole.
-    pub(crate) fn is_done(&self, row: &WorkRow) -> bool {
-        row.units <= 1 && self.completion(&row.completion_key).is_some()
-    }
-
     /// The work rows of the job's schedule. Another job may have a row with its `last_key`.
     pub(crate) fn own_work(&self) -> impl Iterator<Item = &WorkRow> {
         let id = self.schedule.as_ref().map(|it| it.schedule_id);
@@ -108,50 +114,5 @@ impl Snapshot {
 
     pub(crate) fn is_paused(&self) -> bool {
         self.paused_name.is_some() || self.lease.as_ref().is_some_and(|it| it.is_paused)
-    }
-
-    /// The expiry of the lease of the row's attempt, if that attempt has not ended. Work that `run`
-    /// starts after a dismissal keeps that state.
-    fn expiry(&self, row: &WorkRow) -> Option<i64> {
-        let lease = self.lease.as_ref().filter(|it| Some(&it.owner) == row.owner_token.as_ref())?;
-        matches!(row.state, WorkState::Running | WorkState::Dismissed).then_some(lease.until)
-    }
-
-    /// The row's attempt has not ended, and no takeover has ruled out an open transaction of it.
-    pub(super) fn may_still_commit(&self, row: &WorkRow) -> bool {
-        self.expiry(row).is_some()
-    }
-
-    /// The row's attempt has the lease, or had it until it expired and may still commit a step.
-    pub(crate) fn is_unreleased(&self, row: &WorkRow) -> bool {
-        self.expiry(row).is_some_and(|until| until > 0)
-    }
-
-    pub(crate) fn is_running(&self, row: &WorkRow) -> bool {
-        self.expiry(row).is_some_and(|until| until > self.now)
-    }
-
-    /// How the row's latest attempt ended, if it is not running.
-    pub(super) fn outcome(&self, row: &WorkRow) -> Option<String> {
-        if row.state != WorkState::Running {
-            return row.outcome.clone();
-        }
-        // A revocation clears the lease's owner.
-        let revoked = self.lease.as_ref().filter(|lease| lease.owner.is_empty());
-        Some(revoked.and_then(|lease| lease.loss.clone()).unwrap_or_else(|| LOST.to_owned()))
-    }
-
-    /// When the row's latest attempt ended. A lost run ends at its expiry.
-    pub(super) fn attempt_end(&self, row: &WorkRow) -> i64 {
-        let ended = row.retry_at.unwrap_or(0).saturating_sub(row.backoff.unwrap_or(0));
-        ended.max(self.expiry(row).unwrap_or(0))
-    }
-
-    /// When the row may start. A time that was stored while the clock was ahead does not count.
-    pub(super) fn retry_at(&self, row: &WorkRow) -> i64 {
-        match self.attempt_end(row) {
-            ended if ended > self.now.saturating_add(CLOCK_TOLERANCE) => 0,
-            ended => ended.saturating_add(row.backoff.unwrap_or(0)),
-        }
     }
 }

@@ -3,8 +3,9 @@
 use super::{
     Idle, Plan, Step,
     changes::{Changes, Transition},
+    phase::Phase,
     request::{NO_EXTRA_RUN, cancel},
-    rows::{JobState, NEW, WorkKind, WorkRow, WorkState},
+    rows::{JobState, NEW, WorkKind, WorkRow},
     rules::{Caller, Rules},
     snapshot::Snapshot,
 };
@@ -85,18 +86,16 @@ fn plan_row(snapshot: &Snapshot, rules: Rules<'_>, mut row: WorkRow) -> Plan {
         return Plan { step: given_up, changes };
     }
     let due_at = rules.due_at(snapshot, &row);
-    let step = match (row.state, &snapshot.details) {
-        (WorkState::Dismissed, _) if rules.caller != Caller::Run => given_up,
-        _ if row.is_cancelled() => Step::Fail(cancelled(&row.work_key)),
-        (WorkState::Dismissed, None) if row.has_steps => return Step::ReadDetails.into(),
-        (WorkState::Dismissed, Some(details)) if details.has_dismissed_steps => {
+    let step = match row.phase() {
+        Phase::Dismissed(_) | Phase::Cancelled if rules.caller != Caller::Run => given_up,
+        Phase::Cancelled => Step::Fail(cancelled(&row.work_key)),
+        Phase::Dismissed(_) if row.has_steps && snapshot.details.is_none() => {
+            return Step::ReadDetails.into();
+        }
+        Phase::Dismissed(_) if snapshot.has_dismissed_steps() => {
             Step::Fail(dismissed_with_steps(&row.work_key))
         }
-        (WorkState::Unfinished | WorkState::Dropped, _)
-            if rules.backs_off() && !rules.reopens(&row) =>
-        {
-            given_up
-        }
+        Phase::Stopped | Phase::Refused if rules.backs_off() && !rules.reopens(&row) => given_up,
         _ if rules.is_attempted(&row) => Step::Wait { until: None, why: Idle::NotDue },
         _ if due_at > snapshot.now => Step::Wait { until: Some(due_at), why: Idle::NotDue },
         _ => Step::start(snapshot, rules.attempt(row.clone(), snapshot.now)),

@@ -277,7 +277,14 @@ impl fmt::Display for NotDue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let why = if self.is_given_up { "the work is given up" } else { "the job is not due" };
         write!(f, "lease {:?}: {why}", self.lease)?;
-        self.due_in.map_or(Ok(()), |time| write!(f, "; the next run is due in {time:.0?}"))
+        if let Some(time) = self.due_in {
+            write!(f, "; the next run is due in {time:.0?}")?;
+        }
+        f.write_str(if self.is_given_up {
+            ". To start it, use `fence retry` or `fence rerun`"
+        } else {
+            ". To end a delay, use `fence retry LEASE --key KEY`"
+        })
     }
 }
 

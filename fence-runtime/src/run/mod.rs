@@ -48,6 +48,7 @@ pub(crate) mod error;
 pub(crate) mod generation;
 pub(crate) mod log;
 pub(crate) mod prepared;
+pub(crate) mod sightings;
 pub(crate) mod tracking;
 pub(crate) mod waiting;
 

@@ -47,6 +47,8 @@ pub(crate) struct Prepared {
     /// Since when a scheduler has had the job with this schedule.
     pub(crate) listed_at: Option<i64>,
     pub(crate) pass: Option<InPass>,
+    /// A list of its scheduler has not loaded yet.
+    pub(crate) awaits_lists: bool,
     /// No other job on the lease has its name.
     pub(super) has_own_name: bool,
     neighbours: Vec<Arc<str>>,
@@ -97,6 +99,7 @@ impl Prepared {
             paused_name: None,
             listed_at: None,
             pass: None,
+            awaits_lists: false,
             has_own_name,
             history,
         })
@@ -139,6 +142,7 @@ impl Prepared {
             key: key.or_else(|| (!has_schedule).then(|| self.unscheduled_row(0).work_key.into())),
             // The names of a schedule are bound to it.
             renamed_from: if has_schedule { Vec::new() } else { self.policy.renamed_from.clone() },
+            declares_rename: !self.policy.renamed_from.is_empty(),
         }
     }
 
@@ -150,6 +154,7 @@ impl Prepared {
             listed_at: self.listed_at,
             pass: self.pass.as_ref(),
             neighbours: &self.neighbours,
+            awaits_lists: self.awaits_lists,
         }
     }
 
@@ -171,7 +176,7 @@ impl Prepared {
         match (step, self.target().key, &self.policy.schedule) {
             (Step::Wait { .. }, ..) | (_, None, None) => Vec::new(),
             (_, Some(key), _) => vec![DueWork { key: key.to_string(), units: 1 }],
-            (Step::Fail(_) | Step::NameInUse(_), ..) => Vec::new(),
+            (Step::Fail(_) | Step::NameInUse(_) | Step::AwaitLists, ..) => Vec::new(),
             (_, None, Some(schedule)) => {
                 due_occurrences(snapshot, self.rules(), schedule, is_unsaved)
             }

@@ -5,10 +5,14 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::prepared::Prepared;
+use super::{
+    prepared::{Caller, Prepared},
+    sightings,
+};
 use crate::{
     backend::{
         Backend,
+        live_names::Reporter,
         schedules::{self, Unsaved},
         snapshots,
     },
@@ -17,14 +21,15 @@ use crate::{
     plan::{
         Plan, Step,
         changes::{Changes, Skip, Transition},
+        conflict::{SHARED_KEY, Sighting},
         rows::{WorkRow, WorkState},
         snapshot::{Completion, Snapshot, Target},
     },
-    state::shared::Shared,
+    state::shared::{Advice, Shared},
     telemetry::{self, given_up::GivenUp, reporting::Reporting},
 };
 
-const TARGET: &str = "fence_runtime::schedule";
+pub(super) const TARGET: &str = "fence_runtime::schedule";
 const NOT_READ: &str = "the job's state could not be read";
 /// How often a plain `every` job checks whether the tables of schedules have become usable.
 const PROBE_INTERVAL: Duration = Duration::from_secs(600);
@@ -42,7 +47,31 @@ pub(crate) async fn decide<DB: Backend>(
     };
     // The jobs of one call have one caller.
     let reporting = jobs.first().map(|job| job.reporting.clone()).unwrap_or_default();
-    plan_and_save(shared, jobs.iter().map(|job| job.target()).collect(), &plan, &reporting).await
+    let targets = jobs.iter().map(|job| job.target()).collect();
+    let planned = plan_and_save(shared, targets, &plan, &reporting).await?;
+    let mut seen = Vec::new();
+    for (job, (_, plan)) in jobs.iter().zip(&planned) {
+        warn_of_late_rename(shared, job, &plan.changes);
+        // A scheduler that keeps running reports undeclared names at each reload instead.
+        let reports_later = job.caller == Caller::Scheduler && job.pass.is_none();
+        let is_reported = |it: &&Sighting| !reports_later || it.is_declared == Some(true);
+        seen.extend(plan.changes.sightings.iter().filter(is_reported).cloned());
+    }
+    Box::pin(sightings::report(shared, Reporter::Plan, seen.into())).await;
+    Ok(planned)
+}
+
+fn warn_of_late_rename<DB: Backend>(shared: &Shared<DB>, job: &Prepared, changes: &Changes) {
+    if let Some(other) = &changes.late_former_name
+        && shared.warns_of(Advice::LateRename, &job.policy.job)
+    {
+        warn!(
+            target: TARGET, lease = %job.name, job = &*job.policy.job, other,
+            "`renamed_from` comes too late, because the new name has already started on its own. \
+             The two stay separate jobs, and their periods can overlap: run `fence retire` for the \
+             old name, and dismiss its later periods"
+        );
+    }
 }
 
 /// Stores the changes of each plan that starts nothing. If its rows have changed meanwhile, its
@@ -124,8 +153,8 @@ pub(super) fn log_changes(
         warn!(
             target: TARGET, %lease, job, other,
             "registered a new job on a lease that has a required job which this process lacks. If \
-             it was renamed, their periods can overlap: set `renamed_from` before a rename, and \
-             run `fence retire` for the old name now"
+             it was renamed, their periods can overlap: add `renamed_from` before the new \
+             name's first period, or else run `fence retire` for the old name"
         );
     }
     if let Some(other) = &changes.undeclared_name {
@@ -146,7 +175,15 @@ pub(super) fn log_changes(
     let listed =
         Vec::from_iter(written.map(|it| &it.1).filter(|it| it.state == WorkState::Unfinished));
     let missed = listed.iter().filter(|row| row.attempts == 0).map(|row| row.units.unsigned_abs());
-    reporting.count(|counts| counts.missed += missed.sum::<u64>());
+    let conflicts = changes.schedule.iter().flat_map(|it| &it.conflicts);
+    let is_taken = |row: &&WorkRow| {
+        changes
+            .skips
+            .iter()
+            .any(|it| it.why == SHARED_KEY && Some(&it.key) == row.last_key.as_ref())
+    };
+    let taken = conflicts.filter(is_taken).count() as u64;
+    reporting.count(|counts| counts.missed += missed.sum::<u64>() + taken);
     if let Some(first) = listed.first() {
         let (first, count) = (&first.work_key, listed.iter().map(|row| row.units).sum::<i64>());
         warn!(

@@ -1,8 +1,9 @@
 //! The jobs in a scheduler's lists: how to make each, and what has changed at a reload.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     num::NonZeroI64,
+    sync::Arc,
 };
 
 use tracing::{error, warn};
@@ -16,7 +17,7 @@ use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
     model::lease::LeaseName,
-    plan::{amend::Amendment, on_track::OnTrack},
+    plan::{amend::Amendment, on_track::OnTrack, request::Request, rows::WorkKind},
     state::{lease_registry::SeenLeases, name_cache::Pinned},
 };
 
@@ -27,6 +28,10 @@ pub(super) struct Catalog<'a, DB: Backend> {
     pub(super) items: HashMap<JobId, Item<'a, DB>>,
     /// For each list, the jobs that it has had and that are neither scheduled nor retired.
     missing: Vec<HashSet<JobId>>,
+    /// The lists that have never loaded.
+    unloaded: HashSet<usize>,
+    /// The names of the jobs that have had `once` items.
+    once_names: BTreeSet<Arc<str>>,
     /// What is still to be stored about jobs that do not run.
     pub(super) amendments: HashMap<JobId, Amendment>,
 }
@@ -58,8 +63,32 @@ pub(super) struct Reloaded {
 
 impl<'a, DB: Backend> Catalog<'a, DB> {
     pub(super) fn new(lists: usize) -> Self {
-        let missing = vec![HashSet::new(); lists];
-        Self { items: HashMap::new(), missing, amendments: HashMap::new() }
+        Self {
+            items: HashMap::new(),
+            missing: vec![HashSet::new(); lists],
+            unloaded: (0..lists).collect(),
+            once_names: BTreeSet::new(),
+            amendments: HashMap::new(),
+        }
+    }
+
+    pub(super) fn awaits_lists(&self) -> bool {
+        !self.unloaded.is_empty()
+    }
+
+    /// Gives a request for `once` work the name that its item has here. A unit of work is its lease
+    /// and its key, and its row may have the name of another release.
+    pub(super) fn adopt(&self, request: &mut Request) {
+        if request.kind != WorkKind::Once || self.items.contains_key(&JobId::of_request(request)) {
+            return;
+        }
+        let has_item = |name: &&Arc<str>| {
+            let key = Some(request.work_key.clone());
+            self.items.contains_key(&JobId::new(request.lease.clone(), (*name).clone(), key))
+        };
+        if let Some(name) = self.once_names.iter().find(has_item) {
+            request.job = name.clone();
+        }
     }
 
     /// Replaces the jobs of a list.
@@ -69,6 +98,7 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
         jobs: List<'a, DB>,
         seen: &SeenLeases,
     ) -> Reloaded {
+        self.unloaded.remove(&list);
         let listed = jobs.len();
         let mut reloaded = Reloaded::default();
         let mut invalid = Vec::new();
@@ -116,6 +146,8 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
             };
             if id.has_schedule_row() {
                 seen.note_job(&id.lease, &id.name);
+            } else {
+                self.once_names.insert(id.name.clone());
             }
             self.amendments.remove(&id);
             self.items.insert(id.clone(), item);

@@ -7,6 +7,7 @@
 //! | [`planning`](super::planning) | [`Command::Plan`] |
 //! | [`launch`](super::launch) | [`Command::Start`] |
 //! | [`lists`](super::lists), [`reports`](super::reports) | reloads, and the status of idle jobs |
+//! | [`live_names`](super::live_names) | the reports that show two jobs with one schedule |
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -20,6 +21,7 @@ use super::{
     core::{Command, Config, Core, Event, JobId, Key, Mode, Outcome},
     launch::{Batches, Ran},
     lists::UserList,
+    live_names::LiveNames,
     pass::Pass,
     planning::{Candidate, Planned, Plans},
     poll::{Polled, Polling},
@@ -57,6 +59,7 @@ pub(super) enum Response<'a, DB: Backend> {
     Cancelled {
         request_id: String,
     },
+    NamesReported,
 }
 
 pub(crate) struct EventLoop<'a, DB: Backend> {
@@ -71,6 +74,7 @@ pub(crate) struct EventLoop<'a, DB: Backend> {
     pub(super) batches: Batches<'a>,
     pub(super) polling: Polling,
     pub(super) reports: Reports,
+    pub(super) live_names: LiveNames,
     pub(super) reporting: Reporting,
     /// The state of `run_due`.
     pub(super) pass: Option<Pass>,
@@ -105,6 +109,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             batches: Batches::default(),
             polling: Polling::default(),
             reports: Reports::default(),
+            live_names: LiveNames::default(),
             reporting: Reporting { hook, ..Reporting::detached(true) },
             pass: None,
             queries: FuturesUnordered::new(),
@@ -170,6 +175,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Response::Ran(ran) => self.ran(ran),
             Response::Amended { amendments, are_stored } => self.amended(amendments, &are_stored),
             Response::Cancelled { request_id } => self.cancelled(&request_id),
+            Response::NamesReported => self.live_names.is_reporting = false,
         }
     }
 

@@ -24,6 +24,8 @@ use crate::{
 };
 
 /// The most batches in flight. Keys that get a slot meanwhile form the next one.
+/// On MySQL, one batch at a time saved 6 % of a job's CPU time, but lost a fifth of the throughput
+/// behind a network delay.
 const BATCHES_IN_FLIGHT: usize = 2;
 /// How long a plan may wait for a slot. After that it is made again.
 const PLAN_LIFETIME: Duration = Duration::from_secs(1);

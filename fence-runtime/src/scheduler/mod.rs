@@ -38,6 +38,7 @@ mod core;
 pub(crate) mod event_loop;
 mod launch;
 mod lists;
+mod live_names;
 pub(crate) mod pass;
 mod planning;
 mod poll;

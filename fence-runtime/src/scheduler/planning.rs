@@ -72,11 +72,13 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     /// Reports the error if the job is invalid.
     fn make_candidate(&mut self, key: &Key, is_new: bool) -> Option<Candidate<'a>> {
         let id = key.job();
+        let awaits_lists = self.catalog.awaits_lists();
         let item = self.catalog.items.get_mut(&id)?;
         item.listed_at = item.listed_at.or(NonZeroI64::new(self.clock.now().database));
         let on_track = item.on_track.take().filter(|_| !is_new && key.request().is_none());
         match item.factory.make(&self.shared, &self.reporting) {
             Ok((mut job, body)) => {
+                job.awaits_lists = awaits_lists;
                 job.request = key.request().cloned();
                 job.listed_at = item.listed_at.map(NonZeroI64::get);
                 job.paused_name = self.polling.paused_name(&id.name);
@@ -126,6 +128,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let Candidate { key, job, .. } = &candidate;
         if let Some(pass) = &mut self.pass {
             pass.note_due(key, job.due_work(&snapshot, &plan.step));
+        }
+        if job.policy.schedule.is_some() {
+            self.live_names.note(&key.job(), job.rules(), &snapshot.other_names);
         }
         // A poll may have found a pause while the plan was in flight.
         let polled_pause = self.polling.paused_name(&job.policy.job);
@@ -183,6 +188,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 self.catalog.amendments.insert(shown, rejection);
                 self.report_rejection(key, &error.of_lease(lease));
             }
+            Step::AwaitLists => self.report_unloaded_list(key),
             Step::Start(_) | Step::Confirm | Step::Again | Step::ReadDetails => {}
         }
     }
@@ -196,7 +202,9 @@ fn outcome_of(candidate: &Candidate<'_>, snapshot: &Snapshot, step: &Step) -> Ou
         snapshot.work.iter().all(|row| row.request_id.as_ref() != Some(&request.id))
     });
     match step {
-        Step::Fail(_) | Step::NameInUse(_) => Outcome::Blocked(Obstacle::Rejected),
+        Step::Fail(_) | Step::NameInUse(_) | Step::AwaitLists => {
+            Outcome::Blocked(Obstacle::Rejected)
+        }
         Step::Paused { name: Some(name), until } => {
             Outcome::JobPaused { name: name.clone(), next_due: *until }
         }

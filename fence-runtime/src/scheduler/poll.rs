@@ -14,11 +14,11 @@ use super::{
 use crate::{
     backend::{
         Backend,
-        requests::{self, Cursor},
+        requests::{self, Changed, Cursor},
     },
     error::Error,
     limits::LONGEST_NOTE,
-    model::{lease::LeaseName, pauses::Pauses},
+    model::pauses::Pauses,
     plan::{
         request::{self, Pending, Request},
         rules::micros,
@@ -68,8 +68,8 @@ pub(super) struct Polled {
     received: Instant,
     pauses: Pauses,
     requests: Vec<Pending>,
-    /// The jobs that others have retired, rejected or set back, if the poll has looked for them.
-    changed: Option<Vec<(LeaseName, String)>>,
+    /// The jobs that others have changed, if the poll has looked for them.
+    changed: Option<Vec<Changed>>,
 }
 
 impl<DB: Backend> EventLoop<'_, DB> {
@@ -90,7 +90,11 @@ impl<DB: Backend> EventLoop<'_, DB> {
         poll(self.shared.clone(), cursor, self.polling.has_tables, changed_since)
     }
 
-    pub(super) fn polled(&mut self, Polled { now, received, pauses, requests, changed }: Polled) {
+    pub(super) fn polled(&mut self, polled: Polled) {
+        let Polled { now, received, pauses, mut requests, changed } = polled;
+        for pending in &mut requests {
+            self.catalog.adopt(&mut pending.request);
+        }
         self.shared.pruning.note_activity();
         // One poll does not end an outage, because the plans or the acquires may be what fails.
         if let Some(pass) = &mut self.pass
@@ -104,8 +108,10 @@ impl<DB: Backend> EventLoop<'_, DB> {
         if changed.is_some() || self.polling.changes_read_at.is_none() {
             self.polling.changes_read_at = Some(now);
         }
-        let changed = changed.iter().flatten().map(|(lease, job)| JobId::of_schedule(lease, job));
-        self.notify(Event::Changed(changed.collect()));
+        if let Some(changed) = changed {
+            self.note_changes(changed);
+            self.report_live_names();
+        }
         self.cancel_orphans(&requests, now);
 
         let paused = pauses.iter().map(|(job, _)| job.clone()).collect();
@@ -117,6 +123,20 @@ impl<DB: Backend> EventLoop<'_, DB> {
         self.notify(Event::Polled { paused, requests });
         self.report_shortage();
         self.amend();
+    }
+
+    /// A job that only has a new name is not planned, or an old replica would take its name back.
+    fn note_changes(&mut self, changed: Vec<Changed>) {
+        let mut outdated = Vec::new();
+        for Changed { lease, job, latest_name, is_required, needs_plan } in changed {
+            let id = JobId::of_schedule(&lease, &job);
+            if needs_plan {
+                outdated.push(id);
+            } else if self.catalog.items.contains_key(&id) {
+                self.live_names.add(&id, latest_name.into(), is_required);
+            }
+        }
+        self.notify(Event::Changed(outdated));
     }
 
     pub(super) fn poll_failed(&mut self, error: &Error) {

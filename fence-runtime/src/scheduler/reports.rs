@@ -41,6 +41,7 @@ pub(super) struct Reports {
     is_amending: bool,
     outage: LogLimit,
     shortage: LogLimit,
+    unloaded_list: LogLimit,
 }
 
 /// When a message was last logged.
@@ -64,6 +65,18 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let request = key.request().map(|request| &*request.id);
         error!(target: TARGET, lease = %id.lease, job = &*id.name, request, "not started: {error}");
         telemetry::start_failed(&id.name);
+    }
+
+    /// The first plan often precedes a slower list, so only a later one is logged.
+    pub(super) fn report_unloaded_list(&mut self, key: &Key) {
+        if self.core.was_blocked(key) && self.reports.unloaded_list.admits() {
+            let id = key.job();
+            warn!(
+                target: TARGET, lease = %id.lease, job = &*id.name,
+                "not started until all lists have loaded: the job has the schedule of another \
+                 name, which may be in one of them. If it was renamed, set `renamed_from`"
+            );
+        }
     }
 
     pub(super) fn report_outage(&mut self, error: &Error) {

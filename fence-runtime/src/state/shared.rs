@@ -61,14 +61,22 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) done_kept: Option<Duration>,
     /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
-    /// The jobs for which the warning about the option `required` was logged.
-    pub(crate) advised: Mutex<HashSet<Arc<str>>>,
+    /// The warnings that were logged, each with its job.
+    pub(crate) advised: Mutex<HashSet<(Advice, Arc<str>)>>,
     /// Whether the tables of migration 8 are usable and imported, and when that was checked.
     pub(crate) work_tables: watch::Sender<Option<(bool, Instant)>>,
     /// Lets one of the runs that wait for the import carry it out.
     pub(crate) importing: tokio::sync::Mutex<()>,
     /// The `on_given_up` hooks of the fence's schedulers.
     pub(crate) hooks: Mutex<Vec<Weak<Hook>>>,
+}
+
+/// A warning that a fence logs once for each job, however many leases that has.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Advice {
+    SetRequired,
+    LateRename,
+    UncheckedNames,
 }
 
 /// A lease query and its arguments. It is a function and not a closure, so that it can be retried.
@@ -83,6 +91,11 @@ impl<DB: Backend> Shared<DB> {
         let mut hooks = self.hooks.lock().unwrap_or_else(PoisonError::into_inner);
         hooks.retain(|hook| hook.strong_count() > 0);
         hooks.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// True the first time for each job.
+    pub(crate) fn warns_of(&self, advice: Advice, job: &Arc<str>) -> bool {
+        self.advised.lock().unwrap_or_else(PoisonError::into_inner).insert((advice, job.clone()))
     }
 
     pub(crate) fn add_hook(&self, hook: &Arc<Hook>) {

@@ -118,7 +118,7 @@ async fn a_retry_with_its_key_continues_dismissed_work<D: TestDb>(db: D) {
             crate::support::command(db.url(), &vague).output().unwrap();
         }
         let retry = format!("retry payout --key {key} -m why");
-        fence(db.url(), &retry, 4).has(&["was dismissed", "This retries 1 unit"]);
+        fence(db.url(), &retry, 4).has(&["dismissed or cancelled", "This retries 1 unit"]);
         assert_eq!(db.int(PENDING).await, 0);
         fence(db.url(), &format!("{retry} -y"), 0).has(&["Requested a retry of 1 unit"]);
         payout.assert_finishes(&db, 1).await;

@@ -191,6 +191,7 @@ async fn a_job_is_paused_written_off_and_retired<D: TestDb>(db: D) {
     replica.await.unwrap();
     run(&db, "retire --job bill -m why", 4, &["on 7 leases"]).await;
     run(&db, "retire --job bill -y -m why", 0, &["on 7 leases", "stays unfinished"]).await;
+    run(&db, "unfinished", 0, &["is retired", "To close it without running it"]).await;
     run(&db, "retry --job bill -y -m why", 0, &["8 units of work cannot be retried"]).await;
     run(&db, "dismiss --all -y -m why", 0, &["Dismissed 8 units"]).await;
     run(&db, "jobs", 0, &["bill   retired"]).await;

@@ -5,6 +5,7 @@
 #![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
 
 mod actions;
+mod advice;
 mod cancel;
 mod cron;
 mod dismissal;

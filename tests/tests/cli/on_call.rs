@@ -29,7 +29,7 @@ async fn did_it_run_why_not_and_run_it_again<D: TestDb>(db: D) {
     };
 
     recorded("failed").await;
-    fence(db.url(), "status billing --check", 1).has(&["given_up", "never", "no exchange rate"]);
+    fence(db.url(), "status billing --check", 1).has(&["given up", "never", "no exchange rate"]);
     let failures = fence(db.url(), "history billing --failed --since yesterday --json", 0);
     let keys = failures.has(&["no exchange rate"]).each("entries", "work_key");
     let day = &keys[0].as_str().unwrap()[..10];
@@ -66,8 +66,13 @@ async fn an_outage_fails_the_check_until_its_last_period_is_resolved<D: TestDb>(
         replica.step().await;
     }
     let check = |code| fence(db.url(), "status --check", code);
-    check(1).has(&["300 given up", "900 units of work unfinished"]);
-    fence(db.url(), "unfinished tenant:299", 0).has(&["given_up", "returned 503", "3 units"]);
+    check(1).has(&["300 unfinished", "900 units of work unfinished"]);
+    fence(db.url(), "unfinished tenant:299", 0).has(&[
+        "given_up",
+        "returned 503",
+        "3 units",
+        "Run it with `fence retry`",
+    ]);
     let all = fence(db.url(), "unfinished --all --json", 0);
     assert_eq!((all.each("work", "lease").len(), &all.json()["total"]), (900, &900.into()));
     fence(db.url(), "unfinished tennant", 2);

@@ -39,7 +39,7 @@ async fn a_reader_sees_an_outage_and_its_history<D: TestDb>(db: D) {
         fence(&url.replace(&reader.name, "mistyped"), "status --check", 3);
     }
     db.sql(rows::work("audit", rows::DROPPED)).await;
-    fence(url, "status audit --check", 1).has(&["given_up"]);
+    fence(url, "status audit --check", 1).has(&["given up"]);
     reader.remove(&db).await;
 }
 

@@ -42,6 +42,17 @@ pub struct Listed {
     pub cause: String,
 }
 
+impl Listed {
+    /// The key of its period, if another job has used that.
+    pub fn taken_key(&self) -> Option<&str> {
+        self.key.split_once("/conflict").map(|(key, _)| key)
+    }
+
+    pub fn needs_key(&self) -> bool {
+        self.cause.starts_with("while_retired")
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     pub runs: Vec<Run>,
@@ -54,6 +65,12 @@ pub struct Facts {
     pub requests: Vec<(usize, String, bool)>,
     /// The tenant, and the times between which a gap may start.
     pub excuses: Vec<(usize, Period)>,
+    /// The tenant, and the times between which periods may start that are not required.
+    pub optional: Vec<(usize, Period)>,
+    /// The tenant and key of each run of the second service.
+    pub exports: Vec<(usize, String)>,
+    /// How often the status has shown two live names.
+    pub conflicts: u32,
     /// When each newer generation was deployed.
     pub generations: Vec<i64>,
     /// The tenant, key and time of each accepted rerun, and whether it was `rerun_afresh`.
@@ -91,7 +108,7 @@ impl Facts {
                 it.key == run.key || run.period.is_some_and(|own| overlap(own, it.period))
             };
             run.tenant == tenant
-                && run.period.is_some()
+                && run.period.is_some_and(|(start, _)| !has_time(&self.optional, tenant, start))
                 && matches!(run.end, End::Fails | End::GivesUp)
                 && self.of(tenant, &run.key).last().is_some_and(|it| it.end != End::Postpones)
                 && !self.is_done(tenant, &run.key)
@@ -103,7 +120,7 @@ impl Facts {
     pub fn check(&self, setup: Setup) -> Result<(), String> {
         let mut periods = BTreeMap::new();
         let attempted = self.runs.iter().filter_map(|it| Some((it.tenant, &it.key, it.period?)));
-        let listed = self.ever_listed.iter().filter(|it| it.count == 1);
+        let listed = self.ever_listed.iter().filter(|it| it.count == 1 && it.taken_key().is_none());
         for (tenant, key, period) in
             attempted.chain(listed.map(|it| (it.tenant, &it.key, it.period)))
         {
@@ -122,7 +139,12 @@ impl Facts {
                 self.check_step(run, &self.runs[..at])?;
             }
         }
-        for Listed { tenant, key, period, .. } in &self.listed {
+        for listed @ Listed { tenant, key, period, .. } in &self.listed {
+            if let Some(taken) = listed.taken_key() {
+                let is_taken = self.exports.iter().any(|it| (it.0, &*it.1) == (*tenant, taken));
+                ensure!(is_taken, "{key} is listed, but no other job has used that key");
+                continue;
+            }
             // A rerun of completed work is listed if it stops after its step.
             let last = self.of(*tenant, key).last();
             if setup.has_steps && last.is_some_and(|it| it.end != End::Succeeds) {
@@ -164,12 +186,15 @@ impl Facts {
             None => ensure!(key.starts_with("request/"), "{key} ran without a period"),
         }
         ensure!(
-            period.is_some() || setup.required != Some(true),
+            period.is_some() || setup.required != Some(true) || !self.optional.is_empty(),
             "a required job had an extra run"
         );
         let is_dismissed = self.dismissed.iter().any(|it| (&it.tenant, &it.key) == (tenant, key));
         let is_wanted = !is_dismissed || run.end != End::Succeeds || requests().count() > 0;
         ensure!(is_wanted, "{key} ran after it was dismissed");
+        let needs_key = |it: &Listed| (&it.tenant, &it.key) == (tenant, key) && it.needs_key();
+        let is_wanted = !self.ever_listed.iter().any(needs_key) || requests().count() > 0;
+        ensure!(is_wanted || run.end != End::Succeeds, "{key} ran without a retry with its key");
         Ok(())
     }
 
@@ -205,16 +230,18 @@ impl Facts {
             periods.sort_unstable();
             let mut reached = time.0;
             for (start, end) in periods.into_iter().chain([(time.1, i64::MAX)]) {
-                let is_excused = self
-                    .excuses
-                    .iter()
-                    .any(|(of, (from, to))| *of == tenant && (*from..*to).contains(&reached));
+                let is_excused = has_time(&self.excuses, tenant, reached)
+                    || has_time(&self.optional, tenant, reached);
                 ensure!(start <= reached || is_excused, "nobody gets {}", show((reached, start)));
                 reached = reached.max(end);
             }
         }
         Ok(())
     }
+}
+
+fn has_time(spans: &[(usize, Period)], tenant: usize, time: i64) -> bool {
+    spans.iter().any(|(of, (from, to))| *of == tenant && (*from..*to).contains(&time))
 }
 
 fn overlap(a: Period, b: Period) -> bool {

@@ -68,7 +68,7 @@ async fn it_runs_on_one_replica_and_is_handed_over<D: Settable>(db: D) {
     let job = service.admin.jobs(&Selector::all().job("relay")).await.unwrap().jobs.remove(0);
     assert_eq!((job.running, job.next_run), (1, None));
     let error = service.admin.trigger(&lease(), None, "why").await.unwrap_err().to_string();
-    assert!(error.contains("is continuous"), "{error}");
+    assert!(error.contains("is running") && error.contains("fence revoke"), "{error}");
 
     // After a long run it restarts at once, and after a short one with a delay.
     drop(fail);

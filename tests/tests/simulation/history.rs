@@ -90,6 +90,12 @@ pub enum Op {
     Rename(usize, &'static str),
     /// `fence retire --job NAME`, whether or not a replica still has that name.
     RetireName(&'static str),
+    /// `fence retire --prefix`, for all tenants.
+    RetireAll,
+    /// Every replica restarts with `required = false`, or with its first options again.
+    Optional(bool),
+    /// A second service runs its own job on the same leases, with some of the same work keys.
+    Export(End),
 }
 
 impl Op {
@@ -149,6 +155,7 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
         has_steps: rng.u8(..3) == 0,
         concurrency: if has_hangs { 1 } else { rng.usize(2..=4) },
     };
+    let has_second_service = !has_renames && rng.bool();
     let mut ops = Vec::new();
     for _ in 0..rng.u8(4..14) {
         if has_renames && rng.u8(..5) < 2 {
@@ -159,8 +166,12 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
         } else {
             ops.extend(event(rng, schedules));
         }
+        ops.extend(change(rng, setup));
         let minutes = rng.choice([0, 10, 70, 300, 780, 1440, 1440, 1440, 3000, 12_000]).unwrap();
         ops.extend((minutes > 0).then_some(Op::Wait(minutes)));
+        if has_second_service && rng.bool() {
+            ops.push(Op::Export(rng.choice([End::Succeeds, End::Fails]).unwrap()));
+        }
         let end = match rng.u8(..17) {
             0..4 => End::Fails,
             4 if has_hangs => End::Crashes,
@@ -199,6 +210,16 @@ fn event(rng: &mut Rng, schedules: [Schedule; 3]) -> Option<Op> {
         21 => Op::DismissAll(rng.usize(..=TENANTS)),
         22 => Op::ResumeJob,
         23..25 => Op::Cancel(tenant, rng.usize(..2)),
+        _ => return None,
+    })
+}
+
+/// A change that must not lose a required period.
+fn change(rng: &mut Rng, setup: Setup) -> Option<Op> {
+    Some(match rng.u8(..20) {
+        0..3 if setup.is_required() => Op::Optional(rng.u8(..3) > 0),
+        3 => Op::RetireName(NAMES[0]),
+        4 if rng.bool() => Op::RetireAll,
         _ => return None,
     })
 }

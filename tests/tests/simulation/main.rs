@@ -8,8 +8,10 @@
 // Some functions and imports serve only the tests on servers.
 #![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
 
+mod actions;
 mod checker;
 mod clock;
+mod conflicts;
 mod continuous;
 mod damage;
 mod dismissal;
@@ -22,12 +24,16 @@ mod items;
 mod jobs;
 mod on_time;
 mod operator;
+mod owed;
 mod pause;
+mod phases;
 mod renames;
 mod replica;
+mod requests;
 mod retire;
 mod retry;
 mod rolling;
+mod second_service;
 mod service;
 mod status;
 mod step_histories;

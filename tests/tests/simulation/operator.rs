@@ -12,6 +12,7 @@ use crate::{
     clock::Settable,
     history::{End, NAMES, Op, TENANTS},
     replica::Stage,
+    second_service::EXPORT,
     world::{World, seconds},
 };
 
@@ -41,6 +42,8 @@ impl<D: Settable> World<D> {
                     let key = listed[nth % listed.len()].key.clone();
                     listed.retain(|it| it.key == key);
                     selector = selector.key(key);
+                } else {
+                    listed.retain(|it| !it.needs_key());
                 }
                 admin.retry(&selector, "why", |_| ()).await.unwrap();
                 let requests = listed.into_iter().map(|it| (it.tenant, it.key, false));
@@ -105,7 +108,7 @@ impl<D: Settable> World<D> {
                 let mut open =
                     admin.open_work(&Selector::all().lease(&self.lease(tenant))).await.unwrap();
                 // The keys of extra runs are random.
-                open.retain(|it| it.period_end.is_some());
+                open.retain(|it| it.period_end.is_some() && it.job != EXPORT);
                 if let Some(work) = open.get(nth) {
                     self.cancel(tenant, &work.work_key).await;
                 }
@@ -118,13 +121,17 @@ impl<D: Settable> World<D> {
                 for tenant in 0..TENANTS {
                     let report = admin.lease(&self.lease(tenant)).await.unwrap().unwrap();
                     if report.jobs.iter().any(|it| it.job == name) {
-                        self.stage(|it| it.retired_names.push((tenant, name, now)));
                         self.stage(|it| it.facts.is_incomparable = true);
                     }
                 }
                 admin.retire_selected(&Selector::all().job(name), "why", |_| ()).await.unwrap();
             }
             Op::RetireName(_) => {}
+            Op::RetireAll => {
+                let all = Selector::all().prefix(self.stage(|it| it.name.clone()));
+                admin.retire_selected(&all, "why", |_| ()).await.unwrap();
+                self.stage(|it| it.facts.excuses.extend((0..TENANTS).map(|it| (it, (0, now)))));
+            }
             Op::Prune => self.fence_of(0).prune().await.unwrap(),
             _ => unreachable!("{op:?} is not an operator's"),
         }
@@ -161,8 +168,8 @@ impl<D: Settable> World<D> {
     pub async fn rerun(&self, tenant: usize, text: &str, is_afresh: bool) -> bool {
         let (admin, lease, now) = (self.admin(), self.lease(tenant), self.now());
         let request = match is_afresh {
-            true => admin.rerun_afresh(&lease, None, text, "why").await,
-            false => admin.rerun(&lease, None, text, "why").await,
+            true => admin.rerun_afresh(&lease, Some(NAMES[0]), text, "why").await,
+            false => admin.rerun(&lease, Some(NAMES[0]), text, "why").await,
         };
         match request {
             Ok(request) => self.stage(|Stage { facts, .. }| {

@@ -31,8 +31,8 @@ pub struct Stage {
     pub names: [&'static str; REPLICAS],
     /// Whether each replica's job has the earlier names in `renamed_from`.
     pub declares: [bool; REPLICAS],
-    /// The tenant, name and time of each `retire --job` that met a lease's latest name.
-    pub retired_names: Vec<(usize, &'static str, i64)>,
+    /// The job has `required = false` for now.
+    pub is_optional: bool,
     /// The history is played twice, so the health after each operation is noted too.
     pub is_compared: bool,
     pub generation: i64,
@@ -95,6 +95,8 @@ impl<D: Settable> World<D> {
                 |it: &Stage| (it.setup, it.name.clone(), it.names[replica], it.declares[replica]);
             let (setup, name, job_name, declares) =
                 stage.lock().unwrap().as_ref().map(read).unwrap();
+            let is_optional = stage.lock().unwrap().as_ref().unwrap().is_optional;
+            let required = if is_optional { Some(false) } else { setup.required };
             let (stage, now, hangs) = (stage.clone(), now.clone(), hangs.clone());
             let job: Job<'static, D::Db, (), anyhow::Error> =
                 job(format!("{name}:{tenant}"), move |ctx| {
@@ -141,7 +143,7 @@ impl<D: Settable> World<D> {
                     })
                 });
             let work = schedule.work().catch_up(setup.catch_up).max_attempts(setup.max_attempts);
-            let work = setup.required.into_iter().fold(work.starts(starts), Work::required);
+            let work = required.into_iter().fold(work.starts(starts), Work::required);
             let former = NAMES.into_iter().take_while(|it| declares && *it != job_name);
             let work = former.fold(work, |work, name| work.renamed_from(name));
             let job = job.work(work.name(job_name).backoff(BACKOFF, BACKOFF));

@@ -17,7 +17,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_done_period_does_not_close_its_range,
     another_jobs_key_costs_a_range_only_that_period,
     a_range_is_not_divided_at_another_jobs_key,
-    a_period_that_is_lost_to_another_job_makes_it_overdue,
+    a_period_that_is_lost_to_another_job_outlasts_a_success,
     given_up_periods_stay_listed_until_they_are_resolved,
     a_year_of_missed_minutes_is_one_range,
     once_work_is_listed_when_nobody_retries_it,
@@ -382,7 +382,9 @@ async fn another_jobs_key_costs_a_range_only_that_period<D: Settable>(db: D) {
     service.deploy(Duration::ZERO, &work).await;
     give_up_on(&mut service, 20, DAY).await;
     service.deploy(DAY * 109, &work).await;
-    assert_eq!(service.listed().await, ["03-20 02:00..07-06 02:00 missed x108 0"]);
+    let listed = service.listed().await;
+    assert!(listed[0].starts_with("03-19 02:00..03-20 02:00 conflict x1"), "{listed:?}");
+    assert_eq!(listed[1..], ["03-20 02:00..07-06 02:00 missed x108 0"]);
 }
 
 async fn a_range_is_not_divided_at_another_jobs_key<D: Settable>(db: D) {
@@ -395,12 +397,13 @@ async fn a_range_is_not_divided_at_another_jobs_key<D: Settable>(db: D) {
     assert_eq!((listed.len(), service.listed().await), (1, listed));
 }
 
-async fn a_period_that_is_lost_to_another_job_makes_it_overdue<D: Settable>(db: D) {
+async fn a_period_that_is_lost_to_another_job_outlasts_a_success<D: Settable>(db: D) {
     let (mut service, work) = (Service::new(db).await, daily().name("bill").required(true));
     service.deploy(Duration::ZERO, &work).await;
     give_up_on(&mut service, 20, HOUR * 2).await;
-    for (hours, health) in [(0, Health::Overdue), (24, Health::Ok)] {
+    for hours in [0, 24] {
         service.deploy(HOUR * hours, &work).await;
-        assert_eq!(service.summary().await.health, health);
+        let summary = service.summary().await;
+        assert_eq!((summary.health, summary.unfinished), (Health::GivenUp, 1));
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use fence_runtime::{
     Admin, Backend, Fence, LeaseName, Stepped,
-    admin::{CancelOutcome, Health, Selector, UnfinishedQuery},
+    admin::{CancelOutcome, Health, LeaseReport, Selector, UnfinishedQuery},
 };
 use fence_tests::{parked::HOUR, stepper::within};
 use sqlx::Pool;
@@ -19,6 +19,7 @@ use crate::{
     clock::{Now, Settable},
     history::{End, NAMES, Op, REPLICAS, Schedule, Setup, TENANTS},
     replica::Stage,
+    second_service::EXPORT,
     service::REQUESTS,
 };
 
@@ -27,7 +28,7 @@ pub const START: i64 = 1_805_502_600;
 
 /// Empties all of fence's tables, except the record of the import.
 pub fn wipe() -> String {
-    let tables = "leases done schedules names spans work steps history generations";
+    let tables = "leases done schedules names live_names spans work steps history generations";
     String::from_iter(tables.split(' ').map(|it| format!("DELETE FROM fenced_job_{it};")))
 }
 
@@ -37,6 +38,7 @@ pub struct World<D: Settable> {
     pub now: Now,
     /// Without and with history, for each replica.
     fences: Vec<[Fence<D::Db>; 2]>,
+    pub second_service: Fence<D::Db>,
     pub schedulers: [Option<Stepped<'static, D::Db>>; REPLICAS],
     pub generation: i64,
     pub stage: Arc<Mutex<Option<Stage>>>,
@@ -65,8 +67,19 @@ impl<D: Settable> World<D> {
         let now = Now::new(START.into());
         let pool = db.install(&now).await;
         let (fences, schedulers, stage, hangs) = Default::default();
-        let mut world =
-            Self { db, pool, now, fences, schedulers, generation: 0, stage, hangs, plays: 0 };
+        let second_service = db.builder(pool.clone()).fenced_connections(1).build().await.unwrap();
+        let mut world = Self {
+            db,
+            pool,
+            now,
+            fences,
+            second_service,
+            schedulers,
+            generation: 0,
+            stage,
+            hangs,
+            plays: 0,
+        };
         world.pass(0).await;
         for _ in 0..REPLICAS {
             world.fences.push([world.fence(false).await, world.fence(true).await]);
@@ -125,6 +138,9 @@ impl<D: Settable> World<D> {
             self.apply(Op::List(0, tenant, true)).await?;
         }
         self.apply(Op::ResumeJob).await?;
+        self.apply(Op::Optional(false)).await?;
+        self.remove_second_service().await;
+        let conflicts = self.stage(|it| it.facts.conflicts);
         self.apply(Op::Deploy(0, schedule)).await?;
         // Long enough for the first period after any edit.
         let days = if matches!(schedule, Schedule::Cron("0 2 * * MON", _)) { 11 } else { 3 };
@@ -133,12 +149,15 @@ impl<D: Settable> World<D> {
             self.apply(Op::Work(0, End::Succeeds)).await?;
         }
         self.observe().await?;
+        ensure!(self.stage(|it| it.facts.conflicts) == conflicts, "one live name is a conflict");
         self.check_recovery((start, end)).await?;
 
         let listed = self.stage(|it| it.facts.listed.clone());
         for tenant in 0..TENANTS {
-            // An extra run that stopped after its step has no period to rerun.
-            let mut periods = listed.iter().filter(|it| !it.key.starts_with("request/"));
+            // An extra run that stopped after its step has no period to rerun, nor has a conflict.
+            let mut periods = listed
+                .iter()
+                .filter(|it| !it.key.starts_with("request/") && it.taken_key().is_none());
             if let Some(first) = periods.find(|it| it.tenant == tenant) {
                 ensure!(
                     self.rerun(tenant, &first.key, false).await,
@@ -179,7 +198,7 @@ impl<D: Settable> World<D> {
             starts: [None; TENANTS],
             names: [NAMES[0]; REPLICAS],
             declares: [false; REPLICAS],
-            retired_names: Vec::new(),
+            is_optional: false,
             is_compared: false,
             generation: self.generation,
             end: End::Succeeds,
@@ -194,7 +213,8 @@ impl<D: Settable> World<D> {
         if setup.is_required() {
             facts.check_coverage(time)?;
         }
-        let jobs = self.admin().jobs(&Selector::all()).await.unwrap().jobs;
+        let mut jobs = self.admin().jobs(&Selector::all()).await.unwrap().jobs;
+        jobs.retain(|it| it.job.as_deref() != Some(EXPORT));
         let owing =
             (0..TENANTS).filter(|tenant| facts.listed.iter().any(|it| it.tenant == *tenant));
         let units: u64 = facts.listed.iter().map(|it| it.count).sum();
@@ -270,6 +290,8 @@ impl<D: Settable> World<D> {
                 it.starts[tenant] = Some(UNIX_EPOCH + Duration::from_secs(now.cast_unsigned()));
                 it.facts.excuses.push((tenant, (0, now)));
             }),
+            Op::Optional(is_optional) => self.set_optional(is_optional).await,
+            Op::Export(end) => self.export(end).await,
             _ => return self.operate(op).await,
         }
         Ok(())
@@ -300,12 +322,24 @@ impl<D: Settable> World<D> {
         })?;
         let is_compared = self.stage(|it| it.is_compared && !it.facts.is_incomparable);
         for tenant in (0..TENANTS).filter(|tenant| is_compared || owing.contains(tenant)) {
-            let report = self.admin().lease(&self.lease(tenant)).await.unwrap().unwrap();
+            let report = self.report_without_conflict(tenant).await;
             let is_true = report.health < Health::Paused || !owing.contains(&tenant);
             ensure!(is_true, "work is owed, but the status is {report:#?}");
             self.stage(|it| it.facts.health[tenant] = Some(report.health));
         }
         Ok(())
+    }
+
+    /// Two live names are the one difference that a rename may make, so this only counts them.
+    async fn report_without_conflict(&self, tenant: usize) -> LeaseReport {
+        let read = async || self.admin().lease(&self.lease(tenant)).await.unwrap().unwrap();
+        let report = read().await;
+        if !report.jobs.iter().flat_map(|it| &it.cause).any(|it| it.starts_with("conflict")) {
+            return report;
+        }
+        self.stage(|it| it.facts.conflicts += 1);
+        self.db.sql("DELETE FROM fenced_job_live_names").await;
+        read().await
     }
 
     /// Checks that the counts match the runs, and that no due work is left uncounted.
@@ -327,15 +361,7 @@ impl<D: Settable> World<D> {
     }
 
     async fn prepare_work(&self, replica: usize, end: End) {
-        self.stage(|it| {
-            it.end = end;
-            // `retire --job` leaves a gap only if the job returns under that name.
-            for (tenant, name, at) in &it.retired_names {
-                if it.lists[replica][*tenant] && it.names[replica] == *name {
-                    it.facts.excuses.push((*tenant, (0, *at)));
-                }
-            }
-        });
+        self.stage(|it| it.end = end);
         self.declare_rename(replica).await;
     }
 

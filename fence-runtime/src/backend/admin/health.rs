@@ -1,14 +1,17 @@
 //! The rules of [`Health`], as SQL over a lease row `l`, a schedule row `s` and a work row `w`.
 //!
 //! They use only stored columns and the database's clock, so they hold when no replica is running.
+//! [`Phase`](crate::plan::phase::Phase) has the same rules for one row in Rust.
 
-use super::{Row, Sql, Tables, invalid, join};
+use super::{Row, Sql, Tables, conflicts, invalid, join};
 use crate::{
+    backend::transitions,
     model::{
         pauses::Pauses,
+        retry::Retry,
         status_names::{Health, Obstacle},
     },
-    plan::continuous::STABLE_AFTER,
+    plan::{continuous::STABLE_AFTER, rules::micros},
 };
 
 /// The moment that a report describes.
@@ -25,6 +28,8 @@ pub(crate) struct Clock {
     /// Why the state of jobs is unknown, although there may be some.
     pub(crate) handover: Option<String>,
     pub(crate) pauses: Pauses,
+    /// Some schedule has two live names. Otherwise queries leave that optional table alone.
+    pub(crate) has_conflicts: bool,
 }
 
 const GIVEN_UP: u8 = Health::GivenUp as u8;
@@ -97,8 +102,14 @@ pub(super) fn of_lease<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     let mut failing = has_failed::<P>("l.", clock.now);
     if clock.has_schedules {
         let (until, ended) = (P::micros("l.leased_until"), P::micros("l.ended_at"));
-        let ended =
-            format!("CASE WHEN {until} BETWEEN 1 AND {} THEN {until} ELSE {ended} END", clock.now);
+        let has_expired = format!("{until} BETWEEN 1 AND {}", clock.now);
+        let ended = format!("CASE WHEN {has_expired} THEN {until} ELSE {ended} END");
+        // A guard's commit completes the work, and a crash may come before the release.
+        failing += &format!(
+            " AND NOT ({has_expired} AND EXISTS (SELECT 1 FROM {} d \
+                WHERE d.lease_name = l.lease_name AND d.fence_token = l.fence_token))",
+            tables.done()
+        );
         failing += &format!(
             " AND NOT EXISTS (SELECT 1 FROM {} s \
                 WHERE s.lease_name = l.lease_name AND s.updated_at >= {ended}) \
@@ -174,9 +185,11 @@ pub(super) fn schedule_obstacle<P: Sql>(tables: &Tables, clock: &Clock) -> Strin
 
 /// The same for `w`.
 pub(super) fn work_obstacle<P: Sql>(tables: &Tables, clock: &Clock) -> String {
-    let [once, paused] = [Obstacle::Once, Obstacle::Paused].map(|it| it as u8);
+    let [conflict, once, paused] =
+        [Obstacle::Conflict, Obstacle::Once, Obstacle::Paused].map(|it| it as u8);
     format!(
-        "CASE WHEN w.schedule_id IS NOT NULL THEN {} WHEN w.has_scheduler = 0 THEN {once} \
+        "CASE WHEN w.kind = 'conflict' THEN {conflict} \
+         WHEN w.schedule_id IS NOT NULL THEN {} WHEN w.has_scheduler = 0 THEN {once} \
          WHEN {} THEN {paused} ELSE -1 END",
         schedule_obstacle::<P>(tables, clock),
         is_paused::<P>(tables, clock, "w")
@@ -199,17 +212,19 @@ pub(super) fn is_notable_schedule<P: Sql>(tables: &Tables, clock: &Clock) -> Str
     let is_all_paused = if clock.pauses.of_all().is_some() { "1 = 1" } else { "1 = 0" };
     format!(
         "(s.state IN ('rejected', 'damaged') OR s.next_due_at < {0} OR s.overdue_at < {0} \
-         OR {is_all_paused} OR {1} IS NOT NULL)",
+         OR {is_all_paused} OR {1} IS NOT NULL OR {2})",
         clock.overdue_before,
-        paused_name::<P>(tables, clock, "s")
+        paused_name::<P>(tables, clock, "s"),
+        conflicts::is_of_schedule(tables, clock)
     )
 }
 
 /// The health of `s`, apart from its work.
 pub(super) fn of_schedule<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     let (late, is_paused) = (clock.overdue_before, is_paused::<P>(tables, clock, "s"));
+    let has_conflict = conflicts::is_of_schedule(tables, clock);
     format!(
-        "CASE WHEN {IS_RETIRED} THEN {OK} \
+        "CASE WHEN {IS_RETIRED} THEN {OK} WHEN {has_conflict} THEN {OVERDUE} \
          WHEN (s.next_due_at < {late} OR s.overdue_at < {late}) AND NOT {is_paused} THEN {OVERDUE} \
          WHEN s.state <> 'active' THEN {FAILING} WHEN {is_paused} THEN {PAUSED} ELSE {OK} END"
     )
@@ -222,6 +237,8 @@ pub(super) struct Work {
     pub(super) is_exhausted: String,
     /// It is unfinished work.
     pub(super) is_listed: String,
+    /// Its backoff or its postponement has not ended yet.
+    pub(super) is_delayed: String,
     pub(super) is_hung: String,
     /// It has been failing or postponed for too long without progress.
     pub(super) is_stalled: String,
@@ -245,8 +262,10 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
     let is_exhausted =
         format!("({is_waiting} AND (w.attempts - w.forgiven_attempts >= w.max_attempts) IS TRUE)");
     // A lost run ends when its lease expires.
-    let ended =
-        format!("CASE WHEN {has_lease} THEN {until} ELSE w.retry_at - COALESCE(w.backoff, 0) END");
+    let stored_end = "w.retry_at - COALESCE(w.backoff, 0)";
+    let ended = format!(
+        "CASE WHEN {has_lease} AND {until} > {stored_end} THEN {until} ELSE {stored_end} END"
+    );
     let retry_at = format!(
         "CASE WHEN {is_waiting} AND NOT {is_exhausted} AND w.retry_at IS NOT NULL \
          THEN {ended} + COALESCE(w.backoff, 0) END"
@@ -272,13 +291,17 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
             OR w.kind = 'occurrence' AND s.has_max_runtime = 0))",
         P::micros("l.acquired_at")
     );
-    let is_postponed = "((w.state = 'waiting' AND w.outcome = 'postponed') IS TRUE)";
+    let is_postponed = transitions::is_postponed("w.");
     // Time in a run or a postponement does not count until the next attempt starts or ends.
     let late_then = format!("w.updated_at - {}", now - late);
+    // No later occurrence is due for a rerun or an extra run, so it has the limit of `once` work.
+    let request_limit = micros(Retry::default().longest_delay());
     let is_stalled = format!(
         "((w.kind = 'once' AND w.state IN ('waiting', 'running') AND w.first_due_at < \
                 CASE WHEN {is_running} OR {is_postponed} THEN {late_then} ELSE {late} END \
-            OR w.ordinal IS NOT NULL AND {is_postponed} AND w.next_due_at < {late_then}) IS TRUE)"
+            OR w.ordinal IS NOT NULL AND {is_postponed} AND w.next_due_at < {late_then} \
+            OR w.schedule_id IS NOT NULL AND w.ordinal IS NULL AND w.request_id IS NOT NULL \
+                AND {is_postponed} AND w.requested_at + {request_limit} < {late_then}) IS TRUE)"
     );
     // A continuous job is down since its latest run ended, or since its series of failures began.
     let down_since = format!(
@@ -315,6 +338,7 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
         by_lease::<P>(&has_failed::<P>("l.", now), &is_paused, now)
     );
     Work {
+        is_delayed: format!("((w.backoff IS NOT NULL AND {retry_at} > {now}) IS TRUE)"),
         is_running,
         is_exhausted,
         is_listed,

@@ -1,7 +1,7 @@
 //! Sums by job. Only the schedules that may be unhealthy are joined with their leases.
 
 use super::{
-    Row, Select, Sql, Tables,
+    Row, Select, Sql, Tables, conflicts,
     health::{self, Clock, FAILING, IS_RETIRED, Work, is_shown},
     unfinished::Filter,
 };
@@ -18,14 +18,16 @@ pub(crate) struct JobPart {
     pub(crate) with_pause: u64,
     pub(crate) late: u64,
     pub(crate) unfinished: u64,
+    pub(crate) open_work: u64,
+    pub(crate) conflicts: u64,
     pub(crate) requests: u64,
     pub(crate) requested_at: Option<i64>,
     pub(crate) next_at: Option<i64>,
     pub(crate) succeeded_at: Option<i64>,
 }
 
-const COLUMNS: &str = "health leases schedules retired with_pause late unfinished requests \
-                       requested_at next_at succeeded_at";
+const COLUMNS: &str = "health leases schedules retired with_pause late unfinished open_work \
+                       conflicts requests requested_at next_at succeeded_at";
 
 fn select<P: Sql>(job: &str, known: &[(&str, &str)], rest: &str) -> Select<P, JobPart> {
     let column = |name: &str| {
@@ -46,6 +48,8 @@ fn decode<P: Sql>(row: &Row<P>) -> Result<JobPart, sqlx::Error> {
         with_pause: count("with_pause")?,
         late: count("late")?,
         unfinished: count("unfinished")?,
+        open_work: count("open_work")?,
+        conflicts: count("conflicts")?,
         requests: count("requests")?,
         requested_at: row.opt_int("requested_at")?,
         next_at: row.opt_int("next_at")?,
@@ -62,10 +66,15 @@ pub(crate) fn parts<P: Sql>(
 ) -> Vec<Select<P, JobPart>> {
     let scope = |row| filter.scope::<P>(tables, clock, row);
     let done_at = P::micros("d.done_at");
+    let has_conflict = conflicts::is_of_schedule(tables, clock);
     let schedules = select(
         "s.job",
         &[
             ("schedules", "COUNT(*)"),
+            (
+                "conflicts",
+                &format!("COUNT(CASE WHEN NOT {IS_RETIRED} AND {has_conflict} THEN 1 END)"),
+            ),
             ("retired", &format!("COUNT(CASE WHEN {IS_RETIRED} THEN 1 END)")),
             ("next_at", &format!("MIN(CASE WHEN NOT {IS_RETIRED} THEN {NEXT_RUN} END)")),
             (
@@ -119,7 +128,7 @@ fn notable<P: Sql>(
     let of_schedule = health::of_schedule::<P>(tables, clock);
     let schedules = format!(
         "SELECT s.lease_name AS lease_name, s.job AS job, {of_schedule} AS health, \
-            {} AS with_pause, {} AS late, 0 AS unfinished, {} AS retry \
+            {} AS with_pause, {} AS late, 0 AS unfinished, 0 AS open_work, {} AS retry \
          FROM {} WHERE {} AND ({} \
             OR s.lease_name IN (SELECT p.lease_name FROM {} p WHERE p.paused IS NOT NULL))",
         has_pause("s"),
@@ -130,11 +139,15 @@ fn notable<P: Sql>(
         health::is_notable_schedule::<P>(tables, clock),
         tables.leases(),
     );
-    let Work { is_listed, is_overdue, retry_at, health, .. } = health::of_work::<P>(tables, clock);
+    let Work { is_listed, is_delayed, is_overdue, retry_at, health, .. } =
+        health::of_work::<P>(tables, clock);
     let work = format!(
         "SELECT w.lease_name, w.job, {health}, {}, {}, \
             CASE WHEN {is_listed} THEN w.units ELSE 0 END, \
-            CASE WHEN w.ordinal IS NOT NULL AND NOT {IS_RETIRED} THEN {retry_at} END \
+            CASE WHEN w.kind IN ('once', 'occurrence', 'extra') \
+                AND w.state IN ('waiting', 'running') THEN 1 ELSE 0 END, \
+            CASE WHEN w.ordinal IS NOT NULL AND NOT {IS_RETIRED} \
+                OR w.kind IN ('once', 'continuous') AND {is_delayed} THEN {retry_at} END \
          FROM {} WHERE {} AND {}",
         has_pause("w"),
         flag(&is_overdue),
@@ -144,7 +157,8 @@ fn notable<P: Sql>(
     );
     let leases = format!(
         "SELECT u.job AS job, MIN(u.health) AS health, MAX(u.with_pause) AS with_pause, \
-            MAX(u.late) AS late, SUM(u.unfinished) AS unfinished, MIN(u.retry) AS retry \
+            MAX(u.late) AS late, SUM(u.unfinished) AS unfinished, \
+            SUM(u.open_work) AS open_work, MIN(u.retry) AS retry \
          FROM ({schedules} UNION ALL {work}) u GROUP BY u.lease_name, u.job"
     );
     select(
@@ -155,6 +169,7 @@ fn notable<P: Sql>(
             ("with_pause", "SUM(j.with_pause)"),
             ("late", "SUM(j.late)"),
             ("unfinished", "SUM(j.unfinished)"),
+            ("open_work", "SUM(j.open_work)"),
             ("next_at", "MIN(j.retry)"),
         ],
         &format!("({leases}) j GROUP BY j.job, j.health LIMIT {}", limit * Health::ALL.len()),

@@ -11,16 +11,21 @@ use super::{
 use crate::error::{Error, ErrorKind};
 
 pub(crate) mod actions;
+pub(crate) mod conflicts;
+pub(crate) mod failures;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod open;
 pub(crate) mod periods;
+#[cfg(feature = "testing")]
+pub(crate) mod phases;
 pub(crate) mod requests;
 pub(crate) mod retire;
 pub(crate) mod status;
 pub(crate) mod steps;
 pub(crate) mod unfinished;
+pub(crate) mod units;
 pub(crate) mod work;
 
 /// The database's time, whether the tables of migration 6 exist, and if so, why the state of jobs

@@ -123,7 +123,7 @@ pub(crate) fn retire<P: Sql>(
                 "{close}, required = 0, cause = NULL, \
                     state = CASE WHEN state = 'unfinished' THEN 'dismissed' ELSE 'dropped' END \
                  WHERE {is_selected} AND schedule_id IS NULL AND state <> 'dismissed' \
-                    AND NOT {is_kept} AND has_steps = 0 AND {is_idle} \
+                    AND NOT {is_kept} AND has_steps = 0 AND kind <> 'conflict' AND {is_idle} \
                     AND NOT EXISTS (SELECT 1 FROM {} h WHERE {})",
                 tables.history(),
                 any_of(it.actions.iter().take(1).map(Action::is_entry::<P>))

@@ -11,7 +11,11 @@ use crate::{
         pauses::RULE,
         status_names::{Health, Obstacle},
     },
-    plan::rows::{ScheduleRow, WorkRow},
+    plan::{
+        effects::Unit,
+        phase::Phase,
+        rows::{ScheduleRow, WorkRow},
+    },
 };
 
 /// How many schedules, and how many other units of work, are listed for a lease.
@@ -301,10 +305,21 @@ pub(crate) struct ShownWork {
     pub(crate) is_stalled: bool,
     pub(crate) is_exhausted: bool,
     pub(crate) is_listed: bool,
+    pub(crate) is_delayed: bool,
+    pub(crate) is_latest: bool,
     /// It has an entry of its own. Otherwise its schedule's entry describes it.
     pub(crate) is_apart: bool,
     /// How many such rows the lease has, returned or not.
     pub(crate) of_lease: u64,
+}
+
+impl ShownWork {
+    pub(crate) fn unit(&self) -> Unit<'_> {
+        let row = &self.work.row;
+        let phase = if self.is_running { Phase::Running } else { row.phase() };
+        let &Self { is_listed, is_delayed, is_latest, .. } = self;
+        Unit { row, phase, is_listed, is_delayed, is_latest }
+    }
 }
 
 /// The work that the leases' schedules try, and the most urgent of their other work.
@@ -319,6 +334,7 @@ pub(crate) fn work<P: Sql>(
         is_stalled,
         is_exhausted,
         is_listed,
+        is_delayed,
         outcome,
         retry_at,
         health,
@@ -335,6 +351,7 @@ pub(crate) fn work<P: Sql>(
         ("is_stalled", &is_stalled),
         ("is_exhausted", &is_exhausted),
         ("is_listed", &is_listed),
+        ("is_delayed", &is_delayed),
         ("is_apart", &is_apart),
     ];
     let flags = join(
@@ -368,6 +385,8 @@ pub(crate) fn work<P: Sql>(
                 is_stalled: row.int("is_stalled")? != 0,
                 is_exhausted: row.int("is_exhausted")? != 0,
                 is_listed: row.int("is_listed")? != 0,
+                is_delayed: row.int("is_delayed")? != 0,
+                is_latest: row.int("is_latest")? != 0,
                 is_apart: row.int("is_apart")? != 0,
                 of_lease: row.count("of_lease")?,
             })

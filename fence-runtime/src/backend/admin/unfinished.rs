@@ -27,8 +27,8 @@ pub(crate) struct Filter {
     pub(crate) is_idle: bool,
     /// Only ranges, or none.
     pub(crate) is_range: Option<bool>,
-    /// Adds cancelled work, and dismissed work with steps, if the filter names its lease and its
-    /// whole key.
+    /// Adds cancelled work, dismissed work with steps, and work that waits for a delay, if the
+    /// filter names its lease and its whole key.
     pub(crate) with_dismissed: bool,
 }
 
@@ -40,6 +40,8 @@ pub(crate) struct UnfinishedRow {
     pub(crate) cause: UnfinishedCause,
     pub(crate) error: Option<String>,
     pub(crate) obstacle: Option<Obstacle>,
+    /// Its backoff or its postponement has not ended yet.
+    pub(crate) is_delayed: bool,
 }
 
 impl UnfinishedRow {
@@ -54,7 +56,14 @@ impl Filter {
         self.names.lease.as_ref().zip(self.key.as_ref())
     }
 
-    /// Tests the lease and the job of `row`, which is `s` or `w`. Any name of the job matches.
+    /// The text that selects one unit in further states, if it is that unit's whole key.
+    pub(crate) fn named_key(&self) -> Option<&String> {
+        let key = self.key.as_ref().or(self.key_prefix.as_ref());
+        key.filter(|_| self.with_dismissed && self.names.lease.is_some())
+    }
+
+    /// Tests the lease and the job of `row`, which is `s`, `w` or a name. Any name of the job
+    /// matches.
     pub(super) fn scope<P: Sql>(&self, tables: &Tables, clock: &Clock, row: &str) -> String {
         let leases = self.names.on::<P>(tables, clock, &format!("{row}.lease_name"), None);
         match &self.job {
@@ -68,7 +77,9 @@ impl Filter {
 
     /// Further conditions on the key and the period of `w`.
     pub(super) fn work<P: Sql>(&self) -> String {
-        let key = self.key.iter().map(|key| format!("w.work_key = {}", P::key(key)));
+        let key = self.key.iter().map(|key| {
+            format!("w.work_key = {0} OR w.kind = 'conflict' AND w.last_key = {0}", P::key(key))
+        });
         let prefix = self.key_prefix.iter().map(|it| starts_with::<P>("w.work_key", it));
         let keys = key.chain(prefix).map(|test| format!(" AND (w.units > 1 OR {test})"));
         let at = self.at.map(|at| format!(" AND w.period_end > {at} AND w.period_start <= {at}"));
@@ -77,13 +88,13 @@ impl Filter {
 
     /// To follow `FROM`.
     pub(super) fn rows<P: Sql>(&self, tables: &Tables, clock: &Clock) -> String {
-        let Work { is_listed, is_running, .. } = health::of_work::<P>(tables, clock);
+        let Work { is_listed, is_running, is_delayed, .. } = health::of_work::<P>(tables, clock);
         let mut is_selected = format!("{is_listed} AND {}", is_shown(tables));
-        let key = self.key.as_ref().or(self.key_prefix.as_ref());
-        if let Some(key) = key.filter(|_| self.with_dismissed && self.names.lease.is_some()) {
+        if let Some(key) = self.named_key() {
             is_selected = format!(
-                "({is_selected} OR w.state = 'dismissed' AND w.work_key = {} \
-                 AND (w.has_steps = 1 OR w.cause = 'cancelled') AND {})",
+                "({is_selected} OR w.work_key = {} AND {} \
+                    AND (w.state = 'dismissed' AND (w.has_steps = 1 OR w.cause = 'cancelled') \
+                        OR {is_delayed} AND w.kind IN ('once', 'occurrence', 'extra')))",
                 P::key(key),
                 is_not_done(tables)
             );
@@ -173,11 +184,13 @@ pub(crate) fn page<P: Sql>(
     after: Option<&Position>,
     limit: usize,
 ) -> Select<P, UnfinishedRow> {
+    let Work { outcome, is_delayed, is_listed, .. } = health::of_work::<P>(tables, clock);
     let sql = format!(
-        "SELECT {}, {} AS outcome, {} AS obstacle FROM {}{} \
+        "SELECT {}, {outcome} AS outcome, {} AS obstacle, \
+            CASE WHEN {is_delayed} THEN 1 ELSE 0 END AS is_delayed, \
+            CASE WHEN {is_listed} THEN 1 ELSE 0 END AS is_listed FROM {}{} \
          ORDER BY w.lease_name, w.work_key LIMIT {limit}",
         WorkRow::selected(),
-        health::of_work::<P>(tables, clock).outcome,
         health::work_obstacle::<P>(tables, clock),
         filter.rows::<P>(tables, clock),
         following::<P>(after)
@@ -186,11 +199,14 @@ pub(crate) fn page<P: Sql>(
         sql,
         decode: |row| {
             let (work, obstacle) = (WorkRow::decode(row)?, health::decode_obstacle(row)?);
-            let cause = work.cause.unwrap_or(match work.is_exhausted(work.max_attempts) {
-                true => UnfinishedCause::GivenUp,
-                false => UnfinishedCause::NotRetried,
-            });
-            Ok(UnfinishedRow { work, cause, error: row.opt_text("outcome")?, obstacle })
+            let is_delayed = row.int("is_delayed")? != 0;
+            let cause = match work.cause {
+                _ if is_delayed && row.int("is_listed")? == 0 => UnfinishedCause::Waiting,
+                Some(cause) => cause,
+                None if work.is_exhausted(work.max_attempts) => UnfinishedCause::GivenUp,
+                None => UnfinishedCause::NotRetried,
+            };
+            Ok(UnfinishedRow { work, cause, error: row.opt_text("outcome")?, obstacle, is_delayed })
         },
     }
 }
@@ -202,14 +218,17 @@ pub(crate) fn pending_retries<P: Sql>(
     clock: &Clock,
     filter: &Filter,
 ) -> Select<P, [u64; 3]> {
-    let Work { is_running, retry_at, .. } = health::of_work::<P>(tables, clock);
+    let Work { is_running, is_delayed, .. } = health::of_work::<P>(tables, clock);
+    let is_retry = match filter.named_key() {
+        Some(key) => format!("w.work_key = {}", P::key(key)),
+        None => "w.request_kind = 'retry'".to_owned(),
+    };
     let sql = format!(
         "SELECT COUNT(*) AS pending, COUNT(NULLIF({}, -1)) AS blocked, \
-            COUNT(CASE WHEN {is_running} OR {retry_at} > {} THEN 1 END) AS active \
-         FROM {} WHERE w.request_id IS NOT NULL AND w.required = 1 AND w.cause IS NOT NULL \
-            AND {}{} AND {}",
+            COUNT(CASE WHEN {is_running} OR {is_delayed} THEN 1 END) AS active \
+         FROM {} WHERE w.request_id IS NOT NULL \
+            AND (w.required = 1 AND w.cause IS NOT NULL OR {is_retry}) AND {}{} AND {}",
         health::work_obstacle::<P>(tables, clock),
-        clock.now,
         health::work::<P>(tables),
         filter.scope::<P>(tables, clock, "w"),
         filter.work::<P>(),

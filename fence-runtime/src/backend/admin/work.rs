@@ -70,7 +70,8 @@ pub(crate) fn dismiss<P: Sql>(
 }
 
 /// Dismisses work in whatever state it is by now, so that neither a start nor a failure escapes it.
-/// A start that has read the row earlier finds another version, and does not happen.
+/// A start that has read the row earlier finds another version, and does not happen. Without a
+/// retention, `once` work is not pruned by replicas of 0.3 either.
 pub(crate) fn cancel<P: Sql>(
     tables: &Tables,
     rows: &[&WorkRow],
@@ -83,6 +84,7 @@ pub(crate) fn cancel<P: Sql>(
     let sql = format!(
         "UPDATE {} SET outcome = CASE WHEN state = 'running' THEN 'revoked' ELSE outcome END, \
             state = 'dismissed', cause = 'cancelled', request_id = NULL, \
+            retention = CASE WHEN kind <> 'once' THEN retention END, \
             retry_at = COALESCE(retry_at, {now}), updated_at = {now}, version = {version} \
          WHERE {is_selected} AND units = 1 \
             AND (state <> 'dismissed' OR COALESCE(cause, '') <> 'cancelled')",
@@ -103,8 +105,8 @@ pub(crate) fn add_once<P: Sql>(tables: &Tables, row: WorkRow) -> Write<P> {
     Write { sql: List::text(sql), decode: |_| Ok(()) }
 }
 
-/// Makes work due now, with all its attempts. The rows have their new `cause` and request columns.
-/// A single row may be new. With `afresh`, its steps are deleted.
+/// Makes work due now, with all its attempts. The rows have their new `cause`, `ordinal` and
+/// request columns. A single row may be new. With `afresh`, its steps are deleted.
 pub(crate) fn request<P: Sql>(
     tables: &Tables,
     rows: &[WorkRow],
@@ -119,11 +121,19 @@ pub(crate) fn request<P: Sql>(
         _ => {
             let set = format!(
                 "state = CASE WHEN state = 'running' THEN state ELSE 'waiting' END, \
-                 forgiven_attempts = attempts, backoff = NULL, retry_at = {}, version = {version}, \
+                 forgiven_attempts = CASE WHEN kind = 'continuous' THEN 0 ELSE attempts END, \
+                 backoff = NULL, retry_at = {}, version = {version}, \
                  max_attempts = NULLIF(max_attempts, 0)",
                 P::NOW
             );
-            let columns = ["cause", "request_id", "request_kind", "request_reason", "requested_at"];
+            let columns = [
+                "cause",
+                "ordinal",
+                "request_id",
+                "request_kind",
+                "request_reason",
+                "requested_at",
+            ];
             List::text(update::<P>(tables, &Vec::from_iter(rows), &columns, &set))
         }
     };

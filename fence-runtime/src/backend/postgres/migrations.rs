@@ -19,6 +19,7 @@ impl Migrations for Pg {
         (6, "schedules", include_str!("../../../migrations/postgres/0006_schedules.sql")),
         (7, "steps", include_str!("../../../migrations/postgres/0007_steps.sql")),
         (8, "work", include_str!("../../../migrations/postgres/0008_work.sql")),
+        (9, "live_names", include_str!("../../../migrations/postgres/0009_live_names.sql")),
     ];
     const FROM_FORMAT_1: &'static str =
         include_str!("../../../migrations/from_format_1/postgres.sql");

@@ -15,6 +15,7 @@ pub(crate) mod generations;
 pub(crate) mod handover;
 pub(crate) mod history;
 pub(crate) mod leases;
+pub(crate) mod live_names;
 pub(crate) mod optional;
 pub(crate) mod prune;
 pub(crate) mod receipts;
@@ -42,6 +43,7 @@ pub(super) fn fragments() -> Vec<(&'static str, String)> {
         ("{has_no_row}", transitions::HAS_NO_ROW),
     ];
     let lists = [
+        ("{is_postponed}", transitions::is_postponed("")),
         ("{s.*}", ScheduleRow::selected()),
         ("{n.*}", NameRow::selected()),
         ("{p.*}", Span::selected()),

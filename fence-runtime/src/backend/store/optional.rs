@@ -20,6 +20,8 @@ pub(crate) const NAMES: Table = Table::new("fenced_job_names", 8, "schedules");
 pub(crate) const SPANS: Table = Table::new("fenced_job_spans", 8, "schedules");
 pub(crate) const WORK: Table = Table::new("fenced_job_work", 8, "schedules, retries and steps");
 pub(crate) const IMPORT: Table = Table::new("fenced_job_import", 8, "schedules").only("SELECT");
+pub(crate) const LIVE_NAMES: Table =
+    Table::new("fenced_job_live_names", 9, "the check for two jobs with one schedule");
 /// What a job needs whose attempts are stored.
 pub(crate) const FOR_ATTEMPTS: [Table; 5] = [WORK, SCHEDULES, NAMES, SPANS, IMPORT];
 pub(crate) const HISTORY: Table = Table::new("fenced_job_history", 6, "history");

@@ -94,12 +94,14 @@ impl Table {
             ),
             // Required work stays until it is done or dismissed. A schedule removes its other rows
             // itself, and needs that of its latest occurrence. `rerun` reaches back without limit,
-            // so a dismissed occurrence keeps its steps.
+            // so a dismissed occurrence keeps its steps. Cancelled `once` work stays, because the
+            // service may still have it in its list.
             Self::Work => format!(
                 "(units <= 1 AND EXISTS (SELECT 1 FROM {done} d \
                     WHERE d.lease_name = {row}.lease_name AND d.work_key = {row}.completion_key) \
                  OR state = 'dismissed' AND updated_at < {now} - retention \
-                    AND (schedule_id IS NULL OR has_steps = 0) \
+                    AND (kind <> 'once' OR COALESCE(cause, '') <> 'cancelled') \
+                    AND (schedule_id IS NULL OR has_steps = 0) AND COALESCE(retry_at, 0) < {now} \
                     AND NOT EXISTS (SELECT 1 FROM {} s WHERE s.lease_name = {row}.lease_name \
                         AND s.last_key = {row}.work_key) \
                  OR state <> 'dismissed' AND required = 0 AND schedule_id IS NULL \

@@ -43,9 +43,15 @@ statements! {
         WHERE {lease_key} >= $rules AND {lease_key} < $after_rules AND paused IS NOT NULL";
 
     FIND_CHANGED = "
-        SELECT n.lease_name AS lease_name, n.job AS job FROM {schedules} s
+        SELECT n.lease_name AS lease_name, n.job AS job, s.job AS latest_name,
+            s.required AS required,
+            CASE WHEN s.state <> 'active' OR s.newer_schedule IS NOT NULL THEN 1 ELSE 0 END
+                AS needs_plan
+        FROM {schedules} s
         JOIN {names} n ON n.lease_name = s.lease_name AND n.schedule_id = s.schedule_id
-        WHERE s.updated_at >= $since AND (s.state <> 'active' OR s.newer_schedule IS NOT NULL)";
+        WHERE s.updated_at >= $since AND (s.state <> 'active' OR s.newer_schedule IS NOT NULL
+            OR n.job <> s.job AND EXISTS (SELECT 1 FROM {names} b
+                WHERE b.lease_name = s.lease_name AND b.job = s.job AND b.bound_at >= $since))";
 }
 
 /// The IDs after which a poll continues, so that the requests of other services hide none of ours.
@@ -90,16 +96,34 @@ pub(crate) async fn poll<P: Sql>(
     Ok((now, pauses.into_iter().collect(), requests))
 }
 
-/// The names of the jobs that were retired, rejected or set back by an outdated replica since this
-/// time. It reads the whole table.
+/// A name of a job whose row another process has changed.
+pub(crate) struct Changed {
+    pub(crate) lease: LeaseName,
+    pub(crate) job: String,
+    /// The name that the row has now.
+    pub(crate) latest_name: String,
+    pub(crate) is_required: bool,
+    /// It was retired, rejected or set back by an outdated replica, and not only given a new name.
+    pub(crate) needs_plan: bool,
+}
+
+/// The changes since this time that a replica does not notice before the job's next occurrence. It
+/// reads the whole table.
 pub(crate) async fn changed<P: Sql>(
     link: &mut Link<'_, P>,
     since: i64,
-) -> sqlx::Result<Vec<(LeaseName, String)>> {
+) -> sqlx::Result<Vec<Changed>> {
     let find = FIND_CHANGED.inline::<P>(link.tables, &values!(since: since));
-    let mut names = Vec::new();
+    let mut changed = Vec::new();
     for row in link.read(List::text(find)).await?.into_rows() {
-        names.extend(LeaseName::new(row.text("lease_name")?).ok().zip(Some(row.text("job")?)));
+        let Ok(lease) = LeaseName::new(row.text("lease_name")?) else { continue };
+        changed.push(Changed {
+            lease,
+            job: row.text("job")?,
+            latest_name: row.text("latest_name")?,
+            is_required: row.int("required")? != 0,
+            needs_plan: row.int("needs_plan")? != 0,
+        });
     }
-    Ok(names)
+    Ok(changed)
 }

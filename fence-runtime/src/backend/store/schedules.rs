@@ -9,6 +9,7 @@ use crate::{
     model::lease::LeaseName,
     plan::{
         changes::{Changes, ScheduleChange, Transition},
+        retirement::Absence,
         rows::Span,
     },
 };
@@ -62,6 +63,12 @@ statements! {
         DELETE FROM {work} WHERE lease_name = {if_saved} AND schedule_id = $saved_id
             AND attempts = 0 AND period_end > $from AND period_end <= $to";
 
+    /// The periods that `retire --job` has listed without an attempt.
+    MARK_ABSENCE = "
+        UPDATE {work} SET version = $new_version, cause = 'while_retired'
+        WHERE lease_name = {if_saved} AND schedule_id = $saved_id AND state = 'unfinished'
+            AND attempts = 0 AND updated_at >= $retired_at AND period_end < $resumed_at";
+
     ADD_SPAN = "
         INSERT{ignore} INTO {spans}
             (lease_name, schedule_id, kind, starts_at, ends_at, schedule, first_due_at, last_key)
@@ -85,6 +92,18 @@ statements! {
     REMOVE_PLACEHOLDER = "
         DELETE FROM {schedules}
         WHERE lease_name = $lease AND schedule_id = $placeholder AND schedule IS NULL";
+
+    /// If a replica has changed the row, it keeps its names, and `BIND_NAME` undoes the plan.
+    REMOVE_ABANDONED = "
+        DELETE FROM {schedules}
+        WHERE lease_name = $lease AND schedule_id = $placeholder AND version = $version";
+
+    /// A row without a period can have the work of a trigger.
+    MOVE_ABANDONED_WORK = "
+        UPDATE {work} SET version = $new_version, schedule_id = $saved_id
+        WHERE lease_name = $lease AND schedule_id = $placeholder
+            AND NOT EXISTS (SELECT 1 FROM {schedules} s
+                WHERE s.lease_name = $lease AND s.schedule_id = $placeholder)";
 
     UNBIND_PLACEHOLDER = "
         DELETE FROM {names} WHERE lease_name = $lease AND schedule_id = $placeholder
@@ -113,6 +132,10 @@ pub(super) fn apply(changes: &Changes, base: &Values, has_history: bool) -> List
         let values = values!(..base, placeholder: placeholder);
         list = list.and(&[REMOVE_PLACEHOLDER, UNBIND_PLACEHOLDER], &values);
     }
+    if let Some(row) = &changes.abandoned {
+        let values = values!(..base, placeholder: row.schedule_id, version: row.version);
+        list = list.and(&[REMOVE_ABANDONED, MOVE_ABANDONED_WORK, UNBIND_PLACEHOLDER], &values);
+    }
     for name in &changes.names {
         let values = base.and(&name.values());
         list = list.and(&[BIND_NAME], &values).and_if(name.is_shared, &[SHARE_NAMES], &values);
@@ -127,7 +150,8 @@ pub(super) fn apply(changes: &Changes, base: &Values, has_history: bool) -> List
 }
 
 fn schedule(change: &ScheduleChange, base: &Values) -> List {
-    let ScheduleChange { read, row, removed_spans, added_spans, reopened } = change;
+    let ScheduleChange { read, row, removed_spans, added_spans, reopened, absence, conflicts } =
+        change;
     let values = base.and(&row.values());
     let mut list = match read {
         None => List::of(&[REGISTER], &values.with_new_version()),
@@ -137,6 +161,14 @@ fn schedule(change: &ScheduleChange, base: &Values) -> List {
     };
     if let Some((from, to)) = reopened {
         list = list.and(&[REOPEN_MISSED], &values!(..base, from: from, to: to));
+    }
+    if let Some(Absence { retired_at, resumed_at }) = absence {
+        let values = values!(..base, retired_at: retired_at, resumed_at: resumed_at);
+        list = list.and(&[MARK_ABSENCE], &values);
+    }
+    for conflict in conflicts {
+        let values = conflict.values().and(base).with_new_version();
+        list = list.and(&[transitions::ADD_CONFLICT], &values);
     }
     let each = |statement, spans: &[Span]| {
         List::from_iter(spans.iter().map(|span| List::of(&[statement], &base.and(&span.values()))))

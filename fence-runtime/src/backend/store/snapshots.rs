@@ -7,7 +7,8 @@ use crate::{
     backend::{Columns, Link, List, Response, Row, Sql, Statement, Values, statements, values},
     model::pauses::rule_of,
     plan::{
-        rows::{NameRow, ScheduleRow, Span, WorkRow, WorkState},
+        phase::Phase,
+        rows::{NameRow, ScheduleRow, Span, WorkRow},
         snapshot::{Completion, Details, LeaseState, Snapshot, Target},
     },
 };
@@ -17,7 +18,7 @@ use crate::{
 pub(super) const COLUMNS: &str = "
     {now} AS now_us, l.fence_token, l.owner_token AS lease_owner,
     {micros l.leased_until} AS until_us, length(l.paused) AS is_paused,
-    CASE WHEN l.outcome IN ('lost', 'revoked', 'superseded') THEN {bytes l.outcome} END AS loss,
+    {bytes l.outcome} AS lease_outcome,
     CASE WHEN n.is_shared = 1 THEN (
         SELECT MIN(o.job) FROM {names} o JOIN {leases} r ON r.lease_name = {rule_of o.job}
         WHERE o.lease_name = $lease AND o.schedule_id = n.schedule_id AND r.paused IS NOT NULL)
@@ -29,7 +30,13 @@ statements! {
     /// With the work that the schedule tries or may try again, or that it has yet to remove. Older
     /// unfinished work and its retries can be many rows, and concern no plan.
     READ_SCHEDULE = "
-        SELECT {snapshot_columns} FROM (SELECT 1 AS one) one
+        SELECT {snapshot_columns}, (SELECT MIN(j.schedule_id) FROM {schedules} j
+            WHERE j.lease_name = $lease AND j.schedule_id <> COALESCE(n.schedule_id, 0))
+                AS other_id,
+            (SELECT MIN(v.schedule_id) FROM {work} v WHERE v.lease_name = $lease
+                AND v.work_key > COALESCE(s.last_key, '') AND v.schedule_id <> n.schedule_id)
+            AS other_work_id
+        FROM (SELECT 1 AS one) one
         LEFT JOIN {leases} l ON l.lease_name = $lease
         LEFT JOIN {names} n ON n.lease_name = $lease AND n.job = $job
         LEFT JOIN {names} m ON n.is_shared = 1 AND m.lease_name = $lease
@@ -110,6 +117,8 @@ fn decode<P: Sql>(target: &Target, rows: &[Row<P>]) -> sqlx::Result<Snapshot> {
         lease_name: target.lease.as_str().to_owned(),
         name: NameRow::find(row)?,
         schedule: ScheduleRow::find(row)?,
+        has_other_jobs: target.key.is_none() && row.opt_int("other_id")?.is_some(),
+        has_other_work: target.key.is_none() && row.opt_int("other_work_id")?.is_some(),
         paused_name: row.opt_text("paused_name")?,
         ..Snapshot::default()
     };
@@ -119,7 +128,7 @@ fn decode<P: Sql>(target: &Target, rows: &[Row<P>]) -> sqlx::Result<Snapshot> {
             owner: row.text("lease_owner")?,
             until: row.int("until_us")?,
             is_paused: row.opt_int("is_paused")?.is_some(),
-            loss: row.opt_text("loss")?,
+            outcome: row.opt_text("lease_outcome")?,
         });
     }
     if row.opt_int("done_token")?.is_some() {
@@ -144,11 +153,15 @@ fn decode<P: Sql>(target: &Target, rows: &[Row<P>]) -> sqlx::Result<Snapshot> {
 
 /// The statements that read the details of this snapshot.
 fn detail_statements(target: &Target, snapshot: &Snapshot) -> &'static [Statement] {
-    let has_dismissed =
-        snapshot.work.iter().any(|it| it.state == WorkState::Dismissed && it.has_steps);
+    let is_dismissed =
+        |row: &WorkRow| matches!(row.phase(), Phase::Dismissed(_) | Phase::Cancelled);
+    let has_dismissed = snapshot.work.iter().any(|it| is_dismissed(it) && it.has_steps);
     match (&target.key, snapshot.is_bound()) {
         (Some(_), _) if has_dismissed => &[FIND_STEP],
         (Some(_), _) => &[],
+        (None, true) if target.declares_rename => {
+            &[READ_SPANS, READ_COMPLETIONS, READ_NAMES, READ_JOBS]
+        }
         (None, true) => &[READ_SPANS, READ_COMPLETIONS],
         // Names first: one that is bound in between then conflicts with the plan's own binding.
         (None, false) => &[READ_NAMES, READ_JOBS, READ_NAMES_ELSEWHERE, READ_COMPLETIONS],

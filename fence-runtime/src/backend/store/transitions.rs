@@ -56,9 +56,17 @@ pub(super) const HAS_NO_ROW: &str = "
     NOT EXISTS (SELECT 1 FROM {work} w WHERE w.lease_name = $lease AND w.work_key = $work_key)";
 /// `{is_held_back}`: the job has postponed this work, or has given it up.
 pub(super) const IS_HELD_BACK: &str = "
-    ((state = 'waiting' AND outcome = 'postponed' AND retry_at > {now}
+    (({is_postponed} AND retry_at > {now}
       OR state IN ('unfinished', 'dropped') AND max_attempts = 0)
      IS TRUE)";
+
+/// `{is_postponed}`: the phase `Waiting(Postponed)`. `row` is a table alias with its dot, or empty.
+pub(crate) fn is_postponed(row: &str) -> String {
+    format!(
+        "(({row}state = 'waiting' AND {row}outcome = 'postponed' AND {row}backoff IS NOT NULL) \
+         IS TRUE)"
+    )
+}
 
 statements! {
     ADD_WORK = "
@@ -71,6 +79,15 @@ statements! {
         WHERE {if_saved} IS NOT NULL AND {has_no_row} AND EXISTS (SELECT 1 FROM {work} o
             WHERE o.lease_name = $lease AND o.work_key = $first_key AND o.version <> $version)";
 
+    /// Lists a period whose key, `$last_key`, another job has used.
+    pub(super) ADD_CONFLICT = "
+        INSERT INTO {work} ({work_columns}) SELECT {work_values} FROM (SELECT 1 AS one) one
+        WHERE {if_saved} IS NOT NULL AND {has_no_row}
+            AND (EXISTS (SELECT 1 FROM {done} d
+                    WHERE d.lease_name = $lease AND d.work_key = $last_key)
+                OR EXISTS (SELECT 1 FROM {work} o WHERE o.lease_name = $lease
+                    AND o.work_key = $last_key AND COALESCE(o.schedule_id, 0) <> $saved_id))";
+
     /// `ADD_WORK` and `START` in one statement.
     pub(crate) START_NEW = "
         INSERT INTO {work} ({work_columns}) SELECT {work_values} FROM (SELECT 1 AS one) one
@@ -81,7 +98,7 @@ statements! {
             cause = $cause, required = $required, has_scheduler = $has_scheduler,
             retention = $retention, first_due_at = $first_due_at, attempts = $attempts,
             max_attempts = $max_attempts, backoff = $backoff, retry_at = {now} + $backoff,
-            owner_token = $owner, started_at = {now}, outcome = NULL
+            owner_token = $owner, started_at = {now}, outcome = NULL, request_id = $request_id
         WHERE lease_name = {if_held} AND work_key = $work_key AND version = $version
             AND {if_saved} IS NOT NULL AND {is_not_done}";
 
@@ -89,7 +106,7 @@ statements! {
     /// or it is late (see `Late`). Postponed `once` work gets its deadline, as it does from a plan.
     START_UNPLANNED = "
         UPDATE {work} SET first_due_at = COALESCE(first_due_at,
-                CASE WHEN kind = 'once' AND outcome = 'postponed' THEN {now} + $longest_delay END),
+                CASE WHEN kind = 'once' AND {is_postponed} THEN {now} + $longest_delay END),
             version = $new_version, updated_at = {now}, state = 'running',
             required = CASE WHEN has_steps = 1 THEN 1 ELSE required END, attempts = attempts + 1,
             backoff = 0, retry_at = CASE WHEN retry_at IS NOT NULL THEN {now} END,
@@ -114,7 +131,7 @@ statements! {
         WHERE lease_name = $lease AND work_key = $work_key AND owner_token = $owner
             AND (state <> 'dismissed' OR COALESCE(cause, '') <> 'cancelled')";
 
-    pub(super) FIND_HELD_BACK = "
+    pub(crate) FIND_HELD_BACK = "
         SELECT CASE WHEN state = 'dismissed' OR {is_held_back} THEN 1 ELSE 0 END AS is_held_back,
             has_steps AS has_earlier_steps
         FROM {work} WHERE lease_name = $lease AND work_key = $work";
@@ -188,12 +205,15 @@ statements! {
             AND state = 'running'";
 
     /// Gives the attempt back, and makes the work wait for the delay that its job has chosen.
+    /// Dismissed work that `run` has started stays dismissed.
     POSTPONE = "
-        UPDATE {work} SET version = $new_version, updated_at = {now}, state = 'waiting',
+        UPDATE {work} SET version = $new_version, updated_at = {now},
+            state = CASE WHEN state = 'running' THEN 'waiting' ELSE state END,
             outcome = $outcome, attempts = attempts - 1, backoff = $delay,
             retry_at = {now} + $delay, request_id = NULLIF(request_id, $ended_request)
         WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner
-            AND state = 'running'";
+            AND (state = 'running'
+                OR state = 'dismissed' AND outcome IS NULL AND COALESCE(cause, '') <> 'cancelled')";
 
     /// Gives the attempt back, and makes the work due at once.
     INTERRUPT = "
@@ -413,7 +433,7 @@ pub(crate) async fn interrupt_if_paused<P: Sql>(
 /// target's key, if it has one, replaces that run's. Returns whether it has dropped that key.
 pub(crate) async fn supersede<P: Sql>(
     link: &mut Link<'_, P>,
-    Target { lease, job, key, renamed_from }: &Target,
+    Target { lease, job, key, renamed_from, .. }: &Target,
     token: i64,
 ) -> sqlx::Result<bool> {
     let values = values!(lease: lease, token: token, work_key: key, new_version: new_version());

@@ -40,7 +40,11 @@ pub(crate) async fn run(admin: &AnyAdmin, action: &Action, zone: &TimeZone) -> R
                 let loser = before.as_ref().map_or(ANY_LOSER.into(), |it| loser(Some(it)));
                 confirm(&format!("This revokes {lease}. {loser}.")).await?;
             }
-            revoked(lease, call!(admin, revoke(name, *wait, reason))?)
+            let revocation = call!(admin, revoke(name, *wait, reason))?;
+            if before.as_ref().is_some_and(|it| holder(it).is_none()) {
+                log("note: no run held the lease. To keep jobs from starting, use `fence pause`.");
+            }
+            revoked(lease, revocation)
         }
         Action::RaiseFloor { revoke: RevokeArgs { target, wait }, floor, create } => {
             let Target { lease, reason, yes } = target;
@@ -186,8 +190,11 @@ fn requested(request: &Request, before: &LeaseReport) -> Report {
     } else if before.health == Health::Overdue {
         log("warning: the lease is overdue; check that a replica is running");
     }
+    let is_continuous =
+        before.jobs.iter().any(|it| it.job == *job && it.schedule.as_deref() == Some("continuous"));
+    let key = if is_continuous { String::new() } else { format!(", with work key {work_key}") };
     let lines = [
-        format!("Requested a {kind} of {job} on {lease}, with work key {work_key}."),
+        format!("Requested a {kind} of {job} on {lease}{key}."),
         format!("{WHO_STARTS} `fence history` shows the result."),
     ];
     Report::new(lines, json!({ "lease": lease, "result": "requested", "request": request }))

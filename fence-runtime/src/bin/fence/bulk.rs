@@ -1,15 +1,16 @@
 //! `retry` and `dismiss`.
 
-use fence_runtime::admin::{Obstacle, Selector, UnfinishedQuery, UnfinishedSummary};
+use fence_runtime::admin::{Obstacle, Selector, UnfinishedQuery, UnfinishedSummary, WorkAction};
 use jiff::tz::TimeZone;
 use serde_json::json;
 
 use crate::{
     action_args::{RetryArgs, Selection, WorkSelection},
     actions::WHO_STARTS,
+    advice::advise,
     database::{AnyAdmin, call},
     exit::{Exit, Result},
-    output::{Report, log, units},
+    output::{self, Report, log, units},
     prompt::{Progress, confirm},
     suggest::{known_job, known_lease, known_prefix, known_work},
     unfinished::{self, advice, narrow},
@@ -69,7 +70,7 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
             note_other_names(admin, selector, selection).await?;
         }
         if names_one_unit && count(admin, &listed).await? < total {
-            log("note: that work was dismissed or cancelled. Committed steps are skipped");
+            log("note: that work is waiting, dismissed or cancelled. Committed steps are skipped");
         }
         if total == 0 || selection.yes {
             break (total, shown);
@@ -84,6 +85,8 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
     if total > 0 {
         let mut progress = Progress::new("requesting", total);
         retried = call!(admin, retry(selector, reason, |done| progress.set(done)))?;
+    } else {
+        advise(admin, WorkAction::Retry, selector).await;
     }
     let mut lines = vec![match (total, retried.already_pending) {
         (0, _) => "Nothing was requested.".to_owned(),
@@ -114,10 +117,16 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
     if pending > 0 {
         report.lines.push(format!("Retries that are still pending: {pending}."));
     }
-    json["result"] = json!(if left.total == 0 { "succeeded" } else { "unfinished" });
+    let mut is_left = left.total > 0;
+    // Work that was only waiting is not listed, also while it runs or if no scheduler has it.
+    if let Some(key) = filter.key.as_ref().filter(|_| names_one_unit && total > 0 && !is_left) {
+        is_left = !call!(admin, open_work(&listed.clone().key(key)))?.is_empty();
+        report.lines.extend(is_left.then(|| format!("{key} is not done yet.")));
+    }
+    json["result"] = json!(if is_left { "unfinished" } else { "succeeded" });
     (json["unfinished"], json["pending"]) = (json!(left.total), json!(pending));
     json["errors"] = json!(left.errors);
-    Ok(Report::new(report.lines, json).exit_if(left.total > 0, Exit::CheckFailed))
+    Ok(Report::new(report.lines, json).exit_if(is_left, Exit::CheckFailed))
 }
 
 async fn count(admin: &AnyAdmin, selector: &Selector) -> Result<u64> {
@@ -167,6 +176,13 @@ pub(crate) async fn dismiss(
         let steps = "Steps that it has committed stay committed, and their records are kept.";
         confirm(&format!("This closes {} without running it. {steps}", units(total))).await?;
     }
+    let mut conflicts = 0;
+    if total == 0 && work_key.is_none() && filter.key.is_none() && filter.at.is_none() {
+        conflicts = dismiss_conflicts(admin, &selector, selection).await?;
+    }
+    if total == 0 && conflicts == 0 {
+        advise(admin, WorkAction::Dismiss, &selector).await;
+    }
     let (shown, reason) = (&selector.as_of(now), reason.as_deref().unwrap_or(""));
     let mut progress = Progress::new("dismissing", total);
     let count = call!(admin, dismiss_selected(shown, reason, |done| progress.set(done)))?;
@@ -175,6 +191,24 @@ pub(crate) async fn dismiss(
     }
     let of = lease.as_ref().or(job.as_ref()).map(|name| format!(" of {name}")).unwrap_or_default();
     let json = json!({ "lease": lease, "job": job, "result": "dismissed", "count": count });
-    let line = format!("Dismissed {}{of}.", units(count));
+    let what = if conflicts > 0 { output::count(conflicts, "conflict") } else { units(count) };
+    let line = format!("Dismissed {what}{of}.");
     Ok(Report::new([line], json).exit_if(count < total, Exit::CheckFailed))
+}
+
+/// Closes the conflicts of two names, and returns their number.
+async fn dismiss_conflicts(
+    admin: &AnyAdmin,
+    selector: &Selector,
+    args: &Selection,
+) -> Result<usize> {
+    if call!(admin, jobs(selector))?.jobs.iter().all(|job| job.conflicts == 0) {
+        return Ok(0);
+    }
+    if !args.yes {
+        confirm("This closes a conflict of two names. It returns if both are still in use.")
+            .await?;
+    }
+    let reason = args.reason.as_deref().unwrap_or("");
+    Ok(call!(admin, dismiss_conflicts(selector, reason))? as usize)
 }

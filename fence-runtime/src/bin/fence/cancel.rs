@@ -4,13 +4,14 @@ use std::time::SystemTime;
 
 use fence_runtime::{
     ErrorKind, LeaseName,
-    admin::{CancelOutcome, Cancellation, OpenWork},
+    admin::{CancelOutcome, Cancellation, OpenWork, WorkAction},
 };
 use jiff::tz::TimeZone;
 use serde_json::json;
 
 use crate::{
     action_args::{CancelArgs, Selection},
+    advice::advise,
     bulk::{PREVIEW, select},
     database::{AnyAdmin, call},
     exit::{Exit, Failure, Result},
@@ -50,6 +51,7 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) ->
     let mut open = call!(admin, open_work(unit.as_ref().unwrap_or(&selector)))?;
     if open.is_empty() && work_key.is_none() {
         known_work(admin, &selector, &work.filter).await?;
+        advise(admin, WorkAction::Cancel, &selector).await;
     }
     if let Some(prefix) = work_key.as_ref().filter(|key| open.is_empty() && !key.is_empty()) {
         // `payout:1` does not mean `payout:12`.

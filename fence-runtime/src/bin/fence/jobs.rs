@@ -1,6 +1,6 @@
 //! `jobs`.
 
-use fence_runtime::admin::{Health, JobSummary, JobsPage, Selector};
+use fence_runtime::admin::{Failure, Health, JobSummary, JobsPage, Selector};
 use jiff::tz::TimeZone;
 use serde_json::json;
 
@@ -8,7 +8,7 @@ use crate::{
     args::JobsArgs,
     database::{AnyAdmin, call},
     exit::Result,
-    output::{Report, count, table},
+    output::{Report, count, shorten, table},
     status::NO_SCHEDULES,
     suggest::{known_job, known_prefix},
     time::Clock,
@@ -46,15 +46,14 @@ pub(crate) fn lines(page: &JobsPage, zone: &TimeZone) -> Vec<String> {
 }
 
 fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
-    // Missed work has the health `given_up` too, although nothing has tried it.
-    let word = |health: Health| match health {
-        Health::GivenUp if job.unfinished > 0 => "unfinished",
-        health => health.as_str(),
-    };
-    let health = Health::ALL.iter().map(|it| (job.count(*it), word(*it).replace('_', " ")));
+    let word = |health: Health| health.word(job.unfinished);
+    let health = Health::ALL.iter().map(|it| (job.count(*it), word(*it)));
     let health = health.filter(|it| it.0 > 0).map(|(number, name)| format!("{number} {name}"));
     let requests = count(job.requests as usize, "request");
     let details = [
+        (job.conflicts > 0)
+            .then(|| "conflict: two names are in use, see `fence status`".to_owned()),
+        job.latest_failure.as_ref().map(|it| failure(it, clock)),
         job.pause.as_ref().map(|reason| format!("paused: {reason}")),
         (job.pause.is_none() && job.with_pause > job.paused)
             .then(|| format!("{} paused", job.with_pause)),
@@ -76,4 +75,12 @@ fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
         if job.leases > 0 && job.with_pause == job.leases { "paused".into() } else { next },
         Vec::from_iter(details.into_iter().flatten()).join("; "),
     ]
+}
+
+fn failure(failure: &Failure, clock: &Clock<'_>) -> String {
+    let text = format!("on {}, {}", failure.lease, shorten(failure.to_string()));
+    match failure.next_retry {
+        Some(time) => format!("{text}; next retry {}", clock.relative(time)),
+        None => text,
+    }
 }

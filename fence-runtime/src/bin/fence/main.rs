@@ -2,6 +2,7 @@
 
 mod action_args;
 mod actions;
+mod advice;
 mod args;
 mod bulk;
 mod cancel;

@@ -10,6 +10,9 @@ use crate::{
     passwords::hide_passwords,
 };
 
+/// In characters.
+const LONGEST_DETAIL: usize = 80;
+
 /// The result of a command in both formats.
 pub(crate) struct Report {
     pub(crate) lines: Vec<String>,
@@ -31,6 +34,14 @@ impl Report {
         let text: String = lines.iter().map(|line| clean(line) + "\n").collect();
         print(text.as_bytes()).map(|()| self.exit)
     }
+}
+
+/// Cuts a text for the last column of a table.
+pub(crate) fn shorten(mut text: String) -> String {
+    if let Some((end, _)) = text.char_indices().nth(LONGEST_DETAIL) {
+        text.replace_range(end.., "…");
+    }
+    text
 }
 
 /// A reader that has seen enough, such as `head`, does not change the exit code.

@@ -1,12 +1,13 @@
 //! `retire`.
 
-use fence_runtime::admin::{JobSummary, Selector, UnfinishedQuery};
+use fence_runtime::admin::{JobSummary, Selector, UnfinishedQuery, WorkAction};
 use jiff::tz::TimeZone;
 use serde_json::json;
 
 use crate::{
     action_args::Selection,
     actions::recorded,
+    advice::advise,
     bulk::select,
     database::{AnyAdmin, call},
     exit::Result,
@@ -34,9 +35,14 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &Selection, zone: &TimeZone) -> 
     page.jobs.retain(|it| it.job.is_some() || args.lease.is_some());
     let total: u64 = page.jobs.iter().map(active).sum();
     let mut preview = jobs::lines(&page, zone);
+    let on_return = if args.job.is_some() && args.lease.is_none() {
+        "If it returns, its required periods in between are listed as unfinished"
+    } else {
+        "It does not catch up if it returns"
+    };
     preview.push(format!(
-        "This stops reporting the above on {}. It does not catch up if it returns. This stops no \
-         job: a replica that still schedules it revives it.",
+        "This stops reporting the above on {}. {on_return}. This stops no job: a replica that \
+         still schedules it revives it.",
         count(total as usize, "lease")
     ));
     if args.dry_run {
@@ -78,8 +84,14 @@ async fn of_lease(
     let (name, _) = &known_lease(admin, lease).await?;
     call!(admin, retire(name, job, reason))?;
     let done = |result: &str, line| Report::new([line], json!({"lease": lease, "result": result}));
-    let mut jobs = call!(admin, lease(name))?.into_iter().flat_map(|after| after.jobs);
-    if jobs.any(|it| it.next_run.is_some() && job.is_none_or(|job| job == it.job)) {
+    let mut jobs = call!(admin, lease(name))?.map(|after| after.jobs).unwrap_or_default();
+    jobs.retain(|it| job.is_none_or(|job| job == it.job));
+    // `once` work that is running or has steps stays as it is.
+    if !jobs.is_empty() && jobs.iter().all(|it| it.schedule.is_none()) {
+        let selector = job.into_iter().fold(Selector::all().lease(name), Selector::job);
+        advise(admin, WorkAction::Retire, &selector).await;
+    }
+    if jobs.iter().any(|it| it.next_run.is_some()) {
         let rest = "Its schedule is still monitored; repeat the command to retire that too";
         return Ok(done("dismissed", format!("Dismissed the given-up work of {lease}. {rest}.")));
     }

@@ -11,12 +11,11 @@ use crate::{
     args::StatusArgs,
     database::{AnyAdmin, call},
     exit::{Exit, Result},
-    output::{Report, count, table},
+    output::{Report, count, shorten, table},
     suggest::lease_or_job,
     time::{Clock, duration},
 };
 
-const LONGEST_SUMMARY: usize = 80;
 pub(crate) const NO_SCHEDULES: &str = "whether jobs are overdue is unknown, because the schedule \
      tables are missing: run `fence migrate`";
 
@@ -83,7 +82,7 @@ pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> 
 
 fn totals(counts: &Counts) -> String {
     let parts = [
-        (counts.given_up, "given up"),
+        (counts.given_up, Health::GivenUp.word(counts.unfinished)),
         (counts.overdue, "overdue"),
         (counts.failing, "failing"),
         (counts.paused, "paused"),
@@ -114,37 +113,35 @@ fn totals(counts: &Counts) -> String {
 fn row(report: &LeaseReport, clock: &Clock<'_>) -> [String; 5] {
     let success = report.lease.as_ref().and_then(|lease| lease.succeeded_at);
     let next = report.jobs.iter().flat_map(|job| [job.next_run, job.next_retry]).flatten().min();
-    let mut summary = summary(report, clock);
-    if let Some((end, _)) = summary.char_indices().nth(LONGEST_SUMMARY) {
-        summary.replace_range(end.., "…");
-    }
     [
         report.name.clone(),
-        report.health.to_string(),
+        report.health_word().to_owned(),
         success.map_or("never".to_owned(), |time| clock.relative(time)),
         next.map_or("-".to_owned(), |time| clock.relative(time)),
-        summary,
+        shorten(summary(report, clock)),
     ]
 }
 
 fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
-    let Some(lease) = &report.lease else { return String::new() };
+    // A lease that was never held has no row, but its job can have a cause.
+    let lease = report.lease.as_ref();
     let job = report.jobs.iter().min_by_key(|job| job.health);
-    let is_held = lease.remaining.is_some();
+    let held = lease.filter(|it| it.remaining.is_some());
+    let outcome = lease.and_then(|it| it.outcome.clone());
     let error = job.and_then(|job| job.last_error.clone());
     let parts = [
         blockers(report).map(|sessions| format!("blocked by {sessions}")),
         job.filter(|job| job.retired).map(|job| format!("{} is retired", job.job)),
         job.filter(|job| !job.retired).and_then(|job| job.cause.clone()),
-        lease.paused.as_ref().map(|reason| format!("paused: {reason}")),
+        lease.and_then(|it| it.paused.as_ref()).map(|reason| format!("paused: {reason}")),
         report.job_pause.as_ref().map(|reason| format!("job paused: {reason}")),
-        is_held.then(|| format!("{} started {}", lease.holder, clock.relative(lease.acquired_at))),
-        lease.progress.clone().filter(|_| is_held),
+        held.map(|it| format!("{} started {}", it.holder, clock.relative(it.acquired_at))),
+        held.and_then(|it| it.progress.clone()),
         job.and_then(|job| job.last_step.as_ref()).map(|step| format!("last step {}", step.name)),
         job.filter(|job| job.cause.is_none())
             .and_then(|job| job.given_up.clone())
             .filter(|key| !key.is_empty()),
-        error.or_else(|| lease.outcome.clone().filter(|it| !is_held && it != "succeeded")),
+        error.or(outcome.filter(|it| held.is_none() && it != "succeeded")),
     ];
     Vec::from_iter(parts.into_iter().flatten()).join("; ")
 }
@@ -158,8 +155,10 @@ fn blockers(report: &LeaseReport) -> Option<String> {
 type Field = (&'static str, Option<String>);
 
 fn details(report: &LeaseReport, clock: &Clock<'_>) -> Vec<String> {
-    let mut fields =
-        vec![("Lease", Some(report.name.clone())), ("Health", Some(report.health.to_string()))];
+    let mut fields = vec![
+        ("Lease", Some(report.name.clone())),
+        ("Health", Some(report.health_word().to_owned())),
+    ];
     fields.push(("Blocked by", blockers(report)));
     fields.push(("Job paused", report.job_pause.clone()));
     match &report.lease {
@@ -188,7 +187,7 @@ fn lease_fields(lease: &LeaseStatus, clock: &Clock<'_>) -> [Field; 8] {
 }
 
 fn job_fields(job: &JobStatus, clock: &Clock<'_>) -> Vec<Field> {
-    let state = if job.retired { "retired" } else { job.health.as_str() };
+    let state = if job.retired { "retired" } else { job.health.word(job.unfinished) };
     let most = job.max_attempts.map(|most| format!(" of {most}")).unwrap_or_default();
     let mut fields = vec![
         ("", Some(String::new())),
@@ -206,7 +205,7 @@ fn job_fields(job: &JobStatus, clock: &Clock<'_>) -> Vec<Field> {
         ("Next retry", job.next_retry.map(|at| clock.both(at))),
         ("Backlog", (job.backlog > 0).then(|| count(job.backlog as usize, "occurrence"))),
         ("Last skipped", job.skipped.clone()),
-        ("Given up", job.given_up.clone()),
+        ("Given up", job.given_up.clone().filter(|_| job.unfinished == 0)),
     ];
     for it in &job.requests {
         let age = clock.relative(it.requested_at);

@@ -33,9 +33,12 @@ pub(crate) async fn run(admin: &AnyAdmin, args: UnfinishedArgs, zone: &TimeZone)
         known_work(admin, &selector, &args.filter).await?;
     } else {
         let more = if report.json["more"] == true { " Use --all to list the rest." } else { "" };
-        report
-            .lines
-            .push(format!("Run it with `fence retry`, or close it with `fence dismiss`.{more}"));
+        // The lines above have said what to do about work that a retry would not start.
+        let next = match summary.obstacles.values().sum::<u64>() < summary.total {
+            true => "Run it with `fence retry`, or close it with `fence dismiss`.",
+            false => "To close it without running it, use `fence dismiss`.",
+        };
+        report.lines.push(format!("{next}{more}"));
     }
     Ok(report)
 }

@@ -149,12 +149,12 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
         Action::Retire if of_many => (
             "Retire this job?",
             "This stops reporting a job that was removed, on all its leases. Required work stays \
-             listed. If the job returns, it does not catch up. A rename needs no retirement.",
+             listed. If the job returns, its required periods in between are listed too. A rename \
+             needs no retirement.",
         ),
         Action::Retry => (
             "Retry this work?",
-            "The schedulers run each period that is still unfinished. Nothing that is done runs \
-             again.",
+            "The schedulers start each selected unit now. Nothing that is done runs again.",
         ),
         Action::Dismiss => (
             "Dismiss this work?",
@@ -173,8 +173,8 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
         Action::Resume => ("Resume this lease?", "Replicas start its due jobs again."),
         Action::Trigger => (
             "Run this job now?",
-            "A scheduler retries the latest occurrence if it is unfinished. Otherwise it starts an \
-             extra run.",
+            "A scheduler retries the latest occurrence if it is not done, or starts a continuous \
+             job without its backoff. Otherwise it starts an extra run.",
         ),
         Action::Rerun => (
             "Run this occurrence again?",

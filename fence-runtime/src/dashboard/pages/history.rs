@@ -154,7 +154,9 @@ fn can_rerun(entry: &HistoryEntry, report: &LeaseReport) -> bool {
         && entry.outcome != HistoryOutcome::Running
         && entry.work_key.as_ref().is_some_and(|key| !key.starts_with("request/"))
         && report.jobs.iter().any(|job| {
+            let is_running = job.running && job.work_key == entry.work_key;
             is_scheduled(job)
+                && !is_running
                 && job.obstacle.is_none_or(|it| it == Obstacle::Paused)
                 && Some(&job.job) == entry.job.as_ref()
         })

@@ -6,39 +6,50 @@ use super::{
     Page, Refresh, View,
     format::{count, moment, name, relative},
     jobs, periods,
-    widgets::{action_label, errors, tiles},
+    widgets::{action_label, errors, failure_text, sentence, tiles},
 };
 use crate::{
-    admin::{Health, JobSummary, JobsPage, Obstacle, RecentPeriods, UnfinishedSummary},
+    admin::{
+        Failure, Health, JobStatus, JobSummary, JobsPage, RecentPeriods, UnfinishedSummary,
+        WorkAction,
+    },
     dashboard::link::{Action, Entries, Link},
+    plan::rows::CONTINUOUS,
 };
 
+/// `late` has the job's entries on some of the leases where it needs attention.
 pub(crate) fn page(
     view: View<'_>,
     job: &str,
     page: &JobsPage,
     periods: &RecentPeriods,
     work: &UnfinishedSummary,
+    late: &[JobStatus],
 ) -> Page {
     let summary = page.jobs.first();
     let pause = summary.and_then(|it| it.pause.as_ref());
     let button = |action: Action| view.action(action, Link::job(job), action_label(action));
+    let failure = summary.and_then(|it| it.latest_failure.as_ref());
+    // A replica that still runs the job would revive it.
+    let seems_removed = late.iter().any(|it| it.actions.contains(&WorkAction::Retire));
     let main = html! {
         .row {
             h1 { (name(job)) }
             @if let Some(summary) = summary { (jobs::badge(summary)) }
             .row.end {
                 a.tab href=(Link { history: Some(Entries::All), ..Link::job(job) }) { "History" }
-                @if summary.is_some_and(|it| it.late > 0) { (button(Action::Retire)) }
-                @if summary.is_some_and(|it| it.running + it.failing > 0) {
-                    (button(Action::Cancel))
-                }
+                @if seems_removed { (button(Action::Retire)) }
+                @if summary.is_some_and(|it| it.open_work > 0) { (button(Action::Cancel)) }
                 span { (button(if pause.is_some() { Action::Resume } else { Action::Pause })) }
             }
         }
         @if let Some(reason) = pause { p.callout.held #pause { b { "Paused: " } (reason) } }
         @if let Some(reason) = &page.paused {
             p.callout.held #all { b { "Everything is paused: " } (reason) }
+        }
+        @if let Some(failure) = failure { (latest_failure(view, job, failure, page, periods)) }
+        @if let Some(cause) = late.iter().find_map(conflict) {
+            p.callout.warn #conflict { (cause) }
         }
         @if !periods.periods.is_empty() {
             (periods::section(view, job, periods, summary.map_or(0, |it| it.leases - it.retired)))
@@ -52,10 +63,41 @@ pub(crate) fn page(
     Page { title: name(job), main, refresh: Refresh::Live(page.now) }
 }
 
+fn conflict(job: &JobStatus) -> Option<String> {
+    job.cause.as_deref().filter(|cause| cause.starts_with("conflict")).map(sentence)
+}
+
+fn latest_failure(
+    view: View<'_>,
+    job: &str,
+    failure: &Failure,
+    page: &JobsPage,
+    periods: &RecentPeriods,
+) -> Markup {
+    let Failure { lease, work_key, next_retry, .. } = failure;
+    let is_delayed = next_retry.is_some_and(|time| time > page.now);
+    let is_continuous = periods.schedule.as_deref() == Some(CONTINUOUS);
+    html! {
+        section.card #failure {
+            header.row {
+                h2 { "Latest failure, on " a href=(Link::lease(lease)) { (name(lease)) } }
+                @if let Some(key) = work_key { code { (name(key)) } }
+                .row.end {
+                    @if is_delayed && is_continuous {
+                        (view.button(Action::Trigger, lease, Some(job), None))
+                    }
+                }
+            }
+            p.callout.bad { (failure_text(failure, page.now)) }
+        }
+    }
+}
+
 fn unfinished(view: View<'_>, job: &str, work: &UnfinishedSummary) -> Markup {
     let selected = Link { key: view.link.key.clone(), ..Link::job(job) };
     let button = |action: Action| view.action(action, selected.clone(), action_label(action));
-    let refused = [Obstacle::Once, Obstacle::Retired].map(|it| work.obstacles.get(&it));
+    let refused = work.obstacles.iter().filter(|(obstacle, _)| !obstacle.stores_retry());
+    let refused: u64 = refused.map(|(_, units)| units).sum();
     html! {
         section.card #unfinished {
             header.row {
@@ -64,7 +106,7 @@ fn unfinished(view: View<'_>, job: &str, work: &UnfinishedSummary) -> Markup {
                     code { (name(key)) } a href=(Link::job(job)) { "All periods" }
                 }
                 .row.end {
-                    @if work.total > refused.into_iter().flatten().sum() { (button(Action::Retry)) }
+                    @if work.total > refused { (button(Action::Retry)) }
                     @if work.total > 0 { (button(Action::Dismiss)) }
                 }
             }
@@ -79,7 +121,7 @@ fn facts(page: &JobsPage, job: &JobSummary, periods: &RecentPeriods) -> Markup {
         _ => job.count(health),
     };
     html! {
-        (tiles(&Link::leases(job.job.as_deref()), false, job.leases, of))
+        (tiles(&Link::leases(job.job.as_deref()), false, job.leases, job.unfinished, of))
         section.card #facts aria-label="Job" {
             dl.facts {
                 div { dt { "Schedule" } dd {

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::{
     Page, Refresh, View,
     format::{count, moment, name},
-    widgets::health_style,
+    widgets::{failure_text, health_badge, health_tone},
 };
 use crate::{
     admin::{Health, JobSummary, JobsPage},
@@ -48,19 +48,10 @@ pub(super) fn table(view: View<'_>, page: &JobsPage) -> Markup {
 }
 
 pub(super) fn badge(job: &JobSummary) -> Markup {
-    match job.is_retired() && job.health == Health::Ok {
-        true => html! { span.badge.plain { "Retired" } },
-        false => {
-            let (tone, text) = style(job, job.health);
-            html! { span.badge.(tone) { (text) } }
-        }
+    if job.is_retired() && job.health == Health::Ok {
+        return html! { span.badge.plain { "Retired" } };
     }
-}
-
-/// Missed work has the health "given up" too, although nothing has tried it.
-fn style(job: &JobSummary, health: Health) -> (&'static str, &'static str) {
-    let (tone, text) = health_style(health);
-    (tone, if health == Health::GivenUp && job.unfinished > 0 { "Unfinished" } else { text })
+    health_badge(job.health, job.health.word(job.unfinished))
 }
 
 pub(super) fn next_run(page: &JobsPage, job: &JobSummary) -> Markup {
@@ -72,9 +63,9 @@ pub(super) fn next_run(page: &JobsPage, job: &JobSummary) -> Markup {
 
 fn row(view: View<'_>, page: &JobsPage, job: &JobSummary) -> Markup {
     let link = job.job.as_deref().map_or_else(|| Link::leases(None), Link::job);
-    let parts = Health::ALL.iter().map(|it| (style(job, *it), job.count(*it)));
+    let parts = Health::ALL.iter().map(|it| (*it, job.count(*it)));
     let parts = Vec::from_iter(parts.filter(|it| it.1 > 0));
-    let text = parts.iter().map(|((_, text), n)| format!("{} {}", count(*n), text.to_lowercase()));
+    let text = parts.iter().map(|(it, n)| format!("{} {}", count(*n), it.word(job.unfinished)));
     // A single lease among thousands must still be visible.
     let widths = Vec::from_iter(parts.iter().map(|it| (it.1 * 100 / job.leases.max(1)).max(3)));
     html! {
@@ -82,15 +73,19 @@ fn row(view: View<'_>, page: &JobsPage, job: &JobSummary) -> Markup {
             td.state { (badge(job)) }
             td {
                 a.name href=(link) { (name(job.job.as_deref().unwrap_or("Without a schedule"))) }
+                @if job.conflicts > 0 { p.note.warn { "Conflict: two names are in use" } }
+                @if let Some(failure) = &job.latest_failure {
+                    p.note.bad { (failure_text(failure, page.now)) }
+                }
                 @if let Some(reason) = &job.pause { p.note.short.held { "Paused: " (reason) } }
                 @if job.requests > 0 { p.note.busy { "Pending requests: " (count(job.requests)) } }
             }
             td.wide data-label="Leases" {
                 svg.share viewBox={ "0 0 " (widths.iter().sum::<u64>().max(1)) " 1" }
                     preserveAspectRatio="none" aria-hidden="true" {
-                    @for (at, ((tone, _), _)) in parts.iter().enumerate() {
-                        rect.(tone) x=(widths[..at].iter().sum::<u64>()) width=(widths[at])
-                            height="1" {}
+                    @for (at, (health, _)) in parts.iter().enumerate() {
+                        rect.(health_tone(*health)) x=(widths[..at].iter().sum::<u64>())
+                            width=(widths[at]) height="1" {}
                     }
                 }
                 small { (Vec::from_iter(text).join(", ")) }

@@ -7,11 +7,11 @@ use super::{
     format::{count, duration, label, moment, name, relative},
     history, timeline,
     widgets::{
-        health_badge, health_style, is_unfinished_period, job_problem, last_failure, next_run,
+        health_badge, health_tone, is_unfinished_period, job_problem, last_failure, next_run,
     },
 };
 use crate::{
-    admin::{Health, HistoryPage, JobStatus, LeaseReport},
+    admin::{Health, HistoryPage, JobStatus, LeaseReport, WorkAction},
     dashboard::link::{Action, Entries, Link},
     error::Error,
 };
@@ -32,7 +32,7 @@ pub(crate) fn page(
     let main = html! {
         .row {
             h1 { (name(&report.name)) }
-            (health_badge(report.health))
+            (health_badge(report.health, report.health_word()))
             .row.end {
                 @if lease.is_some_and(|it| it.remaining.is_some()) { (button(Action::Revoke)) }
                 span { (button(if paused.is_some() { Action::Resume } else { Action::Pause })) }
@@ -108,19 +108,20 @@ fn facts(report: &LeaseReport) -> Markup {
 
 fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
     let button = |action| view.button(action, &report.name, Some(&job.job), None);
-    let is_open = job.running || job.next_retry.is_some();
-    let kind = if job.request_id.is_some() { "requested run" } else { "unfinished work" };
+    let has_effect = |action: WorkAction| job.actions.contains(&action);
+    let is_open = (job.running || job.next_retry.is_some()) && has_effect(WorkAction::Cancel);
+    let kind = if job.request_id.is_some() { "requested run" } else { "single unit of work" };
     html! {
         tr {
             td.state {
                 @if job.retired { span.badge.plain { "Retired" } }
-                @else { (health_badge(job.health)) }
+                @else { (health_badge(job.health, job.health.word(job.unfinished))) }
             }
             td {
                 a.name href=(Link::job(&job.job)) { (name(&job.job)) }
                 small { (job.schedule.as_deref().unwrap_or(kind)) }
                 @if let Some(problem) = job_problem(job) {
-                    p.note.(health_style(job.health.min(Health::Failing)).0) { (problem) }
+                    p.note.(health_tone(job.health.min(Health::Failing))) { (problem) }
                 }
                 @if let Some(step) = &job.last_step {
                     p.note.plain {
@@ -147,8 +148,11 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
                 @if let Some(key) = job.work_key.as_deref().filter(|_| is_open) {
                     (view.button(Action::Cancel, &report.name, None, Some(key)))
                 }
-                @if is_unfinished_period(job) { (button(Action::Dismiss)) }
-                @else if job.health <= Health::Overdue { (button(Action::Retire)) }
+                @if is_unfinished_period(job) {
+                    @if has_effect(WorkAction::Dismiss) { (button(Action::Dismiss)) }
+                } @else if job.health <= Health::Overdue && has_effect(WorkAction::Retire) {
+                    (button(Action::Retire))
+                }
             }
         }
     }

@@ -7,7 +7,7 @@ use super::{
     format::{count, moment, name},
     jobs,
     widgets::{
-        empty, health_badge, health_style, is_scheduled, job_problem, last_failure, next_run, tiles,
+        empty, health_badge, health_tone, is_scheduled, job_problem, last_failure, next_run, tiles,
     },
 };
 use crate::{
@@ -43,7 +43,7 @@ pub(crate) fn page(
             (view.search())
         }
         @if let Some(page) = jobs.filter(|page| !page.jobs.is_empty()) { (jobs::table(view, page)) }
-        (tiles(&list, true, counts.total, of))
+        (tiles(&list, true, counts.total, counts.unfinished, of))
         @if counts.unfinished > 0 {
             p.callout.bad #unfinished {
                 b { "Unfinished: " (count(counts.unfinished)) ". " }
@@ -90,12 +90,12 @@ fn row(view: View<'_>, report: &LeaseReport, no_run: &str) -> Markup {
     let is_retired = !report.jobs.is_empty() && report.jobs.iter().all(|job| job.retired);
     let worst = report.jobs.iter().min_by_key(|job| job.health);
     let problem = worst.and_then(job_problem).or_else(|| last_failure(report));
-    let tone = if report.health < Health::Paused { health_style(report.health).0 } else { "plain" };
+    let tone = if report.health < Health::Paused { health_tone(report.health) } else { "plain" };
     html! {
         tr id=(link) {
             td.state {
                 @if report.health == Health::Ok && is_retired { span.badge.plain { "Retired" } }
-                @else { (health_badge(report.health)) }
+                @else { (health_badge(report.health, report.health_word())) }
             }
             td {
                 a.name href=(link) { (name(&report.name)) }

@@ -6,23 +6,30 @@ use maud::{Markup, html};
 
 use super::{
     View,
-    format::{count, label, name},
+    format::{count, label, name, relative},
 };
 use crate::{
-    admin::{Health, HistoryOutcome, JobStatus, LeaseReport, Obstacle, UnfinishedSummary},
+    admin::{
+        Failure, Health, HistoryOutcome, JobStatus, LeaseReport, Obstacle, UnfinishedSummary,
+        WorkAction,
+    },
     dashboard::link::{Action, Link},
     model::run_end::outcome::{LOST, SUCCEEDED},
 };
 
-pub(super) fn health_style(health: Health) -> (&'static str, &'static str) {
+pub(super) fn health_tone(health: Health) -> &'static str {
     match health {
-        Health::GivenUp => ("bad", "Given up"),
-        Health::Overdue => ("warn", "Overdue"),
-        Health::Failing => ("bad", "Failing"),
-        Health::Paused => ("held", "Paused"),
-        Health::Running => ("busy", "Running"),
-        Health::Ok => ("good", "OK"),
+        Health::GivenUp | Health::Failing => "bad",
+        Health::Overdue => "warn",
+        Health::Paused => "held",
+        Health::Running => "busy",
+        Health::Ok => "good",
     }
+}
+
+/// A [word](Health::word) at the start of a line.
+fn health_label(word: &str) -> String {
+    if word == Health::Ok.as_str() { "OK".to_owned() } else { sentence(word) }
 }
 
 /// The tone, and a symbol for readers who cannot tell the colors apart.
@@ -38,9 +45,8 @@ pub(super) fn outcome_style(outcome: HistoryOutcome) -> (&'static str, &'static 
     }
 }
 
-pub(super) fn health_badge(health: Health) -> Markup {
-    let (tone, text) = health_style(health);
-    html! { span.badge.(tone) { (text) } }
+pub(super) fn health_badge(health: Health, word: &str) -> Markup {
+    html! { span.badge.(health_tone(health)) { (health_label(word)) } }
 }
 
 pub(super) fn outcome_badge(outcome: HistoryOutcome) -> Markup {
@@ -52,11 +58,18 @@ pub(super) fn empty(title: &str, hint: Markup) -> Markup {
 }
 
 /// A link for each health, with its number of leases. `Paused` has all that are paused.
-pub(super) fn tiles(list: &Link, is_shown: bool, total: u64, of: impl Fn(Health) -> u64) -> Markup {
+pub(super) fn tiles(
+    list: &Link,
+    is_shown: bool,
+    total: u64,
+    unfinished: u64,
+    of: impl Fn(Health) -> u64,
+) -> Markup {
     html! {
         nav.counts aria-label="Leases by status" {
             @for health in [None].into_iter().chain(Health::ALL.iter().copied().map(Some)) {
-                @let (tone, text) = health.map_or(("", "All"), health_style);
+                @let tone = health.map_or("", health_tone);
+                @let text = health_label(health.map_or("all", |it| it.word(unfinished)));
                 @let link = Link { health: health.map(|it| it.to_string()), ..list.clone() };
                 @let number = health.map_or(total, &of);
                 @let is_current = is_shown && link.health == list.health;
@@ -130,7 +143,9 @@ impl View<'_> {
     pub(super) fn repair(self, report: &LeaseReport, row: &JobStatus) -> Option<Markup> {
         let (action, key) = match row.given_up.as_deref() {
             _ if row.obstacle.is_some_and(|it| it != Obstacle::Paused) => return None,
-            _ if is_unfinished_period(row) => (Action::Retry, None),
+            _ if row.schedule.is_none() && row.actions.contains(&WorkAction::Retry) => {
+                (Action::Retry, row.work_key.as_deref())
+            }
             // That of required work has a row of its own.
             Some(key) if is_scheduled(row) && !row.running => {
                 let is_listed = |it: &JobStatus| it.job == row.job && is_unfinished_period(it);
@@ -185,6 +200,15 @@ pub(super) fn is_scheduled(job: &JobStatus) -> bool {
     job.schedule.is_some() && !job.retired
 }
 
+/// The attempt that has failed last, and when it is retried.
+pub(super) fn failure_text(failure: &Failure, now: SystemTime) -> String {
+    let text = sentence(&failure.to_string());
+    match failure.next_retry {
+        Some(time) => format!("{text} · next retry {}", relative(time, now)),
+        None => text,
+    }
+}
+
 pub(super) fn is_unfinished_period(row: &JobStatus) -> bool {
     row.cause.as_ref().is_some_and(|cause| cause.starts_with("unfinished"))
 }
@@ -220,7 +244,7 @@ pub(super) fn last_failure(report: &LeaseReport) -> Option<String> {
         .then(|| format!("Last run {}", explain(outcome)))
 }
 
-fn sentence(text: &str) -> String {
+pub(super) fn sentence(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
 }

@@ -87,7 +87,9 @@ impl<'a> Intent<'a> {
                 self.pause_of = name.into();
                 job.unplanned_attempt(Basis::Void)
             }
-            Step::Again | Step::ReadDetails => return Ok(Err(Refusal::Outdated(None))),
+            Step::Again | Step::ReadDetails | Step::AwaitLists => {
+                return Ok(Err(Refusal::Outdated(None)));
+            }
             Step::Fail(error) | Step::NameInUse(error) => return Err(error),
             Step::Wait { why: Idle::Done(completion), .. } => {
                 return Ok(Err(Refusal::Done { completion, holds_lease: false }));

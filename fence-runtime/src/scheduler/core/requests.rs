@@ -8,10 +8,13 @@ use std::{
     ops::Bound,
 };
 
-use super::{Core, JobId, Key, Mode, queues::Lane, state::Mark};
+use super::{Core, JobId, Key, Mode, State, queues::Lane, state::Mark};
 use crate::{
     backend::requests::{Cursor, REQUESTS_READ},
-    plan::request::{Pending, Request},
+    plan::{
+        request::{Pending, Request},
+        rows::WorkKind,
+    },
 };
 
 /// How many requests of one kind a service keeps in memory. It takes more as these end.
@@ -134,6 +137,14 @@ impl Core {
 
     /// Wakes a request that is new or whose row has changed. Returns whether it is new.
     fn admit(&mut self, Pending { request, version, .. }: Pending) -> bool {
+        if request.kind == WorkKind::Continuous {
+            // The job's own plan carries out a trigger. Unless it sleeps, that plan comes anyway.
+            let job = Key::Job(JobId::of_request(&request));
+            if self.state(&job) == Some(State::Sleeping) {
+                self.wake(&job);
+            }
+            return false;
+        }
         let Some(list) = self.list_for(&request) else {
             self.requests.has_unknown_jobs = true;
             return false;

@@ -33,7 +33,7 @@ const CASES: &[Case] = &[
     (GivenUp, "crashed-last", "leased_until=PAST", Some(""), &[RUNS, "max_attempts=1"]),
     (GivenUp, "dropped", FAILED, Some(""), &[DROPPED, FAILED, "max_attempts=1"]),
     (GivenUp, "missed", "", Some("required=1"), &[UNFINISHED, "cause='missed', attempts=0"]),
-    (Overdue, "crashed", "leased_until=PAST", Some(""), &[RUNS]),
+    (Overdue, "crashed", "leased_until=PAST", Some(""), &[RUNS, "retry_at=PAST"]),
     (Overdue, "deployed", "", Some(""), &["attempts=0, outcome='dropped', retry_at=PAST"]),
     (Overdue, "hung", LIVE, Some("overdue_at=PAST"), &[RUNS]),
     (Overdue, "late", "", Some(LATE), &[]),

@@ -167,6 +167,52 @@ async fn an_outage_is_seen_and_repaired_in_three_clicks() {
     browser.client.close().await.unwrap();
 }
 
+#[fenced_job(lease = "outbox", ttl = "1h", backoff = "1h..1h")]
+async fn relay(ctx: &FenceCtx<Sqlite>, is_repaired: Arc<AtomicBool>) -> anyhow::Result<()> {
+    anyhow::ensure!(is_repaired.load(SeqCst), "the <b>broker</b> is gone");
+    ctx.stopping().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crashed_worker_shows_its_error_and_starts_with_a_button() {
+    let _machine = witness::whole_machine().await;
+    let browser = Browser::start().await;
+    let db = SqliteDb::open().await;
+    let fence = db.fence().await;
+    let is_repaired = Arc::new(AtomicBool::new(false));
+    let broker = is_repaired.clone();
+    let scheduler = fence.scheduler().continuous(move || relay(broker.clone()));
+    scheduler.poll_interval(Duration::from_millis(50)).spawn();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    // Without a grace period, the job is overdue like one that has failed for a long time.
+    let admin = fence.admin().with_grace_period(Duration::ZERO);
+    tokio::spawn(
+        axum::serve(listener, Dashboard::new(admin).actions(true).local_router()).into_future(),
+    );
+    let failed = "SELECT count(*) FROM fenced_job_work WHERE state = 'waiting'";
+    eventually("the failure", || async { db.int(failed).await == 1 }).await;
+
+    let failure = "Attempt 1 failed: the <b>broker</b> is gone · next retry in ";
+    browser.client.goto(&url).await.unwrap();
+    browser.shows(failure).await;
+    browser.click("a.name", "Latest failure").await;
+    for text in [failure, "Overdue", "continuous"] {
+        browser.shows(text).await;
+    }
+    browser.until("!document.querySelector('a[href*=retire], a[href*=cancel]')").await;
+
+    is_repaired.store(true, SeqCst);
+    browser.click("a[href*=trigger]", "Run this job now?").await;
+    browser.click("button", "was requested").await;
+    eventually("the restart", || async { db.int(failed).await == 0 }).await;
+    browser.refresh_now().await;
+    browser.shows("Running").await;
+    fence.shutdown(Duration::from_secs(60)).await;
+    browser.client.close().await.unwrap();
+}
+
 struct Browser {
     client: Client,
     _driver: Child,

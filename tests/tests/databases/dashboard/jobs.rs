@@ -26,7 +26,7 @@ async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown<D: TestDb>(db: D)
     assert_eq!(get(&app, "/?search=BIL").await.links("class=\"name\""), ["/?job=bill"]);
     let job = get(&app, &jobs.links("bill")[0]).await;
     job.shows(200, &["Unfinished: ", "<b>2</b>", "postgres://u:***@db/x"]).lacks("secret");
-    get(&app, &job.links("Given up")[0])
+    get(&app, &job.links("Unfinished<b")[0])
         .await
         .shows(200, &["Leases of ", "2 of 2"])
         .lacks("secret");

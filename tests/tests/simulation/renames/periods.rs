@@ -21,7 +21,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_corrected_release_continues_after_a_rollback,
     a_retry_runs_under_the_name_of_the_rollback,
     both_releases_share_the_periods,
-    a_name_that_loses_every_period_is_not_overdue,
+    a_name_that_loses_every_period_is_a_conflict,
     missed_periods_are_listed_once,
     retiring_the_old_name_leaves_no_gap,
     retiring_the_lease_lists_what_is_due_once,
@@ -143,13 +143,15 @@ async fn both_releases_share_the_periods<D: Settable>(db: D) {
     assert_eq!(service.billed(), ["03-21 15:00..03-22 15:00", "03-22 15:00..03-24 02:00"]);
 }
 
-async fn a_name_that_loses_every_period_is_not_overdue<D: Settable>(db: D) {
+async fn a_name_that_loses_every_period_is_a_conflict<D: Settable>(db: D) {
     let service = renamed_and_edited(db).await;
     let fence = service.db.builder(service.pool.clone()).build().await.unwrap();
-    let old = fence.scheduler().job(|| service.job(LEASE, at("old", 2)));
+    let old = fence.scheduler().reload_interval(std::time::Duration::ZERO);
+    let old = old.job(|| service.job(LEASE, at("old", 2)));
     let new = service.scheduler().job(|| service.job(LEASE, at("new", 15)));
     work_hourly(&service, 72, &mut [new.stepped(), old.stepped()]).await;
-    assert_eq!((service.billed().len(), service.status(LEASE).await.0), (3, Health::Ok));
+    assert_eq!((service.billed().len(), service.status(LEASE).await.0), (3, Health::Overdue));
+    assert!(service.status(LEASE).await.1.starts_with("conflict"));
 }
 
 async fn missed_periods_are_listed_once<D: Settable>(db: D) {

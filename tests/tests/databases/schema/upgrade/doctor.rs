@@ -72,5 +72,12 @@ async fn a_hidden_table_is_no_older_format<D: TestDb>(db: D) {
     let (found, is_hidden) = (doctor().await, D::NAME != "postgres");
     assert_eq!(found.table_format, (!is_hidden).then_some(FORMAT));
     assert_eq!(found.warnings.concat().contains("as the owner of the tables"), is_hidden);
+
+    // The optional table of format 8 must not fail `--strict` for a login of format 7.
+    db.sql(format!("GRANT SELECT ON fenced_job_work TO {user}")).await;
+    let found = doctor().await;
+    assert_eq!(found.table_format, (!is_hidden).then_some(FORMAT));
+    assert!(!found.warnings.concat().contains("as the owner of the tables"));
+    assert!(found.hints.concat().contains("fenced_job_live_names"), "{:?}", found.hints);
     drop_user(&db, &user).await;
 }

@@ -384,10 +384,10 @@ async fn the_new_tables_get_the_grants_of_the_old<D: TestDb>(db: D) {
 
     Fence::builder(pool).build().await.unwrap().run(bill("rerun")).await.unwrap();
     assert_eq!(unfinished(&admin(&reading).await).await, UNFINISHED);
-    for (user, grants) in [(service, 20), (reader, 5), (plain, 0)] {
+    for (user, grants) in [(service, 24), (reader, 6), (plain, 0)] {
         let granted = format!(
             "SELECT count(*) FROM information_schema.role_table_grants WHERE grantee = '{user}'
-             AND table_name ~ '_(schedules|names|spans|work|import)$'"
+             AND table_name ~ '_(schedules|names|live_names|spans|work|import)$'"
         );
         assert_eq!(db.int(granted).await, grants);
         drop_user(&db, &user).await;

@@ -1,0 +1,77 @@
+//! Explains why an action has had no effect.
+
+use super::{Admin, Selector, WorkAction, values::clean};
+use crate::{
+    backend::{
+        Backend,
+        admin::{retire, units},
+    },
+    compiled,
+    error::Error,
+    model::schedule::Schedule,
+    plan::{
+        effects::Unit,
+        phase::Phase,
+        rows::{WorkKind, WorkRow},
+    },
+};
+
+/// How many units the advice describes.
+const UNITS: usize = 3;
+
+impl<DB: Backend> Admin<DB> {
+    /// For an action that has changed nothing: describes up to three selected units of work, each
+    /// with the command that would start it or stop it. See [Actions](crate::manual::actions).
+    pub async fn advice(
+        &self,
+        action: WorkAction,
+        selector: &Selector,
+    ) -> Result<Vec<String>, Error> {
+        compiled::admin_advice(self, action, selector).await
+    }
+
+    pub(crate) async fn advice_inner(
+        &self,
+        action: WorkAction,
+        selector: &Selector,
+    ) -> Result<Vec<String>, Error> {
+        selector.check()?;
+        let clock = &self.require_schedules("advice on work").await?;
+        let mut units = self.read(units::latest(&self.tables, clock, &selector.0, UNITS)).await?;
+        units.retain(|it| !selector.parts(&it.row).is_empty());
+        if units.is_empty() && selector.selects_work() && self.knows_work(selector).await? {
+            return Ok(vec![self.advice_without_row(action, selector).await?]);
+        }
+        let lines = units
+            .iter()
+            .map(|it| format!("on {}, {}", it.row.lease_name, it.unit().advice(action)));
+        Ok(lines.map(clean).collect())
+    }
+
+    /// Completed work has no row, so only its lease's schedules show whether it was a period.
+    async fn advice_without_row(
+        &self,
+        action: WorkAction,
+        selector: &Selector,
+    ) -> Result<String, Error> {
+        let filter = &selector.0;
+        let mut is_period = true;
+        if let Some(lease) = &filter.names.lease {
+            let schedules = retire::schedules(&self.tables, std::slice::from_ref(lease));
+            let schedules = self.read(schedules).await?;
+            let has_key =
+                |it: Schedule| filter.key.as_ref().is_none_or(|key| it.find(key).is_some());
+            is_period = schedules.iter().filter_map(|it| it.parsed()).any(has_key);
+        }
+        let kind = if is_period { WorkKind::Occurrence } else { WorkKind::Once };
+        let row = WorkRow { kind, units: 1, ..WorkRow::default() };
+        let unit = Unit {
+            row: &row,
+            phase: Phase::Done,
+            is_listed: false,
+            is_delayed: false,
+            is_latest: false,
+        };
+        Ok(format!("that work is done, or was skipped. {}", unit.command(action)))
+    }
+}

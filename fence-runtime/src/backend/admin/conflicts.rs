@@ -1,0 +1,122 @@
+//! Finds the schedules that have two live names. See [`conflict`](crate::plan::conflict).
+
+use super::{
+    Select, Sql, Tables, Write,
+    actions::{self, Action},
+    any_of,
+    health::Clock,
+    keys,
+    unfinished::Filter,
+};
+use crate::{
+    backend::{Link, List, Protocol, fetch, optional::is_unusable},
+    plan::snapshot::CLOCK_TOLERANCE,
+};
+
+/// Two names of one schedule row that are both in use.
+pub(crate) struct Conflict {
+    pub(crate) lease: String,
+    pub(crate) schedule_id: i64,
+    pub(crate) names: [String; 2],
+}
+
+/// The reports `a` and `b` of each conflict, and the name row `c` of `a`. It follows `FROM`.
+///
+/// The times for which the two have been live overlap by more than the grace period.
+fn rows(tables: &Tables, clock: &Clock) -> String {
+    let now = clock.now;
+    let grace = now - clock.overdue_before;
+    let latest = now + CLOCK_TOLERANCE;
+    format!(
+        "{0} a JOIN {0} b ON b.lease_name = a.lease_name AND b.job = a.other_job \
+            AND b.other_job = a.job \
+         JOIN {1} c ON c.lease_name = a.lease_name AND c.job = a.job \
+         WHERE a.job < b.job AND (a.required = 1 OR b.required = 1) \
+            AND COALESCE(a.declared, 0) = 0 AND COALESCE(b.declared, 0) = 0 \
+            AND a.expires_at > {now} AND a.seen_at <= {latest} \
+            AND b.expires_at > {now} AND b.seen_at <= {latest} \
+            AND a.seen_at - a.live_since > {grace} AND a.seen_at - b.live_since > {grace} \
+            AND b.seen_at - a.live_since > {grace} AND b.seen_at - b.live_since > {grace}",
+        tables.live_names(),
+        tables.names()
+    )
+}
+
+/// False also if migration 9 is not applied, or if this role may not read its table.
+pub(crate) async fn exist<P: Protocol>(
+    link: &mut Link<'_, P>,
+    clock: &Clock,
+) -> sqlx::Result<bool> {
+    let sql = format!("SELECT 1 FROM {} LIMIT 1", rows(link.tables, clock));
+    match fetch::<P>(link.conn, &sql).await {
+        Err(error) if is_unusable::<P>(&error) => Ok(false),
+        found => Ok(!found?.is_empty()),
+    }
+}
+
+/// Whether the schedule row `s` has a conflict.
+pub(super) fn is_of_schedule(tables: &Tables, clock: &Clock) -> String {
+    if !clock.has_conflicts {
+        return "1 = 0".to_owned();
+    }
+    format!(
+        "EXISTS (SELECT 1 FROM {} AND a.lease_name = s.lease_name \
+            AND c.schedule_id = s.schedule_id)",
+        rows(tables, clock)
+    )
+}
+
+pub(crate) fn of_leases<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    leases: &[String],
+) -> Select<P, Conflict> {
+    select(tables, clock, &format!("a.lease_name IN ({}) ORDER BY 1, 3, 4", keys::<P>(leases)))
+}
+
+/// Up to `limit` conflicts of the filter's leases and job.
+pub(crate) fn selected<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    filter: &Filter,
+    limit: usize,
+) -> Select<P, Conflict> {
+    select(tables, clock, &format!("{} LIMIT {limit}", filter.scope::<P>(tables, clock, "c")))
+}
+
+fn select<P: Sql>(tables: &Tables, clock: &Clock, rest: &str) -> Select<P, Conflict> {
+    let sql = format!(
+        "SELECT a.lease_name AS lease_name, c.schedule_id AS schedule_id, a.job AS job, \
+            b.job AS other_job FROM {} AND {rest}",
+        rows(tables, clock)
+    );
+    Select {
+        sql,
+        decode: |row| {
+            let names = [row.text("job")?, row.text("other_job")?];
+            Ok(Conflict {
+                lease: row.text("lease_name")?,
+                schedule_id: row.int("schedule_id")?,
+                names,
+            })
+        },
+    }
+}
+
+/// Deletes the reports of these conflicts. Names that are still live report again.
+pub(crate) fn dismiss<P: Sql>(
+    tables: &Tables,
+    conflicts: &[Conflict],
+    actions: &[Action],
+) -> Write<P> {
+    let is_selected = any_of(conflicts.iter().map(|it| {
+        let names = keys::<P>(&it.names);
+        format!(
+            "lease_name = {} AND job IN ({names}) AND other_job IN ({names})",
+            P::key(&it.lease)
+        )
+    }));
+    let delete = format!("DELETE FROM {} WHERE {is_selected}", tables.live_names());
+    let sql = List::text(actions::insert::<P>(tables, actions, "1 = 1")).and_text(delete);
+    Write { sql, decode: |_| Ok(()) }
+}

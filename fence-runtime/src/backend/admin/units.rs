@@ -1,0 +1,74 @@
+//! Reads a few work rows in any state, to explain why an action has had no effect.
+
+use super::{
+    Select, Sql, Tables,
+    health::{self, Clock, Work, is_not_done, is_shown},
+    unfinished::Filter,
+};
+use crate::{
+    backend::Columns,
+    plan::{effects::Unit, phase::Phase, rows::WorkRow},
+};
+
+/// What a [`Unit`] borrows.
+pub(crate) struct StoredUnit {
+    pub(crate) row: WorkRow,
+    phase: Phase,
+    is_listed: bool,
+    is_delayed: bool,
+    is_latest: bool,
+}
+
+impl StoredUnit {
+    pub(crate) fn unit(&self) -> Unit<'_> {
+        let &Self { ref row, phase, is_listed, is_delayed, is_latest } = self;
+        Unit { row, phase, is_listed, is_delayed, is_latest }
+    }
+}
+
+/// The rows that have changed last. Only a filter with a key or a time finds closed work.
+pub(crate) fn latest<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    filter: &Filter,
+    limit: usize,
+) -> Select<P, StoredUnit> {
+    let Work { is_running, is_listed, is_delayed, .. } = health::of_work::<P>(tables, clock);
+    let is_shown = is_shown(tables);
+    let mut selected = filter.work::<P>();
+    if selected.is_empty() {
+        selected = format!(" AND {is_shown}");
+    }
+    let sql = format!(
+        "SELECT {}, CASE WHEN {} THEN 0 ELSE 1 END AS is_done, \
+            CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running, \
+            CASE WHEN {is_listed} AND {is_shown} THEN 1 ELSE 0 END AS is_listed, \
+            CASE WHEN {is_delayed} THEN 1 ELSE 0 END AS is_delayed, \
+            CASE WHEN w.work_key = s.last_key THEN 1 ELSE 0 END AS is_latest \
+         FROM {} WHERE {}{selected} ORDER BY w.updated_at DESC LIMIT {limit}",
+        WorkRow::selected(),
+        is_not_done(tables),
+        health::work::<P>(tables),
+        filter.scope::<P>(tables, clock, "w"),
+    );
+    Select {
+        sql,
+        decode: |stored| {
+            let row = WorkRow::decode(stored)?;
+            let phase = if stored.int("is_done")? != 0 {
+                Phase::Done
+            } else if stored.int("is_running")? != 0 {
+                Phase::Running
+            } else {
+                row.phase()
+            };
+            Ok(StoredUnit {
+                row,
+                phase,
+                is_listed: stored.int("is_listed")? != 0,
+                is_delayed: stored.int("is_delayed")? != 0,
+                is_latest: stored.int("is_latest")? != 0,
+            })
+        },
+    }
+}

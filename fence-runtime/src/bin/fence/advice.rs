@@ -1,0 +1,15 @@
+//! Says what to use instead of a command that has had no effect.
+
+use fence_runtime::admin::{Selector, WorkAction};
+
+use crate::{
+    database::{AnyAdmin, call},
+    output::log,
+};
+
+/// The command has its result already, so an error here must not change that.
+pub(crate) async fn advise(admin: &AnyAdmin, action: WorkAction, selector: &Selector) {
+    for advice in call!(admin, advice(action, selector)).unwrap_or_default() {
+        log(&format!("note: {advice}."));
+    }
+}

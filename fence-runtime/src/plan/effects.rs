@@ -1,0 +1,172 @@
+//! Which of an operator's actions has an effect on which work, and what to use otherwise.
+//!
+//! The manual page `actions` has the same table. The test `actions` performs every cell of that
+//! page, and compares the result with this file.
+
+use super::{
+    phase::{Delay, Phase},
+    rows::{WorkKind, WorkRow},
+    snapshot::Snapshot,
+};
+use crate::{
+    model::status_names::{
+        UnfinishedCause,
+        WorkAction::{self, Cancel, Dismiss, Pause, Rerun, Retire, Retry, Revoke, Trigger},
+    },
+    text::quoted,
+};
+
+/// A work row, with what its lease and its schedule add.
+#[derive(Clone, Copy)]
+pub(crate) struct Unit<'a> {
+    pub(crate) row: &'a WorkRow,
+    pub(crate) phase: Phase,
+    /// `fence unfinished` shows it.
+    pub(crate) is_listed: bool,
+    /// Its backoff or its postponement has not ended yet.
+    pub(crate) is_delayed: bool,
+    /// It is its schedule's latest occurrence.
+    pub(crate) is_latest: bool,
+}
+
+impl Unit<'_> {
+    /// The table of actions and phases.
+    pub(crate) fn is_affected_by(self, action: WorkAction) -> bool {
+        use Phase::{Cancelled, Dismissed, Done, Lost, Refused, Running, Stopped, Waiting};
+        use WorkKind::{Conflict, Continuous, Extra, Occurrence, Once, Plain};
+        let row = self.row;
+        match (action, row.kind, self.phase) {
+            (Pause, ..) => true,
+            (Revoke, _, phase) => phase == Running,
+            (Dismiss, _, phase) => self.is_listed && phase != Running,
+            (_, Conflict, _) => false,
+
+            (Trigger, Continuous, phase) => phase != Running,
+            (Trigger, Occurrence, Waiting(_) | Lost(_) | Stopped | Refused) => {
+                self.is_latest && !self.needs_key()
+            }
+
+            (Retry, Continuous | Plain, _) | (Retry, _, Running | Done) => false,
+            // Each period of such a range needs a retry of its own.
+            (Retry, ..) if self.needs_key() && row.units > 1 => false,
+            (Retry, _, Cancelled) => true,
+            (Retry, _, Dismissed(_)) => row.has_steps,
+            (Retry, ..) => {
+                self.is_delayed || (self.is_listed && self.has_scheduler() && !self.is_requested())
+            }
+
+            (Rerun, Occurrence, Stopped | Refused | Done) => true,
+            (Rerun, Occurrence, Dismissed(_) | Cancelled) => !row.has_steps,
+            (Rerun, Occurrence, Waiting(_) | Lost(_)) => {
+                let has_run = row.attempts > 0 || row.cause.is_some() || row.ordinal.is_none();
+                has_run && (self.is_delayed || !self.is_requested())
+            }
+
+            (Cancel, Once | Occurrence | Extra, phase) => {
+                row.units == 1 && !matches!(phase, Cancelled | Done)
+            }
+
+            (Retire, Occurrence | Extra | Continuous, _) => true,
+            (Retire, Once | Plain, Waiting(_) | Lost(_) | Stopped | Refused) => !row.has_steps,
+
+            (Trigger | Rerun | Cancel | Retire, ..) => false,
+        }
+    }
+
+    /// The phase of the work, and the command that does what an operator wants with `action`.
+    pub(crate) fn advice(self, action: WorkAction) -> String {
+        let subject = match self.row.public_key() {
+            Some(key) => format!("the work {}", quoted(key, 190)),
+            None => format!("the job {}", quoted(&self.row.job, 100)),
+        };
+        format!("{subject} is {}. {}", self.word(), self.command(action))
+    }
+
+    pub(crate) fn command(self, action: WorkAction) -> &'static str {
+        match action {
+            Trigger | Retry | Rerun => self.how_to_start(),
+            Cancel | Dismiss | Retire | Pause | Revoke => self.how_to_stop(),
+        }
+    }
+
+    fn word(self) -> &'static str {
+        match self.phase {
+            Phase::Running => "running",
+            Phase::Done => "done",
+            Phase::Cancelled => "cancelled",
+            Phase::Dismissed(_) => "dismissed",
+            _ if self.is_listed => "unfinished",
+            Phase::Stopped | Phase::Refused => "given up",
+            Phase::Waiting(Delay::Postponed) if self.is_delayed => "postponed",
+            _ if self.is_delayed => "failing",
+            Phase::Waiting(_) | Phase::Lost(_) => "due",
+        }
+    }
+
+    fn how_to_start(self) -> &'static str {
+        let kind = self.row.kind;
+        match self.phase {
+            Phase::Running => "To restart it, use `fence revoke LEASE`",
+            _ if kind == WorkKind::Conflict => {
+                "Another job has used its key: settle the period yourself, then use `fence dismiss`"
+            }
+            Phase::Done if kind == WorkKind::Occurrence => {
+                "To repeat it, use `fence rerun LEASE KEY`"
+            }
+            Phase::Done if kind == WorkKind::Once => {
+                "Only a new key lets the service `run` it again"
+            }
+            _ if self.is_affected_by(Retry) => "To start it, use `fence retry LEASE --key KEY`",
+            _ if self.is_affected_by(Trigger) => "To start it, use `fence trigger LEASE`",
+            _ if self.is_affected_by(Rerun) => "To start it, use `fence rerun LEASE KEY`",
+            _ if kind == WorkKind::Plain || !self.has_scheduler() => {
+                "Only the service can start it, with `run`"
+            }
+            phase if phase.is_open() => "If no replica starts it, see `fence status LEASE`",
+            _ if kind == WorkKind::Once => "To start it, use `fence rerun LEASE KEY --afresh`",
+            _ => "For another run, use `fence trigger LEASE`",
+        }
+    }
+
+    fn how_to_stop(self) -> &'static str {
+        match self.phase {
+            _ if self.is_affected_by(Dismiss) => "To close it, use `fence dismiss LEASE KEY`",
+            phase if phase.is_open() && self.is_affected_by(Cancel) => {
+                "To stop it for good, use `fence cancel LEASE KEY`"
+            }
+            Phase::Stopped | Phase::Refused if self.is_affected_by(Retire) => {
+                "To stop reporting it, use `fence retire LEASE`"
+            }
+            _ => "To keep the job from starting, use `fence pause LEASE`",
+        }
+    }
+
+    pub(crate) fn needs_key(self) -> bool {
+        self.row.cause == Some(UnfinishedCause::WhileRetired) && !self.is_requested()
+    }
+
+    fn is_requested(self) -> bool {
+        self.row.request_id.is_some()
+    }
+
+    fn has_scheduler(self) -> bool {
+        self.row.schedule_id.is_some() || self.row.has_scheduler
+    }
+}
+
+impl Snapshot {
+    /// Work that is listed only because of its age, and has no `cause` yet, counts as waiting here.
+    pub(crate) fn unit<'a>(&self, row: &'a WorkRow) -> Unit<'a> {
+        let phase = self.phase(row);
+        let is_waiting = matches!(phase, Phase::Waiting(_) | Phase::Lost(_));
+        let is_closed = matches!(phase, Phase::Dismissed(_) | Phase::Cancelled | Phase::Done);
+        let last_key = self.schedule.as_ref().and_then(|it| it.last_key.as_ref());
+        Unit {
+            row,
+            phase,
+            is_listed: row.required && row.cause.is_some() && !is_closed,
+            is_delayed: is_waiting && self.retry_at(row) > self.now,
+            is_latest: last_key == Some(&row.work_key),
+        }
+    }
+}

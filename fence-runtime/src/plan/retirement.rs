@@ -1,0 +1,82 @@
+//! What a retired job owes when it returns.
+//!
+//! | it was retired | the time until its return |
+//! |---|---|
+//! | by its scheduler, or by a name that it no longer has | is downtime: caught up or missed |
+//! | by `retire LEASE`, or it is not required | is a gap, and not owed |
+//! | by `retire --job` on all leases | is listed, and runs only after a retry with its key |
+//!
+//! Operators use `retire --job` after moving a job to another lease. That retires the new lease
+//! too, whose periods are owed, and the old one, whose periods the new one may have run.
+
+use super::{
+    calendar::Calendar,
+    changes::Skip,
+    rows::{JobState, ScheduleRow, WorkState},
+};
+use crate::model::status_names::UnfinishedCause;
+
+const WHILE_RETIRED: &str = "it was due while the job was retired. Unless another lease has run \
+                             it, use `fence retry` with its key";
+
+/// The time for which `retire --job` had retired a required job.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Absence {
+    pub(crate) retired_at: i64,
+    pub(crate) resumed_at: i64,
+}
+
+impl Calendar<'_> {
+    /// Whether the job returns under the name by which `retire --job` has retired it.
+    pub(super) fn owes_its_absence(&self) -> bool {
+        let row = &self.row;
+        let is_same_name = row.retired_name.as_ref() == Some(&row.job);
+        self.is_required() && row.is_retired() && row.retired_at.is_some() && is_same_name
+    }
+
+    /// Monitors the job again. A replica has had it since `returned_at`.
+    pub(super) fn revive(&mut self, returned_at: i64) {
+        let returned_at = returned_at.min(self.now + 1);
+        let owed = self.row.parsed().zip(self.row.retired_at).filter(|_| self.owes_its_absence());
+        let Some((schedule, retired_at)) = owed else {
+            return self.row.revive(returned_at, self.now);
+        };
+        // The latest occurrence gets a row of its own, so that a trigger sees its cause.
+        self.assign_until(&schedule, 1, returned_at - 1);
+        for mut work in std::mem::take(&mut self.due) {
+            if work.is_open() {
+                self.skip(Skip::of(&work, WHILE_RETIRED));
+            }
+            work.state = WorkState::Unfinished;
+            work.cause = Some(UnfinishedCause::WhileRetired);
+            self.due.push(work);
+        }
+
+        let earlier_return = self.row.resumed_at;
+        self.row.revive(returned_at, self.now);
+        // A later time would leave a gap after the listed periods if the schedule has changed.
+        let after_listed = self.row.assigned_until.map(|end| returned_at.min(end + 1));
+        self.row.resumed_at = earlier_return.max(after_listed);
+        self.absence = after_listed.map(|resumed_at| Absence { retired_at, resumed_at });
+    }
+}
+
+impl ScheduleRow {
+    /// Monitors the job again. After an operator's `retire`, nothing before `time` is owed.
+    pub(super) fn revive(&mut self, time: i64, now: i64) {
+        if self.is_retired() {
+            self.on_track_at = now;
+            // Retiring a name on all leases is what follows a rename, and leaves no gap.
+            if self.retired_name.as_ref().is_some_and(|name| *name != self.job) {
+                self.retired_at = None;
+            }
+            if self.retired_at.is_some() {
+                self.resumed_at = Some(time.min(now + 1));
+            }
+            // A replica that had the job before its retirement may only have an outdated list.
+            self.retired_at.take_if(|at| *at < time);
+            self.retired_name.take_if(|_| self.retired_at.is_none());
+        }
+        self.set_state(JobState::Active, None, now);
+    }
+}

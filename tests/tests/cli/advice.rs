@@ -1,0 +1,84 @@
+//! A command without an effect names the one that has, and the first screen shows the cause.
+
+use std::time::Duration;
+
+use fence_runtime::Work;
+use fence_tests::{app::eventually, conformance, jobs::job, parked::HOUR, servers::TestDb};
+
+use crate::support::{fence, now, schedule};
+
+conformance! { on postgres, sqlite, mysql, mariadb:
+    postponed_work_has_a_command_that_wakes_it,
+    jobs_shows_the_latest_failure,
+    a_conflict_fails_the_check_until_it_is_dismissed,
+}
+
+async fn postponed_work_has_a_command_that_wakes_it<D: TestDb>(db: D) {
+    let service = db.fence().await;
+    let url = &db.url();
+    let payout = job("payout", |ctx| Box::pin(async move { Err::<(), _>(ctx.postpone(HOUR)) }));
+    service.run(payout.work(Work::once("pay").name("pay_out").max_attempts(3))).await.unwrap_err();
+
+    let wake = "is postponed. To start it, use `fence retry LEASE --key KEY`";
+    let stop = "is postponed. To stop it for good, use `fence cancel LEASE KEY`";
+    fence(url, "retry --job pay_out -y -m why", 0).has(&["Nothing was requested", wake]);
+    fence(url, "trigger payout -m why", 2).has(&["`fence retry LEASE --key KEY`"]);
+    fence(url, "dismiss payout -y -m why", 0).has(&["Dismissed 0", stop]);
+    fence(url, "dismiss payout pay -y -m why", 2).has(&["not listed", stop]);
+    fence(url, "revoke payout -y -m why", 0).has(&["no run held", "`fence pause`"]);
+    assert!(fence(url, "jobs --json", 0).each("jobs", "next_run")[0].is_string());
+
+    // No scheduler has it, so it is only allowed to start.
+    fence(url, "retry payout --key pay -y -m approved --wait", 1).has(&["pay is not done yet"]);
+    let payout = job("payout", |_| Box::pin(async { anyhow::Ok(()) }));
+    service.run(payout.work(Work::once("pay").name("pay_out").max_attempts(3))).await.unwrap();
+    fence(url, "retry payout --key pay -y -m again", 0).has(&["is done"]);
+}
+
+async fn jobs_shows_the_latest_failure<D: TestDb>(db: D) {
+    let service = db.fence().await;
+    let url = &db.url();
+    let failing = |lease: &str, work: Work| {
+        let error = format!("{lease} is down");
+        job(lease, move |_| Box::pin(async move { Err::<(), _>(anyhow::anyhow!(error)) }))
+            .work(work)
+    };
+    let payout = Work::once("pay").name("pay_out").backoff(HOUR, HOUR).max_attempts(3);
+    service.run(failing("bank", payout)).await.unwrap_err();
+    service.run(failing("cache", Work::unnamed())).await.unwrap_err();
+    let relay = move || failing("broker", Work::unnamed().name("relay").backoff(HOUR, HOUR));
+    service.scheduler().continuous(relay).poll_interval(Duration::from_millis(20)).spawn();
+    let failed = "SELECT count(*) FROM fenced_job_work WHERE job = 'relay' AND state = 'waiting'";
+    eventually("the relay fails", async || db.int(failed).await == 1).await;
+
+    fence(url, "jobs", 0).has(&[
+        "on bank, attempt 1 of 3 failed: bank is down; next retry in ",
+        "on broker, attempt 1 failed: broker is down; next retry in ",
+        "on cache, last run failed: cache is down",
+    ]);
+    fence(url, "cancel broker -y -m why", 0).has(&["\"relay\" is failing", "`fence pause LEASE`"]);
+    fence(url, "trigger broker -m repaired", 0).has(&["Requested a trigger of relay on broker."]);
+    service.shutdown(HOUR).await;
+}
+
+async fn a_conflict_fails_the_check_until_it_is_dismissed<D: TestDb>(db: D) {
+    db.fence().await;
+    let url = &db.url();
+    let now = now();
+    let hour = crate::support::HOUR;
+    db.sql(schedule("shared", now + hour)).await;
+    for (job, other) in [("bill", "export"), ("export", "bill")] {
+        db.sql(format!(
+            "INSERT INTO fenced_job_live_names
+             VALUES ('shared', '{job}', '{other}', 1, 0, {now} - {hour}, {now}, {now} + {hour})"
+        ))
+        .await;
+    }
+    fence(url, "status --check", 1).has(&["conflict: `bill` and `export`"]);
+    fence(url, "status shared", 0).has(&["`renamed_from`", "another lease and a new `starts`"]);
+    fence(url, "jobs", 0).has(&["conflict: two names"]);
+    fence(url, "status --check --grace 2h", 0);
+    fence(url, "dismiss shared -y -m moved", 0).has(&["Dismissed 1 conflict of shared"]);
+    fence(url, "status --check", 0);
+    fence(url, "history shared", 0).has(&["the conflict of bill and export: moved"]);
+}
