@@ -25,6 +25,8 @@ pub enum Command {
     Serve,
     /// Shuts the fence down.
     Stop,
+    /// Returns the number of migrations that this release has.
+    Migrations,
     Status,
     Unfinished,
     /// An operator's action on a lease.
@@ -44,6 +46,7 @@ pub enum Action {
     Rerun { job: Option<String>, key: String },
     Retry { key: String },
     Dismiss { key: String },
+    Cancel { key: String },
     Retire,
     RetireJob(String),
 }

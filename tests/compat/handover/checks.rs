@@ -44,6 +44,42 @@ impl World {
         billed
     }
 
+    /// From `since` to the last day, each period starts where the previous one has ended, and is
+    /// exactly one of done, listed and dismissed.
+    #[track_caller]
+    pub fn assert_periods_tile(&mut self, since: i64, service: &mut Service) {
+        let billed = self.billed();
+        let listed = rows(service.call(Command::Unfinished));
+        for job in &self.jobs {
+            if !matches!(job.kind, Kind::Cron(_) | Kind::EveryHours(_)) {
+                continue;
+            }
+            let lease = &job.lease;
+            let mut periods = Vec::new();
+            for (start, end, _) in billed.get(lease).into_iter().flatten() {
+                periods.push((*start, *end, "done"));
+            }
+            for row in listed.iter().filter(|row| row["lease"] == *lease) {
+                let start = seconds(&row["period_start"]).unwrap();
+                let end = seconds(&row["period_end"]).unwrap();
+                periods.push((start, end, "listed"));
+            }
+            for (_, start, end) in self.dismissed.iter().filter(|it| it.0 == *lease) {
+                periods.push((*start, *end, "dismissed"));
+            }
+            periods.sort();
+
+            let starts_in_time = periods.first().is_some_and(|(start, ..)| *start <= since);
+            assert!(starts_in_time, "{lease}: the first period is missing from {periods:?}");
+            let mut until = periods[0].0;
+            for (start, end, _) in &periods {
+                assert_eq!(*start, until, "{lease}: a gap or an overlap in {periods:?}");
+                until = *end;
+            }
+            assert!(until > self.now() - DAY, "{lease} stopped at {until}");
+        }
+    }
+
     /// Lets the service recover. Then each period is done, dismissed or in a listed range.
     #[track_caller]
     pub fn assert_recovers(&mut self, new: &mut Service) {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::{
     protocol::Command,
     service::Service,
-    world::{World, rows, seconds, text},
+    world::{TREE, World, rows, seconds, text},
 };
 
 /// What an operator sees.
@@ -226,7 +226,7 @@ impl World {
 
     #[track_caller]
     pub fn upgrade(&mut self) -> Service {
-        let (before, mut new) = (self.old_reports(), self.start(7));
+        let (before, mut new) = (self.old_reports(), self.start(TREE));
         self.assert_reports(before, &mut new);
         new
     }

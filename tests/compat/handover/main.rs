@@ -1,4 +1,5 @@
-//! Hands the schedules of formats 5 and 6 over to the working tree and back, with real binaries.
+//! Moves the schedules of earlier releases to the working tree and back, with real binaries.
+//! Formats 5 and 6 hand them over, and format 7 shares them during a rolling deploy.
 //!
 //! Usage: `handover DIR URL TITLE [FILTER]`. `DIR/service-<format>/program` are the builds of
 //! `service`. **The test empties the database.** `FENCE_TEST_SEED` is the seed of the first random
@@ -9,13 +10,14 @@ mod compare;
 #[path = "../protocol.rs"]
 mod protocol;
 mod random;
+mod rolling;
 mod scripted;
 mod service;
 mod world;
 
 use std::{env, time::Instant};
 
-use world::World;
+use world::{TREE, World};
 
 fn main() {
     let [programs, url, database] =
@@ -32,6 +34,11 @@ fn main() {
     };
     for format in [5, 6] {
         run(format!("format {format}"), &|world| scripted::hand_over(world, format));
+    }
+    for format in [rolling::OLD, TREE] {
+        run(format!("rolling deploy, format {format} first"), &|world| {
+            rolling::deploy(world, format)
+        });
     }
     let first = number("FENCE_TEST_SEED").unwrap_or(1);
     for seed in first..first + number("FENCE_TEST_ROUNDS").unwrap_or(2) {

@@ -4,7 +4,7 @@
 use crate::{
     protocol::{Action, Command, End, Job, Kind},
     service::Service,
-    world::{DAY, HOUR, MINUTE, World, eventually, job, rows, text},
+    world::{DAY, HOUR, MINUTE, TREE, World, daily, eventually, job, march, rows, text},
 };
 
 const LEASES: [&str; 16] = [
@@ -26,20 +26,7 @@ const LEASES: [&str; 16] = [
     "crashed",
 ];
 
-fn daily() -> Kind {
-    Kind::Cron("0 4 * * *".into())
-}
-
-/// The key of the occurrence on a day of March.
-fn march(day: u8) -> String {
-    format!("2027-03-{day}T04:00:00")
-}
-
 impl World {
-    fn edit(&mut self, leases: &[&str], change: impl Fn(&mut Job)) {
-        self.jobs.iter_mut().filter(|job| leases.contains(&&*job.lease)).for_each(change);
-    }
-
     fn deploy(&mut self, service: &mut Service) {
         service.call(Command::Start { migrate: true });
         self.work(service);
@@ -180,7 +167,7 @@ pub fn hand_over(world: &mut World, format: u8) {
         world.await_relay(format);
     }
 
-    let (before, mut new) = (world.old_reports(), world.spawn(7));
+    let (before, mut new) = (world.old_reports(), world.spawn(TREE));
     new.send(&Command::Start { migrate: true });
     old.call(Command::Start { migrate: true });
     new.receive().unwrap();
@@ -249,15 +236,15 @@ fn assert_old_replicas_stop(
 /// On the 24th.
 fn assert_new_replica_continues(world: &mut World, new: &mut Service, format: u8) {
     world.work_off(new);
-    let mut serving = world.serve(7);
+    let mut serving = world.serve(TREE);
     world.await_served(&mut serving);
-    world.await_relay(7);
+    world.await_relay(TREE);
     serving.call(Command::Stop);
     world.assert_nothing_repeats();
 
     let done = world.sql(&format!(
         "SELECT lease, work_key, attempt FROM effects
-         WHERE format = 7 AND step = 'done' AND period_end < {}
+         WHERE format = {TREE} AND step = 'done' AND period_end < {}
            AND lease NOT IN ('range', 'edited', 'triggered', 'in-flight') AND job <> 'report'",
         world.now() - 12 * HOUR
     ));

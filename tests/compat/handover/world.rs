@@ -16,6 +16,9 @@ use crate::{
     service::Service,
 };
 
+/// The format of the `service` that is built against the working tree.
+pub const TREE: u8 = 8;
+
 pub const MINUTE: i64 = 60;
 pub const HOUR: i64 = 60 * MINUTE;
 pub const DAY: i64 = 24 * HOUR;
@@ -32,7 +35,7 @@ pub struct World {
     pub jobs: Vec<Job>,
     /// How often an operator has had a lease's key, or its step, repeated.
     pub repeats: BTreeMap<(String, String), usize>,
-    /// Leases and periods.
+    /// The leases and periods of dismissed or cancelled work.
     pub dismissed: Vec<(String, i64, i64)>,
     /// The leases whose periods may have gaps.
     pub retired: BTreeSet<String>,
@@ -54,6 +57,15 @@ pub fn seconds(time: &Value) -> Option<i64> {
 
 pub fn rows(value: Value) -> Vec<Value> {
     serde_json::from_value(value).unwrap()
+}
+
+pub fn daily() -> Kind {
+    Kind::Cron("0 4 * * *".into())
+}
+
+/// The key of the daily occurrence on a day of March.
+pub fn march(day: u8) -> String {
+    format!("2027-03-{day}T04:00:00")
 }
 
 /// Required, and with a step.
@@ -98,7 +110,7 @@ impl World {
 
     fn empty_database(&mut self) {
         let tables = "leases receipts done generations state requests history steps migrations \
-                      schedules names spans work import";
+                      live_names schedules names spans work import";
         match kind(&self.url) {
             "sqlite" => self.sql(
                 "PRAGMA journal_mode = WAL; DROP VIEW IF EXISTS fenced_job_leases_readable;
@@ -158,6 +170,10 @@ impl World {
         if kind(&self.url) != "sqlite" {
             self.sql(&format!("UPDATE clock SET now = {}", self.now()));
         }
+    }
+
+    pub fn edit(&mut self, leases: &[&str], change: impl Fn(&mut Job)) {
+        self.jobs.iter_mut().filter(|job| leases.contains(&&*job.lease)).for_each(change);
     }
 
     pub fn spawn(&self, format: u8) -> Service {
@@ -223,7 +239,20 @@ impl World {
                     self.dismissed.extend(period.map(|(start, end)| (lease.into(), start, end)));
                 }
                 // A dismissal in format 6 deletes the step records.
-                allow(format!("{key} debit"));
+                if service.format == 6 {
+                    allow(format!("{key} debit"));
+                }
+            }
+            // Running work is not listed, so the period comes from the row of its step.
+            Action::Cancel { key } => {
+                for row in self.sql(&format!(
+                    "SELECT period_start, period_end FROM effects
+                     WHERE lease = '{lease}' AND work_key = '{key}' AND period_start < period_end"
+                )) {
+                    let start = row[0].parse().unwrap();
+                    let end = row[1].parse().unwrap();
+                    self.dismissed.push((lease.into(), start, end));
+                }
             }
             Action::Retire => _ = self.retired.insert(lease.into()),
             _ => {}

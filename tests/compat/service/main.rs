@@ -1,5 +1,5 @@
 //! A replica that `handover` controls through standard input. `.ci/compat` compiles it against the
-//! releases of formats 5 and 6, and against the working tree. The features select their API.
+//! releases of formats 5 to 7, and against the working tree. The features select their API.
 //!
 //! Usage: `service URL`
 
@@ -30,7 +30,11 @@ use crate::{
     protocol::{Action, Command, Job, Kind},
 };
 
-const FORMAT: u8 = 5 + cfg!(feature = "format-6") as u8 + cfg!(feature = "format-7") as u8;
+/// Shows which build has written a row. The working tree is 8.
+const FORMAT: u8 = 5
+    + cfg!(feature = "format-6") as u8
+    + cfg!(feature = "format-7") as u8
+    + cfg!(feature = "format-8") as u8;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REASON: &str = "it's a test";
 
@@ -145,6 +149,8 @@ impl<DB: Backend> Replica<DB> {
             Command::Rollback { force: false } => json!(admin.rollback().await?),
             #[cfg(feature = "format-7")]
             Command::Rollback { force: true } => json!(admin.force_rollback().await?),
+            #[cfg(feature = "format-8")]
+            Command::Migrations => json!(fence_runtime::migrate::steps::<DB>(None, "")?.len()),
             _ => bail!("format {FORMAT} lacks {command:?}"),
         })
     }
@@ -166,7 +172,11 @@ async fn act<DB: Backend>(admin: &Admin<DB>, lease: &LeaseName, action: Action) 
         }
         #[cfg(feature = "format-6")]
         Action::Dismiss { key } => json!(admin.dismiss(lease, None, Some(&key), REASON).await?),
-        #[cfg(not(feature = "format-6"))]
+        #[cfg(feature = "format-7")]
+        Action::Cancel { key } => {
+            json!(admin.cancel(&Selector::all().lease(lease).key(key), TIMEOUT, REASON).await?)
+        }
+        #[cfg(not(feature = "format-7"))]
         _ => bail!("format {FORMAT} lacks {action:?}"),
     })
 }
