@@ -1,6 +1,6 @@
 //! `retire`.
 
-use fence_runtime::admin::{JobSummary, Selector, UnfinishedQuery, WorkAction};
+use fence_runtime::admin::{JobStatus, JobSummary, Selector, UnfinishedQuery, WorkAction};
 use jiff::tz::TimeZone;
 use serde_json::json;
 
@@ -81,8 +81,11 @@ async fn of_lease(
     job: Option<&str>,
     reason: &str,
 ) -> Result<Report> {
-    let (name, _) = &known_lease(admin, lease).await?;
+    let (name, before) = &known_lease(admin, lease).await?;
     call!(admin, retire(name, job, reason))?;
+    for it in before.jobs.iter().filter(|it| job.is_none_or(|job| job == it.job)) {
+        warn_of_waiting_work(lease, it);
+    }
     let done = |result: &str, line| Report::new([line], json!({"lease": lease, "result": result}));
     let mut jobs = call!(admin, lease(name))?.map(|after| after.jobs).unwrap_or_default();
     jobs.retain(|it| job.is_none_or(|job| job == it.job));
@@ -96,6 +99,17 @@ async fn of_lease(
         return Ok(done("dismissed", format!("Dismissed the given-up work of {lease}. {rest}.")));
     }
     Ok(done("retired", format!("Retired {} of {lease}.", job.unwrap_or("the jobs"))))
+}
+
+/// `retire` takes `once` work out of the status, which looks as if it had been stopped.
+fn warn_of_waiting_work(lease: &str, work: &JobStatus) {
+    let is_waiting = work.schedule.is_none() && work.next_retry.is_some();
+    if let Some(key) = work.work_key.as_ref().filter(|key| is_waiting && !key.is_empty()) {
+        log(&format!(
+            "warning: {key} can still run, because `retire` stops no work. To stop it for good, \
+             use `fence cancel {lease} {key}`"
+        ));
+    }
 }
 
 async fn warn_of_unfinished(admin: &AnyAdmin, selector: &Selector) {
