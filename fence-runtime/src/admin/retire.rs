@@ -39,7 +39,8 @@ impl<DB: Backend> Admin<DB> {
     /// Required periods that are due stay [unfinished](Self::unfinished) until you
     /// [`dismiss`](Self::dismiss) them. On a lease with a schedule, so does required `once` work,
     /// unless you name its job. So does all work that has used steps. If a retired job returns to a
-    /// scheduler, it does not catch up.
+    /// scheduler, it does not catch up, and its untried periods get the cause
+    /// [`WhileRetired`](super::UnfinishedCause::WhileRetired).
     pub async fn retire(
         &self,
         lease: &LeaseName,

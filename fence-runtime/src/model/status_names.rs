@@ -212,8 +212,8 @@ named! {
         NotRetried = "not_retried",
         /// An operator had cancelled it, and has asked for it again.
         Cancelled = "cancelled",
-        /// It was due while `retire --job` had retired its job on all leases. Another lease may
-        /// have run it, so only a retry that names its key or its time runs it.
+        /// It was due while its job was away, and an operator has retired that job. Another lease
+        /// may have run it, so only a retry that names its key or its time runs it.
         WhileRetired = "while_retired",
         /// It was skipped, because another job on its lease has used its work key. Only a dismissal
         /// closes it.

@@ -8,18 +8,21 @@
 //!
 //! Operators use `retire --job` after moving a job to another lease. That retires the new lease
 //! too, whose periods are owed, and the old one, whose periods the new one may have run.
+//!
+//! Either command also lists the periods that were due since the job had moved. The new lease may
+//! have run those as well, so they too need a retry with their key.
 
 use super::{
     calendar::Calendar,
     changes::Skip,
     rows::{JobState, ScheduleRow, WorkState},
 };
-use crate::model::status_names::UnfinishedCause;
+use crate::model::{schedule::Schedule, status_names::UnfinishedCause};
 
 const WHILE_RETIRED: &str = "it was due while the job was retired. Unless another lease has run \
                              it, use `fence retry` with its key";
 
-/// The time for which `retire --job` had retired a required job.
+/// The time for which an operator had retired a job.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Absence {
     pub(crate) retired_at: i64,
@@ -37,12 +40,23 @@ impl Calendar<'_> {
     /// Monitors the job again. A replica has had it since `returned_at`.
     pub(super) fn revive(&mut self, returned_at: i64) {
         let returned_at = returned_at.min(self.now + 1);
-        let owed = self.row.parsed().zip(self.row.retired_at).filter(|_| self.owes_its_absence());
-        let Some((schedule, retired_at)) = owed else {
-            return self.row.revive(returned_at, self.now);
+        let retired_at = self.row.retired_at.filter(|_| self.row.is_retired());
+        let resumed_at = match self.row.parsed().filter(|_| self.owes_its_absence()) {
+            Some(schedule) => self.revive_with_absence(&schedule, returned_at),
+            None => {
+                self.row.revive(returned_at, self.now);
+                self.row.resumed_at
+            }
         };
+        if let Some((retired_at, resumed_at)) = retired_at.zip(resumed_at) {
+            self.absence = Some(Absence { retired_at, resumed_at });
+        }
+    }
+
+    /// Lists the periods before the job's return, and returns the time that follows them.
+    fn revive_with_absence(&mut self, schedule: &Schedule, returned_at: i64) -> Option<i64> {
         // The latest occurrence gets a row of its own, so that a trigger sees its cause.
-        self.assign_until(&schedule, 1, returned_at - 1);
+        self.assign_until(schedule, 1, returned_at - 1);
         for mut work in std::mem::take(&mut self.due) {
             if work.is_open() {
                 self.skip(Skip::of(&work, WHILE_RETIRED));
@@ -57,7 +71,7 @@ impl Calendar<'_> {
         // A later time would leave a gap after the listed periods if the schedule has changed.
         let after_listed = self.row.assigned_until.map(|end| returned_at.min(end + 1));
         self.row.resumed_at = earlier_return.max(after_listed);
-        self.absence = after_listed.map(|resumed_at| Absence { retired_at, resumed_at });
+        after_listed
     }
 }
 

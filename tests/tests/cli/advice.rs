@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fence_runtime::Work;
-use fence_tests::{app::eventually, conformance, jobs::job, parked::HOUR, rows, servers::TestDb};
+use fence_tests::{app::eventually, conformance, jobs::job, parked::HOUR, servers::TestDb};
 
 use crate::support::{fence, now, schedule};
 
@@ -11,7 +11,6 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     postponed_work_has_a_command_that_wakes_it,
     jobs_shows_the_latest_failure,
     a_conflict_fails_the_check_until_it_is_dismissed,
-    a_retry_warns_of_periods_that_another_lease_may_have_run,
     retire_warns_that_once_work_still_runs,
 }
 
@@ -83,18 +82,6 @@ async fn a_conflict_fails_the_check_until_it_is_dismissed<D: TestDb>(db: D) {
     fence(url, "dismiss shared -y -m moved", 0).has(&["Dismissed 1 conflict of shared"]);
     fence(url, "status --check", 0);
     fence(url, "history shared", 0).has(&["the conflict of bill and export: moved"]);
-}
-
-/// The job was moved to another lease and retired here, and a rollback has brought it back.
-async fn a_retry_warns_of_periods_that_another_lease_may_have_run<D: TestDb>(db: D) {
-    db.fence().await;
-    let warning = "1 unit of work became due before the job was retired";
-    for (lease, cause, warnings) in [("moved", "retired", 1), ("stayed", "missed", 0)] {
-        db.sql(schedule(lease, now() + crate::support::HOUR)).await;
-        db.sql(rows::work(lease, &format!("{}, cause='{cause}'", rows::UNFINISHED))).await;
-        let asked = fence(db.url(), &format!("retry {lease} -m why"), 4);
-        assert_eq!(asked.has(&["This retries 1 unit"]).count(warning), warnings);
-    }
 }
 
 async fn retire_warns_that_once_work_still_runs<D: TestDb>(db: D) {

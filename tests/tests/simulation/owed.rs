@@ -1,10 +1,14 @@
 //! Required periods stay owed through changes of options, leases and names.
 
-use std::{future::pending, time::Duration};
+use std::{
+    future::{pending, ready},
+    sync::Mutex,
+    time::Duration,
+};
 
 use fence_runtime::{
     Work,
-    admin::{Health, Selector},
+    admin::{Health, Obstacle, Selector},
 };
 use fence_tests::{app::eventually, conformance, log, parked::HOUR};
 use tokio::sync::Notify;
@@ -20,6 +24,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_later_release_can_make_a_period_required,
     a_period_after_retire_job_is_listed,
     periods_that_another_lease_has_billed_need_their_key,
+    a_bulk_retry_does_not_repeat_the_periods_of_a_moved_job,
+    a_tenant_that_was_not_retired_by_hand_needs_no_key,
     run_lists_the_period_after_retire_job,
     an_edit_after_retire_job_leaves_no_gap,
     a_long_absence_is_one_range,
@@ -110,6 +116,45 @@ async fn periods_that_another_lease_has_billed_need_their_key<D: Settable>(db: D
     service.fence.run(service.job(LEASE, billing().catch_up(9))).await.unwrap_err();
     service.deploy(DAY, &billing().catch_up(9)).await;
     assert_eq!(service.billed(), ["03-22 02:00..03-23 02:00"]);
+}
+
+/// The job bills two periods on a new lease. The old lease is retired, and the deploy is reverted.
+async fn a_bulk_retry_does_not_repeat_the_periods_of_a_moved_job<D: Settable>(db: D) {
+    for retirements in [1, 2] {
+        let mut service = billed_once(db.another().await).await;
+        service.wait(DAY * 2).await;
+        for _ in 0..retirements {
+            service.admin.retire(&lease(), Some("bill"), "it has moved").await.unwrap();
+            service.wait(HOUR).await;
+        }
+        service.deploy(HOUR, &billing().catch_up(9)).await;
+        let retried = service.admin.retry(&Selector::all(), "why", |_| ()).await.unwrap();
+        service.work(&billing().catch_up(9)).await;
+        assert_eq!(service.billed(), NONE);
+        assert_eq!(Vec::from_iter(retried.obstacles), [(Obstacle::NeedsKey, 2)]);
+        assert_eq!(service.status(LEASE).await.0, Health::GivenUp);
+
+        service.admin.retry(&bill().key_prefix("2027-03-22"), "why", |_| ()).await.unwrap();
+        service.work(&billing().catch_up(9)).await;
+        assert_eq!(service.billed(), ["03-21 02:00..03-22 02:00"]);
+        assert_eq!(service.listed().await, ["03-20 02:00..03-21 02:00 while_retired x1 0"]);
+    }
+}
+
+/// The tenant leaves its list just after a period is due, and returns when that is outdated.
+async fn a_tenant_that_was_not_retired_by_hand_needs_no_key<D: Settable>(db: D) {
+    let service = billed_once(db).await;
+    let tenants = Mutex::new(vec![LEASE]);
+    let list = || ready(anyhow::Ok(tenants.lock().unwrap().clone()));
+    let mut replica = service.scheduler().each(list, |it| service.job(it, billing())).stepped();
+    replica.step().await;
+    for list in [vec![], vec![LEASE]] {
+        service.wait(DAY).await;
+        *tenants.lock().unwrap() = list;
+        replica.step().await;
+    }
+    assert_eq!(service.listed().await, ["03-20 02:00..03-21 02:00 retired x1 0"]);
+    assert_eq!(service.admin.retry(&bill(), "why", |_| ()).await.unwrap().requested, 1);
 }
 
 async fn run_lists_the_period_after_retire_job<D: Settable>(db: D) {

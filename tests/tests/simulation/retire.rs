@@ -74,6 +74,7 @@ async fn retiring_an_overdue_job_lists_its_periods<D: Settable>(db: D) {
     stalled.step().await;
     assert_eq!(service.billed(), periods);
     service.work(&work).await;
+    let listed = periods.map(|period| format!("{period} while_retired x1 0"));
     assert_eq!((service.billed().len(), service.listed().await), (0, listed.to_vec()));
     service.admin.rerun(&lease(), None, "2027-03-21", "it was due").await.unwrap();
     service.work(&work).await;

@@ -63,11 +63,13 @@ statements! {
         DELETE FROM {work} WHERE lease_name = {if_saved} AND schedule_id = $saved_id
             AND attempts = 0 AND period_end > $from AND period_end <= $to";
 
-    /// The periods that `retire --job` has listed without an attempt.
+    /// The periods that a retirement has listed without an attempt. The oldest of a long series
+    /// have the cause `missed`, and a second `retire` moves `retired_at`, so this tests both.
     MARK_ABSENCE = "
         UPDATE {work} SET version = $new_version, cause = 'while_retired'
         WHERE lease_name = {if_saved} AND schedule_id = $saved_id AND state = 'unfinished'
-            AND attempts = 0 AND updated_at >= $retired_at AND period_end < $resumed_at";
+            AND attempts = 0 AND period_end < $resumed_at
+            AND (cause = 'retired' OR updated_at >= $retired_at)";
 
     ADD_SPAN = "
         INSERT{ignore} INTO {spans}

@@ -1,8 +1,6 @@
 //! `retry` and `dismiss`.
 
-use fence_runtime::admin::{
-    Obstacle, Selector, UnfinishedCause, UnfinishedQuery, UnfinishedSummary, WorkAction,
-};
+use fence_runtime::admin::{Obstacle, Selector, UnfinishedQuery, UnfinishedSummary, WorkAction};
 use jiff::tz::TimeZone;
 use serde_json::json;
 
@@ -69,7 +67,6 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
             Err(report) => return Ok(report),
         };
         let total = summary.total;
-        warn_if_retired(&summary);
         if total > 0 {
             note_other_names(admin, selector, selection).await?;
         }
@@ -148,19 +145,6 @@ async fn note_other_names(admin: &AnyAdmin, selector: &Selector, args: &Selectio
         }
     }
     Ok(())
-}
-
-/// Operators retire a job after moving it to another lease, which may have run these periods.
-fn warn_if_retired(summary: &UnfinishedSummary) {
-    let retired = summary.errors.iter().filter(|it| it.cause == UnfinishedCause::Retired);
-    let count: u64 = retired.map(|it| it.count).sum();
-    if count > 0 {
-        log(&format!(
-            "warning: {} became due before the job was retired. If the job had moved to another \
-             lease, dismiss the periods that it has run there: a retry repeats them",
-            units(count)
-        ));
-    }
 }
 
 async fn warn_if_late(admin: &AnyAdmin, selector: &Selector) {
