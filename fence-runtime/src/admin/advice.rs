@@ -8,7 +8,7 @@ use crate::{
     },
     compiled,
     error::Error,
-    model::schedule::Schedule,
+    model::{lease::LeaseName, schedule::Schedule},
     plan::{
         effects::Unit,
         phase::Phase,
@@ -46,6 +46,20 @@ impl<DB: Backend> Admin<DB> {
             .iter()
             .map(|it| format!("on {}, {}", it.row.lease_name, it.unit().advice(action)));
         Ok(lines.map(clean).collect())
+    }
+
+    /// The advice for a rerun of work that has this key, but is no occurrence of a schedule.
+    pub(super) async fn advice_on_rerun(
+        &self,
+        lease: &LeaseName,
+        key: &str,
+    ) -> Result<Option<String>, Error> {
+        let clock = &self.require_schedules("a rerun").await?;
+        let selector = Selector::all().lease(lease).key(key);
+        let units = self.read(units::latest(&self.tables, clock, &selector.0, UNITS)).await?;
+        let is_meant = |row: &WorkRow| row.work_key == key && row.kind != WorkKind::Occurrence;
+        let found = units.iter().find(|it| is_meant(&it.row));
+        Ok(found.map(|it| clean(it.unit().advice(WorkAction::Rerun))))
     }
 
     /// Completed work has no row, so only its lease's schedules show whether it was a period.

@@ -16,9 +16,10 @@ use crate::{
         admin::{requests, work},
     },
     compiled,
-    error::Error,
+    error::{Error, ErrorKind},
     model::lease::LeaseName,
     plan::{
+        conflict::conflict_key,
         lookup::{Found, Ledger},
         phase::Phase,
         rows::{WorkKind, WorkRow},
@@ -26,6 +27,10 @@ use crate::{
         unit::dismissed_with_steps,
     },
 };
+
+/// Without `.history`, a successful rerun leaves no record under the occurrence's key.
+const AFTER_CONFLICT: &str =
+    "skipped, because another job has used its key; an earlier rerun may have run it since";
 
 /// The result of [`Admin::occurrence`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -157,9 +162,15 @@ impl<DB: Backend> Admin<DB> {
         work_key: &str,
     ) -> Result<PastOccurrence, Error> {
         let (Job { row: job, .. }, new, stored) = self.resolve(lease, job, work_key).await?;
-        let entries = HistoryQuery::new().lease(lease).work_key(&new.work_key);
+        let conflict = conflict_key(&new.work_key, job.schedule_id);
+        let conflict = self.snapshot(Target::new(lease, "", Some(&conflict))).await?.work.pop();
+        let mut entries = HistoryQuery::new().lease(lease).work_key(&new.work_key);
+        // After a conflict, the completion record and some of the entries are the other job's.
+        if conflict.is_some() {
+            entries = entries.job(&job.job);
+        }
         let entries = self.history(&entries).await?.entries;
-        let has_succeeded = self.is_done(lease, &new.work_key).await?
+        let has_succeeded = (conflict.is_none() && self.is_done(lease, &new.work_key).await?)
             || entries.iter().any(|it| it.outcome == HistoryOutcome::Succeeded);
         let recorded = entries
             .into_iter()
@@ -174,6 +185,7 @@ impl<DB: Backend> Admin<DB> {
             (listed.and_then(|it| it.cause), stored.and_then(|it| it.outcome).map(clean));
         let last_outcome = match (cause, recorded, error) {
             _ if has_succeeded => HistoryOutcome::Succeeded.to_string(),
+            _ if conflict.is_some() => AFTER_CONFLICT.into(),
             (Some(cause), _, error) => with(format!("unfinished, {cause}"), error),
             (_, Some(entry), _) => with(entry.outcome.to_string(), entry.detail),
             (.., Some(error)) => error,
@@ -197,6 +209,23 @@ impl<DB: Backend> Admin<DB> {
         text: &str,
     ) -> Result<(Job, WorkRow, Option<WorkRow>), Error> {
         check_filters([text])?;
+        match self.find_occurrence(lease, job, text).await {
+            Err(error) if error.kind() == ErrorKind::Config => {
+                let Some(advice) = self.advice_on_rerun(lease, text).await? else {
+                    return Err(error);
+                };
+                Err(rejected(lease, format!("that key is no occurrence of a schedule: {advice}")))
+            }
+            found => found,
+        }
+    }
+
+    async fn find_occurrence(
+        &self,
+        lease: &LeaseName,
+        job: Option<&str>,
+        text: &str,
+    ) -> Result<(Job, WorkRow, Option<WorkRow>), Error> {
         let job = self.job(lease, job, "a rerun").await?;
         let schedule = job.schedule(lease)?;
         let of_job = (lease, job.row.schedule_id);

@@ -22,11 +22,16 @@ pub(crate) const SHARED_KEY: &str =
 /// take turns in changing order each take the row back at least at every second one.
 const OCCURRENCES_LIVE: usize = 3;
 
+/// The key of the row that lists a schedule's occurrence whose own key another job has used.
+pub(crate) fn conflict_key(work_key: &str, schedule_id: i64) -> String {
+    format!("{work_key}/conflict-{schedule_id}")
+}
+
 impl WorkRow {
     /// The row that lists this occurrence if another job has its key. It has a key of its own, and
     /// belongs to no schedule, so that no replica of any release runs it.
     pub(super) fn into_conflict(self) -> Self {
-        let key = format!("{}/conflict-{}", self.work_key, self.schedule_id.unwrap_or(0));
+        let key = conflict_key(&self.work_key, self.schedule_id.unwrap_or(0));
         Self {
             work_key: key.clone(),
             completion_key: key,

@@ -67,7 +67,9 @@ impl Unit<'_> {
             }
 
             (Retire, Occurrence | Extra | Continuous, _) => true,
-            (Retire, Once | Plain, Waiting(_) | Lost(_) | Stopped | Refused) => !row.has_steps,
+            (Retire, Once | Plain, Waiting(_) | Lost(_) | Stopped | Refused) => {
+                !row.has_steps && !self.is_retired()
+            }
 
             (Trigger | Rerun | Cancel | Retire, ..) => false,
         }
@@ -96,6 +98,7 @@ impl Unit<'_> {
             Phase::Cancelled => "cancelled",
             Phase::Dismissed(_) => "dismissed",
             _ if self.is_listed => "unfinished",
+            _ if self.is_retired() => "retired",
             Phase::Stopped | Phase::Refused => "given up",
             Phase::Waiting(Delay::Postponed) if self.is_delayed => "postponed",
             _ if self.is_delayed => "failing",
@@ -108,7 +111,8 @@ impl Unit<'_> {
         match self.phase {
             Phase::Running => "To restart it, use `fence revoke LEASE`",
             _ if kind == WorkKind::Conflict => {
-                "Another job has used its key: settle the period yourself, then use `fence dismiss`"
+                "Another job has used its key, so only `fence dismiss` closes it. To run the \
+                 period first, give `fence rerun` the key up to its slash, and `--job`"
             }
             Phase::Done if kind == WorkKind::Occurrence => {
                 "To repeat it, use `fence rerun LEASE KEY`"
@@ -131,7 +135,7 @@ impl Unit<'_> {
     fn how_to_stop(self) -> &'static str {
         match self.phase {
             _ if self.is_affected_by(Dismiss) => "To close it, use `fence dismiss LEASE KEY`",
-            phase if phase.is_open() && self.is_affected_by(Cancel) => {
+            phase if (phase.is_open() || self.is_retired()) && self.is_affected_by(Cancel) => {
                 "To stop it for good, use `fence cancel LEASE KEY`"
             }
             Phase::Stopped | Phase::Refused if self.is_affected_by(Retire) => {
@@ -143,6 +147,11 @@ impl Unit<'_> {
 
     pub(crate) fn needs_key(self) -> bool {
         self.row.cause == Some(UnfinishedCause::WhileRetired) && !self.is_requested()
+    }
+
+    /// `retire` has taken this `once` work out of the status. It can still run.
+    fn is_retired(self) -> bool {
+        self.row.kind == WorkKind::Once && self.phase == Phase::Stopped && self.row.cause.is_none()
     }
 
     fn is_requested(self) -> bool {

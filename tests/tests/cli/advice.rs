@@ -12,6 +12,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     jobs_shows_the_latest_failure,
     a_conflict_fails_the_check_until_it_is_dismissed,
     retire_warns_that_once_work_still_runs,
+    retire_reports_the_unfinished_work_that_it_dismisses,
 }
 
 async fn postponed_work_has_a_command_that_wakes_it<D: TestDb>(db: D) {
@@ -26,7 +27,10 @@ async fn postponed_work_has_a_command_that_wakes_it<D: TestDb>(db: D) {
     fence(url, "trigger payout -m why", 2).has(&["`fence retry LEASE --key KEY`"]);
     fence(url, "dismiss payout -y -m why", 0).has(&["Dismissed 0", stop]);
     fence(url, "dismiss payout pay -y -m why", 2).has(&["not listed", stop]);
-    fence(url, "revoke payout -y -m why", 0).has(&["no run held", "`fence pause`"]);
+    fence(url, "revoke payout -y -m why", 0).has(&["no run held", stop]);
+    fence(url, "rerun payout pay -y -m why", 2).has(&[wake]);
+    assert_eq!(fence(url, "status", 0).count("postponed"), 1);
+    fence(url, "retry payout --key pay --dry-run", 0).has(&["1 unit of work waiting"]);
     assert!(fence(url, "jobs --json", 0).each("jobs", "next_run")[0].is_string());
 
     // No scheduler has it, so it is only allowed to start.
@@ -34,6 +38,10 @@ async fn postponed_work_has_a_command_that_wakes_it<D: TestDb>(db: D) {
     let payout = job("payout", |_| Box::pin(async { anyhow::Ok(()) }));
     service.run(payout.work(Work::once("pay").name("pay_out").max_attempts(3))).await.unwrap();
     fence(url, "retry payout --key pay -y -m again", 0).has(&["is done"]);
+    for (command, code) in [("cancel payout pay", 1), ("dismiss payout", 0), ("revoke payout", 0)] {
+        fence(url, &format!("{command} -y -m why"), code).has(&["`fence pause LEASE`"]);
+    }
+    fence(url, "retire payout -m why", 0).has(&["Nothing was retired", "`fence pause LEASE`"]);
 }
 
 async fn jobs_shows_the_latest_failure<D: TestDb>(db: D) {
@@ -90,9 +98,20 @@ async fn retire_warns_that_once_work_still_runs<D: TestDb>(db: D) {
     let failing = job("payout", |_| Box::pin(async { Err::<(), _>(anyhow::anyhow!("no bank")) }));
     service.run(failing.work(pay())).await.unwrap_err();
 
-    fence(db.url(), "retire payout -m why", 0).has(&["can still run", "`fence cancel payout pay`"]);
+    fence(db.url(), "retire payout -m why", 0).has(&["can still run", "`fence cancel LEASE KEY`"]);
+    fence(db.url(), "retry payout --key pay -y -m why", 0).has(&["\"pay\" is retired"]);
     fence(db.url(), "cancel payout pay -y -m why", 0);
     let working = job("payout", |_| Box::pin(async { anyhow::Ok(()) }));
     service.run(working.work(pay())).await.unwrap_err();
     fence(db.url(), "retire payout -m why", 0).lacks("can still run");
+}
+
+async fn retire_reports_the_unfinished_work_that_it_dismisses<D: TestDb>(db: D) {
+    let service = db.fence().await;
+    let failing = job("payout", |_| Box::pin(async { Err::<(), _>(anyhow::anyhow!("no bank")) }));
+    service.run(failing.work(Work::once("pay").max_attempts(1))).await.unwrap_err();
+
+    fence(db.url(), "retire payout -m why", 0).has(&["\"pay\" is now dismissed", "Retired"]);
+    // A retry would have no effect either.
+    fence(db.url(), "rerun payout pay -y -m why", 2).has(&["is dismissed"]).lacks("fence retry");
 }

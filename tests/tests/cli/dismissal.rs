@@ -139,7 +139,7 @@ async fn a_rerun_of_a_dismissed_period_must_be_afresh<D: TestDb>(db: D) {
 
 async fn once_work_is_rerun_afresh<D: TestDb>(db: D) {
     let (payout, _) = Payout::dismissed(&db, Work::once("pay")).await;
-    fence(db.url(), "rerun payout pay -y -m refunded", 2).has(&["retry", "--afresh"]);
+    fence(db.url(), "rerun payout pay -y -m refunded", 2).has(&["is dismissed", "fence retry"]);
     fence(db.url(), "rerun payout pa --afresh -y -m refunded", 2);
     assert_eq!((db.int(PENDING).await, db.int(RECORDS).await), (0, 1));
     fence(db.url(), "rerun payout pay --afresh -y -m refunded", 0).has(&["the bank is closed"]);

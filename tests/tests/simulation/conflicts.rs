@@ -25,6 +25,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     without_the_table_two_names_are_logged,
     replicas_that_reject_different_jobs_list_the_lost_periods,
     a_month_whose_key_is_done_is_listed,
+    a_rerun_runs_a_month_whose_key_is_done,
     a_month_whose_key_is_failing_is_listed,
     taken_keys_are_found_in_a_backlog,
     a_key_that_another_zone_takes_first_is_listed,
@@ -295,6 +296,25 @@ async fn a_month_whose_key_is_done_is_listed<D: Settable>(db: D) {
     assert_eq!(run_due(&service, MINUTE, monthly()).await, 1);
     assert_conflict(&service, monthly(), "02-21 02:00..03-21 02:00").await;
     assert!(is_green(&service).await);
+}
+
+async fn a_rerun_runs_a_month_whose_key_is_done<D: Settable>(db: D) {
+    let service = coinciding(db, monthly()).await;
+    run_due(&service, MINUTE, named("day")).await;
+    run_due(&service, MINUTE, monthly()).await;
+    assert_eq!(service.billed(), ["03-20 02:00..03-21 02:00"]);
+    let admin = &service.admin;
+    let day = admin.occurrence(&lease(), Some("day"), "2027-03-21").await.unwrap();
+    let month = admin.occurrence(&lease(), Some("month"), "2027-03-21").await.unwrap();
+    assert_eq!((day.has_succeeded, month.has_succeeded), (true, false));
+    assert!(month.last_outcome.contains("another job"), "{month:?}");
+
+    let listed = admin.unfinished(&Selector::all().into()).await.unwrap().work.remove(0);
+    let error = admin.rerun(&lease(), Some("month"), &listed.work_key, "why").await.unwrap_err();
+    assert!(error.to_string().contains("the key up to its slash"), "{error}");
+    admin.rerun(&lease(), Some("month"), &month.work_key, "why").await.unwrap();
+    run_due(&service, MINUTE, monthly()).await;
+    assert_eq!(service.billed(), ["02-21 02:00..03-21 02:00"]);
 }
 
 async fn a_month_whose_key_is_failing_is_listed<D: Settable>(db: D) {

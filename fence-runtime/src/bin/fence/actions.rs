@@ -4,7 +4,7 @@ use fence_runtime::{
     ErrorKind, LeaseName, Revocation,
     admin::{
         Health, LeaseReport, Obstacle, PastOccurrence, Request, Selector, StatusQuery,
-        UnfinishedQuery, UnfinishedWork,
+        UnfinishedQuery, UnfinishedWork, WorkAction,
     },
 };
 use jiff::tz::TimeZone;
@@ -12,6 +12,7 @@ use serde_json::json;
 
 use crate::{
     action_args::{Action, JobTarget, RevokeArgs, Target},
+    advice::advise,
     database::{AnyAdmin, call},
     exit::{Exit, Result},
     output::{Report, log, table},
@@ -42,7 +43,8 @@ pub(crate) async fn run(admin: &AnyAdmin, action: &Action, zone: &TimeZone) -> R
             }
             let revocation = call!(admin, revoke(name, *wait, reason))?;
             if before.as_ref().is_some_and(|it| holder(it).is_none()) {
-                log("note: no run held the lease. To keep jobs from starting, use `fence pause`.");
+                log("note: no run held the lease.");
+                advise(admin, WorkAction::Revoke, &Selector::all().lease(name)).await;
             }
             revoked(lease, revocation)
         }
@@ -91,16 +93,7 @@ fn loser(report: Option<&LeaseReport>) -> String {
 async fn rerun(admin: &AnyAdmin, job: &JobTarget, key: &str, zone: &TimeZone) -> Result<Report> {
     let JobTarget { target: Target { lease, reason, yes }, job } = job;
     let (name, before) = &known_lease(admin, lease).await?;
-    let found = match call!(admin, occurrence(name, job.as_deref(), key)) {
-        Ok(found) => found,
-        Err(_) if open_work(admin, name, key).await?.is_some_and(|it| it.period_end.is_none()) => {
-            return Err(Exit::Usage.because(format!(
-                "{key:?} is no occurrence of a schedule. Continue it with `fence retry LEASE --key \
-                 KEY`, or run `once` work from its first step with `fence rerun LEASE KEY --afresh`"
-            )));
-        }
-        Err(error) => return Err(error.into()),
-    };
+    let found = call!(admin, occurrence(name, job.as_deref(), key))?;
     show_occurrence(&found, &Clock { now: before.now, zone });
     let PastOccurrence { job, work_key, .. } = &found;
     if !yes {

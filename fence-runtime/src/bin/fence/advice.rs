@@ -9,7 +9,11 @@ use crate::{
 
 /// The command has its result already, so an error here must not change that.
 pub(crate) async fn advise(admin: &AnyAdmin, action: WorkAction, selector: &Selector) {
-    for advice in call!(admin, advice(action, selector)).unwrap_or_default() {
+    let all = call!(admin, advice(action, selector)).unwrap_or_default();
+    for advice in &all {
         log(&format!("note: {advice}."));
+    }
+    if all.is_empty() && action != WorkAction::Retry {
+        log("note: to keep a job from starting, use `fence pause LEASE`.");
     }
 }

@@ -68,6 +68,9 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) ->
         return Ok(Report::new(preview(&open, zone), json));
     }
     if let Some(unit) = unit.filter(|_| open.is_empty()) {
+        if call!(admin, knows_work(&unit))? {
+            advise(admin, WorkAction::Cancel, &unit).await;
+        }
         // It reports whether the work is done or unknown.
         return report(call!(admin, cancel(&unit, *wait, reason))).map_err(hint);
     }

@@ -1,6 +1,6 @@
 //! `retire`.
 
-use fence_runtime::admin::{JobStatus, JobSummary, Selector, UnfinishedQuery, WorkAction};
+use fence_runtime::admin::{Health, JobStatus, JobSummary, Selector, UnfinishedQuery, WorkAction};
 use jiff::tz::TimeZone;
 use serde_json::json;
 
@@ -83,32 +83,43 @@ async fn of_lease(
 ) -> Result<Report> {
     let (name, before) = &known_lease(admin, lease).await?;
     call!(admin, retire(name, job, reason))?;
-    for it in before.jobs.iter().filter(|it| job.is_none_or(|job| job == it.job)) {
-        warn_of_waiting_work(lease, it);
-    }
     let done = |result: &str, line| Report::new([line], json!({"lease": lease, "result": result}));
-    let mut jobs = call!(admin, lease(name))?.map(|after| after.jobs).unwrap_or_default();
-    jobs.retain(|it| job.is_none_or(|job| job == it.job));
-    // `once` work that is running or has steps stays as it is.
-    if !jobs.is_empty() && jobs.iter().all(|it| it.schedule.is_none()) {
+    let is_selected = |it: &&JobStatus| job.is_none_or(|job| job == it.job);
+    let after = call!(admin, lease(name))?.map(|after| after.jobs).unwrap_or_default();
+    let after = Vec::from_iter(after.iter().filter(is_selected));
+    let selected = Vec::from_iter(before.jobs.iter().filter(is_selected));
+    for work in selected.iter().filter(|it| it.schedule.is_none()) {
+        if after.iter().all(|it| it.work_key != work.work_key) {
+            warn_of_closed_work(work);
+        }
+    }
+
+    let is_affected =
+        |it: &&JobStatus| it.schedule.is_some() || it.actions.contains(&WorkAction::Retire);
+    // A job without a work row has its failure only in the lease's row.
+    let has_bare_failure = selected.is_empty() && before.health == Health::Failing;
+    if !selected.iter().any(is_affected) && !has_bare_failure {
         let selector = job.into_iter().fold(Selector::all().lease(name), Selector::job);
         advise(admin, WorkAction::Retire, &selector).await;
+        return Ok(done("retired", format!("Nothing was retired on {lease}.")));
     }
-    if jobs.iter().any(|it| it.next_run.is_some()) {
+    if after.iter().any(|it| it.next_run.is_some()) {
         let rest = "Its schedule is still monitored; repeat the command to retire that too";
         return Ok(done("dismissed", format!("Dismissed the given-up work of {lease}. {rest}.")));
     }
     Ok(done("retired", format!("Retired {} of {lease}.", job.unwrap_or("the jobs"))))
 }
 
-/// `retire` takes `once` work out of the status, which looks as if it had been stopped.
-fn warn_of_waiting_work(lease: &str, work: &JobStatus) {
-    let is_waiting = work.schedule.is_none() && work.next_retry.is_some();
-    if let Some(key) = work.work_key.as_ref().filter(|key| is_waiting && !key.is_empty()) {
+/// `retire` takes `once` work out of the status, although it neither stops nor finishes that work.
+fn warn_of_closed_work(work: &JobStatus) {
+    let Some(key) = work.work_key.as_ref().filter(|key| !key.is_empty()) else { return };
+    if work.next_retry.is_some() {
         log(&format!(
-            "warning: {key} can still run, because `retire` stops no work. To stop it for good, \
-             use `fence cancel {lease} {key}`"
+            "warning: the work {key:?} can still run, because `retire` stops no work. To stop it \
+             for good, use `fence cancel LEASE KEY`"
         ));
+    } else if work.unfinished > 0 {
+        log(&format!("warning: the unfinished work {key:?} is now dismissed, and does not run"));
     }
 }
 

@@ -129,6 +129,8 @@ fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
     let held = lease.filter(|it| it.remaining.is_some());
     let outcome = lease.and_then(|it| it.outcome.clone());
     let error = job.and_then(|job| job.last_error.clone());
+    // Postponed work has that as its cause, as long as it waits.
+    let is_error = |outcome: &String| outcome != "succeeded" && outcome != "postponed";
     let parts = [
         blockers(report).map(|sessions| format!("blocked by {sessions}")),
         job.filter(|job| job.retired).map(|job| format!("{} is retired", job.job)),
@@ -141,7 +143,7 @@ fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
         job.filter(|job| job.cause.is_none())
             .and_then(|job| job.given_up.clone())
             .filter(|key| !key.is_empty()),
-        error.or(outcome.filter(|it| held.is_none() && it != "succeeded")),
+        error.or(outcome.filter(|it| held.is_none() && is_error(it))),
     ];
     Vec::from_iter(parts.into_iter().flatten()).join("; ")
 }

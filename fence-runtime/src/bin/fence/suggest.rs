@@ -125,6 +125,7 @@ pub(crate) async fn unknown_lease(admin: &AnyAdmin, typed: &str) -> Failure {
         _ => None,
     };
     let fix = match suggestion {
+        Some(name) if name == typed => "It has appeared since: repeat the command.".to_owned(),
         Some(name) => format!("Did you mean {name:?}?"),
         None if containing.is_empty() => "`fence status` lists the leases.".to_owned(),
         None => format!("Several contain that text: `fence status {typed:?}` lists them."),

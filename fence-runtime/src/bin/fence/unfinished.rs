@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use fence_runtime::admin::{
-    Obstacle, Selector, StatusQuery, UnfinishedQuery, UnfinishedSummary, UnfinishedWork,
+    Obstacle, Selector, StatusQuery, UnfinishedCause, UnfinishedQuery, UnfinishedSummary,
+    UnfinishedWork,
 };
 use jiff::tz::TimeZone;
 use serde_json::json;
@@ -91,7 +92,9 @@ pub(crate) async fn list(
         let rows = work.iter().map(|it| row(it, &Clock { now: *now, zone }));
         lines = table([header.map(String::from)].into_iter().chain(rows));
         lines.extend(has_more.then(|| "…".to_owned()));
-        lines.extend([String::new(), format!("{} unfinished:", units(*total))]);
+        let is_waiting = errors.iter().all(|it| it.cause == UnfinishedCause::Waiting);
+        let state = if is_waiting { "waiting" } else { "unfinished" };
+        lines.extend([String::new(), format!("{} {state}:", units(*total))]);
         lines.extend(groups(&summary));
         lines.extend(advice(obstacles));
     }

@@ -43,6 +43,7 @@ pub enum Phase {
     WhileRetired,
     Conflict,
     GivenUp,
+    Retired,
     Dismissed,
     DismissedWithSteps,
     Cancelled,
@@ -72,6 +73,7 @@ impl Phase {
             Self::WhileRetired => "unfinished, `while_retired`",
             Self::Conflict => "unfinished, `conflict`",
             Self::GivenUp => "given up",
+            Self::Retired => "retired",
             Self::Dismissed => "dismissed",
             Self::DismissedWithSteps => "dismissed, with steps",
             Self::Cancelled => "cancelled",
@@ -155,6 +157,7 @@ impl<'s, D: Settable> Scene<'s, D> {
             Phase::Dismissed | Phase::DismissedWithSteps => {
                 assert_eq!(admin.dismiss(&self.lease, None, None, "why").await.unwrap(), 1);
             }
+            Phase::Retired => admin.retire(&self.lease, None, "why").await.unwrap(),
             Phase::Cancelled => {
                 drop(admin.cancel(&self.selector().await, HOUR, "why").await.unwrap())
             }
@@ -184,7 +187,10 @@ impl<'s, D: Settable> Scene<'s, D> {
             Kind::Item | Kind::Once => Work::once("payout").required(self.phase != Phase::GivenUp),
             Kind::Continuous | Kind::Plain => Work::unnamed(),
         };
-        let is_retried = matches!(self.phase, Phase::Failing | Phase::Running | Phase::Cancelled);
+        let is_retried = matches!(
+            self.phase,
+            Phase::Failing | Phase::Running | Phase::Retired | Phase::Cancelled
+        );
         let work =
             if is_retried || self.kind == Kind::Continuous { work } else { work.max_attempts(1) };
         job(self.lease.as_str(), move |ctx| {
@@ -257,6 +263,7 @@ impl<'s, D: Settable> Scene<'s, D> {
         let is_shown = !matches!(
             self.phase,
             Phase::Due
+                | Phase::Retired
                 | Phase::Dismissed
                 | Phase::DismissedWithSteps
                 | Phase::Cancelled
