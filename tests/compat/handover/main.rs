@@ -7,6 +7,7 @@
 
 mod checks;
 mod compare;
+mod new_causes;
 #[path = "../protocol.rs"]
 mod protocol;
 mod random;
@@ -40,6 +41,7 @@ fn main() {
             rolling::deploy(world, format)
         });
     }
+    run("new causes in 0.3.3".to_owned(), &new_causes::revert);
     let first = number("FENCE_TEST_SEED").unwrap_or(1);
     for seed in first..first + number("FENCE_TEST_ROUNDS").unwrap_or(2) {
         run(format!("history {seed}"), &|world| random::hand_over(world, seed));

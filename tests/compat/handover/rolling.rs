@@ -268,7 +268,7 @@ fn crash(world: &World, format: u8) {
 }
 
 /// The lease, key and cause of each listed unit.
-fn unfinished(service: &mut Service) -> Vec<String> {
+pub fn unfinished(service: &mut Service) -> Vec<String> {
     let mut lines = Vec::new();
     for row in rows(service.call(Command::Unfinished)) {
         lines.push(["lease", "work_key", "cause"].map(|field| text(&row[field])).join(" "));
