@@ -211,18 +211,22 @@ fn advance(calendar: &mut Calendar<'_>, rules: Rules<'_>, schedule: &Schedule) {
 }
 
 /// Since when a job that `run` or `repeat` starts counts as back, if it was retired. It has not
-/// been away if only its latest occurrence has passed, unless another lease may have run that one.
+/// been away if only its latest occurrence has passed, unless that is listed: another lease may
+/// have run it.
 fn return_by_run(calendar: &Calendar<'_>, schedule: &Schedule, start: i64) -> i64 {
-    if calendar.owes_its_absence() {
-        return calendar.now + 1;
-    }
     let own_work = calendar.snapshot.own_work();
     let untried = own_work.filter(|it| it.attempts == 0 && it.cause == Some(Retired));
-    let next = untried.filter_map(|it| it.period_end).max();
+    let untried = untried.max_by_key(|it| it.period_end);
+    let next = untried.and_then(|it| it.period_end);
     let next = next.or_else(|| Some(calendar.row.first_unassigned(schedule)?.at));
     let is_latest =
         |at: &i64| is_time(*at) && schedule.after(*at).is_none_or(|it| it.at > calendar.now);
-    next.filter(is_latest).unwrap_or(i64::MAX).min(start + 1)
+    let latest = next.filter(is_latest);
+    let is_listed = latest.is_some() && untried.is_some_and(|it| it.required);
+    if is_listed || calendar.owes_its_absence() {
+        return calendar.now + 1;
+    }
+    latest.unwrap_or(i64::MAX).min(start + 1)
 }
 
 /// Passes over the work that may no longer run, and returns the rest. The flag says that an attempt

@@ -47,14 +47,17 @@ async fn retiring_a_live_job_loses_no_period<D: Settable>(db: D) {
     // It was away before the last run.
     assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00", "03-20 02:00..03-21 02:00"]);
 
-    // The run comes a little after its occurrence, and after the operator.
+    // The run comes after its occurrence and after the operator, as when a move is reverted.
     let work = daily().catch_up(3);
     _ = service.fence.run(service.job(LEASE, work.clone())).await;
     service.wait(DAY).await;
     service.admin.retire(&lease(), None, "why").await.unwrap();
+    _ = service.fence.run(service.job(LEASE, work.clone())).await;
+    assert_eq!(service.billed(), NONE);
+    service.wait(DAY).await;
     service.fence.run(service.job(LEASE, work)).await.unwrap();
-    assert_eq!(service.billed(), ["03-24 02:00..03-25 02:00"]);
-    assert_eq!(service.listed().await, NONE);
+    assert_eq!(service.billed(), ["03-25 02:00..03-26 02:00"]);
+    assert_eq!(service.listed().await, ["03-24 02:00..03-25 02:00 while_retired x1 0"]);
 }
 
 async fn retiring_an_overdue_job_lists_its_periods<D: Settable>(db: D) {
