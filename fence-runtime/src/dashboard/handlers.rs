@@ -97,13 +97,21 @@ impl Dashboard {
         let Some(summary) = page.jobs.first().filter(|it| it.late > 0) else {
             return Ok(Vec::new());
         };
-        let health = if summary.overdue > 0 { Health::Overdue } else { Health::GivenUp };
-        let leases =
-            self.source.status(&StatusQuery::new().job(job).health(&[health])).await?.leases;
+        let name = summary.job.as_deref().unwrap_or(job);
+        let entries = self.schedules_on(Health::Overdue, name).await?;
+        if entries.iter().any(|it| it.health == Health::Overdue) {
+            return Ok(entries);
+        }
+        // Unfinished work, also of another job, gives a lease this health instead.
+        self.schedules_on(Health::GivenUp, name).await
+    }
+
+    /// The schedules of a job on the first leases that have this health.
+    async fn schedules_on(&self, health: Health, job: &str) -> Result<Vec<JobStatus>, Error> {
+        let query = StatusQuery::new().job(job).health(&[health]);
+        let leases = self.source.status(&query).await?.leases;
         let entries = leases.into_iter().flat_map(|lease| lease.jobs);
-        Ok(entries
-            .filter(|it| Some(&it.job) == summary.job.as_ref() && it.schedule.is_some())
-            .collect())
+        Ok(entries.filter(|it| it.job == job && it.schedule.is_some()).collect())
     }
 
     async fn leases(&self, view: View<'_>) -> Result<Page, Error> {

@@ -68,9 +68,7 @@ impl WorkRow {
 
     pub(crate) fn with_key(&self, key: &str) -> Option<Self> {
         if self.units <= 1 {
-            // A conflict also has the key of its period.
-            let has_key = self.work_key == key || self.last_key.as_deref() == Some(key);
-            return has_key.then(|| self.clone());
+            return (self.work_key == key).then(|| self.clone());
         }
         let at = self.range_schedule()?.find(key)?.at;
         self.between(at, at)
@@ -91,7 +89,8 @@ impl WorkRow {
     /// The parts whose keys begin with this text, in order.
     pub(crate) fn with_prefix(&self, prefix: &str) -> Vec<Self> {
         let Some((schedule, (start, end))) = self.range_schedule().zip(self.bounds()) else {
-            let keys = [&self.work_key].into_iter().chain(&self.last_key);
+            let last_of_range = self.last_key.as_ref().filter(|_| self.units > 1);
+            let keys = [&self.work_key].into_iter().chain(last_of_range);
             let matches = keys.into_iter().all(|key| key.starts_with(prefix));
             return Vec::from_iter(matches.then(|| self.clone()));
         };

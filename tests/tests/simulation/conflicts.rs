@@ -27,6 +27,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_month_whose_key_is_done_is_listed,
     a_rerun_runs_a_month_whose_key_is_done,
     a_month_whose_key_is_failing_is_listed,
+    dismissing_a_key_keeps_its_conflict_listed,
     taken_keys_are_found_in_a_backlog,
     a_key_that_another_zone_takes_first_is_listed,
 }
@@ -272,11 +273,12 @@ async fn coinciding<D: Settable>(db: D, month: Work) -> Service<D> {
 
 /// The only unfinished work of the monthly job is this conflict, and only a dismissal closes it.
 async fn assert_conflict<D: Settable>(service: &Service<D>, month: Work, period: &str) {
-    let of_month = Selector::all().job("month").key("2027-03-21T02:00:00");
+    let of_month = Selector::all().job("month").key_prefix("2027-03-21T02:00:00/");
     let listed = service.listed().await;
     let expected = format!("{period} conflict x1 0 skipped: another job on this lease");
     assert_eq!(listed.iter().filter(|it| it.starts_with(&expected)).count(), 1, "{listed:?}");
     assert!(!is_green(service).await);
+    assert_eq!(service.admin.unfinished(&of_month.clone().into()).await.unwrap().work.len(), 1);
 
     assert_eq!(service.admin.retry(&of_month, "why", |_| ()).await.unwrap().requested, 0);
     service.admin.retire(&lease(), Some("month"), "why").await.unwrap();
@@ -327,6 +329,17 @@ async fn a_month_whose_key_is_failing_is_listed<D: Settable>(db: D) {
     service.admin.rerun(&lease(), Some("month"), "2027-03-21", "why").await.unwrap_err();
     service.admin.trigger(&lease(), Some("month"), "why").await.unwrap_err();
     run_due(&service, MINUTE, named("day")).await;
+    assert_conflict(&service, monthly(), "02-21 02:00..03-21 02:00").await;
+}
+
+async fn dismissing_a_key_keeps_its_conflict_listed<D: Settable>(db: D) {
+    let service = coinciding(db, monthly()).await;
+    service.fail(Some("down"));
+    run_due(&service, MINUTE, named("day").max_attempts(1)).await;
+    run_due(&service, MINUTE, monthly()).await;
+    assert_eq!(service.listed().await.len(), 2);
+    let dismissed = service.admin.dismiss(&lease(), None, Some("2027-03-21T02:00:00"), "why").await;
+    assert_eq!(dismissed.unwrap(), 1);
     assert_conflict(&service, monthly(), "02-21 02:00..03-21 02:00").await;
 }
 

@@ -12,6 +12,11 @@ use crate::{
     plan::rows::WorkRow,
 };
 
+/// The job of `w` has returned after `retire`. A replica of 0.3 revives a job without giving such
+/// periods the cause `while_retired`, so the list does that.
+const IS_FROM_ABSENCE: &str =
+    "w.cause = 'retired' AND w.attempts = 0 AND w.period_end < s.resumed_at";
+
 /// A range that may have a matching occurrence matches as a whole.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Filter {
@@ -77,9 +82,7 @@ impl Filter {
 
     /// Further conditions on the key and the period of `w`.
     pub(super) fn work<P: Sql>(&self) -> String {
-        let key = self.key.iter().map(|key| {
-            format!("w.work_key = {0} OR w.kind = 'conflict' AND w.last_key = {0}", P::key(key))
-        });
+        let key = self.key.iter().map(|key| format!("w.work_key = {}", P::key(key)));
         let prefix = self.key_prefix.iter().map(|it| starts_with::<P>("w.work_key", it));
         let keys = key.chain(prefix).map(|test| format!(" AND (w.units > 1 OR {test})"));
         let at = self.at.map(|at| format!(" AND w.period_end > {at} AND w.period_start <= {at}"));
@@ -188,7 +191,8 @@ pub(crate) fn page<P: Sql>(
     let sql = format!(
         "SELECT {}, {outcome} AS outcome, {} AS obstacle, \
             CASE WHEN {is_delayed} THEN 1 ELSE 0 END AS is_delayed, \
-            CASE WHEN {is_listed} THEN 1 ELSE 0 END AS is_listed FROM {}{} \
+            CASE WHEN {is_listed} THEN 1 ELSE 0 END AS is_listed, \
+            CASE WHEN {IS_FROM_ABSENCE} THEN 1 ELSE 0 END AS is_from_absence FROM {}{} \
          ORDER BY w.lease_name, w.work_key LIMIT {limit}",
         WorkRow::selected(),
         health::work_obstacle::<P>(tables, clock),
@@ -202,6 +206,7 @@ pub(crate) fn page<P: Sql>(
             let is_delayed = row.int("is_delayed")? != 0;
             let cause = match work.cause {
                 _ if is_delayed && row.int("is_listed")? == 0 => UnfinishedCause::Waiting,
+                _ if row.int("is_from_absence")? != 0 => UnfinishedCause::WhileRetired,
                 Some(cause) => cause,
                 None if work.is_exhausted(work.max_attempts) => UnfinishedCause::GivenUp,
                 None => UnfinishedCause::NotRetried,

@@ -10,7 +10,10 @@ use super::{
     widgets::{action_label, errors},
 };
 use crate::{
-    admin::{JobSummary, LeaseReport, OpenWork, PastOccurrence, UnfinishedSummary},
+    admin::{
+        JobSummary, LeaseReport, Obstacle, OpenWork, PastOccurrence, UnfinishedCause,
+        UnfinishedSummary,
+    },
     dashboard::link::{Action, Link},
     error::Error,
     limits::LONGEST_NOTE,
@@ -44,6 +47,12 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
             (subject(link, action, facts))
             @if let Some(work) = &facts.work { (errors(work)) }
             p.callout.(if is_risky { "warn" } else { "plain" }) { (effect) }
+            @if action == Action::Retry && facts.work.as_ref().is_some_and(is_from_absence) {
+                p.callout.bad {
+                    "The job was retired. If it had moved, another lease may have run this period, "
+                    "and a retry repeats it."
+                }
+            }
             @for job in &facts.later_names {
                 p.callout.warn {
                     "The job that will run is " b { (name(job)) } ", which has replaced this one."
@@ -77,6 +86,11 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
         }
     };
     Page { title: question.into(), main, refresh: Refresh::Never }
+}
+
+fn is_from_absence(work: &UnfinishedSummary) -> bool {
+    let is_skipped = work.obstacles.contains_key(&Obstacle::NeedsKey);
+    !is_skipped && work.errors.iter().any(|it| it.cause == UnfinishedCause::WhileRetired)
 }
 
 /// What the action is about. Its hidden fields limit the action to that.

@@ -1,7 +1,10 @@
 //! The pages of jobs, their actions, and the gauges.
 
-use fence_runtime::dashboard::Dashboard;
-use fence_tests::{conformance, servers::TestDb};
+use fence_runtime::{
+    admin::{Obstacle, Selector},
+    dashboard::Dashboard,
+};
+use fence_tests::{conformance, rows, servers::TestDb};
 
 use super::client::{add_overdue_job, add_unfinished, get, post, send, with_leases};
 
@@ -10,6 +13,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     paused_leases_are_counted_whatever_their_health,
     the_actions_on_jobs_have_the_same_guards,
     a_button_appears_only_where_it_can_work,
+    a_retry_of_a_period_from_an_absence_warns,
+    another_jobs_work_does_not_hide_retire,
     the_gauges_need_no_replica,
 }
 
@@ -88,6 +93,25 @@ async fn a_button_appears_only_where_it_can_work<D: TestDb>(db: D) {
         db.sql(format!("UPDATE fenced_job_schedules SET required = 1, {options}")).await;
         assert_eq!(get(&app, "/?lease=a").await.html.contains("Run now"), is_offered, "{options}");
     }
+}
+
+/// The rows are as a replica of 0.3 leaves them when it revives a job.
+async fn a_retry_of_a_period_from_an_absence_warns<D: TestDb>(db: D) {
+    let (fence, app) = with_leases(&db, &["a"]).await;
+    db.sql(rows::schedule("a", "resumed_at=10, next_due_at=4e15")).await;
+    db.sql(rows::work("a", &format!("{}, cause='retired'", rows::UNFINISHED))).await;
+    let in_bulk = fence.admin().retry(&Selector::all(), "why", |_| ()).await.unwrap();
+    assert_eq!(Vec::from_iter(in_bulk.obstacles), [(Obstacle::NeedsKey, 1)]);
+
+    let lease = get(&app, "/?lease=a").await;
+    get(&app, &lease.links("Retry")[0]).await.shows(200, &["another lease may have run this"]);
+}
+
+async fn another_jobs_work_does_not_hide_retire<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
+    add_overdue_job(&db, "a").await;
+    db.sql(rows::work("a", &format!("{}, {}, job='pay'", rows::UNFINISHED, rows::ONCE))).await;
+    assert_eq!(get(&app, "/?job=bill").await.links("Retire").len(), 1);
 }
 
 async fn the_gauges_need_no_replica<D: TestDb>(db: D) {
