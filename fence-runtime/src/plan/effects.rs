@@ -16,6 +16,8 @@ use crate::{
     text::quoted,
 };
 
+const AFRESH: &str = "To start it, use `fence rerun LEASE KEY --afresh`";
+
 /// A work row, with what its lease and its schedule add.
 #[derive(Clone, Copy)]
 pub(crate) struct Unit<'a> {
@@ -123,11 +125,12 @@ impl Unit<'_> {
             _ if self.is_affected_by(Retry) => "To start it, use `fence retry LEASE --key KEY`",
             _ if self.is_affected_by(Trigger) => "To start it, use `fence trigger LEASE`",
             _ if self.is_affected_by(Rerun) => "To start it, use `fence rerun LEASE KEY`",
+            Phase::Dismissed(Delay::Postponed) if kind == WorkKind::Once => AFRESH,
             _ if kind == WorkKind::Plain || !self.has_scheduler() => {
                 "Only the service can start it, with `run`"
             }
             phase if phase.is_open() => "If no replica starts it, see `fence status LEASE`",
-            _ if kind == WorkKind::Once => "To start it, use `fence rerun LEASE KEY --afresh`",
+            _ if kind == WorkKind::Once => AFRESH,
             _ => "For another run, use `fence trigger LEASE`",
         }
     }

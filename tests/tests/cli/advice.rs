@@ -111,7 +111,16 @@ async fn retire_reports_the_unfinished_work_that_it_dismisses<D: TestDb>(db: D) 
     let failing = job("payout", |_| Box::pin(async { Err::<(), _>(anyhow::anyhow!("no bank")) }));
     service.run(failing.work(Work::once("pay").max_attempts(1))).await.unwrap_err();
 
-    fence(db.url(), "retire payout -m why", 0).has(&["\"pay\" is now dismissed", "Retired"]);
+    fence(db.url(), "retire payout -m why", 0)
+        .has(&["closed 1 unit of work without running", "Retired"]);
     // A retry would have no effect either.
     fence(db.url(), "rerun payout pay -y -m why", 2).has(&["is dismissed"]).lacks("fence retry");
+
+    // `run` waits for the postponement, also of dismissed work.
+    let waiting = job("payout", |ctx| Box::pin(async move { Err::<(), _>(ctx.postpone(HOUR)) }));
+    service.run(waiting.work(Work::once("pay").max_attempts(1))).await.unwrap_err();
+    fence(db.url(), "retry payout --key pay -y -m why", 0).has(&["--afresh"]);
+    fence(db.url(), "rerun payout pay --afresh -y -m why", 0);
+    let working = job("payout", |_| Box::pin(async { anyhow::Ok(()) }));
+    service.run(working.work(Work::once("pay").max_attempts(1))).await.unwrap();
 }

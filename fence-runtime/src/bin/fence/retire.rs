@@ -1,6 +1,8 @@
 //! `retire`.
 
-use fence_runtime::admin::{Health, JobStatus, JobSummary, Selector, UnfinishedQuery, WorkAction};
+use fence_runtime::admin::{
+    Health, JobStatus, JobSummary, LeaseReport, Selector, UnfinishedQuery, WorkAction,
+};
 use jiff::tz::TimeZone;
 use serde_json::json;
 
@@ -12,7 +14,7 @@ use crate::{
     database::{AnyAdmin, call},
     exit::Result,
     jobs,
-    output::{Report, count, log},
+    output::{Report, count, log, units},
     prompt::{Progress, confirm},
     suggest::known_lease,
 };
@@ -82,52 +84,60 @@ async fn of_lease(
     reason: &str,
 ) -> Result<Report> {
     let (name, before) = &known_lease(admin, lease).await?;
+    let selector = &job.into_iter().fold(Selector::all().lease(name), Selector::job);
+    let unfinished_before = unfinished(admin, selector).await;
     call!(admin, retire(name, job, reason))?;
+
     let done = |result: &str, line| Report::new([line], json!({"lease": lease, "result": result}));
     let is_selected = |it: &&JobStatus| job.is_none_or(|job| job == it.job);
-    let after = call!(admin, lease(name))?.map(|after| after.jobs).unwrap_or_default();
-    let after = Vec::from_iter(after.iter().filter(is_selected));
     let selected = Vec::from_iter(before.jobs.iter().filter(is_selected));
-    for work in selected.iter().filter(|it| it.schedule.is_none()) {
-        if after.iter().all(|it| it.work_key != work.work_key) {
-            warn_of_closed_work(work);
-        }
-    }
-
-    let is_affected =
-        |it: &&JobStatus| it.schedule.is_some() || it.actions.contains(&WorkAction::Retire);
-    // A job without a work row has its failure only in the lease's row.
-    let has_bare_failure = selected.is_empty() && before.health == Health::Failing;
-    if !selected.iter().any(is_affected) && !has_bare_failure {
-        let selector = job.into_iter().fold(Selector::all().lease(name), Selector::job);
-        advise(admin, WorkAction::Retire, &selector).await;
+    if !may_retire_any(before, &selected) {
+        advise(admin, WorkAction::Retire, selector).await;
         return Ok(done("retired", format!("Nothing was retired on {lease}.")));
     }
-    if after.iter().any(|it| it.next_run.is_some()) {
+    selected.into_iter().for_each(warn_of_waiting_work);
+    let counts = unfinished_before.zip(unfinished(admin, selector).await);
+    if let Some(closed @ 1..) = counts.map(|(before, after)| before.saturating_sub(after)) {
+        log(&format!("warning: this has closed {} without running it", units(closed)));
+    }
+    let after = call!(admin, lease(name))?.map(|after| after.jobs).unwrap_or_default();
+    if after.iter().filter(is_selected).any(|it| it.next_run.is_some()) {
         let rest = "Its schedule is still monitored; repeat the command to retire that too";
         return Ok(done("dismissed", format!("Dismissed the given-up work of {lease}. {rest}.")));
     }
     Ok(done("retired", format!("Retired {} of {lease}.", job.unwrap_or("the jobs"))))
 }
 
-/// `retire` takes `once` work out of the status, although it neither stops nor finishes that work.
-fn warn_of_closed_work(work: &JobStatus) {
-    let Some(key) = work.work_key.as_ref().filter(|key| !key.is_empty()) else { return };
-    if work.next_retry.is_some() {
+/// False if `retire` changes nothing, as for `once` work that is running, is done or has steps.
+fn may_retire_any(lease: &LeaseReport, selected: &[&JobStatus]) -> bool {
+    let is_affected =
+        |it: &&JobStatus| it.schedule.is_some() || it.actions.contains(&WorkAction::Retire);
+    // A job without a work row has its failure only in the lease's row.
+    let has_bare_failure = selected.is_empty() && lease.health == Health::Failing;
+    selected.iter().any(is_affected) || has_bare_failure || lease.omitted_jobs > 0
+}
+
+/// `retire` takes `once` work out of the status, which looks as if it had been stopped.
+fn warn_of_waiting_work(work: &JobStatus) {
+    let is_waiting = work.schedule.is_none() && work.next_retry.is_some();
+    if let Some(key) = work.work_key.as_ref().filter(|key| is_waiting && !key.is_empty()) {
         log(&format!(
             "warning: the work {key:?} can still run, because `retire` stops no work. To stop it \
              for good, use `fence cancel LEASE KEY`"
         ));
-    } else if work.unfinished > 0 {
-        log(&format!("warning: the unfinished work {key:?} is now dismissed, and does not run"));
     }
 }
 
 async fn warn_of_unfinished(admin: &AnyAdmin, selector: &Selector) {
-    let query = UnfinishedQuery::from(selector.clone()).limit(1);
-    if call!(admin, unfinished(&query)).is_ok_and(|page| page.total > 0) {
+    if unfinished(admin, selector).await.is_some_and(|total| total > 0) {
         log(
             "warning: required work stays unfinished until you `fence retry` or `fence dismiss` it",
         );
     }
+}
+
+/// The number of listed units. Only warnings depend on it, so an error is not reported.
+async fn unfinished(admin: &AnyAdmin, selector: &Selector) -> Option<u64> {
+    let query = UnfinishedQuery::from(selector.clone()).limit(1);
+    call!(admin, unfinished(&query)).ok().map(|page| page.total)
 }
