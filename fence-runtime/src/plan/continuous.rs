@@ -32,7 +32,7 @@ pub(crate) fn plan_continuous(snapshot: &Snapshot, rules: Rules<'_>) -> Plan {
                        Run `fence retire` for it, or give it another `name`";
         return Step::Fail(Error::new(ErrorKind::Config, message)).into();
     }
-    let is_registration = calendar.is_registration(CONTINUOUS) || !changes.names.is_empty();
+    let is_registration = calendar.is_registration(rules, CONTINUOUS) || !changes.names.is_empty();
     calendar.row.revive(now, now);
     calendar.close_span();
     let job = &mut calendar.row;

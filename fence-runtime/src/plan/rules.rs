@@ -44,6 +44,8 @@ pub(crate) struct Rules<'a> {
     pub(crate) neighbours: &'a [Arc<str>],
     /// A list of the job's scheduler has not loaded yet, so a neighbour may be missing.
     pub(crate) awaits_lists: bool,
+    /// The job's scheduler has planned it with these settings before.
+    pub(crate) is_registered: bool,
 }
 
 pub(crate) fn micros(duration: Duration) -> i64 {

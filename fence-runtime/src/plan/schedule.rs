@@ -36,7 +36,7 @@ fn plan_periods(snapshot: &Snapshot, rules: Rules<'_>, schedule: &Schedule) -> P
         Ok(opened) => opened,
         Err(plan) => return *plan,
     };
-    let is_registration = calendar.is_registration(schedule.text());
+    let is_registration = calendar.is_registration(rules, schedule.text());
     advance(&mut calendar, rules, schedule);
     let (candidates, needs_lock) = review(&mut calendar, rules, &mut changes);
     if snapshot.details.is_none() && calendar.needs_details() {
@@ -128,14 +128,18 @@ pub(super) fn open<'a>(
 
 impl Calendar<'_> {
     /// Whether the job is new, edited or revived, or has a new name or new options.
-    pub(super) fn is_registration(&self, schedule: &str) -> bool {
+    ///
+    /// During a deploy, the row can have another replica's settings again. A job that is due then
+    /// stores its own only with its start. If each replica stored them first, it would make the
+    /// other's plan outdated, and neither would start.
+    pub(super) fn is_registration(&self, rules: Rules<'_>, schedule: &str) -> bool {
+        let Some(stored) = &self.snapshot.schedule else { return true };
         let options = |it: &ScheduleRow| {
             (it.job.clone(), it.required, it.allows_extra_runs, it.starts_at, it.has_scheduler)
         };
-        self.snapshot.schedule.as_ref().is_none_or(|stored| {
-            (stored.state, stored.schedule.as_deref()) != (JobState::Active, Some(schedule))
-                || options(stored) != options(&self.row)
-        })
+        let has_other_settings =
+            stored.schedule.as_deref() != Some(schedule) || options(stored) != options(&self.row);
+        stored.state != JobState::Active || (has_other_settings && !rules.is_registered)
     }
 
     /// Whether the job's spans or the lease's completion records could change this plan.

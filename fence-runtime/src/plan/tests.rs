@@ -41,6 +41,7 @@ fn rules<'a>(policy: &'a Policy, snapshot: &Snapshot) -> Rules<'a> {
         pass: None,
         neighbours: &[],
         awaits_lists: false,
+        is_registered: false,
     }
 }
 

@@ -49,6 +49,8 @@ pub(crate) struct Prepared {
     pub(crate) pass: Option<InPass>,
     /// A list of its scheduler has not loaded yet.
     pub(crate) awaits_lists: bool,
+    /// Its scheduler has planned it with these settings before.
+    pub(crate) is_registered: bool,
     /// No other job on the lease has its name.
     pub(super) has_own_name: bool,
     neighbours: Vec<Arc<str>>,
@@ -100,6 +102,7 @@ impl Prepared {
             listed_at: None,
             pass: None,
             awaits_lists: false,
+            is_registered: false,
             has_own_name,
             history,
         })
@@ -155,6 +158,7 @@ impl Prepared {
             pass: self.pass.as_ref(),
             neighbours: &self.neighbours,
             awaits_lists: self.awaits_lists,
+            is_registered: self.is_registered,
         }
     }
 

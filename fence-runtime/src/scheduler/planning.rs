@@ -79,6 +79,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         match item.factory.make(&self.shared, &self.reporting) {
             Ok((mut job, body)) => {
                 job.awaits_lists = awaits_lists;
+                job.is_registered = !is_new;
                 job.request = key.request().cloned();
                 job.listed_at = item.listed_at.map(NonZeroI64::get);
                 job.paused_name = self.polling.paused_name(&id.name);

@@ -1,9 +1,12 @@
 //! The last act of an old replica can be to store its schedule again.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicU32, Ordering::SeqCst},
+    time::Duration,
+};
 
 use fence_runtime::{Stepped, Work, admin::Health};
-use fence_tests::{conformance, parked::HOUR, stepper::within};
+use fence_tests::{app::eventually, conformance, parked::HOUR, stepper::within};
 
 use crate::{
     clock::Settable,
@@ -16,6 +19,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_stopped_replicas_schedule_makes_nothing_due,
     a_withdrawn_canarys_schedule_makes_nothing_due,
     outdated_replicas_do_not_wake_each_other,
+    a_due_job_does_not_store_its_settings_before_it_starts,
+    replicas_with_different_settings_bill_every_period,
     a_new_name_continues_the_newer_schedule,
     a_new_name_does_not_wait_for_the_outdated_zone,
     a_zone_further_west_shows_its_next_run,
@@ -54,6 +59,63 @@ async fn deploy<D: Settable>(service: &Service<D>) -> Stepped<'_, D::Db> {
     step(service, &mut old).await;
     assert_eq!(service.billed(), ["03-20 00:00..03-20 01:00"]);
     new
+}
+
+/// Settings that differ from `bill("old", "0 2 * * *")`, and are due at 02:00 too.
+fn rivals() -> [Work; 3] {
+    let renamed = bill("new", "0 2 * * *").renamed_from("old");
+    [renamed, bill("old", "0 2 * * *").required(false), bill("old", "0 2 1-31 * *")]
+}
+
+/// A fence that has both names would take them for two jobs.
+async fn start_process<D: Settable>(service: &Service<D>, work: Work) -> Stepped<'_, D::Db> {
+    let fence = service.db.builder(service.pool.clone()).default_ttl(DAY).build().await.unwrap();
+    let mut replica = fence.scheduler().job(move || service.job(LEASE, work.clone())).stepped();
+    step(service, &mut replica).await;
+    replica
+}
+
+/// Such a write makes the other replica's plan outdated. If both did that, neither would start.
+async fn a_due_job_does_not_store_its_settings_before_it_starts<D: Settable>(db: D) {
+    let own = bill("old", "0 2 * * *");
+    let mut counts = Vec::new();
+    for rival in [own.clone()].into_iter().chain(rivals()) {
+        let service = Service::new(db.another().await).await;
+        // The scheduler makes the job anew for each plan.
+        let plans = AtomicU32::new(0);
+        let scheduler = service.scheduler().job(|| {
+            plans.fetch_add(1, SeqCst);
+            service.job(LEASE, own.clone())
+        });
+        let mut replica = scheduler.stepped();
+        step(&service, &mut replica).await;
+        start_process(&service, rival).await;
+        service.wait(HOUR * 2).await;
+        plans.store(0, SeqCst);
+        step(&service, &mut replica).await;
+        assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00"]);
+        counts.push(plans.load(SeqCst));
+    }
+    assert_eq!(counts, [counts[0]; 4]);
+}
+
+/// Both plan at the same time. Whichever wins, the period must start without a delay.
+async fn replicas_with_different_settings_bill_every_period<D: Settable>(db: D) {
+    for rival in rivals() {
+        let service = Service::new(db.another().await).await;
+        let mut old = start_process(&service, bill("old", "0 2 * * *")).await;
+        let mut new = start_process(&service, rival).await;
+        for day in 0..10 {
+            service.wait(DAY).await;
+            within("both work", async { tokio::join!(old.step(), new.step()) }).await;
+            assert_eq!(service.billed().len(), 1, "day {day}");
+            eventually("the lease is free", async || {
+                let report = service.admin.lease(&lease()).await.unwrap().unwrap();
+                report.lease.unwrap().remaining.is_none()
+            })
+            .await;
+        }
+    }
 }
 
 async fn the_newer_schedule_is_restored<D: Settable>(db: D) {

@@ -59,7 +59,12 @@ impl Core {
                 }
             }
             Outcome::Outdated if misses > MOST_MISSES => {
+                self.allow_one_more_miss(key);
                 self.wait_for_lease(key, Obstacle::HeldElsewhere);
+            }
+            // The key keeps its turn, because the turn counts its delays.
+            Outcome::Outdated if misses == MOST_MISSES && self.has_turn(key) => {
+                self.set_state(key, State::Called);
             }
             // One key whose acquire always fails must not keep a service offline.
             Outcome::Failed if misses > MOST_MISSES && self.mode == Mode::Service => {
@@ -90,6 +95,14 @@ impl Core {
             Outcome::TakeOver | Outcome::Failed | Outcome::Blocked(Obstacle::Rejected)
         );
         entry.misses
+    }
+
+    /// A plan that only stores changes counts as a miss. If the key waited again after that plan,
+    /// another replica could undo those changes each time, and the job would never start.
+    fn allow_one_more_miss(&mut self, key: &Key) {
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.misses = MOST_MISSES - 1;
+        }
     }
 
     /// The head of a queue always keeps its plan, or each queued key would be planned in vain.

@@ -227,3 +227,16 @@ fn a_job_of_a_busy_list_is_not_overtaken_for_ever() {
     driver.send(Event::Listed { list: 0, changed: busy, left: Vec::new() });
     assert!(driver.next_runs(20).contains('x'));
 }
+
+/// A plan that stores a registration counts as outdated, and only the next one can start the job.
+#[test]
+fn a_key_gets_two_plans_in_a_row_after_each_delay() {
+    let mut driver = Driver::new(1, &[&tenants("a", 1)]);
+    driver.set_clock(SECOND);
+    driver.plan_all(Outcome::Outdated);
+    for _ in 0..3 {
+        driver.now.local += 60 * SECOND;
+        driver.tick();
+        assert_eq!([(); 3].map(|()| driver.plan(Outcome::Outdated)), [1, 1, 0]);
+    }
+}
