@@ -3,7 +3,7 @@
 //! | it was retired | the time until its return |
 //! |---|---|
 //! | by its scheduler, or by a name that it no longer has | is downtime: caught up or missed |
-//! | by `retire LEASE`, or it is not required | is a gap, and not owed |
+//! | by `retire LEASE`, or it is not required | is a gap, up to a new `starts` |
 //! | by `retire --job` on all leases | is listed, and runs only after a retry with its key |
 //!
 //! Operators use `retire --job` after moving a job to another lease. That retires the new lease
@@ -44,13 +44,22 @@ impl Calendar<'_> {
         let resumed_at = match self.row.parsed().filter(|_| self.owes_its_absence()) {
             Some(schedule) => self.revive_with_absence(&schedule, returned_at),
             None => {
-                self.row.revive(returned_at, self.now);
+                let owed_from = self.new_start().map_or(returned_at, |at| at.min(returned_at));
+                self.row.revive(owed_from, self.now);
                 self.row.resumed_at
             }
         };
         if let Some((retired_at, resumed_at)) = retired_at.zip(resumed_at) {
             self.absence = Some(Absence { retired_at, resumed_at });
         }
+    }
+
+    /// A `starts` that has moved past the job's last success, as when a move to another lease is
+    /// reverted. The job owes the time from then on, as it would on a new lease.
+    fn new_start(&self) -> Option<i64> {
+        let stored = self.snapshot.schedule.as_ref()?;
+        let starts_at = self.row.starts_at;
+        starts_at.filter(|_| starts_at != stored.starts_at && starts_at > self.row.succeeded_at)
     }
 
     /// Lists the periods before the job's return, and returns the time that follows them.

@@ -30,6 +30,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     an_edit_after_retire_job_leaves_no_gap,
     a_long_absence_is_one_range,
     retire_lease_and_starts_end_what_an_absence_owes,
+    a_new_starts_ends_the_gap_of_a_retirement,
     a_late_renamed_from_applies_before_the_first_period,
     a_renamed_from_that_is_too_late_warns,
     a_new_job_does_not_take_the_row_of_a_slower_list,
@@ -204,6 +205,19 @@ async fn retire_lease_and_starts_end_what_an_absence_owes<D: Settable>(db: D) {
         service.deploy(DAY, &work).await;
         assert_eq!(service.listed().await, NONE);
         assert_eq!(service.billed(), ["03-23 02:00..03-24 02:00"]);
+    }
+}
+
+/// A move is reverted after some downtime. The other lease has billed up to 03-22.
+async fn a_new_starts_ends_the_gap_of_a_retirement<D: Settable>(db: D) {
+    let owed = ["03-22 02:00..03-23 02:00", "03-23 02:00..03-24 02:00"];
+    // The earlier `starts` is from before the job's last run, so it is not about its return.
+    for (starts, expected) in [("2027-03-23", &owed[..]), ("2027-01-01", &[])] {
+        let mut service = billed_once(db.another().await).await;
+        service.admin.retire(&lease(), None, "it has moved").await.unwrap();
+        service.deploy(DAY * 4, &billing().catch_up(9).starts(starts)).await;
+        assert_eq!(service.billed(), expected);
+        assert_eq!(service.listed().await, NONE);
     }
 }
 
