@@ -248,10 +248,12 @@ fn cause(
             return delay.or_else(|| is_postponed.then(|| WAITING.into()));
         }
         _ if own.iter().any(|it| it.is_stalled) => STALLED.into(),
-        _ if job.is_continuous() && !is_held => match has(|it| it.work.row.attempts > 1) {
-            true => "not started: it keeps failing".into(),
-            false => "not started: no replica runs the continuous job".into(),
-        },
+        _ if job.is_continuous() && !is_held => {
+            match is_retried || has(|it| it.work.row.attempts > 1) {
+                true => "not started: it keeps failing".into(),
+                false => "not started: no replica runs the continuous job".into(),
+            }
+        }
         _ if has(|it| it.is_hung) => {
             "hung: its run has lasted too long, and has no `max_runtime`".into()
         }

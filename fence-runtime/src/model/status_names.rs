@@ -268,7 +268,7 @@ impl Obstacle {
     #[must_use]
     pub fn advice(self) -> &'static str {
         match self {
-            Self::Once => "cannot be retried: no scheduler has it. Run it from the service",
+            Self::Once => "must be started by the service, with `run`: no scheduler has it",
             Self::Retired => "cannot be retried: the job is retired. Schedule it again first",
             Self::Rejected => "must wait: the job is rejected as invalid. Fix its options",
             Self::NoScheduler => "must wait: no scheduler has the job. Add it to one",

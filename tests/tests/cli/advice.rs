@@ -34,7 +34,9 @@ async fn postponed_work_has_a_command_that_wakes_it<D: TestDb>(db: D) {
     assert!(fence(url, "jobs --json", 0).each("jobs", "next_run")[0].is_string());
 
     // No scheduler has it, so it is only allowed to start.
-    fence(url, "retry payout --key pay -y -m approved --wait", 1).has(&["pay is not done yet"]);
+    fence(url, "retry payout --key pay -y -m approved --wait", 1)
+        .has(&["The service's next `run` can start pay", "pay is not done yet"])
+        .lacks("cannot be retried");
     let payout = job("payout", |_| Box::pin(async { anyhow::Ok(()) }));
     service.run(payout.work(Work::once("pay").name("pay_out").max_attempts(3))).await.unwrap();
     fence(url, "retry payout --key pay -y -m again", 0).has(&["is done"]);
@@ -87,8 +89,12 @@ async fn a_conflict_fails_the_check_until_it_is_dismissed<D: TestDb>(db: D) {
     fence(url, "status shared", 0).has(&["`renamed_from`", "another lease and a new `starts`"]);
     fence(url, "jobs", 0).has(&["conflict: two names"]);
     fence(url, "status --check --grace 2h", 0);
+    // With a shorter grace period, the status reports a conflict earlier.
+    db.sql("UPDATE fenced_job_live_names SET live_since = seen_at - 60000000").await;
+    fence(url, "status --check --grace 5s", 1);
+    fence(url, "dismiss shared --dry-run", 0).has(&["1 conflict"]);
     fence(url, "dismiss shared -y -m moved", 0).has(&["Dismissed 1 conflict of shared"]);
-    fence(url, "status --check", 0);
+    fence(url, "status --check --grace 5s", 0);
     fence(url, "history shared", 0).has(&["the conflict of bill and export: moved"]);
 }
 

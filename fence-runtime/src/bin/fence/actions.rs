@@ -123,7 +123,7 @@ async fn rerun_afresh(
     }
     let job = found.as_ref().map(|it| it.job.as_str()).or(job.as_deref());
     let key = found.as_ref().map_or(key, |it| it.work_key.as_str());
-    log("warning: the steps that it has committed run again, so their writes must be undone");
+    log("warning: any steps that it has committed run again, so their writes must be undone");
     if !yes {
         let effect = format!("This deletes the step records of {key} on {lease}");
         confirm(&format!("{effect}, and runs it from the start.")).await?;
@@ -163,7 +163,7 @@ async fn show_once(admin: &AnyAdmin, lease: &LeaseName, key: &str) -> Result<()>
             let outcome = work.last_error.as_deref().unwrap_or("-");
             show(&[("Job", &work.job), ("Work key", key), ("Last outcome", outcome)]);
         }
-        None => log(&format!("note: {key:?} names no past occurrence, and no unfinished work")),
+        None => log(&format!("note: {key:?} is not listed as unfinished")),
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use crate::{
     action_args::{RetryArgs, Selection, WorkSelection},
     actions::WHO_STARTS,
     advice::advise,
+    conflicts,
     database::{AnyAdmin, call},
     exit::{Exit, Result},
     output::{self, Report, log, units},
@@ -60,6 +61,7 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
     let listed = narrow(admin, select(admin, selection).await?, filter, zone).await?;
     let names_one_unit = selection.lease.is_some() && filter.key.is_some();
     let selector = &if names_one_unit { listed.clone().with_dismissed() } else { listed.clone() };
+    let mut allows_run = false;
     // More work may be listed while the operator reads.
     let (total, shown) = loop {
         let (summary, shown) = match preview(admin, selector, &args.work, zone).await? {
@@ -72,6 +74,7 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
         }
         if names_one_unit && count(admin, &listed).await? < total {
             log("note: that work is waiting, dismissed or cancelled. Committed steps are skipped");
+            allows_run = summary.obstacles.contains_key(&Obstacle::Once);
         }
         if total == 0 || selection.yes {
             break (total, shown);
@@ -91,6 +94,10 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
     }
     let mut lines = vec![match (total, retried.already_pending) {
         (0, _) => "Nothing was requested.".to_owned(),
+        _ if allows_run => {
+            let key = filter.key.as_deref().unwrap_or_default();
+            format!("The service's next `run` can start {key}.")
+        }
         (_, 0) => format!("Requested a retry of {}.", units(retried.requested)),
         (_, more) => format!("Requested a retry of {}; {more} had one.", units(retried.requested)),
     }];
@@ -169,17 +176,23 @@ pub(crate) async fn dismiss(
         None => select(admin, selection).await?,
     };
     let selector = narrow(admin, selector, filter, zone).await?;
+    let has_no_key = work_key.is_none() && filter.key.is_none() && filter.at.is_none();
     let UnfinishedSummary { total, now, .. } = match preview(admin, &selector, args, zone).await? {
         Ok((summary, _)) => summary,
-        Err(report) => return Ok(report),
+        Err(mut report) => {
+            if has_no_key && report.json["total"] == 0 {
+                report.lines.extend(conflicts::preview(admin, &selector).await?);
+            }
+            return Ok(report);
+        }
     };
     if total > 0 && !yes {
         let steps = "Steps that it has committed stay committed, and their records are kept.";
         confirm(&format!("This closes {} without running it. {steps}", units(total))).await?;
     }
     let mut conflicts = 0;
-    if total == 0 && work_key.is_none() && filter.key.is_none() && filter.at.is_none() {
-        conflicts = dismiss_conflicts(admin, &selector, selection).await?;
+    if total == 0 && has_no_key {
+        conflicts = conflicts::dismiss(admin, &selector, selection).await?;
     }
     if total == 0 && conflicts == 0 {
         advise(admin, WorkAction::Dismiss, &selector).await;
@@ -195,21 +208,4 @@ pub(crate) async fn dismiss(
     let what = if conflicts > 0 { output::count(conflicts, "conflict") } else { units(count) };
     let line = format!("Dismissed {what}{of}.");
     Ok(Report::new([line], json).exit_if(count < total, Exit::CheckFailed))
-}
-
-/// Closes the conflicts of two names, and returns their number.
-async fn dismiss_conflicts(
-    admin: &AnyAdmin,
-    selector: &Selector,
-    args: &Selection,
-) -> Result<usize> {
-    if call!(admin, jobs(selector))?.jobs.iter().all(|job| job.conflicts == 0) {
-        return Ok(0);
-    }
-    if !args.yes {
-        confirm("This closes a conflict of two names. It returns if both are still in use.")
-            .await?;
-    }
-    let reason = args.reason.as_deref().unwrap_or("");
-    Ok(call!(admin, dismiss_conflicts(selector, reason))? as usize)
 }

@@ -6,6 +6,7 @@ mod advice;
 mod args;
 mod bulk;
 mod cancel;
+mod conflicts;
 mod cron;
 mod dashboard;
 mod database;

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::{
     Page, Refresh, View,
     format::{count, name, utc},
-    widgets::{action_label, errors},
+    widgets::{action_label, errors, obstacles},
 };
 use crate::{
     admin::{
@@ -45,7 +45,10 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
         form.card.confirm method="post" action=(link) {
             h1 { (question) }
             (subject(link, action, facts))
-            @if let Some(work) = &facts.work { (errors(work)) }
+            @if let Some(work) = &facts.work {
+                (errors(work))
+                @if action == Action::Retry { (obstacles(work)) }
+            }
             p.callout.(if is_risky { "warn" } else { "plain" }) { (effect) }
             @if action == Action::Retry && facts.work.as_ref().is_some_and(is_from_absence) {
                 p.callout.bad {

@@ -6,7 +6,7 @@ use super::{
     Page, Refresh, View,
     format::{count, moment, name, relative},
     jobs, periods,
-    widgets::{action_label, errors, failure_text, sentence, tiles},
+    widgets::{action_label, errors, failure_text, obstacles, sentence, tiles},
 };
 use crate::{
     admin::{
@@ -111,6 +111,7 @@ fn unfinished(view: View<'_>, job: &str, work: &UnfinishedSummary) -> Markup {
                 }
             }
             (errors(work))
+            (obstacles(work))
         }
     }
 }

@@ -101,6 +101,12 @@ pub(super) fn errors(work: &UnfinishedSummary) -> Markup {
             }
             @if rest > 0 { li { b { (count(rest)) } span.muted { "others" } } }
         }
+    }
+}
+
+/// Why a retry would not start some of the work.
+pub(super) fn obstacles(work: &UnfinishedSummary) -> Markup {
+    html! {
         @for (obstacle, units) in &work.obstacles {
             p.callout.warn { b { (count(*units)) } " " (obstacle.advice()) "." }
         }
