@@ -113,8 +113,9 @@ impl Unit<'_> {
         match self.phase {
             Phase::Running => "To restart it, use `fence revoke LEASE`",
             _ if kind == WorkKind::Conflict => {
-                "Another job has used its key, so only `fence dismiss` closes it. To run the \
-                 period first, give `fence rerun` the key up to its slash, and `--job`"
+                "Another job has used its key, so only `fence dismiss` closes it. If that job has \
+                 completed the key, `fence rerun` runs the period: give it `--job`, and the key up \
+                 to its slash"
             }
             Phase::Done if kind == WorkKind::Occurrence => {
                 "To repeat it, use `fence rerun LEASE KEY`"

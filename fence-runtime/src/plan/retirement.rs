@@ -3,8 +3,9 @@
 //! | it was retired | the time until its return |
 //! |---|---|
 //! | by its scheduler, or by a name that it no longer has | is downtime: caught up or missed |
-//! | by `retire LEASE`, or it is not required | is a gap, up to a new `starts` |
+//! | by `retire LEASE`, or it is not required | is a gap, and not owed |
 //! | by `retire --job` on all leases | is listed, and runs only after a retry with its key |
+//! | by `retire LEASE`, and it returns with a new `starts` | is listed likewise, from `starts` on |
 //!
 //! Operators use `retire --job` after moving a job to another lease. That retires the new lease
 //! too, whose periods are owed, and the old one, whose periods the new one may have run.
@@ -22,10 +23,11 @@ use crate::model::{schedule::Schedule, status_names::UnfinishedCause};
 const WHILE_RETIRED: &str = "it was due while the job was retired. Unless another lease has run \
                              it, use `fence retry` with its key";
 
-/// The time for which an operator had retired a job.
+/// The time for which a job that an operator has retired may have run on another lease.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Absence {
-    pub(crate) retired_at: i64,
+    /// The job's last success on this lease.
+    pub(crate) succeeded_at: i64,
     pub(crate) resumed_at: i64,
 }
 
@@ -34,32 +36,34 @@ impl Calendar<'_> {
     pub(super) fn owes_its_absence(&self) -> bool {
         let row = &self.row;
         let is_same_name = row.retired_name.as_ref() == Some(&row.job);
-        self.is_required() && row.is_retired() && row.retired_at.is_some() && is_same_name
+        self.is_required() && row.is_retired_by_operator() && is_same_name
+    }
+
+    /// Whether the job returns after `retire LEASE` with a new `starts`, as when a move to another
+    /// lease is reverted. That `starts` may also be left over from the move.
+    fn has_new_start(&self) -> bool {
+        let row = &self.row;
+        let stored = self.snapshot.schedule.as_ref().and_then(|it| it.starts_at);
+        let is_new = row.starts_at.is_some() && row.starts_at != stored;
+        is_new && self.is_required() && row.is_retired_by_operator() && row.retired_name.is_none()
     }
 
     /// Monitors the job again. A replica has had it since `returned_at`.
     pub(super) fn revive(&mut self, returned_at: i64) {
         let returned_at = returned_at.min(self.now + 1);
-        let retired_at = self.row.retired_at.filter(|_| self.row.is_retired());
-        let resumed_at = match self.row.parsed().filter(|_| self.owes_its_absence()) {
+        let was_retired_by_operator = self.row.is_retired_by_operator();
+        let is_owed = self.owes_its_absence() || self.has_new_start();
+        let resumed_at = match self.row.parsed().filter(|_| is_owed) {
             Some(schedule) => self.revive_with_absence(&schedule, returned_at),
             None => {
-                let owed_from = self.new_start().map_or(returned_at, |at| at.min(returned_at));
-                self.row.revive(owed_from, self.now);
+                self.row.revive(returned_at, self.now);
                 self.row.resumed_at
             }
         };
-        if let Some((retired_at, resumed_at)) = retired_at.zip(resumed_at) {
-            self.absence = Some(Absence { retired_at, resumed_at });
+        if let Some(resumed_at) = resumed_at.filter(|_| was_retired_by_operator) {
+            let succeeded_at = self.row.succeeded_at.unwrap_or(0);
+            self.absence = Some(Absence { succeeded_at, resumed_at });
         }
-    }
-
-    /// A `starts` that has moved past the job's last success, as when a move to another lease is
-    /// reverted. The job owes the time from then on, as it would on a new lease.
-    fn new_start(&self) -> Option<i64> {
-        let stored = self.snapshot.schedule.as_ref()?;
-        let starts_at = self.row.starts_at;
-        starts_at.filter(|_| starts_at != stored.starts_at && starts_at > self.row.succeeded_at)
     }
 
     /// Lists the periods before the job's return, and returns the time that follows them.
@@ -78,13 +82,18 @@ impl Calendar<'_> {
         let earlier_return = self.row.resumed_at;
         self.row.revive(returned_at, self.now);
         // A later time would leave a gap after the listed periods if the schedule has changed.
-        let after_listed = self.row.assigned_until.map(|end| returned_at.min(end + 1));
+        let next_owed = self.row.assigned_until.map(|end| end + 1).max(self.row.starts_at);
+        let after_listed = next_owed.map(|time| time.min(returned_at));
         self.row.resumed_at = earlier_return.max(after_listed);
         after_listed
     }
 }
 
 impl ScheduleRow {
+    fn is_retired_by_operator(&self) -> bool {
+        self.is_retired() && self.retired_at.is_some()
+    }
+
     /// Monitors the job again. After an operator's `retire`, nothing before `time` is owed.
     pub(super) fn revive(&mut self, time: i64, now: i64) {
         if self.is_retired() {

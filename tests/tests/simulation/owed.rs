@@ -31,6 +31,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_long_absence_is_one_range,
     retire_lease_and_starts_end_what_an_absence_owes,
     a_new_starts_ends_the_gap_of_a_retirement,
+    an_absence_stays_closed_without_its_starts,
+    all_periods_of_a_long_move_need_their_key,
     a_late_renamed_from_applies_before_the_first_period,
     a_renamed_from_that_is_too_late_warns,
     a_new_job_does_not_take_the_row_of_a_slower_list,
@@ -208,17 +210,43 @@ async fn retire_lease_and_starts_end_what_an_absence_owes<D: Settable>(db: D) {
     }
 }
 
-/// A move is reverted after some downtime. The other lease has billed up to 03-22.
+/// A move is reverted after some downtime. fence cannot tell whether `starts` is meant for the
+/// return, or is left over from the move, after which the other lease has billed these periods.
 async fn a_new_starts_ends_the_gap_of_a_retirement<D: Settable>(db: D) {
-    let owed = ["03-22 02:00..03-23 02:00", "03-23 02:00..03-24 02:00"];
-    // The earlier `starts` is from before the job's last run, so it is not about its return.
-    for (starts, expected) in [("2027-03-23", &owed[..]), ("2027-01-01", &[])] {
+    let days = ["03-20 02:00..03-21 02:00", "03-21 02:00..03-22 02:00", "03-22 02:00..03-23 02:00"];
+    for (retired_after, starts, listed) in [(0, "2027-03-22", &days[1..]), (2, "2027-03-21", &days)]
+    {
         let mut service = billed_once(db.another().await).await;
+        service.wait(DAY * retired_after).await;
         service.admin.retire(&lease(), None, "it has moved").await.unwrap();
-        service.deploy(DAY * 4, &billing().catch_up(9).starts(starts)).await;
-        assert_eq!(service.billed(), expected);
-        assert_eq!(service.listed().await, NONE);
+        let work = billing().catch_up(9).starts(starts);
+        service.deploy(DAY * (3 - retired_after), &work).await;
+        service.deploy(DAY, &work).await;
+        assert_eq!(service.billed(), ["03-23 02:00..03-24 02:00"]);
+        let expected = listed.iter().map(|it| format!("{it} while_retired x1 0"));
+        assert_eq!(service.listed().await, Vec::from_iter(expected));
     }
+}
+
+async fn an_absence_stays_closed_without_its_starts<D: Settable>(db: D) {
+    let mut service = billed_once(db).await;
+    service.admin.retire(&lease(), None, "it has left").await.unwrap();
+    service.deploy(DAY * 3, &billing().catch_up(9).starts("2027-03-24")).await;
+    service.deploy(DAY, &billing().catch_up(9)).await;
+    assert_eq!(service.billed(), ["03-23 02:00..03-24 02:00"]);
+}
+
+/// `retire` lists the oldest periods of a long series as missed.
+async fn all_periods_of_a_long_move_need_their_key<D: Settable>(db: D) {
+    let mut service = billed_once(db).await;
+    service.wait(DAY * 110).await;
+    for _ in 0..2 {
+        service.admin.retire(&lease(), None, "it has moved").await.unwrap();
+        service.wait(HOUR).await;
+    }
+    service.deploy(HOUR, &billing()).await;
+    let retried = service.admin.retry(&bill(), "why", |_| ()).await.unwrap();
+    assert_eq!(Vec::from_iter(retried.obstacles), [(Obstacle::NeedsKey, 110)]);
 }
 
 async fn a_late_renamed_from_applies_before_the_first_period<D: Settable>(db: D) {

@@ -64,12 +64,12 @@ statements! {
             AND attempts = 0 AND period_end > $from AND period_end <= $to";
 
     /// The periods that a retirement has listed without an attempt. The oldest of a long series
-    /// have the cause `missed`, and a second `retire` moves `retired_at`, so this tests both.
+    /// have the cause `missed`, so this includes all since the job's last success.
     MARK_ABSENCE = "
         UPDATE {work} SET version = $new_version, cause = 'while_retired'
         WHERE lease_name = {if_saved} AND schedule_id = $saved_id AND state = 'unfinished'
             AND attempts = 0 AND period_end < $resumed_at
-            AND (cause = 'retired' OR updated_at >= $retired_at)";
+            AND (cause = 'retired' OR period_end > $succeeded_at)";
 
     ADD_SPAN = "
         INSERT{ignore} INTO {spans}
@@ -164,8 +164,8 @@ fn schedule(change: &ScheduleChange, base: &Values) -> List {
     if let Some((from, to)) = reopened {
         list = list.and(&[REOPEN_MISSED], &values!(..base, from: from, to: to));
     }
-    if let Some(Absence { retired_at, resumed_at }) = absence {
-        let values = values!(..base, retired_at: retired_at, resumed_at: resumed_at);
+    if let Some(Absence { succeeded_at, resumed_at }) = absence {
+        let values = values!(..base, succeeded_at: succeeded_at, resumed_at: resumed_at);
         list = list.and(&[MARK_ABSENCE], &values);
     }
     for conflict in conflicts {
