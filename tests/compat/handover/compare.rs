@@ -149,7 +149,7 @@ impl Lease {
             && self.new.iter().filter(is_listed).any(is_hidden)
     }
 
-    /// The differences that format 7 has on purpose.
+    /// The differences that the working tree has on purpose.
     fn is_intended(&self, list: &str, field: &str, old: &Value, new: &Value) -> bool {
         match (list, field) {
             ("unfinished", "row") | ("work", _) if self.was_hidden(&new["work_key"]) => true,
@@ -160,6 +160,10 @@ impl Lease {
             ("unfinished", "period_start" | "period_end") => self.is_merged && old[field].is_null(),
             ("unfinished", _)
             | ("schedule", "row" | "job" | "schedule" | "retired" | "obstacle") => false,
+            // A trigger now starts a continuous job that is not running.
+            ("schedule", "accepts_trigger") if new["schedule"] == "continuous" => {
+                new["running"] == false
+            }
             // The schedule runs a triggered occurrence that it has not yet reached.
             ("schedule", "requests") => rows(old[field].clone()).iter().all(|request| {
                 let is_extra = text(&request["work_key"]).starts_with("request/");
