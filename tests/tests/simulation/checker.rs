@@ -67,7 +67,7 @@ pub struct Facts {
     pub excuses: Vec<(usize, Period)>,
     /// The tenant, and the times between which periods may start that are not required.
     pub optional: Vec<(usize, Period)>,
-    /// The tenant and key of each run of the second service.
+    /// The tenant and key of all work that the second service has run or stored.
     pub exports: Vec<(usize, String)>,
     /// How often the status has shown two live names.
     pub conflicts: u32,

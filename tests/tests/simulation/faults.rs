@@ -39,6 +39,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     listed_work_with_an_empty_period_can_be_rerun,
     a_trigger_is_accepted_while_an_extra_run_is_retried,
     a_period_that_its_job_gave_up_stays_closed,
+    a_key_that_a_paused_job_has_stored_is_a_conflict,
 }
 
 const DAY: u32 = 1440;
@@ -280,4 +281,11 @@ async fn a_period_that_its_job_gave_up_stays_closed<D: Settable>(db: D) {
     let ops = [Wait(300), Work(0, GivesUp), Retire(1)];
     let runs = assert_holds(&mut World::new(db).await, setup, &ops).await.runs.into_iter();
     assert_eq!(runs.filter(|run| run.tenant == 1 && run.key.starts_with("2027-03-20")).count(), 1);
+}
+
+async fn a_key_that_a_paused_job_has_stored_is_a_conflict<D: Settable>(db: D) {
+    let setup = Setup { required: Some(true), ..setup(Cron("0 */4 * * *", "Europe/Berlin"), 0) };
+    let ops = [Export(Succeeds), Pause(1, true), Wait(12_000), Export(Succeeds)];
+    let listed = assert_holds(&mut World::new(db).await, setup, &ops).await.ever_listed;
+    assert!(listed.iter().any(|it| it.tenant == 1 && it.taken_key().is_some()), "{listed:?}");
 }

@@ -29,6 +29,13 @@ impl<D: Settable> World<D> {
             let work = Work::cron("0 0-4,14-16 * * *", "UTC").name(EXPORT).required(false);
             let _ = self.second_service.run(export.work(work)).await;
             self.second_service.released().await;
+            // On a paused lease, it only stores its due work. That takes the key too.
+            let stored = format!(
+                "SELECT work_key FROM fenced_job_work WHERE lease_name = '{}' AND job = '{EXPORT}'",
+                self.lease(tenant)
+            );
+            let keys = self.db.sql(stored).await.values.into_iter().flatten().flatten();
+            self.stage(|it| it.facts.exports.extend(keys.map(|key| (tenant, key))));
         }
     }
 
