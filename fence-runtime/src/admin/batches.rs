@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use super::{
     Admin, Obstacle, Selector,
     actions::{BATCH, TRIES, keeps_changing},
+    split::Split,
 };
 use crate::{
     backend::{
@@ -13,7 +14,6 @@ use crate::{
         admin::{
             health::Clock,
             unfinished::{Position, UnfinishedRow},
-            work,
         },
     },
     error::Error,
@@ -67,19 +67,16 @@ impl<'a> Batches<'a> {
                     && !self.selector.parts(&row.work).is_empty()
             });
             let mut room = PARTS_AT_ONCE;
-            let ranges = rows.iter().filter_map(|row| self.split(row)).take_while(|parts| {
+            let ranges = rows.iter().filter_map(|row| self.split(row)).take_while(|split| {
                 let has_room = room > 0;
-                room = room.saturating_sub(parts.len());
+                room = room.saturating_sub(split.parts.len());
                 has_room
             });
             let ranges = Vec::from_iter(ranges);
             if !ranges.is_empty() {
-                let failed =
-                    "a range of missed work could not be divided; it is safe to repeat this";
-                admin.execute(failed, work::split(&admin.tables, &ranges)).await?;
+                let parts = admin.split(ranges).await?;
                 // In a repeated hour, a later occurrence can have an earlier key.
-                let parts =
-                    ranges.iter().flatten().map(|it| [it.lease_name.clone(), it.work_key.clone()]);
+                let parts = parts.into_iter().map(|it| [it.lease_name, it.work_key]);
                 if let Some([lease, mut key]) =
                     parts.min().filter(|first| Some(first) <= self.after.as_ref())
                 {
@@ -99,10 +96,10 @@ impl<'a> Batches<'a> {
     }
 
     /// All parts of a range, if it needs to be divided.
-    fn split(
+    fn split<'r>(
         &self,
-        UnfinishedRow { work: row, obstacle, .. }: &UnfinishedRow,
-    ) -> Option<Vec<WorkRow>> {
+        UnfinishedRow { work: row, obstacle, .. }: &'r UnfinishedRow,
+    ) -> Option<Split<'r>> {
         let mut parts = self.selector.parts(row);
         if self.cut == Cut::Occurrences {
             let is_retried = obstacle.is_none_or(Obstacle::stores_retry);
@@ -113,6 +110,7 @@ impl<'a> Batches<'a> {
                 .take(BATCH)
                 .collect();
         }
-        Some(row.split(&parts)).filter(|all| all.len() > 1)
+        let parts = row.split(&parts);
+        (parts.len() > 1).then_some(Split { range: row, parts })
     }
 }

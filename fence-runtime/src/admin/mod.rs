@@ -42,6 +42,7 @@ mod revoke;
 #[cfg(feature = "migrate")]
 mod rollback;
 mod selector;
+mod split;
 mod status;
 mod steps;
 mod summary;

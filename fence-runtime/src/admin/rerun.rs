@@ -7,14 +7,12 @@ use super::{
     actions::{TRIES, check_reason, keeps_changing, rejected},
     occurrences::{self, SUGGESTIONS},
     queries::check_filters,
-    requests::{Job, NOT_CONFIRMED, Wish},
+    requests::{Job, Wish},
+    split::Split,
     values::{at, clean},
 };
 use crate::{
-    backend::{
-        Backend,
-        admin::{requests, work},
-    },
+    backend::{Backend, admin::requests},
     compiled,
     error::{Error, ErrorKind},
     model::lease::LeaseName,
@@ -131,8 +129,8 @@ impl<DB: Backend> Admin<DB> {
                     let (_, new, stored) = self.resolve(lease, job, text).await?;
                     if let Some(range) = stored.filter(|it| it.units > 1) {
                         let parts = range.split(range.with_key(&new.work_key).as_slice());
-                        self.write(NOT_CONFIRMED, lease, work::split(&self.tables, &[parts]))
-                            .await?;
+                        let split = Split { range: &range, parts };
+                        self.split(vec![split]).await.map_err(|error| error.of_lease(lease))?;
                         continue;
                     }
                     new

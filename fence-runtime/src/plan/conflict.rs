@@ -46,6 +46,22 @@ impl WorkRow {
             ..self
         }
     }
+
+    /// The parts of a range, with a conflict in place of each occurrence that has one of these
+    /// keys. `None` if it has none of them.
+    pub(crate) fn split_off_conflicts<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k str>,
+    ) -> Option<Vec<Self>> {
+        let mut taken = Vec::from_iter(keys.filter_map(|key| self.with_key(key)));
+        if taken.is_empty() {
+            return None;
+        }
+        taken.sort_by_key(|it| it.period_end);
+        let mut parts = self.without(&taken);
+        parts.extend(taken.into_iter().map(Self::into_conflict));
+        Some(parts)
+    }
 }
 
 /// A report that a job is in use, and that its schedule row has another name too.

@@ -29,6 +29,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_month_whose_key_is_failing_is_listed,
     dismissing_a_key_keeps_its_conflict_listed,
     taken_keys_are_found_in_a_backlog,
+    taken_keys_in_a_range_are_listed_when_it_is_split,
     a_key_that_another_zone_takes_first_is_listed,
 }
 
@@ -356,6 +357,31 @@ async fn taken_keys_are_found_in_a_backlog<D: Settable>(db: D) {
         assert_eq!(listed.len(), 1, "{catch_up} {error:?}");
         assert!(listed[0].starts_with("03-20 02:00..03-21 02:00"), "{listed:?}");
     }
+}
+
+/// The daily job has missed 150 days. The monthly one gives up 03-21, and completes the rest.
+async fn taken_keys_in_a_range_are_listed_when_it_is_split<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    let month = || monthly().catch_up(9).max_attempts(1);
+    run_due(&service, Duration::ZERO, named("day")).await;
+    run_due(&service, Duration::ZERO, month()).await;
+    run_due(&service, DAY * 150, named("day")).await;
+    service.fail(Some("down"));
+    let first = fence(&service).await;
+    first.run(service.job(LEASE, month())).await.unwrap_err();
+    first.released().await;
+    service.fail(None);
+    run_due(&service, MINUTE, month()).await;
+    service.billed();
+
+    // What is left of the range after this day would start with the monthly job's row.
+    service.admin.rerun(&lease(), Some("day"), "2027-03-20", "why").await.unwrap();
+    run_due(&service, MINUTE, named("day")).await;
+    assert_eq!(service.billed(), ["03-19 02:00..03-20 02:00"]);
+    let listed = service.listed().await;
+    let conflicts = listed.iter().filter_map(|it| Some(it.split_once(" conflict x1")?.0));
+    let expected = (3..=7).map(|month| format!("0{month}-20 02:00..0{month}-21 02:00"));
+    assert_eq!(Vec::from_iter(conflicts), Vec::from_iter(expected));
 }
 
 /// 02:00 comes earlier in UTC than in New York, so the daily job always comes first.

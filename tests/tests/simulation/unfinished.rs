@@ -10,13 +10,13 @@ use fence_tests::{conformance, log, parked::HOUR};
 
 use crate::{
     clock::Settable,
-    service::{LEASE, REQUESTS, Service, WORK_ROWS, daily, lease},
+    service::{LEASE, REQUESTS, Service, WORK_ROWS, bill, daily, lease},
 };
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_done_period_does_not_close_its_range,
     another_jobs_key_costs_a_range_only_that_period,
-    a_range_is_not_divided_at_another_jobs_key,
+    a_range_is_divided_at_another_jobs_key,
     a_period_that_is_lost_to_another_job_outlasts_a_success,
     given_up_periods_stay_listed_until_they_are_resolved,
     a_year_of_missed_minutes_is_one_range,
@@ -387,14 +387,17 @@ async fn another_jobs_key_costs_a_range_only_that_period<D: Settable>(db: D) {
     assert_eq!(listed[1..], ["03-20 02:00..07-06 02:00 missed x108 0"]);
 }
 
-async fn a_range_is_not_divided_at_another_jobs_key<D: Settable>(db: D) {
+async fn a_range_is_divided_at_another_jobs_key<D: Settable>(db: D) {
     let (mut service, work) = (Service::new(db).await, daily().name("bill").required(true));
     service.deploy(Duration::ZERO, &work).await;
     give_up_on(&mut service, 23, DAY * 4).await;
     service.deploy(DAY * 106, &work).await;
+    let units = async || service.admin.unfinished(&bill().into()).await.unwrap().total;
+    let before = units().await;
+    assert_eq!(service.admin.dismiss(&lease(), None, Some("2027-03-22"), "why").await.unwrap(), 1);
+    assert_eq!(units().await, before - 1);
     let listed = service.listed().await;
-    service.admin.dismiss(&lease(), None, Some("2027-03-22"), "why").await.unwrap_err();
-    assert_eq!((listed.len(), service.listed().await), (1, listed));
+    assert!(listed[1].starts_with("03-22 02:00..03-23 02:00 conflict x1"), "{listed:?}");
 }
 
 async fn a_period_that_is_lost_to_another_job_outlasts_a_success<D: Settable>(db: D) {

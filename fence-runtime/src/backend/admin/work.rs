@@ -3,7 +3,7 @@
 //! since they were read.
 
 use super::{
-    Sql, Tables, Write,
+    Select, Sql, Tables, Write,
     actions::{self, Action},
     any_of, join,
 };
@@ -14,6 +14,8 @@ use crate::{
 
 /// How many parts of ranges one statement inserts.
 const PARTS_AT_ONCE: usize = 200;
+/// How many keys of other jobs one split looks at.
+const MOST_TAKEN_KEYS: usize = 10_000;
 
 fn is_row<P: Sql>(row: &WorkRow) -> String {
     format!("lease_name = {} AND work_key = {}", P::key(&row.lease_name), P::key(&row.work_key))
@@ -187,6 +189,49 @@ pub(crate) fn remove<P: Sql>(tables: &Tables, row: &WorkRow) -> Write<P> {
     Write { sql: List::text(sql), decode: |_| Ok(()) }
 }
 
+/// A key of another job that sorts between the keys of a range.
+pub(crate) struct TakenKey {
+    pub(crate) lease: String,
+    pub(crate) range_key: String,
+    pub(crate) key: String,
+}
+
+/// The keys after a range's first for which another schedule has a row or a completion record.
+pub(crate) fn taken_keys<P: Sql>(tables: &Tables, ranges: &[&WorkRow]) -> Select<P, TakenKey> {
+    let work = tables.work();
+    let is_selected = any_of(ranges.iter().map(|row| {
+        let lease = P::key(&row.lease_name);
+        format!("r.lease_name = {lease} AND r.work_key = {}", P::key(&row.work_key))
+    }));
+    let keys_in = |table: &str| {
+        format!(
+            "SELECT r.lease_name AS lease_name, r.work_key AS range_key, o.work_key AS taken_key \
+             FROM {work} r JOIN {table} o ON o.lease_name = r.lease_name \
+                AND o.work_key > r.work_key AND o.work_key <= r.last_key \
+             WHERE {is_selected}"
+        )
+    };
+    // A completion record has no job. On a lease with one schedule, it is the range's own.
+    let sql = format!(
+        "{} AND o.schedule_id <> r.schedule_id UNION {} AND EXISTS (SELECT 1 FROM {} s \
+            WHERE s.lease_name = r.lease_name AND s.schedule_id <> r.schedule_id) \
+         LIMIT {MOST_TAKEN_KEYS}",
+        keys_in(&work),
+        keys_in(&tables.done()),
+        tables.schedules()
+    );
+    Select {
+        sql,
+        decode: |row| {
+            Ok(TakenKey {
+                lease: row.text("lease_name")?,
+                range_key: row.text("range_key")?,
+                key: row.text("taken_key")?,
+            })
+        },
+    }
+}
+
 /// Replaces each range by its parts, which are in order. The first keeps the range's row.
 pub(crate) fn split<P: Sql>(tables: &Tables, ranges: &[Vec<WorkRow>]) -> Write<P> {
     let (work, mut sql) = (tables.work(), List::default());
@@ -204,7 +249,7 @@ pub(crate) fn split<P: Sql>(tables: &Tables, ranges: &[Vec<WorkRow>]) -> Write<P
         &["period_end", "next_due_at", "last_key", "units"],
         &set,
     ));
-    // If another job's row has the first key of a range, the insert fails and undoes the split.
+    // If another job takes a range's first key meanwhile, the insert fails and undoes the split.
     let is_split = format!(
         "EXISTS (SELECT 1 FROM {work} r WHERE r.lease_name = v.lease_name AND r.work_key IN ({}) \
             AND r.version = v.version) \
