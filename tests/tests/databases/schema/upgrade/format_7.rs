@@ -30,7 +30,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
 }
 
 /// The setting of the jobs that wrote the fixture.
-const MAX_ATTEMPTS: u32 = 2;
+pub(super) const MAX_ATTEMPTS: u32 = 2;
 
 const UNFINISHED: [&str; 5] = [
     "exhausted bill 2023-01-01T00:00:00: 1 given_up after 2",
@@ -73,11 +73,11 @@ once:given_up is given_up
 once:postponed is overdue
   pay (no schedule), attempts: 0
   after debit
-  continues at 2023-01-02T09:00:00Z
+  continues at 2023-01-02 09:00
 postponed is overdue
   bill (0 0 1 1 * Europe/Berlin), attempts: 0
   after debit
-  continues at 2023-01-02T09:00:00Z";
+  continues at 2023-01-02 09:00";
 
 const HISTORY: &str = "\
 cancelled 2023-01-01T00:00:00 at 09:00 failed: the bank's reply: ü
@@ -100,11 +100,11 @@ once:postponed payout at 09:00 postponed
 postponed 2023-01-01T00:00:00 at 09:00 postponed";
 
 /// What the test has added to the fixture's units of work. Later periods depend on today's date.
-const NEW_EFFECTS: &str = "SELECT lease, step, debit_id FROM effects
+pub(super) const NEW_EFFECTS: &str = "SELECT lease, step, debit_id FROM effects
     WHERE writer = 'test' AND work_key IN ('2023-01-01T00:00:00', 'payout') ORDER BY 1, 2";
 const NO_EFFECTS: [&str; 0] = [];
 
-const BILLED_IN_2024: &str = "SELECT lease FROM effects
+pub(super) const BILLED_IN_2024: &str = "SELECT lease FROM effects
     WHERE work_key = '2024-01-01T00:00:00' AND step = 'done' ORDER BY 1";
 
 async fn it_opens_whole<D: TestDb>(db: D) {
@@ -188,7 +188,7 @@ async fn open<D: TestDb>(db: &D) -> Fence<D::Db> {
     upgrade(db).await
 }
 
-async fn status<DB: Backend>(admin: &Admin<DB>) -> String {
+pub(super) async fn status<DB: Backend>(admin: &Admin<DB>) -> String {
     let mut shown = Vec::new();
     for report in admin.status(&StatusQuery::new()).await.unwrap().leases {
         shown.push(format!("{} is {}", report.name, report.health));
@@ -202,17 +202,19 @@ async fn status<DB: Backend>(admin: &Admin<DB>) -> String {
                 shown.push(format!("  after {}", step.name));
             }
             if let Some(time) = job.next_retry {
-                shown.push(format!("  continues at {}", Timestamp::try_from(time).unwrap()));
+                // A backoff has jitter, so its seconds differ between the files of a fixture.
+                let time = Timestamp::try_from(time).unwrap().strftime("%F %R");
+                shown.push(format!("  continues at {time}"));
             }
         }
     }
     shown.join("\n")
 }
 
-async fn history<DB: Backend>(admin: &Admin<DB>) -> String {
+pub(super) async fn history<DB: Backend>(admin: &Admin<DB>) -> String {
     let mut shown = Vec::new();
     for entry in admin.history(&HistoryQuery::new().limit(100)).await.unwrap().entries {
-        let key = entry.work_key.unwrap();
+        let key = entry.work_key.as_deref().unwrap_or("(no key)");
         let time = Timestamp::try_from(entry.started_at).unwrap().strftime("%R");
         let mut line = format!("{} {key} at {time} {}", entry.lease, entry.outcome);
         if let Some(detail) = entry.detail {
@@ -225,7 +227,11 @@ async fn history<DB: Backend>(admin: &Admin<DB>) -> String {
 }
 
 /// Runs all due work of `bill` and `pay` for these names.
-async fn run_due<DB: Backend>(fence: &Fence<DB>, names: &[&'static str], max_attempts: u32) {
+pub(super) async fn run_due<DB: Backend>(
+    fence: &Fence<DB>,
+    names: &[&'static str],
+    max_attempts: u32,
+) {
     let list = || async { Ok::<_, Error>(names.to_vec()) };
     let scheduler = fence
         .scheduler()

@@ -6,6 +6,7 @@ mod doctor;
 mod format_5;
 mod format_6;
 mod format_7;
+mod format_8;
 mod formats;
 mod future;
 mod import;
