@@ -1,5 +1,5 @@
 //! Moves the schedules of earlier releases to the working tree and back, with real binaries.
-//! Formats 5 and 6 hand them over, and format 7 shares them during a rolling deploy.
+//! Formats 5 and 6 hand them over, and formats 7 and 8 share them during a rolling deploy.
 //!
 //! Usage: `handover DIR URL TITLE [FILTER]`. `DIR/service-<format>/program` are the builds of
 //! `service`. **The test empties the database.** `FENCE_TEST_SEED` is the seed of the first random
@@ -36,9 +36,12 @@ fn main() {
     for format in [5, 6] {
         run(format!("format {format}"), &|world| scripted::hand_over(world, format));
     }
-    for format in [rolling::OLD, TREE] {
+    for format in [7, 8] {
         run(format!("rolling deploy, format {format} first"), &|world| {
-            rolling::deploy(world, format)
+            rolling::deploy(world, format, TREE)
+        });
+        run(format!("rolling deploy, format {format} second"), &|world| {
+            rolling::deploy(world, TREE, format)
         });
     }
     run("new causes in 0.3.3".to_owned(), &new_causes::revert);

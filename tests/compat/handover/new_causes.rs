@@ -3,10 +3,13 @@
 
 use crate::{
     protocol::{Action, Command, Job, Kind},
-    rolling::{OLD, unfinished},
+    rolling::unfinished,
     service::Service,
     world::{DAY, TREE, World, daily, job, march, rows},
 };
+
+/// The format of release 0.3.3.
+const OLD: u8 = 7;
 
 pub fn revert(world: &mut World) {
     let bill = job("shared", daily());

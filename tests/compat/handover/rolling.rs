@@ -1,5 +1,5 @@
-//! A rolling deploy: release 0.3.3 and the working tree schedule the same jobs, and then 0.3.3
-//! continues alone. Each lease is named after what happens to it.
+//! A rolling deploy: an earlier release and the working tree schedule the same jobs, and then that
+//! release continues alone. Each lease is named after what happens to it.
 //!
 //! `first` creates the tables, and `second` joins it. Each release has both roles, in two runs.
 
@@ -8,9 +8,6 @@ use crate::{
     service::Service,
     world::{DAY, HOUR, MINUTE, TREE, World, daily, job, march, rows, text},
 };
-
-/// The format of release 0.3.3.
-pub const OLD: u8 = 7;
 
 const DAILY: [&str; 12] = [
     "steady",
@@ -41,8 +38,8 @@ const GIVEN_UP: [&str; 8] = [
     "retried",
 ];
 
-pub fn deploy(world: &mut World, first_format: u8) {
-    let second_format = if first_format == OLD { TREE } else { OLD };
+/// One of the two formats is `TREE`.
+pub fn deploy(world: &mut World, first_format: u8, second_format: u8) {
     world.jobs = Vec::from_iter(DAILY.map(|lease| job(lease, daily())));
     world.jobs.push(job("twice-daily", Kind::EveryHours(12)));
     let mut first = world.start(first_format);
@@ -59,7 +56,7 @@ pub fn deploy(world: &mut World, first_format: u8) {
         assert_consistent(world, since, &mut first, &mut second);
     }
 
-    if first_format == OLD {
+    if second_format == TREE {
         revert(world, since, first, second);
     } else {
         revert(world, since, second, first);
@@ -210,6 +207,7 @@ fn race(world: &mut World, first: &mut Service, second: &mut Service) {
 
 /// From the 28th, the old release finishes what the new one has left. The schema stays migrated.
 fn revert(world: &mut World, since: i64, mut old: Service, mut new: Service) {
+    let old_format = old.format;
     world.pass(DAY);
     crash(world, TREE);
     world.edit(&["failed"], |job| job.end = End::Fails);
@@ -223,14 +221,14 @@ fn revert(world: &mut World, since: i64, mut old: Service, mut new: Service) {
     reader.call(Command::Start { migrate: false });
     world.pass(HOUR);
     world.work_off(&mut old);
-    assert_completed(world, "failed", &march(28), TREE, OLD);
-    assert_completed(world, "crashed", &march(28), TREE, OLD);
+    assert_completed(world, "failed", &march(28), TREE, old_format);
+    assert_completed(world, "crashed", &march(28), TREE, old_format);
     assert_eq!(unfinished(&mut old), [format!("paused {} missed", march(23))]);
     assert_consistent(world, since, &mut old, &mut reader);
 
     // The old release restarts with `.migrate()`, and with the schedule from before the edit.
     drop(old);
-    let mut old = world.start(OLD);
+    let mut old = world.start(old_format);
     assert_migrated(world, &mut reader);
     world.edit(&["edited"], |job| job.kind = daily());
     world.act(&mut old, "paused", Action::Retry { key: march(23) });
@@ -239,8 +237,8 @@ fn revert(world: &mut World, since: i64, mut old: Service, mut new: Service) {
         world.pass(DAY);
     }
     world.work_off(&mut old);
-    assert_completed(world, "paused", &march(23), OLD, OLD);
-    assert_completed(world, "edited", &march(30), OLD, OLD);
+    assert_completed(world, "paused", &march(23), old_format, old_format);
+    assert_completed(world, "edited", &march(30), old_format, old_format);
     assert_eq!(unfinished(&mut old), Vec::<String>::new());
     assert_consistent(world, since, &mut old, &mut reader);
     let closed = "effects WHERE lease IN ('once-dismissed', 'once-cancelled') AND step = 'done'";
@@ -306,7 +304,7 @@ fn assert_migrated(world: &mut World, new: &mut Service) {
 /// Compares the fields that the old release has. The new one may add others.
 #[track_caller]
 fn assert_same_unfinished(one: &mut Service, other: &mut Service) {
-    if one.format != OLD {
+    if one.format == TREE {
         return assert_same_unfinished(other, one);
     }
     let old_rows = rows(one.call(Command::Unfinished));

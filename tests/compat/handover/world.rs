@@ -16,8 +16,9 @@ use crate::{
     service::Service,
 };
 
-/// The format of the `service` that is built against the working tree.
-pub const TREE: u8 = 8;
+/// The `service` that is built against the working tree. The others have the number of their
+/// format, which the working tree may share with the latest release.
+pub const TREE: u8 = 9;
 
 pub const MINUTE: i64 = 60;
 pub const HOUR: i64 = 60 * MINUTE;
