@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{
     backend::{
         Backend, Format, Link, Migrations, Problems, Tables, UnusableRoutine,
-        doctor::{self, ConnectionLimit, Diagnostics},
+        doctor::{self, ConnectionLimit, Diagnostics, ObsoleteTriggers},
         handover,
         optional::{FOR_ATTEMPTS, GENERATIONS, HISTORY, LIVE_NAMES, STEPS, WORK},
     },
@@ -29,7 +29,7 @@ pub struct Diagnosis {
     pub errors: Vec<String>,
     /// Risks that `build` accepts, and checks whose result is unknown.
     pub warnings: Vec<String>,
-    /// What would make jobs faster. These are not risks.
+    /// What would make jobs faster, and optional checks that this login cannot make.
     pub hints: Vec<String>,
     /// The full name of the lease table, if its location could be determined.
     pub lease_table: Option<String>,
@@ -98,6 +98,7 @@ async fn risks<DB: Backend>(
     found.warnings.extend(DB::Protocol::risky_privilege(conn).await?);
     found.note_limits(&doctor::connection_limits::<DB::Protocol>(conn).await?, needed);
     let Some(tables) = tables else { return Ok(()) };
+    found.note_triggers(&DB::Protocol::obsolete_triggers(conn, tables).await?);
     let format = Format::read::<DB::Protocol>(conn, tables).await?;
     found.table_format = format.number::<DB::Protocol>(conn, tables).await?;
     let is_supported = format.reject_newer(tables).is_ok();
@@ -155,6 +156,18 @@ impl Diagnosis {
              service"
         );
         self.hints.push(excerpt(hint, LONGEST_FINDING));
+    }
+
+    fn note_triggers(&mut self, triggers: &ObsoleteTriggers) {
+        for trigger in &triggers.found {
+            self.warn(&trigger.obsolete_warning());
+        }
+        // A service without protections needs no such privilege, so `--strict` must not fail.
+        if triggers.may_be_hidden {
+            let hint = "this login cannot see the triggers of every table. If fence 0.4.0 has \
+                protected a table, repeat this check as a user with TRIGGER on the database";
+            self.hints.push(hint.to_owned());
+        }
     }
 
     fn note_round_trip(&mut self, time: Duration) {

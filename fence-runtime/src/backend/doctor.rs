@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Conn, Migrations, Query, Row, Sql, Tables, fetch};
+use super::{Conn, Migrations, Query, Row, Sql, Tables, fetch, protect::Installed};
 
 /// Reads settings and limits. None of it needs a privilege.
 pub trait Diagnostics: Sql + Migrations {
@@ -17,6 +17,17 @@ pub trait Diagnostics: Sql + Migrations {
     fn risky_privilege(_conn: &mut Conn<Self>) -> impl Query<Option<String>> {
         async { Ok(None) }
     }
+    /// Looks on every table for the BEFORE triggers that release 0.4.0 has installed.
+    fn obsolete_triggers(_conn: &mut Conn<Self>, _tables: &Tables) -> impl Query<ObsoleteTriggers> {
+        async { Ok(ObsoleteTriggers::default()) }
+    }
+}
+
+#[derive(Default)]
+pub struct ObsoleteTriggers {
+    pub(crate) found: Vec<Installed>,
+    /// The login lacks the privilege to see the triggers of every table.
+    pub(crate) may_be_hidden: bool,
 }
 
 pub(crate) struct ConnectionLimit {

@@ -11,6 +11,8 @@ use crate::model::protect::{Part, Rule};
 pub(super) const REJECTED: &str = "45F01";
 /// The start of every trigger's name.
 pub(super) const PREFIX: &str = "fence_protect_";
+/// The start of the names of the BEFORE triggers that release 0.4.0 installs on MySQL and MariaDB.
+pub(super) const OBSOLETE_PREFIX: &str = "fence_protect_pre";
 pub(super) const NO_TABLE: &str = "it is not a base table. Protect the table that stores its rows";
 pub(super) const NOT_FOUND: &str = "it was not found. Create it before `build`, give this role \
     access to it, and name another schema with `Protect::schema`";
@@ -79,8 +81,6 @@ pub struct Table {
     pub(crate) warnings: Vec<String>,
     /// The GRANT without which `triggers` may be incomplete.
     pub(crate) missing_grant: Option<String>,
-    /// MySQL: the columns whose new value the server computes, such as AUTO_INCREMENT.
-    pub(super) computed: Vec<String>,
     /// PostgreSQL: the quoted names of partitions or inheriting tables, at any depth.
     pub(super) descendants: Vec<String>,
     /// PostgreSQL: the table has partitions, or is one.
@@ -115,7 +115,7 @@ pub struct Trigger {
     /// The part of the definition that identifies the lease table.
     pub(super) fence: String,
     pub(crate) create: String,
-    /// A new partition or an earlier install lacks it, which must not stop a service from starting.
+    /// A new partition lacks it, which must not stop a service from starting.
     pub(crate) is_optional: bool,
 }
 
@@ -154,6 +154,21 @@ impl Installed {
 
     pub(crate) fn is(&self, trigger: &Trigger) -> bool {
         self.table == trigger.table && self.name == trigger.name
+    }
+
+    pub(crate) fn is_obsolete(&self) -> bool {
+        self.name.starts_with(OBSOLETE_PREFIX)
+    }
+
+    /// The warning about a trigger that [is obsolete](Self::is_obsolete).
+    pub(crate) fn obsolete_warning(&self) -> String {
+        format!(
+            "table {} has a BEFORE trigger of fence 0.4.0, with which the server can store wrong \
+             defaults or reject correct writes. Run `{}`, and check the rows as described in \
+             `fence_runtime::manual::upgrading`",
+            self.table,
+            self.drop.as_deref().unwrap_or_default()
+        )
     }
 }
 

@@ -1,10 +1,17 @@
-//! Durability settings, connection limits and lease tables on MySQL and MariaDB.
+//! Durability settings, connection limits, lease tables and triggers on MySQL and MariaDB.
 
-use sqlx::{Executor, MySqlConnection, Row};
+use sqlx::{AssertSqlSafe, Executor, MySqlConnection};
 
 use super::{
-    super::{doctor::Diagnostics, hex},
+    super::{
+        Tables,
+        doctor::{Diagnostics, ObsoleteTriggers},
+        hex,
+        protect::{Installed, OBSOLETE_PREFIX, Table, identifier},
+    },
     My,
+    protect::{gives, grants, texts},
+    triggers::qualified,
 };
 
 impl Diagnostics for My {
@@ -34,12 +41,10 @@ impl Diagnostics for My {
             FROM DUAL WHERE @@SESSION.max_user_connections > 0",
     );
 
-    /// Unlike the catalog's tables, SHOW GRANTS includes the privileges of active roles.
     async fn risky_privilege(conn: &mut MySqlConnection) -> sqlx::Result<Option<String>> {
         const RISKY: [&str; 4] = ["ALL PRIVILEGES", "SUPER", "CONNECTION_ADMIN", "READ_ONLY ADMIN"];
         let mut held = Vec::new();
-        for row in conn.fetch_all("SHOW GRANTS").await? {
-            let grant = String::from_utf8_lossy(row.try_get_unchecked(0)?);
+        for [grant] in grants(conn).await? {
             let (global, _) = grant.split_once(" ON *.* ").unwrap_or_default();
             held.extend(RISKY.into_iter().filter(|privilege| global.contains(privilege)));
         }
@@ -50,6 +55,38 @@ impl Diagnostics for My {
                 held.join(" and ")
             )
         }))
+    }
+
+    /// A trigger in another database belongs to this fence if it names the lease table. Only
+    /// MySQL looks there: MariaDB would have to read the files of every database on the server.
+    async fn obsolete_triggers(
+        conn: &mut MySqlConnection,
+        tables: &Tables,
+    ) -> sqlx::Result<ObsoleteTriggers> {
+        let select = format!(
+            "SELECT TRIGGER_SCHEMA, EVENT_OBJECT_TABLE, TRIGGER_NAME \
+             FROM information_schema.TRIGGERS WHERE INSTR(TRIGGER_NAME, '{OBSOLETE_PREFIX}') = 1"
+        );
+        let (home, _) = tables.parts();
+        let sql = format!(
+            "{select} AND EVENT_OBJECT_SCHEMA = DATABASE() \
+             UNION {select} AND EVENT_OBJECT_SCHEMA = _utf8mb4 X'{}' \
+             /*!80000 UNION {select} AND INSTR(ACTION_STATEMENT, _utf8mb4 X'{}') > 0 */",
+            hex(home.trim_matches('`')),
+            hex(&tables.leases())
+        );
+        let mut found = Vec::new();
+        for row in conn.fetch_all(AssertSqlSafe(sql)).await? {
+            let [schema, table, name] = texts(&row)?;
+            let trigger = format!("{}.{}", identifier('`', &schema), identifier('`', &name));
+            let drop = Some(format!("DROP TRIGGER IF EXISTS {trigger}"));
+            let table = qualified(&Table { schema, name: table, ..Table::default() });
+            found.push(Installed { name, table, drop, ..Installed::default() });
+        }
+        let [schema] = texts(&conn.fetch_one("SELECT DATABASE()").await?)?;
+        let any_table = Table { schema, ..Table::default() };
+        let sees_all = grants(conn).await?.iter().any(|[it]| gives(it, "TRIGGER", &any_table));
+        Ok(ObsoleteTriggers { found, may_be_hidden: !sees_all })
     }
 
     /// The server's other databases belong to other services.

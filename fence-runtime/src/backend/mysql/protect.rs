@@ -5,14 +5,14 @@ use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row, mysql::MySqlRow};
 use super::{
     My,
     errors::number_of,
-    triggers::{IS_REPAIR, Timing, changed, in_schema, qualified, trigger},
+    triggers::{IS_REPAIR, changed, in_schema, qualified, trigger},
 };
 use crate::{
     backend::{
         Conn, Migrations, Tables,
         protect::{
-            Event, Installed, NO_TABLE, NOT_FOUND, PREFIX, Protection, Storage, Support, Table,
-            Trigger, compact, identifier,
+            Event, Installed, NO_TABLE, NOT_FOUND, OBSOLETE_PREFIX, PREFIX, Protection, Storage,
+            Support, Table, Trigger, compact, identifier,
         },
     },
     model::protect::Rule,
@@ -32,7 +32,8 @@ impl Protection for My {
         let sql = "SELECT TRIGGER_NAME, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS \
                    WHERE EVENT_OBJECT_SCHEMA = ? AND EVENT_OBJECT_TABLE <> ?";
         for [name, other] in catalog(conn, sql, &table).await? {
-            table.elsewhere.push(installed(rule, name, format!("{other:?}")));
+            let other = Table { schema: table.schema.clone(), name: other, ..Table::default() };
+            table.elsewhere.push(installed(rule, name, qualified(&other)));
         }
         let sql = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES \
                    WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
@@ -41,9 +42,9 @@ impl Protection for My {
         };
         (table.schema, table.name) = (schema, name);
 
-        let sql = "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, EXTRA \
-                   FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
-        for [name, kind, full, extra] in catalog(conn, sql, &table).await? {
+        let sql = "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE FROM information_schema.COLUMNS \
+                   WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
+        for [name, kind, full] in catalog(conn, sql, &table).await? {
             let storage = match &*kind {
                 _ if full == "binary(16)" => Storage::BinaryUuid,
                 "tinyint" | "smallint" | "mediumint" | "int" | "bigint" => Storage::Raw,
@@ -54,9 +55,6 @@ impl Protection for My {
                 && rule.placeholders().any(|it| *it == name)
             {
                 table.ambiguity = Some(format!("placeholder {name:?} is {full}, so {why}"));
-            }
-            if extra.contains("auto_increment") || extra.contains("GENERATED") {
-                table.computed.push(name.clone());
             }
             table.columns.push((name, storage));
         }
@@ -70,20 +68,12 @@ impl Protection for My {
             )),
         };
 
-        // Unlike the catalog's tables, this includes the privileges of active roles.
-        let grants = conn.fetch_all("SHOW GRANTS").await?;
-        let grants = grants.iter().map(texts).collect::<Result<Vec<[_; 1]>, _>>()?;
+        let grants = grants(conn).await?;
         let [may_drop, sees_triggers, sees_columns] = ["DROP", "TRIGGER", "SELECT"]
             .map(|privilege| grants.iter().any(|[grant]| gives(grant, privilege, &table)));
         if may_drop && rule.scope.has_deletes() {
             let gap = "is not fully protected: TRUNCATE runs no trigger on this server, and this \
                 user may run it. Run the service as a user without DROP on the table or database";
-            table.warnings.push(gap.into());
-        }
-        if allows_upserts(rule) {
-            let gap = "is not fully protected: a HANDLER in a function or trigger can keep a \
-                rejected insert. Replace `.inserts()` by a second protection with \
-                `.only_inserts()`, which also rejects every unfenced upsert";
             table.warnings.push(gap.into());
         }
         read_triggers(conn, rule, &mut table, sees_columns).await?;
@@ -102,12 +92,7 @@ impl Protection for My {
     }
 
     fn triggers(tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger> {
-        let after = Event::of(rule).map(|event| (event, Timing::After));
-        let before = Event::of(rule)
-            .filter(|event| *event != Event::Insert || !allows_upserts(rule))
-            .map(|event| (event, Timing::Before));
-        let all = after.chain(before);
-        all.map(|(event, timing)| trigger(tables, rule, table, event, timing)).collect()
+        Event::of(rule).map(|event| trigger(tables, rule, table, event)).collect()
     }
 
     fn ddl_advice(error: &sqlx::Error) -> Option<&'static str> {
@@ -116,12 +101,6 @@ impl Protection for My {
              the SQL from `protection_sql` as a user with SUPER)",
         )
     }
-}
-
-/// With `.columns(…).inserts()`, any connection may upsert other columns of an existing row. A
-/// BEFORE INSERT trigger would reject that.
-fn allows_upserts(rule: &Rule) -> bool {
-    rule.scope.columns.is_some() && rule.scope.has_inserts()
 }
 
 fn ambiguity(column_type: &str) -> Option<&'static str> {
@@ -150,7 +129,7 @@ async fn read_triggers(
         if table.columns.iter().any(|(name, _)| name.contains('`')) {
             let sql = format!("SHOW CREATE TRIGGER {}", in_schema(rule, &name));
             let [_, _, mut original] = texts(&conn.fetch_one(AssertSqlSafe(sql)).await?)?;
-            body = original.split_off(original.find(&format!("IF (@{PREFIX}")).unwrap_or(0));
+            body = original.split_off(original.find(&format!("IF (@{name}")).unwrap_or(0));
         }
         let mut fault = missing_column(table, &body).filter(|_| sees_columns);
         if definer != user {
@@ -187,7 +166,9 @@ fn missing_column(table: &Table, body: &str) -> Option<String> {
 }
 
 fn installed(rule: &Rule, name: String, table: String) -> Installed {
-    let drop = Some(format!("DROP TRIGGER {}", in_schema(rule, &name)));
+    // The DROP of an obsolete trigger may become a migration, also for databases that lack it.
+    let if_exists = if name.starts_with(OBSOLETE_PREFIX) { "IF EXISTS " } else { "" };
+    let drop = Some(format!("DROP TRIGGER {if_exists}{}", in_schema(rule, &name)));
     Installed { name, table, drop, ..Installed::default() }
 }
 
@@ -220,8 +201,13 @@ async fn cascade(conn: &mut Conn<My>, rule: &Rule, table: &Table) -> sqlx::Resul
     }))
 }
 
+/// Unlike the catalog's tables, SHOW GRANTS includes the privileges of active roles.
+pub(super) async fn grants(conn: &mut MySqlConnection) -> sqlx::Result<Vec<[String; 1]>> {
+    conn.fetch_all("SHOW GRANTS").await?.iter().map(texts).collect()
+}
+
 /// Whether a line of SHOW GRANTS gives a privilege on the table. A pattern counts as a match.
-fn gives(grant: &str, privilege: &str, table: &Table) -> bool {
+pub(super) fn gives(grant: &str, privilege: &str, table: &Table) -> bool {
     let bare = |name: &str| name.replace(['`', '"', '\\'], "");
     let parts = grant.strip_prefix("GRANT ").and_then(|rest| rest.split_once(" ON "));
     let Some((privileges, rest)) = parts else { return false };
@@ -241,7 +227,7 @@ async fn catalog<const N: usize>(
 }
 
 /// The catalog's columns are text on one server and bytes on another. NULL becomes empty.
-fn texts<const N: usize>(row: &MySqlRow) -> Result<[String; N], sqlx::Error> {
+pub(super) fn texts<const N: usize>(row: &MySqlRow) -> Result<[String; N], sqlx::Error> {
     let mut texts = [const { String::new() }; N];
     for (at, text) in texts.iter_mut().enumerate() {
         let bytes: Option<&[u8]> = row.try_get_unchecked(at)?;

@@ -3,13 +3,16 @@
 //! A job connection names its lease in user variables. Those outlive a transaction, so a trigger
 //! also share-locks the lease as a fenced transaction does. That query is slow, so it runs once for
 //! each statement: the trigger remembers the statement's start time and the row's placeholders.
+//!
+//! All triggers run AFTER the write. A BEFORE trigger, even an empty one, changes how these servers
+//! compute defaults and generated columns.
 
 use super::{
     super::{
         Tables,
         protect::{
-            Event, PREFIX, REJECTED, Storage, Table, Trigger, compact, identifier, joined,
-            lease_parts, rejection,
+            Event, REJECTED, Storage, Table, Trigger, compact, identifier, joined, lease_parts,
+            rejection,
         },
     },
     bytes,
@@ -18,36 +21,8 @@ use crate::model::protect::Rule;
 
 pub(super) const IS_REPAIR: &str = "CAST(@fence_repair AS BINARY) <=> 'on'";
 
-/// A protected write has a trigger of each timing, except for an insert whose rule allows upserts:
-/// a BEFORE trigger cannot tell whether such an insert will become an update.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Timing {
-    /// A handler in the user's function or trigger can swallow the error. The server then undoes
-    /// nothing, so the write must be rejected before it happens.
-    Before,
-    /// Sees the final row, with generated values and the changes of the user's own triggers.
-    After,
-}
-
-pub(super) fn trigger(
-    tables: &Tables,
-    rule: &Rule,
-    table: &Table,
-    event: Event,
-    timing: Timing,
-) -> Trigger {
-    let rows = event.rows(rule);
-    let after_name = event.trigger_name(rule, table);
-    let (name, keyword) = match timing {
-        Timing::Before => (after_name.replace(PREFIX, &format!("{PREFIX}pre")), "BEFORE"),
-        Timing::After => (after_name.clone(), "AFTER"),
-    };
-    // Before an insert, a computed placeholder has no value yet, so any held lease passes.
-    let is_before_insert = timing == Timing::Before && event == Event::Insert;
-    let knows_lease =
-        !(is_before_insert && rule.placeholders().any(|column| table.computed.contains(column)));
-    // Two triggers that make the same check share its result.
-    let cache = if knows_lease { &after_name } else { &name };
+pub(super) fn trigger(tables: &Tables, rule: &Rule, table: &Table, event: Event) -> Trigger {
+    let (name, rows) = (event.trigger_name(rule, table), event.rows(rule));
     // Without its database if possible, so that a dump can be restored under another name.
     let leases = tables.leases();
     let leases = leases.strip_prefix(&format!("`{}`.", table.schema)).unwrap_or(&leases);
@@ -57,17 +32,9 @@ pub(super) fn trigger(
     });
     // DATABASE() is the trigger's: one statement can write tables of equal names in two databases.
     let checked = format!("CONCAT(UTC_TIMESTAMP(6), CAST(DATABASE() AS BINARY){values})");
-    let mut is_ours = "held_lease IS NOT NULL".to_owned();
-    if knows_lease {
-        is_ours = joined(rows, " AND ", |row| format!("held_lease = {}", lease(rule, table, row)));
-    }
-    if is_before_insert {
-        // An upsert of an existing row may omit a placeholder. With a NULL, nothing is cached.
-        let is_omitted = |column: &str| format!(" OR NEW.{} IS NULL", identifier('`', column));
-        is_ours += &joined(rule.placeholders(), "", is_omitted);
-    }
+    let is_ours = joined(rows, " AND ", |row| format!("held_lease = {}", lease(rule, table, row)));
     let body = format!(
-        "IF (@{cache} = {checked}) IS NOT TRUE AND {if_changed}NOT ({IS_REPAIR}) THEN BEGIN
+        "IF (@{name} = {checked}) IS NOT TRUE AND {if_changed}NOT ({IS_REPAIR}) THEN BEGIN
   DECLARE held_lease VARBINARY(190) DEFAULT @fence_held_lease;
   DECLARE held_token BIGINT DEFAULT @fence_held_token;
   DECLARE held_owner VARBINARY(64) DEFAULT @fence_held_owner;
@@ -81,22 +48,22 @@ pub(super) fn trigger(
     SET @fence_error = CONVERT({} USING utf8mb4);
     SIGNAL SQLSTATE '{REJECTED}' SET MESSAGE_TEXT = @fence_error;
   END IF;
-  SET @{cache} = {checked};
+  SET @{name} = {checked};
 END; END IF",
         bytes(&message(rule, table)),
     );
-    let when = format!("{keyword} {}", event.keyword());
+    let timing = format!("AFTER {}", event.keyword());
     Trigger {
         create: format!(
-            "CREATE TRIGGER {} {when} ON {} FOR EACH ROW\n{body}",
+            "CREATE TRIGGER {} {timing} ON {} FOR EACH ROW\n{body}",
             in_schema(rule, &name),
             in_schema(rule, &table.name)
         ),
-        definition: compact(&(when + &body)),
+        definition: compact(&(timing + &body)),
         fence: compact(&format!("FROM {leases} FORCE")),
         name,
         table: qualified(table),
-        is_optional: timing == Timing::Before,
+        is_optional: false,
     }
 }
 

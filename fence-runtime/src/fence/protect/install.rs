@@ -51,7 +51,7 @@ pub(in crate::fence) async fn install<DB: Backend>(
             continue;
         };
         if change.is_optional && error.kind() == ErrorKind::Schema {
-            warn!(target: TARGET, %error, "a table is not fully protected");
+            warn!(target: TARGET, %error, "the triggers of a protected table are not up to date");
             continue;
         }
         // SQLite has no migration lock, so another replica may have made this change.

@@ -74,15 +74,18 @@ impl Plan {
             }
         }
         let mut added = Vec::new();
+        let mut obsolete = Vec::new();
         for rule in &rules.added {
-            let table = DB::Protocol::describe(conn, rule).await.map_err(failed)?;
+            let mut table = DB::Protocol::describe(conn, rule).await.map_err(failed)?;
+            obsolete.extend(plan.take_obsolete(&mut table));
             check_table(rule, &table, tables, &added)?;
             added.push((rule, DB::Protocol::triggers(tables, rule, &table), table));
         }
         let is_wanted = |it: &Installed| added.iter().flat_map(|it| &it.1).any(|ours| it.is(ours));
         let mut removed = Vec::new();
         for rule in &rules.removed {
-            let table = DB::Protocol::describe(conn, rule).await.map_err(failed)?;
+            let mut table = DB::Protocol::describe(conn, rule).await.map_err(failed)?;
+            obsolete.extend(plan.take_obsolete(&mut table));
             check_visible(&table)?;
             let old = DB::Protocol::triggers(tables, rule, &table);
             plan.warnings.extend(stranded(&table, &old));
@@ -123,12 +126,20 @@ impl Plan {
             plan.warnings.extend(stranded(table, wanted));
             plan.warnings.extend(warnings(rule, table));
         }
-        for Installed { name, table, drop, .. } in &removed {
+        for trigger @ Installed { name, table, drop, .. } in obsolete.iter().chain(&removed) {
             if let Some(drop) = drop {
-                plan.push(drop, Some(table), format!("drop the trigger {name} on {table}"), false);
+                let action = format!("drop the trigger {name} on {table}");
+                plan.push(drop, Some(table), action, trigger.is_obsolete());
             }
         }
         Ok(plan)
+    }
+
+    /// Warns of all obsolete triggers in the table's schema, and returns the table's own.
+    fn take_obsolete(&mut self, table: &mut Table) -> Vec<Installed> {
+        let found = table.triggers.iter().chain(&table.elsewhere).filter(|it| it.is_obsolete());
+        self.warnings.extend(found.map(Installed::obsolete_warning));
+        table.triggers.extract_if(.., |it| it.is_obsolete()).collect()
     }
 
     /// Fails if a required change is pending, and logs the warnings.

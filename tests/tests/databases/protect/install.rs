@@ -52,11 +52,7 @@ async fn printed_sql_protects_a_running_format_2_service<D: TestDb>(db: D) {
     let bare = |sql: &str| sql.replace(char::is_whitespace, "");
     assert!(bare(&printed) == bare(&pinned), "{printed}");
     for sql in statements {
-        if sql.contains("fence_protect_pre") {
-            assert!(warns(builder(), "create the missing").await);
-        } else {
-            assert_build_fails(builder(), "create the missing").await;
-        }
+        assert_build_fails(builder(), "create the missing").await;
         db.sql(sql).await;
     }
     builder().build().await.unwrap();

@@ -6,6 +6,8 @@ mod file;
 #[cfg(feature = "servers")]
 mod innodb;
 mod install;
+#[cfg(feature = "servers")]
+mod obsolete;
 mod one_kind;
 #[cfg(feature = "servers")]
 mod pg;
