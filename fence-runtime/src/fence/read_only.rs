@@ -23,7 +23,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 impl<DB: Backend> Fence<DB> {
     /// Returns a pool like your own, whose sessions cannot write. Build the state of your jobs from
     /// it. Their repositories read as before, and a write that bypasses the context fails the first
-    /// time it runs, unless its own SQL asks for READ WRITE.
+    /// time it runs, unless its own SQL, `before_acquire` or `after_release` asks for READ WRITE.
     ///
     /// It has your pool's options and hooks, and opens no connection until it is used. While the
     /// fence exists, it follows your pool's connect options, and closes with it. Every call
@@ -63,12 +63,8 @@ pub(crate) async fn follow_service_pool<DB: Backend>(
         let Some(shared) = fence.upgrade() else { return };
         let Some(read_only) = shared.read_only.get() else { continue };
         if is_closed {
-            read_only.pool.close().await;
-            return read_only.close_spares().await;
+            return read_only.pool.close().await;
         }
         read_only.update_options();
-        if read_only.pool.size() == 0 {
-            read_only.close_spares().await;
-        }
     }
 }

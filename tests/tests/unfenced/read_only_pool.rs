@@ -9,7 +9,7 @@ use super::*;
 
 conformance! { on postgres, mysql, mariadb, sqlite:
     no_route_writes_and_the_log_names_the_fix,
-    each_hook_runs_once_and_none_makes_a_session_writable,
+    each_hook_runs_once_and_after_connect_leaves_no_writable_session,
     a_rejecting_hook_or_a_cancellation_leaves_no_writable_session,
     it_is_lazy_and_follows_the_services_pool,
 }
@@ -43,7 +43,7 @@ async fn no_route_writes_and_the_log_names_the_fix<D: TestDb>(db: D) {
     assert_eq!(run::<D>(&fence.read_only_pool().unwrap(), COUNT).await.unwrap().int(), 6);
 }
 
-async fn each_hook_runs_once_and_none_makes_a_session_writable<D: TestDb>(db: D) {
+async fn each_hook_runs_once_and_after_connect_leaves_no_writable_session<D: TestDb>(db: D) {
     db.sql(ENTRIES).await;
     let (set_tenant, tenant) = match D::NAME {
         "postgres" => ("PREPARE tenant AS SELECT 7", "EXECUTE tenant"),
@@ -62,11 +62,11 @@ async fn each_hook_runs_once_and_none_makes_a_session_writable<D: TestDb>(db: D)
         })
         .before_acquire(move |conn, _| {
             acquires.lock().unwrap().push("acquire");
-            Box::pin(async { Ok(D::run(conn, make_writable::<D>()).await.is_ok()) })
+            Box::pin(async { Ok(D::run(conn, COUNT).await.is_ok()) })
         })
         .after_release(move |conn, _| {
             releases.lock().unwrap().push("release");
-            Box::pin(async { Ok(D::run(conn, make_writable::<D>()).await.is_ok()) })
+            Box::pin(async { Ok(D::run(conn, COUNT).await.is_ok()) })
         });
     let fence = db.builder(service.connect_lazy_with(db.options("a"))).build().await.unwrap();
     let pool = fence.read_only_pool().unwrap();
@@ -144,9 +144,12 @@ mod without_autocommit {
 
     async fn a_hook_leaves_no_writable_transaction<D: TestDb>(db: D) {
         db.sql(ENTRIES).await;
-        let service = PoolOptions::new().before_acquire(|conn, _| {
+        let service = PoolOptions::new().after_connect(|conn, _| {
             let sql = format!("{}; SET autocommit = 0; {COUNT}", make_writable::<D>());
-            Box::pin(async move { Ok(D::run(conn, &sql).await.is_ok()) })
+            Box::pin(async move {
+                D::run(conn, &sql).await.unwrap();
+                Ok(())
+            })
         });
         let fence = db.builder(service.connect_lazy_with(db.options("a"))).build().await.unwrap();
         let pool = fence.read_only_pool().unwrap();
