@@ -122,8 +122,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Begins a read-only transaction whose queries all see one snapshot.
     ///
     /// A job can open transactions while it holds a read. Inside a fenced transaction, read through
-    /// [`FencedTx::executor`]: this method takes a second connection, and fails if the holders of
-    /// all connections wait for one.
+    /// [`FencedTx::executor`]: this method takes a second connection, and times out if the holders
+    /// of all connections wait for one.
     ///
     /// # Errors
     /// [`ErrorKind::Database`].

@@ -17,7 +17,7 @@ pub(crate) use self::ending::{Judged, Panic, message_of};
 use crate::{
     backend::{Backend, Claim, receipts, transitions::start_late},
     compiled,
-    connection::budget::probe::{probed, unprobed},
+    connection::budget::as_one_job,
     error::ErrorKind,
     job::{FencedJob, Start, context::FenceCtx},
     keeper::{
@@ -255,7 +255,7 @@ async fn drive<DB: Backend, J: FencedJob<Db = DB>>(
 ) -> Driven<J::Output, J::Error> {
     // In a block, because a job that is implemented by hand may panic before it returns its future.
     let run = async { job.run(ctx, Start::acquired()).await };
-    let body = probed(ctx.owner_token(), Box::pin(AssertUnwindSafe(run).catch_unwind()));
+    let body = pin!(as_one_job(ctx.owner_token(), Box::pin(AssertUnwindSafe(run).catch_unwind())));
     // A job that uses up tokio's budget at every poll would otherwise never be dropped.
     let over = unconstrained(compiled::interruption(shared, ctx.term()));
     // The body is polled first: the loss of the lease does not matter to a job that has ended.
@@ -287,5 +287,5 @@ pub(crate) async fn interruption<DB: Backend>(shared: &Shared<DB>, term: &Arc<Te
         shared.stopping.over().await;
         shared.stopping.note_dropped(term);
     };
-    unprobed(select(select(pin!(lost), pin!(out_of_time)), pin!(note_polls))).await;
+    select(select(pin!(lost), pin!(out_of_time)), pin!(note_polls)).await;
 }

@@ -13,7 +13,7 @@ use super::silence::Watch;
 use crate::{
     backend::{Backend, Driver, End, Link, Transactions},
     compiled,
-    connection::{budget::LoanState, pool::Connection, timeout::answered},
+    connection::{pool::Connection, timeout::answered},
     keeper::{
         held_lease::{Term, TrackedTx},
         loss::Loss,
@@ -66,7 +66,7 @@ impl<DB: Backend> Transaction<DB> {
     /// From now on, the transaction ends only when the job ends or drops it.
     pub(super) fn hand_over(&mut self) {
         self.tracked().handed_over();
-        self.conn().set_state(LoanState::WithJob);
+        self.conn().hand_over();
     }
 
     /// The connection, for statements of the job.
@@ -133,7 +133,7 @@ impl<DB: Backend> Transaction<DB> {
     /// What a database needs to end the transaction.
     pub(crate) fn parts(&mut self) -> (Link<'_, DB::Protocol>, String) {
         self.lent = None;
-        self.conn().set_state(LoanState::InTransit);
+        self.reclaim();
         (self.conn.as_mut().expect(WHOLE).link(&self.watch.tables), self.mark.clone())
     }
 
@@ -200,7 +200,6 @@ impl<DB: Backend> Drop for Transaction<DB> {
         // then.
         tracked.dropped();
         tracked.ending();
-        conn.set_state(LoanState::InTransit);
         conn.runtime().clone().spawn(async move {
             conn.close().await;
             // The open transaction blocks renewals until the connection is closed.

@@ -22,7 +22,7 @@ mod timeouts {
         a_long_read_times_nobody_out,
         a_long_read_times_no_other_branch_out,
         a_second_read_gets_the_last_connection,
-        a_deadlock_beside_a_timer_times_out,
+        heartbeats_do_not_keep_nested_reads_waiting,
     }
 }
 
@@ -90,7 +90,7 @@ async fn nested_jobs_and_concurrent_steps_finish<D: TestDb>(db: D) {
 
 async fn one_connection_serves_all_but_a_nested_request<D: TestDb>(db: D) {
     db.sql(ENTRIES).await;
-    let fence = fence_with(&db, 1, HOUR).await;
+    let fence = fence_with(&db, 1, SHORT_TIMEOUT).await;
     let nested = fence.run(inserts::<D>("inner"));
     let outer = job("outer", |ctx: &Ctx<D>| {
         Box::pin(async move {
@@ -115,7 +115,7 @@ async fn one_connection_serves_all_but_a_nested_request<D: TestDb>(db: D) {
 }
 
 async fn a_deadlock_fails_one_of_its_jobs<D: TestDb>(db: D) {
-    let fence = fence_with(&db, 3, HOUR).await;
+    let fence = fence_with(&db, 3, SHORT_TIMEOUT).await;
     let begun = Arc::new(Barrier::new(3));
     let tenants = (0..3).map(|tenant| {
         let begun = begun.clone();
@@ -130,7 +130,7 @@ async fn a_deadlock_fails_one_of_its_jobs<D: TestDb>(db: D) {
     });
     let results = within("all tenants", join_all(tenants)).await;
     let errors = Vec::from_iter(results.into_iter().filter_map(Result::err));
-    assert!(matches!(&*errors, [it] if it.to_string().contains("wait for one more")), "{errors:?}");
+    assert!(matches!(&*errors, [it] if it.to_string().contains("stayed in use")), "{errors:?}");
 }
 
 async fn write_after_a_long_read(ctx: &Ctx<SqliteDb>) -> Result<()> {
@@ -165,15 +165,34 @@ async fn a_second_read_gets_the_last_connection(db: SqliteDb) {
         }
         Ok(())
     }
-    let plain = job("job", |ctx| Box::pin(look_up_rows(ctx)));
-    within("the job", fence_with(&db, 2, HOUR).await.run(plain)).await.unwrap();
-    // Beside a timer, only the first lookup waits for the timeout.
+    // Only the first lookup waits for the timeout.
     let timed = job("job", |ctx| Box::pin(within("the job", look_up_rows(ctx))));
     fence_with(&db, 2, SHORT_TIMEOUT).await.run(timed).await.unwrap();
 }
 
-async fn a_deadlock_beside_a_timer_times_out(db: SqliteDb) {
-    let timed = job("job", |ctx| Box::pin(within("the job", write_during_a_read::<SqliteDb>(ctx))));
-    let error = fence_with(&db, 1, SHORT_TIMEOUT).await.run(timed).await.unwrap_err();
-    assert!(error.to_string().contains("`fenced_connections`"), "{error}");
+async fn heartbeats_do_not_keep_nested_reads_waiting(db: SqliteDb) {
+    async fn beat(ctx: &Ctx<SqliteDb>) -> Result<()> {
+        loop {
+            insert::<SqliteDb>(ctx).await?;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+    db.sql(ENTRIES).await;
+    let fence = fence_with(&db, 4, SHORT_TIMEOUT).await;
+    let reading = Arc::new(Barrier::new(3));
+    let tenants = ["a", "b", "c"].map(|lease| {
+        let reading = reading.clone();
+        fence.run(job(lease, |ctx: &Ctx<SqliteDb>| {
+            Box::pin(async move {
+                let _outer = ctx.read().await?;
+                reading.wait().await;
+                tokio::select! {
+                    inner = ctx.read() => inner?.close().await?,
+                    failed = beat(ctx) => failed?,
+                }
+                insert::<SqliteDb>(ctx).await
+            })
+        }))
+    });
+    within("all tenants", try_join_all(tenants)).await.unwrap();
 }

@@ -6,8 +6,8 @@ use tokio::sync::oneshot;
 
 use crate::model::lease::OwnerToken;
 
-/// A run together with the runs that are nested in it, given by the owner token of the outermost.
-pub(super) type Job = OwnerToken;
+/// A run, after the runs that it is nested in. Each of them waits while that run waits.
+pub(super) type Job = Vec<OwnerToken>;
 
 /// What a connection is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,7 +21,7 @@ pub(crate) enum Access {
 pub(super) struct Ticket {
     priority: Priority,
     number: u64,
-    pub(super) access: Access,
+    access: Access,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,30 +35,43 @@ enum Priority {
 
 struct Request {
     job: Job,
-    run: OwnerToken,
-    /// The loans that its run or the outermost run was using when it was made. They may be kept
-    /// until it is served. The job's other loans belong to concurrent branches.
+    /// The loans that its job was using when it was made. They may be kept until it is served. The
+    /// job's other loans belong to concurrent branches.
     inside: Vec<Ticket>,
-    /// Dropping it refuses the request.
     grant: oneshot::Sender<()>,
 }
 
 struct Loan {
     job: Job,
-    run: OwnerToken,
-    state: LoanState,
-    /// Its job has already waited a whole timeout for a further read, and need not do so again.
-    unlocks_reserve: bool,
+    /// Until then, the job's code cannot make a request that is inside this loan.
+    is_handed_over: bool,
+    /// Its job has waited a whole timeout for a further connection. That job's next reads may take
+    /// the reserve without such a wait.
+    has_timed_out: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LoanState {
-    /// Its transaction is beginning or ending, which can continue in the background.
-    InTransit,
-    /// Only its job can return it.
-    WithJob,
-    /// The same, and that job cannot continue without another connection.
-    Blocked,
+impl Loan {
+    /// Whether one of the job's runs holds it.
+    fn belongs_to(&self, job: &Job) -> bool {
+        job.starts_with(&self.job)
+    }
+}
+
+/// Counts the events that have brought each queue's requests closer to their turn.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Progress {
+    reads: u64,
+    transactions: u64,
+}
+
+/// What becomes of a request that has waited for a whole timeout.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Expiry {
+    /// It is closer to its turn, or has been served.
+    Advanced,
+    /// It keeps waiting for a read that should end by itself.
+    BehindRead,
+    Failed,
 }
 
 #[derive(Default)]
@@ -68,27 +81,23 @@ pub(super) struct Ledger {
     reads: BTreeMap<Ticket, Request>,
     transactions: BTreeMap<Ticket, Request>,
     tickets: u64,
-    /// How many returned connections have brought the waiting reads closer to their turn.
-    read_progress: u64,
-    /// The same for the waiting transactions.
-    transaction_progress: u64,
+    /// A read that has timed out, and gets the reserve as soon as that is free.
+    overdue: Option<Ticket>,
+    pub(super) progress: Progress,
 }
 
 impl Ledger {
     pub(super) fn request(
         &mut self,
         job: Job,
-        run: OwnerToken,
         access: Access,
         grant: oneshot::Sender<()>,
     ) -> Ticket {
-        let may_enclose = |loan: &Loan| {
-            (loan.run == run || loan.run == job) && loan.state != LoanState::InTransit
-        };
+        let may_enclose = |loan: &Loan| loan.belongs_to(&job) && loan.is_handed_over;
         let enclosing = self.loans.iter().filter(|(_, loan)| may_enclose(loan));
         let inside = enclosing.map(|(ticket, _)| *ticket).collect();
-        let request = Request { job, run, inside, grant };
-        let may_use_reserve = self.loans.values().any(|it| it.job == job && it.unlocks_reserve);
+        let may_use_reserve = self.loans.values().any(|it| it.belongs_to(&job) && it.has_timed_out);
+        let request = Request { job, inside, grant };
         let priority = match access {
             Access::Read if may_use_reserve => Priority::Reserve,
             Access::Read if self.is_inside_transaction(&request) => Priority::InsideTransaction,
@@ -103,72 +112,86 @@ impl Ledger {
 
     /// Withdraws a request, or returns its connection.
     pub(super) fn remove(&mut self, ticket: Ticket) {
-        self.queue(ticket.access).remove(&ticket);
+        self.dequeue(ticket);
         if let Some(loan) = self.loans.get(&ticket) {
-            self.transaction_progress += 1;
-            // While reads are at their limit, only a reader's work brings the next read closer.
-            if self.has_room_for_read() || self.holds(loan.job, Access::Read) {
-                self.read_progress += 1;
+            self.progress.transactions += 1;
+            if ticket.access == Access::Read || self.has_room_for_read() || self.streams(&loan.job)
+            {
+                self.progress.reads += 1;
             }
             self.loans.remove(&ticket);
         }
         self.serve();
     }
 
-    pub(super) fn set_state(&mut self, ticket: Ticket, state: LoanState) {
+    pub(super) fn hand_over(&mut self, ticket: Ticket) {
         if let Some(loan) = self.loans.get_mut(&ticket) {
-            loan.state = state;
+            loan.is_handed_over = true;
         }
-    }
-
-    pub(super) fn block(&mut self, job: Job) {
-        self.change_states(job, LoanState::WithJob, LoanState::Blocked);
-        self.serve();
-    }
-
-    pub(super) fn unblock(&mut self, job: Job) {
-        self.change_states(job, LoanState::Blocked, LoanState::WithJob);
     }
 
     pub(super) fn free(&self) -> usize {
         self.size.saturating_sub(self.loans.len())
     }
 
-    /// A counter that changes for as long as the queue of these requests is advancing.
-    pub(super) fn progress(&self, access: Access) -> u64 {
-        match access {
-            Access::Read => self.read_progress,
-            Access::Transaction => self.transaction_progress,
+    /// Handles the timeout of a request, which started at the progress `before`. If it
+    /// `is_stalled`, it has already waited behind a read for as long as it may.
+    pub(super) fn expire(
+        &mut self,
+        ticket: Ticket,
+        job: &Job,
+        before: Progress,
+        is_stalled: bool,
+    ) -> Expiry {
+        let transactions_advance = self.progress.transactions != before.transactions;
+        let has_advanced = match ticket.access {
+            Access::Read => self.progress.reads != before.reads,
+            Access::Transaction => transactions_advance,
+        };
+        if has_advanced || self.loans.contains_key(&ticket) {
+            return Expiry::Advanced;
         }
+        if !is_stalled && self.is_behind_working_read(ticket) {
+            return Expiry::BehindRead;
+        }
+        self.note_timeout(job);
+        if self.free() == 0 && !transactions_advance {
+            return Expiry::Failed;
+        }
+        self.overdue.get_or_insert(ticket);
+        self.serve();
+        Expiry::Advanced
+    }
+
+    /// The job now fails or gets the reserve, and should soon return its connections. So the other
+    /// requests of a deadlock get one more timeout instead of failing with it.
+    fn note_timeout(&mut self, job: &Job) {
+        for loan in self.loans.values_mut().filter(|it| it.belongs_to(job) && !it.has_timed_out) {
+            loan.has_timed_out = true;
+            self.progress.reads += 1;
+            self.progress.transactions += 1;
+        }
+    }
+
+    /// Whether the job's commits show that its read is getting closer to its end. They do not if
+    /// it waits for another read: they may then be a heartbeat beside that wait.
+    fn streams(&self, job: &Job) -> bool {
+        let is_waiting = |read: &Loan| self.reads.values().any(|it| read.belongs_to(&it.job));
+        self.open_reads().any(|read| read.belongs_to(job) && !is_waiting(read))
     }
 
     /// Whether a request may outwait its timeout, because some read needs no further connection
     /// and should end by itself. One inside a transaction may not, because that holds locks.
-    pub(super) fn is_behind_working_read(&self, ticket: Ticket) -> bool {
+    fn is_behind_working_read(&self, ticket: Ticket) -> bool {
         let request = self.reads.get(&ticket).or(self.transactions.get(&ticket));
-        let is_working = |read: &Ticket| self.requests().all(|(_, it)| !it.inside.contains(read));
+        let is_working = |read: &Ticket| self.requests().all(|it| !it.inside.contains(read));
         let mut reads = self.loans.keys().filter(|loan| loan.access == Access::Read);
         !request.is_some_and(|it| self.is_inside_transaction(it)) && reads.any(is_working)
-    }
-
-    /// Serves a request that would otherwise time out, and lets its job's further reads use the
-    /// reserve without that wait. False: no connection is free.
-    pub(super) fn grant_reserve(&mut self, ticket: Ticket, job: Job) -> bool {
-        if self.free() > 0 {
-            for loan in self.loans.values_mut().filter(|loan| loan.job == job) {
-                loan.unlocks_reserve = true;
-            }
-            self.grant(ticket);
-        }
-        self.loans.contains_key(&ticket)
     }
 
     fn serve(&mut self) {
         while let Some(ticket) = self.next_in_turn() {
             self.grant(ticket);
-        }
-        if self.loans.values().all(|loan| loan.state == LoanState::Blocked) {
-            self.end_deadlock();
         }
     }
 
@@ -178,28 +201,12 @@ impl Ledger {
         }
         let fits = |read: &&Ticket| read.priority == Priority::Reserve || self.has_room_for_read();
         let read = self.reads.keys().next().filter(fits);
-        read.into_iter().chain(self.transactions.keys().next()).min().copied()
-    }
-
-    /// Every holder waits for another connection. The most deeply nested of their requests gets the
-    /// reserve if that is free. Otherwise it fails, so that its job frees connections.
-    fn end_deadlock(&mut self) {
-        let is_holder = |job: Job| self.loans.values().any(|loan| loan.job == job);
-        let of_holders = self.requests().filter(|(_, request)| is_holder(request.job));
-        let deepest = of_holders.max_by_key(|(ticket, request)| {
-            (self.is_inside_transaction(request), request.inside.len(), ticket.number)
-        });
-        let Some((&ticket, _)) = deepest else { return };
-        if self.free() > 0 {
-            self.grant(ticket);
-        } else if let Some(refused) = self.queue(ticket.access).remove(&ticket) {
-            self.unblock(refused.job);
-        }
+        self.overdue.or(read.into_iter().chain(self.transactions.keys().next()).min().copied())
     }
 
     fn grant(&mut self, ticket: Ticket) {
-        if let Some(Request { job, run, grant, .. }) = self.queue(ticket.access).remove(&ticket) {
-            let loan = Loan { job, run, state: LoanState::InTransit, unlocks_reserve: false };
+        if let Some(Request { job, grant, .. }) = self.dequeue(ticket) {
+            let loan = Loan { job, is_handed_over: false, has_timed_out: false };
             self.loans.insert(ticket, loan);
             // If the request is being cancelled, the drop of its permit returns the loan.
             let _ = grant.send(());
@@ -208,7 +215,7 @@ impl Ledger {
 
     /// Reads leave one connection to transactions, unless there is only one.
     fn has_room_for_read(&self) -> bool {
-        self.holders(Access::Read).count() < self.size.saturating_sub(1).max(1)
+        self.open_reads().count() < self.size.saturating_sub(1).max(1)
     }
 
     fn is_inside_transaction(&self, request: &Request) -> bool {
@@ -216,23 +223,18 @@ impl Ledger {
         open.any(|loan| loan.access == Access::Transaction)
     }
 
-    fn change_states(&mut self, job: Job, from: LoanState, to: LoanState) {
-        for loan in self.loans.values_mut().filter(|loan| loan.job == job && loan.state == from) {
-            loan.state = to;
-        }
+    fn open_reads(&self) -> impl Iterator<Item = &Loan> {
+        let reads = self.loans.iter().filter(|(ticket, _)| ticket.access == Access::Read);
+        reads.map(|(_, loan)| loan)
     }
 
-    fn holds(&self, job: Job, access: Access) -> bool {
-        self.holders(access).any(|holder| holder == job)
+    fn requests(&self) -> impl Iterator<Item = &Request> {
+        self.reads.values().chain(self.transactions.values())
     }
 
-    fn holders(&self, access: Access) -> impl Iterator<Item = Job> {
-        let loans = self.loans.iter().filter(move |(ticket, _)| ticket.access == access);
-        loans.map(|(_, loan)| loan.job)
-    }
-
-    fn requests(&self) -> impl Iterator<Item = (&Ticket, &Request)> {
-        self.reads.iter().chain(&self.transactions)
+    fn dequeue(&mut self, ticket: Ticket) -> Option<Request> {
+        self.overdue.take_if(|overdue| *overdue == ticket);
+        self.queue(ticket.access).remove(&ticket)
     }
 
     fn queue(&mut self, access: Access) -> &mut BTreeMap<Ticket, Request> {
@@ -245,43 +247,48 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
-    use tokio::sync::oneshot::{Receiver, error::TryRecvError};
-
     use super::{Access::*, *};
 
-    fn request(ledger: &mut Ledger, job: Job, access: Access) -> (Ticket, Receiver<()>) {
-        let (grant, response) = oneshot::channel();
-        let ticket = ledger.request(job, job, access, grant);
-        ledger.set_state(ticket, LoanState::WithJob);
-        (ticket, response)
+    fn request(ledger: &mut Ledger, job: &Job, access: Access) -> Ticket {
+        let ticket = ledger.request(job.clone(), access, oneshot::channel().0);
+        ledger.hand_over(ticket);
+        ticket
     }
 
     #[test]
     fn a_transaction_that_has_ended_shortens_no_wait() {
         let ledger = &mut Ledger { size: 2, ..Ledger::default() };
-        let job = Job::fresh();
-        request(ledger, Job::fresh(), Read);
-        let (transaction, _) = request(ledger, job, Transaction);
-        let (read, _) = request(ledger, job, Read);
+        let job = &vec![OwnerToken::fresh()];
+        request(ledger, &vec![OwnerToken::fresh()], Read);
+        let transaction = request(ledger, job, Transaction);
+        let read = request(ledger, job, Read);
+        assert!(!ledger.is_behind_working_read(read));
         ledger.remove(transaction);
         assert!(ledger.is_behind_working_read(read));
     }
 
     #[test]
-    fn a_read_inside_a_transaction_gives_way_to_a_streaming_job() {
-        let ledger = &mut Ledger { size: 2, ..Ledger::default() };
-        let [streams, nests] = [(); 2].map(|()| Job::fresh());
-        request(ledger, streams, Read);
-        let (transaction, _) = request(ledger, nests, Transaction);
-        let (ticket, mut nested) = request(ledger, nests, Read);
-        assert!(!ledger.is_behind_working_read(ticket));
-
-        let (_, mut write) = request(ledger, streams, Transaction);
-        ledger.block(nests);
-        assert_eq!(nested.try_recv(), Err(TryRecvError::Empty));
-        ledger.block(streams);
-        assert_eq!(nested.try_recv(), Err(TryRecvError::Closed));
-        ledger.remove(transaction);
-        assert_eq!(write.try_recv(), Ok(()));
+    fn only_the_commits_of_a_streaming_job_keep_a_read_waiting() {
+        let [parent, first, second] = [(); 3].map(|()| OwnerToken::fresh());
+        let reader = &vec![parent, first];
+        let nested = &vec![parent, first, second];
+        let sibling = &vec![parent, second];
+        for (waits, commits, times_out) in [
+            (sibling, reader, false),
+            (sibling, nested, false),
+            (sibling, sibling, true),
+            (reader, reader, true),
+            (nested, reader, true),
+        ] {
+            let ledger = &mut Ledger { size: 2, ..Ledger::default() };
+            request(ledger, reader, Read);
+            let read = request(ledger, waits, Read);
+            let before = ledger.progress;
+            let [first, second, _] = [(); 3].map(|()| request(ledger, commits, Transaction));
+            ledger.remove(first);
+            assert_eq!(ledger.expire(read, waits, before, true), Expiry::Advanced);
+            ledger.remove(second);
+            assert_eq!(ledger.loans.contains_key(&read), times_out);
+        }
     }
 }

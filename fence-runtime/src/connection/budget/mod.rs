@@ -3,10 +3,9 @@
 //! * Reads leave one connection, the *reserve*, to transactions. So jobs that stream from a read
 //!   and write for each row always advance.
 //! * A request keeps waiting while the jobs before it advance, because a read can take hours.
-//! * If every holder waits for a further connection, one of those requests fails at once.
+//! * If every holder waits for a further connection, one of those requests times out.
 
 mod ledger;
-pub(crate) mod probe;
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -15,19 +14,36 @@ use std::{
 
 use tokio::{
     sync::oneshot,
-    task::yield_now,
     time::{Instant, timeout},
 };
 use tracing::warn;
 
-pub(crate) use self::ledger::{Access, LoanState};
-use self::ledger::{Job, Ledger, Ticket};
+pub(crate) use self::ledger::Access;
+use self::ledger::{Expiry, Job, Ledger, Ticket};
 use super::connector::Unavailable;
 use crate::model::lease::OwnerToken;
 
 /// How long a request waits behind a read whose job returns no connection. That job might be
 /// waiting for this one, for example through a mutex.
 const LONGEST_STALL: Duration = Duration::from_secs(600);
+
+tokio::task_local! {
+    /// Set while the body of a job is being polled.
+    static JOB: Job;
+}
+
+/// Wraps the body of a run, so that the runs which it awaits count as part of the same job.
+pub(crate) fn as_one_job<F: Future>(run: OwnerToken, body: F) -> impl Future<Output = F::Output> {
+    JOB.scope(job_of(run), body)
+}
+
+fn job_of(run: OwnerToken) -> Job {
+    let mut job = JOB.try_with(Job::clone).unwrap_or_default();
+    if !job.contains(&run) {
+        job.push(run);
+    }
+    job
+}
 
 pub(crate) struct Budget {
     ledger: Mutex<Ledger>,
@@ -57,28 +73,26 @@ impl Budget {
         self.ledger().free()
     }
 
-    /// Fails in a deadlock, or when the holders of the connections do not advance for `limit`.
+    /// Fails if nothing brings the request closer to its turn for `limit`.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         run: OwnerToken,
         access: Access,
         limit: Duration,
     ) -> Result<Permit, Unavailable> {
-        let job = probe::job_of(run);
+        let job = job_of(run);
         let (grant, mut granted) = oneshot::channel();
-        let ticket = self.ledger().request(job, run, access, grant);
+        let ticket = self.ledger().request(job.clone(), access, grant);
         let permit = Permit { budget: self.clone(), ticket };
         if granted.is_empty() {
-            // Futures that have ended during this poll may still hold clones of its waker.
-            yield_now().await;
-            probe::wait_for(self, Box::pin(self.wait(job, ticket, &mut granted, limit))).await?;
+            Box::pin(self.wait(&job, ticket, &mut granted, limit)).await?;
         }
         Ok(permit)
     }
 
     async fn wait(
         &self,
-        job: Job,
+        job: &Job,
         ticket: Ticket,
         granted: &mut oneshot::Receiver<()>,
         limit: Duration,
@@ -87,22 +101,17 @@ impl Budget {
         let mut advanced_at = started;
         let mut warn_after = limit;
         loop {
-            let progress = self.ledger().progress(ticket.access);
-            if let Ok(response) = timeout(limit, &mut *granted).await {
-                return response
-                    .map_err(|_| self.shortage("are held by jobs that wait for one more"));
+            let before = self.ledger().progress;
+            if timeout(limit, &mut *granted).await.is_ok() {
+                return Ok(());
             }
-            let mut ledger = self.ledger();
-            if ledger.progress(ticket.access) != progress {
-                advanced_at = Instant::now();
-            } else if !ledger.is_behind_working_read(ticket)
-                || advanced_at.elapsed() >= LONGEST_STALL
-            {
-                let is_granted = ledger.grant_reserve(ticket, job);
-                drop(ledger);
-                return if is_granted { Ok(()) } else { Err(self.shortage("stayed in use")) };
+            let is_stalled = advanced_at.elapsed() >= LONGEST_STALL;
+            let expiry = self.ledger().expire(ticket, job, before, is_stalled);
+            match expiry {
+                Expiry::Advanced => advanced_at = Instant::now(),
+                Expiry::BehindRead => {}
+                Expiry::Failed => return Err(self.shortage()),
             }
-            drop(ledger);
             let waited = started.elapsed();
             if waited >= warn_after {
                 warn_after = waited * 4;
@@ -111,10 +120,10 @@ impl Budget {
         }
     }
 
-    fn shortage(&self, cause: &str) -> Unavailable {
+    fn shortage(&self) -> Unavailable {
         Unavailable(format!(
-            "all job connections {cause}. Raise {} above {}, or end each read or transaction \
-             before you open the next",
+            "all job connections stayed in use. Raise {} above {}, or end each read or \
+             transaction before you open the next",
             self.setting,
             self.ledger().size
         ))
@@ -126,8 +135,9 @@ impl Budget {
 }
 
 impl Permit {
-    pub(crate) fn set_state(&self, state: LoanState) {
-        self.budget.ledger().set_state(self.ticket, state);
+    /// Notes that the job's code now has the connection, and may keep it during further requests.
+    pub(crate) fn hand_over(&self) {
+        self.budget.ledger().hand_over(self.ticket);
     }
 }
 

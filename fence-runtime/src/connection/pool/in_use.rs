@@ -13,7 +13,7 @@ use super::{Connections, User, is_timeout, is_unusable};
 use crate::{
     backend::{Backend, Driver, Link, Tables},
     connection::{
-        budget::{LoanState, Permit},
+        budget::Permit,
         idle::Live,
         timeout::{ToTheEnd, answered},
     },
@@ -42,9 +42,9 @@ impl<DB: Backend> Connection<DB> {
         &self.runtime
     }
 
-    pub(crate) fn set_state(&self, state: LoanState) {
+    pub(crate) fn hand_over(&self) {
         if let Admission::Job(permit) = &self.admission {
-            permit.set_state(state);
+            permit.hand_over();
         }
     }
 

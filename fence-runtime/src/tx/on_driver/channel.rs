@@ -9,7 +9,7 @@ use crate::{
     backend::{End, new_mark, on_driver},
     compiled,
     connection::{
-        budget::{Access, Budget, LoanState, Permit, probe::unprobed},
+        budget::{Access, Budget, Permit},
         timeout::answered,
     },
     driver::{Driver, DriverFuture, Fenced},
@@ -72,7 +72,7 @@ impl Channel {
         let permit = self.permit(&db.budget, access).await?;
         let lent = tokio::time::timeout(self.timeout, db.pool.lend()).await;
         let conn = lent.map_err(|_| sqlx::Error::PoolTimedOut)?.map_err(|error| error.0)?;
-        permit.set_state(LoanState::WithJob);
+        permit.hand_over();
         Ok(Lent { conn: Some(conn), _permit: permit })
     }
 
@@ -99,7 +99,7 @@ impl Channel {
     pub(crate) async fn watch<T>(&self, closure: impl Future<Output = T>) -> T {
         let watch =
             Watch::new(&self.shared, on_driver::session(&self.mark), self.term.settings.ttl);
-        match select(pin!(closure), pin!(unprobed(compiled::silence(watch, None)))).await {
+        match select(pin!(closure), compiled::silence(watch, None)).await {
             Either::Left((result, _)) => result,
             Either::Right(((), closure)) => {
                 self.term.lose(Loss::Silent);

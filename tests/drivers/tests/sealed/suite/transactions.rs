@@ -34,8 +34,11 @@ async fn tenants_that_write_inside_a_read_all_finish(db: PostgresDb) {
     let nested = payout(|ctx, _| {
         Box::pin(ctx.on(single).read(async |_| ctx.on(single).complete(async |_| Ok(())).await))
     });
-    let error = rig.fence.run(nested).await.unwrap_err().to_string();
-    assert!(error.contains("one more. Raise the size of the `Fenced` pool above 1"), "{error}");
+    let timeout = Duration::from_secs(5);
+    fence_tests::witness::real_time(&rig.db, timeout).await;
+    let fence = rig.db.builder(rig.db.pool().clone()).response_timeout(timeout).build().await;
+    let error = fence.unwrap().run(nested).await.unwrap_err().to_string();
+    assert!(error.contains("in use. Raise the size of the `Fenced` pool above 1"), "{error}");
 }
 
 async fn the_write_the_completion_and_the_release_commit_together(db: PostgresDb) {
