@@ -37,6 +37,8 @@ pub enum Act {
     Begin(TxOptions),
     /// Runs SQL on its executor.
     Sql(String),
+    /// The same on `tx.connection()`, where fence cannot refuse a statement.
+    Raw(String),
     /// Runs a terminal write.
     Terminal(String),
     /// Commits.
@@ -258,6 +260,7 @@ async fn perform<'c, D: TestDb>(
             let tx = tx.as_mut().ok_or_else(none)?;
             return D::read(tx.executor().fetch_many(sqlx::raw_sql(sql(text)))).await;
         }
+        Act::Raw(text) => return D::run(tx.as_mut().ok_or_else(none)?.connection(), &text).await,
         Act::Terminal(text) => {
             let tx = tx.as_mut().ok_or_else(none)?;
             done.rows = tx.terminal(sqlx::query(sql(text))).await?.rows();

@@ -173,7 +173,7 @@ pub(crate) fn new_mark() -> String {
 
 /// Begins and ends the transactions of jobs.
 pub trait Transactions: Sql {
-    /// After a rollback the database can tell a transaction that something had committed before
+    /// After a rollback the database can always tell a transaction that something had committed
     /// from one that a deadlock had rolled back.
     const TELLS_EARLY_COMMITS: bool;
 

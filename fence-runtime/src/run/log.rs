@@ -63,7 +63,8 @@ pub(super) fn end<T, E: fmt::Display>(term: &Term, judged: &Judged<T, E>, end: &
         && !term.id.attempt.as_ref().is_some_and(|it| it.row().has_scheduler);
     let is_unknown = matches!(judged, Ok(Err(RunError::Unknown { .. })));
     let is_dropped = matches!(judged, Ok(Err(RunError::Stopped { .. })));
-    let advice = if is_read_only_error(&error) { READ_ONLY_ADVICE } else { "" };
+    // After an early COMMIT, even a write in `ctx.transaction` finds its connection read-only.
+    let advice = if is_read_only_error(&error) && !is_unknown { READ_ONLY_ADVICE } else { "" };
     match end.verdict {
         Verdict::Postponed(delay) => log!(info, "the job has postponed its work for {delay:?}"),
         Verdict::Interrupted if term.is_paused() && !is_dropped => {

@@ -1,14 +1,33 @@
-//! The executor of a job's statements, which fails them when their connection goes silent.
+//! The executor of a job's statements, which screens them, and fails them when their connection
+//! goes silent.
 
 use std::{fmt, sync::Arc};
 
-use futures_util::{future::BoxFuture, stream::BoxStream};
+use futures_util::{
+    future::{self, BoxFuture},
+    stream::{self, BoxStream},
+};
 use sqlx::{Describe, Either, Execute, Executor, Result, SqlStr};
 
-use super::silence::Watch;
-use crate::backend::Backend;
+use super::{screen::Screen, silence::Watch, terminal_write::Statement};
+use crate::backend::{Backend, Driver, statement::Dialect};
 
-pub(super) struct Watched<DB: Backend, E>(pub(super) E, pub(super) Arc<Watch<DB>>);
+pub(super) struct Watched<DB: Backend, E> {
+    pub(super) inner: E,
+    pub(super) watch: Arc<Watch<DB>>,
+    pub(super) screen: Screen,
+}
+
+impl<DB: Backend, E> Watched<DB, E> {
+    /// Reading a query's SQL consumes it, so other databases get their query untouched.
+    const IS_SCREENED: bool = matches!(DB::Protocol::DIALECT, Dialect::MySql);
+
+    fn screened<'q>(&self, query: impl Execute<'q, DB>) -> Result<Statement<DB>> {
+        let statement = Statement::of(query)?;
+        self.screen.check(statement.sql.as_str())?;
+        Ok(statement)
+    }
+}
 
 impl<'c, DB: Backend, E: Executor<'c, Database = DB>> Executor<'c> for Watched<DB, E> {
     type Database = DB;
@@ -20,7 +39,13 @@ impl<'c, DB: Backend, E: Executor<'c, Database = DB>> Executor<'c> for Watched<D
     where
         'c: 'e,
     {
-        self.1.stream(self.0.fetch_many(query))
+        if !Self::IS_SCREENED {
+            return self.watch.stream(self.inner.fetch_many(query));
+        }
+        match self.screened(query) {
+            Ok(statement) => self.watch.stream(self.inner.fetch_many(statement)),
+            Err(error) => Box::pin(stream::iter([Err(error)])),
+        }
     }
 
     fn fetch_optional<'e, 'q: 'e, Q: 'q + Execute<'q, DB>>(
@@ -30,7 +55,13 @@ impl<'c, DB: Backend, E: Executor<'c, Database = DB>> Executor<'c> for Watched<D
     where
         'c: 'e,
     {
-        Box::pin(self.1.future(self.0.fetch_optional(query)))
+        if !Self::IS_SCREENED {
+            return Box::pin(self.watch.future(self.inner.fetch_optional(query)));
+        }
+        match self.screened(query) {
+            Ok(statement) => Box::pin(self.watch.future(self.inner.fetch_optional(statement))),
+            Err(error) => Box::pin(future::err(error)),
+        }
     }
 
     fn prepare_with<'e>(
@@ -41,19 +72,19 @@ impl<'c, DB: Backend, E: Executor<'c, Database = DB>> Executor<'c> for Watched<D
     where
         'c: 'e,
     {
-        Box::pin(self.1.future(self.0.prepare_with(sql, parameters)))
+        Box::pin(self.watch.future(self.inner.prepare_with(sql, parameters)))
     }
 
     fn describe<'e>(self, sql: SqlStr) -> BoxFuture<'e, Result<Describe<DB>>>
     where
         'c: 'e,
     {
-        self.0.describe(sql)
+        self.inner.describe(sql)
     }
 }
 
 impl<DB: Backend, E: fmt::Debug> fmt::Debug for Watched<DB, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        self.inner.fmt(f)
     }
 }

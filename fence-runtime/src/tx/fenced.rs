@@ -158,6 +158,9 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// An sqlx executor that runs queries in this transaction.
     ///
     /// Use [`terminal`](Self::terminal) for a write that must change a row.
+    ///
+    /// On MySQL and MariaDB it [refuses TRUNCATE, DDL and COMMIT](crate::manual::mysql), after
+    /// which the transaction can only be rolled back.
     pub fn executor(&mut self) -> impl Executor<'_, Database = DB> {
         self.inner.used().executor()
     }

@@ -22,6 +22,7 @@ use crate::{
     tx::{
         admission::{self, NotBegun, refused},
         outcome, receipts,
+        screen::Screen,
         silence::{SILENT, Watch},
         transaction::Transaction,
     },
@@ -113,7 +114,7 @@ impl<DB: Backend> FencedTransaction<DB> {
     /// Must not be dropped half-way.
     pub(crate) async fn commit(mut self, lease: LeaseAfter) -> Result<(), Error> {
         let silent = self.tx.watch.is_silent().then_some(SILENT);
-        let poison = self.poison.or(self.tx.reclaim());
+        let poison = self.poison.or(self.tx.reclaim()).or(self.tx.screen.poison());
         let obstacle = outcome::obstacle(self.term(), &self.opening, &lease);
         if let Some(why) = poison.or(silent).or(obstacle) {
             return Err(self.refuse_commit(why).await);
@@ -158,22 +159,33 @@ impl<DB: Backend> FencedTransaction<DB> {
     /// Rolls back in place of a commit.
     async fn refuse_commit(mut self, why: &'static str) -> Error {
         outcome::before_rollback(self.tx.tracked(), Some(why));
-        let (end, mut tracked) = self.tx.roll_back().await;
+        let (end, mut tracked) = roll_back(self.tx, &self.shared).await;
         outcome::of_refusal(&mut tracked, &end, why)
     }
 
     /// Rolls back at the job's request. Must not be dropped half-way.
     pub(crate) async fn roll_back(mut self) {
         outcome::before_rollback(self.tx.tracked(), self.poison);
-        let (end, mut tracked) = self.tx.roll_back().await;
-        // MySQL cannot distinguish an early COMMIT from a deadlock. The deadlock is more likely,
-        // and commits nothing.
-        if DB::Protocol::TELLS_EARLY_COMMITS || end.why == NO_TRANSACTION {
+        let (end, mut tracked) = roll_back(self.tx, &self.shared).await;
+        // If MySQL shows no sign of an early COMMIT, a deadlock has most likely ended the
+        // transaction, and that commits nothing.
+        if DB::Protocol::TELLS_EARLY_COMMITS || end.is_early || end.why == NO_TRANSACTION {
             outcome::of_rollback(&mut tracked, &end);
         }
         #[cfg(feature = "testing")]
         self.hooks.after().await;
     }
+}
+
+/// If the transaction had already ended, a committed receipt proves that the job has committed it.
+async fn roll_back<DB: Backend>(tx: Transaction<DB>, shared: &Shared<DB>) -> (End, TrackedTx) {
+    let mark = tx.mark.clone();
+    let (mut end, tracked) = tx.roll_back().await;
+    if !DB::Protocol::TELLS_EARLY_COMMITS && shared.receipts && end.outcome == Outcome::Unknown {
+        let found = receipts::look_up(shared, &tracked.term().id, &mark, None).await;
+        end.is_early |= found.outcome == Outcome::Committed;
+    }
+    (end, tracked)
 }
 
 /// A hint for a disconnect, because not every server reports that it has ended an idle transaction.
@@ -206,7 +218,8 @@ async fn begin_on<DB: Backend>(
     if DB::Protocol::ONE_WRITER {
         tracked.suspend_deadline();
     }
-    let tx = Transaction::new(conn, tracked, mark, Watch::new(&shared, session, opening.ttl));
+    let mut tx = Transaction::new(conn, tracked, mark, Watch::new(&shared, session, opening.ttl));
+    tx.screen = Screen::for_writes(DB::Protocol::DIALECT);
     Ok(Some(FencedTransaction {
         tx,
         shared,

@@ -17,6 +17,7 @@ mod outcome;
 pub(crate) mod read;
 pub(crate) mod receipts;
 pub(crate) mod returning;
+mod screen;
 pub(crate) mod silence;
 pub(crate) mod terminal_write;
 mod transaction;

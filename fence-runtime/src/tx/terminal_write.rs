@@ -93,9 +93,16 @@ struct Response<DB: Database> {
 }
 
 pub(crate) struct Statement<DB: Database> {
-    sql: SqlStr,
+    pub(super) sql: SqlStr,
     arguments: Option<DB::Arguments>,
     persistent: bool,
+}
+
+impl<DB: Database> Statement<DB> {
+    pub(super) fn of<'q>(mut query: impl Execute<'q, DB>) -> sqlx::Result<Self> {
+        let arguments = query.take_arguments().map_err(sqlx::Error::Encode)?;
+        Ok(Self { arguments, persistent: query.persistent(), sql: query.sql() })
+    }
 }
 
 /// The statement runs as it was given: with arguments or without, cached or not.
@@ -302,14 +309,12 @@ async fn send_counting_duplicates<DB: Backend>(
 }
 
 pub(super) fn statement<'q, DB: Backend>(
-    mut query: impl Execute<'q, DB>,
+    query: impl Execute<'q, DB>,
 ) -> Result<Statement<DB>, Error> {
-    let arguments = query.take_arguments().map_err(|error| {
-        Error::database("an argument could not be encoded", sqlx::Error::Encode(error))
-    })?;
-    let (persistent, sql) = (query.persistent(), query.sql());
-    match why_not_a_write(sql.as_str(), DB::Protocol::DIALECT) {
-        None => Ok(Statement { sql, arguments, persistent }),
+    let statement = Statement::of(query)
+        .map_err(|error| Error::database("an argument could not be encoded", error))?;
+    match why_not_a_write(statement.sql.as_str(), DB::Protocol::DIALECT) {
+        None => Ok(statement),
         Some(why) => Err(Error::new(ErrorKind::NotAWrite, why)),
     }
 }

@@ -9,7 +9,7 @@ use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 
 #[cfg(feature = "sea-orm")]
 use super::orm::{Access, OrmConnection};
-use super::silence::Watch;
+use super::{screen::Screen, silence::Watch};
 use crate::{
     backend::{Backend, Driver, End, Link, Transactions},
     compiled,
@@ -29,8 +29,9 @@ pub(crate) struct Transaction<DB: Backend> {
     tracked: Option<TrackedTx>,
     /// Also `None` while SeaORM's handles have it.
     conn: Option<Connection<DB>>,
-    mark: String,
+    pub(super) mark: String,
     pub(super) watch: Arc<Watch<DB>>,
+    pub(super) screen: Screen,
     /// Watches the connection while the job has direct access to it.
     lent: Option<JoinSet<()>>,
     #[cfg(feature = "sea-orm")]
@@ -51,6 +52,7 @@ impl<DB: Backend> Transaction<DB> {
             conn: Some(conn),
             mark,
             watch,
+            screen: Screen::default(),
             lent: None,
             #[cfg(feature = "sea-orm")]
             orm: None,
@@ -84,9 +86,9 @@ impl<DB: Backend> Transaction<DB> {
         if self.orm.is_none() {
             self.for_job();
         }
-        let (conn, watch) = (&mut self.conn, &self.watch);
         self.orm.get_or_insert_with(|| {
-            OrmConnection::new(conn.take().expect(WHOLE), watch.clone(), access)
+            let conn = self.conn.take().expect(WHOLE);
+            OrmConnection::new(conn, self.watch.clone(), self.screen.clone(), access)
         })
     }
 
@@ -110,13 +112,15 @@ impl<DB: Backend> Transaction<DB> {
     }
 
     pub(crate) fn executor(&mut self) -> impl Executor<'_, Database = DB> {
-        #[cfg(any(feature = "mysql", feature = "postgres"))]
-        let watch = self.watch.clone();
         self.lent = None;
-        let executor = DB::Protocol::executor(self.for_job());
         #[cfg(any(feature = "mysql", feature = "postgres"))]
-        let executor = super::executor::Watched(executor, watch);
-        executor
+        return super::executor::Watched {
+            watch: self.watch.clone(),
+            screen: self.screen.clone(),
+            inner: DB::Protocol::executor(self.for_job()),
+        };
+        #[cfg(not(any(feature = "mysql", feature = "postgres")))]
+        DB::Protocol::executor(self.for_job())
     }
 
     /// A statement on the bare connection cannot be made to fail, so silence ends the whole run.

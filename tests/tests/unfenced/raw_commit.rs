@@ -18,7 +18,7 @@ async fn a_retry_repeats_nothing<D: TestDb>(db: D) {
                 for last in ["COMMIT", "SELECT 1"] {
                     let step = ctx.step("debit", async |tx| {
                         on::<D>(tx.executor(), INSERT).await.unwrap();
-                        _ = on::<D>(tx.executor(), last).await;
+                        _ = D::run(tx.connection(), last).await;
                         Ok::<_, Error>(())
                     });
                     _ = step.await;

@@ -16,6 +16,7 @@ use super::{Backend, Driver, driver::driver};
 use crate::backend::statement::Dialect;
 
 mod doctor;
+mod early_commit;
 mod errors;
 mod leases;
 mod migrations;

@@ -10,6 +10,7 @@ use super::{
         session::{is_started, start_inside},
     },
     My, READ_ONLY,
+    early_commit::Counters,
     errors::number_of,
     sql::{IF_PRIMARY, explain},
 };
@@ -108,6 +109,8 @@ pub struct Limits {
     pub(super) of_job: bool,
     /// The pool's hooks have run since the settings were made.
     is_stale: bool,
+    /// What the server has counted, unless a job has begun or rolled back a transaction itself.
+    pub(super) counters: Counters,
 }
 
 /// Outside of a fenced transaction the session is read-only and does not commit by itself: what
@@ -126,7 +129,9 @@ async fn start_session(
          SESSION wait_timeout = {idle}, autocommit = 0"
     );
     start_inside::<My>(conn, sql).await?;
-    Ok(Limits { idle, ..Limits::default() })
+    // The pool's `after_connect` hook may have run transactions.
+    let counters = Counters::read(conn).await?;
+    Ok(Limits { idle, counters, ..Limits::default() })
 }
 
 impl Limits {

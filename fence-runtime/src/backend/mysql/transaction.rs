@@ -8,6 +8,7 @@ use sqlx_core::transaction::TransactionManager;
 
 use super::{
     My,
+    early_commit::has_committed,
     errors::{IN_DOUBT, NOT_COMMITTED, number_of},
     sql::{CHECK_PRIMARY, DEMOTED, send},
 };
@@ -94,8 +95,12 @@ const ENDED_EARLY: &str = "the transaction had already ended, either rolled back
     committed by the job's own COMMIT, SET autocommit = 1, or TRUNCATE or other DDL (which is \
     rejected: use DELETE); later writes may have been committed without fencing";
 
+const COMMITTED_EARLY: &str = "the job's own SQL had ended the transaction, by START TRANSACTION, \
+    COMMIT, SET autocommit = 1, DDL or TRUNCATE (use DELETE), perhaps in a procedure; later writes \
+    may have been committed without fencing";
+
 impl Transactions for My {
-    /// The savepoint is gone after an early COMMIT and after a deadlock: both look alike.
+    /// The savepoint is gone after an early COMMIT and after a deadlock: they can look alike.
     const TELLS_EARLY_COMMITS: bool = false;
 
     async fn begin(
@@ -138,8 +143,9 @@ impl Transactions for My {
         };
         let is_in = |numbers: &[u16]| number_of(&error).is_some_and(|it| numbers.contains(&it));
         if has_ended(&error) {
+            let why = if has_committed(link).await { COMMITTED_EARLY } else { ENDED_EARLY };
             let reusable = roll_back(link, mark, List::default()).await.reusable;
-            End::early(ENDED_EARLY, error).reusable(reusable)
+            End::early(why, error).reusable(reusable)
         } else if WrongServer::is(&error) || is_in(&NOT_COMMITTED) {
             let rolled_back = roll_back(link, mark, List::default()).await;
             rolled_back.in_place_of_commit("the server rejected the commit", error)
@@ -171,6 +177,7 @@ impl Transactions for My {
             .and(&[CHECK_PRIMARY, CHECK_SERVER], &id.values())
             .and_text("ROLLBACK; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
             .and_text("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY");
+        link.session.counters.rollbacks += 1;
         let session = open(link, list).await?;
         WrongServer::check(false, session.is_none()).map(|()| session.unwrap_or_default())
     }
@@ -189,6 +196,7 @@ impl Transactions for My {
 
 /// Returns the server session, if the list has found the lease.
 async fn open(link: &mut Link<'_, My>, list: List) -> sqlx::Result<Option<Values>> {
+    link.session.counters.begins += 1;
     let list = list.and(&[LEAVE_PROOF], &Values::default());
     let (found, result) = send(link, &list).await;
     Ok(result.and_then(|()| found.int("session"))?.map(|session| values!(session: session)))
@@ -201,9 +209,17 @@ async fn roll_back(link: &mut Link<'_, My>, mark: &str, mut proof: List) -> End 
         let list = proof.clone().and_text("ROLLBACK; UNLOCK TABLES");
         let (found, result) = send(link, &list.and(&[CHECK_SESSION], &values!(mark: mark))).await;
         match result.and_then(|()| is_unchanged(&found, mark)) {
-            Ok(reusable) => return end.reusable(reusable),
+            Ok(reusable) => {
+                link.session.counters.rollbacks += 1;
+                return end.reusable(reusable);
+            }
             Err(error) if has_ended(&error) => {
-                (proof, end) = (List::default(), End::unknown(ENDED_EARLY, None));
+                proof = List::default();
+                end = if has_committed(link).await {
+                    End::early(COMMITTED_EARLY, None)
+                } else {
+                    End::unknown(ENDED_EARLY, None)
+                };
             }
             // This may be the error of a statement that was dropped half-way.
             Err(sqlx::Error::Database(_)) => {}

@@ -6,6 +6,7 @@ use crate::text::excerpt;
 #[cfg(test)]
 mod properties;
 mod tokens;
+pub(crate) mod transaction_end;
 pub(crate) mod upsert;
 
 /// The statements that may be a terminal write.

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     backend::{Backend, Driver, Isolation},
     connection::pool::Connection,
-    tx::silence::Watch,
+    tx::{screen::Screen, silence::Watch},
 };
 
 /// A SeaORM connection inside a fenced transaction or a read, from
@@ -46,8 +46,13 @@ pub struct OrmTransaction<DB: OrmBackend> {
 }
 
 impl<DB: Backend> OrmConnection<DB> {
-    pub(in crate::tx) fn new(conn: Connection<DB>, watch: Arc<Watch<DB>>, access: Access) -> Self {
-        Self { lender: Arc::new(Lender::new(conn, watch, access)) }
+    pub(in crate::tx) fn new(
+        conn: Connection<DB>,
+        watch: Arc<Watch<DB>>,
+        screen: Screen,
+        access: Access,
+    ) -> Self {
+        Self { lender: Arc::new(Lender::new(conn, watch, screen, access)) }
     }
 
     pub(in crate::tx) fn close(self) -> (Option<Connection<DB>>, Option<&'static str>) {
@@ -115,6 +120,7 @@ macro_rules! implement_traits {
             }
 
             async fn execute_raw(&self, statement: Statement) -> Result<ExecResult, DbErr> {
+                self.lender.screen.check(&statement.sql).map_err(exec_error)?;
                 let query = query::<DB>(statement).map_err(exec_error)?;
                 let result = self.lender.run(self.level(), exec_error, |mut conn| async move {
                     DB::Protocol::executor(&mut conn).execute(query).await
@@ -123,6 +129,7 @@ macro_rules! implement_traits {
             }
 
             async fn execute_unprepared(&self, sql: &str) -> Result<ExecResult, DbErr> {
+                self.lender.screen.check(sql).map_err(exec_error)?;
                 let sql = AssertSqlSafe(sql.to_owned());
                 let result = self.lender.run(self.level(), exec_error, |mut conn| async move {
                     DB::Protocol::executor(&mut conn).execute(sql).await
@@ -134,6 +141,7 @@ macro_rules! implement_traits {
                 &self,
                 statement: Statement,
             ) -> Result<Option<QueryResult>, DbErr> {
+                self.lender.screen.check(&statement.sql).map_err(query_error)?;
                 let query = query::<DB>(statement).map_err(query_error)?;
                 let row = self.lender.run(self.level(), query_error, |mut conn| async move {
                     DB::Protocol::executor(&mut conn).fetch_optional(query).await
@@ -142,6 +150,7 @@ macro_rules! implement_traits {
             }
 
             async fn query_all_raw(&self, statement: Statement) -> Result<Vec<QueryResult>, DbErr> {
+                self.lender.screen.check(&statement.sql).map_err(query_error)?;
                 let query = query::<DB>(statement).map_err(query_error)?;
                 let rows = self.lender.run(self.level(), query_error, |mut conn| async move {
                     DB::Protocol::executor(&mut conn).fetch_all(query).await
@@ -165,6 +174,7 @@ macro_rules! implement_traits {
                 statement: Statement,
             ) -> BoxFuture<'a, Result<Self::Stream<'a>, DbErr>> {
                 Box::pin(async move {
+                    self.lender.screen.check(&statement.sql).map_err(query_error)?;
                     let query = query::<DB>(statement).map_err(query_error)?;
                     let rows = self.lender.stream(self.level(), |mut conn| {
                         Box::pin(async_stream::stream! {

@@ -23,7 +23,11 @@ use super::{
     error::{exec_error, misuse, query_error},
     running::{Cancel, Running},
 };
-use crate::{backend::Backend, connection::pool::Connection, tx::silence::Watch};
+use crate::{
+    backend::Backend,
+    connection::pool::Connection,
+    tx::{screen::Screen, silence::Watch},
+};
 
 pub(super) const CLOSED: &str = "the transaction around this nested one was used or ended while \
     it was open: end the nested transaction first";
@@ -38,6 +42,7 @@ pub(super) struct Lender<DB: Backend> {
     state: Mutex<State<DB>>,
     watch: Arc<Watch<DB>>,
     runtime: Handle,
+    pub(super) screen: Screen,
     pub(super) access: Access,
 }
 
@@ -73,7 +78,12 @@ pub(super) enum Control {
 }
 
 impl<DB: Backend> Lender<DB> {
-    pub(super) fn new(conn: Connection<DB>, watch: Arc<Watch<DB>>, access: Access) -> Self {
+    pub(super) fn new(
+        conn: Connection<DB>,
+        watch: Arc<Watch<DB>>,
+        screen: Screen,
+        access: Access,
+    ) -> Self {
         let runtime = conn.runtime().clone();
         let state = State {
             conn: Some(conn),
@@ -85,7 +95,14 @@ impl<DB: Backend> Lender<DB> {
             dropped: 0,
             unsettled: 0,
         };
-        Self { turn: tokio::sync::Mutex::new(()), state: state.into(), watch, runtime, access }
+        Self {
+            turn: tokio::sync::Mutex::new(()),
+            state: state.into(),
+            watch,
+            runtime,
+            screen,
+            access,
+        }
     }
 
     /// Starts a statement whose rows are read later.

@@ -137,7 +137,7 @@ async fn no_hook_makes_a_connection_writable<D: TestDb>(db: D) {
         let escapes = job("job", |ctx| {
             Box::pin(async move {
                 let mut tx = ctx.begin().await?;
-                on::<D>(tx.executor(), "ROLLBACK").await.unwrap();
+                D::run(tx.connection(), "ROLLBACK").await.unwrap();
                 _ = insert::<D>(&mut tx, 2).await;
                 tx.commit().await
             })

@@ -206,11 +206,11 @@ async fn a_write_in_a_raw_transaction_locks_the_lease(db: InnoDb) {
     let mut owner = open_transaction(&db, &protect(&db, invoices()).await).await;
     // At REPEATABLE READ, the server may lock what a trigger reads even without being asked to.
     let begin = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; START TRANSACTION READ WRITE";
-    owner.ok(Act::Sql(format!("ROLLBACK; {begin}; {PAY}"))).await;
+    owner.ok(Act::Raw(format!("ROLLBACK; {begin}; {PAY}"))).await;
     let mut successor = db.session("successor").await;
     let mut takeover = successor.start("UPDATE fenced_job_leases SET fence_token = 2");
     takeover.blocked().await;
-    owner.ok(Act::Sql("COMMIT".into())).await;
+    owner.ok(Act::Raw("COMMIT".into())).await;
     takeover.ok().await;
     owner.abort().await;
 }

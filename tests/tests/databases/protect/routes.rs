@@ -135,11 +135,11 @@ async fn another_fence_with_the_same_lease_name_is_rejected<D: TestDb>(db: D) {
 async fn a_stale_owner_cannot_write_in_its_own_transaction<D: TestDb>(db: D) {
     db.sql(format!("{INVOICES}; {CONTROL}")).await;
     let mut stale = open_transaction(&db, &protect(&db, invoices()).await).await;
-    stale.ok(Act::Sql(format!("{PAY}; COMMIT AND CHAIN"))).await;
+    stale.ok(Act::Raw(format!("{PAY}; COMMIT AND CHAIN"))).await;
     db.expire(ONE).await;
     assert_eq!(fence_tests::jobs::free_soon(&db.fence_as("successor").await, ONE).await, 2);
     assert_rejected(stale.run(Act::Sql(PAY.into())).await);
-    let own = |sql| Act::Sql(format!("ROLLBACK; START TRANSACTION READ WRITE; {sql}; COMMIT"));
+    let own = |sql| Act::Raw(format!("ROLLBACK; START TRANSACTION READ WRITE; {sql}; COMMIT"));
     assert_rejected(stale.run(own(PAY)).await);
     stale.ok(own("INSERT INTO control VALUES (1, 1)")).await;
     assert_eq!(db.int("SELECT count(*) FROM control").await, 1);

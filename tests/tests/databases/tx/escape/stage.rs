@@ -46,8 +46,9 @@ impl<D: TestDb> Stage<D> {
         a.ok(Act::Begin(TxOptions::new())).await;
         a.ok(Act::Sql(insert(2))).await;
         for sql in way {
-            // The server may refuse this statement already.
-            _ = a.run(Act::Sql((*sql).to_owned())).await;
+            // On MySQL, the executor would not send this statement. The server may refuse it too.
+            let act = if D::NAME == "mysql" { Act::Raw } else { Act::Sql };
+            _ = a.run(act((*sql).to_owned())).await;
         }
         let write = a.run(Act::Sql(insert(3))).await;
         assert_eq!(count(&self.db, 3).await, 0, "{way:?}: written before the commit, {write:?}");

@@ -6,7 +6,7 @@ use fence_tests::{
     conformance,
     jobs::free_soon,
     owner::{
-        Act::{Begin, Check, Commit, Drop, Sql},
+        Act::{Begin, Check, Commit, Drop, Raw, Sql},
         FOR_GOOD, Owner,
     },
     proxy::{Mode, Proxy},
@@ -112,10 +112,10 @@ async fn batches_that_the_job_committed_are_not_denied<D: TestDb>(db: D) {
     for (run, end, warning) in [(2, Commit, "without fencing"), (3, Drop, "its own COMMIT")] {
         let mut a = Owner::start(&db, "a", LEASE).await.unwrap();
         a.ok(Begin(TxOptions::new())).await;
-        a.ok(Sql("COMMIT AND CHAIN".into())).await;
+        a.ok(Raw("COMMIT AND CHAIN".into())).await;
         assert!(db.expire(LEASE).await);
         free_soon(&b, LEASE).await;
-        a.ok(Sql(format!("{}; COMMIT AND CHAIN", insert(run)))).await;
+        a.ok(Raw(format!("{}; COMMIT AND CHAIN", insert(run)))).await;
         a.run(Check).await.unwrap_err();
         _ = a.run(end).await;
         let error = a.end().await.unwrap_err().to_string();

@@ -55,9 +55,9 @@ pub async fn without_the_token(db: InnoDb, level: Isolation, _: Write) {
 pub async fn without_the_read_only_session(db: InnoDb, level: Isolation, _: Write) {
     let (_proxy, mut stage) = stage(db, level, "SET SESSION TRANSACTION READ ONLY;", "").await;
     stage.begin().await;
-    stage.a.ok(Act::Sql("COMMIT".into())).await;
+    stage.a.ok(Act::Raw("COMMIT".into())).await;
     stage.expire().await;
-    loses(stage.takeover().await, Act::Sql("COMMIT".into())).await;
+    loses(stage.takeover().await, Act::Raw("COMMIT".into())).await;
 }
 
 /// A guard through PRIMARY is safe, but it locks the row itself, so renewals wait until the

@@ -144,7 +144,7 @@ async fn left_between_guard_and_write(
     stage.begin().await;
     stage.expire().await;
     stage.takeover_is_refused().await;
-    stage.a.ok(Act::Sql(leave.into())).await;
+    stage.a.ok(Act::Raw(leave.into())).await;
     let mut after = stage.takeover().await;
     let write = after.stage.write_act();
     match (after.stage.a.run(write).await, refused_with) {
@@ -169,7 +169,7 @@ pub async fn left_by_chain_between_write_and_commit(db: InnoDb, level: Isolation
     stage.write().await;
     stage.expire().await;
     stage.takeover_is_refused().await;
-    stage.a.ok(Act::Sql("ROLLBACK AND CHAIN".into())).await;
+    stage.a.ok(Act::Raw("ROLLBACK AND CHAIN".into())).await;
     is_not_committed(stage.takeover().await).await;
 }
 

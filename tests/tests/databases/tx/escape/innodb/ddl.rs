@@ -4,7 +4,7 @@
 use fence_tests::{
     app::count,
     conformance,
-    owner::Act::{Begin, Commit, Sql},
+    owner::Act::{Begin, Commit, Raw},
     servers::{InnoDb, TestDb},
 };
 
@@ -22,7 +22,7 @@ async fn truncate(db: InnoDb) {
     let stage = Stage::new(db).await;
     let mut a = stage.owner().await;
     a.ok(Begin(Default::default())).await;
-    let refused = a.run(Sql("TRUNCATE TABLE runs".into())).await.unwrap_err();
+    let refused = a.run(Raw("TRUNCATE TABLE runs".into())).await.unwrap_err();
     assert_eq!(refused.code, READ_ONLY);
     assert_eq!(count(&stage.db, 1).await, 1, "truncated");
     let refused = a.run(Commit).await.unwrap_err();

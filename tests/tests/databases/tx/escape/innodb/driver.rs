@@ -102,7 +102,7 @@ async fn a_statement_that_is_dropped_while_it_is_prepared(db: InnoDb) {
                         let mut tx = ctx.begin().await?;
                         on::<InnoDb>(tx.executor(), insert(2)).await.unwrap();
                         if let Some(leave) = leave {
-                            on::<InnoDb>(tx.executor(), leave).await.unwrap();
+                            on::<InnoDb>(tx.connection(), leave).await.unwrap();
                         }
                         // Another text each time, because sqlx prepares a text only once.
                         let sql = sqlx::AssertSqlSafe(format!(

@@ -8,7 +8,7 @@ use fence_tests::{
     app::{count, on},
     conformance,
     jobs::job,
-    owner::Act::{Begin, Commit, Sql},
+    owner::Act::{Begin, Commit, Raw, Sql},
     servers::{InnoDb, TestDb},
 };
 
@@ -124,7 +124,7 @@ async fn autocommit_switched_on_lets_one_write_through_and_is_told(db: InnoDb) {
             let mut a = stage.owner().await;
             a.ok(Begin(Default::default())).await;
             a.ok(Sql(insert(2))).await;
-            a.ok(Sql(way.into())).await;
+            a.ok(Raw(way.into())).await;
             // The SET has committed it, under the guard.
             assert_eq!(count(&stage.db, 2).await, 1, "{way}");
             a.ok(Sql(next)).await;

@@ -6,7 +6,7 @@ use fence_tests::{
     app::{count, on},
     conformance,
     jobs::job,
-    owner::Act::{Begin, Commit, Sql},
+    owner::Act::{Begin, Commit, Raw, Sql},
     servers::{InnoDb, TestDb},
 };
 use sqlx::{Executor, MySql};
@@ -93,7 +93,7 @@ async fn a_commit_as_a_prepared_statement(db: InnoDb) {
                 Box::pin(async move {
                     let mut tx = ctx.begin().await?;
                     tx.executor().execute("INSERT INTO runs VALUES (2, 'new', 0)").await?;
-                    sqlx::query(end).execute(tx.executor()).await?;
+                    sqlx::query(end).execute(tx.connection()).await?;
                     let write = sqlx::query("INSERT INTO runs VALUES (3, 'new', 0)")
                         .execute(tx.executor())
                         .await;
@@ -185,9 +185,9 @@ async fn a_setting_put_back_on_purpose_is_not_covered_but_told(db: InnoDb) {
     ] {
         let mut a = stage.owner().await;
         a.ok(Begin(Default::default())).await;
-        _ = a.run(Sql(way.into())).await;
+        _ = a.run(Raw(way.into())).await;
         _ = a.run(Sql(insert(3))).await;
-        _ = a.run(Sql("COMMIT".into())).await;
+        _ = a.run(Raw("COMMIT".into())).await;
         assert_eq!(count(&stage.db, 3).await + count(&stage.db, 4).await, 1, "{way}");
         assert_eq!(a.run(Commit).await.unwrap_err().code, "Unknown");
         assert!(a.end().await.unwrap_err().is_unknown());

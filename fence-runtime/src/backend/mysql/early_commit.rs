@@ -1,0 +1,56 @@
+//! Finds out why a transaction's savepoint is gone. A deadlock has committed nothing, so its work
+//! is retried. After a commit by the job's own SQL, a retry would repeat the committed writes.
+
+use sqlx::MySqlConnection;
+
+use super::{My, errors::number_of, sql::send};
+use crate::backend::{Link, List, Values, fetch, statements};
+
+const READ_ONLY_TRANSACTION: u16 = 1792;
+
+statements! {
+    /// A commit or a ROLLBACK statement makes the session read-only again, so that the UPDATE
+    /// fails. A deadlock does not.
+    TRY_TO_WRITE = "
+        SELECT @@autocommit + 0 AS autocommit;
+        UPDATE {leases} SET lease_name = lease_name WHERE FALSE";
+}
+
+/// How many START TRANSACTION and ROLLBACK statements a session has run, also in procedures.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counters {
+    pub(super) begins: u64,
+    pub(super) rollbacks: u64,
+}
+
+impl Counters {
+    pub(super) async fn read(conn: &mut MySqlConnection) -> sqlx::Result<Self> {
+        let sql = "SHOW SESSION STATUS WHERE Variable_name IN ('Com_begin', 'Com_rollback')";
+        let mut counters = Self::default();
+        for row in fetch::<My>(conn, sql).await? {
+            let count = row.text("Value")?.parse().unwrap_or_default();
+            match row.text("Variable_name")?.as_str() {
+                "Com_begin" => counters.begins = count,
+                _ => counters.rollbacks = count,
+            }
+        }
+        Ok(counters)
+    }
+}
+
+/// Must precede fence's ROLLBACK. Returns false if the session shows no sign of a commit.
+pub(super) async fn has_committed(link: &mut Link<'_, My>) -> bool {
+    let Ok(counted) = Counters::read(link.conn).await else { return false };
+    let expected = std::mem::replace(&mut link.session.counters, counted);
+    // START TRANSACTION commits the open transaction.
+    if counted.begins > expected.begins {
+        return true;
+    }
+    // The error handler of a procedure has rolled back.
+    if counted.rollbacks > expected.rollbacks {
+        return false;
+    }
+    let (found, result) = send(link, &List::of(&[TRY_TO_WRITE], &Values::default())).await;
+    matches!(found.int("autocommit"), Ok(Some(1)))
+        || result.is_err_and(|error| number_of(&error) == Some(READ_ONLY_TRANSACTION))
+}

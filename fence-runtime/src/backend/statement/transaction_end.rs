@@ -1,0 +1,57 @@
+//! Finds the statements with which MySQL and MariaDB end a transaction.
+//!
+//! These servers commit before they run TRUNCATE or DDL, even if that statement then fails. The
+//! check reads only leading keywords, and accepts whatever it is not sure about.
+
+use super::{Dialect, tokens::tokens};
+
+/// As in `CREATE OR REPLACE TEMPORARY`.
+const LONGEST_PHRASE: usize = 4;
+
+/// Returns the first keyword of a statement in `sql` that would end the transaction.
+pub(crate) fn ending_keyword(sql: &str) -> Option<String> {
+    // The server's settings and version decide where a statement with one of these ends.
+    let is_ambiguous = || ["\\'", "\\\"", "/*!", "/*M!"].iter().any(|it| sql.contains(it));
+    let may_have_more = sql.contains(';') && !is_ambiguous();
+    let mut rest = tokens(sql, Dialect::MySql).peekable();
+    loop {
+        let statement = std::iter::from_fn(|| rest.next_if(|token| !token.is(";")));
+        let words = statement.take(LONGEST_PHRASE).map(|token| token.text.to_ascii_uppercase());
+        let words = Vec::from_iter(words);
+        let phrase = Vec::from_iter(words.iter().map(String::as_str));
+        if ends_transaction(&phrase) {
+            return words.into_iter().next();
+        }
+        if !may_have_more || is_compound(&phrase) {
+            return None;
+        }
+        rest.find(|token| token.is(";"))?;
+    }
+}
+
+fn ends_transaction(phrase: &[&str]) -> bool {
+    match phrase {
+        // Anything but a word starts a comment that only some versions run.
+        ["CREATE", "OR", "REPLACE", object] | ["CREATE" | "DROP", object, ..] => {
+            object.starts_with(char::is_alphabetic) && !matches!(*object, "TEMPORARY" | "PREPARE")
+        }
+        ["TRUNCATE" | "ALTER" | "RENAME" | "GRANT" | "REVOKE", ..]
+        | ["OPTIMIZE" | "REPAIR" | "FLUSH", ..]
+        | ["ANALYZE" | "CHECK" | "LOCK", "TABLE" | "TABLES" | "LOCAL" | "NO_WRITE_TO_BINLOG", ..]
+        | ["COMMIT", ..]
+        | ["BEGIN" | "ROLLBACK"]
+        | ["BEGIN" | "ROLLBACK", "WORK"]
+        | ["START", "TRANSACTION", ..]
+        | ["SET", "AUTOCOMMIT", "=", "1" | "ON"] => true,
+        _ => false,
+    }
+}
+
+/// MariaDB allows a block outside of a routine. The statements in it may never run.
+fn is_compound(phrase: &[&str]) -> bool {
+    matches!(
+        phrase,
+        ["BEGIN" | "DECLARE" | "IF" | "CASE" | "LOOP" | "WHILE" | "REPEAT" | "FOR", ..]
+            | [_, ":", ..]
+    )
+}
