@@ -39,6 +39,7 @@
 //! **Reference**
 //!
 //! * [Guarantee](crate::manual::guarantee): what holds on each database
+//! * [Differences from sqlx](crate::manual::differences): code that behaves differently with fence
 //! * [Unfinished work](crate::manual::unfinished): required work that was given up or missed
 //! * [Actions](crate::manual::actions): what each command does to work in each phase
 //! * [What still compiles](crate::manual::still_compiles): unfenced writes that the compiler cannot
@@ -70,8 +71,8 @@ pages! {
     transactions other_drivers methods schedules platform_cron changing_jobs steps stopping
     side_effects generations protected_tables testing
     hosting connections monitoring dashboard incidents backups upgrading
-    guarantee unfinished actions still_compiles mysql operations stored_state history command_line
-    hazards cost alternatives
+    guarantee differences unfinished actions still_compiles mysql operations stored_state history
+    command_line hazards cost alternatives
 }
 
 /// See [`operations`](crate::manual::operations#retention).
