@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use sqlx::{Connection, Executor, SqlSafeStr, SqliteConnection};
+use sqlx::{Executor, SqlSafeStr, SqliteConnection};
 use sqlx_core::transaction::TransactionManager;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Depth, Lite,
@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     backend::{
-        End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Transactions, Values,
-        receipts::WRITE_RECEIPT, statements, transaction::NESTED, values,
+        End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, Transactions,
+        Values, receipts::WRITE_RECEIPT, statements, transaction::NESTED, values,
     },
     limits::BUSY_COMMIT_LIMIT,
 };
@@ -35,7 +35,11 @@ statements! {
 }
 
 const BUSY_COMMIT_PAUSE: Duration = Duration::from_millis(20);
+/// When [`send_after_job`] first repeats a request.
+const RESEND_AFTER: Duration = Duration::from_millis(250);
 
+const CRASHED: &str = "sqlx's thread for this connection has crashed, as it does when a table gets \
+                       a new column after a `SELECT *`";
 const ENDED_EARLY: &str = "the job's own COMMIT or ROLLBACK, or a statement that rolls back, had \
                            ended the transaction";
 const LEFT: &str = "the job changed the lease row, or removed fence's hooks and sent its own \
@@ -78,39 +82,13 @@ impl Transactions for Lite {
         }
     }
 
-    async fn roll_back(Link { conn, session, .. }: &mut Link<'_, Lite>, _mark: &str) -> End {
-        let _turn = session.turn.take();
-        // Every end that the hooks have noticed has changed their state.
-        let is_noticed = !session.hooks.is_closed();
-        let depth = depth(conn).await;
-        if depth == 0 && !is_noticed {
-            return End::unknown(NO_TRANSACTION, None);
+    async fn roll_back(link: &mut Link<'_, Lite>, _mark: &str) -> End {
+        let _turn = link.session.turn.take();
+        // Closing the connection rolls back.
+        if has_crashed(link).await {
+            return End::rolled_back();
         }
-        // This fails inside of a transaction. Where something has ended that of the job, sqlx may
-        // still count it, and has this one to roll back.
-        let has_ended = conn.execute("BEGIN").await.is_ok();
-        let left = has_ended && !is_noticed;
-        if has_ended && depth > 1 {
-            // The savepoints that sqlx counts are gone, and so will be the connection.
-            return if left { End::unknown(LEFT, None) } else { End::rolled_back() };
-        }
-        while Depth::get_transaction_depth(conn) > 0 {
-            if Depth::rollback(conn).await.is_err() {
-                return End::unconfirmed();
-            }
-        }
-        // Depth 0 inside a transaction: a future of fence's was dropped half-way.
-        match conn.execute("ROLLBACK").await {
-            Ok(_) => {}
-            Err(error) if is_outside(&error) => {}
-            Err(_) => return End::unconfirmed(),
-        }
-        match conn.execute("PRAGMA query_only = 0").await {
-            Ok(_) if left => End::unknown(LEFT, None),
-            // Another connection in the place of this one does not have the hooks.
-            Ok(_) => End::rolled_back().reusable(depth > 0),
-            Err(_) => End::unconfirmed(),
-        }
+        roll_back(link).await
     }
 
     async fn begin_read(link: &mut Link<'_, Lite>, _id: &Identity) -> sqlx::Result<Values> {
@@ -121,10 +99,12 @@ impl Transactions for Lite {
         Ok(Values::default())
     }
 
-    async fn end_read(link: &mut Link<'_, Lite>, mark: &str) -> End {
-        let intact = depth(link.conn).await == 1
-            && link.conn.execute("RELEASE SAVEPOINT fence_read").await.is_ok();
-        let reusable = Self::roll_back(link, mark).await.reusable;
+    async fn end_read(link: &mut Link<'_, Lite>, _mark: &str) -> End {
+        let intact = match send_after_job(link, List::text("ROLLBACK TO fence_read")).await {
+            Err(error @ sqlx::Error::WorkerCrashed) => return End::unknown(CRASHED, error),
+            proof => proof.is_ok() && Depth::get_transaction_depth(link.conn) == 1,
+        };
+        let reusable = roll_back(link).await.reusable;
         match intact {
             true => End::rolled_back().reusable(reusable),
             false => End::unknown(ENDED_EARLY, None).reusable(reusable),
@@ -132,14 +112,56 @@ impl Transactions for Lite {
     }
 }
 
-/// How many transactions and savepoints sqlx counts, when it has rolled back those that were
-/// dropped: that is only queued for the connection's thread, and the ping waits for it.
-async fn depth(conn: &mut SqliteConnection) -> usize {
-    if Depth::get_transaction_depth(conn) > 1 {
-        // An error of the connection is met again by what follows.
-        let _ = conn.ping().await;
+async fn roll_back(Link { conn, session, .. }: &mut Link<'_, Lite>) -> End {
+    // Every end that the hooks have noticed has changed their state.
+    let is_noticed = !session.hooks.is_closed();
+    let depth = Depth::get_transaction_depth(conn);
+    if depth == 0 && !is_noticed {
+        return End::unknown(NO_TRANSACTION, None);
     }
-    Depth::get_transaction_depth(conn)
+    // This fails inside of a transaction. Where something has ended that of the job, sqlx may
+    // still count it, and has this one to roll back.
+    let has_ended = conn.execute("BEGIN").await.is_ok();
+    let left = has_ended && !is_noticed;
+    if has_ended && depth > 1 {
+        // The savepoints that sqlx counts are gone, and so will be the connection.
+        return if left { End::unknown(LEFT, None) } else { End::rolled_back() };
+    }
+    while Depth::get_transaction_depth(conn) > 0 {
+        if Depth::rollback(conn).await.is_err() {
+            return End::unconfirmed();
+        }
+    }
+    // Depth 0 inside a transaction: a future of fence's was dropped half-way.
+    match conn.execute("ROLLBACK").await {
+        Ok(_) => {}
+        Err(error) if is_outside(&error) => {}
+        Err(_) => return End::unconfirmed(),
+    }
+    match conn.execute("PRAGMA query_only = 0").await {
+        Ok(_) if left => End::unknown(LEFT, None),
+        // Another connection in the place of this one does not have the hooks.
+        Ok(_) => End::rolled_back().reusable(depth > 0),
+        Err(_) => End::unconfirmed(),
+    }
+}
+
+/// Sends the first request after the job's statements, which must be safe to repeat. If one of them
+/// has made sqlx's thread panic, a request that was sent during the panic never gets a response.
+/// A later one fails at once.
+async fn send_after_job(link: &mut Link<'_, Lite>, list: List) -> sqlx::Result<Response<Lite>> {
+    let mut limit = RESEND_AFTER;
+    loop {
+        match timeout(limit, send(link, list.clone())).await {
+            Ok(response) => return response,
+            Err(_) => limit *= 2,
+        }
+    }
+}
+
+/// Also waits for the requests that are queued for the connection's thread.
+async fn has_crashed(link: &mut Link<'_, Lite>) -> bool {
+    matches!(send_after_job(link, List::text("SELECT 1")).await, Err(sqlx::Error::WorkerCrashed))
 }
 
 async fn begin(link: &mut Link<'_, Lite>, statement: &'static str) -> sqlx::Result<()> {
@@ -156,16 +178,23 @@ async fn commit(
     if !link.session.hooks.is_closed() {
         return Err((ENDED_EARLY, None));
     }
-    match depth(link.conn).await {
+    // The rollback of a dropped savepoint may still be queued.
+    if Depth::get_transaction_depth(link.conn) > 1 && has_crashed(link).await {
+        return Err((CRASHED, None));
+    }
+    match Depth::get_transaction_depth(link.conn) {
         0 => return Ok(End::unknown(NO_TRANSACTION, None)),
         1 => {}
         _ => return Err((NESTED, None)),
     }
     let renewed = if let LeaseAfter::Held(ttl, _) = lease { Some(*ttl) } else { None };
     let proof = List::of(&[PROVE], &values!(..id.values(), ttl: renewed.unwrap_or_default()));
-    let not_written = |error| ("its lease could not be written before COMMIT", Some(error));
+    let not_written = |error| match error {
+        sqlx::Error::WorkerCrashed => (CRASHED, Some(error)),
+        _ => ("its lease could not be written before COMMIT", Some(error)),
+    };
     // Nobody else can have changed the row in a transaction that was never left.
-    if send(link, proof).await.map_err(not_written)?.changed(PROVE) == 0 {
+    if send_after_job(link, proof).await.map_err(not_written)?.changed(PROVE) == 0 {
         return Ok(End::unknown(LEFT, None));
     }
     let record = if renewed.is_some() {
