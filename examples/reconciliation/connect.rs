@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
-use fence_runtime::{Backend, Fence, FenceBuilder};
+use fence_runtime::{Backend, Fence, FenceBuilder, Isolation};
 use sqlx::{ConnectOptions as _, Connection, MySql, Pool, Postgres, Sqlite, pool::PoolOptions};
 
 use crate::job::protections;
@@ -75,5 +75,7 @@ pub(crate) async fn pool<DB: Backend>(options: Options<DB>) -> anyhow::Result<Po
 pub(crate) fn builder<DB: Backend>(pool: Pool<DB>, holder: &str) -> FenceBuilder<DB> {
     let [runs, differences] = protections();
     let holder = format!("{holder}, pid {}", std::process::id());
-    Fence::builder(pool).holder(holder).protect(runs).protect(differences)
+    // The job's SQL is written for this level, whatever the server's default is.
+    let builder = Fence::builder(pool).isolation(Isolation::ReadCommitted);
+    builder.holder(holder).protect(runs).protect(differences)
 }

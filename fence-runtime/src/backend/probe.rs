@@ -4,7 +4,7 @@ use std::{future::Future, time::Duration};
 
 use sqlx::{AssertSqlSafe, Executor};
 
-use super::{Conn, Driver, Options, SessionSettings, Tables};
+use super::{Conn, Driver, Isolation, Options, SessionSettings, Tables, fetch};
 use crate::error::Error;
 
 /// An empty table that is created before a new lease table. It tells that table from those of
@@ -35,6 +35,8 @@ pub enum StatementName {
 pub trait Probe: Driver {
     /// Can a pooler between the fence and the server be detected?
     const HAS_POOLERS: bool = false;
+    /// Selects the session's default isolation `level`, if the database has several.
+    const DEFAULT_ISOLATION: Option<&'static str> = None;
 
     /// The tables, on a database without schemas.
     fn only_place(
@@ -125,6 +127,15 @@ pub trait Probe: Driver {
     ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
         async { Ok(true) }
     }
+}
+
+/// The level of a transaction that sets none. A level that fence lacks counts as READ COMMITTED.
+pub(crate) async fn default_isolation<P: Probe>(conn: &mut Conn<P>) -> sqlx::Result<Isolation> {
+    let Some(sql) = P::DEFAULT_ISOLATION else { return Ok(Isolation::default()) };
+    let rows = fetch::<P>(conn, sql).await?;
+    let level = rows.first().ok_or(sqlx::Error::RowNotFound)?.text("level")?.replace('-', " ");
+    let mut stricter = [Isolation::RepeatableRead, Isolation::Serializable].into_iter();
+    Ok(stricter.find(|it| it.level().eq_ignore_ascii_case(&level)).unwrap_or_default())
 }
 
 /// Has any lease been acquired or paused in these tables?

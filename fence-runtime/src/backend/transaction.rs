@@ -2,7 +2,10 @@
 
 use std::{future::Future, time::Duration};
 
-use super::{Identity, Link, List, Query, Sql, Values, done, steps::Record};
+use super::{
+    Identity, Link, List, Query, Sql, Values, done,
+    steps::{self, Record},
+};
 
 /// The isolation level of a fenced transaction. Fencing works at every level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -19,8 +22,7 @@ pub enum Isolation {
 
 impl Isolation {
     /// The level in SQL.
-    #[cfg(any(feature = "mysql", feature = "postgres"))]
-    pub(super) fn level(self) -> &'static str {
+    pub(crate) fn level(self) -> &'static str {
         match self {
             Self::ReadCommitted => "READ COMMITTED",
             Self::RepeatableRead => "REPEATABLE READ",
@@ -33,6 +35,8 @@ impl Isolation {
 #[derive(Clone, Copy, Debug)]
 pub struct Opening {
     pub(crate) isolation: Isolation,
+    /// The level is the fence's default, and not a choice for this transaction.
+    pub(crate) inherits_isolation: bool,
     /// The server ends the transaction when no statement comes for this long (where it can).
     pub(crate) idle_limit: Duration,
     /// The server ends a statement that waits for a lock for this long (where it can).
@@ -54,6 +58,8 @@ pub enum LeaseAfter {
     Held(Duration, Option<Record>),
     /// The commit releases the lease too.
     Released,
+    /// The commit completes the work, and another transaction then releases the lease.
+    Completed,
 }
 
 impl LeaseAfter {
@@ -62,7 +68,21 @@ impl LeaseAfter {
         match self {
             Self::Held(_, record) => record.iter().map(|it| it.write(id, mark)).collect(),
             Self::Released => done::complete(id),
+            Self::Completed => done::write_record(id),
         }
+    }
+
+    /// Takes the updates of the lease's and the work's row out of this commit.
+    pub(crate) fn take_updates(&mut self, id: &Identity) -> Option<List> {
+        if let Self::Held(_, record) = self {
+            return Some(steps::progress(id, record.as_mut()?.new_backoff.take()?));
+        }
+        *self = Self::Completed;
+        Some(done::release(id))
+    }
+
+    pub(crate) fn completes(&self) -> bool {
+        matches!(self, Self::Released | Self::Completed)
     }
 
     pub(crate) fn record(&self) -> Option<&Record> {

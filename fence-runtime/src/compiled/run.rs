@@ -105,6 +105,14 @@ compile_once! {
         name: &'a Arc<str>,
     ) -> Result<Option<Record>, Error>
         = records::read;
+
+    #[cfg(feature = "steps")]
+    fn locate_step(
+        shared: &'a Shared<DB>,
+        term: &'a Term,
+        name: &'a Arc<str>,
+    ) -> Result<Option<String>, Error>
+        = records::locate;
 }
 
 /// Guards exist only on PostgreSQL, so this function needs no entry above.

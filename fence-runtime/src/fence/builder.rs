@@ -6,7 +6,7 @@ use sqlx::Pool;
 
 use super::Fence;
 use crate::{
-    backend::{Backend, Driver, Options, Pooler, Probe, Tables},
+    backend::{Backend, Driver, Isolation, Options, Pooler, Probe, Tables},
     compiled,
     connection::connector::OptionsSource,
     error::{Error, ErrorKind},
@@ -32,6 +32,7 @@ impl<DB: Backend> Fence<DB> {
             table_prefix: String::new(),
             keeper_options: None,
             default_ttl: DEFAULT_TTL,
+            isolation: None,
             migrate: None,
             receipts: false,
             done_kept: None,
@@ -56,6 +57,7 @@ pub struct FenceBuilder<DB: Backend> {
     pub(super) table_prefix: String,
     pub(super) keeper_options: Option<OptionsSource<DB>>,
     pub(super) default_ttl: Duration,
+    pub(super) isolation: Option<Isolation>,
     pub(crate) migrate: Option<Migrate<DB>>,
     pub(super) receipts: bool,
     pub(super) done_kept: Option<Duration>,
@@ -174,6 +176,17 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// The TTL of jobs that set none. Default: [`DEFAULT_TTL`].
     pub fn default_ttl(mut self, ttl: Duration) -> Self {
         self.default_ttl = ttl;
+        self
+    }
+
+    /// The [isolation level](crate::manual::transactions#isolation-levels) of all fenced
+    /// transactions, steps and batches whose [`TxOptions`](crate::TxOptions) set none. Pass the
+    /// level that your SQL was written for, such as `RepeatableRead` on a stock MySQL.
+    ///
+    /// Default: READ COMMITTED, and [`build`](Self::build) warns if the pool's default is stricter.
+    /// SQLite is always serializable.
+    pub fn isolation(mut self, isolation: Isolation) -> Self {
+        self.isolation = Some(isolation);
         self
     }
 

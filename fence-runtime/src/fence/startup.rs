@@ -18,8 +18,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Backend, Driver, Errors, Link, Migrations, Probe, Problems, Purpose, Receipts,
-        SessionSettings, Sessions, Setup, Tables, check_depth, handover, optional,
+        Backend, Driver, Errors, Isolation, Link, Migrations, Probe, Problems, Purpose, Receipts,
+        SessionSettings, Sessions, Setup, Tables, check_depth, handover, optional, probe,
     },
     connection::{
         budget::Access,
@@ -56,6 +56,10 @@ pub(crate) async fn start<DB: Backend>(
     let routines = answered(limit, DB::Protocol::check_routines(&mut conn, &tables)).await;
     routines.flatten().map_err(not_checked::<DB>)?;
     let is_imported = import.map(|import| import.finished_at.is_some());
+    if builder.isolation.is_none() {
+        let level = answered(limit, probe::default_isolation::<DB::Protocol>(&mut conn)).await;
+        warn_if_stricter(level.flatten().map_err(not_checked::<DB>)?);
+    }
     close(conn).await;
 
     let shared = Shared {
@@ -68,6 +72,7 @@ pub(crate) async fn start<DB: Backend>(
         stopping: Stopping::default(),
         holder: builder.holder.unwrap_or_else(default_holder),
         default_ttl: builder.default_ttl,
+        isolation: builder.isolation.unwrap_or_default(),
         pruning: Default::default(),
         seen: SeenLeases::default(),
         #[cfg(feature = "testing")]
@@ -94,6 +99,17 @@ pub(crate) async fn start<DB: Backend>(
     let closed = shared.pool.close_event();
     shared.keeper.spawn(Box::pin(disconnect_with_pool(Arc::downgrade(&shared), closed)));
     Ok(shared)
+}
+
+fn warn_if_stricter(of_pool: Isolation) {
+    if of_pool != Isolation::ReadCommitted {
+        warn!(
+            "the pool's transactions are {}, but fenced ones are READ COMMITTED, so the same SQL \
+             can give another result in a job. Add `.isolation(Isolation::{of_pool:?})` to the \
+             builder to keep your level, or `.isolation(Isolation::ReadCommitted)` to accept this",
+            of_pool.level()
+        );
+    }
 }
 
 /// The steps that `build` and `doctor` share.

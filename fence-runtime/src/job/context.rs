@@ -179,7 +179,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
 
     /// Runs the job's last [`transaction`](Self::transaction). Its commit atomically releases the
     /// lease and writes the completion record of the job's [work](crate::Work), so the next run can
-    /// start at once.
+    /// start at once. Above READ COMMITTED, the release follows that commit.
     ///
     /// Call it last. After the commit other runs can start, and [`lost`](Self::lost) does not
     /// report them. If the transaction rolls back, the job still holds the lease and can continue.

@@ -15,8 +15,9 @@ use super::{
 };
 use crate::{
     backend::{
-        Backend, LeaseAfter,
+        Backend, Driver, Isolation, LeaseAfter,
         optional::{STEPS, WORK},
+        statement::Dialect,
         steps::{self, Record},
     },
     compiled,
@@ -127,6 +128,22 @@ pub(crate) async fn read<DB: Backend>(
     read.await.map_err(|error| term.id.named_in(error))
 }
 
+/// Finds the row of a step's cursor, if the next batch must not search for it.
+pub(crate) async fn locate<DB: Backend>(
+    shared: &Shared<DB>,
+    term: &Term,
+    name: &Arc<str>,
+) -> Result<Option<String>, Error> {
+    if DB::Protocol::DIALECT != Dialect::Postgres || shared.isolation != Isolation::Serializable {
+        return Ok(None);
+    }
+    let about = (term.id.clone(), name.clone());
+    let found = shared.ask("the step could not be read", about, |link, (id, name)| {
+        Box::pin(steps::locate(link, id, name))
+    });
+    found.await.map_err(|error| term.id.named_in(error))
+}
+
 /// Reads the records of all steps of the work with this key.
 pub(crate) async fn load<DB: Backend>(
     shared: &Shared<DB>,
@@ -209,7 +226,7 @@ impl Recorder<'_> {
         value: T,
     ) -> Result<(T, LeaseAfter), Error> {
         let (json, value) = encode(value).map_err(|why| self.unstorable(&why))?;
-        Ok((value, self.record(json, None, true)?))
+        Ok((value, self.record(json, None, true, None)?))
     }
 
     /// The record to commit next.
@@ -218,6 +235,7 @@ impl Recorder<'_> {
         value: Arc<str>,
         batches: Option<i64>,
         is_finished: bool,
+        replaces: Option<String>,
     ) -> Result<LeaseAfter, Error> {
         let Slots { by_name, ordinal, bytes, is_dismissed } = &mut *lock(self.slots);
         let slot = by_name.entry(self.name.clone()).or_default();
@@ -232,8 +250,16 @@ impl Recorder<'_> {
         let (step, ordinal, reopens_work) = (self.name.clone(), *ordinal, *is_dismissed);
         let is_first = !self.term.has_progressed.load(SeqCst);
         let new_backoff = self.term.info.backoff_after_progress.filter(|_| is_first);
-        let record =
-            Record { step, ordinal, value, batches, is_finished, reopens_work, new_backoff };
+        let record = Record {
+            step,
+            ordinal,
+            value,
+            batches,
+            is_finished,
+            reopens_work,
+            new_backoff,
+            replaces,
+        };
         Ok(LeaseAfter::Held(self.term.settings.ttl, Some(record)))
     }
 }

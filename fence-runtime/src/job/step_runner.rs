@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     backend::{Backend, LeaseAfter, steps::Record},
+    compiled,
     error::{Error, ErrorKind},
     text::quoted,
 };
@@ -38,6 +39,8 @@ pub(super) struct Position {
 pub(super) struct Batch<'c> {
     recorder: Recorder<'c>,
     start: Position,
+    /// See [`Record::replaces`].
+    replaces: Option<String>,
 }
 
 impl Batch<'_> {
@@ -52,7 +55,8 @@ impl Batch<'_> {
             Some(next) => encode(next).map_err(|why| self.recorder.unstorable(&why))?.0,
             None => self.start.cursor,
         };
-        let lease = self.recorder.record(cursor.clone(), Some(batches), is_finished)?;
+        let lease =
+            self.recorder.record(cursor.clone(), Some(batches), is_finished, self.replaces)?;
         Ok((Position { cursor, batches, is_finished }, lease))
     }
 }
@@ -121,7 +125,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             while !position.is_finished {
                 let cursor = decode(&position.cursor).map_err(misuse)?;
                 self.stop_if_told(&name)?;
-                let batch = Batch { recorder: call.recorder.clone(), start: position };
+                let replaces = compiled::locate_step(&self.shared, self.term(), &name).await?;
+                let batch = Batch { recorder: call.recorder.clone(), start: position, replaces };
                 position = transact(intent, batch, cursor).await?;
                 self.term().has_progressed.store(true, SeqCst);
                 intent = self.intends_a_step();

@@ -18,7 +18,7 @@ use tokio::{
 use tracing::debug;
 
 use crate::{
-    backend::{Backend, Errors, FORGET_AT_ONCE, Link, Sessions, Tables},
+    backend::{Backend, Errors, FORGET_AT_ONCE, Isolation, Link, Sessions, Tables},
     connection::{
         connector::Unavailable,
         pool::{Connections, User},
@@ -48,6 +48,8 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) stopping: Stopping,
     pub(crate) holder: String,
     pub(crate) default_ttl: Duration,
+    /// The level of fenced transactions that set none.
+    pub(crate) isolation: Isolation,
     pub(crate) pruning: Pruning,
     pub(crate) seen: SeenLeases,
     #[cfg(feature = "testing")]

@@ -24,7 +24,7 @@ use crate::{
 /// [`FenceCtx::complete_with`](crate::FenceCtx::complete_with).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TxOptions {
-    isolation: Isolation,
+    isolation: Option<Isolation>,
     idle_limit: Option<Duration>,
     lock_limit: Option<Duration>,
     statement_limit: Option<Duration>,
@@ -32,15 +32,17 @@ pub struct TxOptions {
 }
 
 impl TxOptions {
+    /// It runs none of the job's SQL, so a stricter level could only make it fail.
     #[cfg(feature = "steps")]
-    pub(crate) const EFFECT_RECORD: Self = Self { records_effect: true, ..Self::new() };
+    pub(crate) const EFFECT_RECORD: Self =
+        Self { records_effect: true, ..Self::new().isolation(Isolation::ReadCommitted) };
 
-    /// The defaults: READ COMMITTED, an idle timeout equal to the lease's TTL (at least 5 s), and
-    /// the session's other timeouts.
+    /// The defaults: the [fence's isolation level](crate::FenceBuilder::isolation), an idle timeout
+    /// equal to the lease's TTL (at least 5 s), and the session's other timeouts.
     #[must_use]
     pub const fn new() -> Self {
         Self {
-            isolation: Isolation::ReadCommitted,
+            isolation: None,
             idle_limit: None,
             lock_limit: None,
             statement_limit: None,
@@ -51,7 +53,7 @@ impl TxOptions {
     /// Sets the isolation level. SQLite is always serializable.
     #[must_use]
     pub const fn isolation(mut self, isolation: Isolation) -> Self {
-        self.isolation = isolation;
+        self.isolation = Some(isolation);
         self
     }
 
@@ -84,9 +86,10 @@ impl TxOptions {
         self
     }
 
-    pub(super) fn opening(self, ttl: Duration, receipt: bool) -> Opening {
+    pub(super) fn opening(self, ttl: Duration, default: Isolation, receipt: bool) -> Opening {
         Opening {
-            isolation: self.isolation,
+            isolation: self.isolation.unwrap_or(default),
+            inherits_isolation: self.isolation.is_none(),
             idle_limit: self.idle_limit.unwrap_or_else(|| idle_limit(ttl)),
             lock_limit: self.lock_limit,
             statement_limit: self.statement_limit,
@@ -125,7 +128,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
         lease: &'c L,
         options: TxOptions,
     ) -> Result<Self, Error> {
-        let opening = options.opening(term.settings.ttl, shared.receipts);
+        let opening = options.opening(term.settings.ttl, shared.isolation, shared.receipts);
         let inner = compiled::begin(shared, term, opening).await?;
         Ok(Self { inner, lease, invariant: PhantomData })
     }

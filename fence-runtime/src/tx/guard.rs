@@ -8,10 +8,8 @@ use std::{
     },
 };
 
-use futures_util::TryFutureExt;
 use sqlx::Postgres;
 use tokio::runtime::Handle;
-use tracing::warn;
 
 #[cfg(feature = "testing")]
 use crate::state::injector::{Hooks, Kind};
@@ -33,6 +31,7 @@ use crate::{
     tx::{
         admission::{self, after_completion, refused, why_refused},
         fenced::TxOptions,
+        follow_up,
         receipts::{Undecided, require_receipts, until_known},
     },
 };
@@ -105,7 +104,7 @@ impl LentGuard {
         if term.is_completing() {
             return Err(after_completion(term));
         }
-        let opening = options.opening(term.settings.ttl, true);
+        let opening = options.opening(term.settings.ttl, shared.isolation, true);
         admission::check(term, &opening).await?;
         if let Some(loss) = shared.seen.earlier_loss(term) {
             // The row names the new owner, unless it was set back.
@@ -263,18 +262,8 @@ impl Pending {
         self.hooks.note_guarded_commit();
         if self.completes {
             self.tracked.completing();
-            let failed = "the lease could not be released";
-            let release = || {
-                let about = (term.id.clone(), late_error.clone());
-                let ask = self.shared.ask(failed, about, |link, (id, error)| {
-                    Box::pin(guard::release(link, id, error.as_deref()))
-                });
-                ask.map_ok(Some)
-            };
-            if until_known(&term.id, release).await.is_err() {
-                let (lease, token) = (&term.id.name, &term.id.token);
-                warn!(%lease, %token, "the work is done, but {failed}; it will expire by itself");
-            }
+            let release = guard::release(&term.id, late_error.as_deref());
+            follow_up::write(&self.shared, &term.id, release).await;
         }
         self.tracked.ended(Ended::committed());
     }

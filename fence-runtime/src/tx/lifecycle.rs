@@ -21,7 +21,7 @@ use crate::{
     state::shared::Shared,
     tx::{
         admission::{self, NotBegun, refused},
-        outcome, receipts,
+        follow_up, outcome, receipts,
         screen::Screen,
         silence::{SILENT, Watch},
         transaction::Transaction,
@@ -112,7 +112,7 @@ impl<DB: Backend> FencedTransaction<DB> {
     }
 
     /// Must not be dropped half-way.
-    pub(crate) async fn commit(mut self, lease: LeaseAfter) -> Result<(), Error> {
+    pub(crate) async fn commit(mut self, mut lease: LeaseAfter) -> Result<(), Error> {
         let silent = self.tx.watch.is_silent().then_some(SILENT);
         let poison = self.poison.or(self.tx.reclaim()).or(self.tx.screen.poison());
         let obstacle = outcome::obstacle(self.term(), &self.opening, &lease);
@@ -120,6 +120,7 @@ impl<DB: Backend> FencedTransaction<DB> {
             return Err(self.refuse_commit(why).await);
         }
         let (term, idle) = (self.term().clone(), self.idle_for_too_long());
+        let updates = follow_up::take::<DB>(&mut lease, &term.id, &self.opening);
         outcome::before_commit(self.tx.tracked(), &lease);
 
         let (sent, limit) = (Instant::now(), self.tx.response_timeout());
@@ -147,6 +148,9 @@ impl<DB: Backend> FencedTransaction<DB> {
             term.renewed(sent, remaining);
         }
         let result = outcome::of_commit(&mut tracked, end, &lease, &hint);
+        if let Some(updates) = updates.filter(|_| result.is_ok()) {
+            follow_up::write(&self.shared, &term.id, updates).await;
+        }
         drop(tracked);
         if result.is_ok() && self.shared.receipts {
             receipts::spend(&self.shared, &term.id, &mark).await;

@@ -4,6 +4,7 @@ pub(crate) mod admission;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod executor;
 pub(crate) mod fenced;
+mod follow_up;
 #[cfg(feature = "postgres")]
 pub(crate) mod guard;
 pub(crate) mod lifecycle;

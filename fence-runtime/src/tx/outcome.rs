@@ -16,7 +16,7 @@ pub(super) fn obstacle(term: &Term, opening: &Opening, lease: &LeaseAfter) -> Op
         return Some("an effect or another transaction of this run may be unrecorded");
     }
     // Work whose steps were stopped is not complete.
-    (matches!(lease, LeaseAfter::Released) && term.is_cut_short()).then_some(CUT_SHORT)
+    (lease.completes() && term.is_cut_short()).then_some(CUT_SHORT)
 }
 
 pub(super) fn before_commit(tracked: &mut TrackedTx, lease: &LeaseAfter) {
@@ -25,7 +25,7 @@ pub(super) fn before_commit(tracked: &mut TrackedTx, lease: &LeaseAfter) {
         "whether the last transaction was committed is unknown: the runtime shut down during \
          COMMIT",
     ));
-    if let LeaseAfter::Released = lease {
+    if lease.completes() {
         tracked.completing();
     }
 }

@@ -15,8 +15,8 @@ pub(super) const ROUTINE_DENIED: u16 = 1370;
 const CONTENTION: [u16; 4] = [1213, 1205, 3572, 1020];
 /// Errors that the server raises before the transaction reaches its binary log or its group: a
 /// deadlock, a lock wait timeout, a read-only server; or, at fence's own writes before COMMIT, a
-/// duplicate key, a missing privilege, a missing table.
-pub(super) const NOT_COMMITTED: [u16; 6] = [1213, 1205, 1290, 1062, 1142, 1146];
+/// duplicate key, a missing privilege, a missing table, a snapshot that is out of date.
+pub(super) const NOT_COMMITTED: [u16; 7] = [1213, 1205, 1290, 1062, 1142, 1146, 1020];
 /// Errors after which a transaction may be committed although this server does not show it. After
 /// 1180 it may be in the binary log. A member that has lost its group fails the transactions that
 /// it has already sent with 3100, or in older versions with 3101.

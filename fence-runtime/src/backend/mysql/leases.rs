@@ -114,12 +114,19 @@ statements! {
         UPDATE {leases} FORCE INDEX (PRIMARY) SET owner_token = '', holder = '', progress = NULL,
             fence_token = GREATEST(fence_token + 1, $floor), leased_until = 0
         WHERE lease_name = IF(@fence_found, $lease, NULL) AND fence_token = $token";
+
+    LOCK_OWN = "
+        SELECT COUNT(*) INTO @fence_found FROM {leases} FORCE INDEX (uq_fence)
+        WHERE lease_name = $lease AND fence_token = $token AND owner_token = $owner
+        LOCK IN SHARE MODE;
+        SET completion_type = IF(@fence_found, 'NO_CHAIN', 'fence: the lease has another owner')";
 }
 
 impl Leases for My {
     // For each row, `FIND_IN_SET` searches the list of all rows of the batch.
     const BATCH: usize = 1000;
     const TAKE: Statement = TAKE;
+    const LOCK_OWN: &'static [Statement] = &[LOCK_OWN];
     const BEFORE_TAKE: &'static [Statement] = &[CHECK_PAUSE];
     const RELEASE_ALONE: &'static [Statement] = &[FIND_OWN, RELEASE_FOUND];
     const RELEASE_IN_BATCH: &'static [Statement] = &[FIND_OWN, LOCK_FOUND, RELEASE_FOUND];

@@ -12,6 +12,9 @@ use super::{
 use crate::error::{Error, ErrorKind};
 
 impl Probe for My {
+    const DEFAULT_ISOLATION: Option<&'static str> =
+        Some("SELECT /*!80000 @@transaction_isolation*//*M!100600 @@tx_isolation*/ AS level");
+
     /// Renewals and migrations need a current database, wherever the tables are.
     async fn only_place(
         conn: &mut MySqlConnection,

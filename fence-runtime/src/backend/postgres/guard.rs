@@ -18,7 +18,7 @@ use super::{
 use crate::{
     backend::{
         End, Errors, Identity, Isolation, LeaseRow, Link, List, Note, Opening, SessionSettings,
-        Tables, done, has_raised,
+        Tables, Values, done,
         leases::{self, READ_LEASE},
         receipts::{self, GUARD_PREFIX},
         statements, values,
@@ -30,6 +30,11 @@ use crate::{
 const CANCEL_GRACE: Duration = Duration::from_secs(2);
 
 statements! {
+    REQUIRE_SNAPSHOT = "
+        SELECT CASE WHEN current_setting('transaction_isolation') LIKE 'read %' THEN
+            'fence: the fence has the isolation level REPEATABLE READ. Begin this transaction at
+             that level, or pass a level to guarded_with' END::int";
+
     /// The advisory lock only identifies the transaction for `END_GUARD`.
     USE_GUARD = "
         WITH used AS (
@@ -68,12 +73,6 @@ statements! {
     LOG_LATE_ERROR = "
         UPDATE {history} SET outcome = 'failed', detail = $error
         WHERE lease_name = $lease AND fence_token = $token AND id = $owner";
-
-    /// Also after the lease has expired, unless another run has acquired it.
-    LOCK_OWN = "
-        SELECT CASE WHEN count(*) = 0 THEN 'fence: the lease has another owner' END::int
-        FROM (SELECT FROM {leases} WHERE lease_name = $lease AND owner_token = $owner
-            AND fence_token = $token FOR KEY SHARE) own";
 }
 
 /// The test kit appends this to a guard. The server runs the query of such a cursor at COMMIT.
@@ -103,13 +102,8 @@ pub(crate) fn sql(
     completes: bool,
 ) -> String {
     let values = values!(..guard_values(tables, id, mark, true), lock: lock_of(mark));
-    let mut list = List::default();
-    // The default must not weaken a level that the job has set through its driver.
-    if opening.isolation != Isolation::ReadCommitted {
-        list = List::text(format!("SET TRANSACTION ISOLATION LEVEL {}", opening.isolation.level()));
-    }
     // SAVEPOINT fails outside an explicit transaction, where the lock would end with this message.
-    list = list
+    let mut list = isolation(opening)
         .and_text("SAVEPOINT fence_guard; RELEASE fence_guard")
         .then(pooled::check_client(settings))
         .then(limits(settings, opening, true))
@@ -121,6 +115,18 @@ pub(crate) fn sql(
             .and(&[AFTER_WRITES], &values);
     }
     list.inline::<Pg>(tables)
+}
+
+/// A default must not weaken a level that the job has set through its driver. A transaction cannot
+/// read its level and then raise it, so a default of REPEATABLE READ is only checked.
+fn isolation(opening: &Opening) -> List {
+    match opening.isolation {
+        Isolation::ReadCommitted => List::default(),
+        Isolation::RepeatableRead if opening.inherits_isolation => {
+            List::of(&[REQUIRE_SNAPSHOT], &Values::default())
+        }
+        chosen => List::text(format!("SET TRANSACTION ISOLATION LEVEL {}", chosen.level())),
+    }
 }
 
 /// What to look up after a guard's closure.
@@ -172,23 +178,15 @@ pub(crate) async fn look_up(
     Ok(Some((end, lease)))
 }
 
-/// Releases the lease after a guard has committed the completion record. If another run has the
-/// lease by now, that run has found the record. It is safe to repeat.
+/// Releases the lease after a guard has committed the completion record.
 ///
 /// An `error` of the closure becomes the run's outcome, because some of its writes may be missing.
-pub(crate) async fn release(
-    link: &mut Link<'_, Pg>,
-    id: &Identity,
-    error: Option<&str>,
-) -> sqlx::Result<()> {
+pub(crate) fn release(id: &Identity, error: Option<&str>) -> List {
     let values = values!(..id.values(), error: error.map(Note));
     let has_history = id.attempt.as_ref().is_some_and(|attempt| attempt.history.is_some());
-    let list = List::of(&[LOCK_OWN], &values)
-        .then(done::release(id))
-        .and_if(error.is_some(), &[NOTE_LATE_ERROR], &values)
-        .and_if(error.is_some() && has_history, &[LOG_LATE_ERROR], &values);
-    match link.write(list).await {
-        Err(error) if has_raised(&error, "the lease has another owner") => Ok(()),
-        released => released.map(drop),
-    }
+    done::release(id).and_if(error.is_some(), &[NOTE_LATE_ERROR], &values).and_if(
+        error.is_some() && has_history,
+        &[LOG_LATE_ERROR],
+        &values,
+    )
 }

@@ -104,11 +104,17 @@ statements! {
         WHERE k.key = hashtextextended(current_setting('fence.owner'), 0)
             AND a.state = 'active' AND a.wait_event = 'ClientRead'
             AND a.state_change < {clock} - interval '5 seconds'";
+
+    LOCK_OWN = "
+        SELECT CASE WHEN count(*) = 0 THEN 'fence: the lease has another owner' END::int
+        FROM (SELECT FROM {leases} WHERE lease_name = $lease AND owner_token = $owner
+            AND fence_token = $token FOR KEY SHARE) own";
 }
 
 impl Leases for Pg {
     const BATCH: usize = 2000;
     const TAKE: Statement = TAKE;
+    const LOCK_OWN: &'static [Statement] = &[LOCK_OWN];
     const RELEASE_IN_BATCH: &'static [Statement] = &[RELEASE_UNLESS_LOCKED];
     const RAISE: &'static [Statement] = &[LIMIT_WAIT, RAISE_TOKEN, AWAIT_REPLICATION];
     const CHECK_GENERATION: (Statement, &'static str) = (CHECK_GENERATION, "generation changed");

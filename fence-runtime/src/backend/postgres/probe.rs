@@ -43,6 +43,8 @@ pub(super) fn hook_name(id: u64) -> String {
 
 impl Probe for Pg {
     const HAS_POOLERS: bool = true;
+    const DEFAULT_ISOLATION: Option<&'static str> =
+        Some("SELECT current_setting('default_transaction_isolation') AS level");
 
     async fn places(
         conn: &mut PgConnection,

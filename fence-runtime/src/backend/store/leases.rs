@@ -89,6 +89,9 @@ pub trait Leases: Sql + Errors {
     const TAKE: Statement;
     /// Precedes the [`TAKE`](Self::TAKE) of one job's leases, if that cannot read `{job_pause}`.
     const BEFORE_TAKE: &'static [Statement] = &[];
+    /// Takes the lock of a fenced transaction, also after the lease has expired. Fails if another
+    /// run has acquired it. SQLite does not need it.
+    const LOCK_OWN: &'static [Statement] = &[];
     /// Releases one lease. It may wait for the lock on its own row, but not on another run's.
     const RELEASE_ALONE: &'static [Statement] = &[RELEASE];
     /// Releases a lease of a batch, unless its row is locked.
@@ -357,4 +360,16 @@ pub(crate) async fn raise<P: Leases>(
 pub(crate) fn lease_in<P: Sql>(response: &Response<P>) -> sqlx::Result<Option<LeaseRow>> {
     let has_row = response.int("fence_token")?.is_some();
     response.row_with("lease_name").filter(|_| has_row).map(LeaseRow::decode).transpose()
+}
+
+/// Commits these writes, unless another run has acquired the lease.
+pub(crate) async fn write_as_owner<P: Leases>(
+    link: &mut Link<'_, P>,
+    id: &Identity,
+    writes: List,
+) -> sqlx::Result<()> {
+    match link.write(List::of(P::LOCK_OWN, &id.values()).then(writes)).await {
+        Err(error) if has_raised(&error, "the lease has another owner") => Ok(()),
+        written => written.map(drop),
+    }
 }

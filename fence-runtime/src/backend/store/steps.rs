@@ -61,6 +61,16 @@ statements! {
         DELETE FROM {steps}
         WHERE lease_name = $lease AND work_key = $key AND step = $step AND batches = $batches - 1";
 
+    /// This and the next are for PostgreSQL at SERIALIZABLE. `PASS_CURSOR` would lock a page of the
+    /// index there, so that batches of different leases conflict. A row's address needs no index.
+    LOCATE_CURSOR = "
+        SELECT ctid::text AS address FROM {steps}
+        WHERE lease_name = $lease AND work_key = $key AND step = $step";
+
+    PASS_LOCATED_CURSOR = "
+        DELETE FROM {steps} WHERE ctid = $address::tid AND (lease_name = $lease AND work_key = $key
+            AND step = $step AND batches = $batches - 1) IS TRUE";
+
     FORGET_STEPS = "DELETE FROM {steps} WHERE lease_name = $lease AND work_key = $key";
 
     /// A run that did not know of the records has completed their work. A rerun starts afresh.
@@ -82,6 +92,8 @@ pub struct Record {
     pub(crate) reopens_work: bool,
     /// If this record makes the work's earlier failures stop counting: its backoff from now on.
     pub(crate) new_backoff: Option<i64>,
+    /// The result of [`locate`] for the record of the batch before.
+    pub(crate) replaces: Option<String>,
 }
 
 impl Record {
@@ -94,12 +106,13 @@ impl Record {
         let values = values!(
             ..of_work(id), step: self.step, ordinal: self.ordinal, result: result, cursor: cursor,
             batches: self.batches, finished: i64::from(self.is_finished), mark: mark,
-            new_version: new_version(), backoff: self.new_backoff,
+            new_version: new_version(), address: self.replaces,
         );
+        let pass = if self.replaces.is_some() { PASS_LOCATED_CURSOR } else { PASS_CURSOR };
         List::default()
             .and_if(self.reopens_work, &[REOPEN_DISMISSED], &values)
-            .and_if(self.new_backoff.is_some(), &[transitions::PROGRESS], &values)
-            .and_if(self.batches > Some(1), &[PASS_CURSOR], &values)
+            .then(self.new_backoff.map(|backoff| progress(id, backoff)).unwrap_or_default())
+            .and_if(self.batches > Some(1), &[pass], &values)
             .and(&[RECORD_STEP], &values)
     }
 
@@ -113,8 +126,15 @@ impl Record {
             is_finished: row.int("finished")? != 0,
             reopens_work: false,
             new_backoff: None,
+            replaces: None,
         })
     }
+}
+
+/// Makes the work's earlier failures stop counting.
+pub(crate) fn progress(id: &Identity, backoff: i64) -> List {
+    let values = values!(..of_work(id), new_version: new_version(), backoff: backoff);
+    List::of(&[transitions::PROGRESS], &values)
 }
 
 fn of_work(id: &Identity) -> Values {
@@ -150,6 +170,16 @@ pub(crate) async fn read<P: Sql>(
 ) -> sqlx::Result<Option<Record>> {
     let list = List::of(&[READ_STEP], &values!(..of_work(id), step: step));
     link.read_primary(list).await?.row_with("step").map(Record::decode).transpose()
+}
+
+/// The address of a step's row on PostgreSQL.
+pub(crate) async fn locate<P: Sql>(
+    link: &mut Link<'_, P>,
+    id: &Identity,
+    step: &str,
+) -> sqlx::Result<Option<String>> {
+    let list = List::of(&[LOCATE_CURSOR], &values!(..of_work(id), step: step));
+    link.read_primary(list).await?.text("address")
 }
 
 /// The names of the recorded steps of the run's work.

@@ -143,7 +143,7 @@ statements! {
         WHERE lease_name = {if_live} AND work_key = $work_key
             AND (owner_token = $owner OR state = 'dismissed')";
 
-    /// In the transaction of a run's first step or batch. Earlier failures no longer count.
+    /// With the commit of a run's first step or batch. Earlier failures no longer count.
     pub(super) PROGRESS = "
         UPDATE {work} SET version = $new_version, forgiven_attempts = attempts - 1,
             backoff = $backoff, retry_at = started_at + $backoff,

@@ -16,7 +16,7 @@ use super::{
 #[cfg(feature = "testing")]
 use crate::state::injector::{Hooks, Kind};
 use crate::{
-    backend::{End, LeaseAfter, NESTED, Opening, Outcome, on_driver},
+    backend::{End, LeaseAfter, List, NESTED, Opening, Outcome, on_driver},
     connection::{budget::Access, timeout::ToTheEnd},
     driver::{Driver, Fenced},
     error::Error,
@@ -25,6 +25,7 @@ use crate::{
     tx::{
         admission::{self, NotBegun},
         fenced::TxOptions,
+        follow_up,
         lifecycle::idle_hint,
         outcome, receipts,
     },
@@ -36,6 +37,8 @@ pub(crate) struct Lifecycle {
     pub(crate) channel: Channel,
     tracked: TrackedTx,
     opening: Opening,
+    /// What follows a successful commit.
+    updates: Option<List>,
     tries: usize,
     begun: Instant,
     #[cfg(feature = "testing")]
@@ -53,12 +56,13 @@ impl Lifecycle {
             receipts::require_receipts(shared, &term.id).await?;
             #[cfg(feature = "testing")]
             let hooks = shared.injectors.before(term, Kind::Fenced).await;
-            let opening = options.opening(term.settings.ttl, true);
+            let opening = options.opening(term.settings.ttl, shared.isolation, true);
             admission::check(term, &opening).await?;
             Ok(Self {
                 channel: Channel::new(shared, term),
                 tracked: TrackedTx::beginning(term.clone()),
                 opening,
+                updates: None,
                 tries: 0,
                 begun: Instant::now(),
                 #[cfg(feature = "testing")]
@@ -183,6 +187,9 @@ impl Lifecycle {
         let hint = idle_hint::<Postgres>(idle, end.error.as_ref());
         let result = outcome::of_commit(&mut self.tracked, end, &lease, &hint);
         if result.is_ok() {
+            if let Some(updates) = self.updates.take() {
+                follow_up::write(shared, &term.id, updates).await;
+            }
             receipts::spend(shared, &term.id, mark).await;
         }
         self.finish().await;
@@ -205,8 +212,10 @@ impl Commit {
     pub(crate) async fn send<D: Driver, L>(
         mut lifecycle: Lifecycle,
         tx: DriverTx<'_, D, L>,
-        lease: LeaseAfter,
+        mut lease: LeaseAfter,
     ) -> Self {
+        let id = &lifecycle.channel.term.id;
+        lifecycle.updates = follow_up::take::<Postgres>(&mut lease, id, &lifecycle.opening);
         outcome::before_commit(&mut lifecycle.tracked, &lease);
         let end = End::rolled_back().in_place_of_commit("it was dropped before its commit", None);
         let mut commit = Self { lifecycle: None, lease, end, runtime: Handle::current() };

@@ -31,7 +31,7 @@ pub(crate) async fn read<D: Driver, T, E: From<Error>>(
     let hooks = shared.injectors.before(term, Kind::Read { may_block_writers: false }).await;
     let channel = Channel::new(shared, term);
     let settings = shared.connections.job_settings();
-    let opening = SNAPSHOT.opening(term.settings.ttl, false);
+    let opening = SNAPSHOT.opening(term.settings.ttl, shared.isolation, false);
     let sql = on_driver::begin_read(&shared.tables, &settings, &term.id, &channel.mark, &opening);
     let not_opened = |error: sqlx::Error| {
         term.id.named_in(database_error::<Postgres>("a read could not be opened", error))

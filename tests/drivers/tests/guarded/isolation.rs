@@ -6,7 +6,11 @@ use tokio::sync::Barrier;
 
 use super::*;
 
-with_each_driver! { the_option_sets_the_level, tenants_with_steps_do_not_conflict }
+with_each_driver! {
+    the_option_sets_the_level,
+    a_guard_has_at_least_the_fences_level,
+    tenants_with_steps_do_not_conflict,
+}
 
 const IS_SERIALIZABLE: &str =
     "SELECT 1 / (current_setting('transaction_isolation') = 'serializable')::int";
@@ -21,6 +25,26 @@ async fn the_option_sets_the_level(rig: Rig) {
     });
     rig.fence.run(job).await.unwrap();
     assert_eq!(rig.paid().await, "1");
+}
+
+async fn a_guard_has_at_least_the_fences_level(rig: Rig) {
+    for (of_fence, of_driver, commits) in [
+        (Isolation::Serializable, "READ COMMITTED", true),
+        (Isolation::RepeatableRead, "SERIALIZABLE", true),
+        (Isolation::RepeatableRead, "READ COMMITTED", false),
+    ] {
+        let fence = rig.db.builder(rig.db.pool().clone()).isolation(of_fence).build().await;
+        let mut client = rig.client().await;
+        let set = format!("SET TRANSACTION ISOLATION LEVEL {of_driver}");
+        let job = payout(|ctx, _| {
+            Box::pin(ctx.complete_guarded(async move |guard| {
+                client.transaction(vec![Sql(&set), Sql(guard.sql()), Sql(IS_SERIALIZABLE)]).await
+            }))
+        });
+        let result = fence.unwrap().run(job.with_lease(format!("{of_fence:?}:{commits}"))).await;
+        assert_eq!(result.is_ok(), commits, "{result:?}");
+        assert!(commits || format!("{result:?}").contains("at that level"), "{result:?}");
+    }
 }
 
 /// All four transactions are open before any guard runs, and until all have run.

@@ -13,6 +13,24 @@ conformance! { on postgres, pgbouncer:
     a_read_has_one_snapshot_and_cannot_write,
     tenants_with_steps_complete_at_serializable,
     tenants_that_write_inside_a_read_all_finish,
+    a_completion_at_the_fences_level_outlasts_renewals,
+}
+
+async fn a_completion_at_the_fences_level_outlasts_renewals(db: PostgresDb) {
+    let rig = &Rig::new(db).await;
+    let builder = rig.db.builder(rig.db.pool().clone()).isolation(Isolation::RepeatableRead);
+    let check = "SELECT 1 / (current_setting('transaction_isolation') = 'repeatable read')::int";
+    let job = payout(|ctx, _| {
+        Box::pin(ctx.on(&rig.sealed).complete(async |tx| {
+            send(tx.connection(), check).await?;
+            rig.db.sql("UPDATE fenced_job_leases SET leased_until = leased_until + '1s'").await;
+            pay(tx.connection(), 1).await.map(drop)
+        }))
+    });
+    builder.build().await.unwrap().run(job).await.unwrap();
+    assert_eq!(rig.paid().await, "1");
+    assert_eq!(rig.count("fenced_job_done").await, 1);
+    assert_eq!(rig.count("fenced_job_leases WHERE outcome = 'succeeded'").await, 1);
 }
 
 async fn tenants_that_write_inside_a_read_all_finish(db: PostgresDb) {

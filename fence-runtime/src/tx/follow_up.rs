@@ -1,0 +1,45 @@
+//! Updates that fence makes after a commit instead of in it.
+//!
+//! Above READ COMMITTED, PostgreSQL and MariaDB reject an update of a row that has changed since
+//! the transaction's snapshot. Renewals change the lease's row, and concurrent steps the work's.
+//! The record of the step or completion stays in the job's commit, so a crash repeats nothing.
+
+use futures_util::TryFutureExt;
+use tracing::warn;
+
+use super::receipts::until_known;
+use crate::{
+    backend::{Backend, Driver, Identity, Isolation, LeaseAfter, List, Opening, leases},
+    state::shared::Shared,
+};
+
+/// Log filters name this target, so it does not follow the module path.
+const TARGET: &str = "fence_runtime::tx::guard";
+
+/// Takes the updates out of a commit whose isolation level could reject them.
+pub(super) fn take<DB: Backend>(
+    lease: &mut LeaseAfter,
+    id: &Identity,
+    opening: &Opening,
+) -> Option<List> {
+    let has_snapshot = opening.isolation != Isolation::ReadCommitted && !DB::Protocol::ONE_WRITER;
+    if has_snapshot { lease.take_updates(id) } else { None }
+}
+
+/// Retries through a short outage, so the updates must be safe to repeat.
+pub(super) async fn write<DB: Backend>(shared: &Shared<DB>, id: &Identity, updates: List) {
+    let failed = "the run's status could not be updated";
+    let write = || {
+        let written = shared.ask(failed, (id.clone(), updates.clone()), |link, (id, updates)| {
+            Box::pin(leases::write_as_owner(link, id, updates.clone()))
+        });
+        written.map_ok(Some)
+    };
+    if Box::pin(until_known(id, write)).await.is_err() {
+        warn!(
+            target: TARGET, lease = %id.name, token = %id.token,
+            "a transaction was committed, but {failed}. If it has completed the work, the lease \
+             will expire by itself"
+        );
+    }
+}
