@@ -2,4 +2,15 @@
 //!
 //! `fence-runtime/docs/differences.md` states the guarantee and lists its exceptions.
 
+#[cfg(feature = "servers")]
+mod early_commits;
+mod isolation;
+mod polls;
+mod pools;
 mod sql;
+mod sqlite_thread;
+
+use fence_runtime::FenceCtx;
+use fence_tests::{owner::Named, servers::TestDb};
+
+type Ctx<D> = FenceCtx<<D as TestDb>::Db, Named>;
