@@ -22,6 +22,7 @@ mod timeouts {
         a_long_read_times_nobody_out,
         a_long_read_times_no_other_branch_out,
         a_second_read_gets_the_last_connection,
+        many_tenants_with_nested_reads_share_one_timeout,
         heartbeats_do_not_keep_nested_reads_waiting,
     }
 }
@@ -168,6 +169,27 @@ async fn a_second_read_gets_the_last_connection(db: SqliteDb) {
     // Only the first lookup waits for the timeout.
     let timed = job("job", |ctx| Box::pin(within("the job", look_up_rows(ctx))));
     fence_with(&db, 2, SHORT_TIMEOUT).await.run(timed).await.unwrap();
+}
+
+/// A timeout for each tenant would exceed the limit of `within`.
+async fn many_tenants_with_nested_reads_share_one_timeout(db: SqliteDb) {
+    db.sql(ENTRIES).await;
+    let fence = fence_with(&db, 4, SHORT_TIMEOUT).await;
+    let started = Arc::new(Barrier::new(40));
+    let tenants = (0..40).map(|tenant| {
+        let started = started.clone();
+        fence.run(job(format!("tenant:{tenant}"), |ctx: &Ctx<SqliteDb>| {
+            Box::pin(async move {
+                started.wait().await;
+                let outer = ctx.read().await?;
+                ctx.read().await?.close().await?;
+                insert::<SqliteDb>(ctx).await?;
+                anyhow::Ok(outer.close().await?)
+            })
+        }))
+    });
+    within("all tenants", try_join_all(tenants)).await.unwrap();
+    assert_eq!(db.int(COUNT).await, 40);
 }
 
 async fn heartbeats_do_not_keep_nested_reads_waiting(db: SqliteDb) {

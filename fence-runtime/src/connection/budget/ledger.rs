@@ -83,6 +83,9 @@ pub(super) struct Ledger {
     tickets: u64,
     /// A read that has timed out, and gets the reserve as soon as that is free.
     overdue: Option<Ticket>,
+    /// A timeout has shown that jobs nest their reads. Until then, a second read may also belong to
+    /// a concurrent branch, and lending it the reserve would leave none for the branches' writes.
+    has_nested_reads: bool,
     pub(super) progress: Progress,
 }
 
@@ -158,7 +161,10 @@ impl Ledger {
         if self.free() == 0 && !transactions_advance {
             return Expiry::Failed;
         }
-        self.overdue.get_or_insert(ticket);
+        // Another job's first read would only add one more holder that waits for its second.
+        let nested = self.first_nested_read();
+        self.has_nested_reads |= nested.is_some();
+        self.overdue.get_or_insert(nested.unwrap_or(ticket));
         self.serve();
         Expiry::Advanced
     }
@@ -184,9 +190,13 @@ impl Ledger {
     /// and should end by itself. One inside a transaction may not, because that holds locks.
     fn is_behind_working_read(&self, ticket: Ticket) -> bool {
         let request = self.reads.get(&ticket).or(self.transactions.get(&ticket));
+        !request.is_some_and(|it| self.is_inside_transaction(it)) && self.has_working_read()
+    }
+
+    fn has_working_read(&self) -> bool {
         let is_working = |read: &Ticket| self.requests().all(|it| !it.inside.contains(read));
         let mut reads = self.loans.keys().filter(|loan| loan.access == Access::Read);
-        !request.is_some_and(|it| self.is_inside_transaction(it)) && reads.any(is_working)
+        reads.any(is_working)
     }
 
     fn serve(&mut self) {
@@ -201,7 +211,18 @@ impl Ledger {
         }
         let fits = |read: &&Ticket| read.priority == Priority::Reserve || self.has_room_for_read();
         let read = self.reads.keys().next().filter(fits);
-        self.overdue.or(read.into_iter().chain(self.transactions.keys().next()).min().copied())
+        let first = read.into_iter().chain(self.transactions.keys().next()).min().copied();
+        match self.overdue.or(first) {
+            None if self.has_nested_reads && !self.has_working_read() => self.first_nested_read(),
+            next => next,
+        }
+    }
+
+    /// The first waiting read that is inside exactly one open loan.
+    fn first_nested_read(&self) -> Option<Ticket> {
+        let is_nested =
+            |it: &Request| matches!(&*it.inside, [loan] if self.loans.contains_key(loan));
+        self.reads.iter().find(|(_, request)| is_nested(request)).map(|(ticket, _)| *ticket)
     }
 
     fn grant(&mut self, ticket: Ticket) {
