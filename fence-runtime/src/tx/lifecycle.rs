@@ -181,13 +181,15 @@ impl<DB: Backend> FencedTransaction<DB> {
     }
 }
 
-/// If the transaction had already ended, a committed receipt proves that the job has committed it.
+/// If the transaction had already ended, its receipt shows whether the job has committed it.
 async fn roll_back<DB: Backend>(tx: Transaction<DB>, shared: &Shared<DB>) -> (End, TrackedTx) {
     let mark = tx.mark.clone();
     let (mut end, tracked) = tx.roll_back().await;
     if !DB::Protocol::TELLS_EARLY_COMMITS && shared.receipts && end.outcome == Outcome::Unknown {
         let found = receipts::look_up(shared, &tracked.term().id, &mark, None).await;
-        end.is_early |= found.outcome == Outcome::Committed;
+        if found.outcome != Outcome::Unknown {
+            end.is_early = found.outcome == Outcome::Committed;
+        }
     }
     (end, tracked)
 }

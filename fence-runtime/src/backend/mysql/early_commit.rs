@@ -16,22 +16,26 @@ statements! {
         UPDATE {leases} SET lease_name = lease_name WHERE FALSE";
 }
 
-/// How many START TRANSACTION and ROLLBACK statements a session has run, also in procedures.
+/// How many statements a session has run, also in procedures.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Counters {
-    pub(super) begins: u64,
+    /// START TRANSACTION and the other statements that always commit the open transaction. The
+    /// server's counters of CREATE and DROP TABLE are no proof, because they include TEMPORARY.
+    pub(super) implicit_commits: u64,
     pub(super) rollbacks: u64,
 }
 
 impl Counters {
     pub(super) async fn read(conn: &mut MySqlConnection) -> sqlx::Result<Self> {
-        let sql = "SHOW SESSION STATUS WHERE Variable_name IN ('Com_begin', 'Com_rollback')";
+        let sql = "SHOW SESSION STATUS WHERE Variable_name IN ('Com_rollback', 'Com_begin', \
+            'Com_truncate', 'Com_alter_table', 'Com_rename_table', 'Com_create_index', \
+            'Com_drop_index', 'Com_analyze', 'Com_optimize')";
         let mut counters = Self::default();
         for row in fetch::<My>(conn, sql).await? {
-            let count = row.text("Value")?.parse().unwrap_or_default();
+            let count: u64 = row.text("Value")?.parse().unwrap_or_default();
             match row.text("Variable_name")?.as_str() {
-                "Com_begin" => counters.begins = count,
-                _ => counters.rollbacks = count,
+                "Com_rollback" => counters.rollbacks = count,
+                _ => counters.implicit_commits += count,
             }
         }
         Ok(counters)
@@ -42,8 +46,7 @@ impl Counters {
 pub(super) async fn has_committed(link: &mut Link<'_, My>) -> bool {
     let Ok(counted) = Counters::read(link.conn).await else { return false };
     let expected = std::mem::replace(&mut link.session.counters, counted);
-    // START TRANSACTION commits the open transaction.
-    if counted.begins > expected.begins {
+    if counted.implicit_commits > expected.implicit_commits {
         return true;
     }
     // The error handler of a procedure has rolled back.

@@ -109,7 +109,7 @@ pub struct Limits {
     pub(super) of_job: bool,
     /// The pool's hooks have run since the settings were made.
     is_stale: bool,
-    /// What the server has counted, unless a job has begun or rolled back a transaction itself.
+    /// What the server has counted, unless a job or a hook has ended a transaction itself.
     pub(super) counters: Counters,
 }
 

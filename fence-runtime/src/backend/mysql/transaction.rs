@@ -196,7 +196,7 @@ impl Transactions for My {
 
 /// Returns the server session, if the list has found the lease.
 async fn open(link: &mut Link<'_, My>, list: List) -> sqlx::Result<Option<Values>> {
-    link.session.counters.begins += 1;
+    link.session.counters.implicit_commits += 1;
     let list = list.and(&[LEAVE_PROOF], &Values::default());
     let (found, result) = send(link, &list).await;
     Ok(result.and_then(|()| found.int("session"))?.map(|session| values!(session: session)))

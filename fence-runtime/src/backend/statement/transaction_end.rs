@@ -5,8 +5,8 @@
 
 use super::{Dialect, tokens::tokens};
 
-/// As in `CREATE OR REPLACE TEMPORARY`.
-const LONGEST_PHRASE: usize = 4;
+/// As in `SET SESSION autocommit = 1`.
+const LONGEST_PHRASE: usize = 5;
 
 /// Returns the first keyword of a statement in `sql` that would end the transaction.
 pub(crate) fn ending_keyword(sql: &str) -> Option<String> {
@@ -32,7 +32,7 @@ pub(crate) fn ending_keyword(sql: &str) -> Option<String> {
 fn ends_transaction(phrase: &[&str]) -> bool {
     match phrase {
         // Anything but a word starts a comment that only some versions run.
-        ["CREATE", "OR", "REPLACE", object] | ["CREATE" | "DROP", object, ..] => {
+        ["CREATE", "OR", "REPLACE", object, ..] | ["CREATE" | "DROP", object, ..] => {
             object.starts_with(char::is_alphabetic) && !matches!(*object, "TEMPORARY" | "PREPARE")
         }
         ["TRUNCATE" | "ALTER" | "RENAME" | "GRANT" | "REVOKE", ..]
@@ -42,7 +42,8 @@ fn ends_transaction(phrase: &[&str]) -> bool {
         | ["BEGIN" | "ROLLBACK"]
         | ["BEGIN" | "ROLLBACK", "WORK"]
         | ["START", "TRANSACTION", ..]
-        | ["SET", "AUTOCOMMIT", "=", "1" | "ON"] => true,
+        | ["SET", "AUTOCOMMIT", "=", "1" | "ON" | "TRUE"]
+        | ["SET", "SESSION", "AUTOCOMMIT", "=", "1" | "ON" | "TRUE"] => true,
         _ => false,
     }
 }

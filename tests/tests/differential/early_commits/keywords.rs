@@ -18,6 +18,7 @@ const ENDING: &[&str] = &[
     "ROLLBACK WORK;",
     "COMMIT AND CHAIN",
     "SET autocommit=ON",
+    "SET SESSION autocommit = true",
 ];
 
 /// Some are valid only on MariaDB.

@@ -14,7 +14,7 @@ conformance! { on mysql, mariadb:
     a_refused_statement_leaves_no_copy,
     an_unseen_commit_leaves_one_copy,
     a_deadlock_is_retried,
-    the_recipe_of_the_manual_archives_once,
+    the_recipe_of_the_manual_moves_the_rows,
 }
 
 const SCHEMA: &str = "
@@ -23,7 +23,11 @@ const SCHEMA: &str = "
     CREATE PROCEDURE begins() BEGIN START TRANSACTION; INSERT INTO other VALUES (1); END;
     CREATE PROCEDURE commits() BEGIN CALL begins(); COMMIT; END;
     CREATE PROCEDURE undoes() BEGIN CALL begins(); ROLLBACK; END;
-    CREATE PROCEDURE truncates() TRUNCATE events;
+    CREATE PROCEDURE creates() CREATE TABLE t (n int);
+    CREATE PROCEDURE truncates() BEGIN
+        DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END;
+        TRUNCATE events;
+    END;
     CREATE PROCEDURE handles_errors() SQL SECURITY INVOKER BEGIN
         DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END;
         DELETE FROM events;
@@ -98,6 +102,7 @@ async fn an_unseen_commit_leaves_one_copy(db: InnoDb) {
         (&fence, Route::Executor, "CALL commits()"),
         (&fence, Route::Executor, "CALL undoes()"),
         (&fence, Route::Executor, "CALL truncates()"),
+        (&fence, Route::Executor, "CALL creates()"),
         (&fence, Route::Connection, "TRUNCATE events"),
         (&fence, Route::Connection, "SET autocommit = 1"),
         (&fence, Route::Savepoint, "TRUNCATE events"),
@@ -111,6 +116,7 @@ async fn an_unseen_commit_leaves_one_copy(db: InnoDb) {
 }
 
 /// The connection has run a hook's transaction, a read and an early commit before each deadlock.
+/// All rounds run the same work, so a round cannot start if the one before has given it up.
 async fn a_deadlock_is_retried(db: InnoDb) {
     db.sql(SCHEMA).await;
     let pool = PoolOptions::<MySql>::new()
@@ -143,12 +149,13 @@ async fn a_deadlock_is_retried(db: InnoDb) {
     }
 }
 
-async fn the_recipe_of_the_manual_archives_once(db: InnoDb) {
+async fn the_recipe_of_the_manual_moves_the_rows(db: InnoDb) {
     let page = include_str!("../../../../fence-runtime/docs/mysql.md");
     assert!(page.contains(include_str!("recipe.rs")));
     db.sql("CREATE TABLE events (id int PRIMARY KEY); INSERT INTO events VALUES (1), (2)").await;
     let archive = recipe::Archive { pool: db.pool().clone() };
-    db.fence().await.run(recipe::archive_events(&archive)).await.unwrap();
+    let fence = db.fence().await;
+    fence.run(recipe::archive_events(&archive)).await.unwrap();
     assert_eq!(db.int(COPIES).await, 2);
     assert_eq!(db.int("SELECT COUNT(*) FROM events").await, 0);
 }

@@ -117,10 +117,9 @@ fn check_exception(
             is_unchanged && first_error.is_some_and(|error| is_refusal(error, keyword))
         }
         (Instead::Unknown, Some(End::Unknown(_))) => actual.final_rows == plain.final_rows,
-        (
-            Instead::PartlyCommitted(cause),
-            Some(End::Failed(Failure { message, .. }) | End::Unknown(message)),
-        ) => !is_unchanged && actual.final_rows != plain.final_rows && message.contains(cause),
+        (Instead::PartlyCommitted(cause), Some(End::Unknown(message))) => {
+            !is_unchanged && actual.final_rows != plain.final_rows && message.contains(cause)
+        }
         (Instead::MigrationError(cause), _) => {
             actual.migration.as_ref().is_err_and(|error| error.message.contains(cause))
         }
