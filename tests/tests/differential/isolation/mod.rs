@@ -2,6 +2,8 @@
 
 #[cfg(feature = "servers")]
 mod concurrent_writes;
+#[cfg(feature = "servers")]
+mod limits;
 
 use fence_runtime::{Fence, Isolation, Work, testing::make_due};
 use fence_tests::{conformance, jobs::job, parked::HOUR};
