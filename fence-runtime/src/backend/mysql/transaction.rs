@@ -143,9 +143,13 @@ impl Transactions for My {
         };
         let is_in = |numbers: &[u16]| number_of(&error).is_some_and(|it| numbers.contains(&it));
         if has_ended(&error) {
-            let why = if has_committed(link).await { COMMITTED_EARLY } else { ENDED_EARLY };
+            let end = if has_committed(link).await {
+                End::early(COMMITTED_EARLY, None)
+            } else {
+                End::early(ENDED_EARLY, error)
+            };
             let reusable = roll_back(link, mark, List::default()).await.reusable;
-            End::early(why, error).reusable(reusable)
+            end.reusable(reusable)
         } else if WrongServer::is(&error) || is_in(&NOT_COMMITTED) {
             let rolled_back = roll_back(link, mark, List::default()).await;
             rolled_back.in_place_of_commit("the server rejected the commit", error)

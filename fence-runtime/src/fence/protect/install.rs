@@ -35,7 +35,15 @@ pub(in crate::fence) async fn install<DB: Backend>(
     }
     let (mut login, unlocked) = (None, is_pooled.then_some((tables, rules)));
     // Read again: another replica may have done the work meanwhile.
-    for change in Plan::read_via::<DB>(conn, tables, rules, is_pooled).await?.changes {
+    let plan = Plan::read_via::<DB>(conn, tables, rules, is_pooled).await?;
+    if plan.drops_obsolete {
+        warn!(
+            target: TARGET,
+            "dropping the BEFORE triggers of fence 0.4.0. With them, MySQL may have stored wrong \
+             defaults: check the rows as described in `fence_runtime::manual::upgrading`"
+        );
+    }
+    for change in plan.changes {
         let mut result = retry::<DB>(conn, &change, unlocked, deadline).await;
         // As for fence's tables, the login role does what the role from `after_connect` may not.
         if DB::Protocol::QUALIFIES_NAMES && result.as_ref().is_err_and(DB::Protocol::is_denied) {

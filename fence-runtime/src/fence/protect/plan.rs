@@ -20,6 +20,8 @@ use crate::{
 pub(crate) struct Plan {
     /// Creations come first, so that a table whose protection changes is never unprotected.
     pub(crate) changes: Vec<Change>,
+    /// Some changes drop the BEFORE triggers of release 0.4.0, which have warnings of their own.
+    pub(super) drops_obsolete: bool,
     warnings: Vec<String>,
 }
 
@@ -132,6 +134,7 @@ impl Plan {
                 plan.push(drop, Some(table), action, trigger.is_obsolete());
             }
         }
+        plan.drops_obsolete = !obsolete.is_empty();
         Ok(plan)
     }
 
@@ -154,7 +157,7 @@ impl Plan {
         if let Some(change) = self.changes.iter().find(|change| !change.is_optional) {
             return Err(Error::new(ErrorKind::Schema, pending(change)));
         }
-        self.warnings.extend(self.changes.first().map(pending));
+        self.warnings.extend(self.changes.first().filter(|_| !self.drops_obsolete).map(pending));
         self.warnings.sort();
         self.warnings.dedup();
         for warning in self.warnings {

@@ -13,7 +13,7 @@ conformance! { on mysql, mariadb:
 
 mod wrong_rows {
     use super::*;
-    conformance! { on mysql: the_documented_queries_find_the_wrong_row }
+    conformance! { on mysql: the_documented_queries_repair_the_wrong_row }
 }
 
 const WARNING: &str = "BEFORE trigger of fence 0.4.0";
@@ -35,7 +35,9 @@ async fn migrate_drops_only_the_obsolete_triggers(db: InnoDb) {
     load(&db, 8).await;
     db.sql("CREATE TRIGGER own BEFORE DELETE ON invoices FOR EACH ROW SET @n = 1").await;
     assert_eq!(count_triggers(&db, "BEFORE").await, 4);
-    tokio::join!(protect(&db, invoices()), protect(&db, invoices()));
+    let replica = || warns(verifying(&db, invoices()).migrate(), "may have stored wrong defaults");
+    let (first_warns, second_warns) = tokio::join!(replica(), replica());
+    assert_ne!(first_warns, second_warns);
     db.sql("DROP TRIGGER own").await;
     assert_eq!(count_triggers(&db, "BEFORE").await, 0);
     assert_eq!(count_triggers(&db, "AFTER").await, 3);
@@ -76,7 +78,7 @@ async fn doctor_lists_them_or_reports_that_they_are_hidden(db: InnoDb) {
     assert_protected_and_correct(&db).await;
 }
 
-async fn the_documented_queries_find_the_wrong_row(db: InnoDb) {
+async fn the_documented_queries_repair_the_wrong_row(db: InnoDb) {
     load(&db, 8).await;
     db.sql("CREATE TABLE other (at timestamp DEFAULT NOW(), n int DEFAULT (1 + 1))").await;
     fenced::<InnoDb>(&protect(&db, invoices()).await, ONE, INSERT).await.unwrap();
@@ -87,4 +89,6 @@ async fn the_documented_queries_find_the_wrong_row(db: InnoDb) {
     assert!(matches!(&*columns, [it] if it[1].as_deref() == Some("gross")), "{columns:?}");
     let rows = db.sql(queries[1]).await.values;
     assert!(matches!(&*rows, [it] if it[0].as_deref() == Some("1")), "{rows:?}");
+    db.sql(queries[2]).await;
+    assert_eq!(db.int("SELECT gross FROM invoices WHERE id = 1").await, 119);
 }
