@@ -13,7 +13,10 @@ conformance! { on mysql, mariadb:
 
 mod wrong_rows {
     use super::*;
-    conformance! { on mysql: the_documented_queries_repair_the_wrong_row }
+    conformance! { on mysql:
+        the_documented_queries_repair_the_wrong_row,
+        doctor_finds_them_in_another_database,
+    }
 }
 
 const WARNING: &str = "BEFORE trigger of fence 0.4.0";
@@ -76,6 +79,19 @@ async fn doctor_lists_them_or_reports_that_they_are_hidden(db: InnoDb) {
         db.sql(warning.split_once("Run `").unwrap().1.split_once("`, and").unwrap().0).await;
     }
     assert_protected_and_correct(&db).await;
+}
+
+async fn doctor_finds_them_in_another_database(db: InnoDb) {
+    db.fence().await;
+    let other = db.another().await;
+    other.sql(INVOICES).await;
+    let builder = verifying(&db, invoices().schema(other.name()));
+    let create = builder.protection_sql().await.unwrap().remove(0);
+    db.sql(create.replace("AFTER", "BEFORE").replace("protect_", "protect_pre")).await;
+    for db in [&db, &other] {
+        let found = db.builder(db.pool().clone()).doctor().await.unwrap();
+        assert!(found.warnings.concat().contains(WARNING), "{found:?}");
+    }
 }
 
 async fn the_documented_queries_repair_the_wrong_row(db: InnoDb) {
