@@ -30,7 +30,7 @@ use std::{
     time::Duration,
 };
 
-use fence_runtime::{Backend, Fence, FenceBuilder};
+use fence_runtime::{Backend, Fence, FenceBuilder, Isolation};
 use futures_util::{FutureExt, future::LocalBoxFuture};
 use sqlx::{Connection, Database, Pool};
 
@@ -115,7 +115,8 @@ pub trait TestDb: Sized + Send + Sync + 'static {
 
     /// A fence over this pool that does not migrate.
     fn verifier(&self, pool: Pool<Self::Db>) -> FenceBuilder<Self::Db> {
-        let builder = Fence::builder(pool);
+        // The default level. Naming it keeps MySQL's warning out of the tests of logs.
+        let builder = Fence::builder(pool).isolation(Isolation::ReadCommitted);
         if self.is_pooled() { builder.transaction_pooler() } else { builder }
     }
 
