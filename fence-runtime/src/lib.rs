@@ -130,6 +130,7 @@ mod model;
 mod plan;
 mod prune;
 mod run;
+mod run_state;
 mod scheduler;
 mod state;
 mod telemetry;

@@ -47,8 +47,6 @@ pub struct Opening {
     pub(crate) ttl: Duration,
     /// The transaction writes a receipt.
     pub(crate) receipt: bool,
-    /// It writes only the record of an effect, which even a halted run may commit.
-    pub(crate) records_effect: bool,
 }
 
 /// What a fenced transaction leaves of the lease when it is committed.
@@ -79,10 +77,6 @@ impl LeaseAfter {
         }
         *self = Self::Completed;
         Some(done::release(id))
-    }
-
-    pub(crate) fn completes(&self) -> bool {
-        matches!(self, Self::Released | Self::Completed)
     }
 
     pub(crate) fn record(&self) -> Option<&Record> {

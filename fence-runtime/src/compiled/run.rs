@@ -1,28 +1,31 @@
 //! The compiled functions of a run: its lease, its transactions and its steps.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-#[cfg(feature = "postgres")]
-use crate::tx::{fenced::TxOptions, guard::LentGuard};
 #[cfg(feature = "steps")]
 use crate::{backend::steps::Record, job::records};
 use crate::{
     backend::{LeaseAfter, Opening},
     error::Error,
     job::lease_queries,
-    keeper::{Holding, held_lease::Term},
-    run::{
-        self,
-        error::{NotStarted, RunError},
-        prepared::Prepared,
+    run::{self, error::NotStarted, prepared::Prepared},
+    run_state::{JobEnd, Verdict},
+    state::{
+        active_run::{Holding, Run},
+        shared::Shared,
+        ticket::Ticket,
     },
-    state::shared::Shared,
     tx::{
         lifecycle::FencedTransaction,
         read::ReadTx,
         silence::{Traffic, Watch},
         terminal_write::{PendingWrite, Statement, Terminal, Written},
     },
+};
+#[cfg(feature = "postgres")]
+use crate::{
+    run_state::Progress,
+    tx::{fenced::TxOptions, guard::LentGuard},
 };
 
 compile_once! {
@@ -31,20 +34,14 @@ compile_once! {
     fn acquire(shared: &'a Arc<Shared<DB>>, job: &'a Prepared) -> Result<Holding, NotStarted>
         = run::acquire::acquire;
 
-    fn interruption(shared: &'a Shared<DB>, term: &'a Arc<Term>) -> ()
+    fn interruption(shared: &'a Shared<DB>, run: &'a Arc<Run>) -> ()
         = run::interruption;
 
-    fn settle(shared: &'a Shared<DB>, term: &'a Term) -> ()
-        = run::settle;
+    fn conclude(shared: &'a Shared<DB>, run: &'a Arc<Run>, end: JobEnd) -> (Verdict, Option<Error>)
+        = run::conclude;
 
-    fn mark_done(shared: &'a Shared<DB>, term: &'a Arc<Term>) -> Result<(), RunError<Infallible>>
-        = run::completion::mark_done;
-
-    fn read_step_names(shared: &'a Shared<DB>, term: &'a Term) -> ()
+    fn read_step_names(shared: &'a Shared<DB>, run: &'a Run) -> ()
         = run::completion::read_step_names;
-
-    fn store_late_attempt(shared: &'a Shared<DB>, term: &'a Term) -> ()
-        = run::store_late_attempt;
 
     fn release(shared: &'a Shared<DB>, holding: Holding) -> ()
         = run::release;
@@ -52,15 +49,15 @@ compile_once! {
     fn prune_records(shared: &'a Shared<DB>, job: &'a Prepared, has_run: bool) -> ()
         = run::completion::prune_records;
 
-    fn check_lease(shared: &'a Shared<DB>, term: &'a Term) -> Result<Duration, Error>
+    fn check_lease(shared: &'a Shared<DB>, run: &'a Run) -> Result<Duration, Error>
         = lease_queries::check;
 
-    fn store_progress(shared: &'a Shared<DB>, term: &'a Term, text: &'a str) -> Result<(), Error>
+    fn store_progress(shared: &'a Shared<DB>, run: &'a Run, text: &'a str) -> Result<(), Error>
         = lease_queries::store_progress;
 
     fn begin(
         shared: &'a Arc<Shared<DB>>,
-        term: &'a Arc<Term>,
+        ticket: Ticket,
         opening: Opening,
     ) -> Result<FencedTransaction<DB>, Error>
         = FencedTransaction::begin;
@@ -71,7 +68,7 @@ compile_once! {
     fn roll_back(tx: FencedTransaction<DB>) -> ()
         = FencedTransaction::roll_back;
 
-    fn begin_read(shared: &'a Arc<Shared<DB>>, term: &'a Arc<Term>) -> Result<ReadTx<'a, DB>, Error>
+    fn begin_read(shared: &'a Arc<Shared<DB>>, run: &'a Arc<Run>) -> Result<ReadTx<'a, DB>, Error>
         = ReadTx::begin;
 
     fn close_read(read: ReadTx<'a, DB>) -> Result<(), Error>
@@ -93,7 +90,7 @@ compile_once! {
     #[cfg(feature = "steps")]
     fn load_steps(
         shared: &'a Shared<DB>,
-        term: &'a Term,
+        run: &'a Run,
         key: &'a str,
     ) -> Result<std::sync::Mutex<records::Slots>, Error>
         = records::load;
@@ -101,7 +98,7 @@ compile_once! {
     #[cfg(feature = "steps")]
     fn read_step(
         shared: &'a Shared<DB>,
-        term: &'a Term,
+        run: &'a Run,
         name: &'a Arc<str>,
     ) -> Result<Option<Record>, Error>
         = records::read;
@@ -109,7 +106,7 @@ compile_once! {
     #[cfg(feature = "steps")]
     fn locate_step(
         shared: &'a Shared<DB>,
-        term: &'a Term,
+        run: &'a Run,
         name: &'a Arc<str>,
     ) -> Result<Option<String>, Error>
         = records::locate;
@@ -118,11 +115,11 @@ compile_once! {
 /// Guards exist only on PostgreSQL, so this function needs no entry above.
 #[cfg(feature = "postgres")]
 #[inline(never)]
-pub(crate) fn lend_guard<'a>(
-    shared: &'a Arc<Shared<sqlx::Postgres>>,
-    term: &'a Arc<Term>,
+pub(crate) fn lend_guard(
+    shared: &Arc<Shared<sqlx::Postgres>>,
+    ticket: Ticket,
     options: TxOptions,
-    completes: bool,
-) -> BoxFuture<'a, Result<LentGuard, Error>> {
-    Box::pin(LentGuard::new(shared, term, options, completes))
+    progress: Progress,
+) -> BoxFuture<'_, Result<LentGuard, Error>> {
+    Box::pin(LentGuard::new(shared, ticket, options, progress))
 }

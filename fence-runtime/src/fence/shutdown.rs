@@ -11,7 +11,7 @@ use crate::{
     backend::Backend,
     compiled,
     fence::Fence,
-    keeper::held_lease::Term,
+    keeper::held_lease::HeldLease,
     limits::DISCONNECT_LIMIT,
     model::lease::{FenceToken, LeaseName},
     state::shared::Shared,
@@ -92,10 +92,11 @@ impl<DB: Backend> Fence<DB> {
             }
         };
         let dropped = shared.stopping.dropped();
-        let is_gone = |term: &Term| running.iter().all(|other| other.id.owner != term.id.owner);
-        let dropped = dropped.iter().filter(|term| is_gone(term));
-        let unfinished = dropped.map(|term| Unfinished::new(term, false));
-        let unfinished = unfinished.chain(running.iter().map(|term| Unfinished::new(term, true)));
+        let is_gone =
+            |lease: &HeldLease| running.iter().all(|other| other.id.owner != lease.id.owner);
+        let dropped = dropped.iter().filter(|lease| is_gone(lease));
+        let unfinished = dropped.map(|lease| Unfinished::new(lease, false));
+        let unfinished = unfinished.chain(running.iter().map(|lease| Unfinished::new(lease, true)));
         let unfinished = unfinished.collect();
 
         let have_runs_ended = *shared.runs.borrow() == 0;
@@ -134,9 +135,9 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    fn new(term: &Term, is_running: bool) -> Self {
-        let (lease, fence_token) = (term.id.name.clone(), term.id.token);
-        Self { lease, fence_token, job: term.job, is_running }
+    fn new(held: &HeldLease, is_running: bool) -> Self {
+        let lease = held.id.name.clone();
+        Self { lease, fence_token: held.id.token, job: held.path, is_running }
     }
 }
 

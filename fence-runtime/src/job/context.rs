@@ -9,12 +9,16 @@ use crate::{
     backend::{Backend, LeaseAfter},
     compiled,
     error::{Error, ErrorKind},
-    keeper::held_lease::Term,
     model::{
         lease::{FenceToken, LeaseName, OwnerToken, Untyped},
         period::Period,
     },
-    state::shared::{Advice, Shared},
+    run_state::{RunState, Stage},
+    state::{
+        active_run::Run,
+        shared::{Advice, Shared},
+        ticket::Ticket,
+    },
     tx::{
         fenced::{FencedTx, TxOptions},
         read::ReadTx,
@@ -26,7 +30,7 @@ use crate::{
 /// You cannot construct it, clone it or move it out of the job.
 pub struct FenceCtx<DB: Backend, L = Untyped> {
     pub(super) shared: Arc<Shared<DB>>,
-    term: Arc<Term>,
+    run: Arc<Run>,
     lease: L,
     #[cfg(feature = "steps")]
     pub(super) records: super::records::Records,
@@ -35,10 +39,10 @@ pub struct FenceCtx<DB: Backend, L = Untyped> {
 }
 
 impl<DB: Backend, L> FenceCtx<DB, L> {
-    pub(crate) fn new(shared: Arc<Shared<DB>>, term: Arc<Term>, lease: L) -> Self {
+    pub(crate) fn new(shared: Arc<Shared<DB>>, run: Arc<Run>, lease: L) -> Self {
         Self {
             shared,
-            term,
+            run,
             lease,
             #[cfg(feature = "steps")]
             records: Default::default(),
@@ -55,26 +59,26 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// The lease's name.
     #[must_use]
     pub fn lease_name(&self) -> &LeaseName {
-        &self.term.id.name
+        &self.run.id.name
     }
 
     /// The fencing token of this run. Pass it to external systems that can reject lower tokens.
     #[must_use]
     pub fn fence_token(&self) -> FenceToken {
-        self.term.id.token
+        self.run.id.token
     }
 
     /// The owner token of this run.
     #[must_use]
     pub fn owner_token(&self) -> OwnerToken {
-        self.term.id.owner
+        self.run.id.owner
     }
 
     /// The key of this run's unit of work, if it has one: the value of `once`, the period of
     /// `every` (`2026-11-30T03:00:00Z/P1D`), or the local time of `cron` (`2026-11-30T02:30:00`).
     #[must_use]
     pub fn work_key(&self) -> Option<&str> {
-        self.term.info.work_key.as_deref()
+        self.run.info.work_key.as_deref()
     }
 
     /// The occurrence that this run is for, with the one before and the one after it. Select rows
@@ -87,14 +91,14 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// occurrence was due. Any period would then overlap that of another run.
     pub fn period(&self) -> Result<Period, Error> {
         let message =
-            match self.term.id.attempt.as_ref().is_some_and(|it| it.row().request_id.is_some()) {
+            match self.run.id.attempt.as_ref().is_some_and(|it| it.row().request_id.is_some()) {
                 true => {
                     "this extra run has no period, because other runs cover all that is due. To \
                  repeat one of them, use `rerun`"
                 }
                 false => "the job has no period: give it the option `cron` or `every`",
             };
-        let info = &self.term.info;
+        let info = &self.run.info;
         if info.may_need_required && self.shared.warns_of(Advice::SetRequired, &info.job) {
             tracing::warn!(
                 target: "fence_runtime::schedule", job = &*info.job,
@@ -102,21 +106,21 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                  next success. Set `required = true` if each period counts, or `required = false`"
             );
         }
-        info.period.clone().ok_or_else(|| self.term.id.error(ErrorKind::Config, message))
+        info.period.clone().ok_or_else(|| self.run.id.error(ErrorKind::Config, message))
     }
 
     /// Which attempt at its work this run is, from 1, across all replicas. `None` if attempts are
     /// not counted: the job has no schedule and no retry option, and the history is off.
     #[must_use]
     pub fn attempt(&self) -> Option<u32> {
-        self.term.info.attempt
+        self.run.info.attempt
     }
 
     /// The ID of the rerun request that this run carries out. Add it to the name of an
     /// [idempotency key](Self::work_idempotency_key) to repeat an external effect on purpose.
     #[must_use]
     pub fn rerun_id(&self) -> Option<&str> {
-        self.term.info.rerun_id.as_deref()
+        self.run.info.rerun_id.as_deref()
     }
 
     /// Begins a read-only transaction whose queries all see one snapshot.
@@ -131,7 +135,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Cancel safety
     /// If cancelled, it finishes in the background and frees its connection.
     pub async fn read(&self) -> Result<ReadTx<'_, DB>, Error> {
-        compiled::begin_read(&self.shared, &self.term).await
+        compiled::begin_read(&self.shared, &self.run).await
     }
 
     /// Runs `body` in a fenced transaction. Commits if it returns `Ok`, and rolls back otherwise.
@@ -158,9 +162,9 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ///
     /// # Cancel safety
     /// If the future is dropped before `body` ends, or is never awaited, the transaction rolls
-    /// back. A job that then returns `Ok` fails with [`Uncommitted`](crate::RunError::Uncommitted).
-    /// A commit that has started continues in the background, and [`Fence::run`](crate::Fence::run)
-    /// waits for its outcome.
+    /// back. A job that then returns `Ok` fails with [`Uncommitted`](crate::RunError::Uncommitted),
+    /// unless it has committed a later transaction or its completion. A commit that has started
+    /// continues in the background, and [`Fence::run`](crate::Fence::run) waits for its outcome.
     pub fn transaction<T, E: From<Error>>(
         &self,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
@@ -174,7 +178,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         options: TxOptions,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        self.committed(options, body, LeaseAfter::Held(self.term.settings.ttl, None))
+        self.committed(options, body, LeaseAfter::Held(self.run.lease.settings.ttl, None))
     }
 
     /// Runs the job's last [`transaction`](Self::transaction). Its commit atomically releases the
@@ -224,7 +228,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
         lease: LeaseAfter,
     ) -> impl Future<Output = Result<T, E>> {
-        self.transact(self.intends_to_write(), options, body, |value| Ok((value, lease)))
+        self.transact(self.write_ticket(), options, body, |value| Ok((value, lease)))
     }
 
     /// Begins a fenced transaction that you must commit. Prefer [`transaction`](Self::transaction),
@@ -258,7 +262,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Errors
     /// As for [`begin`](Self::begin).
     pub async fn begin_with(&self, options: TxOptions) -> Result<FencedTx<'_, DB, L>, Error> {
-        FencedTx::begin(&self.shared, &self.term, &self.lease, options).await
+        let ticket = Ticket::new(&self.run, Stage::Optional);
+        FencedTx::begin(&self.shared, ticket, &self.lease, options).await
     }
 
     /// Runs one terminal write in its own fenced transaction.
@@ -284,7 +289,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// [`ErrorKind::Lost`], [`ErrorKind::Completed`] or [`ErrorKind::Database`].
     /// [`ErrorKind::Unknown`] while the commit of [`complete`](Self::complete) is pending.
     pub async fn check(&self) -> Result<Duration, Error> {
-        compiled::check_lease(&self.shared, &self.term).await
+        compiled::check_lease(&self.shared, &self.run).await
     }
 
     /// Resolves when the lease is lost. Use it with `on_lost = "signal"`; other jobs are dropped at
@@ -303,13 +308,13 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn lost(&self) {
-        self.term.lost().await;
+        self.run.state.lost().await;
     }
 
     /// Returns whether the lease is known to be lost.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        self.term.loss().is_some()
+        self.run.lease.loss().is_some()
     }
 
     /// Resolves when a [shutdown](crate::Fence::shutdown) begins, or the run learns of a
@@ -338,8 +343,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn stopping(&self) {
-        let paused = pin!(self.term.paused());
-        if self.term.info.is_continuous {
+        let paused = pin!(self.run.state.paused());
+        if self.run.info.is_continuous {
             select(pin!(self.shared.closing()), paused).await;
         } else {
             select(pin!(self.shared.stopping.begun()), paused).await;
@@ -349,16 +354,14 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Returns whether [`stopping`](Self::stopping) has resolved.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.shared.stopping.has_begun()
-            || self.term.is_paused()
-            || (self.term.info.is_continuous && self.shared.is_closing())
+        self.shared.shuts_down(&self.run) || self.run.state.read(RunState::is_paused)
     }
 
     /// How long the job can rely on the lease without another renewal, by the local clock. Zero
     /// once the lease is lost or released.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.term.remaining()
+        self.run.lease.remaining()
     }
 
     /// Stores a progress note in the lease row, where [`Fence::leases`](crate::Fence::leases) and
@@ -372,7 +375,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Errors
     /// As for [`check`](Self::check).
     pub async fn progress(&self, text: &str) -> Result<(), Error> {
-        compiled::store_progress(&self.shared, &self.term, text).await
+        compiled::store_progress(&self.shared, &self.run, text).await
     }
 
     /// Derives an idempotency key for an external service, such as a payment provider, from the
@@ -396,7 +399,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     #[must_use]
     pub fn idempotency_key(&self, step: &str) -> String {
         #[cfg(feature = "testing")]
-        self.shared.injectors.note_key(&self.term, step);
+        self.shared.injectors.note_key(&self.run, step);
         let name = self.lease_name().as_str();
         // The length keeps ("a", "bc") and ("ab", "c") apart.
         uuid_of(&format!("fence/{}/{name}/{step}", name.len()))
@@ -404,11 +407,11 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
 
     pub(super) fn required_work_key(&self) -> Result<&str, Error> {
         let message = "the job has no work key: give it the option `once`, `every` or `cron`";
-        self.work_key().ok_or_else(|| self.term.id.error(ErrorKind::Config, message))
+        self.work_key().ok_or_else(|| self.run.id.error(ErrorKind::Config, message))
     }
 
-    pub(crate) fn term(&self) -> &Arc<Term> {
-        &self.term
+    pub(crate) fn run(&self) -> &Arc<Run> {
+        &self.run
     }
 }
 

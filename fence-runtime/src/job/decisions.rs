@@ -7,7 +7,8 @@ use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
     limits::LONGEST_PERIOD,
-    model::run_end::Decision,
+    model::run_end::{Decision, NoRetry},
+    run_state::Event,
 };
 
 /// A postponement costs no attempt, so without this a job could restart in a tight loop.
@@ -23,7 +24,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// counts. See [Give up, postpone and stop](crate::manual::stopping).
     #[must_use = "return this error from the job"]
     pub fn give_up<E>(&self, error: E) -> E {
-        self.term().decide(Some(Decision::GiveUp));
+        self.run().state.apply(Event::Decided(Some(Decision::GiveUp(NoRetry::Requested))));
         error
     }
 
@@ -40,14 +41,14 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// [`ErrorKind::Config`] instead, and the attempt is an ordinary failure.
     #[must_use = "return this error from the job"]
     pub fn postpone(&self, delay: Duration) -> Error {
-        let term = self.term();
+        let run = self.run();
         if delay > LONGEST_PERIOD {
-            term.decide(None);
+            run.state.apply(Event::Decided(None));
             let message = format!("the delay of `postpone` ({delay:?}) must be at most 365 days");
-            return term.id.error(ErrorKind::Config, message);
+            return run.id.error(ErrorKind::Config, message);
         }
         let delay = delay.max(SHORTEST_POSTPONEMENT);
-        term.decide(Some(Decision::Postpone(delay)));
-        term.id.error(ErrorKind::Postponed, format!("the job has postponed its work for {delay:?}"))
+        run.state.apply(Event::Decided(Some(Decision::Postpone(delay))));
+        run.id.error(ErrorKind::Postponed, format!("the job has postponed its work for {delay:?}"))
     }
 }

@@ -4,21 +4,26 @@ use std::sync::Arc;
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{context::FenceCtx, intent::Intent, records::Recorder};
+use super::{context::FenceCtx, records::Recorder};
 use crate::{
-    backend::Backend,
+    backend::{Backend, Isolation},
     error::Error,
-    keeper::held_lease::{Halt, Term},
-    tx::{admission::after_halt, fenced::TxOptions},
+    run_state::{Event, Halt, Request},
+    state::{active_run::Run, ticket::Ticket},
+    tx::{admission::refused, fenced::TxOptions},
 };
+
+/// The record runs none of the job's SQL, so a stricter level could only make it fail.
+const RECORD: TxOptions = TxOptions::new().isolation(Isolation::ReadCommitted);
 
 impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Calls another system **at least once** for this unit of work, always with the same key: that
     /// of [`work_idempotency_key`](Self::work_idempotency_key). The other system must use the key
     /// to detect a repeat.
     ///
-    /// `body` runs outside any transaction, after a [`check`](Self::check) of the lease. A fenced
-    /// write then records its result, which a later attempt gets without running `body`.
+    /// `body` runs outside any transaction, after a [`check`](Self::check) of the lease and of
+    /// `max_runtime`. A fenced write then records its result, which a later attempt gets without
+    /// running `body`.
     ///
     /// # Errors
     /// As for [`step`](Self::step). After any error, the effect may have happened, so return that
@@ -38,12 +43,12 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         body: impl AsyncFnOnce(&str) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
         let name = Arc::<str>::from(name.as_ref());
-        let intent = self.intends_a_step();
+        let ticket = self.write_ticket();
         async move {
-            let mut call = EffectCall::new(self.term(), name.clone());
-            intent.settle();
-            let step = self.run_step(name, |intent, recorder| {
-                self.call_and_record(&mut call, intent, recorder, body)
+            let mut call = EffectCall::new(self.run(), name.clone());
+            ticket.withdraw();
+            let step = self.run_step(name, |ticket, recorder| {
+                self.call_and_record(&mut call, ticket, recorder, body)
             });
             let value = step.await?;
             call.settle();
@@ -54,36 +59,38 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     async fn call_and_record<T: Serialize + DeserializeOwned, E: From<Error>>(
         &self,
         call: &mut EffectCall<'_>,
-        intent: Intent<'_>,
+        mut ticket: Ticket,
         recorder: Recorder<'_>,
         body: impl AsyncFnOnce(&str) -> Result<T, E>,
     ) -> Result<T, E> {
         let key = self.work_idempotency_key(&recorder.name)?;
         self.check().await?;
-        call.enter_body()?;
+        let admitted = ticket.admit(Request::Effect(recorder.name.clone()));
+        admitted.map_err(|refusal| refused(&self.run().id, refusal))?;
+        call.enter_body();
         #[cfg(feature = "testing")]
-        let number = self.shared.injectors.before_effect(self.term(), &recorder.name).await?;
+        let number = self.shared.injectors.before_effect(self.run(), &recorder.name).await?;
         let value = match body(&key).await {
             Ok(value) => value,
             Err(error) => {
                 #[cfg(feature = "testing")]
-                self.shared.injectors.note_path(self.term(), |it| it.effect_failed(&recorder.name));
-                intent.settle();
+                self.shared.injectors.note_path(self.run(), |it| it.effect_failed(&recorder.name));
+                ticket.withdraw();
                 return Err(error);
             }
         };
         #[cfg(feature = "testing")]
         if let Err(error) =
-            self.shared.injectors.after_effect(self.term(), &recorder.name, number).await
+            self.shared.injectors.after_effect(self.run(), &recorder.name, number).await
         {
-            intent.settle();
+            ticket.withdraw();
             return Err(error.into());
         }
         call.start_recording();
-        let unstorable = Halt::UnstorableEffect(recorder.name.clone());
-        let recorded = recorder.result(value).inspect_err(|_| self.term().halt(unstorable))?;
-        let commit =
-            self.transact(intent, TxOptions::EFFECT_RECORD, async |_| Ok(()), |()| Ok(recorded));
+        let unstorable = Event::Halted(Halt::UnstorableEffect(recorder.name.clone()));
+        let recorded =
+            recorder.result(value).inspect_err(|_| self.run().state.apply(unstorable))?;
+        let commit = self.transact(ticket, RECORD, async |_| Ok(()), |()| Ok(recorded));
         commit.await.map_err(|error: Error| error.into())
     }
 }
@@ -91,24 +98,18 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
 /// Halts the run if a call of an effect fails or is cancelled outside the job's closure. That
 /// includes a failure before the closure, because an earlier attempt may have run the effect.
 struct EffectCall<'c> {
-    term: &'c Term,
-    halt: Halt,
+    run: &'c Run,
+    name: Arc<str>,
     halts_on_drop: bool,
 }
 
 impl<'c> EffectCall<'c> {
-    fn new(term: &'c Term, name: Arc<str>) -> Self {
-        Self { term, halt: Halt::UnsettledEffect(name), halts_on_drop: true }
+    fn new(run: &'c Run, name: Arc<str>) -> Self {
+        Self { run, name, halts_on_drop: true }
     }
 
-    /// A halted run may repeat only the effect that has halted it first. A later one could be the
-    /// refund for it.
-    fn enter_body(&mut self) -> Result<(), Error> {
-        if let Some(other) = self.term.halted().filter(|halt| *halt != self.halt) {
-            return Err(after_halt(self.term, &other));
-        }
+    fn enter_body(&mut self) {
         self.halts_on_drop = false;
-        Ok(())
     }
 
     fn start_recording(&mut self) {
@@ -118,14 +119,14 @@ impl<'c> EffectCall<'c> {
     /// The job gets the recorded result.
     fn settle(mut self) {
         self.halts_on_drop = false;
-        self.term.lift(&self.halt);
+        self.run.state.apply(Event::EffectSettled(self.name.clone()));
     }
 }
 
 impl Drop for EffectCall<'_> {
     fn drop(&mut self) {
         if self.halts_on_drop {
-            self.term.halt(self.halt.clone());
+            self.run.state.apply(Event::Halted(Halt::UnsettledEffect(self.name.clone())));
         }
     }
 }

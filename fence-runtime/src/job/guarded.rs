@@ -9,6 +9,7 @@ use crate::{
     compiled,
     error::Error,
     limits::LONGEST_NOTE,
+    run_state::Progress,
     text::error_line,
     tx::{
         fenced::TxOptions,
@@ -49,7 +50,7 @@ impl<L> FenceCtx<Postgres, L> {
         options: TxOptions,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        self.lend_guard(options, false, body)
+        self.lend_guard(options, Progress::None, body)
     }
 
     /// Runs the job's last [`guarded`](Self::guarded) transaction. Its guard also writes the
@@ -73,20 +74,18 @@ impl<L> FenceCtx<Postgres, L> {
         options: TxOptions,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        self.lend_guard(options, true, body)
+        self.lend_guard(options, Progress::Completed, body)
     }
 
     fn lend_guard<T, E: From<Error> + Display>(
         &self,
         options: TxOptions,
-        completes: bool,
+        progress: Progress,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        let mut intent = self.intends_to_write();
+        let ticket = self.write_ticket();
         async move {
-            let lent = compiled::lend_guard(&self.shared, self.term(), options, completes).await;
-            let lent = intent.check(lent)?;
-            intent.settle();
+            let lent = compiled::lend_guard(&self.shared, ticket, options, progress).await?;
             let done = body(&lent.guard).await;
             let closure = match &done {
                 Ok(_) => Closure::Succeeded,

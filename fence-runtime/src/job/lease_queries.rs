@@ -5,55 +5,62 @@ use std::time::Duration;
 use crate::{
     backend::{Backend, LeaseRow, leases},
     error::{Error, ErrorKind},
-    keeper::{held_lease::Term, loss::Loss},
     limits::LONGEST_NOTE,
-    state::shared::Shared,
+    run_state::{Refusal, RunState, loss::Loss},
+    state::{active_run::Run, shared::Shared},
     text::{first_line, hide_passwords},
+    tx::admission::refused,
 };
 
 /// See [`FenceCtx::check`](crate::FenceCtx::check).
-pub(crate) async fn check<DB: Backend>(
-    shared: &Shared<DB>,
-    term: &Term,
-) -> Result<Duration, Error> {
+pub(crate) async fn check<DB: Backend>(shared: &Shared<DB>, run: &Run) -> Result<Duration, Error> {
     loop {
-        let before = term.deadline();
-        let earlier = shared.seen.earlier_loss(term);
-        let name = term.id.name.clone();
+        let before = run.lease.deadline();
+        let earlier = shared.seen.earlier_loss(run);
+        let name = run.id.name.clone();
         let rows = shared
             .ask("the lease could not be checked", name, |link, name| {
                 Box::pin(leases::select(link, Some(name)))
             })
             .await
-            .map_err(|error| term.id.named_in(error))?;
-        match (shared.seen.read_loss(&term.id, rows.first()), term.deadline()) {
+            .map_err(|error| run.id.named_in(error))?;
+        let loss = shared.seen.read_loss(&run.id, rows.first());
+        if loss.is_some() {
+            check_completion(run)?;
+        }
+        match (loss, run.lease.deadline()) {
             (None, _) => {
-                term.note_pause(rows.first().and_then(|row| row.paused.as_deref()));
+                run.lease.note_pause(rows.first().and_then(|row| row.paused.as_deref()));
                 let remaining = rows.first().map(LeaseRow::remaining).unwrap_or_default();
-                return earlier.map_or(Ok(remaining), |loss| Err(lose(term, loss)));
-            }
-            (Some(_), _) if term.is_completing() => {
-                return Err(term.completed(ErrorKind::Unknown));
+                return earlier.map_or(Ok(remaining), |loss| Err(lose(run, loss)));
             }
             // On SQLite, an open transaction has renewed the lease, but other connections still
             // see the old expiry.
-            (Some(Loss::Expired), None) => return Ok(term.remaining()),
+            (Some(Loss::Expired), None) => return Ok(run.lease.remaining()),
             // The lease was renewed meanwhile, so the row that was read may be outdated.
             (Some(Loss::Expired), after) if after != before => {}
-            (Some(loss), _) => return Err(lose(term, loss)),
+            (Some(loss), _) => return Err(lose(run, loss)),
         }
     }
+}
+
+/// A lease that the run's own completion has released is not lost.
+fn check_completion(run: &Run) -> Result<(), Error> {
+    run.state.read(RunState::check_completion).map_err(|refusal| match refusal {
+        Refusal::Completing => refused(&run.id, refusal).of_kind(ErrorKind::Unknown),
+        _ => refused(&run.id, refusal),
+    })
 }
 
 /// See [`FenceCtx::progress`](crate::FenceCtx::progress).
 pub(crate) async fn store_progress<DB: Backend>(
     shared: &Shared<DB>,
-    term: &Term,
+    run: &Run,
     text: &str,
 ) -> Result<(), Error> {
-    let id = &term.id;
-    if shared.seen.earlier_loss(term).is_some() {
-        check(shared, term).await?;
+    let id = &run.id;
+    if shared.seen.earlier_loss(run).is_some() {
+        check(shared, run).await?;
     }
     let note =
         (id.clone(), first_line(hide_passwords(&first_line(text, 2 * LONGEST_NOTE)), LONGEST_NOTE));
@@ -66,16 +73,16 @@ pub(crate) async fn store_progress<DB: Backend>(
     match noted {
         true => Ok(()),
         // `check` reads the lease's row, which shows the cause.
-        false => match check(shared, term).await {
-            Ok(_) => Err(lose(term, Loss::Expired)),
+        false => match check(shared, run).await {
+            Ok(_) => Err(lose(run, Loss::Expired)),
             Err(error) => Err(error),
         },
     }
 }
 
 /// Records that the run has lost its lease, and returns the error for the job.
-pub(super) fn lose(term: &Term, loss: Loss) -> Error {
-    let error = loss.error(&term.id, "");
-    term.lose(loss);
+pub(super) fn lose(run: &Run, loss: Loss) -> Error {
+    let error = loss.error(&run.id, "");
+    run.lease.lose(loss);
     error
 }

@@ -17,7 +17,6 @@ mod decisions;
 mod effect;
 #[cfg(feature = "postgres")]
 mod guarded;
-mod intent;
 pub(crate) mod lease_queries;
 #[cfg(feature = "steps")]
 mod lossy_json;
@@ -31,6 +30,7 @@ mod step_runner;
 mod steps;
 #[cfg(feature = "steps")]
 mod stored_value;
+mod transact;
 
 /// A job that a [`Fence`](crate::Fence) can run. It does nothing until then.
 ///

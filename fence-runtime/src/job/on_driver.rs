@@ -8,20 +8,18 @@ use std::{sync::Arc, time::Duration};
 use serde::{Serialize, de::DeserializeOwned};
 use sqlx::Postgres;
 
-use super::{
-    context::FenceCtx,
-    intent::{Intent, NOT_RECORDED},
-};
+use super::{context::FenceCtx, transact::NOT_RECORDED};
 use crate::{
     backend::LeaseAfter,
     driver::{Driver, Fenced},
     error::Error,
     model::lease::Untyped,
+    state::ticket::Ticket,
     tx::{
         fenced::TxOptions,
         on_driver::{
             DriverRead, DriverTx,
-            early_commit::RunningClosure,
+            early_commit::InspectOnDrop,
             lifecycle::{Commit, Lifecycle},
             read::read,
         },
@@ -56,7 +54,7 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
         self,
         body: impl AsyncFnOnce(&mut DriverRead<'_, D>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        read(&self.ctx.shared, self.ctx.term(), self.pool, body)
+        read(&self.ctx.shared, self.ctx.run(), self.pool, body)
     }
 
     /// Runs `body` in a fenced transaction, as [`FenceCtx::transaction`] does.
@@ -73,8 +71,8 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
         options: TxOptions,
         body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        let lease = LeaseAfter::Held(self.ctx.term().settings.ttl, None);
-        self.transact(self.ctx.intends_to_write(), options, body, |value| Ok((value, lease)))
+        let lease = LeaseAfter::Held(self.ctx.run().lease.settings.ttl, None);
+        self.transact(self.ctx.write_ticket(), options, body, |value| Ok((value, lease)))
     }
 
     /// Runs the job's last transaction, as [`FenceCtx::complete`] does. Its commit also records the
@@ -92,8 +90,8 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
         options: TxOptions,
         body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        let intent = self.ctx.intends_to_write();
-        self.transact(intent, options, body, |value| Ok((value, LeaseAfter::Released)))
+        let ticket = self.ctx.write_ticket();
+        self.transact(ticket, options, body, |value| Ok((value, LeaseAfter::Released)))
     }
 
     /// Commits `body` exactly once for this unit of work, as [`FenceCtx::step`] does.
@@ -103,8 +101,8 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
         name: impl AsRef<str>,
         body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        self.ctx.run_step(Arc::from(name.as_ref()), move |intent, recorder| {
-            self.transact(intent, TxOptions::new(), body, move |value| recorder.result(value))
+        self.ctx.run_step(Arc::from(name.as_ref()), move |ticket, recorder| {
+            self.transact(ticket, TxOptions::new(), body, move |value| recorder.result(value))
         })
     }
 
@@ -132,10 +130,10 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
             Arc::from(name.as_ref()),
             start,
             delay,
-            move |intent, batch, cursor| {
+            move |ticket, batch, cursor| {
                 let body = body.clone();
                 self.transact(
-                    intent,
+                    ticket,
                     TxOptions::new(),
                     async move |tx| body(tx, cursor).await,
                     move |next| batch.record(next),
@@ -147,14 +145,13 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
     /// As [`FenceCtx::transact`].
     async fn transact<T, U, E: From<Error>>(
         self,
-        mut intent: Intent<'_>,
+        ticket: Ticket,
         options: TxOptions,
         body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
         closing: impl FnOnce(T) -> Result<(U, LeaseAfter), Error>,
     ) -> Result<U, E> {
         let Self { ctx, pool } = self;
-        let mut lifecycle =
-            intent.check(Lifecycle::start(&ctx.shared, ctx.term(), options).await)?;
+        let mut lifecycle = Lifecycle::start(&ctx.shared, ticket, options).await?;
         let mut lent;
         let open = loop {
             lent = lifecycle.lend(pool).await?;
@@ -163,15 +160,14 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
                 Err(failure) => failure,
             };
             drop(lent);
-            intent.check(lifecycle.allow_retry(failure).await)?;
+            lifecycle.allow_retry(failure).await?;
         };
-        intent.settle();
         lifecycle.hand_over()?;
 
-        let mut tx = DriverTx::new(open, &ctx.term().id, ctx.lease());
-        let running = RunningClosure::new(&lifecycle.channel);
+        let mut tx = DriverTx::new(open, &ctx.run().id, ctx.lease());
+        let inspection = InspectOnDrop::new(&lifecycle.channel);
         let done = lifecycle.channel.watch(body(&mut tx)).await;
-        running.returned();
+        inspection.cancel();
         let (error, reason) = match done.map(closing) {
             Ok(Ok((value, lease))) => {
                 let commit = Commit::send(lifecycle, tx, lease).await;

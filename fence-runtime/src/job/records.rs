@@ -22,14 +22,15 @@ use crate::{
     },
     compiled,
     error::{Error, ErrorKind},
-    keeper::{held_lease::Term, loss::Loss},
     model::name_rules::check_step,
     plan::{
         phase::Phase as WorkPhase,
         unit::{cancelled, dismissed_with_steps},
     },
-    state::shared::Shared,
+    run_state::{Event, Request, RunState, loss::Loss},
+    state::{active_run::Run, shared::Shared, ticket::Ticket},
     text::quoted,
+    tx::admission::refused,
 };
 
 /// The limits of one unit of work. A run holds its records in memory.
@@ -76,12 +77,12 @@ pub(super) struct Call<'c> {
 #[derive(Clone)]
 pub(super) struct Recorder<'c> {
     slots: &'c Mutex<Slots>,
-    term: &'c Term,
+    run: &'c Run,
     pub(super) name: Arc<str>,
 }
 
-fn misuse(term: &Term, name: &str, why: &str) -> Error {
-    term.id.error(ErrorKind::Config, format!("step {} {why}", quoted(name, 190)))
+fn misuse(run: &Run, name: &str, why: &str) -> Error {
+    run.id.error(ErrorKind::Config, format!("step {} {why}", quoted(name, 190)))
 }
 
 fn lock(slots: &Mutex<Slots>) -> MutexGuard<'_, Slots> {
@@ -89,76 +90,78 @@ fn lock(slots: &Mutex<Slots>) -> MutexGuard<'_, Slots> {
 }
 
 impl<DB: Backend, L> FenceCtx<DB, L> {
-    pub(super) async fn call(&self, name: &Arc<str>) -> Result<Call<'_>, Error> {
-        let (term, key) = (self.term(), self.required_work_key()?);
-        check_step(name).map_err(|error| term.id.named_in(error))?;
-        if term.is_completing() {
-            return Err(term.completed(ErrorKind::RolledBack));
-        }
-        let load = || compiled::load_steps(&self.shared, term, key);
+    pub(super) async fn call(
+        &self,
+        ticket: &mut Ticket,
+        name: &Arc<str>,
+    ) -> Result<Call<'_>, Error> {
+        let (run, key) = (self.run(), self.required_work_key()?);
+        check_step(name).map_err(|error| run.id.named_in(error))?;
+        ticket.admit(Request::ReadRecord).map_err(|refusal| refused(&run.id, refusal))?;
+        let load = || compiled::load_steps(&self.shared, run, key);
         let slots = self.records.get_or_try_init(load).await?;
         let (phase, stored) = lock(slots).enter(name).map_err(|why| self.misuse(name, &why))?;
-        term.id.late.unused_steps.names().remove(name);
-        let recorder = Recorder { slots, term, name: name.clone() };
+        run.id.late.unused_steps.names().remove(name);
+        let recorder = Recorder { slots, run, name: name.clone() };
         let mut call = Call { recorder, stored, ends_as: Phase::Ended };
         if phase == Phase::Ended {
-            call.stored = compiled::read_step(&self.shared, term, name).await?;
+            call.stored = compiled::read_step(&self.shared, run, name).await?;
         }
         #[cfg(feature = "testing")]
         if call.stored.as_ref().is_none_or(|record| !record.is_finished) {
-            self.shared.injectors.note_path(term, |path| path.started.push(name.clone()));
+            self.shared.injectors.note_path(run, |path| path.started.push(name.clone()));
         }
         Ok(call)
     }
 
     pub(super) fn misuse(&self, name: &str, why: &str) -> Error {
-        misuse(self.term(), name, why)
+        misuse(self.run(), name, why)
     }
 }
 
 /// Reads the record of one step, whose earlier call in this run may have committed.
 pub(crate) async fn read<DB: Backend>(
     shared: &Shared<DB>,
-    term: &Term,
+    run: &Run,
     name: &Arc<str>,
 ) -> Result<Option<Record>, Error> {
     let failed = "the step could not be read";
-    let about = (term.id.clone(), name.clone());
+    let about = (run.id.clone(), name.clone());
     let read = shared.ask(failed, about, |link, (id, name)| Box::pin(steps::read(link, id, name)));
-    read.await.map_err(|error| term.id.named_in(error))
+    read.await.map_err(|error| run.id.named_in(error))
 }
 
 /// Finds the row of a step's cursor, if the next batch must not search for it.
 pub(crate) async fn locate<DB: Backend>(
     shared: &Shared<DB>,
-    term: &Term,
+    run: &Run,
     name: &Arc<str>,
 ) -> Result<Option<String>, Error> {
     if DB::Protocol::DIALECT != Dialect::Postgres || shared.isolation != Isolation::Serializable {
         return Ok(None);
     }
-    let about = (term.id.clone(), name.clone());
+    let about = (run.id.clone(), name.clone());
     let found = shared.ask("the step could not be read", about, |link, (id, name)| {
         Box::pin(steps::locate(link, id, name))
     });
-    found.await.map_err(|error| term.id.named_in(error))
+    found.await.map_err(|error| run.id.named_in(error))
 }
 
 /// Reads the records of all steps of the work with this key.
 pub(crate) async fn load<DB: Backend>(
     shared: &Shared<DB>,
-    term: &Term,
+    run: &Run,
     key: &str,
 ) -> Result<Mutex<Slots>, Error> {
-    let id = &term.id;
+    let id = &run.id;
     shared.require_work_tables().await.map_err(|error| id.named_in(error))?;
-    let new = term.late_attempt();
+    let new = run.late_attempt();
     let (failed, about) = ("the job's steps could not be read", (id.clone(), new.clone()));
     let loaded =
         shared.ask(failed, about, |link, (id, new)| Box::pin(steps::load(link, id, new.as_ref())));
     let Some((row, records)) = loaded.await.map_err(|error| id.named_in(explain(shared, error)))?
     else {
-        return Err(check(shared, term).await.err().unwrap_or_else(|| lose(term, Loss::Expired)));
+        return Err(check(shared, run).await.err().unwrap_or_else(|| lose(run, Loss::Expired)));
     };
     // An operator has closed the work since the acquire.
     let is_dismissed = matches!(row.phase(), WorkPhase::Dismissed(_));
@@ -216,8 +219,8 @@ impl Slots {
 impl Recorder<'_> {
     /// Gives the work up if the job returns an error, because a retry would get the same value.
     pub(super) fn unstorable(&self, why: &str) -> Error {
-        self.term.unstorable_steps().insert(self.name.clone());
-        misuse(self.term, &self.name, why)
+        self.run.state.apply(Event::StepUnstorable(self.name.clone()));
+        misuse(self.run, &self.name, why)
     }
 
     /// Returns the step's result as it will be stored, and its record.
@@ -248,8 +251,8 @@ impl Recorder<'_> {
         }
         (*bytes, slot.bytes, *ordinal) = (total, value.len(), ordinal.saturating_add(1));
         let (step, ordinal, reopens_work) = (self.name.clone(), *ordinal, *is_dismissed);
-        let is_first = !self.term.has_progressed.load(SeqCst);
-        let new_backoff = self.term.info.backoff_after_progress.filter(|_| is_first);
+        let is_first = !self.run.state.read(RunState::has_progressed);
+        let new_backoff = self.run.info.backoff_after_progress.filter(|_| is_first);
         let record = Record {
             step,
             ordinal,
@@ -260,13 +263,13 @@ impl Recorder<'_> {
             new_backoff,
             replaces,
         };
-        Ok(LeaseAfter::Held(self.term.settings.ttl, Some(record)))
+        Ok(LeaseAfter::Held(self.run.lease.settings.ttl, Some(record)))
     }
 }
 
 impl Call<'_> {
     pub(super) fn succeed<T>(mut self, value: T) -> T {
-        self.recorder.term.unstorable_steps().remove(&self.recorder.name);
+        self.recorder.run.state.apply(Event::StepSucceeded(self.recorder.name.clone()));
         self.ends_as = Phase::Succeeded;
         value
     }

@@ -1,11 +1,7 @@
 //! Skips, runs and continues steps. The caller supplies the transaction, which can be fence's own
 //! or another driver's.
 
-use std::{
-    pin::pin,
-    sync::{Arc, atomic::Ordering::SeqCst},
-    time::Duration,
-};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures_util::future::select;
 use serde::{Serialize, de::DeserializeOwned};
@@ -13,7 +9,6 @@ use tokio::time::timeout;
 
 use super::{
     context::FenceCtx,
-    intent::Intent,
     records::Recorder,
     stored_value::{decode, encode},
 };
@@ -21,6 +16,8 @@ use crate::{
     backend::{Backend, LeaseAfter, steps::Record},
     compiled,
     error::{Error, ErrorKind},
+    run_state::{Event, Refusal, Request, Stop},
+    state::ticket::Ticket,
     text::quoted,
 };
 
@@ -66,24 +63,23 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     pub(super) fn run_step<'c, T, E, F>(
         &'c self,
         name: Arc<str>,
-        transact: impl FnOnce(Intent<'c>, Recorder<'c>) -> F,
+        transact: impl FnOnce(Ticket, Recorder<'c>) -> F,
     ) -> impl Future<Output = Result<T, E>>
     where
         T: DeserializeOwned,
         E: From<Error>,
         F: Future<Output = Result<T, E>>,
     {
-        let intent = self.intends_a_step();
+        let mut ticket = self.write_ticket();
         async move {
-            let call = self.call(&name).await?;
+            let call = self.call(&mut ticket, &name).await?;
             if let Some(record) = &call.stored {
                 let value = self.result(record)?;
-                intent.settle();
+                ticket.withdraw();
                 return Ok(call.succeed(value));
             }
-            self.stop_if_told(&name)?;
-            let value = transact(intent, call.recorder.clone()).await?;
-            self.term().has_progressed.store(true, SeqCst);
+            self.stop_if_told(&mut ticket, &name)?;
+            let value = transact(ticket, call.recorder.clone()).await?;
             Ok(call.succeed(value))
         }
     }
@@ -94,21 +90,21 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         name: Arc<str>,
         start: C,
         delay: Duration,
-        mut transact: impl FnMut(Intent<'c>, Batch<'c>, C) -> F,
+        mut transact: impl FnMut(Ticket, Batch<'c>, C) -> F,
     ) -> impl Future<Output = Result<C, E>>
     where
         C: Serialize + DeserializeOwned,
         E: From<Error>,
         F: Future<Output = Result<Position, E>>,
     {
-        let mut intent = self.intends_a_step();
+        let mut ticket = self.write_ticket();
         async move {
             let misuse = |why: String| self.misuse(&name, &why);
             if delay > LONGEST_BATCH_DELAY {
                 let why = format!("has a delay of {delay:?}, above an hour: use `ctx.postpone`");
                 return Err(misuse(why).into());
             }
-            let mut call = self.call(&name).await?;
+            let mut call = self.call(&mut ticket, &name).await?;
             let mut position = match call.stored.take() {
                 Some(Record { value, batches: Some(batches), is_finished, .. }) => {
                     Position { cursor: value, batches, is_finished }
@@ -124,36 +120,28 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             };
             while !position.is_finished {
                 let cursor = decode(&position.cursor).map_err(misuse)?;
-                self.stop_if_told(&name)?;
-                let replaces = compiled::locate_step(&self.shared, self.term(), &name).await?;
+                self.stop_if_told(&mut ticket, &name)?;
+                let replaces = compiled::locate_step(&self.shared, self.run(), &name).await?;
                 let batch = Batch { recorder: call.recorder.clone(), start: position, replaces };
-                position = transact(intent, batch, cursor).await?;
-                self.term().has_progressed.store(true, SeqCst);
-                intent = self.intends_a_step();
+                position = transact(ticket, batch, cursor).await?;
+                ticket = self.write_ticket();
                 if !position.is_finished && !delay.is_zero() {
                     self.wait_between_batches(delay).await;
                 }
             }
             let cursor = decode(&position.cursor).map_err(misuse)?;
-            intent.settle();
+            ticket.withdraw();
             Ok(call.succeed(cursor))
         }
     }
 
     async fn wait_between_batches(&self, delay: Duration) {
         #[cfg(feature = "testing")]
-        if self.shared.injectors.of(self.term()).is_some() {
+        if self.shared.injectors.of(self.run()).is_some() {
             return;
         }
         // The next batch reports why the wait has ended early.
         let _ = timeout(delay, select(pin!(self.stopping()), pin!(self.lost()))).await;
-    }
-
-    pub(super) fn intends_a_step(&self) -> Intent<'_> {
-        Intent::new(
-            self.term(),
-            "it is a step that was never awaited, was dropped, or failed to start",
-        )
     }
 
     fn result<T: DeserializeOwned>(&self, record: &Record) -> Result<T, Error> {
@@ -164,17 +152,17 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         result.map_err(|why| self.misuse(&record.step, &why))
     }
 
-    fn stop_if_told(&self, name: &str) -> Result<(), Error> {
-        if !self.is_stopping() {
-            return Ok(());
+    fn stop_if_told(&self, ticket: &mut Ticket, name: &str) -> Result<(), Error> {
+        if self.shared.shuts_down(self.run()) {
+            self.run().state.apply(Event::ShuttingDown);
         }
-        self.term().cut_short();
-        let (kind, cause) = match self.term().is_paused() {
-            true => (ErrorKind::Paused, "a pause"),
-            false => (ErrorKind::ShuttingDown, "a shutdown"),
+        let (kind, cause) = match ticket.admit(Request::Step) {
+            Ok(()) => return Ok(()),
+            Err(Refusal::Stopped(Stop::Pause)) => (ErrorKind::Paused, "a pause"),
+            Err(_) => (ErrorKind::ShuttingDown, "a shutdown"),
         };
         let name = quoted(name, 190);
         let message = format!("stopped at step {name} by {cause}; the next run continues there");
-        Err(self.term().id.error(kind, message))
+        Err(self.run().id.error(kind, message))
     }
 }

@@ -34,8 +34,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         name: impl AsRef<str>,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        self.run_step(Arc::from(name.as_ref()), move |intent, recorder| {
-            self.transact(intent, TxOptions::new(), body, move |value| recorder.result(value))
+        self.run_step(Arc::from(name.as_ref()), move |ticket, recorder| {
+            self.transact(ticket, TxOptions::new(), body, move |value| recorder.result(value))
         })
     }
 
@@ -78,10 +78,10 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         delay: Duration,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>, C) -> Result<Option<C>, E> + Clone,
     ) -> impl Future<Output = Result<C, E>> {
-        self.run_batches(Arc::from(name.as_ref()), start, delay, move |intent, batch, cursor| {
+        self.run_batches(Arc::from(name.as_ref()), start, delay, move |ticket, batch, cursor| {
             let body = body.clone();
             self.transact(
-                intent,
+                ticket,
                 TxOptions::new(),
                 async move |tx| body(tx, cursor).await,
                 move |next| batch.record(next),

@@ -16,7 +16,7 @@ use tokio::{
 use tracing::{debug, trace, warn};
 
 use super::{
-    Command,
+    Command, Ending,
     backoff::Backoff,
     release::Release,
     roster::{Roster, count_failure},
@@ -29,10 +29,13 @@ use crate::{
         optional,
     },
     connection::{connector::close, pool::Connections, timeout::unpanicked},
-    keeper::{held_lease::Term, loss::Loss},
+    keeper::held_lease::HeldLease,
     limits::{LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
-    model::lease::{OwnerToken, Settings},
-    model::run_end::{RunEnd, Verdict, outcome::SUPERSEDED},
+    model::{
+        lease::{OwnerToken, Settings},
+        run_end::{RunEnd, WorkEnd, outcome::SUPERSEDED},
+    },
+    run_state::loss::Loss,
     telemetry,
 };
 
@@ -72,7 +75,7 @@ struct Running<DB: Backend> {
 /// Each task has the connection with it, or is there to make one.
 enum Task<DB: Backend> {
     Connect(Question<DB, ()>),
-    Renew(Vec<Arc<Term>>, Question<DB, Renewals>),
+    Renew(Vec<Arc<HeldLease>>, Question<DB, Renewals>),
     Release(Vec<Release>, Question<DB, Vec<Released>>),
 }
 
@@ -171,17 +174,17 @@ impl<DB: Backend> EventLoop<DB> {
     /// Returns whether it was the last command.
     async fn obey(&mut self, command: Command) -> bool {
         match command {
-            Command::Renew(term) => self.roster.add(term),
-            Command::Release(term, done) => self.begin_release(&term, done),
+            Command::Renew(lease) => self.roster.add(lease),
+            Command::Release(lease, ending, done) => self.begin_release(&lease, ending, done),
             Command::ReleaseLate(claim, settings) => {
                 self.release_late(claim, settings, Instant::now());
             }
             Command::Pause(pauses, sent) => {
-                let running = self.roster.terms().into_iter().filter(|it| it.started <= sent);
-                running.for_each(|term| term.note_pauses(&pauses));
+                let running = self.roster.leases().into_iter().filter(|it| it.started <= sent);
+                running.for_each(|lease| lease.note_pauses(&pauses));
             }
             Command::AwaitIdle(done) => self.await_idle.push(done),
-            Command::Held(answer) => _ = answer.send(self.roster.terms()),
+            Command::Held(answer) => _ = answer.send(self.roster.leases()),
             Command::Spawn(task) => drop(tokio::spawn(task)),
             Command::Disconnect(is_final, done) => {
                 self.disconnect().await;
@@ -203,35 +206,44 @@ impl<DB: Backend> EventLoop<DB> {
         }
     }
 
-    fn begin_release(&mut self, term: &Term, done: Option<oneshot::Sender<()>>) {
+    fn begin_release(
+        &mut self,
+        lease: &HeldLease,
+        ending: Option<Box<Ending>>,
+        done: Option<oneshot::Sender<()>>,
+    ) {
         let now = Instant::now();
-        let (Identity { owner, token, .. }, claim) = (term.id.clone(), term.id.claim());
+        let (Identity { owner, token, .. }, claim) = (lease.id.clone(), lease.id.claim());
         let removed = self.roster.remove(owner);
-        if removed.is_some() && term.has_lost_acquire {
+        if removed.is_some() && lease.has_lost_acquire {
             self.release_late(
                 Claim { attempt: None, ..claim.clone() },
-                term.settings,
+                lease.settings,
                 now + RETRY_PAUSE,
             );
         }
-        let (token, limit) = (Some(token), term.settings.renewal_limit());
-        let outcome = term.outcome();
-        let given_up = term.take_given_up();
+        let (token, limit) = (Some(token), lease.settings.renewal_limit());
+        let outcome = ending.as_ref().map(|it| it.end.clone());
+        let given_up = ending.and_then(|it| it.given_up);
         let mut release =
             Release { claim, token, outcome, given_up, times: 0, limit, until: now, done };
         match removed {
             // The job's last transaction has released it.
-            _ if term.is_completed() => return release.answer(),
+            _ if lease.is_released() => return release.answer(),
             // On SQLite the newer generation may not have been recorded. The run does not wait,
             // because its successor may keep the file locked.
-            Some(_) if DB::Protocol::ONE_WRITER && term.loss() == Some(Loss::Outdated) => {
+            Some(_) if DB::Protocol::ONE_WRITER && lease.loss() == Some(Loss::Outdated) => {
                 release.outcome = Some(RunEnd::interrupted(SUPERSEDED));
-                release.until += RELEASE_LIMIT.min(term.settings.ttl);
+                release.until += RELEASE_LIMIT.min(lease.settings.ttl);
                 release.answer();
             }
             // The lease would live on for a while.
             Some(None | Some(Loss::Overrun(_) | Loss::Silent)) => {
-                release.until += RELEASE_LIMIT.min(term.settings.ttl);
+                release.until += RELEASE_LIMIT.min(lease.settings.ttl);
+            }
+            // Until a takeover, the release of an expired lease can still prevent a retry.
+            Some(Some(Loss::Expired | Loss::Unconfirmed(_))) if release.forbids_retry() => {
+                release.until += RELEASE_LIMIT.min(lease.settings.ttl);
             }
             // The lease may still be held: one try, for which nobody waits.
             Some(Some(Loss::Unconfirmed(_))) => release.answer(),
@@ -298,12 +310,13 @@ impl<DB: Backend> EventLoop<DB> {
             self.conn = Some(conn);
             return None;
         }
-        let limit = batch.iter().map(|term| term.settings.renewal_limit()).min();
-        let terms: Vec<_> = batch.iter().map(|term| (term.id.clone(), term.settings.ttl)).collect();
+        let limit = batch.iter().map(|lease| lease.settings.renewal_limit()).min();
+        let leases: Vec<_> =
+            batch.iter().map(|lease| (lease.id.clone(), lease.settings.ttl)).collect();
         let tables = self.tables.clone();
         let question = async move {
             let link = &mut Link { conn: &mut conn.0, session: &mut conn.1, tables: &tables };
-            let renewals = DB::Protocol::renew(link, &terms).await?;
+            let renewals = DB::Protocol::renew(link, &leases).await?;
             Ok((conn, renewals))
         };
         Some((Task::Renew(batch, Box::pin(question)), limit))
@@ -390,15 +403,15 @@ impl<DB: Backend> EventLoop<DB> {
                 self.succeeded(conn);
                 let took_us = sent.elapsed().as_micros();
                 trace!(leases = batch.len(), took_us, "renewal finished");
-                for (place, term) in batch.iter().enumerate() {
-                    term.note_pauses(&pauses);
-                    self.renewed(sent, term, renewals.get(place));
+                for (place, lease) in batch.iter().enumerate() {
+                    lease.note_pauses(&pauses);
+                    self.renewed(sent, lease, renewals.get(place));
                 }
             }
             (Task::Renew(batch, _), Done::Renew(Err(error))) => {
                 self.failed(&error);
                 let now = Instant::now();
-                batch.iter().for_each(|term| self.roster.unconfirmed(term, now, None));
+                batch.iter().for_each(|lease| self.roster.unconfirmed(lease, now, None));
             }
             (Task::Release(batch, _), Done::Release(Ok((conn, released)))) => {
                 self.succeeded(conn);
@@ -419,26 +432,26 @@ impl<DB: Backend> EventLoop<DB> {
         }
     }
 
-    fn renewed(&mut self, sent: Instant, term: &Term, renewal: Option<&Renewal>) {
+    fn renewed(&mut self, sent: Instant, lease: &HeldLease, renewal: Option<&Renewal>) {
         let loss = match renewal {
             Some(Renewal::Renewed(remaining, pause)) => {
-                term.note_pause(pause.as_deref());
-                if term.deadline().is_some() {
-                    telemetry::renewed(&term.info.job, sent.elapsed(), term.remaining());
+                lease.note_pause(pause.as_deref());
+                if lease.deadline().is_some() {
+                    telemetry::renewed(&lease.job, sent.elapsed(), lease.remaining());
                 }
-                term.renewed(sent, *remaining);
-                return self.roster.confirmed(term, sent);
+                lease.renewed(sent, *remaining);
+                return self.roster.confirmed(lease, sent);
             }
-            Some(Renewal::Unchanged(row)) => Loss::read(&term.id, row.as_ref()),
+            Some(Renewal::Unchanged(row)) => Loss::read(&lease.id, row.as_ref()),
             Some(Renewal::Blocked) => None,
             // The server has answered for fewer leases than it was asked about.
             None => None,
         };
         match loss {
-            Some(loss) if !term.is_completing() => self.roster.lose(term.id.owner, loss),
+            Some(loss) if !lease.is_releasing() => self.roster.lose(lease.id.owner, loss),
             _ => {
-                let again = Instant::now() + jittered(RETRY_PAUSE.min(term.settings.renew / 4));
-                self.roster.unconfirmed(term, again, Some(LOCKED));
+                let again = Instant::now() + jittered(RETRY_PAUSE.min(lease.settings.renew / 4));
+                self.roster.unconfirmed(lease, again, Some(LOCKED));
             }
         }
     }
@@ -464,8 +477,8 @@ impl<DB: Backend> EventLoop<DB> {
         } else {
             let (lease, token) = (&release.claim.name, release.token());
             warn!(%lease, token, error, "lease not released: it will expire by itself");
-            let verdict = release.outcome.as_ref().map(|end| end.verdict);
-            if matches!(verdict, Some(Verdict::GivenUp | Verdict::Postponed(_))) {
+            let work = release.outcome.as_ref().map(|end| end.work);
+            if matches!(work, Some(WorkEnd::GivenUp(_) | WorkEnd::Postponed(_))) {
                 warn!(%lease, token, "the job's decision may not be stored, so a retry may follow");
             }
             release.answer();

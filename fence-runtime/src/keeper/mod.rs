@@ -17,13 +17,14 @@ use crate::{
     backend::{Backend, Claim, Tables},
     connection::pool::Connections,
     error::{Error, ErrorKind},
-    keeper::{held_lease::Term, loss::Loss},
+    keeper::held_lease::HeldLease,
     limits::TASK_END_LIMIT,
-    model::{lease::Settings, pauses::Pauses},
+    model::{lease::Settings, pauses::Pauses, run_end::RunEnd},
+    run_state::loss::Loss,
+    telemetry::given_up::Expected,
 };
 
 pub(crate) mod held_lease;
-pub(crate) mod loss;
 
 mod backoff;
 mod event_loop;
@@ -35,14 +36,21 @@ mod roster;
 #[derive(Clone)]
 pub(crate) struct Keeper(mpsc::UnboundedSender<Command>, Arc<Option<JoinHandle<()>>>);
 
+/// How a run has ended. The keeper passes it on with the release.
+pub(crate) struct Ending {
+    pub(crate) end: RunEnd,
+    /// Reported if the release gives the work up.
+    pub(crate) given_up: Option<Expected>,
+}
+
 enum Command {
-    Renew(Arc<Term>),
+    Renew(Arc<HeldLease>),
     Spawn(BoxFuture<'static, ()>),
-    Release(Arc<Term>, Option<oneshot::Sender<()>>),
+    Release(Arc<HeldLease>, Option<Box<Ending>>, Option<oneshot::Sender<()>>),
     ReleaseLate(Claim, Settings),
     Pause(Pauses, Instant),
     AwaitIdle(oneshot::Sender<()>),
-    Held(oneshot::Sender<Vec<Arc<Term>>>),
+    Held(oneshot::Sender<Vec<Arc<HeldLease>>>),
     /// With whether no run can need the thread again. The response is whether it ends now.
     Disconnect(bool, oneshot::Sender<bool>),
 }
@@ -74,6 +82,24 @@ impl Keeper {
         Ok(Self(sender, Some(thread).into()))
     }
 
+    pub(crate) fn renew(&self, lease: &Arc<HeldLease>) {
+        // The thread outlives every handle, unless something in it has panicked.
+        if self.0.send(Command::Renew(lease.clone())).is_err() {
+            let why = "the renewal thread panicked; build a new fence";
+            lease.lose(Loss::Unconfirmed(Some(why.into())));
+        }
+    }
+
+    /// Stops renewing the lease, and releases it. A second call does nothing.
+    pub(crate) fn release(
+        &self,
+        lease: &Arc<HeldLease>,
+        ending: Option<Box<Ending>>,
+        done: Option<oneshot::Sender<()>>,
+    ) {
+        let _ = self.0.send(Command::Release(lease.clone(), ending, done));
+    }
+
     /// Releases a lease in the background that may have been acquired, or may be yet, although no
     /// answer said so.
     pub(crate) fn release_late(&self, claim: Claim, settings: Settings) {
@@ -100,8 +126,8 @@ impl Keeper {
         let _ = idle.await;
     }
 
-    /// The terms of the runs that have not ended, also where the lease is lost.
-    pub(crate) async fn held(&self) -> Vec<Arc<Term>> {
+    /// The leases of the runs that have not ended, including lost ones.
+    pub(crate) async fn held(&self) -> Vec<Arc<HeldLease>> {
         let (answer, held) = oneshot::channel();
         let _ = self.0.send(Command::Held(answer));
         held.await.unwrap_or_default()
@@ -123,71 +149,32 @@ impl Keeper {
     }
 }
 
-/// A lease that a run holds: the keeper renews it until this is dropped, and then releases it. A
-/// fenced transaction that is still open is kept safe by its lock, not by the lease.
-pub(crate) struct Holding {
-    term: Arc<Term>,
-    keeper: Keeper,
-}
-
-impl Holding {
-    pub(crate) fn new(term: Term, keeper: Keeper) -> Self {
-        let term = Arc::new(term);
-        // The thread outlives every handle, unless something in it has panicked.
-        if keeper.0.send(Command::Renew(term.clone())).is_err() {
-            let why = "the renewal thread panicked; build a new fence";
-            term.lose(Loss::Unconfirmed(Some(why.into())));
-        }
-        Self { term, keeper }
-    }
-
-    pub(crate) fn term(&self) -> &Arc<Term> {
-        &self.term
-    }
-
-    /// Resolves when the lease is released, or when that is no longer possible because its term is
-    /// over.
-    pub(crate) async fn release(self) {
-        if self.term.is_completed() {
-            // The keeper only has to forget the lease.
-            return;
-        }
-        let (done, released) = oneshot::channel();
-        let _ = self.keeper.0.send(Command::Release(self.term.clone(), Some(done)));
-        let _ = released.await;
-    }
-}
-
-impl Drop for Holding {
-    fn drop(&mut self) {
-        let _ = self.keeper.0.send(Command::Release(self.term.clone(), None));
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{roster::Roster, *};
+    use super::{held_lease::tests::held, roster::Roster, *};
+    use crate::model::lease::LeaseOptions;
 
     #[tokio::test]
     async fn a_keeper_that_is_gone_keeps_nothing() {
         let (sender, commands) = mpsc::unbounded_channel();
         drop(commands);
-        let holding = Holding::new(Term::of_a_test(), Keeper(sender, None.into()));
-        let loss = holding.term().loss();
+        let lease = held(LeaseOptions::new());
+        Keeper(sender, None.into()).renew(&lease);
+        let loss = lease.loss();
         assert!(matches!(loss, Some(Loss::Unconfirmed(Some(why))) if why.contains("panicked")));
     }
 
     #[tokio::test]
     async fn a_keeper_that_panics_loses_what_it_kept() {
-        let term = Arc::new(Term::of_a_test());
-        let kept = term.clone();
+        let lease = held(LeaseOptions::new());
+        let kept = lease.clone();
         let thread = tokio::task::spawn_blocking(move || {
             let mut roster = Roster::default();
             roster.add(kept);
             panic!("as a log does that cannot be written");
         });
         assert!(thread.await.is_err());
-        let loss = term.loss();
+        let loss = lease.loss();
         assert!(matches!(loss, Some(Loss::Unconfirmed(Some(why))) if why.contains("panicked")));
     }
 }

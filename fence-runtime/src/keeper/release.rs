@@ -6,7 +6,10 @@ use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
     backend::Claim,
-    model::{lease::FenceToken, run_end::RunEnd},
+    model::{
+        lease::FenceToken,
+        run_end::{RunEnd, WorkEnd},
+    },
     telemetry::given_up::Expected,
 };
 
@@ -28,6 +31,10 @@ pub(super) struct Release {
 impl Release {
     pub(super) fn token(&self) -> Option<i64> {
         self.token.map(FenceToken::get)
+    }
+
+    pub(super) fn forbids_retry(&self) -> bool {
+        matches!(self.outcome, Some(RunEnd { work: WorkEnd::GivenUp(_), .. }))
     }
 
     pub(super) fn reported(mut self) -> Self {

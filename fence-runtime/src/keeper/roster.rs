@@ -12,10 +12,8 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::{
-    keeper::{held_lease::Term, loss::Loss},
-    limits::jittered,
-    model::lease::OwnerToken,
-    telemetry,
+    keeper::held_lease::HeldLease, limits::jittered, model::lease::OwnerToken,
+    run_state::loss::Loss, telemetry,
 };
 
 /// How often the keeper looks at a lease whose deadline is suspended, by an open transaction on
@@ -38,7 +36,7 @@ pub(super) struct Roster {
 }
 
 struct Entry {
-    term: Arc<Term>,
+    lease: Arc<HeldLease>,
     due: Instant,
     look: Instant,
     /// The reason that the database gave for not renewing the lease the last time.
@@ -54,13 +52,13 @@ impl Roster {
         self.entries.is_empty()
     }
 
-    pub(super) fn add(&mut self, term: Arc<Term>) {
-        let (owner, now) = (term.id.owner, Instant::now());
-        let (due, look) = (now + jittered(term.settings.renew), next_look(&term, now));
+    pub(super) fn add(&mut self, lease: Arc<HeldLease>) {
+        let (owner, now) = (lease.id.owner, Instant::now());
+        let (due, look) = (now + jittered(lease.settings.renew), next_look(&lease, now));
         self.due.insert((due, owner));
         self.looks.insert((look, owner));
-        self.limits.insert((term.settings.renewal_limit(), owner));
-        let entry = Entry { term, due, look, why: None, reported_silence: None, loss: None };
+        self.limits.insert((lease.settings.renewal_limit(), owner));
+        let entry = Entry { lease, due, look, why: None, reported_silence: None, loss: None };
         self.entries.insert(owner, entry);
     }
 
@@ -70,8 +68,8 @@ impl Roster {
         self.entries.remove(&owner).map(|entry| entry.loss)
     }
 
-    pub(super) fn terms(&self) -> Vec<Arc<Term>> {
-        self.entries.values().map(|entry| entry.term.clone()).collect()
+    pub(super) fn leases(&self) -> Vec<Arc<HeldLease>> {
+        self.entries.values().map(|entry| entry.lease.clone()).collect()
     }
 
     /// The time that the most demanding lease has for a renewal.
@@ -83,9 +81,9 @@ impl Roster {
         self.due.first().map(|(at, _)| *at)
     }
 
-    pub(super) fn overdue(&self, now: Instant) -> impl Iterator<Item = &Term> {
+    pub(super) fn overdue(&self, now: Instant) -> impl Iterator<Item = &HeldLease> {
         let due = self.due.iter().take_while(move |(at, _)| *at <= now);
-        due.filter_map(|(_, owner)| Some(&*self.entries.get(owner)?.term))
+        due.filter_map(|(_, owner)| Some(&*self.entries.get(owner)?.lease))
     }
 
     pub(super) fn next_look(&self) -> Option<Instant> {
@@ -95,48 +93,53 @@ impl Roster {
     /// How many leases are lost if nothing is renewed; 0 if open transactions keep all of them.
     pub(super) fn at_stake(&self) -> usize {
         let mut renewed = self.entries.values().filter(|entry| entry.loss.is_none());
-        let is_any = renewed.any(|entry| entry.term.deadline().is_some());
+        let is_any = renewed.any(|entry| entry.lease.deadline().is_some());
         if is_any { self.limits.len() } else { 0 }
     }
 
     /// Takes the leases that are due, and those that will be soon. Each comes back through
     /// [`confirmed`](Self::confirmed), [`unconfirmed`](Self::unconfirmed) or [`lose`](Self::lose).
-    pub(super) fn take_due(&mut self, now: Instant, most: usize) -> Vec<Arc<Term>> {
+    pub(super) fn take_due(&mut self, now: Instant, most: usize) -> Vec<Arc<HeldLease>> {
         let mut batch = Vec::new();
         while batch.len() < most
             && let Some(&(at, owner)) = self.due.first()
             && let Some(entry) = self.entries.get(&owner)
-            && at <= now + entry.term.settings.renew / 4
+            && at <= now + entry.lease.settings.renew / 4
         {
             self.due.pop_first();
-            match entry.term.loss() {
+            match entry.lease.loss() {
                 // A refused transaction, or `ctx.check()`, has noticed before the keeper.
                 Some(loss) => self.lose(owner, loss),
                 // Its job has released it, and still runs.
-                None if entry.term.is_completed() => {}
-                None => batch.push(entry.term.clone()),
+                None if entry.lease.is_released() => {}
+                None => batch.push(entry.lease.clone()),
             }
         }
         batch
     }
 
     /// The lease was renewed by a request that was sent at `sent`.
-    pub(super) fn confirmed(&mut self, term: &Term, sent: Instant) {
-        if let Some(entry) = self.entries.get_mut(&term.id.owner) {
+    pub(super) fn confirmed(&mut self, lease: &HeldLease, sent: Instant) {
+        if let Some(entry) = self.entries.get_mut(&lease.id.owner) {
             entry.report_silence(sent);
         }
-        self.put_back(term, sent + jittered(term.settings.renew), None);
+        self.put_back(lease, sent + jittered(lease.settings.renew), None);
     }
 
     /// Whether the lease was renewed is unknown. That is no loss: it is renewed again, until its
     /// deadline.
-    pub(super) fn unconfirmed(&mut self, term: &Term, again: Instant, why: Option<&'static str>) {
-        count_failure(term);
-        self.put_back(term, again, why);
+    pub(super) fn unconfirmed(
+        &mut self,
+        lease: &HeldLease,
+        again: Instant,
+        why: Option<&'static str>,
+    ) {
+        count_failure(lease);
+        self.put_back(lease, again, why);
     }
 
-    fn put_back(&mut self, term: &Term, due: Instant, why: Option<&'static str>) {
-        let owner = term.id.owner;
+    fn put_back(&mut self, lease: &HeldLease, due: Instant, why: Option<&'static str>) {
+        let owner = lease.id.owner;
         if let Some(entry) = self.entries.get_mut(&owner).filter(|entry| entry.loss.is_none()) {
             (entry.due, entry.why) = (due, why);
             self.due.insert((due, owner));
@@ -148,7 +151,7 @@ impl Roster {
     pub(super) fn lose(&mut self, owner: OwnerToken, loss: Loss) {
         self.stop_renewing(owner);
         if let Some(entry) = self.entries.get_mut(&owner) {
-            entry.term.lose(loss.clone());
+            entry.lease.lose(loss.clone());
             entry.loss.get_or_insert(loss);
         }
     }
@@ -160,16 +163,16 @@ impl Roster {
         {
             self.looks.pop_first();
             let Some(entry) = self.entries.get_mut(&owner) else { continue };
-            if entry.term.is_completed() {
+            if entry.lease.is_released() {
                 continue;
             }
-            if entry.term.deadline().is_some_and(|deadline| deadline <= now) {
+            if entry.lease.deadline().is_some_and(|deadline| deadline <= now) {
                 let why = trouble.cloned().or_else(|| entry.why.map(Arc::from));
                 self.lose(owner, Loss::Unconfirmed(why));
-            } else if let Some(overrun) = entry.term.overrun() {
+            } else if let Some(overrun) = entry.lease.overrun() {
                 self.lose(owner, overrun);
             } else {
-                entry.look = next_look(&entry.term, now);
+                entry.look = next_look(&entry.lease, now);
                 self.looks.insert((entry.look, owner));
             }
         }
@@ -179,32 +182,32 @@ impl Roster {
         if let Some(entry) = self.entries.get(&owner) {
             self.due.remove(&(entry.due, owner));
             self.looks.remove(&(entry.look, owner));
-            self.limits.remove(&(entry.term.settings.renewal_limit(), owner));
+            self.limits.remove(&(entry.lease.settings.renewal_limit(), owner));
         }
     }
 }
 
 /// Counts a failed renewal, unless the job's own transaction holds or releases the lease.
-pub(super) fn count_failure(term: &Term) {
-    if term.deadline().is_some() {
-        telemetry::renewal_failed(&term.info.job);
+pub(super) fn count_failure(lease: &HeldLease) {
+    if lease.deadline().is_some() {
+        telemetry::renewal_failed(&lease.job);
     }
 }
 
-fn next_look(term: &Term, now: Instant) -> Instant {
-    let deadline = term.deadline().unwrap_or(now + SUSPENDED_LOOK);
-    term.end_of_runtime().map_or(deadline, |(end, _)| deadline.min(end))
+fn next_look(lease: &HeldLease, now: Instant) -> Instant {
+    let deadline = lease.deadline().unwrap_or(now + SUSPENDED_LOOK);
+    lease.end_of_runtime().map_or(deadline, |end| deadline.min(end))
 }
 
 impl Entry {
     /// Says once that the run has not been polled for so long that its job cannot be well.
     fn report_silence(&mut self, now: Instant) {
-        let (term, since) = (&self.term, self.term.last_poll());
+        let (lease, since) = (&self.lease, self.lease.last_poll());
         let silence = now.saturating_duration_since(since);
-        if silence > term.settings.ttl.max(LEAST_SILENCE) && self.reported_silence != Some(since) {
+        if silence > lease.settings.ttl.max(LEAST_SILENCE) && self.reported_silence != Some(since) {
             self.reported_silence = Some(since);
             warn!(
-                lease = %term.id.name, token = %term.id.token, job = &*term.info.job, ?silence,
+                lease = %lease.id.name, token = %lease.id.token, job = &*lease.job, ?silence,
                 "the run has not been polled for long: is its thread blocked, or its future not \
                  awaited?"
             );
@@ -219,7 +222,7 @@ impl Drop for Roster {
             // What has panicked may have been the log.
             let _ = catch_unwind(AssertUnwindSafe(|| {
                 let why = "the renewal thread panicked";
-                entry.term.lose(Loss::Unconfirmed(Some(why.into())));
+                entry.lease.lose(Loss::Unconfirmed(Some(why.into())));
             }));
         }
     }

@@ -82,9 +82,6 @@ impl Skip {
     }
 }
 
-/// Why work is given up after `ctx.give_up`.
-pub(crate) const REFUSED: &str = "the job has asked for no retry";
-
 /// Why work is given up after `max_attempts`.
 pub(crate) fn exhausted(row: &WorkRow) -> String {
     format!("attempt {} was the last one allowed", row.attempts.saturating_sub(row.unnumbered()))

@@ -1,21 +1,17 @@
 //! Marks the work of a run as done, and deletes old marks.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
 use crate::{
     backend::{Backend, done, steps},
-    error::ErrorKind,
-    keeper::{
-        held_lease::{Ended, Term, TrackedTx},
-        loss::Loss,
-    },
+    error::{Error, ErrorKind},
     limits::jittered,
     prune,
-    run::{error::RunError, prepared::Prepared},
-    state::shared::Shared,
-    telemetry,
+    run::prepared::Prepared,
+    run_state::{JobEnd, Progress, Stage, TxEnd, loss::Loss},
+    state::{active_run::Run, shared::Shared, ticket::Ticket},
     tx::admission::why_refused,
 };
 
@@ -26,37 +22,36 @@ const MARK_PAUSE: Duration = Duration::from_millis(100);
 /// Success is a write too: where the job's last transaction has not marked its work as done, the
 /// run does so, and has succeeded only with the mark. Whoever has lost the lease hears of it here:
 /// another run does the work again.
-pub(crate) async fn mark_done<DB: Backend>(
+pub(super) async fn mark_done<DB: Backend>(
     shared: &Shared<DB>,
-    term: &Arc<Term>,
-) -> Result<(), RunError<Infallible>> {
-    let id = &term.id;
-    if id.work.is_none() || term.is_completed() {
+    run: &Arc<Run>,
+) -> Result<(), (JobEnd, Error)> {
+    let id = &run.id;
+    if id.work.is_none() || run.lease.is_released() {
         return Ok(());
     }
-    if shared.seen.is_superseded(term) {
-        return Err(lost(shared, term).await);
-    }
     // The record's commit releases the lease, which a renewal must not mistake for a loss.
-    let mut tracked = TrackedTx::beginning(term.clone());
-    tracked.completing();
+    let mut ticket = Ticket::new(run, Stage::Completing);
+    if shared.seen.is_superseded(run) {
+        return Err(lost(shared, ticket).await);
+    }
     let begun = Instant::now();
     loop {
         let failed = "the job returned Ok, but whether its work is marked as done is unknown, so \
                       another run may repeat it";
         match shared.ask(failed, id.clone(), |link, id| Box::pin(done::record(link, id))).await {
             Ok(true) => {
-                tracked.ended(Ended::committed());
+                ticket.end(TxEnd::Committed(Progress::Completed));
                 return Ok(());
             }
-            Ok(false) => return Err(lost(shared, term).await),
+            Ok(false) => return Err(lost(shared, ticket).await),
             // The lease is renewed meanwhile, as soon as the database can be reached again.
             Err(error) => {
                 let pause = timeout(jittered(MARK_PAUSE), shared.stopping.over());
                 if begun.elapsed() >= MARK_LIMIT || pause.await.is_ok() {
-                    telemetry::unknown_commit(&term.info.job);
+                    ticket.end(TxEnd::Unknown(failed.into()));
                     let error = id.named_in(error.of_kind(ErrorKind::Unknown));
-                    return Err(RunError::Unknown { error, job: None });
+                    return Err((JobEnd::RecordUnknown, error));
                 }
             }
         }
@@ -64,8 +59,8 @@ pub(crate) async fn mark_done<DB: Backend>(
 }
 
 /// Lets the completion report unused records, even if the job calls no step and so reads none.
-pub(crate) async fn read_step_names<DB: Backend>(shared: &Shared<DB>, term: &Term) {
-    let id = &term.id;
+pub(crate) async fn read_step_names<DB: Backend>(shared: &Shared<DB>, run: &Run) {
+    let id = &run.id;
     let failed = "the job's steps could not be read";
     match shared.ask(failed, id.clone(), |link, id| Box::pin(steps::names(link, id))).await {
         Ok(names) => id.late.unused_steps.names().extend(names),
@@ -73,16 +68,16 @@ pub(crate) async fn read_step_names<DB: Backend>(shared: &Shared<DB>, term: &Ter
     }
 }
 
-async fn lost<DB: Backend>(shared: &Shared<DB>, term: &Term) -> RunError<Infallible> {
-    let loss = why_refused(shared, &term.id).await.or_else(|| shared.seen.earlier_loss(term));
+async fn lost<DB: Backend>(shared: &Shared<DB>, mut ticket: Ticket) -> (JobEnd, Error) {
+    let run = ticket.run();
+    let loss = why_refused(shared, &run.id).await.or_else(|| shared.seen.earlier_loss(run));
     let consequence = "; the job returned Ok, but this run has not marked its work as done, so \
                        another run repeats it. Make the last write with `ctx.complete` to commit \
                        both together";
     let loss = loss.unwrap_or(Loss::Unconfirmed(None));
-    let error = loss.error(&term.id, consequence);
-    telemetry::stale_write(&term.info.job);
-    term.count_loss(&loss);
-    RunError::Lost { error, job: None, last: term.last().map(|last| last.outcome) }
+    let error = loss.error(&run.id, consequence);
+    ticket.reject(loss);
+    (JobEnd::RecordRejected, error)
 }
 
 /// Prunes the lease's completion records after a run, or after finding its work done.

@@ -56,7 +56,8 @@ pub enum RunError<E> {
         job: Option<E>,
     },
     /// The job returned `Ok` without committing its last fenced transaction. That transaction wrote
-    /// nothing, unless the job sent its own COMMIT.
+    /// nothing, unless the job sent its own COMMIT. A run whose
+    /// [`complete`](crate::FenceCtx::complete) has committed logs a warning instead.
     Uncommitted(Error),
     /// The job returned this error.
     Job(E),

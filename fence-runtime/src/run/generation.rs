@@ -13,7 +13,7 @@ use crate::{
         transitions,
     },
     error::{Error, ErrorKind},
-    keeper::{held_lease::Term, loss::Loss},
+    keeper::held_lease::HeldLease,
     limits::idle_limit,
     model::lease::LeaseName,
     plan::snapshot::Target,
@@ -22,6 +22,7 @@ use crate::{
         prepared::Prepared,
         waiting::Waiting,
     },
+    run_state::loss::Loss,
     state::shared::{Shared, is_contention},
 };
 
@@ -142,7 +143,7 @@ pub(crate) async fn record<DB: Backend>(
     if DB::Protocol::ONE_WRITER {
         // Nothing can be recorded until the holder's open transaction ends.
         let is_replaced = |held| replaces.map_or(held < generation, |old| held == old);
-        cancel(shared, lease, |term| term.settings.generation.is_some_and(is_replaced)).await;
+        cancel(shared, lease, |held| held.settings.generation.is_some_and(is_replaced)).await;
     }
     let (failed, about) =
         ("the generation was not confirmed", (lease.clone(), generation, replaces));
@@ -153,7 +154,7 @@ pub(crate) async fn record<DB: Backend>(
     if let Recorded { pending: true, ended_token: Some(token), .. } = recorded {
         // First, for a run whose acquire has committed but not yet returned.
         shared.seen.note_outdated(lease, token);
-        cancel(shared, lease, |term| term.id.token.get() <= token).await;
+        cancel(shared, lease, |held| held.id.token.get() <= token).await;
     }
     Ok(recorded)
 }
@@ -161,11 +162,11 @@ pub(crate) async fn record<DB: Backend>(
 async fn cancel<DB: Backend>(
     shared: &Shared<DB>,
     lease: &LeaseName,
-    is_outdated: impl Fn(&Term) -> bool,
+    is_outdated: impl Fn(&HeldLease) -> bool,
 ) {
-    for term in shared.keeper.held().await {
-        if term.id.name == *lease && is_outdated(&term) && !term.is_completing() {
-            term.lose(Loss::Outdated);
+    for held in shared.keeper.held().await {
+        if held.id.name == *lease && is_outdated(&held) && !held.is_releasing() {
+            held.lose(Loss::Outdated);
         }
     }
 }

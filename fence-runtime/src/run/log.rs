@@ -1,6 +1,6 @@
 //! Logs one event for the end of a run, with all that an error tracker needs.
 
-use std::{fmt, sync::atomic::Ordering::SeqCst};
+use std::fmt;
 
 use tracing::{Span, debug, error, info, warn};
 
@@ -10,12 +10,13 @@ use super::{
 };
 use crate::{
     error::ErrorKind,
-    keeper::held_lease::Term,
     model::{
         lease::LeaseName,
-        run_end::{RunEnd, Verdict},
+        run_end::{RunEnd, WorkEnd, outcome::PANICKED},
     },
-    plan::changes::{REFUSED, exhausted},
+    plan::changes::exhausted,
+    run_state::{Report, RunState, Stop, Verdict},
+    state::active_run::Run,
     telemetry::given_up::{Expected, GivenUp},
 };
 
@@ -26,57 +27,53 @@ const READ_ONLY_ADVICE: &str = ". The write ran on a read-only connection. Run i
     `tx.connection()` inside `ctx.transaction` or `ctx.complete`, or with another driver inside \
     those of `ctx.on(&db)`";
 
-/// For a run whose job has started. If its release will give the work up, this also leaves that
-/// event on the term.
-pub(super) fn end<T, E: fmt::Display>(term: &Term, judged: &Judged<T, E>, end: &RunEnd) {
-    let (lease, job) = (term.id.name.as_str(), &*term.info.job);
-    let (work_key, attempt) = (term.info.work_key.as_deref(), term.info.attempt);
-    if let Some(note) = term.id.late.unused_steps.note().filter(|_| term.is_completed()) {
+/// For a run whose job has started. `is_last`: its release is expected to give the work up.
+pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_last: bool) {
+    let (lease, job) = (run.id.name.as_str(), &*run.info.job);
+    let (work_key, attempt) = (run.info.work_key.as_deref(), run.info.attempt);
+    if let Some(note) = run.id.late.unused_steps.note().filter(|_| run.lease.is_released()) {
         warn!(
             target: TARGET, lease, job, work_key, attempt,
             "the work is done, but {note}. Check that their writes agree with its result"
         );
     }
-    let (what, error) = match judged {
-        Ok(Ok(_)) if term.reporting.is_detached => {
-            return info!(target: TARGET, lease, job, work_key, attempt, "the job has succeeded");
-        }
-        Ok(Ok(_)) => return,
-        Ok(Err(error)) => ("failed", error_text(error, LONGEST_ERROR)),
-        Err(panic) => ("panicked", error_text(message_of(panic), LONGEST_ERROR)),
-    };
-    let event = given_up(term, end);
-    let is_last = event.is_some();
-    if let Some(event) = event {
-        let (span, reporting) = (Span::current(), term.reporting.clone());
-        term.expect_given_up(Expected { event, error: error.clone(), span, reporting });
+    if let Some(why) = verdict.uncommitted {
+        warn!(
+            target: TARGET, lease, job, work_key, attempt,
+            "the job has succeeded, but one of its fenced transactions was not committed: {why}"
+        );
     }
+    if verdict.report == Report::Succeeded {
+        if run.reporting.is_detached {
+            info!(target: TARGET, lease, job, work_key, attempt, "the job has succeeded");
+        }
+        return;
+    }
+    let what = if verdict.outcome == PANICKED { "panicked" } else { "failed" };
+    let error = error_text(error, LONGEST_ERROR);
     macro_rules! log {
         ($level:ident, $($message:tt)+) => {
             $level!(target: TARGET, lease, job, work_key, attempt, error, $($message)+)
         };
     }
     // After `start`, no caller may be waiting for the error, and only a scheduler would retry.
-    let is_unattended = term.reporting.is_detached
+    let is_unattended = run.reporting.is_detached
         && !is_last
-        && !term.reporting.is_retried
-        && !term.id.attempt.as_ref().is_some_and(|it| it.row().has_scheduler);
-    let is_unknown = matches!(judged, Ok(Err(RunError::Unknown { .. })));
-    let is_dropped = matches!(judged, Ok(Err(RunError::Stopped { .. })));
+        && !run.reporting.is_retried
+        && !run.id.attempt.as_ref().is_some_and(|it| it.row().has_scheduler);
+    let is_unknown = matches!(verdict.report, Report::Unknown(_));
     // After an early COMMIT, even a write in `ctx.transaction` finds its connection read-only.
     let advice = if is_read_only_error(&error) && !is_unknown { READ_ONLY_ADVICE } else { "" };
-    match end.verdict {
-        Verdict::Postponed(delay) => log!(info, "the job has postponed its work for {delay:?}"),
-        Verdict::Interrupted if term.is_paused() && !is_dropped => {
-            log!(info, "the job has stopped for a pause");
+    match (verdict.stopped_for, verdict.work) {
+        (Some(Stop::Pause), _) => log!(info, "the job has stopped for a pause"),
+        (Some(Stop::Shutdown), _) => log!(info, "the job has stopped for a shutdown"),
+        (_, WorkEnd::Postponed(delay)) => {
+            log!(info, "the job has postponed its work for {delay:?}");
         }
-        Verdict::Interrupted if term.is_cut_short() && !is_dropped => {
-            log!(info, "the job has stopped for a shutdown");
-        }
-        Verdict::Interrupted if !is_dropped => {
+        (_, WorkEnd::Interrupted) if verdict.report != Report::Dropped => {
             log!(warn, "the job has failed while the service stops: {error}{advice}");
         }
-        Verdict::Failed | Verdict::GivenUp if is_unattended || is_unknown => {
+        (_, WorkEnd::Failed | WorkEnd::GivenUp(_)) if is_unattended || is_unknown => {
             log!(error, "the job has {what}: {error}{advice}");
         }
         _ => log!(warn, "the job has {what}: {error}{advice}"),
@@ -89,24 +86,33 @@ fn is_read_only_error(error: &str) -> bool {
     texts.iter().any(|text| error.contains(text))
 }
 
-fn given_up(term: &Term, end: &RunEnd) -> Option<GivenUp> {
-    let attempt = term.id.claim().attempt.filter(|_| term.loss().is_none())?;
+/// The event to report if the release gives the work up.
+pub(super) fn given_up(
+    run: &Run,
+    end: &RunEnd,
+    error: &dyn fmt::Display,
+    span: &Span,
+) -> Option<Expected> {
+    let owns_row = run.lease.loss().is_none_or(|loss| loss.keeps_row());
+    let attempt = run.id.claim().attempt.filter(|_| owns_row)?;
     let row = attempt.row();
     // After a step, this failure is the only one that counts.
-    let is_forgiven = term.has_progressed.load(SeqCst) && row.max_attempts > Some(1);
-    let reason = match end.verdict {
-        Verdict::GivenUp => REFUSED.to_owned(),
-        Verdict::Failed if attempt.is_last() && !is_forgiven => exhausted(row),
+    let is_forgiven = run.state.read(RunState::has_progressed) && row.max_attempts > Some(1);
+    let reason = match end.work {
+        WorkEnd::GivenUp(why) => why.reason().to_owned(),
+        WorkEnd::Failed if attempt.is_last() && !is_forgiven => exhausted(row),
         _ => return None,
     };
-    Some(GivenUp {
-        job: term.info.job.to_string(),
-        work_key: term.info.work_key.as_deref().map(str::to_owned),
-        attempt: term.info.attempt.unwrap_or(1),
+    let event = GivenUp {
+        job: run.info.job.to_string(),
+        work_key: run.info.work_key.as_deref().map(str::to_owned),
+        attempt: run.info.attempt.unwrap_or(1),
         error: end.outcome.clone(),
-        is_required: row.required || term.id.has_steps(),
-        ..GivenUp::of(&term.id.name, row, &reason)
-    })
+        is_required: row.required || run.id.has_steps(),
+        ..GivenUp::of(&run.id.name, row, &reason)
+    };
+    let error = error_text(error, LONGEST_ERROR);
+    Some(Expected { event, error, span: span.clone(), reporting: run.reporting.clone() })
 }
 
 /// Logs why a job did not start, if no caller gets that error. `was_paused`: so was its last try.

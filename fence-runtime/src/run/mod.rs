@@ -13,32 +13,32 @@ use tokio::{
 };
 use tracing::Instrument;
 
-pub(crate) use self::ending::{Judged, Panic, message_of};
+pub(crate) use self::ending::{Judged, message_of};
 use crate::{
     backend::{Backend, Claim, receipts, transitions::start_late},
     compiled,
     connection::budget::as_one_job,
-    error::ErrorKind,
+    error::{Error, ErrorKind},
     job::{FencedJob, Start, context::FenceCtx},
-    keeper::{
-        Holding,
-        held_lease::{Ended, Term},
-        loss::Loss,
-    },
     limits::{RUN_RELEASE_LIMIT, SETTLE_LIMIT},
     model::{
         lease::{FenceToken, LeaseName, OnLost},
-        run_end::{RunEnd, Verdict, outcome},
+        run_end::WorkEnd,
     },
-    plan::attempt::RunInfo,
     prune,
     run::{
-        ending::{end_of, judge},
+        ending::Driven,
         error::RunError,
         prepared::{Caller, Prepared},
+        started::Started,
     },
-    state::shared::Shared,
+    run_state::{Event, JobEnd, Report, Verdict, loss::Loss},
+    state::{
+        active_run::{Holding, Run},
+        shared::Shared,
+    },
     telemetry::{self, reporting::Reporting},
+    tx::admission::why_refused,
 };
 
 pub(crate) mod acquire;
@@ -49,6 +49,7 @@ pub(crate) mod generation;
 pub(crate) mod log;
 pub(crate) mod prepared;
 pub(crate) mod sightings;
+mod started;
 pub(crate) mod tracking;
 pub(crate) mod waiting;
 
@@ -80,7 +81,7 @@ pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
             return Ok(Err(error.of_job()));
         }
     };
-    let token = holding.term().id.token;
+    let token = holding.run().id.token;
     if let Some(acquired) = acquired {
         // The caller may have stopped waiting.
         let _ = acquired.send((prepared.name.clone(), token));
@@ -96,73 +97,88 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     shared: &Arc<Shared<DB>>,
     job: J,
     lease: J::Lease,
-    holding: Holding,
+    mut holding: Holding,
 ) -> Judged<J::Output, J::Error> {
-    let term = holding.term().clone();
-    let _pinned = shared.seen.pin(&term.id.name);
-    let ctx = FenceCtx::new(shared.clone(), term.clone(), lease);
-    term.set_outcome(RunEnd::interrupted(outcome::DROPPED));
-    prune::background::count_run(shared, &term.id);
+    let run = holding.run().clone();
+    let _pinned = shared.seen.pin(&run.id.name);
+    let ctx = FenceCtx::new(shared.clone(), run.clone(), lease);
+    prune::background::count_run(shared, &run.id);
     if let Some(read_only) = shared.read_only.get() {
         read_only.update_options();
     }
-    let RunInfo { job: name, work_key, attempt, .. } = &term.info;
-    let span = telemetry::run_span(
-        name,
-        &term.id.name,
-        term.id.token,
-        work_key.as_deref(),
-        *attempt,
-        &term.reporting,
-    );
-    let report = RunReport { term: &term, started: Instant::now(), is_finished: false };
-    if term.has_earlier_steps {
-        compiled::read_step_names(shared, &term).await;
+    let started = Started::new(&mut holding);
+    if run.has_earlier_steps {
+        compiled::read_step_names(shared, &run).await;
     }
-    let driven = drive(shared, &ctx, job).instrument(span.clone()).await;
-    compiled::settle(shared, &term).await;
-    let judged = match driven {
-        Driven::Returned(result) => Ok(match judge(&term, Some(result)) {
-            Ok(value) => {
-                let marked = compiled::mark_done(shared, &term).await;
-                marked.map(|()| value).map_err(RunError::of_job)
-            }
-            failed => failed,
-        }),
-        Driven::Dropped => Ok(judge(&term, None)),
-        Driven::Panicked(panic) => Err(panic),
-    };
-    let end = end_of(&term, &judged, ctx.is_stopping());
-    if matches!(end.verdict, Verdict::GivenUp | Verdict::Postponed(_)) {
-        compiled::store_late_attempt(shared, &term).await;
-    }
-    span.in_scope(|| log::end(&term, &judged, &end));
-    term.reporting.count_run(end.verdict);
-    term.set_outcome(end);
-    report.finish();
+    let driven = drive(shared, &ctx, job).instrument(started.span.clone()).await;
+    let (verdict, record_error) = compiled::conclude(shared, &run, driven.end()).await;
+    let judged = driven.into_result(&run.id, &verdict, record_error);
+    started.finish(&verdict, &judged);
     compiled::release(shared, holding).await;
     judged
 }
 
+/// Gets the verdict of a job that has ended, and makes the writes that must precede the release.
+/// The error is that of the completion record.
+pub(crate) async fn conclude<DB: Backend>(
+    shared: &Shared<DB>,
+    run: &Arc<Run>,
+    end: JobEnd,
+) -> (Verdict, Option<Error>) {
+    settle(shared, run).await;
+    if shared.shuts_down(run) {
+        run.state.apply(Event::ShuttingDown);
+    }
+    let mut verdict = run.state.read(|state| state.verdict(end));
+    // Not after `give_up` or `postpone`: the lease could expire during the query, and void them.
+    if verdict.report == Report::Failed {
+        find_takeover(shared, run).await;
+        verdict = run.state.read(|state| state.verdict(end));
+    }
+    match verdict.work {
+        WorkEnd::Succeeded => {
+            if let Err((end, error)) = completion::mark_done(shared, run).await {
+                return (run.state.read(|state| state.verdict(end)), Some(error));
+            }
+        }
+        WorkEnd::GivenUp(_) | WorkEnd::Postponed(_) => store_late_attempt(shared, run).await,
+        WorkEnd::Failed | WorkEnd::Lost | WorkEnd::Interrupted => {}
+    }
+    (verdict, None)
+}
+
 /// Waits for the transactions of a job that has ended, and frees its connections.
-pub(crate) async fn settle<DB: Backend>(shared: &Shared<DB>, term: &Term) {
+async fn settle<DB: Backend>(shared: &Shared<DB>, run: &Run) {
     // The outcome of a commit whose future was dropped half-way is part of the run's.
-    if timeout(SETTLE_LIMIT, term.settled()).await.is_err() {
-        term.set_last(Ended::unknown(
-            "whether the last transaction was committed is unknown: its future was leaked",
-        ));
+    if timeout(SETTLE_LIMIT, run.state.settled()).await.is_err() {
+        telemetry::unknown_commit(&run.info.job);
     }
     // The keeper has no access to the registry.
-    if let Some(Loss::Superseded { token, .. }) = term.loss() {
-        shared.seen.note_token(&term.id.name, token);
+    if let Some(Loss::Superseded { token, .. }) = run.lease.loss() {
+        shared.seen.note_token(&run.id.name, token);
     }
-    shared.connections.run_ended(term.id.owner);
+    shared.connections.run_ended(run.id.owner);
+}
+
+/// After the process was frozen, a timeout can end the job before the keeper sees that the lease's
+/// deadline has passed. The deadline alone proves nothing, because a test can advance the job's
+/// clock.
+async fn find_takeover<DB: Backend>(shared: &Shared<DB>, run: &Run) {
+    if run.lease.deadline().is_none_or(|deadline| deadline > Instant::now()) {
+        return;
+    }
+    let read = Box::pin(why_refused(shared, &run.id));
+    if let Either::Right((Some(loss), _)) = select(pin!(run.state.lost()), read).await
+        && !loss.keeps_row()
+    {
+        run.lease.lose(loss);
+    }
 }
 
 /// Inserts a row for work that has none, so that the release can store the job's decision.
-pub(crate) async fn store_late_attempt<DB: Backend>(shared: &Shared<DB>, term: &Term) {
-    let id = &term.id;
-    let Some(attempt) = term.late_attempt().filter(|_| id.late.attempt.get().is_none()) else {
+async fn store_late_attempt<DB: Backend>(shared: &Shared<DB>, run: &Run) {
+    let id = &run.id;
+    let Some(attempt) = run.late_attempt().filter(|_| id.late.attempt.get().is_none()) else {
         return;
     };
     let stored = async {
@@ -174,7 +190,7 @@ pub(crate) async fn store_late_attempt<DB: Backend>(shared: &Shared<DB>, term: &
     };
     if let Err(error) = Box::pin(stored).await {
         tracing::warn!(
-            lease = %id.name, job = &*term.info.job, %error,
+            lease = %id.name, job = &*run.info.job, %error,
             "the job has given up or postponed its work, but other runs may not learn of that"
         );
     }
@@ -197,53 +213,13 @@ impl<DB: Backend> Drop for CountedRun<DB> {
     }
 }
 
-/// Reports the end of a run, also if its future is dropped before it has a result.
-struct RunReport<'t> {
-    term: &'t Term,
-    started: Instant,
-    is_finished: bool,
-}
-
-impl RunReport<'_> {
-    fn finish(mut self) {
-        self.is_finished = true;
-    }
-}
-
-impl Drop for RunReport<'_> {
-    fn drop(&mut self) {
-        let (term, note) =
-            (self.term, self.term.outcome().map(|it| it.outcome).unwrap_or_default());
-        let outcome = match (note.as_str(), term.is_outdated.get()) {
-            (outcome::LOST, Some(true)) => outcome::SUPERSEDED,
-            (note, _) => note,
-        };
-        telemetry::run_ended(&term.info.job, outcome, self.started.elapsed());
-        if !self.is_finished {
-            tracing::warn!(
-                lease = %term.id.name, token = %term.id.token, job = &*term.info.job,
-                "the run was dropped, which cancels its job. Use `Fence::start` for a run that \
-                 must outlive its caller"
-            );
-        }
-    }
-}
-
 /// Releases the lease, and deletes the run's receipts, which are no longer needed.
 pub(crate) async fn release<DB: Backend>(shared: &Shared<DB>, holding: Holding) {
-    let id = holding.term().id.clone();
+    let id = holding.run().id.clone();
     let _ = timeout(RUN_RELEASE_LIMIT, holding.release()).await;
     if shared.receipts || id.late.has_receipts.load(std::sync::atomic::Ordering::SeqCst) {
         shared.forget(id.clone(), |link, id| Box::pin(receipts::prune(link, id))).await;
     }
-}
-
-/// How a job's future ended.
-enum Driven<T, E> {
-    Returned(Result<T, E>),
-    /// Because the lease was lost, or the fence is shut down.
-    Dropped,
-    Panicked(Panic),
 }
 
 /// Polls the job until it ends, its lease is lost, or a shutdown's grace period is over. It drops
@@ -257,7 +233,7 @@ async fn drive<DB: Backend, J: FencedJob<Db = DB>>(
     let run = async { job.run(ctx, Start::acquired()).await };
     let body = pin!(as_one_job(ctx.owner_token(), Box::pin(AssertUnwindSafe(run).catch_unwind())));
     // A job that uses up tokio's budget at every poll would otherwise never be dropped.
-    let over = unconstrained(compiled::interruption(shared, ctx.term()));
+    let over = unconstrained(compiled::interruption(shared, ctx.run()));
     // The body is polled first: the loss of the lease does not matter to a job that has ended.
     match select(body, over).await {
         Either::Left((Ok(result), _)) => Driven::Returned(result),
@@ -267,25 +243,25 @@ async fn drive<DB: Backend, J: FencedJob<Db = DB>>(
 }
 
 /// Resolves when the job must be dropped: its lease is lost, or a shutdown's grace period is over.
-pub(crate) async fn interruption<DB: Backend>(shared: &Shared<DB>, term: &Arc<Term>) {
-    let settings = &term.settings;
+pub(crate) async fn interruption<DB: Backend>(shared: &Shared<DB>, run: &Arc<Run>) {
+    let settings = &run.lease.settings;
     let note_polls = async {
         loop {
-            term.polled();
+            run.lease.polled();
             sleep(settings.renewal_limit()).await;
         }
     };
     let lost = async {
         match settings.on_lost {
             OnLost::Drop => {
-                term.lost().await;
+                run.state.lost().await;
             }
             OnLost::Signal => pending().await,
         }
     };
     let out_of_time = async {
         shared.stopping.over().await;
-        shared.stopping.note_dropped(term);
+        shared.stopping.note_dropped(&run.lease);
     };
     select(select(pin!(lost), pin!(out_of_time)), pin!(note_polls)).await;
 }

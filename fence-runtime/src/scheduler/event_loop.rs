@@ -31,11 +31,10 @@ use super::{
 use crate::{
     backend::Backend,
     error::Error,
-    keeper::Holding,
     plan::{amend::Amendment, rules::micros},
     prune,
     run::error::NotStarted,
-    state::shared::Shared,
+    state::{active_run::Holding, shared::Shared},
     telemetry::{given_up::Hook, reporting::Reporting},
 };
 

@@ -10,7 +10,6 @@ use super::{
 use crate::{
     backend::Backend,
     error::Error,
-    keeper::Holding,
     plan::on_track::OnTrack,
     run::{
         CountedRun,
@@ -20,7 +19,7 @@ use crate::{
         },
         error::{NotStarted, RunError},
     },
-    state::shared::is_lost_answer,
+    state::{active_run::Holding, shared::is_lost_answer},
 };
 
 /// The most batches in flight. Keys that get a slot meanwhile form the next one.
@@ -168,7 +167,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             return self.notify(Event::Ended(candidate.key, Outcome::Outdated));
         }
         if let Some(pass) = &mut self.pass
-            && let Some(attempt) = &holding.term().id.attempt
+            && let Some(attempt) = &holding.run().id.attempt
         {
             pass.note_attempt(&mut candidate, &attempt.row().work_key);
         }
@@ -200,10 +199,10 @@ fn is_outage<DB: Backend>(error: &Error) -> bool {
 
 async fn run(candidate: Candidate<'_>, holding: Holding, is_spawned: bool) -> Ran {
     let Candidate { key, job, body, .. } = candidate;
-    let term = holding.term().clone();
+    let run = holding.run().clone();
     let has_succeeded = body(holding, is_spawned).await;
 
-    let attempt = term.id.attempt.as_ref();
+    let attempt = run.id.attempt.as_ref();
     let is_single_unit = !matches!(&key, Key::Job(id) if id.has_schedule_row());
     // Otherwise `run_due` would never end for a job that takes longer than its period.
     let is_last_of_pass = attempt.is_some_and(|it| job.rules().is_after_pass_start(it.row()));
@@ -215,7 +214,7 @@ async fn run(candidate: Candidate<'_>, holding: Holding, is_spawned: bool) -> Ra
     };
     // Only the replica that has run the job remembers it. If all did, all but one would send an
     // acquire that fails, which costs more than the read.
-    let completed = attempt.filter(|_| has_succeeded && term.is_completed());
-    let on_track = completed.and_then(|it| OnTrack::after(it, term.id.token.get(), job.rules()));
+    let completed = attempt.filter(|_| has_succeeded && run.lease.is_released());
+    let on_track = completed.and_then(|it| OnTrack::after(it, run.id.token.get(), job.rules()));
     Ran { key, outcome, on_track }
 }

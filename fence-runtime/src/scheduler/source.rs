@@ -20,7 +20,7 @@ use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
     job::FencedJob,
-    keeper::{Holding, held_lease::Term},
+    keeper::held_lease::HeldLease,
     limits::LONGEST_NOTE,
     model::{
         lease::{Lease, LeaseName},
@@ -31,7 +31,7 @@ use crate::{
         execute, message_of,
         prepared::{Caller, Prepared},
     },
-    state::shared::Shared,
+    state::{active_run::Holding, shared::Shared},
     telemetry::{self, reporting::Reporting},
     text::error_line,
 };
@@ -164,13 +164,13 @@ where
             // The scheduler tries again by itself, without using up a slot.
             prepared.settings.wait = Duration::ZERO;
             let body: Body<'a> = Box::new(move |holding, is_spawned| {
-                let term = holding.term().clone();
+                let held = holding.run().lease.clone();
                 let run = async move {
                     let mut run = pin!(execute(&shared, job, lease, holding));
                     let ended = poll_fn(|cx| {
                         let (begun, polled) = (Instant::now(), run.as_mut().poll(cx));
                         if !is_spawned {
-                            warn_if_blocked(&term, begun.elapsed());
+                            warn_if_blocked(&held, begun.elapsed());
                         }
                         polled
                     });
@@ -184,10 +184,10 @@ where
     }
 }
 
-fn warn_if_blocked(term: &Term, took: Duration) {
+fn warn_if_blocked(held: &HeldLease, took: Duration) {
     if took >= BLOCKING {
         warn!(
-            target: TARGET, lease = %term.id.name, job = &*term.info.job,
+            target: TARGET, lease = %held.id.name, job = &*held.job,
             "the job blocked the scheduler's task, and so all other jobs, for {took:.1?}. Start \
              the scheduler with `spawn()`, or move the work to `spawn_blocking`"
         );

@@ -13,31 +13,31 @@ use tokio::{
 };
 
 use super::step_path::StepPath;
-#[cfg(feature = "steps")]
-use crate::error::Error;
 use crate::{
     backend::End,
-    keeper::held_lease::Term,
     model::{
         fault::{Fault, Point},
         lease::OwnerToken,
     },
+    state::active_run::Run,
 };
+#[cfg(feature = "steps")]
+use crate::{error::Error, run_state::Event};
 
 /// The runs of a fence that are under test. The hooks ignore all others.
 #[derive(Default)]
 pub(crate) struct Injectors(Mutex<HashMap<OwnerToken, Weak<Injector>>>);
 
 impl Injectors {
-    pub(crate) fn attach(&self, term: &Arc<Term>, injector: &Arc<Injector>) {
-        injector.update(|state| state.term = Some(term.clone()));
+    pub(crate) fn attach(&self, run: &Arc<Run>, injector: &Arc<Injector>) {
+        injector.update(|state| state.run = Some(run.clone()));
         let mut runs = self.runs();
         runs.retain(|_, injector| injector.strong_count() > 0);
-        runs.insert(term.id.owner, Arc::downgrade(injector));
+        runs.insert(run.id.owner, Arc::downgrade(injector));
     }
 
-    pub(crate) async fn before(&self, term: &Term, kind: Kind) -> Hooks {
-        let Some(injector) = self.of(term) else { return Hooks::default() };
+    pub(crate) async fn before(&self, run: &Run, kind: Kind) -> Hooks {
+        let Some(injector) = self.of(run) else { return Hooks::default() };
         let number = injector.update(|state| {
             if kind == Kind::Fenced {
                 state.path.transaction_begun();
@@ -64,8 +64,8 @@ impl Injectors {
 
     /// Returns the effect's number, or the error with which its closure is to fail.
     #[cfg(feature = "steps")]
-    pub(crate) async fn before_effect(&self, term: &Term, name: &Arc<str>) -> Result<u32, Error> {
-        let Some(injector) = self.of(term) else { return Ok(0) };
+    pub(crate) async fn before_effect(&self, run: &Run, name: &Arc<str>) -> Result<u32, Error> {
+        let Some(injector) = self.of(run) else { return Ok(0) };
         let number = injector.update(|state| {
             state.effects += 1;
             state.effects
@@ -74,13 +74,13 @@ impl Injectors {
             return Ok(number);
         }
         // The run must leave its records to a successor, as if it crashed before its last commit.
-        term.cut_short();
+        run.state.apply(Event::CutShort);
         Err(injector.fail_effect(name))
     }
 
     #[cfg(feature = "steps")]
-    pub(crate) fn note_path(&self, term: &Term, change: impl FnOnce(&mut StepPath)) {
-        if let Some(injector) = self.of(term) {
+    pub(crate) fn note_path(&self, run: &Run, change: impl FnOnce(&mut StepPath)) {
+        if let Some(injector) = self.of(run) {
             injector.update(|state| change(&mut state.path));
         }
     }
@@ -88,11 +88,11 @@ impl Injectors {
     #[cfg(feature = "steps")]
     pub(crate) async fn after_effect(
         &self,
-        term: &Term,
+        run: &Run,
         name: &Arc<str>,
         number: u32,
     ) -> Result<(), Error> {
-        let Some(injector) = self.of(term) else { return Ok(()) };
+        let Some(injector) = self.of(run) else { return Ok(()) };
         if injector.pass(Point::AfterEffect(number)).await == Some(Fault::FailedEffect) {
             return Err(injector.fail_effect(name));
         }
@@ -101,14 +101,14 @@ impl Injectors {
     }
 
     /// The run has derived an idempotency key that does not depend on its work key.
-    pub(crate) fn note_key(&self, term: &Term, step: &str) {
-        if let Some(injector) = self.of(term) {
+    pub(crate) fn note_key(&self, run: &Run, step: &str) {
+        if let Some(injector) = self.of(run) {
             injector.update(|state| state.keys.push(step.to_owned()));
         }
     }
 
-    pub(crate) fn of(&self, term: &Term) -> Option<Arc<Injector>> {
-        self.runs().get(&term.id.owner).and_then(Weak::upgrade)
+    pub(crate) fn of(&self, run: &Run) -> Option<Arc<Injector>> {
+        self.runs().get(&run.id.owner).and_then(Weak::upgrade)
     }
 
     fn runs(&self) -> MutexGuard<'_, HashMap<OwnerToken, Weak<Injector>>> {
@@ -129,7 +129,7 @@ pub(crate) struct Injector(watch::Sender<State>);
 struct State {
     plan: Option<(Fault, Point)>,
     phase: Phase,
-    term: Option<Arc<Term>>,
+    run: Option<Arc<Run>>,
     /// Every fault that was possible so far.
     possible: Vec<(Fault, Point)>,
     fenced: u32,
@@ -167,8 +167,8 @@ impl Injector {
     }
 
     /// `None` until the job starts.
-    pub(crate) fn term(&self) -> Option<Arc<Term>> {
-        self.0.borrow().term.clone()
+    pub(crate) fn run(&self) -> Option<Arc<Run>> {
+        self.0.borrow().run.clone()
     }
 
     pub(crate) fn possible(&self) -> Vec<(Fault, Point)> {
@@ -200,11 +200,11 @@ impl Injector {
     }
 
     /// Resolves when the run has paused for its takeover or crash.
-    pub(crate) async fn paused(&self) -> Arc<Term> {
+    pub(crate) async fn paused(&self) -> Arc<Run> {
         loop {
-            self.until(|state| state.phase == Phase::Paused && state.term.is_some()).await;
-            if let Some(term) = self.term() {
-                return term;
+            self.until(|state| state.phase == Phase::Paused && state.run.is_some()).await;
+            if let Some(run) = self.run() {
+                return run;
             }
         }
     }

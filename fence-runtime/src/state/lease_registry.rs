@@ -15,12 +15,13 @@ use tokio::time::Instant;
 use crate::{
     backend::{Identity, LeaseRow},
     error::{Error, ErrorKind},
-    keeper::{held_lease::Term, loss::Loss},
     model::{
         lease::{LeaseName, Untyped},
         work::{KeyRule, Policy},
     },
+    run_state::loss::Loss,
     state::{
+        active_run::Run,
         job_names::JobNames,
         name_cache::{NameCache, Pinned},
     },
@@ -84,16 +85,16 @@ impl SeenLeases {
         Loss::read(id, row)
     }
 
-    /// Why a term is over although the database shows it as live, as a promoted replica does that
-    /// has missed the term's end.
-    pub(crate) fn earlier_loss(&self, term: &Term) -> Option<Loss> {
-        let is_superseded = self.is_superseded(term);
-        term.loss().filter(Loss::is_confirmed).or(is_superseded.then_some(Loss::RowGone))
+    /// Why a lease is lost although the database shows it as live, as a promoted replica does that
+    /// has missed the loss.
+    pub(crate) fn earlier_loss(&self, run: &Run) -> Option<Loss> {
+        let is_superseded = self.is_superseded(run);
+        run.lease.loss().filter(Loss::is_confirmed).or(is_superseded.then_some(Loss::RowGone))
     }
 
-    /// Has this process seen a higher token than the term's?
-    pub(crate) fn is_superseded(&self, term: &Term) -> bool {
-        self.highest_token(&term.id.name) > term.id.token.get()
+    /// Has this process seen a higher token than the run's?
+    pub(crate) fn is_superseded(&self, run: &Run) -> bool {
+        self.highest_token(&run.id.name) > run.id.token.get()
     }
 
     /// Refuses a second type of one name.

@@ -1,5 +1,6 @@
-//! State that all handles of one fence share.
+//! State that all handles of one fence, or all parts of one run, share.
 
+pub(crate) mod active_run;
 #[cfg(feature = "testing")]
 pub(crate) mod injector;
 mod job_names;
@@ -12,4 +13,5 @@ pub(crate) mod shared;
 #[cfg(feature = "testing")]
 pub(crate) mod step_path;
 pub(crate) mod stop_signal;
+pub(crate) mod ticket;
 pub(crate) mod work_tables;

@@ -28,7 +28,7 @@ use crate::{
     error::Error,
     keeper::Keeper,
     limits::{CONTENTION_LIMIT, FORGET_LIMIT, jittered},
-    state::{lease_registry::SeenLeases, pruning::Pruning, stop_signal::Stopping},
+    state::{active_run::Run, lease_registry::SeenLeases, pruning::Pruning, stop_signal::Stopping},
     telemetry::given_up::Hook,
 };
 
@@ -107,6 +107,11 @@ impl<DB: Backend> Shared<DB> {
     /// Whether no run can start any more: a shutdown has begun, or the service's pool is closed.
     pub(crate) fn is_closing(&self) -> bool {
         self.stopping.has_begun() || self.pool.is_closed()
+    }
+
+    /// Whether a shutdown asks this run to stop. A closed pool stops only continuous jobs.
+    pub(crate) fn shuts_down(&self, run: &Run) -> bool {
+        if run.info.is_continuous { self.is_closing() } else { self.stopping.has_begun() }
     }
 
     /// Resolves when [`is_closing`](Self::is_closing) becomes true.

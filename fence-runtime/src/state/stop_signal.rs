@@ -11,7 +11,7 @@ use tokio::{
 };
 use tracing::warn;
 
-use crate::{keeper::held_lease::Term, limits::LONGEST_GRACE};
+use crate::{keeper::held_lease::HeldLease, limits::LONGEST_GRACE};
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::stopping";
@@ -20,7 +20,7 @@ const TARGET: &str = "fence_runtime::stopping";
 pub(crate) struct Stopping {
     /// When the grace period ends; `None` before the shutdown.
     end: watch::Sender<Option<Instant>>,
-    dropped: Mutex<Vec<Arc<Term>>>,
+    dropped: Mutex<Vec<Arc<HeldLease>>>,
 }
 
 impl Stopping {
@@ -53,22 +53,22 @@ impl Stopping {
         }
     }
 
-    /// The job of this term has had its time, and is dropped now.
-    pub(crate) fn note_dropped(&self, term: &Arc<Term>) {
+    /// The job of this lease has had its time, and is dropped now.
+    pub(crate) fn note_dropped(&self, lease: &Arc<HeldLease>) {
         warn!(
             target: TARGET,
-            lease = %term.id.name, token = %term.id.token, job = &*term.info.job,
+            lease = %lease.id.name, token = %lease.id.token, job = &*lease.job,
             "the job did not end within the grace period of the shutdown, and is dropped"
         );
-        self.list().push(term.clone());
+        self.list().push(lease.clone());
     }
 
-    /// The terms of all jobs that were dropped.
-    pub(crate) fn dropped(&self) -> Vec<Arc<Term>> {
+    /// The leases of all jobs that were dropped.
+    pub(crate) fn dropped(&self) -> Vec<Arc<HeldLease>> {
         self.list().clone()
     }
 
-    fn list(&self) -> MutexGuard<'_, Vec<Arc<Term>>> {
+    fn list(&self) -> MutexGuard<'_, Vec<Arc<HeldLease>>> {
         self.dropped.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

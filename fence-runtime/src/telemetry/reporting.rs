@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tracing::{Id, Span};
 
 use super::given_up::{GivenUp, Hook};
-use crate::model::run_end::Verdict;
+use crate::model::run_end::WorkEnd;
 
 /// What [`run_due`](crate::Scheduler::run_due) has done. Each unit of work that was due, such as
 /// one period of a job, has been run or is in one of the other counts.
@@ -62,12 +62,12 @@ impl Reporting {
         }
     }
 
-    pub(crate) fn count_run(&self, verdict: Verdict) {
-        self.count(|counts| match verdict {
-            Verdict::Succeeded => counts.succeeded += 1,
-            Verdict::Failed | Verdict::Lost | Verdict::GivenUp => counts.failed += 1,
-            Verdict::Postponed(_) => counts.postponed += 1,
-            Verdict::Interrupted => counts.interrupted += 1,
+    pub(crate) fn count_run(&self, end: WorkEnd) {
+        self.count(|counts| match end {
+            WorkEnd::Succeeded => counts.succeeded += 1,
+            WorkEnd::Failed | WorkEnd::Lost | WorkEnd::GivenUp(_) => counts.failed += 1,
+            WorkEnd::Postponed(_) => counts.postponed += 1,
+            WorkEnd::Interrupted => counts.interrupted += 1,
         });
     }
 

@@ -189,7 +189,7 @@ where
             Obstacle::FailingCommit => Fault::Crash,
         };
         let mut trial = self.trial(Some((pause, scenario.point))).await?;
-        let term = trial.pause().await.map_err(|cause| {
+        let run = trial.pause().await.map_err(|cause| {
             format!("{cause}. Make `setup` restore everything that decides what the job does")
         })?;
         // A concurrent commit of the job would look like an unfenced write.
@@ -209,8 +209,8 @@ where
                     return Ok(());
                 }
             }
-            revoke(fence, &term).await?;
-            drop(trial.resume(&term).await);
+            revoke(fence, &run).await?;
+            drop(trial.resume(&run).await);
             Ok::<_, String>(())
         };
         // A job may unwrap the error that the scenario causes.
@@ -225,7 +225,7 @@ where
 
     async fn trial(&mut self, plan: Option<(Fault, Point)>) -> Result<Trial<'a, J>, String> {
         let fence = self.test.fence;
-        if let Some(postponed) = self.runs.last().and_then(|run| run.term()) {
+        if let Some(postponed) = self.runs.last().and_then(|it| it.run()) {
             make_due(fence, &postponed.id.name).await.map_err(|error| error.to_string())?;
         }
         let job = (self.test.job)();
@@ -252,13 +252,13 @@ where
     async fn reopen(&mut self) -> Result<(), String> {
         let fence = self.test.fence;
         let failed = "the job's work could not be reset";
-        for run in self.runs.drain(..) {
-            let Some(term) = run.term() else { continue };
-            revoke(fence, &term).await?;
-            reopen_work(fence, &run).await.map_err(|error| format!("{failed}: {error}"))?;
+        for injector in self.runs.drain(..) {
+            let Some(run) = injector.run() else { continue };
+            revoke(fence, &run).await?;
+            reopen_work(fence, &injector).await.map_err(|error| format!("{failed}: {error}"))?;
             let deleted = fence
                 .shared
-                .ask(failed, term.id.clone(), |link, id| Box::pin(delete_attempts(link, id)));
+                .ask(failed, run.id.clone(), |link, id| Box::pin(delete_attempts(link, id)));
             deleted.await.map_err(|error| error.to_string())?;
         }
         Ok(())

@@ -11,14 +11,13 @@ use crate::{
     backend::Backend,
     fence::Fence,
     job::FencedJob,
-    keeper::held_lease::Term,
     model::{
         fault::{Fault, Point},
         lease::Lease,
         work::Work,
     },
     run::error::RunError,
-    state::injector::Injector,
+    state::{active_run::Run, injector::Injector},
 };
 
 /// A scenario whose runs have ended.
@@ -95,24 +94,24 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
             None => self.without_fault(trial).await?,
             Some(Fault::FailedEffect) => return self.after_failed_effect(trial).await,
             Some(Fault::Takeover) => {
-                let term = trial.pause().await.map_err(diverged)?;
-                self.successor(&term).await?;
-                drop(trial.resume(&term).await);
+                let run = trial.pause().await.map_err(diverged)?;
+                self.successor(&run).await?;
+                drop(trial.resume(&run).await);
             }
             Some(Fault::Crash) => {
-                let term = trial.pause().await.map_err(diverged)?;
+                let run = trial.pause().await.map_err(diverged)?;
                 drop(trial);
-                term.settled().await;
-                self.successor(&term).await?;
+                run.state.settled().await;
+                self.successor(&run).await?;
             }
             Some(Fault::LostCommit | Fault::LostResponse) => {
                 let result = trial.finish().await;
-                let term = injector.term().filter(|_| injector.was_injected());
-                let term = term.ok_or_else(|| diverged(not_injected::<J>(&injector, &result)))?;
+                let run = injector.run().filter(|_| injector.was_injected());
+                let run = run.ok_or_else(|| diverged(not_injected::<J>(&injector, &result)))?;
                 // Nobody retries a run that reports success, so its work must be complete.
                 // Nor is work retried that was given up as expected.
                 if result.is_err_and(|error| !(error.is_given_up() && self.is_given_up)) {
-                    self.successor(&term).await?;
+                    self.successor(&run).await?;
                 }
             }
         }
@@ -129,14 +128,14 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
         if has_succeeded {
             return Ok(played);
         }
-        let Some(first) = played.injector.term() else { return Ok(played) };
+        let Some(first) = played.injector.run() else { return Ok(played) };
         let finished = caught("the job", self.successor(&first)).await.flatten();
         let Some(detour) = played.injector.path().detour() else { return Ok(played) };
         let has_repeated = |run: &Arc<Injector>| run.path().started.contains(&detour.effect);
         if !self.successors.iter().any(has_repeated) {
             return Ok(played);
         }
-        if let Some(last) = self.successors.last().and_then(|run| run.term()) {
+        if let Some(last) = self.successors.last().and_then(|it| it.run()) {
             let unused = last.id.late.unused_steps.names();
             let is_stray =
                 |step: &&Arc<str>| unused.contains(*step) && !self.usual_steps.contains(step);
@@ -161,11 +160,11 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
                  second would be ignored as a repeat. Use `work_idempotency_key` or `effect`"
             ));
         }
-        match (next, trial.injector.term()) {
+        match (next, trial.injector.run()) {
             (NextPeriod::Checked, _) => {
                 result?.map(drop).map_err(|error| format!("the next period failed: {error:#}"))
             }
-            (_, Some(term)) if !matches!(result, Ok(Ok(_))) => revoke(self.fence, &term).await,
+            (_, Some(run)) if !matches!(result, Ok(Ok(_))) => revoke(self.fence, &run).await,
             _ => Ok(()),
         }
     }
@@ -182,7 +181,7 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
         Ok(self.occurrence.insert(latest).clone())
     }
 
-    async fn successor(&mut self, first: &Term) -> Result<(), String> {
+    async fn successor(&mut self, first: &Run) -> Result<(), String> {
         let job = (self.job)();
         let lease = job.lease().lease_name().map_err(|error| error.to_string())?;
         if lease != first.id.name {
@@ -206,12 +205,7 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
     }
 
     /// Runs the job without a fault, and without waiting for a postponement.
-    async fn continued(
-        &mut self,
-        first: &Term,
-        job: J,
-        work: Work,
-    ) -> Result<RunResult<J>, String> {
+    async fn continued(&mut self, first: &Run, job: J, work: Work) -> Result<RunResult<J>, String> {
         if self.fence.shared.has_work_tables() {
             make_due(self.fence, &first.id.name).await.map_err(|error| error.to_string())?;
         }
@@ -225,7 +219,7 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
     /// Returns the first result that is no postponement, and the delays before it.
     async fn after_postponements(
         &mut self,
-        first: &Term,
+        first: &Run,
         mut result: RunResult<J>,
     ) -> Result<(RunResult<J>, Vec<Duration>), String> {
         let mut delays = Vec::new();
@@ -245,8 +239,8 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
         let mut result = trial.finish().await;
         let has_decided = result.as_ref().is_err_and(|it| it.is_given_up() || it.is_postponed());
         let commits = trial.injector.commits();
-        if let Some(term) = trial.injector.term() {
-            (result, self.postponements) = self.after_postponements(&term, result).await?;
+        if let Some(run) = trial.injector.run() {
+            (result, self.postponements) = self.after_postponements(&run, result).await?;
         }
         self.is_given_up = result.as_ref().is_err_and(RunError::is_given_up);
         self.usual_steps = trial.injector.path().started;

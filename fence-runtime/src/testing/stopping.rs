@@ -31,8 +31,8 @@ pub async fn pause<J: FencedJob>(
 ) -> Result<RunResult<J>, Failure> {
     let name = job.name();
     let result = in_time(Box::pin(async {
-        let (mut trial, term) = paused_at(fence, job, point).await?;
-        term.note_pause(Some("by `testing::pause`"));
+        let (mut trial, run) = paused_at(fence, job, point).await?;
+        run.lease.note_pause(Some("by `testing::pause`"));
         trial.injector.resume();
         Ok(trial.finish().await)
     }));

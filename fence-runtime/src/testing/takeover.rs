@@ -9,8 +9,8 @@ use super::{
 use crate::{
     fence::Fence,
     job::FencedJob,
-    keeper::held_lease::Term,
     model::fault::{Fault, Point},
+    state::active_run::Run,
 };
 
 /// Runs `job` until `point`, pauses it, revokes its lease, awaits `meanwhile`, and resumes the job.
@@ -32,10 +32,10 @@ pub async fn takeover<J: FencedJob, T>(
 ) -> Result<(RunResult<J>, T), Failure> {
     let (name, scenario) = (job.name(), Some((Fault::Takeover, point)));
     let results = beside_paused_run(Box::pin(async {
-        let (mut trial, term) = paused_at(fence, job, point).await?;
-        revoke(fence, &term).await?;
+        let (mut trial, run) = paused_at(fence, job, point).await?;
+        revoke(fence, &run).await?;
         let value = meanwhile.await;
-        Ok((trial.resume(&term).await, value))
+        Ok((trial.resume(&run).await, value))
     }));
     results.await.map_err(|cause| Failure { job: name, scenario, cause })
 }
@@ -45,7 +45,7 @@ pub(super) async fn paused_at<'a, J: FencedJob + 'a>(
     fence: &Fence<J::Db>,
     job: J,
     point: Point,
-) -> Result<(Trial<'a, J>, Arc<Term>), String> {
+) -> Result<(Trial<'a, J>, Arc<Run>), String> {
     let schedule = job.work().policy(job.name()).ok().and_then(|policy| policy.schedule);
     if schedule.is_some_and(|schedule| schedule.interval().is_none()) {
         let cause = "a `cron` job waits for its next occurrence. Wrap the job and its successor in \
@@ -54,6 +54,6 @@ pub(super) async fn paused_at<'a, J: FencedJob + 'a>(
     }
     let plan = Some((Fault::Takeover, point));
     let mut trial = Trial::new(fence, job.options(), job.work(), job, plan);
-    let term = trial.pause().await?;
-    Ok((trial, term))
+    let run = trial.pause().await?;
+    Ok((trial, run))
 }

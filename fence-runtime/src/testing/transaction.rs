@@ -50,7 +50,7 @@ pub async fn transaction<DB: Backend, L: Lease, T, E: From<Error>>(
     )?;
     let acquired = compiled::acquire(shared, &job);
     let holding = acquired.await.map_err(not_acquired)?;
-    let ctx = FenceCtx::new(shared.clone(), holding.term().clone(), lease);
+    let ctx = FenceCtx::new(shared.clone(), holding.run().clone(), lease);
     let result = Box::pin(ctx.transaction(body)).await;
     shared.connections.run_ended(ctx.owner_token());
     holding.release().await;

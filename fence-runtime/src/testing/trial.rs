@@ -14,7 +14,6 @@ use crate::{
     backend::Backend,
     fence::Fence,
     job::{FencedJob, Start, context::FenceCtx},
-    keeper::{held_lease::Term, loss::Loss},
     limits::{ANSWER_LIMIT, TEST_TTL},
     model::{
         fault::{Fault, Point},
@@ -22,7 +21,8 @@ use crate::{
         work::Work,
     },
     run::error::RunError,
-    state::injector::Injector,
+    run_state::loss::Loss,
+    state::{active_run::Run, injector::Injector},
 };
 
 /// A scenario of the test kit that takes longer counts as deadlocked.
@@ -61,22 +61,22 @@ impl<'a, J: FencedJob + 'a> Trial<'a, J> {
     }
 
     /// Runs the job until its planned takeover or crash.
-    pub(super) async fn pause(&mut self) -> Result<Arc<Term>, String> {
+    pub(super) async fn pause(&mut self) -> Result<Arc<Run>, String> {
         match select(pin!(self.injector.paused()), &mut self.run).await {
-            Either::Left((term, _)) => Ok(term),
+            Either::Left((run, _)) => Ok(run),
             Either::Right((result, _)) => Err(not_injected::<J>(&self.injector, &result)),
         }
     }
 
     /// Continues after a takeover.
-    pub(super) async fn resume(&mut self, term: &Term) -> RunResult<J> {
+    pub(super) async fn resume(&mut self, run: &Run) -> RunResult<J> {
         self.injector.resume();
         if let Ok(result) = timeout(self.renew.max(LEAST_UNNOTICED_TAKEOVER), &mut self.run).await {
             return result;
         }
         // The job's own renewal would have noticed by now.
-        if !term.is_completing() {
-            term.lose(Loss::Expired);
+        if !run.lease.is_releasing() {
+            run.lease.lose(Loss::Expired);
         }
         self.finish().await
     }
@@ -104,8 +104,8 @@ pub(super) fn not_injected<J: FencedJob>(injector: &Injector, result: &RunResult
 }
 
 /// Frees the lease without waiting for its TTL.
-pub(super) async fn revoke<DB: Backend>(fence: &Fence<DB>, term: &Term) -> Result<(), String> {
-    match Box::pin(fence.revoke(&term.id.name, ANSWER_LIMIT)).await {
+pub(super) async fn revoke<DB: Backend>(fence: &Fence<DB>, run: &Run) -> Result<(), String> {
+    match Box::pin(fence.revoke(&run.id.name, ANSWER_LIMIT)).await {
         Ok(Revocation::Complete { .. }) => Ok(()),
         Ok(Revocation::Draining { .. }) => Err(format!(
             "a fenced transaction blocked the takeover for {ANSWER_LIMIT:?}. Commit or drop every \
@@ -173,7 +173,7 @@ impl<J: FencedJob> FencedJob for Observed<J> {
         ctx: &FenceCtx<J::Db, J::Lease>,
         start: Start,
     ) -> Result<J::Output, J::Error> {
-        self.fence.shared.injectors.attach(ctx.term(), &self.injector);
+        self.fence.shared.injectors.attach(ctx.run(), &self.injector);
         self.injector.pass(Point::Start).await;
         let result = self.job.run(ctx, start).await;
         self.injector.pass(Point::End).await;

@@ -1,13 +1,15 @@
 //! Whether a run may begin a fenced transaction, on fence's connection or another driver's.
 
+#[cfg(feature = "testing")]
+use crate::state::injector::Kind;
 use crate::{
-    backend::{Backend, Driver, Errors, Identity, Opening, leases},
+    backend::{Backend, Driver, Errors, Identity, leases},
     error::{Error, ErrorKind},
-    keeper::{
-        held_lease::{Ended, Halt, Term},
-        loss::Loss,
+    run_state::{CUT_SHORT, Refusal, Request, TxEvent, loss::Loss},
+    state::{
+        shared::{Shared, database_error},
+        ticket::Ticket,
     },
-    state::shared::{Shared, database_error},
 };
 
 /// At a strict isolation level, a renewal between the snapshot and the lock makes the fencing check
@@ -22,71 +24,89 @@ pub(crate) enum NotBegun {
 }
 
 /// Precedes the first try.
-pub(super) async fn check(term: &Term, opening: &Opening) -> Result<(), Error> {
-    term.doubts_cleared().await;
-    if term.is_completed() {
-        return Err(after_completion(term));
+pub(super) async fn admit<DB: Backend>(
+    #[cfg_attr(not(feature = "testing"), allow(unused_variables))] shared: &Shared<DB>,
+    ticket: &mut Ticket,
+) -> Result<(), Error> {
+    #[cfg(feature = "testing")]
+    {
+        ticket.hooks = shared.injectors.before(ticket.run(), Kind::Fenced).await;
     }
-    // The database does not enforce `max_runtime`.
-    if let Some(overrun) = term.overrun() {
-        return Err(refused(term, overrun));
-    }
-    match term.halted() {
-        Some(halt) if !opening.records_effect => Err(after_halt(term, &halt)),
-        _ => Ok(()),
-    }
+    ticket.run().state.inspected().await;
+    ticket.admit(Request::Begin).map_err(|refusal| refused(&ticket.run().id, refusal))
 }
 
-/// The error for a transaction or an effect of a halted run.
-pub(crate) fn after_halt(term: &Term, halt: &Halt) -> Error {
-    if let Some(loss) = term.loss() {
-        return refused(term, loss);
+/// Follows a successful try. A promoted replica may show a lease as held that is known to be lost.
+pub(super) fn confirm<DB: Backend>(shared: &Shared<DB>, ticket: &mut Ticket) -> Result<(), Error> {
+    if let Some(loss) = shared.seen.earlier_loss(ticket.run()) {
+        return Err(rejected(ticket, loss));
     }
-    let message = format!("this run commits nothing more, because {halt}. Return this error");
-    term.id.error(ErrorKind::RolledBack, message)
+    ticket.advance(TxEvent::Opened);
+    Ok(())
 }
 
 /// Returns the job's error, unless another try should follow this many `tries`.
 pub(super) async fn allow_retry<DB: Backend>(
     shared: &Shared<DB>,
-    term: &Term,
+    ticket: &mut Ticket,
     failure: NotBegun,
     tries: usize,
 ) -> Result<(), Error> {
+    let run = ticket.run().clone();
     let error = match failure {
-        NotBegun::Rejected if term.is_completing() => return Err(after_completion(term)),
-        NotBegun::Rejected => match why_refused(shared, &term.id).await {
-            Some(loss) => return Err(refused(term, loss)),
+        // The run's own completion has released the lease, so the row needs no query.
+        NotBegun::Rejected if run.lease.is_releasing() => {
+            return Err(rejected(ticket, Loss::Expired));
+        }
+        NotBegun::Rejected => match why_refused(shared, &run.id).await {
+            Some(loss) => return Err(rejected(ticket, loss)),
             // The check has met a renewal, or has run on a former primary.
             None => {
                 shared.connections.discard_idle();
                 let message = "a fenced transaction could not be opened: the lease is held, but \
                     not in the database that this connection reaches. Connect to the primary that \
                     has fence's tables";
-                term.id.named_in(Error::database(message, sqlx::Error::BeginFailed))
+                run.id.named_in(Error::database(message, sqlx::Error::BeginFailed))
             }
         },
         NotBegun::Failed(error)
             if !DB::Protocol::ONE_WRITER && DB::Protocol::is_contention(&error) =>
         {
-            not_opened::<DB>(&term.id, error)
+            not_opened::<DB>(&run.id, error)
         }
-        NotBegun::Failed(error) => return Err(not_opened::<DB>(&term.id, error)),
+        NotBegun::Failed(error) => return Err(not_opened::<DB>(&run.id, error)),
     };
     if tries < BEGIN_TRIES { Ok(()) } else { Err(error) }
 }
 
-/// Notes that a transaction was rejected because the lease is lost, and returns its error.
-pub(super) fn refused(term: &Term, loss: Loss) -> Error {
-    let error = loss.error(&term.id, "; this transaction wrote nothing");
-    term.refuse(loss);
-    error
+/// Ends a transaction that the fencing check has rejected, and returns its error.
+pub(super) fn rejected(ticket: &mut Ticket, loss: Loss) -> Error {
+    let refusal = ticket.reject(loss);
+    refused(&ticket.run().id, refusal)
 }
 
-/// The same for a transaction that follows `ctx.complete`.
-pub(super) fn after_completion(term: &Term) -> Error {
-    term.set_last(Ended::abandoned("it was rejected, because `ctx.complete` releases the lease"));
-    term.completed(ErrorKind::RolledBack)
+/// The job's error for a refusal.
+pub(crate) fn refused(id: &Identity, refusal: Refusal) -> Error {
+    match refusal {
+        Refusal::Completed => id.error(
+            ErrorKind::Completed,
+            "`ctx.complete` has released the lease, so this call wrote nothing. Move it before \
+             `ctx.complete`",
+        ),
+        Refusal::Completing => id.error(
+            ErrorKind::RolledBack,
+            "the commit of `ctx.complete` is pending, so the state of the lease is unknown and \
+             this call wrote nothing. Await `ctx.complete` first",
+        ),
+        Refusal::Lost(loss) => loss.error(id, "; this transaction wrote nothing"),
+        Refusal::Halted(halt) => id.error(
+            ErrorKind::RolledBack,
+            format!("this run commits nothing more, because {halt}. Return this error"),
+        ),
+        Refusal::Stopped(_) | Refusal::CutShort => {
+            id.error(ErrorKind::RolledBack, format!("not run: {CUT_SHORT}"))
+        }
+    }
 }
 
 /// Reads why the fencing check has failed. `None`: this run still holds the lease.

@@ -9,10 +9,9 @@ use crate::{
     compiled,
     connection::timeout::ToTheEnd,
     error::Error,
-    keeper::held_lease::Term,
     limits::idle_limit,
     model::lease::{FenceToken, LeaseName, OwnerToken, Untyped},
-    state::shared::Shared,
+    state::{shared::Shared, ticket::Ticket},
     tx::{
         lifecycle::FencedTransaction,
         returning::{Returning, ReturningQuery},
@@ -28,26 +27,14 @@ pub struct TxOptions {
     idle_limit: Option<Duration>,
     lock_limit: Option<Duration>,
     statement_limit: Option<Duration>,
-    records_effect: bool,
 }
 
 impl TxOptions {
-    /// It runs none of the job's SQL, so a stricter level could only make it fail.
-    #[cfg(feature = "steps")]
-    pub(crate) const EFFECT_RECORD: Self =
-        Self { records_effect: true, ..Self::new().isolation(Isolation::ReadCommitted) };
-
     /// The defaults: the [fence's isolation level](crate::FenceBuilder::isolation), an idle timeout
     /// equal to the lease's TTL (at least 5 s), and the session's other timeouts.
     #[must_use]
     pub const fn new() -> Self {
-        Self {
-            isolation: None,
-            idle_limit: None,
-            lock_limit: None,
-            statement_limit: None,
-            records_effect: false,
-        }
+        Self { isolation: None, idle_limit: None, lock_limit: None, statement_limit: None }
     }
 
     /// Sets the isolation level. SQLite is always serializable.
@@ -93,7 +80,6 @@ impl TxOptions {
             idle_limit: self.idle_limit.unwrap_or_else(|| idle_limit(ttl)),
             lock_limit: self.lock_limit,
             statement_limit: self.statement_limit,
-            records_effect: self.records_effect,
             ttl,
             receipt,
         }
@@ -109,13 +95,15 @@ impl TxOptions {
 /// * [`commit`](Self::commit) has three outcomes: committed, [rolled
 ///   back](crate::ErrorKind::RolledBack) and [unknown](crate::ErrorKind::Unknown).
 /// * Dropping it rolls it back. If the job then returns `Ok`, the run fails with
-///   [`Uncommitted`](crate::RunError::Uncommitted).
+///   [`Uncommitted`](crate::RunError::Uncommitted). If the job has committed a later transaction
+///   or its completion, the run succeeds with a warning. Call [`rollback`](Self::rollback) to
+///   discard writes on purpose.
 ///
 /// You cannot construct it, clone it, keep it after the run or convert it into a connection. Prefer
 /// [`FenceCtx::transaction`](crate::FenceCtx::transaction), which commits for you.
 #[must_use = "a fenced transaction that is dropped writes nothing: `commit` it"]
 pub struct FencedTx<'c, DB: Backend, L = Untyped> {
-    pub(super) inner: FencedTransaction<DB>,
+    pub(crate) inner: FencedTransaction<DB>,
     lease: &'c L,
     /// Invariant, so that a subtype of a lease type counts as another lease.
     invariant: PhantomData<fn(L) -> L>,
@@ -124,12 +112,13 @@ pub struct FencedTx<'c, DB: Backend, L = Untyped> {
 impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     pub(crate) async fn begin(
         shared: &Arc<Shared<DB>>,
-        term: &Arc<Term>,
+        ticket: Ticket,
         lease: &'c L,
         options: TxOptions,
     ) -> Result<Self, Error> {
-        let opening = options.opening(term.settings.ttl, shared.isolation, shared.receipts);
-        let inner = compiled::begin(shared, term, opening).await?;
+        let ttl = ticket.run().lease.settings.ttl;
+        let opening = options.opening(ttl, shared.isolation, shared.receipts);
+        let inner = compiled::begin(shared, ticket, opening).await?;
         Ok(Self { inner, lease, invariant: PhantomData })
     }
 
@@ -143,19 +132,19 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// write's condition.
     #[must_use]
     pub fn fence_token(&self) -> FenceToken {
-        self.inner.term().id.token
+        self.inner.run().id.token
     }
 
     /// The owner token of this run.
     #[must_use]
     pub fn owner_token(&self) -> OwnerToken {
-        self.inner.term().id.owner
+        self.inner.run().id.owner
     }
 
     /// The name of the lease that fences this transaction.
     #[must_use]
     pub fn lease_name(&self) -> &LeaseName {
-        &self.inner.term().id.name
+        &self.inner.run().id.name
     }
 
     /// An sqlx executor that runs queries in this transaction.
@@ -296,7 +285,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// Dropping the future before its first poll rolls back. After that, the commit continues in
     /// the background, and [`Fence::run`](crate::Fence::run) waits for its outcome.
     pub async fn commit(self) -> Result<(), Error> {
-        let ttl = self.inner.term().settings.ttl;
+        let ttl = self.inner.run().lease.settings.ttl;
         self.commit_and(LeaseAfter::Held(ttl, None)).await
     }
 

@@ -11,8 +11,6 @@ use std::{
 use sqlx::Postgres;
 use tokio::runtime::Handle;
 
-#[cfg(feature = "testing")]
-use crate::state::injector::{Hooks, Kind};
 use crate::{
     backend::{
         End, Outcome,
@@ -20,16 +18,13 @@ use crate::{
     },
     connection::timeout::ToTheEnd,
     error::{Error, ErrorKind},
-    keeper::{
-        held_lease::{CUT_SHORT, Ended, Term, TrackedTx},
-        loss::Loss,
-    },
     limits::LONGEST_NOTE,
-    model::run_end::Decision,
-    state::shared::Shared,
+    model::run_end::{Decision, NoRetry},
+    run_state::{Event, Progress, Refusal, Request, TxEnd, TxEvent, loss::Loss},
+    state::{active_run::Run, shared::Shared, ticket::Ticket},
     text::error_line,
     tx::{
-        admission::{self, after_completion, refused, why_refused},
+        admission::{self, refused, rejected, why_refused},
         fenced::TxOptions,
         follow_up,
         receipts::{Undecided, require_receipts, until_known},
@@ -83,56 +78,37 @@ pub(crate) struct LentGuard {
 /// What the lookup needs.
 struct Pending {
     shared: Arc<Shared<Postgres>>,
-    tracked: TrackedTx,
+    ticket: Ticket,
     mark: String,
-    completes: bool,
-    #[cfg(feature = "testing")]
-    hooks: Hooks,
+    /// What a commit means for the work.
+    progress: Progress,
 }
 
 impl LentGuard {
     /// Fails if this process already knows that the guard would be rejected.
     pub(crate) async fn new(
         shared: &Arc<Shared<Postgres>>,
-        term: &Arc<Term>,
+        mut ticket: Ticket,
         options: TxOptions,
-        completes: bool,
+        progress: Progress,
     ) -> Result<Self, Error> {
-        require_receipts(shared, &term.id).await?;
-        #[cfg(feature = "testing")]
-        let hooks = shared.injectors.before(term, Kind::Fenced).await;
-        if term.is_completing() {
-            return Err(after_completion(term));
-        }
-        let opening = options.opening(term.settings.ttl, shared.isolation, true);
-        admission::check(term, &opening).await?;
-        if let Some(loss) = shared.seen.earlier_loss(term) {
+        let run = ticket.run().clone();
+        require_receipts(shared, &run.id).await?;
+        admission::admit(shared, &mut ticket).await?;
+        if let Some(loss) = shared.seen.earlier_loss(&run) {
             // The row names the new owner, unless it was set back.
-            let read = why_refused(shared, &term.id).await.filter(Loss::is_confirmed);
-            return Err(refused(term, read.unwrap_or(loss)));
+            let read = why_refused(shared, &run.id).await.filter(Loss::is_confirmed);
+            return Err(rejected(&mut ticket, read.unwrap_or(loss)));
         }
-        if completes && term.is_cut_short() {
-            term.set_last(Ended::abandoned(CUT_SHORT));
-            return Err(term.id.error(ErrorKind::RolledBack, format!("not run: {CUT_SHORT}")));
-        }
+        ticket.admit(Request::Guard(progress)).map_err(|refusal| refused(&run.id, refusal))?;
         let mark = guard::new_mark();
         let settings = shared.connections.job_settings();
-        let sql = guard::sql(&shared.tables, &settings, &term.id, &mark, &opening, completes);
+        let opening = options.opening(run.lease.settings.ttl, shared.isolation, true);
+        let completes = progress == Progress::Completed;
+        let sql = guard::sql(&shared.tables, &settings, &run.id, &mark, &opening, completes);
         #[cfg(feature = "testing")]
-        let sql = if hooks.allow_commit() { sql } else { sql + guard::FAIL_COMMIT };
-        let mut tracked = TrackedTx::beginning(term.clone());
-        tracked.handed_over();
-        tracked.if_dropped(Ended::unknown(
-            "whether the guarded transaction was committed is unknown: the runtime shut down",
-        ));
-        let pending = Pending {
-            shared: shared.clone(),
-            tracked,
-            mark,
-            completes,
-            #[cfg(feature = "testing")]
-            hooks,
-        };
+        let sql = if ticket.hooks.allow_commit() { sql } else { sql + guard::FAIL_COMMIT };
+        let pending = Pending { shared: shared.clone(), ticket, mark, progress };
         let guard = Guard { sql, is_read: false.into() };
         Ok(Self { guard, pending: Some(pending), runtime: Handle::current() })
     }
@@ -147,7 +123,7 @@ impl LentGuard {
 
     fn start_lookup(&mut self, closure: Closure) -> Option<ToTheEnd<Result<(), Error>>> {
         let (mut pending, is_read) = (self.pending.take()?, self.guard.is_read.load(SeqCst));
-        pending.tracked.ending();
+        pending.ticket.advance(TxEvent::GuardEnded);
         Some(ToTheEnd::new(self.runtime.clone(), pending.settle(closure, is_read)))
     }
 }
@@ -160,9 +136,9 @@ impl Drop for LentGuard {
 
 impl Pending {
     async fn settle(mut self, closure: Closure, is_read: bool) -> Result<(), Error> {
-        let term = self.tracked.term().clone();
+        let run = self.ticket.run().clone();
         let (end, loss) = match is_read {
-            true => self.look_up(&term, &closure).await,
+            true => self.look_up(&run, &closure).await,
             false => (End::rolled_back(), None),
         };
         let cause = match &closure {
@@ -171,10 +147,10 @@ impl Pending {
         };
         let result = match (end.outcome, closure, loss) {
             (Outcome::Committed, closure, _) => {
-                self.committed(&term, &closure).await;
+                self.committed(&run, &closure).await;
                 let message = format!("the guarded transaction was committed{cause}");
                 match closure {
-                    Closure::Failed(_) => Err(term.id.error(ErrorKind::Committed, message)),
+                    Closure::Failed(_) => Err(run.id.error(ErrorKind::Committed, message)),
                     _ => Ok(()),
                 }
             }
@@ -183,62 +159,53 @@ impl Pending {
                     "whether the guarded transaction was committed is unknown: {}{cause}",
                     end.why
                 );
-                self.tracked.ended(Ended::unknown(message.clone()));
-                Err(term.id.error(ErrorKind::Unknown, message))
+                self.ticket.end(TxEnd::Unknown(message.clone().into()));
+                Err(run.id.error(ErrorKind::Unknown, message))
             }
             (_, Closure::Dropped, _) => {
-                self.tracked.ended(Ended::abandoned("its closure was dropped before it had ended"));
+                self.ticket.end(TxEnd::Abandoned("its closure was dropped before it had ended"));
                 Ok(())
             }
-            // The run's own completion has released the lease.
-            (_, Closure::Failed(_), Some(_)) if term.is_completing() => {
-                self.tracked.rolled_back();
-                Err(after_completion(&term))
-            }
-            (_, _, Some(loss)) => {
-                self.tracked.rolled_back();
-                let error = loss.error(&term.id, &format!("; {UNGUARDED}"));
-                term.refuse(loss);
-                Err(error)
-            }
+            (_, _, Some(loss)) => Err(match self.ticket.reject(loss) {
+                Refusal::Lost(loss) => loss.error(&run.id, &format!("; {UNGUARDED}")),
+                refusal => refused(&run.id, refusal),
+            }),
             // It may have been a failed COMMIT, so the job must not succeed by ignoring the error.
             (_, Closure::Failed(_), None) => {
-                self.tracked.ended(Ended::abandoned("the closure of its guard has failed"));
+                self.ticket.end(TxEnd::Abandoned("the closure of its guard has failed"));
                 Ok(())
             }
             (_, Closure::Succeeded, None) => {
-                self.tracked.ended(Ended::abandoned(UNGUARDED));
+                self.ticket.end(TxEnd::Abandoned(UNGUARDED));
                 // Each retry would repeat the writes that were not fenced.
-                term.decide(Some(Decision::GiveUp));
+                run.state.apply(Event::Decided(Some(Decision::GiveUp(NoRetry::Unguarded))));
                 let message = format!(
                     "the closure returned Ok, but {UNGUARDED}, so any write that it has committed \
                      was not fenced. Run the guard first in the transaction, and commit"
                 );
-                Err(term.id.error(ErrorKind::Unguarded, message))
+                Err(run.id.error(ErrorKind::Unguarded, message))
             }
         };
-        drop(self.tracked);
-        #[cfg(feature = "testing")]
-        self.hooks.after().await;
+        self.ticket.finish().await;
         result
     }
 
     /// Also returns why the lease is lost, if it is.
-    async fn look_up(&self, term: &Term, closure: &Closure) -> (End, Option<Loss>) {
+    async fn look_up(&self, run: &Run, closure: &Closure) -> (End, Option<Loss>) {
         let about = LookUp {
-            id: term.id.clone(),
+            id: run.id.clone(),
             mark: self.mark.clone(),
             is_confirmed: matches!(closure, Closure::Succeeded),
             is_dropped: matches!(closure, Closure::Dropped),
             cancelled_at: Arc::default(),
-            earlier: term.id.late.take_spent_receipts(),
+            earlier: run.id.late.take_spent_receipts(),
         };
         let failed = "the receipt could not be read";
         let ask = || {
             self.shared.ask(failed, about.clone(), |link, it| Box::pin(guard::look_up(link, it)))
         };
-        match until_known(&term.id, ask).await {
-            Ok((end, lease)) => (end, self.shared.seen.read_loss(&term.id, lease.as_ref())),
+        match until_known(&run.id, ask).await {
+            Ok((end, lease)) => (end, self.shared.seen.read_loss(&run.id, lease.as_ref())),
             Err(Undecided::StillOpen) => {
                 let why = "it is still open on the server. Commit or roll back inside the closure";
                 (End::unknown(why, None), None)
@@ -247,11 +214,11 @@ impl Pending {
         }
     }
 
-    async fn committed(&mut self, term: &Term, closure: &Closure) {
+    async fn committed(&mut self, run: &Run, closure: &Closure) {
         let mut late_error = None;
         match closure {
             // After any other end, a thread may still retry the guard, which the receipt prevents.
-            Closure::Succeeded => _ = term.id.late.spend_receipt(&self.mark),
+            Closure::Succeeded => _ = run.id.late.spend_receipt(&self.mark),
             Closure::Failed(error) => {
                 let error = format!("after the commit that completed the work: {error}");
                 late_error = Some(error_line(error, LONGEST_NOTE - "failed: …".len()));
@@ -259,12 +226,11 @@ impl Pending {
             Closure::Dropped => {}
         }
         #[cfg(feature = "testing")]
-        self.hooks.note_guarded_commit();
-        if self.completes {
-            self.tracked.completing();
-            let release = guard::release(&term.id, late_error.as_deref());
-            follow_up::write(&self.shared, &term.id, release).await;
+        self.ticket.hooks.note_guarded_commit();
+        self.ticket.end(TxEnd::Committed(self.progress));
+        if self.progress == Progress::Completed {
+            let release = guard::release(&run.id, late_error.as_deref());
+            follow_up::write(&self.shared, &run.id, release).await;
         }
-        self.tracked.ended(Ended::committed());
     }
 }

@@ -5,10 +5,7 @@ use std::{fmt, marker::PhantomData, sync::Arc};
 use sqlx::Executor;
 
 #[cfg(feature = "testing")]
-use crate::{
-    backend::Driver,
-    state::injector::{Hooks, Kind},
-};
+use crate::{backend::Driver, state::injector::Kind};
 use crate::{
     backend::{Backend, End, Outcome, Transactions, new_mark},
     compiled,
@@ -18,11 +15,15 @@ use crate::{
         timeout::{ToTheEnd, answered},
     },
     error::{Error, ErrorKind},
-    keeper::held_lease::{Term, TrackedTx},
-    state::shared::{Shared, database_error},
+    run_state::{Stage, TxEnd, TxEvent},
+    state::{
+        active_run::Run,
+        shared::{Shared, database_error},
+        ticket::Ticket,
+    },
     tx::{
         silence::{SILENT, Watch},
-        transaction::Transaction,
+        transaction::{Begun, Transaction},
     },
 };
 
@@ -33,33 +34,29 @@ use crate::{
 #[must_use = "open a read to read from it"]
 pub struct ReadTx<'c, DB: Backend> {
     pub(super) tx: Transaction<DB>,
+    ticket: Ticket,
     context: PhantomData<&'c ()>,
-    #[cfg(feature = "testing")]
-    hooks: Hooks,
 }
 
 impl<DB: Backend> ReadTx<'_, DB> {
-    pub(crate) async fn begin(shared: &Arc<Shared<DB>>, term: &Arc<Term>) -> Result<Self, Error> {
+    pub(crate) async fn begin(shared: &Arc<Shared<DB>>, run: &Arc<Run>) -> Result<Self, Error> {
+        let mut ticket = Ticket::new(run, Stage::Optional);
         #[cfg(feature = "testing")]
-        let hooks = {
+        {
             let kind = Kind::Read { may_block_writers: DB::Protocol::ONE_WRITER };
-            shared.injectors.before(term, kind).await
-        };
-        let begun = shared.connections.begin(term.id.owner, Access::Read, |conn| {
-            begin_on(conn, shared.clone(), TrackedTx::beginning(term.clone()))
+            ticket.hooks = shared.injectors.before(run, kind).await;
+        }
+        let begun = shared.connections.begin(run.id.owner, Access::Read, |conn| {
+            begin_on(conn, shared.clone(), Ticket::new(run, Stage::Settling))
         });
-        let mut tx = begun.await.map_err(|error| {
-            term.id.named_in(database_error::<DB>("a read could not be opened", error))
+        let begun = begun.await.map_err(|error| {
+            run.id.named_in(database_error::<DB>("a read could not be opened", error))
         })?;
-        tx.hand_over();
+        let tx = begun.hand_over();
+        ticket.advance(TxEvent::Opened);
         #[cfg(feature = "testing")]
-        hooks.inside().await;
-        Ok(Self {
-            tx,
-            context: PhantomData,
-            #[cfg(feature = "testing")]
-            hooks,
-        })
+        ticket.hooks.inside().await;
+        Ok(Self { tx, ticket, context: PhantomData })
     }
 
     /// An sqlx executor that runs queries in this transaction.
@@ -80,10 +77,11 @@ impl<DB: Backend> ReadTx<'_, DB> {
     }
 
     pub(crate) async fn close_inner(self) -> Result<(), Error> {
-        let mut tx = self.tx;
+        let Self { mut tx, mut ticket, .. } = self;
         ToTheEnd::new(tx.runtime(), async move {
-            tx.tracked().ending();
-            let (term, limit) = (tx.term().clone(), tx.response_timeout());
+            ticket.end(TxEnd::RolledBack);
+            let run = ticket.run().clone();
+            let limit = tx.response_timeout();
             let (is_silent, (mut link, mark)) = (tx.watch.is_silent(), tx.parts());
             let end = match is_silent {
                 true => End::unknown(SILENT, None),
@@ -91,14 +89,13 @@ impl<DB: Backend> ReadTx<'_, DB> {
                     .await
                     .unwrap_or_else(|error| End::unknown("the database did not respond", error)),
             };
-            drop(tx.give_back(end.reusable));
-            #[cfg(feature = "testing")]
-            self.hooks.after().await;
+            tx.give_back(end.reusable);
+            ticket.finish().await;
             match end.outcome {
                 Outcome::RolledBack => Ok(()),
                 Outcome::Committed | Outcome::Unknown => {
                     let message = format!("the read-only transaction ended early: {}", end.why);
-                    Err(term.id.error(ErrorKind::RolledBack, message).because(end.error))
+                    Err(run.id.error(ErrorKind::RolledBack, message).because(end.error))
                 }
             }
         })
@@ -116,10 +113,11 @@ impl<DB: Backend> fmt::Debug for ReadTx<'_, DB> {
 async fn begin_on<DB: Backend>(
     mut conn: Connection<DB>,
     shared: Arc<Shared<DB>>,
-    tracked: TrackedTx,
-) -> Result<Transaction<DB>, sqlx::Error> {
-    let term = tracked.term();
-    let session = DB::Protocol::begin_read(&mut conn.link(&shared.tables), &term.id).await?;
-    let watch = Watch::new(&shared, session, term.settings.ttl);
-    Ok(Transaction::new(conn, tracked, new_mark(), watch))
+    beginning: Ticket,
+) -> Result<Begun<DB>, sqlx::Error> {
+    let run = beginning.run();
+    let session = DB::Protocol::begin_read(&mut conn.link(&shared.tables), &run.id).await?;
+    let watch = Watch::new(&shared, session, run.lease.settings.ttl);
+    let tx = Transaction::new(conn, run.clone(), new_mark(), watch);
+    Ok(Begun { tx, beginning })
 }

@@ -143,7 +143,7 @@ impl<'t, DB: Backend> Terminal<'t, DB> {
             None => {
                 let message = "the terminal write has no row or column to write; this transaction \
                                can only be rolled back";
-                return Err(self.write.tx.term().id.error(ErrorKind::Unwritten, message));
+                return Err(self.write.tx.run().id.error(ErrorKind::Unwritten, message));
             }
         };
         self.write.succeed();
@@ -170,7 +170,7 @@ impl<'t, DB: Backend> PendingWrite<'t, DB> {
         statement: Result<Statement<DB>, Error>,
         fetch: bool,
     ) -> Result<(Vec<DB::Row>, Written), Error> {
-        let mut statement = statement.map_err(|error| self.tx.term().id.named_in(error))?;
+        let mut statement = statement.map_err(|error| self.tx.run().id.named_in(error))?;
         let sql = statement.sql.clone();
         self.begins = beginning(sql.as_str());
         let idle = self.tx.idle_for_too_long();
@@ -242,7 +242,7 @@ impl<'t, DB: Backend> PendingWrite<'t, DB> {
                 )),
             });
         }
-        let lease = &self.tx.term().id.name;
+        let lease = &self.tx.run().id.name;
         if upsert == Some(&Upsert::Conditional)
             && !self.rows.contains(&0)
             && self.tx.shared.seen.warns_of_upsert(lease)
@@ -257,11 +257,11 @@ impl<'t, DB: Backend> PendingWrite<'t, DB> {
     }
 
     pub(super) fn unwritten(&self, what: &str) -> Error {
-        self.tx.term().id.error(ErrorKind::Unwritten, self.message(what))
+        self.tx.run().id.error(ErrorKind::Unwritten, self.message(what))
     }
 
     pub(super) fn failed(&self, what: &str, cause: sqlx::Error) -> Error {
-        self.tx.term().id.named_in(Error::database(self.message(what), cause))
+        self.tx.run().id.named_in(Error::database(self.message(what), cause))
     }
 
     fn message(&self, what: &str) -> String {

@@ -14,10 +14,9 @@ use crate::{
     backend::{Backend, Driver, End, Link, Transactions},
     compiled,
     connection::{pool::Connection, timeout::answered},
-    keeper::{
-        held_lease::{Term, TrackedTx},
-        loss::Loss,
-    },
+    keeper::held_lease::Suspension,
+    run_state::{Stage, loss::Loss},
+    state::{active_run::Run, ticket::Ticket},
 };
 
 const WHOLE: &str = "a transaction is whole until it is consumed";
@@ -25,9 +24,9 @@ const WHOLE: &str = "a transaction is whole until it is consumed";
 /// An open transaction, fenced or read-only. Dropped, its connection is closed, and the database
 /// rolls back.
 pub(crate) struct Transaction<DB: Backend> {
-    /// `None` only while the value is being consumed.
-    tracked: Option<TrackedTx>,
-    /// Also `None` while SeaORM's handles have it.
+    run: Arc<Run>,
+    pub(super) suspension: Option<Suspension>,
+    /// `None` while SeaORM's handles have it, or the value is being consumed.
     conn: Option<Connection<DB>>,
     pub(super) mark: String,
     pub(super) watch: Arc<Watch<DB>>,
@@ -43,12 +42,13 @@ pub(crate) struct Transaction<DB: Backend> {
 impl<DB: Backend> Transaction<DB> {
     pub(super) fn new(
         conn: Connection<DB>,
-        tracked: TrackedTx,
+        run: Arc<Run>,
         mark: String,
         watch: Arc<Watch<DB>>,
     ) -> Self {
         Self {
-            tracked: Some(tracked),
+            run,
+            suspension: None,
             conn: Some(conn),
             mark,
             watch,
@@ -63,12 +63,6 @@ impl<DB: Backend> Transaction<DB> {
     fn conn(&mut self) -> &mut Connection<DB> {
         self.reclaim();
         self.conn.as_mut().expect(WHOLE)
-    }
-
-    /// From now on, the transaction ends only when the job ends or drops it.
-    pub(super) fn hand_over(&mut self) {
-        self.tracked().handed_over();
-        self.conn().hand_over();
     }
 
     /// The connection, for statements of the job.
@@ -126,9 +120,10 @@ impl<DB: Backend> Transaction<DB> {
     /// A statement on the bare connection cannot be made to fail, so silence ends the whole run.
     pub(crate) fn lend(&mut self) -> &mut DB::Connection {
         if !DB::Protocol::ONE_WRITER && self.lent.is_none() {
-            let (term, runtime) = (self.term().clone(), self.runtime());
+            let lease = self.run.lease.clone();
+            let runtime = self.runtime();
             let lost =
-                compiled::silence(self.watch.clone(), None).map(move |()| term.lose(Loss::Silent));
+                compiled::silence(self.watch.clone(), None).map(move |()| lease.lose(Loss::Silent));
             self.lent.insert(JoinSet::new()).spawn_on(lost, &runtime);
         }
         self.for_job()
@@ -141,14 +136,6 @@ impl<DB: Backend> Transaction<DB> {
         (self.conn.as_mut().expect(WHOLE).link(&self.watch.tables), self.mark.clone())
     }
 
-    pub(crate) fn tracked(&mut self) -> &mut TrackedTx {
-        self.tracked.as_mut().expect(WHOLE)
-    }
-
-    pub(crate) fn term(&self) -> &Arc<Term> {
-        self.tracked.as_ref().expect(WHOLE).term()
-    }
-
     pub(crate) fn runtime(&mut self) -> Handle {
         self.conn().runtime().clone()
     }
@@ -159,17 +146,15 @@ impl<DB: Backend> Transaction<DB> {
 
     /// Gives a reusable connection back, and closes any other. The caller notes how the transaction
     /// ended.
-    pub(crate) fn give_back(mut self, reusable: bool) -> TrackedTx {
+    pub(crate) fn give_back(mut self, reusable: bool) {
         let is_intact = self.reclaim().is_none();
-        let (conn, tracked) = self.conn.take().zip(self.tracked.take()).expect(WHOLE);
+        let conn = self.conn.take().expect(WHOLE);
         if reusable && is_intact {
             conn.finished();
         }
-        tracked
     }
 
-    pub(super) async fn roll_back(mut self) -> (End, TrackedTx) {
-        self.tracked().ending();
+    pub(super) async fn roll_back(mut self) -> End {
         let (is_silent, limit) = (self.watch.is_silent(), self.response_timeout());
         let (mut link, mark) = self.parts();
         // Behind a pooler, a transaction that the job has ended itself also looks silent.
@@ -183,31 +168,48 @@ impl<DB: Backend> Transaction<DB> {
                 .await
                 .unwrap_or(unanswered),
         };
-        let tracked = self.give_back(end.reusable);
-        (end, tracked)
+        self.give_back(end.reusable);
+        end
     }
 }
 
 impl<DB: Backend> Drop for Transaction<DB> {
     fn drop(&mut self) {
         self.reclaim();
-        let Some((mut conn, mut tracked)) = self.conn.take().zip(self.tracked.take()) else {
-            return;
-        };
+        let Some(mut conn) = self.conn.take() else { return };
         if !DB::Protocol::ONE_WRITER {
             return drop(conn);
         }
         // The rollback is only queued, which needs no runtime: other connections can write as soon
         // as the statement has ended that is running now.
         DB::TransactionManager::start_rollback(&mut conn);
-        // Noted now and not in the background, where another transaction may have been committed by
-        // then.
-        tracked.dropped();
-        tracked.ending();
+        let closing = Ticket::new(&self.run, Stage::Settling);
+        let suspension = self.suspension.take();
         conn.runtime().clone().spawn(async move {
             conn.close().await;
             // The open transaction blocks renewals until the connection is closed.
-            drop(tracked);
+            drop(suspension);
+            drop(closing);
         });
+    }
+}
+
+/// A transaction that the job has not got yet. A cancelled BEGIN continues in the background, and
+/// the ticket makes the run wait for it.
+pub(super) struct Begun<DB: Backend> {
+    pub(super) tx: Transaction<DB>,
+    pub(super) beginning: Ticket,
+}
+
+impl<DB: Backend> Begun<DB> {
+    /// From now on, the transaction ends only when the job ends or drops it.
+    pub(super) fn hand_over(mut self) -> Transaction<DB> {
+        self.tx.conn().hand_over();
+        self.tx
+    }
+
+    pub(super) async fn roll_back(self) {
+        self.tx.roll_back().await;
+        drop(self.beginning);
     }
 }

@@ -59,8 +59,7 @@ async fn a_step_that_cannot_be_recorded_writes_nothing<D: TestDb>(db: D) {
             Ok(returning::<D, _>(ctx, "b", 1).await.unwrap_err().kind())
         })
     });
-    let error = fence_with_entries(&db).await.run(job).await.unwrap_err();
-    assert!(error.is_uncommitted(), "{error}");
+    assert_eq!(fence_with_entries(&db).await.run(job).await.unwrap(), ErrorKind::Completed);
     assert_eq!(entries(&db).await, ["ran"]);
 }
 

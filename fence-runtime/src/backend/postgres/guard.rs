@@ -158,10 +158,7 @@ pub(crate) async fn look_up(
         Err(error) if Pg::is_lock_timeout(&error) => {
             if *is_dropped {
                 let terminates = cancelled_at.get_or_init(Instant::now).elapsed() > CANCEL_GRACE;
-                let values = values!(lock: lock_of(mark), terminates: terminates);
-                // Without the privilege this fails, and the idle timeout ends the transaction.
-                let end = List::text("SET LOCAL ROLE NONE");
-                let _ = link.write(end.and(&[END_GUARD], &values)).await;
+                end_session(link, mark, terminates).await;
             }
             return Ok(None);
         }
@@ -176,6 +173,13 @@ pub(crate) async fn look_up(
         (Some(_), _) => End::unknown("its receipt may have been deleted", None),
     };
     Ok(Some((end, lease)))
+}
+
+/// Cancels the statement of the transaction `mark`, or `terminates` its session. Without the
+/// privilege this fails, and the server's timeouts end the transaction.
+pub(super) async fn end_session(link: &mut Link<'_, Pg>, mark: &str, terminates: bool) {
+    let values = values!(lock: lock_of(mark), terminates: terminates);
+    let _ = link.write(List::text("SET LOCAL ROLE NONE").and(&[END_GUARD], &values)).await;
 }
 
 /// Releases the lease after a guard has committed the completion record.

@@ -8,7 +8,7 @@ pub(crate) use super::sql::BIND_SECRET;
 use super::{
     Pg,
     errors::{ABORTED, NO_SUCH_SAVEPOINT, OUTSIDE, code_of},
-    guard::lock_of,
+    guard::{end_session, lock_of},
     milliseconds,
     session::CLIENT_CHECK_PAUSE,
     transaction::{AFTER_WRITES, BEFORE_WRITES, ENDED_EARLY, GUARD, guard_values, limits},
@@ -122,12 +122,15 @@ pub(crate) fn end_after(error: sqlx::Error) -> End {
     }
 }
 
-/// For a transaction for which fence has sent no COMMIT. If it has a receipt, the job has sent one.
-pub(crate) async fn find_early_commit(
+/// Ends a transaction whose connection fence discards without sending COMMIT. If the transaction
+/// has a receipt, the job has committed it, and that end is returned.
+pub(crate) async fn abort(
     link: &mut Link<'_, Pg>,
     id: &Identity,
     mark: &str,
 ) -> sqlx::Result<Option<End>> {
+    // A connection whose task the user has spawned stays open until its statement has ended.
+    end_session(link, mark, true).await;
     let list = List::of(&[FIND_RECEIPT], &values!(..id.values(), mark: mark));
     Ok(link.read_primary(list).await?.row_with("mark").map(|_| End::early(ENDED_EARLY, None)))
 }

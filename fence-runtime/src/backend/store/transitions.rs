@@ -27,11 +27,11 @@ use crate::{
     },
     model::{
         retry::Retry,
-        run_end::{RunEnd, Verdict, outcome::SUCCEEDED},
+        run_end::{RunEnd, WorkEnd, outcome::SUCCEEDED},
     },
     plan::{
         attempt::{Attempt, Basis},
-        changes::{REFUSED, Transition, exhausted},
+        changes::{Transition, exhausted},
         rows::{WorkKind, WorkRow, new_version},
         snapshot::Target,
     },
@@ -393,19 +393,19 @@ pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
             attempt.history.map(|_| history::given_up(&values, version, &row.work_key, why));
         List::of(&[statement, FIND_GIVEN_UP], &values).then(entry.unwrap_or_default())
     };
-    let list = match (end.map(|end| end.verdict), row.kind) {
-        (Some(Verdict::Succeeded), WorkKind::Continuous) => List::of(&[END_CONTINUOUS], &values),
-        (Some(Verdict::Succeeded), _) => List::of(&[COMPLETE_BY_RELEASE], &values),
-        (Some(Verdict::Interrupted) | None, _) => List::of(&[INTERRUPT], &values),
-        (Some(Verdict::Postponed(delay)), _) => {
+    let list = match (end.map(|end| end.work), row.kind) {
+        (Some(WorkEnd::Succeeded), WorkKind::Continuous) => List::of(&[END_CONTINUOUS], &values),
+        (Some(WorkEnd::Succeeded), _) => List::of(&[COMPLETE_BY_RELEASE], &values),
+        (Some(WorkEnd::Interrupted) | None, _) => List::of(&[INTERRUPT], &values),
+        (Some(WorkEnd::Postponed(delay)), _) => {
             List::of(&[POSTPONE], &values!(..values, delay: delay))
         }
-        (Some(Verdict::GivenUp), _) => give_up(GIVE_UP_NOW, REFUSED),
-        (Some(Verdict::Failed), _) if attempt.is_last() => {
+        (Some(WorkEnd::GivenUp(why)), _) => give_up(GIVE_UP_NOW, why.reason()),
+        (Some(WorkEnd::Failed), _) if attempt.is_last() => {
             give_up(GIVE_UP, &exhausted(row)).and(&[FAIL], &values)
         }
         // After a loss, the next plan gives it up, once no transaction of this run can commit.
-        (Some(Verdict::Failed | Verdict::Lost), _) => List::of(&[FAIL], &values),
+        (Some(WorkEnd::Failed | WorkEnd::Lost), _) => List::of(&[FAIL], &values),
     };
     list.and_if(attempt.history.is_some(), &[LOG_RELEASE], &values)
 }

@@ -11,11 +11,13 @@ use super::{
 use crate::{
     backend::{Asked, Backend, Claim, LeaseRow, Link, Wanted, leases::take_all},
     error::Error,
-    keeper::Holding,
     model::{lease::OwnerToken, work::Key},
     plan::{attempt::Attempt, rules::micros, snapshot::LeaseState},
     run::{CountedRun, prepared::Prepared},
-    state::shared::{Shared, is_lost_answer},
+    state::{
+        active_run::Holding,
+        shared::{Shared, is_lost_answer},
+    },
 };
 
 /// A job whose lease was released with `token` when `attempt` was planned.

@@ -24,7 +24,6 @@ use self::{classify::Refusal, intent::Intent};
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
-    keeper::{Holding, loss::Loss},
     limits::{RUN_RELEASE_LIMIT, jittered},
     model::lease::LeaseName,
     plan::snapshot::Completion,
@@ -34,7 +33,11 @@ use crate::{
         prepared::Prepared,
         waiting::{WAITING_INTERVAL, Waiting},
     },
-    state::shared::{Shared, is_contention, is_lost_answer},
+    run_state::loss::Loss,
+    state::{
+        active_run::Holding,
+        shared::{Shared, is_contention, is_lost_answer},
+    },
 };
 
 pub(crate) mod batch;
@@ -138,10 +141,10 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
     async fn finish(&mut self, holding: Holding) -> Result<Holding, NotStarted> {
         // From here on `holding` releases the lease, also if a lost try has acquired it.
         self.intent.floor_of_lost_try = None;
-        let term = holding.term();
-        self.shared.seen.note_token(&term.id.name, term.id.token.get());
-        if self.shared.seen.is_outdated(&term.id) {
-            term.lose(Loss::Outdated);
+        let run = holding.run();
+        self.shared.seen.note_token(&run.id.name, run.id.token.get());
+        if self.shared.seen.is_outdated(&run.id) {
+            run.lease.lose(Loss::Outdated);
         }
         if self.shared.stopping.has_begun() {
             let _ = timeout(RUN_RELEASE_LIMIT, holding.release()).await;

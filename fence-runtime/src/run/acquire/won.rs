@@ -9,10 +9,11 @@ use super::{TARGET, classify::Sent};
 use crate::{
     backend::{Claim, Identity},
     error::Error,
-    keeper::{Holding, Keeper, held_lease::Term},
+    keeper::{Keeper, held_lease::Grant},
     limits::RUN_RELEASE_LIMIT,
     model::{lease::FenceToken, work::PieceOfWork},
     run::{prepared::Prepared, tracking::log_changes},
+    state::active_run::{Holding, Run},
     telemetry,
 };
 
@@ -53,12 +54,17 @@ impl Won {
         let work = key.map(|key| PieceOfWork { key, kept });
         let id = Identity { name, owner, token, work, attempt, late: Arc::default() };
 
-        let mut term = Term::new(id, job.settings, job.path, sent.at, self.remaining);
-        term.info = info;
-        term.has_lost_acquire = sent.follows_lost_try;
-        term.has_earlier_steps |= self.has_earlier_steps;
-        term.reporting = job.reporting.clone();
-        Ok(Acquired { holding: Holding::new(term, keeper.clone()), won: self })
+        let grant = Grant {
+            id,
+            settings: job.settings,
+            path: job.path,
+            sent: sent.at,
+            remaining: self.remaining,
+            has_lost_acquire: sent.follows_lost_try,
+        };
+        let mut run = Run::new(grant, info, job.reporting.clone());
+        run.has_earlier_steps |= self.has_earlier_steps;
+        Ok(Acquired { holding: Holding::new(run, keeper.clone()), won: self })
     }
 }
 
@@ -70,7 +76,7 @@ impl Acquired {
             let _ = timeout(RUN_RELEASE_LIMIT, self.holding.release()).await;
             return None;
         }
-        let Term { id, info, reporting, .. } = &**self.holding.term();
+        let Run { id, info, reporting, .. } = &**self.holding.run();
         let job = &*info.job;
         if self.won.follows_lost_run {
             telemetry::took_over(&info.job);

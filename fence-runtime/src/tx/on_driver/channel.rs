@@ -13,8 +13,8 @@ use crate::{
         timeout::answered,
     },
     driver::{Driver, DriverFuture, Fenced},
-    keeper::{held_lease::Term, loss::Loss},
-    state::shared::Shared,
+    run_state::loss::Loss,
+    state::{active_run::Run, shared::Shared},
     tx::silence::Watch,
 };
 
@@ -45,16 +45,16 @@ impl<D: Driver> Drop for Lent<D> {
 #[derive(Clone)]
 pub(crate) struct Channel {
     pub(super) shared: Arc<Shared<Postgres>>,
-    pub(super) term: Arc<Term>,
+    pub(super) run: Arc<Run>,
     /// The transaction's ID.
     pub(super) mark: String,
     timeout: Duration,
 }
 
 impl Channel {
-    pub(super) fn new(shared: &Arc<Shared<Postgres>>, term: &Arc<Term>) -> Self {
+    pub(super) fn new(shared: &Arc<Shared<Postgres>>, run: &Arc<Run>) -> Self {
         let timeout = shared.connections.connector.response_timeout;
-        Self { shared: shared.clone(), term: term.clone(), mark: new_mark(), timeout }
+        Self { shared: shared.clone(), run: run.clone(), mark: new_mark(), timeout }
     }
 
     pub(super) async fn response<T>(&self, request: DriverFuture<'_, T>) -> sqlx::Result<T> {
@@ -82,7 +82,7 @@ impl Channel {
         budget: &'a Arc<Budget>,
         access: Access,
     ) -> BoxFuture<'a, sqlx::Result<Permit>> {
-        Box::pin(async move { Ok(budget.acquire(self.term.id.owner, access, self.timeout).await?) })
+        Box::pin(async move { Ok(budget.acquire(self.run.id.owner, access, self.timeout).await?) })
     }
 
     pub(super) async fn begin<'t, D: Driver>(
@@ -98,22 +98,22 @@ impl Channel {
     /// its lease if the transaction disappears from the server.
     pub(crate) async fn watch<T>(&self, closure: impl Future<Output = T>) -> T {
         let watch =
-            Watch::new(&self.shared, on_driver::session(&self.mark), self.term.settings.ttl);
+            Watch::new(&self.shared, on_driver::session(&self.mark), self.run.lease.settings.ttl);
         match select(pin!(closure), compiled::silence(watch, None)).await {
             Either::Left((result, _)) => result,
             Either::Right(((), closure)) => {
-                self.term.lose(Loss::Silent);
+                self.run.lease.lose(Loss::Silent);
                 closure.await
             }
         }
     }
 
-    /// If fence has sent no COMMIT, a visible receipt shows that the job has.
-    pub(super) async fn find_early_commit(&self) -> Option<End> {
-        let about = (self.term.id.clone(), self.mark.clone());
-        let found = self.shared.ask("", about, |link, (id, mark)| {
-            Box::pin(on_driver::find_early_commit(link, id, mark))
-        });
+    /// See [`on_driver::abort`].
+    pub(super) async fn abort(&self) -> Option<End> {
+        let about = (self.run.id.clone(), self.mark.clone());
+        let found = self
+            .shared
+            .ask("", about, |link, (id, mark)| Box::pin(on_driver::abort(link, id, mark)));
         found.await.ok().flatten()
     }
 

@@ -1,41 +1,40 @@
-//! Finds a job's own COMMIT in a closure that was dropped, and so never reached fence's proof.
+//! Ends a transaction that was dropped before fence's proof, and finds a job's own COMMIT in it.
 
 use std::time::Duration;
 
 use tokio::{runtime::Handle, time::timeout};
 
 use super::channel::Channel;
-use crate::{keeper::held_lease::TrackedTx, tx::outcome};
+use crate::{run_state::Stage, state::ticket::Ticket, tx::outcome};
 
 /// The run waits for the lookup, also during an outage or at the end of a shutdown.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Lives while the job's closure runs. Dropping it starts the lookup in the background.
-pub(crate) struct RunningClosure<'c> {
-    /// `None` once the closure has returned.
+/// Lives during the job's closure or a rollback. Dropping it starts the lookup in the background.
+pub(crate) struct InspectOnDrop<'c> {
+    /// `None` once the lookup is not needed.
     channel: Option<&'c Channel>,
     runtime: Handle,
 }
 
-impl<'c> RunningClosure<'c> {
+impl<'c> InspectOnDrop<'c> {
     pub(crate) fn new(channel: &'c Channel) -> Self {
         Self { channel: Some(channel), runtime: Handle::current() }
     }
 
-    pub(crate) fn returned(mut self) {
+    pub(crate) fn cancel(mut self) {
         self.channel = None;
     }
 }
 
-impl Drop for RunningClosure<'_> {
+impl Drop for InspectOnDrop<'_> {
     #[inline(never)]
     fn drop(&mut self) {
         let Some(channel) = self.channel.cloned() else { return };
-        let mut tracked = TrackedTx::beginning(channel.term.clone());
-        tracked.doubt();
+        let mut ticket = Ticket::new(&channel.run, Stage::Inspecting);
         self.runtime.spawn(async move {
-            if let Ok(Some(end)) = timeout(LOOKUP_TIMEOUT, channel.find_early_commit()).await {
-                outcome::of_rollback(&mut tracked, &end);
+            if let Ok(Some(end)) = timeout(LOOKUP_TIMEOUT, channel.abort()).await {
+                outcome::of_rollback(&mut ticket, &end);
             }
         });
     }

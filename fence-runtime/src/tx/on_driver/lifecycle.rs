@@ -12,16 +12,15 @@ use tokio::{runtime::Handle, time::Instant};
 use super::{
     DriverTx,
     channel::{Channel, Lent},
+    early_commit::InspectOnDrop,
 };
-#[cfg(feature = "testing")]
-use crate::state::injector::{Hooks, Kind};
 use crate::{
     backend::{End, LeaseAfter, List, NESTED, Opening, Outcome, on_driver},
     connection::{budget::Access, timeout::ToTheEnd},
     driver::{Driver, Fenced},
     error::Error,
-    keeper::held_lease::{Ended, Term, TrackedTx},
-    state::shared::Shared,
+    run_state::TxEvent,
+    state::{shared::Shared, ticket::Ticket},
     tx::{
         admission::{self, NotBegun},
         fenced::TxOptions,
@@ -35,54 +34,42 @@ use crate::{
 /// query the database, so that the user's crate does not compile those queries.
 pub(crate) struct Lifecycle {
     pub(crate) channel: Channel,
-    tracked: TrackedTx,
+    ticket: Ticket,
     opening: Opening,
     /// What follows a successful commit.
     updates: Option<List>,
     tries: usize,
     begun: Instant,
-    #[cfg(feature = "testing")]
-    hooks: Hooks,
 }
 
 impl Lifecycle {
     #[inline(never)]
-    pub(crate) fn start<'a>(
-        shared: &'a Arc<Shared<Postgres>>,
-        term: &'a Arc<Term>,
+    pub(crate) fn start(
+        shared: &Arc<Shared<Postgres>>,
+        mut ticket: Ticket,
         options: TxOptions,
-    ) -> BoxFuture<'a, Result<Self, Error>> {
+    ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
-            receipts::require_receipts(shared, &term.id).await?;
-            #[cfg(feature = "testing")]
-            let hooks = shared.injectors.before(term, Kind::Fenced).await;
-            let opening = options.opening(term.settings.ttl, shared.isolation, true);
-            admission::check(term, &opening).await?;
-            Ok(Self {
-                channel: Channel::new(shared, term),
-                tracked: TrackedTx::beginning(term.clone()),
-                opening,
-                updates: None,
-                tries: 0,
-                begun: Instant::now(),
-                #[cfg(feature = "testing")]
-                hooks,
-            })
+            receipts::require_receipts(shared, &ticket.run().id).await?;
+            admission::admit(shared, &mut ticket).await?;
+            let channel = Channel::new(shared, ticket.run());
+            let opening = options.opening(channel.run.lease.settings.ttl, shared.isolation, true);
+            Ok(Self { channel, ticket, opening, updates: None, tries: 0, begun: Instant::now() })
         })
     }
 
     pub(crate) async fn lend<D: Driver>(&self, pool: &Fenced<D>) -> Result<Lent<D>, Error> {
         let lent = self.channel.lend(pool, Access::Transaction).await;
-        lent.map_err(|error| admission::not_opened::<Postgres>(&self.channel.term.id, error))
+        lent.map_err(|error| admission::not_opened::<Postgres>(&self.channel.run.id, error))
     }
 
     pub(crate) async fn begin<'t, D: Driver>(
         &self,
         lent: &'t mut Lent<D>,
     ) -> Result<D::Transaction<'t>, NotBegun> {
-        let Channel { shared, term, mark, .. } = &self.channel;
+        let Channel { shared, run, mark, .. } = &self.channel;
         let settings = shared.connections.job_settings();
-        let sql = on_driver::begin(&shared.tables, &settings, &term.id, mark, &self.opening);
+        let sql = on_driver::begin(&shared.tables, &settings, &run.id, mark, &self.opening);
         match self.channel.begin(lent, sql).await {
             Err(error) if on_driver::is_rejected(&error) => Err(NotBegun::Rejected),
             begun => begun.map_err(NotBegun::Failed),
@@ -93,19 +80,16 @@ impl Lifecycle {
     #[inline(never)]
     pub(crate) fn allow_retry(&mut self, failure: NotBegun) -> BoxFuture<'_, Result<(), Error>> {
         self.tries += 1;
-        let Channel { shared, term, .. } = &self.channel;
-        Box::pin(admission::allow_retry(shared, term, failure, self.tries))
+        let shared = &self.channel.shared;
+        Box::pin(admission::allow_retry(shared, &mut self.ticket, failure, self.tries))
     }
 
     /// Precedes the job's closure.
     pub(crate) fn hand_over(&mut self) -> Result<(), Error> {
-        let Channel { shared, term, .. } = &self.channel;
-        if let Some(loss) = shared.seen.earlier_loss(term) {
-            return Err(admission::refused(term, loss));
-        }
+        admission::confirm(&self.channel.shared, &mut self.ticket)?;
+        // fence cannot see whether the closure sends SQL.
+        self.ticket.advance(TxEvent::Used);
         self.begun = Instant::now();
-        self.tracked.handed_over();
-        self.tracked.if_dropped(Ended::abandoned("it was dropped before its commit"));
         Ok(())
     }
 
@@ -115,10 +99,12 @@ impl Lifecycle {
         tx: DriverTx<'_, D, L>,
         reason: Option<&'static str>,
     ) -> End {
-        outcome::before_rollback(&mut self.tracked, reason.or(tx.poison));
+        outcome::before_rollback(&mut self.ticket, reason.or(tx.poison));
+        let inspection = InspectOnDrop::new(&self.channel);
         let end = self.channel.roll_back::<D>(tx.open).await;
         let end = self.check_rollback(end).await;
-        outcome::of_rollback(&mut self.tracked, &end);
+        inspection.cancel();
+        outcome::of_rollback(&mut self.ticket, &end);
         end
     }
 
@@ -129,27 +115,24 @@ impl Lifecycle {
             if end.reusable || end.outcome != Outcome::RolledBack {
                 return end;
             }
-            self.channel.find_early_commit().await.unwrap_or(end)
+            self.channel.abort().await.unwrap_or(end)
         })
     }
 
     /// Follows the end of the transaction, once its connection is given back.
     pub(crate) async fn finish(self) {
-        drop(self.tracked);
-        #[cfg(feature = "testing")]
-        self.hooks.after().await;
+        self.ticket.finish().await;
     }
 
     /// Proves the transaction, and makes fence's own writes. The error is how it has ended instead.
     async fn prepare_commit<'t, D: Driver, L>(
-        &self,
+        &mut self,
         tx: DriverTx<'t, D, L>,
         lease: &LeaseAfter,
     ) -> Result<D::Transaction<'t>, End> {
         let DriverTx { mut open, poison, .. } = tx;
         let nested = (!D::is_outermost(&mut open)).then_some(NESTED);
-        let obstacle = outcome::obstacle(&self.channel.term, &self.opening, lease);
-        if let Some(why) = poison.or(nested).or(obstacle) {
+        if let Err(why) = outcome::before_commit(&mut self.ticket, lease, poison.or(nested)) {
             return Err(self.channel.roll_back::<D>(open).await.in_place_of_commit(why, None));
         }
         match self.send_closing::<D>(&mut open, lease).await {
@@ -167,8 +150,8 @@ impl Lifecycle {
         open: &mut D::Transaction<'_>,
         lease: &LeaseAfter,
     ) -> sqlx::Result<()> {
-        let Channel { shared, term, mark, .. } = &self.channel;
-        let closing = on_driver::closing(&shared.tables, &term.id, mark, lease);
+        let Channel { shared, run, mark, .. } = &self.channel;
+        let closing = on_driver::closing(&shared.tables, &run.id, mark, lease);
         if let Some(secret) = &closing.secret {
             self.channel.response(D::send_bound(open, on_driver::BIND_SECRET, secret)).await?;
         }
@@ -176,21 +159,21 @@ impl Lifecycle {
     }
 
     async fn report(mut self, mut end: End, lease: LeaseAfter) -> Result<(), Error> {
-        let Channel { shared, term, mark, .. } = &self.channel;
+        let Channel { shared, run, mark, .. } = &self.channel;
         let idle = Some(self.opening.idle_limit).filter(|limit| self.begun.elapsed() >= *limit);
         if end.is_unanswered {
-            let found = receipts::look_up(shared, &term.id, mark, None).await;
+            let found = receipts::look_up(shared, &run.id, mark, None).await;
             end = outcome::after_lookup(end, found);
         } else {
             end = self.check_rollback(end).await;
         }
         let hint = idle_hint::<Postgres>(idle, end.error.as_ref());
-        let result = outcome::of_commit(&mut self.tracked, end, &lease, &hint);
+        let result = outcome::of_commit(&mut self.ticket, end, &lease, &hint);
         if result.is_ok() {
             if let Some(updates) = self.updates.take() {
-                follow_up::write(shared, &term.id, updates).await;
+                follow_up::write(shared, &run.id, updates).await;
             }
-            receipts::spend(shared, &term.id, mark).await;
+            receipts::spend(shared, &run.id, mark).await;
         }
         self.finish().await;
         result
@@ -214,12 +197,11 @@ impl Commit {
         tx: DriverTx<'_, D, L>,
         mut lease: LeaseAfter,
     ) -> Self {
-        let id = &lifecycle.channel.term.id;
+        let id = &lifecycle.channel.run.id;
         lifecycle.updates = follow_up::take::<Postgres>(&mut lease, id, &lifecycle.opening);
-        outcome::before_commit(&mut lifecycle.tracked, &lease);
         let end = End::rolled_back().in_place_of_commit("it was dropped before its commit", None);
         let mut commit = Self { lifecycle: None, lease, end, runtime: Handle::current() };
-        let lifecycle = &*commit.lifecycle.insert(lifecycle);
+        let lifecycle = commit.lifecycle.insert(lifecycle);
         let open = match lifecycle.prepare_commit(tx, &commit.lease).await {
             Ok(open) => open,
             Err(end) => {
@@ -235,7 +217,7 @@ impl Commit {
             }
         };
         #[cfg(feature = "testing")]
-        let committing = lifecycle.hooks.commit(committing);
+        let committing = lifecycle.ticket.hooks.commit(committing);
         commit.end = committing.await;
         commit
     }

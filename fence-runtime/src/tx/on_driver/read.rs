@@ -12,9 +12,11 @@ use crate::{
     connection::budget::Access,
     driver::{Driver, Fenced},
     error::{Error, ErrorKind},
-    keeper::held_lease::Term,
     limits::READ_IDLE_LIMIT,
-    state::shared::{Shared, database_error},
+    state::{
+        active_run::Run,
+        shared::{Shared, database_error},
+    },
     tx::fenced::TxOptions,
 };
 
@@ -23,18 +25,18 @@ const SNAPSHOT: TxOptions =
 
 pub(crate) async fn read<D: Driver, T, E: From<Error>>(
     shared: &Arc<Shared<Postgres>>,
-    term: &Arc<Term>,
+    run: &Arc<Run>,
     pool: &Fenced<D>,
     body: impl AsyncFnOnce(&mut DriverRead<'_, D>) -> Result<T, E>,
 ) -> Result<T, E> {
     #[cfg(feature = "testing")]
-    let hooks = shared.injectors.before(term, Kind::Read { may_block_writers: false }).await;
-    let channel = Channel::new(shared, term);
+    let hooks = shared.injectors.before(run, Kind::Read { may_block_writers: false }).await;
+    let channel = Channel::new(shared, run);
     let settings = shared.connections.job_settings();
-    let opening = SNAPSHOT.opening(term.settings.ttl, shared.isolation, false);
-    let sql = on_driver::begin_read(&shared.tables, &settings, &term.id, &channel.mark, &opening);
+    let opening = SNAPSHOT.opening(run.lease.settings.ttl, shared.isolation, false);
+    let sql = on_driver::begin_read(&shared.tables, &settings, &run.id, &channel.mark, &opening);
     let not_opened = |error: sqlx::Error| {
-        term.id.named_in(database_error::<Postgres>("a read could not be opened", error))
+        run.id.named_in(database_error::<Postgres>("a read could not be opened", error))
     };
 
     let mut lent = channel.lend(pool, Access::Read).await.map_err(not_opened)?;
@@ -54,7 +56,7 @@ pub(crate) async fn read<D: Driver, T, E: From<Error>>(
     let value = result?;
     if end.error.is_some() {
         let message = format!("the read-only transaction ended early: {}", end.why);
-        return Err(term.id.error(ErrorKind::RolledBack, message).because(end.error).into());
+        return Err(run.id.error(ErrorKind::RolledBack, message).because(end.error).into());
     }
     Ok(value)
 }

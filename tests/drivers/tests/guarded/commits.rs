@@ -43,7 +43,7 @@ async fn the_write_and_the_completion_commit_together(rig: Rig) {
             Ok(())
         })
     });
-    assert!(rig.fence.run(twice).await.unwrap_err().is_uncommitted());
+    rig.fence.run(twice).await.unwrap();
     assert!(rig.fence.run(rig.correct().await).await.unwrap_err().is_done());
     assert_eq!(rig.paid().await, "1");
 }

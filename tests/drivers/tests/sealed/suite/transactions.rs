@@ -77,7 +77,7 @@ async fn the_write_the_completion_and_the_release_commit_together(db: PostgresDb
             Ok(())
         })
     });
-    assert!(rig.fence.run(job).await.unwrap_err().is_uncommitted());
+    rig.fence.run(job).await.unwrap();
     assert!(rig.fence.run(rig.correct()).await.unwrap_err().is_done());
     assert_eq!(rig.paid().await, "1");
     eventually("the pruning", async || rig.count("fenced_job_receipts").await == 0).await;

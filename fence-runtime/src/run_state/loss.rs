@@ -10,8 +10,8 @@ use crate::{
     text::excerpt,
 };
 
-/// Why a term ended before its job did.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why a run has lost its lease before its job has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Loss {
     /// Another run took over, or an operator revoked the lease.
     Superseded { token: i64, holder: String },
@@ -31,8 +31,8 @@ pub(crate) enum Loss {
 }
 
 impl Loss {
-    /// What the lease's row says about a term that a renewal or a guard did not find. `None`: the
-    /// lease is held by this term.
+    /// What the lease's row says about a run that a renewal or a guard did not find. `None`: the
+    /// lease is held by this run.
     pub(crate) fn read(id: &Identity, row: Option<&LeaseRow>) -> Option<Self> {
         match row {
             None => Some(Self::RowGone),
@@ -49,9 +49,14 @@ impl Loss {
         }
     }
 
-    /// The database has reported the end of the term, as opposed to a local deadline.
+    /// The database has reported the loss, as opposed to a local deadline.
     pub(crate) fn is_confirmed(&self) -> bool {
         matches!(self, Self::Superseded { .. } | Self::Outdated | Self::Expired | Self::RowGone)
+    }
+
+    /// The lease's row may still name this run as its owner, so a release can store its outcome.
+    pub(crate) fn keeps_row(&self) -> bool {
+        !matches!(self, Self::Superseded { .. } | Self::Outdated | Self::RowGone)
     }
 
     /// The error of a run or a transaction. `consequence`: what the loss means for its writes.

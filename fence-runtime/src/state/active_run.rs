@@ -1,0 +1,91 @@
+//! A run that has acquired its lease, as its context, its transactions and its caller share it.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use crate::{
+    backend::Identity,
+    keeper::{
+        Ending, Keeper,
+        held_lease::{Grant, HeldLease},
+    },
+    plan::{
+        attempt::{Attempt, Basis, RunInfo},
+        rows::{WorkKind, WorkRow},
+        rules::micros,
+    },
+    run_state::shared::SharedState,
+    telemetry::reporting::Reporting,
+};
+
+pub(crate) struct Run {
+    pub(crate) id: Identity,
+    pub(crate) info: RunInfo,
+    pub(crate) reporting: Reporting,
+    /// An earlier attempt at its work has used steps.
+    pub(crate) has_earlier_steps: bool,
+    pub(crate) lease: Arc<HeldLease>,
+    pub(crate) state: Arc<SharedState>,
+}
+
+impl Run {
+    pub(crate) fn new(grant: Grant, info: RunInfo, reporting: Reporting) -> Self {
+        let id = grant.id.clone();
+        let state = Arc::new(SharedState::new(&id, &info));
+        let lease = Arc::new(HeldLease::new(grant, &info, state.clone()));
+        Self { has_earlier_steps: id.has_steps(), id, info, reporting, lease, state }
+    }
+
+    /// The attempt to store for work that has a key but no row yet.
+    pub(crate) fn late_attempt(&self) -> Option<Arc<Attempt>> {
+        let id = &self.id;
+        let key = self.info.work_key.as_ref()?;
+        if id.attempt.as_ref().is_some_and(|it| it.row().public_key().is_some()) {
+            return None;
+        }
+        let row = WorkRow {
+            retention: id.work.as_ref().and_then(|work| work.kept).map(micros),
+            attempts: 1,
+            ..WorkRow::new(id.name.as_str(), &self.info.job, WorkKind::Once, key, 0)
+        };
+        Some(Attempt::unplanned(Basis::Late, row, None).into())
+    }
+}
+
+/// The keeper renews the run's lease until this is dropped, and then releases it. A fenced
+/// transaction that is still open is kept safe by its lock, not by the lease.
+pub(crate) struct Holding {
+    run: Arc<Run>,
+    keeper: Keeper,
+    /// What the release stores. `None` if the job was never started.
+    pub(crate) ending: Option<Box<Ending>>,
+}
+
+impl Holding {
+    pub(crate) fn new(run: Run, keeper: Keeper) -> Self {
+        keeper.renew(&run.lease);
+        Self { run: Arc::new(run), keeper, ending: None }
+    }
+
+    pub(crate) fn run(&self) -> &Arc<Run> {
+        &self.run
+    }
+
+    /// Resolves when the lease is released, or when that is no longer possible.
+    pub(crate) async fn release(mut self) {
+        if self.run.lease.is_released() {
+            // The keeper only has to forget the lease.
+            return;
+        }
+        let (done, released) = oneshot::channel();
+        self.keeper.release(&self.run.lease, self.ending.take(), Some(done));
+        let _ = released.await;
+    }
+}
+
+impl Drop for Holding {
+    fn drop(&mut self) {
+        self.keeper.release(&self.run.lease, self.ending.take(), None);
+    }
+}
