@@ -1,0 +1,111 @@
+//! Visits every state of the model, breadth first, so a failure prints a shortest history.
+
+use std::{
+    collections::{HashMap, VecDeque, hash_map::Entry},
+    rc::Rc,
+    time::Duration,
+};
+
+use super::world::{At, CALLS, Move, World, effect_name};
+use crate::{
+    backend::Outcome,
+    model::run_end::{Decision, NoRetry, WorkEnd},
+    run_state::*,
+};
+
+type Property = fn(&World) -> bool;
+
+const PROPERTIES: [(&str, Property); 5] = [
+    ("a reported rollback has written nothing", reports_true_outcome),
+    ("a known completion is reported", reports_completion),
+    ("no effect starts without its record", starts_only_recordable_effects),
+    ("an unrecorded write is not retried", retries_no_unrecorded_write),
+    ("the verdict waits only for live tickets", waits_only_for_live_tickets),
+];
+
+#[test]
+fn the_properties_hold_in_every_order_of_events() {
+    let first = Rc::new(World::new());
+    let mut origins = HashMap::from([(first.clone(), None::<(Rc<World>, Move)>)]);
+    let mut queue = VecDeque::from([first]);
+    while let Some(world) = queue.pop_front() {
+        if let Some((name, _)) = PROPERTIES.iter().find(|(_, holds)| !holds(&world)) {
+            let back =
+                std::iter::successors(origins[&world].as_ref(), |it| origins[&it.0].as_ref());
+            let mut history = Vec::from_iter(back.map(|(_, next)| next));
+            history.reverse();
+            panic!("violated: {name}\nafter {history:?}\nin {world:#?}");
+        }
+        for next in world.moves() {
+            if let Entry::Vacant(entry) = origins.entry(Rc::new(world.after(next))) {
+                queue.push_back(entry.key().clone());
+                entry.insert(Some((world.clone(), next)));
+            }
+        }
+    }
+    println!("{} states", origins.len());
+    assert!(origins.keys().any(|it| it.facts.knows_completion && it.facts.knows_unrecorded_write));
+}
+
+/// Whether `holds` for every way in which the job can end now. Only the verdict reads the job's
+/// decision, so the time of that decision does not matter.
+fn in_every_verdict(world: &World, holds: fn(Verdict) -> bool) -> bool {
+    let ends = [JobEnd::Ok, JobEnd::Err, JobEnd::Panicked, JobEnd::Dropped, JobEnd::Cancelled];
+    let mut state = world.state.clone();
+    let give_up = Event::Decided(Some(Decision::GiveUp(NoRetry::Requested)));
+    let postpone = Event::Decided(Some(Decision::Postpone(Duration::ZERO)));
+    [Event::Decided(None), give_up, Event::ShuttingDown, postpone].into_iter().all(|event| {
+        state.apply(event);
+        ends.into_iter().all(|end| holds(state.verdict(end)))
+    })
+}
+
+/// Calls that have not ended count as leaked.
+fn reports_true_outcome(world: &World) -> bool {
+    let any = |is: fn(At) -> bool| world.calls.iter().any(|call| is(call.at));
+    let has_written = any(|at| matches!(at, At::Guard(_)))
+        || (world.facts.last_has_written && !any(|at| at == At::Closure));
+    let verdict = world.state.verdict(JobEnd::Ok);
+    match (verdict.last, verdict.report) {
+        (_, Report::Uncommitted(Uncommitted::Abandoned(_))) => !has_written,
+        (None | Some(Outcome::RolledBack), _) => !has_written,
+        (Some(Outcome::Committed), _) => has_written,
+        (Some(Outcome::Unknown), report) => matches!(report, Report::Unknown(_)),
+    }
+}
+
+fn reports_completion(world: &World) -> bool {
+    !world.facts.knows_completion
+        || in_every_verdict(world, |Verdict { report, work, .. }| {
+            !matches!(report, Report::Uncommitted(_) | Report::GivenUp(_) | Report::Postponed(_))
+                && !matches!(work, WorkEnd::GivenUp(_) | WorkEnd::Postponed(_))
+        })
+}
+
+fn starts_only_recordable_effects(world: &World) -> bool {
+    (0..CALLS).all(|effect| {
+        let mut state = world.state.clone();
+        let mut tx = state.issue(Stage::Wanted);
+        let mut admits = |request| state.admit(&mut tx, request).is_ok();
+        if !admits(Request::Effect(effect_name(effect))) {
+            return true;
+        }
+        let has_lease = !world.facts.knows_loss && !world.facts.knows_completion;
+        has_lease && admits(Request::Begin) && admits(Request::Commit(Progress::Stepped))
+    })
+}
+
+fn retries_no_unrecorded_write(world: &World) -> bool {
+    let facts = world.facts;
+    !facts.knows_unrecorded_write
+        || facts.knows_completion
+        || facts.knows_takeover
+        || in_every_verdict(world, |verdict| matches!(verdict.work, WorkEnd::GivenUp(_)))
+}
+
+fn waits_only_for_live_tickets(world: &World) -> bool {
+    let is_ending = |at| matches!(at, At::Response(_) | At::Rollback(_) | At::Inspection(_));
+    let must_wait = world.calls.iter().any(|call| is_ending(call.at));
+    let tickets: u32 = world.state.transactions.counts.iter().sum();
+    world.state.is_settled() != must_wait && tickets as usize == world.calls.len()
+}
