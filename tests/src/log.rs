@@ -6,6 +6,7 @@ use std::{
     sync::{
         LazyLock, Mutex, Once,
         atomic::{AtomicU32, Ordering},
+        mpsc,
     },
     thread::{self, ThreadId},
 };
@@ -47,6 +48,8 @@ struct Log {
     threads: HashMap<ThreadId, Vec<Line>>,
     /// The keeper thread of each lease: the first one that has logged something about it.
     keepers: HashMap<String, ThreadId>,
+    /// The freezes that no keeper has reached yet, by lease.
+    freezes: HashMap<String, mpsc::Receiver<()>>,
 }
 
 static LOG: LazyLock<Mutex<Log>> = LazyLock::new(Mutex::default);
@@ -90,6 +93,27 @@ pub fn take() -> Vec<Line> {
     std::mem::take(&mut *LOG.lock().unwrap()).threads.into_values().flatten().collect()
 }
 
+/// Blocks a keeper's thread until it is dropped.
+pub struct Freeze {
+    lease: String,
+    _thaw: mpsc::Sender<()>,
+}
+
+/// Freezes the keeper that next logs an event about this lease, such as its release.
+pub fn freeze_keeper_at(lease: &str) -> Freeze {
+    let (thaw, thawed) = mpsc::channel();
+    LOG.lock().unwrap().freezes.insert(lease.to_owned(), thawed);
+    Freeze { lease: lease.to_owned(), _thaw: thaw }
+}
+
+impl Freeze {
+    /// Waits until the keeper is frozen.
+    pub async fn reached(&self) {
+        let is_frozen = async || !LOG.lock().unwrap().freezes.contains_key(&self.lease);
+        crate::app::eventually("the keeper is frozen", is_frozen).await;
+    }
+}
+
 struct Capture;
 
 impl Subscriber for Capture {
@@ -102,12 +126,18 @@ impl Subscriber for Capture {
             Line { level: *event.metadata().level(), message: String::new(), fields: Vec::new() };
         event.record(&mut line);
         let (thread, mut log) = (thread::current(), LOG.lock().unwrap());
+        let mut freeze = None;
         if thread.name() == Some("fence-keeper")
             && let Some(lease) = line.field("lease")
         {
             log.keepers.entry(lease.to_owned()).or_insert(thread.id());
+            freeze = log.freezes.remove(lease);
         }
         log.threads.entry(thread.id()).or_default().push(line);
+        drop(log);
+        if let Some(thawed) = freeze {
+            _ = thawed.recv();
+        }
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {

@@ -41,6 +41,7 @@ mod payout;
 mod runs;
 mod stalls;
 mod takeovers;
+mod verdicts;
 
 const LEASE: &str = "payout:7";
 

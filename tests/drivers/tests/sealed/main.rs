@@ -4,6 +4,7 @@
 use fence_runtime::{Error, ErrorKind, FenceCtx, sqlx::Postgres};
 use fence_tests::owner::Named;
 
+mod custom_setup;
 #[rustfmt::skip]
 mod documented;
 #[path = "../../../../examples/diesel.rs"]
