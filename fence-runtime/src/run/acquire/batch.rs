@@ -1,11 +1,15 @@
 //! Acquires the leases of many planned jobs in one round trip.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::SeqCst},
+};
 
 use futures_util::future::join_all;
 
 use super::{
     classify::{Sent, classify},
+    may_have_acquired,
     won::Acquired,
 };
 use crate::{
@@ -14,10 +18,7 @@ use crate::{
     model::{lease::OwnerToken, work::Key},
     plan::{attempt::Attempt, rules::micros, snapshot::LeaseState},
     run::{CountedRun, prepared::Prepared},
-    state::{
-        active_run::Holding,
-        shared::{Shared, is_lost_answer},
-    },
+    state::{active_run::Holding, shared::Shared},
 };
 
 /// A job whose lease was released with `token` when `attempt` was planned.
@@ -48,22 +49,24 @@ pub(crate) async fn acquire_batch<DB: Backend>(
         shared: shared.clone(),
         wanted: jobs.iter().map(Startable::wanted).collect(),
         jobs,
+        may_hold_leases: AtomicBool::new(false),
         _counted: CountedRun::new(shared.clone()),
     });
     let failed = "the leases could not be acquired";
     let response = shared.ask_once(failed, batch.clone(), |link, it| Box::pin(it.run(link))).await;
-    if response.as_ref().is_err_and(is_lost_answer::<DB>) {
-        for (wanted, startable) in batch.wanted.iter().zip(&batch.jobs) {
-            shared.keeper.release_late(wanted.claim.clone(), startable.job.settings);
-        }
+    if response.as_ref().is_err_and(|error| !may_have_acquired::<DB>(error)) {
+        batch.may_hold_leases.store(false, SeqCst);
     }
     Ok(join_all(response?.into_iter().map(|held| async { held?.confirm().await })).await)
 }
 
+/// The caller and the query share it, so it is dropped when both have ended.
 struct Batch<DB: Backend> {
     shared: Arc<Shared<DB>>,
     jobs: Vec<Startable>,
     wanted: Vec<Wanted>,
+    /// The query was sent, and no response shows which leases it has acquired.
+    may_hold_leases: AtomicBool,
     /// Makes a shutdown wait for the query, even if its caller is dropped.
     _counted: CountedRun<DB>,
 }
@@ -74,7 +77,10 @@ impl<DB: Backend> Batch<DB> {
         let claims = jobs.iter().zip(wanted);
         let sent = Vec::from_iter(claims.map(|(it, wanted)| Sent::now(&it.job, &wanted.claim)));
         let mut held = Vec::from_iter(jobs.iter().map(|_| None));
-        for (index, is_started) in take_all(link, wanted, &shared.holder).await? {
+        self.may_hold_leases.store(true, SeqCst);
+        let taken = take_all(link, wanted, &shared.holder).await?;
+        self.may_hold_leases.store(false, SeqCst);
+        for (index, is_started) in taken {
             let startable = &jobs[index];
             let sent = &sent[index];
             if let Ok(won) = classify(sent, startable.response(sent.claim, is_started)) {
@@ -83,6 +89,16 @@ impl<DB: Backend> Batch<DB> {
             }
         }
         Ok(held)
+    }
+}
+
+impl<DB: Backend> Drop for Batch<DB> {
+    fn drop(&mut self) {
+        if self.may_hold_leases.load(SeqCst) {
+            for (wanted, startable) in self.wanted.iter().zip(&self.jobs) {
+                self.shared.keeper.release_late(wanted.claim.clone(), startable.job.settings);
+            }
+        }
     }
 }
 

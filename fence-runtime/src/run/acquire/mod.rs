@@ -130,8 +130,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
 
         self.intent.may_hold_lease = true;
         let response = query::send(self.shared, &self.intent, floor).await;
-        let is_unknown = |error: &Error| !is_unavailable::<DB>(error) && !is_closed(error);
-        self.intent.may_hold_lease = response.as_ref().is_err_and(is_unknown);
+        self.intent.may_hold_lease = response.as_ref().is_err_and(may_have_acquired::<DB>);
         Ok(match response? {
             Ok(held) => held.confirm().await.ok_or(Refusal::Outdated(None)),
             Err(refusal) => Err(refusal),
@@ -258,6 +257,12 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
 fn done(lease: &LeaseName, Completion { key, token, done_at }: Completion) -> Done {
     let done_at = std::time::UNIX_EPOCH + Duration::from_micros(done_at.try_into().unwrap_or(0));
     Done { lease: lease.clone(), work_key: key, fence_token: token, done_at }
+}
+
+/// Whether an acquire that has failed may have taken its leases, or may still take them. They must
+/// then be released, or they stay idle until they expire.
+fn may_have_acquired<DB: Backend>(error: &Error) -> bool {
+    !is_unavailable::<DB>(error) && !is_closed(error)
 }
 
 /// Nothing was acquired, and the holder is unknown: others had the file or the row locked for the
