@@ -304,6 +304,17 @@ fn review(
 }
 
 impl WorkRow {
+    /// Half-done work continues until a retry fails that started after the next occurrence was due.
+    /// The end of an attempt does not count, because one outage can last that long.
+    fn continues_its_steps(&self) -> bool {
+        let has_failed = !matches!(self.phase(), Phase::Waiting(Delay::None | Delay::Postponed));
+        // An imported row may have no start time.
+        let started_at = self.started_at.unwrap_or(self.updated_at);
+        let is_late_retry =
+            self.attempts > 1 && self.times().is_some_and(|times| started_at >= times.next);
+        self.has_steps && self.is_open() && !(has_failed && is_late_retry)
+    }
+
     /// It was given up, and the job's next success makes up for it.
     fn is_dropped_failure(&self) -> bool {
         self.state == WorkState::Dropped && matches!(self.cause, Some(GivenUp | TooLate))
@@ -324,11 +335,7 @@ fn objection(
     if Some(times.at) > job.assigned_until {
         return Some((GivenUp, "the clock was ahead when it was due".into()));
     }
-    // Half-done work continues, unless it has failed again since the next occurrence was due.
-    let has_failed =
-        row.attempts > 0 && !matches!(row.phase(), Phase::Waiting(Delay::None | Delay::Postponed));
-    let has_failed_since = has_failed && row.updated_at >= times.next;
-    if row.has_steps && row.is_open() && !has_failed_since {
+    if row.continues_its_steps() {
         return None;
     }
     if row.attempts == 0 && Some(times.at) < job.resumed_at {

@@ -24,6 +24,7 @@ mod items;
 mod jobs;
 mod on_time;
 mod operator;
+mod outages;
 mod owed;
 mod pause;
 mod phases;
