@@ -365,10 +365,10 @@ fn choose(
     let Calendar { snapshot, now, row: job, .. } = calendar;
     let due_at = |row: &WorkRow| rules.due_at(snapshot, row);
     let attempted = Vec::from_iter(candidates.extract_if(.., |row| rules.is_attempted(row)));
-    // Interrupted steps go first. Then the fewest attempts do, so that a failure blocks nothing.
+    // Half-done work goes first. Then the fewest attempts do, so that a failure blocks nothing.
     // `run_due` ends a job's turn with an occurrence that is newer than the call, so that is last.
     candidates.sort_by_key(|row| {
-        let is_resumed = row.has_steps && row.phase() == Phase::Waiting(Delay::None);
+        let is_resumed = row.continues_its_steps() && row.phase().delay() != Delay::Postponed;
         (due_at(row), rules.is_after_pass_start(row), !is_resumed, row.attempts, row.period_end)
     });
     let is_due = candidates.first().is_some_and(|row| due_at(row) <= *now);

@@ -16,6 +16,7 @@ use crate::{
 conformance! { on postgres, sqlite, mysql, mariadb:
     half_done_work_continues_after_an_outage,
     half_done_work_that_started_late_continues_too,
+    half_done_work_precedes_untried_occurrences,
 }
 
 /// The occurrence of 03-20 starts `late`, and fails two days later. It has `failures` in all.
@@ -71,4 +72,10 @@ async fn half_done_work_that_started_late_continues_too<D: Settable>(db: D) {
     let mut days = attempts(db, daily().catch_up(1), DAY, 1).await;
     days.sort();
     assert_eq!(days, ["03-20", "03-20", "03-22", "03-23"]);
+}
+
+/// After its second failure, it no longer delays them.
+async fn half_done_work_precedes_untried_occurrences<D: Settable>(db: D) {
+    let days = attempts(db, daily().catch_up(5), Duration::ZERO, 2).await;
+    assert_eq!(days, ["03-20", "03-20", "03-21", "03-22", "03-20"]);
 }
