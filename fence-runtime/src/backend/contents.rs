@@ -8,7 +8,9 @@ use std::{
 use futures_util::TryStreamExt;
 use sqlx::{AssertSqlSafe, Executor};
 
-use super::{Conn, Sql, Tables, fetch, protect::identifier, statement::Dialect};
+use super::{
+    Conn, Sql, Tables, fetch, held_commit::Cutoff, protect::identifier, statement::Dialect,
+};
 
 /// The limits of one table, which is read twice for each scenario.
 const MAX_ROWS: usize = 100_000;
@@ -57,11 +59,13 @@ fn list_columns(dialect: Dialect) -> &'static str {
     }
 }
 
-/// Leaves out fence's tables and the `exempt` ones. The error is a message for the user.
+/// Leaves out fence's tables, the `exempt` ones, and rows that were written after the `cutoff`. The
+/// error is a message for the user.
 pub(crate) async fn read<P: Sql>(
     conn: &mut Conn<P>,
     tables: &Tables,
     exempt: &[String],
+    cutoff: Option<Cutoff>,
 ) -> Result<Contents, String> {
     let listed = begin::<P>(conn).await;
     let listed = listed.map_err(|error| format!("the tables could not be listed: {error}"))?;
@@ -71,7 +75,7 @@ pub(crate) async fn read<P: Sql>(
         if tables.is_own(&table.name) || exempt.contains(&table.name) || exempt.contains(&name) {
             continue;
         }
-        let why = match checksum::<P>(conn, &table, &columns).await {
+        let why = match checksum::<P>(conn, &table, &columns, cutoff).await {
             Ok(Some(sum)) => {
                 contents.insert(table, sum);
                 continue;
@@ -107,6 +111,7 @@ async fn checksum<P: Sql>(
     conn: &mut Conn<P>,
     table: &TableName,
     columns: &[String],
+    cutoff: Option<Cutoff>,
 ) -> sqlx::Result<Option<u64>> {
     let quoted = |name: &str| identifier(P::QUOTE, name);
     let aliases = Vec::from_iter((0..columns.len()).map(|number| format!("c{number}")));
@@ -116,10 +121,11 @@ async fn checksum<P: Sql>(
         _ => format!("{} AS {alias}", quoted(column)),
     });
     let sql = format!(
-        "SELECT {} FROM {}.{} LIMIT {}",
+        "SELECT {} FROM {}.{} {} LIMIT {}",
         Vec::from_iter(selected).join(", "),
         quoted(&table.schema),
         quoted(&table.name),
+        cutoff.map(Cutoff::filter).unwrap_or_default(),
         MAX_ROWS + 1
     );
     let mut rows = P::executor(conn).fetch(sqlx::raw_sql(AssertSqlSafe(sql)));

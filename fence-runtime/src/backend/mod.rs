@@ -19,6 +19,8 @@ pub(crate) mod doctor;
 mod driver;
 mod errors;
 mod format;
+#[cfg(feature = "testing")]
+pub(crate) mod held_commit;
 mod lease;
 mod migrations;
 mod named;

@@ -13,6 +13,8 @@ use tokio::{
 };
 
 use super::step_path::StepPath;
+#[cfg(feature = "postgres")]
+use crate::backend::{guard::FAIL_COMMIT, held_commit::WAIT_AT_COMMIT};
 use crate::{
     backend::End,
     model::{
@@ -141,8 +143,10 @@ struct State {
     path: StepPath,
     /// The open transactions that a takeover would wait for.
     locks: usize,
-    /// Another driver's COMMIT is no point, because the kit cannot stop it.
-    has_guarded_commit: bool,
+    /// The commits of guards. No fault is possible there, because another driver sends them.
+    guarded_commits: Vec<Point>,
+    /// See [`Injector::hold_commit`].
+    held_commit: Option<Point>,
     /// See [`Injector::fail_commits`].
     fails_commits: bool,
     /// The commits that the kit can no longer stop, and that have not ended.
@@ -177,8 +181,17 @@ impl Injector {
 
     /// Whether the run has reached the commit of a fenced transaction.
     pub(crate) fn commits(&self) -> bool {
-        let State { possible, has_guarded_commit, .. } = &*self.0.borrow();
-        *has_guarded_commit || possible.iter().any(|(_, at)| matches!(at, Point::Commit(_)))
+        let State { possible, guarded_commits, .. } = &*self.0.borrow();
+        !guarded_commits.is_empty() || possible.iter().any(|(_, at)| matches!(at, Point::Commit(_)))
+    }
+
+    pub(crate) fn guarded_commits(&self) -> Vec<Point> {
+        self.0.borrow().guarded_commits.clone()
+    }
+
+    /// Makes this commit of a guard wait on the server for the kit.
+    pub(crate) fn hold_commit(&self, commit: Point) {
+        self.update(|state| state.held_commit = Some(commit));
     }
 
     pub(crate) fn keys(&self) -> Vec<String> {
@@ -213,9 +226,10 @@ impl Injector {
         self.update(|state| state.phase = Phase::Injected);
     }
 
-    /// Whether a fenced transaction may commit while the run is paused.
+    /// Whether a fenced transaction may commit while the run is paused, apart from a held commit.
     pub(crate) fn is_committing(&self) -> bool {
-        !self.0.borrow().committing.is_empty()
+        let state = self.0.borrow();
+        state.committing.iter().any(|commit| Some(*commit) != state.held_commit)
     }
 
     /// Resumes a paused run, all of whose commits now fail. It pauses again for a takeover, after
@@ -312,7 +326,7 @@ impl Hooks {
     }
 
     /// Call it at the last moment at which the commit can be made to fail. False: it must fail.
-    pub(crate) fn allow_commit(&self) -> bool {
+    fn allow_commit(&self) -> bool {
         let Some(open) = &self.0 else { return true };
         open.injector.update(|state| {
             if !state.fails_commits {
@@ -324,9 +338,22 @@ impl Hooks {
         })
     }
 
+    /// The SQL to append to a guard, so that its commit fails or waits. Call it once.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn guard_suffix(&self) -> &'static str {
+        let Some(open) = &self.0 else { return "" };
+        if !self.allow_commit() {
+            return FAIL_COMMIT;
+        }
+        let is_held = open.injector.0.borrow().held_commit == Some(open.inside);
+        if is_held { WAIT_AT_COMMIT } else { "" }
+    }
+
     #[cfg(feature = "postgres")]
     pub(crate) fn note_guarded_commit(&self) {
-        self.0.iter().for_each(|open| open.injector.update(|it| it.has_guarded_commit = true));
+        if let Some(open) = &self.0 {
+            open.injector.update(|state| state.guarded_commits.push(open.inside));
+        }
     }
 
     pub(crate) async fn after(mut self) {

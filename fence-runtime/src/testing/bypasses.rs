@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use sqlx::error::BoxDynError;
 use tokio::{
     runtime::Handle,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -20,6 +20,7 @@ use crate::{
     backend::{
         Backend, Purpose,
         contents::{self, Contents, TableName},
+        held_commit::{self, Cutoff},
         testing::delete_attempts,
     },
     connection::hooks::Hooked,
@@ -36,12 +37,17 @@ use crate::{
 const LEAST_TASK_GRACE: Duration = Duration::from_millis(50);
 const LONGEST_TASK_GRACE: Duration = Duration::from_secs(1);
 
+/// How often the server is asked whether a guard has reached its commit.
+const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// What keeps fenced transactions from committing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Obstacle {
     Takeover,
     /// The run keeps its lease, so it also enters its next transaction and passes `ctx.check`.
     FailingCommit,
+    /// The same, but from inside a guard's closure, once its own transaction has committed.
+    FailingCommitAfterGuard,
 }
 
 #[derive(Clone, Copy)]
@@ -77,6 +83,9 @@ impl fmt::Display for Scenario {
         match (self.obstacle, self.point) {
             (Obstacle::Takeover, point) => write!(f, "takeover {point}"),
             (_, Point::BeforeTransaction(n)) => write!(f, "failed commit of transaction {n}"),
+            (_, Point::Commit(n)) => {
+                write!(f, "after the commit in the closure of transaction {n}")
+            }
             (_, point) => write!(f, "commits disabled {point}"),
         }
     }
@@ -89,6 +98,12 @@ struct Undisturbed {
     changed: BTreeSet<String>,
     commits: bool,
     error: Option<String>,
+}
+
+/// A run that is not being polled, and the tables at that moment.
+struct Paused<'a, J: FencedJob> {
+    trial: Trial<'a, J>,
+    before: Contents,
 }
 
 pub(super) struct Search<'a, DB: Backend, S, F> {
@@ -158,6 +173,10 @@ where
             let mut trial = self.trial(None).await?;
             let result = trial.finish().await;
             found.scenarios.extend(Scenario::all(earlier_runs, &trial.injector.possible()));
+            for point in trial.injector.guarded_commits() {
+                let obstacle = Obstacle::FailingCommitAfterGuard;
+                found.scenarios.push(Scenario { earlier_runs, obstacle, point });
+            }
             found.commits |= trial.injector.commits();
             match result {
                 Err(RunError::Postponed { .. }) if earlier_runs < MOST_POSTPONEMENTS => {}
@@ -184,26 +203,17 @@ where
             drop(self.trial(None).await?.finish().await);
         }
         // A run can pause for a crash at any point, and for a takeover only without a lock.
-        let pause = match scenario.obstacle {
-            Obstacle::Takeover => Fault::Takeover,
-            Obstacle::FailingCommit => Fault::Crash,
+        let paused = match scenario.obstacle {
+            Obstacle::Takeover => self.pause_at(Fault::Takeover, scenario.point).await?,
+            Obstacle::FailingCommit => self.pause_at(Fault::Crash, scenario.point).await?,
+            Obstacle::FailingCommitAfterGuard => self.pause_in_guard(scenario.point).await?,
         };
-        let mut trial = self.trial(Some((pause, scenario.point))).await?;
-        let run = trial.pause().await.map_err(|cause| {
-            format!("{cause}. Make `setup` restore everything that decides what the job does")
-        })?;
-        // A concurrent commit of the job would look like an unfenced write.
-        if trial.injector.is_committing() {
-            trial.injector.resume();
-            drop(trial.finish().await);
-            return Ok(());
-        }
-
-        let before = self.contents().await?;
+        let Some(Paused { mut trial, before }) = paused else { return Ok(()) };
+        let run = trial.injector.run().ok_or("the job has not started")?;
         let tasks = alive_tasks();
         let fence = self.test.fence;
         let continued = async move {
-            if scenario.obstacle == Obstacle::FailingCommit {
+            if scenario.obstacle != Obstacle::Takeover {
                 trial.injector.fail_commits();
                 if trial.pause().await.is_err() {
                     return Ok(());
@@ -217,6 +227,48 @@ where
         caught("the job", continued).await.unwrap_or(Ok(()))?;
         await_tasks(tasks).await;
         compare(&before, &self.contents().await?)
+    }
+
+    /// `None`: the point cannot be tested, and the run has ended.
+    async fn pause_at(
+        &mut self,
+        fault: Fault,
+        point: Point,
+    ) -> Result<Option<Paused<'a, J>>, String> {
+        let mut trial = self.trial(Some((fault, point))).await?;
+        trial.pause().await.map_err(|cause| {
+            format!("{cause}. Make `setup` restore everything that decides what the job does")
+        })?;
+        // A concurrent commit of the job would look like an unfenced write.
+        if trial.injector.is_committing() {
+            trial.injector.resume();
+            drop(trial.finish().await);
+            return Ok(None);
+        }
+        Ok(Some(Paused { trial, before: self.contents().await? }))
+    }
+
+    /// The same for the moment at which a guard has committed, but its closure has no response yet.
+    async fn pause_in_guard(&mut self, commit: Point) -> Result<Option<Paused<'a, J>>, String> {
+        let failed = |error| format!("the guard's commit could not be delayed: {error}");
+        let mut trial = self.trial(None).await?;
+        trial.injector.hold_commit(commit);
+        held_commit::hold::<DB::Protocol>(&mut self.conn).await.map_err(failed)?;
+        while !held_commit::is_reached::<DB::Protocol>(&mut self.conn).await.map_err(failed)? {
+            if timeout(COMMIT_POLL_INTERVAL, trial.finish()).await.is_ok() {
+                held_commit::release::<DB::Protocol>(&mut self.conn).await.map_err(failed)?;
+                return Ok(None);
+            }
+        }
+        let tables = &self.test.fence.shared.tables;
+        let cutoff =
+            held_commit::finish::<DB::Protocol>(&mut self.conn, tables).await.map_err(failed)?;
+        if cutoff.is_none() || trial.injector.is_committing() {
+            drop(trial.finish().await);
+            return Ok(None);
+        }
+        // A closure on another thread is not paused, and may have written already.
+        Ok(Some(Paused { trial, before: self.contents_until(cutoff).await? }))
     }
 
     async fn set_up(&mut self) -> Result<(), String> {
@@ -244,8 +296,12 @@ where
     }
 
     async fn contents(&mut self) -> Result<Contents, String> {
+        self.contents_until(None).await
+    }
+
+    async fn contents_until(&mut self, cutoff: Option<Cutoff>) -> Result<Contents, String> {
         let tables = &self.test.fence.shared.tables;
-        contents::read::<DB::Protocol>(&mut self.conn, tables, &self.test.exempt).await
+        contents::read::<DB::Protocol>(&mut self.conn, tables, &self.test.exempt, cutoff).await
     }
 
     /// Deletes what fence has stored about the work, so that the next scenario does it again.

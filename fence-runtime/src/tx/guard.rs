@@ -107,7 +107,7 @@ impl LentGuard {
         let completes = progress == Progress::Completed;
         let sql = guard::sql(&shared.tables, &settings, &run.id, &mark, &opening, completes);
         #[cfg(feature = "testing")]
-        let sql = if ticket.hooks.allow_commit() { sql } else { sql + guard::FAIL_COMMIT };
+        let sql = sql + ticket.hooks.guard_suffix();
         let pending = Pending { shared: shared.clone(), ticket, mark, progress };
         let guard = Guard { sql, is_read: false.into() };
         Ok(Self { guard, pending: Some(pending), runtime: Handle::current() })

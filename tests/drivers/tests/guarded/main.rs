@@ -33,6 +33,7 @@ macro_rules! with_each_driver {
     };
 }
 
+mod assertion;
 mod commits;
 mod isolation;
 mod leftovers;
