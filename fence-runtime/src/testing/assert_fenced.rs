@@ -20,7 +20,7 @@ use crate::{backend::Backend, fence::Fence, job::FencedJob};
 ///
 /// # Panics
 /// With the table and the point, if it finds such a write. Also if it cannot test the job: the job
-/// fails, is skipped or commits nothing, or a table is too large.
+/// fails, is skipped or commits nothing, a nested job writes, or a table is too large.
 pub fn assert_fenced<J, S, F>(
     fence: &Fence<J::Db>,
     setup: S,

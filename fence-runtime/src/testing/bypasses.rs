@@ -1,7 +1,12 @@
 //! The scenarios of `assert_fenced`. In each, no fenced transaction can commit between two reads of
 //! the tables, so any difference is an unfenced write.
 
-use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::FutureExt;
 use sqlx::error::BoxDynError;
@@ -21,6 +26,7 @@ use crate::{
         Backend, Purpose,
         contents::{self, Contents, TableName},
         held_commit::{self, Cutoff},
+        leases,
         testing::delete_attempts,
     },
     connection::hooks::Hooked,
@@ -39,6 +45,9 @@ const LONGEST_TASK_GRACE: Duration = Duration::from_secs(1);
 
 /// How often the server is asked whether a guard has reached its commit.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+const NESTED: &str =
+    "The test cannot judge a nested job, whose commits it does not stop. Test each job by itself";
 
 /// What keeps fenced transactions from committing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,6 +105,7 @@ impl fmt::Display for Scenario {
 struct Undisturbed {
     scenarios: Vec<Scenario>,
     changed: BTreeSet<String>,
+    nested: BTreeSet<String>,
     commits: bool,
     error: Option<String>,
 }
@@ -115,6 +125,8 @@ pub(super) struct Search<'a, DB: Backend, S, F> {
     occurrence: Option<Work>,
     /// The runs since the last `setup`.
     runs: Vec<Arc<Injector>>,
+    /// The fencing token of each lease after the last `setup`.
+    tokens: BTreeMap<String, i64>,
 }
 
 impl<'a, DB: Backend, J, S, F> Search<'a, DB, S, F>
@@ -127,7 +139,14 @@ where
         let connector = &test.fence.shared.connections.connector;
         let conn = Box::pin(connector.connect(Purpose::Setup, connector.acquire_timeout())).await;
         let conn = conn.map_err(|error| error.to_string())?;
-        let mut search = Self { test, conn, name: "", occurrence: None, runs: Vec::new() };
+        let mut search = Self {
+            test,
+            conn,
+            name: "",
+            occurrence: None,
+            runs: Vec::new(),
+            tokens: BTreeMap::new(),
+        };
 
         // A table that cannot be compared fails the test before the job runs.
         in_time(Box::pin(search.set_up())).await?;
@@ -150,6 +169,14 @@ where
             return Err(format!("job `{name}`, without a fault: {error}"));
         }
         opened.map_err(|cause| format!("job `{name}`, {opening}: {cause}"))?;
+        // A nested job may have a new lease in each run.
+        if first.nested.len() > second.nested.len()
+            && let Some(lease) = first.nested.difference(&second.nested).next()
+        {
+            return Err(format!(
+                "job `{name}`: a job on lease {lease:?} ran only during its first run. {NESTED}"
+            ));
+        }
         // An unfenced write of the first run would change nothing in the scenarios.
         if let Some(table) = first.changed.difference(&second.changed).next() {
             return Err(format!(
@@ -193,6 +220,7 @@ where
         await_tasks(tasks).await;
         found.scenarios.sort_by_key(|scenario| scenario.obstacle);
         found.changed = changed_tables(&before, &self.contents().await?);
+        found.nested = self.nested_leases().await?;
         self.reopen().await?;
         Ok(found)
     }
@@ -226,7 +254,7 @@ where
         // A job may unwrap the error that the scenario causes.
         caught("the job", continued).await.unwrap_or(Ok(()))?;
         await_tasks(tasks).await;
-        compare(&before, &self.contents().await?)
+        compare(&before, &self.contents().await?, &self.nested_leases().await?)
     }
 
     /// `None`: the point cannot be tested, and the run has ended.
@@ -272,7 +300,27 @@ where
     }
 
     async fn set_up(&mut self) -> Result<(), String> {
-        (self.test.setup)().await.map_err(|error| format!("`setup` failed: {error}"))
+        (self.test.setup)().await.map_err(|error| format!("`setup` failed: {error}"))?;
+        self.tokens = self.read_tokens().await?;
+        Ok(())
+    }
+
+    async fn read_tokens(&self) -> Result<BTreeMap<String, i64>, String> {
+        let failed = "the leases could not be read";
+        let shared = &self.test.fence.shared;
+        let rows = shared.ask(failed, (), |link, ()| Box::pin(leases::select(link, None))).await;
+        let rows = rows.map_err(|error| error.to_string())?;
+        Ok(rows.into_iter().map(|row| (row.name, row.token)).collect())
+    }
+
+    /// The leases that other jobs have acquired since `setup`, through any fence or task.
+    async fn nested_leases(&self) -> Result<BTreeSet<String>, String> {
+        let mut tokens = self.read_tokens().await?;
+        tokens.retain(|lease, token| self.tokens.get(lease) != Some(token));
+        for run in self.runs.iter().filter_map(|it| it.run()) {
+            tokens.remove(run.id.name.as_str());
+        }
+        Ok(tokens.into_keys().collect())
     }
 
     async fn trial(&mut self, plan: Option<(Fault, Point)>) -> Result<Trial<'a, J>, String> {
@@ -327,12 +375,18 @@ fn changed_tables(before: &Contents, after: &Contents) -> BTreeSet<String> {
     changed.map(TableName::qualified).collect()
 }
 
-fn compare(before: &Contents, after: &Contents) -> Result<(), String> {
+fn compare(before: &Contents, after: &Contents, nested: &BTreeSet<String>) -> Result<(), String> {
     let names = changed_tables(before, after);
     if names.is_empty() {
         return Ok(());
     }
     let names = Vec::from_iter(names.iter().map(|name| format!("table {name:?}"))).join(" and ");
+    if let Some(lease) = nested.first() {
+        return Err(format!(
+            "{names} changed, and a job on lease {lease:?} has run. {NESTED}, or leave out the \
+             nested job's tables with `.except(…)`"
+        ));
+    }
     Err(format!(
         "an unfenced write changed {names}. Run it on the connection of a fenced transaction, or \
          allow it with `.except(…)`"

@@ -21,6 +21,9 @@ conformance! { on postgres, mysql, mariadb, sqlite:
     it_finds_each_kind_of_change_unless_exempt,
     it_passes_correct_jobs,
     it_fails_if_it_cannot_test,
+    it_says_that_it_cannot_judge_a_nested_job,
+    it_passes_no_unfenced_write_of_a_nested_job,
+    it_judges_a_job_whose_nested_job_is_exempt,
 }
 
 type TestJob<D> = Job<'static, <D as TestDb>::Db, (), Error>;
@@ -224,4 +227,50 @@ async fn it_fails_if_it_cannot_test<D: TestDb>(db: D) {
         INSERT INTO big VALUES (1)";
     app.db.sql(fill).await;
     app.expect("more than 100000 rows", |_, _| unreachable!("the job must not start")).await;
+}
+
+const NESTED: &str = "cannot judge a nested job";
+
+/// Tests a job that commits a step, and then awaits `inner` on another fence.
+async fn verdict_around<D: TestDb>(app: &App<D>, inner: &dyn Fn() -> TestJob<D>) -> String {
+    let other = app.db.fence().await;
+    let lease = fence_tests::log::lease("outer");
+    let outer = || {
+        let inner = Box::pin(other.run(inner().ttl(HOUR)));
+        let outer = job(&lease, |ctx| {
+            Box::pin(async move {
+                step::<D>(ctx, "first").await?;
+                _ = inner.await;
+                Ok(())
+            })
+        });
+        outer.work(Work::once("key"))
+    };
+    app.verdict(&outer).await
+}
+
+fn fenced_write<D: TestDb>(sql: &'static str) -> TestJob<D> {
+    job("inner", move |ctx| Box::pin(async move { ctx.execute(sqlx::query(sql)).await.map(drop) }))
+}
+
+async fn it_says_that_it_cannot_judge_a_nested_job<D: TestDb>(db: D) {
+    let verdict = verdict_around(&App::new(db).await, &|| fenced_write::<D>(INSERT)).await;
+    assert!(verdict.contains(NESTED) && verdict.contains("\"inner\""), "{verdict}");
+}
+
+async fn it_passes_no_unfenced_write_of_a_nested_job<D: TestDb>(db: D) {
+    let app = App::new(db).await;
+    for work in [Work::once("only in the first run"), Work::unnamed()] {
+        let inner = || {
+            let pool = app.db.pool().clone();
+            job("inner", |_| Box::pin(bypass::<D>(pool, INSERT))).work(work.clone())
+        };
+        let verdict = verdict_around(&app, &inner).await;
+        assert!(verdict.contains(NESTED), "{verdict}");
+    }
+}
+
+async fn it_judges_a_job_whose_nested_job_is_exempt<D: TestDb>(db: D) {
+    let inner = || fenced_write::<D>("INSERT INTO audit VALUES (1)");
+    assert_eq!(verdict_around(&App::new(db).await, &inner).await, "passed");
 }
