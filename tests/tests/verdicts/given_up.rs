@@ -13,6 +13,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     the_reason_names_an_unstorable_effect,
     an_unstorable_effect_is_given_up_after_an_overrun,
     an_unstorable_effect_is_given_up_after_a_dropped_run,
+    an_unstorable_effect_is_given_up_after_an_expiry,
 }
 
 /// SQLite rejects a job's own COMMIT.
@@ -119,6 +120,19 @@ async fn an_unstorable_effect_is_given_up_after_an_overrun<D: TestDb>(db: D) {
 
 async fn an_unstorable_effect_is_given_up_after_a_dropped_run<D: TestDb>(db: D) {
     drop_the_run_after(db, unstorable_effect::<D>).await;
+}
+
+async fn an_unstorable_effect_is_given_up_after_an_expiry<D: TestDb>(db: D) {
+    let app = App::new(db).await;
+    let (job, ignored) = hanging(&app, unstorable_effect::<D>);
+    let run = app.fence.run(job.renew(Duration::from_millis(100)));
+    let expiry = async {
+        assert!(!ignored.await.unwrap().is_lost());
+        app.db.sql("UPDATE fenced_job_leases SET leased_until = acquired_at").await;
+    };
+    let (ended, ()) = tokio::join!(within("a renewal finds the lease expired", run), expiry);
+    assert!(ended.unwrap_err().is_lost());
+    assert_given_up(&app).await;
 }
 
 async fn a_raw_commit_is_given_up_after_an_overrun<D: TestDb>(db: D) {
