@@ -130,10 +130,12 @@ async fn plans_from_empty_tables_suit_large_ones(db: PostgresDb) {
         db.view().pids("a").await.is_empty() && db.int(reported).await == 96
     })
     .await;
-    // If the test takes over a minute, the background sweep reads the completion records once.
+    // After a minute, the background sweep reads a page every 20 s. With these statistics, each
+    // page scans the completion records. A run's statement would scan them at least 12 times.
     let scanned = "SELECT relname, seq_tup_read, idx_tup_fetch, idx_blks_read + idx_blks_hit \
         FROM pg_stat_user_tables JOIN pg_statio_user_tables USING (relname) \
-        WHERE seq_tup_read + idx_tup_fetch >= 100000 * (1 + (relname = 'fenced_job_done')::int) \
+        WHERE seq_tup_read + idx_tup_fetch >= \
+                CASE WHEN relname = 'fenced_job_done' THEN 1000000 ELSE 100000 END \
            OR idx_blks_read + idx_blks_hit > 100 + 10 * (idx_scan + n_tup_ins + n_tup_upd)";
     assert_eq!(db.sql(scanned).await.values, Vec::<Vec<_>>::new());
 }
