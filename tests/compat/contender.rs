@@ -1,8 +1,8 @@
 //! One variant of the benchmark `side_by_side`, which compiles it against several releases. It may
-//! therefore use only the API of 549b891.
+//! therefore use only the API of 549b891, except behind the feature `format-6`.
 //!
 //! `contender URL WORKLOAD JOBS` prints 0 when it is ready, and then the number of jobs that it has
-//! finished in each round. A `burst` starts its rounds by its schedule. Single transactions and
+//! finished in each round. A `burst` starts its rounds by its schedule. Transactions, steps and
 //! the baselines start at one line of input and stop at the next. `idle` only has schedules that
 //! are not due, and `timed` adds five jobs that print their start delay every second.
 
@@ -111,6 +111,23 @@ async fn transactions<DB: Dialect>(
     }
 }
 
+/// A unit of work has a limited number of steps, so each client does one unit after another.
+#[cfg(feature = "format-6")]
+#[fenced_job(lease = "client:{client}", once = "{unit}")]
+async fn steps<DB: Dialect>(
+    ctx: &FenceCtx<DB>,
+    client: usize,
+    unit: usize,
+    rounds: Arc<Rounds>,
+) -> Result<(), Error> {
+    for step in 0..10_000 {
+        let write = DB::write(rounds.next_row().await);
+        ctx.step(step.to_string(), async |tx| tx.terminal(write).await.map(drop)).await?;
+        rounds.finished.fetch_add(1, Relaxed);
+    }
+    Ok(())
+}
+
 /// The write without fencing. With `locks`, it is between the two statements of ShedLock.
 async fn unfenced<DB: Dialect>(pool: Pool<DB>, rounds: Arc<Rounds>, locks: bool) -> sqlx::Result<()>
 where
@@ -166,6 +183,20 @@ where
             for client in 0..AT_ONCE {
                 let run = fence.run(transactions(client, rounds.clone()));
                 tokio::spawn(async { run.await.expect("a fenced transaction has failed") });
+            }
+        }
+        #[cfg(feature = "format-6")]
+        "step" => {
+            let fence = fence().await?;
+            for client in 0..AT_ONCE {
+                let fence = fence.clone();
+                let rounds = rounds.clone();
+                tokio::spawn(async move {
+                    for unit in 0.. {
+                        let run = fence.run(steps(client, unit, rounds.clone()));
+                        run.await.expect("a step has failed");
+                    }
+                });
             }
         }
         _ => (0..AT_ONCE).for_each(|_| {

@@ -21,7 +21,7 @@ const OBSERVED: Duration = Duration::from_secs(20);
 const TIMED_RUNS: usize = 200;
 
 pub async fn compare(db: PostgresDb, releases: &[String]) {
-    let programs = Vec::from_iter(releases.iter().map(|release| program(release)));
+    let programs = Vec::from_iter(releases.iter().map(|release| program(release, false)));
     for tenants in [10_000, 100_000] {
         let lines = join_all(programs.iter().map(|program| idle(&db, program, tenants))).await;
         for (release, line) in releases.iter().zip(lines) {

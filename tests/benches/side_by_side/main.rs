@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `postgres`, `mysql`, `mariadb`, `sqlite` | the database. Its settings decide on durability |
 //! | `transaction` | single transactions beside a tuned pool, not a burst beside a lock table |
+//! | `step` | the same with steps |
 //! | `idle` | on PostgreSQL: registration, memory, idle statements and the start delay |
 //! | `delayed` | a proxy adds 1 to 2 ms each way |
 //! | a git revision, or the path of a built contender | runs that in place of the default releases |
@@ -38,7 +39,7 @@ const TURN: Duration = Duration::from_secs(3);
 const SETTLING: Duration = Duration::from_millis(200);
 
 struct Options {
-    is_burst: bool,
+    workload: &'static str,
     delay: Option<Mode>,
     releases: Vec<String>,
 }
@@ -60,9 +61,9 @@ fn main() {
     runner::main(async {
         let mut arguments: Vec<String> = std::env::args().skip(1).collect();
         let mut has = |word: &str| arguments.extract_if(.., |it| it == word).count() > 0;
-        let [_, transaction, delayed, mysql, mariadb, sqlite, _] =
-            ["--bench", "transaction", "delayed", "mysql", "mariadb", "sqlite", "postgres"]
-                .map(&mut has);
+        let [_, delayed, mysql, mariadb, sqlite, _] =
+            ["--bench", "delayed", "mysql", "mariadb", "sqlite", "postgres"].map(&mut has);
+        let workload = ["transaction", "step"].into_iter().find(|it| has(it)).unwrap_or("burst");
         let is_idle = has("idle");
         if arguments.is_empty() {
             arguments = vec!["afd1b4e".to_owned(), WORKING_TREE.to_owned()];
@@ -71,7 +72,7 @@ fn main() {
             return idle::compare(PostgresDb::open().await, &arguments).await;
         }
         let delay = delayed.then_some(Mode::Delay(Duration::from_millis(1)));
-        let options = Options { is_burst: !transaction, delay, releases: arguments };
+        let options = Options { workload, delay, releases: arguments };
         match (mysql, mariadb, sqlite) {
             (true, ..) => compare(MySqlDb::open().await, 720, &options).await,
             (_, true, _) => compare(MariaDb::open().await, 600, &options).await,
@@ -83,15 +84,16 @@ fn main() {
 
 /// `all_jobs`: how many jobs the releases together can finish well within a period.
 async fn compare<D: TestDb>(db: D, all_jobs: usize, options: &Options) {
-    let Options { is_burst, delay, releases } = options;
+    let Options { workload, delay, releases } = options;
+    let is_burst = *workload == "burst";
     let jobs = all_jobs / releases.len().max(2) / if delay.is_some() { 2 } else { 1 };
-    let (baseline, workload) =
-        if *is_burst { ("lock table", "burst") } else { ("tuned pool", "transaction") };
-    let programs = Vec::from_iter(releases.iter().map(|release| program(release)));
+    let baseline = if is_burst { "lock table" } else { "tuned pool" };
+    let programs =
+        Vec::from_iter(releases.iter().map(|release| program(release, *workload == "step")));
     let mut variants =
         vec![Variant::start(db.another().await, &programs[0], (baseline, jobs), *delay).await];
     // So that all bursts are registered in the same period.
-    if *is_burst {
+    if is_burst {
         sleep(until_next_period()).await;
     }
     let started = programs.iter().map(async |program| {
@@ -100,10 +102,10 @@ async fn compare<D: TestDb>(db: D, all_jobs: usize, options: &Options) {
     variants.extend(join_all(started).await);
 
     // The first round opens the connections and prepares the statements.
-    round(&mut variants, *is_burst).await;
+    round(&mut variants, is_burst).await;
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
-        rounds.push(round(&mut variants, *is_burst).await);
+        rounds.push(round(&mut variants, is_burst).await);
     }
     println!("{}, {workload} of {jobs} rows: median of {ROUNDS} rounds", db.product());
     print([baseline].into_iter().chain(releases.iter().map(String::as_str)), &rounds);

@@ -22,7 +22,8 @@ use crate::cpu::Sample;
 pub const WORKING_TREE: &str = "working tree";
 
 /// The contender of a git revision or of the working tree. The path of a file stands for itself.
-pub fn program(release: &str) -> PathBuf {
+/// Releases before c950d53 have no steps.
+pub fn program(release: &str, has_steps: bool) -> PathBuf {
     if Path::new(release).is_file() {
         return std::path::absolute(release).expect("the current folder");
     }
@@ -31,10 +32,14 @@ pub fn program(release: &str) -> PathBuf {
         WORKING_TREE => format!("path = '{}/fence-runtime'", root.display()),
         revision => format!("git = 'file://{}', rev = '{revision}'", root.display()),
     };
+    let features = if has_steps { "'format-6', 'fence-runtime/steps'" } else { "" };
     let dependencies = format!(
         "fence-runtime = {{ {source}, features = ['cron', 'mysql', 'postgres'] }}\n\
          sqlx = {{ version = '0.9', features = ['mysql-rsa', 'runtime-tokio'] }}\n\
-         tokio = {{ version = '1', features = ['macros', 'rt-multi-thread', 'sync', 'time'] }}"
+         tokio = {{ version = '1', features = ['macros', 'rt-multi-thread', 'sync', 'time'] }}\n\
+         [features]\n\
+         default = [{features}]\n\
+         format-6 = []"
     );
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("contender {release}"));
     let mut build = std::process::Command::new(root.join(".ci/dependent"));
