@@ -50,10 +50,11 @@ async fn a_step_that_cannot_be_recorded_writes_nothing<D: TestDb>(db: D) {
                 returning::<D, _>(ctx, "a", "a".repeat(1 << 20)).await,
                 "the limit is 1048576",
             );
-            let (first, second) =
-                tokio::join!(returning::<D, _>(ctx, "a", 1), returning::<D, _>(ctx, "a", 2));
-            assert_eq!(first?, 1);
-            assert_rejected(second, "is already running");
+            let first = ctx.step("a", async |tx| {
+                assert_rejected(returning::<D, _>(ctx, "a", 2).await, "is already running");
+                add::<D>(tx, "ran").await.map(|_| 1)
+            });
+            assert_eq!(first.await?, 1);
             assert_rejected(returning::<D, _>(ctx, "a", 3).await, "has already succeeded");
             ctx.complete(async |_| anyhow::Ok(())).await?;
             Ok(returning::<D, _>(ctx, "b", 1).await.unwrap_err().kind())
