@@ -25,7 +25,11 @@ async fn a_stale_owner_is_rejected(rig: Rig) {
         Box::pin(async move {
             other.revoke(ctx.lease_name(), HOUR).await?;
             other.run(rig.correct().await).await.unwrap();
-            let paid = pay(ctx, &mut rig.client().await).await;
+            // The successor's record alone would reject a completion, so this is a plain guard.
+            let mut client = rig.client().await;
+            let paid = ctx
+                .guarded(async |guard| client.transaction(vec![Sql(guard.sql()), Pay(1)]).await)
+                .await;
             assert_eq!(kind(&paid), Some(ErrorKind::Lost));
             paid
         })
