@@ -49,7 +49,8 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// and whether there is a second lease table. Changes nothing, even after `.migrate()`.
     ///
     /// # Errors
-    /// [`ErrorKind::Config`](crate::ErrorKind::Config) for an invalid option, or
+    /// [`ErrorKind::Config`](crate::ErrorKind::Config) for an invalid option,
+    /// [`ErrorKind::Schema`](crate::ErrorKind::Schema) for an unsupported engine, or
     /// [`ErrorKind::Database`](crate::ErrorKind::Database) if it cannot connect.
     pub async fn doctor(mut self) -> Result<Diagnosis, Error> {
         self.check()?;
@@ -62,12 +63,15 @@ pub(crate) async fn diagnose<DB: Backend>(builder: FenceBuilder<DB>) -> Result<D
     let mut startup = Startup::connect(&builder).await?;
     let mut errors = Vec::new();
     let stopped = startup.prepare(&builder, &mut Problems::Collect(&mut errors)).await.err();
-    let Startup { conn, tables, .. } = startup;
+    let Startup { conn, tables, warnings, .. } = startup;
     // A failed check may have left it in the middle of a response.
     close(conn).await;
 
     let mut found = Diagnosis::default();
     found.errors.extend(errors.iter().chain(&stopped).map(|it| excerpt(it, LONGEST_FINDING)));
+    for warning in warnings {
+        found.warn(warning);
+    }
     if stopped.is_some() {
         found.warn("the last error prevented further checks: fix it and check again");
     }

@@ -17,6 +17,7 @@ mod columns;
 pub(crate) mod contents;
 pub(crate) mod doctor;
 mod driver;
+mod engine;
 mod errors;
 mod format;
 #[cfg(feature = "testing")]
@@ -49,6 +50,7 @@ mod sqlite;
 
 use columns::Columns;
 pub(crate) use driver::{Conn, Driver};
+pub(crate) use engine::Engine;
 pub(crate) use errors::Errors;
 pub use format::FORMAT;
 pub(crate) use format::Format;

@@ -37,6 +37,8 @@ pub trait Probe: Driver {
     const HAS_POOLERS: bool = false;
     /// Selects the session's default isolation `level`, if the database has several.
     const DEFAULT_ISOLATION: Option<&'static str> = None;
+    /// Selects the server's `version`, if other engines speak its protocol.
+    const VERSION: Option<&'static str> = None;
 
     /// The tables, on a database without schemas.
     fn only_place(

@@ -18,8 +18,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Backend, Driver, Errors, Isolation, Link, Migrations, Probe, Problems, Purpose, Receipts,
-        SessionSettings, Sessions, Setup, Tables, check_depth, handover, optional, probe,
+        Backend, Driver, Engine, Errors, Isolation, Link, Migrations, Probe, Problems, Purpose,
+        Receipts, SessionSettings, Sessions, Setup, Tables, check_depth, handover, optional, probe,
     },
     connection::{
         budget::Access,
@@ -48,6 +48,9 @@ pub(crate) async fn start<DB: Backend>(
 ) -> Result<Arc<Shared<DB>>, Error> {
     let mut startup = Startup::connect(&builder).await?;
     let tables = Box::pin(startup.prepare(&builder, &mut Problems::StopAtFirst)).await?;
+    for warning in &startup.warnings {
+        warn!("{warning}");
+    }
     let (Startup { mut conn, connections, limit, .. }, pool) = (startup, builder.pool);
     // With these tables, the acquire of plain `once` work also checks whether it may start.
     let link = &mut Link { conn: &mut conn, session: &mut Default::default(), tables: &tables };
@@ -119,6 +122,8 @@ pub(crate) struct Startup<DB: Backend> {
     pub(crate) limit: Duration,
     /// Set once they are located, even if a later step fails.
     pub(crate) tables: Option<Tables>,
+    /// Risks that do not prevent the start.
+    pub(crate) warnings: Vec<&'static str>,
     connections: Arc<Connections<DB>>,
     rules: Rules,
 }
@@ -135,6 +140,12 @@ impl<DB: Backend> Startup<DB> {
         let mut conn =
             connected.map_err(|e| not_connected(&connector, Purpose::Setup, e))?.detach();
 
+        // First, because another engine can fail any later query with a misleading error.
+        let engine = answered(limit, Engine::read::<DB::Protocol>(&mut conn)).await;
+        let engine = engine.flatten().map_err(not_checked::<DB>)?;
+        engine.check()?;
+        let warnings = Vec::from_iter(engine.warning());
+
         let settings = answered(limit, DB::Protocol::session_settings(&mut conn));
         let settings = SessionSettings {
             idle_limit: idle_limit(builder.default_ttl),
@@ -143,7 +154,7 @@ impl<DB: Backend> Startup<DB> {
         };
         let connections = Connections::new(connector, settings, builder.job_connections);
 
-        Ok(Self { conn, limit, tables: None, connections, rules })
+        Ok(Self { conn, limit, tables: None, warnings, connections, rules })
     }
 
     /// Locates the tables, migrates if requested, and runs every check.
@@ -263,6 +274,11 @@ fn not_connected<DB: Backend>(
         error if DB::Protocol::is_of_pooler(&error) => {
             let fix = "add the parameter to the pooler's `ignore_startup_parameters`, or remove it \
                        from the connect options";
+            Error::database(format!("{doing}; {fix}"), error)
+        }
+        error @ sqlx::Error::Io(_) if address.contains(',') && !address.contains('/') => {
+            let fix =
+                "sqlx takes only one host. Use a proxy or a DNS name that leads to the primary";
             Error::database(format!("{doing}; {fix}"), error)
         }
         error if lacks_tls(&error) => {

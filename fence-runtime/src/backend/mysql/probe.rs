@@ -14,6 +14,7 @@ use crate::error::{Error, ErrorKind};
 impl Probe for My {
     const DEFAULT_ISOLATION: Option<&'static str> =
         Some("SELECT /*!80000 @@transaction_isolation*//*M!100600 @@tx_isolation*/ AS level");
+    const VERSION: Option<&'static str> = Some("SELECT VERSION() AS version");
 
     /// Renewals and migrations need a current database, wherever the tables are.
     async fn only_place(

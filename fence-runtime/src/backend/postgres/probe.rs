@@ -45,6 +45,7 @@ impl Probe for Pg {
     const HAS_POOLERS: bool = true;
     const DEFAULT_ISOLATION: Option<&'static str> =
         Some("SELECT current_setting('default_transaction_isolation') AS level");
+    const VERSION: Option<&'static str> = Some("SELECT version() AS version");
 
     async fn places(
         conn: &mut PgConnection,

@@ -193,6 +193,12 @@ impl<'a> Database<'a> {
 }
 
 fn server<DB: Backend>(url: &str, timeout: Duration) -> Result<Pool<DB>> {
+    if has_several_hosts(url) {
+        return Err(invalid_url(
+            "it has several hosts, but sqlx takes only one. Use a proxy or a DNS name that leads \
+             to the primary",
+        ));
+    }
     // With an unescaped `/`, `?` or `#`, parts of a password would become the port and the
     // database's name, which errors quote.
     let has_stray_at = |url: &Url| {
@@ -216,6 +222,16 @@ fn server<DB: Backend>(url: &str, timeout: Duration) -> Result<Pool<DB>> {
     // sqlx's error would quote the value, which a missing `&` can join to a password.
     let pool = PoolOptions::new().acquire_timeout(timeout).connect_lazy(url);
     pool.map_err(|_| invalid_url("a parameter has an unsupported value. Check those after `?`"))
+}
+
+/// libpq and JDBC accept a list such as `a:5432,b:5432`. A password can have commas too.
+fn has_several_hosts(url: &str) -> bool {
+    let Some((_, rest)) = url.split_once("://") else { return false };
+    let after_login = rest.rsplit('@').next().unwrap_or_default();
+    let hosts = after_login.split(['/', '?', '#', '&']).next().unwrap_or_default();
+    // What follows the last `@` can also be the value of a parameter.
+    let has_one_host = |url: Url| url.host_str().is_none_or(|host| !host.contains(','));
+    hosts.contains(',') && !Url::parse(url).is_ok_and(has_one_host)
 }
 
 fn invalid_url(why: impl std::fmt::Display) -> Failure {

@@ -4,6 +4,8 @@
 
 mod config;
 #[cfg(feature = "servers")]
+mod engines;
+#[cfg(feature = "servers")]
 mod innodb;
 mod migrations;
 mod reach;
