@@ -29,7 +29,7 @@ pub struct Diagnosis {
     pub errors: Vec<String>,
     /// Risks that `build` accepts, and checks whose result is unknown.
     pub warnings: Vec<String>,
-    /// What would make jobs faster, and optional checks that this login cannot make.
+    /// What would make jobs faster or safer, and optional checks that this login cannot make.
     pub hints: Vec<String>,
     /// The full name of the lease table, if its location could be determined.
     pub lease_table: Option<String>,
@@ -98,6 +98,11 @@ async fn risks<DB: Backend>(
     found.note_round_trip(doctor::round_trip::<DB::Protocol>(conn).await?);
     for warning in doctor::risky_settings::<DB::Protocol>(conn).await? {
         found.warn(warning);
+    }
+    if doctor::has_only_async_standbys::<DB::Protocol>(conn).await? {
+        let hint = "all standbys are asynchronous, so a failover can lose commits and set tokens \
+            back. Use a synchronous standby, or see `fence_runtime::manual::clusters`";
+        found.hints.push(hint.to_owned());
     }
     found.warnings.extend(DB::Protocol::risky_privilege(conn).await?);
     found.note_limits(&doctor::connection_limits::<DB::Protocol>(conn).await?, needed);

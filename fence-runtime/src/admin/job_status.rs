@@ -223,7 +223,7 @@ impl Conflict {
 fn not_started(is_held: bool) -> &'static str {
     match is_held {
         true => "waiting for its lease, which another run holds",
-        false => "not started: no replica has started the due run",
+        false => "not started: no replica has started the due run. Check the replicas' log",
     }
 }
 

@@ -8,6 +8,8 @@ use super::{Conn, Migrations, Query, Row, Sql, Tables, fetch, protect::Installed
 pub trait Diagnostics: Sql + Migrations {
     /// A condition in SQL, and the warning if it is true.
     const RISKY_SETTINGS: &'static [(&'static str, &'static str)];
+    /// A condition in SQL: the server has standbys, but commits without waiting for any of them.
+    const HAS_ONLY_ASYNC_STANDBYS: Option<&'static str> = None;
     /// Selects `name`, `most` and `used` of each connection limit that applies to this login.
     const CONNECTION_LIMITS: Option<&'static str>;
 
@@ -54,10 +56,26 @@ pub(crate) async fn risky_settings<P: Diagnostics>(
 ) -> Result<Vec<&'static str>, sqlx::Error> {
     let mut warnings = Vec::new();
     for (condition, warning) in P::RISKY_SETTINGS {
-        let sql = format!("SELECT 1 FROM (SELECT 1) AS t WHERE {condition}");
-        warnings.extend(fetch::<P>(conn, &sql).await?.first().map(|_| warning));
+        if holds::<P>(conn, condition).await? {
+            warnings.push(*warning);
+        }
     }
     Ok(warnings)
+}
+
+pub(crate) async fn has_only_async_standbys<P: Diagnostics>(
+    conn: &mut Conn<P>,
+) -> Result<bool, sqlx::Error> {
+    let Some(condition) = P::HAS_ONLY_ASYNC_STANDBYS else { return Ok(false) };
+    match holds::<P>(conn, condition).await {
+        Err(error) if P::is_denied(&error) => Ok(false),
+        found => found,
+    }
+}
+
+async fn holds<P: Diagnostics>(conn: &mut Conn<P>, condition: &str) -> Result<bool, sqlx::Error> {
+    let sql = format!("SELECT 1 FROM (SELECT 1) AS t WHERE {condition}");
+    Ok(!fetch::<P>(conn, &sql).await?.is_empty())
 }
 
 pub(crate) async fn connection_limits<P: Diagnostics>(

@@ -34,6 +34,8 @@ const STALE_WRITES: Counter =
     Counter("fence_stale_writes_total", "Writes rejected because the lease was lost.");
 const UNKNOWN_COMMITS: Counter =
     Counter("fence_unknown_commits_total", "Commits whose outcome is unknown.");
+const TOKEN_SETBACKS: Counter =
+    Counter("fence_token_setbacks_total", "Acquires that found a token below one seen earlier.");
 const LAST_SUCCESS: Gauge =
     Gauge("fence_last_success_timestamp_seconds", "Unix time of the latest success.");
 const RUN_DURATION: Histogram = Histogram("fence_run_duration_seconds", "Duration of runs.");
@@ -91,6 +93,7 @@ pub(crate) fn register(job: &Arc<str>) {
         LEASES_LOST,
         STALE_WRITES,
         UNKNOWN_COMMITS,
+        TOKEN_SETBACKS,
     ] {
         counter.describe();
         counter.add(job, 0);
@@ -150,4 +153,8 @@ pub(crate) fn stale_write(job: &Arc<str>) {
 
 pub(crate) fn unknown_commit(job: &Arc<str>) {
     UNKNOWN_COMMITS.add(job, 1);
+}
+
+pub(crate) fn token_set_back(job: &Arc<str>) {
+    TOKEN_SETBACKS.add(job, 1);
 }

@@ -12,6 +12,7 @@ mod dismissal;
 mod doctor;
 mod incident;
 mod on_call;
+mod raise_floor;
 mod reading;
 mod setup;
 mod support;

@@ -52,6 +52,7 @@ fn cases() -> Vec<Value> {
         ("FenceLeaseLost", "leases_lost", ""),
         ("FenceLeaseLost", "takeovers", ""),
         ("FenceCommitUnknown", "unknown_commits", ""),
+        ("FenceTokenSetBack", "token_setbacks", ""),
     ] {
         let series = format!(r#"fence_{metric}_total{{job_name="bill"{labels}}}"#);
         // In the second series, the event precedes the first scrape.

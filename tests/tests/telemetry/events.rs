@@ -203,3 +203,21 @@ async fn a_jobs_warnings_identify_its_run() {
         r#"run{job="report" lease="a:7" token=2 work_key="march" attempt=2}: app: no orders"#;
     assert!(log.contains(line), "{log}");
 }
+
+#[tokio::test]
+async fn a_token_that_went_back_is_counted() {
+    let (db, fence) = setup().await;
+    let run = || fence.run(token_of("a").work(named("restored")));
+    for _ in 0..3 {
+        run().await.unwrap();
+    }
+    assert_eq!(value("token_setbacks_total", "restored"), Some(0.0));
+    db.sql("UPDATE fenced_job_leases SET fence_token = 1").await;
+    run().await.unwrap_err();
+    assert_eq!(value("token_setbacks_total", "restored"), Some(1.0));
+
+    // A replica that has not seen the lost tokens uses one of them again.
+    let _holder = db.fence().await.start(endless("a")).await.unwrap();
+    assert!(run().await.unwrap_err().is_contended());
+    assert_eq!(value("token_setbacks_total", "restored"), Some(2.0));
+}

@@ -20,6 +20,14 @@ impl Diagnostics for Pg {
         ),
     ];
 
+    // `sync_state` is NULL for a role without `pg_monitor`. A logical subscriber is no standby.
+    const HAS_ONLY_ASYNC_STANDBYS: Option<&'static str> = Some(
+        "(SELECT bool_and(sync_state = 'async' \
+            OR current_setting('synchronous_commit') IN ('local', 'off')) \
+          FROM pg_stat_replication r WHERE state <> 'backup' AND NOT EXISTS ( \
+            SELECT FROM pg_replication_slots WHERE active_pid = r.pid AND slot_type = 'logical'))",
+    );
+
     // `backend_type` would be NULL for the sessions of other roles.
     const CONNECTION_LIMITS: Option<&'static str> = Some(
         "WITH sessions AS (SELECT datid, usesysid FROM pg_stat_activity \

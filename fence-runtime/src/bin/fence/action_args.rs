@@ -54,16 +54,8 @@ pub(crate) enum Action {
     },
     /// Take a lease from its holder
     Revoke(RevokeArgs),
-    /// Revoke a lease and raise its fencing token, after a restore
-    RaiseFloor {
-        #[command(flatten)]
-        revoke: RevokeArgs,
-        /// The highest token that your rows and external systems have seen
-        floor: i64,
-        /// Create the lease if the restore has lost it
-        #[arg(long)]
-        create: bool,
-    },
+    /// Revoke leases and raise their fencing tokens, after a restore or a lossy failover
+    RaiseFloor(RaiseFloorArgs),
 }
 
 #[derive(Args)]
@@ -92,6 +84,38 @@ pub(crate) struct RevokeArgs {
     #[command(flatten)]
     pub(crate) target: Target,
     /// How long to wait for the holder's open transactions
+    #[arg(long, default_value = "30s", value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) wait: Duration,
+}
+
+#[derive(Args)]
+#[command(override_usage = "fence raise-floor [OPTIONS] -m <REASON> <LEASE> <FLOOR>\n       \
+    fence raise-floor [OPTIONS] -m <REASON> <--all|--job <JOB>|--prefix <PREFIX>> <FLOOR>")]
+pub(crate) struct RaiseFloorArgs {
+    // One list, because clap misreads an optional positional argument that an option follows.
+    /// The full name of one lease, unless options select leases; then the highest token that your
+    /// rows and external systems have seen
+    #[arg(required = true, value_name = "[LEASE] FLOOR")]
+    pub(crate) operands: Vec<String>,
+    /// Every lease
+    #[arg(long, conflicts_with_all = ["job", "prefix"])]
+    pub(crate) all: bool,
+    /// Leases with a schedule or unfinished work of this job
+    #[arg(long)]
+    pub(crate) job: Option<String>,
+    /// Lease names that begin with this text
+    #[arg(long)]
+    pub(crate) prefix: Option<String>,
+    /// Create the lease if the restore has lost it
+    #[arg(long, conflicts_with_all = ["all", "job", "prefix"])]
+    pub(crate) create: bool,
+    /// Why; it appears in the history
+    #[arg(long, short = 'm')]
+    pub(crate) reason: String,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+    /// How long to wait for each holder's open transactions
     #[arg(long, default_value = "30s", value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) wait: Duration,
 }

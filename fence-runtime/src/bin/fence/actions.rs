@@ -17,7 +17,8 @@ use crate::{
     exit::{Exit, Result},
     output::{Report, log, table},
     prompt::confirm,
-    suggest::{checked_lease, if_migrated, known_lease, unknown_lease},
+    raise_floor,
+    suggest::{checked_lease, known_lease},
     time::Clock,
 };
 
@@ -25,7 +26,7 @@ use crate::{
 pub(crate) const WHO_STARTS: &str =
     "A scheduler starts a request once that job, or that `once` item, is in its list.";
 /// For a confirmation without the lease's status.
-const ANY_LOSER: &str = "A run that holds it loses it";
+pub(crate) const ANY_LOSER: &str = "A run that holds it loses it";
 
 pub(crate) async fn run(admin: &AnyAdmin, action: &Action, zone: &TimeZone) -> Result<Report> {
     let report = match action {
@@ -48,27 +49,7 @@ pub(crate) async fn run(admin: &AnyAdmin, action: &Action, zone: &TimeZone) -> R
             }
             revoked(lease, revocation)
         }
-        Action::RaiseFloor { revoke: RevokeArgs { target, wait }, floor, create } => {
-            let Target { lease, reason, yes } = target;
-            let name = &LeaseName::new(lease.clone())?;
-            let before = if_migrated(call!(admin, lease(name)))?;
-            if matches!(before, Some(None)) && !create {
-                let mut failure = unknown_lease(admin, lease).await;
-                failure.message += " If a restore has lost it, add --create.";
-                return Err(failure);
-            }
-            if !yes {
-                let effect =
-                    format!("This revokes {lease} and raises its token to at least {floor}");
-                let loser = before.as_ref().map_or(ANY_LOSER.into(), |it| loser(it.as_ref()));
-                confirm(&format!("{effect}. {loser}.")).await?;
-            }
-            let revocation = match before.is_some() || *create {
-                true => call!(admin, create_with_floor(name, *floor, *wait, reason))?,
-                false => call!(admin, raise_floor(name, *floor, *wait, reason))?,
-            };
-            revoked(lease, revocation)
-        }
+        Action::RaiseFloor(args) => raise_floor::run(admin, args).await?,
     };
     Ok(recorded(admin, report).await)
 }
@@ -85,7 +66,7 @@ pub(crate) fn holder(report: &LeaseReport) -> Option<&str> {
     report.lease.as_ref().filter(|row| row.remaining.is_some()).map(|row| row.holder.as_str())
 }
 
-fn loser(report: Option<&LeaseReport>) -> String {
+pub(crate) fn loser(report: Option<&LeaseReport>) -> String {
     let holder = report.and_then(holder);
     holder.map_or("No run holds it".into(), |it| format!("The run on {it} loses it"))
 }
@@ -193,7 +174,7 @@ fn requested(request: &Request, before: &LeaseReport) -> Report {
     Report::new(lines, json!({ "lease": lease, "result": "requested", "request": request }))
 }
 
-fn revoked(lease: &str, revocation: Revocation) -> Report {
+pub(crate) fn revoked(lease: &str, revocation: Revocation) -> Report {
     if let Revocation::Complete { fence_token } = revocation {
         let line = format!("Revoked {lease}. Its token is now {fence_token}.");
         let json = json!({ "lease": lease, "result": "revoked", "fence_token": fence_token });

@@ -18,6 +18,7 @@ mod output;
 mod passwords;
 mod pause;
 mod prompt;
+mod raise_floor;
 mod retire;
 mod setup;
 mod status;

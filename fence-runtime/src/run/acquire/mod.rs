@@ -38,6 +38,7 @@ use crate::{
         active_run::Holding,
         shared::{Shared, is_contention, is_lost_answer},
     },
+    telemetry,
 };
 
 pub(crate) mod batch;
@@ -158,7 +159,10 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
             Refusal::Held { contended, sent, .. } => self.after_contention(contended, sent, floor),
             Refusal::Outdated(completion) => self.after_outdated_plan(completion),
             Refusal::OtherGeneration => Ok(Duration::ZERO),
-            Refusal::SetBack { next } => Err(RunError::Fence(token_set_back(lease, next, floor))),
+            Refusal::SetBack { next } => {
+                telemetry::token_set_back(&self.job.policy.job);
+                Err(RunError::Fence(token_set_back(lease, next, floor)))
+            }
             Refusal::InvalidToken(error) => {
                 self.intent.may_hold_lease = true;
                 Err(RunError::Fence(error.of_lease(lease)))
@@ -188,6 +192,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
     fn after_contention(&mut self, contended: Contended, sent: Instant, floor: i64) -> Retry {
         let Contended { lease, fence_token: token, holder, .. } = &contended;
         if *token < floor {
+            telemetry::token_set_back(&self.job.policy.job);
             let message = "the holder's fencing token is below one seen earlier; if the lease \
                            table was restored, call `raise_floor`";
             warn!(target: TARGET, %lease, token, before = floor, holder, "{message}");
@@ -289,8 +294,8 @@ fn paused<E>(lease: &LeaseName, reason: &str) -> RunError<E> {
 fn token_set_back(lease: &LeaseName, token: i64, before: i64) -> Error {
     let message = format!(
         "the job was not started: this process has seen token {before} before, so the lease table \
-         was restored or emptied. Call `raise_floor` with the highest token in your own rows, and \
-         at least {before}"
+         was restored or emptied, or a failover has lost commits. Call `raise_floor` or run `fence \
+         raise-floor` with the highest token in your own rows, and at least {before}"
     );
     Error::new(ErrorKind::TokenSetBack, message).of_lease(lease).with_token(token)
 }

@@ -21,6 +21,7 @@ conformance! { on postgres:
     a_retried_lease_query_waits_for_replication,
     a_superseded_run_begins_nothing_on_a_lagging_standby,
     success_and_pause_survive_a_crash,
+    doctor_hints_at_asynchronous_standbys,
 }
 
 const INSERT: &str = "INSERT INTO runs SELECT max(run_id) + 1, 'new', 0 FROM runs";
@@ -163,4 +164,21 @@ async fn success_and_pause_survive_a_crash(_: PostgresDb) {
     );
     fence.resume(&lease).await.unwrap();
     assert_eq!(after_a_crash().await.paused, None);
+}
+
+async fn doctor_hints_at_asynchronous_standbys(_: PostgresDb) {
+    let Cluster { primary, standby, .. } = &Cluster::start().await;
+    let has_hint = async || {
+        let found = Fence::builder(primary.pool("doctor")).doctor().await.unwrap();
+        found.hints.iter().any(|hint| hint.contains("asynchronous"))
+    };
+    primary.until("EXISTS (SELECT FROM pg_stat_replication WHERE state = 'streaming')").await;
+    assert!(has_hint().await);
+    primary.set_synchronous(true).await;
+    primary.until("EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')").await;
+    assert!(!has_hint().await);
+    primary.set_synchronous(false).await;
+    standby.stop().await;
+    primary.until("NOT EXISTS (SELECT FROM pg_stat_replication)").await;
+    assert!(!has_hint().await);
 }
