@@ -137,6 +137,11 @@ impl<DB: Backend> Admin<DB> {
         Self { hung_after, ..self.clone() }
     }
 
+    #[cfg(feature = "dashboard")]
+    pub(crate) fn label(&self) -> Option<Arc<str>> {
+        self.fence.as_ref()?.telemetry.label.clone()
+    }
+
     /// Closes idle connections. Call it before a tool exits, so that the server logs no aborted
     /// connection. The handle stays usable.
     pub async fn close(&self) {

@@ -45,7 +45,14 @@ pub(super) async fn act(
                 false => "Nothing was changed",
             };
             let view = View { link: &link, has_actions: dashboard.has_actions };
-            (status, Html(Page::error(title, &cause, &link.subject()).render(view))).into_response()
+            (
+                status,
+                Html(
+                    Page::error(title, &cause, &link.subject())
+                        .render(view, dashboard.label.as_deref()),
+                ),
+            )
+                .into_response()
         }
     }
 }

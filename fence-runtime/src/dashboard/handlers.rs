@@ -50,7 +50,7 @@ pub(super) async fn show(State(dashboard): State<Dashboard>, Query(link): Query<
             (status, Page::error("This page cannot be shown", &cause, &Link::default()))
         }
     };
-    (status, Html(page.render(view))).into_response()
+    (status, Html(page.render(view, dashboard.label.as_deref()))).into_response()
 }
 
 pub(super) async fn in_time<T>(

@@ -31,7 +31,7 @@ pub(super) async fn show(State(dashboard): State<Dashboard>) -> Response {
     let cause = match in_time(async { Ok(dashboard.source.jobs(&selector).await?) }).await {
         Ok(page) if page.has_schedules => {
             let kind = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-            return (kind, render(&page)).into_response();
+            return (kind, render(&page, dashboard.label.as_deref())).into_response();
         }
         Ok(_) => "the schedule tables are missing: run `fence migrate`\n",
         Err(_) => "the database could not be read: `fence jobs` shows why\n",
@@ -39,15 +39,19 @@ pub(super) async fn show(State(dashboard): State<Dashboard>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, cause).into_response()
 }
 
-fn render(JobsPage { jobs, .. }: &JobsPage) -> String {
+fn render(JobsPage { jobs, .. }: &JobsPage, fence: Option<&str>) -> String {
     let header = |name: &str, about: &str| format!("# HELP {name} {about}\n# TYPE {name} gauge\n");
+    let fence = fence.map(|label| pair("fence", label));
     let label = |job: &JobSummary| {
-        let name = job.job.as_deref().unwrap_or("(no schedule)");
-        let name = name.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-        format!("job_name=\"{name}\"")
+        let job = pair("job_name", job.job.as_deref().unwrap_or("(no schedule)"));
+        match &fence {
+            Some(fence) => format!("{fence},{job}"),
+            None => job,
+        }
     };
     let mut text = header("fence_jobs", "Jobs that the database knows.");
-    text += &format!("fence_jobs {}\n", jobs.len());
+    let of_fence = fence.as_ref().map(|fence| format!("{{{fence}}}")).unwrap_or_default();
+    text += &format!("fence_jobs{of_fence} {}\n", jobs.len());
     for (name, about, value) in GAUGES {
         text += &header(&format!("fence_job_{name}"), about);
         for (job, value) in jobs.iter().filter_map(|job| Some((job, value(job)?))) {
@@ -60,4 +64,9 @@ fn render(JobsPage { jobs, .. }: &JobsPage) -> String {
         text += &format!("fence_job_leases{{{job},health=\"{health}\"}} {leases}\n");
     }
     text
+}
+
+fn pair(name: &str, value: &str) -> String {
+    let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+    format!("{name}=\"{value}\"")
 }

@@ -28,13 +28,14 @@ mod source;
 #[must_use = "call `router()`"]
 pub struct Dashboard {
     source: Arc<dyn source::Source>,
+    label: Option<Arc<str>>,
     has_actions: bool,
 }
 
 impl Dashboard {
     /// A read-only dashboard.
     pub fn new<DB: Backend>(admin: Admin<DB>) -> Self {
-        Self { source: Arc::new(admin), has_actions: false }
+        Self { label: admin.label(), source: Arc::new(admin), has_actions: false }
     }
 
     /// Lets every visitor pause, resume, retry, dismiss, trigger, rerun, revoke and retire.

@@ -3,6 +3,7 @@
 use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use sqlx::Pool;
+use tracing::Instrument;
 
 use super::Fence;
 use crate::{
@@ -12,6 +13,7 @@ use crate::{
     error::{Error, ErrorKind},
     limits::{ANSWER_LIMIT, DEFAULT_TTL, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT},
     model::{lease::check_ttl, protect::Protect},
+    telemetry::Telemetry,
     text::quoted,
 };
 
@@ -28,6 +30,7 @@ impl<DB: Backend> Fence<DB> {
         FenceBuilder {
             pool,
             holder: None,
+            telemetry: Telemetry::default(),
             schema: None,
             table_prefix: String::new(),
             keeper_options: None,
@@ -53,6 +56,7 @@ impl<DB: Backend> Fence<DB> {
 pub struct FenceBuilder<DB: Backend> {
     pub(super) pool: Pool<DB>,
     pub(super) holder: Option<String>,
+    pub(super) telemetry: Telemetry,
     pub(super) schema: Option<String>,
     pub(super) table_prefix: String,
     pub(super) keeper_options: Option<OptionsSource<DB>>,
@@ -83,6 +87,15 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// the process ID and, if the environment has it, the host name.
     pub fn holder(mut self, holder: impl Into<String>) -> Self {
         self.holder = Some(holder.into());
+        self
+    }
+
+    /// Tells this fence from others in the process, for example with [a database for each
+    /// shard](crate::manual::clusters#a-database-for-each-shard): at most 255 bytes. It appears as
+    /// `fence` in spans and metrics, and in the dashboard's header. It is not stored, and does not
+    /// change lease names or idempotency keys. Default: none.
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.telemetry.label = Some(label.into().into());
         self
     }
 
@@ -275,7 +288,8 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// [`ErrorKind::Database`]. No connection or thread is left behind.
     pub async fn build(self) -> Result<Fence<DB>, Error> {
         self.check()?;
-        let shared = compiled::start_fence(self).await?;
+        let span = self.telemetry.fence_span();
+        let shared = compiled::start_fence(self).instrument(span).await?;
         Ok(Fence { shared })
     }
 
@@ -296,14 +310,8 @@ impl<DB: Backend> FenceBuilder<DB> {
     pub(crate) fn check(&self) -> Result<(), Error> {
         let wrong = |message: &str| Err(Error::new(ErrorKind::Config, message));
         check_ttl(self.default_ttl)?;
-        if let Some(holder) = &self.holder
-            && (!(1..=255).contains(&holder.len()) || holder.chars().any(char::is_control))
-        {
-            let holder = quoted(holder, 255);
-            return wrong(&format!(
-                "holder {holder} must have 1 to 255 bytes and no control characters"
-            ));
-        }
+        check_name("holder", self.holder.as_deref())?;
+        check_name("label", self.telemetry.label.as_deref())?;
         if self.job_connections == 0 {
             return wrong("`fenced_connections` must be at least 1");
         }
@@ -336,6 +344,16 @@ impl<DB: Backend> FenceBuilder<DB> {
         }
         Tables::new(DB::Protocol::QUOTE, self.schema.as_deref(), &self.table_prefix).map(drop)
     }
+}
+
+fn check_name(option: &str, name: Option<&str>) -> Result<(), Error> {
+    let Some(name) = name else { return Ok(()) };
+    if (1..=255).contains(&name.len()) && !name.chars().any(char::is_control) {
+        return Ok(());
+    }
+    let name = quoted(name, 255);
+    let message = format!("{option} {name} must have 1 to 255 bytes and no control characters");
+    Err(Error::new(ErrorKind::Config, message))
 }
 
 impl<DB: Backend> fmt::Debug for FenceBuilder<DB> {

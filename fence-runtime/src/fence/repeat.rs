@@ -93,7 +93,7 @@ impl<DB: Backend> Fence<DB> {
                     }
                     _ => pause.max(LEAST_PAUSE_AFTER_FAILURE),
                 };
-                log::not_started(&name, lease.as_ref(), &ended, was_paused);
+                log::not_started(&shared.telemetry, &name, lease.as_ref(), &ended, was_paused);
                 was_paused = matches!(ended, Ok(Ok(Err(RunError::Paused(_)))));
                 drop(ended);
                 let _ = timeout(jittered(pause), shared.closing()).await;

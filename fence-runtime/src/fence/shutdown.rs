@@ -5,7 +5,7 @@ use std::{fmt, pin::pin, sync::Weak, time::Duration};
 use futures_util::future::{Either, join, join_all, join3, select};
 use sqlx::pool::CloseEvent;
 use tokio::time::{sleep, timeout};
-use tracing::{info, warn};
+use tracing::{Instrument, info, warn};
 
 use crate::{
     backend::Backend,
@@ -65,7 +65,7 @@ impl<DB: Backend> Fence<DB> {
     /// # Cancel safety
     /// The shutdown continues if the future is dropped.
     pub async fn shutdown(&self, grace: Duration) -> Vec<Unfinished> {
-        compiled::shutdown(self, grace).await
+        compiled::shutdown(self, grace).instrument(self.shared.telemetry.fence_span()).await
     }
 
     pub(crate) async fn shutdown_inner(&self, grace: Duration) -> Vec<Unfinished> {

@@ -53,9 +53,10 @@ impl<DB: Backend> Fence<DB> {
         let (acquired, started) = oneshot::channel();
         let caller = (Caller::Run, Reporting::detached(false));
         let task = async move {
+            let telemetry = shared.telemetry.clone();
             let run = run(shared, job, caller, Some(acquired));
             let ended = AssertUnwindSafe(run).catch_unwind().await;
-            log::not_started(&name, lease.as_ref(), &ended, false);
+            log::not_started(&telemetry, &name, lease.as_ref(), &ended, false);
             ended.flatten().unwrap_or_else(|panic| resume_unwind(panic))
         };
         let (report, spawned) = oneshot::channel();

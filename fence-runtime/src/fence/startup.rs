@@ -67,13 +67,15 @@ pub(crate) async fn start<DB: Backend>(
 
     let shared = Shared {
         pool,
-        keeper: Keeper::start(connections.clone(), tables.clone()).await?,
+        keeper: Keeper::start(connections.clone(), tables.clone(), builder.telemetry.clone())
+            .await?,
         connections,
         read_only: Default::default(),
         tables: Arc::new(tables),
         runs: watch::Sender::new(0),
         stopping: Stopping::default(),
         holder: builder.holder.unwrap_or_else(default_holder),
+        telemetry: builder.telemetry,
         default_ttl: builder.default_ttl,
         isolation: builder.isolation.unwrap_or_default(),
         pruning: Default::default(),

@@ -36,7 +36,6 @@ use crate::{
         run_end::{RunEnd, WorkEnd, outcome::SUPERSEDED},
     },
     run_state::loss::Loss,
-    telemetry,
 };
 
 /// When the keeper wakes up without a reason.
@@ -437,7 +436,7 @@ impl<DB: Backend> EventLoop<DB> {
             Some(Renewal::Renewed(remaining, pause)) => {
                 lease.note_pause(pause.as_deref());
                 if lease.deadline().is_some() {
-                    telemetry::renewed(&lease.job, sent.elapsed(), lease.remaining());
+                    lease.telemetry().renewed(&lease.job, sent.elapsed(), lease.remaining());
                 }
                 lease.renewed(sent, *remaining);
                 return self.roster.confirmed(lease, sent);

@@ -13,6 +13,7 @@ use crate::{
     model::{lease::Settings, pauses::Pauses},
     plan::attempt::RunInfo,
     run_state::{Event, RunState, loss::Loss, shared::SharedState},
+    telemetry::Telemetry,
     text::excerpt,
 };
 
@@ -64,6 +65,10 @@ impl HeldLease {
             clock: Mutex::new(Clock { deadline, suspensions: 0, last_poll: Instant::now() }),
             run,
         }
+    }
+
+    pub(super) fn telemetry(&self) -> &Telemetry {
+        &self.run.telemetry
     }
 
     /// A renewal that was sent at `sent` was confirmed. `remaining` is by the database's clock.
@@ -182,7 +187,7 @@ pub(super) mod tests {
         let remaining = Duration::from_secs(30);
         let settings = Settings::new(options, &Untyped::new("a"), remaining).expect("settings");
         let info = RunInfo::default();
-        let run = Arc::new(SharedState::new(&id, &info));
+        let run = Arc::new(SharedState::new(&id, &info, Telemetry::default()));
         let sent = Instant::now();
         let grant = Grant { id, settings, path: "job", sent, remaining, has_lost_acquire: false };
         Arc::new(HeldLease::new(grant, &info, run))

@@ -21,6 +21,7 @@ use crate::{
     limits::TASK_END_LIMIT,
     model::{lease::Settings, pauses::Pauses, run_end::RunEnd},
     run_state::loss::Loss,
+    telemetry::Telemetry,
     telemetry::given_up::Expected,
 };
 
@@ -61,6 +62,7 @@ impl Keeper {
     pub(crate) async fn start<DB: Backend>(
         connections: Arc<Connections<DB>>,
         tables: Tables,
+        telemetry: Telemetry,
     ) -> Result<Self, Error> {
         let failed = |part: &str, error: std::io::Error| {
             let message = format!("the renewal {part} could not be started: {error}");
@@ -75,6 +77,7 @@ impl Keeper {
         let thread = std::thread::Builder::new()
             .name("fence-keeper".into())
             .spawn(move || {
+                let _entered = telemetry.fence_span().entered();
                 runtime.block_on(event_loop::run(connections, tables, commands, connected));
             })
             .map_err(|error| failed("thread", error))?;

@@ -13,7 +13,7 @@ use tracing::warn;
 
 use crate::{
     keeper::held_lease::HeldLease, limits::jittered, model::lease::OwnerToken,
-    run_state::loss::Loss, telemetry,
+    run_state::loss::Loss,
 };
 
 /// How often the keeper looks at a lease whose deadline is suspended, by an open transaction on
@@ -190,7 +190,7 @@ impl Roster {
 /// Counts a failed renewal, unless the job's own transaction holds or releases the lease.
 pub(super) fn count_failure(lease: &HeldLease) {
     if lease.deadline().is_some() {
-        telemetry::renewal_failed(&lease.job);
+        lease.telemetry().renewal_failed(&lease.job);
     }
 }
 

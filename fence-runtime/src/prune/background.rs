@@ -9,7 +9,7 @@ use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
-use tracing::{debug, warn};
+use tracing::{Instrument, debug, warn};
 
 use super::{Sweep, TABLES, pace::Pace};
 use crate::{
@@ -45,7 +45,8 @@ pub(crate) async fn sweep_after_delay<DB: Backend>(
     if tokio::time::timeout(jittered(START_DELAY), wake.notified()).await.is_err() {
         activity.notified().await;
     }
-    sweep_tables(fence, &activity).await;
+    let Some(span) = fence.upgrade().map(|it| it.telemetry.fence_span()) else { return };
+    sweep_tables(fence, &activity).instrument(span).await;
 }
 
 /// Speeds up the sweep if this run writes rows that expire.

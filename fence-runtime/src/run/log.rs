@@ -17,7 +17,10 @@ use crate::{
     plan::changes::exhausted,
     run_state::{Report, RunState, Stop, Verdict},
     state::active_run::Run,
-    telemetry::given_up::{Expected, GivenUp},
+    telemetry::{
+        Telemetry,
+        given_up::{Expected, GivenUp},
+    },
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -112,16 +115,24 @@ pub(super) fn given_up(
         ..GivenUp::of(&run.id.name, row, &reason)
     };
     let error = error_text(error, LONGEST_ERROR);
-    Some(Expected { event, error, span: span.clone(), reporting: run.reporting.clone() })
+    Some(Expected {
+        event,
+        error,
+        span: span.clone(),
+        reporting: run.reporting.clone(),
+        telemetry: run.telemetry().clone(),
+    })
 }
 
 /// Logs why a job did not start, if no caller gets that error. `was_paused`: so was its last try.
 pub(crate) fn not_started<T, E: fmt::Display>(
+    telemetry: &Telemetry,
     job: &str,
     lease: Option<&LeaseName>,
     ended: &Result<Judged<T, E>, Panic>,
     was_paused: bool,
 ) {
+    let _entered = telemetry.fence_span().entered();
     let lease = lease.map(LeaseName::as_str);
     match ended {
         Ok(Ok(Err(RunError::Paused(error)))) if !was_paused => {

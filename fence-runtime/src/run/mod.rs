@@ -37,7 +37,7 @@ use crate::{
         active_run::{Holding, Run},
         shared::Shared,
     },
-    telemetry::{self, reporting::Reporting},
+    telemetry::reporting::Reporting,
     tx::admission::why_refused,
 };
 
@@ -65,18 +65,19 @@ pub(crate) async fn run<DB: Backend, J: FencedJob<Db = DB>>(
     let prepared = match Prepared::new(&shared, &job, &lease, caller) {
         Ok(prepared) => prepared.reported(reporting),
         Err(error) => {
-            telemetry::start_failed(&job.work().job_name(job.name()));
+            shared.telemetry.start_failed(&job.work().job_name(job.name()));
             return Ok(Err(RunError::Fence(error)));
         }
     };
-    telemetry::register(&prepared.policy.job);
-    let holding = match compiled::acquire(&shared, &prepared).await {
+    shared.telemetry.register(&prepared.policy.job);
+    let acquire = compiled::acquire(&shared, &prepared).instrument(shared.telemetry.fence_span());
+    let holding = match acquire.await {
         Ok(holding) => holding,
         Err(error) => {
             if error.is_done() {
                 compiled::prune_records(&shared, &prepared, false).await;
             } else if matches!(&error, RunError::Fence(it) if it.kind() != ErrorKind::Cancelled) {
-                telemetry::start_failed(&prepared.policy.job);
+                shared.telemetry.start_failed(&prepared.policy.job);
             }
             return Ok(Err(error.of_job()));
         }
@@ -111,7 +112,9 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
         compiled::read_step_names(shared, &run).await;
     }
     let driven = drive(shared, &ctx, job).instrument(started.span.clone()).await;
-    let (verdict, record_error) = compiled::conclude(shared, &run, driven.end()).await;
+    let (verdict, record_error) = compiled::conclude(shared, &run, driven.end())
+        .instrument(shared.telemetry.fence_span())
+        .await;
     let judged = driven.into_result(&run.id, &verdict, record_error);
     started.finish(&verdict, &judged);
     compiled::release(shared, holding).await;
@@ -151,7 +154,7 @@ pub(crate) async fn conclude<DB: Backend>(
 async fn settle<DB: Backend>(shared: &Shared<DB>, run: &Run) {
     // The outcome of a commit whose future was dropped half-way is part of the run's.
     if timeout(SETTLE_LIMIT, run.state.settled()).await.is_err() {
-        telemetry::unknown_commit(&run.info.job);
+        shared.telemetry.unknown_commit(&run.info.job);
     }
     // The keeper has no access to the registry.
     if let Some(Loss::Superseded { token, .. }) = run.lease.loss() {

@@ -27,7 +27,7 @@ use crate::{
         unit::{plan_request, plan_unit},
     },
     state::{name_cache::Pinned, shared::Shared},
-    telemetry::reporting::Reporting,
+    telemetry::{Telemetry, reporting::Reporting},
 };
 
 #[derive(Clone)]
@@ -40,6 +40,7 @@ pub(crate) struct Prepared {
     pub(crate) policy: Policy,
     pub(crate) caller: Caller,
     pub(crate) reporting: Reporting,
+    pub(crate) telemetry: Telemetry,
     /// The request that this run carries out.
     pub(crate) request: Option<Arc<Request>>,
     /// The name under which a scheduler's poll has found the job paused.
@@ -97,6 +98,7 @@ impl Prepared {
             policy,
             caller,
             reporting: Reporting { hook: shared.hooks().first().cloned(), ..Reporting::default() },
+            telemetry: shared.telemetry.clone(),
             request: None,
             paused_name: None,
             listed_at: None,

@@ -15,7 +15,6 @@ use crate::{
     model::run_end::{RunEnd, outcome},
     run_state::{JobEnd, Report, Verdict, loss::Loss},
     state::active_run::{Holding, Run},
-    telemetry,
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -32,10 +31,17 @@ pub(super) struct Started<'h> {
 
 impl<'h> Started<'h> {
     pub(super) fn new(holding: &'h mut Holding) -> Self {
-        let Run { id, info, reporting, .. } = &**holding.run();
+        let run = holding.run();
+        let Run { id, info, reporting, .. } = &**run;
         let work_key = info.work_key.as_deref();
-        let span =
-            telemetry::run_span(&info.job, &id.name, id.token, work_key, info.attempt, reporting);
+        let span = run.telemetry().run_span(
+            &info.job,
+            &id.name,
+            id.token,
+            work_key,
+            info.attempt,
+            reporting,
+        );
         Self { holding, span, since: Instant::now() }
     }
 
@@ -74,7 +80,7 @@ impl<'h> Started<'h> {
             outcome::LOST if run.lease.loss() == Some(Loss::Outdated) => outcome::SUPERSEDED,
             outcome => outcome,
         };
-        telemetry::run_ended(&run.info.job, outcome, self.since.elapsed());
+        run.telemetry().run_ended(&run.info.job, outcome, self.since.elapsed());
         self.holding.ending = Some(Box::new(ending));
     }
 }
@@ -87,6 +93,7 @@ impl Drop for Started<'_> {
         let verdict = self.holding.run().state.read(|state| state.verdict(JobEnd::Cancelled));
         self.store(self.ending(&verdict, &"the run was dropped"));
         let run = self.holding.run();
+        let _entered = run.telemetry().fence_span().entered();
         warn!(
             target: TARGET, lease = %run.id.name, token = %run.id.token, job = &*run.info.job,
             "the run was dropped, which cancels its job. Use `Fence::start` for a run that must \

@@ -26,7 +26,7 @@ use crate::{
         snapshot::{Completion, Snapshot, Target},
     },
     state::shared::{Advice, Shared},
-    telemetry::{self, given_up::GivenUp, reporting::Reporting},
+    telemetry::{Telemetry, given_up::GivenUp, reporting::Reporting},
 };
 
 pub(super) const TARGET: &str = "fence_runtime::schedule";
@@ -123,7 +123,8 @@ pub(crate) async fn plan_and_save<DB: Backend>(
     for (at, is_saved) in changed.into_iter().zip(saved.await?) {
         match is_saved {
             true => {
-                log_changes(&targets[at].lease, &targets[at].job, &planned[at].1.changes, reporting)
+                let Target { lease, job, .. } = &targets[at];
+                log_changes(lease, job, &planned[at].1.changes, reporting, &shared.telemetry);
             }
             false => planned[at].1.step = Step::Again,
         }
@@ -136,12 +137,13 @@ pub(super) fn log_changes(
     job: &Arc<str>,
     changes: &Changes,
     reporting: &Reporting,
+    telemetry: &Telemetry,
 ) {
-    log_skips(lease, job, &changes.skips);
+    log_skips(lease, job, &changes.skips, telemetry);
     for Skip { key, why, .. } in changes.skips.iter().filter(|skip| skip.attempts > 0) {
         for (_, row) in changes.work.iter().filter(|it| it.1.work_key == *key) {
             let event = GivenUp::of(lease, row, why);
-            event.log(&event.error);
+            event.log(&event.error, telemetry);
             // A request for it is still pending otherwise.
             if !row.is_open() {
                 reporting.given_up(event);
@@ -194,9 +196,9 @@ pub(super) fn log_changes(
 }
 
 /// Logs the occurrences that are passed over without an attempt.
-fn log_skips(lease: &LeaseName, job: &Arc<str>, skips: &[Skip]) {
+fn log_skips(lease: &LeaseName, job: &Arc<str>, skips: &[Skip], telemetry: &Telemetry) {
     let skips = Vec::from_iter(skips.iter().filter(|skip| skip.attempts == 0));
-    skips.iter().for_each(|_| telemetry::skipped(job));
+    skips.iter().for_each(|_| telemetry.skipped(job));
     let job = &**job;
     for group in skips.chunk_by(|a, b| a.why == b.why) {
         match group {

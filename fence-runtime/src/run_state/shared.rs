@@ -14,7 +14,7 @@ use crate::{
     backend::Identity,
     model::lease::{FenceToken, LeaseName},
     plan::attempt::RunInfo,
-    telemetry,
+    telemetry::Telemetry,
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -28,10 +28,11 @@ pub(crate) struct SharedState {
     lease: LeaseName,
     token: FenceToken,
     job: Arc<str>,
+    pub(crate) telemetry: Telemetry,
 }
 
 impl SharedState {
-    pub(crate) fn new(id: &Identity, info: &RunInfo) -> Self {
+    pub(crate) fn new(id: &Identity, info: &RunInfo, telemetry: Telemetry) -> Self {
         Self {
             state: Mutex::new(RunState::new(info.work_key.is_some())),
             interrupted: Notify::new(),
@@ -39,6 +40,7 @@ impl SharedState {
             lease: id.name.clone(),
             token: id.token,
             job: info.job.clone(),
+            telemetry,
         }
     }
 
@@ -101,7 +103,7 @@ impl SharedState {
             Notice::Lost(loss) => {
                 // Giving way to a newer generation is normal.
                 if loss != Loss::Outdated {
-                    telemetry::lease_lost(&self.job);
+                    self.telemetry.lease_lost(&self.job);
                 }
                 self.interrupted.notify_waiters();
                 warn!(target: TARGET, %lease, %token, job, loss = loss.to_string(), "lease lost");
@@ -111,8 +113,8 @@ impl SharedState {
                 info!(target: TARGET, %lease, job, reason, "paused: the run is told to stop");
             }
             Notice::Completed => debug!(target: TARGET, %lease, %token, "lease released"),
-            Notice::StaleWrite => telemetry::stale_write(&self.job),
-            Notice::UnknownCommit => telemetry::unknown_commit(&self.job),
+            Notice::StaleWrite => self.telemetry.stale_write(&self.job),
+            Notice::UnknownCommit => self.telemetry.unknown_commit(&self.job),
         }
     }
 

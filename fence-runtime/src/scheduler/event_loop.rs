@@ -13,6 +13,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};
+use tracing::Instrument;
 
 use super::{
     Scheduler,
@@ -119,7 +120,12 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         }
     }
 
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(self) {
+        let span = self.shared.telemetry.fence_span();
+        self.serve().instrument(span).await;
+    }
+
+    async fn serve(mut self) {
         prune::background::start(&self.shared);
         while !self.shared.is_closing() {
             let next_reload = self.reload_due_lists();

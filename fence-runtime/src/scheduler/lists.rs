@@ -12,7 +12,7 @@ use super::{
     event_loop::{EventLoop, Response},
     source::{self, List, Source},
 };
-use crate::{backend::Backend, limits::jittered, telemetry};
+use crate::{backend::Backend, limits::jittered};
 
 /// The longest delay after a list has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -36,8 +36,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     pub(super) fn reload_due_lists(&mut self) -> Option<Instant> {
         let now = Instant::now();
         for mut list in Vec::from_iter(self.lists.extract_if(.., |list| list.next_load <= now)) {
+            let telemetry = self.shared.telemetry.clone();
             self.queries.push(self.isolated(Box::pin(async move {
-                let jobs = source::load(&mut list.source).await;
+                let jobs = source::load(&mut list.source, &telemetry).await;
                 Response::Listed(list, jobs)
             })));
         }
@@ -51,7 +52,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 jittered(self.reload_interval)
             }
             Err(cause) => {
-                telemetry::scheduler_failed();
+                self.shared.telemetry.scheduler_failed();
                 error!(
                     target: TARGET, list = list.index + 1,
                     "a list of jobs could not be loaded; keeping the previous one: {cause}"

@@ -7,6 +7,7 @@ use std::{
 };
 
 use tokio::time::{Instant, timeout};
+use tracing::Instrument;
 
 use super::{
     Scheduler,
@@ -135,7 +136,11 @@ pub(crate) async fn run_due<DB: Backend>(
     scheduler.poll_interval = scheduler.poll_interval.min(POLL_INTERVAL);
     let mut event_loop = EventLoop::new(scheduler, Mode::Pass);
     event_loop.reporting.counts = Some(Arc::default());
+    let span = event_loop.shared.telemetry.fence_span();
+    run_and_count(event_loop).instrument(span).await
+}
 
+async fn run_and_count<DB: Backend>(mut event_loop: EventLoop<'_, DB>) -> Result<DueRuns, Error> {
     let listed = event_loop.load_lists().await;
     event_loop.begin_pass().await?;
     let ran = event_loop.run_pass().await;
@@ -157,7 +162,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
     async fn load_lists(&mut self) -> Result<(), Error> {
         let mut result = Ok(());
         for mut list in std::mem::take(&mut self.lists) {
-            let jobs = source::load(&mut list.source).await;
+            let jobs = source::load(&mut list.source, &self.shared.telemetry).await;
             if let Err(cause) = &jobs {
                 let message = format!("list {} could not be loaded: {cause}", list.index + 1);
                 result = result.and(Err(Error::new(ErrorKind::Database, message)));

@@ -22,7 +22,7 @@ use crate::{
     },
     run::tracking::plan_and_save,
     state::shared::Shared,
-    telemetry::{self, reporting::Reporting},
+    telemetry::reporting::Reporting,
     text::excerpt,
 };
 
@@ -64,7 +64,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let id = key.job();
         let request = key.request().map(|request| &*request.id);
         error!(target: TARGET, lease = %id.lease, job = &*id.name, request, "not started: {error}");
-        telemetry::start_failed(&id.name);
+        self.shared.telemetry.start_failed(&id.name);
     }
 
     /// The first plan often precedes a slower list, so only a later one is logged.
@@ -83,7 +83,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
         if let Some(pass) = &mut self.pass {
             pass.note_failure(error, self.poll_interval);
         }
-        telemetry::scheduler_failed();
+        self.shared.telemetry.scheduler_failed();
         if self.reports.outage.admits() {
             error!(target: TARGET, "scheduled jobs are delayed; retrying: {error}");
         }

@@ -32,7 +32,7 @@ use crate::{
         prepared::{Caller, Prepared},
     },
     state::{active_run::Holding, shared::Shared},
-    telemetry::{self, reporting::Reporting},
+    telemetry::{Telemetry, reporting::Reporting},
     text::error_line,
 };
 
@@ -54,7 +54,11 @@ pub(super) type Body<'a> = Box<dyn FnOnce(Holding, bool) -> BoxFuture<'a, bool> 
 pub(super) trait MakeJob<'a, DB: Backend>: Send + Sync {
     /// The job's identity, and a hash of the settings that decide when it is due. Jobs with the
     /// same name share its copy in `names`.
-    fn identify(&self, names: &mut HashSet<Arc<str>>) -> Result<(JobId, u64), Error>;
+    fn identify(
+        &self,
+        names: &mut HashSet<Arc<str>>,
+        telemetry: &Telemetry,
+    ) -> Result<(JobId, u64), Error>;
     /// Where the status shows that the job is invalid, and whether it is required there. `None` if
     /// making it panics.
     fn misconfigured(&self) -> Option<(JobId, bool)>;
@@ -97,6 +101,7 @@ where
 
 pub(super) async fn load<'a, DB: Backend>(
     source: &mut Source<'a, DB>,
+    telemetry: &Telemetry,
 ) -> Result<List<'a, DB>, String> {
     let loading = AssertUnwindSafe(async { source().await }).catch_unwind();
     let factories = match timeout(LIST_TIMEOUT, loading).await {
@@ -108,12 +113,14 @@ pub(super) async fn load<'a, DB: Backend>(
     };
     let (mut list, mut names) = (Vec::with_capacity(factories.len()), HashSet::new());
     for factory in factories {
-        let identified = factory.identify(&mut names);
+        let identified = factory.identify(&mut names, telemetry);
         let identified = identified.map_err(|error| (factory.misconfigured(), error));
         list.push(identified.map(|(id, settings)| Listed { id, settings, factory }));
         consume_budget().await;
     }
-    names.iter().for_each(telemetry::register);
+    for name in &names {
+        telemetry.register(name);
+    }
     Ok(list)
 }
 
@@ -123,11 +130,15 @@ where
     F: Fn(T) -> J + Send + Sync,
     J: FencedJob + 'a,
 {
-    fn identify(&self, names: &mut HashSet<Arc<str>>) -> Result<(JobId, u64), Error> {
+    fn identify(
+        &self,
+        names: &mut HashSet<Arc<str>>,
+        telemetry: &Telemetry,
+    ) -> Result<(JobId, u64), Error> {
         contained(|| {
             let job = self.1(self.0.clone());
             identify(&job, names)
-                .inspect_err(|_| telemetry::start_failed(&job.work().job_name(job.name())))
+                .inspect_err(|_| telemetry.start_failed(&job.work().job_name(job.name())))
         })
     }
 

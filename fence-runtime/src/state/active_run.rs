@@ -16,7 +16,7 @@ use crate::{
         rules::micros,
     },
     run_state::shared::SharedState,
-    telemetry::reporting::Reporting,
+    telemetry::{Telemetry, reporting::Reporting},
 };
 
 pub(crate) struct Run {
@@ -30,11 +30,20 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(crate) fn new(grant: Grant, info: RunInfo, reporting: Reporting) -> Self {
+    pub(crate) fn new(
+        grant: Grant,
+        info: RunInfo,
+        reporting: Reporting,
+        telemetry: Telemetry,
+    ) -> Self {
         let id = grant.id.clone();
-        let state = Arc::new(SharedState::new(&id, &info));
+        let state = Arc::new(SharedState::new(&id, &info, telemetry));
         let lease = Arc::new(HeldLease::new(grant, &info, state.clone()));
         Self { has_earlier_steps: id.has_steps(), id, info, reporting, lease, state }
+    }
+
+    pub(crate) fn telemetry(&self) -> &Telemetry {
+        &self.state.telemetry
     }
 
     /// The attempt to store for work that has a key but no row yet.

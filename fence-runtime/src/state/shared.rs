@@ -29,7 +29,7 @@ use crate::{
     keeper::Keeper,
     limits::{CONTENTION_LIMIT, FORGET_LIMIT, jittered},
     state::{active_run::Run, lease_registry::SeenLeases, pruning::Pruning, stop_signal::Stopping},
-    telemetry::given_up::Hook,
+    telemetry::{Telemetry, given_up::Hook},
 };
 
 const CONTENTION_PAUSE: Duration = Duration::from_millis(10);
@@ -47,6 +47,7 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) runs: watch::Sender<usize>,
     pub(crate) stopping: Stopping,
     pub(crate) holder: String,
+    pub(crate) telemetry: Telemetry,
     pub(crate) default_ttl: Duration,
     /// The level of fenced transactions that set none.
     pub(crate) isolation: Isolation,

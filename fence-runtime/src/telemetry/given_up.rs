@@ -10,7 +10,7 @@ use std::{
 use tokio::{runtime::Handle, sync::watch};
 use tracing::{Span, error};
 
-use super::reporting::Reporting;
+use super::{Telemetry, reporting::Reporting};
 use crate::{model::lease::LeaseName, plan::rows::WorkRow};
 
 const TARGET: &str = "fence_runtime::scheduler";
@@ -55,9 +55,9 @@ impl GivenUp {
     }
 
     /// `error` is the event's, or a longer text of it.
-    pub(crate) fn log(&self, error: &str) {
+    pub(crate) fn log(&self, error: &str, telemetry: &Telemetry) {
         let Self { job, lease, work_key, attempt, reason, is_required, .. } = self;
-        super::gave_up(&job.as_str().into());
+        telemetry.gave_up(&job.as_str().into());
         error!(
             target: "fence_runtime::schedule",
             %lease, job, work_key, attempt, attempts = attempt, required = is_required, error,
@@ -75,11 +75,12 @@ pub(crate) struct Expected {
     /// The run's.
     pub(crate) span: Span,
     pub(crate) reporting: Reporting,
+    pub(crate) telemetry: Telemetry,
 }
 
 impl Expected {
     pub(crate) fn report(self) {
-        self.span.in_scope(|| self.event.log(&self.error));
+        self.span.in_scope(|| self.event.log(&self.error, &self.telemetry));
         self.reporting.given_up(self.event);
     }
 }

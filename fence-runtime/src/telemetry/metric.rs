@@ -7,6 +7,23 @@ use std::{sync::Arc, time::Duration};
 /// Prometheus uses `job` for the scrape target, and would rename that label.
 const JOB: &str = "job_name";
 
+/// Which series of a metric an event belongs to.
+#[derive(Clone, Copy)]
+pub(super) struct Series<'a> {
+    pub(super) fence: Option<&'a Arc<str>>,
+    pub(super) job: &'a Arc<str>,
+}
+
+#[cfg(feature = "metrics")]
+impl Series<'_> {
+    fn labels(self, outcome: Option<&'static str>) -> Vec<metrics::Label> {
+        let fence = self.fence.map(|label| metrics::Label::new("fence", label.clone()));
+        let job = metrics::Label::new(JOB, self.job.clone());
+        let outcome = outcome.map(|outcome| metrics::Label::new("outcome", outcome));
+        fence.into_iter().chain([job]).chain(outcome).collect()
+    }
+}
+
 pub(super) struct Counter(pub(super) &'static str, pub(super) &'static str);
 
 impl Counter {
@@ -15,14 +32,14 @@ impl Counter {
         metrics::describe_counter!(self.0, self.1);
     }
 
-    pub(super) fn add(&self, job: &Arc<str>, count: u64) {
+    pub(super) fn add(&self, series: Series<'_>, count: u64) {
         #[cfg(feature = "metrics")]
-        metrics::counter!(self.0, JOB => job.clone()).increment(count);
+        metrics::counter!(self.0, series.labels(None)).increment(count);
     }
 
-    pub(super) fn add_outcome(&self, job: &Arc<str>, outcome: &'static str, count: u64) {
+    pub(super) fn add_outcome(&self, series: Series<'_>, outcome: &'static str, count: u64) {
         #[cfg(feature = "metrics")]
-        metrics::counter!(self.0, JOB => job.clone(), "outcome" => outcome).increment(count);
+        metrics::counter!(self.0, series.labels(Some(outcome))).increment(count);
     }
 }
 
@@ -34,9 +51,9 @@ impl Gauge {
         metrics::describe_gauge!(self.0, self.1);
     }
 
-    pub(super) fn set(&self, job: &Arc<str>, value: Duration) {
+    pub(super) fn set(&self, series: Series<'_>, value: Duration) {
         #[cfg(feature = "metrics")]
-        metrics::gauge!(self.0, JOB => job.clone()).set(value);
+        metrics::gauge!(self.0, series.labels(None)).set(value);
     }
 }
 
@@ -48,8 +65,8 @@ impl Histogram {
         metrics::describe_histogram!(self.0, self.1);
     }
 
-    pub(super) fn record(&self, job: &Arc<str>, value: Duration) {
+    pub(super) fn record(&self, series: Series<'_>, value: Duration) {
         #[cfg(feature = "metrics")]
-        metrics::histogram!(self.0, JOB => job.clone()).record(value);
+        metrics::histogram!(self.0, series.labels(None)).record(value);
     }
 }

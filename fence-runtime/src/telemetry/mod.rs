@@ -1,4 +1,4 @@
-//! The span of a run, and the events that feed metrics. `job` is always the job's short name, so
+//! The spans of a fence, and the events that feed metrics. `job` is always the job's short name, so
 //! the number of series does not grow with the number of leases.
 
 use std::{
@@ -9,7 +9,7 @@ use std::{
 use tracing::{Level, Span, span};
 
 use self::{
-    metric::{Counter, Gauge, Histogram},
+    metric::{Counter, Gauge, Histogram, Series},
     reporting::Reporting,
 };
 use crate::model::lease::{FenceToken, LeaseName};
@@ -47,114 +47,142 @@ const TTL_LEFT: Histogram =
 const OUTCOMES: [&str; 8] =
     ["succeeded", "failed", "panicked", "unknown", "lost", "superseded", "dropped", "postponed"];
 
-/// At level INFO, because some formatters log the start and end of a span at its level. If INFO is
-/// filtered out it has level WARN, so that a job's warnings keep these fields.
-pub(crate) fn run_span(
-    job: &str,
-    lease: &LeaseName,
-    token: FenceToken,
-    work_key: Option<&str>,
-    attempt: Option<u32>,
-    reporting: &Reporting,
-) -> Span {
-    let (lease, token) = (lease.as_str(), token.get());
-    // The level of a span must be a constant.
-    macro_rules! at {
-        ($level:expr) => {
-            if reporting.is_detached {
-                span!(
-                    target: RUN, parent: None, $level, "run", job, lease, token, work_key, attempt
-                )
-            } else {
-                span!(target: RUN, $level, "run", job, lease, token, work_key, attempt)
-            }
+/// A span at level INFO, because some formatters log the start and end of a span at its level. If
+/// INFO is filtered out it has level WARN, so that warnings keep its fields.
+macro_rules! visible_span {
+    ($(parent: $parent:expr,)? $name:literal, $($fields:tt)+) => {{
+        let span = span!(target: RUN, $(parent: $parent,)? Level::INFO, $name, $($fields)+);
+        if span.is_disabled() {
+            span!(target: RUN, $(parent: $parent,)? Level::WARN, $name, $($fields)+)
+        } else {
+            span
+        }
+    }};
+}
+
+/// Reports the events of one fence.
+#[derive(Clone, Default)]
+pub(crate) struct Telemetry {
+    /// See [`FenceBuilder::label`](crate::FenceBuilder::label).
+    pub(crate) label: Option<Arc<str>>,
+}
+
+impl Telemetry {
+    /// Names the fence in what is logged outside its runs. Without a label there is no such span.
+    pub(crate) fn fence_span(&self) -> Span {
+        match self.label.as_deref() {
+            Some(fence) => visible_span!("fence", fence),
+            None => Span::none(),
+        }
+    }
+
+    pub(crate) fn run_span(
+        &self,
+        job: &str,
+        lease: &LeaseName,
+        token: FenceToken,
+        work_key: Option<&str>,
+        attempt: Option<u32>,
+        reporting: &Reporting,
+    ) -> Span {
+        let fence = self.label.as_deref();
+        let lease = lease.as_str();
+        let token = token.get();
+        let span = if reporting.is_detached {
+            visible_span!(parent: None, "run", fence, job, lease, token, work_key, attempt)
+        } else {
+            visible_span!("run", fence, job, lease, token, work_key, attempt)
         };
+        span.follows_from(reporting.follows_from.clone());
+        span
     }
-    let mut span = at!(Level::INFO);
-    if span.is_disabled() {
-        span = at!(Level::WARN);
+
+    fn series<'a>(&'a self, job: &'a Arc<str>) -> Series<'a> {
+        Series { fence: self.label.as_ref(), job }
     }
-    span.follows_from(reporting.follows_from.clone());
-    span
-}
 
-/// Creates the job's counters at zero: Prometheus sees no increase in a series that starts at one.
-pub(crate) fn register(job: &Arc<str>) {
-    RUNS.describe();
-    for outcome in OUTCOMES {
-        RUNS.add_outcome(job, outcome, 0);
+    /// Creates the job's counters at zero, because Prometheus sees no increase in a series that
+    /// starts at one.
+    pub(crate) fn register(&self, job: &Arc<str>) {
+        RUNS.describe();
+        for outcome in OUTCOMES {
+            RUNS.add_outcome(self.series(job), outcome, 0);
+        }
+        for counter in [
+            START_FAILURES,
+            TAKEOVERS,
+            SKIPPED,
+            GIVEN_UP,
+            RENEWAL_FAILURES,
+            LEASES_LOST,
+            STALE_WRITES,
+            UNKNOWN_COMMITS,
+            TOKEN_SETBACKS,
+        ] {
+            counter.describe();
+            counter.add(self.series(job), 0);
+        }
+        LAST_SUCCESS.describe();
+        [RUN_DURATION, RENEWAL_DURATION, TTL_LEFT].iter().for_each(Histogram::describe);
     }
-    for counter in [
-        START_FAILURES,
-        TAKEOVERS,
-        SKIPPED,
-        GIVEN_UP,
-        RENEWAL_FAILURES,
-        LEASES_LOST,
-        STALE_WRITES,
-        UNKNOWN_COMMITS,
-        TOKEN_SETBACKS,
-    ] {
-        counter.describe();
-        counter.add(job, 0);
+
+    /// `note` is the outcome as the lease row stores it, such as `failed: no such tenant`.
+    pub(crate) fn run_ended(&self, job: &Arc<str>, note: &str, took: Duration) {
+        let outcome = OUTCOMES.into_iter().find(|word| note.starts_with(word)).unwrap_or("unknown");
+        RUNS.add_outcome(self.series(job), outcome, 1);
+        RUN_DURATION.record(self.series(job), took);
+        if outcome == "succeeded" {
+            LAST_SUCCESS.set(
+                self.series(job),
+                SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(),
+            );
+        }
     }
-    LAST_SUCCESS.describe();
-    [RUN_DURATION, RENEWAL_DURATION, TTL_LEFT].iter().for_each(Histogram::describe);
-}
 
-/// `note` is the outcome as the lease row stores it, such as `failed: no such tenant`.
-pub(crate) fn run_ended(job: &Arc<str>, note: &str, took: Duration) {
-    let outcome = OUTCOMES.into_iter().find(|word| note.starts_with(word)).unwrap_or("unknown");
-    RUNS.add_outcome(job, outcome, 1);
-    RUN_DURATION.record(job, took);
-    if outcome == "succeeded" {
-        LAST_SUCCESS.set(job, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    pub(crate) fn start_failed(&self, job: &Arc<str>) {
+        START_FAILURES.describe();
+        START_FAILURES.add(self.series(job), 1);
     }
-}
 
-pub(crate) fn start_failed(job: &Arc<str>) {
-    START_FAILURES.describe();
-    START_FAILURES.add(job, 1);
-}
+    /// A query of the scheduler or a list of jobs failed, which concerns no single job.
+    pub(crate) fn scheduler_failed(&self) {
+        self.start_failed(&"(scheduler)".into());
+    }
 
-/// A query of the scheduler or a list of jobs failed, which concerns no single job.
-pub(crate) fn scheduler_failed() {
-    start_failed(&"(scheduler)".into());
-}
+    pub(crate) fn took_over(&self, job: &Arc<str>) {
+        TAKEOVERS.add(self.series(job), 1);
+    }
 
-pub(crate) fn took_over(job: &Arc<str>) {
-    TAKEOVERS.add(job, 1);
-}
+    pub(crate) fn skipped(&self, job: &Arc<str>) {
+        SKIPPED.add(self.series(job), 1);
+    }
 
-pub(crate) fn skipped(job: &Arc<str>) {
-    SKIPPED.add(job, 1);
-}
+    fn gave_up(&self, job: &Arc<str>) {
+        GIVEN_UP.add(self.series(job), 1);
+    }
 
-fn gave_up(job: &Arc<str>) {
-    GIVEN_UP.add(job, 1);
-}
+    pub(crate) fn renewed(&self, job: &Arc<str>, took: Duration, ttl_left: Duration) {
+        RENEWAL_DURATION.record(self.series(job), took);
+        TTL_LEFT.record(self.series(job), ttl_left);
+    }
 
-pub(crate) fn renewed(job: &Arc<str>, took: Duration, ttl_left: Duration) {
-    RENEWAL_DURATION.record(job, took);
-    TTL_LEFT.record(job, ttl_left);
-}
+    pub(crate) fn renewal_failed(&self, job: &Arc<str>) {
+        RENEWAL_FAILURES.add(self.series(job), 1);
+    }
 
-pub(crate) fn renewal_failed(job: &Arc<str>) {
-    RENEWAL_FAILURES.add(job, 1);
-}
+    pub(crate) fn lease_lost(&self, job: &Arc<str>) {
+        LEASES_LOST.add(self.series(job), 1);
+    }
 
-pub(crate) fn lease_lost(job: &Arc<str>) {
-    LEASES_LOST.add(job, 1);
-}
+    pub(crate) fn stale_write(&self, job: &Arc<str>) {
+        STALE_WRITES.add(self.series(job), 1);
+    }
 
-pub(crate) fn stale_write(job: &Arc<str>) {
-    STALE_WRITES.add(job, 1);
-}
+    pub(crate) fn unknown_commit(&self, job: &Arc<str>) {
+        UNKNOWN_COMMITS.add(self.series(job), 1);
+    }
 
-pub(crate) fn unknown_commit(job: &Arc<str>) {
-    UNKNOWN_COMMITS.add(job, 1);
-}
-
-pub(crate) fn token_set_back(job: &Arc<str>) {
-    TOKEN_SETBACKS.add(job, 1);
+    pub(crate) fn token_set_back(&self, job: &Arc<str>) {
+        TOKEN_SETBACKS.add(self.series(job), 1);
+    }
 }

@@ -67,7 +67,28 @@ fn cases() -> Vec<Value> {
             cases.push(case(alert, &series, values, &minutes));
         }
     }
+    cases.push(shards_alert_separately());
     cases
+}
+
+/// The dashboard of `eu` stops, and a job is overdue on `us`.
+fn shards_alert_separately() -> Value {
+    json!({
+        "interval": "1m",
+        "input_series": [
+            { "series": r#"fence_jobs{fence="eu"}"#, "values": "1+0x9 stale" },
+            { "series": r#"fence_jobs{fence="us"}"#, "values": "1+0x40" },
+            { "series": r#"fence_job_overdue{fence="us",job_name="bill"}"#, "values": "1+0x40" },
+        ],
+        "promql_expr_test": [{
+            "expr": "count by (alertname, fence) (ALERTS)",
+            "eval_time": "30m",
+            "exp_samples": [
+                { "labels": r#"{alertname="FenceStatusUnknown",fence="eu"}"#, "value": 1 },
+                { "labels": r#"{alertname="FenceJobOverdue",fence="us"}"#, "value": 1 },
+            ],
+        }],
+    })
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeSet,
     future::pending,
-    sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -18,7 +17,7 @@ use fence_tests::{
 use sqlx::Sqlite;
 use tokio::sync::oneshot;
 
-use crate::{MANUAL, scrape};
+use crate::{MANUAL, scrape, warnings};
 
 type TestJob = Job<'static, Sqlite, i64, Error>;
 
@@ -184,9 +183,7 @@ async fn the_scheduler_counts_skipped_and_given_up_occurrences() {
 
 #[tokio::test]
 async fn a_jobs_warnings_identify_its_run() {
-    let log = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("telemetry.log");
-    let writer = Arc::new(std::fs::File::create(&log).unwrap());
-    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(writer).init();
+    warnings();
     let (_db, fence) = setup().await;
     let work = Work::once("march").name("report").max_attempts(5);
     fence.run(failing("a:7").work(work.clone())).await.unwrap_err();
@@ -198,7 +195,7 @@ async fn a_jobs_warnings_identify_its_run() {
         })
     });
     fence.run(warns.work(work)).await.unwrap();
-    let log = std::fs::read_to_string(log).unwrap();
+    let log = warnings();
     let line =
         r#"run{job="report" lease="a:7" token=2 work_key="march" attempt=2}: app: no orders"#;
     assert!(log.contains(line), "{log}");

@@ -7,9 +7,13 @@
 #[cfg(feature = "servers")]
 mod alerts;
 mod events;
+mod label;
 mod lifetime;
 
-use std::sync::LazyLock;
+use std::{
+    fs,
+    sync::{Arc, LazyLock, Once},
+};
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
@@ -20,4 +24,15 @@ fn scrape() -> String {
     static RECORDER: LazyLock<PrometheusHandle> =
         LazyLock::new(|| PrometheusBuilder::new().install_recorder().unwrap());
     RECORDER.render()
+}
+
+/// The warnings and errors of all tests so far. The first call installs the subscriber.
+fn warnings() -> String {
+    const LOG: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/telemetry.log");
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| {
+        let writer = Arc::new(fs::File::create(LOG).unwrap());
+        tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(writer).init();
+    });
+    String::from_utf8_lossy(&fs::read(LOG).unwrap()).into_owned()
 }

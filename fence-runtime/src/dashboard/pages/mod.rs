@@ -59,7 +59,7 @@ impl Page {
         Self { title: title.into(), main, refresh: Refresh::Never }
     }
 
-    pub(super) fn render(self, view: View<'_>) -> String {
+    pub(super) fn render(self, view: View<'_>, label: Option<&str>) -> String {
         let is_live = !matches!(self.refresh, Refresh::Never);
         let page = html! {
             (DOCTYPE)
@@ -67,13 +67,13 @@ impl Page {
                 head {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
-                    title { (self.title) " · fence" }
+                    title { (self.title) @if let Some(label) = label { " · " (label) } " · fence" }
                     link rel="icon" href=(assets::url("icon"));
                     link rel="stylesheet" href=(assets::url("style"));
                     script type="module" src=(assets::url("script")) {}
                 }
                 body.fence.live[is_live] {
-                    header.top { (self.navigation(view)) }
+                    header.top { (self.navigation(view, label)) }
                     #outage role="alert" {
                         @if let Refresh::Outage(cause) = &self.refresh {
                             "Status unknown: " (cause)
@@ -89,7 +89,7 @@ impl Page {
         page.into_string()
     }
 
-    fn navigation(&self, view: View<'_>) -> Markup {
+    fn navigation(&self, view: View<'_>, label: Option<&str>) -> Markup {
         let is_history = view.link.lease.is_none() && view.link.history.is_some();
         let is_lease = !is_history && (view.link.lease.is_some() || view.link.lists_leases());
         let history = Link { history: Some(Entries::All), ..Link::default() };
@@ -99,6 +99,7 @@ impl Page {
                     img src=(assets::url("icon")) alt="" width="24" height="24";
                     "fence"
                 }
+                @if let Some(label) = label { b #label title=(label) { (label) } }
                 a href="?" aria-current=[(!is_history && !is_lease).then_some("true")] { "Jobs" }
                 a href=(Link::leases(None)) aria-current=[is_lease.then_some("true")] { "Leases" }
                 a href=(history) aria-current=[is_history.then_some("true")] { "History" }

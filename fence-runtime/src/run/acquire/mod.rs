@@ -38,7 +38,6 @@ use crate::{
         active_run::Holding,
         shared::{Shared, is_contention, is_lost_answer},
     },
-    telemetry,
 };
 
 pub(crate) mod batch;
@@ -160,7 +159,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
             Refusal::Outdated(completion) => self.after_outdated_plan(completion),
             Refusal::OtherGeneration => Ok(Duration::ZERO),
             Refusal::SetBack { next } => {
-                telemetry::token_set_back(&self.job.policy.job);
+                self.shared.telemetry.token_set_back(&self.job.policy.job);
                 Err(RunError::Fence(token_set_back(lease, next, floor)))
             }
             Refusal::InvalidToken(error) => {
@@ -192,7 +191,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
     fn after_contention(&mut self, contended: Contended, sent: Instant, floor: i64) -> Retry {
         let Contended { lease, fence_token: token, holder, .. } = &contended;
         if *token < floor {
-            telemetry::token_set_back(&self.job.policy.job);
+            self.shared.telemetry.token_set_back(&self.job.policy.job);
             let message = "the holder's fencing token is below one seen earlier; if the lease \
                            table was restored, call `raise_floor`";
             warn!(target: TARGET, %lease, token, before = floor, holder, "{message}");

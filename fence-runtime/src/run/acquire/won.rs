@@ -14,7 +14,6 @@ use crate::{
     model::{lease::FenceToken, work::PieceOfWork},
     run::{prepared::Prepared, tracking::log_changes},
     state::active_run::{Holding, Run},
-    telemetry,
 };
 
 /// A lease that the database has given to this run.
@@ -62,7 +61,7 @@ impl Won {
             remaining: self.remaining,
             has_lost_acquire: sent.follows_lost_try,
         };
-        let mut run = Run::new(grant, info, job.reporting.clone());
+        let mut run = Run::new(grant, info, job.reporting.clone(), job.telemetry.clone());
         run.has_earlier_steps |= self.has_earlier_steps;
         Ok(Acquired { holding: Holding::new(run, keeper.clone()), won: self })
     }
@@ -76,10 +75,11 @@ impl Acquired {
             let _ = timeout(RUN_RELEASE_LIMIT, self.holding.release()).await;
             return None;
         }
-        let Run { id, info, reporting, .. } = &**self.holding.run();
+        let run = self.holding.run();
+        let Run { id, info, reporting, .. } = &**run;
         let job = &*info.job;
         if self.won.follows_lost_run {
-            telemetry::took_over(&info.job);
+            run.telemetry().took_over(&info.job);
             warn!(
                 target: TARGET, lease = %id.name, token = %id.token, job,
                 "taking over from a lost run: its process ended, stalled or could not renew"
@@ -87,7 +87,7 @@ impl Acquired {
         }
         info!(target: TARGET, lease = %id.name, token = %id.token, job, "lease acquired");
         if let Some(attempt) = &id.attempt {
-            log_changes(&id.name, &info.job, &attempt.changes, reporting);
+            log_changes(&id.name, &info.job, &attempt.changes, reporting, run.telemetry());
         }
         Some(self.holding)
     }
