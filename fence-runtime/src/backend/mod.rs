@@ -15,6 +15,7 @@ pub(crate) mod admin;
 mod columns;
 #[cfg(feature = "testing")]
 pub(crate) mod contents;
+pub(crate) mod distribution;
 pub(crate) mod doctor;
 mod driver;
 mod engine;

@@ -2,11 +2,11 @@
 
 use std::future::Future;
 
-use super::{Conn, Tables, doctor::Diagnostics, protect::Protection};
+use super::{Conn, Tables, distribution::Distribution, doctor::Diagnostics, protect::Protection};
 use crate::error::{Error, ErrorKind};
 
 /// Verifies the server and the tables.
-pub trait Setup: Protection + Diagnostics {
+pub trait Setup: Protection + Diagnostics + Distribution {
     /// Reports each problem with its fix. One that prevents further checks is returned instead.
     fn verify(
         conn: &mut Conn<Self>,

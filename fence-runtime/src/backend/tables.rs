@@ -13,6 +13,7 @@ pub struct Tables {
     pub(super) space: &'static str,
     /// Distinguishes these tables from those of another fence in the database.
     pub(super) digest: String,
+    pub(crate) topology: super::distribution::Topology,
     pub(super) templates: super::named::Templates,
     /// This login can call the optional routines.
     pub(super) has_routines: Arc<AtomicBool>,

@@ -3,7 +3,7 @@
 use std::{future::Future, time::Duration};
 
 use super::{
-    Identity, Link, List, Query, Sql, Values, done,
+    Identity, Link, List, Query, Sql, Tables, Values, done,
     steps::{self, Record},
 };
 
@@ -47,6 +47,8 @@ pub struct Opening {
     pub(crate) ttl: Duration,
     /// The transaction writes a receipt.
     pub(crate) receipt: bool,
+    /// The transaction uses only fence's tables, so on Citus it does not wait for workers.
+    pub(crate) is_local: bool,
 }
 
 /// What a fenced transaction leaves of the lease when it is committed.
@@ -223,7 +225,7 @@ pub trait Transactions: Sql {
     /// Rejects further writes on such a session, if the driver has ended the transaction.
     fn contain(_link: &mut Link<'_, Self>) {}
     /// Selects `is_executing` of the server session that `begin` or `begin_read` returned.
-    fn find_session(_session: &Values) -> List {
+    fn find_session(_tables: &Tables, _session: &Values) -> List {
         List::default()
     }
 }
@@ -233,5 +235,6 @@ pub(crate) async fn is_executing<P: Transactions>(
     link: &mut Link<'_, P>,
     session: &Values,
 ) -> sqlx::Result<Option<bool>> {
-    Ok(link.read_primary(P::find_session(session)).await?.int("is_executing")?.map(|it| it != 0))
+    let find = P::find_session(link.tables, session);
+    Ok(link.read_primary(find).await?.int("is_executing")?.map(|it| it != 0))
 }

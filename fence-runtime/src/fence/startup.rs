@@ -19,7 +19,8 @@ use super::{
 use crate::{
     backend::{
         Backend, Driver, Engine, Errors, Isolation, Link, Migrations, Probe, Problems, Purpose,
-        Receipts, SessionSettings, Sessions, Setup, Tables, check_depth, handover, optional, probe,
+        Receipts, SessionSettings, Sessions, Setup, Tables, check_depth,
+        distribution::Distribution, handover, optional, probe,
     },
     connection::{
         budget::Access,
@@ -36,6 +37,7 @@ use crate::{
         lease_registry::SeenLeases,
         shared::{Shared, database_error, is_contention},
         stop_signal::Stopping,
+        workers::Workers,
     },
 };
 
@@ -65,13 +67,19 @@ pub(crate) async fn start<DB: Backend>(
     }
     close(conn).await;
 
+    let tables = Arc::new(tables);
     let shared = Shared {
         pool,
-        keeper: Keeper::start(connections.clone(), tables.clone(), builder.telemetry.clone())
-            .await?,
+        keeper: Keeper::start(
+            connections.clone(),
+            Tables::clone(&tables),
+            builder.telemetry.clone(),
+        )
+        .await?,
+        workers: Workers::new(&connections, &tables, builder.response_timeout),
         connections,
         read_only: Default::default(),
-        tables: Arc::new(tables),
+        tables,
         runs: watch::Sender::new(0),
         stopping: Stopping::default(),
         holder: builder.holder.unwrap_or_else(default_holder),
@@ -184,6 +192,8 @@ impl<DB: Backend> Startup<DB> {
             }
         }
 
+        let topology = in_time::<DB, _>(limit, DB::Protocol::topology(conn)).await?;
+        self.warnings.extend(topology.warning());
         let home = Box::pin(home::find(
             connector,
             conn,
@@ -191,7 +201,8 @@ impl<DB: Backend> Startup<DB> {
             table_prefix,
             migrate.is_some(),
         ));
-        let Home { tables, mut owner, is_new } = in_time::<DB, _>(limit, home).await?;
+        let Home { mut tables, mut owner, is_new } = in_time::<DB, _>(limit, home).await?;
+        tables.topology = topology;
         self.tables = Some(tables.clone());
         problems.check(DB::Protocol::check_options(&connector.options(Purpose::Setup)))?;
         if let Some(migrate) = migrate {
@@ -202,11 +213,16 @@ impl<DB: Backend> Startup<DB> {
                 let marked = answered(limit, DB::Protocol::mark_leases(conn, &tables));
                 marked.await.map_err(not_checked::<DB>)?;
             }
+            let migrated =
+                DB::Protocol::migrate_distribution(owner.as_mut().unwrap_or(conn), &tables);
+            in_time::<DB, _>(MIGRATION_LIMIT, migrated).await?;
         }
         if let Some(owner) = owner {
             close(owner).await;
         }
         in_time::<DB, _>(limit, DB::Protocol::verify(conn, &tables, problems)).await?;
+        let verified = DB::Protocol::verify_distribution(conn, &tables);
+        problems.check(in_time::<DB, _>(limit, verified).await)?;
         if builder.receipts {
             let verified = DB::Protocol::verify_receipts(conn, &tables);
             problems.check(in_time::<DB, _>(limit, verified).await)?;

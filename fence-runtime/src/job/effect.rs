@@ -13,8 +13,9 @@ use crate::{
     tx::{admission::refused, fenced::TxOptions},
 };
 
-/// The record runs none of the job's SQL, so a stricter level could only make it fail.
-const RECORD: TxOptions = TxOptions::new().isolation(Isolation::ReadCommitted);
+/// The record runs none of the job's SQL, so a stricter level or a wait for the workers of Citus
+/// could only make it fail.
+const RECORD: TxOptions = TxOptions::new().isolation(Isolation::ReadCommitted).local();
 
 impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Calls another system **at least once** for this unit of work, always with the same key: that

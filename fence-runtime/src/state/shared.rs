@@ -28,7 +28,10 @@ use crate::{
     error::Error,
     keeper::Keeper,
     limits::{CONTENTION_LIMIT, FORGET_LIMIT, jittered},
-    state::{active_run::Run, lease_registry::SeenLeases, pruning::Pruning, stop_signal::Stopping},
+    state::{
+        active_run::Run, lease_registry::SeenLeases, pruning::Pruning, stop_signal::Stopping,
+        workers::Workers,
+    },
     telemetry::{Telemetry, given_up::Hook},
 };
 
@@ -43,6 +46,8 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) read_only: OnceLock<ReadOnlyPool<DB>>,
     pub(crate) tables: Arc<Tables>,
     pub(crate) keeper: Keeper,
+    /// Only on Citus with distributed tables.
+    pub(crate) workers: Option<Arc<Workers<DB>>>,
     /// The number of active runs, including those that have not acquired their lease yet.
     pub(crate) runs: watch::Sender<usize>,
     pub(crate) stopping: Stopping,

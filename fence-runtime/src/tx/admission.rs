@@ -3,7 +3,7 @@
 #[cfg(feature = "testing")]
 use crate::state::injector::Kind;
 use crate::{
-    backend::{Backend, Driver, Errors, Identity, leases},
+    backend::{Backend, Driver, Errors, Identity, Opening, leases},
     error::{Error, ErrorKind},
     run_state::{CUT_SHORT, Refusal, Request, TxEvent, loss::Loss},
     state::{
@@ -16,6 +16,8 @@ use crate::{
 /// fail. The lease is not lost then, so the transaction begins again.
 const BEGIN_TRIES: usize = 10;
 
+const NOT_OPENED: &str = "a fenced transaction could not be opened";
+
 /// Why one try to begin has failed.
 pub(crate) enum NotBegun {
     /// By the fencing check.
@@ -25,15 +27,20 @@ pub(crate) enum NotBegun {
 
 /// Precedes the first try.
 pub(super) async fn admit<DB: Backend>(
-    #[cfg_attr(not(feature = "testing"), allow(unused_variables))] shared: &Shared<DB>,
+    shared: &Shared<DB>,
     ticket: &mut Ticket,
+    opening: &Opening,
 ) -> Result<(), Error> {
     #[cfg(feature = "testing")]
     {
         ticket.hooks = shared.injectors.before(ticket.run(), Kind::Fenced).await;
     }
     ticket.run().state.inspected().await;
-    ticket.admit(Request::Begin).map_err(|refusal| refused(&ticket.run().id, refusal))
+    ticket.admit(Request::Begin).map_err(|refusal| refused(&ticket.run().id, refusal))?;
+    if opening.is_local {
+        return Ok(());
+    }
+    shared.await_workers(&ticket.run().id, NOT_OPENED).await
 }
 
 /// Follows a successful try. A promoted replica may show a lease as held that is known to be lost.
@@ -124,5 +131,5 @@ pub(crate) async fn why_refused<DB: Backend>(shared: &Shared<DB>, id: &Identity)
 }
 
 pub(super) fn not_opened<DB: Backend>(id: &Identity, error: sqlx::Error) -> Error {
-    id.named_in(database_error::<DB>("a fenced transaction could not be opened", error))
+    id.named_in(database_error::<DB>(NOT_OPENED, error))
 }

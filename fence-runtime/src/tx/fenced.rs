@@ -27,6 +27,7 @@ pub struct TxOptions {
     idle_limit: Option<Duration>,
     lock_limit: Option<Duration>,
     statement_limit: Option<Duration>,
+    is_local: bool,
 }
 
 impl TxOptions {
@@ -34,7 +35,13 @@ impl TxOptions {
     /// equal to the lease's TTL (at least 5 s), and the session's other timeouts.
     #[must_use]
     pub const fn new() -> Self {
-        Self { isolation: None, idle_limit: None, lock_limit: None, statement_limit: None }
+        Self {
+            isolation: None,
+            idle_limit: None,
+            lock_limit: None,
+            statement_limit: None,
+            is_local: false,
+        }
     }
 
     /// Sets the isolation level. SQLite is always serializable.
@@ -73,6 +80,13 @@ impl TxOptions {
         self
     }
 
+    /// See [`Opening::is_local`].
+    #[cfg(feature = "steps")]
+    pub(crate) const fn local(mut self) -> Self {
+        self.is_local = true;
+        self
+    }
+
     pub(super) fn opening(self, ttl: Duration, default: Isolation, receipt: bool) -> Opening {
         Opening {
             isolation: self.isolation.unwrap_or(default),
@@ -82,6 +96,7 @@ impl TxOptions {
             statement_limit: self.statement_limit,
             ttl,
             receipt,
+            is_local: self.is_local,
         }
     }
 }

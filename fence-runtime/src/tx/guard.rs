@@ -94,7 +94,8 @@ impl LentGuard {
     ) -> Result<Self, Error> {
         let run = ticket.run().clone();
         require_receipts(shared, &run.id).await?;
-        admission::admit(shared, &mut ticket).await?;
+        let opening = options.opening(run.lease.settings.ttl, shared.isolation, true);
+        admission::admit(shared, &mut ticket, &opening).await?;
         if let Some(loss) = shared.seen.earlier_loss(&run) {
             // The row names the new owner, unless it was set back.
             let read = why_refused(shared, &run.id).await.filter(Loss::is_confirmed);
@@ -103,7 +104,6 @@ impl LentGuard {
         ticket.admit(Request::Guard(progress)).map_err(|refusal| refused(&run.id, refusal))?;
         let mark = guard::new_mark();
         let settings = shared.connections.job_settings();
-        let opening = options.opening(run.lease.settings.ttl, shared.isolation, true);
         let completes = progress == Progress::Completed;
         let sql = guard::sql(&shared.tables, &settings, &run.id, &mark, &opening, completes);
         #[cfg(feature = "testing")]
@@ -187,6 +187,9 @@ impl Pending {
             }
         };
         self.ticket.finish().await;
+        if end.outcome == Outcome::Committed {
+            self.shared.await_own_commit(&run.id).await;
+        }
         result
     }
 

@@ -7,7 +7,8 @@ use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
     backend::{
-        Backend, Driver, End, LeaseAfter, NO_TRANSACTION, Opening, Outcome, Transactions, new_mark,
+        Backend, Driver, End, LeaseAfter, NO_TRANSACTION, Opening, Outcome, Transactions,
+        distribution::Distribution, new_mark,
     },
     connection::{
         budget::Access,
@@ -46,7 +47,7 @@ impl<DB: Backend> FencedTransaction<DB> {
         mut ticket: Ticket,
         opening: Opening,
     ) -> Result<Self, Error> {
-        admission::admit(shared, &mut ticket).await?;
+        admission::admit(shared, &mut ticket, &opening).await?;
         let mut tries = 0;
         let mut begun = loop {
             tries += 1;
@@ -142,7 +143,7 @@ impl<DB: Backend> FencedTransaction<DB> {
             end = outcome::after_lookup(end, found);
         }
 
-        let hint = idle_hint::<DB>(idle, end.error.as_ref());
+        let hint = disconnect_hint::<DB>(idle, end.error.as_ref());
         if let Some(remaining) = end.renewed.filter(|_| end.outcome == Outcome::Committed) {
             run.lease.renewed(sent, remaining);
         }
@@ -154,6 +155,9 @@ impl<DB: Backend> FencedTransaction<DB> {
         self.ticket.finish().await;
         if result.is_ok() && self.shared.receipts {
             receipts::spend(&self.shared, &run.id, &mark).await;
+        }
+        if result.is_ok() && !self.opening.is_local {
+            self.shared.await_own_commit(&run.id).await;
         }
         result
     }
@@ -185,11 +189,14 @@ async fn roll_back<DB: Backend>(tx: Transaction<DB>, shared: &Shared<DB>, run: &
 }
 
 /// A hint for a disconnect, because not every server reports that it has ended an idle transaction.
-/// `limit` is the idle timeout, if it was exceeded.
-pub(crate) fn idle_hint<DB: Backend>(
+/// `limit` is the idle timeout, if it was exceeded. On Citus, the hint names a worker that failed.
+pub(crate) fn disconnect_hint<DB: Backend>(
     limit: Option<Duration>,
     error: Option<&sqlx::Error>,
 ) -> String {
+    if let Some(worker) = error.and_then(DB::Protocol::failed_worker) {
+        return format!(" (on Citus worker {worker})");
+    }
     match limit {
         Some(limit) if error.is_some_and(is_disconnect::<DB>) => format!(
             " (the transaction was idle for longer than its `idle_limit`, {limit:?} here: move \

@@ -27,6 +27,8 @@ use crate::{
     },
 };
 
+pub(super) const NOT_OPENED: &str = "a read could not be opened";
+
 /// A read-only transaction. All its queries see one snapshot, and the server rejects writes.
 ///
 /// Reads are not fenced. The data may be stale once the lease is lost, which the next fenced
@@ -46,12 +48,13 @@ impl<DB: Backend> ReadTx<'_, DB> {
             let kind = Kind::Read { may_block_writers: DB::Protocol::ONE_WRITER };
             ticket.hooks = shared.injectors.before(run, kind).await;
         }
+        shared.await_workers(&run.id, NOT_OPENED).await?;
         let begun = shared.connections.begin(run.id.owner, Access::Read, |conn| {
             begin_on(conn, shared.clone(), Ticket::new(run, Stage::Settling))
         });
-        let begun = begun.await.map_err(|error| {
-            run.id.named_in(database_error::<DB>("a read could not be opened", error))
-        })?;
+        let begun = begun
+            .await
+            .map_err(|error| run.id.named_in(database_error::<DB>(NOT_OPENED, error)))?;
         let tx = begun.hand_over();
         ticket.advance(TxEvent::Opened);
         #[cfg(feature = "testing")]

@@ -25,7 +25,7 @@ use crate::{
     compiled,
     error::{Error, ErrorKind},
     text::excerpt,
-    tx::lifecycle::{FencedTransaction, idle_hint},
+    tx::lifecycle::{FencedTransaction, disconnect_hint},
 };
 
 /// Proof that a terminal write affected the required number of rows, by default at least one.
@@ -183,7 +183,7 @@ impl<'t, DB: Backend> PendingWrite<'t, DB> {
             _ => send::<DB>(self.tx.used().executor(), statement, fetch).await,
         };
         let mut response = response.map_err(|error| {
-            self.failed(&format!("failed{}", idle_hint::<DB>(idle, Some(&error))), error)
+            self.failed(&format!("failed{}", disconnect_hint::<DB>(idle, Some(&error))), error)
         })?;
         let rows = self.count(&response, sql.as_str(), upsert.as_ref())?;
         self.check_count(rows, upsert.as_ref())?;

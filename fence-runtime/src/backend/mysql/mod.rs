@@ -12,7 +12,7 @@ use sqlx::{
 };
 
 use self::sql::bytes;
-use super::{Backend, Driver, driver::driver};
+use super::{Backend, Driver, distribution::Distribution, driver::driver};
 use crate::backend::statement::Dialect;
 
 mod doctor;
@@ -37,6 +37,8 @@ impl Backend for MySql {
 
 /// The protocol on MySQL and MariaDB.
 pub enum My {}
+
+impl Distribution for My {}
 
 impl Driver for My {
     driver!(MySql, MySqlRow, [u8]);

@@ -13,7 +13,7 @@ use super::{
     sql::{CHECK_PRIMARY, DEMOTED, send},
 };
 use crate::backend::{
-    End, Identity, Isolation, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response,
+    End, Identity, Isolation, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, Tables,
     Transactions, Values, WrongServer, has_raised,
     receipts::WRITE_RECEIPT,
     response::out_of_step,
@@ -193,7 +193,7 @@ impl Transactions for My {
         }
     }
 
-    fn find_session(session: &Values) -> List {
+    fn find_session(_: &Tables, session: &Values) -> List {
         List::of(&[FIND_SESSION], session)
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    Pg,
+    Pg, citus,
     leases::LIMIT_WAIT,
     pooled,
     receipts::GUARDS_KEPT,
@@ -107,7 +107,8 @@ pub(crate) fn sql(
         .and_text("SAVEPOINT fence_guard; RELEASE fence_guard")
         .then(pooled::check_client(settings))
         .then(limits(settings, opening, true))
-        .and(&[GUARD, USE_GUARD], &values);
+        .and(&[GUARD, USE_GUARD], &values)
+        .then(citus::force_two_phase(tables));
     if completes {
         list = list
             .and(&[BEFORE_WRITES], &values)

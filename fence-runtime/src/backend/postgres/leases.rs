@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
-use super::Pg;
+use super::{Pg, citus};
 use crate::backend::{
-    Identity, Leases, Link, List, Renewals, Response, Statement, has_raised, hex,
+    Identity, Leases, Link, List, Renewals, Response, Statement, Tables, has_raised, hex,
     leases::{Acquire, READ_LEASE, read_pauses, renewals_in},
     statements, values,
 };
@@ -120,7 +120,14 @@ impl Leases for Pg {
     const CHECK_GENERATION: (Statement, &'static str) = (CHECK_GENERATION, "generation changed");
     const AWAIT_REPLICATION: Option<Statement> = Some(AWAIT_REPLICATION);
     const FIND_BLOCKERS: Option<Statement> = Some(FIND_BLOCKERS);
-    const END_STALLED: &'static [Statement] = &[READ_EXPIRED_OWNER, END_STALLED];
+
+    fn end_stalled(tables: &Tables) -> &'static [Statement] {
+        if tables.topology.is_distributed() {
+            &[READ_EXPIRED_OWNER, citus::END_STALLED_COPY]
+        } else {
+            &[READ_EXPIRED_OWNER, END_STALLED]
+        }
+    }
 
     async fn acquire(link: &mut Link<'_, Pg>, acquire: Acquire) -> sqlx::Result<Response<Pg>> {
         match link.write(acquire.around(&[ACQUIRE])).await {

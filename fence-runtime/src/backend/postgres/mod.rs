@@ -10,6 +10,7 @@ use sqlx::{Postgres, postgres::PgRow};
 use self::sql::text;
 use super::{Backend, Driver, driver::driver, statement::Dialect};
 
+mod citus;
 mod doctor;
 mod errors;
 pub(crate) mod guard;

@@ -6,7 +6,7 @@
 
 pub(crate) use super::sql::BIND_SECRET;
 use super::{
-    Pg,
+    Pg, citus,
     errors::{ABORTED, NO_SUCH_SAVEPOINT, OUTSIDE, code_of},
     guard::{end_session, lock_of},
     milliseconds,
@@ -63,6 +63,7 @@ pub(crate) fn begin(
 ) -> String {
     start(settings, mark, opening, "READ WRITE")
         .and(&[GUARD, WRITE_RECEIPT], &guard_values(tables, id, mark, true))
+        .then(citus::force_two_phase(tables))
         .and_text("SAVEPOINT fence_begun")
         .inline::<Pg>(tables)
 }

@@ -16,7 +16,7 @@ use super::{
             Table, Trigger, identifier, joined, lease_parts, rejection,
         },
     },
-    Pg,
+    Pg, citus,
 };
 use crate::model::protect::Rule;
 
@@ -60,6 +60,11 @@ impl Protection for Pg {
         .await?;
         let obstacle = if found.is_some() { NO_TABLE } else { NOT_FOUND };
         let (oid, schema, is_table, is_partitioned, columns) = found.unwrap_or_default();
+        let obstacle = if is_table {
+            citus::protection_obstacle(conn, oid).await?
+        } else {
+            Some(obstacle.into())
+        };
         let descendants: Vec<(Oid, String, String)> = sqlx::query_as(
             "WITH RECURSIVE tree(id) AS (
                  SELECT inhrelid FROM pg_inherits WHERE inhparent = $1
@@ -84,7 +89,7 @@ impl Protection for Pg {
             name: rule.scope.table.clone(),
             columns: columns.into_iter().map(|name| (name, Storage::Text)).collect(),
             foreign_keys: keys.bind(&tree).fetch_all(&mut *conn).await?,
-            obstacle: (!is_table).then(|| obstacle.into()),
+            obstacle,
             descendants: descendants.iter().map(|child| qualified(&child.1, &child.2)).collect(),
             is_partitioned,
             ..Table::default()

@@ -16,7 +16,7 @@ use crate::backend::{
 
 statements! {
     /// A takeover that a crash undid would give its token out twice.
-    MAKE_DURABLE = "
+    pub(super) MAKE_DURABLE = "
         SELECT set_config('synchronous_commit', 'on', true)
         WHERE current_setting('synchronous_commit') = 'off'";
 

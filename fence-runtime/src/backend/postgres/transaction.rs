@@ -7,7 +7,7 @@ use sqlx::Postgres;
 use sqlx_core::transaction::TransactionManager;
 
 use super::{
-    IDLE_LIMIT, Pg, STALL_LIMIT,
+    IDLE_LIMIT, Pg, STALL_LIMIT, citus,
     errors::{ABORTED, IDLE, NO_SUCH_CURSOR, OUTSIDE, code_of, is_in_doubt, is_refusal},
     milliseconds, pooled, protect,
     sql::send,
@@ -121,6 +121,7 @@ impl Transactions for Pg {
                 .then(set_limits(link, opening))
                 .and(&[GUARD], &values)
                 .and_if(opening.receipt, &[WRITE_RECEIPT], &values)
+                .then(citus::force_two_phase(link.tables))
                 .then(pooled::begun(link.session));
             let found = match send(link, &list, "ROLLBACK").await {
                 (_, Err(error)) if has_raised(&error, "the lease is not held") => return Ok(None),
@@ -163,7 +164,9 @@ impl Transactions for Pg {
                 End::rolled_back().in_place_of_commit("PostgreSQL had ended it", error)
             }
             Err(error) if !is_refusal(&error) => End::lost_answer(AROUND_COMMIT, error),
-            Err(error) if is_in_doubt(&error) => {
+            Err(error)
+                if is_in_doubt(&error) && !citus::has_failed_to_prepare(link.tables, &error) =>
+            {
                 End::unknown("the server could not determine the result of COMMIT", error)
             }
             Err(error) => match (after_refusal(link, mark, is_proven).await, why_refused(&error)) {
@@ -250,8 +253,14 @@ impl Transactions for Pg {
     }
 
     /// A role that the pool's hook has set may not see the sessions of the login role.
-    fn find_session(session: &Values) -> List {
-        let find = if session.has("lock") { FIND_BY_LOCK } else { FIND_SESSION };
+    fn find_session(tables: &Tables, session: &Values) -> List {
+        let find = if session.has("lock") {
+            FIND_BY_LOCK
+        } else if tables.topology.is_distributed() {
+            citus::FIND_CITUS_SESSION
+        } else {
+            FIND_SESSION
+        };
         List::text("SET LOCAL ROLE NONE").and(&[find], session)
     }
 }

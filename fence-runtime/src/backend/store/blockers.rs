@@ -28,10 +28,11 @@ pub(crate) async fn end_stalled<P: Leases>(
     link: &mut Link<'_, P>,
     lease: &str,
 ) -> sqlx::Result<()> {
-    if P::END_STALLED.is_empty() {
+    let statements = P::end_stalled(link.tables);
+    if statements.is_empty() {
         return Ok(());
     }
-    match link.write(List::of(P::END_STALLED, &values!(lease: lease))).await {
+    match link.write(List::of(statements, &values!(lease: lease))).await {
         Ok(response) => {
             for row in response.rows_with("session") {
                 let session = row.int("session")?;

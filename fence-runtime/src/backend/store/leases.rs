@@ -104,8 +104,11 @@ pub trait Leases: Sql + Errors {
     const AWAIT_REPLICATION: Option<Statement> = None;
     /// Selects `owner` and `session` for the open fenced transactions of `$owners`.
     const FIND_BLOCKERS: Option<Statement> = None;
+
     /// See [`blockers::end_stalled`]. Empty if a timeout of the server ends such sessions.
-    const END_STALLED: &'static [Statement] = &[];
+    fn end_stalled(_tables: &Tables) -> &'static [Statement] {
+        &[]
+    }
 
     /// See [`acquire`]. The response has `job_pause`, the lease's row afterwards, and with
     /// work the columns `work_key`, `done_token` and `done_at_us`.

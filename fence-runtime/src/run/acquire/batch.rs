@@ -28,13 +28,15 @@ pub(crate) struct Startable {
     pub(crate) token: i64,
 }
 
-/// Whether [`acquire_batch`] can take the lease. It knows no takeovers, generations or floors.
+/// Whether [`acquire_batch`] can take the lease. It knows no takeovers, generations or floors, and
+/// does not wait for the workers of Citus.
 pub(crate) fn can_batch<DB: Backend>(
     shared: &Shared<DB>,
     job: &Prepared,
     lease: &LeaseState,
 ) -> bool {
     lease.is_released()
+        && shared.workers.is_none()
         && job.settings.generation.is_none()
         && lease.token >= shared.seen.highest_token(&job.name)
 }

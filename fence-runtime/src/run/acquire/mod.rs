@@ -35,7 +35,7 @@ use crate::{
     },
     run_state::loss::Loss,
     state::{
-        active_run::Holding,
+        active_run::{Holding, Run},
         shared::{Shared, is_contention, is_lost_answer},
     },
 };
@@ -145,11 +145,33 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
         if self.shared.seen.is_outdated(&run.id) {
             run.lease.lose(Loss::Outdated);
         }
-        if self.shared.stopping.has_begun() {
+        if let Err(error) = self.await_start(run).await {
+            // The job has not started, so this release gives its attempt back.
             let _ = timeout(RUN_RELEASE_LIMIT, holding.release()).await;
-            return Err(shutting_down(&self.job.name));
+            return Err(error);
         }
         Ok(holding)
+    }
+
+    /// On Citus, the previous owner's last commit may not have reached its workers yet.
+    async fn await_start(&self, run: &Run) -> Result<(), NotStarted> {
+        const FAILED: &str = "the job was not started";
+        if self.shared.workers.is_some() {
+            let wait = self.shared.await_workers(&run.id, FAILED);
+            tokio::select! {
+                waited = wait => waited.map_err(RunError::Fence)?,
+                () = self.shared.stopping.begun() => {}
+                () = run.state.lost() => {}
+            }
+            if let Some(loss) = run.lease.loss() {
+                let consequence = format!("; {FAILED}, because it had to wait for Citus workers");
+                return Err(RunError::Fence(loss.error(&run.id, &consequence)));
+            }
+        }
+        if self.shared.stopping.has_begun() {
+            return Err(shutting_down(&self.job.name));
+        }
+        Ok(())
     }
 
     async fn after_refusal(&mut self, refusal: Refusal, floor: i64) -> Retry {

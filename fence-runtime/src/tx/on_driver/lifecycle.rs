@@ -25,7 +25,7 @@ use crate::{
         admission::{self, NotBegun},
         fenced::TxOptions,
         follow_up,
-        lifecycle::idle_hint,
+        lifecycle::disconnect_hint,
         outcome, receipts,
     },
 };
@@ -51,9 +51,9 @@ impl Lifecycle {
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
             receipts::require_receipts(shared, &ticket.run().id).await?;
-            admission::admit(shared, &mut ticket).await?;
+            let opening = options.opening(ticket.run().lease.settings.ttl, shared.isolation, true);
+            admission::admit(shared, &mut ticket, &opening).await?;
             let channel = Channel::new(shared, ticket.run());
-            let opening = options.opening(channel.run.lease.settings.ttl, shared.isolation, true);
             Ok(Self { channel, ticket, opening, updates: None, tries: 0, begun: Instant::now() })
         })
     }
@@ -167,7 +167,7 @@ impl Lifecycle {
         } else {
             end = self.check_rollback(end).await;
         }
-        let hint = idle_hint::<Postgres>(idle, end.error.as_ref());
+        let hint = disconnect_hint::<Postgres>(idle, end.error.as_ref());
         let result = outcome::of_commit(&mut self.ticket, end, &lease, &hint);
         if result.is_ok() {
             if let Some(updates) = self.updates.take() {
@@ -175,7 +175,10 @@ impl Lifecycle {
             }
             receipts::spend(shared, &run.id, mark).await;
         }
-        self.finish().await;
+        self.ticket.finish().await;
+        if result.is_ok() {
+            shared.await_own_commit(&run.id).await;
+        }
         result
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use sqlx::Postgres;
 
 use super::{DriverRead, channel::Channel};
@@ -17,7 +18,7 @@ use crate::{
         active_run::Run,
         shared::{Shared, database_error},
     },
-    tx::fenced::TxOptions,
+    tx::{fenced::TxOptions, read::NOT_OPENED},
 };
 
 const SNAPSHOT: TxOptions =
@@ -31,13 +32,13 @@ pub(crate) async fn read<D: Driver, T, E: From<Error>>(
 ) -> Result<T, E> {
     #[cfg(feature = "testing")]
     let hooks = shared.injectors.before(run, Kind::Read { may_block_writers: false }).await;
+    await_workers(shared, run).await?;
     let channel = Channel::new(shared, run);
     let settings = shared.connections.job_settings();
     let opening = SNAPSHOT.opening(run.lease.settings.ttl, shared.isolation, false);
     let sql = on_driver::begin_read(&shared.tables, &settings, &run.id, &channel.mark, &opening);
-    let not_opened = |error: sqlx::Error| {
-        run.id.named_in(database_error::<Postgres>("a read could not be opened", error))
-    };
+    let not_opened =
+        |error: sqlx::Error| run.id.named_in(database_error::<Postgres>(NOT_OPENED, error));
 
     let mut lent = channel.lend(pool, Access::Read).await.map_err(not_opened)?;
     let open = channel.begin(&mut lent, sql).await.map_err(not_opened)?;
@@ -59,4 +60,13 @@ pub(crate) async fn read<D: Driver, T, E: From<Error>>(
         return Err(run.id.error(ErrorKind::RolledBack, message).because(end.error).into());
     }
     Ok(value)
+}
+
+/// Boxed, so that the user's crate does not compile its queries.
+#[inline(never)]
+fn await_workers<'a>(
+    shared: &'a Shared<Postgres>,
+    run: &'a Run,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(shared.await_workers(&run.id, NOT_OPENED))
 }

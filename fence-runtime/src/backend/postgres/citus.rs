@@ -1,0 +1,277 @@
+//! All SQL for Citus, where fence's tables are plain tables on the coordinator.
+//!
+//! Citus commits a write to a single worker on that worker first. After a broken link, that write
+//! could commit without its step's record, or after a takeover. With two-phase commit, the
+//! coordinator's commit decides for the workers, while it has the lease's row locked. Citus has no
+//! setting for that, but uses it after any write to a local table in its metadata. So each fenced
+//! transaction deletes from such a table, which is always empty.
+//!
+//! A worker can then apply a commit late. `state/workers.rs` waits for that.
+
+use std::time::Duration;
+
+use sqlx::{
+    PgConnection,
+    postgres::{PgDatabaseError, types::Oid},
+};
+
+use super::{Pg, errors::is_refusal, leases::LIMIT_WAIT, sql::MAKE_DURABLE};
+use crate::{
+    backend::{
+        Link, List, Row, Statement, Tables, Values,
+        distribution::{Distribution, PendingCommits, Topology, Worker},
+        fetch,
+        schema_errors::wrong,
+        statements, values,
+    },
+    error::Error,
+};
+
+/// The empty table whose writes force two-phase commit.
+const TWO_PHASE_TABLE: &str = "fenced_job_citus";
+/// How long the coordinator waits for a worker's list of prepared transactions.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(10);
+
+statements! {
+    FIND_CITUS = "SELECT 1 FROM pg_extension WHERE extname = 'citus'";
+
+    /// In `pg_dist_partition`, only a local table has `('n', 0)`.
+    READ_TOPOLOGY = "
+        SELECT (groupid <> 0)::int AS is_worker,
+            (SELECT count(*) FROM pg_dist_partition WHERE (partmethod, colocationid) <> ('n', 0))
+                AS distributed,
+            (SELECT setting::bigint FROM pg_settings WHERE name = 'citus.recover_2pc_interval')
+                AS recovery_ms
+        FROM pg_dist_local_group";
+
+    FIND_DISTRIBUTED = "
+        SELECT 1 FROM pg_dist_partition
+        WHERE logicalrelid = $table::oid AND (partmethod, colocationid) <> ('n', 0)";
+
+    /// Those of fence's tables that are in Citus's metadata.
+    READ_MANAGED = "
+        SELECT substr(relname, length($prefix) + 1) AS name,
+            ((partmethod, colocationid) = ('n', 0))::int AS is_local,
+            has_table_privilege(c.oid, 'DELETE')::int AS may_delete
+        FROM pg_dist_partition JOIN pg_class c ON c.oid = logicalrelid
+        WHERE relnamespace = to_regnamespace($schema)
+            AND starts_with(relname, $prefix || 'fenced_job_')
+        ORDER BY relname";
+
+    FORCE_TWO_PHASE = "DELETE FROM {citus}";
+
+    /// A row of `pg_dist_transaction` commits with its transaction. Citus deletes it only after
+    /// the worker has committed too.
+    READ_WORKERS = "
+        SELECT nodename AS host, nodeport AS port, sum(hashtextextended(gid, 0))::text AS digest
+        FROM pg_dist_transaction JOIN pg_dist_node USING (groupid)
+        WHERE isactive AND noderole = 'primary' GROUP BY 1, 2 ORDER BY 1, 2";
+
+    /// `run_command_on_workers` calls the same function, but for every worker.
+    READ_PENDING = "
+        SELECT CASE WHEN NOT success THEN result END AS failure, t.gid AS gid
+        FROM master_run_on_worker(ARRAY[$host], ARRAY[$port::int], ARRAY['
+            SELECT string_agg(gid, '' '') FROM pg_prepared_xacts
+            WHERE database = current_database()'], false)
+        LEFT JOIN pg_dist_transaction t ON t.gid = ANY (string_to_array(result, ' '))
+            AND t.groupid = (
+                SELECT groupid FROM pg_dist_node WHERE nodename = $host AND nodeport = $port)";
+
+    /// Replaces `FIND_SESSION`, because Citus reports its wait for a worker as `ClientRead`.
+    pub(super) FIND_CITUS_SESSION = "
+        SELECT (wait_event_type IS DISTINCT FROM 'Client'
+            OR state = 'active' AND wait_event = 'ClientRead')::int AS is_executing
+        FROM pg_stat_get_activity($session::int) WHERE pid <> pg_backend_pid()
+            AND ($began IS NULL OR (state = 'idle' OR {micros xact_start} <> $began) IS NOT TRUE)";
+
+    /// Replaces `END_STALLED` for the same reason. Only a COPY is known to wait for its client.
+    pub(super) END_STALLED_COPY = "
+        SELECT a.pid AS session, pg_terminate_backend(a.pid)
+        FROM {advisory_locks} k, pg_stat_get_activity(k.pid) a
+        WHERE k.key = hashtextextended(current_setting('fence.owner'), 0)
+            AND a.state = 'active' AND a.wait_event = 'ClientRead'
+            AND a.query ~* '^[[:space:]]*copy|from[[:space:]]+stdin'
+            AND a.state_change < {clock} - interval '5 seconds'";
+}
+
+/// Follows the fencing check. The commit must be durable: if a crash of the coordinator undid it,
+/// the workers would keep the writes of a step that has no record.
+pub(super) fn force_two_phase(tables: &Tables) -> List {
+    let statements = [MAKE_DURABLE, FORCE_TWO_PHASE];
+    List::default().and_if(tables.topology.is_distributed(), &statements, &Values::default())
+}
+
+/// Whether COMMIT has failed because a worker did not prepare, which rolls everything back. The
+/// error code is the same as for a foreign table, whose outcome is unknown.
+pub(super) fn has_failed_to_prepare(tables: &Tables, error: &sqlx::Error) -> bool {
+    let is_of_citus = details(error).and_then(PgDatabaseError::file) == Some("remote_commands.c");
+    tables.topology.is_distributed() && is_of_citus
+}
+
+fn details(error: &sqlx::Error) -> Option<&PgDatabaseError> {
+    error.as_database_error()?.try_downcast_ref()
+}
+
+/// Why Citus prevents the protection of this table, if it does.
+pub(super) async fn protection_obstacle(
+    conn: &mut PgConnection,
+    table: Oid,
+) -> sqlx::Result<Option<String>> {
+    if !is_installed(conn).await? {
+        return Ok(None);
+    }
+    let found = read_catalog(conn, FIND_DISTRIBUTED, &values!(table: i64::from(table.0))).await?;
+    let why = "Citus allows no trigger on a distributed or reference table. Remove the protection, \
+        and build your jobs' state from `fence.read_only_pool()`";
+    Ok(found.first().map(|_| why.to_owned()))
+}
+
+impl Distribution for Pg {
+    async fn topology(conn: &mut PgConnection) -> Result<Topology, Error> {
+        if !is_installed(conn).await.map_err(not_read)? {
+            return Ok(Topology::OneServer);
+        }
+        let rows = read_catalog(conn, READ_TOPOLOGY, &Values::default()).await.map_err(not_read)?;
+        let row = rows.first().ok_or_else(|| not_read(sqlx::Error::RowNotFound))?;
+        if row.int("is_worker")? == 1 {
+            return Err(wrong(
+                "this server is a Citus worker, and leases on it would not exclude replicas on \
+                 other nodes. Connect to the coordinator",
+            ));
+        }
+        if row.int("distributed")? == 0 {
+            return Ok(Topology::LocalCitus);
+        }
+        // -1 turns the recovery off.
+        let milliseconds = row.int("recovery_ms")?.try_into().unwrap_or(0);
+        Ok(Topology::Distributed { recovery_interval: Duration::from_millis(milliseconds) })
+    }
+
+    async fn migrate_distribution(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
+        if !tables.topology.is_distributed() || two_phase_table(conn, tables).await?.is_some() {
+            return Ok(());
+        }
+        // The lock orders replicas that start together.
+        let sql = format!(
+            "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
+             SELECT pg_advisory_xact_lock(hashtextextended('{TWO_PHASE_TABLE}', 0)); {}; COMMIT",
+            creation(tables)
+        );
+        match fetch::<Pg>(conn, &sql).await {
+            Ok(_) => Ok(()),
+            Err(error) if is_refusal(&error) => Err(wrong(format!(
+                "could not create the table that fence needs on Citus. With every worker up and \
+                 the coordinator registered by `citus_set_coordinator_host`, run `{}`",
+                creation(tables)
+            ))
+            .because(error)),
+            Err(error) => Err(Error::database("could not migrate for Citus", error)),
+        }
+    }
+
+    async fn verify_distribution(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
+        if tables.topology == Topology::OneServer {
+            return Ok(());
+        }
+        let name = tables.name(TWO_PHASE_TABLE);
+        match two_phase_table(conn, tables).await? {
+            _ if tables.topology == Topology::LocalCitus => Ok(()),
+            Some(table) if table.may_delete => Ok(()),
+            Some(_) => Err(wrong(format!(
+                "this role may not use table {name}: run `GRANT DELETE ON {name} TO …`"
+            ))),
+            None => Err(wrong(format!(
+                "this database has distributed tables, so fence needs table {name} in Citus's \
+                 metadata to force two-phase commit. Build with `.migrate()`, or run `{}`",
+                creation(tables)
+            ))),
+        }
+    }
+
+    fn failed_worker(error: &sqlx::Error) -> Option<&str> {
+        let context = details(error)?.r#where()?;
+        context.lines().find_map(|line| line.strip_prefix("while executing command on "))
+    }
+
+    async fn workers_with_commits(link: &mut Link<'_, Pg>) -> sqlx::Result<Vec<Worker>> {
+        let found = link.read_primary(List::of(&[READ_WORKERS], &Values::default())).await?;
+        let worker = |row: &Row<Pg>| {
+            Ok(Worker {
+                host: row.text("host")?,
+                port: row.int("port")?,
+                digest: row.text("digest")?,
+            })
+        };
+        found.rows_with("digest").map(worker).collect()
+    }
+
+    async fn pending_commits(
+        link: &mut Link<'_, Pg>,
+        worker: &Worker,
+    ) -> sqlx::Result<PendingCommits> {
+        let values = values!(host: worker.host, port: worker.port, timeout: WORKER_TIMEOUT);
+        let found = link.read_primary(List::of(&[LIMIT_WAIT, READ_PENDING], &values)).await?;
+        if let Some(failure) = found.text("failure")? {
+            return Ok(Err(failure));
+        }
+        let ids = found.rows_with("gid").filter_map(|row| row.opt_text("gid").transpose());
+        ids.collect::<sqlx::Result<_>>().map(Ok)
+    }
+}
+
+/// The key lets the table be part of a publication, which would otherwise reject its DELETE.
+fn creation(tables: &Tables) -> String {
+    let name = tables.name(TWO_PHASE_TABLE);
+    format!(
+        "CREATE TABLE IF NOT EXISTS {name} (id int PRIMARY KEY); \
+         SELECT citus_add_local_table_to_metadata('{name}')"
+    )
+}
+
+struct TwoPhaseTable {
+    may_delete: bool,
+}
+
+/// Finds [`TWO_PHASE_TABLE`] in Citus's metadata. Fails if another of fence's tables is there.
+async fn two_phase_table(
+    conn: &mut PgConnection,
+    tables: &Tables,
+) -> Result<Option<TwoPhaseTable>, Error> {
+    let (schema, prefix) = tables.parts();
+    let rows = read_catalog(conn, READ_MANAGED, &values!(schema: schema, prefix: prefix)).await;
+    let mut found = None;
+    let mut fixes = Vec::new();
+    for row in rows.map_err(not_read)? {
+        let name = row.text("name")?;
+        if name == TWO_PHASE_TABLE && row.int("is_local")? == 1 {
+            found = Some(TwoPhaseTable { may_delete: row.int("may_delete")? == 1 });
+        } else {
+            fixes.push(format!("SELECT undistribute_table('{}')", tables.name(&name)));
+        }
+    }
+    if fixes.is_empty() {
+        return Ok(found);
+    }
+    Err(wrong(format!(
+        "Citus manages fence's tables, but leases need plain tables on the coordinator. If schema \
+         {schema} is distributed, choose another, as with `.schema(\"public\")`; otherwise run `{}`",
+        fixes.join("; ")
+    )))
+}
+
+async fn is_installed(conn: &mut PgConnection) -> sqlx::Result<bool> {
+    Ok(!read_catalog(conn, FIND_CITUS, &Values::default()).await?.is_empty())
+}
+
+/// In one message, so that it also works behind a transaction pooler.
+async fn read_catalog(
+    conn: &mut PgConnection,
+    statement: Statement,
+    values: &Values,
+) -> sqlx::Result<Vec<Row<Pg>>> {
+    fetch::<Pg>(conn, &statement.inline::<Pg>(&Tables::default(), values)).await
+}
+
+fn not_read(error: sqlx::Error) -> Error {
+    Error::database("could not check whether the database uses Citus", error)
+}

@@ -1,0 +1,9 @@
+//! fence on a real Citus cluster, with faults on the links to its workers:
+//! `cargo test --workspace --features servers,citus --test citus`.
+
+mod commits;
+mod outage;
+mod payouts;
+mod sessions;
+mod setup;
+mod support;

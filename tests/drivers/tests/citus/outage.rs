@@ -1,0 +1,93 @@
+//! A worker is down, or stays behind.
+
+use std::time::Duration;
+
+use fence_runtime::{Fence, RunError, Work, sqlx::Postgres};
+use fence_tests::{
+    app::eventually,
+    jobs::{job, token_of},
+    log,
+    proxy::Mode,
+};
+use fence_tests_drivers::citus::Citus;
+
+use crate::support::{ROWS, Route, commit_half_a_transfer, debit, open, transfer, waits};
+
+/// Citus's own recovery is off, so this is also the timeout of a wait for workers.
+async fn impatient(citus: &Citus) -> Fence<Postgres> {
+    citus.builder().response_timeout(Duration::from_secs(5)).migrate().build().await.unwrap()
+}
+
+#[tokio::test]
+async fn the_error_names_the_worker_and_costs_no_attempt() {
+    let citus = open().await;
+    let fence = impatient(&citus).await;
+    let sql = debit(&citus, 1).await;
+    let pay = || Route::Step.job(&citus, "a", &sql, None).work(Work::once("pay").max_attempts(1));
+    commit_half_a_transfer(&citus).await;
+    for mode in [Mode::Pass, Mode::Cut, Mode::Hold] {
+        citus.links[0].set(mode);
+        let Err(RunError::Fence(error)) = fence.run(pay()).await else { panic!("{mode:?}") };
+        let worker = format!("Citus worker 127.0.0.1:{}", citus.links[0].port());
+        assert!(error.to_string().contains(&worker), "{mode:?}: {error}");
+    }
+    citus.links[0].set(Mode::Pass);
+    assert_eq!(fence.scheduler().job(pay).run_due().await.unwrap().rejected, 1);
+
+    citus.recover().await;
+    assert_eq!(fence.scheduler().job(pay).run_due().await.unwrap().succeeded, 1);
+    assert_eq!(citus.int(ROWS).await, 3);
+}
+
+#[tokio::test]
+async fn a_worker_that_has_missed_nothing_stops_only_its_own_jobs() {
+    let citus = open().await;
+    let fence = impatient(&citus).await;
+    fence.run(Route::Step.job(&citus, "a", &transfer(&citus).await, None)).await.unwrap();
+    citus.links[0].set(Mode::Cut);
+    fence.run(Route::Step.job(&citus, "b", &debit(&citus, 1).await, None)).await.unwrap();
+    let failed = fence.run(Route::Step.job(&citus, "c", &debit(&citus, 0).await, None)).await;
+    let error = failed.unwrap_err().to_string();
+    assert!(error.contains(&citus.links[0].port().to_string()), "{error}");
+}
+
+#[tokio::test]
+async fn a_commit_that_stays_unapplied_is_a_success() {
+    let citus = open().await;
+    let fence = impatient(&citus).await;
+    let lease = log::lease("pay");
+    let sql = debit(&citus, 0).await;
+    fence.run(Route::Step.job(&citus, &lease, &sql, Some("COMMIT"))).await.unwrap();
+    assert_eq!(waits(&lease), 1);
+    citus.recover().await;
+    assert_eq!(citus.int(ROWS).await, 1);
+}
+
+#[tokio::test]
+async fn an_effect_is_recorded_while_a_worker_is_behind() {
+    let citus = open().await;
+    let fence = impatient(&citus).await;
+    let inner = citus.clone();
+    let work = job("a", move |ctx| {
+        Box::pin(ctx.effect("call", async move |_| {
+            commit_half_a_transfer(&inner).await;
+            anyhow::Ok(7)
+        }))
+    });
+    assert_eq!(fence.run(work.work(Work::once("pay"))).await.unwrap(), 7);
+}
+
+#[tokio::test]
+async fn a_shutdown_or_an_overrun_ends_the_wait_for_a_start() {
+    let citus = open().await;
+    let fence = citus.fence().await;
+    commit_half_a_transfer(&citus).await;
+    let error = fence.run(token_of("a").max_runtime(Duration::from_secs(1))).await.unwrap_err();
+    assert!(error.to_string().contains("had to wait for Citus workers"), "{error}");
+
+    let lease = log::lease("pay");
+    let run = tokio::spawn(fence.run(token_of(&lease)));
+    eventually("the run waits", async || waits(&lease) > 0).await;
+    assert!(fence.shutdown(Duration::ZERO).await.is_empty());
+    assert!(matches!(run.await.unwrap(), Err(RunError::ShuttingDown(_))));
+}
