@@ -25,6 +25,8 @@ mod queries;
 mod quickstart;
 #[path = "../service/job.rs"]
 mod service;
+#[path = "../shards.rs"]
+mod shards;
 #[path = "../agent_plan/tools.rs"]
 mod tools;
 #[path = "../sea_orm.rs"]

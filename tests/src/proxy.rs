@@ -256,6 +256,11 @@ impl Proxy {
         self.shared.round_trips.load(Ordering::Relaxed)
     }
 
+    /// Connections that are open now.
+    pub fn open_connections(&self) -> u64 {
+        self.shared.open.load(Ordering::SeqCst)
+    }
+
     /// Connections that were accepted so far.
     pub fn connections(&self) -> u64 {
         self.shared.connections.load(Ordering::Relaxed)

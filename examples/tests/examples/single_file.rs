@@ -1,4 +1,4 @@
-//! `quickstart`, `backfill`, `payout`, `platform_cron`, `outbox`, `sea_orm` and `agent_plan`.
+//! The output of the examples that take no arguments.
 
 fn output_of(name: &str) -> Vec<String> {
     let output = crate::support::example(name).output().expect("the example starts");
@@ -91,4 +91,14 @@ fn agent_plan_keeps_only_the_newer_plans_outcome() {
 fn sea_orm_bills_once_through_a_takeover() {
     let expected = ["the stalled run is rejected: true", "invoice 1 for 2026-01, token 3"];
     assert_eq!(output_of("sea_orm"), expected);
+}
+
+#[test]
+fn shards_are_charged_once_although_one_is_missing() {
+    let lines = output_of("shards");
+    assert_eq!(lines.len(), 40);
+    for (pass, result) in lines.chunks(20).zip([": 1 charged", ": 0 charged"]) {
+        assert_eq!(pass.iter().filter(|line| line.ends_with(result)).count(), 19, "{pass:?}");
+        assert!(pass.iter().any(|line| line.starts_with("shard13 is skipped")), "{pass:?}");
+    }
 }

@@ -8,6 +8,8 @@ mod connections;
 mod dumps;
 mod logs;
 mod runtimes;
+#[cfg(feature = "servers")]
+mod shards;
 mod tools;
 
 use std::time::Duration;
