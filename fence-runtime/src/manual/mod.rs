@@ -28,6 +28,7 @@
 //! **Operate**
 //!
 //! * [Hosting](crate::manual::hosting): poolers, tested versions, SQLite
+//! * [Clusters](crate::manual::clusters): failover, Citus, and a database for each shard
 //! * [Connections](crate::manual::connections): pool hooks, tenant schemas, failover, connection
 //!   limits
 //! * [Monitoring](crate::manual::monitoring): metrics, alert rules, logs
@@ -70,7 +71,7 @@ pages! {
     first_job concepts service production
     transactions other_drivers methods schedules platform_cron changing_jobs steps stopping
     side_effects generations protected_tables testing
-    hosting connections monitoring dashboard incidents backups upgrading
+    hosting clusters connections monitoring dashboard incidents backups upgrading
     guarantee differences unfinished actions still_compiles mysql operations stored_state history
     command_line hazards cost alternatives
 }
