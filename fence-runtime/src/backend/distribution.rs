@@ -27,7 +27,8 @@ impl Topology {
     pub(crate) fn warning(self) -> Option<&'static str> {
         (self == Self::LocalCitus).then_some(
             "Citus is installed, but no table is distributed, so this fence does not use two-phase \
-             commit. Restart every replica when you create the first distributed or reference table",
+             commit. Restart every replica when you create the first distributed or reference \
+             table",
         )
     }
 }
@@ -47,9 +48,13 @@ impl fmt::Display for Worker {
     }
 }
 
-/// The IDs of the transactions that the coordinator has committed, but a worker has not. The error
-/// is why the coordinator could not query the worker.
-pub(crate) type PendingCommits = Result<Vec<String>, String>;
+/// The transactions that the coordinator has committed, but a worker has not.
+pub enum PendingCommits {
+    /// Their IDs.
+    Listed(Vec<String>),
+    /// Why the coordinator could not query the worker.
+    Unreachable(String),
+}
 
 pub trait Distribution: Sql {
     /// Fails on a worker.
@@ -84,6 +89,6 @@ pub trait Distribution: Sql {
     }
 
     fn pending_commits(_link: &mut Link<'_, Self>, _worker: &Worker) -> impl Query<PendingCommits> {
-        async { Ok(Ok(Vec::new())) }
+        async { Ok(PendingCommits::Listed(Vec::new())) }
     }
 }

@@ -237,7 +237,7 @@ impl<DB: Backend> EventLoop<DB> {
                 release.answer();
             }
             // The lease would live on for a while.
-            Some(None | Some(Loss::Overrun(_) | Loss::Silent)) => {
+            Some(None | Some(Loss::Overrun(_) | Loss::Unapplied(_) | Loss::Silent)) => {
                 release.until += RELEASE_LIMIT.min(lease.settings.ttl);
             }
             // Until a takeover, the release of an expired lease can still prevent a retry.

@@ -67,7 +67,7 @@ impl<'h> Started<'h> {
                 format!("{word}: {}", error_text(error, LONGEST_CAUSE))
             }
             // Any other loss looks like a crash, because the database has ended the run.
-            (word, Report::Lost(loss @ Loss::Overrun(_))) => format!("{word}: {loss}"),
+            (word, Report::Lost(loss)) if loss.is_deliberate() => format!("{word}: {loss}"),
             (word, _) => word.to_owned(),
         };
         let end = RunEnd { outcome, work: verdict.work };

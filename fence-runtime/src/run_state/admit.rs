@@ -117,8 +117,8 @@ impl RunState {
             return Err(Refusal::Completed);
         }
         match (self.loss(), halt) {
-            // The database does not know `max_runtime`.
-            (Some(loss @ Loss::Overrun(_)), _) | (Some(loss), Some(_)) => Err(Refusal::Lost(loss)),
+            (Some(loss), None) if loss.is_deliberate() => Err(Refusal::Lost(loss)),
+            (Some(loss), Some(_)) => Err(Refusal::Lost(loss)),
             (None, Some(halt)) => Err(Refusal::Halted(halt.clone())),
             // Any other loss is left to the fencing check, whose error names the new owner.
             (_, None) => Ok(()),

@@ -23,6 +23,8 @@ pub(crate) enum Loss {
     RowGone,
     /// The job took longer than its `max_runtime`, and the lease is not renewed any more.
     Overrun(Duration),
+    /// A Citus worker may lack the run's latest commit, for this reason.
+    Unapplied(Arc<str>),
     /// The job may be waiting for a server session that is gone.
     Silent,
     /// No renewal was confirmed in time: the lease may still be ours, but cannot be relied on. With
@@ -52,6 +54,11 @@ impl Loss {
     /// The database has reported the loss, as opposed to a local deadline.
     pub(crate) fn is_confirmed(&self) -> bool {
         matches!(self, Self::Superseded { .. } | Self::Outdated | Self::Expired | Self::RowGone)
+    }
+
+    /// fence has ended the run, although the database would still accept its transactions.
+    pub(crate) fn is_deliberate(&self) -> bool {
+        matches!(self, Self::Overrun(_) | Self::Unapplied(_))
     }
 
     /// The lease's row may still name this run as its owner, so a release can store its outcome.
@@ -86,6 +93,7 @@ impl fmt::Display for Loss {
             Self::Overrun(limit) => {
                 write!(f, "the job took longer than its `max_runtime` of {limit:?}")
             }
+            Self::Unapplied(why) => write!(f, "the run stops after its commit, because {why}"),
             Self::Silent => f.write_str(
                 "the server session behind `tx.connection()` has ended: the connection went \
                  silent, or the transaction exceeded its `idle_limit`",

@@ -19,7 +19,7 @@ use crate::{
         },
         error::{NotStarted, RunError},
     },
-    state::{active_run::Holding, shared::is_lost_answer},
+    state::{active_run::Holding, shared::is_lost_answer, workers::WorkersBehind},
 };
 
 /// The most batches in flight. Keys that get a slot meanwhile form the next one.
@@ -151,6 +151,12 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 Outcome::Failed
             }
             RunError::Fence(error) => {
+                // Each further job of the pass would wait for its own timeout.
+                if let Some(pass) = &mut self.pass
+                    && WorkersBehind::is_cause_of(&error)
+                {
+                    pass.fail(&error);
+                }
                 self.report_rejection(&key, &error);
                 Outcome::Blocked(Obstacle::Rejected)
             }

@@ -73,8 +73,12 @@ impl Pass {
     pub(super) fn note_failure(&mut self, error: &Error, poll_interval: Duration) {
         let failing = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         if failing >= poll_interval * LONGEST_OUTAGE {
-            self.error = Some(Error::new(error.kind(), error.to_string()));
+            self.fail(error);
         }
+    }
+
+    pub(super) fn fail(&mut self, error: &Error) {
+        self.error = Some(Error::new(error.kind(), error.to_string()));
     }
 
     pub(super) fn note_recovery(&mut self) {

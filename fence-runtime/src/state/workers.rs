@@ -5,27 +5,32 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    pin::pin,
+    fmt, io,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use futures_util::{
     FutureExt,
-    future::{BoxFuture, select},
+    future::{BoxFuture, Either, select},
 };
 use tokio::{sync::Mutex, time::sleep};
 use tracing::warn;
 
-use super::shared::{Shared, ask};
+use super::{
+    active_run::Run,
+    shared::{Shared, ask},
+};
 use crate::{
     backend::{
         Backend, Identity, Tables,
-        distribution::{Distribution, Topology, Worker},
+        distribution::{Distribution, PendingCommits, Topology, Worker},
     },
     connection::pool::Connections,
-    error::{Error, ErrorKind},
+    error::Error,
     limits::{LONGEST_NOTE, jittered},
+    model::lease::OnLost,
+    run_state::loss::Loss,
     text::excerpt,
 };
 
@@ -34,24 +39,64 @@ const LONGEST_DELAY: Duration = Duration::from_secs(1);
 const LOGGED_AFTER: Duration = Duration::from_secs(1);
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// The cause of an error after a wait for workers.
+#[derive(Debug)]
+pub(crate) struct WorkersBehind(pub(crate) String);
+
+impl WorkersBehind {
+    /// `failed` is the start of the error message.
+    pub(crate) fn into_error(self, id: &Identity, failed: &str) -> Error {
+        id.named_in(Error::database(failed, io::Error::new(io::ErrorKind::TimedOut, self).into()))
+    }
+
+    pub(crate) fn is_cause_of(error: &Error) -> bool {
+        let Some(sqlx::Error::Io(cause)) = error.as_sqlx() else { return false };
+        cause.get_ref().is_some_and(|cause| cause.is::<Self>())
+    }
+}
+
+impl fmt::Display for WorkersBehind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for WorkersBehind {}
+
 impl<DB: Backend> Shared<DB> {
     /// Precedes a run, a transaction or a read. `failed` is the start of the error message.
     pub(crate) async fn await_workers(&self, id: &Identity, failed: &str) -> Result<(), Error> {
         let Some(workers) = &self.workers else { return Ok(()) };
-        let waited = workers.wait(id).await;
-        waited.map_err(|why| id.error(ErrorKind::Database, format!("{failed}, because {why}")))
+        workers.wait(id).await.map_err(|why| WorkersBehind(why).into_error(id, failed))
     }
 
-    /// Follows a commit, so that the job also sees its writes through a pool. A timeout is no error
-    /// here, because the job must not repeat what it has committed.
-    pub(crate) async fn await_own_commit(&self, id: &Identity) {
+    /// Follows a commit, so that the job also sees its writes through a pool.
+    ///
+    /// A timeout is no error, because the job must not repeat what it has committed. The run loses
+    /// its lease instead: a job that returns now succeeds, and any other cannot act on stale rows.
+    pub(crate) async fn await_own_commit(&self, run: &Run) {
         let Some(workers) = &self.workers else { return };
-        // The commit of a dropped job ends in the background, and must not outlast a shutdown.
-        Box::pin(async { _ = select(workers.wait(id), pin!(self.runs_ended())).await }).await;
+        let waited = select(workers.wait(&run.id), self.end_of_job(run).boxed()).await;
+        if let Either::Left((Err(why), _)) = waited
+            && !run.lease.is_released()
+        {
+            run.lease.lose(Loss::Unapplied(why.into()));
+        }
+    }
+
+    /// Resolves when the job is about to be dropped. It is polled once more before that, so a job
+    /// that ends with its commit can still return.
+    async fn end_of_job(&self, run: &Run) {
+        tokio::select! {
+            () = self.stopping.over() => {}
+            () = run.state.lost(), if run.lease.settings.on_lost == OnLost::Drop => {}
+            // The commit of a cancelled job ends in the background.
+            () = self.runs_ended() => {}
+        }
     }
 }
 
-/// The ID of each commit that is not applied yet, with the name of its worker; or why that is unknown.
+/// The ID of each commit that is not applied yet, with its worker's name; or why that is unknown.
 type Backlog = Result<HashMap<String, String>, String>;
 
 pub(crate) struct Workers<DB: Backend> {
@@ -158,10 +203,12 @@ impl<DB: Backend> Workers<DB> {
         let found = ask(&self.connections, &self.tables, failed, worker.clone(), |link, worker| {
             Box::pin(DB::Protocol::pending_commits(link, worker))
         });
-        found.await.map_err(|error| error.to_string()).flatten().map_err(|cause| {
-            let cause = excerpt(cause, LONGEST_NOTE);
-            format!("{worker} is unreachable, and may have missed a commit ({cause})")
-        })
+        let cause = match found.await {
+            Ok(PendingCommits::Listed(commits)) => return Ok(commits),
+            Ok(PendingCommits::Unreachable(cause)) => excerpt(cause, LONGEST_NOTE),
+            Err(error) => excerpt(error, LONGEST_NOTE),
+        };
+        Err(format!("{worker} is unreachable, and may have missed a commit ({cause})"))
     }
 }
 

@@ -35,12 +35,11 @@ pub(super) async fn admit<DB: Backend>(
     {
         ticket.hooks = shared.injectors.before(ticket.run(), Kind::Fenced).await;
     }
-    ticket.run().state.inspected().await;
-    ticket.admit(Request::Begin).map_err(|refusal| refused(&ticket.run().id, refusal))?;
-    if opening.is_local {
-        return Ok(());
+    if !opening.is_local {
+        shared.await_workers(&ticket.run().id, NOT_OPENED).await?;
     }
-    shared.await_workers(&ticket.run().id, NOT_OPENED).await
+    ticket.run().state.inspected().await;
+    ticket.admit(Request::Begin).map_err(|refusal| refused(&ticket.run().id, refusal))
 }
 
 /// Follows a successful try. A promoted replica may show a lease as held that is known to be lost.

@@ -188,7 +188,7 @@ impl Pending {
         };
         self.ticket.finish().await;
         if end.outcome == Outcome::Committed {
-            self.shared.await_own_commit(&run.id).await;
+            self.shared.await_own_commit(&run).await;
         }
         result
     }

@@ -157,7 +157,7 @@ impl<DB: Backend> FencedTransaction<DB> {
             receipts::spend(&self.shared, &run.id, &mark).await;
         }
         if result.is_ok() && !self.opening.is_local {
-            self.shared.await_own_commit(&run.id).await;
+            self.shared.await_own_commit(&run).await;
         }
         result
     }

@@ -212,10 +212,10 @@ impl Distribution for Pg {
         let values = values!(host: worker.host, port: worker.port, timeout: WORKER_TIMEOUT);
         let found = link.read_primary(List::of(&[LIMIT_WAIT, READ_PENDING], &values)).await?;
         if let Some(failure) = found.text("failure")? {
-            return Ok(Err(failure));
+            return Ok(PendingCommits::Unreachable(failure));
         }
         let ids = found.rows_with("gid").filter_map(|row| row.opt_text("gid").transpose());
-        ids.collect::<sqlx::Result<_>>().map(Ok)
+        ids.collect::<sqlx::Result<_>>().map(PendingCommits::Listed)
     }
 }
 
@@ -254,7 +254,8 @@ async fn two_phase_table(
     }
     Err(wrong(format!(
         "Citus manages fence's tables, but leases need plain tables on the coordinator. If schema \
-         {schema} is distributed, choose another, as with `.schema(\"public\")`; otherwise run `{}`",
+         {schema} is distributed, choose another, as with `.schema(\"public\")`; otherwise \
+         run `{}`",
         fixes.join("; ")
     )))
 }

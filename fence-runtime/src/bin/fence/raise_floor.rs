@@ -28,7 +28,8 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &RaiseFloorArgs) -> Result<Repor
 
 fn parse(floor: &str) -> Result<i64> {
     let number = floor.parse().ok().filter(|number| *number > 0);
-    number.ok_or_else(|| Exit::Usage.because(format!("the floor {floor:?} is no positive number")))
+    number
+        .ok_or_else(|| Exit::Usage.because(format!("the floor {floor:?} is not a positive number")))
 }
 
 async fn raise_one(

@@ -37,6 +37,7 @@ use crate::{
     state::{
         active_run::{Holding, Run},
         shared::{Shared, is_contention, is_lost_answer},
+        workers::WorkersBehind,
     },
 };
 
@@ -153,25 +154,37 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
         Ok(holding)
     }
 
-    /// On Citus, the previous owner's last commit may not have reached its workers yet.
     async fn await_start(&self, run: &Run) -> Result<(), NotStarted> {
-        const FAILED: &str = "the job was not started";
         if self.shared.workers.is_some() {
-            let wait = self.shared.await_workers(&run.id, FAILED);
-            tokio::select! {
-                waited = wait => waited.map_err(RunError::Fence)?,
-                () = self.shared.stopping.begun() => {}
-                () = run.state.lost() => {}
-            }
-            if let Some(loss) = run.lease.loss() {
-                let consequence = format!("; {FAILED}, because it had to wait for Citus workers");
-                return Err(RunError::Fence(loss.error(&run.id, &consequence)));
-            }
+            Box::pin(self.await_workers(run)).await?;
         }
         if self.shared.stopping.has_begun() {
             return Err(shutting_down(&self.job.name));
         }
         Ok(())
+    }
+
+    /// On Citus, the previous owner's last commit may not have reached its workers yet.
+    async fn await_workers(&self, run: &Run) -> Result<(), NotStarted> {
+        const FAILED: &str = "the job was not started";
+        let lease = &self.job.name;
+        tokio::select! {
+            biased;
+            () = self.shared.stopping.begun() => return Err(shutting_down(lease)),
+            () = run.state.paused() => return Err(paused(lease, "it was waiting for Citus")),
+            () = run.state.lost() => {}
+            waited = self.shared.await_workers(&run.id, FAILED) => waited.map_err(RunError::Fence)?,
+        }
+        let error = match run.lease.loss() {
+            None => return Ok(()),
+            Some(Loss::Overrun(limit)) => {
+                let why =
+                    format!("Citus workers have not caught up in its `max_runtime` of {limit:?}");
+                WorkersBehind(why).into_error(&run.id, FAILED)
+            }
+            Some(loss) => loss.error(&run.id, &format!("; {FAILED}")),
+        };
+        Err(RunError::Fence(error))
     }
 
     async fn after_refusal(&mut self, refusal: Refusal, floor: i64) -> Retry {

@@ -177,7 +177,7 @@ impl Lifecycle {
         }
         self.ticket.finish().await;
         if result.is_ok() {
-            shared.await_own_commit(&run.id).await;
+            shared.await_own_commit(run).await;
         }
         result
     }

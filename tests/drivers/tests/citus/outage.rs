@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Fence, RunError, Work, sqlx::Postgres};
+use fence_runtime::{
+    Fence, LeaseName, OnLost, RunError, Work,
+    sqlx::{Postgres, query_scalar},
+};
 use fence_tests::{
     app::eventually,
     jobs::{job, token_of},
     log,
+    parked::OFTEN,
     proxy::Mode,
 };
 use fence_tests_drivers::citus::Citus;
@@ -32,7 +36,8 @@ async fn the_error_names_the_worker_and_costs_no_attempt() {
         assert!(error.to_string().contains(&worker), "{mode:?}: {error}");
     }
     citus.links[0].set(Mode::Pass);
-    assert_eq!(fence.scheduler().job(pay).run_due().await.unwrap().rejected, 1);
+    let error = fence.scheduler().job(pay).run_due().await.unwrap_err();
+    assert!(error.to_string().contains("Citus worker"), "{error}");
 
     citus.recover().await;
     assert_eq!(fence.scheduler().job(pay).run_due().await.unwrap().succeeded, 1);
@@ -78,16 +83,70 @@ async fn an_effect_is_recorded_while_a_worker_is_behind() {
 }
 
 #[tokio::test]
-async fn a_shutdown_or_an_overrun_ends_the_wait_for_a_start() {
+async fn an_overrun_a_pause_or_a_shutdown_ends_the_wait_for_a_start() {
     let citus = open().await;
     let fence = citus.fence().await;
     commit_half_a_transfer(&citus).await;
     let error = fence.run(token_of("a").max_runtime(Duration::from_secs(1))).await.unwrap_err();
-    assert!(error.to_string().contains("had to wait for Citus workers"), "{error}");
+    assert!(error.to_string().contains("have not caught up"), "{error}");
+
+    let lease = log::lease("pay");
+    let run = tokio::spawn(fence.run(token_of(&lease).renew(OFTEN)));
+    eventually("the run waits", async || waits(&lease) > 0).await;
+    fence.pause(&LeaseName::new(lease).unwrap(), "outage").await.unwrap();
+    assert!(matches!(run.await.unwrap(), Err(RunError::Paused(_))));
 
     let lease = log::lease("pay");
     let run = tokio::spawn(fence.run(token_of(&lease)));
     eventually("the run waits", async || waits(&lease) > 0).await;
     assert!(fence.shutdown(Duration::ZERO).await.is_empty());
     assert!(matches!(run.await.unwrap(), Err(RunError::ShuttingDown(_))));
+}
+
+#[tokio::test]
+async fn a_run_whose_commit_stays_unapplied_stores_no_stale_total() {
+    let citus = open().await;
+    citus.sql("CREATE TABLE totals (total bigint)").await;
+    let fence = impatient(&citus).await;
+    let sum = |lease: &str| {
+        let citus = citus.clone();
+        let work = job(lease, |ctx| {
+            Box::pin(async move {
+                let sever = || citus.links[0].sever_at("COMMIT", Mode::Pass);
+                Route::Step.run(ctx, &citus, &transfer(&citus).await, sever).await?;
+                let total: i64 = query_scalar(ROWS).fetch_one(&citus.pool).await?;
+                citus.recover().await;
+                let store = format!("INSERT INTO totals VALUES ({total})");
+                Route::Complete.run(ctx, &citus, &store, || ()).await
+            })
+        });
+        work.work(Work::once("sum"))
+    };
+    for on_lost in [OnLost::Drop, OnLost::Signal] {
+        let lease = log::lease("sum");
+        let error = fence.run(sum(&lease).on_lost(on_lost)).await.unwrap_err();
+        assert!(error.is_lost() && error.to_string().contains("Citus worker"), "{error}");
+        citus.recover().await;
+        fence.run(sum(&lease)).await.unwrap();
+        assert_eq!(citus.int("DELETE FROM totals RETURNING total").await, 2);
+        citus.sql("DELETE FROM ledger").await;
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_ends_with_its_commit_succeeds_despite_an_overrun_or_a_shutdown() {
+    let citus = open().await;
+    let sql = debit(&citus, 0).await;
+    let limited = Route::Step.job(&citus, "a", &sql, Some("COMMIT"));
+    citus.fence().await.run(limited.max_runtime(Duration::from_secs(5))).await.unwrap();
+    for route in [Route::Step, Route::Complete] {
+        citus.recover().await;
+        let fence = citus.fence().await;
+        let lease = log::lease("pay");
+        let run = tokio::spawn(fence.run(route.job(&citus, &lease, &sql, Some("COMMIT"))));
+        eventually("the run waits", async || waits(&lease) > 0).await;
+        assert!(fence.shutdown(Duration::from_millis(100)).await.is_empty());
+        run.await.unwrap().unwrap();
+    }
+    assert_eq!(citus.int("SELECT count(*) FROM fenced_job_done").await, 3);
 }
