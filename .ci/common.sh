@@ -1,4 +1,4 @@
-# Sourced by `run`, `release` and `versions`: the tests' settings, their servers, and the clean-up.
+# Sourced by the scripts that run tests: their settings, their servers, and the clean-up.
 # shellcheck shell=bash
 export DOCKER_HOST=${DOCKER_HOST:-unix:///var/run/docker.sock}
 # The clean-up removes only the containers with this label.
