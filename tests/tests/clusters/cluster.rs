@@ -13,7 +13,7 @@ use tokio::{
 
 /// A new database, reached through the cluster's proxy. `D` only selects the driver.
 pub struct Cluster<D> {
-    url: String,
+    pub url: String,
     driver: PhantomData<D>,
 }
 

@@ -1,14 +1,10 @@
 //! The promotion of a lagging standby loses commits, and so sets fencing tokens back.
 
 use anyhow::ensure;
-use fence_runtime::{Error, ErrorKind, Fence, LeaseName, Revocation, RunError};
-use fence_tests::{
-    jobs::job,
-    parked::HOUR,
-    servers::PostgresDb,
-    stepper::{LIMIT, within},
-};
+use fence_runtime::{Error, ErrorKind, Fence, RunError};
+use fence_tests::{fence_program, jobs::job, parked::HOUR, servers::PostgresDb, stepper::within};
 use sqlx::Postgres;
+use tokio::process::Command;
 
 use crate::cluster::{Cluster, eventually};
 
@@ -47,19 +43,12 @@ async fn jobs_stop_after_lost_commits_until_the_floors_are_raised() {
     let leases = LEASES.len() as i64;
     assert_eq!(cluster.sql(RUNS_BY_TOKEN).await.unwrap(), [[1, leases]]);
 
-    raise_floors(&cluster.replica("operator").await, HIGHEST_TOKEN).await;
+    let mut repair = Command::new(fence_program());
+    repair.args(["raise-floor", "--all", &HIGHEST_TOKEN.to_string(), "--yes", "-m", "failover"]);
+    assert!(repair.env("DATABASE_URL", &cluster.url).status().await.unwrap().success());
     run_each_lease(&replica, HIGHEST_TOKEN + 1).await;
     let runs = cluster.sql(RUNS_BY_TOKEN).await.unwrap();
     assert_eq!(runs, [[1, leases], [HIGHEST_TOKEN + 1, leases]]);
-}
-
-/// The operator's repair.
-async fn raise_floors(operator: &Fence<Postgres>, floor: i64) {
-    for lease in LEASES {
-        let lease = LeaseName::new(lease).unwrap();
-        let revocation = operator.raise_floor(&lease, floor, LIMIT).await.unwrap();
-        assert_eq!(revocation, Revocation::Complete { fence_token: floor });
-    }
 }
 
 async fn run_each_lease(replica: &Fence<Postgres>, expected_token: i64) {
