@@ -42,6 +42,11 @@ pub(super) fn expand(job: &Job) -> TokenStream {
     let work = job_options::work(job, &rt)
         .map(|work| quote_spanned!(hygiene=> fn work(&self) -> #rt::Work { #work }));
     let lease_options = job_options::lease_options(options, &rt);
+    let computed_options = job_options::computed_options(job, &rt).map(|options| {
+        quote_spanned! {hygiene=>
+            fn options(&self, __options: #rt::LeaseOptions) -> #rt::LeaseOptions { #options }
+        }
+    });
     let lease_checks = raw_handles::lease_checks(context, &params.generics);
     let checks = raw_handles::checks(&params.list, params);
     let own_generics = turbofish(&sig.generics, 0);
@@ -67,6 +72,8 @@ pub(super) fn expand(job: &Job) -> TokenStream {
             }
 
             #work
+
+            #computed_options
 
             async fn run(self, ctx: &Self::Context) -> Self::Returns {
                 #lease_checks

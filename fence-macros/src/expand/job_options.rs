@@ -1,5 +1,7 @@
 //! The expressions for a job's options: its lease, its unit of work and its `LeaseOptions`.
 
+use std::time::Duration;
+
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::{Expr, Index, Member, Type, spanned::Spanned};
@@ -9,11 +11,7 @@ use crate::{
     function::{params::Param, signature::ungroup},
     model::job::Job,
     names,
-    options::{
-        JobOptions, OnLost, Work, expression,
-        lease::Lease,
-        schedule::{Delay, Policy},
-    },
+    options::{JobOptions, OnLost, Work, expression, lease::Lease, schedule::Policy, value::Value},
 };
 
 /// The variable that refers to the job's stored arguments. Its fields are the parameters in order,
@@ -86,33 +84,63 @@ pub(super) fn work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
     let mut calls = TokenStream::new();
     calls.extend(name.as_ref().map(|name| quote!(.name(#name))));
     calls.extend(renamed_from.iter().map(|(name, _)| quote!(.renamed_from(#name))));
-    calls.extend(catch_up.map(|count| quote!(.catch_up(#count))));
-    calls.extend(max_attempts.map(|count| quote!(.max_attempts(#count))));
-    if let Some((first, cap)) = *backoff {
+    calls.extend(literal(catch_up).map(|count| quote!(.catch_up(#count))));
+    calls.extend(literal(max_attempts).map(|count| quote!(.max_attempts(#count))));
+    if let Some((first, cap)) = literal(backoff) {
         let (first, cap) = (millis(first, rt), millis(cap, rt));
         calls.extend(quote!(.backoff(#first, #cap)));
     }
     calls.extend(required.map(|is_required| quote!(.required(#is_required))));
-    calls.extend(start_within.as_ref().map(|delay| match delay {
-        Delay::Literal(delay) => {
-            let delay = millis(*delay, rt);
-            quote!(.start_within(#delay))
-        }
-        Delay::Expression(value) => {
-            let (bindings, replaced) = with_arguments(job, value);
-            let span = value.span().resolved_at(Span::mixed_site());
-            let delay = quote_spanned!(span=> #rt::StartWithin::delay(&(#replaced)));
-            quote_spanned!(span=> .start_within({ #bindings #delay }))
-        }
-    }));
+    if let Some(delay) = literal(start_within).map(|delay| millis(delay, rt)) {
+        calls.extend(quote!(.start_within(#delay)));
+    }
     calls.extend(starts.as_ref().map(|value| {
         let (bindings, replaced) = with_arguments(job, value);
         let span = value.span().resolved_at(Span::mixed_site());
         quote_spanned!(span=> .starts({ #bindings #rt::start(&(#replaced)) }))
     }));
-    let unnamed = || (!calls.is_empty()).then(|| quote!(#rt::Work::unnamed()));
-    let unit = unit_of_work(job, rt).or_else(unnamed)?;
-    Some(quote!(#unit #calls))
+    let setters = [
+        Setter::of(catch_up, "Count", quote!(#rt::Work::catch_up)),
+        Setter::of(max_attempts, "Count", quote!(#rt::Work::max_attempts)),
+        Setter::of(backoff, "Backoff", quote!(#rt::backoff)),
+        Setter::of(start_within, "Delay", quote!(#rt::Work::start_within)),
+    ];
+    let has_options = !calls.is_empty() || setters.iter().any(Option::is_some);
+    let unit = unit_of_work(job, rt).or(has_options.then(|| quote!(#rt::Work::unnamed())))?;
+    let setters = setters.into_iter().flatten();
+    Some(setters.fold(quote!(#unit #calls), |work, setter| setter.apply(&work, job, rt)))
+}
+
+fn literal<T: Copy>(value: &Option<Value<T>>) -> Option<T> {
+    value.as_ref()?.literal
+}
+
+/// Passes the value of an expression to a builder's method, unless that value is `None`.
+struct Setter<'a> {
+    value: &'a Expr,
+    /// The runtime's trait for the types that the option accepts.
+    kind: &'static str,
+    method: TokenStream,
+}
+
+impl<'a> Setter<'a> {
+    fn of<T>(value: &'a Option<Value<T>>, kind: &'static str, method: TokenStream) -> Option<Self> {
+        Some(Self { value: value.as_ref()?.expression()?, kind, method })
+    }
+
+    fn apply(&self, builder: &TokenStream, job: &Job, rt: &TokenStream) -> TokenStream {
+        let value = evaluate(job, self.value, self.kind, rt);
+        let method = &self.method;
+        quote!(#rt::set(#builder, #method, #value))
+    }
+}
+
+/// A block that converts an expression with the runtime's trait `kind`.
+fn evaluate(job: &Job, value: &Expr, kind: &str, rt: &TokenStream) -> TokenStream {
+    let (bindings, replaced) = with_arguments(job, value);
+    let span = value.span().resolved_at(Span::mixed_site());
+    let kind = Ident::new(kind, span);
+    quote_spanned!(span=> { #bindings #rt::#kind::value(&(#replaced)) })
 }
 
 fn unit_of_work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
@@ -131,14 +159,18 @@ fn unit_of_work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
             quote!(#rt::Work::cron(#(#values),*))
         }
         Work::Every { period, offset } => {
-            let [period, offset] = [period, offset].map(|it| match it {
-                Delay::Literal(duration) => millis(*duration, rt),
-                Delay::Expression(value) => {
-                    let (bindings, replaced) = with_arguments(job, value);
-                    let span = value.span().resolved_at(Span::mixed_site());
-                    quote_spanned!(span=> { #bindings #rt::Interval::duration(&(#replaced)) })
+            let period = match period.literal {
+                Some(period) => millis(period, rt),
+                None => evaluate(job, &period.source, "Interval", rt),
+            };
+            let offset = match offset.as_deref() {
+                None => millis(Duration::ZERO, rt),
+                Some(Value { literal: Some(offset), .. }) => millis(*offset, rt),
+                Some(Value { source, .. }) => {
+                    let offset = evaluate(job, source, "Delay", rt);
+                    quote!(#offset.unwrap_or_default())
                 }
-            });
+            };
             quote!(#rt::Work::every(#period, #offset))
         }
     })
@@ -155,16 +187,24 @@ fn by_reference(arguments: &Ident, at: usize, param: &Param) -> TokenStream {
     quote!(#[allow(unused_variables)] let #name = #borrow #arguments.#at;)
 }
 
+/// Adds the durations that are expressions to the `LeaseOptions` in `__options`, if there are any.
+pub(super) fn computed_options(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
+    let mut options = None;
+    for (name, value) in job.options.lease_durations() {
+        let Some(value) = value.expression() else { continue };
+        let name = format_ident!("{name}");
+        let setter = Setter { value, kind: "Delay", method: quote!(#rt::LeaseOptions::#name) };
+        let so_far = options.unwrap_or(quote_spanned!(Span::mixed_site()=> __options));
+        options = Some(setter.apply(&so_far, job, rt));
+    }
+    options
+}
+
+/// The `LeaseOptions` that the job's constructor makes.
 pub(super) fn lease_options(options: &JobOptions, rt: &TokenStream) -> TokenStream {
     let mut tokens = quote!(#rt::LeaseOptions::new());
-    let durations = [
-        ("ttl", options.ttl),
-        ("renew", options.renew),
-        ("wait", options.wait),
-        ("max_runtime", options.max_runtime),
-    ];
-    for (method, duration) in durations {
-        if let Some(duration) = duration.map(|duration| millis(duration, rt)) {
+    for (method, value) in options.lease_durations() {
+        if let Some(duration) = value.literal.map(|duration| millis(duration, rt)) {
             let method = format_ident!("{method}");
             tokens.extend(quote!(.#method(#duration)));
         }

@@ -4,7 +4,7 @@ use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 
 use super::{millis, untyped};
-use crate::{check::raw_handles, model::derive::LeaseType};
+use crate::{check::raw_handles, model::derive::LeaseType, options::value::Value};
 
 pub(super) fn expand(lease: &LeaseType) -> TokenStream {
     let LeaseType { ident, generics, options, fields } = lease;
@@ -21,11 +21,16 @@ pub(super) fn expand(lease: &LeaseType) -> TokenStream {
         // The mistake is reported already.
         None => quote!(#rt::untyped("")),
     };
-    let durations = [("ttl", options.ttl), ("renew", options.renew)].map(|(method, duration)| {
-        let (method, duration) = (format_ident!("{method}"), millis(duration?, &rt));
+    let durations = [("ttl", &options.ttl), ("renew", &options.renew)].map(|(method, value)| {
+        let method = format_ident!("{method}");
+        let Value { literal, source } = value.as_ref()?;
+        let duration = match literal.map(|duration| millis(duration, &rt)) {
+            Some(duration) => quote!(::core::option::Option::Some(#duration)),
+            None => quote!(#rt::Delay::value(&(#source))),
+        };
         Some(quote! {
             fn #method(&self) -> ::core::option::Option<::core::time::Duration> {
-                ::core::option::Option::Some(#duration)
+                #duration
             }
         })
     });

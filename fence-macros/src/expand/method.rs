@@ -23,6 +23,8 @@ pub(super) fn expand(job: &Job, receiver: &Receiver) -> TokenStream {
     let function = format_ident!("__fenced_{}", sig.ident, span = hygiene);
 
     let lease_options = job_options::lease_options(options, &rt);
+    let computed_options =
+        job_options::computed_options(job, &rt).unwrap_or(quote_spanned!(hygiene=> __options));
     let lease = job_options::lease(job, &projection(context, "Context", "Lease", &rt), &rt);
     let work = job_options::work(job, &rt).unwrap_or_else(|| quote!(#rt::Work::unnamed()));
     let (this, names) = (&receiver.self_token, params.list.iter().map(|param| &param.name));
@@ -39,6 +41,7 @@ pub(super) fn expand(job: &Job, receiver: &Receiver) -> TokenStream {
                 (#(#names,)* #this,),
                 |#arguments| { #lease },
                 |#arguments| #work,
+                |#arguments, __options| #computed_options,
                 async |#arguments, __ctx: &#context| {
                     Self::#function #generics (#arguments.#last, __ctx, #(#arguments.#fields),*)
                         .await

@@ -24,7 +24,14 @@ fn error(args: &str) -> String {
 
 /// Uses `wait`, which has no range of its own.
 fn millis(text: &str) -> Result<u64, String> {
-    Ok(options(&format!("wait = {text:?}"))?.wait.unwrap().as_millis().try_into().unwrap())
+    Ok(options(&format!("wait = {text:?}"))?
+        .wait
+        .unwrap()
+        .literal
+        .unwrap()
+        .as_millis()
+        .try_into()
+        .unwrap())
 }
 
 /// The valid durations that a message quotes.
@@ -79,10 +86,8 @@ fn invalid_and_ambiguous_input_is_explained() {
 fn an_offset_can_be_a_time_of_day() {
     for (text, expected) in [("03:00", 3 * HOUR), ("0:30", 30 * MINUTE), ("23:59:59", DAY - 1000)] {
         let work = options(&format!("every = \"1 day\", offset = {text:?}")).unwrap().work;
-        let Some(Work::Every { offset: super::Delay::Literal(offset), .. }) = work else {
-            panic!("{text}")
-        };
-        assert_eq!(offset, Duration::from_millis(expected));
+        let Some(Work::Every { offset: Some(offset), .. }) = work else { panic!("{text}") };
+        assert_eq!(offset.literal, Some(Duration::from_millis(expected)));
     }
     assert!(error(r#"every = "1h", offset = "00:30""#).contains("ambiguous"));
     assert!(!error(r#"offset = "03:00""#).contains("ambiguous"));
@@ -90,7 +95,7 @@ fn an_offset_can_be_a_time_of_day() {
 
 #[test]
 fn hints_for_unquoted_values_keep_the_meaning() {
-    for value in ["300", "1M", "Duration::from_secs(5)", "TTL", "P1D", "2 * 60"] {
+    for value in ["300", "1M", "-5s"] {
         assert_eq!(hints(&error(&format!("wait = {value}"))), [0; 0], "{value}");
     }
     for value in ["90m", "1h30min", "1.5h"] {

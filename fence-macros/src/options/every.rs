@@ -1,16 +1,13 @@
-//! The options `every` and `offset`. A literal is checked here, and an expression by the runtime.
+//! The options `every` and `offset`.
 
 use std::time::Duration;
 
-use syn::Expr;
-
 use super::{
-    SpannedDuration, Work,
+    Work,
     duration::{DisplayDuration, ShortClock},
-    expression,
+    duration_literal,
     key_value::{Entries, Entry},
-    lease::string,
-    schedule::Delay,
+    value::Value,
 };
 use crate::diag::Errors;
 
@@ -23,50 +20,42 @@ pub(super) fn parse(options: &mut Entries, is_method: bool, errors: &mut Errors)
     let is_missing = every.is_none();
     let every = every.and_then(|entry| value(entry, ShortClock::Ambiguous, is_method, errors));
     // Within a period of an hour or less, `00:30` could be minutes and seconds.
-    let clock = match &every {
-        Some((Delay::Literal(every), _)) if *every <= Duration::from_hours(1) => {
-            ShortClock::Ambiguous
-        }
+    let clock = match every.as_ref().and_then(|every| every.literal) {
+        Some(every) if every <= Duration::from_hours(1) => ShortClock::Ambiguous,
         _ => ShortClock::HoursAndMinutes,
     };
     let offset = offset.and_then(|entry| value(entry, clock, is_method, errors));
-    if let Some((_, value)) = offset.as_ref().filter(|_| is_missing) {
-        errors.push(value, "`offset` requires `every`: add it, or remove `offset`");
+    if let Some(offset) = offset.as_ref().filter(|_| is_missing) {
+        errors.push(&offset.source, "`offset` requires `every`: add it, or remove `offset`");
     }
-    let (period, every) = every?;
-    match (&period, &offset) {
-        (Delay::Literal(Duration::ZERO), _) => {
-            errors.push(&every, "`every` must be at least a second");
+    let period = every?;
+    match (period.literal, &offset) {
+        (Some(Duration::ZERO), _) => {
+            errors.push(&period.source, "`every` must be at least a second")
         }
-        (Delay::Literal(period), Some((Delay::Literal(offset), value))) if offset >= period => {
-            let (found, every) = (DisplayDuration(*offset), DisplayDuration(*period));
-            errors
-                .push(value, format!("`offset` ({found}) must be shorter than `every` ({every})"));
+        (Some(period), Some(Value { literal: Some(offset), source })) if *offset >= period => {
+            let found = DisplayDuration(*offset);
+            let every = DisplayDuration(period);
+            let message = format!("`offset` ({found}) must be shorter than `every` ({every})");
+            errors.push(source, message);
         }
         _ => {}
     }
-    let offset = offset.map_or(Delay::Literal(Duration::ZERO), |(offset, _)| offset);
-    Some(Work::Every { period, offset })
+    Some(Work::Every { period: period.into(), offset: offset.map(Box::new) })
 }
 
-/// The duration, and the expression at which its errors point.
 fn value(
     entry: Entry,
     clock: ShortClock,
     is_method: bool,
     errors: &mut Errors,
-) -> Option<(Delay, Expr)> {
+) -> Option<Value<Duration>> {
     let key = entry.key.to_string();
-    // A number, as in `every = 5m`, is a literal without its quotes.
-    let is_number = matches!(&entry.value, Expr::Lit(_));
-    if string(&entry.value).is_none() && !is_number {
-        let is_valid = expression::check(&key, &entry.value, is_method, errors);
-        return is_valid.then(|| (Delay::Expression(entry.value.clone().into()), entry.value));
-    }
-    let SpannedDuration { duration, value } = SpannedDuration::parse_with(entry, clock, errors)?;
-    if duration.subsec_nanos() != 0 {
-        let found = DisplayDuration(duration);
-        errors.push(&value, format!("`{key}` ({found}) must be whole seconds"));
-    }
-    Some((Delay::Literal(duration), value))
+    Value::parse(entry, is_method, errors, |literal| {
+        let duration = duration_literal(&key, literal, clock)?;
+        if duration.subsec_nanos() != 0 {
+            return Err(format!("({}) must be whole seconds", DisplayDuration(duration)));
+        }
+        Ok(duration)
+    })
 }

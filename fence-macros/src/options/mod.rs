@@ -14,7 +14,8 @@ use crate::{
         duration::{DisplayDuration, ShortClock, UNITS},
         key_value::{Entries, Entry, runtime},
         lease::{Lease, Name, string},
-        schedule::{Delay, Policy},
+        schedule::Policy,
+        value::Value,
     },
 };
 
@@ -31,6 +32,7 @@ pub(crate) mod schedule;
 mod start_syntax;
 #[cfg(test)]
 mod tests;
+pub(crate) mod value;
 #[cfg(feature = "cron")]
 mod zone_names;
 
@@ -68,10 +70,10 @@ const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// mistake is in the [`Errors`].
 pub(crate) struct JobOptions {
     pub(crate) lease: Option<Lease>,
-    pub(crate) ttl: Option<Duration>,
-    pub(crate) renew: Option<Duration>,
-    pub(crate) wait: Option<Duration>,
-    pub(crate) max_runtime: Option<Duration>,
+    pub(crate) ttl: Option<Value<Duration>>,
+    pub(crate) renew: Option<Value<Duration>>,
+    pub(crate) wait: Option<Value<Duration>>,
+    pub(crate) max_runtime: Option<Value<Duration>>,
     pub(crate) on_lost: OnLost,
     pub(crate) work: Option<Work>,
     pub(crate) policy: Policy,
@@ -84,7 +86,7 @@ pub(crate) enum Work {
     /// `once = "{month}"`
     Once(Name),
     /// `every = "1d"`
-    Every { period: Delay, offset: Delay },
+    Every { period: Box<Value<Duration>>, offset: Option<Box<Value<Duration>>> },
     /// The values of `cron` and `tz`.
     Cron(Box<[Expr; 2]>),
 }
@@ -105,15 +107,35 @@ impl JobOptions {
     /// Whether an option uses the parameter.
     pub(crate) fn uses(&self, param: &Param) -> bool {
         self.lease.as_ref().is_some_and(|lease| lease.uses(param))
-            || self.generation.as_ref().is_some_and(|value| expression::uses(value, param))
-            || self.policy.expressions().any(|value| expression::uses(value, param))
-            || matches!(&self.work, Some(Work::Cron(values))
-                if values.iter().any(|value| expression::uses(value, param)))
-            || matches!(&self.work, Some(Work::Every { period, offset })
-                if [period, offset].into_iter().filter_map(Delay::expression)
-                    .any(|value| expression::uses(value, param)))
+            || self.expressions().any(|value| expression::uses(value, param))
             || matches!((&self.work, &param.ident), (Some(Work::Once(key)), Some(ident))
                 if key.uses(&names::plain(ident)))
+    }
+
+    /// The durations that belong to `LeaseOptions`, each with the name of its option and method.
+    pub(crate) fn lease_durations(&self) -> impl Iterator<Item = (&'static str, &Value<Duration>)> {
+        let all = [
+            ("ttl", &self.ttl),
+            ("renew", &self.renew),
+            ("wait", &self.wait),
+            ("max_runtime", &self.max_runtime),
+        ];
+        all.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)))
+    }
+
+    fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        let of_work = match &self.work {
+            Some(Work::Cron(values)) => values.each_ref().map(Some),
+            Some(Work::Every { period, offset }) => {
+                [period.expression(), offset.as_deref().and_then(Value::expression)]
+            }
+            _ => [None, None],
+        };
+        let durations = self.lease_durations().filter_map(|(_, value)| value.expression());
+        durations
+            .chain(of_work.into_iter().flatten())
+            .chain(self.policy.expressions())
+            .chain(&self.generation)
     }
 
     pub(crate) fn parse(args: TokenStream, is_method: bool, errors: &mut Errors) -> Self {
@@ -126,10 +148,9 @@ impl JobOptions {
         }
         let lease =
             options.take("lease").and_then(|entry| Lease::parse(&entry.value, is_method, errors));
-        let (ttl, renew) = ttl_and_renew(&mut options, errors);
-        let wait = options.take("wait").and_then(|entry| SpannedDuration::parse(entry, errors));
-        let max_runtime =
-            options.take("max_runtime").and_then(|entry| SpannedDuration::parse(entry, errors));
+        let (ttl, renew) = ttl_and_renew(&mut options, is_method, errors);
+        let wait = take_duration(&mut options, "wait", is_method, errors);
+        let max_runtime = take_duration(&mut options, "max_runtime", is_method, errors);
         let on_lost =
             options.take("on_lost").and_then(|entry| on_lost(&entry, errors)).unwrap_or_default();
         let policy = Policy::parse(&mut options, is_method, errors);
@@ -139,21 +160,10 @@ impl JobOptions {
             options.take("generation").and_then(|entry| generation(entry, is_method, errors));
         let krate = options.krate(errors);
 
-        if let Some(SpannedDuration { duration: Duration::ZERO, value }) = &max_runtime {
-            errors.push(value, "`max_runtime` must be greater than zero");
+        if let Some(Value { literal: Some(Duration::ZERO), source }) = &max_runtime {
+            errors.push(source, "`max_runtime` must be greater than zero");
         }
-        Self {
-            lease,
-            ttl,
-            renew,
-            wait: wait.map(|wait| wait.duration),
-            max_runtime: max_runtime.map(|max_runtime| max_runtime.duration),
-            on_lost,
-            work,
-            policy,
-            generation,
-            krate,
-        }
+        Self { lease, ttl, renew, wait, max_runtime, on_lost, work, policy, generation, krate }
     }
 }
 
@@ -166,8 +176,8 @@ impl TerminalOptions {
 /// The options of `#[lease(…)]`, the helper attribute of `#[derive(Lease)]`.
 pub(crate) struct LeaseOptions {
     pub(crate) name: Option<Name>,
-    pub(crate) ttl: Option<Duration>,
-    pub(crate) renew: Option<Duration>,
+    pub(crate) ttl: Option<Value<Duration>>,
+    pub(crate) renew: Option<Value<Duration>>,
     pub(crate) krate: Path,
 }
 
@@ -189,7 +199,8 @@ impl LeaseOptions {
                 None
             }
         });
-        let (ttl, renew) = ttl_and_renew(&mut options, errors);
+        // An expression can use `self`, as in a method.
+        let (ttl, renew) = ttl_and_renew(&mut options, true, errors);
         Self { name, ttl, renew, krate: options.krate(errors) }
     }
 }
@@ -210,27 +221,28 @@ pub(crate) fn krate(args: TokenStream) -> Path {
 /// Parses `ttl` and `renew` together, because `renew` is checked against `ttl`.
 fn ttl_and_renew(
     options: &mut Entries,
+    is_method: bool,
     errors: &mut Errors,
-) -> (Option<Duration>, Option<Duration>) {
+) -> (Option<Value<Duration>>, Option<Value<Duration>>) {
     let ttl_is_missing = !options.has("ttl");
-    let ttl = options.take("ttl").and_then(|entry| SpannedDuration::parse(entry, errors));
-    let renew = options.take("renew").and_then(|entry| SpannedDuration::parse(entry, errors));
+    let ttl = take_duration(options, "ttl", is_method, errors);
+    let renew = take_duration(options, "renew", is_method, errors);
     check_ttl(ttl.as_ref(), errors);
     check_renew(renew.as_ref(), ttl.as_ref(), ttl_is_missing, errors);
-    (ttl.map(|ttl| ttl.duration), renew.map(|renew| renew.duration))
+    (ttl, renew)
 }
 
 /// ```text
 /// ttl = "10ms"
 ///       ^^^^^^ `ttl` (10ms) must be between 100ms and 24h
 /// ```
-fn check_ttl(ttl: Option<&SpannedDuration>, errors: &mut Errors) {
-    if let Some(SpannedDuration { duration, value }) = ttl
+fn check_ttl(ttl: Option<&Value<Duration>>, errors: &mut Errors) {
+    if let Some(Value { literal: Some(duration), source }) = ttl
         && !(MIN_TTL..=MAX_TTL).contains(duration)
     {
         let (found, min, max) =
             (DisplayDuration(*duration), DisplayDuration(MIN_TTL), DisplayDuration(MAX_TTL));
-        errors.push(value, format!("`ttl` ({found}) must be between {min} and {max}"));
+        errors.push(source, format!("`ttl` ({found}) must be between {min} and {max}"));
     }
 }
 
@@ -241,30 +253,30 @@ fn check_ttl(ttl: Option<&SpannedDuration>, errors: &mut Errors) {
 /// `renew` without `ttl` is refused: it could be compared only when the job runs, with the `ttl` of
 /// the `Fence` or of the lease type.
 fn check_renew(
-    renew: Option<&SpannedDuration>,
-    ttl: Option<&SpannedDuration>,
+    renew: Option<&Value<Duration>>,
+    ttl: Option<&Value<Duration>>,
     ttl_is_missing: bool,
     errors: &mut Errors,
 ) {
     let Some(renew) = renew else { return };
-    if renew.duration.is_zero() {
-        errors.push(&renew.value, "`renew` must be greater than zero");
-    } else if ttl_is_missing && renew.duration > MAX_TTL / 3 {
-        let max = DisplayDuration(MAX_TTL / 3);
-        let message = format!("`renew` must be at most {max}, a third of the longest `ttl`");
-        errors.push(&renew.value, message);
-    } else if ttl_is_missing {
-        let enough = DisplayDuration((renew.duration * 3).max(MIN_TTL));
-        errors.push(&renew.value, format!("`renew` requires `ttl`: add `ttl = \"{enough}\"`"));
-    } else if let Some(ttl) = ttl
-        && renew.duration > ttl.duration / 3
-    {
-        let (found, ttl) = (DisplayDuration(renew.duration), DisplayDuration(ttl.duration));
-        errors.push(
-            &renew.value,
-            format!("`renew` ({found}) must be at most a third of `ttl` ({ttl})"),
-        );
-    }
+    let message = match (renew.literal, ttl.and_then(|ttl| ttl.literal)) {
+        (Some(Duration::ZERO), _) => "`renew` must be greater than zero".to_owned(),
+        (Some(renew), None) if renew > MAX_TTL / 3 => {
+            let max = DisplayDuration(MAX_TTL / 3);
+            format!("`renew` must be at most {max}, a third of the longest `ttl`")
+        }
+        (Some(renew), _) if ttl_is_missing => {
+            let enough = DisplayDuration((renew * 3).max(MIN_TTL));
+            format!("`renew` requires `ttl`: add `ttl = \"{enough}\"`")
+        }
+        (None, _) if ttl_is_missing => "`renew` requires `ttl`: add it".to_owned(),
+        (Some(renew), Some(ttl)) if renew > ttl / 3 => {
+            let found = DisplayDuration(renew);
+            format!("`renew` ({found}) must be at most a third of `ttl` ({})", DisplayDuration(ttl))
+        }
+        _ => return,
+    };
+    errors.push(&renew.source, message);
 }
 
 /// Parses `once`, `every` and `offset`.
@@ -316,37 +328,24 @@ fn on_lost(entry: &Entry, errors: &mut Errors) -> Option<OnLost> {
     }
 }
 
-/// A duration and the expression it was parsed from, where errors point.
-struct SpannedDuration {
-    duration: Duration,
-    value: Expr,
+fn take_duration(
+    options: &mut Entries,
+    key: &str,
+    is_method: bool,
+    errors: &mut Errors,
+) -> Option<Value<Duration>> {
+    let literal = |value: &Expr| duration_literal(key, value, ShortClock::Ambiguous);
+    Value::parse(options.take(key)?, is_method, errors, literal)
 }
 
-impl SpannedDuration {
-    fn parse(entry: Entry, errors: &mut Errors) -> Option<Self> {
-        Self::parse_with(entry, ShortClock::Ambiguous, errors)
+fn duration_literal(key: &str, value: &Expr, clock: ShortClock) -> Result<Duration, String> {
+    if let Some(text) = string(value) {
+        return duration::parse(&text.value(), clock).map_err(|mistake| mistake.to_string());
     }
-
-    fn parse_with(entry: Entry, clock: ShortClock, errors: &mut Errors) -> Option<Self> {
-        let Entry { key, value } = entry;
-        let Some(text) = string(&value) else {
-            let found = diag::source(&value);
-            let fix = if found.starts_with(|c: char| c.is_ascii_digit())
-                && duration::parse(&found, clock).is_ok()
-            {
-                format!("write `{key} = \"{found}\"`")
-            } else {
-                format!("write a number and a unit ({UNITS}) in quotes")
-            };
-            errors.push(&value, format!("`{key}` must be a string: {fix}"));
-            return None;
-        };
-        match duration::parse(&text.value(), clock) {
-            Ok(duration) => Some(Self { duration, value }),
-            Err(mistake) => {
-                errors.push(&value, format!("`{key}` {mistake}"));
-                None
-            }
-        }
-    }
+    let found = diag::source(value);
+    let fix = match duration::parse(&found, clock) {
+        Ok(_) => format!("write `{key} = \"{found}\"`"),
+        Err(_) => format!("write a number and a unit ({UNITS}) in quotes"),
+    };
+    Err(format!("must be a string: {fix}"))
 }

@@ -12,6 +12,7 @@ use super::{
     expression,
     key_value::{Entries, Entry},
     lease::string,
+    value::Value,
 };
 use crate::{
     diag::{self, Errors},
@@ -28,25 +29,13 @@ pub(crate) struct Policy {
     pub(crate) name: Option<String>,
     /// Each name, and the literal at which its errors point.
     pub(crate) renamed_from: Vec<(String, Expr)>,
-    pub(crate) catch_up: Option<u32>,
+    pub(crate) catch_up: Option<Value<u32>>,
     /// The first delay and the cap.
-    pub(crate) backoff: Option<(Duration, Duration)>,
-    pub(crate) max_attempts: Option<u32>,
+    pub(crate) backoff: Option<Value<(Duration, Duration)>>,
+    pub(crate) max_attempts: Option<Value<u32>>,
     pub(crate) required: Option<bool>,
     pub(crate) starts: Option<Expr>,
-    pub(crate) start_within: Option<Delay>,
-}
-
-/// The value of `start_within`, `every` or `offset`.
-pub(crate) enum Delay {
-    Literal(Duration),
-    Expression(Box<Expr>),
-}
-
-impl Delay {
-    pub(super) fn expression(&self) -> Option<&Expr> {
-        if let Self::Expression(value) = self { Some(value) } else { None }
-    }
+    pub(crate) start_within: Option<Value<Duration>>,
 }
 
 impl Policy {
@@ -56,39 +45,29 @@ impl Policy {
         let name = take(options, "name", errors, name);
         let renamed_from = options.take("renamed_from").map(|it| former_names(&it.value, errors));
         let renamed_from = renamed_from.unwrap_or_default();
-        let catch_up = take(options, "catch_up", errors, |value| match has_schedule {
-            true => number(value, 0..=MAX_CATCH_UP)
-                .ok_or_else(|| format!("must be an integer literal from 0 to {MAX_CATCH_UP}")),
-            false => Err("requires `cron` or `every`: add one, or remove `catch_up`".into()),
-        });
-        let max_attempts = take(options, "max_attempts", errors, |value| {
-            number(value, 1..=u32::MAX).ok_or_else(|| {
-                "must be an integer literal of at least 1: omit it to retry without a limit".into()
-            })
-        });
-        let backoff = take(options, "backoff", errors, |value| match max_attempts {
-            Some(1) => Err("has no effect with `max_attempts = 1`: remove one".into()),
-            _ => backoff(value),
-        });
+        let catch_up = take_with_schedule(options, "catch_up", errors)
+            .and_then(|entry| Value::parse(entry, is_method, errors, catch_up));
+        let max_attempts = options
+            .take("max_attempts")
+            .and_then(|entry| Value::parse(entry, is_method, errors, max_attempts));
+        let backoff = options
+            .take("backoff")
+            .and_then(|entry| Value::parse(entry, is_method, errors, backoff));
+        if let (Some(backoff), Some(Value { literal: Some(1), .. })) = (&backoff, &max_attempts) {
+            let message = "`backoff` has no effect with `max_attempts = 1`: remove one";
+            errors.push(&backoff.source, message);
+        }
         let has_keys = has_schedule || options.has("once");
         let required = take(options, "required", errors, |value| match boolean(value) {
             Some(true) if !has_keys => Err("requires `once`, `cron` or `every`: add one".into()),
             required => required.ok_or("must be `true` or `false`, without quotes".into()),
         });
-        let mut of_schedule = |key: &str| {
-            let value = options.take(key)?.value;
-            if !has_schedule {
-                let fix = format!("add one, or remove `{key}`");
-                errors.push(&value, format!("`{key}` requires `cron` or `every`: {fix}"));
-            }
-            (expression::check(key, &value, is_method, errors) && has_schedule).then_some(value)
-        };
-        let (starts, start_within) = (of_schedule("starts"), of_schedule("start_within"));
-        let starts =
-            starts.filter(|value| check_starts(value).map_err(|it| errors.push(value, it)).is_ok());
-        let start_within = start_within.and_then(|value| {
-            delay(&value).map_err(|it| errors.push(&value, format!("`start_within` {it}"))).ok()
-        });
+        let starts = take_with_schedule(options, "starts", errors)
+            .map(|entry| entry.value)
+            .filter(|value| expression::check("starts", value, is_method, errors))
+            .filter(|value| check_starts(value).map_err(|it| errors.push(value, it)).is_ok());
+        let start_within = take_with_schedule(options, "start_within", errors)
+            .and_then(|entry| Value::parse(entry, is_method, errors, start_within));
         Self { name, renamed_from, catch_up, backoff, max_attempts, required, starts, start_within }
     }
 
@@ -102,8 +81,14 @@ impl Policy {
 
     /// The values that may use the job's parameters.
     pub(super) fn expressions(&self) -> impl Iterator<Item = &Expr> {
-        let delay = self.start_within.as_ref().and_then(Delay::expression);
-        self.starts.iter().chain(delay).filter(|value| string(value).is_none())
+        let all = [
+            self.starts.as_ref().filter(|value| string(value).is_none()),
+            self.start_within.as_ref().and_then(Value::expression),
+            self.catch_up.as_ref().and_then(Value::expression),
+            self.backoff.as_ref().and_then(Value::expression),
+            self.max_attempts.as_ref().and_then(Value::expression),
+        ];
+        all.into_iter().flatten()
     }
 }
 
@@ -129,16 +114,31 @@ fn check_starts(value: &Expr) -> Result<(), String> {
     }
 }
 
-fn delay(value: &Expr) -> Result<Delay, String> {
-    let Some(text) = string(value) else {
-        return match value {
-            Expr::Lit(_) => Err("must be a duration in quotes, such as \"2h\"".into()),
-            _ => Ok(Delay::Expression(value.clone().into())),
-        };
-    };
+/// Takes an option that only a job with a schedule may have.
+fn take_with_schedule(options: &mut Entries, key: &str, errors: &mut Errors) -> Option<Entry> {
+    let entry = options.take(key)?;
+    if options.has("cron") || options.has("every") {
+        return Some(entry);
+    }
+    let message = format!("`{key}` requires `cron` or `every`: add one, or remove `{key}`");
+    errors.push(&entry.value, message);
+    None
+}
+
+fn catch_up(value: &Expr) -> Result<u32, String> {
+    number(value, 0..=MAX_CATCH_UP).ok_or(format!("must be an integer from 0 to {MAX_CATCH_UP}"))
+}
+
+fn max_attempts(value: &Expr) -> Result<u32, String> {
+    let mistake = "must be an integer of at least 1: omit it to retry without a limit";
+    number(value, 1..=u32::MAX).ok_or(mistake.into())
+}
+
+fn start_within(value: &Expr) -> Result<Duration, String> {
+    let text = string(value).ok_or("must be a duration in quotes, such as \"2h\"")?;
     match duration::parse(&text.value(), ShortClock::Ambiguous).map_err(|it| it.to_string())? {
         delay if delay.as_secs() == 0 => Err("must be at least a second".into()),
-        delay => Ok(Delay::Literal(delay)),
+        delay => Ok(delay),
     }
 }
 

@@ -186,7 +186,10 @@ fn backoff_has_a_first_delay_and_a_cap() {
     {
         let args = format!("backoff = {text:?}").parse().unwrap();
         let backoff = JobOptions::parse(args, false, &mut Errors::default()).policy.backoff;
-        assert_eq!(backoff, Some((Duration::from_secs(first), Duration::from_secs(cap))));
+        assert_eq!(
+            backoff.unwrap().literal,
+            Some((Duration::from_secs(first), Duration::from_secs(cap)))
+        );
     }
 }
 
@@ -196,6 +199,11 @@ fn mistakes_in_what_is_due_name_their_fix() {
         (r#"starts = "2027-02-29""#, r#"("2027-02-29") is not a time from 1970 to 4999: write"#),
         (r#"starts = "{since}""#, "`starts = tenant.since`"),
         ("starts = 2027-03-01", "must be a time in quotes"),
+        ("catch_up = -1", "must be an integer from 0 to 100"),
+        ("backoff = 30s..1h", "must be a string"),
+        ("max_runtime = limit()?", "cannot use `?`"),
+        ("max_attempts = self.attempts", "cannot use `self`"),
+        ("renew = RENEW", "requires `ttl`"),
         ("start_within = 120", "must be a duration in quotes"),
         (r#"start_within = "0s""#, "must be at least a second"),
         (r#"required = "true""#, "must be `true` or `false`"),

@@ -10,10 +10,11 @@ pub fn method<A, L, C, R, F: AsyncFnOnce(A, &C) -> R>(
     arguments: A,
     lease: fn(&A) -> L,
     work: fn(&A) -> Work,
+    options: fn(&A, LeaseOptions) -> LeaseOptions,
     run: F,
-    options: LeaseOptions,
+    of_constructor: LeaseOptions,
 ) -> Job<Method<A, L, C, R, F>> {
-    Job(Method { arguments, lease, work, run, signature: PhantomData }, options)
+    Job(Method { arguments, lease, work, options, run, signature: PhantomData }, of_constructor)
 }
 
 /// See [`method`].
@@ -21,6 +22,7 @@ pub struct Method<A, L, C, R, F> {
     arguments: A,
     lease: fn(&A) -> L,
     work: fn(&A) -> Work,
+    options: fn(&A, LeaseOptions) -> LeaseOptions,
     run: F,
     signature: PhantomData<fn(&C) -> R>,
 }
@@ -58,6 +60,10 @@ impl<A: Send, L, C: 'static, R, F: for<'c> SendCall<A, &'c C, R>> Body for Metho
 
     fn work(&self) -> Work {
         (self.work)(&self.arguments)
+    }
+
+    fn options(&self, of_constructor: LeaseOptions) -> LeaseOptions {
+        (self.options)(&self.arguments, of_constructor)
     }
 
     fn run(self, ctx: &C) -> impl Future<Output = R> + Send {

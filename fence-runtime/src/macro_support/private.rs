@@ -20,6 +20,7 @@ pub use crate::{
     error::Error,
     job::{FencedJob, Start, context::FenceCtx},
     macro_support::{
+        option_values::{Backoff, Count, Delay, Interval, backoff, set},
         pool_write::{Ask, Pass, ask},
         raw_handle::{admit, keep, probe},
         sealed_pools::{admit_beside, beside, role},
@@ -82,56 +83,6 @@ pub fn start<T: StartTime + ?Sized>(value: &T) -> Option<start::Start> {
     value.start()
 }
 
-/// The value of `start_within`.
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a duration for `start_within`",
-    note = "use a literal such as \"2h\", a `std::time::Duration`, or an `Option` of one"
-)]
-pub trait StartWithin {
-    /// The delay, if there is a limit.
-    fn delay(&self) -> Option<Duration>;
-}
-
-impl StartWithin for Duration {
-    fn delay(&self) -> Option<Duration> {
-        Some(*self)
-    }
-}
-
-impl<T: StartWithin> StartWithin for Option<T> {
-    fn delay(&self) -> Option<Duration> {
-        self.as_ref()?.delay()
-    }
-}
-
-impl<T: StartWithin> StartWithin for &T {
-    fn delay(&self) -> Option<Duration> {
-        T::delay(self)
-    }
-}
-
-/// The value of `every` or `offset`.
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a duration for `every` or `offset`",
-    note = "use a literal such as \"5m\", or a `std::time::Duration`"
-)]
-pub trait Interval {
-    /// The duration.
-    fn duration(&self) -> Duration;
-}
-
-impl Interval for Duration {
-    fn duration(&self) -> Duration {
-        *self
-    }
-}
-
-impl<T: Interval> Interval for &T {
-    fn duration(&self) -> Duration {
-        T::duration(self)
-    }
-}
-
 /// A parameter in a template.
 pub fn value<'a, T: Placeholder>(name: &'static str, value: &'a T) -> Piece<'a> {
     Piece::Value(name, value)
@@ -183,6 +134,11 @@ pub trait Body: Send + Sized {
         Work::unnamed()
     }
 
+    /// Adds the options whose values are expressions.
+    fn options(&self, of_constructor: LeaseOptions) -> LeaseOptions {
+        of_constructor
+    }
+
     /// The function itself.
     fn run(self, ctx: &Self::Context) -> impl Future<Output = Self::Returns> + Send;
 }
@@ -210,7 +166,7 @@ where
     }
 
     fn options(&self) -> LeaseOptions {
-        self.1
+        self.0.options(self.1)
     }
 
     fn work(&self) -> Work {

@@ -7,7 +7,8 @@ use crate::{
     limits::{LONGEST_PERIOD, jittered},
 };
 
-const DEFAULT_BACKOFF: (Duration, Duration) = (Duration::from_secs(30), Duration::from_hours(1));
+pub(crate) const DEFAULT_BACKOFF: (Duration, Duration) =
+    (Duration::from_secs(30), Duration::from_hours(1));
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Retry {

@@ -68,7 +68,8 @@ impl Prepared {
     ) -> Result<Self, Error> {
         let (name, path) = (lease.lease_name()?, job.name());
         shared.seen.check_type::<J::Lease>(&name)?;
-        let settings = Settings::new(job.options(), lease, shared.default_ttl)?;
+        let settings = Settings::new(job.options(), lease, shared.default_ttl)
+            .map_err(|error| error.of_lease(&name))?;
         Self::of_parts(shared, name, settings, path, job.work(), caller)
     }
 

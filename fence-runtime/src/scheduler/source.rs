@@ -214,7 +214,8 @@ fn identify(job: &impl FencedJob, names: &mut HashSet<Arc<str>>) -> Result<(JobI
     let schedule = policy.schedule.as_ref().map(Schedule::text);
     (schedule, policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
     (policy.required, policy.starts, policy.start_within, &policy.renamed_from).hash(&mut settings);
-    job.options().generation.hash(&mut settings);
+    let options = job.options();
+    (options.generation, options.max_runtime.is_some()).hash(&mut settings);
     let name = names.get(&policy.job).cloned().unwrap_or(policy.job);
     names.insert(name.clone());
     Ok((JobId::new(lease, name, key), settings.finish()))

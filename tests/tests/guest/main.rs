@@ -3,6 +3,7 @@
 // Some functions and imports serve only the tests on servers.
 #![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
 
+mod configuration;
 mod connections;
 #[cfg(feature = "servers")]
 mod dumps;
