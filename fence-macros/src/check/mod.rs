@@ -5,5 +5,5 @@ mod orm_calls;
 pub(crate) mod pool_writes;
 mod queries;
 pub(crate) mod raw_handles;
-mod sealed_pools;
+pub(crate) mod sealed_pools;
 pub(crate) mod warnings;

@@ -1,11 +1,11 @@
-//! Generates the check that no parameter is a raw handle of a pool that another parameter seals.
+//! Generates the checks for a parameter that is a pool or connection of another driver.
 //! The runtime's module of the same name decides by type.
 
-use proc_macro2::{Span, TokenStream};
+use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::{format_ident, quote, quote_spanned};
 
 use super::raw_handles::reachable_types;
-use crate::function::params::Params;
+use crate::function::{item::Item, params::Params};
 
 /// `None` if fewer than two parameters could conflict.
 pub(super) fn checks(params: &Params) -> Option<TokenStream> {
@@ -28,4 +28,32 @@ pub(super) fn checks(params: &Params) -> Option<TokenStream> {
         comparisons.push(quote_spanned!(first=> __fence::admit_beside(#conflict);));
     }
     (roles.len() > 1).then(|| quote!(#(#roles)* let #all = #list; #(#comparisons)*))
+}
+
+/// Statements that warn of each parameter of a job that is a plain pool or connection. A job with
+/// a guard needs one, so it gets no warning.
+pub(crate) fn warnings(job: &Item, params: &Params) -> TokenStream {
+    let mut warnings = TokenStream::new();
+    if names_guard(job.body.statements.clone()) {
+        return warnings;
+    }
+    for param in &params.list {
+        let types = reachable_types(param, params);
+        if !types.is_empty() {
+            let role = quote!(#(__fence::role::<#types>().fence_role())|*);
+            let method = format_ident!("plain_pool", span = param.span.0);
+            warnings.extend(quote!((#role).#method();));
+        }
+    }
+    warnings
+}
+
+fn names_guard(body: TokenStream) -> bool {
+    const METHODS: [&str; 4] =
+        ["guarded", "guarded_with", "complete_guarded", "complete_guarded_with"];
+    body.into_iter().any(|token| match token {
+        TokenTree::Group(group) => names_guard(group.stream()),
+        TokenTree::Ident(word) => METHODS.iter().any(|method| word == method),
+        _ => false,
+    })
 }

@@ -8,7 +8,7 @@ use syn::{
 
 use super::{job_options, with_braces_of};
 use crate::{
-    check::raw_handles,
+    check::{raw_handles, sealed_pools},
     function::{forwarded_attrs, item::Item, params},
     model::job::Job,
     names,
@@ -49,6 +49,7 @@ pub(super) fn expand(job: &Job) -> TokenStream {
     });
     let lease_checks = raw_handles::lease_checks(context, &params.generics);
     let checks = raw_handles::checks(&params.list, params);
+    let warnings = sealed_pools::warnings(&job.item, params);
     let own_generics = turbofish(&sig.generics, 0);
     let arguments = (0..params.list.len()).map(Index::from);
 
@@ -78,6 +79,7 @@ pub(super) fn expand(job: &Job) -> TokenStream {
             async fn run(self, ctx: &Self::Context) -> Self::Returns {
                 #lease_checks
                 #checks
+                #warnings
                 #function #own_generics (ctx, #(self.#arguments),*).await
             }
         }

@@ -10,7 +10,7 @@ use super::{
     job_options, with_braces_of,
 };
 use crate::{
-    check::raw_handles,
+    check::{raw_handles, sealed_pools},
     function::{forwarded_attrs, item::Item, params::Params},
     model::job::Job,
 };
@@ -55,9 +55,11 @@ pub(super) fn expand(job: &Job, receiver: &Receiver) -> TokenStream {
     checks.extend(raw_handles::receiver_check(sig));
     checks.extend(raw_handles::lease_checks(context, &params.generics));
     checks.extend(raw_handles::checks(&params.list, params));
+    checks.extend(sealed_pools::warnings(&job.item, params));
     let checks = check_function(sig, params, &checks);
     let (constructor, inner) = (constructor(job, &private), inner_function(job, &function));
     let outer_attrs = forwarded_attrs::outside(attrs);
+    let allowed_lints = outer_attrs.iter().filter(|attr| attr.path().is_ident("allow"));
     quote! {
         #[allow(clippy::needless_lifetimes, clippy::too_many_lines, clippy::use_self)]
         #(#outer_attrs)*
@@ -67,6 +69,7 @@ pub(super) fn expand(job: &Job, receiver: &Receiver) -> TokenStream {
         #[allow(clippy::unused_self)]
         #inner
 
+        #(#allowed_lints)*
         #checks
     }
 }

@@ -1,5 +1,5 @@
 //! Rejects a driver's pool or connection as a parameter, if another parameter seals that driver's
-//! pool. A job with guards has no such parameter, and may take the pool.
+//! pool. Otherwise a job gets a warning, unless it uses a guard, which needs the pool.
 //!
 //! As in [`raw_handle`](super::raw_handle), method lookup decides: the compiler dereferences a
 //! value until it finds a method whose bounds hold.
@@ -68,6 +68,21 @@ pub struct Unrelated;
 
 /// Carries a role as a value.
 pub struct Role<R>(PhantomData<R>);
+
+impl<P> Role<Unsealed<P>> {
+    #[deprecated = "writes through this pool or connection are not fenced: take a `Fenced` pool, \
+                    and use `ctx.on(&db)`. If the job only reads it, or a helper runs a guard on \
+                    it, add `#[allow(deprecated)]` to the job"]
+    pub fn plain_pool(&self) {}
+}
+
+impl<P> Role<Sealed<P>> {
+    pub fn plain_pool(&self) {}
+}
+
+impl Role<Unrelated> {
+    pub fn plain_pool(&self) {}
+}
 
 /// Among the types of one parameter, the outermost that has a role decides. So the `Pool` in
 /// `Fenced<Pool>` does not count.

@@ -7,6 +7,7 @@ use std::{env, fs, path::PathBuf, process::Command};
 
 const CORRECT: &str = r#"
 #![allow(unused)]
+#![deny(deprecated)]
 use fence_runtime::{DriverTx, FenceCtx, Fenced, Lease, Written, fenced_job, terminal_write};
 use fence_runtime::sqlx::Postgres;
 
@@ -27,6 +28,7 @@ async fn mark_paid(tx: &mut DriverTx<'_, Pool, Payouts>, id: i64) -> anyhow::Res
 }
 
 #[fenced_job(lease = Payouts)]
+#[allow(deprecated, reason = "a pool beside `db` also gets the warning")]
 async fn pay(ctx: &FenceCtx<Postgres, Payouts>, mut db: Fenced<Pool>) -> anyhow::Result<()> {
     // before
     ctx.on(&db).complete(async |tx| mark_paid(tx, 7).await).await?;
@@ -35,10 +37,21 @@ async fn pay(ctx: &FenceCtx<Postgres, Payouts>, mut db: Fenced<Pool>) -> anyhow:
 
 #[fenced_job(lease = "guards")]
 async fn guarded(ctx: &FenceCtx<Postgres>, pool: Pool, name: String) -> anyhow::Result<()> {
-    Ok(())
+    ctx.guarded(async |guard| Ok(())).await
+}
+
+struct Service;
+
+impl Service {
+    #[allow(deprecated, reason = "reads")]
+    #[fenced_job(lease = "method")]
+    async fn report(&self, ctx: &FenceCtx<Postgres>, pool: &Shared) -> anyhow::Result<()> {
+        Ok(())
+    }
 }
 
 #[fenced_job(lease = "two-drivers")]
+#[allow(deprecated)]
 async fn copy(ctx: &FenceCtx<Postgres>, to: Fenced<Pool>, from: Other) -> anyhow::Result<()> {
     Ok(())
 }
@@ -75,6 +88,7 @@ macro_rules! lend { ($db:ident) => { $db.begin() } }
 "#;
 
 const NO_QUERY: &str = "use `tx.connection()` inside `ctx.on(&db).transaction";
+const PLAIN_POOL: &str = "take a `Fenced` pool";
 const NO_POOL: &str = "remove this parameter";
 
 /// The name of a case, the correct text, its replacement, and a part of the error.
@@ -108,6 +122,8 @@ const CASES: &[[&str; 4]] = &[
         "async fn handler(tx: &mut Plain<'_>) { mark_paid(tx, 7).await; }",
         "expected mutable reference `&mut DriverTx<",
     ],
+    ["first_draft", "ctx.guarded(async |guard| Ok(())).await", "Ok(())", PLAIN_POOL],
+    ["method_draft", r#"#[allow(deprecated, reason = "reads")]"#, "", PLAIN_POOL],
     ["other_lease", "Pool, Payouts>", "Pool, Billing>", "Billing>`"],
 ];
 
