@@ -215,3 +215,16 @@ impl From<Error> for sqlx::Error {
         sqlx::Error::Io(std::io::Error::other(error))
     }
 }
+
+/// The error type of a closure that fence runs. The call can also fail with fence's [`Error`], so
+/// this is any type with `From<Error>`, such as `anyhow::Error` or `sqlx::Error`.
+#[diagnostic::on_unimplemented(
+    message = "this closure's error type `{Self}` cannot hold an error of fence",
+    label = "can also fail with `fence_runtime::Error`",
+    note = "convert the error inside the closure, as in `anyhow::Ok(call().await?)`, or implement \
+            `From<fence_runtime::Error>` for an error type of your own"
+)]
+pub trait FromFenceError: From<Error> {}
+
+#[diagnostic::do_not_recommend]
+impl<E: From<Error>> FromFenceError for E {}

@@ -143,7 +143,7 @@ pub use admin::{Admin, LeaseStatus, Revocation};
 pub use backend::{Backend, FORMAT, Isolation, Outcome};
 #[cfg(feature = "postgres")]
 pub use driver::{Driver, DriverError, DriverFuture, Fenced};
-pub use error::{Error, ErrorKind};
+pub use error::{Error, ErrorKind, FromFenceError};
 #[allow(deprecated)]
 pub use fence::resolve::Resolve;
 pub use fence::{Fence, builder::FenceBuilder};

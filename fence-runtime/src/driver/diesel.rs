@@ -75,3 +75,10 @@ fn convert(error: Error) -> DriverError {
     }
     DriverError::other(error)
 }
+
+/// Lets a job or a closure of `ctx.on` return Diesel's `QueryResult`.
+impl From<crate::error::Error> for diesel::result::Error {
+    fn from(error: crate::error::Error) -> Self {
+        Self::QueryBuilderError(Box::new(error))
+    }
+}

@@ -8,7 +8,7 @@ use sqlx::Execute;
 use crate::{
     backend::{Backend, LeaseAfter},
     compiled,
-    error::{Error, ErrorKind},
+    error::{Error, ErrorKind, FromFenceError},
     model::{
         lease::{FenceToken, LeaseName, OwnerToken, Untyped},
         period::Period,
@@ -165,7 +165,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// back. A job that then returns `Ok` fails with [`Uncommitted`](crate::RunError::Uncommitted),
     /// unless it has committed a later transaction or its completion. A commit that has started
     /// continues in the background, and [`Fence::run`](crate::Fence::run) waits for its outcome.
-    pub fn transaction<T, E: From<Error>>(
+    pub fn transaction<T, E: FromFenceError>(
         &self,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
@@ -173,7 +173,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     }
 
     /// Like [`transaction`](Self::transaction), with another isolation level or other timeouts.
-    pub fn transaction_with<T, E: From<Error>>(
+    pub fn transaction_with<T, E: FromFenceError>(
         &self,
         options: TxOptions,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
@@ -205,7 +205,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ///
     /// # Cancel safety
     /// As for [`transaction`](Self::transaction).
-    pub fn complete<T, E: From<Error>>(
+    pub fn complete<T, E: FromFenceError>(
         &self,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
@@ -214,7 +214,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
 
     /// Like [`complete`](Self::complete), with another isolation level or other timeouts. For
     /// example, raise [`idle_limit`](TxOptions::idle_limit) if `body` waits for an HTTP call.
-    pub fn complete_with<T, E: From<Error>>(
+    pub fn complete_with<T, E: FromFenceError>(
         &self,
         options: TxOptions,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,

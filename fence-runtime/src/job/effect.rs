@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{context::FenceCtx, records::Recorder};
 use crate::{
     backend::{Backend, Isolation},
-    error::Error,
+    error::{Error, FromFenceError},
     run_state::{Event, Halt, Request},
     state::{active_run::Run, ticket::Ticket},
     tx::{admission::refused, fenced::TxOptions},
@@ -38,7 +38,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Cancel safety
     /// The effect may have happened without being recorded. A cancellation inside `body` counts as
     /// `body`'s error, and any other as fence's.
-    pub fn effect<T: Serialize + DeserializeOwned, E: From<Error>>(
+    pub fn effect<T: Serialize + DeserializeOwned, E: FromFenceError>(
         &self,
         name: impl AsRef<str>,
         body: impl AsyncFnOnce(&str) -> Result<T, E>,

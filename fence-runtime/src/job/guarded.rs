@@ -7,7 +7,7 @@ use sqlx::Postgres;
 use super::context::FenceCtx;
 use crate::{
     compiled,
-    error::Error,
+    error::{Error, FromFenceError},
     limits::LONGEST_NOTE,
     run_state::Progress,
     text::error_line,
@@ -37,7 +37,7 @@ impl<L> FenceCtx<Postgres, L> {
     /// If the future is dropped, the lookup continues in the background, and the run waits for it.
     /// fence cancels a statement that is still running. If the transaction then still locks the
     /// lease, fence terminates its server session.
-    pub fn guarded<T, E: From<Error> + Display>(
+    pub fn guarded<T, E: FromFenceError + Display>(
         &self,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
@@ -45,7 +45,7 @@ impl<L> FenceCtx<Postgres, L> {
     }
 
     /// Like [`guarded`](Self::guarded), with another isolation level or other timeouts.
-    pub fn guarded_with<T, E: From<Error> + Display>(
+    pub fn guarded_with<T, E: FromFenceError + Display>(
         &self,
         options: TxOptions,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
@@ -60,7 +60,7 @@ impl<L> FenceCtx<Postgres, L> {
     /// # Errors
     /// As for [`guarded`](Self::guarded). After [`Committed`](crate::ErrorKind::Committed), the
     /// work is done and is not retried, and the status shows the closure's error.
-    pub fn complete_guarded<T, E: From<Error> + Display>(
+    pub fn complete_guarded<T, E: FromFenceError + Display>(
         &self,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
@@ -69,7 +69,7 @@ impl<L> FenceCtx<Postgres, L> {
 
     /// Like [`complete_guarded`](Self::complete_guarded), with another isolation level or other
     /// timeouts.
-    pub fn complete_guarded_with<T, E: From<Error> + Display>(
+    pub fn complete_guarded_with<T, E: FromFenceError + Display>(
         &self,
         options: TxOptions,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,

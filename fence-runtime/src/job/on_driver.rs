@@ -12,7 +12,7 @@ use super::{context::FenceCtx, transact::NOT_RECORDED};
 use crate::{
     backend::LeaseAfter,
     driver::{Driver, Fenced},
-    error::Error,
+    error::{Error, FromFenceError},
     model::lease::Untyped,
     state::ticket::Ticket,
     tx::{
@@ -50,7 +50,7 @@ pub struct DriverCtx<'c, D, L = Untyped> {
 
 impl<D: Driver, L> DriverCtx<'_, D, L> {
     /// Runs `body` in a read-only transaction, whose queries all see one snapshot.
-    pub fn read<T, E: From<Error>>(
+    pub fn read<T, E: FromFenceError>(
         self,
         body: impl AsyncFnOnce(&mut DriverRead<'_, D>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
@@ -58,7 +58,7 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
     }
 
     /// Runs `body` in a fenced transaction, as [`FenceCtx::transaction`] does.
-    pub fn transaction<T, E: From<Error>>(
+    pub fn transaction<T, E: FromFenceError>(
         self,
         body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
@@ -66,7 +66,7 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
     }
 
     /// Like [`transaction`](Self::transaction), with another isolation level or other timeouts.
-    pub fn transaction_with<T, E: From<Error>>(
+    pub fn transaction_with<T, E: FromFenceError>(
         self,
         options: TxOptions,
         body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
@@ -77,7 +77,7 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
 
     /// Runs the job's last transaction, as [`FenceCtx::complete`] does. Its commit also records the
     /// work as done, and releases the lease.
-    pub fn complete<T, E: From<Error>>(
+    pub fn complete<T, E: FromFenceError>(
         self,
         body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
@@ -85,7 +85,7 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
     }
 
     /// Like [`complete`](Self::complete), with another isolation level or other timeouts.
-    pub fn complete_with<T, E: From<Error>>(
+    pub fn complete_with<T, E: FromFenceError>(
         self,
         options: TxOptions,
         body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
@@ -96,7 +96,7 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
 
     /// Commits `body` exactly once for this unit of work, as [`FenceCtx::step`] does.
     #[cfg(feature = "steps")]
-    pub fn step<T: Serialize + DeserializeOwned, E: From<Error>>(
+    pub fn step<T: Serialize + DeserializeOwned, E: FromFenceError>(
         self,
         name: impl AsRef<str>,
         body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
@@ -108,7 +108,7 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
 
     /// Commits each batch exactly once with its cursor, as [`FenceCtx::batches`] does.
     #[cfg(feature = "steps")]
-    pub fn batches<C: Serialize + DeserializeOwned, E: From<Error>>(
+    pub fn batches<C: Serialize + DeserializeOwned, E: FromFenceError>(
         self,
         name: impl AsRef<str>,
         start: C,
@@ -119,7 +119,7 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
 
     /// Also waits between two batches, as [`FenceCtx::batches_with_delay`] does.
     #[cfg(feature = "steps")]
-    pub fn batches_with_delay<C: Serialize + DeserializeOwned, E: From<Error>>(
+    pub fn batches_with_delay<C: Serialize + DeserializeOwned, E: FromFenceError>(
         self,
         name: impl AsRef<str>,
         start: C,

@@ -9,7 +9,7 @@ use super::context::FenceCtx;
 use crate::error::ErrorKind;
 use crate::{
     backend::Backend,
-    error::Error,
+    error::{Error, FromFenceError},
     tx::fenced::{FencedTx, TxOptions},
 };
 
@@ -29,7 +29,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ///
     /// # Cancel safety
     /// As for [`transaction`](Self::transaction).
-    pub fn step<T: Serialize + DeserializeOwned, E: From<Error>>(
+    pub fn step<T: Serialize + DeserializeOwned, E: FromFenceError>(
         &self,
         name: impl AsRef<str>,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
@@ -51,7 +51,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ///
     /// # Cancel safety
     /// As for [`transaction`](Self::transaction).
-    pub fn batches<C: Serialize + DeserializeOwned, E: From<Error>>(
+    pub fn batches<C: Serialize + DeserializeOwned, E: FromFenceError>(
         &self,
         name: impl AsRef<str>,
         start: C,
@@ -71,7 +71,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ///
     /// # Cancel safety
     /// As for [`transaction`](Self::transaction).
-    pub fn batches_with_delay<C: Serialize + DeserializeOwned, E: From<Error>>(
+    pub fn batches_with_delay<C: Serialize + DeserializeOwned, E: FromFenceError>(
         &self,
         name: impl AsRef<str>,
         start: C,

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use crate::{
     backend::Backend,
     compiled,
-    error::{Error, ErrorKind},
+    error::{Error, ErrorKind, FromFenceError},
     fence::Fence,
     job::context::FenceCtx,
     limits::TEST_TTL,
@@ -32,7 +32,7 @@ pub fn lease(name: impl Into<String>) -> Untyped {
 /// # Errors
 /// As for [`FenceCtx::transaction`], or why the lease was not acquired: [`ErrorKind::Config`] if
 /// another run holds it.
-pub async fn transaction<DB: Backend, L: Lease, T, E: From<Error>>(
+pub async fn transaction<DB: Backend, L: Lease, T, E: FromFenceError>(
     fence: &Fence<DB>,
     lease: L,
     body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,

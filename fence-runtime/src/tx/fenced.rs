@@ -8,7 +8,7 @@ use crate::{
     backend::{Backend, Isolation, LeaseAfter, Opening},
     compiled,
     connection::timeout::ToTheEnd,
-    error::Error,
+    error::{Error, FromFenceError},
     limits::idle_limit,
     model::lease::{FenceToken, LeaseName, OwnerToken, Untyped},
     state::{shared::Shared, ticket::Ticket},
@@ -207,7 +207,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     ///
     /// # Cancel safety
     /// After a cancellation, the whole transaction can only be rolled back.
-    pub async fn with_transaction<T, E: From<Error>>(
+    pub async fn with_transaction<T, E: FromFenceError>(
         &mut self,
         part: impl AsyncFnOnce(&mut Transaction<'_, DB>) -> Result<T, E>,
     ) -> Result<T, E> {
@@ -265,7 +265,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     ///
     /// # Cancel safety
     /// After a cancellation, the whole transaction can only be rolled back.
-    pub async fn savepoint<T, E: From<Error>>(
+    pub async fn savepoint<T, E: FromFenceError>(
         &mut self,
         // Not `&mut Self`: the compiler does not take a closure for one lifetime only for `Send`.
         part: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,

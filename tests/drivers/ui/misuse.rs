@@ -124,6 +124,12 @@ const CASES: &[[&str; 4]] = &[
     ],
     ["first_draft", "ctx.guarded(async |guard| Ok(())).await", "Ok(())", PLAIN_POOL],
     ["method_draft", r#"#[allow(deprecated, reason = "reads")]"#, "", PLAIN_POOL],
+    [
+        "foreign_error",
+        "// before",
+        r#"ctx.effect("call", async |key| key.parse::<i64>()).await?;"#,
+        "`anyhow::Ok(call().await?)`",
+    ],
     ["other_lease", "Pool, Payouts>", "Pool, Billing>", "Billing>`"],
 ];
 

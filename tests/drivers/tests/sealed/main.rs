@@ -7,6 +7,7 @@ use fence_tests::owner::Named;
 mod custom_setup;
 #[rustfmt::skip]
 mod documented;
+mod error_types;
 #[path = "../../../../examples/diesel.rs"]
 #[allow(dead_code, reason = "only its test runs here")]
 mod example;
