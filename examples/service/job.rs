@@ -1,6 +1,6 @@
 //! The job: each tenant gets one invoice in each period.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use fence_runtime::{FenceCtx, Protect, fenced_job};
 use sqlx::{Sqlite, SqlitePool};
@@ -64,12 +64,12 @@ pub(crate) async fn bill(
     }
 
     // A late run or a retry still bills its own period.
-    let period = ctx.period()?;
+    let period = ctx.period()?.unix_seconds();
     let invoice = sqlx::query("INSERT INTO invoices VALUES (?, ?, ?, ?, ?, ?)")
         .bind(&tenant)
         .bind(ctx.work_key())
-        .bind(period.previous().duration_since(UNIX_EPOCH)?.as_secs().cast_signed())
-        .bind(period.at().duration_since(UNIX_EPOCH)?.as_secs().cast_signed())
+        .bind(period.start)
+        .bind(period.end)
         .bind(cents)
         .bind(replica);
     ctx.complete(async |tx| tx.terminal(invoice).await).await?;

@@ -1,6 +1,9 @@
 //! The occurrence that a run is for, with its neighbours.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    ops::Range,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 #[cfg(feature = "cron")]
 use jiff::{
@@ -46,6 +49,26 @@ pub struct Period {
 }
 
 impl Period {
+    /// `previous()..at()` in seconds since 1970, rounded down. The end is not included.
+    ///
+    /// chrono and time convert from these numbers, or directly from a `SystemTime`:
+    ///
+    /// ```
+    /// # fn bill(period: fence_runtime::Period) -> anyhow::Result<()> {
+    /// let seconds = period.unix_seconds();
+    /// let since = chrono::DateTime::from_timestamp(seconds.start, 0);
+    /// let since = time::OffsetDateTime::from_unix_timestamp(seconds.start)?;
+    ///
+    /// let until = chrono::DateTime::<chrono::Utc>::from(period.at());
+    /// let until = time::OffsetDateTime::from(period.at());
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn unix_seconds(&self) -> Range<i64> {
+        self.previous.div_euclid(1_000_000)..self.at.div_euclid(1_000_000)
+    }
+
     /// The occurrence before this one. After a schedule edit, the last of the former schedule.
     #[must_use]
     pub fn previous(&self) -> SystemTime {
@@ -122,4 +145,17 @@ fn local(micros: i64, zone: &TimeZone) -> ZonedDateTime {
 fn system_time(micros: i64) -> SystemTime {
     let shift = if micros < 0 { SystemTime::checked_sub } else { SystemTime::checked_add };
     shift(&UNIX_EPOCH, Duration::from_micros(micros.unsigned_abs())).unwrap_or(UNIX_EPOCH)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::schedule::Schedule;
+
+    #[test]
+    fn unix_seconds_cover_the_period_that_has_ended() {
+        let daily = Schedule::every(Duration::from_hours(24), Duration::ZERO).expect("valid");
+        let times = Times { previous: -500_000, at: 86_400_000_000, next: 172_800_000_000 };
+        assert_eq!(daily.period(times).unix_seconds(), -1..86_400);
+    }
 }
