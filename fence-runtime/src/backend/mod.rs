@@ -23,6 +23,7 @@ mod errors;
 mod format;
 #[cfg(feature = "testing")]
 pub(crate) mod held_commit;
+pub(crate) mod hidden_sqlx;
 mod lease;
 mod migrations;
 mod named;

@@ -2,10 +2,9 @@
 
 use std::{fmt, future::Future, time::Duration};
 
-use sqlx::{AssertSqlSafe, Database, Executor, SqlSafeStr};
-use sqlx_core::transaction::TransactionManager;
+use sqlx::{AssertSqlSafe, Connection, Executor, SqlSafeStr};
 
-use super::{Conn, Driver, Options};
+use super::{Conn, Driver, Options, hidden_sqlx};
 use crate::error::Error;
 
 /// What a connection is for.
@@ -98,6 +97,10 @@ pub trait Sessions: Driver {
         None
     }
 
+    /// The server takes no connections yet, as during its recovery.
+    fn is_starting(_error: &sqlx::Error) -> bool {
+        false
+    }
     /// The server, the database or the user has no connection left.
     fn is_full(_error: &sqlx::Error) -> bool {
         false
@@ -146,8 +149,6 @@ impl fmt::Display for WrongServer {
 
 impl std::error::Error for WrongServer {}
 
-type Manager<P> = <<P as Driver>::Db as Database>::TransactionManager;
-
 /// Applies `settings` to a new connection, and has sqlx count one transaction on it for good. A
 /// job's `begin()` is then a savepoint, and fence can send its own BEGIN and COMMIT messages.
 pub(super) async fn start_inside<P: Driver>(
@@ -155,37 +156,38 @@ pub(super) async fn start_inside<P: Driver>(
     settings: String,
 ) -> Result<(), sqlx::Error> {
     let sql = AssertSqlSafe(format!("{settings}; START TRANSACTION")).into_sql_str();
-    Manager::<P>::begin(conn, Some(sql)).await?;
+    // Dropping the transaction would lower the count again.
+    std::mem::forget(conn.begin_with(sql).await?);
     P::executor(conn).execute("COMMIT").await?;
     expect_depth::<P>(conn, 1)
 }
 
 /// Has [`start_inside`] run on this connection?
 pub(super) fn is_started<P: Driver>(conn: &Conn<P>) -> bool {
-    Manager::<P>::get_transaction_depth(conn) == 1
+    hidden_sqlx::depth(conn) == 1
 }
 
 /// Checks that sqlx counts nested transactions as fence expects: `sqlx-core` is exempt from semver.
 pub(crate) async fn check_depth<P: Driver>(conn: &mut Conn<P>) -> Result<(), sqlx::Error> {
-    for depth in [0, 1] {
-        expect_depth::<P>(conn, depth)?;
-        Manager::<P>::begin(conn, None).await?;
-    }
-    for depth in [2, 1] {
-        expect_depth::<P>(conn, depth)?;
-        Manager::<P>::rollback(conn).await?;
-    }
+    expect_depth::<P>(conn, 0)?;
+    let mut outer = conn.begin().await?;
+    expect_depth::<P>(&outer, 1)?;
+    let inner = outer.begin().await?;
+    expect_depth::<P>(&inner, 2)?;
+    inner.rollback().await?;
+    expect_depth::<P>(&outer, 1)?;
+    outer.rollback().await?;
     expect_depth::<P>(conn, 0)
 }
 
 fn expect_depth<P: Driver>(conn: &Conn<P>, expected: usize) -> Result<(), sqlx::Error> {
-    let found = Manager::<P>::get_transaction_depth(conn);
+    let found = hidden_sqlx::depth(conn);
     if found == expected {
         return Ok(());
     }
     let message = format!(
-        "sqlx reports transaction depth {found} instead of {expected}; use an unpatched sqlx, and \
-         leave no transaction open in the pool's hooks"
+        "sqlx reports transaction depth {found} instead of {expected}; leave no transaction open \
+         in the pool's hooks. After an update of sqlx, update fence or return to sqlx 0.9.1"
     );
     Err(sqlx::Error::Configuration(message.into()))
 }

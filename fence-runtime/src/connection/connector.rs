@@ -220,8 +220,8 @@ impl<DB: Backend> Connector<DB> {
     pub(crate) fn is_transient(error: &sqlx::Error) -> bool {
         match error {
             sqlx::Error::Io(io) => io.kind() == io::ErrorKind::ConnectionRefused,
-            sqlx::Error::Database(cause) => {
-                cause.is_transient_in_connect_phase() || DB::Protocol::is_full(error)
+            sqlx::Error::Database(_) => {
+                DB::Protocol::is_starting(error) || DB::Protocol::is_full(error)
             }
             _ => false,
         }

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 
 use super::timeout::answered;
 use crate::{
-    backend::{Backend, Options},
+    backend::{Backend, Options, hidden_sqlx},
     limits::LONGEST_GRACE,
 };
 
@@ -43,19 +43,18 @@ impl<DB: Backend> Hooked<DB> {
                 .max_lifetime(None)
                 .acquire_timeout(LONGEST_GRACE)
                 .test_before_acquire(false)
-                .__fair(true)
                 .connect_lazy_with(options.clone())
         };
         // Pools of `#[sqlx::test]` share the permits of a parent pool. Leave those to the tests.
-        let pool = of_one(hooks.clone().parent(of_one(PoolOptions::new())));
+        let pool = of_one(hidden_sqlx::with_parent(hooks.clone(), of_one(PoolOptions::new())));
         let conn = Some(pool.acquire().await?);
         Ok(Self { pool, conn, releasing: None })
     }
 
     /// Runs `after_release` in the background.
     pub(crate) fn release(&mut self, limit: Duration) {
-        if let Some(mut conn) = self.conn.take() {
-            let returned = answered(limit, conn.return_to_pool());
+        if let Some(conn) = self.conn.take() {
+            let returned = answered(limit, hidden_sqlx::return_to_pool(conn));
             self.releasing = Some(tokio::spawn(async move { drop(returned.await) }));
         }
     }

@@ -1,12 +1,13 @@
 //! sqlx 0.8.
 
-use futures_util::{FutureExt, TryFutureExt};
+use futures_util::TryFutureExt;
 use sqlx08::{
     Connection, Error, Executor, PgConnection, PgPool, Postgres, Row, Transaction,
-    TransactionManager, pool::PoolConnection, postgres::PgTransactionManager,
+    pool::PoolConnection,
 };
 
 use super::{Driver, DriverError, DriverFuture};
+use crate::backend::hidden_sqlx::v08;
 
 impl Driver for PgPool {
     type Lent = PoolConnection<Postgres>;
@@ -62,7 +63,7 @@ impl Driver for PgPool {
     }
 
     fn is_outermost(tx: &mut Self::Transaction<'_>) -> bool {
-        PgTransactionManager::get_transaction_depth(tx) == 1
+        v08::depth(tx) == 1
     }
 
     fn commit<'t>(tx: Self::Transaction<'t>) -> DriverFuture<'t> {
@@ -77,10 +78,8 @@ impl Driver for PgPool {
 /// sqlx rolls the whole transaction back when a nested `begin()` fails or is cancelled. This queues
 /// a read-only one in its place, so that the job's later writes fail.
 fn contain(conn: &mut PgConnection) {
-    if PgTransactionManager::get_transaction_depth(conn) == 0 {
-        // The first poll queues the statement. At depth 0, dropping the future queues no ROLLBACK.
-        let begin = PgTransactionManager::begin(conn, Some("BEGIN READ ONLY".into()));
-        drop(begin.now_or_never());
+    if !conn.is_in_transaction() {
+        v08::queue_begin(conn, "BEGIN READ ONLY");
     }
 }
 

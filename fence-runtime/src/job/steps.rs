@@ -9,7 +9,7 @@ use super::context::FenceCtx;
 use crate::error::ErrorKind;
 use crate::{
     backend::Backend,
-    error::{Error, FromFenceError},
+    error::FromFenceError,
     tx::fenced::{FencedTx, TxOptions},
 };
 

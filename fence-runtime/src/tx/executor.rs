@@ -10,7 +10,7 @@ use futures_util::{
 use sqlx::{Describe, Either, Execute, Executor, Result, SqlStr};
 
 use super::{screen::Screen, silence::Watch, terminal_write::Statement};
-use crate::backend::{Backend, Driver, statement::Dialect};
+use crate::backend::{Backend, Driver, hidden_sqlx, statement::Dialect};
 
 pub(super) struct Watched<DB: Backend, E> {
     pub(super) inner: E,
@@ -79,7 +79,7 @@ impl<'c, DB: Backend, E: Executor<'c, Database = DB>> Executor<'c> for Watched<D
     where
         'c: 'e,
     {
-        self.inner.describe(sql)
+        hidden_sqlx::describe(self.inner, sql)
     }
 }
 

@@ -11,8 +11,7 @@ use futures_util::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
-use sqlx::{Either, Execute, Executor, IntoArguments, SqlStr, query::Map};
-use sqlx_core::describe::Describe;
+use sqlx::{Describe, Either, Execute, Executor, IntoArguments, SqlStr, query::Map};
 
 use crate::{
     backend::Backend,

@@ -4,14 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use sqlx::Executor;
-use sqlx_core::transaction::TransactionManager;
 use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 
 #[cfg(feature = "sea-orm")]
 use super::orm::{Access, OrmConnection};
 use super::{screen::Screen, silence::Watch};
 use crate::{
-    backend::{Backend, Driver, End, Link, Transactions},
+    backend::{Backend, Driver, End, Link, Transactions, hidden_sqlx},
     compiled,
     connection::{pool::Connection, timeout::answered},
     keeper::held_lease::Suspension,
@@ -182,7 +181,7 @@ impl<DB: Backend> Drop for Transaction<DB> {
         }
         // The rollback is only queued, which needs no runtime: other connections can write as soon
         // as the statement has ended that is running now.
-        DB::TransactionManager::start_rollback(&mut conn);
+        hidden_sqlx::start_rollback::<DB::Connection>(&mut conn);
         let closing = Ticket::new(&self.run, Stage::Settling);
         let suspension = self.suspension.take();
         conn.runtime().clone().spawn(async move {

@@ -7,6 +7,7 @@ mod configuration;
 mod connections;
 #[cfg(feature = "servers")]
 mod dumps;
+mod hidden_sqlx;
 mod logs;
 mod runtimes;
 #[cfg(feature = "servers")]

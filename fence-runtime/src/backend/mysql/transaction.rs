@@ -3,8 +3,7 @@
 //! A savepoint ends with its transaction, so releasing it proves that the transaction is still
 //! open. The random ID in `@fence_transaction` proves that the connection is still the same.
 
-use sqlx::{Database, MySql};
-use sqlx_core::transaction::TransactionManager;
+use sqlx::Connection;
 
 use super::{
     My,
@@ -14,15 +13,13 @@ use super::{
 };
 use crate::backend::{
     End, Identity, Isolation, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, Tables,
-    Transactions, Values, WrongServer, has_raised,
+    Transactions, Values, WrongServer, has_raised, hidden_sqlx,
     receipts::WRITE_RECEIPT,
     response::out_of_step,
     statements,
     transaction::{AROUND_COMMIT, NESTED},
     values,
 };
-
-type Depth = <MySql as Database>::TransactionManager;
 
 statements! {
     /// The triggers of protected tables read the first three. The server parses and answers each
@@ -124,7 +121,7 @@ impl Transactions for My {
     }
 
     async fn commit(link: &mut Link<'_, My>, id: &Identity, mark: &str, lease: &LeaseAfter) -> End {
-        match Depth::get_transaction_depth(link.conn) {
+        match hidden_sqlx::depth(link.conn) {
             0 => return End::unknown(NO_TRANSACTION, None),
             1 => {}
             _ => return Self::roll_back(link, mark).await.in_place_of_commit(NESTED, None),
@@ -163,12 +160,14 @@ impl Transactions for My {
 
     async fn roll_back(link: &mut Link<'_, My>, mark: &str) -> End {
         let conn = &mut *link.conn;
-        if Depth::get_transaction_depth(conn) == 0 {
+        if !conn.is_in_transaction() {
             return End::unknown(NO_TRANSACTION, None);
         }
         // Each first try may only have received the error of a statement that was dropped half-way.
-        while Depth::get_transaction_depth(conn) > 1 {
-            if Depth::rollback(conn).await.is_err() && Depth::rollback(conn).await.is_err() {
+        while hidden_sqlx::depth(conn) > 1 {
+            if hidden_sqlx::rollback(conn).await.is_err()
+                && hidden_sqlx::rollback(conn).await.is_err()
+            {
                 return End::unconfirmed();
             }
         }

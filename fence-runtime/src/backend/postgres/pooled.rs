@@ -4,8 +4,7 @@
 //! rollback therefore has to prove its transaction, as a commit does.
 
 use futures_util::FutureExt;
-use sqlx::{PgConnection, SqlStr};
-use sqlx_core::transaction::TransactionManager;
+use sqlx::{Connection, PgConnection, SqlStr};
 
 use super::{
     Pg,
@@ -13,9 +12,9 @@ use super::{
     milliseconds,
     session::{CLIENT_CHECK_PAUSE, Session},
     sql::send,
-    transaction::{CHECK_SESSION, Depth, ENDED_EARLY},
+    transaction::{CHECK_SESSION, ENDED_EARLY},
 };
-use crate::backend::{End, Link, List, SessionSettings, statements, values};
+use crate::backend::{End, Link, List, SessionSettings, hidden_sqlx, statements, values};
 
 statements! {
     /// The server session outlives the transaction, so `began` identifies it within the session.
@@ -64,11 +63,12 @@ pub(super) async fn roll_back(link: &mut Link<'_, Pg>, mark: &str, is_proven: bo
 /// transaction. This queues a read-only one in its place, which fails the proof.
 pub(super) fn contain(conn: &mut PgConnection) {
     for _ in 0..TRIES {
-        if Depth::get_transaction_depth(conn) > 0 {
+        if conn.is_in_transaction() {
             return;
         }
         // The first poll queues the statement. Dropping the future would queue its ROLLBACK.
-        let mut begin = Box::pin(Depth::begin(conn, Some(SqlStr::from_static("BEGIN READ ONLY"))));
+        let mut begin =
+            Box::pin(hidden_sqlx::begin(conn, Some(SqlStr::from_static("BEGIN READ ONLY"))));
         if begin.as_mut().now_or_never().is_none() {
             std::mem::forget(begin);
         }

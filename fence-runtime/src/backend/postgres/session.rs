@@ -133,6 +133,10 @@ impl Sessions for Pg {
         Ok(session.survives_hooks)
     }
 
+    fn is_starting(error: &sqlx::Error) -> bool {
+        code_of(error).as_deref() == Some("57P03")
+    }
+
     fn is_full(error: &sqlx::Error) -> bool {
         code_of(error).as_deref() == Some("53300") || has_raised(error, "(max_client_conn)")
     }

@@ -3,8 +3,7 @@
 //! The row lock gives a fenced transaction its server-side ID, which proves before COMMIT that it
 //! is still the same transaction. A read has no such ID, and leaves a cursor that ends with it.
 
-use sqlx::Postgres;
-use sqlx_core::transaction::TransactionManager;
+use sqlx::Connection;
 
 use super::{
     IDLE_LIMIT, Pg, STALL_LIMIT, citus,
@@ -15,7 +14,7 @@ use super::{
 use crate::{
     backend::{
         End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, SessionSettings,
-        Tables, Transactions, Values, WrongServer, fetch, has_raised,
+        Tables, Transactions, Values, WrongServer, fetch, has_raised, hidden_sqlx,
         receipts::WRITE_RECEIPT,
         response::out_of_step,
         statements,
@@ -24,8 +23,6 @@ use crate::{
     },
     limits::READ_IDLE_LIMIT,
 };
-
-pub(super) type Depth = <Postgres as sqlx::Database>::TransactionManager;
 
 statements! {
     /// Makes cached plans use an index, for about 4 % of a transaction's CPU time. Choosing the
@@ -139,7 +136,7 @@ impl Transactions for Pg {
     }
 
     async fn commit(link: &mut Link<'_, Pg>, id: &Identity, mark: &str, lease: &LeaseAfter) -> End {
-        match Depth::get_transaction_depth(link.conn) {
+        match hidden_sqlx::depth(link.conn) {
             0 => return ended_by_sqlx(link.session),
             1 => {}
             _ => return Self::roll_back(link, mark).await.in_place_of_commit(NESTED, None),
@@ -179,12 +176,14 @@ impl Transactions for Pg {
 
     async fn roll_back(link: &mut Link<'_, Pg>, mark: &str) -> End {
         let Link { conn, tables, session } = link;
-        if Depth::get_transaction_depth(conn) == 0 {
+        if !conn.is_in_transaction() {
             return ended_by_sqlx(session);
         }
         // Each first try may only have received the error of a statement that was dropped half-way.
-        while Depth::get_transaction_depth(conn) > 1 {
-            if Depth::rollback(conn).await.is_err() && Depth::rollback(conn).await.is_err() {
+        while hidden_sqlx::depth(*conn) > 1 {
+            if hidden_sqlx::rollback(*conn).await.is_err()
+                && hidden_sqlx::rollback(*conn).await.is_err()
+            {
                 return End::unconfirmed();
             }
         }

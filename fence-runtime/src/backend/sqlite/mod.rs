@@ -33,8 +33,6 @@ impl Backend for Sqlite {
 /// The protocol on SQLite.
 pub enum Lite {}
 
-type Depth = <Sqlite as sqlx::Database>::TransactionManager;
-
 impl Distribution for Lite {}
 
 impl Driver for Lite {

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use sqlx::{Executor, SqlSafeStr, SqliteConnection};
-use sqlx_core::transaction::TransactionManager;
+use sqlx::{Connection, Executor, SqlSafeStr, SqliteConnection};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    Depth, Lite,
+    Lite,
     errors::{is_busy, is_outside},
     sql::send,
     writers,
@@ -15,7 +14,7 @@ use super::{
 use crate::{
     backend::{
         End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, Transactions,
-        Values, receipts::WRITE_RECEIPT, statements, transaction::NESTED, values,
+        Values, hidden_sqlx, receipts::WRITE_RECEIPT, statements, transaction::NESTED, values,
     },
     limits::BUSY_COMMIT_LIMIT,
 };
@@ -102,7 +101,7 @@ impl Transactions for Lite {
     async fn end_read(link: &mut Link<'_, Lite>, _mark: &str) -> End {
         let intact = match send_after_job(link, List::text("ROLLBACK TO fence_read")).await {
             Err(error @ sqlx::Error::WorkerCrashed) => return End::unknown(CRASHED, error),
-            proof => proof.is_ok() && Depth::get_transaction_depth(link.conn) == 1,
+            proof => proof.is_ok() && hidden_sqlx::depth(link.conn) == 1,
         };
         let reusable = roll_back(link).await.reusable;
         match intact {
@@ -115,7 +114,7 @@ impl Transactions for Lite {
 async fn roll_back(Link { conn, session, .. }: &mut Link<'_, Lite>) -> End {
     // Every end that the hooks have noticed has changed their state.
     let is_noticed = !session.hooks.is_closed();
-    let depth = Depth::get_transaction_depth(conn);
+    let depth = hidden_sqlx::depth(*conn);
     if depth == 0 && !is_noticed {
         return End::unknown(NO_TRANSACTION, None);
     }
@@ -127,8 +126,8 @@ async fn roll_back(Link { conn, session, .. }: &mut Link<'_, Lite>) -> End {
         // The savepoints that sqlx counts are gone, and so will be the connection.
         return if left { End::unknown(LEFT, None) } else { End::rolled_back() };
     }
-    while Depth::get_transaction_depth(conn) > 0 {
-        if Depth::rollback(conn).await.is_err() {
+    while conn.is_in_transaction() {
+        if hidden_sqlx::rollback(*conn).await.is_err() {
             return End::unconfirmed();
         }
     }
@@ -166,7 +165,7 @@ async fn has_crashed(link: &mut Link<'_, Lite>) -> bool {
 
 async fn begin(link: &mut Link<'_, Lite>, statement: &'static str) -> sqlx::Result<()> {
     link.session.hooks.close();
-    Depth::begin(link.conn, Some(statement.into_sql_str())).await
+    hidden_sqlx::begin(link.conn, Some(statement.into_sql_str())).await
 }
 
 async fn commit(
@@ -179,10 +178,10 @@ async fn commit(
         return Err((ENDED_EARLY, None));
     }
     // The rollback of a dropped savepoint may still be queued.
-    if Depth::get_transaction_depth(link.conn) > 1 && has_crashed(link).await {
+    if hidden_sqlx::depth(link.conn) > 1 && has_crashed(link).await {
         return Err((CRASHED, None));
     }
-    match Depth::get_transaction_depth(link.conn) {
+    match hidden_sqlx::depth(link.conn) {
         0 => return Ok(End::unknown(NO_TRANSACTION, None)),
         1 => {}
         _ => return Err((NESTED, None)),
@@ -210,7 +209,7 @@ async fn commit(
     // A reader can be in the way of the COMMIT: the transaction stays open, and COMMIT is repeated.
     let begun = Instant::now();
     while begun.elapsed() < BUSY_COMMIT_LIMIT {
-        return match Depth::commit(conn).await {
+        return match hidden_sqlx::commit(conn).await {
             Ok(()) if hooks.has_passed() => Ok(End { renewed, ..End::committed().reusable(true) }),
             // The COMMIT was that of another connection, or the hook had been taken off.
             Ok(()) => Ok(End::unknown(LEFT, None)),

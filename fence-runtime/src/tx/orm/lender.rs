@@ -14,7 +14,6 @@ use std::{
 
 use futures_util::{FutureExt, StreamExt, stream, stream::BoxStream};
 use sea_orm::DbErr;
-use sqlx_core::transaction::TransactionManager;
 use tokio::{runtime::Handle, sync::oneshot, task::JoinSet, time::Instant};
 use tracing::Instrument;
 
@@ -24,7 +23,7 @@ use super::{
     running::{Cancel, Running},
 };
 use crate::{
-    backend::Backend,
+    backend::{Backend, hidden_sqlx},
     connection::pool::Connection,
     tx::{screen::Screen, silence::Watch},
 };
@@ -162,9 +161,9 @@ impl<DB: Backend> Lender<DB> {
         let controlled = self.run(level, exec_error, move |mut conn| async move {
             conn.lender.state().unsettled += 1;
             match control {
-                Control::Begin => DB::TransactionManager::begin(&mut conn, None).await?,
-                Control::Commit => DB::TransactionManager::commit(&mut conn).await?,
-                Control::Rollback => DB::TransactionManager::rollback(&mut conn).await?,
+                Control::Begin => hidden_sqlx::begin::<DB::Connection>(&mut conn, None).await?,
+                Control::Commit => hidden_sqlx::commit::<DB::Connection>(&mut conn).await?,
+                Control::Rollback => hidden_sqlx::rollback::<DB::Connection>(&mut conn).await?,
             }
             Ok(conn.lender.state().settle(control, level))
         });
@@ -258,7 +257,7 @@ impl<DB: Backend> State<DB> {
     fn roll_back_dropped(&mut self) {
         let Some(conn) = self.conn.as_mut().filter(|_| self.unsettled == 0) else { return };
         for _ in 0..std::mem::take(&mut self.dropped) {
-            DB::TransactionManager::start_rollback(conn);
+            hidden_sqlx::start_rollback::<DB::Connection>(conn);
         }
     }
 }

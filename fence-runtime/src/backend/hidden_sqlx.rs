@@ -1,0 +1,79 @@
+//! Every call of an sqlx API that semver does not cover. A patch release of sqlx can change these,
+//! so `tests/tests/guest/hidden_sqlx.rs` tests what fence relies on, and `.ci/release` runs that
+//! against the newest sqlx. `build` also checks the transaction depth.
+
+use sqlx::{
+    Connection, Database, Pool, Result, SqlStr,
+    pool::{PoolConnection, PoolOptions},
+};
+use sqlx_core::transaction::TransactionManager;
+
+type Manager<C> = <<C as Connection>::Database as Database>::TransactionManager;
+
+/// How many nested transactions sqlx counts. `is_in_transaction` cannot tell one from two.
+pub(crate) fn depth<C: Connection>(conn: &C) -> usize {
+    Manager::<C>::get_transaction_depth(conn)
+}
+
+/// Begins a transaction or savepoint that does not borrow its connection. The public `begin` would
+/// also roll the enclosing transaction back if it fails.
+pub(crate) async fn begin<C: Connection>(conn: &mut C, statement: Option<SqlStr>) -> Result<()> {
+    Manager::<C>::begin(conn, statement).await
+}
+
+/// Commits the innermost level. On SQLite it can be repeated after an error.
+pub(crate) async fn commit<C: Connection>(conn: &mut C) -> Result<()> {
+    Manager::<C>::commit(conn).await
+}
+
+/// Rolls back the innermost level, also if the job has leaked its `Transaction`.
+pub(crate) async fn rollback<C: Connection>(conn: &mut C) -> Result<()> {
+    Manager::<C>::rollback(conn).await
+}
+
+/// Queues that rollback before the connection's next statement, for use in `drop`.
+pub(crate) fn start_rollback<C: Connection>(conn: &mut C) {
+    Manager::<C>::start_rollback(conn);
+}
+
+/// Makes a pool take its permits from `parent`, instead of from an earlier one. sqlx panics unless
+/// both pools are equally fair.
+pub(crate) fn with_parent<DB: Database>(
+    options: PoolOptions<DB>,
+    parent: Pool<DB>,
+) -> PoolOptions<DB> {
+    options.__fair(true).parent(parent)
+}
+
+/// Resolves after the pool's `after_release`. Dropping a connection runs that hook in a task that
+/// cannot be awaited or cancelled.
+pub(crate) fn return_to_pool<DB: Database>(
+    mut conn: PoolConnection<DB>,
+) -> impl Future<Output = ()> + Send + 'static {
+    conn.return_to_pool()
+}
+
+/// Every implementation of `Executor` must have this hidden method.
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(crate) fn describe<'e, 'c: 'e, E: sqlx::Executor<'c>>(
+    executor: E,
+    sql: SqlStr,
+) -> futures_util::future::BoxFuture<'e, Result<sqlx::Describe<E::Database>>> {
+    executor.describe(sql)
+}
+
+/// The calls of sqlx 0.8. The test binary `sealed` covers them, with nested transactions.
+#[cfg(feature = "sqlx08")]
+pub(crate) mod v08 {
+    use futures_util::FutureExt;
+    use sqlx08::{PgConnection, TransactionManager, postgres::PgTransactionManager};
+
+    pub(crate) fn depth(conn: &PgConnection) -> usize {
+        PgTransactionManager::get_transaction_depth(conn)
+    }
+
+    /// The first poll queues the statement. At depth 0, dropping the future queues no ROLLBACK.
+    pub(crate) fn queue_begin(conn: &mut PgConnection, statement: &'static str) {
+        drop(PgTransactionManager::begin(conn, Some(statement.into())).now_or_never());
+    }
+}
