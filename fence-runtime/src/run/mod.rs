@@ -248,12 +248,6 @@ async fn drive<DB: Backend, J: FencedJob<Db = DB>>(
 /// Resolves when the job must be dropped: its lease is lost, or a shutdown's grace period is over.
 pub(crate) async fn interruption<DB: Backend>(shared: &Shared<DB>, run: &Arc<Run>) {
     let settings = &run.lease.settings;
-    let note_polls = async {
-        loop {
-            run.lease.polled();
-            sleep(settings.renewal_limit()).await;
-        }
-    };
     let lost = async {
         match settings.on_lost {
             OnLost::Drop => {
@@ -266,5 +260,13 @@ pub(crate) async fn interruption<DB: Backend>(shared: &Shared<DB>, run: &Arc<Run
         shared.stopping.over().await;
         shared.stopping.note_dropped(&run.lease);
     };
-    select(select(pin!(lost), pin!(out_of_time)), pin!(note_polls)).await;
+    select(select(pin!(lost), pin!(out_of_time)), pin!(note_polls(run))).await;
+}
+
+/// Shows the keeper that the run's task is not blocked. It never resolves.
+async fn note_polls(run: &Run) {
+    loop {
+        run.lease.polled();
+        sleep(run.lease.settings.renewal_limit()).await;
+    }
 }

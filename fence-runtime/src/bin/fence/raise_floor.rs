@@ -11,7 +11,7 @@ use crate::{
     actions::{ANY_LOSER, holder, loser, revoked},
     database::{AnyAdmin, call},
     exit::{Exit, Result},
-    output::{Report, count},
+    output::{Report, count, log},
     prompt::{Progress, confirm},
     suggest::{if_migrated, known_job, known_prefix, unknown_lease},
 };
@@ -118,6 +118,10 @@ async fn raise_selected(admin: &AnyAdmin, args: &RaiseFloorArgs, floor: i64) -> 
         }
     }
 
+    log(
+        "note: a lease whose row was lost cannot be selected. If a replica still logs that it has \
+         seen a token before, pass that lease with --create, or restart the replica",
+    );
     let raised = to_raise.len() - draining.len();
     let mut lines = vec![format!("Raised {} to at least {floor}.", count(raised, "token"))];
     if above_floor > 0 {

@@ -173,6 +173,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
             () = self.shared.stopping.begun() => return Err(shutting_down(lease)),
             () = run.state.paused() => return Err(paused(lease, "it was waiting for Citus")),
             () = run.state.lost() => {}
+            () = super::note_polls(run) => {}
             waited = self.shared.await_workers(&run.id, FAILED) => waited.map_err(RunError::Fence)?,
         }
         let error = match run.lease.loss() {
@@ -326,10 +327,12 @@ fn paused<E>(lease: &LeaseName, reason: &str) -> RunError<E> {
 }
 
 fn token_set_back(lease: &LeaseName, token: i64, before: i64) -> Error {
+    // Only a lease without a row would get the first token.
+    let option = if token == 1 { "LEASE --create" } else { "--all" };
     let message = format!(
         "the job was not started: this process has seen token {before} before, so the lease table \
          was restored or emptied, or a failover has lost commits. Call `raise_floor` or run `fence \
-         raise-floor` with the highest token in your own rows, and at least {before}"
+         raise-floor {option}` with a number above every token that was used, and at least {before}"
     );
     Error::new(ErrorKind::TokenSetBack, message).of_lease(lease).with_token(token)
 }

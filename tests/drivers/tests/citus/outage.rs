@@ -87,7 +87,10 @@ async fn an_overrun_a_pause_or_a_shutdown_ends_the_wait_for_a_start() {
     let citus = open().await;
     let fence = citus.fence().await;
     commit_half_a_transfer(&citus).await;
-    let error = fence.run(token_of("a").max_runtime(Duration::from_secs(1))).await.unwrap_err();
+    let lease = log::lease("pay");
+    let limited = token_of(&lease).ttl(Duration::from_secs(3)).max_runtime(Duration::from_secs(8));
+    let error = fence.run(limited).await.unwrap_err();
+    assert!(!log::about(&lease).iter().any(log::Line::reports_blocking));
     assert!(error.to_string().contains("have not caught up"), "{error}");
 
     let lease = log::lease("pay");
