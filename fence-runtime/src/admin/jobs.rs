@@ -12,6 +12,7 @@ use crate::{
         admin::{
             failures::{self, FailedWork},
             health::Clock,
+            history,
             jobs::{self, JobPart},
         },
     },
@@ -21,6 +22,8 @@ use crate::{
 
 /// The most job names that [`Admin::jobs`] reports. More are an error.
 pub const MAX_JOBS: usize = 10_000;
+/// The history has no index on jobs, so only this many of its newest entries are searched.
+const SEARCHED_ENTRIES: usize = 10_000;
 
 /// The result of [`Admin::jobs`].
 #[derive(Clone, Debug)]
@@ -85,7 +88,11 @@ pub struct JobSummary {
     /// The earliest time at which an occurrence is due, or a backoff or a postponement ends.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub next_run: Option<SystemTime>,
-    /// The latest success on any lease. `None` for a named job without a schedule.
+    /// Whether the database keeps its latest success. It does not for a named job without a
+    /// schedule, such as `once` work.
+    pub tracks_success: bool,
+    /// The latest success on any lease. Unless the job [`tracks_success`](Self::tracks_success), it
+    /// comes from the newest 10,000 entries of the history, and `None` means unknown.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub last_success: Option<SystemTime>,
     /// The failure that came last, among those that no success has made up for.
@@ -165,9 +172,35 @@ impl<DB: Backend> Admin<DB> {
             JobSummary::sum(job, pause, &parts)
         }));
         self.add_failures(clock, selector, &mut jobs).await?;
+        self.add_successes(clock, selector, &mut jobs).await?;
         jobs.sort_by_key(|it| (it.health.min(Health::Running), it.is_retired(), it.job.is_none()));
         let paused = clock.pauses.of_all().cloned().map(clean);
         Ok(JobsPage { now: at(clock.now), has_schedules: clock.has_schedules, paused, jobs })
+    }
+
+    /// Looks up the jobs whose successes only the history has.
+    async fn add_successes(
+        &self,
+        clock: &Clock,
+        selector: &Selector,
+        jobs: &mut [JobSummary],
+    ) -> Result<(), Error> {
+        if !clock.has_history || jobs.iter().all(|job| job.tracks_success) {
+            return Ok(());
+        }
+        let mut range = history::Filter::default();
+        range.since =
+            match self.read(history::slice_start(&self.tables, &range, SEARCHED_ENTRIES)).await {
+                // A login may see the jobs, but not the history.
+                Err(error) if error.kind() == ErrorKind::Schema => return Ok(()),
+                start => start?.pop(),
+            };
+        let successes = history::successes(&self.tables, clock, &range, &selector.0.names);
+        let successes = BTreeMap::from_iter(self.read(successes).await?);
+        for job in jobs.iter_mut().filter(|job| !job.tracks_success) {
+            job.last_success = job.job.as_ref().and_then(|name| *successes.get(name)?).map(at);
+        }
+        Ok(())
     }
 
     /// Healthy jobs cost no query.
@@ -214,6 +247,7 @@ impl JobSummary {
         let leases = sum(|it| it.schedules).max(all);
         let least = if pause.is_some() { Health::Paused } else { Health::Ok };
         Self {
+            tracks_success: job.is_none() || sum(|it| it.valid_schedules) > 0,
             job,
             health: counted().map(|it| it.0).fold(least, Health::min),
             pause,

@@ -21,7 +21,9 @@ const GAUGES: [Gauge; 5] = [
     ("paused", "Leases on which the job is paused.", |it| Some(it.with_pause)),
     ("pending_requests", "Triggers, reruns and retries that are pending.", |it| Some(it.requests)),
     ("last_success_timestamp_seconds", "Unix time of the latest success on any lease.", |it| {
-        Some(it.last_success?.duration_since(UNIX_EPOCH).ok()?.as_secs())
+        // A time from the history would come and go with the job's open work.
+        let time = it.last_success.filter(|_| it.tracks_success)?;
+        Some(time.duration_since(UNIX_EPOCH).ok()?.as_secs())
     }),
 ];
 

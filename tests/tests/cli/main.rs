@@ -11,6 +11,7 @@ mod cron;
 mod dismissal;
 mod doctor;
 mod incident;
+mod jobs;
 mod on_call;
 mod raise_floor;
 mod reading;

@@ -1,6 +1,6 @@
 //! Pages of the history. Its indexes serve time and lease; other filters scan along them.
 
-use super::{Select, Sql, Tables, columns, join, starts_with};
+use super::{Select, Sql, Tables, columns, health::Clock, join, starts_with, status::NameFilter};
 use crate::model::status_names::HistoryOutcome;
 
 #[derive(Clone, Debug, Default)]
@@ -71,6 +71,22 @@ pub(crate) fn slice_start<P: Sql>(tables: &Tables, filter: &Filter, size: usize)
         filter.range::<P>(tables)
     );
     Select { sql, decode: |row| row.int("started_at") }
+}
+
+/// The end of each job's latest success in the range, on the leases that `names` selects.
+pub(crate) fn successes<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    filter: &Filter,
+    names: &NameFilter,
+) -> Select<P, (String, Option<i64>)> {
+    let sql = format!(
+        "SELECT h.job AS job, MAX(h.ended_at) AS ended_at FROM {} \
+         AND h.outcome = 'succeeded' AND {} GROUP BY h.job",
+        filter.range::<P>(tables),
+        names.on::<P>(tables, clock, "h.lease_name", None)
+    );
+    Select { sql, decode: |row| Ok((row.text("job")?, row.opt_int("ended_at")?)) }
 }
 
 /// The outcome and end of `h`. For a run that has recorded neither, they follow from its lease row.

@@ -14,6 +14,8 @@ pub(crate) struct JobPart {
     /// With the number of leases that have it.
     pub(crate) health: Option<(Health, u64)>,
     pub(crate) schedules: u64,
+    /// Without the rows that only report an invalid job.
+    pub(crate) valid_schedules: u64,
     pub(crate) retired: u64,
     pub(crate) with_pause: u64,
     pub(crate) late: u64,
@@ -27,7 +29,7 @@ pub(crate) struct JobPart {
 }
 
 const COLUMNS: &str = "health leases schedules retired with_pause late unfinished open_work \
-                       conflicts requests requested_at next_at succeeded_at";
+                       valid_schedules conflicts requests requested_at next_at succeeded_at";
 
 fn select<P: Sql>(job: &str, known: &[(&str, &str)], rest: &str) -> Select<P, JobPart> {
     let column = |name: &str| {
@@ -44,6 +46,7 @@ fn decode<P: Sql>(row: &Row<P>) -> Result<JobPart, sqlx::Error> {
         job: row.text("job")?,
         health: health::decode(row).ok().zip(Some(count("leases")?)),
         schedules: count("schedules")?,
+        valid_schedules: count("valid_schedules")?,
         retired: count("retired")?,
         with_pause: count("with_pause")?,
         late: count("late")?,
@@ -71,12 +74,13 @@ pub(crate) fn parts<P: Sql>(
         "s.job",
         &[
             ("schedules", "COUNT(*)"),
+            ("valid_schedules", "COUNT(s.schedule)"),
             (
                 "conflicts",
                 &format!("COUNT(CASE WHEN NOT {IS_RETIRED} AND {has_conflict} THEN 1 END)"),
             ),
             ("retired", &format!("COUNT(CASE WHEN {IS_RETIRED} THEN 1 END)")),
-            ("next_at", &format!("MIN(CASE WHEN NOT {IS_RETIRED} THEN {NEXT_RUN} END)")),
+            ("next_at", &format!("MIN(CASE WHEN s.state = 'active' THEN {NEXT_RUN} END)")),
             (
                 "succeeded_at",
                 &format!(
@@ -146,7 +150,7 @@ fn notable<P: Sql>(
             CASE WHEN {is_listed} THEN w.units ELSE 0 END, \
             CASE WHEN w.kind IN ('once', 'occurrence', 'extra') \
                 AND w.state IN ('waiting', 'running') THEN 1 ELSE 0 END, \
-            CASE WHEN w.ordinal IS NOT NULL AND NOT {IS_RETIRED} \
+            CASE WHEN w.ordinal IS NOT NULL AND s.state = 'active' \
                 OR w.kind IN ('once', 'continuous') AND {is_delayed} THEN {retry_at} END \
          FROM {} WHERE {} AND {}",
         has_pause("w"),

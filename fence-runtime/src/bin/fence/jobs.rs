@@ -62,6 +62,7 @@ fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
         job.oldest_request.map(|at| format!("{requests} pending, oldest {}", clock.relative(at))),
     ];
     let is_gone = job.is_retired() && job.health == Health::Ok;
+    let no_success = if job.tracks_success { "-" } else { "unknown" };
     let next = job.next_run.map_or("-".to_owned(), |time| clock.relative(time));
     [
         job.job.clone().unwrap_or("(no schedule)".into()),
@@ -71,7 +72,7 @@ fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
             .reduce(|all, next| format!("{all}, {next}"))
             .unwrap_or("-".into()),
         job.unfinished.to_string(),
-        job.last_success.map_or("-".to_owned(), |time| clock.relative(time)),
+        job.last_success.map_or(no_success.to_owned(), |time| clock.relative(time)),
         if job.leases > 0 && job.with_pause == job.leases { "paused".into() } else { next },
         Vec::from_iter(details.into_iter().flatten()).join("; "),
     ]

@@ -21,6 +21,10 @@ pub(super) fn relative(time: SystemTime, now: SystemTime) -> String {
     }
 }
 
+pub(super) fn last_success(job: &crate::admin::JobSummary, now: SystemTime) -> Markup {
+    moment(job.last_success, now, if job.tracks_success { "none" } else { "unknown" })
+}
+
 /// The relative time above the date, or `otherwise`.
 pub(super) fn moment(time: Option<SystemTime>, now: SystemTime, otherwise: &str) -> Markup {
     html! {

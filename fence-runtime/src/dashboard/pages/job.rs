@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::{
     Page, Refresh, View,
-    format::{count, moment, name, relative},
+    format::{count, last_success, name, relative},
     jobs, periods,
     widgets::{action_label, errors, failure_text, obstacles, sentence, tiles},
 };
@@ -130,7 +130,7 @@ fn facts(page: &JobsPage, job: &JobSummary, periods: &RecentPeriods) -> Markup {
                     @if periods.has_other_schedules { small { "and others" } }
                     @if job.retired > 0 { small { "retired on " (count(job.retired)) " leases" } }
                 } }
-                div { dt { "Last success" } dd { (moment(job.last_success, page.now, "none")) } }
+                div { dt { "Last success" } dd { (last_success(job, page.now)) } }
                 div { dt { "Next run" } dd { (jobs::next_run(page, job)) } }
                 div { dt { "Pending requests" } dd {
                     (count(job.requests))

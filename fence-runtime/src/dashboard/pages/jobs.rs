@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::{
     Page, Refresh, View,
-    format::{count, moment, name},
+    format::{count, last_success, moment, name},
     widgets::{failure_text, health_badge, health_tone},
 };
 use crate::{
@@ -94,7 +94,7 @@ fn row(view: View<'_>, page: &JobsPage, job: &JobSummary) -> Markup {
                 @if job.unfinished > 0 { b.figure.bad { (count(job.unfinished)) } }
                 @else { span.muted { "0" } }
             }
-            td data-label="Last success" { (moment(job.last_success, page.now, "none")) }
+            td data-label="Last success" { (last_success(job, page.now)) }
             td data-label="Next run" { (next_run(page, job)) }
             td.action {
                 @if job.pause.is_some() { (view.action(Action::Resume, link, "Resume")) }
