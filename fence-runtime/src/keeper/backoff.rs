@@ -35,7 +35,7 @@ impl Backoff {
     /// reported: it may be a connection that was closed while it was idle.
     pub(super) fn failed(&mut self, error: &str, at_stake: usize) {
         let now = Instant::now();
-        let error = Arc::<str>::from(error);
+        let error = with_advice(error);
         let failures = self.0.get_or_insert_with(|| Failures {
             count: 0,
             first: now,
@@ -77,4 +77,12 @@ impl Backoff {
     pub(super) fn last_error(&self) -> Option<&Arc<str>> {
         self.0.as_ref().map(|failures| &failures.error)
     }
+}
+
+/// SQLite has one writer. If the job's own VACUUM outlasts the TTL, each retry loses its lease too.
+fn with_advice(error: &str) -> Arc<str> {
+    if !error.contains("database is locked") {
+        return error.into();
+    }
+    format!("{error}. If a long write such as VACUUM locks the file, set a longer `ttl`").into()
 }

@@ -47,9 +47,20 @@ pub(super) struct Item<'a, DB: Backend> {
     is_reloaded: bool,
     /// Its status says that it waits for a slot.
     pub(super) is_delayed: bool,
+    completion: Completion,
     /// Lets the next plan do without a read.
     pub(super) on_track: Option<OnTrack>,
     _pinned: Pinned,
+}
+
+/// Whether a `once` item is done. The first reload after its completion may have read the list
+/// before that, so only the second shows that the item stays listed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Completion {
+    Open,
+    Done,
+    ReloadedOnce,
+    StaysListed,
 }
 
 #[derive(Default)]
@@ -141,6 +152,7 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
                 listed_at: None,
                 is_reloaded: true,
                 is_delayed: false,
+                completion: Completion::Open,
                 on_track: None,
                 _pinned: seen.pin(&id.lease),
             };
@@ -158,6 +170,11 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
         }
         item.factory = factory;
         item.is_reloaded = true;
+        item.completion = match item.completion {
+            Completion::Open => Completion::Open,
+            Completion::Done => Completion::ReloadedOnce,
+            Completion::ReloadedOnce | Completion::StaysListed => Completion::StaysListed,
+        };
         if item.settings == settings {
             return Ok(None);
         }
@@ -197,6 +214,18 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
         if id.has_schedule_row() && !is_invalid && !self.items.contains_key(&id) {
             self.amendments.entry(id).or_insert(Amendment::Leave);
         }
+    }
+
+    pub(super) fn note_completion(&mut self, id: &JobId, completion: Completion) {
+        if let Some(item) = self.items.get_mut(id).filter(|_| !id.has_schedule_row()) {
+            item.completion = completion;
+        }
+    }
+
+    /// The `once` items that stay in this list although they are done.
+    pub(super) fn done_items(&self, list: usize) -> impl Iterator<Item = &JobId> {
+        let of_list = self.items.iter().filter(move |(_, item)| item.list == list);
+        of_list.filter(|(_, item)| item.completion == Completion::StaysListed).map(|(id, _)| id)
     }
 
     /// Stores why a due job has not started.

@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use super::{
+    catalog::Completion,
     core::{BATCH, Event, Key, Obstacle, Outcome},
     event_loop::{EventLoop, Response},
     planning::{Candidate, Planned},
@@ -188,6 +189,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     pub(super) fn ran(&mut self, Ran { key, outcome, on_track }: Ran) {
         if let Key::Job(id) = &key {
             self.catalog.clear_reports(id);
+            if matches!(outcome, Outcome::Done) {
+                self.catalog.note_completion(id, Completion::Done);
+            }
             let now = self.clock.now().database;
             // A job that has gone on past its next occurrence has completed long before now.
             let is_in_time = matches!(outcome, Outcome::Sleep(next_due) if next_due > now);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tracing::error;
+use tracing::{error, info};
 
 use super::{
     TARGET,
@@ -12,7 +12,7 @@ use super::{
     event_loop::{EventLoop, Response},
     source::{self, List, Source},
 };
-use crate::{backend::Backend, limits::jittered};
+use crate::{backend::Backend, limits::jittered, state::shared::Advice};
 
 /// The longest delay after a list has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -63,9 +63,24 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         self.lists.push(UserList { next_load: Instant::now() + delay, ..list });
     }
 
+    /// An item that is listed again for new rows never runs, and nothing else would show why.
+    pub(super) fn report_done_items(&self, list: usize) {
+        let mut done = self.catalog.done_items(list);
+        let Some(example) = done.next() else { return };
+        if self.shared.warns_of(Advice::DoneItems { list }, &example.name) {
+            info!(
+                target: TARGET, list = list + 1, count = 1 + done.count(),
+                job = &*example.name, lease = %example.lease,
+                "listed `once` items are done, and do not run again. If they have new rows, give \
+                 those a new key, or see `fence_runtime::manual::side_effects`"
+            );
+        }
+    }
+
     fn replace_jobs(&mut self, list: usize, jobs: List<'a, DB>) {
         let Reloaded { changed, left, invalid } =
             self.catalog.reload(list, jobs, &self.shared.seen);
+        self.report_done_items(list);
         self.reporting.count(|counts| counts.rejected += invalid as u64);
         self.notify(Event::Listed { list, changed, left });
         if self.core.is_online() {

@@ -196,6 +196,9 @@ impl<DB: Backend> EventLoop<'_, DB> {
         if let Some(pass) = &self.pass {
             self.reporting.count(|counts| pass.count_rest(&self.core, counts));
         }
+        for list in &self.lists {
+            self.report_done_items(list.index);
+        }
         self.store_amendments().await;
         Ok(())
     }

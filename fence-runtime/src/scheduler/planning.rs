@@ -7,6 +7,7 @@ use tracing::{debug, info};
 
 use super::{
     TARGET,
+    catalog::Completion,
     core::{Event, JobId, Key, Obstacle, Outcome, ToPlan},
     event_loop::{EventLoop, Response},
     source::Body,
@@ -14,7 +15,9 @@ use super::{
 use crate::{
     backend::Backend,
     error::Error,
-    plan::{Plan, Step, amend::Amendment, attempt::Attempt, on_track::OnTrack, snapshot::Snapshot},
+    plan::{
+        Idle, Plan, Step, amend::Amendment, attempt::Attempt, on_track::OnTrack, snapshot::Snapshot,
+    },
     run::{acquire::batch::can_batch, prepared::Prepared, tracking::decide},
     state::shared::{Shared, is_contention, is_lost_answer},
 };
@@ -165,6 +168,12 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     fn note_idle_plan(&mut self, key: &Key, step: Step, read_at: i64) {
         let id = key.job();
         let lease = &id.lease;
+        if let Step::Wait { why: Idle::Done(_), .. } = step {
+            // A pass does not reload its lists.
+            let completion =
+                if self.pass.is_some() { Completion::StaysListed } else { Completion::Done };
+            self.catalog.note_completion(&id, completion);
+        }
         match step {
             Step::Wait { until, .. } | Step::Paused { name: Some(_), until } => {
                 // If the estimate stayed ahead, the key would be planned in a tight loop.

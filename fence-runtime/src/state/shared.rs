@@ -85,6 +85,7 @@ pub(crate) enum Advice {
     SetRequired,
     LateRename,
     UncheckedNames,
+    DoneItems { list: usize },
 }
 
 /// A lease query and its arguments. It is a function and not a closure, so that it can be retried.

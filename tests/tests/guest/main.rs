@@ -3,12 +3,15 @@
 // Some functions and imports serve only the tests on servers.
 #![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
 
+mod advice;
 mod configuration;
 mod connections;
 #[cfg(feature = "servers")]
 mod dumps;
 mod hidden_sqlx;
 mod logs;
+#[cfg(feature = "servers")]
+mod probe;
 mod runtimes;
 #[cfg(feature = "servers")]
 mod shards;
