@@ -13,6 +13,10 @@ mod dialect;
 mod job;
 #[path = "../reconciliation/ledger.rs"]
 mod ledger;
+#[path = "../mailing/mailer.rs"]
+mod mailer;
+#[path = "../mailing/job.rs"]
+mod mailing;
 #[path = "../outbox.rs"]
 mod outbox;
 #[path = "../payout.rs"]

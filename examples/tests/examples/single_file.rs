@@ -102,3 +102,13 @@ fn shards_are_charged_once_although_one_is_missing() {
         assert!(pass.iter().any(|line| line.starts_with("shard13 is skipped")), "{pass:?}");
     }
 }
+
+#[test]
+fn a_mailing_reaches_each_address_once_through_crashes() {
+    let lines = output_of("mailing");
+    let [crashes @ .., open, refused, sent, provider] = &lines[..] else { panic!("{lines:?}") };
+    assert!(crashes.len() >= 2, "{lines:?}");
+    assert_eq!([open, refused, sent], ["open: 1", "refused: 1", "sent: 2000"]);
+    assert!(provider.contains("2000 emails to 2000 addresses"), "{provider}");
+    assert!(!provider.contains("; 0 repeats"), "{provider}");
+}

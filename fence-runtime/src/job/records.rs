@@ -22,7 +22,7 @@ use crate::{
     },
     compiled,
     error::{Error, ErrorKind},
-    model::name_rules::check_step,
+    model::name_rules::{ROW_ADVICE, check_step},
     plan::{
         phase::Phase as WorkPhase,
         unit::{cancelled, dismissed_with_steps},
@@ -199,7 +199,8 @@ impl Slots {
     /// Returns the step's phase before this call, and its record if this is the first call.
     fn enter(&mut self, name: &Arc<str>) -> Result<(Phase, Option<Record>), String> {
         if self.by_name.len() >= MAX_STEPS && !self.by_name.contains_key(name) {
-            return Err(format!("is above the limit of {MAX_STEPS} steps: use `batches`"));
+            let cause = format!("is above the limit of {MAX_STEPS} steps");
+            return Err(format!("{cause}: use `batches`. {ROW_ADVICE}"));
         }
         let slot = self.by_name.entry(name.clone()).or_default();
         let has = match slot.phase {

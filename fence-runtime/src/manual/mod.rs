@@ -20,7 +20,7 @@
 //!   that leave
 //! * [Steps](crate::manual::steps): long jobs that continue after a crash
 //! * [Give up, postpone and stop](crate::manual::stopping): end retries, pause or cancel a run
-//! * [Side effects](crate::manual::side_effects): payments, emails, and unknown commits
+//! * [Side effects](crate::manual::side_effects): payments, mailings, and unknown commits
 //! * [Generations](crate::manual::generations): let a newer plan supersede an older one
 //! * [Protected tables](crate::manual::protected_tables): make the database reject unfenced writes
 //! * [Testing](crate::manual::testing): test your jobs against takeovers and crashes

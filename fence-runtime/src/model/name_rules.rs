@@ -19,10 +19,14 @@ pub(crate) fn check_job(name: &str) -> Result<(), Error> {
         .map_or(Ok(()), |rule| Err(invalid("job name", name, &format!(" {rule}"))))
 }
 
+/// Follows the messages that a job meets if it has a step for each row.
+pub(crate) const ROW_ADVICE: &str =
+    "For one call for each row, see `fence_runtime::manual::side_effects`";
+
 #[cfg(feature = "steps")]
 pub(crate) fn check_step(name: &str) -> Result<(), Error> {
     broken_rule(name, MAX_NAME_BYTES)
-        .map_or(Ok(()), |rule| Err(invalid("step name", name, &format!(" {rule}"))))
+        .map_or(Ok(()), |rule| Err(invalid("step name", name, &format!(" {rule}. {ROW_ADVICE}"))))
 }
 
 /// Validates a lease name or a work key. The error calls it `what`.

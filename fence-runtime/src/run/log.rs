@@ -12,6 +12,7 @@ use crate::{
     error::ErrorKind,
     model::{
         lease::LeaseName,
+        name_rules::ROW_ADVICE,
         run_end::{RunEnd, WorkEnd, outcome::PANICKED},
     },
     plan::changes::exhausted,
@@ -37,7 +38,8 @@ pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_las
     if let Some(note) = run.id.late.unused_steps.note().filter(|_| run.lease.is_released()) {
         warn!(
             target: TARGET, lease, job, work_key, attempt,
-            "the work is done, but {note}. Check that their writes agree with its result"
+            "the work is done, but {note}. Check that their writes agree with its result. \
+             {ROW_ADVICE}"
         );
     }
     if let Some(why) = verdict.uncommitted {

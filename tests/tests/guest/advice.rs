@@ -69,3 +69,11 @@ async fn a_write_that_locks_sqlite_for_the_whole_ttl_is_named() {
     let error = db.fence().await.run(vacuum.ttl(Duration::from_secs(6))).await.unwrap_err();
     assert!(error.is_lost() && error.to_string().contains("set a longer `ttl`"), "{error}");
 }
+
+#[tokio::test]
+async fn a_step_that_is_named_after_a_long_address_leads_to_the_recipe() {
+    let db = sqlite().await;
+    let send = job("a", |ctx| Box::pin(ctx.effect("x".repeat(200), async |_| anyhow::Ok(()))));
+    let error = db.fence().await.run(send.work(Work::once("issue"))).await.unwrap_err();
+    assert!(error.to_string().contains("manual::side_effects"), "{error}");
+}
