@@ -36,13 +36,12 @@ pub(crate) fn start_rollback<C: Connection>(conn: &mut C) {
     Manager::<C>::start_rollback(conn);
 }
 
-/// Makes a pool take its permits from `parent`, instead of from an earlier one. sqlx panics unless
-/// both pools are equally fair.
+/// Makes a pool take its permits from `parent`, instead of from an earlier one.
 pub(crate) fn with_parent<DB: Database>(
     options: PoolOptions<DB>,
     parent: Pool<DB>,
 ) -> PoolOptions<DB> {
-    options.__fair(true).parent(parent)
+    options.parent(parent)
 }
 
 /// Resolves after the pool's `after_release`. Dropping a connection runs that hook in a task that

@@ -46,10 +46,9 @@ async fn each_call_ends_only_the_innermost_level<D: TestDb>(db: D) {
 async fn a_new_parent_replaces_the_old_one<D: TestDb>(db: D) {
     let of_one =
         |options: PoolOptions<D::Db>| options.max_connections(1).connect_lazy_with(db.options("a"));
-    let unfair = PoolOptions::new().__fair(false);
-    let exhausted = of_one(unfair.clone());
+    let exhausted = of_one(PoolOptions::new());
     let _only_connection = exhausted.acquire().await.unwrap();
-    let child = of_one(unfair.parent(exhausted).__fair(true).parent(of_one(PoolOptions::new())));
+    let child = of_one(PoolOptions::new().parent(exhausted).parent(of_one(PoolOptions::new())));
     assert!(within("a connection", child.acquire()).await.is_ok());
 }
 
