@@ -74,13 +74,18 @@ impl<DB: Backend> Shared<DB> {
     ///
     /// A timeout is no error, because the job must not repeat what it has committed. The run loses
     /// its lease instead: a job that returns now succeeds, and any other cannot act on stale rows.
+    /// A job with `OnLost::Signal` would continue after that loss, so it keeps waiting.
     pub(crate) async fn await_own_commit(&self, run: &Run) {
         let Some(workers) = &self.workers else { return };
-        let waited = select(workers.wait(&run.id), self.end_of_job(run).boxed()).await;
-        if let Either::Left((Err(why), _)) = waited
-            && !run.lease.is_released()
+        let mut end_of_job = self.end_of_job(run).boxed();
+        while let Either::Left((Err(why), _)) = select(workers.wait(&run.id), &mut end_of_job).await
         {
-            run.lease.lose(Loss::Unapplied(why.into()));
+            if run.lease.is_released() {
+                return;
+            }
+            if run.lease.settings.on_lost == OnLost::Drop {
+                return run.lease.lose(Loss::Unapplied(why.into()));
+            }
         }
     }
 

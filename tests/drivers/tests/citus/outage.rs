@@ -125,15 +125,20 @@ async fn a_run_whose_commit_stays_unapplied_stores_no_stale_total() {
         });
         work.work(Work::once("sum"))
     };
-    for on_lost in [OnLost::Drop, OnLost::Signal] {
-        let lease = log::lease("sum");
-        let error = fence.run(sum(&lease).on_lost(on_lost)).await.unwrap_err();
-        assert!(error.is_lost() && error.to_string().contains("Citus worker"), "{error}");
-        citus.recover().await;
-        fence.run(sum(&lease)).await.unwrap();
-        assert_eq!(citus.int("DELETE FROM totals RETURNING total").await, 2);
-        citus.sql("DELETE FROM ledger").await;
-    }
+    let error = fence.run(sum("a")).await.unwrap_err();
+    assert!(error.is_lost() && error.to_string().contains("Citus worker"), "{error}");
+    citus.recover().await;
+    fence.run(sum("a")).await.unwrap();
+    assert_eq!(citus.int("DELETE FROM totals RETURNING total").await, 2);
+    citus.sql("DELETE FROM ledger").await;
+
+    // This job cannot be dropped, so a second wait follows the timeout.
+    let lease = log::lease("sum");
+    let run = tokio::spawn(fence.run(sum(&lease).on_lost(OnLost::Signal)));
+    eventually("a second wait", async || run.is_finished() || waits(&lease) > 1).await;
+    citus.recover().await;
+    run.await.unwrap().unwrap();
+    assert_eq!(citus.int("SELECT total FROM totals").await, 2);
 }
 
 #[tokio::test]
