@@ -7,6 +7,7 @@ mod job;
 mod mailer;
 
 use std::{
+    num::NonZeroUsize,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -24,9 +25,10 @@ use crate::{job::Config, mailer::Mailer};
 
 const CONFIG: Config = Config {
     ttl: Duration::from_secs(3),
-    at_once: 16,
+    at_once: NonZeroUsize::new(16).unwrap(),
     timeout: Duration::from_millis(500),
     retry_seconds: 3600,
+    attempts: 5,
 };
 
 const RECIPIENTS: &str = "

@@ -21,7 +21,7 @@ pub(crate) fn check_job(name: &str) -> Result<(), Error> {
 
 /// Follows the messages that a job meets if it has a step for each row.
 pub(crate) const ROW_ADVICE: &str =
-    "For one call for each row, see `fence_runtime::manual::side_effects`";
+    "To make one call per row, see `fence_runtime::manual::side_effects`";
 
 #[cfg(feature = "steps")]
 pub(crate) fn check_step(name: &str) -> Result<(), Error> {

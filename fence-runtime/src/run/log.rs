@@ -26,6 +26,8 @@ use crate::{
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::repeat";
+/// So many unused steps suggest that the job has one for each row.
+const MANY_STEPS: usize = 5;
 const LONGEST_ERROR: usize = 4000;
 const READ_ONLY_ADVICE: &str = ". The write ran on a read-only connection. Run it on \
     `tx.connection()` inside `ctx.transaction` or `ctx.complete`, or with another driver inside \
@@ -36,10 +38,11 @@ pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_las
     let (lease, job) = (run.id.name.as_str(), &*run.info.job);
     let (work_key, attempt) = (run.info.work_key.as_deref(), run.info.attempt);
     if let Some(note) = run.id.late.unused_steps.note().filter(|_| run.lease.is_released()) {
+        let has_many = run.id.late.unused_steps.names().len() >= MANY_STEPS;
+        let advice = if has_many { format!(". {ROW_ADVICE}") } else { String::new() };
         warn!(
             target: TARGET, lease, job, work_key, attempt,
-            "the work is done, but {note}. Check that their writes agree with its result. \
-             {ROW_ADVICE}"
+            "the work is done, but {note}. Check that their writes agree with its result{advice}"
         );
     }
     if let Some(why) = verdict.uncommitted {
