@@ -10,7 +10,7 @@
 //!
 //! ```
 //! # #[cfg(all(feature = "sqlite", feature = "migrate"))] {
-//! use std::time::{Duration, SystemTime, UNIX_EPOCH};
+//! use std::time::Duration;
 //!
 //! use fence_runtime::{Fence, FenceCtx, Protect, fenced_job};
 //! use sqlx::{Sqlite, SqlitePool};
@@ -19,10 +19,9 @@
 //! #[fenced_job(lease = "ledger:closing", every = "1d", offset = "3h", required = true)]
 //! async fn close_books(ctx: &FenceCtx<Sqlite>) -> anyhow::Result<()> {
 //!     // Select by the job's period, not by the clock, so that a late run closes the right day.
-//!     let period = ctx.period()?;
-//!     let (since, until) = (seconds(period.previous())?, seconds(period.at())?);
+//!     let day = ctx.period()?.unix_seconds();
 //!     let count = "SELECT count(*) FROM entries WHERE booked_at >= $1 AND booked_at < $2";
-//!     let count = sqlx::query_scalar(count).bind(since).bind(until);
+//!     let count = sqlx::query_scalar(count).bind(day.start).bind(day.end);
 //!     let mut read = ctx.read().await?;
 //!     let entries: i64 = count.fetch_one(read.executor()).await?;
 //!     read.close().await?;
@@ -31,13 +30,9 @@
 //!
 //!     // One commit makes the write, records this period as done and releases the lease.
 //!     let closing = sqlx::query("INSERT INTO closings VALUES ($1, $2, $3)");
-//!     let closing = closing.bind(since).bind(until).bind(entries);
+//!     let closing = closing.bind(day.start).bind(day.end).bind(entries);
 //!     ctx.complete(async |tx| tx.terminal(closing).await).await?;
 //!     Ok(())
-//! }
-//!
-//! fn seconds(time: SystemTime) -> anyhow::Result<i64> {
-//!     Ok(time.duration_since(UNIX_EPOCH)?.as_secs().try_into()?)
 //! }
 //!
 //! async fn serve(pool: SqlitePool) -> anyhow::Result<()> {

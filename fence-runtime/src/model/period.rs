@@ -30,7 +30,9 @@ impl Times {
 /// The scheduled time of a run, and the occurrences before and after it.
 ///
 /// Use these times instead of the clock: they are the same when a run is late or retried. A job
-/// that closes a day or a month covers `previous()..at()`.
+/// that closes a day or a month covers `previous()..at()`. A run can start right at `at()`, while
+/// a transaction with an earlier timestamp is still open. If each row counts, first wait for
+/// longer than your longest transaction.
 ///
 /// ```
 /// # fn bill(period: fence_runtime::Period) {

@@ -42,4 +42,5 @@ async fn an_invalid_tenant_has_no_next_run<D: TestDb>(db: D) {
     let page = replica.admin().jobs(&Selector::all()).await.unwrap();
     assert_eq!(page.jobs[0].leases, 2);
     assert!(page.jobs[0].next_run > Some(page.now), "{page:?}");
+    fence(db.url(), "jobs", 0).has(&["`fence status` shows the cause"]);
 }

@@ -54,6 +54,9 @@ fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
         (job.conflicts > 0)
             .then(|| "conflict: two names are in use, see `fence status`".to_owned()),
         job.latest_failure.as_ref().map(|it| failure(it, clock)),
+        // An invalid job has no attempt that could have failed.
+        (job.failing > 0 && job.latest_failure.is_none())
+            .then(|| "`fence status` shows the cause".to_owned()),
         job.pause.as_ref().map(|reason| format!("paused: {reason}")),
         (job.pause.is_none() && job.with_pause > job.paused)
             .then(|| format!("{} paused", job.with_pause)),
