@@ -14,7 +14,8 @@ use fence_tests::{
     servers::{block_on, with_database},
 };
 
-/// A coordinator and two workers. The database is dropped with this value.
+/// A coordinator and two workers. The database is dropped with this value. That needs a
+/// multi-threaded runtime, because the proxies must close their connections meanwhile.
 pub struct Citus {
     /// Of the test's database on the coordinator.
     pub url: String,
@@ -134,11 +135,7 @@ async fn drop_database(node: &PgConnectOptions, name: &str) -> anyhow::Result<()
     }
     inside.close().await?;
     let sql = format!("DROP DATABASE {name} WITH (FORCE)");
-    let mut outside = node.connect().await?;
-    // Citus restarts its background worker, which can enter the database during the first try.
-    if outside.execute(AssertSqlSafe(sql.as_str())).await.is_err() {
-        outside.execute(AssertSqlSafe(sql)).await?;
-    }
+    node.connect().await?.execute(AssertSqlSafe(sql)).await?;
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use crate::support::{
     transfer,
 };
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lost_response_of_a_worker_repeats_nothing() {
     let citus = open().await;
     let sql = debit(&citus, 0).await;
@@ -33,7 +33,7 @@ async fn a_lost_response_of_a_worker_repeats_nothing() {
     assert_eq!(rows, [1; 8]);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_prepare_is_a_rollback() {
     let citus = open().await;
     let fence = citus.fence().await;
@@ -55,7 +55,7 @@ async fn a_failed_prepare_is_a_rollback() {
     assert_eq!(citus.int(ROWS).await, 4);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_successor_starts_with_all_of_the_old_owners_rows() {
     let citus = open().await;
     let old = citus.fence().await;
@@ -80,7 +80,7 @@ async fn a_successor_starts_with_all_of_the_old_owners_rows() {
     assert_eq!(citus.int(ROWS).await, 0);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_job_reads_its_own_commit_through_a_pool() {
     let citus = open().await;
     let fence = citus.fence().await;
@@ -102,7 +102,7 @@ async fn a_job_reads_its_own_commit_through_a_pool() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn no_transaction_or_read_sees_half_of_an_earlier_commit() {
     let citus = open().await;
     let fence = citus.fence().await;
@@ -121,7 +121,7 @@ async fn no_transaction_or_read_sees_half_of_an_earlier_commit() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_coordinators_decision_is_durable() {
     let citus = open().await;
     let options = citus.pool.connect_options();

@@ -22,7 +22,7 @@ async fn impatient(citus: &Citus) -> Fence<Postgres> {
     citus.builder().response_timeout(Duration::from_secs(5)).migrate().build().await.unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_error_names_the_worker_and_costs_no_attempt() {
     let citus = open().await;
     let fence = impatient(&citus).await;
@@ -44,7 +44,7 @@ async fn the_error_names_the_worker_and_costs_no_attempt() {
     assert_eq!(citus.int(ROWS).await, 3);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_has_missed_nothing_stops_only_its_own_jobs() {
     let citus = open().await;
     let fence = impatient(&citus).await;
@@ -56,7 +56,7 @@ async fn a_worker_that_has_missed_nothing_stops_only_its_own_jobs() {
     assert!(error.contains(&citus.links[0].port().to_string()), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_stays_unapplied_is_a_success() {
     let citus = open().await;
     let fence = impatient(&citus).await;
@@ -68,7 +68,7 @@ async fn a_commit_that_stays_unapplied_is_a_success() {
     assert_eq!(citus.int(ROWS).await, 1);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn an_effect_is_recorded_while_a_worker_is_behind() {
     let citus = open().await;
     let fence = impatient(&citus).await;
@@ -82,7 +82,7 @@ async fn an_effect_is_recorded_while_a_worker_is_behind() {
     assert_eq!(fence.run(work.work(Work::once("pay"))).await.unwrap(), 7);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn an_overrun_a_pause_or_a_shutdown_ends_the_wait_for_a_start() {
     let citus = open().await;
     let fence = citus.fence().await;
@@ -106,7 +106,7 @@ async fn an_overrun_a_pause_or_a_shutdown_ends_the_wait_for_a_start() {
     assert!(matches!(run.await.unwrap(), Err(RunError::ShuttingDown(_))));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_run_whose_commit_stays_unapplied_stores_no_stale_total() {
     let citus = open().await;
     citus.sql("CREATE TABLE totals (total bigint)").await;
@@ -141,7 +141,7 @@ async fn a_run_whose_commit_stays_unapplied_stores_no_stale_total() {
     assert_eq!(citus.int("SELECT total FROM totals").await, 2);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_job_that_ends_with_its_commit_succeeds_despite_an_overrun_or_a_shutdown() {
     let citus = open().await;
     let sql = debit(&citus, 0).await;

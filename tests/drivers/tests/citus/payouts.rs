@@ -50,7 +50,10 @@ async fn break_links(citus: &Citus) -> u32 {
         if !link.is_armed() {
             faults += 1;
         }
-        link.cut().await;
+        // Not `cut`, which can wait for ever for a connection that is severed at the same moment.
+        link.set(Mode::Cut);
+        sleep(Duration::from_millis(20)).await;
+        link.set(Mode::Pass);
         citus.recover().await;
         sleep(Duration::from_millis(500)).await;
     }

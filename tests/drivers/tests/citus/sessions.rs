@@ -24,7 +24,7 @@ async fn expire_during(citus: &Citus, statement: &str) {
     citus.sql("UPDATE fenced_job_leases SET leased_until = now()").await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_slow_distributed_query_is_not_silent() {
     let citus = open().await;
     citus.sql(debit(&citus, 0).await).await;
@@ -33,7 +33,7 @@ async fn a_slow_distributed_query_is_not_silent() {
     citus.fence().await.run(slow).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_contender_does_not_end_a_slow_distributed_query() {
     let citus = open().await;
     citus.sql(debit(&citus, 0).await).await;
@@ -45,7 +45,7 @@ async fn a_contender_does_not_end_a_slow_distributed_query() {
     run.await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_contender_ends_a_stalled_distributed_copy() {
     const COPY: &str = "COPY ledger FROM STDIN";
     let citus = open().await;

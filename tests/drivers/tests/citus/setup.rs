@@ -23,7 +23,7 @@ async fn rejected(builder: FenceBuilder<Postgres>, reason: &str) -> String {
     error.to_string().rsplit('`').nth(1).unwrap_or_default().to_owned()
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn two_phase_commit_begins_with_the_first_distributed_table() {
     log::capture();
     let citus = Arc::new(Citus::without_tables().await);
@@ -39,7 +39,7 @@ async fn two_phase_commit_begins_with_the_first_distributed_table() {
     citus.builder().build().await.unwrap().run(insert("b")).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn replicas_migrate_for_citus_together() {
     let citus = open().await;
     let build = || citus.builder().schema("My jobs").table_prefix("a_").migrate().build();
@@ -50,7 +50,7 @@ async fn replicas_migrate_for_citus_together() {
     assert_eq!(citus.int(ROWS).await, 4);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unregistered_coordinator_is_explained() {
     let citus = open().await;
     citus
@@ -59,7 +59,7 @@ async fn an_unregistered_coordinator_is_explained() {
     rejected(citus.builder().migrate(), "citus_set_coordinator_host").await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_role_needs_one_more_privilege_on_citus() {
     const ROLE: &str = "fence_citus_service";
     let citus = open().await;
@@ -78,7 +78,7 @@ async fn a_role_needs_one_more_privilege_on_citus() {
     assert_eq!(citus.int(ROWS).await, 2);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn fences_tables_must_be_plain() {
     let citus = open().await;
     citus.fence().await;
@@ -99,7 +99,7 @@ async fn fences_tables_must_be_plain() {
     rejected(citus.builder().schema("tenant").migrate(), "choose another").await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn tables_that_citus_manages_by_default_can_be_made_plain() {
     let citus = open().await;
     let options = (*citus.pool.connect_options()).clone();
@@ -111,7 +111,7 @@ async fn tables_that_citus_manages_by_default_can_be_made_plain() {
     builder().build().await.unwrap().run(pay).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_worker_is_rejected_before_migrating() {
     let citus = open().await;
     let pool = PgPool::connect_lazy_with(citus.worker_options());
@@ -119,7 +119,7 @@ async fn a_worker_is_rejected_before_migrating() {
     assert!(pool.execute("TABLE fenced_job_leases").await.is_err());
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn only_local_tables_can_be_protected() {
     let citus = open().await;
     citus.sql("CREATE TABLE plain (id int); CREATE TABLE managed (id int)").await;
@@ -135,7 +135,7 @@ async fn only_local_tables_can_be_protected() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_test_kit_rejects_stale_writes_on_citus() {
     let citus = open().await;
     let fence = citus.fence().await;
