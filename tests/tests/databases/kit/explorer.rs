@@ -79,7 +79,8 @@ async fn exploring_nothing_is_a_failure<D: TestDb>(db: D) {
     let once = || completes::<D>().work(Work::once("entry"));
     app.fence.run(once()).await.unwrap();
     app.fails(&once, "nothing was explored, because the job was skipped").await;
-    app.fails(&|| correct::<D>().ttl(Duration::ZERO), "the run failed: `ttl`").await;
+    let invalid = || correct::<D>().ttl(Duration::ZERO);
+    app.fails(&invalid, &format!("the run failed: lease {LEASE:?}: `ttl`")).await;
 }
 
 async fn a_fault_that_is_not_injected_is_a_failure<D: TestDb>(db: D) {
