@@ -90,7 +90,7 @@ async fn an_overrun_a_pause_or_a_shutdown_ends_the_wait_for_a_start() {
     let lease = log::lease("pay");
     let limited = token_of(&lease).ttl(Duration::from_secs(3)).max_runtime(Duration::from_secs(8));
     let error = fence.run(limited).await.unwrap_err();
-    assert!(!log::about(&lease).iter().any(log::Line::reports_blocking));
+    assert!(!log::about(&lease).iter().any(|line| line.message.contains("not been polled")));
     assert!(error.to_string().contains("have not caught up"), "{error}");
 
     let lease = log::lease("pay");
