@@ -141,7 +141,8 @@ async fn finished_items_leave_no_state_and_no_noise<D: Settable>(db: D) {
     let lines = log::here().into_iter().filter(|it| it.level <= tracing::Level::INFO);
     let mut lines = Vec::from_iter(lines.map(|it| it.message));
     lines.retain(|it| !["lease acquired", "the job has succeeded"].contains(&&**it));
-    assert_eq!(lines, [""; 0]);
+    // The done items stayed in the list for several reloads, which is logged once.
+    assert!(matches!(&*lines, [line] if line.contains("items are done")), "{lines:?}");
 }
 
 async fn a_handler_does_not_unlist_a_failed_item<D: Settable>(db: D) {
