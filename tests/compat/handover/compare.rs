@@ -37,6 +37,9 @@ const OF_AN_ATTEMPT: [&str; 14] = [
     "work_key",
 ];
 
+/// The working tree adds this to the cause of a run that no replica has started.
+const LOG_ADVICE: &str = ". Check the replicas' log";
+
 fn is_billing_schedule(job: &Value) -> bool {
     !job["schedule"].is_null() && job["job"] != "report"
 }
@@ -151,7 +154,9 @@ impl Lease {
 
     /// The differences that the working tree has on purpose.
     fn is_intended(&self, list: &str, field: &str, old: &Value, new: &Value) -> bool {
+        let without_advice = new[field].as_str().and_then(|it| it.strip_suffix(LOG_ADVICE));
         match (list, field) {
+            (_, "cause") if without_advice.is_some_and(|cause| old[field] == cause) => true,
             ("unfinished", "row") | ("work", _) if self.was_hidden(&new["work_key"]) => true,
             ("unfinished", "cause" | "attempts" | "last_error" | "updated_at" | "obstacle") => {
                 self.is_merged
