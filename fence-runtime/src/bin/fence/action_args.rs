@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 
-use crate::{args::WorkFilter, time::parse_duration};
+use crate::{args::WorkFilter, help::help_text, time::parse_duration};
 
 #[derive(Subcommand)]
 pub(crate) enum JobAction {
     /// Run unfinished work again; what is done is never repeated
+    #[command(after_long_help = help_text!("retry", "filters"))]
     Retry(RetryArgs),
     /// Close unfinished work without running it
+    #[command(after_long_help = help_text!("dismiss", "filters"))]
     Dismiss {
         #[command(flatten)]
         work: WorkSelection,
@@ -23,8 +25,10 @@ pub(crate) enum JobAction {
         grace: Duration,
     },
     /// Stop waiting or running work for good; later periods still run
+    #[command(after_long_help = help_text!("cancel", "filters"))]
     Cancel(CancelArgs),
     /// Stop a job, a lease's jobs, or all; running ones stop at their next step
+    #[command(after_long_help = help_text!("pause"))]
     Pause {
         #[command(flatten)]
         target: PauseArgs,
@@ -33,16 +37,20 @@ pub(crate) enum JobAction {
         force: bool,
     },
     /// End a pause
+    #[command(after_long_help = help_text!("pause"))]
     Resume(PauseArgs),
     /// Stop reporting a job that was removed, or given-up work of a lease
+    #[command(after_long_help = help_text!("retire"))]
     Retire(Selection),
 }
 
 #[derive(Subcommand)]
 pub(crate) enum Action {
     /// Run a scheduled job now
+    #[command(after_long_help = help_text!("trigger"))]
     Trigger(JobTarget),
     /// Run a past occurrence again, even if it succeeded
+    #[command(after_long_help = help_text!("rerun"))]
     Rerun {
         #[command(flatten)]
         job: JobTarget,
@@ -53,8 +61,10 @@ pub(crate) enum Action {
         afresh: bool,
     },
     /// Take a lease from its holder
+    #[command(after_long_help = help_text!("revoke"))]
     Revoke(RevokeArgs),
     /// Revoke leases and raise their fencing tokens, after a restore or a lossy failover
+    #[command(after_long_help = help_text!("raise_floor"))]
     RaiseFloor(RaiseFloorArgs),
 }
 

@@ -11,6 +11,7 @@ use jiff::tz::TimeZone;
 
 use crate::{
     action_args::{Action, JobAction},
+    help::help_text,
     time::parse_duration,
 };
 
@@ -18,21 +19,11 @@ use crate::{
 pub(crate) static VERSION: LazyLock<String> =
     LazyLock::new(|| format!("{} (format {FORMAT})", env!("CARGO_PKG_VERSION")));
 
-const EXAMPLES: &str = "\
-Examples:
-  fence jobs                                        How is each job doing?
-  fence unfinished --job bill                       What is missing, and why?
-  fence retry --job bill --wait -m 'bank is back'   Run what is missing
-  fence pause --job bill -m 'wrong prices'          Stop a job for all tenants
-  fence history billing --failed --on tuesday       Why did it fail?
-
-Exit codes:
-  0 success, 1 a check or a retry failed, 2 invalid argument or unknown name,
-  3 database or other error, 4 not confirmed, 5 a transaction is still open";
-
 /// Inspect and control fenced jobs
 #[derive(Parser)]
-#[command(name = "fence", version = VERSION.as_str(), after_help = EXAMPLES)]
+#[command(name = "fence", version = VERSION.as_str())]
+#[command(after_help = help_text!("examples", "exit_codes_short"))]
+#[command(after_long_help = help_text!("examples", "fence"))]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -74,24 +65,32 @@ pub(crate) struct Global {
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Show a row for each job, over all its leases
+    #[command(after_long_help = help_text!("jobs"))]
     Jobs(JobsArgs),
     /// Show each lease's health, last success and next run, with problems first
+    #[command(after_long_help = help_text!("status"))]
     Status(StatusArgs),
     /// List runs, skipped occurrences and actions, newest first
+    #[command(after_long_help = help_text!("history"))]
     History(HistoryArgs),
     /// List required work that was given up or missed
+    #[command(after_long_help = help_text!("unfinished", "filters"))]
     Unfinished(UnfinishedArgs),
     #[command(flatten)]
     JobAction(JobAction),
     #[command(flatten)]
     Action(Action),
     /// Create or upgrade fence's tables
+    #[command(after_long_help = help_text!("migrate"))]
     Migrate(MigrateArgs),
     /// Make the database reject unfenced writes to a table
+    #[command(after_long_help = help_text!("protect"))]
     Protect(ProtectArgs),
     /// Check the server, the tables and this role's privileges
+    #[command(after_long_help = help_text!("doctor"))]
     Doctor(DoctorArgs),
     /// Serve the dashboard and /metrics on 127.0.0.1
+    #[command(after_long_help = help_text!("dashboard"))]
     Dashboard(DashboardArgs),
     /// Describe a cron expression and list its next times in --tz; needs no database
     Cron(CronArgs),

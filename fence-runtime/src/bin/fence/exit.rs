@@ -2,7 +2,7 @@
 
 use fence_runtime::{Error, ErrorKind};
 
-/// The manual's page `command_line` lists these numbers.
+/// `help/fence.txt` explains these numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     Success = 0,

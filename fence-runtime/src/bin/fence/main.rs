@@ -1,4 +1,4 @@
-//! The `fence` command. The manual's page `command_line` describes it.
+//! The `fence` command. Its documentation is its help text, in `args` and `help`.
 
 mod action_args;
 mod actions;
@@ -11,6 +11,7 @@ mod cron;
 mod dashboard;
 mod database;
 mod exit;
+mod help;
 mod history;
 mod jobs;
 mod output;
