@@ -1,8 +1,4 @@
-//! The SQL of fence's migrations, for teams that apply it with their own tools.
-//!
-//! [`FenceBuilder::migrate`](crate::FenceBuilder::migrate) applies the same SQL and records it in
-//! `fenced_job_migrations`, separately from the application's migrations. See
-//! [Upgrading](crate::manual::upgrading).
+#![doc = include_str!("migrate.md")]
 
 use crate::{
     backend::{Backend, Driver, Migrations, Tables},
@@ -20,7 +16,7 @@ const PLACEHOLDER: &str = "/*prefix*/";
 /// The same for the table prefix alone.
 const TABLE_PREFIX: &str = "/*table_prefix*/";
 
-/// One migration.
+/// One migration. Needs the feature `migrate`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Step {
@@ -34,7 +30,7 @@ pub struct Step {
 
 /// Returns the migrations in order, with the schema and the table prefix filled in.
 ///
-/// They create the tables, or upgrade tables of format 2 or later.
+/// They create the tables, or upgrade tables of format 2 or later. Needs the feature `migrate`.
 ///
 /// # Errors
 /// [`ErrorKind::Config`](crate::ErrorKind::Config) if the schema or the prefix is not a valid name.
@@ -44,7 +40,8 @@ pub fn steps<DB: Backend>(schema: Option<&str>, table_prefix: &str) -> Result<Ve
 
 /// Returns the SQL that upgrades format 1 tables: a conversion, followed by all [`steps`].
 ///
-/// Stop all format 1 binaries before you apply it. It keeps every token and receipt.
+/// Stop all format 1 binaries before you apply it. It keeps every token and receipt. See
+/// [Older releases](self#older-releases). Needs the feature `migrate`.
 ///
 /// # Errors
 /// [`ErrorKind::Config`](crate::ErrorKind::Config) if the schema or the prefix is not a valid name.
@@ -56,15 +53,36 @@ pub fn from_format_1<DB: Backend>(
     Ok([conversion::<DB>(&tables)].into_iter().chain(numbered::<DB>(&tables)).collect())
 }
 
-/// Returns the statements that create the optional [stored procedures][procedures] of MySQL and
-/// MariaDB, each of which must be sent as one statement. Other databases have none.
+/// Returns the statements that create the optional stored procedures of MySQL and MariaDB.
 ///
-/// They are not part of [`steps`], because they need the privilege CREATE ROUTINE.
+/// Send each string as one statement. They are not part of [`steps`], because they need the
+/// privilege CREATE ROUTINE. For other databases, the list is empty.
+///
+/// Needs the feature `migrate`.
+///
+/// # Stored procedures
+///
+/// Six optional procedures replace the statements that start a scheduled job, and that begin and
+/// commit a fenced transaction. They [save CPU time](crate::manual::cost) on the server; jobs
+/// behave the same without them. They run with their caller's privileges.
+///
+/// | task | how |
+/// |---|---|
+/// | create them | `.migrate()` or `fence migrate`, as a user with CREATE ROUTINE |
+/// | create them with your own tool | `fence migrate --print --routines`, or this function |
+/// | let a service use them | `GRANT EXECUTE ON app.* TO service`, then restart the service |
+/// | check whether a login can call them | `fence doctor` prints a hint if it cannot |
+///
+/// `.migrate()` skips them without an error if its user may not create them. `build` checks once
+/// whether it can call all six. If the server later rejects a call, as after a DROP or REVOKE,
+/// fence logs a warning and sends the statements instead, also in the middle of a transaction.
+///
+/// The procedures cover the common cases. fence sends plain statements for the others, such as a
+/// late occurrence, the commit of a step, a transaction with a lock or statement timeout, or the
+/// start of a transaction with receipts or a stricter isolation level.
 ///
 /// # Errors
 /// [`ErrorKind::Config`](crate::ErrorKind::Config) if the schema or the prefix is not a valid name.
-///
-/// [procedures]: crate::manual::mysql#stored-procedures
 pub fn routines<DB: Backend>(
     schema: Option<&str>,
     table_prefix: &str,

@@ -65,7 +65,7 @@ async fn bare_table_names_must_resolve_to_the_same_schema(db: PostgresDb) {
 }
 
 async fn the_manual_moves_a_service_to_another_schema<D: TestDb>(db: D) {
-    const PAGE: &str = include_str!("../../../../../fence-runtime/docs/backups.md");
+    const PAGE: &str = include_str!("../../../../../migrations/moving.md");
     load(&db, 2).await;
     let old = schema(&db).await.unwrap();
     let new = format!("{old}_new");
