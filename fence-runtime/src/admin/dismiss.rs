@@ -31,14 +31,32 @@ const NOT_CONFIRMED: &str = "the dismissal was not confirmed; it is safe to repe
 
 impl<DB: Backend> Admin<DB> {
     /// Closes [unfinished work](crate::manual::unfinished) of a lease without running it, and
-    /// returns the number of units. Its pending requests end. Work that is running is left alone.
-    ///
-    /// The records of its steps stay, and work that has any no longer starts by itself:
-    /// [`retry`](Self::retry) with its lease and key continues it, and
-    /// [`rerun_afresh`](Self::rerun_afresh) repeats it.
+    /// returns the number of units.
     ///
     /// `work_key` is a key or a unique prefix, also of one occurrence in a range. It is an error if
-    /// that is not listed. Without it, all unfinished work is dismissed. `job` limits it to a job.
+    /// that work is not listed. Without a key, all unfinished work of the lease, or of `job`, is
+    /// dismissed. Work that is running is left alone.
+    ///
+    /// Pending requests for the work end, and the scheduler and `repeat` do not start it again. The
+    /// history gets an entry for each key. A dismissal is kept for a
+    /// [limited time](crate::manual::operations#retention).
+    ///
+    /// The service can still start dismissed `once` work without steps by calling `run`. If that
+    /// run fails, the work stays dismissed. If it fails after committing a step, the work is listed
+    /// again.
+    ///
+    /// # Work with steps
+    ///
+    /// Committed steps stay committed, and their records are kept. fence cannot know whether you
+    /// have undone them, so such work starts again only after you choose:
+    ///
+    /// | method | command | committed steps |
+    /// |---|---|---|
+    /// | [`retry`](Self::retry) | `fence retry LEASE --key KEY` | are skipped |
+    /// | [`rerun_afresh`](Self::rerun_afresh) | `fence rerun LEASE KEY --afresh` | **run again** |
+    ///
+    /// After either choice, `once` work continues when it is in a scheduler's list again, or when
+    /// the service calls `run`.
     pub async fn dismiss(
         &self,
         lease: &LeaseName,
@@ -155,10 +173,7 @@ impl<DB: Backend> Admin<DB> {
         Ok(count)
     }
 
-    /// Closes the [conflicts](crate::manual::changing_jobs#conflicts) of two names that the
-    /// selected jobs have, and returns their number. One returns if both names are still in use.
-    ///
-    /// Under `run_due`, a name that is gone otherwise counts as in use for three more occurrences.
+    #[doc = include_str!("conflicts.md")]
     pub async fn dismiss_conflicts(&self, selector: &Selector, reason: &str) -> Result<u64, Error> {
         compiled::admin_dismiss_conflicts(self, selector, reason).await
     }

@@ -21,7 +21,7 @@ const OWN_CONNECTIONS: usize = 1 + LEASE_CONNECTIONS;
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(50);
 const LONGEST_FINDING: usize = 3000;
 
-/// The result of [`FenceBuilder::doctor`].
+/// The result of [`FenceBuilder::doctor`]. `fence help doctor` lists the warnings and hints.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Diagnosis {

@@ -13,7 +13,7 @@ use crate::{
 
 impl<DB: Backend> Admin<DB> {
     /// Imports the schedules and the open work of format 5 or 6 after migration 8, or resumes that.
-    /// `.migrate()` and a scheduler do it too. See [Upgrading](crate::manual::upgrading).
+    /// `.migrate()` and a scheduler do it too. See `migrations/upgrading.md` in fence's source.
     ///
     /// It commits in batches, and calls `progress` with the number of old rows so far. It is safe
     /// to cancel, and to call from several processes at once.

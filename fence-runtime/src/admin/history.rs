@@ -146,8 +146,30 @@ pub struct HistoryEntry {
 }
 
 impl<DB: Backend> Admin<DB> {
-    /// Returns a page of the history, newest first. Runs are recorded only by a fence that was
-    /// built with `.history(retention)`.
+    /// Returns a page of the history, newest first.
+    ///
+    /// Only a fence that was built with [`history`](crate::FenceBuilder::history) records runs, and
+    /// skipped or given-up occurrences. A run whose process has crashed appears as `lost` as soon
+    /// as its lease expires.
+    ///
+    /// To read the next page, pass a page's `next` to `after`. New entries do not shift later
+    /// pages.
+    ///
+    /// ```no_run
+    /// # use fence_runtime::{Admin, Backend, Error};
+    /// # async fn example<DB: Backend>(admin: Admin<DB>) -> Result<(), Error> {
+    /// use fence_runtime::admin::{HistoryOutcome, HistoryQuery};
+    ///
+    /// let mut query = HistoryQuery::new().outcomes(HistoryOutcome::FAILURES);
+    /// loop {
+    ///     let page = admin.history(&query).await?;
+    ///     println!("{:#?}", page.entries);
+    ///     let Some(next) = page.next else { break };
+    ///     query = query.after(next);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn history(&self, query: &HistoryQuery) -> Result<HistoryPage, Error> {
         compiled::admin_history(self, query).await
     }

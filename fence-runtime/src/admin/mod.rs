@@ -1,5 +1,4 @@
-//! Status, history and operator actions. The `fence` command and the dashboard are built on
-//! [`Admin`]. See [Health and history](crate::manual::history).
+#![doc = include_str!("admin.md")]
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -81,7 +80,8 @@ const DEFAULT_PAGE_SIZE: usize = 50;
 
 /// Reads status and history, and performs operator actions. It is cheap to clone.
 ///
-/// A service gets one from [`Fence::admin`], a separate tool from [`Admin::builder`].
+/// A service gets one from [`Fence::admin`], a separate tool from [`Admin::builder`]. The
+/// [module](crate::admin) has examples, and lists the methods for each command.
 ///
 /// # Errors
 /// Methods fail with [`Config`](crate::ErrorKind::Config) for an invalid argument or an unknown
@@ -101,6 +101,7 @@ pub struct Admin<DB: Backend> {
     hung_after: Duration,
 }
 
+/// # Status, history and retries
 impl<DB: Backend> Fence<DB> {
     /// Returns the operator's API over this fence's tables and connections.
     #[must_use]

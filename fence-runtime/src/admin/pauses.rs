@@ -40,7 +40,7 @@ impl<DB: Backend> Admin<DB> {
     /// yet. Its runs are [told to stop](crate::manual::stopping#pause-a-running-job). A job that
     /// the database does not [know](Self::knows_job) is an error.
     ///
-    /// [Older releases](crate::manual::upgrading) ignore this pause.
+    /// Binaries of format 5 or earlier ignore this pause.
     pub async fn pause_job(&self, job: &str, reason: &str) -> Result<(), Error> {
         compiled::admin_pause_job(self, job, reason).await
     }

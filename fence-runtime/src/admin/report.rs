@@ -64,6 +64,8 @@ pub struct JobStatus {
     pub health: Health,
     /// Why it is overdue, or does not run. It starts with `rejected`, `retired`, `unfinished`,
     /// `hung`, `never finishing`, `waiting`, `not started`, `postponed`, `pausing` or `conflict`.
+    ///
+    /// [`Health`](Health#why-a-job-is-overdue) explains the causes of an overdue job.
     pub cause: Option<String>,
     /// For example `every 1d offset 3h`, `30 2 * * * Europe/Berlin` or `continuous`. `None` for
     /// other work.
@@ -111,6 +113,14 @@ pub struct JobStatus {
 }
 
 /// A stored trigger, rerun or retry, which one replica's scheduler carries out.
+///
+/// The request stays in the job's status until then; [`Admin::retry`](super::Admin::retry) lists
+/// what can delay it. A second request for the same key returns the first. If the job is retired
+/// meanwhile, the request is cancelled after two reload intervals, with a warning.
+///
+/// A retry or rerun of a period keeps the original key and period. The extra run of a
+/// [trigger](super::Admin::trigger) gets one attempt and has no period, so `ctx.period()` returns
+/// an error. Its failure appears in the history, but does not mark the job as failing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]

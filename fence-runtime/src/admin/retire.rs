@@ -29,18 +29,7 @@ use crate::{
 };
 
 impl<DB: Backend> Admin<DB> {
-    /// Stops reporting a removed job, or dismisses given-up work. It also ends the job's pending
-    /// requests. `None` means all jobs of the lease. A job's former name changes nothing.
-    ///
-    /// This does not stop a job: a replica that still schedules it revives it. If a schedule that
-    /// is not required has given-up work and is not overdue, only that work is dismissed, so that
-    /// an outage is still reported. A second call retires the schedule.
-    ///
-    /// Required periods that are due stay [unfinished](Self::unfinished) until you
-    /// [`dismiss`](Self::dismiss) them. On a lease with a schedule, so does required `once` work,
-    /// unless you name its job. So does all work that has used steps. If a retired job returns to a
-    /// scheduler, it does not catch up, and its untried periods get the cause
-    /// [`WhileRetired`](super::UnfinishedCause::WhileRetired).
+    #[doc = include_str!("retire.md")]
     pub async fn retire(
         &self,
         lease: &LeaseName,

@@ -43,6 +43,8 @@ struct Loss {
 impl<DB: Backend> Admin<DB> {
     /// Describes what a rollback would lose. It returns the error of
     /// [`force_rollback`](Self::force_rollback), if that would fail.
+    ///
+    /// Needs the feature `migrate`.
     pub async fn rollback_losses(&self) -> Result<Vec<String>, Error> {
         compiled::admin_rollback_losses(self).await
     }
@@ -52,6 +54,8 @@ impl<DB: Backend> Admin<DB> {
     }
 
     /// Returns the error of [`rollback`](Self::rollback), if that would be refused.
+    ///
+    /// Needs the feature `migrate`.
     pub async fn check_rollback(&self) -> Result<(), Error> {
         compiled::admin_check_rollback(self).await
     }
@@ -71,14 +75,17 @@ impl<DB: Backend> Admin<DB> {
         )))
     }
 
-    /// Undoes migration 8 and its import, so that a release with format 5 or 6 continues from its
-    /// own rows and the completion records. Stop every replica of this release first, and connect
-    /// as the owner of the tables.
+    /// Undoes migrations 8 and 9 and the import, so that a release with format 5 or 6 continues
+    /// from its own rows and the completion records.
     ///
-    /// It is an error if the older release [could repeat or lose
-    /// work](crate::manual::upgrading#rolling-back), as after a schedule edit or a dismissal; more
-    /// than 7 days after the import; and while a job of this release is running. It is safe to
-    /// repeat after an interruption. A later upgrade imports again.
+    /// Stop every replica of this release first, and connect as the owner of the tables. It is safe
+    /// to repeat after an interruption, and a later upgrade imports again. See
+    /// [Older releases](crate::migrate#older-releases).
+    ///
+    /// It is an error if the older release could repeat or lose work, as after a schedule edit or a
+    /// dismissal; more than 7 days after the import; and while a job of this release is running.
+    ///
+    /// Needs the feature `migrate`.
     pub async fn rollback(&self) -> Result<(), Error> {
         compiled::admin_rollback(self).await
     }
@@ -90,6 +97,8 @@ impl<DB: Backend> Admin<DB> {
 
     /// As [`rollback`](Self::rollback), but accepts all [losses](Self::rollback_losses). **The
     /// older release may then run a period twice, or run dismissed work.**
+    ///
+    /// Needs the feature `migrate`.
     pub async fn force_rollback(&self) -> Result<(), Error> {
         compiled::admin_force_rollback(self).await
     }

@@ -1,5 +1,4 @@
-//! A web interface for status, history and operator actions, as an axum 0.8 router. See
-//! [Dashboard](crate::manual::dashboard).
+#![doc = include_str!("dashboard.md")]
 
 use std::{fmt, sync::Arc};
 
@@ -17,6 +16,8 @@ mod pages;
 mod source;
 
 /// Builds the dashboard's router. It has no authentication: put yours in front of it.
+///
+/// Needs the feature `dashboard`.
 ///
 /// ```
 /// # use fence_runtime::{Backend, Fence, dashboard::Dashboard};
@@ -38,7 +39,7 @@ impl Dashboard {
         Self { label: admin.label(), source: Arc::new(admin), has_actions: false }
     }
 
-    /// Lets every visitor pause, resume, retry, dismiss, trigger, rerun, revoke and retire.
+    /// Lets every visitor pause, resume, retry, dismiss, cancel, trigger, rerun, revoke and retire.
     /// Default: off.
     pub fn actions(mut self, enabled: bool) -> Self {
         self.has_actions = enabled;
@@ -86,5 +87,7 @@ impl fmt::Debug for Dashboard {
 
 /// The signed-in user. If your middleware inserts it into a request's extensions, the history
 /// records the action under this name instead of the [`Admin`]'s.
+///
+/// Needs the feature `dashboard`.
 #[derive(Clone, Debug)]
 pub struct Actor(pub String);

@@ -51,18 +51,55 @@ macro_rules! named {
 }
 
 named! {
-    /// The state of a job or lease. The first that applies is reported, and sorts first.
+    /// The state of a job or lease.
+    ///
+    /// The database computes health from stored times and its own clock, so it is correct even when
+    /// every replica is down. A job has the first value that applies, and a lease has that of its
+    /// most urgent job. The most urgent value sorts first.
+    ///
+    /// # Why a job is overdue
+    ///
+    /// A job's [`cause`](crate::admin::JobStatus::cause) starts with one of these:
+    ///
+    /// | cause | meaning |
+    /// |---|---|
+    /// | not started | an occurrence or the retry of required `once` work is late, or a continuous job is down |
+    /// | waiting | the same, because other jobs hold its lease or a replica's slots |
+    /// | never finishing | two occurrences in a row have passed without a success, or work keeps failing or being postponed |
+    /// | hung | a scheduled run without `max_runtime`, or any run of a scheduler's `once` work, has lasted [12 hours](crate::Admin::with_hung_after) |
+    /// | conflict | [two names](crate::Admin::dismiss_conflicts) share the job's schedule, and both are in use |
+    /// | rejected | the job's options or its stored data are invalid; the error follows |
+    ///
+    /// A hung run makes its job overdue at once. The other causes do so only after the
+    /// [grace period](crate::Admin::with_grace_period), which is 5 minutes by default. Until then,
+    /// a rejected job is `failing`, and already shows its cause. Raise the grace period if work
+    /// normally waits longer, for example when many tenants are due together.
+    ///
+    /// A single long postponement never makes work overdue. Work is "never finishing" in these
+    /// cases:
+    ///
+    /// * `once` work has failed or been postponed, without a new step, for as long as the cap of
+    ///   its `backoff`. If it is meant to poll for days, raise that cap.
+    /// * An occurrence is postponed again after the next one was due.
+    /// * A rerun or an extra run is postponed again more than an hour after its request.
     Health {
-        /// Work was given up, or a required period is unfinished.
+        /// Work is no longer tried: it was given up, or it is [unfinished](UnfinishedCause).
+        ///
+        /// This ends when a retry succeeds, or when an operator
+        /// [closes the work](crate::manual::actions#effects). For work that is not required, the
+        /// job's next success is enough. The command's text and the dashboard show
+        /// [another word](Self::word) than JSON does.
         GivenUp = "given_up",
-        /// An occurrence or a retry has not started within the grace period, two occurrences have
-        /// passed without a success, work keeps failing or being postponed, a run seems to hang, or
-        /// a continuous job is down. A paused lease is not overdue for those reasons. A job is also
-        /// overdue while it has a [conflict](crate::manual::changing_jobs#conflicts) of two names.
+        /// The job is not making progress; see [the causes](Health#why-a-job-is-overdue).
+        ///
+        /// This ends with a success, a pause, or the job's [retirement](crate::Admin::retire). A
+        /// [conflict](crate::Admin::dismiss_conflicts) lasts until it is fixed, also during a
+        /// pause.
         Overdue = "overdue",
-        /// An attempt failed or was lost and no retry has succeeded yet, or the job is invalid. A
-        /// job without stored attempts, or without a work key, is running again once its next run
-        /// has lasted ten seconds and renewed its lease.
+        /// An attempt failed or was lost and no retry has succeeded yet, or the job is invalid.
+        ///
+        /// A job without a work key may loop for ever, so it stops failing once its next run has
+        /// lasted ten seconds and renewed its lease. So does a job without stored attempts.
         Failing = "failing",
         /// An operator has paused the lease, its job, or everything.
         Paused = "paused",
@@ -106,7 +143,13 @@ named! {
         Panicked = "panicked",
         /// A commit's outcome is unknown, or a newer release wrote the entry.
         Unknown = "unknown",
-        /// The run's caller or a shutdown cancelled it.
+        /// The run was interrupted before its job had finished. The work is not discarded: the run
+        /// does not count as a failed attempt, and committed steps stay.
+        ///
+        /// Either the job's future was dropped, by the run's caller or at the end of a shutdown's
+        /// grace period, or a shutdown or a pause kept its next step from starting. A job that
+        /// watches `ctx.stopping()` and returns its own error has the outcome `failed` instead, and
+        /// uses no attempt either.
         Dropped = "dropped",
         /// The lease expired during the run, usually because its process ended.
         Lost = "lost",
@@ -197,26 +240,32 @@ named! {
 
 named! {
     /// Why required work is [unfinished](crate::admin::UnfinishedWork).
+    ///
+    /// A replica lists an occurrence when it skips it. While no replica runs, the job is
+    /// [overdue](Health::Overdue) instead. After more than 100 missed occurrences, one row lists
+    /// the whole range. You can still retry or dismiss each key in it.
     UnfinishedCause {
         /// Its job gave it up, it used up `max_attempts`, or it was still failing when it left the
         /// `catch_up` window.
         GivenUp = "given_up",
-        /// It left the `catch_up` window without an attempt.
+        /// It had not started when more than `catch_up` later occurrences were due.
         Missed = "missed",
-        /// Its `start_within` has passed.
+        /// It could not start within `start_within`.
         TooLate = "too_late",
-        /// Its job was retired, for example because its tenant left the list.
+        /// It was due when its job was [retired](crate::Admin::retire), or its tenant left the
+        /// list.
         Retired = "retired",
-        /// It is work that no active schedule tries, such as `once` work, and its next attempt has
-        /// not started within the grace period.
+        /// No active schedule tries it, and nothing has retried it within the grace period; a pause
+        /// does not count. This applies to `once` work, and to a request with steps.
         NotRetried = "not_retried",
-        /// An operator had cancelled it, and has asked for it again.
+        /// An operator had [cancelled](crate::Admin::cancel) it, and has requested it again.
         Cancelled = "cancelled",
-        /// It was due while its job was away, and an operator has retired that job. Another lease
-        /// may have run it, so only a retry that names its key or its time runs it.
+        /// It was due while its job was away, and the job has returned after an operator
+        /// [retired](crate::Admin::retire) it. Another lease may have run it, so only a retry that
+        /// names its key or its time runs it.
         WhileRetired = "while_retired",
-        /// It was skipped, because another job on its lease has used its work key. Only a dismissal
-        /// closes it.
+        /// It was skipped, because [another job on its lease](crate::Admin::dismiss_conflicts) has
+        /// used its work key. Only a dismissal closes it.
         Conflict = "conflict",
         /// It is not unfinished, but waits for its backoff or is postponed. Only
         /// [`with_dismissed`](crate::admin::Selector::with_dismissed) selects it.
