@@ -10,6 +10,8 @@ use crate::error::Error;
 /// A cron expression in a time zone, read as a job's `cron` and `tz` are. Use it to check and
 /// preview a tenant's schedule before you save it.
 ///
+/// Needs the feature `cron`.
+///
 /// ```
 /// use fence_runtime::{CronSchedule, jiff::Timestamp};
 ///

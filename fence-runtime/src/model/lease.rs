@@ -293,10 +293,7 @@ impl LeaseOptions {
         self
     }
 
-    /// Sets the version of the plan that this run carries out. The run takes the lease from a
-    /// holder with a lower generation, and is skipped once a higher one has been recorded.
-    ///
-    /// Such a run renews at least once a second. See [Generations](crate::manual::generations).
+    #[doc = include_str!("generations.md")]
     #[must_use]
     pub const fn generation(mut self, generation: i64) -> Self {
         self.generation = Some(generation);

@@ -27,20 +27,7 @@ impl Times {
     }
 }
 
-/// The scheduled time of a run, and the occurrences before and after it.
-///
-/// Use these times instead of the clock: they are the same when a run is late or retried. A job
-/// that closes a day or a month covers `previous()..at()`. A run can start right at `at()`, while
-/// a transaction with an earlier timestamp is still open. If each row counts, first wait for
-/// longer than your longest transaction.
-///
-/// ```
-/// # fn bill(period: fence_runtime::Period) {
-/// // Store the range, not the name of a month: after a schedule edit, two periods can start in
-/// // one month.
-/// let billed = period.previous()..period.at();
-/// # }
-/// ```
+#[doc = include_str!("period.md")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Period {
     pub(crate) previous: i64,
@@ -51,21 +38,10 @@ pub struct Period {
 }
 
 impl Period {
-    /// `previous()..at()` in seconds since 1970, rounded down. The end is not included.
+    /// Returns `previous()..at()` in seconds since 1970, rounded down. The end is not included.
     ///
-    /// chrono and time convert from these numbers, or directly from a `SystemTime`:
-    ///
-    /// ```
-    /// # fn bill(period: fence_runtime::Period) -> anyhow::Result<()> {
-    /// let seconds = period.unix_seconds();
-    /// let since = chrono::DateTime::from_timestamp(seconds.start, 0);
-    /// let since = time::OffsetDateTime::from_unix_timestamp(seconds.start)?;
-    ///
-    /// let until = chrono::DateTime::<chrono::Utc>::from(period.at());
-    /// let until = time::OffsetDateTime::from(period.at());
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// A period shorter than a second can give an empty range. A regular period lasts at least a
+    /// second, but one [after a schedule edit](Self#after-a-schedule-edit) can be empty.
     #[must_use]
     pub fn unix_seconds(&self) -> Range<i64> {
         self.previous.div_euclid(1_000_000)..self.at.div_euclid(1_000_000)
@@ -90,23 +66,25 @@ impl Period {
     }
 }
 
-/// Local times need the feature `cron`. The time zone of an `every` job is UTC. An occurrence
-/// from before a change of the zone keeps the local time that it had.
+/// # Local times
+///
+/// The time zone of an `every` job is UTC. An occurrence from before a change of the zone keeps the
+/// local time that it had.
 #[cfg(feature = "cron")]
 impl Period {
-    /// [`previous`](Self::previous) in the job's time zone.
+    /// [`previous`](Self::previous) in the job's time zone. Needs the feature `cron`.
     #[must_use]
     pub fn previous_local(&self) -> ZonedDateTime {
         local(self.previous, &self.zones[0])
     }
 
-    /// [`at`](Self::at) in the job's time zone.
+    /// [`at`](Self::at) in the job's time zone. Needs the feature `cron`.
     #[must_use]
     pub fn at_local(&self) -> ZonedDateTime {
         local(self.at, &self.zones[1])
     }
 
-    /// [`next`](Self::next) in the job's time zone.
+    /// [`next`](Self::next) in the job's time zone. Needs the feature `cron`.
     #[must_use]
     pub fn next_local(&self) -> ZonedDateTime {
         local(self.next, &self.zones[2])

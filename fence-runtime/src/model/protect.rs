@@ -6,19 +6,7 @@ use crate::{
     text::quoted,
 };
 
-/// Writes to a table that the database accepts only in a fenced transaction of one lease.
-///
-/// Pass it to [`FenceBuilder::protect`](crate::FenceBuilder::protect). See
-/// [Protected tables](crate::manual::protected_tables).
-///
-/// ```
-/// use fence_runtime::Protect;
-///
-/// let every_write = Protect::table("closings").lease("ledger:closing");
-/// let status = Protect::table("invoices")
-///     .columns(["status", "tenant_id"])
-///     .lease("tenant:{tenant_id}:billing");
-/// ```
+#[doc = include_str!("protect.md")]
 #[derive(Clone, Debug)]
 #[must_use = "pass it to `FenceBuilder::protect`"]
 pub struct Protect<L = String> {

@@ -75,6 +75,7 @@ impl StartTime for String {
     }
 }
 
+/// Needs the feature `cron`.
 #[cfg(feature = "cron")]
 impl StartTime for jiff::Timestamp {
     fn start(&self) -> Option<Start> {

@@ -111,8 +111,9 @@ impl Work {
     /// period does that period's work at once.
     ///
     /// The key is the ISO 8601 interval, such as `2026-11-30T03:00:00Z/P1D`. Changing `period` or
-    /// `offset` changes the key. [The manual](crate::manual::changing_jobs) says which period runs
-    /// next. Without the table `fenced_job_schedules`, **the current period's work is done again**.
+    /// `offset` changes the key. [`Period`](Period#after-a-schedule-edit) describes which period
+    /// runs next. Without the table `fenced_job_schedules`, **the current period's work is done
+    /// again**.
     #[must_use]
     pub const fn every(period: Duration, offset: Duration) -> Self {
         Self::new(Kind::Every { period, offset })
@@ -138,14 +139,7 @@ impl Work {
         self
     }
 
-    /// Sets whether each unit of work counts. Required work that is given up or missed is listed as
-    /// [unfinished](crate::manual::unfinished) until it succeeds or an operator dismisses it.
-    /// Otherwise the job's next success makes up for it.
-    ///
-    /// By default, work is required with [`catch_up`](Self::catch_up) above 0, and `once` work with
-    /// [`backoff`](Self::backoff) or [`max_attempts`](Self::max_attempts), or under the scheduler.
-    /// Work that has used [steps](crate::manual::steps) is always required. After `required(true)`,
-    /// a trigger never starts an extra run. It requires `once`, `every` or `cron`.
+    #[doc = include_str!("required.md")]
     #[must_use]
     pub const fn required(mut self, is_required: bool) -> Self {
         self.required = Some(is_required);
@@ -180,9 +174,28 @@ impl Work {
         self
     }
 
-    /// Names a former [`name`](Self::name) of this job. The job continues that name's periods, even
-    /// if its schedule has changed too, and a pause of either name holds. Call it once for each
-    /// former name, up to 20 times. See [Rename a job](crate::manual::changing_jobs#rename-a-job).
+    /// Declares a former [`name`](Self::name) of this job.
+    ///
+    /// The job continues that name's periods, even if its schedule has changed too, and a pause of
+    /// either name holds. Call it once for each former name, up to 20 times. See
+    /// [Rename a job](crate::manual::changing_jobs#rename-a-job).
+    ///
+    /// Keep `renamed_from` as long as a tenant that has left could return. Without it, the new name
+    /// is a new job, and **its first period can overlap the old job's last**. If the old job is
+    /// required, fence logs a warning. You can still add `renamed_from` until the new name has its
+    /// first period. After that, fence warns that it is too late, and keeps running the new job.
+    /// Retire the old name then, and dismiss its later periods, because a retry would bill them
+    /// twice.
+    ///
+    /// If only the name changes, the option is usually not needed. A scheduler then continues the
+    /// old job only when all its lists have loaded, because the old name may still be in one of
+    /// them. If old and new replicas run side by side for longer than the grace period, as with a
+    /// long canary, add `renamed_from` to avoid a
+    /// [conflict](crate::manual::changing_jobs#conflicts).
+    ///
+    /// All names of a job share its periods, unfinished work and pauses, on all its leases. `--job`
+    /// accepts any of them, except that `resume` needs the name that was paused. The status shows
+    /// the latest name. Another job of the same process cannot reuse a former name on that lease.
     #[must_use]
     pub fn renamed_from(mut self, name: impl Into<String>) -> Self {
         self.renamed_from.push(name.into().into());
