@@ -1,9 +1,10 @@
 //! Fenced singleton jobs over SQL databases: one owner at a time may start, and only the current
 //! owner may finish.
 //!
-//! A *lease* decides who may start a job. A paused or partitioned worker can resume after another
-//! has taken over, so every takeover raises a *fencing token*. The database checks that token in
-//! the transaction that writes, and rejects the old owner.
+//! Declare a job with [`#[fenced_job]`](macro@fenced_job), and make its last write in
+//! [`ctx.complete`](FenceCtx::complete). On every replica, build one [`Fence`], give the job to its
+//! [`scheduler`](Fence::scheduler), and call [`shutdown`](Fence::shutdown) before the process
+//! exits.
 //!
 //! This job closes the books once a day, on whichever replica acquires the lease first. It reads
 //! the table `entries (booked_at, cents)`, and writes to `closings (since, until, entries)`.
@@ -57,10 +58,35 @@
 //!
 //! # The guarantee
 //!
+//! A *lease* decides who may start a job. A paused or partitioned worker can resume after another
+//! has taken over, so every takeover raises a *fencing token*. The database checks that token in
+//! the transaction that writes, and rejects the old owner.
+//!
 //! Once a takeover with token *n* + 1, or a [revocation](Admin::revoke), has committed, no fenced
 //! transaction with a token ≤ *n* commits. The database's clock decides when a lease expires; local
 //! time only makes a worker give up early. Side effects and writes through other connections are
 //! not fenced. [`manual::guarantee`] has the details and the other exceptions.
+//!
+//! # Cargo features
+//!
+//! The default features are `sqlite` and `migrate`. Choose TLS in your own dependency on sqlx.
+//!
+//! | feature | adds |
+//! |---|---|
+//! | `postgres` | PostgreSQL |
+//! | `mysql` | MySQL and MariaDB |
+//! | `sqlite` | SQLite |
+//! | `migrate` | `FenceBuilder::migrate` and the module `migrate`, which create fence's tables |
+//! | `cron` | the job options `cron` and `tz`, `CronSchedule`, and the local times of a [`Period`] |
+//! | `steps` | [steps](manual::steps), with which a job continues after a crash |
+//! | `testing` | the module `testing`, to test jobs under takeovers and crashes |
+//! | `metrics` | [metrics](manual::monitoring), through the crate `metrics` |
+//! | `dashboard` | the module `dashboard`, a web interface; enables `cron` and `serde` |
+//! | `serde` | `Serialize` for the reports of [`Admin`] and for [`DueRuns`] |
+//! | `query-macros` | `terminal_returning` with sqlx's `query!` and `query_as!` |
+//! | `sea-orm` | SeaORM in fenced transactions and reads |
+//! | `diesel-async`, `deadpool-postgres`, `sqlx08` | [Diesel, tokio-postgres or sqlx 0.8](manual::other_drivers) in a job; each enables `postgres` |
+//! | `cli` | the `fence` command, for all databases |
 //!
 //! # Where to look
 //!
@@ -71,11 +97,11 @@
 //! | give a lease a type | [`Lease`](macro@Lease) |
 //! | set up a fence | [`FenceBuilder`], [`migrate`] |
 //! | make the database reject unfenced writes | [`Protect`] |
-//! | run a job | [`Fence::run`], [`Fence::start`], [`RunError`] |
+//! | run jobs on a calendar | [`Fence::scheduler`], [`Period`], [`manual::schedules`] |
+//! | run a job now | [`Fence::run`], [`Fence::start`], [`RunError`] |
 //! | run each unit of work once | [`Work`], [`FenceCtx::complete`] |
 //! | continue a job after a crash | [`manual::steps`] |
 //! | give up, postpone, pause or cancel work | [`manual::stopping`] |
-//! | run jobs on a calendar | [`Fence::scheduler`], [`Period`], [`manual::schedules`] |
 //! | repeat a job, stop a service | [`Fence::repeat`], [`Fence::shutdown`] |
 //! | read and write in a job | [`FenceCtx`], [`FencedTx`], [`ReadTx`] |
 //! | make a terminal write | [`terminal_write`](macro@terminal_write), [`FencedTx::terminal`], [`Written`] |
@@ -97,6 +123,24 @@
     allow(dead_code, unused_imports, unreachable_pub)
 )]
 
+// rustdoc lists the methods of `Fence` in the order of their modules, so the three with the common
+// calls come first. The blank lines keep rustfmt from sorting them.
+mod constructor {
+    use crate::{Backend, Fence, FenceBuilder};
+
+    /// # Build a fence
+    impl<DB: Backend> Fence<DB> {
+        /// Returns a builder for a fence over this pool's database.
+        pub fn builder(pool: sqlx::Pool<DB>) -> FenceBuilder<DB> {
+            FenceBuilder::new(pool)
+        }
+    }
+}
+
+mod scheduler;
+
+mod fence;
+
 #[doc(hidden)]
 #[path = "macro_support/private.rs"]
 pub mod __private;
@@ -109,7 +153,6 @@ pub mod dashboard;
 #[cfg(feature = "postgres")]
 mod driver;
 mod error;
-mod fence;
 mod job;
 mod keeper;
 mod limits;
@@ -126,7 +169,6 @@ mod plan;
 mod prune;
 mod run;
 mod run_state;
-mod scheduler;
 mod state;
 mod telemetry;
 #[cfg(feature = "testing")]
@@ -149,7 +191,7 @@ pub use fence_macros::Lease;
 pub use fence_macros::fenced_job;
 #[doc = include_str!("macro_support/terminal_write.md")]
 pub use fence_macros::terminal_write;
-/// The date and time library of [`Period`]'s local times.
+/// The date and time library of [`Period`]'s local times. Needs the feature `cron`.
 #[cfg(feature = "cron")]
 pub use jiff;
 pub use job::context::FenceCtx;

@@ -19,6 +19,9 @@ use crate::{
     model::lease::LeaseName,
 };
 
+/// # Operator actions
+///
+/// These methods act on leases. For jobs and units of work, use [`admin`](Self::admin).
 impl<DB: Backend> Fence<DB> {
     /// Lists all leases, ordered by name. [`Admin::status`](super::Admin::status) has pages and
     /// filters.

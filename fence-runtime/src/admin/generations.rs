@@ -11,8 +11,10 @@ use crate::{
     run::generation::{explain, record},
 };
 
+/// # Generations
 impl<DB: Backend> Fence<DB> {
-    /// Returns the highest [generation](crate::manual::generations) recorded for a lease, if any.
+    /// Returns the highest [generation](crate::LeaseOptions::generation) recorded for a lease, if
+    /// any.
     ///
     /// # Errors
     /// [`ErrorKind::Schema`] if the generation table or a privilege on it is missing, or
@@ -30,10 +32,28 @@ impl<DB: Backend> Fence<DB> {
         Ok(found.map(|found| found.generation))
     }
 
-    /// Replaces the mistaken generation `from` with `to`, and cancels the lease's holder. Runs
-    /// below `to` stay superseded. Does nothing if the generation is already `to`.
+    /// Replaces the mistaken generation `from` with `to`, and cancels the lease's holder.
     ///
-    /// Fix the source of the wrong number first: any run that has it records it again.
+    /// A number that is far too high, such as a timestamp, makes every later plan `Superseded`. Fix
+    /// the source of that number first, because any run that has it records it again. Runs below
+    /// `to` stay superseded. The call does nothing if the generation is already `to`.
+    ///
+    /// ```rust,no_run
+    /// # use fence_runtime::{Error, Fence, LeaseName};
+    /// # async fn repair(fence: Fence<sqlx::Postgres>) -> Result<(), Error> {
+    /// let lease = LeaseName::new("agent:42")?;
+    /// println!("{:?}", fence.generation(&lease).await?); // Some(1798160000)
+    /// fence.reset_generation(&lease, 1_798_160_000, 7).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// This query lists all generations. `pending` marks those that are recorded but have not
+    /// started.
+    ///
+    /// ```sql
+    /// SELECT lease_name, generation, pending FROM fenced_job_generations;
+    /// ```
     ///
     /// # Errors
     /// [`ErrorKind::Config`] if the recorded generation is neither `from` nor `to`, and the errors

@@ -24,34 +24,38 @@ const MOST_KEPT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// The default number of job connections.
 const JOB_CONNECTIONS: usize = 4;
 
-impl<DB: Backend> Fence<DB> {
-    /// Starts to build a fence over a pool.
-    pub fn builder(pool: Pool<DB>) -> FenceBuilder<DB> {
-        FenceBuilder {
-            pool,
-            holder: None,
-            telemetry: Telemetry::default(),
-            schema: None,
-            table_prefix: String::new(),
-            keeper_options: None,
-            default_ttl: DEFAULT_TTL,
-            isolation: None,
-            migrate: None,
-            receipts: false,
-            done_kept: None,
-            history: None,
-            direct: None,
-            job_connections: JOB_CONNECTIONS,
-            session_pooler: false,
-            transaction_pooler: false,
-            response_timeout: ANSWER_LIMIT,
-            protect: Vec::new(),
-            unprotect: Vec::new(),
-        }
-    }
-}
-
-/// Builds a [`Fence`].
+/// Configures and builds a [`Fence`].
+///
+/// Most services need only `Fence::builder(pool).migrate().build().await`. Add
+/// [`protect`](Self::protect) to make the database reject unfenced writes, and
+/// [`history`](Self::history) to record runs.
+///
+/// # Pool hooks
+///
+/// fence opens [connections of its own](Self::fenced_connections), with your pool's current connect
+/// options and its hooks.
+///
+/// | hook | when it runs |
+/// |---|---|
+/// | `after_connect` | on every new connection |
+/// | `after_release` | on a job connection, when its run ends or another run needs it |
+/// | `before_acquire` | when a run first gets a connection that another run has used; in the run's task |
+///
+/// Session state that your hooks reset never reaches another run. The hooks do not run between one
+/// run's transactions, and a run may get a different connection for each. A job that selects its
+/// tenant itself must do so in every transaction, with `SET LOCAL` on PostgreSQL.
+///
+/// Hooks must not write: a job connection is read-only outside a fenced transaction, and fence
+/// makes it read-only again after the hooks. `DISCARD ALL` and `RESET ALL` also undo
+/// `after_connect`, so with those in a hook each run gets a new connection. So does a hook that
+/// fails. Behind a transaction pooler, sessions are not read-only, and
+/// [hooks must not change them](crate::FenceBuilder::transaction_pooler).
+///
+/// On PostgreSQL, fence prepares its statements on each connection. A hook or a job may run
+/// `DEALLOCATE ALL`; that connection then sends them unprepared, which is slower. If a step itself
+/// runs it, that step can fail once, and is rolled back.
+///
+/// If `after_connect` fails only on the renewal thread, fence logs a warning and renews without it.
 #[must_use = "call `build().await`"]
 pub struct FenceBuilder<DB: Backend> {
     pub(super) pool: Pool<DB>,
@@ -83,6 +87,30 @@ type Migrate<DB> = for<'c> fn(
 ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'c>>;
 
 impl<DB: Backend> FenceBuilder<DB> {
+    pub(crate) fn new(pool: Pool<DB>) -> Self {
+        Self {
+            pool,
+            holder: None,
+            telemetry: Telemetry::default(),
+            schema: None,
+            table_prefix: String::new(),
+            keeper_options: None,
+            default_ttl: DEFAULT_TTL,
+            isolation: None,
+            migrate: None,
+            receipts: false,
+            done_kept: None,
+            history: None,
+            direct: None,
+            job_connections: JOB_CONNECTIONS,
+            session_pooler: false,
+            transaction_pooler: false,
+            response_timeout: ANSWER_LIMIT,
+            protect: Vec::new(),
+            unprotect: Vec::new(),
+        }
+    }
+
     /// The name of this process in the lease table: at most 255 bytes. Default: the program name,
     /// the process ID and, if the environment has it, the host name.
     pub fn holder(mut self, holder: impl Into<String>) -> Self {
@@ -90,18 +118,13 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// Tells this fence from others in the process, for example with [a database for each
-    /// shard](crate::manual::clusters#a-database-for-each-shard): at most 255 bytes. It appears as
-    /// `fence` in spans and metrics, and in the dashboard's header. It is not stored, and does not
-    /// change lease names or idempotency keys. Default: none.
+    #[doc = include_str!("shards.md")]
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.telemetry.label = Some(label.into().into());
         self
     }
 
-    /// The schema of fence's tables; on MySQL and MariaDB, a database. Default: the current schema
-    /// after the pool's `after_connect` hook, with [exceptions](crate::manual::connections) for
-    /// existing tables.
+    #[doc = include_str!("schema.md")]
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.schema = Some(schema.into());
         self
@@ -113,11 +136,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// How many fenced transactions and reads can be open at once. Of two or more, reads leave one
-    /// to transactions. Further ones [wait](crate::manual::connections#when-all-are-in-use).
-    /// Default: 4.
-    ///
-    /// These [connections](crate::manual::connections) are opened on demand, beside the pool's.
+    #[doc = include_str!("connections.md")]
     pub fn fenced_connections(mut self, most: usize) -> Self {
         self.job_connections = most;
         self
@@ -132,6 +151,24 @@ impl<DB: Backend> FenceBuilder<DB> {
 
     /// Like [`direct`](Self::direct), for credentials that rotate. `options` is called before every
     /// new connection and between runs, also on the renewal thread, so it must not block.
+    ///
+    /// # Rotating passwords
+    ///
+    /// `pool.set_connect_options(…)` applies to fence's next connection. It does not change the
+    /// options given to `direct` or `keeper_options`, so pass a function to this method or to
+    /// [`keeper_options_with`](Self::keeper_options_with) instead:
+    ///
+    /// ```rust,no_run
+    /// use fence_runtime::{Error, Fence};
+    /// use sqlx::{PgPool, Postgres};
+    ///
+    /// async fn build(pool: PgPool) -> Result<Fence<Postgres>, Error> {
+    ///     let source = pool.clone();
+    ///     // The pool's current credentials, with the server's port instead of the pooler's.
+    ///     let direct = move || (*source.connect_options()).clone().port(5432);
+    ///     Fence::builder(pool).direct_with(direct).build().await
+    /// }
+    /// ```
     pub fn direct_with(
         mut self,
         options: impl Fn() -> Options<DB> + Send + Sync + 'static,
@@ -140,30 +177,35 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// Allows a PostgreSQL pooler in session mode that does not pass start-up options. fence then
-    /// configures its job connections with `SET`. The pooler must reset a session before another
-    /// client gets it, as PgBouncer does by default. No effect on other databases.
+    /// Allows a PostgreSQL pooler in session mode that does not pass start-up options. It has no
+    /// effect on other databases.
     ///
-    /// [`build`](Self::build) still rejects a pooler in transaction mode.
+    /// fence then makes its job connections read-only with `SET`. In transaction mode, that setting
+    /// would reach the pooler's other clients. So `build` first checks that an idle connection
+    /// receives a notification, which shows that it keeps its session. It fails if none arrives
+    /// within 4 s.
+    ///
+    /// The pooler must reset a session before it goes to another client, as PgBouncer's default
+    /// `server_reset_query` does. A job must not run `RESET ALL`, which makes its session writable.
+    ///
+    /// Every connection of the fence occupies one of the pooler's server connections, so
+    /// [allow for all of them](crate::FenceBuilder::fenced_connections). Renewal takes one in
+    /// `build` and keeps it, so that the fence's jobs cannot crowd it out. A fence still works with
+    /// only two, but slowly: it waits half a second before it closes an idle connection to make
+    /// room for another. A job then cannot call `ctx.check()` or `ctx.read()` inside a transaction,
+    /// because no connection is left.
     pub fn session_pooler(mut self) -> Self {
         self.session_pooler = true;
         self
     }
 
-    /// Works through a PostgreSQL pooler in transaction mode: fence keeps no setting, lock or
-    /// statement in a server session. Prefer [`direct`](Self::direct) if the server is reachable,
-    /// because this mode [lacks one safeguard](crate::manual::guarantee).
-    ///
-    /// [`build`](Self::build) rejects an [unsuitable pooler](crate::manual::hosting), a hook that
-    /// needs a session, and MySQL and MariaDB. No effect on SQLite.
+    #[doc = include_str!("transaction_pooler.md")]
     pub fn transaction_pooler(mut self) -> Self {
         self.transaction_pooler = true;
         self
     }
 
-    /// How long fence waits for the response to a lease query, BEGIN, COMMIT or ROLLBACK before it
-    /// closes the connection: 100 ms to 60 s. Default: 30 s. A COMMIT that times out is
-    /// [unknown](ErrorKind::Unknown). The timeout does not apply to a job's own statements.
+    #[doc = include_str!("timeouts.md")]
     pub fn response_timeout(mut self, timeout: Duration) -> Self {
         self.response_timeout = timeout;
         self
@@ -203,21 +245,14 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// Looks up the outcome of a COMMIT whose response was lost, for at most 30 s.
-    /// [`FencedTx::commit`](crate::FencedTx::commit) then returns [`ErrorKind::Unknown`] only if
-    /// the lookup fails too. Default: off.
-    ///
-    /// Each fenced transaction writes a row to `fenced_job_receipts`, which is deleted when the run
-    /// ends. [Unknown commits](crate::manual::side_effects#unknown-commits) shows a bounded retry
-    /// loop.
+    #[doc = include_str!("receipts.md")]
     pub fn receipts(mut self) -> Self {
         self.receipts = true;
         self
     }
 
     /// Minimum retention of new completion records of `once` jobs, by the database's clock. After
-    /// it, the record is [pruned](crate::manual::operations#retention), and the work can run again.
-    /// Default: for ever.
+    /// it, the record is [pruned](Fence::prune), and the work can run again. Default: for ever.
     pub fn forget_done_after(mut self, time: Duration) -> Self {
         self.done_kept = Some(time);
         self
@@ -232,8 +267,7 @@ impl<DB: Backend> FenceBuilder<DB> {
     }
 
     /// Makes the database reject these writes outside a fenced transaction of their lease, on any
-    /// connection. `.migrate()` installs the triggers, and `build` verifies them. See
-    /// [Protected tables](crate::manual::protected_tables).
+    /// connection. `.migrate()` installs the triggers, and `build` verifies them. See [`Protect`].
     pub fn protect(mut self, protection: Protect) -> Self {
         self.protect.push(protection);
         self
@@ -241,7 +275,7 @@ impl<DB: Backend> FenceBuilder<DB> {
 
     /// Removes a protection, given as it was passed to [`protect`](Self::protect). `.migrate()`
     /// drops those of its triggers that no other protection of this builder needs, and `build`
-    /// verifies that they are gone.
+    /// verifies that they are gone. See [Change or remove](Protect#change-or-remove).
     pub fn unprotect(mut self, protection: Protect) -> Self {
         self.unprotect.push(protection);
         self
@@ -259,6 +293,8 @@ impl<DB: Backend> FenceBuilder<DB> {
 
     /// Creates or [upgrades](crate::manual::upgrading) the tables in `build`. If they are current,
     /// this needs no privilege to change the schema. Without it, `build` only verifies them.
+    ///
+    /// Needs the feature `migrate`.
     #[cfg(feature = "migrate")]
     pub fn migrate(mut self) -> Self
     where
@@ -280,12 +316,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// Connects, migrates if requested, verifies the server and tables, and starts the renewal
-    /// thread. Waits for up to the pool's `acquire_timeout` for a server that is starting.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Config`], [`ErrorKind::Schema`] with the SQL that fixes it, or
-    /// [`ErrorKind::Database`]. No connection or thread is left behind.
+    #[doc = include_str!("build.md")]
     pub async fn build(self) -> Result<Fence<DB>, Error> {
         self.check()?;
         let span = self.telemetry.fence_span();

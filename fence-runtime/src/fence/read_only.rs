@@ -21,18 +21,7 @@ use crate::{
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<DB: Backend> Fence<DB> {
-    /// Returns a pool like your own, whose sessions cannot write. Build the state of your jobs from
-    /// it. Their repositories read as before, and a write that bypasses the context fails the first
-    /// time it runs, unless its own SQL, `before_acquire` or `after_release` asks for READ WRITE.
-    ///
-    /// It has your pool's options and hooks, and opens no connection until it is used. While the
-    /// fence exists, it follows your pool's connect options, and closes with it. Every call
-    /// returns the same pool. See
-    /// [The read-only pool](crate::manual::connections#the-read-only-pool) for its cost.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Config`] behind a pooler in transaction mode, or outside a tokio runtime.
-    pub fn read_only_pool(&self) -> Result<Pool<DB>, Error> {
+    pub(super) fn read_only_pool_inner(&self) -> Result<Pool<DB>, Error> {
         let shared = &self.shared;
         if shared.connections.job_settings().pooler == Pooler::Transaction {
             let message = "a pooler in transaction mode shares its sessions, so fence cannot make \

@@ -20,43 +20,7 @@ use crate::{
 const LEAST_PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 impl<DB: Backend> Fence<DB> {
-    /// Runs a job repeatedly until [`shutdown`](Self::shutdown), or until the pool is closed.
-    /// `pause` is the delay between runs, less up to 10 % of jitter. After a skipped or failed run
-    /// it is at least a second.
-    ///
-    /// Every replica can call this, and one at a time gets the lease. Each has its own delay, so
-    /// without `every` three replicas run a short job about three times per `pause`. A short delay,
-    /// or the option `wait`, lets a new version take over soon after a deploy.
-    ///
-    /// A job with `backoff` or `max_attempts` is skipped until its next retry. For jobs with `cron`
-    /// or `every`, prefer the [`scheduler`](Self::scheduler), which does not poll each job.
-    ///
-    /// Errors and panics do not end the loop. Each run is
-    /// [logged](crate::manual::monitoring#logs).
-    ///
-    /// A job that borrows needs `async move` around the call, and no `move` before the closure:
-    ///
-    /// ```no_run
-    /// # use std::{sync::Arc, time::Duration};
-    /// # use fence_runtime::{Error, Fence, FenceCtx, fenced_job};
-    /// # use sqlx::Postgres;
-    /// # struct Deps;
-    /// # #[fenced_job(lease = "admin:reconciliation")]
-    /// # async fn reconcile(ctx: &FenceCtx<Postgres>, deps: &Deps) -> Result<(), Error> { Ok(()) }
-    /// # async fn example(fence: Fence<Postgres>, deps: Arc<Deps>) -> std::io::Result<()> {
-    /// let jobs = fence.clone();
-    /// tokio::spawn(async move {
-    ///     jobs.repeat(Duration::from_secs(60), || reconcile(&deps)).await;
-    /// });
-    /// tokio::signal::ctrl_c().await?;
-    /// fence.shutdown(Duration::from_secs(20)).await;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Cancel safety
-    /// As [`run`](Self::run).
-    pub fn repeat<J, F>(
+    pub(super) fn repeat_inner<J, F>(
         &self,
         pause: Duration,
         mut job: F,

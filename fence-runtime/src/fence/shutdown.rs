@@ -5,11 +5,10 @@ use std::{fmt, pin::pin, sync::Weak, time::Duration};
 use futures_util::future::{Either, join, join_all, join3, select};
 use sqlx::pool::CloseEvent;
 use tokio::time::{sleep, timeout};
-use tracing::{Instrument, info, warn};
+use tracing::{info, warn};
 
 use crate::{
     backend::Backend,
-    compiled,
     fence::Fence,
     keeper::held_lease::HeldLease,
     limits::DISCONNECT_LIMIT,
@@ -25,49 +24,6 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
 const TARGET: &str = "fence_runtime::shutdown";
 
 impl<DB: Backend> Fence<DB> {
-    /// Stops all runs of this fence and its clones, and returns the jobs that did not end in time.
-    ///
-    /// New and waiting runs return [`RunError::ShuttingDown`](crate::RunError::ShuttingDown).
-    /// Running jobs see [`FenceCtx::stopping`](crate::FenceCtx::stopping) and keep their leases for
-    /// the grace period. Then they are cancelled at their current await, with
-    /// [`RunError::Stopped`](crate::RunError::Stopped). Each lease is released when its job ends.
-    /// Finally the fence closes its own connections, and ends its thread and its tasks; your pool
-    /// stays open.
-    ///
-    /// This returns at most 6 s after the grace period. If the database does not respond, it logs a
-    /// warning, and a lease may stay held until it expires. When called twice, the earlier deadline
-    /// applies, so `shutdown(Duration::ZERO)` cancels the jobs at once.
-    ///
-    /// Run jobs in their own tasks: a run in this task could block it, and one that `select!` drops
-    /// gets no grace period. A blocked thread also keeps the runtime alive; use
-    /// [`std::process::exit`] if that can happen.
-    ///
-    /// Without this call, other replicas wait for the leases to expire. Handle SIGTERM too:
-    ///
-    /// ```no_run
-    /// # #[cfg(unix)] mod unix {
-    /// # use std::time::Duration;
-    /// # use tokio::signal::unix::{SignalKind, signal};
-    /// # async fn example(fence: fence_runtime::Fence<sqlx::Postgres>) -> std::io::Result<()> {
-    /// let mut terminate = signal(SignalKind::terminate())?;
-    /// tokio::select! {
-    ///     _ = terminate.recv() => {}
-    ///     interrupted = tokio::signal::ctrl_c() => interrupted?,
-    /// }
-    /// for job in fence.shutdown(Duration::from_secs(20)).await {
-    ///     eprintln!("{job}");
-    /// }
-    /// # Ok(())
-    /// # }
-    /// # }
-    /// ```
-    ///
-    /// # Cancel safety
-    /// The shutdown continues if the future is dropped.
-    pub async fn shutdown(&self, grace: Duration) -> Vec<Unfinished> {
-        compiled::shutdown(self, grace).instrument(self.shared.telemetry.fence_span()).await
-    }
-
     pub(crate) async fn shutdown_inner(&self, grace: Duration) -> Vec<Unfinished> {
         let shared = &self.shared;
         info!(target: TARGET, ?grace, "shutting down");

@@ -24,23 +24,9 @@ use crate::{
     telemetry::reporting::Reporting,
 };
 
+/// # Start a job from a request
 impl<DB: Backend> Fence<DB> {
-    /// Starts a job in a task of its own, and returns once its lease is acquired. Use this in a
-    /// request handler, where a client's timeout would cancel [`run`](Self::run).
-    ///
-    /// The run continues when the handle is dropped, and obeys [`shutdown`](Self::shutdown). Its
-    /// result is [logged](crate::manual::monitoring#logs). The job must own its arguments; see
-    /// [the manual](crate::manual::methods#start-a-job-from-a-request) for an example.
-    ///
-    /// The task runs on the tokio runtime that built the fence, so it outlives a worker of
-    /// actix-web. It stays on the caller's if that runtime has ended or does not respond for 2 s,
-    /// or if only the caller's is multi-threaded.
-    ///
-    /// # Errors
-    /// Why the job did not start: it was [skipped](RunError::is_skipped), or [`RunError::Fence`].
-    ///
-    /// # Cancel safety
-    /// Once polled, the attempt to acquire and the run continue if the future is dropped.
+    #[doc = include_str!("start.md")]
     pub async fn start<J>(
         &self,
         job: J,
