@@ -9,6 +9,7 @@ use futures_util::TryFutureExt;
 
 use super::{Driver, DriverError, DriverFuture};
 
+/// Needs the feature `deadpool-postgres`.
 impl Driver for Pool {
     type Lent = Object;
     type Transaction<'t> = Transaction<'t>;

@@ -10,6 +10,7 @@ use futures_util::TryFutureExt;
 
 use super::{Driver, DriverError, DriverFuture};
 
+/// Needs the feature `diesel-async`.
 impl Driver for Pool<AsyncPgConnection> {
     type Lent = Object<AsyncPgConnection>;
     type Transaction<'t> = &'t mut AsyncPgConnection;
@@ -76,7 +77,8 @@ fn convert(error: Error) -> DriverError {
     DriverError::other(error)
 }
 
-/// Lets a job or a closure of `ctx.on` return Diesel's `QueryResult`.
+/// Lets a job or a closure of `ctx.on` return Diesel's `QueryResult`. Needs the feature
+/// `diesel-async`.
 impl From<crate::error::Error> for diesel::result::Error {
     fn from(error: crate::error::Error) -> Self {
         Self::QueryBuilderError(Box::new(error))

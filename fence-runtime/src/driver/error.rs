@@ -5,7 +5,7 @@ use std::{borrow::Cow, error::Error as StdError, fmt, io};
 use sqlx::error::{BoxDynError, DatabaseError, ErrorKind};
 
 /// The failure of a [`Driver`](super::Driver)'s operation. A job gets it from
-/// [`Error::as_sqlx`](crate::Error::as_sqlx).
+/// [`Error::as_sqlx`](crate::Error::as_sqlx). Needs the feature `postgres`.
 #[derive(Debug)]
 pub struct DriverError(pub(crate) sqlx::Error);
 

@@ -9,6 +9,7 @@ use sqlx08::{
 use super::{Driver, DriverError, DriverFuture};
 use crate::backend::hidden_sqlx::v08;
 
+/// Needs the feature `sqlx08`.
 impl Driver for PgPool {
     type Lent = PoolConnection<Postgres>;
     type Transaction<'t> = Transaction<'t, Postgres>;
@@ -92,7 +93,7 @@ fn convert(error: Error) -> DriverError {
     DriverError::other(error)
 }
 
-/// Lets a job or a closure of `ctx.on` return sqlx 0.8's `Result`.
+/// Lets a job or a closure of `ctx.on` return sqlx 0.8's `Result`. Needs the feature `sqlx08`.
 impl From<crate::error::Error> for Error {
     fn from(error: crate::error::Error) -> Self {
         Self::Io(std::io::Error::other(error))

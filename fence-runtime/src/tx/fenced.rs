@@ -19,8 +19,29 @@ use crate::{
     },
 };
 
-/// The isolation level and timeouts of one transaction, for methods such as
-/// [`FenceCtx::complete_with`](crate::FenceCtx::complete_with).
+/// The isolation level and timeouts of one transaction.
+///
+/// The server ends a fenced transaction that sends no statement for the lease's TTL, or for 5 s if
+/// the TTL is shorter. That keeps a frozen replica from blocking a takeover, so do slow work
+/// between transactions. If you cannot, pass a longer timeout to
+/// [`complete_with`](crate::FenceCtx::complete_with),
+/// [`transaction_with`](crate::FenceCtx::transaction_with) or
+/// [`begin_with`](crate::FenceCtx::begin_with):
+///
+/// ```rust,no_run
+/// # use std::time::Duration;
+/// # use fence_runtime::{Error, FenceCtx, TxOptions};
+/// # async fn example(ctx: &FenceCtx<sqlx::Postgres>) -> Result<(), Error> {
+/// let options = TxOptions::new().idle_limit(Duration::from_secs(120));
+/// ctx.complete_with(options, async |tx| {
+///     // … a slow HTTP call, and the writes …
+///     Ok(())
+/// })
+/// .await
+/// # }
+/// ```
+///
+/// The options apply to that transaction only. SQLite ignores them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TxOptions {
     isolation: Option<Isolation>,
@@ -44,16 +65,15 @@ impl TxOptions {
         }
     }
 
-    /// Sets the isolation level. SQLite is always serializable.
+    /// Sets the isolation level, in place of the fence's. SQLite is always serializable.
     #[must_use]
     pub const fn isolation(mut self, isolation: Isolation) -> Self {
         self.isolation = Some(isolation);
         self
     }
 
-    /// Sets the idle timeout. The server ends a transaction that sends no statement for this long,
-    /// so that a frozen holder cannot block a takeover. The default is the lease's TTL, at least 5
-    /// s. MySQL and MariaDB round up to whole seconds. SQLite has no idle timeout.
+    /// Sets the idle timeout: the longest time between two statements. The default is the lease's
+    /// TTL, at least 5 s. MySQL and MariaDB round up to whole seconds. SQLite has no idle timeout.
     ///
     /// On PostgreSQL it also applies to a job that stops reading rows. MySQL and MariaDB use the
     /// server's `net_write_timeout` for that, 60 s by default.
@@ -101,21 +121,7 @@ impl TxOptions {
     }
 }
 
-/// A transaction that cannot commit after a takeover of its job's lease. The database checks it
-/// when it begins and when it commits.
-///
-/// * While open, it locks the lease row against takeovers, but not against renewals.
-/// * [`terminal`](Self::terminal) runs a write that must change a row. [`executor`](Self::executor)
-///   runs other queries.
-/// * [`commit`](Self::commit) has three outcomes: committed, [rolled
-///   back](crate::ErrorKind::RolledBack) and [unknown](crate::ErrorKind::Unknown).
-/// * Dropping it rolls it back. If the job then returns `Ok`, the run fails with
-///   [`Uncommitted`](crate::RunError::Uncommitted). If the job has committed a later transaction
-///   or its completion, the run succeeds with a warning. Call [`rollback`](Self::rollback) to
-///   discard writes on purpose.
-///
-/// You cannot construct it, clone it, keep it after the run or convert it into a connection. Prefer
-/// [`FenceCtx::transaction`](crate::FenceCtx::transaction), which commits for you.
+#[doc = concat!(include_str!("fenced.md"), "\n", include_str!("unfenceable_statements.md"))]
 #[must_use = "a fenced transaction that is dropped writes nothing: `commit` it"]
 pub struct FencedTx<'c, DB: Backend, L = Untyped> {
     pub(crate) inner: FencedTransaction<DB>,
@@ -166,7 +172,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     ///
     /// Use [`terminal`](Self::terminal) for a write that must change a row.
     ///
-    /// On MySQL and MariaDB it [refuses TRUNCATE, DDL and COMMIT](crate::manual::mysql), after
+    /// On MySQL and MariaDB it [refuses TRUNCATE, DDL and COMMIT](#truncate-and-ddl), after
     /// which the transaction can only be rolled back.
     pub fn executor(&mut self) -> impl Executor<'_, Database = DB> {
         self.inner.used().executor()
@@ -174,17 +180,14 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
 
     /// The underlying connection, for functions that require a type such as `&mut PgConnection`.
     ///
-    /// Such a function must not end the transaction. After a raw COMMIT or ROLLBACK, or a cancelled
-    /// nested `begin()`, the database rejects further writes and [`commit`](Self::commit) fails.
-    /// SQL that starts and commits another writable transaction, such as a repeated
-    /// `COMMIT AND CHAIN`, is not fenced. Behind a transaction pooler, those further writes
-    /// [can be committed](crate::manual::guarantee#behind-a-transaction-pooler).
+    /// Such a function must not [end the transaction](#ending-the-transaction-with-sql), as a raw
+    /// COMMIT or ROLLBACK or a cancelled nested `begin()` does.
     ///
     /// A nested transaction is a savepoint, as usual in sqlx. Dropping it undoes its own writes,
     /// and the rest can still commit. Prefer [`with_transaction`](Self::with_transaction).
     ///
-    /// If the server session ends while the job has this connection, the run loses its lease:
-    /// fence cannot interrupt a statement on it.
+    /// If the server session ends while the job has this connection, the run loses its lease: fence
+    /// cannot interrupt a statement on it.
     pub fn connection(&mut self) -> &mut DB::Connection {
         self.inner.used().lend()
     }
@@ -235,9 +238,13 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// `ON CONFLICT DO NOTHING`: duplicates do not count. fence adds a counter to such a statement,
     /// which costs two more round trips.
     ///
-    /// With any other assignment, including `id = VALUES(id)`, a duplicate counts as one row, or as
-    /// two if it changed. So a condition in `IF` or `CASE` cannot fail the write, and fence logs a
-    /// warning. Use `UPDATE … WHERE` instead.
+    /// With any other assignment, including `id = VALUES(id)`, a duplicate counts as written even
+    /// if the values are equal. An upsert or REPLACE that changes an existing row counts as two
+    /// rows.
+    ///
+    /// The driver cannot tell whether `UPDATE IGNORE`, or an upsert with `IGNORE`, `IF`, `CASE`,
+    /// `COALESCE` or the like, kept the old value. These count as written, and fence logs a
+    /// warning. Use a plain INSERT, or an UPDATE with a WHERE clause.
     ///
     /// # Errors
     /// [`ErrorKind::Unwritten`](crate::ErrorKind::Unwritten) for an unexpected row count,
@@ -248,11 +255,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
         Terminal::new(&mut self.inner, query)
     }
 
-    /// A [terminal write](Self::terminal) with a `RETURNING` clause. [`Returning::fetch_one`] and
-    /// [`Returning::fetch_all`] run it, and return its rows with the proof.
-    ///
-    /// See [Returning rows](crate::manual::transactions#returning-rows) for examples, and for MySQL
-    /// and MariaDB.
+    #[doc = include_str!("returning.md")]
     pub fn terminal_returning<Q: ReturningQuery<DB>>(&mut self, query: Q) -> Returning<'_, DB, Q> {
         Returning::new(&mut self.inner, query)
     }

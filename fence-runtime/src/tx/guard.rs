@@ -34,7 +34,8 @@ use crate::{
 const UNGUARDED: &str = "no transaction that ran `guard.sql()` has committed";
 
 /// The right to make one fenced transaction with another PostgreSQL driver, such as Diesel. You get
-/// it from [`FenceCtx::guarded`](crate::FenceCtx::guarded), and it cannot leave that closure.
+/// it from [`FenceCtx::guarded`](crate::FenceCtx::guarded), and it cannot leave that closure. Needs
+/// the feature `postgres`.
 pub struct Guard {
     sql: String,
     is_read: AtomicBool,

@@ -23,6 +23,7 @@ use crate::{
     },
 };
 
+/// Needs the feature `query-macros`.
 impl<'q, DB: Backend, F, O, A> ReturningQuery<DB> for Map<'q, DB, F, A>
 where
     F: FnMut(DB::Row) -> sqlx::Result<O> + Send,

@@ -16,7 +16,8 @@ pub(crate) mod lifecycle;
 pub(crate) mod read;
 
 /// A fenced transaction on a connection of the pool `D`. The closures of
-/// [`ctx.on(&db)`](crate::FenceCtx::on) borrow it, and fence commits it.
+/// [`ctx.on(&db)`](crate::FenceCtx::on) borrow it, and fence commits it. Needs the feature
+/// `postgres`.
 ///
 /// It can be the first parameter of a [`#[terminal_write]`](macro@crate::terminal_write) function.
 pub struct DriverTx<'t, D: Driver, L = Untyped> {
@@ -37,13 +38,13 @@ impl<'t, D: Driver, L> DriverTx<'t, D, L> {
     /// The driver's own connection, for its queries and for your existing functions. A transaction
     /// that they begin on it is a savepoint.
     ///
-    /// Do not send COMMIT or ROLLBACK as SQL. The outcome is then [unknown](ErrorKind::Unknown),
-    /// and only a read-only pool or a protected table stops later writes.
+    /// Do not [send COMMIT or ROLLBACK as SQL](crate::FencedTx#ending-the-transaction-with-sql).
     pub fn connection(&mut self) -> &mut D::Connection<'t> {
         D::connection(&mut self.open)
     }
 
-    /// Takes the number of rows that a write has changed, and requires at least one.
+    /// Takes the number of rows that a write has changed, and requires at least one. fence cannot
+    /// verify the number, so pass the count that your driver has returned.
     ///
     /// # Errors
     /// [`ErrorKind::Unwritten`] otherwise. The transaction can then only be rolled back.
@@ -91,7 +92,8 @@ impl<D: Driver, L> fmt::Debug for DriverTx<'_, D, L> {
     }
 }
 
-/// A read-only transaction on a connection of the pool `D`. All its queries see one snapshot.
+/// A read-only transaction on a connection of the pool `D`. All its queries see one snapshot. Needs
+/// the feature `postgres`.
 pub struct DriverRead<'t, D: Driver> {
     open: D::Transaction<'t>,
 }

@@ -25,7 +25,8 @@ use crate::{
 };
 
 /// A SeaORM connection inside a fenced transaction or a read, from
-/// [`FencedTx::orm`](crate::FencedTx::orm) or [`ReadTx::orm`](crate::ReadTx::orm).
+/// [`FencedTx::orm`](crate::FencedTx::orm) or [`ReadTx::orm`](crate::ReadTx::orm). Needs the
+/// feature `sea-orm`.
 ///
 /// Concurrent queries run one after the other. A query fails while a stream or a nested
 /// [`OrmTransaction`] is open.
@@ -34,7 +35,7 @@ pub struct OrmConnection<DB: Backend> {
 }
 
 /// A savepoint, from [`TransactionTrait::begin`]. Dropping it undoes its writes. Those that it
-/// commits are permanent once the fenced transaction commits.
+/// commits are permanent once the fenced transaction commits. Needs the feature `sea-orm`.
 ///
 /// It cannot be read-only or have a stricter isolation level than the fenced transaction. After a
 /// failed or cancelled `begin`, `commit` or `rollback`, that one can only be rolled back. The same

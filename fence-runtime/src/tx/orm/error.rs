@@ -12,14 +12,15 @@ use crate::{
 const LONGEST_MESSAGE: usize = 2000;
 
 /// Lets a job return [`DbErr`]. A violated constraint is passed on alone, so that
-/// [`DbErr::sql_err`] finds it. Converting any other error back restores it.
+/// [`DbErr::sql_err`] finds it. Converting any other error back restores it. Needs the feature
+/// `sea-orm`.
 impl From<Error> for DbErr {
     fn from(error: Error) -> Self {
         exec_error(error.into_violation())
     }
 }
 
-/// Lets a function that returns [`Error`] use `?` on SeaORM's results.
+/// Lets a function that returns [`Error`] use `?` on SeaORM's results. Needs the feature `sea-orm`.
 impl From<DbErr> for Error {
     fn from(error: DbErr) -> Self {
         let (DbErr::Conn(RuntimeErr::SqlxError(cause))

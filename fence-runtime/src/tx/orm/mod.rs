@@ -28,7 +28,7 @@ pub(super) struct Access {
     is_read_only: bool,
 }
 
-/// A database whose driver is enabled in SeaORM too.
+/// A database whose driver is enabled in SeaORM too. Needs the feature `sea-orm`.
 #[diagnostic::on_unimplemented(
     message = "SeaORM is compiled without a driver for `{Self}`",
     note = "enable the feature `sqlx-postgres`, `sqlx-mysql` or `sqlx-sqlite` of `sea-orm`"
@@ -63,10 +63,7 @@ where
 }
 
 impl<DB: OrmBackend, L> FencedTx<'_, DB, L> {
-    /// A [SeaORM](crate::manual::transactions#seaorm) connection that runs queries in this
-    /// transaction.
-    ///
-    /// Use [`terminal_orm`](Self::terminal_orm) for a write that must change a row.
+    #[doc = include_str!("sea_orm.md")]
     pub fn orm(&mut self) -> &OrmConnection<DB> {
         let isolation = self.inner.opening.isolation;
         self.inner.used().orm(Access { isolation, is_read_only: false })
@@ -74,7 +71,8 @@ impl<DB: OrmBackend, L> FencedTx<'_, DB, L> {
 }
 
 impl<DB: OrmBackend> ReadTx<'_, DB> {
-    /// A [SeaORM](crate::manual::transactions#seaorm) connection that runs queries in this read.
+    /// A [SeaORM](FencedTx::orm) connection that runs queries in this read. Needs the feature
+    /// `sea-orm`.
     pub fn orm(&mut self) -> &OrmConnection<DB> {
         self.tx.orm(Access { isolation: Isolation::RepeatableRead, is_read_only: true })
     }

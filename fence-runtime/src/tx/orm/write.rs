@@ -22,7 +22,7 @@ use crate::{
 
 impl<DB: OrmBackend, L> FencedTx<'_, DB, L> {
     /// A [terminal write](Self::terminal) from a SeaORM insert, update or delete. Like `exec`, it
-    /// does not run the hooks of `ActiveModelBehavior`.
+    /// does not run the hooks of `ActiveModelBehavior`. Needs the feature `sea-orm`.
     ///
     /// An insert of no models, or an update of no columns, affects no row.
     pub fn terminal_orm(&mut self, write: impl OrmWrite) -> Terminal<'_, DB> {
@@ -37,7 +37,7 @@ impl<DB: OrmBackend, L> FencedTx<'_, DB, L> {
 }
 
 /// What `Entity::insert`, `insert_many`, `update`, `update_many`, `delete`, `delete_by_id` and
-/// `delete_many` return, or a SeaQuery statement.
+/// `delete_many` return, or a SeaQuery statement. Needs the feature `sea-orm`.
 ///
 /// Other crates cannot implement this trait.
 #[diagnostic::on_unimplemented(

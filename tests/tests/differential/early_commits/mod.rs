@@ -150,7 +150,7 @@ async fn a_deadlock_is_retried(db: InnoDb) {
 }
 
 async fn the_recipe_of_the_manual_moves_the_rows(db: InnoDb) {
-    let page = include_str!("../../../../fence-runtime/docs/mysql.md");
+    let page = include_str!("../../../../fence-runtime/src/tx/unfenceable_statements.md");
     assert!(page.contains(include_str!("recipe.rs")));
     db.sql("CREATE TABLE events (id int PRIMARY KEY); INSERT INTO events VALUES (1), (2)").await;
     let archive = recipe::Archive { pool: db.pool().clone() };

@@ -13,7 +13,8 @@ conformance! { on postgres, pgbouncer: it_vacuums_and_replaces_an_invalid_index 
 #[test]
 fn the_manual_has_the_recipe() {
     let recipe = include_str!("recipe.rs");
-    assert!(include_str!("../../../../../fence-runtime/docs/transactions.md").contains(recipe));
+    let page = include_str!("../../../../../fence-runtime/src/tx/unfenceable_statements.md");
+    assert!(page.contains(recipe));
     assert!(!recipe.contains("unfenced"), "that word turns the macro's checks off");
 }
 
