@@ -9,25 +9,45 @@ use crate::{
     backend::{Backend, LeaseAfter},
     compiled,
     error::{Error, ErrorKind, FromFenceError},
-    model::{
-        lease::{FenceToken, LeaseName, OwnerToken, Untyped},
-        period::Period,
-    },
+    model::lease::{FenceToken, LeaseName, OwnerToken, Untyped},
     run_state::{RunState, Stage},
-    state::{
-        active_run::Run,
-        shared::{Advice, Shared},
-        ticket::Ticket,
-    },
+    state::{active_run::Run, shared::Shared, ticket::Ticket},
     tx::{
         fenced::{FencedTx, TxOptions},
-        read::ReadTx,
         terminal_write::Written,
     },
 };
 
-/// The context of a running job, and its only access to the database. It lives as long as the run.
-/// You cannot construct it, clone it or move it out of the job.
+/// The context of a running job, and its only access to the database.
+///
+/// Most jobs make their writes in one call of [`complete`](Self::complete), which commits them
+/// together with the record that the work is done:
+///
+/// ```no_run
+/// use fence_runtime::{Error, FenceCtx, fenced_job};
+///
+/// #[fenced_job(lease = "tenant:{tenant}:billing", once = "{month}")]
+/// async fn bill(ctx: &FenceCtx<sqlx::Postgres>, tenant: i64, month: &str) -> Result<(), Error> {
+///     let insert = sqlx::query("INSERT INTO invoices (tenant, month) VALUES ($1, $2)");
+///     ctx.complete(async |tx| tx.terminal(insert.bind(tenant).bind(month)).await).await?;
+///     Ok(())
+/// }
+/// ```
+///
+/// | to | call | feature |
+/// |---|---|---|
+/// | make the job's only or last write | [`complete`](Self::complete) | |
+/// | make an earlier write that a retry may repeat | [`transaction`](Self::transaction) | |
+/// | read from one snapshot | [`read`](Self::read) | |
+/// | get the period of a scheduled run | [`period`](Self::period) | |
+/// | make an earlier write exactly once | [`step`](Self::step), [`batches`](Self::batches) | `steps` |
+/// | call another system | [`effect`](Self::effect) | `steps` |
+/// | write with Diesel, tokio-postgres or sqlx 0.8 | [`on`](Self::on) | [the driver's](crate::Fenced) |
+/// | stop retrying, or continue later | [`give_up`](Self::give_up), [`postpone`](Self::postpone) | |
+/// | notice a shutdown or a pause | [`stopping`](Self::stopping) | |
+///
+/// The context lives as long as the run. You cannot construct it, clone it or move it out of the
+/// job.
 pub struct FenceCtx<DB: Backend, L = Untyped> {
     pub(super) shared: Arc<Shared<DB>>,
     run: Arc<Run>,
@@ -50,166 +70,93 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         }
     }
 
-    /// The typed lease.
-    #[must_use]
-    pub fn lease(&self) -> &L {
-        &self.lease
+    pub(super) fn required_work_key(&self) -> Result<&str, Error> {
+        let message = "the job has no work key: give it the option `once`, `every` or `cron`";
+        self.work_key().ok_or_else(|| self.run.id.error(ErrorKind::Config, message))
     }
 
-    /// The lease's name.
-    #[must_use]
-    pub fn lease_name(&self) -> &LeaseName {
-        &self.run.id.name
+    pub(crate) fn run(&self) -> &Arc<Run> {
+        &self.run
     }
+}
 
-    /// The fencing token of this run. Pass it to external systems that can reject lower tokens.
-    #[must_use]
-    pub fn fence_token(&self) -> FenceToken {
-        self.run.id.token
-    }
-
-    /// The owner token of this run.
-    #[must_use]
-    pub fn owner_token(&self) -> OwnerToken {
-        self.run.id.owner
-    }
-
-    /// The key of this run's unit of work, if it has one: the value of `once`, the period of
-    /// `every` (`2026-11-30T03:00:00Z/P1D`), or the local time of `cron` (`2026-11-30T02:30:00`).
-    #[must_use]
-    pub fn work_key(&self) -> Option<&str> {
-        self.run.info.work_key.as_deref()
-    }
-
-    /// The occurrence that this run is for, with the one before and the one after it. Select rows
-    /// by these times instead of the clock, so that a late run or a rerun covers the right period.
-    ///
-    /// It logs one warning if the job leaves [`required`](crate::Work::required) off by default.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Config`] if the job has neither `cron` nor `every`, or was triggered while no
-    /// occurrence was due. Any period would then overlap that of another run.
-    pub fn period(&self) -> Result<Period, Error> {
-        let message =
-            match self.run.id.attempt.as_ref().is_some_and(|it| it.row().request_id.is_some()) {
-                true => {
-                    "this extra run has no period, because other runs cover all that is due. To \
-                 repeat one of them, use `rerun`"
-                }
-                false => "the job has no period: give it the option `cron` or `every`",
-            };
-        let info = &self.run.info;
-        if info.may_need_required && self.shared.warns_of(Advice::SetRequired, &info.job) {
-            tracing::warn!(
-                target: "fence_runtime::schedule", job = &*info.job,
-                "the job uses `ctx.period()`, but a missed or given-up period is forgotten at its \
-                 next success. Set `required = true` if each period counts, or `required = false`"
-            );
+/// # Stopping, and losing the lease
+impl<DB: Backend, L> FenceCtx<DB, L> {
+    #[doc = include_str!("stopping.md")]
+    pub async fn stopping(&self) {
+        let paused = pin!(self.run.state.paused());
+        if self.run.info.is_continuous {
+            select(pin!(self.shared.closing()), paused).await;
+        } else {
+            select(pin!(self.shared.stopping.begun()), paused).await;
         }
-        info.period.clone().ok_or_else(|| self.run.id.error(ErrorKind::Config, message))
     }
 
-    /// Which attempt at its work this run is, from 1, across all replicas. `None` if attempts are
-    /// not counted: the job has no schedule and no retry option, and the history is off.
+    /// Returns whether [`stopping`](Self::stopping) has resolved.
     #[must_use]
-    pub fn attempt(&self) -> Option<u32> {
-        self.run.info.attempt
+    pub fn is_stopping(&self) -> bool {
+        self.shared.shuts_down(&self.run) || self.run.state.read(RunState::is_paused)
     }
 
-    /// The ID of the rerun request that this run carries out. Add it to the name of an
-    /// [idempotency key](Self::work_idempotency_key) to repeat an external effect on purpose.
-    #[must_use]
-    pub fn rerun_id(&self) -> Option<&str> {
-        self.run.info.rerun_id.as_deref()
-    }
-
-    /// Begins a read-only transaction whose queries all see one snapshot.
-    ///
-    /// A job can open transactions while it holds a read. Inside a fenced transaction, read through
-    /// [`FencedTx::executor`]: this method takes a second connection, and times out if the holders
-    /// of all connections wait for one.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Database`].
-    ///
-    /// # Cancel safety
-    /// If cancelled, it finishes in the background and frees its connection.
-    pub async fn read(&self) -> Result<ReadTx<'_, DB>, Error> {
-        compiled::begin_read(&self.shared, &self.run).await
-    }
-
-    /// Runs `body` in a fenced transaction. Commits if it returns `Ok`, and rolls back otherwise.
-    ///
-    /// A closure that ends with `Ok(())` must name its error type, because the compiler cannot
-    /// infer it from `?`.
+    /// Resolves when the lease is lost. Use it with `on_lost = "signal"`; other jobs are dropped at
+    /// that moment.
     ///
     /// ```no_run
-    /// # use fence_runtime::{Error, FenceCtx};
-    /// # async fn example(ctx: &FenceCtx<sqlx::Postgres>, run: i64) -> Result<(), Error> {
-    /// ctx.transaction(async |tx| {
-    ///     let old = sqlx::query("DELETE FROM differences WHERE run_id = $1").bind(run);
-    ///     old.execute(tx.executor()).await?;
-    ///     Ok::<_, Error>(()) // or `anyhow::Ok(())`
-    /// })
-    /// .await?;
-    /// # Ok(())
+    /// # use fence_runtime::{Backend, FenceCtx};
+    /// # async fn example<DB: Backend>(ctx: &FenceCtx<DB>, work: impl Future<Output = ()>) {
+    /// tokio::select! {
+    ///     () = ctx.lost() => println!("{} is lost: clean up", ctx.lease_name()),
+    ///     () = work => {}
+    /// }
     /// # }
     /// ```
     ///
-    /// # Errors
-    /// The error of `body` or of [`FencedTx::commit`]. [`ErrorKind::Lost`], without running `body`,
-    /// if this run no longer holds the lease.
-    ///
     /// # Cancel safety
-    /// If the future is dropped before `body` ends, or is never awaited, the transaction rolls
-    /// back. A job that then returns `Ok` fails with [`Uncommitted`](crate::RunError::Uncommitted),
-    /// unless it has committed a later transaction or its completion. A commit that has started
-    /// continues in the background, and [`Fence::run`](crate::Fence::run) waits for its outcome.
-    pub fn transaction<T, E: FromFenceError>(
-        &self,
-        body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
-    ) -> impl Future<Output = Result<T, E>> {
-        self.transaction_with(TxOptions::new(), body)
+    /// This method is cancel safe.
+    pub async fn lost(&self) {
+        self.run.state.lost().await;
     }
 
-    /// Like [`transaction`](Self::transaction), with another isolation level or other timeouts.
-    pub fn transaction_with<T, E: FromFenceError>(
-        &self,
-        options: TxOptions,
-        body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
-    ) -> impl Future<Output = Result<T, E>> {
-        self.committed(options, body, LeaseAfter::Held(self.run.lease.settings.ttl, None))
+    /// Returns whether the lease is known to be lost.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.run.lease.loss().is_some()
     }
 
-    /// Runs the job's last [`transaction`](Self::transaction). Its commit atomically releases the
-    /// lease and writes the completion record of the job's [work](crate::Work), so the next run can
-    /// start at once. Above READ COMMITTED, the release follows that commit.
+    /// Checks in the database that this run still holds the lease, and returns the time until the
+    /// lease expires.
     ///
-    /// Call it last. After the commit other runs can start, and [`lost`](Self::lost) does not
-    /// report them. If the transaction rolls back, the job still holds the lease and can continue.
-    ///
-    /// ```no_run
-    /// # use fence_runtime::{Error, FenceCtx};
-    /// # async fn example(ctx: &FenceCtx<sqlx::Postgres>, run: i64) -> Result<(), Error> {
-    /// let done = "UPDATE runs SET status = 'done'
-    ///             WHERE run_id = $1 AND fence_token = $2 AND status <> 'done'";
-    /// let done = sqlx::query(done).bind(run).bind(ctx.fence_token());
-    /// ctx.complete(async |tx| tx.terminal(done).await).await?;
-    /// Ok(())
-    /// # }
-    /// ```
+    /// The result can be stale when it arrives. Only a fenced transaction protects a write.
     ///
     /// # Errors
-    /// As for [`transaction`](Self::transaction). Later transactions, [`check`](Self::check) and
-    /// [`progress`](Self::progress) fail with [`ErrorKind::Completed`].
+    /// [`ErrorKind::Lost`], [`ErrorKind::Completed`] or [`ErrorKind::Database`].
+    /// [`ErrorKind::Unknown`] while the commit of [`complete`](Self::complete) is pending.
+    pub async fn check(&self) -> Result<Duration, Error> {
+        compiled::check_lease(&self.shared, &self.run).await
+    }
+
+    /// How long the job can rely on the lease without another renewal, by the local clock. Zero
+    /// once the lease is lost or released.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.run.lease.remaining()
+    }
+}
+
+/// # Other ways to write
+impl<DB: Backend, L> FenceCtx<DB, L> {
+    /// Runs one terminal write in its own fenced transaction.
+    ///
+    /// # Errors
+    /// As for [`begin`](Self::begin), [`FencedTx::terminal`] and [`FencedTx::commit`].
     ///
     /// # Cancel safety
     /// As for [`transaction`](Self::transaction).
-    pub fn complete<T, E: FromFenceError>(
+    pub fn execute<'q>(
         &self,
-        body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
-    ) -> impl Future<Output = Result<T, E>> {
-        self.complete_with(TxOptions::new(), body)
+        query: impl Execute<'q, DB>,
+    ) -> impl Future<Output = Result<Written, Error>> {
+        self.transaction(async |tx| tx.terminal(query).await)
     }
 
     /// Like [`complete`](Self::complete), with another isolation level or other timeouts. For
@@ -220,6 +167,15 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
         self.committed(options, body, LeaseAfter::Released)
+    }
+
+    /// Like [`transaction`](Self::transaction), with another isolation level or other timeouts.
+    pub fn transaction_with<T, E: FromFenceError>(
+        &self,
+        options: TxOptions,
+        body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
+    ) -> impl Future<Output = Result<T, E>> {
+        self.committed(options, body, LeaseAfter::Held(self.run.lease.settings.ttl, None))
     }
 
     fn committed<T, E: From<Error>>(
@@ -233,6 +189,16 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
 
     /// Begins a fenced transaction that you must commit. Prefer [`transaction`](Self::transaction),
     /// which commits for you.
+    ///
+    /// # Dropped transactions
+    /// A transaction that is dropped or cancelled rolls back. If that was the job's last
+    /// transaction and the job returns `Ok`, the run fails with
+    /// [`Uncommitted`](crate::RunError::Uncommitted). If the job commits a later transaction, or
+    /// [`complete`](Self::complete) has committed, the run succeeds. fence then logs a warning if
+    /// the dropped transaction had sent SQL.
+    ///
+    /// To discard writes on purpose, call [`FencedTx::rollback`], or return an error from the
+    /// transaction's closure.
     ///
     /// # Errors
     /// * [`ErrorKind::Lost`] if the database reports, or has reported before, that this run no
@@ -265,117 +231,29 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         let ticket = Ticket::new(&self.run, Stage::Optional);
         FencedTx::begin(&self.shared, ticket, &self.lease, options).await
     }
+}
 
-    /// Runs one terminal write in its own fenced transaction.
-    ///
-    /// # Errors
-    /// As for [`begin`](Self::begin), [`FencedTx::terminal`] and [`FencedTx::commit`].
-    ///
-    /// # Cancel safety
-    /// As for [`transaction`](Self::transaction).
-    pub fn execute<'q>(
-        &self,
-        query: impl Execute<'q, DB>,
-    ) -> impl Future<Output = Result<Written, Error>> {
-        self.transaction(async |tx| tx.terminal(query).await)
-    }
-
-    /// Checks in the database that this run still holds the lease, and returns the time until the
-    /// lease expires.
-    ///
-    /// The result can be stale when it arrives. Only a fenced transaction protects a write.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Lost`], [`ErrorKind::Completed`] or [`ErrorKind::Database`].
-    /// [`ErrorKind::Unknown`] while the commit of [`complete`](Self::complete) is pending.
-    pub async fn check(&self) -> Result<Duration, Error> {
-        compiled::check_lease(&self.shared, &self.run).await
-    }
-
-    /// Resolves when the lease is lost. Use it with `on_lost = "signal"`; other jobs are dropped at
-    /// that moment.
-    ///
-    /// ```no_run
-    /// # use fence_runtime::{Backend, FenceCtx};
-    /// # async fn example<DB: Backend>(ctx: &FenceCtx<DB>, work: impl Future<Output = ()>) {
-    /// tokio::select! {
-    ///     () = ctx.lost() => println!("{} is lost: clean up", ctx.lease_name()),
-    ///     () = work => {}
-    /// }
-    /// # }
-    /// ```
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    pub async fn lost(&self) {
-        self.run.state.lost().await;
-    }
-
-    /// Returns whether the lease is known to be lost.
+/// # Information about the run
+impl<DB: Backend, L> FenceCtx<DB, L> {
+    /// The key of this run's unit of work, if it has one: the value of `once`, the period of
+    /// `every` (`2026-11-30T03:00:00Z/P1D`), or the local time of `cron` (`2026-11-30T02:30:00`).
     #[must_use]
-    pub fn is_lost(&self) -> bool {
-        self.run.lease.loss().is_some()
+    pub fn work_key(&self) -> Option<&str> {
+        self.run.info.work_key.as_deref()
     }
 
-    /// Resolves when a [shutdown](crate::Fence::shutdown) begins, or the run learns of a
-    /// [pause](crate::manual::stopping#pause-a-running-job). An error that the job then returns
-    /// costs no attempt. A shutdown drops the job after its grace period; a pause never does.
-    /// For a continuous job, it also resolves when the fence's pool is closed.
-    ///
-    /// A job with `once`, `every` or `cron` must return an error if it stops early, because `Ok`
-    /// records its [work](crate::Work) as done. [Steps](crate::manual::steps) do that for you.
-    ///
-    /// ```no_run
-    /// # use fence_runtime::{Backend, Error, FenceCtx};
-    /// # async fn bill<DB: Backend>(_: &FenceCtx<DB>, _: i64) -> Result<(), Error> { Ok(()) }
-    /// # type AnyError = Box<dyn std::error::Error + Send + Sync>;
-    /// # async fn each<DB: Backend>(ctx: &FenceCtx<DB>, tenants: &[i64]) -> Result<(), AnyError> {
-    /// for tenant in tenants {
-    ///     if ctx.is_stopping() {
-    ///         return Err("stopped: the next run continues from here".into());
-    ///     }
-    ///     bill(ctx, *tenant).await?;
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    pub async fn stopping(&self) {
-        let paused = pin!(self.run.state.paused());
-        if self.run.info.is_continuous {
-            select(pin!(self.shared.closing()), paused).await;
-        } else {
-            select(pin!(self.shared.stopping.begun()), paused).await;
-        }
-    }
-
-    /// Returns whether [`stopping`](Self::stopping) has resolved.
+    /// Which attempt at its work this run is, from 1, across all replicas. `None` if attempts are
+    /// not counted: the job has no schedule and no retry option, and the history is off.
     #[must_use]
-    pub fn is_stopping(&self) -> bool {
-        self.shared.shuts_down(&self.run) || self.run.state.read(RunState::is_paused)
+    pub fn attempt(&self) -> Option<u32> {
+        self.run.info.attempt
     }
 
-    /// How long the job can rely on the lease without another renewal, by the local clock. Zero
-    /// once the lease is lost or released.
+    /// The ID of the rerun request that this run carries out. Add it to the name of an
+    /// [idempotency key](Self::work_idempotency_key) to repeat an external effect on purpose.
     #[must_use]
-    pub fn remaining(&self) -> Duration {
-        self.run.lease.remaining()
-    }
-
-    /// Stores a progress note in the lease row, where [`Fence::leases`](crate::Fence::leases) and
-    /// SQL can read it. Fails after a takeover.
-    ///
-    /// The note is the first non-blank line of `text`, cut to 500 characters. Control characters
-    /// become spaces.
-    ///
-    /// On SQLite, call it outside fenced transactions, because it waits for them.
-    ///
-    /// # Errors
-    /// As for [`check`](Self::check).
-    pub async fn progress(&self, text: &str) -> Result<(), Error> {
-        compiled::store_progress(&self.shared, &self.run, text).await
+    pub fn rerun_id(&self) -> Option<&str> {
+        self.run.info.rerun_id.as_deref()
     }
 
     /// Derives an idempotency key for an external service, such as a payment provider, from the
@@ -405,13 +283,42 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         uuid_of(&format!("fence/{}/{name}/{step}", name.len()))
     }
 
-    pub(super) fn required_work_key(&self) -> Result<&str, Error> {
-        let message = "the job has no work key: give it the option `once`, `every` or `cron`";
-        self.work_key().ok_or_else(|| self.run.id.error(ErrorKind::Config, message))
+    /// Stores a progress note in the lease row, where [`Fence::leases`](crate::Fence::leases) and
+    /// SQL can read it. Fails after a takeover.
+    ///
+    /// The note is the first non-blank line of `text`, cut to 500 characters. Control characters
+    /// become spaces.
+    ///
+    /// On SQLite, call it outside fenced transactions, because it waits for them.
+    ///
+    /// # Errors
+    /// As for [`check`](Self::check).
+    pub async fn progress(&self, text: &str) -> Result<(), Error> {
+        compiled::store_progress(&self.shared, &self.run, text).await
     }
 
-    pub(crate) fn run(&self) -> &Arc<Run> {
-        &self.run
+    /// The typed lease.
+    #[must_use]
+    pub fn lease(&self) -> &L {
+        &self.lease
+    }
+
+    /// The lease's name.
+    #[must_use]
+    pub fn lease_name(&self) -> &LeaseName {
+        &self.run.id.name
+    }
+
+    /// The fencing token of this run. Pass it to external systems that can reject lower tokens.
+    #[must_use]
+    pub fn fence_token(&self) -> FenceToken {
+        self.run.id.token
+    }
+
+    /// The owner token of this run.
+    #[must_use]
+    pub fn owner_token(&self) -> OwnerToken {
+        self.run.id.owner
     }
 }
 

@@ -11,23 +11,33 @@ use crate::{
     },
 };
 
-pub(crate) mod context;
-mod decisions;
+// rustdoc shows the methods of `FenceCtx` in the order of these modules. The blank lines keep
+// rustfmt from sorting them.
+mod common_calls;
+
+#[cfg(feature = "steps")]
+mod steps;
+
 #[cfg(feature = "steps")]
 mod effect;
+
+#[cfg(feature = "postgres")]
+pub(crate) mod on_driver;
+
 #[cfg(feature = "postgres")]
 mod guarded;
+
+mod decisions;
+
+pub(crate) mod context;
+
 pub(crate) mod lease_queries;
 #[cfg(feature = "steps")]
 mod lossy_json;
-#[cfg(feature = "postgres")]
-pub(crate) mod on_driver;
 #[cfg(feature = "steps")]
 pub(crate) mod records;
 #[cfg(feature = "steps")]
 mod step_runner;
-#[cfg(feature = "steps")]
-mod steps;
 #[cfg(feature = "steps")]
 mod stored_value;
 mod transact;

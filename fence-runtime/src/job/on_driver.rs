@@ -26,18 +26,40 @@ use crate::{
     },
 };
 
+/// # Other drivers
 impl<L> FenceCtx<Postgres, L> {
-    /// Runs the next read, transaction or step on a connection of `db`.
-    /// See [Other drivers](crate::manual::other_drivers).
+    /// Runs the next read, transaction or step on a connection of `db`. Needs the feature
+    /// `postgres`, which [each driver's feature](Fenced) enables.
+    ///
+    /// [`DriverCtx`] has the calls, and [Other drivers](crate::manual::other_drivers) has examples.
     pub fn on<'c, D: Driver>(&'c self, db: &'c Fenced<D>) -> DriverCtx<'c, D, L> {
         DriverCtx { ctx: self, pool: db }
     }
 }
 
-/// A job's context with another driver's pool, from [`FenceCtx::on`].
+/// A job's context with another driver's pool, from [`FenceCtx::on`]. Needs the feature `postgres`.
 ///
-/// Its methods have the errors of the context's. A COMMIT that gets no response is looked up, as
-/// with [`receipts`](crate::FenceBuilder::receipts).
+/// A transaction commits if its closure returns `Ok`. The closure's error type needs
+/// `From<fence_runtime::Error>`, as `anyhow::Error` and the errors of sqlx and Diesel have. Convert
+/// any other inside the closure: `anyhow::Ok(call().await?)`. If the compiler asks for type
+/// annotations, end the closure with `anyhow::Ok(())`.
+///
+/// The server ends a transaction that stays idle for too long, so make slow calls between
+/// transactions. [`TxOptions`] describes that timeout.
+///
+/// # Nested transactions
+/// A transaction that your function begins on the connection is a savepoint. Diesel's
+/// `build_transaction()` cannot make a savepoint, and fails with `AlreadyInTransaction`. Use
+/// Diesel's `transaction` instead, and set the isolation level with
+/// [`transaction_with`](Self::transaction_with).
+///
+/// Do not [send COMMIT or ROLLBACK as SQL](crate::FencedTx#ending-the-transaction-with-sql). fence
+/// then gives the work up, but a direct [`run`](crate::Fence::run) starts given-up work again, and
+/// repeats what was committed.
+///
+/// # Errors
+/// The methods return the same errors as those of [`FenceCtx`]. If the response to COMMIT is lost,
+/// fence looks the outcome up, as with [`receipts`](crate::FenceBuilder::receipts).
 ///
 /// # Cancel safety
 /// Dropping a method's future closes its connection, which rolls the transaction back. If COMMIT
@@ -94,7 +116,8 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
         self.transact(ticket, options, body, |value| Ok((value, LeaseAfter::Released)))
     }
 
-    /// Commits `body` exactly once for this unit of work, as [`FenceCtx::step`] does.
+    /// Commits `body` exactly once for this unit of work, as [`FenceCtx::step`] does. Needs the
+    /// feature `steps`.
     #[cfg(feature = "steps")]
     pub fn step<T: Serialize + DeserializeOwned, E: FromFenceError>(
         self,
@@ -106,7 +129,8 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
         })
     }
 
-    /// Commits each batch exactly once with its cursor, as [`FenceCtx::batches`] does.
+    /// Commits each batch exactly once with its cursor, as [`FenceCtx::batches`] does. Needs the
+    /// feature `steps`.
     #[cfg(feature = "steps")]
     pub fn batches<C: Serialize + DeserializeOwned, E: FromFenceError>(
         self,
@@ -117,7 +141,8 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
         self.batches_with_delay(name, start, Duration::ZERO, body)
     }
 
-    /// Also waits between two batches, as [`FenceCtx::batches_with_delay`] does.
+    /// Also waits between two batches, as [`FenceCtx::batches_with_delay`] does. Needs the feature
+    /// `steps`.
     #[cfg(feature = "steps")]
     pub fn batches_with_delay<C: Serialize + DeserializeOwned, E: FromFenceError>(
         self,

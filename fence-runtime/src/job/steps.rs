@@ -13,22 +13,9 @@ use crate::{
     tx::fenced::{FencedTx, TxOptions},
 };
 
+/// # Steps
 impl<DB: Backend, L> FenceCtx<DB, L> {
-    /// Runs `body` in a fenced transaction that commits **exactly once** for this unit of work. The
-    /// commit records its result under `name`. A later attempt gets that result, and does not run
-    /// `body`. See [Steps](crate::manual::steps), which also has the limits.
-    ///
-    /// # Errors
-    /// * As for [`transaction`](Self::transaction). After an error you may call the step again.
-    /// * [`ErrorKind::ShuttingDown`] once a shutdown has begun, or [`ErrorKind::Paused`] after a
-    ///   pause. The run can then not succeed.
-    /// * [`ErrorKind::Config`] if the job has no work key, the name is invalid or was used in this
-    ///   run, or the result cannot be stored or read. A result that cannot be stored gives the
-    ///   work up.
-    /// * [`ErrorKind::Schema`] without migration 8.
-    ///
-    /// # Cancel safety
-    /// As for [`transaction`](Self::transaction).
+    #[doc = include_str!("step.md")]
     pub fn step<T: Serialize + DeserializeOwned, E: FromFenceError>(
         &self,
         name: impl AsRef<str>,
@@ -42,6 +29,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Runs `body` in one fenced transaction after another, until it returns `None`. It gets a
     /// cursor, at first `start`, and returns the next one. Each batch commits **exactly once**,
     /// together with its cursor, and a later attempt continues from there. Returns the last cursor.
+    /// Needs the feature `steps`.
     ///
     /// `body` is cloned for each batch, so it cannot borrow mutably. Keep running totals in the
     /// cursor, which survives a crash. The status shows the cursor, so keep secrets out of it.
@@ -63,7 +51,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
 
     /// As [`batches`](Self::batches), and waits for `delay` between two batches, for example to let
     /// replicas catch up. No transaction is open meanwhile, but the job keeps its lease and its
-    /// slot. A shutdown or a pause ends the wait at once.
+    /// slot. A shutdown or a pause ends the wait at once. Needs the feature `steps`.
     ///
     /// # Errors
     /// As for [`batches`](Self::batches). [`ErrorKind::Config`] for a delay above an hour: use
