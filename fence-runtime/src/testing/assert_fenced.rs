@@ -8,19 +8,7 @@ use sqlx::error::BoxDynError;
 use super::bypasses::Search;
 use crate::{backend::Backend, fence::Fence, job::FencedJob};
 
-/// Asserts that a job changes no table outside its fenced transactions, by any route or driver.
-///
-/// It runs the job to each of its [points](super::Point). From there on it lets no fenced
-/// transaction commit: once by taking the lease away, and once by making the next commit fail. If a
-/// table still changes, a write has bypassed the fence.
-///
-/// `setup` runs before each scenario, and must let the job make each of its writes again.
-/// Nothing else may write to the database meanwhile. See
-/// [the manual](crate::manual::testing#find-unfenced-writes) for an example and the limits.
-///
-/// # Panics
-/// With the table and the point, if it finds such a write. Also if it cannot test the job: the job
-/// fails, is skipped or commits nothing, a nested job writes, or a table is too large.
+#[doc = include_str!("assert_fenced.md")]
 pub fn assert_fenced<J, S, F>(
     fence: &Fence<J::Db>,
     setup: S,
@@ -34,7 +22,7 @@ where
     AssertFenced { fence, setup, job, exempt: Vec::new() }
 }
 
-/// The assertion of [`assert_fenced`], which runs when it is awaited.
+/// The assertion of [`assert_fenced`], which runs when it is awaited. Needs the feature `testing`.
 #[must_use = "it asserts nothing until it is awaited"]
 pub struct AssertFenced<'a, DB: Backend, S, F> {
     pub(super) fence: &'a Fence<DB>,

@@ -26,7 +26,7 @@ use crate::{
 /// How often a job may postpone its work in one scenario.
 pub(super) const MOST_POSTPONEMENTS: usize = 100;
 
-/// What [`explore`] has tested.
+/// What [`explore`] has tested. Needs the feature `testing`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Report {
@@ -39,25 +39,7 @@ pub struct Report {
     pub is_given_up: bool,
 }
 
-/// Runs a job without a fault, and then once for each [`Fault`] at each [`Point`] of that run.
-///
-/// Each scenario calls `setup`, runs `job()` with its fault, lets another `job()` finish the work,
-/// and calls `check`. `setup` must restore the same data every time; the explorer itself deletes
-/// the completion records that its runs write. `check` fails by returning an error or panicking.
-///
-/// Postponed work continues at once. A successor may give the work up only if the job also does so
-/// without a fault; the [`Report`] says whether it does.
-///
-/// Each effect also fails, before and after its call, to find a job that acts on that error.
-///
-/// If a `cron` or `every` job calls [`idempotency_key`](crate::FenceCtx::idempotency_key), its next
-/// period runs once too, and must not get the same key.
-///
-/// See [the manual](crate::manual::testing) for an example and the limits.
-///
-/// # Errors
-/// Stops at the first scenario that fails, and leaves its data in the database. It is also a
-/// failure if the job is skipped, commits no fenced transaction, or does not reach a planned fault.
+#[doc = include_str!("explore.md")]
 pub async fn explore<J: FencedJob>(
     fence: &Fence<J::Db>,
     setup: impl AsyncFnMut() -> Result<(), BoxDynError>,
@@ -68,7 +50,8 @@ pub async fn explore<J: FencedJob>(
 }
 
 /// As [`explore`], but each scenario covers two consecutive periods of a `cron` or `every` job. The
-/// first has the fault, the second runs undisturbed, and `check` then sees the work of both.
+/// first has the fault, the second runs undisturbed, and `check` then sees the work of both. Needs
+/// the feature `testing`.
 ///
 /// # Errors
 /// As for [`explore`]. It is also a failure if the job has no schedule, the second period fails, or

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::model::fault::{Fault, Point};
 
 /// A scenario that failed, or that could not be tested. `Debug` prints the message, so `unwrap` and
-/// `?` in a test show it.
+/// `?` in a test show it. Needs the feature `testing`.
 pub struct Failure {
     pub(super) job: &'static str,
     pub(super) scenario: Option<(Fault, Point)>,
