@@ -8,8 +8,6 @@ FENCE_CI_SERVERS=$(mktemp -d)
 export FENCE_TEST_LABEL FENCE_CI_SERVERS
 # Every server is a container of this run.
 unset FENCE_TEST_POSTGRES_URL FENCE_TEST_MYSQL_URL FENCE_TEST_MARIADB_URL
-# Most tests wait for a server most of the time.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-16}
 # A commit gets the same random tests at each run, so a failure belongs to the change under test.
 export FENCE_TEST_SEED=${FENCE_TEST_SEED:-1}
 # As in the workspace's profile, for the programs that are built outside it.

@@ -54,7 +54,8 @@
 //!
 //! To operate jobs, use [`Admin`], which [`Fence::admin`] returns. It reports health, history and
 //! unfinished work, and it retries, pauses and cancels jobs. The
-//! [`fence` command](manual::command_line) and the [dashboard](manual::dashboard) are built on it.
+//! [`fence` command](manual::incidents) and the [dashboard](manual::monitoring#the-dashboard) are
+//! built on it.
 //!
 //! # The guarantee
 //!
@@ -101,14 +102,14 @@
 //! | run a job now | [`Fence::run`], [`Fence::start`], [`RunError`] |
 //! | run each unit of work once | [`Work`], [`FenceCtx::complete`] |
 //! | continue a job after a crash | [`manual::steps`] |
-//! | give up, postpone, pause or cancel work | [`manual::stopping`] |
+//! | give up or postpone work | [`FenceCtx::give_up`], [`FenceCtx::postpone`] |
 //! | repeat a job, stop a service | [`Fence::repeat`], [`Fence::shutdown`] |
 //! | read and write in a job | [`FenceCtx`], [`FencedTx`], [`ReadTx`] |
 //! | make a terminal write | [`terminal_write`](macro@terminal_write), [`FencedTx::terminal`], [`Written`] |
-//! | use SeaORM in a job | [`manual::transactions`] |
+//! | use SeaORM in a job | [`FencedTx::orm`] |
 //! | use Diesel, tokio-postgres or sqlx 0.8 in a job | [`manual::other_drivers`] |
 //! | resolve unknown commits | [`FenceBuilder::receipts`] |
-//! | check health, read the history | [`Admin::status`], [`Admin::history`], [`manual::history`] |
+//! | check health, read the history | [`Admin::status`], [`Admin::history`] |
 //! | find and retry unfinished work | [`Admin::unfinished`], [`Admin::retry`], [`manual::incidents`] |
 //! | pause or stop jobs as an operator | [`Admin::pause_job`], [`Admin::cancel`], [`Admin::revoke`] |
 //! | keep your pool-holding types out of jobs | [`RawHandle`] |

@@ -2,8 +2,7 @@
 //! sqlx pool?
 //!
 //! `cargo bench -p fence-tests --features servers --bench fenced_transaction`, against the servers
-//! of the tests. Their settings decide whether commits are durable. It ends with the table of the
-//! manual's page `cost`.
+//! of the tests. Their settings decide whether commits are durable.
 
 mod runner;
 

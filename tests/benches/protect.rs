@@ -1,7 +1,7 @@
 //! How much longer does a fenced transaction take on a protected table?
 //!
 //! `cargo bench -p fence-tests --features servers --bench protect`, against the servers of the
-//! tests. It prints a table for the manual's page `cost`.
+//! tests.
 
 mod runner;
 

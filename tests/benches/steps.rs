@@ -1,8 +1,7 @@
 //! What does a step cost beside a fenced transaction, and how do time and memory grow with the
 //! number of steps?
 //!
-//! `cargo bench -p fence-tests --features servers --bench steps`. It ends with the tables of the
-//! manual's page `cost`.
+//! `cargo bench -p fence-tests --features servers --bench steps`.
 
 mod runner;
 

@@ -21,7 +21,8 @@ const UNITS: usize = 3;
 
 impl<DB: Backend> Admin<DB> {
     /// For an action that has changed nothing: describes up to three selected units of work, each
-    /// with the command that would start it or stop it. See [Actions](crate::manual::actions).
+    /// with the command that would start it or stop it. See
+    /// [Actions](crate::manual::reference#actions).
     pub async fn advice(
         &self,
         action: WorkAction,

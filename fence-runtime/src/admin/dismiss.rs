@@ -30,8 +30,8 @@ use crate::{
 const NOT_CONFIRMED: &str = "the dismissal was not confirmed; it is safe to repeat";
 
 impl<DB: Backend> Admin<DB> {
-    /// Closes [unfinished work](crate::manual::unfinished) of a lease without running it, and
-    /// returns the number of units.
+    /// Closes [unfinished work](crate::manual::incidents#find-unfinished-work) of a lease without
+    /// running it, and returns the number of units.
     ///
     /// `work_key` is a key or a unique prefix, also of one occurrence in a range. It is an error if
     /// that work is not listed. Without a key, all unfinished work of the lease, or of `job`, is
@@ -39,7 +39,7 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// Pending requests for the work end, and the scheduler and `repeat` do not start it again. The
     /// history gets an entry for each key. A dismissal is kept for a
-    /// [limited time](crate::manual::operations#retention).
+    /// [limited time](crate::Fence::prune).
     ///
     /// The service can still start dismissed `once` work without steps by calling `run`. If that
     /// run fails, the work stays dismissed. If it fails after committing a step, the work is listed

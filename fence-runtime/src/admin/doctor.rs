@@ -101,7 +101,7 @@ async fn risks<DB: Backend>(
     }
     if doctor::has_only_async_standbys::<DB::Protocol>(conn).await? {
         let hint = "all standbys are asynchronous, so a failover can lose commits and set tokens \
-            back. Use a synchronous standby, or see `fence_runtime::manual::clusters`";
+            back. Use a synchronous standby, or see `fence_runtime::manual::databases`";
         found.hints.push(hint.to_owned());
     }
     found.warnings.extend(DB::Protocol::risky_privilege(conn).await?);

@@ -61,7 +61,7 @@ impl<DB: Backend> Fence<DB> {
     }
 
     /// Stops all replicas from starting the lease's jobs until [`resume`](Self::resume). A running
-    /// job is [told to stop](crate::manual::stopping#pause-a-running-job); [`revoke`](Self::revoke)
+    /// job is [told to stop](crate::FenceCtx::stopping); [`revoke`](Self::revoke)
     /// ends one that does not.
     ///
     /// The reason appears in [`RunError::Paused`](crate::RunError::Paused) and

@@ -37,7 +37,7 @@ impl<DB: Backend> Admin<DB> {
     }
 
     /// Stops all replicas from starting this job on any lease, also on leases that do not exist
-    /// yet. Its runs are [told to stop](crate::manual::stopping#pause-a-running-job). A job that
+    /// yet. Its runs are [told to stop](crate::FenceCtx::stopping). A job that
     /// the database does not [know](Self::knows_job) is an error.
     ///
     /// Binaries of format 5 or earlier ignore this pause.

@@ -32,7 +32,7 @@ pub struct RecentPeriods {
 
 /// The work of one occurrence on all leases. What is in none of the counts has not started, was
 /// dismissed or skipped, or has a completion record that was
-/// [pruned](crate::manual::operations#retention).
+/// [pruned](crate::Fence::prune).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]

@@ -51,8 +51,9 @@ pub struct PendingRetries {
 }
 
 impl<DB: Backend> Admin<DB> {
-    /// Requests another run of the selected [unfinished work](crate::manual::unfinished), with its
-    /// original keys and periods.
+    /// Requests another run of the selected
+    /// [unfinished work](crate::manual::incidents#find-unfinished-work), with its original keys and
+    /// periods.
     ///
     /// Work that is done by then does not run, so it is safe to repeat this call, to cancel it, and
     /// to make it twice at once. With a lease and a whole key, it also continues cancelled or

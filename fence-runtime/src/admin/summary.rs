@@ -43,7 +43,8 @@ pub struct ErrorCount {
 }
 
 impl<DB: Backend> Admin<DB> {
-    /// Counts [unfinished work](crate::manual::unfinished), and groups it by error.
+    /// Counts [unfinished work](crate::manual::incidents#find-unfinished-work), and groups it by
+    /// error.
     pub async fn unfinished_summary(
         &self,
         selector: &Selector,

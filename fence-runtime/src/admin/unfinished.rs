@@ -133,7 +133,8 @@ pub struct UnfinishedWork {
 }
 
 impl<DB: Backend> Admin<DB> {
-    /// Returns a page of [unfinished work](crate::manual::unfinished). It needs no history.
+    /// Returns a page of [unfinished work](crate::manual::incidents#find-unfinished-work). It needs
+    /// no history.
     pub async fn unfinished(&self, query: &UnfinishedQuery) -> Result<UnfinishedPage, Error> {
         compiled::admin_unfinished(self, query).await
     }

@@ -23,7 +23,7 @@ mod old_sqlx;
 /// examples.
 ///
 /// # Connections
-/// Jobs [share the pool](crate::manual::connections#when-all-are-in-use) as they share fence's own
+/// Jobs [share the pool](crate::FenceBuilder::fenced_connections) as they share fence's own
 /// connections, if they have clones of one `Fenced`. The timeout is the fence's `response_timeout`,
 /// 30 s by default.
 ///

@@ -144,7 +144,7 @@ impl<DB: Backend> FenceBuilder<DB> {
 
     /// Connect options that bypass a pooler in transaction mode, such as PgBouncer with
     /// `pool_mode = transaction`. They must reach the pool's database. Default: the pool's current
-    /// options. See [poolers and hosted databases](crate::manual::hosting).
+    /// options. See [poolers and hosted databases](crate::manual::databases#poolers).
     pub fn direct(self, options: Options<DB>) -> Self {
         self.direct_with(move || options.clone())
     }
@@ -258,7 +258,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// Records every run and every skipped occurrence in the [history](crate::manual::history), and
+    /// Records every run and every skipped occurrence in the [history](crate::Admin::history), and
     /// keeps each for `retention`: a minute to a hundred years. It adds no round trip. Default:
     /// off.
     pub fn history(mut self, retention: Duration) -> Self {

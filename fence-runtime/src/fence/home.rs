@@ -61,7 +61,7 @@ pub(super) async fn find<DB: Backend>(
                     other = other.schema,
                     "creating a separate lease table beside the one in the login's default schema. \
                      If this service has run jobs there, finished work will repeat: see \"Moving \
-                     to another schema\" on the manual's page \"Backups\""
+                     to another schema\" in fence's `migrations/moving.md`"
                 );
             }
             place
@@ -135,8 +135,8 @@ async fn old_or_new<'p, DB: Backend>(
         hook_schema = new.map(|new| &*new.schema),
         "keeping the existing lease table although `after_connect` selects another schema, so \
          tenants may share leases and completed work. If this is the only tenant, confirm it \
-         with `.schema({:?})`. Otherwise follow \"Moving to another schema\" on the manual's \
-         page \"Backups\"",
+         with `.schema({:?})`. Otherwise follow \"Moving to another schema\" in fence's \
+         `migrations/moving.md`",
         old.schema
     );
     Ok(old)

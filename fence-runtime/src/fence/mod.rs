@@ -97,7 +97,7 @@ impl<DB: Backend> Fence<DB> {
     ///
     /// The pool has your pool's size, timeouts, TLS settings and hooks. fence makes each new
     /// session read-only once, after your `after_connect` hook, and never changes a session of your
-    /// own pool. An acquire [costs the same](crate::manual::cost#the-read-only-pool) as with your
+    /// own pool. An acquire costs the same as with your
     /// pool.
     ///
     /// * It opens no connection until it is used, and then up to your pool's `max_connections`.
@@ -182,8 +182,8 @@ impl<DB: Backend> Fence<DB> {
     /// A job with `backoff` or `max_attempts` is skipped until its next retry. For jobs with `cron`
     /// or `every`, prefer the [`scheduler`](Self::scheduler), which does not poll each job.
     ///
-    /// Errors and panics do not end the loop. Each run is
-    /// [logged](crate::manual::monitoring#logs).
+    /// The loop waits for a postponement, and carries out no `trigger`, `rerun` or `retry`. Errors
+    /// and panics do not end it. Each run is [logged](crate::manual::monitoring#logs).
     ///
     /// A job that borrows needs `async move` around the call, and no `move` before the closure:
     ///

@@ -22,11 +22,11 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// also inside a step or an effect. The attempt counts as failed, and
     /// [`run`](crate::Fence::run) returns [`RunError::GivenUp`](crate::RunError::GivenUp).
     ///
-    /// Required work is then listed as [unfinished](crate::manual::unfinished), with the job's
-    /// error. `fence retry` or a direct call of `run` continues it after its recorded steps;
-    /// raising `max_attempts` does not. An effect that returned an error is not recorded, so the
-    /// retry calls the provider again. Check with the provider before you refund such work: an
-    /// earlier attempt may have succeeded there although it timed out.
+    /// Required work is then listed as [unfinished](crate::manual::incidents#find-unfinished-work),
+    /// with the job's error. `fence retry` or a direct call of `run` continues it after its
+    /// recorded steps; raising `max_attempts` does not. An effect that returned an error is not
+    /// recorded, so the retry calls the provider again. Check with the provider before you refund
+    /// such work: an earlier attempt may have succeeded there although it timed out.
     ///
     /// # When the work is not given up
     /// * The job succeeds after all, or calls [`postpone`](Self::postpone) afterwards.
@@ -63,7 +63,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ///   replaces the postponement. If the job succeeds after all, the success counts.
     /// * A postponed occurrence can still be missed because of `start_within` or `catch_up`, unless
     ///   it has recorded steps. Work that is postponed again and again becomes
-    ///   [overdue](crate::manual::history#health).
+    ///   [overdue](crate::admin::Health).
     /// * For a job without a work key, it only delays the next start by `repeat` or the scheduler.
     /// * fence stores the delay when it releases the lease. If the run has lost the lease by then,
     ///   the work is retried as after a crash.

@@ -63,7 +63,7 @@ pub fn from_format_1<DB: Backend>(
 /// # Stored procedures
 ///
 /// Six optional procedures replace the statements that start a scheduled job, and that begin and
-/// commit a fenced transaction. They [save CPU time](crate::manual::cost) on the server; jobs
+/// commit a fenced transaction. They save CPU time on the server; jobs
 /// behave the same without them. They run with their caller's privileges.
 ///
 /// | task | how |

@@ -86,7 +86,7 @@ named! {
         /// Work is no longer tried: it was given up, or it is [unfinished](UnfinishedCause).
         ///
         /// This ends when a retry succeeds, or when an operator
-        /// [closes the work](crate::manual::actions#effects). For work that is not required, the
+        /// [closes the work](crate::manual::reference#actions). For work that is not required, the
         /// job's next success is enough. The command's text and the dashboard show
         /// [another word](Self::word) than JSON does.
         GivenUp = "given_up",
@@ -217,7 +217,8 @@ named! {
 }
 
 named! {
-    /// What an operator can do with a unit of work. See [Actions](crate::manual::actions).
+    /// What an operator can do with a unit of work. See
+    /// [Actions](crate::manual::reference#actions).
     WorkAction {
         /// [`trigger`](crate::admin::Admin::trigger).
         Trigger = "trigger",

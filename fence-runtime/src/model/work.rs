@@ -24,7 +24,7 @@ const MAX_FORMER_NAMES: usize = 20;
 const CONTINUOUS_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// A unit of work that must be done only once, as set by the options `once`, `every` or `cron`. A
-/// lease alone prevents overlapping runs, but lets one replica repeat what another has finished.
+/// lease alone lets one replica repeat what another has finished.
 ///
 /// A successful run writes a completion record to `fenced_job_done`. Later runs return
 /// [`RunError::Done`](crate::RunError::Done) without acquiring the lease.

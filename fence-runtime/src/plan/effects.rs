@@ -1,6 +1,6 @@
 //! Which of an operator's actions has an effect on which work, and what to use otherwise.
 //!
-//! The manual page `actions` has the same table. The test `actions` performs every cell of that
+//! The manual page `reference` has the same table. The test `actions` performs every cell of that
 //! page, and compares the result with this file.
 
 use super::{

@@ -1,4 +1,4 @@
-//! The rows of the tables of schedules and work. The manual page `stored_state` describes each
+//! The rows of the tables of schedules and work. `migrations/tables.md` describes each
 //! column, and [`phase`](super::phase) decodes a work row.
 
 use crate::{

@@ -40,8 +40,9 @@ pub enum RunError<E> {
     /// The job was skipped because its first occurrence has not come, or its work is postponed.
     /// Under `repeat`, also because it waits for a retry or is given up.
     NotDue(NotDue),
-    /// The job was skipped because a higher [generation](crate::manual::generations) is recorded.
-    /// A job that is superseded after it has started ends with [`RunError::Lost`] instead.
+    /// The job was skipped because a higher [generation](crate::LeaseOptions::generation) is
+    /// recorded. A job that is superseded after it has started ends with [`RunError::Lost`]
+    /// instead.
     Superseded(Superseded),
     /// The job was skipped because the lease is [paused](crate::Fence::pause), even with `wait`.
     Paused(Error),

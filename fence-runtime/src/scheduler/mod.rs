@@ -82,7 +82,7 @@ impl<DB: Backend> Fence<DB> {
 ///   warning. Within one scheduler, a second job with the same lease and schedule is rejected. For
 ///   required jobs, the status reports [conflicts](crate::manual::changing_jobs#conflicts), also
 ///   between two services, with
-///   [some exceptions](crate::manual::changing_jobs#what-fence-cannot-tell).
+///   [some exceptions](crate::Admin::dismiss_conflicts).
 /// * A replica that finds a job's lease held tries again after a growing delay, of up to ten poll
 ///   intervals. For a job that runs every few seconds, set `catch_up` to cover twice that delay.
 /// * A scheduler keeps up to 200,000 pending retries in memory, and as many other requests. It
@@ -158,7 +158,7 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     ///   listed. That also holds if it has new rows. A scheduler logs the number of such items once
     ///   for each list.
     /// * An item that leaves the list after a failed or postponed attempt becomes unfinished after
-    ///   the grace period. [`fence cancel LEASE KEY`](crate::manual::stopping#cancel-work) closes
+    ///   the grace period. [`fence cancel LEASE KEY`](crate::Admin::cancel) closes
     ///   it at once.
     /// * fence knows an item from its first attempt on. To notice that no replica starts any, alert
     ///   on the age of your oldest open row. A run that lasts 12 hours is overdue.

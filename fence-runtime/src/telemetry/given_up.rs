@@ -35,7 +35,7 @@ pub struct GivenUp {
     pub error: String,
     /// Why no retry follows, such as `attempt 5 was the last one allowed`.
     pub reason: String,
-    /// Whether it is listed as [unfinished](crate::manual::unfinished).
+    /// Whether it is listed as [unfinished](crate::manual::incidents#find-unfinished-work).
     pub is_required: bool,
 }
 

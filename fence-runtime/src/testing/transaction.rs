@@ -54,7 +54,7 @@ pub fn lease(name: impl Into<String>) -> Untyped {
 ///
 /// A protected table rejects your test's pool too. To fill or empty it in `setup`, use
 /// `transaction`, or
-/// [lift the protection](crate::manual::protected_tables#backfill-or-repair-data).
+/// [lift the protection](crate::manual::unfenced_writes#backfill-or-repair-data).
 ///
 /// # Errors
 /// As for [`FenceCtx::transaction`], or why the lease was not acquired: [`ErrorKind::Config`] if

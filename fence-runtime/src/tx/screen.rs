@@ -33,7 +33,8 @@ impl Screen {
         };
         Err(sqlx::Error::InvalidArgument(format!(
             "this {keyword} statement would end the fenced transaction, so it was not sent, and \
-             the transaction can only be rolled back. {fix}; see `fence_runtime::manual::mysql`"
+             the transaction can only be rolled back. {fix}; see \
+             `fence_runtime::manual::transactions`"
         )))
     }
 

@@ -1,6 +1,6 @@
 //! Runs ordinary code with and without fence, and compares the results.
 //!
-//! `fence-runtime/docs/differences.md` states the guarantee and lists its exceptions.
+//! `fence-runtime/docs/transactions.md` states the guarantee and lists its exceptions.
 
 #[cfg(feature = "servers")]
 mod early_commits;

@@ -67,13 +67,15 @@ fn every_link_of_the_manual_has_the_same_target_in_rustdoc() {
     for page in files(&root().join("fence-runtime/docs")).iter().filter(|it| is_markdown(it)) {
         for (target, label) in links(&read(page)) {
             assert!(!label.is_empty(), "{}: use a label for {target}", page.display());
-            needed.insert(match target.contains(".md") {
-                true => format!("[{label}]: crate::manual::{}", target.replace(".md", "")),
-                false => format!("[{label}]: crate::{label}"),
+            needed.insert(if target.starts_with("../") {
+                format!("[{label}]: crate::{label}")
+            } else {
+                format!("[{label}]: crate::manual::{}", target.replace(".md", ""))
             });
         }
     }
-    let defined = defined.lines().map(|line| line.replace("macro@", "")).collect();
+    let defined =
+        defined.lines().map(|line| line.replace("macro@", "").replace("fn@", "")).collect();
     assert_eq!(Vec::from_iter(needed.symmetric_difference(&defined)), [""; 0]);
 }
 
@@ -85,7 +87,8 @@ fn the_readme_and_rustdoc_list_every_page_in_one_order() {
         let names = text.split(before).skip(1).filter_map(|rest| rest.split_once(after));
         names.map(|(name, _)| name.to_owned()).collect()
     };
-    let mut pages = listed(readme.split_once("## Manual").unwrap().1, "docs/", ".md");
+    let table = readme.split_once("| page | topic |").unwrap().1.split_once("\n\n").unwrap().0;
+    let mut pages = listed(table, "docs/", ".md");
     assert_eq!(pages, listed(index.split_once("macro_rules").unwrap().0, "crate::manual::", ")"));
     let mut found = files(&root().join("fence-runtime/docs"));
     found.retain(|it| is_markdown(it));

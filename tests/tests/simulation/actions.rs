@@ -1,5 +1,5 @@
 //! Performs every action on every kind of work in every phase, and compares the results with the
-//! tables of the manual page `actions`.
+//! tables of the manual page `reference`.
 
 mod scene;
 
@@ -19,7 +19,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     actions_on_other_work,
 }
 
-const PAGE: &str = include_str!("../../../fence-runtime/docs/actions.md");
+const PAGE: &str = include_str!("../../../fence-runtime/docs/reference.md");
 
 async fn actions_on_required_periods<D: Settable>(db: D) {
     use Phase::*;

@@ -1,10 +1,10 @@
-//! Checks the manual's alert rules with `promtool`.
+//! Checks `examples/alerts.yml` with `promtool`.
 
 use std::{fs, path::Path, process::Command};
 
 use serde_json::{Value, json};
 
-use crate::MANUAL;
+use crate::RULES;
 
 /// A test in which `alert` fires at the given minutes, and not at the others.
 fn case(alert: &str, series: &str, values: &str, minutes: &[(u32, bool)]) -> Value {
@@ -93,12 +93,11 @@ fn shards_alert_separately() -> Value {
 
 #[test]
 fn the_alerts_fire_and_resolve() {
-    let rules = MANUAL.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap();
     let tests =
         json!({ "rule_files": ["rules.yml"], "evaluation_interval": "5m", "tests": cases() });
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("alerts");
     fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join("rules.yml"), rules).unwrap();
+    fs::write(folder.join("rules.yml"), RULES).unwrap();
     fs::write(folder.join("tests.yml"), tests.to_string()).unwrap();
     for arguments in [["check", "rules", "rules.yml"], ["test", "rules", "tests.yml"]] {
         let output = Command::new("promtool").args(arguments).current_dir(&folder).output();

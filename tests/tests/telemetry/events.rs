@@ -17,7 +17,7 @@ use fence_tests::{
 use sqlx::Sqlite;
 use tokio::sync::oneshot;
 
-use crate::{MANUAL, scrape, warnings};
+use crate::{MANUAL, RULES, scrape, warnings};
 
 type TestJob = Job<'static, Sqlite, i64, Error>;
 
@@ -87,11 +87,15 @@ async fn runs_are_counted_by_job_and_outcome() {
     let page = scrape();
     assert!(!page.contains("tenant:"), "{page}");
     let emitted = page.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split(' ').next());
-    let words = MANUAL.split(|c: char| !c.is_ascii_lowercase() && c != '_');
-    let documented = words.filter(|word| word.starts_with("fence_") && *word != "fence_runtime");
-    // Those come from the database.
-    let documented = documented.filter(|word| !word.starts_with("fence_job"));
-    assert_eq!(BTreeSet::from_iter(emitted), BTreeSet::from_iter(documented));
+    let emitted = BTreeSet::from_iter(emitted);
+    assert_eq!(emitted, replica_metrics(MANUAL));
+    assert!(replica_metrics(RULES).is_subset(&emitted));
+}
+
+/// The metrics that a text names, except the gauges from the database.
+fn replica_metrics(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|c: char| !c.is_ascii_lowercase() && c != '_');
+    words.filter(|word| word.starts_with("fence_") && !word.starts_with("fence_job")).collect()
 }
 
 #[tokio::test]

@@ -17,7 +17,8 @@ use std::{
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
-const MANUAL: &str = include_str!("../../../fence-runtime/docs/monitoring.md");
+const MANUAL: &str = include_str!("../../../fence-runtime/docs/reference.md");
+const RULES: &str = include_str!("../../../examples/alerts.yml");
 
 /// The first call installs the recorder.
 fn scrape() -> String {

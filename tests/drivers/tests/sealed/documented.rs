@@ -13,7 +13,7 @@ fn they_are_those_of_the_manual() {
     let page = include_str!("../../../../fence-runtime/docs/other_drivers.md");
     let examples = page.split("```rust,ignore\n").skip(1).filter_map(|it| it.split("```").next());
     let examples = Vec::from_iter(examples);
-    assert_eq!(examples.len(), 4);
+    assert_eq!(examples.len(), 5);
     for example in examples {
         assert!(include_str!("documented.rs").contains(example), "{example}");
     }
@@ -31,6 +31,7 @@ async fn they_are_fenced_and_write_once(db: PostgresDb) {
     };
     assert_fenced(&fence, setup, || pay(diesel.clone(), 7)).await;
     assert_fenced(&fence, setup, || fee(sqlx.clone(), 7)).await;
+    the_fee_is_fenced(sqlx::PgPool::connect_lazy(db.url()).unwrap()).await.unwrap();
     assert_fenced(&fence, setup, || bonus(clients.clone(), 7)).await;
     assert_fenced(&fence, setup, || open_ledger(db.url().into())).await;
 
@@ -150,4 +151,18 @@ async fn open_ledger(ctx: &FenceCtx<Postgres>, url: String) -> anyhow::Result<()
             })
         }).await?
     }).await
+}
+
+async fn the_fee_is_fenced(pool: sqlx::PgPool) -> anyhow::Result<()> {
+    let url = sqlx::ConnectOptions::to_url_lossy(&*pool.connect_options()).to_string();
+    let fence_pool = fence_runtime::sqlx::PgPool::connect_lazy(&url)?;
+    let fence = Fence::builder(fence_pool).schema("fence").migrate().build().await?;
+    let db = Fenced::new(pool.clone());
+    let setup = async || {
+        sqlx::query("DELETE FROM ledger").execute(&pool).await?;
+        Ok(())
+    };
+    fence_runtime::testing::assert_fenced(&fence, setup, || fee(db.clone(), 7)).await;
+    fence.shutdown(std::time::Duration::ZERO).await; // so that sqlx can drop the database
+    Ok(())
 }

@@ -6,7 +6,7 @@ use super::{
     runner::Way,
 };
 
-const MANUAL: &str = include_str!("../../../../fence-runtime/docs/differences.md");
+const MANUAL: &str = include_str!("../../../../fence-runtime/docs/transactions.md");
 
 /// A row of the manual's table of exceptions.
 #[derive(Clone, Copy, Debug)]
@@ -88,10 +88,11 @@ impl Exception {
 /// A variant that no case uses is dead code, so this covers all of them.
 #[test]
 fn the_manual_lists_every_sql_exception() {
-    assert_eq!(MANUAL.matches("\n|---").count(), 1, "the page has one table");
+    let (_, section) = MANUAL.split_once("# Differences from sqlx").unwrap();
+    assert_eq!(section.matches("\n|---").count(), 1, "the section has one table");
     for (exception, _) in cases::all().iter().filter_map(|case| case.exception) {
         let scope = exception.scope();
-        let rows: Vec<Vec<&str>> = MANUAL
+        let rows: Vec<Vec<&str>> = section
             .lines()
             .filter_map(|line| line.strip_prefix('|'))
             .map(|line| line.split('|').map(str::trim).collect::<Vec<_>>())
