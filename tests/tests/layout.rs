@@ -5,6 +5,8 @@
 mod copies;
 #[path = "layout/links.rs"]
 mod links;
+#[path = "layout/manual.rs"]
+mod manual;
 
 use std::{
     collections::BTreeSet,

@@ -193,6 +193,8 @@ mod handles {
     mod pool_options;
     #[path = "pool-renamed.rs"]
     mod pool_renamed;
+    #[path = "readme.rs"]
+    mod readme;
     #[path = "sea-orm.rs"]
     mod sea_orm_connections;
     #[path = "terminal-connection.rs"]

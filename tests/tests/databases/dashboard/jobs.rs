@@ -1,5 +1,7 @@
 //! The pages of jobs, their actions, and the gauges.
 
+use std::collections::BTreeSet;
+
 use fence_runtime::{
     admin::{Obstacle, Selector},
     dashboard::Dashboard,
@@ -136,4 +138,16 @@ async fn the_gauges_need_no_replica<D: TestDb>(db: D) {
         db.sql(format!("DROP TABLE fenced_job_{table}")).await;
         get(&app, "/metrics").await.shows(503, &[]).lacks("fence_job");
     }
+}
+
+#[tokio::test]
+async fn the_manual_lists_every_gauge() {
+    let db = fence_tests::servers::sqlite().await;
+    let app = Dashboard::new(db.fence().await.admin()).metrics_router();
+    let page = get(&app, "/metrics").await.html;
+    let served = page.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split(' ').next());
+    let manual = include_str!("../../../../fence-runtime/docs/reference.md");
+    let listed = manual.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    let listed = listed.filter(|name| name.starts_with("fence_job"));
+    assert_eq!(BTreeSet::from_iter(served), BTreeSet::from_iter(listed));
 }

@@ -20,6 +20,8 @@
 //! The tests named `control_is_saved` show that the steps do not always lose: there the database
 //! itself stops the stale write.
 
+#[cfg(feature = "servers")]
+mod documented;
 mod everywhere;
 #[cfg(feature = "servers")]
 mod innodb;

@@ -1,0 +1,19 @@
+//! The job of `README.md`, with its write through a pool.
+
+use fence_runtime::{FenceCtx, fenced_job};
+
+#[fenced_job(lease = "ledger:closing", every = "1d", offset = "3h", required = true)]
+async fn close_books(ctx: &FenceCtx<sqlx::Sqlite>, app: App) -> anyhow::Result<()> {
+    let day = ctx.period()?.unix_seconds();
+    let sql = "INSERT INTO closings SELECT $1, $2, count(*) FROM entries
+               WHERE booked_at >= $1 AND booked_at < $2";
+    let close = sqlx::query(sql).bind(day.start).bind(day.end);
+    close.execute(&app.pool).await?;
+    Ok(())
+}
+
+struct App {
+    pool: sqlx::SqlitePool,
+}
+
+fn main() {}

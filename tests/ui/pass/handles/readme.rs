@@ -1,0 +1,15 @@
+//! The job of `README.md`, word for word.
+
+use fence_runtime::{FenceCtx, fenced_job};
+
+#[fenced_job(lease = "ledger:closing", every = "1d", offset = "3h", required = true)]
+async fn close_books(ctx: &FenceCtx<sqlx::Sqlite>) -> anyhow::Result<()> {
+    let day = ctx.period()?.unix_seconds();
+    let sql = "INSERT INTO closings SELECT $1, $2, count(*) FROM entries
+               WHERE booked_at >= $1 AND booked_at < $2";
+    let close = sqlx::query(sql).bind(day.start).bind(day.end);
+    ctx.complete(async |tx| tx.terminal(close).await).await?;
+    Ok(())
+}
+
+fn main() {}
