@@ -80,6 +80,7 @@ pub(super) fn work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
         required,
         starts,
         start_within,
+        delay,
     } = &job.options.policy;
     let mut calls = TokenStream::new();
     calls.extend(name.as_ref().map(|name| quote!(.name(#name))));
@@ -94,6 +95,9 @@ pub(super) fn work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
     if let Some(delay) = literal(start_within).map(|delay| millis(delay, rt)) {
         calls.extend(quote!(.start_within(#delay)));
     }
+    if let Some(delay) = literal(delay).map(|delay| millis(delay, rt)) {
+        calls.extend(quote!(.delay(#delay)));
+    }
     calls.extend(starts.as_ref().map(|value| {
         let (bindings, replaced) = with_arguments(job, value);
         let span = value.span().resolved_at(Span::mixed_site());
@@ -104,6 +108,7 @@ pub(super) fn work(job: &Job, rt: &TokenStream) -> Option<TokenStream> {
         Setter::of(max_attempts, "Count", quote!(#rt::Work::max_attempts)),
         Setter::of(backoff, "Backoff", quote!(#rt::backoff)),
         Setter::of(start_within, "Delay", quote!(#rt::Work::start_within)),
+        Setter::of(delay, "Delay", quote!(#rt::Work::delay)),
     ];
     let has_options = !calls.is_empty() || setters.iter().any(Option::is_some);
     let unit = unit_of_work(job, rt).or(has_options.then(|| quote!(#rt::Work::unnamed())))?;

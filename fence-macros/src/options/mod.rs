@@ -48,6 +48,7 @@ const JOB_OPTIONS: &[&str] = &[
     "offset",
     "cron",
     "tz",
+    "delay",
     "catch_up",
     "required",
     "starts",

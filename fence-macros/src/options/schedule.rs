@@ -1,4 +1,4 @@
-//! The options for schedules and retries: `cron`, `tz`, `catch_up`, `required`, `starts`,
+//! The options for schedules and retries: `cron`, `tz`, `delay`, `catch_up`, `required`, `starts`,
 //! `start_within`, `name`, `renamed_from`, `backoff` and `max_attempts`. The limits are the
 //! runtime's.
 
@@ -36,6 +36,7 @@ pub(crate) struct Policy {
     pub(crate) required: Option<bool>,
     pub(crate) starts: Option<Expr>,
     pub(crate) start_within: Option<Value<Duration>>,
+    pub(crate) delay: Option<Value<Duration>>,
 }
 
 impl Policy {
@@ -68,7 +69,19 @@ impl Policy {
             .filter(|value| check_starts(value).map_err(|it| errors.push(value, it)).is_ok());
         let start_within = take_with_schedule(options, "start_within", errors)
             .and_then(|entry| Value::parse(entry, is_method, errors, start_within));
-        Self { name, renamed_from, catch_up, backoff, max_attempts, required, starts, start_within }
+        let delay = take_with_schedule(options, "delay", errors)
+            .and_then(|entry| Value::parse(entry, is_method, errors, quoted_duration));
+        Self {
+            name,
+            renamed_from,
+            catch_up,
+            backoff,
+            max_attempts,
+            required,
+            starts,
+            start_within,
+            delay,
+        }
     }
 
     /// The job's own name is `name`, or else that of its function.
@@ -84,6 +97,7 @@ impl Policy {
         let all = [
             self.starts.as_ref().filter(|value| string(value).is_none()),
             self.start_within.as_ref().and_then(Value::expression),
+            self.delay.as_ref().and_then(Value::expression),
             self.catch_up.as_ref().and_then(Value::expression),
             self.backoff.as_ref().and_then(Value::expression),
             self.max_attempts.as_ref().and_then(Value::expression),
@@ -134,9 +148,13 @@ fn max_attempts(value: &Expr) -> Result<u32, String> {
     number(value, 1..=u32::MAX).ok_or(mistake.into())
 }
 
-fn start_within(value: &Expr) -> Result<Duration, String> {
+fn quoted_duration(value: &Expr) -> Result<Duration, String> {
     let text = string(value).ok_or("must be a duration in quotes, such as \"2h\"")?;
-    match duration::parse(&text.value(), ShortClock::Ambiguous).map_err(|it| it.to_string())? {
+    duration::parse(&text.value(), ShortClock::Ambiguous).map_err(|it| it.to_string())
+}
+
+fn start_within(value: &Expr) -> Result<Duration, String> {
+    match quoted_duration(value)? {
         delay if delay.as_secs() == 0 => Err("must be at least a second".into()),
         delay => Ok(delay),
     }

@@ -35,8 +35,8 @@ fn every_mistake_has_its_own_words() {
         (
             "lease = \"a\", frequency = \"1s\"",
             "unknown option `frequency`; expected `lease`, `ttl`, `renew`, `wait`, \
-             `max_runtime`, `on_lost`, `once`, `every`, `offset`, `cron`, `tz`, `catch_up`, \
-             `required`, `starts`, `start_within`, `name`, `renamed_from`, `backoff`, \
+             `max_runtime`, `on_lost`, `once`, `every`, `offset`, `cron`, `tz`, `delay`, \
+             `catch_up`, `required`, `starts`, `start_within`, `name`, `renamed_from`, `backoff`, \
              `max_attempts`, `generation` or `crate`",
         ),
         ("lease = \"a\", lease = \"b\"", "duplicate option `lease`: remove one"),
@@ -204,6 +204,8 @@ fn mistakes_in_what_is_due_name_their_fix() {
         ("max_runtime = limit()?", "cannot use `?`"),
         ("max_attempts = self.attempts", "cannot use `self`"),
         ("renew = RENEW", "requires `ttl`"),
+        ("delay = 120", "must be a duration in quotes"),
+        (r#"delay = "366d""#, "365"),
         ("start_within = 120", "must be a duration in quotes"),
         (r#"start_within = "0s""#, "must be at least a second"),
         (r#"required = "true""#, "must be `true` or `false`"),
@@ -211,7 +213,9 @@ fn mistakes_in_what_is_due_name_their_fix() {
         let found = mistakes(&format!(r#"lease = "a", every = "1d", {option}"#));
         assert!(found.len() == 1 && found[0].contains(message), "{option}: {found:?}");
     }
-    for option in [r#"starts = "2027-03-01""#, r#"start_within = "2h""#, "required = true"] {
+    for option in
+        [r#"starts = "2027-03-01""#, r#"delay = "2h""#, r#"start_within = "2h""#, "required = true"]
+    {
         assert!(mistakes(&format!(r#"lease = "a", {option}"#))[0].contains("requires"), "{option}");
     }
 }

@@ -17,7 +17,7 @@ use crate::{
             actions::{self, Action},
             health::Clock,
         },
-        optional,
+        delays, optional,
         schedules::{self, Unsaved},
         snapshots,
     },
@@ -121,7 +121,9 @@ impl<DB: Backend> Admin<DB> {
         let failed = "the job's state could not be read";
         let read = self.ask(failed, targets, |link, targets| {
             Box::pin(async move {
-                let read = snapshots::read(link, targets).await?;
+                let has_schedule = targets.iter().any(|it| it.key.is_none());
+                let with_delays = has_schedule && delays::exist(link).await?;
+                let read = snapshots::read(link, targets, with_delays).await?;
                 snapshots::read_details(link, &Vec::from_iter(targets.iter().cloned().zip(read)))
                     .await
             })

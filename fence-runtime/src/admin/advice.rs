@@ -4,7 +4,7 @@ use super::{Admin, Selector, WorkAction, values::clean};
 use crate::{
     backend::{
         Backend,
-        admin::{retire, units},
+        admin::{health::Clock, retire, units},
     },
     compiled,
     error::Error,
@@ -41,7 +41,7 @@ impl<DB: Backend> Admin<DB> {
         let mut units = self.read(units::latest(&self.tables, clock, &selector.0, UNITS)).await?;
         units.retain(|it| !selector.parts(&it.row).is_empty());
         if units.is_empty() && selector.selects_work() && self.knows_work(selector).await? {
-            return Ok(vec![self.advice_without_row(action, selector).await?]);
+            return Ok(vec![self.advice_without_row(clock, action, selector).await?]);
         }
         let lines = units
             .iter()
@@ -66,13 +66,14 @@ impl<DB: Backend> Admin<DB> {
     /// Completed work has no row, so only its lease's schedules show whether it was a period.
     async fn advice_without_row(
         &self,
+        clock: &Clock,
         action: WorkAction,
         selector: &Selector,
     ) -> Result<String, Error> {
         let filter = &selector.0;
         let mut is_period = true;
         if let Some(lease) = &filter.names.lease {
-            let schedules = retire::schedules(&self.tables, std::slice::from_ref(lease));
+            let schedules = retire::schedules(&self.tables, clock, std::slice::from_ref(lease));
             let schedules = self.read(schedules).await?;
             let has_key =
                 |it: Schedule| filter.key.as_ref().is_none_or(|key| it.find(key).is_some());
@@ -85,6 +86,7 @@ impl<DB: Backend> Admin<DB> {
             phase: Phase::Done,
             is_listed: false,
             is_delayed: false,
+            waits_until: None,
             is_latest: false,
         };
         Ok(format!("that work is done, or was skipped. {}", unit.command(action)))

@@ -158,7 +158,8 @@ impl<DB: Backend> Admin<DB> {
         let key = Untyped::of_template(work_key.to_owned(), None).checked("work key")?;
         let clock = &self.require_schedules("a cancellation").await?;
         self.check_recording(clock).await?;
-        let schedules = self.read(retire::schedules(&self.tables, &[lease.to_string()])).await?;
+        let schedules =
+            self.read(retire::schedules(&self.tables, clock, &[lease.to_string()])).await?;
         // The row of an occurrence needs its period, which only its schedule can give it.
         if !schedules.iter().filter_map(|it| it.parsed()).any(|it| it.find(&key).is_some()) {
             let retention = self.fence.as_ref().and_then(|fence| fence.done_kept).map(micros);
@@ -236,10 +237,11 @@ impl<DB: Backend> Admin<DB> {
 
     /// Stores the row of a due occurrence, unless a replica has done so.
     async fn assign(&self, row: &WorkRow) -> Result<(), Error> {
+        let clock = &self.clock().await?;
         let lease = &row.lease_name.parse()?;
         let unit = Selector::all().lease(lease).job(&row.job).key(&row.work_key);
         for _ in 0..TRIES {
-            if self.unplanned(&unit).await?.is_empty() {
+            if self.unplanned(clock, &unit).await?.is_empty() {
                 return Ok(());
             }
             self.amend(vec![(Target::new(lease, &row.job, None), Amendment::Assign)]).await?;

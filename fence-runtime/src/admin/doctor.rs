@@ -7,7 +7,7 @@ use crate::{
         Backend, Format, Link, Migrations, Problems, Tables, UnusableRoutine,
         doctor::{self, ConnectionLimit, Diagnostics, ObsoleteTriggers},
         handover,
-        optional::{FOR_ATTEMPTS, GENERATIONS, HISTORY, LIVE_NAMES, STEPS, WORK},
+        optional::{DELAYS, FOR_ATTEMPTS, GENERATIONS, HISTORY, LIVE_NAMES, STEPS, WORK},
     },
     compiled,
     connection::{connector::close, pool::LEASE_CONNECTIONS, timeout::answered},
@@ -130,9 +130,11 @@ async fn risks<DB: Backend>(
             found.warnings.extend(unusable.map(|error| error.to_string()));
         }
         if has_work {
-            // The table is optional, so `--strict` must not fail without it.
-            let unusable = LIVE_NAMES.check::<DB::Protocol>(conn, tables).await?.err();
-            found.hints.extend(unusable.map(|error| error.to_string()));
+            // These tables are optional, so `--strict` must not fail without them.
+            for table in [LIVE_NAMES, DELAYS] {
+                let unusable = table.check::<DB::Protocol>(conn, tables).await?.err();
+                found.hints.extend(unusable.map(|error| error.to_string()));
+            }
             let routine = DB::Protocol::check_routines(conn, tables).await?;
             routine.into_iter().for_each(|routine| found.note_routine(&routine));
             let link = &mut Link { conn, session: &mut Default::default(), tables };

@@ -11,7 +11,10 @@ use crate::{
         status::{JOBS_LISTED, Judged, ShownWork},
         steps::StepRow,
     },
-    model::run_end::outcome::{POSTPONED, SUCCEEDED},
+    model::{
+        delay,
+        run_end::outcome::{POSTPONED, SUCCEEDED},
+    },
     plan::{
         phase::Delay,
         rows::{ScheduleRow, WorkRow},
@@ -118,7 +121,7 @@ impl Jobs {
 
     fn of_schedule(&self, judged: &Judged<ScheduleRow>, clock: &Clock, is_held: bool) -> JobStatus {
         let Judged { row: job, obstacle, .. } = judged;
-        let is_latest = |it: &ShownWork| Some(&it.work.row.work_key) == job.last_key.as_ref();
+        let is_latest = |it: &ShownWork| it.is_latest;
         let all = self.work.iter().filter(|it| it.work.row.schedule_id == Some(job.schedule_id));
         // The latest occurrence also has an entry of its own if it is listed.
         let is_current =
@@ -134,7 +137,7 @@ impl Jobs {
         let next_run = backlog
             .clone()
             .filter_map(|it| it.retry_at)
-            .chain(job.next_due_at)
+            .chain(job.next_start())
             .chain(job.overdue_at)
             .min();
         let health = own.iter().map(|it| it.work.health).fold(judged.health, Health::min);
@@ -143,15 +146,19 @@ impl Jobs {
             .filter(|it| it.work.health == Health::GivenUp)
             .max_by_key(|it| it.work.row.updated_at);
         let has_periods = !job.is_continuous() && !job.is_retired();
-        let is_due = job.next_due_at.is_some_and(|at| at <= clock.now)
+        let is_due = job.next_start().is_some_and(|at| at <= clock.now)
             || all.clone().any(|it| it.unit().is_affected_by(WorkAction::Trigger));
         let requests = self.requests.iter().filter(|it| it.schedule_id == Some(job.schedule_id));
         let attempt = latest.map(|it| self.of_work(it, is_held));
+        let waiting = all.clone().filter(|it| it.waits_until.is_some()).map(|it| &it.work.row);
+        let latest_key = match waiting.min_by_key(|row| row.period_end) {
+            Some(row) => &row.previous_key,
+            None => &job.last_key,
+        };
         // The latest occurrence has run if it has left no work row, and was not skipped.
-        let done_key = job
-            .last_key
+        let done_key = latest_key
             .clone()
-            .filter(|_| !all.clone().any(is_latest) && job.last_key != job.skipped_key);
+            .filter(|_| !all.clone().any(is_latest) && *latest_key != job.skipped_key);
         let conflict = self.conflicts.iter().find(|it| it.schedule_id == job.schedule_id);
         let conflict = conflict.filter(|_| !job.is_retired()).map(Conflict::describe);
         let has_conflict = conflict.is_some();
@@ -175,12 +182,7 @@ impl Jobs {
             job: job.job.clone(),
             health,
             cause: latest.and_then(|it| self.pausing(it)).or(cause).map(clean),
-            schedule: job
-                .error
-                .as_ref()
-                .map(|it| format!("invalid: {it}"))
-                .or(job.schedule.clone())
-                .map(clean),
+            schedule: describe_schedule(job).map(clean),
             request_id: None,
             retired: job.is_retired(),
             running: is_running,
@@ -218,6 +220,18 @@ impl Conflict {
              lease and a new `starts`. `fence dismiss` closes a conflict that is fixed"
         )
     }
+}
+
+/// See [`JobStatus::schedule`].
+fn describe_schedule(job: &ScheduleRow) -> Option<String> {
+    if let Some(error) = &job.error {
+        return Some(format!("invalid: {error}"));
+    }
+    let schedule = job.schedule.clone()?;
+    Some(match job.start_delay {
+        0 => schedule,
+        micros => format!("{schedule} delay {}", delay::describe(micros)),
+    })
 }
 
 fn not_started(is_held: bool) -> &'static str {

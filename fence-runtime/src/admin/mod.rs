@@ -16,6 +16,7 @@ mod advice;
 mod batches;
 mod builder;
 mod cancel;
+mod delays;
 mod dismiss;
 pub(crate) mod doctor;
 mod fence;

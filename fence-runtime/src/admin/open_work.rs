@@ -9,7 +9,7 @@ use super::{
 use crate::{
     backend::{
         Backend,
-        admin::{open, retire},
+        admin::{health::Clock, open, retire},
     },
     compiled,
     error::{Error, ErrorKind},
@@ -89,7 +89,7 @@ impl<DB: Backend> Admin<DB> {
         selector.check()?;
         let clock = &self.require_schedules("open work").await?;
         // First, so that an occurrence which is stored between the two reads is not missed.
-        let mut unplanned = self.unplanned(selector).await?;
+        let mut unplanned = self.unplanned(clock, selector).await?;
         let mut all = Vec::<OpenWork>::new();
         loop {
             let after = all.last().map(|it| [it.lease.clone(), it.work_key.clone()]);
@@ -110,7 +110,11 @@ impl<DB: Backend> Admin<DB> {
     }
 
     /// The selected rows that the next plan of the selector's lease would add.
-    pub(super) async fn unplanned(&self, selector: &Selector) -> Result<Vec<WorkRow>, Error> {
+    pub(super) async fn unplanned(
+        &self,
+        clock: &Clock,
+        selector: &Selector,
+    ) -> Result<Vec<WorkRow>, Error> {
         let (filter, names) = (&selector.0, &selector.0.names);
         let search = names.search.to_ascii_lowercase();
         let is_selected = |name: &&String| {
@@ -118,7 +122,8 @@ impl<DB: Backend> Admin<DB> {
         };
         let Some(name) = names.lease.as_ref().filter(is_selected) else { return Ok(Vec::new()) };
         let (lease, mut rows) = (LeaseName::new(name.clone())?, Vec::new());
-        let schedules = self.read(retire::schedules(&self.tables, std::slice::from_ref(name)));
+        let schedules =
+            self.read(retire::schedules(&self.tables, clock, std::slice::from_ref(name)));
         let mut jobs = Vec::from_iter(schedules.await?.into_iter().map(|it| it.job));
         if let Some(job) = filter.job.as_ref().filter(|_| !jobs.is_empty()) {
             jobs = vec![job.clone()];

@@ -64,8 +64,9 @@ impl<DB: Backend> Admin<DB> {
             let continuous = schedules.into_iter().map(|it| it.0).find(|it| it == CONTINUOUS);
             return Ok(RecentPeriods { schedule: continuous, ..RecentPeriods::default() });
         };
+        let delay = schedules.first().map_or(0, |it| it.1);
         // Leases in a zone further east may have reached the next key.
-        let past = successors(schedule.after(clock.now), |it| schedule.latest(it.at - 1));
+        let past = successors(schedule.after(clock.now - delay), |it| schedule.latest(it.at - 1));
         let period = |key: String| PeriodCounts { work_key: key, ..PeriodCounts::default() };
         let mut periods = Vec::from_iter(past.take(PERIODS + 1).map(|it| period(it.key)));
         periods.sort_by(|a, b| a.work_key.cmp(&b.work_key));

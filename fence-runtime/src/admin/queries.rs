@@ -7,7 +7,7 @@ use crate::{
     backend::{
         Backend, LeaseRow, List, Migrations, Row, Sql,
         admin::{self, Select, Write, conflicts, health::Clock, status},
-        blockers,
+        blockers, delays,
         optional::Presence,
     },
     error::{Error, ErrorKind},
@@ -101,6 +101,12 @@ impl<DB: Backend> Admin<DB> {
             [self.grace_period, self.hung_after].map(|age| now - micros(age));
         let pauses = self.read(status::pauses(&self.tables)).await?.into_iter().collect();
         let has_schedules = has_history && handover.is_none();
+        let mut has_delays = false;
+        if has_schedules {
+            let permit = self.permit().await?;
+            has_delays =
+                self.ask(NOT_READ, permit, |link, _| Box::pin(delays::exist(link))).await?;
+        }
         Ok(Clock {
             now,
             overdue_before,
@@ -110,6 +116,7 @@ impl<DB: Backend> Admin<DB> {
             handover,
             pauses,
             has_conflicts: false,
+            has_delays,
         })
     }
 

@@ -67,7 +67,7 @@ pub struct JobStatus {
     ///
     /// [`Health`](Health#why-a-job-is-overdue) explains the causes of an overdue job.
     pub cause: Option<String>,
-    /// For example `every 1d offset 3h`, `30 2 * * * Europe/Berlin` or `continuous`. `None` for
+    /// For example `every 1d delay 3h`, `30 2 * * * Europe/Berlin` or `continuous`. `None` for
     /// other work.
     pub schedule: Option<String>,
     /// The request, if this work belongs to one.
@@ -76,8 +76,8 @@ pub struct JobStatus {
     pub retired: bool,
     /// The latest attempt holds the lease.
     pub running: bool,
-    /// When the next occurrence, or a retry from the backlog, is due. After two occurrences without
-    /// a success, it stays at the second.
+    /// When the next occurrence, or a retry from the backlog, may start. After two occurrences
+    /// without a success, it stays at the second.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub next_run: Option<SystemTime>,
     /// The work key of the latest attempt.

@@ -77,7 +77,8 @@ impl<DB: Backend> Admin<DB> {
         feature: &str,
     ) -> Result<Job, Error> {
         let clock = &self.require_schedules(feature).await?;
-        let rows = self.read(retire::schedules(&self.tables, &[lease.as_str().to_owned()])).await?;
+        let rows =
+            self.read(retire::schedules(&self.tables, clock, &[lease.as_str().to_owned()])).await?;
         if rows.is_empty() {
             self.known(clock, lease).await?;
         }

@@ -15,7 +15,7 @@ use crate::{
     backend::{Backend, admin::requests},
     compiled,
     error::{Error, ErrorKind},
-    model::lease::LeaseName,
+    model::{delay, lease::LeaseName},
     plan::{
         conflict::conflict_key,
         lookup::{Found, Ledger},
@@ -239,6 +239,13 @@ impl<DB: Backend> Admin<DB> {
         let is_done = self.is_done(lease, &key).await?;
         if is_done && found == Found::BeforeRegistration {
             found = ledger.find(&key, ledger.assumed(&key, true));
+        }
+        if let Found::Waiting(times) | Found::Assigned(times) = found {
+            let stored = rows.iter().find_map(|row| row.with_key(&key));
+            let row = stored.unwrap_or_else(|| ledger.row(&key, times));
+            if let Some(time) = job.snapshot.waits_until(&row) {
+                return Err(rejected(lease, format!("{key} {}", delay::waits_until(time))));
+            }
         }
         let why = match found {
             Found::Waiting(_) if !is_done => {

@@ -66,7 +66,7 @@ impl<DB: Backend> Admin<DB> {
         let is_spared = |row: &&ScheduleRow| {
             let mut entries =
                 report.jobs.iter().filter(|it| it.job == row.job && it.schedule.is_some());
-            let due_times = [row.next_due_at, row.overdue_at];
+            let due_times = [row.next_start(), row.overdue_at];
             entries.any(|it| it.health == Health::GivenUp)
                 && (row.state, row.required) == (JobState::Active, false)
                 && due_times.into_iter().flatten().all(|at| at >= clock.overdue_before)
@@ -151,7 +151,7 @@ impl<DB: Backend> Admin<DB> {
             return Ok(Vec::new());
         }
         let leases = Vec::from_iter(actions.iter().map(|it| it.lease.as_str().to_owned()));
-        let mut rows = self.read(retire::schedules(&self.tables, &leases)).await?;
+        let mut rows = self.read(retire::schedules(&self.tables, clock, &leases)).await?;
         rows.retain(|row| {
             let mut of_lease = actions.iter().filter(|it| it.lease.as_str() == row.lease_name);
             of_lease.any(|it| it.job.as_ref().is_none_or(|job| *job == row.job))

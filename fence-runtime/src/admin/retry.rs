@@ -76,6 +76,7 @@ impl<DB: Backend> Admin<DB> {
     /// | belongs to a removed job that is not retired | waits, and the job becomes overdue | schedule the job again, or retire it |
     /// | is a `once` item that has left its list | waits, and the command does not warn | list it again, or dismiss it |
     /// | is `once` work that no scheduler has run | is not stored | call `run` or `start` in the service, because fence stores no arguments |
+    /// | is listed, and its job's `delay` has not passed | waits; with a lease and a key, the call fails with the start time | wait, or shorten the delay |
     /// | has the cause `while_retired` | is stored only if `--key` or `--at` selects that one period | check that no other lease has run the period, and add its key |
     /// | has the cause `conflict` | is not stored | see [`dismiss_conflicts`](Self::dismiss_conflicts) |
     pub async fn retry(
@@ -95,6 +96,7 @@ impl<DB: Backend> Admin<DB> {
     ) -> Result<Retried, Error> {
         let clock = &self.prepare_selected(selector, "a retry", reason).await?;
         let selector = &selector.clone().with_dismissed();
+        self.refuse_early_retry(clock, selector).await?;
         let (mut retried, mut batches) =
             (Retried::default(), Batches::new(selector, Cut::Occurrences));
         while let Some(batch) = batches.next(self, clock).await? {

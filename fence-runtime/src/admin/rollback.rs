@@ -75,7 +75,7 @@ impl<DB: Backend> Admin<DB> {
         )))
     }
 
-    /// Undoes migrations 8 and 9 and the import, so that a release with format 5 or 6 continues
+    /// Undoes migrations 8 to 10 and the import, so that a release with format 5 or 6 continues
     /// from its own rows and the completion records.
     ///
     /// Stop every replica of this release first, and connect as the owner of the tables. It is safe

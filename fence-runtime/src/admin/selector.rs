@@ -89,6 +89,9 @@ impl Selector {
     /// Also selects cancelled work, dismissed work that has used steps, and work that waits for its
     /// backoff or is postponed, if the selector has its lease and its whole key.
     /// [`retry`](Admin::retry) always does, so this shows what it would start.
+    ///
+    /// If that key is of a period whose [`delay`](crate::Work::delay) has not passed,
+    /// [`unfinished_summary`](Admin::unfinished_summary) fails with the start time, like `retry`.
     pub fn with_dismissed(mut self) -> Self {
         self.0.with_dismissed = true;
         self

@@ -58,6 +58,7 @@ impl<DB: Backend> Admin<DB> {
     ) -> Result<UnfinishedSummary, Error> {
         selector.check()?;
         let clock = &self.require_schedules("unfinished work").await?;
+        self.refuse_early_retry(clock, selector).await?;
         let (mut groups, mut obstacles, mut after) = (BTreeMap::new(), BTreeMap::new(), None);
         for _ in 0..PAGES {
             let rows = self.rows_after(clock, selector, &mut after, MAX_PAGE_SIZE).await?;

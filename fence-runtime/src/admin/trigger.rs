@@ -28,7 +28,10 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// If the latest occurrence is waiting or was given up, the run retries it. Otherwise it is an
     /// extra run without a period, or an error if the job has `required = true`. If a request for
-    /// that work is pending, that one is returned, and its delay ends.
+    /// that work is pending, that one is returned, and its backoff ends.
+    ///
+    /// With the option [`delay`](crate::Work::delay), the latest occurrence is the latest one whose
+    /// delay has passed.
     pub async fn trigger(
         &self,
         lease: &LeaseName,
@@ -84,13 +87,16 @@ fn continuous_work(Job { row: job, snapshot }: &Job) -> Result<WorkRow, String> 
 
 /// The latest occurrence, if a trigger retries that.
 fn latest_occurrence(Job { row: job, snapshot }: &Job) -> Option<WorkRow> {
-    let key = job.last_key.as_ref().filter(|key| snapshot.completion(key).is_none())?;
+    let key = snapshot.latest_due_key().filter(|key| snapshot.completion(key).is_none())?;
     if let Some(row) = snapshot.work.iter().find(|row| row.work_key == *key) {
         let is_retried =
             row.request_id.is_some() || snapshot.unit(row).is_affected_by(WorkAction::Trigger);
         if !is_retried || row.schedule_id != Some(job.schedule_id) {
             return None;
         }
+    } else if ![&job.last_key, &job.skipped_key].into_iter().flatten().any(|it| it == key) {
+        // Pruning spares only the completion record of `last_key`, so this period may be done.
+        return None;
     }
     let ledger = Ledger::new(snapshot, job, &[]);
     let Found::Assigned(times) = ledger.find(key, None) else { return None };
@@ -109,7 +115,8 @@ fn extra_run(Job { row: job, snapshot }: &Job) -> Result<WorkRow, String> {
         return Ok(WorkRow { first_due_at: Some(snapshot.now), ..row });
     }
     let latest = snapshot.own_work().map(|row| snapshot.unit(row)).find(|unit| unit.is_latest);
-    Err(match latest.filter(|unit| unit.phase != Phase::Done) {
+    let waiting = snapshot.first_waiting().map(|row| snapshot.unit(row));
+    Err(match latest.filter(|unit| unit.phase != Phase::Done).or(waiting) {
         Some(unit) => format!(
             "a job with `required = true` has no extra runs, and {}",
             unit.advice(WorkAction::Trigger)

@@ -2,12 +2,12 @@
 
 use super::{
     Conn, Migrations, Protocol, Tables,
-    optional::{GENERATIONS, HISTORY, LIVE_NAMES, STEPS, WORK},
+    optional::{DELAYS, GENERATIONS, HISTORY, LIVE_NAMES, STEPS, WORK},
 };
 use crate::error::{Error, ErrorKind};
 
 /// The format of the tables that this release creates. See [Upgrading](crate::manual::upgrading).
-pub const FORMAT: u64 = 8;
+pub const FORMAT: u64 = 9;
 /// Precedes the number in the schema's note. Formats 1 and 2 have no note.
 const NOTE: &str = "fence: oldest compatible format ";
 
@@ -51,11 +51,7 @@ impl Format {
         let has_note = self.oldest_compatible.is_some();
         for (format, added) in [(7, WORK), (6, STEPS), (5, HISTORY), (4, GENERATIONS)] {
             match added.exists::<P>(conn, tables).await? {
-                // A rollback by a 0.3 release undoes format 7, and leaves the table of format 8.
-                Some(true) if format == 7 => {
-                    let has_live_names = LIVE_NAMES.exists::<P>(conn, tables).await?;
-                    return Ok(has_live_names.map(|exists| if exists { 8 } else { 7 }));
-                }
+                Some(true) if format == 7 => return number_from_7::<P>(conn, tables).await,
                 Some(true) => return Ok(Some(format)),
                 None if has_note => return Ok(None),
                 // Format 3 adds the note, so a schema without it hides no later table.
@@ -90,6 +86,22 @@ impl Format {
         }
         Ok(())
     }
+}
+
+/// The format of a schema that has the tables of format 7. Later tables count only then, because a
+/// rollback by an older release leaves the tables that it does not know.
+async fn number_from_7<P: Protocol>(
+    conn: &mut Conn<P>,
+    tables: &Tables,
+) -> Result<Option<u64>, sqlx::Error> {
+    for (format, next_table) in [(7, LIVE_NAMES), (8, DELAYS)] {
+        match next_table.exists::<P>(conn, tables).await? {
+            Some(true) => {}
+            Some(false) => return Ok(Some(format)),
+            None => return Ok(None),
+        }
+    }
+    Ok(Some(FORMAT))
 }
 
 pub(super) fn number_in(note: &str) -> Option<u64> {

@@ -86,6 +86,10 @@ impl Tables {
         self.name("fenced_job_live_names")
     }
 
+    pub(crate) fn delays(&self) -> String {
+        self.name("fenced_job_delays")
+    }
+
     pub(crate) fn spans(&self) -> String {
         self.name("fenced_job_spans")
     }

@@ -20,7 +20,7 @@ use crate::{
     backend::{
         Backend, Driver, Engine, Errors, Isolation, Link, Migrations, Probe, Problems, Purpose,
         Receipts, SessionSettings, Sessions, Setup, Tables, check_depth,
-        distribution::Distribution, handover, optional, probe,
+        distribution::Distribution, handover, optional, optional::DELAYS, probe,
     },
     connection::{
         budget::Access,
@@ -58,6 +58,11 @@ pub(crate) async fn start<DB: Backend>(
     let link = &mut Link { conn: &mut conn, session: &mut Default::default(), tables: &tables };
     let checked = answered(limit, Box::pin(handover::check::<DB::Protocol>(link))).await;
     let import = checked.flatten().map_err(not_checked::<DB>)?.ok();
+    let mut can_store_delays = false;
+    if import.is_some() {
+        let checked = answered(limit, DELAYS.check::<DB::Protocol>(&mut conn, &tables)).await;
+        can_store_delays = checked.flatten().map_err(not_checked::<DB>)?.is_ok();
+    }
     let routines = answered(limit, DB::Protocol::check_routines(&mut conn, &tables)).await;
     routines.flatten().map_err(not_checked::<DB>)?;
     let is_imported = import.map(|import| import.finished_at.is_some());
@@ -99,6 +104,7 @@ pub(crate) async fn start<DB: Backend>(
         work_tables: watch::Sender::new(
             (is_imported == Some(true)).then(|| (true, Instant::now())),
         ),
+        can_store_delays: can_store_delays.into(),
         importing: Default::default(),
         hooks: Default::default(),
     };

@@ -23,7 +23,10 @@ use jiff::{
 
 use crate::{
     error::{Error, ErrorKind},
-    model::{cron_syntax, date_time, schedule::Occurrence, searches::Searches, zones},
+    model::{
+        cron_syntax, date_time, delay::MAX_WAITING_PERIODS, schedule::Occurrence,
+        searches::Searches, zones,
+    },
 };
 
 /// The cache is emptied when it has this many schedules.
@@ -41,6 +44,7 @@ pub(crate) struct Cron {
     days_early: u8,
     is_hourly: bool,
     days: OnceLock<Box<[u64]>>,
+    longest_delay: OnceLock<u64>,
     forward: Searches,
     backward: Searches,
 }
@@ -86,8 +90,18 @@ impl Cron {
         let (expression, pattern, days_early) = cron_syntax::expression(expression)?;
         let text = format!("{expression} {}", zone.iana_name().unwrap_or("UTC"));
         let is_hourly = pattern.pattern.hours.values().len() == 24;
-        let (days, forward, backward) = Default::default();
-        Ok(Self { text, zone, pattern, days_early, is_hourly, days, forward, backward })
+        let (days, longest_delay, forward, backward) = Default::default();
+        Ok(Self {
+            text,
+            zone,
+            pattern,
+            days_early,
+            is_hourly,
+            days,
+            longest_delay,
+            forward,
+            backward,
+        })
     }
 
     pub(super) fn latest(&self, mut until: i64) -> Option<Occurrence> {
@@ -159,6 +173,33 @@ impl Cron {
             (from, count) = (end, count + inside);
         }
         count
+    }
+
+    /// In seconds: the shortest time that [`MAX_WAITING_PERIODS`] periods would take if the
+    /// expression matched every day, and the clocks never changed.
+    pub(super) fn longest_delay(&self) -> u64 {
+        *self.longest_delay.get_or_init(|| {
+            let times = self.times_of_day();
+            let nth = |index: usize| {
+                let day = (index / times.len()) as u64;
+                day * date_time::DAY.unsigned_abs() + times[index % times.len()]
+            };
+            let spans = (0..times.len()).map(|first| nth(first + MAX_WAITING_PERIODS) - nth(first));
+            spans.min().unwrap_or(u64::MAX)
+        })
+    }
+
+    /// The matching times in seconds since midnight, in order.
+    fn times_of_day(&self) -> Vec<u64> {
+        let pattern = &self.pattern.pattern;
+        let mut times = Vec::new();
+        for hour in pattern.hours.values() {
+            for minute in pattern.minutes.values() {
+                let start = u64::from(hour) * 3600 + u64::from(minute) * 60;
+                times.extend(pattern.seconds.values().into_iter().map(|it| start + u64::from(it)));
+            }
+        }
+        times
     }
 
     /// The earlier and the later reading of a local time. They differ only at a clock change.

@@ -9,6 +9,7 @@ mod cron_syntax;
 #[cfg(all(test, feature = "cron"))]
 mod cron_syntax_tests;
 mod date_time;
+pub(crate) mod delay;
 #[cfg(feature = "testing")]
 pub(crate) mod fault;
 pub(crate) mod lease;

@@ -9,6 +9,7 @@ use crate::{
     limits::LONGEST_PERIOD,
     model::{
         date_time,
+        delay::MAX_WAITING_PERIODS,
         period::{Period, Times},
         work::end_of_key,
     },
@@ -178,6 +179,15 @@ impl Schedule {
         }
     }
 
+    /// In seconds: the longest delay with which at most [`MAX_WAITING_PERIODS`] wait at once.
+    pub(super) fn longest_delay(&self) -> u64 {
+        match self {
+            Self::Every(every) => every.period.unsigned_abs() * MAX_WAITING_PERIODS as u64,
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => cron.longest_delay(),
+        }
+    }
+
     /// The first instant at which this schedule's clock shows a local time, given in seconds.
     pub(super) fn instant(&self, local: i64) -> Option<i64> {
         match self {
@@ -253,7 +263,7 @@ pub(super) fn check_every(period: Duration, offset: Duration) -> Result<(), Erro
     Ok(())
 }
 
-fn with_unit(seconds: u64) -> String {
+pub(super) fn with_unit(seconds: u64) -> String {
     let largest = UNITS.into_iter().find(|(_, length)| seconds.is_multiple_of(*length));
     let (unit, length) = largest.unwrap_or(('s', 1));
     format!("{}{unit}", seconds / length)

@@ -10,6 +10,7 @@ use crate::{
     error::{Error, ErrorKind},
     limits::{LONGEST_PERIOD, PERIODS_KEPT},
     model::{
+        delay,
         lease::Untyped,
         name_rules::{MAX_JOB_BYTES, check_job},
         period::Period,
@@ -50,6 +51,7 @@ pub struct Work {
     retry: Retry,
     required: Option<bool>,
     starts: Option<Start>,
+    delay: Duration,
     start_within: Option<Duration>,
     is_continuous: bool,
 }
@@ -81,6 +83,7 @@ impl Work {
             retry,
             required: None,
             starts: None,
+            delay: Duration::ZERO,
             start_within: None,
             is_continuous: false,
         }
@@ -110,6 +113,8 @@ impl Work {
     /// UTC, and a week with an offset of four days starts on Monday. A service that starts within a
     /// period does that period's work at once.
     ///
+    /// To keep calendar days and only run later, use [`delay`](Self::delay) instead of `offset`.
+    ///
     /// The key is the ISO 8601 interval, such as `2026-11-30T03:00:00Z/P1D`. Changing `period` or
     /// `offset` changes the key. [`Period`](Period#after-a-schedule-edit) describes which period
     /// runs next. Without the table `fenced_job_schedules`, **the current period's work is done
@@ -129,6 +134,13 @@ impl Work {
     #[must_use]
     pub fn cron(expression: impl Into<String>, zone: impl Into<String>) -> Self {
         Self::new(Kind::Cron((expression.into(), zone.into())))
+    }
+
+    #[doc = include_str!("delay.md")]
+    #[must_use]
+    pub fn delay(mut self, delay: impl Into<Option<Duration>>) -> Self {
+        self.delay = delay.into().unwrap_or_default();
+        self
     }
 
     /// Runs up to this many missed occurrences, oldest first, before the latest one. The default
@@ -158,8 +170,9 @@ impl Work {
         self
     }
 
-    /// Passes over an occurrence that cannot start, or be retried, within this long after its time:
-    /// a second to 365 days. A trigger or a rerun still starts it. It requires `every` or `cron`.
+    /// Passes over an occurrence that cannot start, or be retried, within this long after its time
+    /// and its [`delay`](Self::delay): a second to 365 days. A trigger or a rerun still starts it.
+    /// It requires `every` or `cron`.
     #[must_use]
     pub fn start_within(mut self, delay: impl Into<Option<Duration>>) -> Self {
         self.start_within = delay.into();
@@ -174,28 +187,7 @@ impl Work {
         self
     }
 
-    /// Declares a former [`name`](Self::name) of this job.
-    ///
-    /// The job continues that name's periods, even if its schedule has changed too, and a pause of
-    /// either name holds. Call it once for each former name, up to 20 times. See
-    /// [Rename a job](crate::manual::changing_jobs#rename-a-job).
-    ///
-    /// Keep `renamed_from` as long as a tenant that has left could return. Without it, the new name
-    /// is a new job, and **its first period can overlap the old job's last**. If the old job is
-    /// required, fence logs a warning. You can still add `renamed_from` until the new name has its
-    /// first period. After that, fence warns that it is too late, and keeps running the new job.
-    /// Retire the old name then, and dismiss its later periods, because a retry would bill them
-    /// twice.
-    ///
-    /// If only the name changes, the option is usually not needed. A scheduler then continues the
-    /// old job only when all its lists have loaded, because the old name may still be in one of
-    /// them. If old and new replicas run side by side for longer than the grace period, as with a
-    /// long canary, add `renamed_from` to avoid a
-    /// [conflict](crate::manual::changing_jobs#conflicts).
-    ///
-    /// All names of a job share its periods, unfinished work and pauses, on all its leases. `--job`
-    /// accepts any of them, except that `resume` needs the name that was paused. The status shows
-    /// the latest name. Another job of the same process cannot reuse a former name on that lease.
+    #[doc = include_str!("renamed_from.md")]
     #[must_use]
     pub fn renamed_from(mut self, name: impl Into<String>) -> Self {
         self.renamed_from.push(name.into().into());
@@ -248,6 +240,7 @@ impl Work {
         }
         let of_schedules = [
             ("catch_up", catch_up > 0),
+            ("delay", !self.delay.is_zero()),
             ("starts", self.starts.is_some()),
             ("start_within", start_within.is_some()),
         ];
@@ -262,6 +255,7 @@ impl Work {
             let message = format!("`start_within` ({delay:?}) must be a second to 365 days");
             return Err(Error::new(ErrorKind::Config, message));
         }
+        let delay = schedule.as_ref().map_or(Ok(0), |it| delay::check(self.delay, it))?;
         let starts = self.starts.as_ref().zip(schedule.as_ref());
         let starts = starts.map_or(Ok(0), |(starts, schedule)| starts.resolve(schedule))?;
         if matches!((self.required, &self.kind), (Some(true), Kind::Unnamed)) {
@@ -292,6 +286,7 @@ impl Work {
             retry,
             required,
             starts,
+            delay,
             start_within,
             needs_state,
             is_continuous,
@@ -326,7 +321,14 @@ impl Work {
             }
             Ok((schedule, chosen))
         });
-        Self { kind: Kind::Fixed(fixed), catch_up: 0, starts: None, start_within: None, ..self }
+        Self {
+            kind: Kind::Fixed(fixed),
+            catch_up: 0,
+            starts: None,
+            delay: Duration::ZERO,
+            start_within: None,
+            ..self
+        }
     }
 
     /// The occurrence after a [`fixed`](Self::fixed) one.
@@ -412,6 +414,8 @@ pub(crate) struct Policy {
     pub(crate) required: Required,
     /// In microseconds since 1970; 0 without the option.
     pub(crate) starts: i64,
+    /// In microseconds; 0 without the option.
+    pub(crate) delay: i64,
     pub(crate) start_within: Option<Duration>,
     /// Whether the job cannot run without the tables of migration 8.
     pub(crate) needs_state: bool,

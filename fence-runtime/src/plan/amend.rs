@@ -112,6 +112,7 @@ fn repair(calendar: &mut Calendar<'_>) {
     calendar.row = ScheduleRow {
         schedule: row.schedule,
         required: row.required,
+        start_delay: row.start_delay,
         starts_at: row.starts_at.filter(|at| is_time(*at)),
         resumed_at: row.resumed_at.filter(|at| is_time(*at)),
         due_after: row.due_after.filter(|at| is_time(*at)),

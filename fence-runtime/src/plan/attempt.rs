@@ -28,6 +28,8 @@ pub(crate) struct Attempt {
     pub(crate) other_names: Vec<Arc<str>>,
     /// A batch acquires the lease only while the database's clock is in this range.
     pub(crate) valid: RangeInclusive<i64>,
+    /// The option `delay`, in microseconds.
+    pub(crate) start_delay: i64,
     /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
     /// The row's version after the release. A release that is repeated recognizes its work by it.
@@ -56,9 +58,11 @@ impl Attempt {
         start: Start,
         changes: Changes,
         snapshot: &Snapshot,
+        start_delay: i64,
         history: Option<Duration>,
     ) -> Self {
-        let (now, due) = (snapshot.now, start.row.period_end.unwrap_or(0));
+        let now = snapshot.now;
+        let due = start.row.period_end.unwrap_or(0).saturating_add(start_delay);
         let valid = match snapshot.is_remembered {
             true => due.max(now - ESTIMATE_TOLERANCE)..=now.saturating_add(ESTIMATE_TOLERANCE),
             false => 0..=i64::MAX,
@@ -70,6 +74,7 @@ impl Attempt {
             changes,
             other_names: snapshot.other_names.clone(),
             valid,
+            start_delay,
             history,
             released_version: new_version(),
             is_unwritable: false.into(),
@@ -79,7 +84,7 @@ impl Attempt {
     pub(crate) fn unplanned(basis: Basis, row: WorkRow, history: Option<Duration>) -> Self {
         Self {
             basis,
-            ..Self::planned(Start::of(row), Changes::new(), &Snapshot::default(), history)
+            ..Self::planned(Start::of(row), Changes::new(), &Snapshot::default(), 0, history)
         }
     }
 

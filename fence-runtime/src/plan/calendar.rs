@@ -13,6 +13,7 @@ use super::{
     snapshot::Snapshot,
 };
 use crate::model::{
+    delay::MAX_WAITING_PERIODS,
     period::Times,
     schedule::{Occurrence, Schedule},
     status_names::UnfinishedCause::Missed,
@@ -60,7 +61,13 @@ impl ScheduleRow {
         self.next_due_at = self.first_unassigned(schedule).map(|it| it.at);
         let on_track_at = self.on_track_at.max(self.due_floor().unwrap_or(i64::MIN));
         let second = schedule.after(on_track_at).and_then(|it| schedule.after(it.at));
-        self.overdue_at = second.map(|it| it.at).filter(|at| Some(*at) < self.next_due_at);
+        let second = second.map(|it| it.at).filter(|at| Some(*at) < self.next_due_at);
+        self.overdue_at = second.map(|at| at + self.start_delay);
+    }
+
+    /// When the first occurrence that has no work row may start.
+    pub(crate) fn next_start(&self) -> Option<i64> {
+        Some(self.next_due_at?.saturating_add(self.start_delay))
     }
 
     /// The latest periods, which have no row in `fenced_job_spans` yet.
@@ -121,7 +128,9 @@ impl<'a> Calendar<'a> {
     fn note_success(&mut self, key: &str) -> bool {
         let Some(done) = self.snapshot.completion(key) else { return false };
         self.row.succeeded_at = self.row.succeeded_at.max(Some(done.done_at));
-        self.row.on_track_at = self.row.on_track_at.max(done.done_at);
+        // `on_track_at` is compared with the ends of periods, so it leaves out the delay.
+        let reached = done.done_at.saturating_sub(self.row.start_delay);
+        self.row.on_track_at = self.row.on_track_at.max(reached);
         true
     }
 
@@ -140,7 +149,8 @@ impl<'a> Calendar<'a> {
         }
     }
 
-    /// Assigns the occurrences that are due. The latest `window` stay open; the rest are missed.
+    /// Assigns the occurrences whose time has come. Those that wait for the delay stay open, as do
+    /// the `window` before them. The rest are missed.
     pub(super) fn assign(&mut self, schedule: &Schedule, window: usize) {
         self.assign_until(schedule, window, self.now);
     }
@@ -160,6 +170,9 @@ impl<'a> Calendar<'a> {
         };
         let newest_first = successors(schedule.latest(until), |it| schedule.latest(it.at - 1));
         let newest_first = newest_first.take_while(|it| it.at >= first.at);
+        let waiting = newest_first.clone().take_while(|it| it.at + self.row.start_delay > self.now);
+        // A clock change can add waiting periods. So can a former schedule that was more frequent.
+        let window = window + waiting.take(2 * MAX_WAITING_PERIODS).count();
         let mut due = Vec::from_iter(newest_first.take(window + SKIPS_LISTED + 1));
         let mut missed = Vec::new();
         if due.len() > window + SKIPS_LISTED {

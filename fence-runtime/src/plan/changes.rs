@@ -59,6 +59,7 @@ pub(crate) enum Transition {
     Add,
     Lose,
     PassOver,
+    Reopen,
     /// With the reason, for the log and the history.
     CancelRequest(String),
     Adopt,
@@ -166,6 +167,13 @@ impl Changes {
             (false, true) => Some((Transition::Remove, row)),
             (false, false) => Some((Transition::PassOver, row)),
         });
+    }
+
+    /// Takes an untried period off the list of unfinished work, because its job has returned before
+    /// the period's delay has passed.
+    pub(super) fn reopen(&mut self, row: WorkRow) {
+        let row = WorkRow { state: WorkState::Waiting, cause: None, ..row };
+        self.work.push((Transition::Reopen, row));
     }
 
     pub(super) fn give_up(&mut self, snapshot: &Snapshot, row: WorkRow) {

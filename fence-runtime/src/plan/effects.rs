@@ -9,9 +9,12 @@ use super::{
     snapshot::Snapshot,
 };
 use crate::{
-    model::status_names::{
-        UnfinishedCause,
-        WorkAction::{self, Cancel, Dismiss, Pause, Rerun, Retire, Retry, Revoke, Trigger},
+    model::{
+        delay,
+        status_names::{
+            UnfinishedCause,
+            WorkAction::{self, Cancel, Dismiss, Pause, Rerun, Retire, Retry, Revoke, Trigger},
+        },
     },
     text::quoted,
 };
@@ -27,7 +30,9 @@ pub(crate) struct Unit<'a> {
     pub(crate) is_listed: bool,
     /// Its backoff or its postponement has not ended yet.
     pub(crate) is_delayed: bool,
-    /// It is its schedule's latest occurrence.
+    /// The end of its job's option `delay`, if that has not passed.
+    pub(crate) waits_until: Option<i64>,
+    /// It is its schedule's latest occurrence whose delay has passed.
     pub(crate) is_latest: bool,
 }
 
@@ -42,6 +47,7 @@ impl Unit<'_> {
             (Revoke, _, phase) => phase == Running,
             (Dismiss, _, phase) => self.is_listed && phase != Running,
             (_, Conflict, _) => false,
+            (Trigger | Retry | Rerun, ..) if self.waits_until.is_some() => false,
 
             (Trigger, Continuous, phase) => phase != Running,
             (Trigger, Occurrence, Waiting(_) | Lost(_) | Stopped | Refused) => {
@@ -83,6 +89,9 @@ impl Unit<'_> {
             Some(key) => format!("the work {}", quoted(key, 190)),
             None => format!("the job {}", quoted(&self.row.job, 100)),
         };
+        if let (Trigger | Retry | Rerun, Some(time)) = (action, self.waits_until) {
+            return format!("{subject} {}", delay::waits_until(time));
+        }
         format!("{subject} is {}. {}", self.word(), self.command(action))
     }
 
@@ -103,6 +112,7 @@ impl Unit<'_> {
             _ if self.is_retired() => "retired",
             Phase::Stopped | Phase::Refused => "given up",
             Phase::Waiting(Delay::Postponed) if self.is_delayed => "postponed",
+            _ if self.waits_until.is_some() => "waiting",
             _ if self.is_delayed => "failing",
             Phase::Waiting(_) | Phase::Lost(_) => "due",
         }
@@ -173,13 +183,13 @@ impl Snapshot {
         let phase = self.phase(row);
         let is_waiting = matches!(phase, Phase::Waiting(_) | Phase::Lost(_));
         let is_closed = matches!(phase, Phase::Dismissed(_) | Phase::Cancelled | Phase::Done);
-        let last_key = self.schedule.as_ref().and_then(|it| it.last_key.as_ref());
         Unit {
             row,
             phase,
             is_listed: row.required && row.cause.is_some() && !is_closed,
             is_delayed: is_waiting && self.retry_at(row) > self.now,
-            is_latest: last_key == Some(&row.work_key),
+            waits_until: self.waits_until(row),
+            is_latest: self.latest_due_key() == Some(&row.work_key),
         }
     }
 }

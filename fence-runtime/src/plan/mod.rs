@@ -6,6 +6,7 @@
 //! | [`names`] | which schedule row a job's name belongs to |
 //! | [`calendar`], [`edit`], [`clock_jump`] | which periods become work |
 //! | [`schedule`], [`unit`], [`continuous`] | which work starts, and which is passed over |
+//! | [`delay`] | which periods wait for the option `delay` |
 //! | [`retirement`] | what a retired job owes when it returns |
 //! | [`conflict`] | what shows that two jobs take each other's periods |
 //! | [`effects`] | which of an operator's actions has an effect in which phase |
@@ -30,6 +31,7 @@ mod clock_jump;
 pub(crate) mod conflict;
 pub(crate) mod continuous;
 pub(crate) mod damage;
+mod delay;
 mod edit;
 pub(crate) mod effects;
 pub(crate) mod lookup;

@@ -102,6 +102,7 @@ impl ScheduleRow {
         let mut hasher = DefaultHasher::new();
         (&self.job, &self.schedule, self.required, self.allows_extra_runs).hash(&mut hasher);
         (self.catch_up, self.max_attempts, self.starts_at, self.has_max_runtime).hash(&mut hasher);
+        self.start_delay.hash(&mut hasher);
         hasher.finish() as u32
     }
 }

@@ -76,6 +76,7 @@ pub(crate) struct ScheduleRow {
     pub(crate) state: JobState,
     pub(crate) state_since: i64,
     pub(crate) error: Option<String>,
+    /// Why a due occurrence has not started. The option `delay` is `start_delay`.
     pub(crate) delay: Option<String>,
 
     pub(crate) schedule: Option<String>,
@@ -84,6 +85,8 @@ pub(crate) struct ScheduleRow {
     pub(crate) catch_up: i64,
     pub(crate) max_attempts: Option<i64>,
     pub(crate) starts_at: Option<i64>,
+    /// From `fenced_job_delays`. It is 0 without the option, and if the query has not read it.
+    pub(crate) start_delay: i64,
     pub(crate) has_max_runtime: bool,
     pub(crate) has_scheduler: bool,
 

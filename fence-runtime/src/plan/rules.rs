@@ -80,13 +80,15 @@ impl Rules<'_> {
         if self.has_backoff() { micros(self.policy.retry.delay(failures)) } else { 0 }
     }
 
-    /// When the row's next attempt may start. Even `run` waits for a unit that its job postponed.
+    /// When the row's next attempt may start. Even `run` waits for a unit that its job postponed,
+    /// and for the option `delay`.
     pub(super) fn due_at(&self, snapshot: &Snapshot, row: &WorkRow) -> i64 {
         let is_postponed = row.phase().delay() == Delay::Postponed && row.public_key().is_some();
+        let earliest = row.waits_until(self.policy.delay, snapshot.now).unwrap_or(snapshot.now);
         if self.backs_off() || is_postponed {
-            snapshot.retry_at(row).max(snapshot.now)
+            snapshot.retry_at(row).max(earliest)
         } else {
-            snapshot.now
+            earliest
         }
     }
 
@@ -96,8 +98,11 @@ impl Rules<'_> {
     }
 
     /// Whether the occurrence has become due while `run_due` is running.
-    pub(crate) fn is_after_pass_start(&self, row: &WorkRow) -> bool {
-        self.pass.is_some_and(|pass| row.period_end > Some(pass.start))
+    pub(crate) fn is_after_pass_start(&self, row: &WorkRow, now: i64) -> bool {
+        let Some((pass, end)) = self.pass.zip(row.period_end) else { return false };
+        // A failed period is retried even if a new, longer delay has not passed.
+        let delayed = Some(end.saturating_add(self.policy.delay)).filter(|at| *at <= now);
+        delayed.unwrap_or(end) > pass.start
     }
 
     pub(super) fn max_attempts(&self, row: &WorkRow) -> Option<i64> {

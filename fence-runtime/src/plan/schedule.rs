@@ -7,6 +7,7 @@ use super::{
     changes::{Changes, Skip, Transition},
     conflict::{SHARED_KEY, sightings},
     damage::stop_if_damaged,
+    delay::DuePeriods,
     names::{Binding, bind, has_keys_of},
     phase::{Delay, Phase},
     rows::{JobState, NEW, ScheduleRow, WorkKind, WorkRow, WorkState, is_time},
@@ -137,8 +138,9 @@ impl Calendar<'_> {
         let options = |it: &ScheduleRow| {
             (it.job.clone(), it.required, it.allows_extra_runs, it.starts_at, it.has_scheduler)
         };
-        let has_other_settings =
-            stored.schedule.as_deref() != Some(schedule) || options(stored) != options(&self.row);
+        let has_other_settings = stored.schedule.as_deref() != Some(schedule)
+            || stored.start_delay != self.row.start_delay
+            || options(stored) != options(&self.row);
         stored.state != JobState::Active || (has_other_settings && !rules.is_registered)
     }
 
@@ -162,6 +164,7 @@ impl ScheduleRow {
         self.catch_up = policy.catch_up.into();
         self.max_attempts = policy.retry.max_attempts().map(i64::from);
         self.starts_at = Some(policy.starts).filter(|at| *at != 0);
+        self.start_delay = policy.delay;
         self.has_max_runtime = rules.has_max_runtime;
         // A service may also `run` a job that its scheduler has.
         self.has_scheduler =
@@ -245,9 +248,12 @@ fn review(
     rows.sort_by_key(|row| row.period_end);
     let last_given_up =
         rows.iter().filter(|it| it.is_dropped_failure()).map(|it| it.updated_at).max();
+    let due_periods =
+        DuePeriods::new(calendar.row.ordinal, &rows, rules.policy.delay, snapshot.now);
     for mut row in rows {
         row.job.clone_from(&calendar.row.job);
-        let is_latest = row.ordinal == Some(calendar.row.ordinal);
+        let later_periods = due_periods.after(&row);
+        let is_latest = later_periods == Some(0);
         let is_reopened = calendar.reopened.zip(row.period_end).is_some_and(|((from, to), at)| {
             row.version != NEW && row.attempts == 0 && from < at && at <= to
         });
@@ -258,7 +264,7 @@ fn review(
             changes.work.push((Transition::Remove, row));
             continue;
         }
-        let objection = objection(&calendar.row, rules, &row, snapshot);
+        let objection = objection(&calendar.row, rules, &row, later_periods, snapshot.now);
         if row.is_open() {
             if objection.is_none()
                 && !(rules.is_exhausted(&row) && (rules.backs_off() || !is_latest))
@@ -306,12 +312,12 @@ fn review(
 impl WorkRow {
     /// Half-done work continues until a retry fails that started after the next occurrence was due.
     /// The end of an attempt does not count, because one outage can last that long.
-    fn continues_its_steps(&self) -> bool {
+    fn continues_its_steps(&self, delay: i64) -> bool {
         let has_failed = !matches!(self.phase(), Phase::Waiting(Delay::None | Delay::Postponed));
         // An imported row may have no start time.
         let started_at = self.started_at.unwrap_or(self.updated_at);
-        let is_late_retry =
-            self.attempts > 1 && self.times().is_some_and(|times| started_at >= times.next);
+        let is_late_retry = self.attempts > 1
+            && self.times().is_some_and(|times| started_at >= times.next.saturating_add(delay));
         self.has_steps && self.is_open() && !(has_failed && is_late_retry)
     }
 
@@ -321,31 +327,38 @@ impl WorkRow {
     }
 }
 
-/// Why the schedule must not try this occurrence.
+/// Why the schedule must not try this occurrence, after which `later_periods` have become due.
 fn objection(
     job: &ScheduleRow,
     rules: Rules<'_>,
     row: &WorkRow,
-    snapshot: &Snapshot,
+    later_periods: Option<i64>,
+    now: i64,
 ) -> Option<(UnfinishedCause, String)> {
-    let (Some(times), Some(ordinal), true) = (row.times(), row.ordinal, row.has_valid_period())
+    let (Some(times), Some(later_periods), true) =
+        (row.times(), later_periods, row.has_valid_period())
     else {
         return Some((GivenUp, "it has no period".into()));
     };
-    if Some(times.at) > job.assigned_until {
+    let delay = job.start_delay;
+    if Some(times.at) > job.assigned_until && row.waits_until(delay, now).is_none() {
         return Some((GivenUp, "the clock was ahead when it was due".into()));
     }
-    if row.continues_its_steps() {
+    if row.continues_its_steps(delay) {
         return None;
     }
     if row.attempts == 0 && Some(times.at) < job.resumed_at {
         return Some((Retired, "an operator had retired the job".into()));
     }
-    let is_outdated = match times.is_empty() {
-        true => times.next <= snapshot.now,
-        false => job.ordinal.saturating_sub(ordinal) > job.catch_up,
+    let is_next_due = times.next + delay <= now;
+    let is_outdated = if times.is_empty() {
+        is_next_due
+    } else {
+        // A period that got its row while the clock was ahead has a lower ordinal than the periods
+        // before it. With a delay, it has not run then, and must still get its turn.
+        later_periods > job.catch_up && (delay == 0 || is_next_due)
     };
-    let deadline = rules.policy.start_within.filter(|it| snapshot.now - times.at > micros(*it));
+    let deadline = rules.policy.start_within.filter(|it| now - times.at - delay > micros(*it));
     match (is_outdated, deadline) {
         (true, _) if row.attempts == 0 => Some((Missed, MISSED.into())),
         (true, _) => Some((GivenUp, "it was still failing when a later one was due".into())),
@@ -368,15 +381,28 @@ fn choose(
     // Half-done work goes first. Then the fewest attempts do, so that a failure blocks nothing.
     // `run_due` ends a job's turn with an occurrence that is newer than the call, so that is last.
     candidates.sort_by_key(|row| {
-        let is_resumed = row.continues_its_steps() && row.phase().delay() != Delay::Postponed;
-        (due_at(row), rules.is_after_pass_start(row), !is_resumed, row.attempts, row.period_end)
+        let is_resumed =
+            row.continues_its_steps(job.start_delay) && row.phase().delay() != Delay::Postponed;
+        (
+            due_at(row),
+            rules.is_after_pass_start(row, *now),
+            !is_resumed,
+            row.attempts,
+            row.period_end,
+        )
     });
     let is_due = candidates.first().is_some_and(|row| due_at(row) <= *now);
     let chosen = (is_due && !stores_first && !snapshot.is_paused()).then(|| candidates.remove(0));
-    let until = candidates.iter().map(due_at).chain(job.next_due_at).min();
+    // A scheduler stores each period when it ends. Other callers need to know when it can start.
+    let next = if rules.is_scheduler() { job.next_due_at } else { job.next_start() };
+    let until = candidates.iter().map(due_at).chain(next).min();
     candidates.extend(attempted);
     let has_retries = !candidates.is_empty();
     for row in candidates {
+        if !row.is_open() && row.waits_until(job.start_delay, *now).is_some() {
+            changes.reopen(row);
+            continue;
+        }
         let required = if row.is_open() { rules.is_required(&row) } else { row.required };
         changes.keep_waiting(snapshot, WorkRow { required, ..row });
     }

@@ -15,6 +15,7 @@ use crate::{
     },
     plan::{
         DueWork, Plan, Start, Step,
+        amend::{Amendment, amend},
         attempt::{Attempt, Basis, RunInfo},
         changes::Changes,
         continuous::plan_continuous,
@@ -176,6 +177,22 @@ impl Prepared {
         }
     }
 
+    /// Whether its plan needs the table of delays.
+    pub(super) fn stores_delay(&self) -> bool {
+        self.policy.delay > 0 && self.request.is_none()
+    }
+
+    /// The plan of a scheduled job that cannot run. It stores the error for the status.
+    pub(super) fn reject(&self, snapshot: &Snapshot, error: &Error) -> Plan {
+        let is_required = self.policy.required.is_on();
+        let rejection = Amendment::Reject { error: error.to_string(), is_required };
+        let mut plan = amend(snapshot, &self.policy.job, &rejection);
+        if !matches!(plan.step, Step::ReadDetails) {
+            plan.step = Step::Fail(Error::new(error.kind(), error.to_string()));
+        }
+        plan
+    }
+
     /// The work that is due by this plan, whether or not it can start.
     pub(crate) fn due_work(&self, snapshot: &Snapshot, step: &Step) -> Vec<DueWork> {
         // Any other plan has stored and counted what it skips.
@@ -198,7 +215,7 @@ impl Prepared {
     }
 
     pub(crate) fn attempt(&self, start: Start, changes: Changes, read: &Snapshot) -> Arc<Attempt> {
-        Attempt::planned(start, changes, read, self.history).into()
+        Attempt::planned(start, changes, read, self.policy.delay, self.history).into()
     }
 
     /// An attempt that no plan has made.

@@ -41,9 +41,16 @@ pub(crate) async fn decide<DB: Backend>(
     jobs: &[&Prepared],
     known: &[Completion],
 ) -> Result<Vec<(Snapshot, Plan)>, Error> {
+    let mut delay_error = None;
+    if !shared.can_store_delays() && jobs.iter().any(|job| job.stores_delay()) {
+        delay_error = Box::pin(shared.check_delays()).await?;
+    }
     let plan = |at: usize, snapshot: &mut Snapshot| {
         snapshot.completions.extend_from_slice(known);
-        jobs[at].plan(snapshot)
+        match &delay_error {
+            Some(error) if jobs[at].stores_delay() => jobs[at].reject(snapshot, error),
+            _ => jobs[at].plan(snapshot),
+        }
     };
     // The jobs of one call have one caller.
     let reporting = jobs.first().map(|job| job.reporting.clone()).unwrap_or_default();
@@ -82,8 +89,10 @@ pub(crate) async fn plan_and_save<DB: Backend>(
     plan: &(dyn Fn(usize, &mut Snapshot) -> Plan + Sync),
     reporting: &Reporting,
 ) -> Result<Vec<(Snapshot, Plan)>, Error> {
-    let read =
-        shared.ask(NOT_READ, targets.clone(), |link, it| Box::pin(snapshots::read(link, it)));
+    let about = (targets.clone(), shared.can_store_delays());
+    let read = shared.ask(NOT_READ, about, |link, (targets, with_delays)| {
+        Box::pin(snapshots::read(link, targets, *with_delays))
+    });
     let mut planned =
         Vec::from_iter(read.await?.into_iter().enumerate().map(|(at, mut snapshot)| {
             let plan = plan(at, &mut snapshot);

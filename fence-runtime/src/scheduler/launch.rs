@@ -215,7 +215,9 @@ async fn run(candidate: Candidate<'_>, holding: Holding, is_spawned: bool) -> Ra
     let attempt = run.id.attempt.as_ref();
     let is_single_unit = !matches!(&key, Key::Job(id) if id.has_schedule_row());
     // Otherwise `run_due` would never end for a job that takes longer than its period.
-    let is_last_of_pass = attempt.is_some_and(|it| job.rules().is_after_pass_start(it.row()));
+    let is_last_of_pass = attempt
+        .map(|it| it.row())
+        .is_some_and(|row| job.rules().is_after_pass_start(row, row.updated_at));
     let next_due = attempt.and_then(|it| it.start.next_due).filter(|_| has_succeeded);
     let outcome = if is_last_of_pass || (is_single_unit && has_succeeded) {
         Outcome::Done

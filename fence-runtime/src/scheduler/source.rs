@@ -212,7 +212,7 @@ fn identify(job: &impl FencedJob, names: &mut HashSet<Arc<str>>) -> Result<(JobI
     let key = work.query(None).and_then(|query| once_key(&policy, query)).map_err(of_lease)?;
     let mut settings = DefaultHasher::new();
     let schedule = policy.schedule.as_ref().map(Schedule::text);
-    (schedule, policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
+    (schedule, policy.delay, policy.catch_up, policy.retry.max_attempts()).hash(&mut settings);
     (policy.required, policy.starts, policy.start_within, &policy.renamed_from).hash(&mut settings);
     let options = job.options();
     (options.generation, options.max_runtime.is_some()).hash(&mut settings);

@@ -5,7 +5,7 @@ use std::{
     fmt,
     future::Future,
     pin::{Pin, pin},
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    sync::{Arc, Mutex, OnceLock, PoisonError, Weak, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -73,6 +73,8 @@ pub(crate) struct Shared<DB: Backend> {
     pub(crate) advised: Mutex<HashSet<(Advice, Arc<str>)>>,
     /// Whether the tables of migration 8 are usable and imported, and when that was checked.
     pub(crate) work_tables: watch::Sender<Option<(bool, Instant)>>,
+    /// Whether the table of migration 10 was usable at the latest check.
+    pub(crate) can_store_delays: AtomicBool,
     /// Lets one of the runs that wait for the import carry it out.
     pub(crate) importing: tokio::sync::Mutex<()>,
     /// The `on_given_up` hooks of the fence's schedulers.

@@ -1,6 +1,9 @@
-//! Checks that the tables of migration 8 can be used, and imports the older ones if that is due.
+//! Checks that the tables of migrations 8 and 10 can be used, and imports older ones if needed.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures_util::FutureExt;
 use tokio::time::Instant;
@@ -11,6 +14,7 @@ use crate::{
     backend::{
         Backend, Tables,
         handover::{self, Progress},
+        optional::DELAYS,
     },
     connection::pool::Connections,
     error::Error,
@@ -45,8 +49,26 @@ impl<DB: Backend> Shared<DB> {
         self.work_tables
             .send_if_modified(|known| checked.is_err() && known.take_if(|it| it.0).is_some());
         finish_import(&self.connections, &self.tables, checked?, drop).await?;
+        if !self.has_work_tables() {
+            // Migrations have run since the fence was built, perhaps also that of the delays.
+            self.check_delays().await?;
+        }
         self.work_tables.send_replace(Some((true, Instant::now())));
         Ok(())
+    }
+
+    pub(crate) fn can_store_delays(&self) -> bool {
+        self.can_store_delays.load(Relaxed)
+    }
+
+    /// Returns the error of delayed jobs if their migration or a privilege is missing.
+    pub(crate) async fn check_delays(&self) -> Result<Option<Error>, Error> {
+        let checked = self.ask("the table of delays could not be checked", (), |link, ()| {
+            Box::pin(DELAYS.check::<DB::Protocol>(link.conn, link.tables))
+        });
+        let unusable = checked.await?.err();
+        self.can_store_delays.store(unusable.is_none(), Relaxed);
+        Ok(unusable)
     }
 }
 

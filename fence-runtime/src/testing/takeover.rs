@@ -70,11 +70,15 @@ pub(super) async fn paused_at<'a, J: FencedJob + 'a>(
     job: J,
     point: Point,
 ) -> Result<(Trial<'a, J>, Arc<Run>), String> {
-    let schedule = job.work().policy(job.name()).ok().and_then(|policy| policy.schedule);
-    if schedule.is_some_and(|schedule| schedule.interval().is_none()) {
-        let cause = "a `cron` job waits for its next occurrence. Wrap the job and its successor in \
-                     `testing::occurrence`";
-        return Err(cause.into());
+    if let Ok(policy) = job.work().policy(job.name()) {
+        let fix = "Wrap the job and its successor in `testing::occurrence`";
+        if policy.schedule.is_some_and(|schedule| schedule.interval().is_none()) {
+            return Err(format!("a `cron` job waits for its next occurrence. {fix}"));
+        }
+        // Otherwise the test would fail only at some times of the day.
+        if policy.delay > 0 {
+            return Err(format!("a job with `delay` waits after each period. {fix}"));
+        }
     }
     let plan = Some((Fault::Takeover, point));
     let mut trial = Trial::new(fence, job.options(), job.work(), job, plan);

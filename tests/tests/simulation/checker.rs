@@ -25,6 +25,8 @@ pub struct Run {
     pub period: Option<Period>,
     pub attempt: u32,
     pub at: i64,
+    /// The option `delay` of the replica that has started it.
+    pub delay: Duration,
     pub end: End,
     /// It has committed the step, instead of finding its record.
     pub has_debited: bool,
@@ -181,6 +183,10 @@ impl Facts {
         let is_early =
             same().next_back().is_some_and(|it| it.end == End::Postpones && *at < it.at + delay);
         ensure!(!is_early || requests().count() > 0, "{key} ran while it was postponed");
+        // A new delay does not hold up the retry of a failed attempt.
+        let is_retry = failures + count(&[End::IsCancelled]) > 0;
+        let earliest = period.map(|(_, end)| end + run.delay.as_secs().cast_signed());
+        ensure!(is_retry || earliest <= Some(*at), "{key} ran before its delay had passed");
         match period {
             Some((start, end)) => ensure!(start <= end && end <= at, "{key} ran before it was due"),
             None => ensure!(key.starts_with("request/"), "{key} ran without a period"),

@@ -59,6 +59,8 @@ pub enum Op {
     Deploy(usize, Schedule),
     /// A replica's list has this schedule from its next reload.
     Edit(usize, Schedule),
+    /// A replica's list has a `delay` of this many minutes from its next reload.
+    Delay(usize, u32),
     /// Whether a replica lists a tenant.
     List(usize, usize, bool),
     /// Every replica lists a tenant, with `starts` set to now.
@@ -187,6 +189,24 @@ pub fn random(rng: &mut Rng) -> (Setup, Vec<Op>) {
         let returns = matches!(end, End::Succeeds | End::Fails | End::GivesUp | End::Postpones);
         let work = if returns && rng.u8(..4) == 0 { Op::RunDue } else { Op::Work };
         ops.extend((rng.u8(..5) > 0).then(|| work(rng.usize(..REPLICAS), end)));
+    }
+    (setup, ops)
+}
+
+/// A random history of a delayed job. Some delays are longer than most periods.
+pub fn random_with_delays(rng: &mut Rng) -> (Setup, Vec<Op>) {
+    let delays = [5, 180, 180, 1440, 2000, 6480];
+    let (setup, undelayed) = random(rng);
+    let first = rng.choice(delays).unwrap();
+    let mut ops = Vec::from_iter((0..REPLICAS).map(|replica| Op::Delay(replica, first)));
+    for op in undelayed {
+        ops.push(op);
+        let minutes = if rng.u8(..4) == 0 { 0 } else { rng.choice(delays).unwrap() };
+        match rng.u8(..25) {
+            0 => ops.push(Op::Delay(rng.usize(..REPLICAS), minutes)),
+            1 => ops.extend((0..REPLICAS).map(|replica| Op::Delay(replica, minutes))),
+            _ => {}
+        }
     }
     (setup, ops)
 }

@@ -14,6 +14,7 @@ mod clock;
 mod conflicts;
 mod continuous;
 mod damage;
+mod delay;
 mod dismissal;
 mod documented;
 mod due_counts;

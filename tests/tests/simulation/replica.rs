@@ -26,6 +26,8 @@ pub struct Stage {
     pub setup: Setup,
     pub name: String,
     pub schedules: [Schedule; REPLICAS],
+    /// In minutes.
+    pub delays: [u32; REPLICAS],
     pub lists: [[bool; TENANTS]; REPLICAS],
     pub starts: [Option<SystemTime>; TENANTS],
     pub names: [&'static str; REPLICAS],
@@ -84,71 +86,91 @@ impl<D: Settable> World<D> {
         // As from a table, a replica learns of an edit at its next reload.
         let list = move || {
             let stage = listing.lock().unwrap();
-            let Stage { lists, schedules, starts, .. } = stage.as_ref().unwrap();
+            let Stage { lists, schedules, starts, delays, .. } = stage.as_ref().unwrap();
             let tenants = (0..TENANTS).filter(|tenant| lists[replica][*tenant]);
             ready(anyhow::Ok(Vec::from_iter(
-                tenants.map(|it| (it, schedules[replica], starts[it])),
+                tenants.map(|it| (it, schedules[replica], starts[it], delays[replica])),
             )))
         };
-        let bill = move |(tenant, schedule, starts): (usize, Schedule, Option<SystemTime>)| {
-            let read =
-                |it: &Stage| (it.setup, it.name.clone(), it.names[replica], it.declares[replica]);
-            let (setup, name, job_name, declares) =
-                stage.lock().unwrap().as_ref().map(read).unwrap();
-            let is_optional = stage.lock().unwrap().as_ref().unwrap().is_optional;
-            let required = if is_optional { Some(false) } else { setup.required };
-            let (stage, now, hangs) = (stage.clone(), now.clone(), hangs.clone());
-            let job: Job<'static, D::Db, (), anyhow::Error> =
-                job(format!("{name}:{tenant}"), move |ctx| {
-                    Box::pin(async move {
-                        let period =
-                            ctx.period().ok().map(|it| (seconds(it.previous()), seconds(it.at())));
-                        let (key, attempt) =
-                            (ctx.work_key().unwrap().to_owned(), ctx.attempt().unwrap());
-                        // A superseded replica may start another run, which will not commit.
-                        if stage.lock().unwrap().as_ref().unwrap().generation > generation {
-                            pending::<()>().await;
-                        }
-                        let mut has_debited = false;
-                        if setup.has_steps {
-                            let debit = ctx.step("debit", async |_| {
-                                has_debited = true;
-                                anyhow::Ok(())
+        let bill =
+            move |(tenant, schedule, starts, delay): (usize, Schedule, Option<SystemTime>, u32)| {
+                let delay = Duration::from_mins(delay.into());
+                let read = |it: &Stage| {
+                    (it.setup, it.name.clone(), it.names[replica], it.declares[replica])
+                };
+                let (setup, name, job_name, declares) =
+                    stage.lock().unwrap().as_ref().map(read).unwrap();
+                let is_optional = stage.lock().unwrap().as_ref().unwrap().is_optional;
+                let required = if is_optional { Some(false) } else { setup.required };
+                let (stage, now, hangs) = (stage.clone(), now.clone(), hangs.clone());
+                let job: Job<'static, D::Db, (), anyhow::Error> =
+                    job(format!("{name}:{tenant}"), move |ctx| {
+                        Box::pin(async move {
+                            let period = ctx
+                                .period()
+                                .ok()
+                                .map(|it| (seconds(it.previous()), seconds(it.at())));
+                            let (key, attempt) =
+                                (ctx.work_key().unwrap().to_owned(), ctx.attempt().unwrap());
+                            // A superseded replica may start another run, which will not commit.
+                            if stage.lock().unwrap().as_ref().unwrap().generation > generation {
+                                pending::<()>().await;
+                            }
+                            let mut has_debited = false;
+                            if setup.has_steps {
+                                let debit = ctx.step("debit", async |_| {
+                                    has_debited = true;
+                                    anyhow::Ok(())
+                                });
+                                debit.await?;
+                            }
+                            let at = now.load(SeqCst);
+                            let end = stage.lock().unwrap().as_mut().map(|it| {
+                                let end = it.end;
+                                let run = Run {
+                                    tenant,
+                                    key,
+                                    period,
+                                    attempt,
+                                    at,
+                                    delay,
+                                    end,
+                                    has_debited,
+                                };
+                                it.facts.runs.push(run);
+                                end
                             });
-                            debit.await?;
-                        }
-                        let at = now.load(SeqCst);
-                        let end = stage.lock().unwrap().as_mut().map(|it| {
-                            let end = it.end;
-                            let run = Run { tenant, key, period, attempt, at, end, has_debited };
-                            it.facts.runs.push(run);
-                            end
-                        });
-                        match end.unwrap() {
-                            End::Succeeds if tenant == 0 => ctx.complete(async |_| Ok(())).await,
-                            End::Succeeds => Ok(()),
-                            End::Fails => anyhow::bail!("the bank is closed"),
-                            End::GivesUp => Err(ctx.give_up(anyhow::anyhow!("no such account"))),
-                            End::Postpones => Err(ctx.postpone(POSTPONEMENT).into()),
-                            End::IsPaused => {
-                                hangs.notify_one();
-                                ctx.stopping().await;
-                                anyhow::bail!("stopped")
+                            match end.unwrap() {
+                                End::Succeeds if tenant == 0 => {
+                                    ctx.complete(async |_| Ok(())).await
+                                }
+                                End::Succeeds => Ok(()),
+                                End::Fails => anyhow::bail!("the bank is closed"),
+                                End::GivesUp => {
+                                    Err(ctx.give_up(anyhow::anyhow!("no such account")))
+                                }
+                                End::Postpones => Err(ctx.postpone(POSTPONEMENT).into()),
+                                End::IsPaused => {
+                                    hangs.notify_one();
+                                    ctx.stopping().await;
+                                    anyhow::bail!("stopped")
+                                }
+                                _ => {
+                                    hangs.notify_one();
+                                    pending().await
+                                }
                             }
-                            _ => {
-                                hangs.notify_one();
-                                pending().await
-                            }
-                        }
-                    })
-                });
-            let work = schedule.work().catch_up(setup.catch_up).max_attempts(setup.max_attempts);
-            let work = required.into_iter().fold(work.starts(starts), Work::required);
-            let former = NAMES.into_iter().take_while(|it| declares && *it != job_name);
-            let work = former.fold(work, |work, name| work.renamed_from(name));
-            let job = job.work(work.name(job_name).backoff(BACKOFF, BACKOFF));
-            if setup.has_generations { job.generation(generation) } else { job }
-        };
+                        })
+                    });
+                let work =
+                    schedule.work().catch_up(setup.catch_up).max_attempts(setup.max_attempts);
+                let work =
+                    required.into_iter().fold(work.starts(starts).delay(delay), Work::required);
+                let former = NAMES.into_iter().take_while(|it| declares && *it != job_name);
+                let work = former.fold(work, |work, name| work.renamed_from(name));
+                let job = job.work(work.name(job_name).backoff(BACKOFF, BACKOFF));
+                if setup.has_generations { job.generation(generation) } else { job }
+            };
         let concurrency = self.stage(|it| it.setup.concurrency);
         let scheduler =
             self.fence_of(replica).scheduler().concurrency(concurrency).each(list, bill);

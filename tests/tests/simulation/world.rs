@@ -28,7 +28,8 @@ pub const START: i64 = 1_805_502_600;
 
 /// Empties all of fence's tables, except the record of the import.
 pub fn wipe() -> String {
-    let tables = "leases done schedules names live_names spans work steps history generations";
+    let tables =
+        "leases done schedules names live_names delays spans work steps history generations";
     String::from_iter(tables.split(' ').map(|it| format!("DELETE FROM fenced_job_{it};")))
 }
 
@@ -144,7 +145,7 @@ impl<D: Settable> World<D> {
         self.apply(Op::Deploy(0, schedule)).await?;
         // Long enough for the first period after any edit.
         let days = if matches!(schedule, Schedule::Cron("0 2 * * MON", _)) { 11 } else { 3 };
-        for minutes in [70, 10, days * 1440] {
+        for minutes in [70, 10, days * 1440 + self.stage(|it| it.delays[0])] {
             self.apply(Op::Wait(minutes)).await?;
             self.apply(Op::Work(0, End::Succeeds)).await?;
         }
@@ -194,6 +195,7 @@ impl<D: Settable> World<D> {
             // A fence remembers the tokens of a name.
             name: format!("play{}", self.plays),
             schedules: [setup.schedule; REPLICAS],
+            delays: [0; REPLICAS],
             lists: [[true; TENANTS]; REPLICAS],
             starts: [None; TENANTS],
             names: [NAMES[0]; REPLICAS],
@@ -284,6 +286,7 @@ impl<D: Settable> World<D> {
                 self.schedulers[replica] = None;
                 self.replace_fence(replica).await;
             }
+            Op::Delay(replica, minutes) => self.stage(|it| it.delays[replica] = minutes),
             Op::List(replica, tenant, is_in) => self.stage(|it| it.lists[replica][tenant] = is_in),
             Op::Return(tenant) => self.stage(|it| {
                 it.lists.iter_mut().for_each(|list| list[tenant] = true);

@@ -21,7 +21,7 @@ pub(crate) fn of_jobs<P: Sql>(
     limit: usize,
 ) -> Select<P, FailedWork> {
     let Work { outcome, retry_at, .. } = health::of_work::<P>(tables, clock);
-    let from = health::work::<P>(tables);
+    let from = health::work::<P>(tables, clock);
     // Only the keys are sorted, because an outage can fail the work of 100,000 leases.
     let ranked = format!(
         "SELECT w.lease_name AS lease_name, w.work_key AS work_key, ROW_NUMBER() OVER ( \

@@ -3,7 +3,7 @@
 //! They use only stored columns and the database's clock, so they hold when no replica is running.
 //! [`Phase`](crate::plan::phase::Phase) has the same rules for one row in Rust.
 
-use super::{Row, Sql, Tables, conflicts, invalid, join};
+use super::{Row, Sql, Tables, conflicts, delays, invalid, join};
 use crate::{
     backend::transitions,
     model::{
@@ -30,6 +30,8 @@ pub(crate) struct Clock {
     pub(crate) pauses: Pauses,
     /// Some schedule has two live names. Otherwise queries leave that optional table alone.
     pub(crate) has_conflicts: bool,
+    /// Some schedule has the option `delay`, and this login can read it.
+    pub(crate) has_delays: bool,
 }
 
 const GIVEN_UP: u8 = Health::GivenUp as u8;
@@ -41,22 +43,27 @@ pub(super) const OK: u8 = Health::Ok as u8;
 
 pub(super) const IS_RETIRED: &str = "s.state IN ('left', 'retired')";
 
-/// `s` with its lease, to follow `FROM`.
-pub(super) fn schedules<P: Sql>(tables: &Tables) -> String {
-    let (schedules, leases, index) =
-        (tables.schedules(), tables.leases(), P::force_index("PRIMARY"));
-    format!("{schedules} s LEFT JOIN {leases} l{index} ON l.lease_name = s.lease_name")
+/// `s` with its lease and its delay, to follow `FROM`.
+pub(super) fn schedules<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+    format!(
+        "{} s LEFT JOIN {} l{} ON l.lease_name = s.lease_name{}",
+        tables.schedules(),
+        tables.leases(),
+        P::force_index("PRIMARY"),
+        delays::join(tables, clock)
+    )
 }
 
-/// `w` with its lease and its schedule, to follow `FROM`.
-pub(super) fn work<P: Sql>(tables: &Tables) -> String {
+/// `w` with its lease, its schedule and that schedule's delay, to follow `FROM`.
+pub(super) fn work<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     format!(
         "{} w LEFT JOIN {} l{} ON l.lease_name = w.lease_name \
-         LEFT JOIN {} s ON s.lease_name = w.lease_name AND s.schedule_id = w.schedule_id",
+         LEFT JOIN {} s ON s.lease_name = w.lease_name AND s.schedule_id = w.schedule_id{}",
         tables.work(),
         tables.leases(),
         P::force_index("PRIMARY"),
-        tables.schedules()
+        tables.schedules(),
+        delays::join(tables, clock)
     )
 }
 
@@ -223,9 +230,11 @@ pub(super) fn is_notable_schedule<P: Sql>(tables: &Tables, clock: &Clock) -> Str
 pub(super) fn of_schedule<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     let (late, is_paused) = (clock.overdue_before, is_paused::<P>(tables, clock, "s"));
     let has_conflict = conflicts::is_of_schedule(tables, clock);
+    let delay = delays::length(clock);
     format!(
         "CASE WHEN {IS_RETIRED} THEN {OK} WHEN {has_conflict} THEN {OVERDUE} \
-         WHEN (s.next_due_at < {late} OR s.overdue_at < {late}) AND NOT {is_paused} THEN {OVERDUE} \
+         WHEN (s.next_due_at < {late} - {delay} OR s.overdue_at < {late}) AND NOT {is_paused} \
+            THEN {OVERDUE} \
          WHEN s.state <> 'active' THEN {FAILING} WHEN {is_paused} THEN {PAUSED} ELSE {OK} END"
     )
 }
@@ -268,7 +277,8 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
     );
     let retry_at = format!(
         "CASE WHEN {is_waiting} AND NOT {is_exhausted} AND w.retry_at IS NOT NULL \
-         THEN {ended} + COALESCE(w.backoff, 0) END"
+         THEN {} END",
+        delays::after_wait(clock, &format!("{ended} + COALESCE(w.backoff, 0)"))
     );
     let outcome = format!(
         "CASE WHEN w.state <> 'running' OR {is_running} THEN w.outcome \
@@ -296,10 +306,11 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
     let late_then = format!("w.updated_at - {}", now - late);
     // No later occurrence is due for a rerun or an extra run, so it has the limit of `once` work.
     let request_limit = micros(Retry::default().longest_delay());
+    let delay = delays::length(clock);
     let is_stalled = format!(
         "((w.kind = 'once' AND w.state IN ('waiting', 'running') AND w.first_due_at < \
                 CASE WHEN {is_running} OR {is_postponed} THEN {late_then} ELSE {late} END \
-            OR w.ordinal IS NOT NULL AND {is_postponed} AND w.next_due_at < {late_then} \
+            OR w.ordinal IS NOT NULL AND {is_postponed} AND w.next_due_at < {late_then} - {delay} \
             OR w.schedule_id IS NOT NULL AND w.ordinal IS NULL AND w.request_id IS NOT NULL \
                 AND {is_postponed} AND w.requested_at + {request_limit} < {late_then}) IS TRUE)"
     );

@@ -1,7 +1,7 @@
 //! Sums by job. Only the schedules that may be unhealthy are joined with their leases.
 
 use super::{
-    Row, Select, Sql, Tables, conflicts,
+    Row, Select, Sql, Tables, conflicts, delays,
     health::{self, Clock, FAILING, IS_RETIRED, Work, is_shown},
     unfinished::Filter,
 };
@@ -80,7 +80,7 @@ pub(crate) fn parts<P: Sql>(
                 &format!("COUNT(CASE WHEN NOT {IS_RETIRED} AND {has_conflict} THEN 1 END)"),
             ),
             ("retired", &format!("COUNT(CASE WHEN {IS_RETIRED} THEN 1 END)")),
-            ("next_at", &format!("MIN(CASE WHEN s.state = 'active' THEN {NEXT_RUN} END)")),
+            ("next_at", &format!("MIN(CASE WHEN s.state = 'active' THEN {} END)", next_run(clock))),
             (
                 "succeeded_at",
                 &format!(
@@ -90,9 +90,10 @@ pub(crate) fn parts<P: Sql>(
             ),
         ],
         &format!(
-            "{} s LEFT JOIN {} d ON d.lease_name = s.lease_name AND d.work_key = s.last_key \
+            "{} s{} LEFT JOIN {} d ON d.lease_name = s.lease_name AND d.work_key = s.last_key \
              WHERE {} GROUP BY s.job LIMIT {limit}",
             tables.schedules(),
+            delays::join(tables, clock),
             tables.done(),
             scope("s")
         ),
@@ -112,9 +113,14 @@ pub(crate) fn parts<P: Sql>(
 }
 
 /// After two occurrences without a success, it stays at the second. A continuous job has none.
-const NEXT_RUN: &str = "CASE WHEN s.schedule = 'continuous' THEN NULL \
-    WHEN s.next_due_at < s.overdue_at THEN s.next_due_at \
-    ELSE COALESCE(s.overdue_at, s.next_due_at) END";
+fn next_run(clock: &Clock) -> String {
+    let next_start = format!("s.next_due_at + {}", delays::length(clock));
+    format!(
+        "CASE WHEN s.schedule = 'continuous' THEN NULL \
+         WHEN {next_start} < s.overdue_at THEN {next_start} \
+         ELSE COALESCE(s.overdue_at, {next_start}) END"
+    )
+}
 
 fn notable<P: Sql>(
     tables: &Tables,
@@ -138,7 +144,7 @@ fn notable<P: Sql>(
         has_pause("s"),
         flag(&format!("{of_schedule} = {}", Health::Overdue as u8)),
         P::to_integer("NULL"),
-        health::schedules::<P>(tables),
+        health::schedules::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "s"),
         health::is_notable_schedule::<P>(tables, clock),
         tables.leases(),
@@ -155,7 +161,7 @@ fn notable<P: Sql>(
          FROM {} WHERE {} AND {}",
         has_pause("w"),
         flag(&is_overdue),
-        health::work::<P>(tables),
+        health::work::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "w"),
         is_shown(tables)
     );

@@ -12,6 +12,7 @@ use crate::error::{Error, ErrorKind};
 
 pub(crate) mod actions;
 pub(crate) mod conflicts;
+mod delays;
 pub(crate) mod failures;
 pub(crate) mod health;
 pub(crate) mod history;

@@ -30,7 +30,7 @@ pub(crate) fn page<P: Sql>(
          WHERE {}{} AND w.kind IN ('once', 'occurrence', 'extra') AND w.units = 1 AND {is_open} \
             AND {}{}{} ORDER BY w.lease_name, w.work_key LIMIT {limit}",
         WorkRow::selected(),
-        health::work::<P>(tables),
+        health::work::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "w"),
         filter.work::<P>(),
         is_not_done(tables),

@@ -2,7 +2,7 @@
 
 use self::KeyState::{Done, Failed, Running, Unfinished};
 use super::{
-    Row, Select, Sql, Tables,
+    Row, Select, Sql, Tables, delays,
     health::{self, Clock, Work, is_shown},
     unfinished::Filter,
 };
@@ -40,20 +40,22 @@ fn decode<P: Sql>(row: &Row<P>) -> Result<KeyCount, sqlx::Error> {
     })
 }
 
-/// The commonest valid schedules, with the number of leases that have each.
+/// The commonest valid schedules, each with the shortest delay of its leases.
 pub(crate) fn schedules<P: Sql>(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
-) -> Select<P, (String, u64)> {
+) -> Select<P, (String, i64)> {
     let sql = format!(
-        "SELECT s.schedule AS schedule, COUNT(*) AS n FROM {} s WHERE {} \
+        "SELECT s.schedule AS schedule, COUNT(*) AS n, {} AS start_delay FROM {} s{} WHERE {} \
          AND s.state NOT IN ('rejected', 'damaged') AND s.schedule IS NOT NULL \
          GROUP BY s.schedule ORDER BY 2 DESC, 1 LIMIT 2",
+        P::to_integer(&format!("MIN({})", delays::length(clock))),
         tables.schedules(),
+        delays::join(tables, clock),
         filter.scope::<P>(tables, clock, "s")
     );
-    Select { sql, decode: |row| Ok((row.text("schedule")?, row.count("n")?)) }
+    Select { sql, decode: |row| Ok((row.text("schedule")?, row.int("start_delay")?)) }
 }
 
 /// The queries for the keys from `first` on.
@@ -90,7 +92,7 @@ pub(crate) fn keys<P: Sql>(
             FROM {} WHERE {} AND w.last_key >= {first} AND w.completion_key = w.work_key \
             AND (w.attempts > 0 OR {is_listed}) AND {}) a \
          GROUP BY a.first_key, a.last_key, a.state",
-        health::work::<P>(tables),
+        health::work::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "w"),
         is_shown(tables)
     );

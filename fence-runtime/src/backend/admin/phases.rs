@@ -37,7 +37,7 @@ pub(crate) fn of_all_rows<P: Sql>(tables: &Tables, clock: &Clock) -> Select<P, (
         WorkRow::selected(),
         is_not_done(tables),
         transitions::is_postponed("w."),
-        health::work::<P>(tables)
+        health::work::<P>(tables, clock)
     );
     Select {
         sql,

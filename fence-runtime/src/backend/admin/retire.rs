@@ -3,7 +3,7 @@
 use super::{
     Select, Sql, Tables, Write,
     actions::{self, Action},
-    any_of,
+    any_of, delays,
     health::{self, Clock, IS_RETIRED, is_shown},
     join, keys,
     unfinished::Filter,
@@ -38,14 +38,24 @@ pub(crate) fn unretired<P: Sql>(
     let sql = format!(
         "{} UNION {} ORDER BY 1, 2 LIMIT {limit}",
         page("s", format!("{} s", tables.schedules()), &format!("NOT {IS_RETIRED}")),
-        page("w", health::work::<P>(tables), &is_optional)
+        page("w", health::work::<P>(tables, clock), &is_optional)
     );
     Select { sql, decode: |row| Ok((row.text("lease_name")?, row.text("job")?)) }
 }
 
-pub(crate) fn schedules<P: Sql>(tables: &Tables, leases: &[String]) -> Select<P, ScheduleRow> {
-    let (columns, table, leases) = (ScheduleRow::selected(), tables.schedules(), keys::<P>(leases));
-    let sql = format!("SELECT {columns} FROM {table} s WHERE s.lease_name IN ({leases})");
+pub(crate) fn schedules<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    leases: &[String],
+) -> Select<P, ScheduleRow> {
+    let sql = format!(
+        "SELECT {}, {} AS start_delay FROM {} s{} WHERE s.lease_name IN ({})",
+        ScheduleRow::selected(),
+        P::to_integer(delays::length(clock)),
+        tables.schedules(),
+        delays::join(tables, clock),
+        keys::<P>(leases)
+    );
     Select { sql, decode: ScheduleRow::decode }
 }
 

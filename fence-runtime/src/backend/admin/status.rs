@@ -1,7 +1,7 @@
 //! Pages and counts of leases. A lease exists if it has a lease row or a schedule.
 
 use super::{
-    Row, Select, Sql, Tables,
+    Row, Select, Sql, Tables, delays,
     health::{self, Clock, IS_RETIRED, Work, is_shown},
     join, keys, starts_with, unfinished, up_to_prefix,
 };
@@ -152,11 +152,11 @@ fn ranked<P: Sql>(tables: &Tables, clock: &Clock, filter: &NameFilter, with_ok: 
             " UNION ALL SELECT s.lease_name, {} FROM {} WHERE {}{} \
              UNION ALL SELECT w.lease_name, {} FROM {} WHERE {} AND {}",
             health::of_schedule::<P>(tables, clock),
-            health::schedules::<P>(tables),
+            health::schedules::<P>(tables, clock),
             filter.on::<P>(tables, clock, "s.lease_name", None),
             only(health::is_notable_schedule::<P>(tables, clock)),
             health::of_work::<P>(tables, clock).health,
-            health::work::<P>(tables),
+            health::work::<P>(tables, clock),
             filter.on::<P>(tables, clock, "w.lease_name", None),
             is_shown(tables)
         );
@@ -202,7 +202,7 @@ pub(crate) fn counts<P: Sql>(
         sql += &format!(
             " UNION ALL SELECT NULL, COUNT(DISTINCT s.lease_name) FROM {} \
              WHERE s.succeeded_at IS NULL AND {} AND {} IS NOT TRUE",
-            health::schedules::<P>(tables),
+            health::schedules::<P>(tables, clock),
             filter.on::<P>(tables, clock, "s.lease_name", None),
             is_used::<P>()
         );
@@ -284,13 +284,14 @@ pub(crate) fn schedules<P: Sql>(
     names: &[String],
 ) -> Select<P, Judged<ScheduleRow>> {
     let sql = format!(
-        "SELECT {}, {} AS health, {} AS obstacle, {} AS paused_name FROM {} \
+        "SELECT {}, {} AS health, {} AS obstacle, {} AS paused_name, {} AS start_delay FROM {} \
          WHERE s.lease_name IN ({})",
         ScheduleRow::selected(),
         health::of_schedule::<P>(tables, clock),
         health::schedule_obstacle::<P>(tables, clock),
         health::paused_name::<P>(tables, clock, "s"),
-        health::schedules::<P>(tables),
+        P::to_integer(delays::length(clock)),
+        health::schedules::<P>(tables, clock),
         keys::<P>(names)
     );
     Select { sql, decode: judged }
@@ -307,6 +308,7 @@ pub(crate) struct ShownWork {
     pub(crate) is_listed: bool,
     pub(crate) is_delayed: bool,
     pub(crate) is_latest: bool,
+    pub(crate) waits_until: Option<i64>,
     /// It has an entry of its own. Otherwise its schedule's entry describes it.
     pub(crate) is_apart: bool,
     /// How many such rows the lease has, returned or not.
@@ -317,8 +319,8 @@ impl ShownWork {
     pub(crate) fn unit(&self) -> Unit<'_> {
         let row = &self.work.row;
         let phase = if self.is_running { Phase::Running } else { row.phase() };
-        let &Self { is_listed, is_delayed, is_latest, .. } = self;
-        Unit { row, phase, is_listed, is_delayed, is_latest }
+        let &Self { is_listed, is_delayed, waits_until, is_latest, .. } = self;
+        Unit { row, phase, is_listed, is_delayed, waits_until, is_latest }
     }
 }
 
@@ -353,6 +355,7 @@ pub(crate) fn work<P: Sql>(
         ("is_listed", &is_listed),
         ("is_delayed", &is_delayed),
         ("is_apart", &is_apart),
+        ("is_latest", &delays::is_latest_due(tables, clock)),
     ];
     let flags = join(
         flags.iter().map(|(name, test)| format!("CASE WHEN {test} THEN 1 ELSE 0 END AS {name}")),
@@ -362,13 +365,14 @@ pub(crate) fn work<P: Sql>(
             ROW_NUMBER() OVER ({part} ORDER BY j.health, j.is_latest DESC, j.w_work_key) AS place \
             FROM (SELECT {}, {health} AS health, {} AS obstacle, {} AS paused_name, \
                 {outcome} AS outcome, {retry_at} AS retry_at, {flags}, \
-                CASE WHEN w.work_key = s.last_key THEN 1 ELSE 0 END AS is_latest \
+                {} AS waits_until \
                 FROM {} WHERE w.lease_name IN ({}) AND {}) j) r \
          WHERE r.is_apart = 0 OR r.place <= {JOBS_LISTED} ORDER BY r.w_job, r.w_work_key",
         WorkRow::selected(),
         health::work_obstacle::<P>(tables, clock),
         health::paused_name::<P>(tables, clock, "w"),
-        health::work::<P>(tables),
+        P::to_integer(&delays::waits_until(clock)),
+        health::work::<P>(tables, clock),
         keys::<P>(names),
         is_shown(tables),
         part = "PARTITION BY j.w_lease_name, j.is_apart"
@@ -387,6 +391,7 @@ pub(crate) fn work<P: Sql>(
                 is_listed: row.int("is_listed")? != 0,
                 is_delayed: row.int("is_delayed")? != 0,
                 is_latest: row.int("is_latest")? != 0,
+                waits_until: row.opt_int("waits_until")?,
                 is_apart: row.int("is_apart")? != 0,
                 of_lease: row.count("of_lease")?,
             })

@@ -107,7 +107,7 @@ impl Filter {
             self.is_range.map(|it| if it { " AND w.units > 1" } else { " AND w.units <= 1" });
         format!(
             "{} WHERE {} AND {is_selected}{}{}{}{}",
-            health::work::<P>(tables),
+            health::work::<P>(tables, clock),
             self.scope::<P>(tables, clock, "w"),
             self.work::<P>(),
             as_of.unwrap_or_default(),
@@ -234,7 +234,7 @@ pub(crate) fn pending_retries<P: Sql>(
          FROM {} WHERE w.request_id IS NOT NULL \
             AND (w.required = 1 AND w.cause IS NOT NULL OR {is_retry}) AND {}{} AND {}",
         health::work_obstacle::<P>(tables, clock),
-        health::work::<P>(tables),
+        health::work::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "w"),
         filter.work::<P>(),
         is_not_done(tables)

@@ -1,7 +1,7 @@
 //! Reads a few work rows in any state, to explain why an action has had no effect.
 
 use super::{
-    Select, Sql, Tables,
+    Select, Sql, Tables, delays,
     health::{self, Clock, Work, is_not_done, is_shown},
     unfinished::Filter,
 };
@@ -16,13 +16,14 @@ pub(crate) struct StoredUnit {
     phase: Phase,
     is_listed: bool,
     is_delayed: bool,
+    waits_until: Option<i64>,
     is_latest: bool,
 }
 
 impl StoredUnit {
     pub(crate) fn unit(&self) -> Unit<'_> {
-        let &Self { ref row, phase, is_listed, is_delayed, is_latest } = self;
-        Unit { row, phase, is_listed, is_delayed, is_latest }
+        let &Self { ref row, phase, is_listed, is_delayed, waits_until, is_latest } = self;
+        Unit { row, phase, is_listed, is_delayed, waits_until, is_latest }
     }
 }
 
@@ -44,11 +45,13 @@ pub(crate) fn latest<P: Sql>(
             CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running, \
             CASE WHEN {is_listed} AND {is_shown} THEN 1 ELSE 0 END AS is_listed, \
             CASE WHEN {is_delayed} THEN 1 ELSE 0 END AS is_delayed, \
-            CASE WHEN w.work_key = s.last_key THEN 1 ELSE 0 END AS is_latest \
+            CASE WHEN {} THEN 1 ELSE 0 END AS is_latest, {} AS waits_until \
          FROM {} WHERE {}{selected} ORDER BY w.updated_at DESC LIMIT {limit}",
         WorkRow::selected(),
         is_not_done(tables),
-        health::work::<P>(tables),
+        delays::is_latest_due(tables, clock),
+        P::to_integer(&delays::waits_until(clock)),
+        health::work::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "w"),
     );
     Select {
@@ -67,6 +70,7 @@ pub(crate) fn latest<P: Sql>(
                 phase,
                 is_listed: stored.int("is_listed")? != 0,
                 is_delayed: stored.int("is_delayed")? != 0,
+                waits_until: stored.opt_int("waits_until")?,
                 is_latest: stored.int("is_latest")? != 0,
             })
         },

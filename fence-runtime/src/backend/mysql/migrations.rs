@@ -25,6 +25,7 @@ impl Migrations for My {
         (7, "steps", include_str!("../../../migrations/mysql/0007_steps.sql")),
         (8, "work", include_str!("../../../migrations/mysql/0008_work.sql")),
         (9, "live_names", include_str!("../../../migrations/mysql/0009_live_names.sql")),
+        (10, "delays", include_str!("../../../migrations/mysql/0010_delays.sql")),
     ];
     const FROM_FORMAT_1: &'static str = include_str!("../../../migrations/from_format_1/mysql.sql");
     const ROUTINES: Option<&'static str> =

@@ -20,6 +20,7 @@ impl Migrations for Pg {
         (7, "steps", include_str!("../../../migrations/postgres/0007_steps.sql")),
         (8, "work", include_str!("../../../migrations/postgres/0008_work.sql")),
         (9, "live_names", include_str!("../../../migrations/postgres/0009_live_names.sql")),
+        (10, "delays", include_str!("../../../migrations/postgres/0010_delays.sql")),
     ];
     const FROM_FORMAT_1: &'static str =
         include_str!("../../../migrations/from_format_1/postgres.sql");

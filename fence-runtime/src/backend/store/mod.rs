@@ -1,7 +1,7 @@
 //! The SQL that all databases share, in a file for each table.
 //!
-//! A transaction locks a lease's rows in this order: generation, lease, schedule, work, history,
-//! steps. A batch takes its leases in name order.
+//! A transaction locks a lease's rows in this order: generation, lease, schedule, delay, work,
+//! history, steps. A batch takes its leases in name order.
 //!
 //! A write that depends on another table selects its key with a subquery. If that finds nothing,
 //! InnoDB locks nothing. With the same test as a further condition, MariaDB would wait for the row.
@@ -10,6 +10,7 @@ use super::Columns;
 use crate::plan::rows::{NameRow, ScheduleRow, Span, WorkRow};
 
 pub(crate) mod blockers;
+pub(crate) mod delays;
 pub(crate) mod done;
 pub(crate) mod generations;
 pub(crate) mod handover;
@@ -33,6 +34,9 @@ pub(super) fn fragments() -> Vec<(&'static str, String)> {
         ("{lease_columns}", leases::COLUMNS),
         ("{job_pause}", leases::JOB_PAUSE),
         ("{snapshot_columns}", snapshots::COLUMNS),
+        ("{other_jobs}", snapshots::OTHER_JOBS),
+        ("{job_tables}", snapshots::JOB_TABLES),
+        ("{is_planned_work}", snapshots::IS_PLANNED_WORK),
         ("{old_schedules}", handover::OLD_SCHEDULES),
         ("{if_saved}", schedules::IF_SAVED),
         ("{if_held}", transitions::IF_HELD),

@@ -22,6 +22,8 @@ pub(crate) const WORK: Table = Table::new("fenced_job_work", 8, "schedules, retr
 pub(crate) const IMPORT: Table = Table::new("fenced_job_import", 8, "schedules").only("SELECT");
 pub(crate) const LIVE_NAMES: Table =
     Table::new("fenced_job_live_names", 9, "the check for two jobs with one schedule");
+pub(crate) const DELAYS: Table =
+    Table::new("fenced_job_delays", 10, "the option `delay`").only("SELECT, INSERT, DELETE");
 /// What a job needs whose attempts are stored.
 pub(crate) const FOR_ATTEMPTS: [Table; 5] = [WORK, SCHEDULES, NAMES, SPANS, IMPORT];
 pub(crate) const HISTORY: Table = Table::new("fenced_job_history", 6, "history");

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{history, leases::CREATE_LEASE, transitions};
+use super::{delays, history, leases::CREATE_LEASE, transitions};
 use crate::{
     backend::{Columns, Link, List, Note, Sql, Values, statements, values},
     model::lease::LeaseName,
@@ -49,10 +49,12 @@ statements! {
         WHERE lease_name = $lease AND schedule_id = $saved_id AND version = $new_version";
 
     /// For a success that `ADVANCE` cannot learn of from the completion record of `last_key`, or
-    /// that ends being overdue.
+    /// that ends being overdue. A delayed job is on track for the periods whose delay has passed.
     pub(super) BACK_ON_TRACK = "
         UPDATE {schedules} SET version = $new_version, updated_at = {now}, succeeded_at = {now},
-            on_track_at = {now}, overdue_at = CASE WHEN state <> 'active' THEN overdue_at END
+            on_track_at = CASE WHEN on_track_at BETWEEN {now} - $start_delay AND {now}
+                THEN on_track_at ELSE {now} - $start_delay END,
+            overdue_at = CASE WHEN state <> 'active' THEN overdue_at END
         WHERE lease_name = $lease AND schedule_id = $schedule_id";
 
     RENAME_WORK = "
@@ -161,6 +163,7 @@ fn schedule(change: &ScheduleChange, base: &Values) -> List {
             .and_if(change.is_revision(), &[REVISE], &values)
             .and_if(read.job != row.job, &[RENAME_WORK], &values),
     };
+    list = list.then(delays::store(change, base));
     if let Some((from, to)) = reopened {
         list = list.and(&[REOPEN_MISSED], &values!(..base, from: from, to: to));
     }

@@ -26,37 +26,52 @@ pub(super) const COLUMNS: &str = "
     d.work_key AS done_key, d.fence_token AS done_token, {micros d.done_at} AS done_us,
     wd.fence_token AS row_done_token, {micros wd.done_at} AS row_done_us, {n.*}, {s.*}, {w.*}";
 
+/// `{other_jobs}`: the columns that show whether the lease has other schedules, and work of those.
+pub(super) const OTHER_JOBS: &str = "
+    (SELECT MIN(j.schedule_id) FROM {schedules} j
+        WHERE j.lease_name = $lease AND j.schedule_id <> COALESCE(n.schedule_id, 0)) AS other_id,
+    (SELECT MIN(v.schedule_id) FROM {work} v WHERE v.lease_name = $lease
+        AND v.work_key > COALESCE(s.last_key, '') AND v.schedule_id <> n.schedule_id)
+    AS other_work_id";
+
+/// `{job_tables}`: `l`, `n`, `m` and `s`, to follow `FROM`.
+pub(super) const JOB_TABLES: &str = "
+    (SELECT 1 AS one) one
+    LEFT JOIN {leases} l ON l.lease_name = $lease
+    LEFT JOIN {names} n ON n.lease_name = $lease AND n.job = $job
+    LEFT JOIN {names} m ON n.is_shared = 1 AND m.lease_name = $lease
+        AND m.schedule_id = n.schedule_id AND m.job <> $job
+    LEFT JOIN {schedules} s ON s.lease_name = $lease AND s.schedule_id = n.schedule_id";
+
+/// `{is_planned_work}`: the schedule tries `w` or may try it again, or has yet to remove it. Older
+/// unfinished work and its retries can be many rows, and concern no plan.
+pub(super) const IS_PLANNED_WORK: &str = "
+    (w.work_key = s.last_key OR w.schedule_id = s.schedule_id
+        AND (w.ordinal >= s.ordinal - s.catch_up
+            OR w.state IN ('waiting', 'running', 'dropped')
+                AND (w.cause IS NULL OR w.request_id IS NULL)))";
+
 statements! {
-    /// With the work that the schedule tries or may try again, or that it has yet to remove. Older
-    /// unfinished work and its retries can be many rows, and concern no plan.
+    /// For a login that cannot use `fenced_job_delays`.
     READ_SCHEDULE = "
-        SELECT {snapshot_columns}, (SELECT MIN(j.schedule_id) FROM {schedules} j
-            WHERE j.lease_name = $lease AND j.schedule_id <> COALESCE(n.schedule_id, 0))
-                AS other_id,
-            (SELECT MIN(v.schedule_id) FROM {work} v WHERE v.lease_name = $lease
-                AND v.work_key > COALESCE(s.last_key, '') AND v.schedule_id <> n.schedule_id)
-            AS other_work_id
-        FROM (SELECT 1 AS one) one
-        LEFT JOIN {leases} l ON l.lease_name = $lease
-        LEFT JOIN {names} n ON n.lease_name = $lease AND n.job = $job
-        LEFT JOIN {names} m ON n.is_shared = 1 AND m.lease_name = $lease
-            AND m.schedule_id = n.schedule_id AND m.job <> $job
-        LEFT JOIN {schedules} s ON s.lease_name = $lease AND s.schedule_id = n.schedule_id
+        SELECT {snapshot_columns}, {other_jobs} FROM {job_tables}
         LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = s.last_key
-        LEFT JOIN {work} w ON w.lease_name = $lease
-            AND (w.work_key = s.last_key OR w.schedule_id = s.schedule_id
-                AND (w.ordinal >= s.ordinal - s.catch_up
-                    OR w.state IN ('waiting', 'running', 'dropped')
-                        AND (w.cause IS NULL OR w.request_id IS NULL)))
+        LEFT JOIN {work} w ON w.lease_name = $lease AND {is_planned_work}
+        LEFT JOIN {done} wd ON wd.lease_name = $lease AND wd.work_key = w.completion_key";
+
+    /// A delayed job needs further closed rows: the periods that wait, the latest one that is due,
+    /// and those that it takes up again when it returns to its list.
+    READ_SCHEDULE_AND_DELAY = "
+        SELECT {snapshot_columns}, {other_jobs}, y.start_delay AS start_delay FROM {job_tables}
+        LEFT JOIN {delays} y ON y.lease_name = $lease AND y.schedule_id = s.schedule_id
+        LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = s.last_key
+        LEFT JOIN {work} w ON w.lease_name = $lease AND ({is_planned_work}
+            OR w.schedule_id = y.schedule_id AND w.ordinal IS NOT NULL
+                AND (w.next_due_at > {now} - y.start_delay OR w.cause = 'retired'))
         LEFT JOIN {done} wd ON wd.lease_name = $lease AND wd.work_key = w.completion_key";
 
     READ_UNIT = "
-        SELECT {snapshot_columns} FROM (SELECT 1 AS one) one
-        LEFT JOIN {leases} l ON l.lease_name = $lease
-        LEFT JOIN {names} n ON n.lease_name = $lease AND n.job = $job
-        LEFT JOIN {names} m ON n.is_shared = 1 AND m.lease_name = $lease
-            AND m.schedule_id = n.schedule_id AND m.job <> $job
-        LEFT JOIN {schedules} s ON s.lease_name = $lease AND s.schedule_id = n.schedule_id
+        SELECT {snapshot_columns} FROM {job_tables}
         LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = $key
         LEFT JOIN {work} w ON w.lease_name = $lease AND w.work_key = $key
         LEFT JOIN {done} wd ON wd.lease_name = $lease AND wd.work_key = w.completion_key";
@@ -86,20 +101,23 @@ fn of(Target { lease, job, key, .. }: &Target) -> Values {
     values!(lease: lease, job: job, key: key)
 }
 
-/// One snapshot for each target, in order and without details.
+/// One snapshot for each target, in order and without details. `with_delays` needs migration 10.
 pub(crate) async fn read<P: Sql>(
     link: &mut Link<'_, P>,
     targets: &[Target],
+    with_delays: bool,
 ) -> sqlx::Result<Vec<Snapshot>> {
+    let read_schedule = if with_delays { READ_SCHEDULE_AND_DELAY } else { READ_SCHEDULE };
     let list = targets.iter().map(|target| {
-        let read = if target.key.is_some() { READ_UNIT } else { READ_SCHEDULE };
+        let read = if target.key.is_some() { READ_UNIT } else { read_schedule };
         let pause = |name| List::of(&[FIND_PAUSE], &values!(rule: rule_of(name)));
         List::of(&[read], &of(target))
             .then(target.renamed_from.iter().map(|it| pause(it)).collect())
     });
     let response = link.read(list.collect()).await?;
     let mut pauses = response.of(&[FIND_PAUSE]);
-    let results = targets.iter().zip(response.of(&[READ_SCHEDULE, READ_UNIT]));
+    let reads = [read_schedule, READ_UNIT];
+    let results = targets.iter().zip(response.of(&reads));
     Result::from_iter(results.map(|(target, result)| {
         let mut snapshot = decode(target, &result.rows)?;
         for (name, pause) in target.renamed_from.iter().zip(pauses.by_ref()) {

@@ -259,7 +259,7 @@ statements! {
         WHERE lease_name = {if_saved} AND work_key = $work_key AND version = $version";
 
     /// Stops trying work that is missed, too late, given up or retired, or whose request is
-    /// cancelled.
+    /// cancelled. It also reopens a retired period whose delay has not passed.
     PASS_OVER = "
         UPDATE {work} SET version = $new_version, updated_at = {now}, state = $state,
             cause = $cause, required = $required, outcome = $outcome, request_id = $request_id
@@ -297,7 +297,7 @@ pub(super) fn without_lease(
             List::of(&[ADD_WORK], &values.with_new_version()).then(rest.unwrap_or_default())
         }
         Transition::Lose => List::of(&[LOSE], &values),
-        Transition::PassOver => List::of(&[PASS_OVER], &values),
+        Transition::PassOver | Transition::Reopen => List::of(&[PASS_OVER], &values),
         Transition::Adopt => List::of(&[ADOPT], &values),
         Transition::Remove => List::of(&[REMOVE_WORK], &values),
         Transition::CancelRequest(why) => List::of(
@@ -344,6 +344,7 @@ fn of_run(Claim { name, owner, .. }: &Claim, attempt: &Attempt) -> Values {
     values!(
         lease: name, owner: owner, work_key: work_key, completion_key: completion_key,
         schedule_id: schedule_id, new_version: new_version(), history: attempt.history,
+        start_delay: attempt.start_delay,
     )
 }
 

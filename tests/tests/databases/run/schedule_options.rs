@@ -44,7 +44,10 @@ async fn unnamed(_ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
     Ok(())
 }
 
-#[fenced_job(lease = "a", cron = "@daily", required = false, starts = since, start_within = delay)]
+#[fenced_job(
+    lease = "a", cron = "@daily", required = false, starts = since, start_within = delay,
+    delay = delay
+)]
 async fn late(
     _ctx: &FenceCtx<Sqlite>,
     since: Option<String>,
@@ -53,7 +56,13 @@ async fn late(
     Ok(())
 }
 
-#[fenced_job(lease = "a", cron = "@daily", starts = "2027-03-01", start_within = "1m")]
+#[fenced_job(
+    lease = "a",
+    cron = "@daily",
+    starts = "2027-03-01",
+    start_within = "1m",
+    delay = "1m"
+)]
 async fn later(_ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
     Ok(())
 }
@@ -71,7 +80,8 @@ async fn configured(
 fn options_reach_the_work() {
     let tenant = || Tenant { cron: "0 3 * * *".into(), zone: ZONE };
     let (at_three, minute) = (Work::cron("0 3 * * *", ZONE), Duration::from_mins(1));
-    let bounded = Work::cron("@daily", "UTC").starts("2027-03-01").start_within(minute);
+    let bounded =
+        Work::cron("@daily", "UTC").starts("2027-03-01").start_within(minute).delay(minute);
     for (found, expected) in [
         (late(Some("2027-03-01".into()), minute).work(), bounded.clone().required(false)),
         (later().work(), bounded),

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "servers")]
 mod copies;
+mod delays;
 mod doctor;
 mod format_5;
 mod format_6;

@@ -1,0 +1,60 @@
+//! The option `delay` in reports, as SQL over a schedule row `s`, its delay `y` and a work row `w`.
+//! While no job has a delay, reports leave its optional table alone.
+
+use super::{Tables, health::Clock};
+
+/// Follows `s` in `FROM`. The other functions of this file need it.
+pub(super) fn join(tables: &Tables, clock: &Clock) -> String {
+    if !clock.has_delays {
+        return String::new();
+    }
+    format!(
+        " LEFT JOIN {} y ON y.lease_name = s.lease_name AND y.schedule_id = s.schedule_id",
+        tables.delays()
+    )
+}
+
+/// In microseconds; 0 for a job without a delay.
+pub(super) fn length(clock: &Clock) -> &'static str {
+    if clock.has_delays { "COALESCE(y.start_delay, 0)" } else { "0" }
+}
+
+/// When the delay of `w` ends. NULL if it has none, or has had an attempt.
+fn end_of_wait(clock: &Clock) -> Option<&'static str> {
+    let end = "CASE WHEN w.kind = 'occurrence' AND w.attempts = 0 \
+               THEN w.period_end + y.start_delay END";
+    clock.has_delays.then_some(end)
+}
+
+/// The later of `time` and the end of the delay of `w`.
+pub(super) fn after_wait(clock: &Clock, time: &str) -> String {
+    match end_of_wait(clock) {
+        Some(end) => format!("CASE WHEN {end} > {time} THEN {end} ELSE {time} END"),
+        None => time.to_owned(),
+    }
+}
+
+/// The end of the delay of `w` if that has not passed, and otherwise NULL.
+pub(super) fn waits_until(clock: &Clock) -> String {
+    match end_of_wait(clock) {
+        Some(end) => format!("CASE WHEN {end} > {} THEN {end} END", clock.now),
+        None => "NULL".to_owned(),
+    }
+}
+
+/// Whether `w` is its schedule's latest period whose delay has passed.
+pub(super) fn is_latest_due(tables: &Tables, clock: &Clock) -> String {
+    if !clock.has_delays {
+        return "w.work_key = s.last_key".to_owned();
+    }
+    format!(
+        "CASE WHEN {} IS NULL THEN w.work_key = s.last_key \
+            OR y.start_delay > 0 AND EXISTS (SELECT 1 FROM {} o \
+                WHERE o.lease_name = w.lease_name AND o.schedule_id = w.schedule_id \
+                AND o.previous_key = w.work_key AND o.attempts = 0 \
+                AND o.period_end > {} - y.start_delay) END",
+        waits_until(clock),
+        tables.work(),
+        clock.now
+    )
+}
