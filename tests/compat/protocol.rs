@@ -56,6 +56,8 @@ pub struct Job {
     pub lease: String,
     pub name: String,
     pub kind: Kind,
+    /// Release 0.5.0 and earlier ones ignore it.
+    pub delay_hours: u64,
     pub catch_up: u32,
     pub max_attempts: u32,
     /// It commits the step `debit` first. Format 5 has no steps.

@@ -7,6 +7,7 @@
 
 mod checks;
 mod compare;
+mod delay;
 mod new_causes;
 #[path = "../protocol.rs"]
 mod protocol;
@@ -18,7 +19,7 @@ mod world;
 
 use std::{env, time::Instant};
 
-use world::{TREE, World};
+use world::{RELEASE_0_5, TREE, World};
 
 fn main() {
     let [programs, url, database] =
@@ -36,14 +37,15 @@ fn main() {
     for format in [5, 6] {
         run(format!("format {format}"), &|world| scripted::hand_over(world, format));
     }
-    for format in [7, 8] {
-        run(format!("rolling deploy, format {format} first"), &|world| {
+    for (release, format) in [("0.3.3", 7), ("0.4.0", 8), ("0.5.0", RELEASE_0_5)] {
+        run(format!("rolling deploy, {release} first"), &|world| {
             rolling::deploy(world, format, TREE)
         });
-        run(format!("rolling deploy, format {format} second"), &|world| {
+        run(format!("rolling deploy, {release} second"), &|world| {
             rolling::deploy(world, TREE, format)
         });
     }
+    run("a delay after 0.5.0".to_owned(), &delay::add_and_revert);
     run("new causes in 0.3.3".to_owned(), &new_causes::revert);
     let first = number("FENCE_TEST_SEED").unwrap_or(1);
     for seed in first..first + number("FENCE_TEST_ROUNDS").unwrap_or(2) {

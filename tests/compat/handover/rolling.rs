@@ -284,7 +284,7 @@ fn commits(world: &mut World, lease: &str, key: &str) -> Vec<String> {
 }
 
 #[track_caller]
-fn assert_completed(world: &mut World, lease: &str, key: &str, debited_by: u8, done_by: u8) {
+pub fn assert_completed(world: &mut World, lease: &str, key: &str, debited_by: u8, done_by: u8) {
     let expected = [format!("debit by {debited_by}"), format!("done by {done_by}")];
     assert_eq!(commits(world, lease, key), expected, "{lease} {key}");
 }

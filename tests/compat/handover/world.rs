@@ -16,9 +16,10 @@ use crate::{
     service::Service,
 };
 
-/// The `service` that is built against the working tree. The others have the number of their
-/// format, which the working tree may share with the latest release.
-pub const TREE: u8 = 9;
+/// The `service` of release 0.5.0, which has format 8. Earlier ones have their format's number.
+pub const RELEASE_0_5: u8 = 9;
+/// The `service` that is built against the working tree.
+pub const TREE: u8 = 10;
 
 pub const MINUTE: i64 = 60;
 pub const HOUR: i64 = 60 * MINUTE;
@@ -74,7 +75,16 @@ pub fn job(lease: &str, kind: Kind) -> Job {
     let (lease, name) = (lease.to_owned(), "bill".to_owned());
     let catch_up = if matches!(kind, Kind::Cron(_) | Kind::EveryHours(_)) { 2 } else { 0 };
     let has_step = kind != Kind::Continuous;
-    Job { lease, name, kind, catch_up, max_attempts: 2, has_step, end: End::Succeeds }
+    Job {
+        lease,
+        name,
+        kind,
+        delay_hours: 0,
+        catch_up,
+        max_attempts: 2,
+        has_step,
+        end: End::Succeeds,
+    }
 }
 
 #[track_caller]
@@ -111,7 +121,7 @@ impl World {
 
     fn empty_database(&mut self) {
         let tables = "leases receipts done generations state requests history steps migrations \
-                      live_names schedules names spans work import";
+                      live_names delays schedules names spans work import";
         match kind(&self.url) {
             "sqlite" => self.sql(
                 "PRAGMA journal_mode = WAL; DROP VIEW IF EXISTS fenced_job_leases_readable;

@@ -30,11 +30,13 @@ use crate::{
     protocol::{Action, Command, Job, Kind},
 };
 
-/// Shows which build has written a row. The working tree is 9, whatever its format.
+/// Shows which build has written a row. Release 0.5.0 is 9 and the working tree 10, whatever
+/// their formats.
 const FORMAT: u8 = 5
     + cfg!(feature = "format-6") as u8
     + cfg!(feature = "format-7") as u8
     + cfg!(feature = "format-8") as u8
+    + cfg!(feature = "release-0-5") as u8
     + cfg!(feature = "tree") as u8;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REASON: &str = "it's a test";

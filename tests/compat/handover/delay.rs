@@ -1,0 +1,57 @@
+//! A job of release 0.5.0 gets the option `delay`, first without migration 10 and then with it.
+//! That deploy is reverted while a period waits.
+
+use crate::{
+    protocol::Command,
+    rolling::{assert_completed, unfinished},
+    world::{DAY, HOUR, RELEASE_0_5, TREE, World, daily, job, march},
+};
+
+pub fn add_and_revert(world: &mut World) {
+    world.jobs = vec![job("delayed", daily()), job("steady", daily())];
+    let mut old = world.start(RELEASE_0_5);
+    world.work_off(&mut old);
+    let since = world.now();
+    world.pass(DAY);
+    world.work_off(&mut old);
+    drop(old);
+
+    // It is the 19th, three and a half hours after the end of a period.
+    world.pass(DAY);
+    world.edit(&["delayed"], |job| job.delay_hours = 5);
+    let mut new = world.spawn(TREE);
+    new.call(Command::Start { migrate: false });
+    world.work_off(&mut new);
+    assert_completed(world, "steady", &march(19), TREE, TREE);
+    assert!(new.log().contains("apply migration 10"), "{}", new.log());
+
+    // Another process migrates, and the replica recovers without a restart.
+    drop(world.start(TREE));
+    world.pass(HOUR);
+    world.work_off(&mut new);
+    assert_waiting(world, 19);
+    world.pass(HOUR);
+    world.work_off(&mut new);
+    assert_completed(world, "delayed", &march(19), TREE, TREE);
+
+    world.pass(DAY - HOUR);
+    world.work_off(&mut new);
+    assert_waiting(world, 20);
+    drop(new);
+    let mut old = world.start(RELEASE_0_5);
+    world.work_off(&mut old);
+    assert_completed(world, "delayed", &march(20), RELEASE_0_5, RELEASE_0_5);
+    assert_eq!(unfinished(&mut old), Vec::<String>::new());
+    world.assert_nothing_repeats();
+    world.assert_periods_tile(since, &mut old);
+}
+
+#[track_caller]
+fn assert_waiting(world: &mut World, day: u8) {
+    let untried = format!(
+        "fenced_job_work WHERE lease_name = 'delayed' AND work_key = '{}'
+         AND state = 'waiting' AND attempts = 0",
+        march(day)
+    );
+    assert_eq!(world.count(&untried), 1);
+}
