@@ -1,8 +1,8 @@
-//! What the scheduler costs with several replicas or a paused job, and how fast it retries.
+//! What the scheduler costs with several replicas, a pause or a delay, and how fast it retries.
 //! `side_by_side` measures a burst of jobs that are due together, and an idle scheduler.
 //!
 //! `cargo bench -p fence-tests --features servers --bench scheduler [-- PART…]`, with the parts
-//! `replicas`, `retry` and `paused`.
+//! `replicas`, `retry`, `paused` and `delay`.
 
 mod runner;
 
@@ -38,6 +38,12 @@ fn main() {
         if wanted("paused") {
             paused().await;
         }
+        if wanted("delay") {
+            for _ in 0..ROUNDS {
+                delayed(Duration::ZERO).await;
+                delayed(Duration::from_secs(45)).await;
+            }
+        }
     });
 }
 
@@ -55,15 +61,67 @@ async fn paused() {
     let work = Work::every(HOUR, Duration::ZERO).name("bill");
     let tenant = move |n: usize| token_of(format!("tenant:{n}")).work(work.clone());
     tokio::spawn(fence.scheduler().each(|| tenants(JOBS), tenant).run());
-    while db.int("SELECT count(*) FROM fenced_job_schedules").await < JOBS as i64 {
-        sleep(Duration::from_millis(500)).await;
+    await_rows(&db, "fenced_job_schedules").await;
+    let rate = statement_rate(&proxy).await;
+    println!("a paused job with {JOBS} due tenants: {rate:.1} statements/s");
+    fence.shutdown(HOUR).await;
+}
+
+/// Follows one period of each tenant, from its end until the scheduler is idle again.
+async fn delayed(delay: Duration) {
+    let db = PostgresDb::open().await;
+    tables(&db).await;
+    let (proxy, through) = Proxy::before(&db, "bench").await;
+    let fence = fence::<sqlx::Postgres>(&tuned(through)).await;
+    // Leaves time to register the jobs.
+    let due = UNIX_EPOCH.elapsed().unwrap().as_secs() + 20;
+    let period_end = UNIX_EPOCH + Duration::from_secs(due);
+    let tenant = move |n: usize| {
+        job(format!("tenant:{n}"), move |ctx| {
+            Box::pin(ctx.complete(async move |tx| tx.terminal(sqlx::Postgres::update(n)).await))
+        })
+        .work(daily_at(due).delay(delay))
+    };
+    tokio::spawn(fence.scheduler().concurrency(AT_ONCE).each(|| tenants(JOBS), tenant).run());
+    await_rows(&db, "fenced_job_schedules").await;
+    assert!(SystemTime::now() < period_end, "the registration was too slow");
+    let sent = proxy.statements();
+
+    print!("{JOBS} tenants with a delay of {delay:?}: ");
+    if !delay.is_zero() {
+        await_rows(&db, "fenced_job_work").await;
+        let stored = period_end.elapsed().unwrap();
+        let rate = statement_rate(&proxy).await;
+        print!("stored in {stored:.1?}, {rate:.1} statements/s while they wait, ");
     }
+    await_rows(&db, "fenced_job_done").await;
+    let took = (period_end + delay).elapsed().unwrap();
+    let each = (proxy.statements() - sent) as f64 / JOBS as f64;
+    let rate = statement_rate(&proxy).await;
+    println!("ran in {took:.1?}, {each:.1} statements each, {rate:.1} statements/s afterwards");
+    fence.shutdown(HOUR).await;
+}
+
+/// Waits until the table has a row for each tenant.
+async fn await_rows(db: &PostgresDb, table: &str) {
+    let deadline = Instant::now() + Duration::from_mins(5);
+    while db.int(format!("SELECT count(*) FROM {table}")).await < JOBS as i64 {
+        assert!(Instant::now() < deadline, "{table} lacks rows");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn statement_rate(proxy: &Proxy) -> f64 {
     sleep(Duration::from_secs(1)).await;
     let sent = proxy.statements();
     sleep(Duration::from_secs(20)).await;
-    let rate = (proxy.statements() - sent) as f64 / 20.0;
-    println!("a paused job with {JOBS} due tenants: {rate:.1} statements/s");
-    fence.shutdown(HOUR).await;
+    (proxy.statements() - sent) as f64 / 20.0
+}
+
+/// `due` is the first occurrence, in seconds since 1970.
+fn daily_at(due: u64) -> Work {
+    let cron = format!("{} {} {} * * *", due % 60, due / 60 % 60, due / 3600 % 24);
+    Work::cron(cron, "UTC").name(due.to_string())
 }
 
 /// Retries four missed periods of each tenant, beside a job that is due every second.
@@ -150,8 +208,7 @@ async fn burst<DB: Statements>(pool: &Pool<DB>, jobs: usize, replicas: usize) ->
     // Leaves time to register the jobs.
     let per_second = if DB::NAME == "MySQL" { 700 } else { 1500 };
     let due = UNIX_EPOCH.elapsed().unwrap().as_secs() + 2 + (jobs * replicas / per_second) as u64;
-    let cron = format!("{} {} {} * * *", due % 60, due / 60 % 60, due / 3600 % 24);
-    let work = Work::cron(cron, "UTC").name(due.to_string());
+    let work = daily_at(due);
     let (finished, mut ends) = mpsc::unbounded_channel();
     let tenant = move |n: usize| {
         let finished = finished.clone();
