@@ -12,6 +12,9 @@ use jiff::{
     tz::{Offset, TimeZone},
 };
 
+#[cfg(feature = "cron")]
+use super::schedule::Schedule;
+
 /// A [`Period`] without its time zone, in microseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Times {
@@ -92,10 +95,14 @@ impl Period {
 
     /// Restores the local times that the keys of the previous and of this occurrence name. In a new
     /// zone they could fall into another month.
+    ///
+    /// A job's first period has no previous key. It starts in the zone of `original_schedule`,
+    /// which has made the period due.
     pub(crate) fn keep_local_times(
         mut self,
         previous_key: Option<&str>,
         key: Option<&str>,
+        original_schedule: Option<&str>,
     ) -> Self {
         let zone = |key: Option<&str>, micros: i64| {
             let (nominal, zone): (DateTime, _) = (key?.get(..19)?.parse().ok()?, &self.zones[2]);
@@ -108,8 +115,11 @@ impl Period {
             let seconds = Offset::UTC.to_timestamp(nominal).ok()?.as_second() - micros / 1_000_000;
             Some(TimeZone::fixed(Offset::from_seconds(seconds.try_into().ok()?).ok()?))
         };
+        let original_zone = || Some(Schedule::parse(original_schedule?).ok()?.zone());
         if let Some(at) = zone(key, self.at) {
-            self.zones[0] = zone(previous_key, self.previous).unwrap_or_else(|| at.clone());
+            self.zones[0] = zone(previous_key, self.previous)
+                .or_else(original_zone)
+                .unwrap_or_else(|| at.clone());
             self.zones[1] = at;
         }
         self

@@ -225,10 +225,15 @@ impl Schedule {
             at,
             next,
             #[cfg(feature = "cron")]
-            zones: std::array::from_fn(|_| match self {
-                Self::Every(_) => jiff::tz::TimeZone::UTC,
-                Self::Cron(cron) => cron.zone.clone(),
-            }),
+            zones: std::array::from_fn(|_| self.zone()),
+        }
+    }
+
+    #[cfg(feature = "cron")]
+    pub(super) fn zone(&self) -> jiff::tz::TimeZone {
+        match self {
+            Self::Every(_) => jiff::tz::TimeZone::UTC,
+            Self::Cron(cron) => cron.zone.clone(),
         }
     }
 

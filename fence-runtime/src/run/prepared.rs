@@ -253,7 +253,8 @@ impl Prepared {
         #[cfg(feature = "cron")]
         let period = period.map(|period| {
             let previous_key = row.and_then(|row| row.previous_key.as_deref());
-            period.keep_local_times(previous_key, work_key.as_deref())
+            let schedule = row.and_then(|row| row.schedule.as_deref());
+            period.keep_local_times(previous_key, work_key.as_deref(), schedule)
         });
         let number = attempts.zip(row).map(|(all, row)| all.saturating_sub(row.unnumbered()));
         let is_first_try = row.is_some_and(|row| {

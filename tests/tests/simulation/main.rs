@@ -43,6 +43,7 @@ mod steps;
 mod unfinished;
 mod wake_ups;
 mod world;
+mod zones;
 
 use fence_tests::{conformance, servers::TestDb};
 
