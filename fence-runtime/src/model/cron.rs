@@ -32,6 +32,8 @@ use crate::{
 /// The cache is emptied when it has this many schedules.
 const CACHED: usize = 4096;
 const SECOND_PASS: &str = "+2";
+/// The length of each month outside a leap year.
+const MONTH_DAYS: [u8; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
 /// An expression and a zone name, as the user wrote them.
 pub(crate) type Source = (String, String);
@@ -291,11 +293,41 @@ impl Cron {
         let listed = Vec::from_iter(listed).join(" ").parse::<croner::Cron>();
         let words = listed.as_ref().unwrap_or(&self.pattern).describe();
         let words = words.replace("At every", "Every").replace("in every", "every");
-        match self.days_early {
+        let mut words = match self.days_early {
             0 => words,
             1 => words.replace("on the last day", "on the day before the last day"),
             days => words.replace("on the last day", &format!("{days} days before the last day")),
+        };
+        if let [.., days, _month, weekdays] = fields[..] {
+            words.extend(self.short_month_warning(days));
+            if weekdays.contains("#5") {
+                words += " Months without a fifth such weekday skip that run; `#L` is the last \
+                          one of every month.";
+            }
         }
+        words
+    }
+
+    /// A sentence about the days in the field `days` that one of the expression's months lacks.
+    fn short_month_warning(&self, days: &str) -> Option<String> {
+        if days.contains('L') {
+            return None;
+        }
+        let months = self.pattern.pattern.months.values();
+        let shortest = months.into_iter().map(|month| MONTH_DAYS[usize::from(month - 1)]).min()?;
+        // A range such as `10-31` just ends with the month, so only its first day matters.
+        let missing: Vec<&str> = days
+            .split(',')
+            .filter_map(|part| part.split(['-', '/', 'W']).next())
+            .filter(|day| day.parse().is_ok_and(|day: u8| day > shortest))
+            .collect();
+        if missing.is_empty() {
+            return None;
+        }
+        Some(format!(
+            " Months without day {} skip that run; `L` is the last day of every month.",
+            missing.join(" or ")
+        ))
     }
 }
 

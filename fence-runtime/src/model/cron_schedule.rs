@@ -35,7 +35,8 @@ impl CronSchedule {
         Cron::cached(&(expression.to_owned(), zone.to_owned())).map(Self)
     }
 
-    /// The expression as an English sentence, without the zone.
+    /// The expression in English, without the zone. If some months lack its day, such as the 31st,
+    /// a second sentence says that they are skipped.
     pub fn describe(&self) -> String {
         self.0.describe()
     }

@@ -136,7 +136,9 @@ fn both_or_either(fields: &[&str], cron: &Cron) -> String {
         ),
     };
     format!(
-        "sets both the day and the weekday. To require both, write `{both}`; for either, {either}"
+        "sets both the day and the weekday. To require both, write `{both}`; for either, \
+         {either}. Each job's periods cover all time, so both would count every row: see \"Count \
+         each row once\" in `fence_runtime::manual::schedules`"
     )
 }
 
@@ -221,11 +223,7 @@ fn rewrite_part(at: usize, part: &str) -> Option<Result<String, String>> {
         let from = if range.is_empty() { first } else { value(range)? };
         let rest = format!("{}-{}/{step}", text(from), text(last));
         return Some(match at == WEEKDAY && from > 0 && (7 - from) % step == 0 {
-            true => Err(format!(
-                "has the weekday `{part}`, which may include Sunday: write `{}-SUN/{step}` or \
-                 `{rest}`",
-                text(from)
-            )),
+            true => Err(ambiguous_weekday_step(from, step, part)),
             false if at == WEEKDAY && range == "7" => return None,
             false => Ok(rest),
         });
@@ -243,6 +241,27 @@ fn rewrite_part(at: usize, part: &str) -> Option<Result<String, String>> {
     }
     let values = (from..=if from > to { to + count } else { to }).step_by(step.into());
     Some(Ok(Vec::from_iter(values.map(|it| text(first + (it - first) % count))).join(",")))
+}
+
+/// The error for a step such as `MON/2`, which is often meant as "every second Monday".
+fn ambiguous_weekday_step(weekday: u16, step: u16, typed: &str) -> String {
+    let name = WEEKDAYS[usize::from(weekday)];
+    let message = format!(
+        "has the weekday `{typed}`, which may include Sunday: write `{name}-SUN/{step}` or \
+         `{name}-SAT/{step}`"
+    );
+    if step == 1 {
+        return message;
+    }
+    // The periods of `every` count from a Thursday.
+    let offset = match (weekday + 3) % 7 {
+        0 => String::new(),
+        days => format!(", offset = \"{days}d\""),
+    };
+    format!(
+        "{message}. Both run every week; for one run in {step} weeks, use \
+         `every = \"{step}w\"{offset}` (at 00:00 UTC)"
+    )
 }
 
 fn nickname(text: &str) -> Result<Expression, String> {

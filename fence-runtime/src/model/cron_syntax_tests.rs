@@ -172,3 +172,67 @@ fn a_schedule_describes_itself_and_lists_its_times() {
         );
     }
 }
+
+fn description(text: &str) -> String {
+    CronSchedule::parse(text, "UTC").unwrap().describe()
+}
+
+#[test]
+fn the_description_names_days_that_some_months_lack() {
+    for (text, days) in [
+        ("0 0 31 * *", "31"),
+        ("0 0 30 * *", "30"),
+        ("0 0 29 * *", "29"),
+        ("0 0 29 FEB *", "29"),
+        ("0 0 31W * *", "31"),
+        ("0 0 15,30 * *", "30"),
+        ("0 0 30-31 * *", "30"),
+        ("0 0 29,31 * *", "29 or 31"),
+        ("0 0 0 31 3,6,9,12 ?", "31"),
+    ] {
+        let expected = format!(". Months without day {days} skip that run; `L` is the last day");
+        assert!(description(text).contains(&expected), "{}", description(text));
+    }
+    let fifth_friday = description("0 0 * * FRI#5");
+    assert!(fifth_friday.contains("skip that run; `#L` is the last"), "{fifth_friday}");
+}
+
+#[test]
+fn the_description_has_no_warning_if_no_month_is_too_short() {
+    for text in [
+        "@monthly",
+        "31 0 * * *",
+        "0 0 28 * *",
+        "0 0 L * *",
+        "0 0 L-2 * *",
+        "0 0 30,L * *",
+        "0 0 */2 * *",
+        "0 0 10-31 * *",
+        "0 0 31 DEC *",
+        "0 0 30 3,6,9,12 *",
+        "0 0 * * FRI#4",
+    ] {
+        assert!(!description(text).contains("skip"), "{text}: {}", description(text));
+    }
+}
+
+#[test]
+fn the_error_for_a_weekday_step_names_an_interval_of_weeks() {
+    for (weekday, options) in [
+        ("MON/2", r#"`every = "2w", offset = "4d"`"#),
+        ("5/2", r#"`every = "2w", offset = "1d"`"#),
+        ("WED/4", r#"`every = "4w", offset = "6d"`"#),
+        ("THU/3", r#"`every = "3w"`"#),
+    ] {
+        let error = expression(&format!("0 9 * * {weekday}")).unwrap_err();
+        assert!(error.contains(options), "{error}");
+    }
+}
+
+#[test]
+fn the_advice_to_use_two_jobs_warns_that_their_periods_overlap() {
+    for text in ["0 3 1 * MON", "0 3 L * MON"] {
+        let error = expression(text).unwrap_err();
+        assert!(error.contains("Each job's periods cover all time"), "{error}");
+    }
+}
