@@ -1,18 +1,23 @@
-//! The job: each tenant gets one invoice in each period.
+// The job: it bills each order once, by marking the order with its invoice.
 
 use std::time::Duration;
 
 use fence_runtime::{FenceCtx, Protect, fenced_job};
-use sqlx::{Sqlite, SqlitePool};
+use sqlx::Sqlite;
 use tokio::time::sleep;
+use uuid::Uuid;
 
-/// `invoices` has no unique key on purpose: only the fence prevents duplicates here.
-pub(crate) const TABLES: &str = "\
-    CREATE TABLE orders (tenant text NOT NULL, cents int NOT NULL);
-    INSERT INTO orders VALUES ('alba', 1200), ('alba', 350), ('birch', 9900), ('cedar', 4205);
+/// The service may change or delete an order only `WHERE invoice IS NULL`. A period is no unique
+/// key of `invoices`, because a rerun adds an invoice for the orders that have arrived since.
+pub(crate) const TABLES: &str = "
+    CREATE TABLE tenants (name varchar(40) PRIMARY KEY);
+    CREATE TABLE orders (
+        tenant varchar(40) NOT NULL, cents bigint NOT NULL, booked_at bigint NOT NULL,
+        invoice varchar(36));
+    CREATE INDEX orders_by_invoice ON orders (invoice, tenant, booked_at);
     CREATE TABLE invoices (
-        tenant text NOT NULL, period text NOT NULL, starts int NOT NULL, ends int NOT NULL,
-        cents int NOT NULL, replica text NOT NULL
+        id varchar(36) PRIMARY KEY, tenant varchar(40) NOT NULL,
+        starts bigint NOT NULL, ends bigint NOT NULL, replica text NOT NULL, cents bigint NOT NULL
     )";
 
 /// The database accepts a tenant's invoice only from that tenant's job.
@@ -20,26 +25,15 @@ pub(crate) fn invoices() -> Protect {
     Protect::table("invoices").lease("tenant:{tenant}:billing")
 }
 
-/// A repository. The one that jobs get has the read-only pool, so it cannot bypass the fence.
-pub(crate) struct Orders {
-    pub(crate) pool: SqlitePool,
-}
+/// There is no lower bound on `booked_at`, so an order that commits late is on the next invoice.
+const MARK_ORDERS: &str = "
+    UPDATE orders SET invoice = $1 WHERE invoice IS NULL AND tenant = $2 AND booked_at < $3";
+const ADD_INVOICE: &str = "
+    INSERT INTO invoices (id, tenant, starts, ends, replica, cents)
+    SELECT $1, $2, $3, $4, $5, coalesce(sum(cents), 0) FROM orders WHERE invoice = $1";
 
-impl Orders {
-    /// The scheduler reloads this list, so tenants can come and go.
-    pub(crate) async fn tenants(&self) -> sqlx::Result<Vec<String>> {
-        let tenants = sqlx::query_scalar("SELECT DISTINCT tenant FROM orders ORDER BY tenant");
-        tenants.fetch_all(&self.pool).await
-    }
-
-    async fn total(&self, tenant: &str) -> sqlx::Result<i64> {
-        let total = sqlx::query_scalar("SELECT sum(cents) FROM orders WHERE tenant = ?");
-        total.bind(tenant).fetch_one(&self.pool).await
-    }
-}
-
-/// Runs every three seconds for the demo. A nightly job would use `cron = "30 2 * * *"`, and the
-/// default TTL and backoff.
+/// Runs every three seconds for the demo. A job that bills calendar months would use
+/// `cron = "0 0 1 * *"`, and the default TTL and backoff.
 #[fenced_job(
     lease = "tenant:{tenant}:billing",
     cron = "*/3 * * * * *",
@@ -51,39 +45,31 @@ impl Orders {
 )]
 pub(crate) async fn bill(
     ctx: &FenceCtx<Sqlite>,
-    orders: &Orders,
     tenant: String,
     replica: &str,
 ) -> anyhow::Result<()> {
-    let cents = orders.total(&tenant).await?;
-
     // Slow work. No transaction is open, and the lease is renewed in the background.
     for page in 1..=4 {
         ctx.progress(&format!("page {page} of 4")).await?;
         sleep(Duration::from_millis(100)).await;
     }
 
-    // A late run or a retry still bills its own period.
     let period = ctx.period()?.unix_seconds();
-    let invoice = sqlx::query("INSERT INTO invoices VALUES (?, ?, ?, ?, ?, ?)")
-        .bind(&tenant)
-        .bind(ctx.work_key())
-        .bind(period.start)
-        .bind(period.end)
-        .bind(cents)
-        .bind(replica);
-    ctx.complete(async |tx| tx.terminal(invoice).await).await?;
-    Ok(())
-}
+    // Not the work key: a rerun has the same one, and would sum the first run's orders again.
+    let invoice = Uuid::new_v4().to_string();
+    ctx.complete(async |tx| {
+        // Marking no order is a success: a later period may have run first.
+        let mark = sqlx::query(MARK_ORDERS).bind(&invoice).bind(&tenant).bind(period.end);
+        mark.execute(tx.executor()).await?;
 
-#[cfg(test)]
-#[sqlx::test]
-async fn the_job_is_fenced(pool: SqlitePool) -> anyhow::Result<()> {
-    use fence_runtime::{Fence, testing::assert_fenced};
-
-    sqlx::raw_sql(TABLES).execute(&pool).await?;
-    let fence = Fence::builder(pool).migrate().build().await?;
-    let orders = Orders { pool: fence.read_only_pool()? };
-    assert_fenced(&fence, async || Ok(()), || bill(&orders, "alba".into(), "test")).await;
-    Ok(())
+        let add = sqlx::query(ADD_INVOICE)
+            .bind(&invoice)
+            .bind(&tenant)
+            .bind(period.start)
+            .bind(period.end)
+            .bind(replica);
+        tx.terminal(add).await?;
+        Ok(())
+    })
+    .await
 }

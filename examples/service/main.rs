@@ -1,8 +1,8 @@
-//! Three replicas of a service bill every tenant once per period.
+//! Three replicas of a service take orders, and bill each of them once.
 //!
 //! Read [`job`] and [`replica`] first. `cargo run --example service` starts the [`demo`]: it kills
 //! one replica during a job, stops another as a deploy would, and pauses one tenant's job. Then it
-//! counts the invoices in the database. With `--serve` it shows the dashboard and the metrics
+//! compares invoices with their orders. With `--serve` it shows the dashboard and the metrics
 //! instead, and keeps killing replicas until Ctrl-C.
 
 #[cfg(unix)]
@@ -17,7 +17,7 @@ mod replica;
 
 /// Bills every tenant once per period while replicas are killed, stopped and replaced.
 ///
-/// Exit code: 0 if no invoice is missing or duplicated.
+/// Exit code: 0 if no invoice is missing, duplicated or different from its orders.
 #[cfg(unix)]
 #[derive(clap::Parser)]
 #[command(name = "service")]

@@ -54,6 +54,14 @@ async fn the_quickstart_is_fenced(pool: SqlitePool) {
 }
 
 #[sqlx::test]
+async fn the_billing_is_fenced(pool: SqlitePool) {
+    let fence = fence_with(&pool, service::TABLES).await;
+    let reset = "DELETE FROM orders; INSERT INTO orders VALUES ('alba', 350, 0, NULL)";
+    let setup = async || Ok(sqlx::raw_sql(reset).execute(&pool).await.map(drop)?);
+    assert_fenced(&fence, setup, || service::bill("alba".into(), "test")).await;
+}
+
+#[sqlx::test]
 async fn the_agent_is_fenced(pool: SqlitePool) {
     let fence = fence_with(&pool, "CREATE TABLE tasks (id PRIMARY KEY, version, summary)").await;
     let directory = tempfile::tempdir().unwrap();

@@ -83,6 +83,8 @@ async fn a_service_bills_each_period_once<D: TestDb>(db: D) {
     assert_eq!(number(&shown, "due"), 12, "{shown}");
     assert_eq!(number(&shown, "billed"), 12, "{shown}");
     assert_eq!(number(&shown, "twice"), 0, "{shown}");
+    assert!(number(&shown, "orders") > 0, "{shown}");
+    assert_eq!(number(&shown, "wrong"), 0, "{shown}");
     let text = String::from_utf8_lossy(&output.stdout);
     for part in ["and is killed", "and receives SIGTERM", "billing for alba was paused"] {
         assert!(text.contains(part), "{part:?} is not in\n{text}");

@@ -46,6 +46,8 @@ impl Demo {
     async fn begin(file: PathBuf) -> anyhow::Result<Self> {
         let pool = pool(&file);
         sqlx::raw_sql(TABLES).execute(&pool).await?;
+        let tenants = "INSERT INTO tenants VALUES ('alba'), ('birch'), ('cedar')";
+        sqlx::raw_sql(tenants).execute(&pool).await?;
         let builder = Fence::builder(pool.clone()).holder("operator").protect(invoices());
         let fence = builder.migrate().build().await?;
         let report = Report::begin(pool).await?;

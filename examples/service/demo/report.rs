@@ -12,7 +12,7 @@ use serde::Serialize;
 use sqlx::SqlitePool;
 use tokio::time::sleep;
 
-use crate::job::Orders;
+use crate::replica::tenants;
 
 pub(crate) struct Report {
     pool: SqlitePool,
@@ -30,6 +30,10 @@ pub(crate) struct Totals {
     pub(crate) billed: usize,
     /// Tenants and periods with duplicates, including periods outside the report.
     pub(crate) twice: i64,
+    /// Orders that are on an invoice.
+    pub(crate) orders: i64,
+    /// Invoices whose amount is not the sum of their orders.
+    pub(crate) wrong: i64,
     /// How many invoices in the report each replica created.
     pub(crate) by_replica: BTreeMap<String, usize>,
 }
@@ -37,7 +41,7 @@ pub(crate) struct Totals {
 impl Report {
     /// Prints the header.
     pub(crate) async fn begin(pool: SqlitePool) -> anyhow::Result<Self> {
-        let tenants = Orders { pool: pool.clone() }.tenants().await?;
+        let tenants = tenants(&pool).await?;
         print_row("period", &tenants)?;
         Ok(Self { pool, tenants, periods: Vec::new() })
     }
@@ -49,7 +53,7 @@ impl Report {
 
     /// Waits for the invoices of the next period, and prints its row.
     pub(crate) async fn next_period(&mut self) -> anyhow::Result<()> {
-        let sql = "SELECT ends, substr(period, 12, 8), count(DISTINCT tenant) AS billed
+        let sql = "SELECT ends, time(ends, 'unixepoch'), count(DISTINCT tenant) AS billed
                    FROM invoices WHERE starts = coalesce(?, starts)
                    GROUP BY ends ORDER BY billed DESC, ends";
         let mut next: Option<(i64, String, u32)> = None;
@@ -85,7 +89,8 @@ impl Report {
     }
 
     pub(crate) async fn totals(self) -> anyhow::Result<Totals> {
-        let (mut billed, mut by_replica) = (0, BTreeMap::new());
+        let mut billed = 0;
+        let mut by_replica = BTreeMap::new();
         for period in &self.periods {
             for tenant in &self.tenants {
                 let by = self.billed(*period, tenant).await?;
@@ -94,9 +99,15 @@ impl Report {
             }
         }
         let twice = "SELECT count(*) FROM (
-                         SELECT 1 FROM invoices GROUP BY tenant, period HAVING count(*) > 1)";
+                         SELECT 1 FROM invoices GROUP BY tenant, ends HAVING count(*) > 1)";
         let twice = sqlx::query_scalar(twice).fetch_one(&self.pool).await?;
-        Ok(Totals { due: self.periods.len() * self.tenants.len(), billed, twice, by_replica })
+        let orders = "SELECT count(invoice) FROM orders";
+        let orders = sqlx::query_scalar(orders).fetch_one(&self.pool).await?;
+        let wrong = "SELECT count(*) FROM invoices WHERE cents <> (
+                         SELECT coalesce(sum(cents), 0) FROM orders WHERE invoice = invoices.id)";
+        let wrong = sqlx::query_scalar(wrong).fetch_one(&self.pool).await?;
+        let due = self.periods.len() * self.tenants.len();
+        Ok(Totals { due, billed, twice, orders, wrong, by_replica })
     }
 }
 
@@ -107,19 +118,20 @@ fn print_row(first: &str, cells: impl IntoIterator<Item: fmt::Display>) -> io::R
 
 impl Totals {
     pub(crate) fn is_correct(&self) -> bool {
-        self.billed == self.due && self.twice == 0
+        self.billed == self.due && self.twice == 0 && self.wrong == 0
     }
 }
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { due, billed, twice, by_replica } = self;
+        let Self { due, billed, twice, orders, wrong, by_replica } = self;
         let twice = match twice {
             0 => "none twice".to_owned(),
             _ => format!("{twice} TWICE"),
         };
         let by = by_replica.iter().map(|(name, count)| format!("{count} by {name}"));
         let by = by.collect::<Vec<_>>().join(", ");
-        write!(f, "Of {due} invoices due, {billed} were created, {twice}: {by}.")
+        writeln!(f, "Of {due} invoices due, {billed} were created, {twice}: {by}.")?;
+        write!(f, "{orders} orders were billed, and {wrong} invoices differ from their orders.")
     }
 }
