@@ -16,8 +16,9 @@
 //! use fence_runtime::{Fence, FenceCtx, Protect, fenced_job};
 //! use sqlx::{Sqlite, SqlitePool};
 //!
-//! /// Due at 03:00 UTC. With `required`, a day that fails or is missed is listed as unfinished.
-//! #[fenced_job(lease = "ledger:closing", every = "1d", offset = "3h", required = true)]
+//! /// Closes yesterday at 03:00 UTC: the delay lets the day's last transactions commit.
+//! /// With `required`, a day that fails or is missed is listed as unfinished.
+//! #[fenced_job(lease = "ledger:closing", every = "1d", delay = "3h", required = true)]
 //! async fn close_books(ctx: &FenceCtx<Sqlite>) -> anyhow::Result<()> {
 //!     // Select by the job's period, not by the clock, so that a late run closes the right day.
 //!     let day = ctx.period()?.unix_seconds();

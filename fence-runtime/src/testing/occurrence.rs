@@ -11,13 +11,15 @@ use crate::{
 /// `when` is a local time in the job's zone, to any precision: `"2027-04"`, `"2027-04-01"`,
 /// `"2027-04-01T02:30"`, or a whole work key. It selects the first occurrence whose key starts with
 /// it. The run gets that occurrence's work key and [`Period`](crate::Period), and succeeds at most
-/// once. It ignores the stored schedule and does not catch up.
+/// once. It ignores the stored schedule and the job's `delay`, and does not catch up.
 ///
 /// ```rust,no_run
 /// # #[cfg(all(feature = "testing", feature = "cron"))] mod example {
 /// # use fence_runtime::{Error, Fence, FenceCtx, fenced_job, testing};
 /// # use sqlx::Postgres;
-/// #[fenced_job(lease = "bill:{id}", cron = "30 2 1 * *", tz = "Europe/Berlin", required = true)]
+/// #[fenced_job(
+///     lease = "bill:{id}", cron = "@monthly", tz = "Europe/Berlin", delay = "3h", required = true
+/// )]
 /// async fn bill(ctx: &FenceCtx<Postgres>, id: i64) -> Result<String, Error> {
 ///     let period = ctx.period()?;
 ///     Ok(format!("{} to {}", period.previous_local().date(), period.at_local().date()))

@@ -7,6 +7,7 @@ use fence_tests::servers::{TestDb, postgres, sqlite};
 
 use crate::{clock::Settable, service::Service};
 
+mod calendar;
 #[rustfmt::skip]
 mod readme;
 #[rustfmt::skip]
@@ -23,6 +24,17 @@ fn the_jobs_are_those_of_the_documents() {
     ] {
         let jobs = source[source.find("#[fenced_job").unwrap()..].replace("pub async", "async");
         assert!(document.contains(&jobs), "{jobs}");
+    }
+}
+
+#[test]
+fn the_manual_marks_rows_as_the_service_example_does() {
+    let page = include_str!("../../../fence-runtime/docs/schedules.md");
+    let example = include_str!("../../../examples/service/job.rs");
+    let block = page.split("```").find_map(|block| block.strip_prefix("sql\n")).unwrap();
+    for line in block.lines().filter(|line| !line.starts_with("--")) {
+        // A statement ends where the example's string does.
+        assert!(example.contains(&line.replace(';', "\";")), "{line}");
     }
 }
 
@@ -97,16 +109,11 @@ async fn the_readme_closes_each_day_once() {
 async fn postgres_the_manual_bills_each_period_once() {
     let db = postgres().await;
     let service = Service::new(db).await;
-    let tables = "CREATE TABLE closings (until timestamptz);
-                  CREATE TABLE invoices (tenant bigint, since timestamptz, until timestamptz)";
-    service.db.sql(tables).await;
-    live(&service, schedules::close_books, Work::cron("30 5 * * *", "Europe/Berlin"), 12).await;
-    let days =
-        "SELECT string_agg(to_char(until AT TIME ZONE 'UTC', 'DD HH24'), ', ') FROM closings";
-    assert_eq!(service.db.text(days).await.unwrap(), "20 01, 21 01, 22 04");
+    let table = "CREATE TABLE invoices (tenant bigint, since timestamptz, until timestamptz)";
+    service.db.sql(table).await;
 
     let bill = || schedules::bill(7, "UTC".into());
-    live(&service, bill, Work::cron("30 2 28 * *", "UTC"), 15 * 24).await;
+    live(&service, bill, Work::cron("0 0 28 * *", "UTC"), 15 * 24).await;
     let periods = "SELECT string_agg(to_char(since, 'MM-DD..') || to_char(until, 'MM-DD'), ' ') \
                    FROM invoices";
     let expected = "03-01..04-01 04-01..05-01 05-01..05-28";

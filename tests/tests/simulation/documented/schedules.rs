@@ -1,19 +1,11 @@
-//! The jobs of the manual's page `schedules`, word for word.
+//! The job of the manual's page `schedules`, word for word.
 
 use fence_runtime::{Error, FenceCtx, fenced_job};
 use sqlx::Postgres;
 
-#[fenced_job(lease = "ledger:closing", cron = "30 2 * * *", tz = "Europe/Berlin", required = true)]
-pub async fn close_books(ctx: &FenceCtx<Postgres>) -> Result<(), Error> {
-    let until = ctx.period()?.at_local().timestamp().to_string();
-    let closing = sqlx::query("INSERT INTO closings (until) VALUES ($1::timestamptz)").bind(until);
-    ctx.complete(async |tx| tx.terminal(closing).await).await?;
-    Ok(())
-}
-
 #[fenced_job(
     lease = "tenant:{tenant}:billing",
-    cron = "30 2 1 * *", tz = zone, required = true, catch_up = 3, max_attempts = 5
+    cron = "0 0 1 * *", tz = zone, delay = "3h", required = true, catch_up = 3, max_attempts = 5
 )]
 pub async fn bill(ctx: &FenceCtx<Postgres>, tenant: i64, zone: String) -> Result<(), Error> {
     let period = ctx.period()?;
