@@ -255,7 +255,7 @@ pub(super) fn cron(options: &mut Entries, is_method: bool, errors: &mut Errors) 
         mistakes.push(&cron.key, format!("`cron` and `{other}` cannot be combined: remove one"));
     }
     if let Some(offset) = options.take("offset").filter(|_| !options.has("every")) {
-        let message = "`offset` does not apply to `cron`: put the time in the expression";
+        let message = "`offset` does not apply to `cron`: to run later, use `delay`";
         mistakes.push(&offset.value, message);
     }
     for entry in [&cron].into_iter().chain(&zone) {
