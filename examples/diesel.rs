@@ -27,16 +27,18 @@ diesel::table! {
     }
 }
 
-/// An ordinary Diesel function, which knows nothing of fence.
+/// An ordinary Diesel function, which knows nothing of fence. An operator's rerun repeats a
+/// period, so it keeps an existing invoice.
 async fn add_invoice(
     conn: &mut AsyncPgConnection,
     start: SystemTime,
     end: SystemTime,
 ) -> QueryResult<usize> {
     let row = (invoices::period_start.eq(start), invoices::period_end.eq(end));
-    diesel::insert_into(invoices::table).values(row).execute(conn).await
+    diesel::insert_into(invoices::table).values(row).on_conflict_do_nothing().execute(conn).await
 }
 
+/// Each period is a calendar day in UTC. A job that selects rows by time also needs a `delay`.
 #[fenced_job(lease = "billing", every = "1d", required = true, on_lost = "signal")]
 async fn bill(
     ctx: &FenceCtx<Postgres>,
@@ -59,7 +61,8 @@ async fn bill(
 /// Returns the fence, and a pool that can write only in fenced transactions.
 async fn start(url: &str) -> anyhow::Result<(Fence<Postgres>, Pool)> {
     let table = "CREATE TABLE invoices (
-        id bigserial PRIMARY KEY, period_start timestamp NOT NULL, period_end timestamp NOT NULL)";
+        id bigserial PRIMARY KEY, period_start timestamp NOT NULL, period_end timestamp NOT NULL,
+        UNIQUE (period_start, period_end))";
     AsyncPgConnection::establish(url).await?.batch_execute(table).await?;
     // In a schema of their own, fence's tables stay out of `diesel print-schema`.
     let fence =
@@ -96,6 +99,10 @@ async fn the_job_is_fenced() -> anyhow::Result<()> {
     let database = postgres().await;
     let (fence, pool) = start(database.url()).await?;
     let db = Fenced::new(pool);
-    fence_runtime::testing::assert_fenced(&fence, async || Ok(()), || bill(db.clone(), None)).await;
+    let setup = async || {
+        database.sql("DELETE FROM invoices").await;
+        Ok(())
+    };
+    fence_runtime::testing::assert_fenced(&fence, setup, || bill(db.clone(), None)).await;
     Ok(())
 }

@@ -7,8 +7,9 @@ use std::{env, fs, path::PathBuf, process, time::Duration};
 use fence_runtime::{Fence, FenceCtx, fenced_job};
 use sqlx::{Sqlite, SqlitePool, query, query_scalar, sqlite::SqliteConnectOptions};
 
+/// Without AUTOINCREMENT, a new payout could get the ID of a deleted one, and be skipped as done.
 const TABLES: &str = "
-    CREATE TABLE payouts (id integer PRIMARY KEY, cents int, receipt text);
+    CREATE TABLE payouts (id integer PRIMARY KEY AUTOINCREMENT, cents int, receipt text);
     CREATE TABLE ledger (payout int, cents int);
     INSERT INTO payouts VALUES (7, 2500, NULL)";
 

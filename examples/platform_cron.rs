@@ -8,8 +8,9 @@ use std::time::Duration;
 use fence_runtime::{Fence, FenceCtx, admin::UnfinishedQuery, fenced_job};
 use sqlx::{Sqlite, SqlitePool, query, query_scalar, sqlite::SqliteConnectOptions};
 
+/// Without AUTOINCREMENT, a new payout could get the ID of a deleted one, and be skipped as done.
 const TABLES: &str = "
-    CREATE TABLE payouts (id integer PRIMARY KEY, receipt text);
+    CREATE TABLE payouts (id integer PRIMARY KEY AUTOINCREMENT, receipt text);
     INSERT INTO payouts (id) VALUES (1), (2), (3)";
 const THROTTLE: Duration = Duration::from_millis(200);
 

@@ -26,18 +26,19 @@ async fn charge_fee(ctx: &FenceCtx<Sqlite>, shard: &str, month: &str) -> Result<
 }
 
 /// Runs what is due on one database, and then closes its connections and its renewal thread.
-async fn serve(shard: &Shard) -> Result<DueRuns, Error> {
+async fn serve(shard: &Shard, month: &str) -> Result<DueRuns, Error> {
     let pool = SqlitePool::connect_lazy_with(shard.options.clone());
     let fence = Fence::builder(pool.clone()).label(&shard.name).migrate().build().await?;
-    let counts = fence.scheduler().job(|| charge_fee(&shard.name, "2026-12")).run_due().await;
+    let counts = fence.scheduler().job(|| charge_fee(&shard.name, month)).run_due().await;
     fence.shutdown(Duration::from_secs(5)).await;
     pool.close().await;
     counts
 }
 
-/// A service calls this every minute or so. Several replicas can do that at the same time.
-async fn serve_all(shards: &[Shard]) {
-    let visit = async |shard: &Shard| match serve(shard).await {
+/// A service calls this every minute or so, with the current month. Several replicas can do that
+/// at the same time.
+async fn serve_all(shards: &[Shard], month: &str) {
+    let visit = async |shard: &Shard| match serve(shard, month).await {
         Ok(counts) => println!("{}: {} charged", shard.name, counts.succeeded),
         // The other shards continue, and the next call retries this one.
         Err(error) => println!("{} is skipped: {error}", shard.name),
@@ -60,8 +61,8 @@ async fn main() -> anyhow::Result<()> {
         shards.push(Shard { name, options });
     }
 
-    serve_all(&shards).await;
-    serve_all(&shards).await;
+    serve_all(&shards, "2026-12").await;
+    serve_all(&shards, "2026-12").await;
     Ok(())
 }
 

@@ -5,6 +5,8 @@
 
 mod job;
 mod mailer;
+#[cfg(test)]
+mod tests;
 
 use std::{
     num::NonZeroUsize,
@@ -21,7 +23,7 @@ use sqlx::{
 };
 use tokio::{process::Command, time::sleep};
 
-use crate::{job::Config, mailer::Mailer};
+use self::{job::Config, mailer::Mailer};
 
 const CONFIG: Config = Config {
     ttl: Duration::from_secs(3),

@@ -30,7 +30,7 @@ const MARK_ORDERS: &str = "
     UPDATE orders SET invoice = $1 WHERE invoice IS NULL AND tenant = $2 AND booked_at < $3";
 const ADD_INVOICE: &str = "
     INSERT INTO invoices (id, tenant, starts, ends, replica, cents)
-    SELECT $1, $2, $3, $4, $5, coalesce(sum(cents), 0) FROM orders WHERE invoice = $1";
+    SELECT $1, $2, $3, $4, $5, coalesce(sum(cents), 0) FROM orders WHERE invoice = $6";
 
 /// Runs every three seconds for the demo. A job that bills calendar months would use
 /// `cron = "0 0 1 * *"`, and the default TTL and backoff.
@@ -67,7 +67,8 @@ pub(crate) async fn bill(
             .bind(&tenant)
             .bind(period.start)
             .bind(period.end)
-            .bind(replica);
+            .bind(replica)
+            .bind(&invoice);
         tx.terminal(add).await?;
         Ok(())
     })

@@ -3,7 +3,7 @@
 
 #[path = "../agent_plan/agent.rs"]
 mod agent;
-#[path = "../backfill.rs"]
+#[path = "../backfill/main.rs"]
 mod backfill;
 #[path = "../reconciliation/csv/mod.rs"]
 mod csv;
@@ -13,11 +13,9 @@ mod dialect;
 mod job;
 #[path = "../reconciliation/ledger.rs"]
 mod ledger;
-#[path = "../mailing/mailer.rs"]
-mod mailer;
-#[path = "../mailing/job.rs"]
+#[path = "../mailing/main.rs"]
 mod mailing;
-#[path = "../outbox.rs"]
+#[path = "../outbox/main.rs"]
 mod outbox;
 #[path = "../payout.rs"]
 mod payout;
@@ -50,7 +48,9 @@ async fn fence_with(pool: &SqlitePool, tables: &'static str) -> Fence<Sqlite> {
 #[sqlx::test]
 async fn the_quickstart_is_fenced(pool: SqlitePool) {
     let fence = fence_with(&pool, quickstart::TABLES).await;
-    assert_fenced(&fence, async || Ok(()), || quickstart::close_books("2026-01")).await;
+    let reset = "UPDATE entries SET closing = NULL";
+    let setup = async || Ok(sqlx::raw_sql(reset).execute(&pool).await.map(drop)?);
+    assert_fenced(&fence, setup, || quickstart::close_books("2026-01", async {})).await;
 }
 
 #[sqlx::test]

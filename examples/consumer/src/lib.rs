@@ -13,8 +13,9 @@ use fence_runtime::{
 };
 use sqlx::{Sqlite, SqlitePool};
 
+/// Without AUTOINCREMENT, a new invoice could get the ID and idempotency key of a deleted one.
 const TABLES: &str = "CREATE TABLE IF NOT EXISTS invoices (
-    id integer PRIMARY KEY, region text NOT NULL, cents integer NOT NULL,
+    id integer PRIMARY KEY AUTOINCREMENT, region text NOT NULL, cents integer NOT NULL,
     fence_token integer NOT NULL DEFAULT 0, receipt text);
     CREATE TABLE IF NOT EXISTS bookings (invoice integer NOT NULL, cents integer NOT NULL)";
 

@@ -7,26 +7,19 @@ fn output_of(name: &str) -> Vec<String> {
 }
 
 #[test]
-fn quickstart_closes_the_month_once() {
-    let lines = output_of("quickstart");
-    let closed = lines.iter().filter(|line| line.ends_with("closed 2026-01 at 1550 cents"));
-    assert_eq!(closed.count(), 1, "{lines:?}");
-    let end = ["C skipped: the month is already closed", "closings in the database: 1"];
-    assert_eq!(lines[2..], end);
+fn quickstart_prints_what_the_readme_shows() {
+    let block = format!("```console\n{}\n```", output_of("quickstart").join("\n"));
+    assert!(include_str!("../../../README.md").contains(&block), "{block}");
 }
 
 #[test]
 fn backfill_resumes_after_a_crash() {
     let expected = [
-        "token 1: converts 100 rows after row 0",
-        "token 1: converts 100 rows after row 100",
-        "token 1: converts 100 rows after row 200",
-        "it has crashed before its commit; waiting for the lease to expire",
-        "token 2: converts 100 rows after row 200",
-        "token 2: converts 100 rows after row 300",
-        "token 2: converts 50 rows after row 400",
-        "token 2: converts 0 rows after row 450",
-        "450 of 450 rows were converted exactly once",
+        "the first replica has crashed in its third batch",
+        "200 of 450 prices have the right amount in cents",
+        "the service inserts, changes and deletes a price",
+        "another replica waits for the lease to expire, and continues",
+        "450 of 450 prices have the right amount in cents",
     ];
     assert_eq!(output_of("backfill"), expected);
 }
@@ -58,12 +51,9 @@ fn platform_cron_finishes_what_can_be_paid() {
 fn outbox_pays_once_despite_a_lost_response() {
     let expected = [
         "provider: pays 1200 cents",
-        "token 2: paid invoice 1",
         "provider: pays 350 cents",
         "provider: has already paid 350 cents",
-        "token 3: paid invoice 2",
         "provider: pays 9900 cents",
-        "token 3: paid invoice 3",
     ];
     assert_eq!(output_of("outbox"), expected);
 }

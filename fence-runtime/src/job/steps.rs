@@ -34,6 +34,9 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// `body` is cloned for each batch, so it cannot borrow mutably. Keep running totals in the
     /// cursor, which survives a crash. The status shows the cursor, so keep secrets out of it.
     ///
+    /// To page through a table, SELECT each page with `ORDER BY`, and return its last key. See
+    /// [Backfill a table](crate::manual::steps#backfill-a-table).
+    ///
     /// # Errors
     /// As for [`step`](Self::step). Earlier batches stay committed.
     ///
