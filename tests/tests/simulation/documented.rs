@@ -94,13 +94,14 @@ async fn live<D: Settable, J: FencedJob<Db = D::Db>>(
 #[tokio::test]
 async fn the_readme_closes_each_day_once() {
     let service = Service::new(sqlite().await).await;
-    let tables = "CREATE TABLE entries (booked_at); CREATE TABLE closings (since, until, entries)";
+    let tables = "CREATE TABLE entries (booked_at);
+                  CREATE TABLE closings (since PRIMARY KEY, until, entries)";
     service.db.sql(tables).await;
     let later = Work::every(Duration::from_hours(24), Duration::from_hours(5));
-    live(&service, readme::close_books, later, 12).await;
+    live(&service, readme::close_books, later.delay(Duration::from_hours(3)), 12).await;
     let periods = "SELECT group_concat(strftime('%dT%H..', since, 'unixepoch')
                        || strftime('%dT%H', until, 'unixepoch'), ' ') FROM closings";
-    let expected = "18T03..19T03 19T03..20T03 20T03..21T03 21T03..22T05";
+    let expected = "19T00..20T00 20T00..21T00 21T00..22T05";
     assert_eq!(service.db.text(periods).await.unwrap(), expected);
 }
 

@@ -2,7 +2,7 @@
 
 use fence_runtime::{FenceCtx, fenced_job};
 
-#[fenced_job(lease = "ledger:closing", every = "1d", offset = "3h", required = true)]
+#[fenced_job(lease = "ledger:closing", every = "1d", delay = "3h", required = true)]
 pub async fn close_books(ctx: &FenceCtx<sqlx::Sqlite>) -> anyhow::Result<()> {
     let day = ctx.period()?.unix_seconds();
     let sql = "INSERT INTO closings SELECT $1, $2, count(*) FROM entries
