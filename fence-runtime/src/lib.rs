@@ -31,8 +31,9 @@
 //!     // … an hour of work: no transaction is open, and the lease is renewed meanwhile …
 //!
 //!     // One commit makes the write, records this period as done and releases the lease.
-//!     let closing = sqlx::query("INSERT INTO closings VALUES ($1, $2, $3)");
-//!     let closing = closing.bind(day.start).bind(day.end).bind(entries);
+//!     let upsert = "INSERT INTO closings VALUES ($1, $2, $3)
+//!                   ON CONFLICT (since) DO UPDATE SET entries = excluded.entries";
+//!     let closing = sqlx::query(upsert).bind(day.start).bind(day.end).bind(entries);
 //!     ctx.complete(async |tx| tx.terminal(closing).await).await?;
 //!     Ok(())
 //! }
