@@ -11,6 +11,9 @@ use super::{
 };
 use crate::diag::Errors;
 
+/// The runtime has the same limit, and also applies it to `cron` and to expressions.
+const MAX_WAITING_PERIODS: u32 = 1000;
+
 /// ```text
 /// every = "1d", offset = "25h"
 ///                        ^^^^^ `offset` (25h) must be shorter than `every` (24h)
@@ -42,6 +45,21 @@ pub(super) fn parse(options: &mut Entries, is_method: bool, errors: &mut Errors)
         _ => {}
     }
     Some(Work::Every { period: period.into(), offset: offset.map(Box::new) })
+}
+
+/// ```text
+/// every = "1m", delay = "1d"
+///                       ^^^^ `delay` must be at most 1000 periods: shorten it, or raise `every`
+/// ```
+pub(super) fn check_delay(period: &Value<Duration>, delay: &Value<Duration>, errors: &mut Errors) {
+    if let (Some(period), Some(length)) = (period.literal, delay.literal)
+        && length > period.saturating_mul(MAX_WAITING_PERIODS)
+    {
+        let message = format!(
+            "`delay` must be at most {MAX_WAITING_PERIODS} periods: shorten it, or raise `every`"
+        );
+        errors.push(&delay.source, message);
+    }
 }
 
 fn value(

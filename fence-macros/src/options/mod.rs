@@ -157,6 +157,9 @@ impl JobOptions {
         let policy = Policy::parse(&mut options, is_method, errors);
         let cron = schedule::cron(&mut options, is_method, errors);
         let work = work(&mut options, is_method, errors).or(cron);
+        if let (Some(Work::Every { period, .. }), Some(delay)) = (&work, &policy.delay) {
+            every::check_delay(period, delay, errors);
+        }
         let generation =
             options.take("generation").and_then(|entry| generation(entry, is_method, errors));
         let krate = options.krate(errors);

@@ -213,6 +213,8 @@ fn mistakes_in_what_is_due_name_their_fix() {
         let found = mistakes(&format!(r#"lease = "a", every = "1d", {option}"#));
         assert!(found.len() == 1 && found[0].contains(message), "{option}: {found:?}");
     }
+    assert!(mistakes(r#"lease = "a", every = "1m", delay = "1000m""#).is_empty());
+    assert!(mistakes(r#"lease = "a", every = "1m", delay = "1d""#)[0].contains("1000 periods"));
     for option in
         [r#"starts = "2027-03-01""#, r#"delay = "2h""#, r#"start_within = "2h""#, "required = true"]
     {

@@ -77,7 +77,8 @@ impl<DB: Backend> Admin<DB> {
     /// running. More than 100,000 units are an error.
     ///
     /// With a lease, the selector also finds due occurrences that no replica has seen yet. With a
-    /// whole key too, it finds that unit in any state, unless it is done.
+    /// whole key too, it finds that unit in any state, unless it is done. Only a key or a time
+    /// selects a period whose [`delay`](crate::Work::delay) has not passed.
     pub async fn open_work(&self, selector: &Selector) -> Result<Vec<OpenWork>, Error> {
         compiled::admin_open_work(self, selector).await
     }
@@ -133,6 +134,7 @@ impl<DB: Backend> Admin<DB> {
             let added = amend(&snapshot, &job, &Amendment::Assign).changes.work.into_iter();
             rows.extend(added.map(|it| it.1).filter(|row| {
                 row.is_open()
+                    && (selector.selects_work() || snapshot.waits_until(row).is_none())
                     && !selector.parts(row).is_empty()
                     && filter.as_of.is_none_or(|time| row.period_end <= Some(time))
             }));

@@ -110,7 +110,7 @@ impl Selector {
 
     /// Whether it can select a part of a range.
     pub(super) fn selects_work(&self) -> bool {
-        self.0.key.is_some() || self.0.key_prefix.is_some() || self.0.at.is_some()
+        self.0.selects_work()
     }
 
     /// Whether it selects a single occurrence of the row's schedule. A short prefix does not.

@@ -11,7 +11,9 @@ use super::{
 impl WorkRow {
     /// When this period may have its first attempt, if that is after `now`.
     pub(crate) fn waits_until(&self, delay: i64, now: i64) -> Option<i64> {
-        if delay == 0 || self.kind != WorkKind::Occurrence || self.attempts > 0 {
+        // A postponement or a shutdown counts as no attempt, but may leave the work half done.
+        let has_begun = self.attempts > 0 || self.has_steps;
+        if delay == 0 || self.kind != WorkKind::Occurrence || has_begun {
             return None;
         }
         Some(self.period_end?.saturating_add(delay)).filter(|start| *start > now)

@@ -52,6 +52,14 @@ fn plan_periods(snapshot: &Snapshot, rules: Rules<'_>, schedule: &Schedule) -> P
     if needs_lock && !matches!(step, Step::Start(_)) {
         return Step::Confirm.into();
     }
+    // During a deploy, an old replica may be the last to plan. If it stored its shorter delay
+    // again, the job would look overdue until a new replica starts it.
+    if rules.is_registered
+        && !matches!(step, Step::Start(_))
+        && let Some(stored) = &snapshot.schedule
+    {
+        calendar.row.start_delay = calendar.row.start_delay.max(stored.start_delay);
+    }
     // A run on time needs no check. Its start is refused if the key is done, and if another job
     // stores a row for the key at this moment, the next plan finds that row.
     if let Step::Start(start) = &step
@@ -396,6 +404,9 @@ fn choose(
     // A scheduler stores each period when it ends. Other callers need to know when it can start.
     let next = if rules.is_scheduler() { job.next_due_at } else { job.next_start() };
     let until = candidates.iter().map(due_at).chain(next).min();
+    // During a pause, a period is missed when the delay of a later one ends.
+    let delay_ends = candidates.iter().filter_map(|row| row.waits_until(job.start_delay, *now));
+    let until_if_paused = delay_ends.chain(job.next_due_at).min();
     candidates.extend(attempted);
     let has_retries = !candidates.is_empty();
     for row in candidates {
@@ -411,7 +422,7 @@ fn choose(
         let done = job.last_key.as_ref().and_then(|key| snapshot.completion(key));
         let why = match done {
             _ if is_due && stores_first => return Step::Again,
-            _ if is_due => return Step::paused(snapshot, job.next_due_at),
+            _ if is_due => return Step::paused(snapshot, until_if_paused),
             _ if has_retries => Idle::NotDue,
             Some(done) => Idle::Done(done.clone()),
             None if latest.is_some() => Idle::GivenUp,

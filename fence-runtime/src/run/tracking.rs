@@ -13,6 +13,7 @@ use crate::{
     backend::{
         Backend,
         live_names::Reporter,
+        optional::is_unusable,
         schedules::{self, Unsaved},
         snapshots,
     },
@@ -89,10 +90,7 @@ pub(crate) async fn plan_and_save<DB: Backend>(
     plan: &(dyn Fn(usize, &mut Snapshot) -> Plan + Sync),
     reporting: &Reporting,
 ) -> Result<Vec<(Snapshot, Plan)>, Error> {
-    let about = (targets.clone(), shared.can_store_delays());
-    let read = shared.ask(NOT_READ, about, |link, (targets, with_delays)| {
-        Box::pin(snapshots::read(link, targets, *with_delays))
-    });
+    let read = read_snapshots(shared, &targets);
     let mut planned =
         Vec::from_iter(read.await?.into_iter().enumerate().map(|(at, mut snapshot)| {
             let plan = plan(at, &mut snapshot);
@@ -139,6 +137,28 @@ pub(crate) async fn plan_and_save<DB: Backend>(
         }
     }
     Ok(planned)
+}
+
+async fn read_snapshots<DB: Backend>(
+    shared: &Shared<DB>,
+    targets: &Arc<[Target]>,
+) -> Result<Vec<Snapshot>, Error> {
+    let mut with_delays = shared.can_store_delays();
+    loop {
+        let read = shared.ask(NOT_READ, (targets.clone(), with_delays), |link, it| {
+            Box::pin(snapshots::read(link, &it.0, it.1))
+        });
+        match read.await {
+            // Jobs without a delay must keep running if that table or its privilege is gone.
+            Err(error)
+                if with_delays && error.as_sqlx().is_some_and(is_unusable::<DB::Protocol>) =>
+            {
+                Box::pin(shared.check_delays()).await?;
+                with_delays = false;
+            }
+            read => return read,
+        }
+    }
 }
 
 pub(super) fn log_changes(

@@ -93,7 +93,7 @@ impl JobNames {
             Some(format!(
                 "the jobs `{}` ({theirs:?}) and `{}` ({ours:?}) share this lease and can be due \
                  at the same local time, so one would be skipped. Give them different leases or \
-                 times",
+                 times; a `delay` does not change that time",
                 other.name, policy.job
             ))
         })

@@ -183,8 +183,10 @@ impl Facts {
         let is_early =
             same().next_back().is_some_and(|it| it.end == End::Postpones && *at < it.at + delay);
         ensure!(!is_early || requests().count() > 0, "{key} ran while it was postponed");
-        // A new delay does not hold up the retry of a failed attempt.
-        let is_retry = failures + count(&[End::IsCancelled]) > 0;
+        // A new delay does not hold up work that has failed or used steps.
+        let is_retry = failures + count(&[End::IsCancelled]) > 0
+            || (setup.has_steps && !run.has_debited)
+            || self.reruns.iter().any(|it| (&it.0, &it.1, it.3) == (tenant, key, true));
         let earliest = period.map(|(_, end)| end + run.delay.as_secs().cast_signed());
         ensure!(is_retry || earliest <= Some(*at), "{key} ran before its delay had passed");
         match period {

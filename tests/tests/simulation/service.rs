@@ -32,7 +32,7 @@ pub struct Service<D: Settable> {
     pub fence: Fence<D::Db>,
     pub admin: Admin<D::Db>,
     pub pool: sqlx::Pool<D::Db>,
-    now: Now,
+    pub now: Now,
     /// The error of every run, if there is one.
     pub error: Arc<Mutex<Option<&'static str>>>,
     billed: Arc<Mutex<Vec<String>>>,

@@ -19,9 +19,9 @@ pub(super) fn length(clock: &Clock) -> &'static str {
     if clock.has_delays { "COALESCE(y.start_delay, 0)" } else { "0" }
 }
 
-/// When the delay of `w` ends. NULL if it has none, or has had an attempt.
+/// When the delay of `w` ends. NULL if it has none, or has had an attempt or a step.
 fn end_of_wait(clock: &Clock) -> Option<&'static str> {
-    let end = "CASE WHEN w.kind = 'occurrence' AND w.attempts = 0 \
+    let end = "CASE WHEN w.kind = 'occurrence' AND w.attempts = 0 AND w.has_steps = 0 \
                THEN w.period_end + y.start_delay END";
     clock.has_delays.then_some(end)
 }
@@ -51,7 +51,7 @@ pub(super) fn is_latest_due(tables: &Tables, clock: &Clock) -> String {
         "CASE WHEN {} IS NULL THEN w.work_key = s.last_key \
             OR y.start_delay > 0 AND EXISTS (SELECT 1 FROM {} o \
                 WHERE o.lease_name = w.lease_name AND o.schedule_id = w.schedule_id \
-                AND o.previous_key = w.work_key AND o.attempts = 0 \
+                AND o.previous_key = w.work_key AND o.attempts = 0 AND o.has_steps = 0 \
                 AND o.period_end > {} - y.start_delay) END",
         waits_until(clock),
         tables.work(),

@@ -151,11 +151,13 @@ fn notable<P: Sql>(
     );
     let Work { is_listed, is_delayed, is_overdue, retry_at, health, .. } =
         health::of_work::<P>(tables, clock);
+    let waits_until = delays::waits_until(clock);
     let work = format!(
         "SELECT w.lease_name, w.job, {health}, {}, {}, \
             CASE WHEN {is_listed} THEN w.units ELSE 0 END, \
             CASE WHEN w.kind IN ('once', 'occurrence', 'extra') \
-                AND w.state IN ('waiting', 'running') THEN 1 ELSE 0 END, \
+                AND w.state IN ('waiting', 'running') AND {waits_until} IS NULL \
+                THEN 1 ELSE 0 END, \
             CASE WHEN w.ordinal IS NOT NULL AND s.state = 'active' \
                 OR w.kind IN ('once', 'continuous') AND {is_delayed} THEN {retry_at} END \
          FROM {} WHERE {} AND {}",

@@ -1,14 +1,14 @@
 //! Pages of the work that is waiting or running, which an operator can cancel.
 
 use super::{
-    Select, Sql, Tables,
+    Select, Sql, Tables, delays,
     health::{self, Clock, is_not_done},
     unfinished::{Filter, Position, following},
 };
 use crate::{backend::Columns, plan::rows::WorkRow};
 
 /// Each row with whether it is running. A filter with a lease and a whole key finds that unit in
-/// any state.
+/// any state. Only a filter with a key or a time finds a period whose delay has not passed.
 pub(crate) fn page<P: Sql>(
     tables: &Tables,
     clock: &Clock,
@@ -18,13 +18,16 @@ pub(crate) fn page<P: Sql>(
 ) -> Select<P, (WorkRow, bool)> {
     let is_running = health::of_work::<P>(tables, clock).is_running;
     // A cancellation is incomplete until its run's token is raised, which clears the lease's owner.
-    let is_open = match filter.unit() {
+    let mut is_open = match filter.unit() {
         Some(_) => "1 = 1".to_owned(),
         None => format!(
             "(w.state IN ('waiting', 'running') OR {is_running} \
              OR w.state = 'dismissed' AND w.cause = 'cancelled' AND w.owner_token = l.owner_token)"
         ),
     };
+    if !filter.selects_work() {
+        is_open += &format!(" AND {} IS NULL", delays::waits_until(clock));
+    }
     let sql = format!(
         "SELECT {}, CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running FROM {} \
          WHERE {}{} AND w.kind IN ('once', 'occurrence', 'extra') AND w.units = 1 AND {is_open} \

@@ -61,6 +61,11 @@ impl Filter {
         self.names.lease.as_ref().zip(self.key.as_ref())
     }
 
+    /// Whether it has a key or a time.
+    pub(crate) fn selects_work(&self) -> bool {
+        self.key.is_some() || self.key_prefix.is_some() || self.at.is_some()
+    }
+
     /// The text that selects one unit in further states, if it is that unit's whole key.
     pub(crate) fn named_key(&self) -> Option<&String> {
         let key = self.key.as_ref().or(self.key_prefix.as_ref());

@@ -3,7 +3,7 @@
 //! A replica starts a period by its own options. The stored delay serves the status and the
 //! operators' commands, which must work without a replica.
 
-use super::optional::is_unusable;
+use super::optional::{DELAYS, is_unusable};
 use crate::{
     backend::{Link, List, Protocol, Values, fetch, statements, values},
     plan::changes::ScheduleChange,
@@ -31,6 +31,10 @@ pub(super) fn store(change: &ScheduleChange, base: &Values) -> List {
 
 /// Whether any job has a delay. False also if the table is missing, or this login may not read it.
 pub(crate) async fn exist<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<bool> {
+    // A query of a missing table would add an error to PostgreSQL's log for each report.
+    if !P::has_column(link.conn, link.tables, DELAYS.name, "start_delay").await? {
+        return Ok(false);
+    }
     let sql = format!("SELECT 1 FROM {} LIMIT 1", link.tables.delays());
     match fetch::<P>(link.conn, &sql).await {
         Err(error) if is_unusable::<P>(&error) => Ok(false),

@@ -11,7 +11,7 @@ use fence_tests::{conformance, parked::HOUR};
 use super::{MARCH_19, MARCH_20, NOTHING, closing, hour, lagging};
 use crate::{
     clock::Settable,
-    service::{REQUESTS, Service, bill, lease},
+    service::{LEASE, REQUESTS, Service, bill, lease},
 };
 
 conformance! { on sqlite, postgres, mysql, mariadb:
@@ -20,6 +20,8 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     a_trigger_repeats_no_period_whose_record_was_pruned,
     a_cancelled_period_does_not_displace_an_earlier_one,
     the_retry_of_a_listed_period_waits_for_its_delay,
+    only_its_key_cancels_a_waiting_period,
+    a_pause_hides_no_missed_period,
 }
 
 fn unit(prefix: &str) -> Selector {
@@ -93,6 +95,31 @@ async fn a_cancelled_period_does_not_displace_an_earlier_one<D: Settable>(db: D)
     assert_eq!(service.bills_after(HOUR, &work).await, NOTHING);
     assert_eq!(service.bills_after(HOUR, &work).await, [hour(3)]);
     service.assert_healthy_until("03-20 09:30").await;
+}
+
+async fn only_its_key_cancels_a_waiting_period<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    assert_eq!(service.bills_after(Duration::ZERO, &lagging()).await, NOTHING);
+    assert_eq!(service.bills_after(HOUR * 3, &lagging()).await, NOTHING);
+    assert_eq!(service.summary().await.open_work, 0);
+    // One period is due, two wait with a row, and two without.
+    service.wait(HOUR * 2).await;
+    let all = Selector::all().lease(&lease());
+    let cancelled = service.admin.cancel(&all, HOUR, "why").await.unwrap();
+    assert_eq!(Vec::from_iter(cancelled.iter().map(|it| &it.work_key)), ["2027-03-20T01:00:00"]);
+    assert_eq!(service.admin.open_work(&unit("2027-03-20")).await.unwrap().len(), 4);
+}
+
+async fn a_pause_hides_no_missed_period<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    let mut replica = service.scheduler().job(|| service.job(LEASE, closing())).stepped();
+    replica.step().await;
+    service.admin.pause_job("bill", "why").await.unwrap();
+    for (hours, missed) in [(3, 0), (21, 0), (3, 1)] {
+        service.wait(HOUR * hours).await;
+        replica.step().await;
+        assert_eq!(service.listed().await.len(), missed);
+    }
 }
 
 async fn the_retry_of_a_listed_period_waits_for_its_delay<D: Settable>(db: D) {

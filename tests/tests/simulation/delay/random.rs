@@ -25,13 +25,14 @@ mod logic {
 async fn random_histories_start_no_period_early<D: Settable>(db: D) {
     let mut world = World::new(db).await;
     let mut rng = seeded_rng();
-    let mut delayed_runs = 0;
     for _ in 0..rounds().div_ceil(if D::NAME == "sqlite" { 2 } else { 10 }) {
         let (setup, ops) = history::random_with_delays(&mut rng);
         let facts = assert_holds(&mut world, setup, &ops).await;
-        delayed_runs += facts.runs.iter().filter(|run| !run.delay.is_zero()).count();
+        // Each history ends with runs of the first replica.
+        let delay = MINUTE * world.stage(|it| it.delays[0]);
+        let runs = facts.runs.iter().filter(|run| run.delay == delay).count();
+        assert!(runs > 0, "no run had a delay of {delay:?} after {ops:?}");
     }
-    println!("{delayed_runs} delayed runs");
 }
 
 /// After some downtime, a replica does all that is due.

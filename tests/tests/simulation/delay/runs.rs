@@ -1,11 +1,15 @@
 //! When a delayed job runs, and what its status shows meanwhile.
 
-use std::{future::ready, sync::Mutex, time::Duration};
+use std::{
+    future::ready,
+    sync::{Mutex, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
 use fence_runtime::{ErrorKind, RunError, Work, admin::Health, testing};
 use fence_tests::{conformance, jobs::job, parked::HOUR};
 
-use super::{MARCH_19, MARCH_20, MINUTE, NOTHING, closing, hour, lagging};
+use super::{MARCH_19, MARCH_20, MINUTE, NOTHING, closing, hour, lagging, time};
 use crate::{
     clock::Settable,
     service::{Bill, DAY, LEASE, Service},
@@ -18,6 +22,7 @@ conformance! { on sqlite, postgres, mysql, mariadb:
     an_edit_applies_at_once_to_untried_periods,
     a_returning_tenant_takes_up_its_waiting_periods,
     a_job_that_never_succeeds_is_overdue_after_two_periods,
+    a_longer_delay_holds_up_no_half_done_period,
 }
 
 mod logic {
@@ -30,6 +35,8 @@ mod logic {
         periods_still_wait_after_the_clock_was_ahead,
         only_the_test_kit_starts_a_period_early,
         a_delay_has_limits,
+        an_old_replica_leaves_no_false_alarm,
+        run_due_ends_although_runs_outlast_their_period,
     }
 }
 
@@ -183,6 +190,50 @@ async fn a_scheduler_remembers_no_start_before_the_delay<D: Settable>(db: D) {
         service.fence.released().await;
         assert_eq!(service.billed().len(), runs);
     }
+}
+
+async fn an_old_replica_leaves_no_false_alarm<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    service.wait(HOUR * 3).await;
+    let mut old = service.scheduler().job(|| service.job(LEASE, closing().delay(HOUR))).stepped();
+    old.step().await;
+    service.fence.released().await;
+    // The deploy of a longer delay spans midnight, and the old replica is the last to plan.
+    assert_eq!(service.bills_after(HOUR * 21, &closing()).await, [MARCH_19]);
+    old.step().await;
+    service.wait(HOUR * 2).await;
+    service.assert_healthy_until("03-21 03:00").await;
+}
+
+async fn a_longer_delay_holds_up_no_half_done_period<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    let half_done: Bill<D> = job(LEASE, |ctx| {
+        Box::pin(async move {
+            ctx.step("debit", async |_| anyhow::Ok(())).await?;
+            Err(ctx.postpone(HOUR).into())
+        })
+    });
+    service.fence.run(half_done.work(closing().delay(None))).await.unwrap_err();
+    service.fence.released().await;
+    service.work(&closing()).await;
+    assert_eq!(time(service.schedule_status().await.next_retry.unwrap()), "03-20 01:30");
+    assert_eq!(service.bills_after(HOUR, &closing()).await, [MARCH_19]);
+}
+
+async fn run_due_ends_although_runs_outlast_their_period<D: Settable>(db: D) {
+    let service = &Service::new(db).await;
+    let work = lagging().catch_up(3);
+    service.work(&work).await;
+    // Two periods are due. Of those whose delay ends during the call, one runs.
+    service.wait(HOUR * 6).await;
+    let slow = || {
+        let job = job::<D::Db, (), anyhow::Error>(LEASE, |_| {
+            service.now.fetch_add(2 * 3600, SeqCst);
+            Box::pin(async { Ok(()) })
+        });
+        job.work(work.clone())
+    };
+    assert_eq!(service.scheduler().job(slow).run_due().await.unwrap().succeeded, 3);
 }
 
 async fn periods_still_wait_after_the_clock_was_ahead<D: Settable>(db: D) {

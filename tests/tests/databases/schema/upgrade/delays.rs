@@ -57,6 +57,11 @@ async fn a_delayed_job_waits_for_its_migration<D: TestDb>(db: D) {
     apply_steps(&db).await;
     assert_eq!(status().await.schedule.unwrap(), "every 365d delay 365d");
     assert_eq!(status().await.health, Health::Ok);
+
+    // Other jobs do not come to depend on the table.
+    db.sql("DROP TABLE fenced_job_delays").await;
+    fence.run(token_of("later").work(yearly(Duration::ZERO))).await.unwrap();
+    assert!(rejection(&fence).await.contains("apply migration 10"));
 }
 
 async fn only_a_delayed_job_needs_a_new_grant<D: TestDb>(db: D) {
