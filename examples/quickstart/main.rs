@@ -16,6 +16,7 @@ pub(crate) const TABLES: &str = "
     INSERT INTO entries (month, cents) VALUES ('2026-01', 1200), ('2026-01', 350), ('2026-02', 99)";
 
 /// An entry that arrives after its month was closed goes into the next closing.
+/// A month is closed only once. A scheduled job can be rerun, so it must mark with a fresh ID.
 const MARK: &str = "UPDATE entries SET closing = $1 WHERE closing IS NULL AND month <= $1";
 const CLOSE: &str = "
     INSERT INTO closings SELECT $1, coalesce(sum(cents), 0) FROM entries WHERE closing = $1

@@ -7,7 +7,7 @@
 //! exits.
 //!
 //! This job closes the books once a day, on whichever replica acquires the lease first. It reads
-//! the table `entries (booked_at, cents)`, and writes to `closings (since, until, entries)`.
+//! the table `entries (booked_at)`, and writes `closings (since PRIMARY KEY, until, entries)`.
 //!
 //! ```
 //! # #[cfg(all(feature = "sqlite", feature = "migrate"))] {

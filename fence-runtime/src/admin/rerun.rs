@@ -42,7 +42,7 @@ pub struct PastOccurrence {
     /// Where its period starts.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub period_start: SystemTime,
-    /// Where its period ends, which is when it became due.
+    /// Where its period ends.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub period_end: SystemTime,
     /// A completion record or the history shows a success. Both are pruned in time.
@@ -58,7 +58,7 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// An occurrence that was never due, is waiting for its first run or is running is an error. So
     /// is one that was dismissed after it had committed steps. If a request for it is pending, that
-    /// one is returned, and its delay ends.
+    /// one is returned, and its backoff ends.
     pub async fn rerun(
         &self,
         lease: &LeaseName,

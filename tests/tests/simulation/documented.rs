@@ -110,13 +110,19 @@ async fn the_readme_closes_each_day_once() {
 async fn postgres_the_manual_bills_each_period_once() {
     let db = postgres().await;
     let service = Service::new(db).await;
-    let table = "CREATE TABLE invoices (tenant bigint, since timestamptz, until timestamptz)";
+    let table = "CREATE TABLE invoices (tenant bigint, since timestamptz, until timestamptz,
+                 UNIQUE (tenant, since))";
     service.db.sql(table).await;
 
     let bill = || schedules::bill(7, "UTC".into());
     live(&service, bill, Work::cron("0 0 28 * *", "UTC"), 15 * 24).await;
+    let lease = "tenant:7:billing".parse().unwrap();
+    service.admin.rerun(&lease, None, "2027-04", "why").await.unwrap();
+    let moved = || Edited(bill(), Some(Work::cron("0 0 28 * *", "UTC").required(true)));
+    // The rerun, and the period that has ended since.
+    assert_eq!(service.scheduler().job(moved).run_due().await.unwrap().succeeded, 2);
     let periods = "SELECT string_agg(to_char(since, 'MM-DD..') || to_char(until, 'MM-DD'), ' ') \
                    FROM invoices";
-    let expected = "03-01..04-01 04-01..05-01 05-01..05-28";
+    let expected = "03-01..04-01 04-01..05-01 05-01..05-28 05-28..06-28";
     assert_eq!(service.db.text(periods).await.unwrap(), expected);
 }

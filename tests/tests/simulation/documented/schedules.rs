@@ -9,10 +9,12 @@ use sqlx::Postgres;
 )]
 pub async fn bill(ctx: &FenceCtx<Postgres>, tenant: i64, zone: String) -> Result<(), Error> {
     let period = ctx.period()?;
-    let invoice = sqlx::query("INSERT INTO invoices VALUES ($1, $2::timestamptz, $3::timestamptz)")
+    let sql = "INSERT INTO invoices VALUES ($1, $2::timestamptz, $3::timestamptz)
+               ON CONFLICT (tenant, since) DO NOTHING"; // a unique key, for reruns
+    let invoice = sqlx::query(sql)
         .bind(tenant)
         .bind(period.previous_local().timestamp().to_string())
         .bind(period.at_local().timestamp().to_string());
-    ctx.complete(async |tx| tx.terminal(invoice).await).await?;
+    ctx.complete(async |tx| invoice.execute(tx.executor()).await).await?;
     Ok(())
 }
