@@ -37,7 +37,7 @@ impl<DB: Backend> Admin<DB> {
                     && !selector.parts(row).is_empty()
                     && selector.names_one_period(row)
                 {
-                    let why = format!("{} {}", row.work_key, delay::waits_until(time));
+                    let why = format!("{} {}", row.work_key, delay::refusal(time, row.is_open()));
                     return Err(rejected(&lease, why));
                 }
             }

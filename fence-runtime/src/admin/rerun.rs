@@ -242,9 +242,10 @@ impl<DB: Backend> Admin<DB> {
         }
         if let Found::Waiting(times) | Found::Assigned(times) = found {
             let stored = rows.iter().find_map(|row| row.with_key(&key));
+            let is_open = stored.as_ref().map_or(found == Found::Waiting(times), WorkRow::is_open);
             let row = stored.unwrap_or_else(|| ledger.row(&key, times));
             if let Some(time) = job.snapshot.waits_until(&row) {
-                return Err(rejected(lease, format!("{key} {}", delay::waits_until(time))));
+                return Err(rejected(lease, format!("{key} {}", delay::refusal(time, is_open))));
             }
         }
         let why = match found {

@@ -41,9 +41,14 @@ pub(crate) fn describe(delay: i64) -> String {
     }
 }
 
-/// Explains why a period cannot start yet. The text follows the period's name.
-pub(crate) fn waits_until(time: i64) -> String {
+/// Why a request for a period is refused until `time`. The text follows the period's name. A period
+/// that is not open, such as a cancelled one, does not start then.
+pub(crate) fn refusal(time: i64, is_open: bool) -> String {
     let seconds = time.saturating_add(SECOND - 1) / SECOND;
     let time = date_time::format(seconds, "Z").unwrap_or_else(|| "an invalid time".to_owned());
-    format!("waits for the job's `delay`, and cannot start before {time}")
+    if is_open {
+        format!("waits for the job's `delay`, and cannot start before {time}")
+    } else {
+        format!("will not run by itself. Repeat the request after {time}, when its `delay` ends")
+    }
 }

@@ -90,7 +90,7 @@ impl Unit<'_> {
             None => format!("the job {}", quoted(&self.row.job, 100)),
         };
         if let (Trigger | Retry | Rerun, Some(time)) = (action, self.waits_until) {
-            return format!("{subject} {}", delay::waits_until(time));
+            return format!("{subject} {}", delay::refusal(time, self.phase.is_open()));
         }
         format!("{subject} is {}. {}", self.word(), self.command(action))
     }
@@ -112,7 +112,7 @@ impl Unit<'_> {
             _ if self.is_retired() => "retired",
             Phase::Stopped | Phase::Refused => "given up",
             Phase::Waiting(Delay::Postponed) if self.is_delayed => "postponed",
-            _ if self.waits_until.is_some() => "waiting",
+            _ if self.waits_until.is_some() => "not due until its `delay` ends",
             _ if self.is_delayed => "failing",
             Phase::Waiting(_) | Phase::Lost(_) => "due",
         }

@@ -48,7 +48,7 @@ async fn it_shows_confirms_and_reports(db: SqliteDb) {
     assert!(within("the run ends", run).await.unwrap_err().is_lost());
     fence(url, "history account", 0).has(&["cancel", "mistake", "on-call"]);
     fence(url, "status --check", 0);
-    fence(url, "cancel --all -m why --yes", 0).has(&["No waiting or running work"]);
+    fence(url, "cancel --all -m why --yes", 0).has(&["No due or running work"]);
     fence(url, "retry account --key payout:12 -m why --yes", 0).has(&["dismissed or cancelled"]);
     service.run(token_of("account").work(payout("payout:12"))).await.unwrap();
 }

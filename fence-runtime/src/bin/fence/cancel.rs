@@ -84,7 +84,7 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) ->
 fn preview(open: &[OpenWork], zone: &TimeZone) -> Vec<String> {
     if open.is_empty() {
         return vec![
-            "No waiting or running work matches. It may be done, or in `fence unfinished`.".into(),
+            "No due or running work matches. It may be done, or in `fence unfinished`.".into(),
             UNKNOWN.into(),
         ];
     }

@@ -91,6 +91,13 @@ async fn a_cancelled_period_does_not_displace_an_earlier_one<D: Settable>(db: D)
     service.wait(HOUR * 4).await;
     let third = Selector::all().lease(&lease()).key("2027-03-20T03:00:00");
     service.admin.cancel(&third, HOUR, "why").await.unwrap();
+    for error in [
+        service.admin.retry(&third, "why", |_| ()).await.unwrap_err(),
+        service.admin.rerun(&lease(), None, "2027-03-20T03", "why").await.unwrap_err(),
+    ] {
+        let advice = "will not run by itself. Repeat the request after 2027-03-20T07:30:00Z";
+        assert!(error.to_string().contains(advice), "{error}");
+    }
     assert_eq!(service.bills_after(HOUR * 2, &work).await, [hour(0), hour(1)]);
     assert_eq!(service.bills_after(HOUR, &work).await, NOTHING);
     assert_eq!(service.bills_after(HOUR, &work).await, [hour(3)]);
