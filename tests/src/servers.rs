@@ -115,8 +115,8 @@ pub trait TestDb: Sized + Send + Sync + 'static {
 
     /// A fence over this pool that does not migrate.
     fn verifier(&self, pool: Pool<Self::Db>) -> FenceBuilder<Self::Db> {
-        // The default level. Naming it keeps MySQL's warning out of the tests of logs.
-        let builder = Fence::builder(pool).isolation(Isolation::ReadCommitted);
+        // Naming the level keeps MySQL's warning out of the tests of logs.
+        let builder = Fence::builder(pool).isolation(isolation());
         if self.is_pooled() { builder.transaction_pooler() } else { builder }
     }
 
@@ -202,6 +202,17 @@ pub trait TestDb: Sized + Send + Sync + 'static {
             Self::literal(lease)
         );
         async move { self.int(sql).await }
+    }
+}
+
+/// The isolation level of the tests' fences: READ COMMITTED, unless `FENCE_TEST_ISOLATION` is set.
+pub fn isolation() -> Isolation {
+    match std::env::var("FENCE_TEST_ISOLATION").as_deref() {
+        Ok("read-committed") | Err(_) => Isolation::ReadCommitted,
+        Ok("repeatable-read") => Isolation::RepeatableRead,
+        Ok(other) => {
+            panic!("FENCE_TEST_ISOLATION is `read-committed` or `repeatable-read`, not {other:?}")
+        }
     }
 }
 
