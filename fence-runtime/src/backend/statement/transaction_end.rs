@@ -12,7 +12,7 @@ const LONGEST_PHRASE: usize = 5;
 pub(crate) fn ending_keyword(sql: &str) -> Option<String> {
     // The server's settings and version decide where a statement with one of these ends.
     let is_ambiguous = || ["\\'", "\\\"", "/*!", "/*M!"].iter().any(|it| sql.contains(it));
-    let may_have_more = sql.contains(';') && !is_ambiguous();
+    let may_have_more = may_have_second_statement(sql) && !is_ambiguous();
     let mut rest = tokens(sql, Dialect::MySql).peekable();
     loop {
         let statement = std::iter::from_fn(|| rest.next_if(|token| !token.is(";")));
@@ -27,6 +27,12 @@ pub(crate) fn ending_keyword(sql: &str) -> Option<String> {
         }
         rest.find(|token| token.is(";"))?;
     }
+}
+
+/// Finding the end of a long statement takes milliseconds, which a final `;` should not cost.
+fn may_have_second_statement(sql: &str) -> bool {
+    let Some((_, rest)) = sql.split_once(';') else { return false };
+    rest.contains(';') || tokens(rest, Dialect::MySql).next().is_some()
 }
 
 fn ends_transaction(phrase: &[&str]) -> bool {
@@ -55,4 +61,14 @@ fn is_compound(phrase: &[&str]) -> bool {
         ["BEGIN" | "DECLARE" | "IF" | "CASE" | "LOOP" | "WHILE" | "REPEAT" | "FOR", ..]
             | [_, ":", ..]
     )
+}
+
+#[test]
+fn a_final_semicolon_starts_no_search_for_another_statement() {
+    for sql in ["DO 1", "DO 1;", "DO 1 ;\r\n", "DO 1; -- done", "DO 1; /* done */"] {
+        assert!(!may_have_second_statement(sql), "{sql}");
+    }
+    for sql in ["DO 1; COMMIT", "DO ';#'; COMMIT", "DO 1; -- now\nCOMMIT"] {
+        assert_eq!(ending_keyword(sql).as_deref(), Some("COMMIT"), "{sql}");
+    }
 }

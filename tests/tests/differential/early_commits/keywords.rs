@@ -7,6 +7,7 @@ conformance! { on mysql, mariadb: the_refusals_agree_with_the_server }
 const ENDING: &[&str] = &[
     "-- empty it\n truncate table other",
     "SELECT ';'; TRUNCATE other;",
+    "SELECT ';#'; TRUNCATE other",
     "CREATE TEMPORARY TABLE scratch (n int); ALTER TABLE scratch ADD m int",
     "CREATE OR REPLACE VIEW v AS SELECT 1",
     "RENAME TABLE missing TO absent",
