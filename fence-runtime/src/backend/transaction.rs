@@ -5,6 +5,7 @@ use std::{future::Future, time::Duration};
 use super::{
     Identity, Link, List, Query, Sql, Tables, Values, done,
     steps::{self, Record},
+    transitions,
 };
 
 /// The isolation level of a fenced transaction. Fencing works at every level.
@@ -18,11 +19,11 @@ use super::{
 /// * As without fence, a conflict between your transactions fails one of them. Return that error,
 ///   so that the job is retried.
 /// * `ctx.complete` commits your writes with the completion record, and releases the lease in one
-///   more round trip. After a crash between the two, the work is done, but the lease stays held
-///   until it expires, and the run can show as lost.
-/// * On MariaDB, the lock on the lease also covers the gap before it in the index. The acquire of
-///   the lease whose name sorts just before it waits until the transaction ends. If long
-///   transactions must not delay other jobs, run them at READ COMMITTED.
+///   more round trip. After a crash or an outage between the two, the work is done, but the lease
+///   can stay held until it expires, and its status shows the run as lost or unknown. The history
+///   shows the success, except at SERIALIZABLE.
+/// * On MariaDB, a transaction also [delays](crate::manual::transactions#isolation-levels) the
+///   lease whose name sorts just before its own.
 /// * On PostgreSQL at SERIALIZABLE, each batch takes one more round trip.
 ///
 /// # Guards
@@ -81,7 +82,7 @@ pub enum LeaseAfter {
     /// The commit releases the lease too.
     Released,
     /// The commit completes the work, and another transaction then releases the lease.
-    Completed,
+    Completed { logs_success: bool },
 }
 
 impl LeaseAfter {
@@ -90,17 +91,22 @@ impl LeaseAfter {
         match self {
             Self::Held(_, record) => record.iter().map(|it| it.write(id, mark)).collect(),
             Self::Released => done::complete(id),
-            Self::Completed => done::write_record(id),
+            Self::Completed { logs_success: false } => done::write_record(id),
+            Self::Completed { logs_success: true } => {
+                done::write_record(id).then(transitions::log_success(id))
+            }
         }
     }
 
     /// Takes the updates of the lease's and the work's row out of this commit.
-    pub(crate) fn take_updates(&mut self, id: &Identity) -> Option<List> {
+    pub(crate) fn take_updates(&mut self, id: &Identity, level: Isolation) -> Option<List> {
         if let Self::Held(_, record) = self {
             return Some(steps::progress(id, record.as_mut()?.new_backoff.take()?));
         }
-        *self = Self::Completed;
-        Some(done::release(id))
+        // At SERIALIZABLE, updating the history would make unrelated completions conflict.
+        let logs_success = level != Isolation::Serializable;
+        *self = Self::Completed { logs_success };
+        Some(if logs_success { done::release_logged(id) } else { done::release(id) })
     }
 
     pub(crate) fn record(&self) -> Option<&Record> {
@@ -201,6 +207,10 @@ pub(super) const AROUND_COMMIT: &str = "the connection failed during COMMIT";
 /// sqlx counts no transaction on the connection.
 pub(crate) const NO_TRANSACTION: &str = "a nested `begin()` was cancelled, or the connection was \
                                          replaced (`mem::swap` on `tx.connection()`)";
+/// On MySQL, the transaction is gone, and its session shows no sign of a commit.
+pub(crate) const MAYBE_DEADLOCK: &str = "the transaction had already ended, either rolled back by \
+    a deadlock or committed by the job's own COMMIT, SET autocommit = 1, or TRUNCATE or other DDL \
+    (which is rejected: use DELETE); later writes may have been committed without fencing";
 pub(crate) const NESTED: &str = "a nested transaction or savepoint was still open";
 
 /// The random ID of one transaction. The response to its COMMIT echoes it, and it is the key of its

@@ -260,7 +260,8 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
         Returning::new(&mut self.inner, query)
     }
 
-    /// Runs `part` in a savepoint. If it fails, only its own writes are undone.
+    /// Runs `part` in a savepoint. If it fails, only its own writes are undone. The exception is an
+    /// error that ends the whole transaction, such as a deadlock on MySQL: the commit then fails.
     ///
     /// # Errors
     /// The error of `part`; a [`Written`](crate::Written) from inside it is then void.
@@ -282,7 +283,11 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
         // A savepoint inside this one that was left half-way is still counted.
         let is_sound = self.inner.savepoints == depth && self.inner.poison == Some(HALF_WAY);
         if result.is_err() {
-            self.inner.execute(format!("ROLLBACK TO SAVEPOINT fence_part_{depth}")).await?;
+            let undo = format!("ROLLBACK TO SAVEPOINT fence_part_{depth}");
+            if self.inner.execute(undo).await.is_err() {
+                // The error of `part` has ended the whole transaction, which stays poisoned.
+                return result;
+            }
         }
         self.inner.execute(format!("RELEASE SAVEPOINT fence_part_{depth}")).await?;
         self.inner.savepoints = depth - 1;

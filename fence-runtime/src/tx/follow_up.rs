@@ -5,11 +5,15 @@
 //! The record of the step or completion stays in the job's commit, so a crash repeats nothing.
 
 use futures_util::TryFutureExt;
+use tokio::time::timeout;
 use tracing::warn;
 
 use super::receipts::until_known;
 use crate::{
-    backend::{Backend, Driver, Identity, Isolation, LeaseAfter, List, Opening, leases},
+    backend::{
+        Backend, Driver, Identity, Isolation, LeaseAfter, List, Opening, Values, done, leases,
+    },
+    limits::RUN_RELEASE_LIMIT,
     state::shared::Shared,
 };
 
@@ -23,7 +27,7 @@ pub(super) fn take<DB: Backend>(
     opening: &Opening,
 ) -> Option<List> {
     let has_snapshot = opening.isolation != Isolation::ReadCommitted && !DB::Protocol::ONE_WRITER;
-    if has_snapshot { lease.take_updates(id) } else { None }
+    if has_snapshot { lease.take_updates(id, opening.isolation) } else { None }
 }
 
 /// Retries through a short outage, so the updates must be safe to repeat.
@@ -41,5 +45,24 @@ pub(super) async fn write<DB: Backend>(shared: &Shared<DB>, id: &Identity, updat
             "a transaction was committed, but {failed}. If it has completed the work, the lease \
              will expire by itself"
         );
+    }
+}
+
+/// Follows a completion whose response was lost. If that has committed, this leaves the same rows
+/// as a commit at READ COMMITTED. Otherwise the run's release records the unknown outcome.
+pub(super) async fn write_if_completed<DB: Backend>(
+    shared: &Shared<DB>,
+    id: &Identity,
+    session: &Values,
+    updates: &List,
+) {
+    let look_up = || {
+        let about = (id.clone(), session.clone());
+        shared.ask("the completion could not be read", about, |link, (id, session)| {
+            Box::pin(done::is_proven(link, id, session))
+        })
+    };
+    if let Ok(Ok(true)) = timeout(RUN_RELEASE_LIMIT, Box::pin(until_known(id, look_up))).await {
+        write(shared, id, updates.clone()).await;
     }
 }

@@ -7,8 +7,8 @@ use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
     backend::{
-        Backend, Driver, End, LeaseAfter, NO_TRANSACTION, Opening, Outcome, Transactions,
-        distribution::Distribution, new_mark,
+        Backend, Driver, End, LeaseAfter, MAYBE_DEADLOCK, NO_TRANSACTION, Opening, Outcome,
+        Transactions, distribution::Distribution, new_mark,
     },
     connection::{
         budget::Access,
@@ -141,6 +141,12 @@ impl<DB: Backend> FencedTransaction<DB> {
             let step = step.map(|record| (record.step.clone(), watch.session.clone()));
             let found = receipts::look_up(&self.shared, &run.id, &mark, step).await;
             end = outcome::after_lookup(end, found);
+        } else if end.why == MAYBE_DEADLOCK {
+            end = check_early_end(end, &self.shared, &run, &mark).await;
+        } else if end.is_unanswered
+            && let Some(updates) = &updates
+        {
+            follow_up::write_if_completed(&self.shared, &run.id, &watch.session, updates).await;
         }
 
         let hint = disconnect_hint::<DB>(idle, end.error.as_ref());
@@ -175,17 +181,24 @@ impl<DB: Backend> FencedTransaction<DB> {
     }
 }
 
-/// If the transaction had already ended, its receipt shows whether the job has committed it.
 async fn roll_back<DB: Backend>(tx: Transaction<DB>, shared: &Shared<DB>, run: &Run) -> End {
     let mark = tx.mark.clone();
-    let mut end = tx.roll_back().await;
-    if !DB::Protocol::TELLS_EARLY_COMMITS && shared.receipts && end.outcome == Outcome::Unknown {
-        let found = receipts::look_up(shared, &run.id, &mark, None).await;
-        if found.outcome != Outcome::Unknown {
-            end.is_early = found.outcome == Outcome::Committed;
-        }
+    check_early_end(tx.roll_back().await, shared, run, &mark).await
+}
+
+/// If the transaction had already ended, its receipt shows whether the job has committed it.
+async fn check_early_end<DB: Backend>(end: End, shared: &Shared<DB>, run: &Run, mark: &str) -> End {
+    if DB::Protocol::TELLS_EARLY_COMMITS || !shared.receipts || end.outcome != Outcome::Unknown {
+        return end;
     }
-    end
+    match receipts::look_up(shared, &run.id, mark, None).await.outcome {
+        Outcome::Unknown => end,
+        Outcome::RolledBack if end.why == MAYBE_DEADLOCK => {
+            let why = "an earlier statement had rolled the transaction back, as a deadlock does";
+            End::rolled_back().in_place_of_commit(why, None)
+        }
+        found => End { is_early: found == Outcome::Committed, ..end },
+    }
 }
 
 /// A hint for a disconnect, because not every server reports that it has ended an idle transaction.

@@ -28,7 +28,7 @@ fn progress_of(lease: &LeaseAfter) -> Progress {
     match lease {
         LeaseAfter::Held(_, None) => Progress::None,
         LeaseAfter::Held(_, Some(_)) => Progress::Stepped,
-        LeaseAfter::Released | LeaseAfter::Completed => Progress::Completed,
+        LeaseAfter::Released | LeaseAfter::Completed { .. } => Progress::Completed,
     }
 }
 

@@ -12,8 +12,8 @@ use super::{
     sql::{CHECK_PRIMARY, DEMOTED, send},
 };
 use crate::backend::{
-    End, Identity, Isolation, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, Tables,
-    Transactions, Values, WrongServer, has_raised, hidden_sqlx,
+    End, Identity, Isolation, LeaseAfter, Link, List, MAYBE_DEADLOCK, NO_TRANSACTION, Opening,
+    Response, Tables, Transactions, Values, WrongServer, has_raised, hidden_sqlx,
     receipts::WRITE_RECEIPT,
     response::out_of_step,
     statements,
@@ -143,7 +143,7 @@ impl Transactions for My {
             let end = if has_committed(link).await {
                 End::early(COMMITTED_EARLY, None)
             } else {
-                End::early(ENDED_EARLY, error)
+                End::early(MAYBE_DEADLOCK, error)
             };
             let reusable = roll_back(link, mark, List::default()).await.reusable;
             end.reusable(reusable)
@@ -221,7 +221,7 @@ async fn roll_back(link: &mut Link<'_, My>, mark: &str, mut proof: List) -> End 
                 end = if has_committed(link).await {
                     End::early(COMMITTED_EARLY, None)
                 } else {
-                    End::unknown(ENDED_EARLY, None)
+                    End::unknown(MAYBE_DEADLOCK, None)
                 };
             }
             // This may be the error of a statement that was dropped half-way.

@@ -3,11 +3,15 @@
 use sqlx::error::ErrorKind::{NotNullViolation, UniqueViolation};
 
 use super::{
+    history::FIND_SUCCESS,
     leases::{self, RELEASE},
     steps, transitions,
 };
 use crate::{
-    backend::{Identity, Leases, Link, List, Note, Row, Sql, Values, statements, values},
+    backend::{
+        Identity, Leases, Link, List, Note, Row, Sql, Transactions, Values, is_executing,
+        statements, values,
+    },
     model::run_end::outcome::SUCCEEDED,
     plan::snapshot::Completion,
 };
@@ -57,6 +61,11 @@ pub(crate) fn write_record(id: &Identity) -> List {
 
 /// Releases the lease after a success, and deletes the work's row.
 pub(crate) fn release(id: &Identity) -> List {
+    release_logged(id).then(transitions::log_success(id))
+}
+
+/// The same, if the history already has the success.
+pub(crate) fn release_logged(id: &Identity) -> List {
     List::of(&[RELEASE], &success(id)).then(transitions::succeed(id))
 }
 
@@ -75,6 +84,26 @@ pub(crate) async fn record<P: Leases>(link: &mut Link<'_, P>, id: &Identity) -> 
         true => leases::await_replication(link, &id.name).await.map(|()| true),
         false => Ok(false),
     }
+}
+
+/// Whether a row proves that this run's completion has committed. `None`: not so far, but the
+/// server `session` of that transaction still exists.
+pub(crate) async fn is_proven<P: Transactions>(
+    link: &mut Link<'_, P>,
+    id: &Identity,
+    session: &Values,
+) -> sqlx::Result<Option<bool>> {
+    let find = if id.work.is_some() {
+        FIND_DONE
+    } else if id.attempt.as_ref().is_some_and(|it| it.history.is_some()) {
+        FIND_SUCCESS
+    } else {
+        return Ok(Some(false));
+    };
+    let has_ended = is_executing(link, session).await?.is_none();
+    let found = link.read_primary(List::of(&[find], &success(id))).await?;
+    let is_found = found.int("fence_token")? == Some(id.token.get());
+    Ok((is_found || has_ended).then_some(is_found))
 }
 
 pub(super) fn decode<P: Sql>(row: &Row<P>) -> sqlx::Result<Completion> {

@@ -28,6 +28,10 @@ statements! {
         UPDATE {history} SET detail = $detail
         WHERE lease_name = $lease AND fence_token = $token AND id = $owner";
 
+    pub(super) FIND_SUCCESS = "
+        SELECT fence_token FROM {history} WHERE lease_name = $lease AND fence_token = $token
+            AND id = $owner AND outcome = 'succeeded'";
+
     /// Only if this run has released the lease: a stale holder records nothing.
     pub(super) LOG_RELEASE = "
         UPDATE {history}

@@ -173,14 +173,15 @@ statements! {
         WHERE lease_name = $lease AND work_key = $work_key AND state = 'dropped'";
 
     /// Precedes `FAIL`, and applies instead if no attempt is left. A failed extra run does not make
-    /// its job unhealthy.
+    /// its job unhealthy. The work can be done if the outcome of its commit was unknown.
     GIVE_UP = "
         UPDATE {work} SET version = $new_version, updated_at = {now}, outcome = $outcome,
             state = CASE WHEN required = 1 THEN 'unfinished' ELSE 'dropped' END,
             cause = CASE WHEN required = 1 OR kind <> 'extra' THEN 'given_up' END,
             retry_at = {now} + COALESCE(backoff, 0), request_id = NULL
         WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner
-            AND state = 'running' AND attempts - forgiven_attempts >= max_attempts";
+            AND state = 'running' AND attempts - forgiven_attempts >= max_attempts
+            AND {is_not_done}";
 
     /// The same after `ctx.give_up`. The limit 0 marks that, also once the `cause` is cleared.
     GIVE_UP_NOW = "
@@ -189,7 +190,7 @@ statements! {
             cause = CASE WHEN required = 1 OR kind <> 'extra' THEN 'given_up' END,
             retry_at = {now} + COALESCE(backoff, 0), request_id = NULL, max_attempts = 0
         WHERE lease_name = {if_released} AND work_key = $work_key AND owner_token = $owner
-            AND state = 'running'";
+            AND state = 'running' AND {is_not_done}";
 
     /// Follows either. It also finds the result of an earlier try whose response was lost.
     pub(super) FIND_GIVEN_UP = "
@@ -364,17 +365,21 @@ pub(super) fn succeed(id: &Identity) -> List {
             values!(..of_run(&id.claim(), attempt), token: id.token, outcome: Note(SUCCEEDED));
         let is_continuous = attempt.row().kind == WorkKind::Continuous;
         let end = if is_continuous { END_CONTINUOUS } else { COMPLETE };
-        let note = attempt.history.and_then(|_| id.late.unused_steps.note());
-        let log_note =
-            |note: &String| List::of(&[LOG_NOTE], &values!(..values, detail: Note(note)));
         let make_up = |key: &String| List::of(&[MAKE_UP], &values!(..values, work_key: key));
         List::default()
             .and_if(attempt.start.is_behind, &[BACK_ON_TRACK], &values)
             .and(&[end], &values)
             .then(attempt.start.made_up.iter().map(make_up).collect())
-            .and_if(attempt.history.is_some(), &[LOG_SUCCESS], &values)
-            .then(note.iter().map(log_note).collect())
     }))
+}
+
+/// Ends the run's entry in the history. Nothing else changes that row while the lease is held.
+pub(crate) fn log_success(id: &Identity) -> List {
+    let attempt = id.attempt.as_ref().or(id.late.attempt.get());
+    let Some(history) = attempt.and_then(|it| it.history) else { return List::default() };
+    let note = id.late.unused_steps.note();
+    let values = values!(..id.values(), history: history, detail: note.as_deref().map(Note));
+    List::of(&[LOG_SUCCESS], &values).and_if(note.is_some(), &[LOG_NOTE], &values)
 }
 
 /// Follows the statements that release a lease. There is no `end` if the job never started.

@@ -14,6 +14,7 @@ conformance! { on mysql, mariadb:
     a_refused_statement_leaves_no_copy,
     an_unseen_commit_leaves_one_copy,
     a_deadlock_is_retried,
+    with_receipts_an_ignored_deadlock_is_retried,
     the_recipe_of_the_manual_moves_the_rows,
 }
 
@@ -40,6 +41,7 @@ enum Route {
     Orm,
     Connection,
     Savepoint,
+    OwnSavepoint,
 }
 
 /// A step that archives a row, runs `sql`, and fails.
@@ -51,6 +53,9 @@ async fn archive(ctx: &Ctx<InnoDb>, route: Route, sql: &'static str) -> anyhow::
             Route::Orm => _ = tx.orm().execute_unprepared(sql).await?,
             Route::Connection => _ = tx.connection().execute(sql).await?,
             Route::Savepoint => _ = tx.with_transaction(async |it| it.execute(sql).await).await?,
+            Route::OwnSavepoint => {
+                _ = tx.savepoint(async |it| it.executor().execute(sql).await).await?
+            }
         }
         anyhow::bail!("a later part of the step has failed")
     });
@@ -107,6 +112,7 @@ async fn an_unseen_commit_leaves_one_copy(db: InnoDb) {
         (&fence, Route::Connection, "SET autocommit = 1"),
         (&fence, Route::Savepoint, "TRUNCATE events"),
         (&fence, Route::Savepoint, "CALL commits()"),
+        (&fence, Route::OwnSavepoint, "CALL truncates()"),
         (&with_receipts, Route::Connection, "COMMIT AND CHAIN"),
     ] {
         let outcome = retry(&db, fence, route, sql).await;
@@ -127,6 +133,7 @@ async fn a_deadlock_is_retried(db: InnoDb) {
     for (route, sql) in [
         (Route::Executor, "DELETE FROM events"),
         (Route::Savepoint, "DELETE FROM events"),
+        (Route::OwnSavepoint, "DELETE FROM events"),
         (Route::Executor, "CALL handles_errors()"),
     ] {
         retry(&db, &fence, Route::Executor, "CALL begins()").await;
@@ -147,6 +154,38 @@ async fn a_deadlock_is_retried(db: InnoDb) {
         assert!(matches!(error, fence_runtime::RunError::Job(_)), "{route:?} {sql}: {error}");
         assert!(error.to_string().contains("Deadlock"), "{error}");
     }
+}
+
+async fn with_receipts_an_ignored_deadlock_is_retried(db: InnoDb) {
+    db.sql(SCHEMA).await;
+    let fence = db.builder(db.pool_as("a", 2)).receipts().build().await.unwrap();
+    let victim = |uses_savepoint: bool| {
+        let victim = job("victim", move |ctx: &Ctx<InnoDb>| {
+            Box::pin(ctx.step("archive", async move |tx| {
+                tx.executor().execute("INSERT INTO archive VALUES (1)").await?;
+                let delete = "DELETE FROM events";
+                if uses_savepoint {
+                    _ = tx.savepoint(async |it| it.executor().execute(delete).await).await;
+                } else {
+                    _ = tx.executor().execute(delete).await;
+                }
+                anyhow::Ok(())
+            }))
+        });
+        fence.run(victim.ttl(HOUR).work(Work::once("it")))
+    };
+    let mut other = db.session("other").await;
+    for uses_savepoint in [false, true] {
+        let many = ["(1)"; 50].join(",");
+        other.ok(format!("BEGIN; INSERT INTO other VALUES {many}; DELETE FROM events")).await;
+        let run = Task::start("a", db.view(), victim(uses_savepoint));
+        run.blocked().await;
+        other.ok("DELETE FROM archive; ROLLBACK").await;
+        let error = run.done().await.unwrap_err();
+        assert!(!error.is_unknown() && error.to_string().contains("not committed"), "{error}");
+    }
+    victim(false).await.unwrap();
+    assert_eq!(db.int(COPIES).await, 1);
 }
 
 async fn the_recipe_of_the_manual_moves_the_rows(db: InnoDb) {

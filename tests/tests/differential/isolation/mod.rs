@@ -4,6 +4,8 @@
 mod concurrent_writes;
 #[cfg(feature = "servers")]
 mod limits;
+#[cfg(feature = "servers")]
+mod lost_completions;
 
 use fence_runtime::{Fence, Isolation, Work, testing::make_due};
 use fence_tests::{conformance, jobs::job, parked::HOUR};
