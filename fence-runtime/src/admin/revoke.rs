@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     backend::{Backend, LeaseRow, leases, optional::is_unusable, transitions::interrupt_if_paused},
-    error::Error,
+    error::{Error, ErrorKind},
     limits::{LEAST_RAISE_LIMIT, RAISE_LIMIT, jittered},
     model::lease::LeaseName,
     state::shared::is_contention,
@@ -83,11 +83,19 @@ impl<DB: Backend> Admin<DB> {
     }
 
     pub(super) async fn create(&self, lease: &LeaseName) -> Result<(), Error> {
-        let name = lease.clone();
-        let created = self.ask("the lease could not be created", name, |link, name| {
-            Box::pin(leases::create(link, name))
-        });
-        created.await.map_err(|error| error.of_lease(lease))
+        const FAILED: &str = "the lease could not be created";
+        let started = Instant::now();
+        loop {
+            let created =
+                self.ask(FAILED, lease.clone(), |link, name| Box::pin(leases::create(link, name)));
+            let Err(gap_lock) = created.await.map_err(|error| error.of_lease(lease))? else {
+                return Ok(());
+            };
+            if started.elapsed() >= self.connections.connector.response_timeout {
+                let error = Error::new(ErrorKind::Database, format!("{FAILED}: {gap_lock}"));
+                return Err(error.of_lease(lease));
+            }
+        }
     }
 
     /// Lets the lease expire: no fenced transaction with the token that is returned begins any

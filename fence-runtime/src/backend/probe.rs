@@ -131,13 +131,24 @@ pub trait Probe: Driver {
     }
 }
 
-/// The level of a transaction that sets none. A level that fence lacks counts as READ COMMITTED.
-pub(crate) async fn default_isolation<P: Probe>(conn: &mut Conn<P>) -> sqlx::Result<Isolation> {
-    let Some(sql) = P::DEFAULT_ISOLATION else { return Ok(Isolation::default()) };
+#[derive(Default)]
+pub(crate) struct DefaultIsolation {
+    /// The level of a transaction that sets none. One that fence lacks counts as READ COMMITTED.
+    pub(crate) level: Isolation,
+    /// Above READ COMMITTED, the fencing check would also lock a gap of the index.
+    pub(crate) locks_gaps: bool,
+}
+
+pub(crate) async fn default_isolation<P: Probe>(
+    conn: &mut Conn<P>,
+) -> sqlx::Result<DefaultIsolation> {
+    let Some(sql) = P::DEFAULT_ISOLATION else { return Ok(DefaultIsolation::default()) };
     let rows = fetch::<P>(conn, sql).await?;
-    let level = rows.first().ok_or(sqlx::Error::RowNotFound)?.text("level")?.replace('-', " ");
+    let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
+    let level = row.text("level")?.replace('-', " ");
     let mut stricter = [Isolation::RepeatableRead, Isolation::Serializable].into_iter();
-    Ok(stricter.find(|it| it.level().eq_ignore_ascii_case(&level)).unwrap_or_default())
+    let level = stricter.find(|it| it.level().eq_ignore_ascii_case(&level)).unwrap_or_default();
+    Ok(DefaultIsolation { level, locks_gaps: row.has("locks_gaps") })
 }
 
 /// Has any lease been acquired or paused in these tables?

@@ -120,13 +120,17 @@ pub(crate) async fn start<DB: Backend>(
     Ok(shared)
 }
 
-fn warn_if_stricter(of_pool: Isolation) {
-    if of_pool != Isolation::ReadCommitted {
+fn warn_if_stricter(probe::DefaultIsolation { level, locks_gaps }: probe::DefaultIsolation) {
+    const PRICE: &str = ". On MariaDB, your level has a price: during a fenced transaction, the \
+        lease whose name sorts just before its own cannot be acquired";
+    if level != Isolation::ReadCommitted {
         warn!(
             "the pool's transactions are {}, but fenced ones are READ COMMITTED, so the same SQL \
-             can give another result in a job. Add `.isolation(Isolation::{of_pool:?})` to the \
-             builder to keep your level, or `.isolation(Isolation::ReadCommitted)` to accept this",
-            of_pool.level()
+             can give another result in a job. Add `.isolation(Isolation::{level:?})` to the \
+             builder to keep your level, or `.isolation(Isolation::ReadCommitted)` to accept \
+             this{}",
+            level.level(),
+            if locks_gaps { PRICE } else { "" }
         );
     }
 }

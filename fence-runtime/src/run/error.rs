@@ -106,8 +106,11 @@ pub struct Contended {
     /// The holder's fencing token.
     pub fence_token: i64,
     /// The time until the lease expires, by the database's clock. Zero if it has expired but the
-    /// holder still has a fenced transaction open, or another run is taking over.
+    /// holder still has a fenced transaction open, or another run is taking over, or on MariaDB
+    /// [a neighboring lease](crate::manual::transactions#isolation-levels) is in the way.
     pub remaining: Duration,
+    /// Describes the transaction of that neighbor.
+    pub(crate) gap_lock: Option<Box<str>>,
 }
 
 /// The completion record of a unit of [work](crate::Work).
@@ -317,8 +320,11 @@ impl fmt::Display for Superseded {
 
 impl fmt::Display for Contended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { lease, holder, fence_token, remaining } = self;
+        let Self { lease, holder, fence_token, remaining, gap_lock } = self;
         let lease = lease.as_str();
+        if let Some(gap_lock) = gap_lock {
+            return write!(f, "lease {lease:?} is contended: {gap_lock}");
+        }
         write!(f, "lease {lease:?} is held by {holder:?} with fencing token {fence_token}")?;
         if remaining.is_zero() {
             f.write_str(

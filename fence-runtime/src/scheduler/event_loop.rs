@@ -34,7 +34,7 @@ use crate::{
     error::Error,
     plan::{amend::Amendment, rules::micros},
     prune,
-    run::error::NotStarted,
+    run::{acquire::batch::BatchResponse, error::NotStarted},
     state::{active_run::Holding, shared::Shared},
     telemetry::{given_up::Hook, reporting::Reporting},
 };
@@ -47,7 +47,7 @@ pub(super) enum Response<'a, DB: Backend> {
     Listed(UserList<'a, DB>, Result<List<'a, DB>, String>),
     Polled(Result<Polled, Error>),
     Planned(Plans<'a>),
-    BatchAcquired(Vec<Candidate<'a>>, Result<Vec<Option<Holding>>, Error>),
+    BatchAcquired(Vec<Candidate<'a>>, Result<BatchResponse, Error>),
     Acquired(Box<Candidate<'a>>, Result<Holding, NotStarted>),
     /// The key has changed since it got its slot, so no acquire was sent.
     Withdrawn(Key),

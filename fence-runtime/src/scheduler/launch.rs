@@ -16,7 +16,7 @@ use crate::{
         CountedRun,
         acquire::{
             acquire,
-            batch::{Startable, acquire_batch},
+            batch::{BatchResponse, Startable, acquire_batch},
         },
         error::{NotStarted, RunError},
     },
@@ -115,11 +115,16 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     pub(super) fn batch_acquired(
         &mut self,
         candidates: Vec<Candidate<'a>>,
-        held: Result<Vec<Option<Holding>>, Error>,
+        held: Result<BatchResponse, Error>,
     ) {
         self.batches.in_flight -= 1;
         match held {
-            Ok(held) => {
+            Ok(BatchResponse::Blocked) => {
+                for candidate in candidates {
+                    self.acquire_alone(candidate);
+                }
+            }
+            Ok(BatchResponse::Acquired(held)) => {
                 for (candidate, holding) in candidates.into_iter().zip(held) {
                     match holding {
                         Some(holding) => self.start_run(candidate, holding),

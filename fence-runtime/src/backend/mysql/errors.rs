@@ -6,6 +6,7 @@ use super::{super::Errors, My};
 
 /// `FORCE INDEX` of a key that is not there or not visible.
 pub(super) const NO_SUCH_KEY: u16 = 1176;
+pub(super) const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// No right to a database, a table, a column, or in general.
 pub(super) const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 /// No right to call or change a routine.

@@ -5,7 +5,11 @@
 
 use std::time::Duration;
 
-use super::My;
+use super::{
+    My,
+    errors::{LOCK_WAIT_TIMEOUT, number_of},
+    gap_locks::FIND_GAP_OWNER,
+};
 use crate::backend::{
     Identity, Leases, Link, List, Renewals, Response, Statement, hex,
     leases::{Acquire, read_pauses, renewals_in},
@@ -36,7 +40,7 @@ statements! {
 
     /// Columns are assigned from left to right, so `leased_until` follows those that read it.
     ACQUIRE = "
-        UPDATE {leases} FORCE INDEX (PRIMARY)
+        {short_wait}UPDATE {leases} FORCE INDEX (PRIMARY)
         SET owner_token = $owner, fence_token = fence_token + 1, holder = $holder,
             outcome = IF(leased_until > 0, 'lost', outcome),
             ended_at = IF(leased_until > 0, leased_until, ended_at),
@@ -52,14 +56,14 @@ statements! {
         SELECT @fence_work AS work_key, MAX(fence_token) AS done_token, MAX(done_at) AS done_at_us
         FROM {done} WHERE lease_name = $lease AND work_key = @fence_work";
 
-    RESERVE_NAME = "INSERT IGNORE INTO {leases} (lease_name) VALUES ($lease)";
+    RESERVE_NAME = "{short_wait}INSERT IGNORE INTO {leases} (lease_name) VALUES ($lease)";
 
     pub(super) TAKE = "
         SELECT COUNT(*) INTO @fence_found FROM {leases} FORCE INDEX (uq_fence)
         WHERE lease_name = $lease AND fence_token = $token AND leased_until = 0 AND paused IS NULL
             AND @fence_pause IS NULL AND {now} BETWEEN $valid_from AND $valid_until
         FOR UPDATE SKIP LOCKED;
-        UPDATE {leases} FORCE INDEX (PRIMARY)
+        {no_wait}UPDATE {leases} FORCE INDEX (PRIMARY)
         SET owner_token = $owner, fence_token = fence_token + 1, holder = $holder, progress = NULL,
             leased_until = {now} + $ttl, acquired_at = {now}, renewed_at = {now}
         WHERE lease_name = IF(@fence_found, $lease, NULL)";
@@ -111,7 +115,8 @@ statements! {
     RAISE_TOKEN = "
         SELECT COUNT(*) INTO @fence_found FROM {leases} FORCE INDEX (uq_fence)
         WHERE lease_name = $lease AND fence_token = $token FOR UPDATE SKIP LOCKED;
-        UPDATE {leases} FORCE INDEX (PRIMARY) SET owner_token = '', holder = '', progress = NULL,
+        {short_wait}UPDATE {leases} FORCE INDEX (PRIMARY)
+        SET owner_token = '', holder = '', progress = NULL,
             fence_token = GREATEST(fence_token + 1, $floor), leased_until = 0
         WHERE lease_name = IF(@fence_found, $lease, NULL) AND fence_token = $token";
 
@@ -132,6 +137,11 @@ impl Leases for My {
     const RELEASE_IN_BATCH: &'static [Statement] = &[FIND_OWN, LOCK_FOUND, RELEASE_FOUND];
     const RAISE: &'static [Statement] = &[RAISE_TOKEN];
     const CHECK_GENERATION: (Statement, &'static str) = (CHECK_GENERATION, "generation changed");
+    const FIND_GAP_OWNER: Option<Statement> = Some(FIND_GAP_OWNER);
+
+    fn may_be_gap_lock(error: &sqlx::Error) -> bool {
+        number_of(error) == Some(LOCK_WAIT_TIMEOUT)
+    }
 
     async fn acquire(link: &mut Link<'_, My>, acquire: Acquire) -> sqlx::Result<Response<My>> {
         let own: &[Statement] = match acquire.has_work {

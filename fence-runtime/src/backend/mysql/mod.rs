@@ -18,6 +18,7 @@ use crate::backend::statement::Dialect;
 mod doctor;
 mod early_commit;
 mod errors;
+mod gap_locks;
 mod leases;
 mod migrations;
 mod probe;

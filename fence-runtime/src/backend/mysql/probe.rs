@@ -12,8 +12,10 @@ use super::{
 use crate::error::{Error, ErrorKind};
 
 impl Probe for My {
-    const DEFAULT_ISOLATION: Option<&'static str> =
-        Some("SELECT /*!80000 @@transaction_isolation*//*M!100600 @@tx_isolation*/ AS level");
+    const DEFAULT_ISOLATION: Option<&'static str> = Some(
+        "SELECT /*!80000 @@transaction_isolation*//*M!100600 @@tx_isolation*/ AS level \
+         /*M!100600 , 1 AS locks_gaps*/",
+    );
     const VERSION: Option<&'static str> = Some("SELECT VERSION() AS version");
 
     /// Renewals and migrations need a current database, wherever the tables are.

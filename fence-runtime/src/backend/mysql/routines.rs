@@ -11,6 +11,7 @@ use sqlx::{MySqlConnection, mysql::MySqlDatabaseError};
 use super::{
     My,
     errors::{ROUTINE_DENIED, number_of},
+    gap_locks::NO_WAIT,
     leases::TAKE,
     sql::IF_PRIMARY,
     transaction::{CHECK_SESSION, COMMIT_PROOF, GUARD, IDENTIFY, LEAVE_PROOF, RESUME},
@@ -110,7 +111,9 @@ impl Routine {
                 arguments.extend(template.distinct.iter().map(|it| My::literal(&values[it])));
             }
         }
-        format!("CALL {}({})", tables.name(self.name), arguments.join(", "))
+        // The released routine has `TAKE` without this prefix.
+        let prefix = if self.statements.contains(&TAKE) { NO_WAIT } else { "" };
+        format!("{prefix}CALL {}({})", tables.name(self.name), arguments.join(", "))
     }
 
     /// Whether the server has rejected its CALL before running any part of it.

@@ -10,6 +10,7 @@ use tracing::warn;
 
 use super::{
     My,
+    gap_locks::{NO_WAIT, SHORT_WAIT},
     routines::Routine,
     session::{MARK, RESTORE},
 };
@@ -51,6 +52,8 @@ impl Sql for My {
         ("primary", " FORCE INDEX (PRIMARY)"),
         ("fence_index", " FORCE INDEX (uq_fence)"),
         ("fence_lock", " LOCK IN SHARE MODE"),
+        ("no_wait", NO_WAIT),
+        ("short_wait", SHORT_WAIT),
         ("ignore", " IGNORE"),
         ("or_skip", ""),
         ("or_update", "ON DUPLICATE KEY UPDATE"),

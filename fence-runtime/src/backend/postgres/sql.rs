@@ -75,6 +75,7 @@ impl Sql for Pg {
         ("primary", ""),
         ("fence_index", ""),
         ("fence_lock", " FOR KEY SHARE"),
+        ("short_wait", ""),
         ("ignore", ""),
         ("or_skip", " ON CONFLICT DO NOTHING"),
         ("or_update", "ON CONFLICT (lease_name) DO UPDATE SET"),

@@ -28,6 +28,7 @@ impl Sql for Lite {
         ("primary", ""),
         ("fence_index", ""),
         ("fence_lock", ""),
+        ("short_wait", ""),
         ("ignore", ""),
         ("or_skip", " ON CONFLICT DO NOTHING"),
         ("or_update", "ON CONFLICT (lease_name) DO UPDATE SET"),

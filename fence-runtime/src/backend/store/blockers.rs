@@ -1,8 +1,15 @@
-//! The server sessions whose open fenced transactions block the takeover of an expired lease.
+//! The server sessions whose open fenced transactions block the takeover of an expired lease, or
+//! on MariaDB the acquire of a neighboring one.
 
 use tracing::{debug, warn};
 
-use crate::backend::{LeaseRow, Leases, Link, List, values};
+use super::leases::lease_in;
+use crate::{
+    backend::{LeaseRow, Leases, Link, List, values},
+    limits::LONGEST_NOTE,
+    model::lease::LeaseName,
+    text::excerpt,
+};
 
 /// Returns the IDs of the blocking sessions, each with the name of its lease.
 pub(crate) async fn find<P: Leases>(
@@ -47,4 +54,23 @@ pub(crate) async fn end_stalled<P: Leases>(
         }
         Err(error) => Err(error),
     }
+}
+
+/// Describes the gap lock that has made a write of this lease's row fail. Returns any other error.
+pub(crate) async fn explain_gap_lock<P: Leases>(
+    link: &mut Link<'_, P>,
+    lease: &LeaseName,
+    error: sqlx::Error,
+) -> sqlx::Result<String> {
+    let Some(find) = P::FIND_GAP_OWNER.filter(|_| P::may_be_gap_lock(&error)) else {
+        return Err(error);
+    };
+    let next = lease_in(&link.read(List::of(&[find], &values!(lease: lease))).await?)?;
+    let owner = next.filter(|row| row.leased_until_us > 0 || row.may_be_blocked()).ok_or(error)?;
+    Ok(format!(
+        "a transaction of lease {:?}, held by {:?}, has locked the gap before that name, as \
+         MariaDB does above READ COMMITTED. Retry when it has ended",
+        owner.name,
+        excerpt(&owner.holder, LONGEST_NOTE)
+    ))
 }

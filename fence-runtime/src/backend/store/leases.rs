@@ -42,7 +42,8 @@ statements! {
         WHERE {lease_key} >= $rules AND {lease_key} < $after_rules AND paused IS NOT NULL";
 
     pub(crate) CREATE_LEASE = "
-        INSERT{ignore} INTO {leases} (lease_name, owner_token, fence_token, leased_until)
+        {short_wait}INSERT{ignore} INTO {leases}
+            (lease_name, owner_token, fence_token, leased_until)
         VALUES ($lease, '', 1, {released}){or_skip}";
 
     /// `$outcome` is NULL if the job never started.
@@ -104,6 +105,13 @@ pub trait Leases: Sql + Errors {
     const AWAIT_REPLICATION: Option<Statement> = None;
     /// Selects `owner` and `session` for the open fenced transactions of `$owners`.
     const FIND_BLOCKERS: Option<Statement> = None;
+    /// Selects the lease whose fenced transactions can lock the index gap after `$lease`.
+    const FIND_GAP_OWNER: Option<Statement> = None;
+
+    /// Whether a write of a lease's row may have failed because of such a lock.
+    fn may_be_gap_lock(_error: &sqlx::Error) -> bool {
+        false
+    }
 
     /// See [`blockers::end_stalled`]. Empty if a timeout of the server ends such sessions.
     fn end_stalled(_tables: &Tables) -> &'static [Statement] {
@@ -307,9 +315,16 @@ pub(crate) async fn set_progress<P: Sql>(
     Ok(link.write(list).await?.changed(SET_PROGRESS) > 0)
 }
 
-/// Creates a released lease with token 1, unless it exists.
-pub(crate) async fn create<P: Sql>(link: &mut Link<'_, P>, name: &LeaseName) -> sqlx::Result<()> {
-    link.write(List::of(&[CREATE_LEASE], &values!(lease: name))).await.map(drop)
+/// Creates a released lease with token 1, unless it exists. The inner error describes a gap lock
+/// that has prevented that.
+pub(crate) async fn create<P: Leases>(
+    link: &mut Link<'_, P>,
+    name: &LeaseName,
+) -> sqlx::Result<Result<(), String>> {
+    match link.write(List::of(&[CREATE_LEASE], &values!(lease: name))).await {
+        Ok(_) => Ok(Ok(())),
+        Err(error) => blockers::explain_gap_lock(link, name, error).await.map(Err),
+    }
 }
 
 /// Pauses the lease, or without a reason resumes it. Returns false if there is no such lease.

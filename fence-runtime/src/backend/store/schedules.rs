@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{delays, history, leases::CREATE_LEASE, transitions};
 use crate::{
-    backend::{Columns, Link, List, Note, Sql, Values, statements, values},
+    backend::{Columns, Leases, Link, List, Note, Values, statements, values},
     model::lease::LeaseName,
     plan::{
         changes::{Changes, ScheduleChange, Transition},
@@ -191,7 +191,7 @@ pub(crate) struct Unsaved {
 }
 
 /// Stores all in one transaction. Returns for each whether its rows were still as they were read.
-pub(crate) async fn save<P: Sql>(
+pub(crate) async fn save<P: Leases>(
     link: &mut Link<'_, P>,
     unsaved: &[Unsaved],
     holder: &str,
@@ -199,14 +199,22 @@ pub(crate) async fn save<P: Sql>(
 ) -> sqlx::Result<Vec<bool>> {
     let mut order = Vec::from_iter(0..unsaved.len());
     order.sort_by_key(|&at| &unsaved[at].lease);
-    let list = order.iter().map(|&at| {
-        let Unsaved { lease, creates_lease, changes } = &unsaved[at];
-        let base = base(lease, changes, holder, history);
-        let create = List::default().and_if(*creates_lease, &[CREATE_LEASE], &base);
-        create.then(apply(changes, &base, history.is_some()))
-    });
+    let list = |with_leases: bool| {
+        List::from_iter(order.iter().map(|&at| {
+            let Unsaved { lease, creates_lease, changes } = &unsaved[at];
+            let base = base(lease, changes, holder, history);
+            List::default()
+                .and_if(with_leases && *creates_lease, &[CREATE_LEASE], &base)
+                .then(apply(changes, &base, history.is_some()))
+        }))
+    };
+    let mut response = link.write(list(true)).await;
+    if response.as_ref().is_err_and(P::may_be_gap_lock) {
+        // The first acquire of each lease creates its row instead.
+        response = link.write(list(false)).await;
+    }
     let mut is_saved = vec![false; unsaved.len()];
-    let response = match link.write(list.collect()).await {
+    let response = match response {
         Err(sqlx::Error::Database(error)) if error.is_unique_violation() => return Ok(is_saved),
         response => response?,
     };

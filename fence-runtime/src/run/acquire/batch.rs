@@ -13,7 +13,7 @@ use super::{
     won::Acquired,
 };
 use crate::{
-    backend::{Asked, Backend, Claim, LeaseRow, Link, Wanted, leases::take_all},
+    backend::{Asked, Backend, Claim, LeaseRow, Leases, Link, Wanted, leases::take_all},
     error::Error,
     model::{lease::OwnerToken, work::Key},
     plan::{attempt::Attempt, rules::micros, snapshot::LeaseState},
@@ -41,12 +41,19 @@ pub(crate) fn can_batch<DB: Backend>(
         && lease.token >= shared.seen.highest_token(&job.name)
 }
 
-/// The jobs must have different leases. `None`: another run came first, or the plan is outdated.
-/// If dropped, it continues in the background and releases what it acquires.
+pub(crate) enum BatchResponse<T = Holding> {
+    /// One entry for each job. `None`: another run came first, or the plan is outdated.
+    Acquired(Vec<Option<T>>),
+    /// Nothing was acquired, because one of the jobs would have made all wait for a lock.
+    Blocked,
+}
+
+/// The jobs must have different leases. If dropped, it continues in the background and releases
+/// what it acquires.
 pub(crate) async fn acquire_batch<DB: Backend>(
     shared: &Arc<Shared<DB>>,
     jobs: Vec<Startable>,
-) -> Result<Vec<Option<Holding>>, Error> {
+) -> Result<BatchResponse, Error> {
     let batch = Arc::new(Batch {
         shared: shared.clone(),
         wanted: jobs.iter().map(Startable::wanted).collect(),
@@ -59,7 +66,9 @@ pub(crate) async fn acquire_batch<DB: Backend>(
     if response.as_ref().is_err_and(|error| !may_have_acquired::<DB>(error)) {
         batch.may_hold_leases.store(false, SeqCst);
     }
-    Ok(join_all(response?.into_iter().map(|held| async { held?.confirm().await })).await)
+    let BatchResponse::Acquired(held) = response? else { return Ok(BatchResponse::Blocked) };
+    let confirmed = held.into_iter().map(|held| async { held?.confirm().await });
+    Ok(BatchResponse::Acquired(join_all(confirmed).await))
 }
 
 /// The caller and the query share it, so it is dropped when both have ended.
@@ -74,14 +83,21 @@ struct Batch<DB: Backend> {
 }
 
 impl<DB: Backend> Batch<DB> {
-    async fn run(&self, link: &mut Link<'_, DB::Protocol>) -> sqlx::Result<Vec<Option<Acquired>>> {
+    async fn run(
+        &self,
+        link: &mut Link<'_, DB::Protocol>,
+    ) -> sqlx::Result<BatchResponse<Acquired>> {
         let Self { shared, jobs, wanted, .. } = self;
         let claims = jobs.iter().zip(wanted);
         let sent = Vec::from_iter(claims.map(|(it, wanted)| Sent::now(&it.job, &wanted.claim)));
         let mut held = Vec::from_iter(jobs.iter().map(|_| None));
         self.may_hold_leases.store(true, SeqCst);
-        let taken = take_all(link, wanted, &shared.holder).await?;
+        let taken = match take_all(link, wanted, &shared.holder).await {
+            Err(error) if DB::Protocol::may_be_gap_lock(&error) => None,
+            taken => Some(taken?),
+        };
         self.may_hold_leases.store(false, SeqCst);
+        let Some(taken) = taken else { return Ok(BatchResponse::Blocked) };
         for (index, is_started) in taken {
             let startable = &jobs[index];
             let sent = &sent[index];
@@ -90,7 +106,7 @@ impl<DB: Backend> Batch<DB> {
                 held[index] = won.hold(&startable.job, sent, &shared.keeper).ok();
             }
         }
-        Ok(held)
+        Ok(BatchResponse::Acquired(held))
     }
 }
 

@@ -97,6 +97,7 @@ pub(super) fn classify(sent: &Sent<'_>, response: Asked) -> Result<Won, Refusal>
             fence_token: row.token,
             remaining: row.remaining(),
             holder: excerpt(&row.holder, LONGEST_NOTE),
+            gap_lock: None,
         };
         let may_be_stalled = row.may_be_blocked();
         return Err(Refusal::Held { contended, sent: sent.at, may_be_stalled });

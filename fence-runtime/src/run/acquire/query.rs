@@ -1,6 +1,6 @@
 //! Sends one acquire, and the queries that some of its responses need.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::{
     classify::{Refusal, Sent, classify},
@@ -12,7 +12,7 @@ use crate::{
     error::Error,
     keeper::Keeper,
     limits::LONGEST_NOTE,
-    run::prepared::Prepared,
+    run::{error::Contended, prepared::Prepared},
     state::shared::Shared,
     text::excerpt,
 };
@@ -64,7 +64,11 @@ impl Query {
         let work = job.query(claim.attempt.as_deref());
         let checks = (work.as_ref(), self.checks_row);
         let acquire = leases::acquire(link, claim, *floor, &job.settings, holder, pause_of, checks);
-        let classified = match acquire.await? {
+        let response = match acquire.await {
+            Ok(response) => response,
+            Err(error) => return self.explain_error::<DB>(link, &sent, error).await.map(Err),
+        };
+        let classified = match response {
             Ok(Some(response)) => classify(&sent, response),
             Ok(None) => Err(self.explain_missing_row::<DB>(link).await?),
             Err(reason) => Err(Refusal::Paused(excerpt(reason, LONGEST_NOTE))),
@@ -83,6 +87,25 @@ impl Query {
                 Ok(Err(refusal))
             }
         }
+    }
+
+    async fn explain_error<DB: Backend>(
+        &self,
+        link: &mut Link<'_, DB::Protocol>,
+        sent: &Sent<'_>,
+        error: sqlx::Error,
+    ) -> sqlx::Result<Refusal> {
+        let lease = &self.claim.name;
+        let gap_lock = blockers::explain_gap_lock(link, lease, error).await?;
+        let row = leases::select(link, Some(lease)).await?.pop().unwrap_or_default();
+        let contended = Contended {
+            lease: lease.clone(),
+            holder: excerpt(&row.holder, LONGEST_NOTE),
+            fence_token: row.token,
+            remaining: Duration::ZERO,
+            gap_lock: Some(gap_lock.into()),
+        };
+        Ok(Refusal::Held { contended, sent: sent.at, may_be_stalled: false })
     }
 
     async fn explain_missing_row<DB: Backend>(

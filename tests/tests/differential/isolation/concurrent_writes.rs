@@ -129,6 +129,8 @@ async fn build_warns_only_if_it_lowers_the_level_unasked<D: TestDb>(db: D) {
         let warnings = log::here().iter().filter(|it| it.message.contains(&advice)).count();
         assert_eq!(warnings, usize::from(level != Isolation::ReadCommitted), "{level:?}");
     }
+    let names_the_price = log::here().iter().any(|it| it.message.contains("On MariaDB"));
+    assert_eq!(names_the_price, db.is_mariadb());
 }
 
 async fn a_completion_outlasts_renewals<D: TestDb>(db: D) {

@@ -3,6 +3,8 @@
 #[cfg(feature = "servers")]
 mod concurrent_writes;
 #[cfg(feature = "servers")]
+mod gap_locks;
+#[cfg(feature = "servers")]
 mod limits;
 #[cfg(feature = "servers")]
 mod lost_completions;

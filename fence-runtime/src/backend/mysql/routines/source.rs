@@ -1,6 +1,6 @@
 //! Generates the file of the routines from their statements, and compares it with the released one.
 
-use super::{My, ROUTINES, Routine};
+use super::{My, NO_WAIT, ROUTINES, Routine};
 use crate::backend::{Migrations, Tables};
 
 const HEADER: &str = "\
@@ -51,7 +51,7 @@ fn create(routine: &Routine, tables: &Tables) -> String {
             let is_text = TEXTS.split_whitespace().any(|it| it == name);
             format!("{name}_{number} {}", if is_text { "BLOB" } else { "BIGINT" })
         }));
-        let sql = template.fill(|name| format!("{name}_{number}"));
+        let sql = template.fill(|name| format!("{name}_{number}")).replace(NO_WAIT, "");
         let mut parts = Vec::from_iter(sql.split("; "));
         if routine.results.contains(statement) && !parts[parts.len() - 1].starts_with("SELECT") {
             parts.push("SELECT ROW_COUNT() AS rows_changed");
