@@ -78,7 +78,7 @@ pub(crate) async fn diagnose<DB: Backend>(builder: FenceBuilder<DB>) -> Result<D
     found.lease_table = tables.as_ref().map(Tables::leases);
     let risks = async {
         let Startup { mut conn, limit, .. } = Startup::connect(&builder).await?;
-        let needed = builder.job_connections.saturating_add(OWN_CONNECTIONS);
+        let needed = builder.job_connections.shared.saturating_add(OWN_CONNECTIONS);
         answered(limit, risks::<DB>(&mut conn, tables.as_ref(), needed, &mut found)).await??;
         close(conn).await;
         Ok::<_, Error>(())

@@ -78,8 +78,8 @@ pub(crate) use store::{
 };
 pub(crate) use tables::Tables;
 pub(crate) use transaction::{
-    End, LeaseAfter, MAYBE_DEADLOCK, NESTED, NO_TRANSACTION, Opening, Transactions, is_executing,
-    new_mark,
+    End, LeaseAfter, MAYBE_DEADLOCK, NESTED, NO_TRANSACTION, Opening, Transactions, idle_time,
+    is_executing, new_mark,
 };
 pub use transaction::{Isolation, Outcome};
 pub(crate) use values::Values;

@@ -260,6 +260,10 @@ pub trait Transactions: Sql {
     fn find_session(_tables: &Tables, _session: &Values) -> List {
         List::default()
     }
+    /// Selects `idle_us` of that session, unless it is executing a statement.
+    fn find_idle_session(_session: &Values) -> List {
+        List::default()
+    }
 }
 
 /// Whether the server session of a transaction works on a statement. `None`: it is gone.
@@ -269,4 +273,13 @@ pub(crate) async fn is_executing<P: Transactions>(
 ) -> sqlx::Result<Option<bool>> {
     let find = P::find_session(link.tables, session);
     Ok(link.read_primary(find).await?.int("is_executing")?.map(|it| it != 0))
+}
+
+/// How long the server session of a transaction has been idle. `None`: it is busy, gone or hidden.
+pub(crate) async fn idle_time<P: Transactions>(
+    link: &mut Link<'_, P>,
+    session: &Values,
+) -> sqlx::Result<Option<Duration>> {
+    let idle = link.read_primary(P::find_idle_session(session)).await?.int("idle_us")?;
+    Ok(idle.and_then(|micros| micros.try_into().ok()).map(Duration::from_micros))
 }

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use futures_util::future::BoxFuture;
 
 pub use self::error::DriverError;
-use crate::connection::budget::Budget;
+use crate::connection::budget::{Budget, Size};
 
 #[cfg(feature = "deadpool-postgres")]
 mod deadpool;
@@ -45,7 +45,7 @@ impl<D: Driver> Fenced<D> {
     /// Seals a pool. It must lead to the database that has fence's tables. Seal it once and clone
     /// the result, so that fence can keep jobs from starving each other of its connections.
     pub fn new(pool: D) -> Self {
-        let budget = Budget::new(usize::MAX, "the size of the `Fenced` pool");
+        let budget = Budget::new(Size::fixed(usize::MAX), "the size of the `Fenced` pool");
         Self { pool: Arc::new(pool), budget }
     }
 }

@@ -9,7 +9,7 @@ use super::Fence;
 use crate::{
     backend::{Backend, Driver, Isolation, Options, Pooler, Probe, Tables},
     compiled,
-    connection::connector::OptionsSource,
+    connection::{budget::Size, connector::OptionsSource},
     error::{Error, ErrorKind},
     limits::{ANSWER_LIMIT, DEFAULT_TTL, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT},
     model::{lease::check_ttl, protect::Protect},
@@ -20,9 +20,6 @@ use crate::{
 /// The allowed range of a retention.
 const LEAST_KEPT: Duration = Duration::from_secs(60);
 const MOST_KEPT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
-
-/// The default number of job connections.
-const JOB_CONNECTIONS: usize = 4;
 
 /// Configures and builds a [`Fence`].
 ///
@@ -71,7 +68,7 @@ pub struct FenceBuilder<DB: Backend> {
     pub(super) done_kept: Option<Duration>,
     pub(super) history: Option<Duration>,
     pub(super) direct: Option<OptionsSource<DB>>,
-    pub(crate) job_connections: usize,
+    pub(crate) job_connections: Size,
     session_pooler: bool,
     transaction_pooler: bool,
     pub(super) response_timeout: Duration,
@@ -102,7 +99,7 @@ impl<DB: Backend> FenceBuilder<DB> {
             done_kept: None,
             history: None,
             direct: None,
-            job_connections: JOB_CONNECTIONS,
+            job_connections: Size::growing(DB::Protocol::ONE_WRITER),
             session_pooler: false,
             transaction_pooler: false,
             response_timeout: ANSWER_LIMIT,
@@ -138,7 +135,7 @@ impl<DB: Backend> FenceBuilder<DB> {
 
     #[doc = include_str!("connections.md")]
     pub fn fenced_connections(mut self, most: usize) -> Self {
-        self.job_connections = most;
+        self.job_connections = Size::fixed(most);
         self
     }
 
@@ -343,7 +340,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         check_ttl(self.default_ttl)?;
         check_name("holder", self.holder.as_deref())?;
         check_name("label", self.telemetry.label.as_deref())?;
-        if self.job_connections == 0 {
+        if self.job_connections.shared == 0 {
             return wrong("`fenced_connections` must be at least 1");
         }
         if self.done_kept.is_some_and(|time| time < LEAST_KEPT || time > MOST_KEPT) {

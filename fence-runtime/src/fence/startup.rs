@@ -23,7 +23,7 @@ use crate::{
         distribution::Distribution, handover, optional, optional::DELAYS, probe,
     },
     connection::{
-        budget::Access,
+        budget::{Access, Size},
         connector::{ConnectError, Connector, close},
         pool::{Connections, User},
         timeout::answered,
@@ -416,7 +416,7 @@ pub(crate) async fn locate<DB: Backend>(
     });
     let tables = tables.await;
     close(conn).await;
-    Ok((Connections::new(connector, SessionSettings::default(), 0), tables?))
+    Ok((Connections::new(connector, SessionSettings::default(), Size::fixed(0)), tables?))
 }
 
 pub(crate) fn default_holder() -> String {

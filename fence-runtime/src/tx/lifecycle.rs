@@ -67,7 +67,7 @@ impl<DB: Backend> FencedTransaction<DB> {
             return Err(error);
         }
         Ok(Self {
-            tx: begun.hand_over(),
+            tx: begun.hand_over(Some(opening.idle_limit)),
             ticket,
             shared: shared.clone(),
             savepoints: 0,

@@ -55,7 +55,7 @@ impl<DB: Backend> ReadTx<'_, DB> {
         let begun = begun
             .await
             .map_err(|error| run.id.named_in(database_error::<DB>(NOT_OPENED, error)))?;
-        let tx = begun.hand_over();
+        let tx = begun.hand_over(None);
         ticket.advance(TxEvent::Opened);
         #[cfg(feature = "testing")]
         ticket.hooks.inside().await;

@@ -16,15 +16,19 @@ use std::{
 
 use futures_util::{
     StreamExt,
+    future::BoxFuture,
     stream::{self, BoxStream},
     task::AtomicWaker,
 };
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    backend::{Backend, Driver, Tables, Values, is_executing},
+    backend::{Backend, Driver, Tables, Values, idle_time, is_executing},
     compiled,
-    connection::pool::Connections,
+    connection::{
+        budget::{IdleTimeout, ServerSession},
+        pool::Connections,
+    },
     limits::LEAST_CONNECT_LIMIT,
     state::shared::{Shared, ask},
 };
@@ -62,6 +66,12 @@ impl<DB: Backend> Watch<DB> {
         let (connections, tables) = (shared.connections.clone(), shared.tables.clone());
         let interval = MIN_INTERVAL.max(ttl / 4);
         Arc::new(Self { connections, tables, session, interval, is_silent: false.into() })
+    }
+
+    /// Lets the pool end a deadlock before the server ends this transaction. SQLite ends none.
+    pub(super) fn idle_timeout(self: &Arc<Self>, limit: Duration) -> Option<IdleTimeout> {
+        let session = Arc::downgrade(self);
+        (!DB::Protocol::ONE_WRITER).then_some(IdleTimeout { limit, session })
     }
 
     /// Nothing more may be sent on the connection.
@@ -139,5 +149,14 @@ impl<DB: Backend> Watch<DB> {
             Box::pin(is_executing(link, it))
         });
         timeout(self.interval.max(LEAST_CONNECT_LIMIT), found).await.ok()?.ok()
+    }
+}
+
+impl<DB: Backend> ServerSession for Watch<DB> {
+    fn idle_time(&self) -> BoxFuture<'_, Option<Duration>> {
+        let found = ask(&self.connections, &self.tables, "", self.session.clone(), |link, it| {
+            Box::pin(idle_time(link, it))
+        });
+        Box::pin(async { found.await.ok()? })
     }
 }

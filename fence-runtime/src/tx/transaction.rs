@@ -202,8 +202,9 @@ pub(super) struct Begun<DB: Backend> {
 
 impl<DB: Backend> Begun<DB> {
     /// From now on, the transaction ends only when the job ends or drops it.
-    pub(super) fn hand_over(mut self) -> Transaction<DB> {
-        self.tx.conn().hand_over();
+    pub(super) fn hand_over(mut self, idle_limit: Option<Duration>) -> Transaction<DB> {
+        let idle_timeout = idle_limit.and_then(|limit| self.tx.watch.idle_timeout(limit));
+        self.tx.conn().hand_over(idle_timeout);
         self.tx
     }
 

@@ -8,6 +8,7 @@ mod configuration;
 mod connections;
 #[cfg(feature = "servers")]
 mod dumps;
+mod further_connections;
 mod hidden_sqlx;
 mod logs;
 #[cfg(feature = "servers")]

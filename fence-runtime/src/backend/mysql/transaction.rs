@@ -86,11 +86,11 @@ statements! {
         SELECT COMMAND <> 'Sleep' AND COALESCE(STATE, '') NOT IN ('Sending to client',
             'Receiving from client', 'Writing to net', 'Reading from net') AS is_executing
         FROM information_schema.PROCESSLIST WHERE ID = $session AND ID <> CONNECTION_ID()";
-}
 
-const ENDED_EARLY: &str = "the transaction had already ended, either rolled back by a deadlock or \
-    committed by the job's own COMMIT, SET autocommit = 1, or TRUNCATE or other DDL (which is \
-    rejected: use DELETE); later writes may have been committed without fencing";
+    FIND_IDLE = "
+        SELECT CAST(TIME AS SIGNED) * 1000000 AS idle_us FROM information_schema.PROCESSLIST
+        WHERE ID = $session AND COMMAND = 'Sleep'";
+}
 
 const COMMITTED_EARLY: &str = "the job's own SQL had ended the transaction, by START TRANSACTION, \
     COMMIT, SET autocommit = 1, DDL or TRUNCATE (use DELETE), perhaps in a procedure; later writes \
@@ -194,6 +194,10 @@ impl Transactions for My {
 
     fn find_session(_: &Tables, session: &Values) -> List {
         List::of(&[FIND_SESSION], session)
+    }
+
+    fn find_idle_session(session: &Values) -> List {
+        List::of(&[FIND_IDLE], session)
     }
 }
 

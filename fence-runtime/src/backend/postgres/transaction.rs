@@ -95,6 +95,15 @@ statements! {
 
     /// The same for a transaction of another driver, whose process ID fence does not know.
     FIND_BY_LOCK = "SELECT 1 AS is_executing FROM {advisory_locks} k WHERE k.key = $lock";
+
+    FIND_IDLE = "
+        SELECT {micros clock_timestamp()} - {micros state_change} AS idle_us
+        FROM pg_stat_get_activity($session::int) WHERE state LIKE 'idle in transaction%'";
+
+    FIND_IDLE_BY_LOCK = "
+        SELECT {micros clock_timestamp()} - {micros a.state_change} AS idle_us
+        FROM {advisory_locks} k, pg_stat_get_activity(k.pid) a
+        WHERE k.key = $lock AND a.state LIKE 'idle in transaction%'";
 }
 
 pub(super) const ENDED_EARLY: &str = "the job's own COMMIT or ROLLBACK had ended the transaction, \
@@ -260,6 +269,11 @@ impl Transactions for Pg {
         } else {
             FIND_SESSION
         };
+        List::text("SET LOCAL ROLE NONE").and(&[find], session)
+    }
+
+    fn find_idle_session(session: &Values) -> List {
+        let find = if session.has("lock") { FIND_IDLE_BY_LOCK } else { FIND_IDLE };
         List::text("SET LOCAL ROLE NONE").and(&[find], session)
     }
 }

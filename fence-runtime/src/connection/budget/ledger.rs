@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tokio::sync::oneshot;
 
+use super::{IdleTimeout, Size};
 use crate::model::lease::OwnerToken;
 
 /// A run, after the runs that it is nested in. Each of them waits while that run waits.
@@ -48,6 +49,9 @@ struct Loan {
     /// Its job has waited a whole timeout for a further connection. That job's next reads may take
     /// the reserve without such a wait.
     has_timed_out: bool,
+    /// Its job already had a connection, so it does not count against the shared ones.
+    is_further: bool,
+    idle_timeout: Option<IdleTimeout>,
 }
 
 impl Loan {
@@ -57,11 +61,20 @@ impl Loan {
     }
 }
 
-/// Counts the events that have brought each queue's requests closer to their turn.
+/// A count of events for each queue.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Progress {
     reads: u64,
     transactions: u64,
+}
+
+impl Progress {
+    fn of(self, access: Access) -> u64 {
+        match access {
+            Access::Read => self.reads,
+            Access::Transaction => self.transactions,
+        }
+    }
 }
 
 /// What becomes of a request that has waited for a whole timeout.
@@ -76,7 +89,11 @@ pub(super) enum Expiry {
 
 #[derive(Default)]
 pub(super) struct Ledger {
-    pub(super) size: usize,
+    pub(super) size: Size,
+    /// A job has stalled, so the pool opens further connections when jobs want them.
+    may_grow: bool,
+    /// How many connections the pool has, idle or in use.
+    open: usize,
     loans: BTreeMap<Ticket, Loan>,
     reads: BTreeMap<Ticket, Request>,
     transactions: BTreeMap<Ticket, Request>,
@@ -86,7 +103,10 @@ pub(super) struct Ledger {
     /// A timeout has shown that jobs nest their reads. Until then, a second read may also belong to
     /// a concurrent branch, and lending it the reserve would leave none for the branches' writes.
     has_nested_reads: bool,
+    /// The events that have brought each queue's requests closer to their turn.
     pub(super) progress: Progress,
+    /// The requests that each queue has served.
+    pub(super) served: Progress,
 }
 
 impl Ledger {
@@ -118,23 +138,88 @@ impl Ledger {
         self.dequeue(ticket);
         if let Some(loan) = self.loans.get(&ticket) {
             self.progress.transactions += 1;
-            if ticket.access == Access::Read || self.has_room_for_read() || self.streams(&loan.job)
-            {
+            if ticket.access == Access::Read || self.streams(&loan.job) {
                 self.progress.reads += 1;
             }
-            self.loans.remove(&ticket);
+        }
+        if self.loans.remove(&ticket).is_some_and(|loan| loan.is_further) {
+            self.free_a_shared_connection();
         }
         self.serve();
     }
 
-    pub(super) fn hand_over(&mut self, ticket: Ticket) {
+    /// A job's second shared loan takes the place of a further one that has ended. Otherwise its
+    /// long reads could keep the shared connections while its short writes use the further ones.
+    fn free_a_shared_connection(&mut self) {
+        let mut holders: Vec<&Job> = Vec::new();
+        for (ticket, loan) in self.loans.iter_mut().filter(|(_, loan)| !loan.is_further) {
+            let is_second = holders.iter().any(|holder| loan.job.starts_with(holder));
+            if is_second && self.size.grows_for(ticket.access) {
+                loan.is_further = true;
+                return;
+            }
+            holders.push(&loan.job);
+        }
+    }
+
+    pub(super) fn hand_over(&mut self, ticket: Ticket, idle_timeout: Option<IdleTimeout>) {
         if let Some(loan) = self.loans.get_mut(&ticket) {
             loan.is_handed_over = true;
+            loan.idle_timeout = idle_timeout;
         }
     }
 
     pub(super) fn free(&self) -> usize {
-        self.size.saturating_sub(self.loans.len())
+        self.capacity().saturating_sub(self.loans.len())
+    }
+
+    /// A further connection is lent only once it is open. Otherwise a read whose connection the
+    /// server refuses would take the idle one that is reserved for transactions.
+    pub(super) fn capacity(&self) -> usize {
+        let most = if self.may_grow { self.size.most() } else { self.size.shared };
+        self.open.clamp(self.size.shared, most)
+    }
+
+    pub(super) fn set_open(&mut self, open: usize) {
+        self.open = open;
+        self.serve();
+    }
+
+    /// Allows growth if a further connection could serve this request, and its queue has served
+    /// none since `before`. Returns true only the first time.
+    pub(super) fn allow_growth(&mut self, ticket: Ticket, before: Progress) -> bool {
+        let is_stalled = self.served.of(ticket.access) == before.of(ticket.access);
+        let is_further = self.waiting(ticket).is_some_and(|it| self.is_further(ticket, it));
+        is_stalled && is_further && !std::mem::replace(&mut self.may_grow, true)
+    }
+
+    /// Whether a request waits only because too few connections are open.
+    pub(super) fn wants_another(&self) -> bool {
+        let mut waiting = self.reads.iter().chain(&self.transactions);
+        self.may_grow
+            && self.capacity() < self.size.most()
+            && waiting.any(|(ticket, request)| self.is_within_share(*ticket, request))
+    }
+
+    pub(super) fn lent(&self) -> usize {
+        self.loans.len()
+    }
+
+    /// If every holder seems to wait for another connection: the idle timeouts of the transactions
+    /// in which this request is the first to wait.
+    pub(super) fn deadlocked_around(&self, ticket: Ticket) -> Vec<IdleTimeout> {
+        let mut timeouts = Vec::new();
+        for (held, loan) in &self.loans {
+            let mut waiting = self.reads.iter().chain(&self.transactions);
+            match waiting.find(|(_, request)| request.inside.contains(held)) {
+                // A job that opens several reads at once may keep this one until it has them all.
+                None if held.access == Access::Read && self.waits_for_read(loan) => {}
+                None => return Vec::new(),
+                Some((first, _)) if *first == ticket => timeouts.extend(loan.idle_timeout.clone()),
+                Some(_) => {}
+            }
+        }
+        timeouts
     }
 
     /// Handles the timeout of a request, which started at the progress `before`. If it
@@ -147,10 +232,7 @@ impl Ledger {
         is_stalled: bool,
     ) -> Expiry {
         let transactions_advance = self.progress.transactions != before.transactions;
-        let has_advanced = match ticket.access {
-            Access::Read => self.progress.reads != before.reads,
-            Access::Transaction => transactions_advance,
-        };
+        let has_advanced = self.progress.of(ticket.access) != before.of(ticket.access);
         if has_advanced || self.loans.contains_key(&ticket) {
             return Expiry::Advanced;
         }
@@ -159,6 +241,7 @@ impl Ledger {
         }
         self.note_timeout(job);
         if self.free() == 0 && !transactions_advance {
+            self.dequeue(ticket);
             return Expiry::Failed;
         }
         // Another job's first read would only add one more holder that waits for its second.
@@ -182,15 +265,18 @@ impl Ledger {
     /// Whether the job's commits show that its read is getting closer to its end. They do not if
     /// it waits for another read: they may then be a heartbeat beside that wait.
     fn streams(&self, job: &Job) -> bool {
-        let is_waiting = |read: &Loan| self.reads.values().any(|it| read.belongs_to(&it.job));
-        self.open_reads().any(|read| read.belongs_to(job) && !is_waiting(read))
+        self.open_reads().any(|read| read.belongs_to(job) && !self.waits_for_read(read))
+    }
+
+    fn waits_for_read(&self, holder: &Loan) -> bool {
+        self.reads.values().any(|request| holder.belongs_to(&request.job))
     }
 
     /// Whether a request may outwait its timeout, because some read needs no further connection
     /// and should end by itself. One inside a transaction may not, because that holds locks.
     fn is_behind_working_read(&self, ticket: Ticket) -> bool {
-        let request = self.reads.get(&ticket).or(self.transactions.get(&ticket));
-        !request.is_some_and(|it| self.is_inside_transaction(it)) && self.has_working_read()
+        !self.waiting(ticket).is_some_and(|it| self.is_inside_transaction(it))
+            && self.has_working_read()
     }
 
     fn has_working_read(&self) -> bool {
@@ -209,13 +295,38 @@ impl Ledger {
         if self.free() == 0 {
             return None;
         }
-        let fits = |read: &&Ticket| read.priority == Priority::Reserve || self.has_room_for_read();
-        let read = self.reads.keys().next().filter(fits);
-        let first = read.into_iter().chain(self.transactions.keys().next()).min().copied();
+        let read = match self.reads.keys().next() {
+            Some(read) if read.priority == Priority::Reserve => Some(*read),
+            Some(_) if self.open_reads().count() < most_reads(self.capacity()) => {
+                self.first_within_share(&self.reads)
+            }
+            _ => None,
+        };
+        let first = read.into_iter().chain(self.first_within_share(&self.transactions)).min();
         match self.overdue.or(first) {
             None if self.has_nested_reads && !self.has_working_read() => self.first_nested_read(),
             next => next,
         }
+    }
+
+    fn first_within_share(&self, queue: &BTreeMap<Ticket, Request>) -> Option<Ticket> {
+        let first = queue.iter().find(|(ticket, request)| self.is_within_share(**ticket, request));
+        first.map(|(ticket, _)| *ticket)
+    }
+
+    /// Whether a request may have a further connection, or one of the shared ones is free for it.
+    fn is_within_share(&self, ticket: Ticket, request: &Request) -> bool {
+        let shared = || self.loans.iter().filter(|(_, loan)| !loan.is_further);
+        let reads = shared().filter(|(held, _)| held.access == Access::Read);
+        let leaves_reserve =
+            ticket.access == Access::Transaction || reads.count() < most_reads(self.size.shared);
+        (shared().count() < self.size.shared && leaves_reserve) || self.is_further(ticket, request)
+    }
+
+    fn is_further(&self, ticket: Ticket, request: &Request) -> bool {
+        self.size.grows_for(ticket.access)
+            && self.loans.values().any(|loan| loan.belongs_to(&request.job))
+            && self.loans.values().filter(|loan| loan.is_further).count() < self.size.further
     }
 
     /// The first waiting read that is inside exactly one open loan.
@@ -226,17 +337,21 @@ impl Ledger {
     }
 
     fn grant(&mut self, ticket: Ticket) {
-        if let Some(Request { job, grant, .. }) = self.dequeue(ticket) {
-            let loan = Loan { job, is_handed_over: false, has_timed_out: false };
-            self.loans.insert(ticket, loan);
-            // If the request is being cancelled, the drop of its permit returns the loan.
-            let _ = grant.send(());
+        let Some(request) = self.dequeue(ticket) else { return };
+        let loan = Loan {
+            is_further: self.is_further(ticket, &request),
+            job: request.job,
+            is_handed_over: false,
+            has_timed_out: false,
+            idle_timeout: None,
+        };
+        self.loans.insert(ticket, loan);
+        match ticket.access {
+            Access::Read => self.served.reads += 1,
+            Access::Transaction => self.served.transactions += 1,
         }
-    }
-
-    /// Reads leave one connection to transactions, unless there is only one.
-    fn has_room_for_read(&self) -> bool {
-        self.open_reads().count() < self.size.saturating_sub(1).max(1)
+        // If the request is being cancelled, the drop of its permit returns the loan.
+        let _ = request.grant.send(());
     }
 
     fn is_inside_transaction(&self, request: &Request) -> bool {
@@ -247,6 +362,10 @@ impl Ledger {
     fn open_reads(&self) -> impl Iterator<Item = &Loan> {
         let reads = self.loans.iter().filter(|(ticket, _)| ticket.access == Access::Read);
         reads.map(|(_, loan)| loan)
+    }
+
+    fn waiting(&self, ticket: Ticket) -> Option<&Request> {
+        self.reads.get(&ticket).or(self.transactions.get(&ticket))
     }
 
     fn requests(&self) -> impl Iterator<Item = &Request> {
@@ -266,19 +385,24 @@ impl Ledger {
     }
 }
 
+/// Reads leave one connection to transactions, unless there is only one.
+fn most_reads(connections: usize) -> usize {
+    connections.saturating_sub(1).max(1)
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Access::*, *};
 
     fn request(ledger: &mut Ledger, job: &Job, access: Access) -> Ticket {
         let ticket = ledger.request(job.clone(), access, oneshot::channel().0);
-        ledger.hand_over(ticket);
+        ledger.hand_over(ticket, None);
         ticket
     }
 
     #[test]
     fn a_transaction_that_has_ended_shortens_no_wait() {
-        let ledger = &mut Ledger { size: 2, ..Ledger::default() };
+        let ledger = &mut Ledger { size: Size::fixed(2), ..Ledger::default() };
         let job = &vec![OwnerToken::fresh()];
         request(ledger, &vec![OwnerToken::fresh()], Read);
         let transaction = request(ledger, job, Transaction);
@@ -301,7 +425,7 @@ mod tests {
             (reader, reader, true),
             (nested, reader, true),
         ] {
-            let ledger = &mut Ledger { size: 2, ..Ledger::default() };
+            let ledger = &mut Ledger { size: Size::fixed(2), ..Ledger::default() };
             request(ledger, reader, Read);
             let read = request(ledger, waits, Read);
             let before = ledger.progress;

@@ -3,9 +3,15 @@
 //! * Reads leave one connection, the *reserve*, to transactions. So jobs that stream from a read
 //!   and write for each row always advance.
 //! * A request keeps waiting while the jobs before it advance, because a read can take hours.
-//! * If every holder waits for a further connection, one of those requests times out.
+//! * If a holder stalls while it waits for another, a pool of the default [`Size`] grows.
+//! * If every holder still waits, one of those requests times out, and it does so before the server
+//!   ends their idle transactions.
 
+mod idle_timeout;
 mod ledger;
+mod size;
+#[cfg(test)]
+mod tests;
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -14,18 +20,25 @@ use std::{
 
 use tokio::{
     sync::oneshot,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
-use tracing::warn;
+use tracing::{info, warn};
 
-pub(crate) use self::ledger::Access;
 use self::ledger::{Expiry, Job, Ledger, Ticket};
+pub(crate) use self::{
+    idle_timeout::{IdleTimeout, ServerSession},
+    ledger::Access,
+    size::Size,
+};
 use super::connector::Unavailable;
 use crate::model::lease::OwnerToken;
 
 /// How long a request waits behind a read whose job returns no connection. That job might be
 /// waiting for this one, for example through a mutex.
 const LONGEST_STALL: Duration = Duration::from_secs(600);
+
+/// How often a waiting request checks whether its queue has stalled.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     /// Set while the body of a job is being polled.
@@ -58,13 +71,13 @@ pub(crate) struct Permit {
 }
 
 impl Budget {
-    pub(crate) fn new(size: usize, setting: &'static str) -> Arc<Self> {
+    pub(crate) fn new(size: Size, setting: &'static str) -> Arc<Self> {
         let budget = Self { ledger: Mutex::default(), setting };
         budget.resize(size);
         Arc::new(budget)
     }
 
-    pub(crate) fn resize(&self, size: usize) {
+    pub(crate) fn resize(&self, size: Size) {
         self.ledger().size = size;
     }
 
@@ -73,19 +86,41 @@ impl Budget {
         self.ledger().free()
     }
 
+    /// How many permits there are.
+    pub(super) fn lent(&self) -> usize {
+        self.ledger().lent()
+    }
+
+    /// Reports how many connections the pool has, idle or in use.
+    pub(super) fn set_open(&self, open: usize) {
+        self.ledger().set_open(open);
+    }
+
+    /// Whether the pool should open one more connection.
+    pub(super) fn wants_another(&self) -> bool {
+        self.ledger().wants_another()
+    }
+
     /// Fails if nothing brings the request closer to its turn for `limit`.
+    /// `grow` must start to open connections for as long as the budget wants another.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         run: OwnerToken,
         access: Access,
         limit: Duration,
+        grow: &(dyn Fn() + Sync),
     ) -> Result<Permit, Unavailable> {
         let job = job_of(run);
         let (grant, mut granted) = oneshot::channel();
         let ticket = self.ledger().request(job.clone(), access, grant);
         let permit = Permit { budget: self.clone(), ticket };
         if granted.is_empty() {
-            Box::pin(self.wait(&job, ticket, &mut granted, limit)).await?;
+            // Boxed, because most requests do not wait.
+            tokio::select! {
+                biased;
+                waited = Box::pin(self.wait(&job, ticket, &mut granted, limit)) => waited?,
+                error = Box::pin(self.resolve_stalls(&job, ticket, grow)) => return Err(error),
+            }
         }
         Ok(permit)
     }
@@ -120,12 +155,53 @@ impl Budget {
         }
     }
 
+    /// Lets the pool grow for a waiting request. Returns only if that request must fail to end a
+    /// deadlock.
+    async fn resolve_stalls(
+        &self,
+        job: &Job,
+        ticket: Ticket,
+        grow: &(dyn Fn() + Sync),
+    ) -> Unavailable {
+        if self.wants_another() {
+            grow();
+        }
+        loop {
+            let served = self.ledger().served;
+            sleep(STALL_CHECK_INTERVAL).await;
+            if self.ledger().allow_growth(ticket, served) {
+                let most = self.ledger().size.most();
+                info!(
+                    "a job that holds a connection is waiting for another, so jobs may now use up \
+                     to {most} connections. Set {} for a fixed number",
+                    self.setting
+                );
+            }
+            if self.wants_another() {
+                grow();
+            }
+            let before = self.ledger().progress;
+            let timeouts = self.ledger().deadlocked_around(ticket);
+            for timeout in timeouts {
+                if timeout.is_near().await
+                    && self.ledger().expire(ticket, job, before, true) == Expiry::Failed
+                {
+                    return self.shortage();
+                }
+            }
+        }
+    }
+
     fn shortage(&self) -> Unavailable {
+        let capacity = self.ledger().capacity();
+        let remedy = if self.wants_another() {
+            format!("Let the server accept more than {capacity} of them")
+        } else {
+            format!("Raise {} above {capacity}", self.setting)
+        };
         Unavailable(format!(
-            "all job connections stayed in use. Raise {} above {}, or end each read or \
-             transaction before you open the next",
-            self.setting,
-            self.ledger().size
+            "all job connections stayed in use. {remedy}, or end each read or transaction before \
+             you open the next"
         ))
     }
 
@@ -136,8 +212,8 @@ impl Budget {
 
 impl Permit {
     /// Notes that the job's code now has the connection, and may keep it during further requests.
-    pub(crate) fn hand_over(&self) {
-        self.budget.ledger().hand_over(self.ticket);
+    pub(crate) fn hand_over(&self, idle_timeout: Option<IdleTimeout>) {
+        self.budget.ledger().hand_over(self.ticket, idle_timeout);
     }
 }
 

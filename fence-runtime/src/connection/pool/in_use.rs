@@ -13,7 +13,7 @@ use super::{Connections, User, is_timeout, is_unusable};
 use crate::{
     backend::{Backend, Driver, Link, Tables},
     connection::{
-        budget::Permit,
+        budget::{IdleTimeout, Permit},
         idle::Live,
         timeout::{ToTheEnd, answered},
     },
@@ -42,9 +42,9 @@ impl<DB: Backend> Connection<DB> {
         &self.runtime
     }
 
-    pub(crate) fn hand_over(&self) {
+    pub(crate) fn hand_over(&self, idle_timeout: Option<IdleTimeout>) {
         if let Admission::Job(permit) = &self.admission {
-            permit.hand_over();
+            permit.hand_over(idle_timeout);
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! When the server is out of connections, renewal comes first, then lease queries, then jobs.
 
+mod growth;
 mod in_use;
 
 use std::{
@@ -22,7 +23,7 @@ use tokio::{
 use self::in_use::Admission;
 pub(crate) use self::in_use::Connection;
 use super::{
-    budget::{Access, Budget},
+    budget::{Access, Budget, Size},
     connector::{ConnectError, Connector, Unavailable},
     idle::{Idle, IdleList, Live, close_all},
     io_thread::{IoThread, opening_on},
@@ -64,6 +65,8 @@ pub(crate) struct Connections<DB: Backend> {
     jobs: Kind<DB>,
     leases: Kind<DB>,
     job_budget: Arc<Budget>,
+    /// When a further job connection may be opened. Held by the task that opens them.
+    next_growth: Arc<Mutex<Instant>>,
     lease_permits: Arc<Semaphore>,
     reports: Arc<Semaphore>,
     /// Held while renewal waits for room on the server.
@@ -104,7 +107,7 @@ impl<DB: Backend> Connections<DB> {
     pub(crate) fn new(
         connector: Connector<DB>,
         settings: SessionSettings,
-        jobs: usize,
+        jobs: Size,
     ) -> Arc<Self> {
         Arc::new(Self {
             connector,
@@ -113,6 +116,7 @@ impl<DB: Backend> Connections<DB> {
             jobs: Kind::new(Purpose::Jobs(settings)),
             leases: Kind::new(Purpose::Leases),
             job_budget: Budget::new(jobs, "`fenced_connections`"),
+            next_growth: Arc::new(Mutex::new(Instant::now())),
             lease_permits: Arc::new(Semaphore::new(LEASE_CONNECTIONS)),
             reports: Arc::new(Semaphore::new(REPORT_CONNECTIONS)),
             renewal_queue: Mutex::new(()),
@@ -190,9 +194,15 @@ impl<DB: Backend> Connections<DB> {
         Ok(Connection { live: Some(live), is_unverified, user, home, runtime, admission })
     }
 
-    async fn admit(&self, user: User, limit: Duration) -> Result<Admission, Unavailable> {
+    async fn admit(
+        self: &Arc<Self>,
+        user: User,
+        limit: Duration,
+    ) -> Result<Admission, Unavailable> {
         if let User::Run(run, access) = user {
-            return self.job_budget.acquire(run, access, limit).await.map(Admission::Job);
+            self.job_budget.set_open(self.jobs.open());
+            let permit = self.job_budget.acquire(run, access, limit, &|| self.grow(user)).await;
+            return permit.map(Admission::Job);
         }
         match timeout(limit, self.lease_permits.clone().acquire_owned()).await {
             Ok(Ok(permit)) => Ok(Admission::LeaseQuery { _permit: permit }),

@@ -9,7 +9,7 @@ use crate::{
     backend::{End, new_mark, on_driver},
     compiled,
     connection::{
-        budget::{Access, Budget, Permit},
+        budget::{Access, Budget, IdleTimeout, Permit, Size},
         timeout::answered,
     },
     driver::{Driver, DriverFuture, Fenced},
@@ -49,12 +49,20 @@ pub(crate) struct Channel {
     /// The transaction's ID.
     pub(super) mark: String,
     timeout: Duration,
+    watch: Arc<Watch<Postgres>>,
 }
 
 impl Channel {
     pub(super) fn new(shared: &Arc<Shared<Postgres>>, run: &Arc<Run>) -> Self {
         let timeout = shared.connections.connector.response_timeout;
-        Self { shared: shared.clone(), run: run.clone(), mark: new_mark(), timeout }
+        let mark = new_mark();
+        let watch = Watch::new(shared, on_driver::session(&mark), run.lease.settings.ttl);
+        Self { shared: shared.clone(), run: run.clone(), mark, timeout, watch }
+    }
+
+    #[inline(never)]
+    pub(super) fn idle_timeout(&self, limit: Duration) -> Option<IdleTimeout> {
+        self.watch.idle_timeout(limit)
     }
 
     pub(super) async fn response<T>(&self, request: DriverFuture<'_, T>) -> sqlx::Result<T> {
@@ -66,13 +74,14 @@ impl Channel {
         &self,
         db: &Fenced<D>,
         access: Access,
+        idle_timeout: Option<IdleTimeout>,
     ) -> sqlx::Result<Lent<D>> {
         // A deadpool can be resized, and has the size 0 once it is closed.
-        db.budget.resize(db.pool.max_connections().unwrap_or(usize::MAX).max(1));
+        db.budget.resize(Size::fixed(db.pool.max_connections().unwrap_or(usize::MAX).max(1)));
         let permit = self.permit(&db.budget, access).await?;
         let lent = tokio::time::timeout(self.timeout, db.pool.lend()).await;
         let conn = lent.map_err(|_| sqlx::Error::PoolTimedOut)?.map_err(|error| error.0)?;
-        permit.hand_over();
+        permit.hand_over(idle_timeout);
         Ok(Lent { conn: Some(conn), _permit: permit })
     }
 
@@ -82,7 +91,9 @@ impl Channel {
         budget: &'a Arc<Budget>,
         access: Access,
     ) -> BoxFuture<'a, sqlx::Result<Permit>> {
-        Box::pin(async move { Ok(budget.acquire(self.run.id.owner, access, self.timeout).await?) })
+        Box::pin(async move {
+            Ok(budget.acquire(self.run.id.owner, access, self.timeout, &|| ()).await?)
+        })
     }
 
     pub(super) async fn begin<'t, D: Driver>(
@@ -97,9 +108,7 @@ impl Channel {
     /// Awaits the job's closure. fence cannot interrupt the driver's statements, so the run loses
     /// its lease if the transaction disappears from the server.
     pub(crate) async fn watch<T>(&self, closure: impl Future<Output = T>) -> T {
-        let watch =
-            Watch::new(&self.shared, on_driver::session(&self.mark), self.run.lease.settings.ttl);
-        match select(pin!(closure), compiled::silence(watch, None)).await {
+        match select(pin!(closure), compiled::silence(self.watch.clone(), None)).await {
             Either::Left((result, _)) => result,
             Either::Right(((), closure)) => {
                 self.run.lease.lose(Loss::Silent);

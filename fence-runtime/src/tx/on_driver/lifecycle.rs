@@ -59,7 +59,8 @@ impl Lifecycle {
     }
 
     pub(crate) async fn lend<D: Driver>(&self, pool: &Fenced<D>) -> Result<Lent<D>, Error> {
-        let lent = self.channel.lend(pool, Access::Transaction).await;
+        let idle_timeout = self.channel.idle_timeout(self.opening.idle_limit);
+        let lent = self.channel.lend(pool, Access::Transaction, idle_timeout).await;
         lent.map_err(|error| admission::not_opened::<Postgres>(&self.channel.run.id, error))
     }
 

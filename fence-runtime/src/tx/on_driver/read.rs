@@ -40,7 +40,7 @@ pub(crate) async fn read<D: Driver, T, E: From<Error>>(
     let not_opened =
         |error: sqlx::Error| run.id.named_in(database_error::<Postgres>(NOT_OPENED, error));
 
-    let mut lent = channel.lend(pool, Access::Read).await.map_err(not_opened)?;
+    let mut lent = channel.lend(pool, Access::Read, None).await.map_err(not_opened)?;
     let open = channel.begin(&mut lent, sql).await.map_err(not_opened)?;
     #[cfg(feature = "testing")]
     hooks.inside().await;

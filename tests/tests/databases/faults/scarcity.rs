@@ -19,6 +19,7 @@ use super::{drop_user, login, new_user, write};
 conformance! { on postgres, mysql, mariadb:
     jobs_share_the_connections_that_renewal_leaves,
     renewal_takes_a_connection_back,
+    a_job_waits_if_a_further_connection_is_refused,
 }
 
 mod diagnosis {
@@ -69,6 +70,33 @@ async fn jobs_share_the_connections_that_renewal_leaves<D: TestDb>(db: D) {
     for run in within("all runs end", join_all(runs)).await {
         run.unwrap();
     }
+    fence.shutdown(Duration::ZERO).await;
+    drop_user(&db, &user).await;
+}
+
+/// The server has room for renewal, lease queries and five job connections. A fifth read would
+/// leave none for the transactions.
+async fn a_job_waits_if_a_further_connection_is_refused<D: TestDb>(db: D) {
+    let user = new_user(&db, 7).await;
+    let pool = PoolOptions::<D::Db>::new().acquire_timeout(HOUR);
+    let pool = pool.connect_lazy_with(login(&db, &user, "first"));
+    let fence = Fence::builder(pool).default_ttl(HOUR).migrate().build().await.unwrap();
+    let partitions = job("job", |ctx| {
+        Box::pin(async move {
+            let first = try_join_all((0..4).map(|_| ctx.read())).await?;
+            let write_meanwhile = async move {
+                // Each attempt to connect has time to fail before the last transaction.
+                for _ in 0..20 {
+                    ctx.progress("reading").await?;
+                    ctx.begin().await?.commit().await?;
+                    tokio::time::sleep(OFTEN * 2).await;
+                }
+                try_join_all(first.into_iter().map(|read| read.close())).await
+            };
+            tokio::try_join!(ctx.read(), write_meanwhile).map(drop)
+        })
+    });
+    within("the job", fence.run(partitions)).await.unwrap();
     fence.shutdown(Duration::ZERO).await;
     drop_user(&db, &user).await;
 }

@@ -13,6 +13,7 @@ conformance! { on postgres, pgbouncer:
     a_read_has_one_snapshot_and_cannot_write,
     tenants_with_steps_complete_at_serializable,
     tenants_that_write_inside_a_read_all_finish,
+    a_deadlock_over_the_pool_ends_before_the_idle_timeout,
     a_completion_at_the_fences_level_outlasts_renewals,
 }
 
@@ -31,6 +32,28 @@ async fn a_completion_at_the_fences_level_outlasts_renewals(db: PostgresDb) {
     assert_eq!(rig.paid().await, "1");
     assert_eq!(rig.count("fenced_job_done").await, 1);
     assert_eq!(rig.count("fenced_job_leases WHERE outcome = 'succeeded'").await, 1);
+}
+
+async fn a_deadlock_over_the_pool_ends_before_the_idle_timeout(db: PostgresDb) {
+    let rig = &Rig::new(db).await;
+    fence_tests::witness::real_time(&rig.db, Duration::from_secs(1)).await;
+    let pool = &Fenced::new(driver::pool(rig.db.url(), 2));
+    let begun = &Barrier::new(2);
+    let options = fence_runtime::TxOptions::new().idle_limit(Duration::from_secs(6));
+    let tenants = ["a", "b"].map(|lease| {
+        let job = payout(move |ctx, _| {
+            Box::pin(ctx.on(pool).complete_with(options, async move |tx| {
+                begun.wait().await;
+                ctx.on(pool).read(async |_| anyhow::Ok(())).await?;
+                pay(tx.connection(), 1).await.map(drop)
+            }))
+        });
+        rig.fence.run(job.with_lease(lease.to_owned()))
+    });
+    let results = futures_util::future::join_all(tenants).await;
+    let errors = Vec::from_iter(results.into_iter().filter_map(Result::err));
+    assert!(matches!(&*errors, [it] if it.to_string().contains("stayed in use")), "{errors:?}");
+    assert_eq!(rig.paid().await, "1");
 }
 
 async fn tenants_that_write_inside_a_read_all_finish(db: PostgresDb) {

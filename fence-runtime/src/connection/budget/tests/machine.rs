@@ -1,0 +1,166 @@
+//! Runs a program against the real budget, on a paused clock and with the default timeouts.
+
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures_util::future::{BoxFuture, try_join_all};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::program::{Code, Program, transaction};
+use crate::{
+    connection::budget::{Access, Budget, IdleTimeout, Permit, ServerSession, Size, as_one_job},
+    model::lease::OwnerToken,
+};
+
+/// Both the pool's `acquire_timeout` and the idle timeout of a transaction.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const FOR_EVER: Duration = Duration::from_secs(24 * 3600);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    NoConnection,
+    IdleTimeout,
+    Hangs,
+}
+
+#[derive(Debug)]
+pub(super) struct Report {
+    /// How long each job took.
+    pub(super) jobs: Vec<Result<Duration, Failure>>,
+    pub(super) connections: usize,
+}
+
+impl Report {
+    pub(super) fn failures(&self) -> Vec<Failure> {
+        self.jobs.iter().filter_map(|job| job.err()).collect()
+    }
+}
+
+struct Machine {
+    budget: Arc<Budget>,
+    open: AtomicUsize,
+    /// The server refuses more connections than these.
+    accepted: usize,
+}
+
+struct OpenTransaction {
+    busy_until: Mutex<Instant>,
+}
+
+impl ServerSession for OpenTransaction {
+    fn idle_time(&self) -> BoxFuture<'_, Option<Duration>> {
+        Box::pin(async { Some(self.busy_until.lock().unwrap().elapsed()) })
+    }
+}
+
+impl OpenTransaction {
+    fn execute(&self, time: Duration) -> Result<(), Failure> {
+        let mut busy_until = self.busy_until.lock().unwrap();
+        if busy_until.elapsed() >= TIMEOUT {
+            return Err(Failure::IdleTimeout);
+        }
+        *busy_until = (Instant::now() + time).max(*busy_until);
+        Ok(())
+    }
+}
+
+pub(super) fn run(size: Size, program: &Program) -> Report {
+    run_on_server(size, usize::MAX, program)
+}
+
+pub(super) fn run_on_server(size: Size, accepted: usize, program: &Program) -> Report {
+    let machine = Arc::new(Machine { budget: Budget::new(size, ""), open: 0.into(), accepted });
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_time().start_paused(true).build().unwrap();
+    let tasks = program.iter().cloned().map(|(delay, code)| {
+        let machine = machine.clone();
+        runtime.spawn(async move {
+            sleep(delay).await;
+            let started = Instant::now();
+            let ended = timeout(FOR_EVER, machine.job(&code, &[])).await;
+            ended.unwrap_or(Err(Failure::Hangs)).map(|()| started.elapsed())
+        })
+    });
+    let jobs = runtime.block_on(try_join_all(tasks)).unwrap();
+    assert_eq!(machine.budget.lent(), 0);
+    Report { jobs, connections: machine.open.load(Relaxed) }
+}
+
+impl Machine {
+    async fn job(&self, code: &Code, inside: &[&OpenTransaction]) -> Result<(), Failure> {
+        let run = OwnerToken::fresh();
+        as_one_job(run, self.execute(run, code, inside)).await
+    }
+
+    fn grow(&self) {
+        while self.budget.wants_another() && self.open.load(Relaxed) < self.accepted {
+            self.budget.set_open(self.open.fetch_add(1, Relaxed) + 1);
+        }
+    }
+
+    async fn begin(&self, run: OwnerToken, access: Access) -> Result<Permit, Failure> {
+        let permit = self.budget.acquire(run, access, TIMEOUT, &|| self.grow()).await;
+        let permit = permit.map_err(|_| Failure::NoConnection)?;
+        self.open.fetch_max(self.budget.lent(), Relaxed);
+        sleep(Duration::from_millis(1)).await;
+        permit.hand_over(None);
+        Ok(permit)
+    }
+
+    async fn heartbeat(&self, run: OwnerToken) -> Result<(), Failure> {
+        loop {
+            sleep(Duration::from_secs(2)).await;
+            self.execute(run, &transaction(Code::Work(1)), &[]).await?;
+        }
+    }
+
+    fn execute<'a>(
+        &'a self,
+        run: OwnerToken,
+        code: &'a Code,
+        inside: &'a [&'a OpenTransaction],
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            match code {
+                Code::Work(milliseconds) => {
+                    let time = Duration::from_millis(*milliseconds);
+                    inside.iter().try_for_each(|open| open.execute(time))?;
+                    sleep(time).await;
+                }
+                Code::Reads(count, code) => {
+                    let reads = (0..*count).map(|_| self.begin(run, Access::Read));
+                    let _permits = try_join_all(reads).await?;
+                    self.execute(run, code, inside).await?;
+                }
+                Code::Transaction(code) => {
+                    let permit = self.begin(run, Access::Transaction).await?;
+                    let open = Arc::new(OpenTransaction { busy_until: Instant::now().into() });
+                    let session = Arc::downgrade(&open);
+                    permit.hand_over(Some(IdleTimeout { limit: TIMEOUT, session }));
+                    self.execute(run, code, &[inside, &[&open]].concat()).await?;
+                    open.execute(Duration::ZERO)?;
+                }
+                Code::Sequence(parts) => {
+                    for part in parts {
+                        self.execute(run, part, inside).await?;
+                    }
+                }
+                Code::Concurrent(parts) => {
+                    try_join_all(parts.iter().map(|part| self.execute(run, part, inside))).await?;
+                }
+                Code::WithHeartbeat(code) => tokio::select! {
+                    biased;
+                    ended = self.execute(run, code, inside) => ended?,
+                    failed = self.heartbeat(run) => failed?,
+                },
+                Code::NestedRun(code) => self.job(code, inside).await?,
+            }
+            Ok(())
+        })
+    }
+}

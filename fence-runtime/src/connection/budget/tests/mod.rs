@@ -1,0 +1,134 @@
+//! How jobs share connections, without a database.
+
+mod machine;
+mod program;
+
+use std::time::Duration;
+
+use self::{
+    machine::{Failure, run, run_on_server},
+    program::{
+        Code::{self, Concurrent, Work},
+        generate, read, repeat, stream, tenants, transaction,
+    },
+};
+use super::Size;
+
+const DEFAULT: Size = Size::growing(false);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The seeds whose programs release 0.5.0 finished with this many connections.
+fn finished_with(connections: usize) -> Vec<u64> {
+    let prefix = format!("{connections} ");
+    let lines = include_str!("finished_in_0_5.txt").lines();
+    let results = lines.filter_map(|line| line.strip_prefix(&prefix)).flat_map(str::chars);
+    let seeds = Vec::from_iter((0..).zip(results).filter(|it| it.1 == '+').map(|it| it.0));
+    assert!(seeds.len() > 100);
+    seeds
+}
+
+fn branches(count: usize, code: Code) -> Code {
+    Concurrent(vec![code; count])
+}
+
+#[test]
+fn by_default_programs_that_want_at_most_nine_connections_finish() {
+    let programs = (0..).map(generate);
+    let modest = programs.filter(|jobs| jobs.iter().map(|it| it.1.demand()).sum::<usize>() <= 9);
+    for program in modest.take(500) {
+        assert_eq!(run(DEFAULT, &program).failures(), [], "{program:?}");
+    }
+}
+
+#[test]
+fn what_finished_with_a_limit_still_finishes_within_it() {
+    for limit in [2, 4, 8] {
+        for program in finished_with(limit).into_iter().map(generate) {
+            let report = run(Size::fixed(limit), &program);
+            assert_eq!(report.failures(), [], "{limit}: {program:?}");
+            assert!(report.connections <= limit);
+        }
+    }
+}
+
+#[test]
+fn what_finished_by_default_still_finishes_whatever_the_server_accepts() {
+    for program in finished_with(4).into_iter().map(generate) {
+        for accepted in [4, 6, 100] {
+            let report = run_on_server(DEFAULT, accepted, &program);
+            assert_eq!(report.failures(), [], "{accepted}: {program:?}");
+            assert!(report.connections <= accepted.min(10));
+        }
+    }
+}
+
+#[test]
+fn no_program_hangs() {
+    for program in (0..150).map(generate) {
+        for size in [DEFAULT, Size::fixed(1), Size::fixed(3)] {
+            assert!(!run(size, &program).failures().contains(&Failure::Hangs), "{program:?}");
+        }
+    }
+}
+
+#[test]
+fn nested_reads_lose_only_the_first_second() {
+    for (program, seconds) in [
+        (tenants(4, transaction(read(Work(10)))), 2),
+        (tenants(1, branches(4, stream(70))), 72),
+        (tenants(3, read(repeat(400, read(Work(9))))), 6),
+    ] {
+        let report = run(DEFAULT, &program);
+        assert!(report.jobs.iter().all(|it| it.unwrap() < SECOND * seconds), "{report:?}");
+    }
+}
+
+#[test]
+fn a_service_that_never_stalls_keeps_to_four_connections() {
+    for program in [
+        tenants(20, transaction(Work(5000))),
+        tenants(20, read(Work(100_000))),
+        tenants(8, read(repeat(100, transaction(Work(100))))),
+        tenants(1, branches(100, transaction(Work(500)))),
+    ] {
+        let report = run(DEFAULT, &program);
+        assert_eq!(report.failures(), []);
+        assert!(report.connections <= 4, "{program:?}");
+    }
+}
+
+#[test]
+fn on_sqlite_only_reads_get_further_connections() {
+    let connections = |code| run(Size::growing(true), &tenants(1, branches(8, code))).connections;
+    assert_eq!(connections(transaction(Work(3000))), 4);
+    assert_eq!(connections(read(Work(3000))), 9);
+}
+
+/// The busy jobs hold connections for ten minutes without a break.
+#[test]
+fn a_job_with_many_branches_starves_no_other() {
+    let batches = repeat(300, transaction(Work(2000)));
+    for busy in [
+        tenants(1, branches(8, stream(600))),
+        tenants(1, branches(20, batches.clone())),
+        tenants(4, branches(4, batches)),
+        tenants(3, branches(4, repeat(300, read(Work(2000))))),
+    ] {
+        let late = vec![(SECOND * 10, stream(1))];
+        let report = run(DEFAULT, &[late, busy].concat());
+        assert!(report.jobs[0].unwrap() < SECOND * 15, "{report:?}");
+    }
+}
+
+#[test]
+fn a_deadlock_within_a_limit_fails_one_job_with_its_cause() {
+    for limit in 2..=8 {
+        for inner in [read(Work(50)), transaction(Work(50)), Code::NestedRun(read(Work(50)).into())]
+        {
+            let report = run(Size::fixed(limit), &tenants(limit, transaction(inner)));
+            assert_eq!(report.failures(), [Failure::NoConnection], "{limit}");
+        }
+    }
+    let two_at_once = tenants(3, transaction(Code::Reads(2, Work(50).into())));
+    assert_eq!(run(Size::fixed(4), &two_at_once).failures(), [Failure::NoConnection]);
+}

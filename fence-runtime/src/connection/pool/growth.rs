@@ -1,0 +1,52 @@
+//! Opens the further job connections that the budget wants.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+
+use super::{Connections, User};
+use crate::{backend::Backend, connection::idle::close_all, limits::CONNECT_RETRY_DELAY};
+
+/// The delay after the server has refused a further connection. It logs each refusal.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+impl<DB: Backend> Connections<DB> {
+    /// Starts a task, because the branch of the job that waits may not be polled meanwhile.
+    pub(super) fn grow(self: &Arc<Self>, user: User) {
+        let Ok(mut next_growth) = self.next_growth.clone().try_lock_owned() else { return };
+        if Instant::now() < *next_growth {
+            return;
+        }
+        let pool = self.clone();
+        tokio::spawn(async move {
+            if let Err(error) = pool.open_wanted(user).await {
+                debug!(%error, "a further job connection could not be opened; the job waits");
+                *next_growth = Instant::now() + RETRY_DELAY;
+            }
+        });
+    }
+
+    async fn open_wanted(self: &Arc<Self>, user: User) -> sqlx::Result<()> {
+        loop {
+            self.job_budget.set_open(self.jobs.open());
+            if !self.job_budget.wants_another() {
+                return Ok(());
+            }
+            // Connections that jobs are still opening would come on top of the limit.
+            if self.jobs.open() < self.job_budget.lent() {
+                sleep(CONNECT_RETRY_DELAY).await;
+                continue;
+            }
+            // If the server has room for only one more connection, lease queries must get it.
+            self.take(User::LeaseQuery).await?.finished();
+            let live = self.connect(user, self.silence_timeout()).await?;
+            if self.job_budget.lent() == 0 {
+                // The jobs have ended, and a shutdown may have closed the idle connections.
+                close_all(vec![live]).await;
+            } else {
+                self.put_back(user, live);
+            }
+        }
+    }
+}

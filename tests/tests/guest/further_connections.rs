@@ -1,0 +1,127 @@
+//! A job that holds a connection can get another, unless `fenced_connections` is set.
+
+use std::sync::Arc;
+
+use fence_tests::log;
+use futures_util::future::{join_all, try_join_all};
+use sqlx::pool::PoolOptions;
+use tokio::sync::Barrier;
+
+use super::*;
+
+conformance! { on postgres, mysql, mariadb, sqlite:
+    four_jobs_read_inside_their_completions,
+    a_job_streams_nine_partitions_and_writes,
+    three_tenants_open_a_second_read_for_each_row,
+}
+
+/// With these timeouts, a test ends only if no job waits for one of them.
+async fn patient_fence<D: TestDb>(db: &D, connections: Option<usize>) -> Fence<D::Db> {
+    db.sql(ENTRIES).await;
+    let pool = PoolOptions::new().acquire_timeout(HOUR).connect_lazy_with(db.options("a"));
+    let mut builder = db.builder(pool).default_ttl(HOUR);
+    if let Some(connections) = connections {
+        builder = builder.fenced_connections(connections);
+    }
+    builder.build().await.unwrap()
+}
+
+/// Four jobs that each read once all have begun their transactions.
+fn reads_inside_completions<D: TestDb>() -> [TestJob<D>; 4] {
+    // On SQLite, the other three hold their connections while they wait for the file.
+    let begun = Arc::new(Barrier::new(if D::NAME == "sqlite" { 1 } else { 4 }));
+    ["a", "b", "c", "d"].map(|lease| {
+        let begun = begun.clone();
+        job(lease, |ctx: &Ctx<D>| {
+            Box::pin(ctx.complete(async move |tx| {
+                D::run(tx.connection(), INSERT).await.unwrap();
+                begun.wait().await;
+                anyhow::Ok(ctx.read().await?.close().await?)
+            }))
+        })
+    })
+}
+
+async fn four_jobs_read_inside_their_completions<D: TestDb>(db: D) {
+    let fence = patient_fence(&db, None).await;
+    let runs = reads_inside_completions::<D>().map(|job| fence.run(job));
+    within("all jobs", try_join_all(runs)).await.unwrap();
+    assert_eq!(db.int(COUNT).await, 4);
+}
+
+async fn a_job_streams_nine_partitions_and_writes<D: TestDb>(db: D) {
+    log::capture();
+    let fence = patient_fence(&db, None).await;
+    let streams = job("job", |ctx: &Ctx<D>| {
+        Box::pin(async move {
+            let _partitions = try_join_all((0..9).map(|_| ctx.read())).await?;
+            try_join_all((0..9).map(|_| insert::<D>(ctx))).await
+        })
+    });
+    within("the job", fence.run(streams)).await.unwrap();
+    assert_eq!(db.int(COUNT).await, 9);
+    let notices = log::here().into_iter().filter(|it| it.message.contains("up to 10 connections"));
+    assert_eq!(notices.count(), 1);
+}
+
+async fn three_tenants_open_a_second_read_for_each_row<D: TestDb>(db: D) {
+    let fence = patient_fence(&db, None).await;
+    let streaming = Arc::new(Barrier::new(3));
+    let tenants = ["a", "b", "c"].map(|lease| {
+        let streaming = streaming.clone();
+        fence.run(job(lease, |ctx: &Ctx<D>| {
+            Box::pin(async move {
+                let _stream = ctx.read().await?;
+                streaming.wait().await;
+                for _ in 0..100 {
+                    ctx.read().await?.close().await?;
+                }
+                insert::<D>(ctx).await
+            })
+        }))
+    });
+    within("all tenants", try_join_all(tenants)).await.unwrap();
+    assert_eq!(db.int(COUNT).await, 3);
+}
+
+mod with_a_limit {
+    use fence_runtime::TxOptions;
+
+    use super::*;
+
+    conformance! { on postgres, mysql, mariadb:
+        a_deadlock_fails_one_job_before_the_idle_timeout,
+        a_busy_transaction_is_no_deadlock,
+    }
+
+    async fn a_deadlock_fails_one_job_before_the_idle_timeout<D: TestDb>(db: D) {
+        fence_tests::witness::real_time(&db, Duration::from_secs(1)).await;
+        let fence = patient_fence(&db, Some(4)).await;
+        let ttl = fence_runtime::DEFAULT_TTL;
+        let runs = reads_inside_completions::<D>().map(|job| fence.run(job.ttl(ttl)));
+        let results = within("all jobs", join_all(runs)).await;
+        let errors = Vec::from_iter(results.into_iter().filter_map(Result::err));
+        let cause = "Raise `fenced_connections` above 4";
+        assert!(matches!(&*errors, [it] if it.to_string().contains(cause)), "{errors:?}");
+        assert_eq!(db.int(COUNT).await, 3);
+    }
+
+    /// One branch waits for the connection while the other's statement outlasts the idle timeout.
+    async fn a_busy_transaction_is_no_deadlock<D: TestDb>(db: D) {
+        fence_tests::witness::real_time(&db, Duration::from_secs(2)).await;
+        let slow = if D::NAME == "postgres" { "SELECT pg_sleep(6)" } else { "DO SLEEP(6)" };
+        let branches = job("job", move |ctx: &Ctx<D>| {
+            Box::pin(async move {
+                let options = TxOptions::new().idle_limit(Duration::from_secs(5));
+                let mut tx = ctx.begin_with(options).await?;
+                let busy = async move {
+                    D::run(tx.connection(), slow).await.unwrap();
+                    Ok(tx.commit().await?)
+                };
+                tokio::try_join!(busy, insert::<D>(ctx))
+            })
+        });
+        patient_fence(&db, Some(1)).await.run(branches).await.unwrap();
+        assert_eq!(db.int(COUNT).await, 1);
+    }
+}
