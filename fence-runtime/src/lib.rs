@@ -109,7 +109,7 @@
 //! | read and write in a job | [`FenceCtx`], [`FencedTx`], [`ReadTx`] |
 //! | make a terminal write | [`terminal_write`](macro@terminal_write), [`FencedTx::terminal`], [`Written`] |
 //! | use SeaORM in a job | [`FencedTx::orm`] |
-//! | use Diesel, tokio-postgres or sqlx 0.8 in a job | [`manual::other_drivers`] |
+//! | use Diesel, tokio-postgres or sqlx 0.8 in a job | [`manual::other_drivers`] on PostgreSQL, [`manual::mysql_drivers`] on MySQL |
 //! | resolve unknown commits | [`FenceBuilder::receipts`] |
 //! | check health, read the history | [`Admin::status`], [`Admin::history`] |
 //! | find and retry unfinished work | [`Admin::unfinished`], [`Admin::retry`], [`manual::incidents`] |

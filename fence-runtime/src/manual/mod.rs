@@ -16,7 +16,9 @@
 //! * [Change a job](crate::manual::changing_jobs): replace, reschedule, rename or remove it
 //! * [Unfenced writes](crate::manual::unfenced_writes): what still compiles, and protected tables
 //! * [Testing](crate::manual::testing): takeovers and crashes in your own tests
-//! * [Other drivers](crate::manual::other_drivers): Diesel, tokio-postgres and sqlx 0.8
+//! * [Other drivers](crate::manual::other_drivers): Diesel, tokio-postgres and sqlx 0.8 on
+//!   PostgreSQL
+//! * [Older drivers on MySQL](crate::manual::mysql_drivers): keep sqlx 0.8 or SeaORM 1
 //!
 //! **Operate**
 //!
@@ -46,7 +48,8 @@ macro_rules! pages {
 
 pages! {
     first_job concepts service
-    transactions schedules steps side_effects changing_jobs unfenced_writes testing other_drivers
+    transactions schedules steps side_effects changing_jobs unfenced_writes testing
+    other_drivers mysql_drivers
     databases monitoring incidents upgrading reference
     guarantee cost
 }
