@@ -1,4 +1,4 @@
-# Prometheus rules for fence. The first three use the gauges of `fence dashboard`, and the others
+# Prometheus rules for fence. The first four use the gauges of `fence dashboard`, and the others
 # use the metrics of the replicas.
 #
 # `last_over_time` bridges missed scrapes and restarts. A job's counters start at zero when a
@@ -19,6 +19,17 @@ groups:
         expr: max by (fence, job_name) (last_over_time(fence_job_overdue[10m])) > 0
         labels: { severity: page }
         annotations: { summary: "The job is late. Check the replicas, and `fence jobs`." }
+
+      # Every other reason for which `fence status --check` fails. The job's next success ends it,
+      # so `for` waits for that.
+      - alert: FenceJobGivenUp
+        expr: |
+          max by (fence, job_name) (last_over_time(fence_job_needs_operator[10m])) > 0
+          unless on (fence, job_name) last_over_time(fence_job_unfinished[10m]) > 0
+          unless on (fence, job_name) last_over_time(fence_job_overdue[10m]) > 0
+        for: 5m
+        labels: { severity: page }
+        annotations: { summary: "No success since work was given up. See `fence jobs`." }
 
       - alert: FenceStatusUnknown
         expr: |

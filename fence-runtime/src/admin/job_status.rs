@@ -262,7 +262,7 @@ fn cause(
             return delay.or_else(|| is_postponed.then(|| WAITING.into()));
         }
         _ if own.iter().any(|it| it.is_stalled) => STALLED.into(),
-        _ if job.is_continuous() && !is_held => {
+        _ if job.is_continuous() && (!is_held || has(|it| it.is_running)) => {
             match is_retried || has(|it| it.work.row.attempts > 1) {
                 true => "not started: it keeps failing".into(),
                 false => "not started: no replica runs the continuous job".into(),

@@ -176,6 +176,13 @@ pub struct Counts {
 }
 
 impl Counts {
+    /// The number of leases with this health.
+    #[must_use]
+    pub fn count(&self, health: Health) -> u64 {
+        [self.given_up, self.overdue, self.failing, self.paused, self.running, self.ok]
+            [health as usize]
+    }
+
     /// How many leases are given up, overdue, failing or paused.
     #[must_use]
     pub fn attention(&self) -> u64 {

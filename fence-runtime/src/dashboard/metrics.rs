@@ -15,7 +15,11 @@ use crate::admin::{Health, JobSummary, JobsPage, Selector};
 /// The name, the description, and the value if the job has one.
 type Gauge = (&'static str, &'static str, fn(&JobSummary) -> Option<u64>);
 
-const GAUGES: [Gauge; 5] = [
+const GAUGES: [Gauge; 6] = [
+    ("needs_operator", "Leases on which the job fails `fence status --check`.", |it| {
+        let urgent = Health::ALL.iter().filter(|health| health.needs_operator());
+        Some(urgent.map(|health| it.count(*health)).sum())
+    }),
     ("unfinished", "Units of required work that are unfinished.", |it| Some(it.unfinished)),
     ("overdue", "Leases on which the job is overdue.", |it| Some(it.late)),
     ("paused", "Leases on which the job is paused.", |it| Some(it.with_pause)),

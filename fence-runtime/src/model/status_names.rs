@@ -65,7 +65,7 @@ named! {
     /// |---|---|
     /// | not started | an occurrence or the retry of required `once` work is late, or a continuous job is down |
     /// | waiting | the same, because other jobs hold its lease or a replica's slots |
-    /// | never finishing | two occurrences in a row have passed without a success, or work keeps failing or being postponed |
+    /// | never finishing | two occurrences in a row have neither succeeded nor been [given up](Self::GivenUp), or work keeps failing or being postponed |
     /// | hung | a scheduled run without `max_runtime`, or any run of a scheduler's `once` work, has lasted [12 hours](crate::Admin::with_hung_after) |
     /// | conflict | [two names](crate::Admin::dismiss_conflicts) share the job's schedule, and both are in use |
     /// | rejected | the job's options or its stored data are invalid; the error follows |
@@ -83,7 +83,8 @@ named! {
     /// * An occurrence is postponed again after the next one was due.
     /// * A rerun or an extra run is postponed again more than an hour after its request.
     Health {
-        /// Work is no longer tried: it was given up, or it is [unfinished](UnfinishedCause).
+        /// Work is no longer tried: it was given up, or it is [unfinished](UnfinishedCause). A job
+        /// that keeps failing gets here when a period leaves its `catch_up` window.
         ///
         /// This ends when a retry succeeds, or when an operator
         /// [closes the work](crate::manual::reference#actions). For work that is not required, the
@@ -94,9 +95,12 @@ named! {
         ///
         /// This ends with a success, a pause, or the job's [retirement](crate::Admin::retire). A
         /// [conflict](crate::Admin::dismiss_conflicts) lasts until it is fixed, also during a
-        /// pause.
+        /// pause. A continuous job that kept failing must run for a minute.
         Overdue = "overdue",
         /// An attempt failed or was lost and no retry has succeeded yet, or the job is invalid.
+        ///
+        /// That includes one lost run of a period that is not required, while the next period runs.
+        /// Work with steps stops failing when a retry commits a new step or batch.
         ///
         /// A job without a work key may loop for ever, so it stops failing once its next run has
         /// lasted ten seconds and renewed its lease. So does a job without stored attempts.
@@ -111,6 +115,13 @@ named! {
 }
 
 impl Health {
+    /// Whether someone must look: it is given up or overdue. `fence status --check` and the gauge
+    /// `fence_job_needs_operator` both report this.
+    #[must_use]
+    pub fn needs_operator(self) -> bool {
+        matches!(self, Self::GivenUp | Self::Overdue)
+    }
+
     /// Whether it is given up, overdue, failing or paused.
     #[must_use]
     pub fn needs_attention(self) -> bool {

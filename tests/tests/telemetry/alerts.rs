@@ -1,14 +1,13 @@
 //! Checks `examples/alerts.yml` with `promtool`.
 
-use std::{fs, path::Path, process::Command};
-
 use serde_json::{Value, json};
 
-use crate::RULES;
+use crate::promtool;
 
 /// A test in which `alert` fires at the given minutes, and not at the others.
 fn case(alert: &str, series: &str, values: &str, minutes: &[(u32, bool)]) -> Value {
-    let expr = format!(r#"count(ALERTS{{alertname="{alert}",job_name=~"bill|"}}) or vector(0)"#);
+    let labels = format!(r#"alertname="{alert}",alertstate="firing",job_name=~"bill|""#);
+    let expr = format!("count(ALERTS{{{labels}}}) or vector(0)");
     let checks = minutes.iter().map(|(minute, fires)| {
         let samples = [json!({ "labels": "{}", "value": u8::from(*fires) })];
         json!({ "expr": expr, "eval_time": format!("{minute}m"), "exp_samples": samples })
@@ -25,6 +24,13 @@ fn cases() -> Vec<Value> {
     let succeeded = r#"fence_runs_total{job_name="bill",outcome="succeeded"}"#;
     let mut cases = vec![
         case("FenceJobFailing", succeeded, "1+1x30", &[(5, false), (25, false)]),
+        // A success ends the first failure in time. The second lasts through a missed scrape.
+        case(
+            "FenceJobGivenUp",
+            r#"fence_job_needs_operator{job_name="bill"}"#,
+            "0+0x2 1+0x3 0+0x7 1+0x4 stale 1+0x5 0+0x9",
+            &[(5, false), (10, false), (20, true), (25, true), (30, false)],
+        ),
         // A restart of the dashboard, and then its end.
         case(
             "FenceStatusUnknown",
@@ -93,16 +99,5 @@ fn shards_alert_separately() -> Value {
 
 #[test]
 fn the_alerts_fire_and_resolve() {
-    let tests =
-        json!({ "rule_files": ["rules.yml"], "evaluation_interval": "5m", "tests": cases() });
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("alerts");
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join("rules.yml"), RULES).unwrap();
-    fs::write(folder.join("tests.yml"), tests.to_string()).unwrap();
-    for arguments in [["check", "rules", "rules.yml"], ["test", "rules", "tests.yml"]] {
-        let output = Command::new("promtool").args(arguments).current_dir(&folder).output();
-        let output = output.expect("to run this test, install Prometheus's `promtool`");
-        let text = [output.stdout, output.stderr].concat();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
-    }
+    promtool::test("alerts", "5m", &cases()).unwrap_or_else(|output| panic!("{output}"));
 }

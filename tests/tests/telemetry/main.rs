@@ -9,6 +9,8 @@ mod alerts;
 mod events;
 mod label;
 mod lifetime;
+mod paging;
+mod promtool;
 
 use std::{
     fs,

@@ -42,6 +42,10 @@ const RUNNING: u8 = Health::Running as u8;
 pub(super) const OK: u8 = Health::Ok as u8;
 
 pub(super) const IS_RETIRED: &str = "s.state IN ('left', 'retired')";
+const COUNTED_ATTEMPTS: &str = "w.attempts - w.forgiven_attempts";
+/// The lease's latest run is the first attempt at the work `o`.
+const IS_FIRST_RUN: &str =
+    "o.state = 'running' AND o.attempts = 1 AND o.owner_token = l.owner_token";
 
 /// `s` with its lease and its delay, to follow `FROM`.
 pub(super) fn schedules<P: Sql>(tables: &Tables, clock: &Clock) -> String {
@@ -79,8 +83,15 @@ pub(super) fn is_not_done(tables: &Tables) -> String {
 /// Whether reports show `w`. A row that only numbers runs for the history is shown while its run is
 /// the lease's latest.
 pub(super) fn is_shown(tables: &Tables) -> String {
+    // A requested run reads only its own row, so its success clears no cause of an earlier period.
+    let is_made_up = format!(
+        "(SELECT 1 FROM {} z WHERE z.lease_name = w.lease_name AND z.schedule_id = w.schedule_id \
+         AND z.ordinal > w.ordinal AND z.succeeded_at > w.updated_at) IS NOT NULL",
+        tables.schedules()
+    );
     format!(
-        "(w.state <> 'dismissed' AND (w.state <> 'dropped' OR w.cause IN ('given_up', 'too_late')) \
+        "(w.state <> 'dismissed' \
+         AND (w.state <> 'dropped' OR w.cause IN ('given_up', 'too_late') AND NOT ({is_made_up})) \
          AND (w.retry_at IS NOT NULL OR w.owner_token = l.owner_token) AND {})",
         is_not_done(tables)
     )
@@ -231,11 +242,51 @@ pub(super) fn of_schedule<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     let (late, is_paused) = (clock.overdue_before, is_paused::<P>(tables, clock, "s"));
     let has_conflict = conflicts::is_of_schedule(tables, clock);
     let delay = delays::length(clock);
+    // After one crash, the second occurrence without a success may take as long as any other.
+    let is_recovering = format!(
+        "(s.state = 'active' AND {until} > {now} AND (SELECT COUNT(*) FROM {work} o \
+            JOIN {work} c ON c.lease_name = o.lease_name AND c.schedule_id = o.schedule_id \
+            WHERE o.lease_name = s.lease_name AND o.schedule_id = s.schedule_id \
+            AND {IS_FIRST_RUN} AND o.period_end + {delay} = s.overdue_at \
+            AND c.ordinal < o.ordinal AND {was_lost}) = 1)",
+        until = P::micros("l.leased_until"),
+        now = clock.now,
+        work = tables.work(),
+        was_lost = was_lost_once("c")
+    );
     format!(
         "CASE WHEN {IS_RETIRED} THEN {OK} WHEN {has_conflict} THEN {OVERDUE} \
-         WHEN (s.next_due_at < {late} - {delay} OR s.overdue_at < {late}) AND NOT {is_paused} \
-            THEN {OVERDUE} \
+         WHEN (s.next_due_at < {late} - {delay} OR s.overdue_at < {late} AND NOT {is_recovering}) \
+            AND NOT {is_paused} THEN {OVERDUE} \
          WHEN s.state <> 'active' THEN {FAILING} WHEN {is_paused} THEN {PAUSED} ELSE {OK} END"
+    )
+}
+
+/// The only attempt at `row` was lost. Another run must hold the lease.
+fn was_lost_once(row: &str) -> String {
+    format!(
+        "{row}.attempts = 1 AND ({row}.state = 'running' OR SUBSTR({row}.outcome, 1, 4) = 'lost')"
+    )
+}
+
+/// `w` was dropped after one lost run, which is its job's only failure, and the next run is under
+/// way.
+///
+/// An earlier failure still has its row if the start of that run has dropped `w`. Work without
+/// attempts left is dropped sooner, so then only the time of the latest success rules one out.
+fn is_being_repaired<P: Sql>(tables: &Tables, now: i64) -> String {
+    let other = format!(
+        "SELECT 1 FROM {} o WHERE o.lease_name = w.lease_name AND o.schedule_id = w.schedule_id \
+         AND o.work_key <> w.work_key",
+        tables.work()
+    );
+    format!(
+        "(w.state = 'dropped' AND {} AND {} > {now} AND EXISTS ({other} AND {IS_FIRST_RUN}) \
+         AND (s.succeeded_at >= w.period_start \
+            OR w.cause = 'given_up' AND (w.attempts >= w.max_attempts) IS NOT TRUE \
+            AND NOT EXISTS ({other} AND o.state = 'dropped' AND o.cause IS NOT NULL)))",
+        was_lost_once("w"),
+        P::micros("l.leased_until")
     )
 }
 
@@ -268,8 +319,7 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
     let is_running = format!("(({has_lease} AND {until} > {now}) IS TRUE)");
     let is_waiting = format!("(w.state IN ('waiting', 'running') AND NOT {is_running})");
     let is_retired = format!("(({IS_RETIRED}) IS TRUE)");
-    let is_exhausted =
-        format!("({is_waiting} AND (w.attempts - w.forgiven_attempts >= w.max_attempts) IS TRUE)");
+    let is_exhausted = format!("({is_waiting} AND ({COUNTED_ATTEMPTS} >= w.max_attempts) IS TRUE)");
     // A lost run ends when its lease expires.
     let stored_end = "w.retry_at - COALESCE(w.backoff, 0)";
     let ended = format!(
@@ -320,10 +370,13 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
          WHEN w.backoff IS NULL OR {ended} - w.started_at >= {STABLE_AFTER} THEN {ended} \
          ELSE w.first_due_at END"
     );
+    let is_unstable =
+        format!("({is_running} AND w.attempts > 1 AND w.started_at > {now} - {STABLE_AFTER})");
     // An occurrence is not late while its job catches up with another.
     let is_overdue = format!(
         "((NOT {is_retired} AND NOT {is_paused} AND ({is_hung} OR {is_stalled} \
             OR w.kind = 'continuous' AND {is_waiting} AND {down_since} < {late} \
+            OR w.kind = 'continuous' AND {is_unstable} AND w.first_due_at < {late} \
             OR w.ordinal IS NOT NULL AND {retry_at} < {late} AND NOT EXISTS (SELECT 1 FROM {} o \
                 WHERE o.lease_name = w.lease_name AND o.schedule_id = w.schedule_id \
                 AND o.state = 'running' AND o.owner_token = l.owner_token AND {until} > {now})) \
@@ -331,19 +384,27 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
         tables.work()
     );
     // An interrupted attempt is not counted, so every one that has ended and is counted has failed.
+    // A new step forgives the earlier ones. So does a request, but that is no sign of recovery.
     let is_failing = format!(
         "CASE WHEN NOT {is_running} THEN w.attempts > 0 AND NOT {is_postponed} \
          WHEN w.kind = 'continuous' OR w.kind = 'plain' AND {} THEN 1 = 0 \
+         WHEN w.has_steps = 1 AND w.request_id IS NULL THEN {COUNTED_ATTEMPTS} > 1 \
          ELSE w.attempts > 1 END",
         has_recovered::<P>(now)
     );
+    // `run` also starts given-up work. Unless it is required, that clears its cause.
+    let is_reopened =
+        format!("(w.required = 0 AND {COUNTED_ATTEMPTS} > w.max_attempts AND {is_failing})");
+    let is_being_repaired = is_being_repaired::<P>(tables, now);
     let health = format!(
         "CASE WHEN w.retry_at IS NULL THEN {} \
          WHEN w.required = 0 AND {is_retired} \
             THEN CASE WHEN {is_running} THEN {RUNNING} ELSE {OK} END \
          WHEN w.cause = 'not_retried' AND w.required = 1 THEN {OVERDUE} \
+         WHEN {is_being_repaired} THEN {FAILING} \
          WHEN w.cause IN ('given_up', 'too_late') OR w.cause IS NOT NULL AND w.required = 1 \
-            OR {is_exhausted} AND (w.required = 1 OR w.kind <> 'extra') THEN {GIVEN_UP} \
+            OR ({is_exhausted} OR {is_reopened}) AND (w.required = 1 OR w.kind <> 'extra') \
+            THEN {GIVEN_UP} \
          WHEN {is_overdue} THEN {OVERDUE} WHEN {is_failing} THEN {FAILING} \
          WHEN {is_paused} THEN {PAUSED} WHEN {is_running} THEN {RUNNING} ELSE {OK} END",
         by_lease::<P>(&has_failed::<P>("l.", now), &is_paused, now)

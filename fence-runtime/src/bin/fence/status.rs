@@ -22,8 +22,9 @@ pub(crate) const NO_SCHEDULES: &str = "whether jobs are overdue is unknown, beca
 pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> Result<Report> {
     let admin = &admin.with(&args.thresholds);
     let (search, job) = lease_or_job(admin, args.lease.as_deref(), args.job.as_deref()).await?;
+    let urgent = Vec::from_iter(Health::ALL.iter().copied().filter(|it| it.needs_operator()));
     let health = match &*args.health {
-        [] if args.check => &[Health::GivenUp, Health::Overdue],
+        [] if args.check => &urgent[..],
         [] => Health::ALL,
         chosen => chosen,
     };
@@ -73,7 +74,7 @@ pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> 
     if !has_schedules {
         sections.push(vec![format!("note: {NO_SCHEDULES}")]);
     }
-    let has_failed = args.check && counts.given_up + counts.overdue > 0;
+    let has_failed = args.check && urgent.iter().any(|health| counts.count(*health) > 0);
     let json = json!({
         "counts": counts, "has_schedules": has_schedules, "leases": leases, "more": has_more,
     });
@@ -117,7 +118,7 @@ fn row(report: &LeaseReport, clock: &Clock<'_>) -> [String; 5] {
         report.name.clone(),
         report.health_word().to_owned(),
         success.map_or("never".to_owned(), |time| clock.relative(time)),
-        next.map_or("-".to_owned(), |time| clock.relative(time)),
+        next.map_or("-".to_owned(), |time| clock.due(time)),
         shorten(summary(report, clock)),
     ]
 }
@@ -190,13 +191,14 @@ fn lease_fields(lease: &LeaseStatus, clock: &Clock<'_>) -> [Field; 8] {
 
 fn job_fields(job: &JobStatus, clock: &Clock<'_>) -> Vec<Field> {
     let state = if job.retired { "retired" } else { job.health.word(job.unfinished) };
+    let due = |time| format!("{} ({})", clock.due(time), clock.absolute(time));
     let most = job.max_attempts.map(|most| format!(" of {most}")).unwrap_or_default();
     let mut fields = vec![
         ("", Some(String::new())),
         ("Job", Some(format!("{} ({state})", job.job))),
         ("Cause", job.cause.clone()),
         ("Schedule", job.schedule.clone()),
-        ("Next run", job.next_run.map(|at| clock.both(at))),
+        ("Next run", job.next_run.map(due)),
         ("Work key", job.work_key.clone().filter(|key| !key.is_empty())),
         (
             "Last step",
@@ -204,7 +206,7 @@ fn job_fields(job: &JobStatus, clock: &Clock<'_>) -> Vec<Field> {
         ),
         ("Attempts", (job.attempts > 0).then(|| format!("{}{most}", job.attempts))),
         ("Error", job.last_error.clone()),
-        ("Next retry", job.next_retry.map(|at| clock.both(at))),
+        ("Next retry", job.next_retry.map(due)),
         ("Backlog", (job.backlog > 0).then(|| count(job.backlog as usize, "occurrence"))),
         ("Last skipped", job.skipped.clone()),
         ("Given up", job.given_up.clone().filter(|_| job.unfinished == 0)),

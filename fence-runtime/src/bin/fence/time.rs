@@ -43,6 +43,12 @@ impl Clock<'_> {
         }
     }
 
+    /// For a run that has not started yet.
+    pub(crate) fn due(&self, time: SystemTime) -> String {
+        let relative = self.relative(time);
+        if time < self.now { format!("due {relative}") } else { relative }
+    }
+
     pub(crate) fn absolute(&self, time: SystemTime) -> String {
         self.format(time, "%a %F %T %Z")
     }
