@@ -105,6 +105,7 @@ async fn risks<DB: Backend>(
         found.hints.push(hint.to_owned());
     }
     found.warnings.extend(DB::Protocol::risky_privilege(conn).await?);
+    found.hints.extend(DB::Protocol::protection_hints(conn).await?);
     found.note_limits(&doctor::connection_limits::<DB::Protocol>(conn).await?, needed);
     let Some(tables) = tables else { return Ok(()) };
     found.note_triggers(&DB::Protocol::obsolete_triggers(conn, tables).await?);

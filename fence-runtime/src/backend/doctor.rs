@@ -19,6 +19,10 @@ pub trait Diagnostics: Sql + Migrations {
     fn risky_privilege(_conn: &mut Conn<Self>) -> impl Query<Option<String>> {
         async { Ok(None) }
     }
+    /// What keeps this login from protecting a table, or lets it bypass a protection.
+    fn protection_hints(_conn: &mut Conn<Self>) -> impl Query<Vec<String>> {
+        async { Ok(Vec::new()) }
+    }
     /// Looks on every table for the BEFORE triggers that release 0.4.0 has installed.
     fn obsolete_triggers(_conn: &mut Conn<Self>, _tables: &Tables) -> impl Query<ObsoleteTriggers> {
         async { Ok(ObsoleteTriggers::default()) }

@@ -79,6 +79,8 @@ pub struct Table {
     pub(crate) ambiguity: Option<String>,
     /// Each completes "table … ".
     pub(crate) warnings: Vec<String>,
+    /// The same for a gap that is due to a privilege which migrating needs.
+    pub(crate) privilege_warning: Option<String>,
     /// The GRANT without which `triggers` may be incomplete.
     pub(crate) missing_grant: Option<String>,
     /// PostgreSQL: the quoted names of partitions or inheriting tables, at any depth.

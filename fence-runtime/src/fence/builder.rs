@@ -109,7 +109,7 @@ impl<DB: Backend> FenceBuilder<DB> {
     }
 
     /// The name of this process in the lease table: at most 255 bytes. Default: the program name,
-    /// the process ID and, if the environment has it, the host name.
+    /// the process ID and the host name.
     pub fn holder(mut self, holder: impl Into<String>) -> Self {
         self.holder = Some(holder.into());
         self

@@ -259,7 +259,7 @@ impl<DB: Backend> Startup<DB> {
         }
         let plan =
             in_time::<DB, _>(limit, Plan::read_via::<DB>(conn, &tables, rules, is_pooled)).await;
-        problems.check(plan.and_then(Plan::verify))?;
+        problems.check(plan.and_then(|plan| plan.verify(migrate.is_some())))?;
         Ok(tables)
     }
 }
@@ -424,6 +424,7 @@ pub(crate) fn default_holder() -> String {
     let program = program.as_deref().and_then(|path| path.file_stem());
     let program = program.map(|stem| stem.to_string_lossy());
     let host = ["HOSTNAME", "COMPUTERNAME"].iter().find_map(|name| std::env::var(name).ok());
+    let host = host.filter(|host| !host.is_empty()).or_else(|| whoami::hostname().ok());
     let mut holder = format!("{}/{}", program.as_deref().unwrap_or("unknown"), std::process::id());
     if let Some(host) = host {
         holder = format!("{holder}@{host}");

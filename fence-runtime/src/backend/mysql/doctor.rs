@@ -7,7 +7,7 @@ use super::{
         Tables,
         doctor::{Diagnostics, ObsoleteTriggers},
         hex,
-        protect::{Installed, OBSOLETE_PREFIX, Table, identifier},
+        protect::{Installed, OBSOLETE_PREFIX, PREFIX, Table, identifier},
     },
     My,
     protect::{gives, grants, texts},
@@ -55,6 +55,39 @@ impl Diagnostics for My {
                 held.join(" and ")
             )
         }))
+    }
+
+    async fn protection_hints(conn: &mut MySqlConnection) -> sqlx::Result<Vec<String>> {
+        let grants = grants(conn).await?;
+        let mut hints = Vec::new();
+        let mut global = grants.iter().filter(|[grant]| grant.contains(" ON *.* "));
+        let has_super = global.any(|[grant]| gives(grant, "SUPER", &Table::default()));
+        let needs_super = "SELECT 1 FROM DUAL \
+            WHERE @@GLOBAL.log_bin AND NOT @@GLOBAL.log_bin_trust_function_creators";
+        if !has_super && !conn.fetch_all(needs_super).await?.is_empty() {
+            let hint = "the binary log is on, so this login cannot install the triggers of \
+                `.protect` (error 1419). Set `log_bin_trust_function_creators = 1`, or run \
+                `fence protect` as a user with SUPER";
+            hints.push(hint.to_owned());
+        }
+
+        let protected = format!(
+            "SELECT DISTINCT EVENT_OBJECT_SCHEMA, EVENT_OBJECT_TABLE \
+             FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = DATABASE() \
+             AND EVENT_MANIPULATION = 'DELETE' AND INSTR(TRIGGER_NAME, '{PREFIX}') = 1"
+        );
+        for row in conn.fetch_all(AssertSqlSafe(protected)).await? {
+            let [schema, name] = texts(&row)?;
+            let table = Table { schema, name, ..Table::default() };
+            if grants.iter().any(|[grant]| gives(grant, "DROP", &table)) {
+                hints.push(format!(
+                    "TRUNCATE bypasses the protection of {}, and this login may run it. To prevent \
+                     that, migrate as another user, and revoke DROP from this one",
+                    qualified(&table)
+                ));
+            }
+        }
+        Ok(hints)
     }
 
     /// A trigger in another database belongs to this fence if it names the lease table. Only

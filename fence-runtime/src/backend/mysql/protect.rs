@@ -74,7 +74,7 @@ impl Protection for My {
         if may_drop && rule.scope.has_deletes() {
             let gap = "is not fully protected: TRUNCATE runs no trigger on this server, and this \
                 user may run it. Run the service as a user without DROP on the table or database";
-            table.warnings.push(gap.into());
+            table.privilege_warning = Some(gap.into());
         }
         read_triggers(conn, rule, &mut table, sees_columns).await?;
         table.missing_grant =

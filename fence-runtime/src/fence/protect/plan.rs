@@ -23,6 +23,8 @@ pub(crate) struct Plan {
     /// Some changes drop the BEFORE triggers of release 0.4.0, which have warnings of their own.
     pub(super) drops_obsolete: bool,
     warnings: Vec<String>,
+    /// About privileges that a service cannot give up if it migrates.
+    privilege_warnings: Vec<String>,
 }
 
 pub(crate) struct Change {
@@ -127,6 +129,9 @@ impl Plan {
             }
             plan.warnings.extend(stranded(table, wanted));
             plan.warnings.extend(warnings(rule, table));
+            if let Some(warning) = &table.privilege_warning {
+                plan.privilege_warnings.push(format!("table {:?} {warning}", table.name));
+            }
         }
         for trigger @ Installed { name, table, drop, .. } in obsolete.iter().chain(&removed) {
             if let Some(drop) = drop {
@@ -146,7 +151,7 @@ impl Plan {
     }
 
     /// Fails if a required change is pending, and logs the warnings.
-    pub(crate) fn verify(mut self) -> Result<(), Error> {
+    pub(crate) fn verify(mut self, migrates: bool) -> Result<(), Error> {
         let pending = |change: &Change| {
             format!(
                 "the protected tables are not up to date. To {}, build with `.migrate()` or apply \
@@ -158,6 +163,9 @@ impl Plan {
             return Err(Error::new(ErrorKind::Schema, pending(change)));
         }
         self.warnings.extend(self.changes.first().filter(|_| !self.drops_obsolete).map(pending));
+        if !migrates {
+            self.warnings.append(&mut self.privilege_warnings);
+        }
         self.warnings.sort();
         self.warnings.dedup();
         for warning in self.warnings {

@@ -97,7 +97,7 @@ async fn each_statement_of_a_message_or_procedure_is_checked(db: InnoDb) {
 async fn build_reports_writes_that_no_trigger_stops(db: InnoDb) {
     db.sql(format!("{INVOICES}; ALTER TABLE invoices ENGINE = MyISAM")).await;
     follow_advice(&db, verifying(&db, invoices()).migrate(), "MyISAM").await;
-    assert!(warns(verifying(&db, invoices()).migrate(), "TRUNCATE").await);
+    assert!(!warns(verifying(&db, invoices()).migrate(), "TRUNCATE").await);
 
     let grants = [&GRANTS[..], &["SELECT, UPDATE, TRIGGER ON invoices"]].concat();
     let (user, pool) = create_user(&db, &grants).await;
