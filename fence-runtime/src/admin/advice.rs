@@ -1,6 +1,6 @@
 //! Explains why an action has had no effect.
 
-use super::{Admin, Selector, WorkAction, values::clean};
+use super::{Admin, Selector, WorkAction};
 use crate::{
     backend::{
         Backend,
@@ -14,10 +14,17 @@ use crate::{
         phase::Phase,
         rows::{WorkKind, WorkRow},
     },
+    text::{excerpt, hide_passwords},
 };
 
 /// How many units the advice describes.
 const UNITS: usize = 3;
+/// In characters. The longest names fit, so that no command is cut.
+const LONGEST_ADVICE: usize = 3000;
+
+fn clean(advice: String) -> String {
+    excerpt(hide_passwords(&advice), LONGEST_ADVICE)
+}
 
 impl<DB: Backend> Admin<DB> {
     /// For an action that has changed nothing: describes up to three selected units of work, each
@@ -80,7 +87,13 @@ impl<DB: Backend> Admin<DB> {
             is_period = schedules.iter().filter_map(|it| it.parsed()).any(has_key);
         }
         let kind = if is_period { WorkKind::Occurrence } else { WorkKind::Once };
-        let row = WorkRow { kind, units: 1, ..WorkRow::default() };
+        let row = WorkRow {
+            lease_name: filter.names.lease.as_deref().unwrap_or("LEASE").to_owned(),
+            work_key: filter.key.as_deref().unwrap_or("KEY").to_owned(),
+            kind,
+            units: 1,
+            ..WorkRow::default()
+        };
         let unit = Unit {
             row: &row,
             phase: Phase::Done,

@@ -117,16 +117,21 @@ pub struct Failure {
     /// When the work may be retried. `None` if nothing retries it.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub next_retry: Option<SystemTime>,
+    /// That retry, or the job's next occurrence on the lease if it comes first. `None` if nothing
+    /// retries the work.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub next_run: Option<SystemTime>,
 }
 
 impl Failure {
-    fn read(FailedWork { row, error, retry_at }: FailedWork) -> Self {
+    fn read(FailedWork { row, error, retry_at, next_start }: FailedWork) -> Self {
         Self {
             work_key: row.public_key().map(str::to_owned),
             error: clean(error),
             attempts: Some(row.attempts.unsigned_abs()),
             max_attempts: row.last_allowed_attempt().map(i64::unsigned_abs),
             next_retry: retry_at.map(at),
+            next_run: retry_at.map(|retry| at(retry.min(next_start.unwrap_or(retry)))),
             lease: row.lease_name,
         }
     }
@@ -222,6 +227,7 @@ impl<DB: Backend> Admin<DB> {
                 attempts: None,
                 max_attempts: None,
                 next_retry: None,
+                next_run: None,
             });
         }
         if unhealthy.is_empty() {

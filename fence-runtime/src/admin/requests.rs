@@ -23,6 +23,7 @@ use crate::{
         snapshot::{Snapshot, Target},
         unit::dismissed_with_steps,
     },
+    text::command,
 };
 
 pub(super) const NOT_CONFIRMED: &str =
@@ -37,8 +38,9 @@ pub(super) struct Job {
 impl Job {
     pub(super) fn schedule(&self, lease: &LeaseName) -> Result<Schedule, Error> {
         if self.row.is_continuous() {
-            let why =
-                "is continuous, and has no periods: to start it now, use `fence trigger LEASE`";
+            let trigger =
+                command::action("trigger", &[lease.as_str()], Some(("job", &self.row.job)));
+            let why = format!("is continuous, and has no periods: to start it now, use {trigger}");
             return Err(rejected(lease, format!("job {:?} {why}", self.row.job)));
         }
         let text = self.row.schedule.as_deref().unwrap_or_default();
@@ -175,7 +177,7 @@ fn decide(
         Phase::Dismissed(_) | Phase::Cancelled
             if snapshot.has_dismissed_steps() && !wish.is_afresh =>
         {
-            return Err(dismissed_with_steps(key).of_lease(wish.lease));
+            return Err(dismissed_with_steps(wish.lease.as_str(), key).of_lease(wish.lease));
         }
         // A later success has made up for it. With an ordinal, its schedule would drop it again.
         Phase::Stopped | Phase::Refused if row.cause.is_none() => {

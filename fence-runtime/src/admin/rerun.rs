@@ -24,6 +24,7 @@ use crate::{
         snapshot::Target,
         unit::dismissed_with_steps,
     },
+    text::command,
 };
 
 /// Without `.history`, a successful rerun leaves no record under the occurrence's key.
@@ -123,7 +124,7 @@ impl<DB: Backend> Admin<DB> {
             let new = match once {
                 Some(row) if wish.is_afresh => row.clone(),
                 Some(_) if unit.has_dismissed_steps() => {
-                    return Err(dismissed_with_steps(text).of_lease(lease));
+                    return Err(dismissed_with_steps(lease.as_str(), text).of_lease(lease));
                 }
                 _ => {
                     let (_, new, stored) = self.resolve(lease, job, text).await?;
@@ -250,8 +251,12 @@ impl<DB: Backend> Admin<DB> {
         }
         let why = match found {
             Found::Waiting(_) if !is_done => {
-                "is still waiting for its first run: check that the lease is not paused and that a \
-                 replica runs the job. If it is postponed, use `fence retry LEASE --key KEY`"
+                let retry = command::action("retry", &[lease.as_str()], Some(("key", &key)));
+                let why = format!(
+                    "{key} is still waiting for its first run: check that the lease is not paused \
+                     and that a replica runs the job. If it is postponed, use {retry}"
+                );
+                return Err(rejected(lease, why));
             }
             Found::Waiting(times) | Found::Assigned(times) => {
                 let new = ledger.row(&key, times);

@@ -166,10 +166,10 @@ pub(crate) async fn load<DB: Backend>(
     // An operator has closed the work since the acquire.
     let is_dismissed = matches!(row.phase(), WorkPhase::Dismissed(_));
     if row.phase() == WorkPhase::Cancelled {
-        return Err(id.named_in(cancelled(key)));
+        return Err(id.named_in(cancelled(id.name.as_str(), key)));
     }
     if is_dismissed && !records.is_empty() {
-        return Err(id.named_in(dismissed_with_steps(key)));
+        return Err(id.named_in(dismissed_with_steps(id.name.as_str(), key)));
     }
     id.late.has_steps.store(true, SeqCst);
     if let Some(new) = new {

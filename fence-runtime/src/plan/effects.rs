@@ -16,10 +16,8 @@ use crate::{
             WorkAction::{self, Cancel, Dismiss, Pause, Rerun, Retire, Retry, Revoke, Trigger},
         },
     },
-    text::quoted,
+    text::{command, quoted},
 };
-
-const AFRESH: &str = "To start it, use `fence rerun LEASE KEY --afresh`";
 
 /// A work row, with what its lease and its schedule add.
 #[derive(Clone, Copy)]
@@ -95,7 +93,7 @@ impl Unit<'_> {
         format!("{subject} is {}. {}", self.word(), self.command(action))
     }
 
-    pub(crate) fn command(self, action: WorkAction) -> &'static str {
+    pub(crate) fn command(self, action: WorkAction) -> String {
         match action {
             Trigger | Retry | Rerun => self.how_to_start(),
             Cancel | Dismiss | Retire | Pause | Revoke => self.how_to_stop(),
@@ -118,45 +116,70 @@ impl Unit<'_> {
         }
     }
 
-    fn how_to_start(self) -> &'static str {
-        let kind = self.row.kind;
+    fn how_to_start(self) -> String {
+        let WorkRow { kind, lease_name, work_key, required, .. } = self.row;
+        let start = |action| self.suggest("To start it", action);
+        let afresh = || {
+            let rerun = command::action("rerun --afresh", &[lease_name, work_key], None);
+            format!("To start it, use {rerun}")
+        };
         match self.phase {
-            Phase::Running => "To restart it, use `fence revoke LEASE`",
-            _ if kind == WorkKind::Conflict => {
+            Phase::Running => self.suggest("To restart it", Revoke),
+            _ if *kind == WorkKind::Conflict => {
                 "Another job has used its key, so only `fence dismiss` closes it. If that job has \
                  completed the key, `fence rerun` runs the period: give it `--job`, and the key up \
                  to its slash"
+                    .into()
             }
-            Phase::Done if kind == WorkKind::Occurrence => {
-                "To repeat it, use `fence rerun LEASE KEY`"
+            Phase::Done if *kind == WorkKind::Occurrence => self.suggest("To repeat it", Rerun),
+            Phase::Done if *kind == WorkKind::Once => {
+                "Only a new key lets the service `run` it again".into()
             }
-            Phase::Done if kind == WorkKind::Once => {
-                "Only a new key lets the service `run` it again"
+            // The next period replaces such work, so a command with its key is soon outdated.
+            _ if !required && self.is_affected_by(Trigger) => start(Trigger),
+            _ if self.is_affected_by(Retry) => start(Retry),
+            _ if self.is_affected_by(Trigger) => start(Trigger),
+            _ if self.is_affected_by(Rerun) => start(Rerun),
+            Phase::Dismissed(Delay::Postponed) if *kind == WorkKind::Once => afresh(),
+            _ if *kind == WorkKind::Plain || !self.has_scheduler() => {
+                "Only the service can start it, with `run`".into()
             }
-            _ if self.is_affected_by(Retry) => "To start it, use `fence retry LEASE --key KEY`",
-            _ if self.is_affected_by(Trigger) => "To start it, use `fence trigger LEASE`",
-            _ if self.is_affected_by(Rerun) => "To start it, use `fence rerun LEASE KEY`",
-            Phase::Dismissed(Delay::Postponed) if kind == WorkKind::Once => AFRESH,
-            _ if kind == WorkKind::Plain || !self.has_scheduler() => {
-                "Only the service can start it, with `run`"
+            phase if phase.is_open() => {
+                let status = command::command("status", &[lease_name], "");
+                format!("If no replica starts it, see {status}")
             }
-            phase if phase.is_open() => "If no replica starts it, see `fence status LEASE`",
-            _ if kind == WorkKind::Once => AFRESH,
-            _ => "For another run, use `fence trigger LEASE`",
+            _ if *kind == WorkKind::Once => afresh(),
+            _ => self.suggest("For another run", Trigger),
         }
     }
 
-    fn how_to_stop(self) -> &'static str {
+    fn how_to_stop(self) -> String {
         match self.phase {
-            _ if self.is_affected_by(Dismiss) => "To close it, use `fence dismiss LEASE KEY`",
+            _ if self.is_affected_by(Dismiss) => self.suggest("To close it", Dismiss),
             phase if (phase.is_open() || self.is_retired()) && self.is_affected_by(Cancel) => {
-                "To stop it for good, use `fence cancel LEASE KEY`"
+                self.suggest("To stop it for good", Cancel)
             }
             Phase::Stopped | Phase::Refused if self.is_affected_by(Retire) => {
-                "To stop reporting it, use `fence retire LEASE`"
+                self.suggest("To stop reporting it", Retire)
             }
-            _ => "To keep the job from starting, use `fence pause LEASE`",
+            _ => self.suggest("To keep the job from starting", Pause),
         }
+    }
+
+    /// A sentence with the whole command for this work.
+    fn suggest(self, purpose: &str, action: WorkAction) -> String {
+        let WorkRow { lease_name, work_key, job, schedule_id, .. } = self.row;
+        // The lease may have other schedules.
+        let job = schedule_id.map(|_| ("job", job.as_str()));
+        let verb = action.as_str();
+        let command = match action {
+            Pause | Revoke => command::action(verb, &[lease_name], None),
+            Trigger | Retire => command::action(verb, &[lease_name], job),
+            Retry => command::action(verb, &[lease_name], Some(("key", work_key))),
+            Rerun => command::action(verb, &[lease_name, work_key], job),
+            Cancel | Dismiss => command::action(verb, &[lease_name, work_key], None),
+        };
+        format!("{purpose}, use {command}")
     }
 
     pub(crate) fn needs_key(self) -> bool {

@@ -12,24 +12,26 @@ use super::{
 use crate::{
     error::{Error, ErrorKind},
     model::work::Required,
-    text::quoted,
+    text::{command::action, quoted},
 };
 
 /// The error for dismissed work that has records of steps.
-pub(crate) fn dismissed_with_steps(key: &str) -> Error {
+pub(crate) fn dismissed_with_steps(lease: &str, key: &str) -> Error {
     let message = format!(
-        "the work {} was dismissed after it had committed steps. Continue after those with `fence \
-         retry LEASE --key KEY`, or repeat them with `fence rerun LEASE KEY --afresh`",
-        quoted(key, 190)
+        "the work {} was dismissed after it had committed steps. Continue after those with {}, or \
+         repeat them with {}",
+        quoted(key, 190),
+        action("retry", &[lease], Some(("key", key))),
+        action("rerun --afresh", &[lease, key], None)
     );
     Error::new(ErrorKind::Config, message)
 }
 
-pub(crate) fn cancelled(key: &str) -> Error {
+pub(crate) fn cancelled(lease: &str, key: &str) -> Error {
     let message = format!(
-        "an operator has cancelled the work {}. To run it after all, use `fence retry LEASE --key \
-         KEY`",
-        quoted(key, 190)
+        "an operator has cancelled the work {}. To run it after all, use {}",
+        quoted(key, 190),
+        action("retry", &[lease], Some(("key", key)))
     );
     Error::new(ErrorKind::Cancelled, message)
 }
@@ -88,12 +90,12 @@ fn plan_row(snapshot: &Snapshot, rules: Rules<'_>, mut row: WorkRow) -> Plan {
     let due_at = rules.due_at(snapshot, &row);
     let step = match row.phase() {
         Phase::Dismissed(_) | Phase::Cancelled if rules.caller != Caller::Run => given_up,
-        Phase::Cancelled => Step::Fail(cancelled(&row.work_key)),
+        Phase::Cancelled => Step::Fail(cancelled(&row.lease_name, &row.work_key)),
         Phase::Dismissed(_) if row.has_steps && snapshot.details.is_none() => {
             return Step::ReadDetails.into();
         }
         Phase::Dismissed(_) if snapshot.has_dismissed_steps() => {
-            Step::Fail(dismissed_with_steps(&row.work_key))
+            Step::Fail(dismissed_with_steps(&row.lease_name, &row.work_key))
         }
         Phase::Stopped | Phase::Refused if rules.backs_off() && !rules.reopens(&row) => given_up,
         _ if rules.is_attempted(&row) => Step::Wait { until: None, why: Idle::NotDue },

@@ -2,18 +2,36 @@
 
 use std::fmt::{self, Write};
 
+pub(crate) mod command;
 mod passwords;
 
 pub(crate) use passwords::hide_passwords;
 
 /// How many characters of an error are read. A password is masked before the text is cut.
 const LONGEST_ERROR: usize = 10_000;
+/// In bytes. A shorter repetition, as in `7: 7`, may be data.
+const SHORTEST_CAUSE: usize = 10;
 
 /// All lines of an error as one, without passwords. With its `…`, it has at most `most` characters.
 pub(crate) fn error_line(error: impl fmt::Display, most: usize) -> String {
     let text = excerpt(format_args!("{error:#}"), LONGEST_ERROR);
     let text = hide_passwords(&Vec::from_iter(text.split_whitespace()).join(" "));
+    let text = without_repeated_causes(&text);
     if text.chars().count() > most { excerpt(text, most - 1) } else { text }
+}
+
+/// Some errors, such as those of sqlx, display their source, and `anyhow` then appends it again.
+fn without_repeated_causes(chain: &str) -> String {
+    let mut parts = Vec::new();
+    for part in chain.split(": ") {
+        parts.push(part);
+        let repetition = (parts.len().div_ceil(2)..parts.len()).find(|at| {
+            let (earlier, cause) = parts.split_at(*at);
+            earlier.ends_with(cause) && cause.concat().len() >= SHORTEST_CAUSE
+        });
+        parts.truncate(repetition.unwrap_or(parts.len()));
+    }
+    parts.join(": ")
 }
 
 /// The first line that is not blank, with at most `most` characters.
@@ -74,6 +92,16 @@ fn controls_display(c: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cause_appears_once() {
+        let cause = "1364 (HY000): Field 'reason' doesn't have a default value";
+        let once = format!("could not ban: error returned from database: {cause}");
+        assert_eq!(error_line(format!("{once}: {cause}: {cause}"), 500), once);
+        for kept in ["", "tenant: 7: 7", "request failed: proxy: request failed"] {
+            assert_eq!(error_line(kept, 500), kept);
+        }
+    }
 
     #[test]
     fn an_error_keeps_its_lines_and_loses_its_passwords() {

@@ -21,8 +21,8 @@ async fn postponed_work_has_a_command_that_wakes_it<D: TestDb>(db: D) {
     let payout = job("payout", |ctx| Box::pin(async move { Err::<(), _>(ctx.postpone(HOUR)) }));
     service.run(payout.work(Work::once("pay").name("pay_out").max_attempts(3))).await.unwrap_err();
 
-    let wake = "is postponed. To start it, use `fence retry LEASE --key KEY`";
-    let stop = "is postponed. To stop it for good, use `fence cancel LEASE KEY`";
+    let wake = "is postponed. To start it, use `fence retry payout --key pay -m REASON`";
+    let stop = "is postponed. To stop it for good, use `fence cancel payout pay -m REASON`";
     fence(url, "retry --job pay_out -y -m why", 0).has(&["Nothing was requested", wake]);
     fence(url, "trigger payout -m why", 2).has(&["`fence retry LEASE --key KEY`"]);
     fence(url, "dismiss payout -y -m why", 0).has(&["Dismissed 0", stop]);
@@ -41,9 +41,10 @@ async fn postponed_work_has_a_command_that_wakes_it<D: TestDb>(db: D) {
     service.run(payout.work(Work::once("pay").name("pay_out").max_attempts(3))).await.unwrap();
     fence(url, "retry payout --key pay -y -m again", 0).has(&["is done"]);
     for (command, code) in [("cancel payout pay", 1), ("dismiss payout", 0), ("revoke payout", 0)] {
-        fence(url, &format!("{command} -y -m why"), code).has(&["`fence pause LEASE`"]);
+        fence(url, &format!("{command} -y -m why"), code).has(&["`fence pause payout -m REASON`"]);
     }
-    fence(url, "retire payout -m why", 0).has(&["Nothing was retired", "`fence pause LEASE`"]);
+    fence(url, "retire payout -m why", 0)
+        .has(&["Nothing was retired", "`fence pause payout -m REASON`"]);
 }
 
 async fn jobs_shows_the_latest_failure<D: TestDb>(db: D) {
@@ -63,11 +64,12 @@ async fn jobs_shows_the_latest_failure<D: TestDb>(db: D) {
     eventually("the relay fails", async || db.int(failed).await == 1).await;
 
     fence(url, "jobs", 0).has(&[
-        "on bank, attempt 1 of 3 failed: bank is down; next retry in ",
-        "on broker, attempt 1 failed: broker is down; next retry in ",
+        "on bank, attempt 1 of 3 failed: bank is down; next run in ",
+        "on broker, attempt 1 failed: broker is down; next run in ",
         "on cache, last run failed: cache is down",
     ]);
-    fence(url, "cancel broker -y -m why", 0).has(&["\"relay\" is failing", "`fence pause LEASE`"]);
+    fence(url, "cancel broker -y -m why", 0)
+        .has(&["\"relay\" is failing", "`fence pause broker -m REASON`"]);
     fence(url, "trigger broker -m repaired", 0).has(&["Requested a trigger of relay on broker."]);
     service.shutdown(HOUR).await;
 }
@@ -104,7 +106,8 @@ async fn retire_warns_that_once_work_still_runs<D: TestDb>(db: D) {
     let failing = job("payout", |_| Box::pin(async { Err::<(), _>(anyhow::anyhow!("no bank")) }));
     service.run(failing.work(pay())).await.unwrap_err();
 
-    fence(db.url(), "retire payout -m why", 0).has(&["can still run", "`fence cancel LEASE KEY`"]);
+    fence(db.url(), "retire payout -m why", 0)
+        .has(&["can still run", "`fence cancel payout pay -m REASON`"]);
     fence(db.url(), "retry payout --key pay -y -m why", 0).has(&["\"pay\" is retired"]);
     fence(db.url(), "cancel payout pay -y -m why", 0);
     let working = job("payout", |_| Box::pin(async { anyhow::Ok(()) }));

@@ -56,6 +56,11 @@ impl Shown {
         self.all.matches(part).count()
     }
 
+    /// The first command that the output suggests.
+    pub(crate) fn advice(&self) -> &str {
+        self.all.split('`').find(|part| part.starts_with("fence ")).unwrap()
+    }
+
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.stdout).unwrap()
     }

@@ -1,7 +1,7 @@
 //! The latest failure of each job, for its row.
 
 use super::{
-    Select, Sql, Tables,
+    Select, Sql, Tables, delays,
     health::{self, Clock, FAILING, IS_RETIRED, Work, is_shown},
     unfinished::Filter,
 };
@@ -11,6 +11,8 @@ pub(crate) struct FailedWork {
     pub(crate) row: WorkRow,
     pub(crate) error: String,
     pub(crate) retry_at: Option<i64>,
+    /// When the next occurrence of its schedule may start.
+    pub(crate) next_start: Option<i64>,
 }
 
 /// For each of up to `limit` jobs, the work whose attempt has failed last.
@@ -32,11 +34,14 @@ pub(crate) fn of_jobs<P: Sql>(
         filter.scope::<P>(tables, clock, "w"),
         is_shown(tables)
     );
+    let next_start =
+        format!("CASE WHEN s.state = 'active' THEN s.next_due_at + {} END", delays::length(clock));
     let sql = format!(
-        "SELECT {}, {outcome} AS outcome, {retry_at} AS retry_at FROM {from} \
+        "SELECT {}, {outcome} AS outcome, {retry_at} AS retry_at, {} AS next_start FROM {from} \
          JOIN ({ranked}) r ON r.lease_name = w.lease_name AND r.work_key = w.work_key \
          WHERE r.place = 1 LIMIT {limit}",
-        WorkRow::selected()
+        WorkRow::selected(),
+        P::to_integer(&next_start)
     );
     Select {
         sql,
@@ -45,6 +50,7 @@ pub(crate) fn of_jobs<P: Sql>(
                 row: WorkRow::decode(row)?,
                 error: row.opt_text("outcome")?.unwrap_or_default(),
                 retry_at: row.opt_int("retry_at")?,
+                next_start: row.opt_int("next_start")?,
             })
         },
     }

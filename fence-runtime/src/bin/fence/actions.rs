@@ -45,7 +45,7 @@ pub(crate) async fn run(admin: &AnyAdmin, action: &Action, zone: &TimeZone) -> R
             let revocation = call!(admin, revoke(name, *wait, reason))?;
             if before.as_ref().is_some_and(|it| holder(it).is_none()) {
                 log("note: no run held the lease.");
-                advise(admin, WorkAction::Revoke, &Selector::all().lease(name)).await;
+                advise(admin, WorkAction::Revoke, &Selector::all().lease(name), Some(lease)).await;
             }
             revoked(lease, revocation)
         }

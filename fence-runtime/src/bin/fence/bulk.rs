@@ -90,7 +90,7 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
         let mut progress = Progress::new("requesting", total);
         retried = call!(admin, retry(selector, reason, |done| progress.set(done)))?;
     } else {
-        advise(admin, WorkAction::Retry, selector).await;
+        advise(admin, WorkAction::Retry, selector, selection.lease.as_deref()).await;
     }
     let mut lines = vec![match (total, retried.already_pending) {
         (0, _) => "Nothing was requested.".to_owned(),
@@ -195,7 +195,7 @@ pub(crate) async fn dismiss(
         conflicts = conflicts::dismiss(admin, &selector, selection).await?;
     }
     if total == 0 && conflicts == 0 {
-        advise(admin, WorkAction::Dismiss, &selector).await;
+        advise(admin, WorkAction::Dismiss, &selector, lease.as_deref()).await;
     }
     let (shown, reason) = (&selector.as_of(now), reason.as_deref().unwrap_or(""));
     let mut progress = Progress::new("dismissing", total);

@@ -51,7 +51,7 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) ->
     let mut open = call!(admin, open_work(unit.as_ref().unwrap_or(&selector)))?;
     if open.is_empty() && work_key.is_none() {
         known_work(admin, &selector, &work.filter).await?;
-        advise(admin, WorkAction::Cancel, &selector).await;
+        advise(admin, WorkAction::Cancel, &selector, work.selection.lease.as_deref()).await;
     }
     if let Some(prefix) = work_key.as_ref().filter(|key| open.is_empty() && !key.is_empty()) {
         // `payout:1` does not mean `payout:12`.
@@ -69,7 +69,7 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) ->
     }
     if let Some(unit) = unit.filter(|_| open.is_empty()) {
         if call!(admin, knows_work(&unit))? {
-            advise(admin, WorkAction::Cancel, &unit).await;
+            advise(admin, WorkAction::Cancel, &unit, work.selection.lease.as_deref()).await;
         }
         // It reports whether the work is done or unknown.
         return report(call!(admin, cancel(&unit, *wait, reason))).map_err(hint);

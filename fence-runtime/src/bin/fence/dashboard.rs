@@ -8,7 +8,7 @@ use tokio::{net::TcpListener, signal::ctrl_c};
 
 use crate::{
     args::DashboardArgs,
-    database::{AnyAdmin, each},
+    database::{AnyAdmin, each, user},
     exit::{Exit, Result},
     output::Report,
 };
@@ -18,8 +18,10 @@ pub(crate) async fn serve(admin: &AnyAdmin, args: DashboardArgs, as_json: bool) 
     let failed = |error| {
         Exit::Failed.because(format!("could not serve on port {port}: {error}. Try --port 0"))
     };
-    let dashboard =
-        each!(admin.with(&thresholds), it => Dashboard::new(it.clone()).actions(actions));
+    // It has no login, so the user who has started it may not be the one who acts.
+    let actor = user().map_or("dashboard".to_owned(), |user| format!("dashboard of {user}"));
+    let admin = admin.with(&thresholds);
+    let dashboard = each!(admin, it => Dashboard::new(it.with_actor(&actor)).actions(actions));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(failed)?;
     let url = format!("http://{}/", listener.local_addr().map_err(failed)?);
     let mode = if actions { "with actions" } else { "read-only" };

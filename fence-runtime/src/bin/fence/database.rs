@@ -111,7 +111,8 @@ impl<'a> Database<'a> {
             if let Some(schema) = &self.options.schema {
                 builder = builder.schema(schema);
             }
-            builder.actor(actor()).build().await.map_err(|error| self.explain(error))?
+            let actor = user().unwrap_or_else(|| "command line".to_owned());
+            builder.actor(actor).build().await.map_err(|error| self.explain(error))?
         }))
     }
 
@@ -238,9 +239,8 @@ fn invalid_url(why: impl std::fmt::Display) -> Failure {
     Exit::Usage.because(format!("the database URL is invalid: {why}"))
 }
 
-/// The name under which actions appear in the history.
-fn actor() -> String {
+/// Who runs the command, for the history.
+pub(crate) fn user() -> Option<String> {
     let names = ["FENCE_ACTOR", "SUDO_USER", "USER", "USERNAME"].into_iter();
-    let name = names.filter_map(|name| env::var(name).ok()).find(|name| !name.is_empty());
-    name.unwrap_or_else(|| "command line".to_owned())
+    names.filter_map(|name| env::var(name).ok()).find(|name| !name.is_empty())
 }

@@ -66,7 +66,7 @@ fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
     ];
     let is_gone = job.is_retired() && job.health == Health::Ok;
     let no_success = if job.tracks_success { "-" } else { "unknown" };
-    let next = job.next_run.map_or("-".to_owned(), |time| clock.relative(time));
+    let next = job.next_run.map_or("-".to_owned(), |time| clock.due(time));
     [
         job.job.clone().unwrap_or("(no schedule)".into()),
         if is_gone { "retired".into() } else { word(job.health).into() },
@@ -83,8 +83,8 @@ fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
 
 fn failure(failure: &Failure, clock: &Clock<'_>) -> String {
     let text = format!("on {}, {}", failure.lease, shorten(failure.to_string()));
-    match failure.next_retry {
-        Some(time) => format!("{text}; next retry {}", clock.relative(time)),
+    match failure.next_run {
+        Some(time) => format!("{text}; next run {}", clock.due(time)),
         None => text,
     }
 }

@@ -6,6 +6,8 @@ mod advice;
 mod args;
 mod bulk;
 mod cancel;
+#[path = "../../text/command.rs"]
+mod command;
 mod conflicts;
 mod cron;
 mod dashboard;

@@ -10,8 +10,9 @@ use crate::{
     passwords::hide_passwords,
 };
 
-/// In characters.
-const LONGEST_DETAIL: usize = 80;
+/// How many characters a long detail keeps of its start, and of its end.
+const DETAIL_START: usize = 80;
+const DETAIL_END: usize = 120;
 
 /// The result of a command in both formats.
 pub(crate) struct Report {
@@ -36,10 +37,11 @@ impl Report {
     }
 }
 
-/// Cuts a text for the last column of a table.
+/// Cuts a text for the last column of a table. It keeps the end, where an error has its cause.
 pub(crate) fn shorten(mut text: String) -> String {
-    if let Some((end, _)) = text.char_indices().nth(LONGEST_DETAIL) {
-        text.replace_range(end.., "…");
+    let mut rest = text.char_indices().map(|(at, _)| at);
+    if let Some((from, to)) = rest.nth(DETAIL_START).zip(rest.nth_back(DETAIL_END - 1)) {
+        text.replace_range(from..to, "…");
     }
     text
 }

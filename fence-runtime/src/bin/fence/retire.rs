@@ -11,6 +11,7 @@ use crate::{
     actions::recorded,
     advice::advise,
     bulk::select,
+    command,
     database::{AnyAdmin, call},
     exit::Result,
     jobs,
@@ -92,10 +93,12 @@ async fn of_lease(
     let is_selected = |it: &&JobStatus| job.is_none_or(|job| job == it.job);
     let selected = Vec::from_iter(before.jobs.iter().filter(is_selected));
     if !may_retire_any(before, &selected) {
-        advise(admin, WorkAction::Retire, selector).await;
+        advise(admin, WorkAction::Retire, selector, Some(lease)).await;
         return Ok(done("retired", format!("Nothing was retired on {lease}.")));
     }
-    selected.into_iter().for_each(warn_of_waiting_work);
+    for work in selected {
+        warn_of_waiting_work(lease, work);
+    }
     let counts = unfinished_before.zip(unfinished(admin, selector).await);
     if let Some(closed @ 1..) = counts.map(|(before, after)| before.saturating_sub(after)) {
         log(&format!("warning: this has closed {} without running it", units(closed)));
@@ -118,12 +121,13 @@ fn may_retire_any(lease: &LeaseReport, selected: &[&JobStatus]) -> bool {
 }
 
 /// `retire` takes `once` work out of the status, which looks as if it had been stopped.
-fn warn_of_waiting_work(work: &JobStatus) {
+fn warn_of_waiting_work(lease: &str, work: &JobStatus) {
     let is_waiting = work.schedule.is_none() && work.next_retry.is_some();
     if let Some(key) = work.work_key.as_ref().filter(|key| is_waiting && !key.is_empty()) {
         log(&format!(
             "warning: the work {key:?} can still run, because `retire` stops no work. To stop it \
-             for good, use `fence cancel LEASE KEY`"
+             for good, use {}",
+            command::action("cancel", &[lease, key], None)
         ));
     }
 }

@@ -206,11 +206,12 @@ pub(super) fn is_scheduled(job: &JobStatus) -> bool {
     job.schedule.is_some() && !job.retired
 }
 
-/// The attempt that has failed last, and when it is retried.
+/// The attempt that has failed last, and when the job runs again.
 pub(super) fn failure_text(failure: &Failure, now: SystemTime) -> String {
     let text = sentence(&failure.to_string());
-    match failure.next_retry {
-        Some(time) => format!("{text} · next retry {}", relative(time, now)),
+    match failure.next_run {
+        Some(time) if time < now => format!("{text} · next run due {}", relative(time, now)),
+        Some(time) => format!("{text} · next run {}", relative(time, now)),
         None => text,
     }
 }

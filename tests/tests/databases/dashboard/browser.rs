@@ -194,7 +194,7 @@ async fn a_crashed_worker_shows_its_error_and_starts_with_a_button() {
     let failed = "SELECT count(*) FROM fenced_job_work WHERE state = 'waiting'";
     eventually("the failure", || async { db.int(failed).await == 1 }).await;
 
-    let failure = "Attempt 1 failed: the <b>broker</b> is gone · next retry in ";
+    let failure = "Attempt 1 failed: the <b>broker</b> is gone · next run in ";
     browser.client.goto(&url).await.unwrap();
     browser.shows(failure).await;
     browser.click("a.name", "Latest failure").await;
