@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use super::Fence;
 use crate::{
     backend::Backend,
+    error::ErrorKind,
     job::FencedJob,
     limits::jittered,
     model::lease::Lease,
@@ -32,6 +33,7 @@ impl<DB: Backend> Fence<DB> {
         let shared = self.shared.clone();
         async move {
             let (caller, mut was_paused) = ((Caller::Repeat, Reporting::detached(true)), false);
+            let mut has_outage = false;
             let mut _pinned = None;
             while !shared.is_closing() {
                 let (mut name, mut lease, mut has_keys) = ("".into(), None, false);
@@ -59,6 +61,17 @@ impl<DB: Backend> Fence<DB> {
                 };
                 log::not_started(&shared.telemetry, &name, lease.as_ref(), &ended, was_paused);
                 was_paused = matches!(ended, Ok(Ok(Err(RunError::Paused(_)))));
+                match &ended {
+                    Ok(Ok(Err(RunError::Fence(error)))) => {
+                        has_outage |= error.kind() == ErrorKind::Database;
+                    }
+                    Ok(Ok(Err(RunError::ShuttingDown(_) | RunError::Lost { .. }))) => {}
+                    Ok(_) if has_outage => {
+                        log::outage_ended(&shared.telemetry, &name, lease.as_ref());
+                        has_outage = false;
+                    }
+                    _ => {}
+                }
                 drop(ended);
                 let _ = timeout(jittered(pause), shared.closing()).await;
             }

@@ -266,11 +266,11 @@ impl<E: fmt::Display> fmt::Display for RunError<E> {
             Self::Superseded(superseded) => superseded.fmt(f),
             Self::Lost { error, job: Some(job), .. } | Self::Unknown { error, job: Some(job) } => {
                 error.fmt(f)?;
-                match error.to_string() == job.to_string() {
-                    true => Ok(()),
-                    // With its causes, where the caller asks for them: `{:#}`.
-                    false if f.alternate() => write!(f, " (the job returned: {job:#})"),
-                    false => write!(f, " (the job returned: {job})"),
+                // With its causes, where the caller asks for them: `{:#}`.
+                let job = if f.alternate() { format!("{job:#}") } else { job.to_string() };
+                match &*addition(&job, &error.to_string()) {
+                    "" => Ok(()),
+                    addition => write!(f, " (the job returned: {addition})"),
                 }
             }
             Self::Lost { error, .. }
@@ -283,6 +283,14 @@ impl<E: fmt::Display> fmt::Display for RunError<E> {
             Self::Job(job) | Self::GivenUp(job) | Self::Postponed { job, .. } => job.fmt(f),
         }
     }
+}
+
+/// What the job's error adds to the run's. Both often have the same cause, followed by a semicolon
+/// and their own consequence.
+fn addition(job: &str, run: &str) -> String {
+    let cause = run.rsplit_once("; ").map_or(run, |(cause, _)| cause);
+    let rest = job.replace(run, "").replace(&format!("{cause}; "), "").replace(cause, "");
+    rest.trim_end_matches(": ").to_owned()
 }
 
 impl fmt::Display for Done {

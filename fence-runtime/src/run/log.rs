@@ -79,12 +79,12 @@ pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_las
             log!(info, "the job has postponed its work for {delay:?}");
         }
         (_, WorkEnd::Interrupted) if verdict.report != Report::Dropped => {
-            log!(warn, "the job has failed while the service stops: {error}{advice}");
+            log!(warn, "the job has failed while the service stops{advice}");
         }
         (_, WorkEnd::Failed | WorkEnd::GivenUp(_)) if is_unattended || is_unknown => {
-            log!(error, "the job has {what}: {error}{advice}");
+            log!(error, "the job has {what}{advice}");
         }
-        _ => log!(warn, "the job has {what}: {error}{advice}"),
+        _ => log!(warn, "the job has {what}{advice}"),
     }
 }
 
@@ -127,6 +127,13 @@ pub(super) fn given_up(
         reporting: run.reporting.clone(),
         telemetry: run.telemetry().clone(),
     })
+}
+
+/// For a repeated job whose previous try has failed with a database error.
+pub(crate) fn outage_ended(telemetry: &Telemetry, job: &str, lease: Option<&LeaseName>) {
+    let _entered = telemetry.fence_span().entered();
+    let lease = lease.map(LeaseName::as_str);
+    info!(target: TARGET, lease, job, "the job is no longer delayed: the database works again");
 }
 
 /// Logs why a job did not start, if no caller gets that error. `was_paused`: so was its last try.

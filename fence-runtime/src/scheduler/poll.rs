@@ -97,11 +97,8 @@ impl<DB: Backend> EventLoop<'_, DB> {
         }
         self.shared.pruning.note_activity();
         // One poll does not end an outage, because the plans or the acquires may be what fails.
-        if let Some(pass) = &mut self.pass
-            && self.core.is_online()
-            && !self.core.has_query()
-        {
-            pass.note_recovery();
+        if self.core.is_online() && !self.core.has_query() {
+            self.report_recovery();
         }
         self.set_clock(now, received);
         self.polling.has_tables = true;

@@ -40,6 +40,8 @@ const HOLDERS_NAMED: usize = 4;
 pub(super) struct Reports {
     is_amending: bool,
     outage: LogLimit,
+    /// The log has an outage, but not yet its end.
+    has_open_outage: bool,
     shortage: LogLimit,
     unloaded_list: LogLimit,
 }
@@ -86,6 +88,16 @@ impl<DB: Backend> EventLoop<'_, DB> {
         self.shared.telemetry.scheduler_failed();
         if self.reports.outage.admits() {
             error!(target: TARGET, "scheduled jobs are delayed; retrying: {error}");
+            self.reports.has_open_outage = true;
+        }
+    }
+
+    pub(super) fn report_recovery(&mut self) {
+        if let Some(pass) = &mut self.pass {
+            pass.note_recovery();
+        }
+        if std::mem::take(&mut self.reports.has_open_outage) {
+            info!(target: TARGET, "scheduled jobs are no longer delayed: the database works again");
         }
     }
 

@@ -43,15 +43,15 @@ async fn nothing_but_a_shutdown_ends_it<D: TestDb>(db: D) {
         })
     });
     within("it ends", jobs).await;
-    let outcomes = log::about(&lease).into_iter();
-    let outcomes = outcomes.filter(|line| line.message.starts_with("the job"));
-    let outcomes: Vec<_> = outcomes.map(|line| (line.level, line.message)).collect();
-    let outcomes: Vec<_> = outcomes.iter().map(|(level, told)| (*level, told.as_str())).collect();
-    let succeeded = (Level::INFO, "the job has succeeded");
-    let failed = (Level::WARN, "the job has failed: failed: the cause");
-    let panicked = (Level::WARN, "the job has panicked: as a job may");
-    let unspeakable = (Level::WARN, "the job has failed: its error panics when it is formatted");
-    let stopped = (Level::WARN, "the job has failed while the service stops: half-way");
+    let lines = log::about(&lease);
+    let outcomes = lines.iter().filter(|line| line.message.starts_with("the job"));
+    let outcomes = Vec::from_iter(outcomes.map(|it| (it.level, &*it.message, it.field("error"))));
+    let succeeded = (Level::INFO, "the job has succeeded", None);
+    let failed = (Level::WARN, "the job has failed", Some("failed: the cause"));
+    let panicked = (Level::WARN, "the job has panicked", Some("as a job may"));
+    let unspeakable =
+        (Level::WARN, "the job has failed", Some("its error panics when it is formatted"));
+    let stopped = (Level::WARN, "the job has failed while the service stops", Some("half-way"));
     assert_eq!(outcomes, [succeeded, failed, panicked, unspeakable, stopped]);
 }
 

@@ -35,7 +35,8 @@ fn gated<D: TestDb>(lease: &str, gate: &Gate) -> Job<'static, D::Db, u64, Error>
 
 fn logged(lease: &str, level: Level, part: &str) -> Vec<String> {
     let lines = log::about(lease).into_iter().filter(|line| line.level == level);
-    lines.map(|line| line.message).filter(|message| message.contains(part)).collect()
+    let texts = lines.map(|it| format!("{} {}", it.message, it.field("error").unwrap_or("")));
+    texts.filter(|text| text.contains(part)).collect()
 }
 
 async fn a_run_outlives_its_handle<D: TestDb>(db: D) {
