@@ -11,8 +11,10 @@ mod dumps;
 mod further_connections;
 mod hidden_sqlx;
 mod logs;
+mod messages;
 #[cfg(feature = "servers")]
 mod probe;
+mod protected_setup;
 mod runtimes;
 #[cfg(feature = "servers")]
 mod shards;
