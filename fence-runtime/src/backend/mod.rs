@@ -92,10 +92,10 @@ use values::{Note, values};
 /// server.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a database that `fence` knows",
-    note = "fence needs `Postgres`, `MySql` or `Sqlite` of sqlx 0.9, and the feature `postgres`, \
-            `mysql` or `sqlite` of `fence-runtime`",
-    note = "if your service uses another version of sqlx, take the type from \
-            `fence_runtime::sqlx`, and see `fence_runtime::manual::other_drivers`"
+    note = "fence needs `Postgres`, `MySql` or `Sqlite` of sqlx 0.9, as in `fence_runtime::sqlx`, \
+            and the feature `postgres`, `mysql` or `sqlite` of `fence-runtime`",
+    note = "to keep an older sqlx or SeaORM, see `fence_runtime::manual::mysql_drivers` for MySQL \
+            and MariaDB, or `fence_runtime::manual::other_drivers` for PostgreSQL"
 )]
 pub trait Backend: Database<Arguments: IntoArguments<Self>> {
     /// The protocol on this database. An associated type, so that none of its functions gets in the

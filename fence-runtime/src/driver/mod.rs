@@ -72,8 +72,9 @@ pub type DriverFuture<'a, T = ()> = BoxFuture<'a, Result<T, DriverError>>;
 /// implement it on a type of your own.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a pool that `Fenced` supports",
-    note = "enable the feature `diesel-async` (0.10, with deadpool), `deadpool-postgres` (0.15) or \
-            `sqlx08` of `fence-runtime`",
+    note = "on PostgreSQL, enable the feature `diesel-async` (0.10, with deadpool), \
+            `deadpool-postgres` (0.15) or `sqlx08` of `fence-runtime`",
+    note = "on MySQL and MariaDB, see `fence_runtime::manual::mysql_drivers`",
     note = "with sqlx 0.9, call `ctx.transaction(async |tx| …)` without a `Fenced`"
 )]
 pub trait Driver: Send + Sync + 'static {

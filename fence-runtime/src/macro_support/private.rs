@@ -214,7 +214,7 @@ pub trait Context {
     fn given(ctx: &FenceCtx<Self::Db, Self::Lease>) -> &Self;
 }
 
-#[diagnostic::do_not_recommend]
+// With `do_not_recommend`, a context of an unknown database would be reported as no context.
 impl<DB: Backend, L> Context for FenceCtx<DB, L> {
     type Db = DB;
     type Lease = L;

@@ -1,0 +1,75 @@
+//! Builds and tests `tests/old_driver`, the service of the manual's page `mysql_drivers`.
+
+use std::{
+    env,
+    path::Path,
+    process::{Command, Output},
+};
+
+use fence_tests::servers::{MariaDb, MySqlDb, TestDb};
+
+fn cargo_test(arguments: &[&str], url: &str) -> Output {
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
+    let mut cargo = Command::new(env!("CARGO"));
+    // ring is rebuilt when these change. The workspace shares it, and would then be rebuilt too.
+    for (name, _) in env::vars() {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(name);
+        }
+    }
+    cargo
+        .args(["test", "--quiet", "--color=never"])
+        .args(arguments)
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../old_driver"))
+        .env("CARGO_TARGET_DIR", target)
+        .env("DATABASE_URL", url)
+        .env("SQLX_OFFLINE", "true")
+        .output()
+        .unwrap()
+}
+
+fn assert_passes(url: &str) {
+    let output = cargo_test(&["--lib"], url);
+    let printed = [output.stderr, output.stdout].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&printed));
+}
+
+// Without `conformance!`, because the build would count towards its timeout.
+#[tokio::test]
+async fn the_old_driver_recipe_works_on_mysql() {
+    assert_passes(MySqlDb::open().await.url());
+}
+
+#[tokio::test]
+async fn the_old_driver_recipe_works_on_mariadb() {
+    assert_passes(MariaDb::open().await.url());
+}
+
+#[test]
+fn the_old_driver_recipe_is_that_of_the_manual() {
+    let page = include_str!("../../../fence-runtime/docs/mysql_drivers.md");
+    let blocks = |language| {
+        let blocks = page.split("```").filter_map(|block| block.strip_prefix(language));
+        Vec::from_iter(blocks).concat()
+    };
+    let (_, code) = include_str!("../../old_driver/src/lib.rs").split_once("mod tests;\n").unwrap();
+    assert_eq!(blocks("rust,ignore"), code);
+
+    let manifest = include_str!("../../old_driver/Cargo.toml").replace("../../", "../fence/");
+    let dependencies = manifest.split("\n\n").find(|table| table.starts_with("[dependencies]"));
+    assert_eq!(Some(blocks("toml").trim()), dependencies);
+}
+
+#[test]
+fn the_errors_of_a_job_on_the_old_driver_lead_to_the_recipe() {
+    let printed = String::from_utf8(cargo_test(&["--test", "first_draft"], "").stderr).unwrap();
+    let errors = Vec::from_iter(printed.split("error[").skip(1));
+    let names_recipe = |error: &&str| error.contains("manual::mysql_drivers");
+    assert!(errors.first().is_some_and(names_recipe), "{printed}");
+    for error in errors {
+        // fence cannot word the others, but they must be about the same cause.
+        let causes = ["multiple different versions of crate", "MySql: Backend`"];
+        let names_cause = causes.iter().any(|cause| error.contains(cause));
+        assert!(names_recipe(&error) || names_cause, "{error}");
+    }
+}
