@@ -16,6 +16,7 @@ use fence_tests::{
     jobs::{Job, job},
     log,
     parked::HOUR,
+    rows,
     stepper::within,
 };
 use tokio::{process::Command, sync::oneshot};
@@ -48,7 +49,7 @@ pub(super) enum Op {
     SkipHours(i64),
     Pause,
     Trigger,
-    /// Another service uses the job's schedule under another name.
+    /// A required job of another service uses the job's schedule under another name.
     Conflict,
     DropTable,
 }
@@ -213,10 +214,11 @@ impl<D: Settable> Service<D> {
     async fn add_conflict(&self) {
         let [since, now, until] = [-3600, 0, 3600].map(|it| (self.now() + it) * 1_000_000);
         for names in ["'paged', 'export'", "'export', 'paged'"] {
-            let row = format!("lease_name, {names}, schedule_id, 0, {since}, {now}, {until}");
-            let insert = "INSERT INTO fenced_job_live_names";
-            self.db.sql(format!("{insert} SELECT {row} FROM fenced_job_schedules")).await;
+            let row = format!("'{}', {names}, 1, 0, {since}, {now}, {until}", self.lease);
+            self.db.sql(format!("INSERT INTO fenced_job_live_names VALUES ({row})")).await;
         }
+        let name = "job='export', schedule_id=1, is_shared=1, bound_at=0";
+        self.db.sql(rows::insert("names", &self.lease, name)).await;
     }
 
     async fn sample(&self, previous: Option<&Sample>) -> Sample {
