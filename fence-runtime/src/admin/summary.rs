@@ -84,13 +84,24 @@ impl<DB: Backend> Admin<DB> {
     }
 }
 
-/// The words of an error, without IDs. A short number, such as an HTTP status, is no ID.
+/// The words of an error, without IDs and tokens. A short number, such as an HTTP status, is no ID.
 fn pattern(error: &str, lease: &str) -> String {
     let is_separator = |c: char| !c.is_alphanumeric() && !matches!(c, '-' | '_');
     let is_id = |word: &str| {
         (word.len() > 3 && word.contains(|c: char| c.is_ascii_digit()))
             || lease.split(is_separator).any(|part| part == word)
     };
-    let words = error.split(is_separator).filter(|word| !word.is_empty() && !is_id(word));
+    let without_tokens = error.split("fencing token").enumerate().map(|(index, part)| {
+        part.trim_start_matches(|c: char| index > 0 && (c == ' ' || c.is_ascii_digit()))
+    });
+    let words = without_tokens.flat_map(|part| part.split(is_separator));
+    let words = words.filter(|word| !word.is_empty() && !is_id(word));
     Vec::from_iter(words).join(" ")
+}
+
+#[test]
+fn errors_that_differ_in_their_token_are_one_group() {
+    let of = |token, status| pattern(&format!("fencing token {token}: HTTP {status}"), "a");
+    assert_eq!(of(24, 503), of(7, 503));
+    assert_ne!(of(24, 503), of(24, 404));
 }

@@ -24,6 +24,8 @@ use super::{
 ///   shows the success, except at SERIALIZABLE.
 /// * On MariaDB, a transaction also [delays](crate::manual::transactions#isolation-levels) the
 ///   lease whose name sorts just before its own.
+/// * On MySQL and MariaDB, a transaction begins and completes without the stored procedures, so it
+///   takes more of the server's CPU time.
 /// * On PostgreSQL at SERIALIZABLE, each batch takes one more round trip.
 ///
 /// # Guards

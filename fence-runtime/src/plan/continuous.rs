@@ -74,7 +74,8 @@ fn next_attempt(snapshot: &Snapshot, rules: Rules<'_>, mut row: WorkRow) -> (Wor
         }
         // A job that returns at once must not spin.
         _ if has_succeeded => ended.saturating_add(micros(rules.policy.retry.delay(1))),
-        Delay::Backoff | Delay::Postponed => return (row.clone(), snapshot.retry_at(&row)),
+        Delay::Backoff => return (row.clone(), snapshot.retry_at(&row)),
+        Delay::Postponed => snapshot.retry_at(&row),
         Delay::None => now,
     };
     (WorkRow { attempts: 0, first_due_at: Some(now), ..row }, due_at)

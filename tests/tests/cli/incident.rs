@@ -151,6 +151,8 @@ async fn a_job_is_paused_written_off_and_retired<D: TestDb>(db: D) {
         run(&db, vague, 2, &[]).await;
     }
     run(&db, "pause bill -m why", 2, &["use --job"]).await;
+    run(&db, "trigger bill -m why", 2, &["`fence status --job \"bill\"`"]).await;
+    run(&db, "status --job bill", 0, &["tenant:0"]).await;
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_history").await, 0);
 
     run(&db, "pause tenant:0 -m own", 0, &[]).await;

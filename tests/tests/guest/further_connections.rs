@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use fence_tests::log;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::{
+    FutureExt,
+    future::{join_all, try_join_all},
+};
 use sqlx::pool::PoolOptions;
 use tokio::sync::Barrier;
 
@@ -13,6 +16,7 @@ conformance! { on postgres, mysql, mariadb, sqlite:
     four_jobs_read_inside_their_completions,
     a_job_streams_nine_partitions_and_writes,
     three_tenants_open_a_second_read_for_each_row,
+    a_branch_that_is_not_polled_prevents_no_growth,
 }
 
 /// With these timeouts, a test ends only if no job waits for one of them.
@@ -84,6 +88,20 @@ async fn three_tenants_open_a_second_read_for_each_row<D: TestDb>(db: D) {
     assert_eq!(db.int(COUNT).await, 3);
 }
 
+/// As in the body of a loop over a `buffered` stream, whose other reads are still connecting.
+async fn a_branch_that_is_not_polled_prevents_no_growth<D: TestDb>(db: D) {
+    let branches = job("job", |ctx: &Ctx<D>| {
+        Box::pin(async move {
+            let _outer = ctx.read().await?;
+            let mut others = Box::pin(try_join_all([ctx.read(), ctx.read()]));
+            assert!(others.as_mut().now_or_never().is_none());
+            ctx.read().await?.close().await?;
+            others.await.map(drop)
+        })
+    });
+    within("the job", patient_fence(&db, None).await.run(branches)).await.unwrap();
+}
+
 mod with_a_limit {
     use fence_runtime::TxOptions;
 
@@ -92,6 +110,7 @@ mod with_a_limit {
     conformance! { on postgres, mysql, mariadb:
         a_deadlock_fails_one_job_before_the_idle_timeout,
         a_busy_transaction_is_no_deadlock,
+        a_deadlock_that_includes_a_row_lock_fails_one_job,
     }
 
     async fn a_deadlock_fails_one_job_before_the_idle_timeout<D: TestDb>(db: D) {
@@ -106,22 +125,51 @@ mod with_a_limit {
         assert_eq!(db.int(COUNT).await, 3);
     }
 
-    /// One branch waits for the connection while the other's statement outlasts the idle timeout.
+    /// One holder waits for another's row, and not for a connection.
+    async fn a_deadlock_that_includes_a_row_lock_fails_one_job<D: TestDb>(db: D) {
+        fence_tests::witness::real_time(&db, Duration::from_secs(1)).await;
+        db.sql(format!("{ENTRIES}; {INSERT}")).await;
+        let pool = PoolOptions::new().connect_lazy_with(db.options("a"));
+        let fence = db.builder(pool).fenced_connections(4).build().await.unwrap();
+        let begun = Arc::new(Barrier::new(4));
+        let update = "UPDATE entries SET n = n + 1";
+        let runs = [("a", update), ("b", update), ("c", "SELECT 1"), ("d", "SELECT 1")];
+        let runs = runs.map(|(lease, sql)| {
+            let begun = begun.clone();
+            fence.run(job(lease, move |ctx: &Ctx<D>| {
+                Box::pin(ctx.complete(async move |tx| {
+                    begun.wait().await;
+                    D::run(tx.connection(), sql).await.unwrap();
+                    anyhow::Ok(ctx.read().await?.close().await?)
+                }))
+            }))
+        });
+        let errors = Vec::from_iter(join_all(runs).await.into_iter().filter_map(Result::err));
+        assert!(matches!(&*errors, [it] if it.to_string().contains("stayed in use")), "{errors:?}");
+    }
+
+    /// In each job, one branch waits while the other's statement outlasts the idle timeout.
     async fn a_busy_transaction_is_no_deadlock<D: TestDb>(db: D) {
         fence_tests::witness::real_time(&db, Duration::from_secs(2)).await;
         let slow = if D::NAME == "postgres" { "SELECT pg_sleep(6)" } else { "DO SLEEP(6)" };
-        let branches = job("job", move |ctx: &Ctx<D>| {
-            Box::pin(async move {
-                let options = TxOptions::new().idle_limit(Duration::from_secs(5));
-                let mut tx = ctx.begin_with(options).await?;
-                let busy = async move {
-                    D::run(tx.connection(), slow).await.unwrap();
-                    Ok(tx.commit().await?)
-                };
-                tokio::try_join!(busy, insert::<D>(ctx))
-            })
+        let fence = patient_fence(&db, Some(2)).await;
+        let begun = Arc::new(Barrier::new(2));
+        let runs = ["a", "b"].map(|lease| {
+            let begun = begun.clone();
+            fence.run(job(lease, move |ctx: &Ctx<D>| {
+                Box::pin(async move {
+                    let options = TxOptions::new().idle_limit(Duration::from_secs(5));
+                    let mut tx = ctx.begin_with(options).await?;
+                    begun.wait().await;
+                    let busy = async move {
+                        D::run(tx.connection(), slow).await.unwrap();
+                        Ok(tx.commit().await?)
+                    };
+                    tokio::try_join!(busy, insert::<D>(ctx))
+                })
+            }))
         });
-        patient_fence(&db, Some(1)).await.run(branches).await.unwrap();
-        assert_eq!(db.int(COUNT).await, 1);
+        try_join_all(runs).await.unwrap();
+        assert_eq!(db.int(COUNT).await, 2);
     }
 }

@@ -68,8 +68,8 @@ pub(crate) async fn explain_gap_lock<P: Leases>(
     let next = lease_in(&link.read(List::of(&[find], &values!(lease: lease))).await?)?;
     let owner = next.filter(|row| row.leased_until_us > 0 || row.may_be_blocked()).ok_or(error)?;
     Ok(format!(
-        "a transaction of lease {:?}, held by {:?}, has locked the gap before that name, as \
-         MariaDB does above READ COMMITTED. Retry when it has ended",
+        "a transaction of lease {:?}, held by {:?}, has probably locked the gap before that name, \
+         as MariaDB does above READ COMMITTED. Retry when it has ended",
         owner.name,
         excerpt(&owner.holder, LONGEST_NOTE)
     ))

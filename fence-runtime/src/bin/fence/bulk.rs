@@ -119,6 +119,10 @@ pub(crate) async fn retry(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -
     if report.lines == shown {
         let unchanged = format!("Still unfinished: {}.", units(left.total));
         report.lines = Vec::from_iter((left.total > 0).then_some(unchanged));
+    } else if left.total > pending && stored > 0 && !names_one_unit {
+        let note = "Work that became unfinished during the wait was not retried. If an error is \
+                    from before your fix, repeat this command.";
+        report.lines.push(note.to_owned());
     }
     let repeated = Vec::from_iter(advice(&retried.obstacles));
     report.lines.retain(|line| !repeated.contains(line));

@@ -46,7 +46,10 @@ pub(crate) async fn checked_lease(
 async fn unknown_lease_or_job(admin: &AnyAdmin, typed: &str) -> Failure {
     let mut failure = unknown_lease(admin, typed).await;
     if call!(admin, knows_job(typed)).unwrap_or(false) {
-        failure.message += &format!(" For the job with that name, use --job {typed:?}.");
+        failure.message += &format!(
+            " For the job with that name, use --job if this command has that option, or a lease \
+             from `fence status --job {typed:?}`."
+        );
     }
     failure
 }

@@ -62,7 +62,7 @@ impl Loan {
 }
 
 /// A count of events for each queue.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Progress {
     reads: u64,
     transactions: u64,
@@ -195,10 +195,19 @@ impl Ledger {
 
     /// Whether a request waits only because too few connections are open.
     pub(super) fn wants_another(&self) -> bool {
-        let mut waiting = self.reads.iter().chain(&self.transactions);
-        self.may_grow
-            && self.capacity() < self.size.most()
-            && waiting.any(|(ticket, request)| self.is_within_share(*ticket, request))
+        let is_wanted = |access: Access| self.first_within_share(access).is_some();
+        self.can_grow() && (is_wanted(Access::Read) || is_wanted(Access::Transaction))
+    }
+
+    /// The same for one request. It does not search the queues, because each request checks it.
+    pub(super) fn wants_another_for(&self, ticket: Ticket) -> bool {
+        let fits =
+            |it: &Request| self.has_shared_room(ticket.access) || self.is_further(ticket, it);
+        self.can_grow() && self.waiting(ticket).is_some_and(fits)
+    }
+
+    pub(super) fn can_grow(&self) -> bool {
+        self.may_grow && self.capacity() < self.size.most()
     }
 
     pub(super) fn lent(&self) -> usize {
@@ -206,14 +215,28 @@ impl Ledger {
     }
 
     /// If every holder seems to wait for another connection: the idle timeouts of the transactions
-    /// in which this request is the first to wait.
-    pub(super) fn deadlocked_around(&self, ticket: Ticket) -> Vec<IdleTimeout> {
+    /// in which this request is the first to wait. The request may belong to a concurrent branch
+    /// instead, so there are none unless its failure could help another job.
+    ///
+    /// If the pool `has_long_stalled`, a transaction without a request counts as waiting too,
+    /// because a row lock of the others may block it.
+    pub(super) fn deadlocked_around(
+        &self,
+        ticket: Ticket,
+        has_long_stalled: bool,
+    ) -> Vec<IdleTimeout> {
+        let Some(request) = self.waiting(ticket) else { return Vec::new() };
+        let is_alone = self.loans.values().all(|loan| loan.belongs_to(&request.job));
+        if is_alone || !self.is_inside_transaction(request) {
+            return Vec::new();
+        }
         let mut timeouts = Vec::new();
         for (held, loan) in &self.loans {
             let mut waiting = self.reads.iter().chain(&self.transactions);
             match waiting.find(|(_, request)| request.inside.contains(held)) {
                 // A job that opens several reads at once may keep this one until it has them all.
                 None if held.access == Access::Read && self.waits_for_read(loan) => {}
+                None if held.access == Access::Transaction && has_long_stalled => {}
                 None => return Vec::new(),
                 Some((first, _)) if *first == ticket => timeouts.extend(loan.idle_timeout.clone()),
                 Some(_) => {}
@@ -298,35 +321,51 @@ impl Ledger {
         let read = match self.reads.keys().next() {
             Some(read) if read.priority == Priority::Reserve => Some(*read),
             Some(_) if self.open_reads().count() < most_reads(self.capacity()) => {
-                self.first_within_share(&self.reads)
+                self.first_within_share(Access::Read)
             }
             _ => None,
         };
-        let first = read.into_iter().chain(self.first_within_share(&self.transactions)).min();
+        let first = read.into_iter().chain(self.first_within_share(Access::Transaction)).min();
         match self.overdue.or(first) {
             None if self.has_nested_reads && !self.has_working_read() => self.first_nested_read(),
             next => next,
         }
     }
 
-    fn first_within_share(&self, queue: &BTreeMap<Ticket, Request>) -> Option<Ticket> {
-        let first = queue.iter().find(|(ticket, request)| self.is_within_share(**ticket, request));
-        first.map(|(ticket, _)| *ticket)
+    /// The first request for which a shared connection is free, or that may have a further one.
+    fn first_within_share(&self, access: Access) -> Option<Ticket> {
+        let queue = match access {
+            Access::Read => &self.reads,
+            Access::Transaction => &self.transactions,
+        };
+        let (first, _) = queue.first_key_value()?;
+        if self.has_shared_room(access) {
+            return Some(*first);
+        }
+        if !self.has_further_room(access) {
+            return None;
+        }
+        queue.iter().find(|(_, request)| self.is_of_holder(request)).map(|(ticket, _)| *ticket)
     }
 
-    /// Whether a request may have a further connection, or one of the shared ones is free for it.
-    fn is_within_share(&self, ticket: Ticket, request: &Request) -> bool {
+    fn has_shared_room(&self, access: Access) -> bool {
         let shared = || self.loans.iter().filter(|(_, loan)| !loan.is_further);
         let reads = shared().filter(|(held, _)| held.access == Access::Read);
-        let leaves_reserve =
-            ticket.access == Access::Transaction || reads.count() < most_reads(self.size.shared);
-        (shared().count() < self.size.shared && leaves_reserve) || self.is_further(ticket, request)
+        shared().count() < self.size.shared
+            && (access == Access::Transaction || reads.count() < most_reads(self.size.shared))
+    }
+
+    fn has_further_room(&self, access: Access) -> bool {
+        self.size.grows_for(access)
+            && self.loans.values().filter(|loan| loan.is_further).count() < self.size.further
+    }
+
+    fn is_of_holder(&self, request: &Request) -> bool {
+        self.loans.values().any(|loan| loan.belongs_to(&request.job))
     }
 
     fn is_further(&self, ticket: Ticket, request: &Request) -> bool {
-        self.size.grows_for(ticket.access)
-            && self.loans.values().any(|loan| loan.belongs_to(&request.job))
-            && self.loans.values().filter(|loan| loan.is_further).count() < self.size.further
+        self.has_further_room(ticket.access) && self.is_of_holder(request)
     }
 
     /// The first waiting read that is inside exactly one open loan.
@@ -391,49 +430,4 @@ fn most_reads(connections: usize) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{Access::*, *};
-
-    fn request(ledger: &mut Ledger, job: &Job, access: Access) -> Ticket {
-        let ticket = ledger.request(job.clone(), access, oneshot::channel().0);
-        ledger.hand_over(ticket, None);
-        ticket
-    }
-
-    #[test]
-    fn a_transaction_that_has_ended_shortens_no_wait() {
-        let ledger = &mut Ledger { size: Size::fixed(2), ..Ledger::default() };
-        let job = &vec![OwnerToken::fresh()];
-        request(ledger, &vec![OwnerToken::fresh()], Read);
-        let transaction = request(ledger, job, Transaction);
-        let read = request(ledger, job, Read);
-        assert!(!ledger.is_behind_working_read(read));
-        ledger.remove(transaction);
-        assert!(ledger.is_behind_working_read(read));
-    }
-
-    #[test]
-    fn only_the_commits_of_a_streaming_job_keep_a_read_waiting() {
-        let [parent, first, second] = [(); 3].map(|()| OwnerToken::fresh());
-        let reader = &vec![parent, first];
-        let nested = &vec![parent, first, second];
-        let sibling = &vec![parent, second];
-        for (waits, commits, times_out) in [
-            (sibling, reader, false),
-            (sibling, nested, false),
-            (sibling, sibling, true),
-            (reader, reader, true),
-            (nested, reader, true),
-        ] {
-            let ledger = &mut Ledger { size: Size::fixed(2), ..Ledger::default() };
-            request(ledger, reader, Read);
-            let read = request(ledger, waits, Read);
-            let before = ledger.progress;
-            let [first, second, _] = [(); 3].map(|()| request(ledger, commits, Transaction));
-            ledger.remove(first);
-            assert_eq!(ledger.expire(read, waits, before, true), Expiry::Advanced);
-            ledger.remove(second);
-            assert_eq!(ledger.loans.contains_key(&read), times_out);
-        }
-    }
-}
+mod tests;

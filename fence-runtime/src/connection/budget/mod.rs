@@ -116,10 +116,11 @@ impl Budget {
         let permit = Permit { budget: self.clone(), ticket };
         if granted.is_empty() {
             // Boxed, because most requests do not wait.
+            let deadlock = Box::pin(self.resolve_stalls(&job, ticket, limit, grow));
             tokio::select! {
                 biased;
                 waited = Box::pin(self.wait(&job, ticket, &mut granted, limit)) => waited?,
-                error = Box::pin(self.resolve_stalls(&job, ticket, grow)) => return Err(error),
+                error = deadlock => return Err(error),
             }
         }
         Ok(permit)
@@ -161,11 +162,14 @@ impl Budget {
         &self,
         job: &Job,
         ticket: Ticket,
+        limit: Duration,
         grow: &(dyn Fn() + Sync),
     ) -> Unavailable {
-        if self.wants_another() {
+        if self.ledger().wants_another_for(ticket) {
             grow();
         }
+        let mut before = self.ledger().progress;
+        let mut advanced_at = Instant::now();
         loop {
             let served = self.ledger().served;
             sleep(STALL_CHECK_INTERVAL).await;
@@ -177,11 +181,16 @@ impl Budget {
                     self.setting
                 );
             }
-            if self.wants_another() {
+            if self.ledger().wants_another_for(ticket) {
                 grow();
             }
-            let before = self.ledger().progress;
-            let timeouts = self.ledger().deadlocked_around(ticket);
+            let progress = self.ledger().progress;
+            if progress != before {
+                before = progress;
+                advanced_at = Instant::now();
+            }
+            let has_long_stalled = advanced_at.elapsed() >= limit / 4 * 3;
+            let timeouts = self.ledger().deadlocked_around(ticket, has_long_stalled);
             for timeout in timeouts {
                 if timeout.is_near().await
                     && self.ledger().expire(ticket, job, before, true) == Expiry::Failed
@@ -194,7 +203,7 @@ impl Budget {
 
     fn shortage(&self) -> Unavailable {
         let capacity = self.ledger().capacity();
-        let remedy = if self.wants_another() {
+        let remedy = if self.ledger().can_grow() {
             format!("Let the server accept more than {capacity} of them")
         } else {
             format!("Raise {} above {capacity}", self.setting)

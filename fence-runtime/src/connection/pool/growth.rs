@@ -10,6 +10,8 @@ use crate::{backend::Backend, connection::idle::close_all, limits::CONNECT_RETRY
 
 /// The delay after the server has refused a further connection. It logs each refusal.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How long growth waits for jobs that are connecting. A branch that is not polled never ends that.
+const OPENING_WAIT: Duration = Duration::from_secs(1);
 
 impl<DB: Backend> Connections<DB> {
     /// Starts a task, because the branch of the job that waits may not be polled meanwhile.
@@ -28,13 +30,14 @@ impl<DB: Backend> Connections<DB> {
     }
 
     async fn open_wanted(self: &Arc<Self>, user: User) -> sqlx::Result<()> {
+        let started = Instant::now();
         loop {
             self.job_budget.set_open(self.jobs.open());
             if !self.job_budget.wants_another() {
                 return Ok(());
             }
             // Connections that jobs are still opening would come on top of the limit.
-            if self.jobs.open() < self.job_budget.lent() {
+            if self.jobs.open() < self.job_budget.lent() && started.elapsed() < OPENING_WAIT {
                 sleep(CONNECT_RETRY_DELAY).await;
                 continue;
             }

@@ -51,7 +51,13 @@ async fn jobs_call_every_routine(db: InnoDb) {
     db.use_routines(true).await;
     db.sql(RUNS).await;
     let (proxy, through) = Proxy::before(&db, "a").await;
-    let builder = || db.builder(MySqlPool::connect_lazy_with(through.clone())).table_prefix("x_");
+    // Above this level, a transaction begins and completes without them.
+    let level = fence_runtime::Isolation::ReadCommitted;
+    let builder = || {
+        db.builder(MySqlPool::connect_lazy_with(through.clone()))
+            .table_prefix("x_")
+            .isolation(level)
+    };
     let plain = builder().fenced_connections(1).build().await.unwrap();
     let logged = builder().history(HOUR).build().await.unwrap();
     let calls =

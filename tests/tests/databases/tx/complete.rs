@@ -400,7 +400,10 @@ async fn while_its_answer_is_awaited_nothing_is_certain<D: TestDb>(db: D)
 where
     ConnectOptionsOf<D::Db>: Route,
 {
-    let (proxy, fence) = behind_a_proxy(&db, false).await;
+    db.sql(RUNS).await;
+    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+    // Above this level, the commit does not release the lease, so `check` finds it held.
+    let fence = builder.isolation(fence_runtime::Isolation::ReadCommitted).build().await.unwrap();
     let db = Arc::new(db);
     let inside = db.clone();
     let run = fence.run(

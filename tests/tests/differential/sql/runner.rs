@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, Fence, Protect, RunError};
+use fence_runtime::{Error, Fence, Isolation, Protect, RunError};
 use fence_tests::{jobs::job, servers::TestDb};
 use sqlx::Connection;
 
@@ -68,7 +68,11 @@ async fn apply<D: TestDb<Db: Driver>>(db: &D, scripts: &[&str]) -> Result<(), Fa
 }
 
 async fn start<D: TestDb>(db: &D, case: &Case, way: Way) -> Result<Option<Fence<D::Db>>, Error> {
-    let builder = db.builder(db.pool().clone());
+    let mut builder = db.builder(db.pool().clone());
+    if case.exception.is_some() {
+        // The manual lists the exceptions of the default level.
+        builder = builder.isolation(Isolation::ReadCommitted);
+    }
     let protect = Protect::table("items").lease(LEASE).allow_cascades();
     let builder = match way {
         Way::Plain => return Ok(None),

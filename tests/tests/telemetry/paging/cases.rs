@@ -118,14 +118,16 @@ fn of_required_jobs() -> Vec<Case> {
     ]
 }
 
-fn of_continuous_jobs() -> [Case; 3] {
+fn of_continuous_jobs() -> [Case; 4] {
     let relay = || Work::unnamed().backoff(Duration::from_secs(1), Duration::from_secs(1));
     let short_runs = [Wait(1), Start, Sample, Fail].repeat(9);
+    let breaks = [Wait(1), Start, Sample, Postpone].repeat(7);
     let restart = [Start, Wait(7), Crash, Wait(1), Start, Sample, Wait(7)];
     let cases = [
         case("relay down", relay(), &[Start, Crash, Wait(12)], Overdue).fails_from(6),
         case("relay errors", relay(), &[&[Start, Fail], &*short_runs].concat(), Overdue)
             .fails_from(11),
+        case("relay postpones", relay(), &[&[Start, Fail], &*breaks].concat(), Running),
         case("relay restarted", relay(), &restart, Running),
     ];
     cases.map(|it| Case { is_continuous: true, ..it })

@@ -40,6 +40,7 @@ pub(super) enum Op {
     Plan,
     Succeed,
     Fail,
+    Postpone,
     /// The run's process ends, and its lease expires.
     Crash,
     /// These minutes pass, each with a sample at its end.
@@ -61,7 +62,7 @@ pub(super) struct Sample {
 }
 
 /// Ends a run with a result.
-type Run = oneshot::Sender<anyhow::Result<()>>;
+type Run = oneshot::Sender<Op>;
 
 pub(super) struct Service<D: Settable> {
     db: D,
@@ -98,9 +99,8 @@ impl<D: Settable> Service<D> {
                     run = self.started.1.recv_async().await.ok();
                 }
                 Op::Plan => run = self.step(&mut replica).await,
-                Op::Succeed | Op::Fail => {
-                    let error = matches!(op, Op::Fail).then(|| anyhow::anyhow!("no rates"));
-                    run.take().unwrap().send(error.map_or(Ok(()), Err)).unwrap();
+                Op::Succeed | Op::Fail | Op::Postpone => {
+                    assert!(run.take().unwrap().send(op).is_ok());
                     match call.take() {
                         Some(call) => _ = call.await,
                         None => run = self.step(&mut replica).await,
@@ -158,7 +158,11 @@ impl<D: Settable> Service<D> {
                 }
                 let (run, result) = oneshot::channel();
                 started.send(run).unwrap();
-                result.await?
+                match result.await? {
+                    Op::Fail => anyhow::bail!("no rates"),
+                    Op::Postpone => Err(ctx.postpone(Duration::from_secs(30)).into()),
+                    _ => Ok(()),
+                }
             })
         });
         job.work(case.work.clone())

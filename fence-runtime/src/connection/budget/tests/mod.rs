@@ -129,6 +129,11 @@ fn a_deadlock_within_a_limit_fails_one_job_with_its_cause() {
             assert_eq!(report.failures(), [Failure::NoConnection], "{limit}");
         }
     }
+    // This statement stands for one that waits for a row lock of the others.
+    let blocked = tenants(1, transaction(Work(40_000)));
+    let with_a_lock = [blocked, tenants(3, transaction(read(Work(50))))].concat();
+    assert_eq!(run(Size::fixed(4), &with_a_lock).failures(), [Failure::NoConnection]);
+
     let two_at_once = tenants(3, transaction(Code::Reads(2, Work(50).into())));
     assert_eq!(run(Size::fixed(4), &two_at_once).failures(), [Failure::NoConnection]);
 }
