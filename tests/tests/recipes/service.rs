@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use fence_runtime::{Fence, FencedJob, Lease, Scheduler, Work};
+use fence_runtime::{Fence, FencedJob, Isolation, Lease, Scheduler, Work};
 use fence_tests::{parked::HOUR, servers::TestDb, stepper::within};
 use futures_util::FutureExt;
 
@@ -16,6 +16,8 @@ use crate::{
 
 /// 2027-03-20 at 00:00 UTC.
 pub const START: i64 = 1_805_500_800;
+/// Above the examples' level, their own SQL conflicts with the handlers, and a run needs a retry.
+const LEVEL: Isolation = Isolation::ReadCommitted;
 
 pub struct Service<D: Settable> {
     pub db: D,
@@ -31,7 +33,7 @@ impl<D: Settable> Service<D> {
         let now = Now::new(START.into());
         let pool = db.install(&now).await;
         db.sync(START).await;
-        let fence = db.builder(pool.clone()).build().await.unwrap();
+        let fence = db.builder(pool.clone()).isolation(LEVEL).build().await.unwrap();
         Self { db, fence, edit: None, pool, now }
     }
 
@@ -108,7 +110,7 @@ impl<D: Settable> Service<D> {
     }
 
     async fn new_replica(&self) -> Fence<D::Db> {
-        self.db.verifier(self.pool.clone()).build().await.unwrap()
+        self.db.verifier(self.pool.clone()).isolation(LEVEL).build().await.unwrap()
     }
 
     fn scheduler<'a, J: FencedJob<Db = D::Db> + 'a>(
