@@ -77,6 +77,14 @@ impl PostgresDb {
         self.options.clone().application_name(who)
     }
 
+    /// Gives new sessions the isolation level of the tests' fences, which a guard requires.
+    pub async fn default_to_the_fences_level(&self) {
+        if super::isolation() == fence_runtime::Isolation::RepeatableRead {
+            let setting = "default_transaction_isolation = 'repeatable read'";
+            self.sql(format!("ALTER DATABASE {} SET {setting}", self.name)).await;
+        }
+    }
+
     /// The server's major version.
     pub async fn version(&self) -> i64 {
         self.int("SHOW server_version_num").await / 10_000

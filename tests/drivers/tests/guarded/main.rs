@@ -57,6 +57,7 @@ struct Rig {
 impl Rig {
     /// The table `payouts` is not protected, so only the guard can reject a write.
     async fn new(db: PostgresDb, driver: Driver) -> Self {
+        db.default_to_the_fences_level().await;
         db.sql(PAYOUTS).await;
         Self { fence: db.fence().await, db, driver }
     }

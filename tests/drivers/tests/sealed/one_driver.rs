@@ -35,6 +35,7 @@ async fn no_write_follows_a_failed_nested_begin_of_sqlx(db: PostgresDb) {
 }
 
 async fn assert_fenced_finds_the_pool_in_place_of_the_transaction(db: PostgresDb) {
+    db.default_to_the_fences_level().await;
     db.sql(PAYOUTS).await;
     let fence = db.fence().await;
     let pool = &sqlx08::pool(db.url(), 2);
