@@ -19,6 +19,8 @@
 
 pub mod alone;
 pub mod app;
+#[cfg(feature = "citus")]
+pub mod citus;
 pub mod cut;
 pub mod jobs;
 pub mod log;

@@ -1,6 +1,7 @@
 //! A TCP proxy on 127.0.0.1 that passes, delays, holds, swallows or cuts, and counts round trips.
 
 use std::{
+    collections::HashMap,
     net::SocketAddr,
     sync::{
         Arc, Mutex,
@@ -84,6 +85,8 @@ struct Shared {
     trap: Mutex<Option<(Trigger, Fault)>>,
     /// Replacements in the requests of MySQL's clients: each first string becomes the second.
     rewrites: Mutex<Vec<(String, String)>>,
+    /// The requests of each connection, while they are recorded.
+    recorded: Mutex<Option<HashMap<SocketAddr, String>>>,
     severed: AtomicBool,
     /// True once severed requests may reach the server.
     delivered: watch::Sender<bool>,
@@ -156,6 +159,7 @@ impl Proxy {
             mode: watch::Sender::new(Mode::Pass),
             trap: Mutex::new(None),
             rewrites: Mutex::default(),
+            recorded: Mutex::default(),
             severed: AtomicBool::new(false),
             delivered: watch::Sender::new(false),
             round_trips: AtomicU64::new(0),
@@ -165,6 +169,16 @@ impl Proxy {
         });
         let listener = tokio::spawn(accept(listener, server, Arc::clone(&shared)));
         Ok(Self { address, shared, listener })
+    }
+
+    /// Starts a new recording of requests.
+    pub fn record(&self) {
+        *self.shared.recorded.lock().unwrap() = Some(HashMap::new());
+    }
+
+    /// Ends the recording, and returns the requests of each connection.
+    pub fn recorded(&self) -> Vec<String> {
+        self.shared.recorded.lock().unwrap().take().expect("a recording").into_values().collect()
     }
 
     /// Where it listens.
@@ -394,6 +408,11 @@ async fn pump(
         if direction == Direction::Request {
             let separators = piece.windows(2).filter(|pair| pair == b"; ").count();
             shared.separators.fetch_add(separators as u64, Ordering::Relaxed);
+            if let Some(recorded) = &mut *shared.recorded.lock().unwrap()
+                && let Ok(client) = from.peer_addr()
+            {
+                recorded.entry(client).or_default().push_str(&String::from_utf8_lossy(piece));
+            }
         }
         let before = std::mem::replace(&mut *last.lock().unwrap(), direction);
         if before == Direction::Request && direction == Direction::Answer {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::{
     backend::{
         Backend, Format, Link, Migrations, Problems, Tables, UnusableRoutine,
+        distribution::Distribution,
         doctor::{self, ConnectionLimit, Diagnostics, ObsoleteTriggers},
         handover,
         optional::{DELAYS, FOR_ATTEMPTS, GENERATIONS, HISTORY, LIVE_NAMES, STEPS, WORK},
@@ -152,6 +153,10 @@ async fn risks<DB: Backend>(
             }
         }
     }
+    let link = &mut Link { conn, session: &mut Default::default(), tables };
+    let of_workers = DB::Protocol::diagnose_workers(link).await?;
+    of_workers.warnings.iter().for_each(|warning| found.warn(warning));
+    found.hints.extend(of_workers.hint);
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 
 use std::{fmt, time::Duration};
 
-use super::{Conn, Link, Query, Sql, Tables};
+use super::{Conn, Identity, Link, Query, Sql, Tables};
 use crate::error::Error;
 
 /// Where the service's rows are.
@@ -33,19 +33,45 @@ impl Topology {
     }
 }
 
-/// A worker for which the coordinator has recorded commits.
+/// A node that has shards.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Worker {
     pub(super) host: String,
     pub(super) port: i64,
-    /// Changes whenever those records do.
-    pub(super) digest: String,
+    pub(super) group: i64,
 }
 
 impl fmt::Display for Worker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Citus worker {}:{}", self.host, self.port)
     }
+}
+
+/// The sum of the hashes of some commit records.
+pub(crate) type Digest = i128;
+
+/// Identifies a transaction on the coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CommitId {
+    Transaction(i64),
+    /// The key of the receipt that it has written.
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
+    Receipt(String),
+}
+
+/// The coordinator's record of a commit on one of its connections to a worker.
+pub struct WorkerCommit {
+    pub(crate) worker: Worker,
+    /// The ID of the prepared transaction.
+    pub(crate) gid: String,
+    pub(crate) digest: Digest,
+}
+
+/// What `doctor` reports about the workers.
+#[derive(Default)]
+pub struct Findings {
+    pub(crate) warnings: Vec<String>,
+    pub(crate) hint: Option<String>,
 }
 
 /// The transactions that the coordinator has committed, but a worker has not.
@@ -83,11 +109,44 @@ pub trait Distribution: Sql {
         None
     }
 
-    /// Queries only the coordinator.
-    fn workers_with_commits(_link: &mut Link<'_, Self>) -> impl Query<Vec<Worker>> {
+    /// The open fenced transaction of this session.
+    fn commit_id(_session: &Self::Session) -> CommitId {
+        CommitId::Transaction(0)
+    }
+
+    /// The records of one transaction of a run. Queries only the coordinator.
+    fn worker_commits(
+        _link: &mut Link<'_, Self>,
+        _id: &Identity,
+        _commit: &CommitId,
+    ) -> impl Query<Vec<WorkerCommit>> {
         async { Ok(Vec::new()) }
     }
 
+    /// The digest of all records for each worker that has some. Queries only the coordinator.
+    fn workers_with_commits(_link: &mut Link<'_, Self>) -> impl Query<Vec<(Worker, Digest)>> {
+        async { Ok(Vec::new()) }
+    }
+
+    /// The key with which [`probe`](Self::probe) can reach this worker, if there is one.
+    fn probe_key(_link: &mut Link<'_, Self>, _worker: &Worker) -> impl Query<Option<i64>> {
+        async { Ok(None) }
+    }
+
+    /// The IDs of all prepared transactions. `None` if the key has not led to this worker.
+    fn probe(
+        _link: &mut Link<'_, Self>,
+        _worker: &Worker,
+        _key: i64,
+    ) -> impl Query<Option<Vec<String>>> {
+        async { Ok(None) }
+    }
+
+    fn diagnose_workers(_link: &mut Link<'_, Self>) -> impl Query<Findings> {
+        async { Ok(Findings::default()) }
+    }
+
+    /// Opens a new connection to the worker.
     fn pending_commits(_link: &mut Link<'_, Self>, _worker: &Worker) -> impl Query<PendingCommits> {
         async { Ok(PendingCommits::Listed(Vec::new())) }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
+use super::workers::OwnCommits;
 use crate::{
     backend::Identity,
     keeper::{
@@ -27,6 +28,7 @@ pub(crate) struct Run {
     pub(crate) has_earlier_steps: bool,
     pub(crate) lease: Arc<HeldLease>,
     pub(crate) state: Arc<SharedState>,
+    pub(crate) commits: OwnCommits,
 }
 
 impl Run {
@@ -39,7 +41,15 @@ impl Run {
         let id = grant.id.clone();
         let state = Arc::new(SharedState::new(&id, &info, telemetry));
         let lease = Arc::new(HeldLease::new(grant, &info, state.clone()));
-        Self { has_earlier_steps: id.has_steps(), id, info, reporting, lease, state }
+        Self {
+            has_earlier_steps: id.has_steps(),
+            id,
+            info,
+            reporting,
+            lease,
+            state,
+            commits: OwnCommits::default(),
+        }
     }
 
     pub(crate) fn telemetry(&self) -> &Telemetry {

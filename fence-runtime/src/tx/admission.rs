@@ -36,7 +36,7 @@ pub(super) async fn admit<DB: Backend>(
         ticket.hooks = shared.injectors.before(ticket.run(), Kind::Fenced).await;
     }
     if !opening.is_local {
-        shared.await_workers(&ticket.run().id, NOT_OPENED).await?;
+        shared.await_earlier_commits(ticket.run(), NOT_OPENED).await?;
     }
     ticket.run().state.inspected().await;
     ticket.admit(Request::Begin).map_err(|refusal| refused(&ticket.run().id, refusal))

@@ -21,7 +21,7 @@ use crate::{
     limits::LONGEST_NOTE,
     model::run_end::{Decision, NoRetry},
     run_state::{Event, Progress, Refusal, Request, TxEnd, TxEvent, loss::Loss},
-    state::{active_run::Run, shared::Shared, ticket::Ticket},
+    state::{active_run::Run, shared::Shared, ticket::Ticket, workers::Scope},
     text::error_line,
     tx::{
         admission::{self, refused, rejected, why_refused},
@@ -109,6 +109,8 @@ impl LentGuard {
         let sql = guard::sql(&shared.tables, &settings, &run.id, &mark, &opening, completes);
         #[cfg(feature = "testing")]
         let sql = sql + ticket.hooks.guard_suffix();
+        // A guard may run in a savepoint, so its receipt does not identify the transaction.
+        shared.expect_commit(&run, &Scope::All);
         let pending = Pending { shared: shared.clone(), ticket, mark, progress };
         let guard = Guard { sql, is_read: false.into() };
         Ok(Self { guard, pending: Some(pending), runtime: Handle::current() })
@@ -188,9 +190,7 @@ impl Pending {
             }
         };
         self.ticket.finish().await;
-        if end.outcome == Outcome::Committed {
-            self.shared.await_own_commit(&run).await;
-        }
+        self.shared.await_own_commit(&run, &Scope::All, end.outcome).await;
         result
     }
 

@@ -17,7 +17,7 @@ use crate::{
     },
     error::Error,
     run_state::{Stage, TxEvent},
-    state::{active_run::Run, shared::Shared, ticket::Ticket},
+    state::{active_run::Run, shared::Shared, ticket::Ticket, workers::Scope},
     tx::{
         admission::{self, NotBegun},
         follow_up, outcome, receipts,
@@ -124,6 +124,10 @@ impl<DB: Backend> FencedTransaction<DB> {
 
         let (sent, limit) = (Instant::now(), self.tx.response_timeout());
         let (mut link, mark) = self.tx.parts();
+        let scope = Scope::Commit(DB::Protocol::commit_id(link.session));
+        if !self.opening.is_local {
+            self.shared.expect_commit(&run, &scope);
+        }
         let commit = DB::Protocol::commit(&mut link, &run.id, &mark, &lease);
         #[cfg(feature = "testing")]
         let commit = self.ticket.hooks.commit(commit);
@@ -154,6 +158,7 @@ impl<DB: Backend> FencedTransaction<DB> {
             run.lease.renewed(sent, remaining);
         }
         drop(suspension);
+        let ended_as = end.outcome;
         let result = outcome::of_commit(&mut self.ticket, end, &lease, &hint);
         if let Some(updates) = updates.filter(|_| result.is_ok()) {
             follow_up::write(&self.shared, &run.id, updates).await;
@@ -162,8 +167,8 @@ impl<DB: Backend> FencedTransaction<DB> {
         if result.is_ok() && self.shared.receipts {
             receipts::spend(&self.shared, &run.id, &mark).await;
         }
-        if result.is_ok() && !self.opening.is_local {
-            self.shared.await_own_commit(&run).await;
+        if !self.opening.is_local {
+            self.shared.await_own_commit(&run, &scope, ended_as).await;
         }
         result
     }

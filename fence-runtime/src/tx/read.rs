@@ -48,7 +48,7 @@ impl<DB: Backend> ReadTx<'_, DB> {
             let kind = Kind::Read { may_block_writers: DB::Protocol::ONE_WRITER };
             ticket.hooks = shared.injectors.before(run, kind).await;
         }
-        shared.await_workers(&run.id, NOT_OPENED).await?;
+        shared.await_earlier_commits(run, NOT_OPENED).await?;
         let begun = shared.connections.begin(run.id.owner, Access::Read, |conn| {
             begin_on(conn, shared.clone(), Ticket::new(run, Stage::Settling))
         });

@@ -7,8 +7,6 @@ use diesel_async::{AsyncConnection, AsyncPgConnection, RunQueryDsl, SimpleAsyncC
 use futures_util::future::BoxFuture;
 use sqlx::{Connection, Executor, PgConnection};
 
-#[cfg(feature = "citus")]
-pub mod citus;
 pub mod pools;
 
 /// The table that [`Step::Pay`] writes.

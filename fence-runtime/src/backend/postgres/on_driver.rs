@@ -93,7 +93,7 @@ pub(crate) struct Closing {
 }
 
 pub(crate) fn closing(tables: &Tables, id: &Identity, mark: &str, lease: &LeaseAfter) -> Closing {
-    let mut list = List::text("RELEASE fence_begun");
+    let mut list = List::text("RELEASE fence_begun").then(citus::bulk::mark_on_driver(tables));
     let writes = lease.writes(id, mark);
     if !writes.items.is_empty() {
         list = list

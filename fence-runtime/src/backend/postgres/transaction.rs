@@ -152,7 +152,8 @@ impl Transactions for Pg {
         }
         // The savepoint keeps the job's writes if the job has deallocated the statements.
         let values = values!(mark: mark, xid: link.session.xid, role: link.session.role);
-        let (list, writes) = (List::text("SAVEPOINT fence_proof"), lease.writes(id, mark));
+        let list = List::text("SAVEPOINT fence_proof").then(citus::bulk::mark(link.tables));
+        let writes = lease.writes(id, mark);
         let list = match writes.items.is_empty() {
             true => list.and(&[PROVE], &values),
             false => (list.and(&[PROVE_BEFORE_WRITES], &values))
@@ -162,6 +163,7 @@ impl Transactions for Pg {
         };
         let undo = "ROLLBACK TO fence_proof; RELEASE fence_proof";
         let sent = send(link, &list.and_text("COMMIT"), undo).await;
+        citus::bulk::warn_if_unmarked(link.tables, id, &sent.0);
         let is_proven = sent.0.text("mark").is_ok_and(|it| it.as_deref() == Some(mark));
         match confirm(sent, link, mark) {
             Ok(reusable) => End::committed().reusable(reusable),

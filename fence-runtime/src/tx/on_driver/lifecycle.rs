@@ -15,12 +15,12 @@ use super::{
     early_commit::InspectOnDrop,
 };
 use crate::{
-    backend::{End, LeaseAfter, List, NESTED, Opening, Outcome, on_driver},
+    backend::{End, LeaseAfter, List, NESTED, Opening, Outcome, distribution::CommitId, on_driver},
     connection::{budget::Access, timeout::ToTheEnd},
     driver::{Driver, Fenced},
     error::Error,
     run_state::TxEvent,
-    state::{shared::Shared, ticket::Ticket},
+    state::{shared::Shared, ticket::Ticket, workers::Scope},
     tx::{
         admission::{self, NotBegun},
         fenced::TxOptions,
@@ -152,11 +152,16 @@ impl Lifecycle {
         lease: &LeaseAfter,
     ) -> sqlx::Result<()> {
         let Channel { shared, run, mark, .. } = &self.channel;
+        shared.expect_commit(run, &self.scope());
         let closing = on_driver::closing(&shared.tables, &run.id, mark, lease);
         if let Some(secret) = &closing.secret {
             self.channel.response(D::send_bound(open, on_driver::BIND_SECRET, secret)).await?;
         }
         self.channel.response(D::send(open, &closing.sql)).await
+    }
+
+    fn scope(&self) -> Scope {
+        Scope::Commit(CommitId::Receipt(self.channel.mark.clone()))
     }
 
     async fn report(mut self, mut end: End, lease: LeaseAfter) -> Result<(), Error> {
@@ -169,16 +174,17 @@ impl Lifecycle {
             end = self.check_rollback(end).await;
         }
         let hint = disconnect_hint::<Postgres>(idle, end.error.as_ref());
+        let ended_as = end.outcome;
+        let scope = self.scope();
         let result = outcome::of_commit(&mut self.ticket, end, &lease, &hint);
-        if result.is_ok() {
-            if let Some(updates) = self.updates.take() {
-                follow_up::write(shared, &run.id, updates).await;
-            }
-            receipts::spend(shared, &run.id, mark).await;
+        if let Some(updates) = self.updates.take().filter(|_| result.is_ok()) {
+            follow_up::write(shared, &run.id, updates).await;
         }
         self.ticket.finish().await;
+        // This wait needs the receipt.
+        shared.await_own_commit(run, &scope, ended_as).await;
         if result.is_ok() {
-            shared.await_own_commit(run).await;
+            receipts::spend(shared, &run.id, mark).await;
         }
         result
     }

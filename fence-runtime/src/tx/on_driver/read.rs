@@ -68,5 +68,5 @@ fn await_workers<'a>(
     shared: &'a Shared<Postgres>,
     run: &'a Run,
 ) -> BoxFuture<'a, Result<(), Error>> {
-    Box::pin(shared.await_workers(&run.id, NOT_OPENED))
+    Box::pin(shared.await_earlier_commits(run, NOT_OPENED))
 }

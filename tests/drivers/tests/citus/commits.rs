@@ -2,14 +2,11 @@
 
 use fence_runtime::{
     Error, ErrorKind, RunError, Work,
-    sqlx::{Executor, query_scalar},
+    sqlx::{AssertSqlSafe, Executor, query_scalar},
 };
 use fence_tests::{app::eventually, jobs::job, log, proxy::Mode};
 
-use crate::support::{
-    REQUIRE_TRANSFER, ROWS, Route, WRITES, commit_half_a_transfer, debit, open, recovering,
-    transfer,
-};
+use crate::support::{REQUIRE_TRANSFER, ROWS, Route, WRITES, debit, open, recovering, transfer};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_response_of_a_worker_repeats_nothing() {
@@ -102,8 +99,9 @@ async fn a_job_reads_its_own_commit_through_a_pool() {
     }
 }
 
+/// One branch of the job still waits for its commit when the other begins.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_transaction_or_read_sees_half_of_an_earlier_commit() {
+async fn no_transaction_or_read_sees_half_of_its_runs_commit() {
     let citus = open().await;
     let fence = citus.fence().await;
     for route in WRITES.into_iter().chain([Route::Read, Route::ReadOnDriver]) {
@@ -111,8 +109,17 @@ async fn no_transaction_or_read_sees_half_of_an_earlier_commit() {
         let inner = citus.clone();
         let work = job(&lease, move |ctx| {
             Box::pin(async move {
-                commit_half_a_transfer(&inner).await;
-                route.run(ctx, &inner, REQUIRE_TRANSFER, || ()).await
+                let sql = AssertSqlSafe(transfer(&inner).await);
+                let write = ctx.transaction(async |tx| {
+                    tx.executor().execute(sql).await?;
+                    inner.links[0].sever_at("COMMIT PREPARED", Mode::Pass);
+                    anyhow::Ok(())
+                });
+                let check = async {
+                    eventually("half of the commit", async || inner.int(ROWS).await > 0).await;
+                    route.run(ctx, &inner, REQUIRE_TRANSFER, || ()).await
+                };
+                tokio::try_join!(write, check).map(drop)
             })
         });
         let result = recovering(&citus, &lease, fence.run(work.work(Work::once("sum")))).await;

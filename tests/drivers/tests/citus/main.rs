@@ -4,9 +4,12 @@
 // Not `required-features`, with which cargo rejects `--test '*'` while the feature is off.
 #![cfg(feature = "citus")]
 
+mod bulk;
 mod commits;
 mod outage;
 mod payouts;
+mod recipe;
 mod sessions;
 mod setup;
 mod support;
+mod waits;

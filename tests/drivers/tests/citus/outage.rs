@@ -8,12 +8,12 @@ use fence_runtime::{
 };
 use fence_tests::{
     app::eventually,
+    citus::Citus,
     jobs::{job, token_of},
     log,
     parked::OFTEN,
     proxy::Mode,
 };
-use fence_tests_drivers::citus::Citus;
 
 use crate::support::{ROWS, Route, commit_half_a_transfer, debit, open, transfer, waits};
 

@@ -1,13 +1,12 @@
-//! Two replicas pay 1,000 payouts while the links to the workers break again and again.
+//! Two replicas run 1,000 payouts or rollups while the links to the workers break again and again.
 
 use std::time::Duration;
 
 use fence_runtime::{
-    FenceCtx, fenced_job,
+    Fence, FenceCtx, fenced_job,
     sqlx::{Executor, Postgres, query, query_scalar},
 };
-use fence_tests::{proxy::Mode, seeded_rng};
-use fence_tests_drivers::citus::Citus;
+use fence_tests::{citus::Citus, proxy::Mode, seeded_rng};
 use tokio::time::{sleep, timeout};
 
 const PAYOUTS: i64 = 1000;
@@ -33,7 +32,8 @@ async fn pay_out(ctx: &FenceCtx<Postgres>, id: i64) -> anyhow::Result<()> {
 /// Returns the number of faults, once every payout is done.
 async fn break_links(citus: &Citus) -> u32 {
     // Commands end with a zero byte. The first is the commit that Citus sends without two phases.
-    const COMMANDS: [&str; 4] = ["COMMIT\0", "COMMIT PREPARED", "PREPARE TRANSACTION", "INSERT"];
+    const COMMANDS: [&str; 5] =
+        ["COMMIT\0", "COMMIT PREPARED", "PREPARE TRANSACTION", "INSERT", "COPY"];
     let mut rng = seeded_rng();
     let mut faults = 0;
     while citus.pool.fetch_optional(OPEN).await.unwrap().is_some() {
@@ -60,23 +60,48 @@ async fn break_links(citus: &Citus) -> u32 {
     faults
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_payout_is_debited_once_while_links_are_cut() {
-    let citus = Citus::open().await;
+/// Citus sends this INSERT as COPY, over the connections of its SELECT.
+#[fenced_job(lease = "rollup:{id}", once = "sum", backoff = "100ms..1s", max_attempts = 100)]
+async fn roll_up(ctx: &FenceCtx<Postgres>, id: i64) -> anyhow::Result<()> {
+    let sum = "INSERT INTO totals SELECT cents * $1, count(*) FROM ledger GROUP BY cents";
+    ctx.step("sum", async |tx| query(sum).bind(id).execute(tx.executor()).await.map(drop)).await?;
+    let close = query("UPDATE payouts SET balance = 0 WHERE id = $1").bind(id);
+    Ok(ctx.complete(async |tx| tx.terminal(close).await.map(drop)).await?)
+}
+
+async fn run_while_links_are_cut(citus: &Citus, schedule: impl Fn(&Fence<Postgres>)) {
     citus.sql("CREATE TABLE payouts (id bigint PRIMARY KEY, balance bigint)").await;
     citus.sql(format!("INSERT INTO payouts SELECT generate_series(1, {PAYOUTS})")).await;
     let replicas = [citus.fence().await, citus.fence().await];
-    for fence in &replicas {
-        let all = async || anyhow::Ok(1..=PAYOUTS);
-        fence.scheduler().each(all, pay_out).spawn();
-    }
-    let faults = timeout(Duration::from_secs(1200), break_links(&citus)).await.expect("an end");
+    replicas.iter().for_each(schedule);
+    let faults = timeout(Duration::from_secs(1200), break_links(citus)).await.expect("an end");
     for fence in &replicas {
         fence.shutdown(Duration::from_secs(30)).await;
     }
     citus.recover().await;
-
     println!("{faults} faults");
+    assert!(faults >= 10, "only {faults} faults");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_rollup_has_its_rows_once_while_links_are_cut() {
+    let citus = Citus::open().await;
+    citus.sql("INSERT INTO ledger SELECT n, n % 2 * 2 - 1 FROM generate_series(1, 20) n").await;
+    citus.sql("CREATE TABLE totals (id bigint, entries bigint)").await;
+    citus.sql("SELECT create_distributed_table('totals', 'id', colocate_with => 'ledger')").await;
+    let all = async || anyhow::Ok(1..=PAYOUTS);
+    run_while_links_are_cut(&citus, |it| _ = it.scheduler().each(all, roll_up).spawn()).await;
+    for counted in ["*", "DISTINCT id"] {
+        let sql = format!("SELECT count({counted}) FROM totals WHERE entries = 10");
+        assert_eq!(citus.int(&sql).await, 2 * PAYOUTS, "{sql}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_payout_is_debited_once_while_links_are_cut() {
+    let citus = Citus::open().await;
+    let all = async || anyhow::Ok(1..=PAYOUTS);
+    run_while_links_are_cut(&citus, |it| _ = it.scheduler().each(all, pay_out).spawn()).await;
     for cents in [-100, 1, 99] {
         for counted in ["*", "DISTINCT account"] {
             let sql = format!("SELECT count({counted}) FROM ledger WHERE cents = {cents}");
@@ -84,5 +109,4 @@ async fn every_payout_is_debited_once_while_links_are_cut() {
         }
     }
     assert_eq!(citus.int("SELECT count(*) FROM payouts WHERE balance = 0").await, PAYOUTS);
-    assert!(faults >= 10, "only {faults} faults");
 }

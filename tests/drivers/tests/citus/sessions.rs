@@ -5,10 +5,10 @@ use std::{future::pending, time::Duration};
 use fence_runtime::sqlx::PgConnection;
 use fence_tests::{
     app::eventually,
+    citus::Citus,
     jobs::{free_soon, job, token_of},
     parked::HOUR,
 };
-use fence_tests_drivers::citus::Citus;
 
 use crate::support::{Route, TestJob, debit, open};
 

@@ -7,11 +7,10 @@ use fence_runtime::{
     sqlx::{AssertSqlSafe, Executor, PgPool, Postgres},
     testing::assert_fenced,
 };
-use fence_tests::log;
-use fence_tests_drivers::citus::Citus;
+use fence_tests::{citus::Citus, log};
 use futures_util::future::join_all;
 
-use crate::support::{ROWS, Route, WRITES, debit, open, transfer};
+use crate::support::{ROLE, ROWS, Route, WRITES, debit, open, service_role, transfer};
 
 const TWO_PHASE_TABLES: &str = "SELECT count(to_regclass('fenced_job_citus'))";
 
@@ -61,15 +60,9 @@ async fn an_unregistered_coordinator_is_explained() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_role_needs_one_more_privilege_on_citus() {
-    const ROLE: &str = "fence_citus_service";
     let citus = open().await;
-    citus.fence().await;
-    if citus.int(format!("SELECT count(to_regrole('{ROLE}'))")).await == 0 {
-        citus.sql(format!("CREATE ROLE {ROLE} LOGIN")).await;
-    }
-    citus.sql(format!("GRANT ALL ON ALL TABLES IN SCHEMA public TO {ROLE}")).await;
+    let options = service_role(&citus).await;
     citus.sql(format!("REVOKE ALL ON fenced_job_citus FROM {ROLE}")).await;
-    let options = (*citus.pool.connect_options()).clone().username(ROLE);
     let builder = || Fence::builder(PgPool::connect_lazy_with(options.clone())).migrate();
 
     citus.sql(rejected(builder(), "GRANT DELETE").await.replace('…', ROLE)).await;

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use anyhow::Result;
 use fence_runtime::{
     FenceCtx, Fenced, Work,
-    sqlx::{AssertSqlSafe, Executor, Postgres},
+    sqlx::{AssertSqlSafe, Executor, Postgres, postgres::PgConnectOptions},
 };
 use fence_tests::{
     app::eventually,
+    citus::Citus,
     jobs::{Job, job},
     log,
     owner::Named,
     proxy::Mode,
 };
-use fence_tests_drivers::{Driver, Step, citus::Citus, pools::diesel_async};
+use fence_tests_drivers::{Driver, Step, pools::diesel_async};
 
+pub(crate) const ROLE: &str = "fence_citus_service";
 pub(crate) const ROWS: &str = "SELECT count(*) FROM ledger";
 /// Fails unless both rows of a [`transfer`] are visible.
 pub(crate) const REQUIRE_TRANSFER: &str = "SELECT 1 / (count(*) = 2)::int FROM ledger";
@@ -122,6 +124,18 @@ impl Route {
 pub(crate) async fn open() -> Arc<Citus> {
     log::capture();
     Arc::new(Citus::open().await)
+}
+
+/// Migrates, and returns the options of a role that may use all tables but owns none.
+pub(crate) async fn service_role(citus: &Citus) -> PgConnectOptions {
+    static CREATING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    citus.fence().await;
+    let _turn = CREATING.lock().await;
+    if citus.int(format!("SELECT count(to_regrole('{ROLE}'))")).await == 0 {
+        citus.sql(format!("CREATE ROLE {ROLE} LOGIN")).await;
+    }
+    citus.sql(format!("GRANT ALL ON ALL TABLES IN SCHEMA public TO {ROLE}")).await;
+    (*citus.pool.connect_options()).clone().username(ROLE)
 }
 
 /// Writes a row behind one link.

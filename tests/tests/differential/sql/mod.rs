@@ -3,6 +3,8 @@
 
 mod case;
 mod cases;
+#[cfg(feature = "citus")]
+mod citus;
 mod compare;
 mod driver;
 mod exception;

@@ -6,7 +6,12 @@
 //! setting for that, but uses it after any write to a local table in its metadata. So each fenced
 //! transaction deletes from such a table, which is always empty.
 //!
-//! A worker can then apply a commit late. `state/workers.rs` waits for that.
+//! Bulk writes need more than that, which [`bulk`] adds. A worker can apply a commit late, so
+//! `state/workers` waits for it, with the queries of [`commits`] and [`probe`].
+
+pub(super) mod bulk;
+mod commits;
+mod probe;
 
 use std::time::Duration;
 
@@ -15,11 +20,14 @@ use sqlx::{
     postgres::{PgDatabaseError, types::Oid},
 };
 
-use super::{Pg, errors::is_refusal, leases::LIMIT_WAIT, sql::MAKE_DURABLE};
+use super::{Pg, errors::is_refusal, sql::MAKE_DURABLE};
 use crate::{
     backend::{
-        Link, List, Row, Statement, Tables, Values,
-        distribution::{Distribution, PendingCommits, Topology, Worker},
+        Identity, Link, List, Row, Statement, Tables, Values,
+        distribution::{
+            CommitId, Digest, Distribution, Findings, PendingCommits, Topology, Worker,
+            WorkerCommit,
+        },
         fetch,
         schema_errors::wrong,
         statements, values,
@@ -29,8 +37,6 @@ use crate::{
 
 /// The empty table whose writes force two-phase commit.
 const TWO_PHASE_TABLE: &str = "fenced_job_citus";
-/// How long the coordinator waits for a worker's list of prepared transactions.
-const WORKER_TIMEOUT: Duration = Duration::from_secs(10);
 
 statements! {
     FIND_CITUS = "SELECT 1 FROM pg_extension WHERE extname = 'citus'";
@@ -38,8 +44,8 @@ statements! {
     /// In `pg_dist_partition`, only a local table has `('n', 0)`.
     READ_TOPOLOGY = "
         SELECT (groupid <> 0)::int AS is_worker,
-            (SELECT count(*) FROM pg_dist_partition WHERE (partmethod, colocationid) <> ('n', 0))
-                AS distributed,
+            (SELECT count(*) FROM pg_dist_partition WHERE (partmethod, colocationid) <> ('n', 0)
+                AND logicalrelid::text NOT LIKE '%fence_citus_probe') AS distributed,
             (SELECT setting::bigint FROM pg_settings WHERE name = 'citus.recover_2pc_interval')
                 AS recovery_ms
         FROM pg_dist_local_group";
@@ -59,23 +65,6 @@ statements! {
         ORDER BY relname";
 
     FORCE_TWO_PHASE = "DELETE FROM {citus}";
-
-    /// A row of `pg_dist_transaction` commits with its transaction. Citus deletes it only after
-    /// the worker has committed too.
-    READ_WORKERS = "
-        SELECT nodename AS host, nodeport AS port, sum(hashtextextended(gid, 0))::text AS digest
-        FROM pg_dist_transaction JOIN pg_dist_node USING (groupid)
-        WHERE isactive AND noderole = 'primary' GROUP BY 1, 2 ORDER BY 1, 2";
-
-    /// `run_command_on_workers` calls the same function, but for every worker.
-    READ_PENDING = "
-        SELECT CASE WHEN NOT success THEN result END AS failure, t.gid AS gid
-        FROM master_run_on_worker(ARRAY[$host], ARRAY[$port::int], ARRAY['
-            SELECT string_agg(gid, '' '') FROM pg_prepared_xacts
-            WHERE database = current_database()'], false)
-        LEFT JOIN pg_dist_transaction t ON t.gid = ANY (string_to_array(result, ' '))
-            AND t.groupid = (
-                SELECT groupid FROM pg_dist_node WHERE nodename = $host AND nodeport = $port)";
 
     /// Replaces `FIND_SESSION`, because Citus reports its wait for a worker as `ClientRead`.
     pub(super) FIND_CITUS_SESSION = "
@@ -148,25 +137,13 @@ impl Distribution for Pg {
     }
 
     async fn migrate_distribution(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
-        if !tables.topology.is_distributed() || two_phase_table(conn, tables).await?.is_some() {
+        if !tables.topology.is_distributed() {
             return Ok(());
         }
-        // The lock orders replicas that start together.
-        let sql = format!(
-            "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
-             SELECT pg_advisory_xact_lock(hashtextextended('{TWO_PHASE_TABLE}', 0)); {}; COMMIT",
-            creation(tables)
-        );
-        match fetch::<Pg>(conn, &sql).await {
-            Ok(_) => Ok(()),
-            Err(error) if is_refusal(&error) => Err(wrong(format!(
-                "could not create the table that fence needs on Citus. With every worker up and \
-                 the coordinator registered by `citus_set_coordinator_host`, run `{}`",
-                creation(tables)
-            ))
-            .because(error)),
-            Err(error) => Err(Error::database("could not migrate for Citus", error)),
+        if two_phase_table(conn, tables).await?.is_none() {
+            create_two_phase_table(conn, tables).await?;
         }
+        probe::create(conn, tables).await.map_err(not_migrated)
     }
 
     async fn verify_distribution(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
@@ -193,29 +170,79 @@ impl Distribution for Pg {
         context.lines().find_map(|line| line.strip_prefix("while executing command on "))
     }
 
-    async fn workers_with_commits(link: &mut Link<'_, Pg>) -> sqlx::Result<Vec<Worker>> {
-        let found = link.read_primary(List::of(&[READ_WORKERS], &Values::default())).await?;
-        let worker = |row: &Row<Pg>| {
-            Ok(Worker {
-                host: row.text("host")?,
-                port: row.int("port")?,
-                digest: row.text("digest")?,
-            })
-        };
-        found.rows_with("digest").map(worker).collect()
+    fn commit_id(session: &Self::Session) -> CommitId {
+        CommitId::Transaction(session.xid)
+    }
+
+    async fn workers_with_commits(link: &mut Link<'_, Pg>) -> sqlx::Result<Vec<(Worker, Digest)>> {
+        commits::of_all(link).await
+    }
+
+    async fn worker_commits(
+        link: &mut Link<'_, Pg>,
+        id: &Identity,
+        commit: &CommitId,
+    ) -> sqlx::Result<Vec<WorkerCommit>> {
+        commits::of_transaction(link, id, commit).await
     }
 
     async fn pending_commits(
         link: &mut Link<'_, Pg>,
         worker: &Worker,
     ) -> sqlx::Result<PendingCommits> {
-        let values = values!(host: worker.host, port: worker.port, timeout: WORKER_TIMEOUT);
-        let found = link.read_primary(List::of(&[LIMIT_WAIT, READ_PENDING], &values)).await?;
-        if let Some(failure) = found.text("failure")? {
-            return Ok(PendingCommits::Unreachable(failure));
+        commits::pending(link, worker).await
+    }
+
+    async fn probe_key(link: &mut Link<'_, Pg>, worker: &Worker) -> sqlx::Result<Option<i64>> {
+        probe::key(link, worker).await
+    }
+
+    async fn probe(
+        link: &mut Link<'_, Pg>,
+        worker: &Worker,
+        key: i64,
+    ) -> sqlx::Result<Option<Vec<String>>> {
+        probe::prepared(link, worker, key).await
+    }
+
+    async fn diagnose_workers(link: &mut Link<'_, Pg>) -> sqlx::Result<Findings> {
+        let mut found = Findings::default();
+        if !link.tables.topology.is_distributed() {
+            return Ok(found);
         }
-        let ids = found.rows_with("gid").filter_map(|row| row.opt_text("gid").transpose());
-        ids.collect::<sqlx::Result<_>>().map(PendingCommits::Listed)
+        for worker in commits::all_workers(link).await? {
+            if probe::key(link, &worker).await?.is_none() {
+                found.hint = Some(probe::hint(link.tables, &worker));
+            }
+            if let Some(cause) = commits::why_unreachable(link, &worker).await? {
+                found.warnings.push(format!(
+                    "{worker} is unreachable, so queries of its shards fail, and new runs may \
+                     wait for it ({cause})"
+                ));
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// A transaction that runs `sql`. Its lock orders replicas that start together.
+fn migration(sql: &str) -> String {
+    format!(
+        "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
+         SELECT pg_advisory_xact_lock(hashtextextended('{TWO_PHASE_TABLE}', 0)); {sql}; COMMIT"
+    )
+}
+
+async fn create_two_phase_table(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
+    let sql = creation(tables);
+    match fetch::<Pg>(conn, &migration(&sql)).await {
+        Ok(_) => Ok(()),
+        Err(error) if is_refusal(&error) => Err(wrong(format!(
+            "could not create the table that fence needs on Citus. With every worker up and the \
+             coordinator registered by `citus_set_coordinator_host`, run `{sql}`"
+        ))
+        .because(error)),
+        Err(error) => Err(not_migrated(error)),
     }
 }
 
@@ -271,6 +298,10 @@ async fn read_catalog(
     values: &Values,
 ) -> sqlx::Result<Vec<Row<Pg>>> {
     fetch::<Pg>(conn, &statement.inline::<Pg>(&Tables::default(), values)).await
+}
+
+fn not_migrated(error: sqlx::Error) -> Error {
+    Error::database("could not migrate for Citus", error)
 }
 
 fn not_read(error: sqlx::Error) -> Error {

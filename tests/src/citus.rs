@@ -9,7 +9,8 @@ use fence_runtime::{
         postgres::PgConnectOptions, query_as, query_scalar,
     },
 };
-use fence_tests::{
+
+use crate::{
     proxy::{Proxy, Route},
     servers::{block_on, with_database},
 };
@@ -94,6 +95,23 @@ impl Citus {
             self.links[link].port()
         ))
         .await
+    }
+
+    /// Starts to record what the coordinator sends to the workers.
+    pub fn record(&self) {
+        self.links.iter().for_each(Proxy::record);
+    }
+
+    /// The workers' transactions since then that have written, and got a COMMIT without PREPARE.
+    pub fn unprepared_writes(&self) -> Vec<String> {
+        const WRITES: [&str; 6] =
+            ["INSERT INTO", "UPDATE public.", "DELETE FROM", "COPY public.", "MERGE", "TRUNCATE"];
+        let connections = Vec::from_iter(self.links.iter().flat_map(Proxy::recorded));
+        let transactions = connections.iter().flat_map(|sent| sent.split("BEGIN TRANSACTION"));
+        // A command ends with a zero byte.
+        let committed = transactions.filter_map(|sent| Some(sent.split_once("COMMIT\0")?.0));
+        let written = committed.filter(|sent| WRITES.iter().any(|write| sent.contains(write)));
+        written.map(str::to_owned).collect()
     }
 
     /// Does what Citus does once a minute by default.
