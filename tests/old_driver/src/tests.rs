@@ -72,7 +72,7 @@ async fn orders_of_concurrent_handlers_are_billed_once(pool: MySqlPool) -> Resul
     assert_eq!(invoices(&pool).await, [320]);
 
     order(&pool, 5, "2020-01-01T13:00:00Z").await?;
-    _ = run("2020-01-03").await?;
+    run("2020-01-03").await?;
     assert_eq!(invoices(&pool).await, [320, 4005]);
     Ok(())
 }
