@@ -97,20 +97,6 @@ fn macro_folders_use_only_earlier_folders() {
     check("fence-macros/src", MACROS);
 }
 
-/// A method that did the work itself would be compiled again in each crate that calls it.
-#[test]
-fn admin_methods_call_their_compiled_copy() {
-    let mut count = 0;
-    for file in files(&root().join("fence-runtime/src/admin")) {
-        for rest in read(&file).split("pub async fn ").skip(1) {
-            let (method, _) = rest.split_once("\n    }").unwrap();
-            assert!(method.contains("compiled::"), "{}: {method}", file.display());
-            count += 1;
-        }
-    }
-    assert!(count > 40, "only {count} methods were found");
-}
-
 /// Tables cannot be wrapped, and snapshots are as the macros make them.
 #[test]
 fn lines_are_at_most_100_columns_wide() {

@@ -21,7 +21,6 @@ use crate::{
         schedules::{self, Unsaved},
         snapshots,
     },
-    compiled,
     error::{Error, ErrorKind},
     limits::LONGEST_NOTE,
     model::lease::LeaseName,
@@ -50,15 +49,6 @@ impl<DB: Backend> Admin<DB> {
         wait: Duration,
         reason: &str,
     ) -> Result<Revocation, Error> {
-        compiled::admin_revoke(self, lease, wait, reason).await
-    }
-
-    pub(crate) async fn revoke_inner(
-        &self,
-        lease: &LeaseName,
-        wait: Duration,
-        reason: &str,
-    ) -> Result<Revocation, Error> {
         let (clock, _) = self.prepare(lease, reason).await?;
         let revocation = self.revoke_lease(lease, wait).await?;
         self.record(clock.has_history, self.action(lease, HistoryOutcome::Revoke, reason)).await?;
@@ -74,32 +64,12 @@ impl<DB: Backend> Admin<DB> {
         wait: Duration,
         reason: &str,
     ) -> Result<Revocation, Error> {
-        compiled::admin_raise_floor(self, lease, floor, wait, reason).await
-    }
-
-    pub(crate) async fn raise_floor_inner(
-        &self,
-        lease: &LeaseName,
-        floor: i64,
-        wait: Duration,
-        reason: &str,
-    ) -> Result<Revocation, Error> {
         self.known(&self.clock().await?, lease).await?;
         self.create_with_floor(lease, floor, wait, reason).await
     }
 
     /// As [`raise_floor`](Self::raise_floor), and creates the lease if it does not exist.
     pub async fn create_with_floor(
-        &self,
-        lease: &LeaseName,
-        floor: i64,
-        wait: Duration,
-        reason: &str,
-    ) -> Result<Revocation, Error> {
-        compiled::admin_create_with_floor(self, lease, floor, wait, reason).await
-    }
-
-    pub(crate) async fn create_with_floor_inner(
         &self,
         lease: &LeaseName,
         floor: i64,

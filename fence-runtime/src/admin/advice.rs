@@ -6,7 +6,6 @@ use crate::{
         Backend,
         admin::{health::Clock, retire, units},
     },
-    compiled,
     error::Error,
     model::{lease::LeaseName, schedule::Schedule},
     plan::{
@@ -31,14 +30,6 @@ impl<DB: Backend> Admin<DB> {
     /// with the command that would start it or stop it. See
     /// [Actions](crate::manual::reference#actions).
     pub async fn advice(
-        &self,
-        action: WorkAction,
-        selector: &Selector,
-    ) -> Result<Vec<String>, Error> {
-        compiled::admin_advice(self, action, selector).await
-    }
-
-    pub(crate) async fn advice_inner(
         &self,
         action: WorkAction,
         selector: &Selector,

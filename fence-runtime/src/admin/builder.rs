@@ -2,12 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use sqlx::Pool;
 
 use super::{Admin, DEFAULT_GRACE_PERIOD, DEFAULT_HUNG_AFTER};
 use crate::{
     backend::Backend,
-    compiled,
     error::Error,
     fence::{Fence, builder::FenceBuilder, startup},
 };
@@ -59,7 +59,7 @@ impl<DB: Backend> AdminBuilder<DB> {
     /// As for [`Admin`].
     pub async fn build(self) -> Result<Admin<DB>, Error> {
         self.fence.check()?;
-        let (connections, tables) = compiled::locate(self.fence).await?;
+        let (connections, tables) = startup::locate(self.fence).boxed().await?;
         let admin = Admin {
             connections,
             tables: Arc::new(tables),

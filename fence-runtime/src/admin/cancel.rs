@@ -18,7 +18,6 @@ use crate::{
         admin::{retire, work},
         leases,
     },
-    compiled,
     error::{Error, ErrorKind},
     model::{
         lease::{LeaseName, Untyped},
@@ -97,15 +96,6 @@ impl<DB: Backend> Admin<DB> {
         wait: Duration,
         reason: &str,
     ) -> Result<Vec<Cancellation>, Error> {
-        compiled::admin_cancel(self, selector, wait, reason).await
-    }
-
-    pub(crate) async fn cancel_inner(
-        &self,
-        selector: &Selector,
-        wait: Duration,
-        reason: &str,
-    ) -> Result<Vec<Cancellation>, Error> {
         self.prepare_selected(selector, "a cancellation", reason).await?;
         self.cancel_selected(selector, wait, reason).await
     }
@@ -142,17 +132,6 @@ impl<DB: Backend> Admin<DB> {
         wait: Duration,
         reason: &str,
     ) -> Result<Vec<Cancellation>, Error> {
-        compiled::admin_cancel_unknown_work(self, lease, job, work_key, wait, reason).await
-    }
-
-    pub(crate) async fn cancel_unknown_work_inner(
-        &self,
-        lease: &LeaseName,
-        job: &str,
-        work_key: &str,
-        wait: Duration,
-        reason: &str,
-    ) -> Result<Vec<Cancellation>, Error> {
         check_reason(lease, "a cancellation", reason)?;
         check_job(job)?;
         let key = Untyped::of_template(work_key.to_owned(), None).checked("work key")?;
@@ -178,15 +157,6 @@ impl<DB: Backend> Admin<DB> {
     /// As [`cancel`](Self::cancel), for exactly the units that [`open_work`](Self::open_work) has
     /// returned, whatever has happened to them since. Use it after a confirmation.
     pub async fn cancel_work(
-        &self,
-        work: &[OpenWork],
-        wait: Duration,
-        reason: &str,
-    ) -> Result<Vec<Cancellation>, Error> {
-        compiled::admin_cancel_work(self, work, wait, reason).await
-    }
-
-    pub(crate) async fn cancel_work_inner(
         &self,
         work: &[OpenWork],
         wait: Duration,

@@ -20,7 +20,6 @@ use crate::{
             work,
         },
     },
-    compiled,
     error::Error,
     model::lease::LeaseName,
     plan::rows::WorkRow,
@@ -64,31 +63,12 @@ impl<DB: Backend> Admin<DB> {
         work_key: Option<&str>,
         reason: &str,
     ) -> Result<u64, Error> {
-        compiled::admin_dismiss(self, lease, job, work_key, reason).await
-    }
-
-    pub(crate) async fn dismiss_inner(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        work_key: Option<&str>,
-        reason: &str,
-    ) -> Result<u64, Error> {
         let selector = self.select_unfinished(lease, job, work_key).await?;
         self.dismiss_selected(&selector, reason, |_| ()).await.map_err(|it| it.of_lease(lease))
     }
 
     /// Returns what [`dismiss`](Self::dismiss) would close, or its error.
     pub async fn select_unfinished(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        work_key: Option<&str>,
-    ) -> Result<Selector, Error> {
-        compiled::admin_select_unfinished(self, lease, job, work_key).await
-    }
-
-    pub(crate) async fn select_unfinished_inner(
         &self,
         lease: &LeaseName,
         job: Option<&str>,
@@ -125,15 +105,6 @@ impl<DB: Backend> Admin<DB> {
         selector: &Selector,
         reason: &str,
         mut progress: impl FnMut(u64) + Send,
-    ) -> Result<u64, Error> {
-        compiled::admin_dismiss_selected(self, selector, reason, &mut progress).await
-    }
-
-    pub(crate) async fn dismiss_selected_inner(
-        &self,
-        selector: &Selector,
-        reason: &str,
-        progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<u64, Error> {
         let clock = &self.prepare_selected(selector, "an action", reason).await?;
         let selector =
@@ -175,14 +146,6 @@ impl<DB: Backend> Admin<DB> {
 
     #[doc = include_str!("conflicts.md")]
     pub async fn dismiss_conflicts(&self, selector: &Selector, reason: &str) -> Result<u64, Error> {
-        compiled::admin_dismiss_conflicts(self, selector, reason).await
-    }
-
-    pub(crate) async fn dismiss_conflicts_inner(
-        &self,
-        selector: &Selector,
-        reason: &str,
-    ) -> Result<u64, Error> {
         let clock = &self.prepare_selected(selector, "an action", reason).await?;
         let mut closed = BTreeSet::new();
         if !clock.has_conflicts {

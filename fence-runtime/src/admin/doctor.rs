@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
+
 use crate::{
     backend::{
         Backend, Format, Link, Migrations, Problems, Tables, UnusableRoutine,
@@ -10,7 +12,6 @@ use crate::{
         handover,
         optional::{DELAYS, FOR_ATTEMPTS, GENERATIONS, HISTORY, LIVE_NAMES, STEPS, WORK},
     },
-    compiled,
     connection::{connector::close, pool::LEASE_CONNECTIONS, timeout::answered},
     error::Error,
     fence::{builder::FenceBuilder, startup::Startup},
@@ -56,11 +57,11 @@ impl<DB: Backend> FenceBuilder<DB> {
     pub async fn doctor(mut self) -> Result<Diagnosis, Error> {
         self.check()?;
         self.migrate = None;
-        compiled::diagnose(self).await
+        diagnose(self).boxed().await
     }
 }
 
-pub(crate) async fn diagnose<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Diagnosis, Error> {
+async fn diagnose<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Diagnosis, Error> {
     let mut startup = Startup::connect(&builder).await?;
     let mut errors = Vec::new();
     let stopped = startup.prepare(&builder, &mut Problems::Collect(&mut errors)).await.err();

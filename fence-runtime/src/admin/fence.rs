@@ -13,7 +13,6 @@ use super::{
 use crate::error::ErrorKind;
 use crate::{
     backend::{Backend, LeaseRow, leases},
-    compiled,
     error::Error,
     fence::Fence,
     model::lease::LeaseName,
@@ -29,10 +28,6 @@ impl<DB: Backend> Fence<DB> {
     /// # Errors
     /// [`ErrorKind::Database`].
     pub async fn leases(&self) -> Result<Vec<LeaseStatus>, Error> {
-        compiled::fence_leases(self).await
-    }
-
-    pub(crate) async fn leases_inner(&self) -> Result<Vec<LeaseStatus>, Error> {
         let rows = self.select(None).await?;
         Ok(rows.into_iter().map(LeaseStatus::read).collect())
     }
@@ -42,13 +37,6 @@ impl<DB: Backend> Fence<DB> {
     /// # Errors
     /// [`ErrorKind::Database`].
     pub async fn inspect(&self, lease: &LeaseName) -> Result<Option<LeaseStatus>, Error> {
-        compiled::fence_inspect(self, lease).await
-    }
-
-    pub(crate) async fn inspect_inner(
-        &self,
-        lease: &LeaseName,
-    ) -> Result<Option<LeaseStatus>, Error> {
         let rows = self.select(Some(lease.clone())).await?;
         Ok(rows.into_iter().next().map(LeaseStatus::read))
     }
@@ -77,10 +65,6 @@ impl<DB: Backend> Fence<DB> {
     /// After a cancellation or a timeout the change may still take effect, even after a later call
     /// has returned. Check with [`inspect`](Self::inspect).
     pub async fn pause(&self, lease: &LeaseName, reason: &str) -> Result<(), Error> {
-        compiled::fence_pause(self, lease, reason).await
-    }
-
-    pub(crate) async fn pause_inner(&self, lease: &LeaseName, reason: &str) -> Result<(), Error> {
         check_reason(lease, "a pause", reason)?;
         self.admin().pause_lease(lease, reason, false).await?;
         self.record(lease, HistoryOutcome::Paused, reason).await;
@@ -95,10 +79,6 @@ impl<DB: Backend> Fence<DB> {
     /// # Cancel safety
     /// As [`pause`](Self::pause).
     pub async fn resume(&self, lease: &LeaseName) -> Result<(), Error> {
-        compiled::fence_resume(self, lease).await
-    }
-
-    pub(crate) async fn resume_inner(&self, lease: &LeaseName) -> Result<(), Error> {
         if !self.admin().resume_lease(lease).await? {
             return Err(never_acquired(lease));
         }
@@ -133,14 +113,6 @@ impl<DB: Backend> Fence<DB> {
     /// # Cancel safety
     /// After a cancellation either step may have happened. It is safe to call again.
     pub async fn revoke(&self, lease: &LeaseName, wait: Duration) -> Result<Revocation, Error> {
-        compiled::fence_revoke(self, lease, wait).await
-    }
-
-    pub(crate) async fn revoke_inner(
-        &self,
-        lease: &LeaseName,
-        wait: Duration,
-    ) -> Result<Revocation, Error> {
         let revocation = self.admin().revoke_lease(lease, wait).await?;
         self.record(lease, HistoryOutcome::Revoke, "").await;
         Ok(revocation)
@@ -160,15 +132,6 @@ impl<DB: Backend> Fence<DB> {
     /// # Cancel safety
     /// As for [`revoke`](Self::revoke).
     pub async fn raise_floor(
-        &self,
-        lease: &LeaseName,
-        floor: i64,
-        wait: Duration,
-    ) -> Result<Revocation, Error> {
-        compiled::fence_raise_floor(self, lease, floor, wait).await
-    }
-
-    pub(crate) async fn raise_floor_inner(
         &self,
         lease: &LeaseName,
         floor: i64,

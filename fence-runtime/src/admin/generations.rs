@@ -4,7 +4,6 @@ use tracing::info;
 
 use crate::{
     backend::{Backend, generations},
-    compiled,
     error::{Error, ErrorKind},
     fence::Fence,
     model::lease::LeaseName,
@@ -20,10 +19,6 @@ impl<DB: Backend> Fence<DB> {
     /// [`ErrorKind::Schema`] if the generation table or a privilege on it is missing, or
     /// [`ErrorKind::Database`].
     pub async fn generation(&self, lease: &LeaseName) -> Result<Option<i64>, Error> {
-        compiled::fence_generation(self, lease).await
-    }
-
-    pub(crate) async fn generation_inner(&self, lease: &LeaseName) -> Result<Option<i64>, Error> {
         let failed = "the generation could not be read";
         let found = self
             .shared
@@ -62,15 +57,6 @@ impl<DB: Backend> Fence<DB> {
     /// # Cancel safety
     /// After a cancellation the change may still take effect. It is safe to call again.
     pub async fn reset_generation(
-        &self,
-        lease: &LeaseName,
-        from: i64,
-        to: i64,
-    ) -> Result<(), Error> {
-        compiled::fence_reset_generation(self, lease, from, to).await
-    }
-
-    pub(crate) async fn reset_generation_inner(
         &self,
         lease: &LeaseName,
         from: i64,

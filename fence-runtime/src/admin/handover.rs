@@ -6,7 +6,6 @@ use crate::{
         Backend,
         handover::{self, Progress},
     },
-    compiled,
     error::Error,
     state::work_tables::finish_import,
 };
@@ -18,15 +17,8 @@ impl<DB: Backend> Admin<DB> {
     /// It commits in batches, and calls `progress` with the number of old rows so far. It is safe
     /// to cancel, and to call from several processes at once.
     pub async fn import(&self, mut progress: impl FnMut(u64) + Send) -> Result<(), Error> {
-        compiled::admin_import(self, &mut progress).await
-    }
-
-    pub(crate) async fn import_inner(
-        &self,
-        progress: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<(), Error> {
         let so_far = self.import_progress().await?;
-        finish_import(&self.connections, &self.tables, so_far, progress).await
+        finish_import(&self.connections, &self.tables, so_far, &mut progress).await
     }
 
     pub(super) async fn import_progress(&self) -> Result<Progress, Error> {

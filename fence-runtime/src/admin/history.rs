@@ -12,7 +12,6 @@ use crate::{
         Backend,
         admin::history::{self, Filter, HistoryRow, Position},
     },
-    compiled,
     error::Error,
     model::lease::LeaseName,
 };
@@ -171,10 +170,6 @@ impl<DB: Backend> Admin<DB> {
     /// # }
     /// ```
     pub async fn history(&self, query: &HistoryQuery) -> Result<HistoryPage, Error> {
-        compiled::admin_history(self, query).await
-    }
-
-    pub(crate) async fn history_inner(&self, query: &HistoryQuery) -> Result<HistoryPage, Error> {
         check_filters(query.filter.texts().chain(&query.after))?;
         let mut filter = query.filter.clone();
         if let Some(cursor) = &query.after {

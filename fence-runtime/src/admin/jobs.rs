@@ -16,7 +16,6 @@ use crate::{
             jobs::{self, JobPart},
         },
     },
-    compiled,
     error::{Error, ErrorKind},
 };
 
@@ -152,10 +151,6 @@ impl fmt::Display for Failure {
 impl<DB: Backend> Admin<DB> {
     /// Returns a row for each selected job. A key or a time in the selector is ignored.
     pub async fn jobs(&self, selector: &Selector) -> Result<JobsPage, Error> {
-        compiled::admin_jobs(self, selector).await
-    }
-
-    pub(crate) async fn jobs_inner(&self, selector: &Selector) -> Result<JobsPage, Error> {
         selector.check()?;
         let (clock, mut parts) = (&self.report_clock().await?, BTreeMap::<_, Vec<_>>::new());
         for select in jobs::parts(&self.tables, clock, &selector.0, MAX_JOBS + 1) {

@@ -4,7 +4,6 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use crate::{
     backend::{Backend, Driver, Tables},
-    compiled,
     connection::pool::Connections,
     fence::Fence,
     state::shared::Shared,
@@ -18,7 +17,7 @@ mod builder;
 mod cancel;
 mod delays;
 mod dismiss;
-pub(crate) mod doctor;
+mod doctor;
 mod fence;
 mod generations;
 mod handover;
@@ -147,10 +146,6 @@ impl<DB: Backend> Admin<DB> {
     /// Closes idle connections. Call it before a tool exits, so that the server logs no aborted
     /// connection. The handle stays usable.
     pub async fn close(&self) {
-        compiled::admin_close(self).await
-    }
-
-    pub(crate) async fn close_inner(&self) {
         self.connections.close_idle().await;
     }
 }

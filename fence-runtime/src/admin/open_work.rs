@@ -11,7 +11,6 @@ use crate::{
         Backend,
         admin::{health::Clock, open, retire},
     },
-    compiled,
     error::{Error, ErrorKind},
     model::lease::LeaseName,
     plan::{
@@ -80,13 +79,6 @@ impl<DB: Backend> Admin<DB> {
     /// whole key too, it finds that unit in any state, unless it is done. Only a key or a time
     /// selects a period whose [`delay`](crate::Work::delay) has not passed.
     pub async fn open_work(&self, selector: &Selector) -> Result<Vec<OpenWork>, Error> {
-        compiled::admin_open_work(self, selector).await
-    }
-
-    pub(crate) async fn open_work_inner(
-        &self,
-        selector: &Selector,
-    ) -> Result<Vec<OpenWork>, Error> {
         selector.check()?;
         let clock = &self.require_schedules("open work").await?;
         // First, so that an occurrence which is stored between the two reads is not missed.

@@ -8,7 +8,6 @@ use super::{
 };
 use crate::{
     backend::{Backend, admin::actions::Action, leases},
-    compiled,
     error::Error,
     model::{lease::LeaseName, name_rules::check_job, pauses::rule_of},
 };
@@ -16,10 +15,6 @@ use crate::{
 impl<DB: Backend> Admin<DB> {
     /// As [`Fence::pause`](crate::Fence::pause), but an unknown lease is an error.
     pub async fn pause(&self, lease: &LeaseName, reason: &str) -> Result<(), Error> {
-        compiled::admin_pause(self, lease, reason).await
-    }
-
-    pub(crate) async fn pause_inner(&self, lease: &LeaseName, reason: &str) -> Result<(), Error> {
         let (clock, _) = self.prepare(lease, reason).await?;
         self.pause_lease(lease, reason, true).await?;
         self.record(clock.has_history, self.action(lease, HistoryOutcome::Paused, reason)).await
@@ -27,10 +22,6 @@ impl<DB: Backend> Admin<DB> {
 
     /// Ends a [`pause`](Self::pause).
     pub async fn resume(&self, lease: &LeaseName, reason: &str) -> Result<(), Error> {
-        compiled::admin_resume(self, lease, reason).await
-    }
-
-    pub(crate) async fn resume_inner(&self, lease: &LeaseName, reason: &str) -> Result<(), Error> {
         let (clock, _) = self.prepare(lease, reason).await?;
         self.resume_lease(lease).await?;
         self.record(clock.has_history, self.action(lease, HistoryOutcome::Resumed, reason)).await
@@ -42,10 +33,6 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// Binaries of format 5 or earlier ignore this pause.
     pub async fn pause_job(&self, job: &str, reason: &str) -> Result<(), Error> {
-        compiled::admin_pause_job(self, job, reason).await
-    }
-
-    pub(crate) async fn pause_job_inner(&self, job: &str, reason: &str) -> Result<(), Error> {
         self.check_names(&Selector::all().job(job)).await?;
         self.pause_unknown_job(job, reason).await
     }
@@ -53,14 +40,6 @@ impl<DB: Backend> Admin<DB> {
     /// As [`pause_job`](Self::pause_job), for a job that the database need not know. Its name is
     /// its option `name`, or else that of its function.
     pub async fn pause_unknown_job(&self, job: &str, reason: &str) -> Result<(), Error> {
-        compiled::admin_pause_unknown_job(self, job, reason).await
-    }
-
-    pub(crate) async fn pause_unknown_job_inner(
-        &self,
-        job: &str,
-        reason: &str,
-    ) -> Result<(), Error> {
         check_job(job)?;
         self.set_rule(job, HistoryOutcome::Paused, reason).await.map(drop)
     }
@@ -68,30 +47,18 @@ impl<DB: Backend> Admin<DB> {
     /// Ends a [`pause_job`](Self::pause_job), and returns whether there was one. The pauses of
     /// single leases and of everything stay.
     pub async fn resume_job(&self, job: &str, reason: &str) -> Result<bool, Error> {
-        compiled::admin_resume_job(self, job, reason).await
-    }
-
-    pub(crate) async fn resume_job_inner(&self, job: &str, reason: &str) -> Result<bool, Error> {
         self.check_names(&Selector::all().job(job)).await?;
         self.set_rule(job, HistoryOutcome::Resumed, reason).await
     }
 
     /// As [`pause_job`](Self::pause_job), for every job, including those that are added later.
     pub async fn pause_all(&self, reason: &str) -> Result<(), Error> {
-        compiled::admin_pause_all(self, reason).await
-    }
-
-    pub(crate) async fn pause_all_inner(&self, reason: &str) -> Result<(), Error> {
         self.set_rule("", HistoryOutcome::Paused, reason).await.map(drop)
     }
 
     /// Ends a [`pause_all`](Self::pause_all), and returns whether there was one. The pauses of
     /// single jobs and leases stay.
     pub async fn resume_all(&self, reason: &str) -> Result<bool, Error> {
-        compiled::admin_resume_all(self, reason).await
-    }
-
-    pub(crate) async fn resume_all_inner(&self, reason: &str) -> Result<bool, Error> {
         self.set_rule("", HistoryOutcome::Resumed, reason).await
     }
 

@@ -8,7 +8,6 @@ use crate::{
         Backend,
         admin::periods::{self, KeyCount, KeyState},
     },
-    compiled,
     error::Error,
     model::schedule::Schedule,
     plan::rows::CONTINUOUS,
@@ -52,10 +51,6 @@ pub struct PeriodCounts {
 impl<DB: Backend> Admin<DB> {
     /// Counts how the latest periods of a job went. It needs no history.
     pub async fn recent_periods(&self, job: &str) -> Result<RecentPeriods, Error> {
-        compiled::admin_recent_periods(self, job).await
-    }
-
-    pub(crate) async fn recent_periods_inner(&self, job: &str) -> Result<RecentPeriods, Error> {
         let selector = Selector::all().job(job);
         selector.check()?;
         let (clock, filter) = (&self.require_schedules("a job's periods").await?, &selector.0);

@@ -6,7 +6,6 @@ use crate::{
         Backend,
         admin::phases::{self, Facts},
     },
-    compiled,
     error::Error,
     plan::{
         phase::{Delay, Phase},
@@ -19,10 +18,6 @@ impl<DB: Backend> Admin<DB> {
     /// Returns the phase of each work row, or a description of how SQL disagrees with it.
     #[doc(hidden)]
     pub async fn compare_phases(&self) -> Result<Vec<Result<String, String>>, Error> {
-        compiled::admin_compare_phases(self).await
-    }
-
-    pub(crate) async fn compare_phases_inner(&self) -> Result<Vec<Result<String, String>>, Error> {
         let clock = self.clock().await?;
         let mut results = Vec::new();
         for (row, by_sql) in self.read(phases::of_all_rows(&self.tables, &clock)).await? {

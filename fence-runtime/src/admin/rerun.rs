@@ -13,7 +13,6 @@ use super::{
 };
 use crate::{
     backend::{Backend, admin::requests},
-    compiled,
     error::{Error, ErrorKind},
     model::{delay, lease::LeaseName},
     plan::{
@@ -67,16 +66,6 @@ impl<DB: Backend> Admin<DB> {
         work_key: &str,
         reason: &str,
     ) -> Result<Request, Error> {
-        compiled::admin_rerun(self, lease, job, work_key, reason).await
-    }
-
-    pub(crate) async fn rerun_inner(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        work_key: &str,
-        reason: &str,
-    ) -> Result<Request, Error> {
         let wish = Wish { lease, kind: RequestKind::Rerun, reason, is_afresh: false };
         self.request_rerun(wish, job, work_key).await
     }
@@ -87,16 +76,6 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// Work that is running is an error.
     pub async fn rerun_afresh(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        work_key: &str,
-        reason: &str,
-    ) -> Result<Request, Error> {
-        compiled::admin_rerun_afresh(self, lease, job, work_key, reason).await
-    }
-
-    pub(crate) async fn rerun_afresh_inner(
         &self,
         lease: &LeaseName,
         job: Option<&str>,
@@ -146,15 +125,6 @@ impl<DB: Backend> Admin<DB> {
 
     /// Returns the occurrence that [`rerun`](Self::rerun) would run, or its error.
     pub async fn occurrence(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        work_key: &str,
-    ) -> Result<PastOccurrence, Error> {
-        compiled::admin_occurrence(self, lease, job, work_key).await
-    }
-
-    pub(crate) async fn occurrence_inner(
         &self,
         lease: &LeaseName,
         job: Option<&str>,

@@ -18,7 +18,6 @@ use crate::{
             retire::{self, Retirement},
         },
     },
-    compiled,
     error::{Error, ErrorKind},
     model::lease::LeaseName,
     plan::{
@@ -31,15 +30,6 @@ use crate::{
 impl<DB: Backend> Admin<DB> {
     #[doc = include_str!("retire.md")]
     pub async fn retire(
-        &self,
-        lease: &LeaseName,
-        job: Option<&str>,
-        reason: &str,
-    ) -> Result<(), Error> {
-        compiled::admin_retire(self, lease, job, reason).await
-    }
-
-    pub(crate) async fn retire_inner(
         &self,
         lease: &LeaseName,
         job: Option<&str>,
@@ -97,15 +87,6 @@ impl<DB: Backend> Admin<DB> {
         selector: &Selector,
         reason: &str,
         mut progress: impl FnMut(u64) + Send,
-    ) -> Result<u64, Error> {
-        compiled::admin_retire_selected(self, selector, reason, &mut progress).await
-    }
-
-    pub(crate) async fn retire_selected_inner(
-        &self,
-        selector: &Selector,
-        reason: &str,
-        progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<u64, Error> {
         if selector.selects_work() {
             let message = "a job is retired as a whole: select it without a key or a time";

@@ -17,7 +17,6 @@ use crate::{
             work,
         },
     },
-    compiled,
     error::Error,
     plan::{phase::Phase, request::retry_id, rows::WorkRow},
 };
@@ -85,15 +84,6 @@ impl<DB: Backend> Admin<DB> {
         reason: &str,
         mut progress: impl FnMut(u64) + Send,
     ) -> Result<Retried, Error> {
-        compiled::admin_retry(self, selector, reason, &mut progress).await
-    }
-
-    pub(crate) async fn retry_inner(
-        &self,
-        selector: &Selector,
-        reason: &str,
-        progress: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<Retried, Error> {
         let clock = &self.prepare_selected(selector, "a retry", reason).await?;
         let selector = &selector.clone().with_dismissed();
         self.refuse_early_retry(clock, selector).await?;
@@ -142,13 +132,6 @@ impl<DB: Backend> Admin<DB> {
     /// Counts the selected retries that no scheduler has finished. When none is left,
     /// [`unfinished`](Self::unfinished) lists those that have failed again.
     pub async fn pending_retries(&self, selector: &Selector) -> Result<PendingRetries, Error> {
-        compiled::admin_pending_retries(self, selector).await
-    }
-
-    pub(crate) async fn pending_retries_inner(
-        &self,
-        selector: &Selector,
-    ) -> Result<PendingRetries, Error> {
         selector.check()?;
         let clock = &self.require_schedules("a retry").await?;
         let counts =

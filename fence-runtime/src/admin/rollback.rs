@@ -9,7 +9,6 @@ use crate::{
         handover::{self, Progress, ROLLBACK_WINDOW},
         rollback::{self, Changed},
     },
-    compiled,
     error::{Error, ErrorKind},
     migrate::import,
     text::quoted,
@@ -46,10 +45,6 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// Needs the feature `migrate`.
     pub async fn rollback_losses(&self) -> Result<Vec<String>, Error> {
-        compiled::admin_rollback_losses(self).await
-    }
-
-    pub(crate) async fn rollback_losses_inner(&self) -> Result<Vec<String>, Error> {
         Ok(self.losses().await?.into_iter().map(|loss| loss.text).collect())
     }
 
@@ -57,10 +52,6 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// Needs the feature `migrate`.
     pub async fn check_rollback(&self) -> Result<(), Error> {
-        compiled::admin_check_rollback(self).await
-    }
-
-    pub(crate) async fn check_rollback_inner(&self) -> Result<(), Error> {
         let losses = self.losses().await?;
         let mut harmful = losses.iter().filter(|loss| loss.is_unsafe);
         let Some(Loss { text, .. }) = harmful.next() else { return Ok(()) };
@@ -87,10 +78,6 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// Needs the feature `migrate`.
     pub async fn rollback(&self) -> Result<(), Error> {
-        compiled::admin_rollback(self).await
-    }
-
-    pub(crate) async fn rollback_inner(&self) -> Result<(), Error> {
         self.check_rollback().await?;
         self.drop_new_tables().await
     }
@@ -100,10 +87,6 @@ impl<DB: Backend> Admin<DB> {
     ///
     /// Needs the feature `migrate`.
     pub async fn force_rollback(&self) -> Result<(), Error> {
-        compiled::admin_force_rollback(self).await
-    }
-
-    pub(crate) async fn force_rollback_inner(&self) -> Result<(), Error> {
         self.losses().await?;
         self.drop_new_tables().await
     }

@@ -13,7 +13,6 @@ use crate::{
             unfinished::{self, Filter},
         },
     },
-    compiled,
     error::{Error, ErrorKind},
     model::{lease::LeaseName, schedule::Schedule},
     plan::rows::WorkRow,
@@ -145,10 +144,6 @@ impl<DB: Backend> Admin<DB> {
     /// Whether the database knows a job with this name. It knows one without a schedule only while
     /// that has unfinished work, a pause, or an entry in the history.
     pub async fn knows_job(&self, job: &str) -> Result<bool, Error> {
-        compiled::admin_knows_job(self, job).await
-    }
-
-    pub(crate) async fn knows_job_inner(&self, job: &str) -> Result<bool, Error> {
         check_filters([job])?;
         let clock = self.clock().await?;
         if job.is_empty() || clock.pauses.of_own(job).is_some() || !clock.has_history {
@@ -169,10 +164,6 @@ impl<DB: Backend> Admin<DB> {
     /// dismissed. That tells a mistyped filter from one whose work is resolved. The key of finished
     /// work is known only until its completion record is pruned.
     pub async fn knows_work(&self, selector: &Selector) -> Result<bool, Error> {
-        compiled::admin_knows_work(self, selector).await
-    }
-
-    pub(crate) async fn knows_work_inner(&self, selector: &Selector) -> Result<bool, Error> {
         selector.check()?;
         let (tables, clock, filter) = (&self.tables, &self.report_clock().await?, &selector.0);
         if !self.read(unfinished::find_work(tables, clock, filter)).await?.is_empty() {

@@ -18,7 +18,6 @@ use crate::{
             status::{self, NameFilter},
         },
     },
-    compiled,
     error::Error,
     model::lease::LeaseName,
 };
@@ -102,10 +101,6 @@ impl<DB: Backend> Admin<DB> {
     /// Returns a page of leases with their jobs. With a health filter, the database examines every
     /// lease that matches the prefix.
     pub async fn status(&self, query: &StatusQuery) -> Result<StatusPage, Error> {
-        compiled::admin_status(self, query).await
-    }
-
-    pub(crate) async fn status_inner(&self, query: &StatusQuery) -> Result<StatusPage, Error> {
         if query.health.contains(&Health::Ok)
             && let Some(page) = Box::pin(self.mostly_healthy(query)).await?
         {
@@ -173,22 +168,11 @@ impl<DB: Backend> Admin<DB> {
 
     /// Returns one lease with its jobs, or `None` if it was never acquired, paused or scheduled.
     pub async fn lease(&self, lease: &LeaseName) -> Result<Option<LeaseReport>, Error> {
-        compiled::admin_lease(self, lease).await
-    }
-
-    pub(crate) async fn lease_inner(
-        &self,
-        lease: &LeaseName,
-    ) -> Result<Option<LeaseReport>, Error> {
         Ok(self.reports(&self.report_clock().await?, vec![lease.as_str().to_owned()]).await?.pop())
     }
 
     /// Counts the leases that match the query, by health. It ignores the query's health filter.
     pub async fn counts(&self, query: &StatusQuery) -> Result<Counts, Error> {
-        compiled::admin_counts(self, query).await
-    }
-
-    pub(crate) async fn counts_inner(&self, query: &StatusQuery) -> Result<Counts, Error> {
         check_filters(
             [&query.names.prefix, &query.names.search].into_iter().chain(&query.names.with_job),
         )?;

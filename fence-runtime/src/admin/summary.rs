@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, time::SystemTime};
 use super::{
     Admin, MAX_PAGE_SIZE, Obstacle, Selector, UnfinishedCause, UnfinishedWork, values::at,
 };
-use crate::{backend::Backend, compiled, error::Error};
+use crate::{backend::Backend, error::Error};
 
 /// How many pages of the list a summary examines, and how many groups it keeps.
 const PAGES: usize = 20;
@@ -46,13 +46,6 @@ impl<DB: Backend> Admin<DB> {
     /// Counts [unfinished work](crate::manual::incidents#find-unfinished-work), and groups it by
     /// error.
     pub async fn unfinished_summary(
-        &self,
-        selector: &Selector,
-    ) -> Result<UnfinishedSummary, Error> {
-        compiled::admin_unfinished_summary(self, selector).await
-    }
-
-    pub(crate) async fn unfinished_summary_inner(
         &self,
         selector: &Selector,
     ) -> Result<UnfinishedSummary, Error> {

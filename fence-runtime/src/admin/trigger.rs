@@ -9,7 +9,6 @@ use super::{
 };
 use crate::{
     backend::Backend,
-    compiled,
     error::Error,
     model::lease::LeaseName,
     plan::{
@@ -38,19 +37,10 @@ impl<DB: Backend> Admin<DB> {
         job: Option<&str>,
         reason: &str,
     ) -> Result<Request, Error> {
-        compiled::admin_trigger(self, lease, job, reason).await
-    }
-
-    pub(crate) async fn trigger_inner(
-        &self,
-        lease: &LeaseName,
-        name: Option<&str>,
-        reason: &str,
-    ) -> Result<Request, Error> {
         check_reason(lease, "a trigger", reason)?;
         let wish = Wish { lease, kind: RequestKind::Trigger, reason, is_afresh: false };
         for _ in 0..TRIES {
-            let job = self.job(lease, name, "a trigger").await?;
+            let job = self.job(lease, job, "a trigger").await?;
             let work = if job.row.is_continuous() {
                 continuous_work(&job)
             } else {

@@ -15,7 +15,6 @@ use crate::{
             unfinished::{self, Filter, Position, UnfinishedRow},
         },
     },
-    compiled,
     error::Error,
     model::lease::LeaseName,
     plan::rows::WorkRow,
@@ -136,13 +135,6 @@ impl<DB: Backend> Admin<DB> {
     /// Returns a page of [unfinished work](crate::manual::incidents#find-unfinished-work). It needs
     /// no history.
     pub async fn unfinished(&self, query: &UnfinishedQuery) -> Result<UnfinishedPage, Error> {
-        compiled::admin_unfinished(self, query).await
-    }
-
-    pub(crate) async fn unfinished_inner(
-        &self,
-        query: &UnfinishedQuery,
-    ) -> Result<UnfinishedPage, Error> {
         let UnfinishedQuery { selector, after, limit } = query;
         selector.check().and(check_filters(after))?;
         let position = after.as_deref().map(|cursor| {

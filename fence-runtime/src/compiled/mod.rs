@@ -7,9 +7,17 @@
 //!
 //! The files beside this one list those functions. A call costs one allocation, for its future.
 //! The user's crate still compiles what depends on its own types, such as a job or a closure, and
-//! thin adapters such as those for SeaORM and the dashboard.
+//! the adapter for SeaORM.
+//!
+//! `Admin` has no entries, because most services call few of its methods or none. Their crates
+//! compile the methods that they call. The dashboard calls most of them, so it has one entry.
+
+#[cfg(feature = "dashboard")]
+use std::sync::Arc;
 
 use crate::backend::Backend;
+#[cfg(feature = "dashboard")]
+use crate::{admin::Admin, dashboard::source::Source};
 
 /// Compiles generic `async fn`s for each enabled database.
 ///
@@ -70,22 +78,34 @@ macro_rules! compile_once {
     };
 }
 
-mod admin;
 mod run;
 mod service;
 
-pub(crate) use self::{admin::*, run::*, service::*};
+pub(crate) use self::{run::*, service::*};
 
 /// All functions that are compiled for a database.
-pub(crate) trait Functions<DB: Backend>:
-    AdminFunctions<DB> + RunFunctions<DB> + ServiceFunctions<DB>
-{
+pub(crate) trait Functions<DB: Backend>: RunFunctions<DB> + ServiceFunctions<DB> {
+    /// The dashboard's queries and actions.
+    #[cfg(feature = "dashboard")]
+    fn dashboard_source(admin: Admin<DB>) -> Arc<dyn Source>;
 }
 
 /// Implements the traits of [`Functions`] for each enabled database.
 pub enum Copies {}
 
-impl<DB: Backend> Functions<DB> for Copies where
-    Self: AdminFunctions<DB> + RunFunctions<DB> + ServiceFunctions<DB>
-{
+macro_rules! implement_functions {
+    ($feature:literal, $database:ty) => {
+        #[cfg(feature = $feature)]
+        impl Functions<$database> for Copies {
+            #[cfg(feature = "dashboard")]
+            #[inline(never)]
+            fn dashboard_source(admin: Admin<$database>) -> Arc<dyn Source> {
+                Arc::new(admin)
+            }
+        }
+    };
 }
+
+implement_functions!("mysql", sqlx::MySql);
+implement_functions!("postgres", sqlx::Postgres);
+implement_functions!("sqlite", sqlx::Sqlite);

@@ -53,7 +53,7 @@ pub(super) enum Action {
 
 #[derive(Clone, Copy, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Notice {
+pub(crate) enum Notice {
     Paused,
     Resumed,
     Requested,

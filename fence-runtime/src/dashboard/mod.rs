@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use axum::{Router, middleware::from_fn, routing::get};
 
-use crate::{admin::Admin, backend::Backend};
+use crate::{admin::Admin, backend::Backend, compiled::Functions};
 
 mod actions;
 mod assets;
@@ -13,7 +13,7 @@ mod handlers;
 mod link;
 mod metrics;
 mod pages;
-mod source;
+pub(crate) mod source;
 
 /// Builds the dashboard's router. It has no authentication: put yours in front of it.
 ///
@@ -36,7 +36,8 @@ pub struct Dashboard {
 impl Dashboard {
     /// A read-only dashboard.
     pub fn new<DB: Backend>(admin: Admin<DB>) -> Self {
-        Self { label: admin.label(), source: Arc::new(admin), has_actions: false }
+        let label = admin.label();
+        Self { label, source: DB::Compiled::dashboard_source(admin), has_actions: false }
     }
 
     /// Lets every visitor pause, resume, retry, dismiss, cancel, trigger, rerun, revoke and retire.

@@ -22,7 +22,7 @@ const REVOKE_WAIT: Duration = Duration::from_secs(5);
 type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
 /// A confirmed action.
-pub(super) struct Command {
+pub(crate) struct Command {
     pub(super) action: Action,
     /// Without it, the action is about a job, or without that too about every job.
     pub(super) lease: Option<LeaseName>,
@@ -35,7 +35,7 @@ pub(super) struct Command {
     pub(super) actor: Option<String>,
 }
 
-pub(super) trait Source: Send + Sync {
+pub(crate) trait Source: Send + Sync {
     fn status<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, StatusPage>;
     fn counts<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, Counts>;
     fn lease<'a>(&'a self, lease: &'a LeaseName) -> Reply<'a, Option<LeaseReport>>;

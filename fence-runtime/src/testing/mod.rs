@@ -37,7 +37,7 @@ mod explore;
 mod failure;
 mod occurrence;
 mod scenarios;
-pub(crate) mod stopping;
+mod stopping;
 mod takeover;
 mod transaction;
 mod trial;

@@ -7,7 +7,6 @@ use super::{
 };
 use crate::{
     backend::{Backend, testing::end_delays},
-    compiled,
     error::Error,
     fence::Fence,
     job::FencedJob,
@@ -81,13 +80,6 @@ pub async fn pause<J: FencedJob>(
 /// # Errors
 /// [`ErrorKind::Database`](crate::ErrorKind::Database).
 pub async fn make_due<DB: Backend>(fence: &Fence<DB>, lease: &LeaseName) -> Result<u64, Error> {
-    compiled::make_due(fence, lease).await
-}
-
-pub(crate) async fn make_due_inner<DB: Backend>(
-    fence: &Fence<DB>,
-    lease: &LeaseName,
-) -> Result<u64, Error> {
     let failed = "the work could not be made due";
     fence.shared.ask(failed, lease.clone(), |link, lease| Box::pin(end_delays(link, lease))).await
 }

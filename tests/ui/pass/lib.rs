@@ -3,6 +3,8 @@
 #![allow(dead_code, reason = "the modules are there to compile")]
 
 #[cfg(test)]
+mod admin_futures;
+#[cfg(test)]
 mod generation;
 #[cfg(test)]
 mod methods;
