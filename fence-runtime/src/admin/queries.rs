@@ -13,7 +13,10 @@ use crate::{
     error::{Error, ErrorKind},
     limits::LONGEST_NOTE,
     model::lease::LeaseName,
-    state::shared::{self, Question},
+    state::{
+        lease_query::{Question, Reply, ask},
+        shared,
+    },
     text::{excerpt, quoted},
 };
 
@@ -22,17 +25,13 @@ const NOT_READ: &str = "could not read fence's tables";
 const LONGEST_FILTER: usize = 1000;
 
 impl<DB: Backend> Admin<DB> {
-    pub(super) fn ask<About, T>(
+    pub(super) fn ask<About: Send + Sync + 'static, T: Send + 'static>(
         &self,
         failed: &'static str,
         about: About,
         question: Question<DB, About, T>,
-    ) -> impl Future<Output = Result<T, Error>>
-    where
-        About: Clone + Send + Sync + 'static,
-        T: Send + 'static,
-    {
-        Box::pin(shared::ask(&self.connections, &self.tables, failed, about, question))
+    ) -> Reply<'_, T> {
+        ask(&self.connections, &self.tables, failed, about, question)
     }
 
     pub(super) async fn read<T>(&self, select: Select<DB::Protocol, T>) -> Result<Vec<T>, Error> {

@@ -1,4 +1,4 @@
-//! The compiled functions that start and stop a fence, prune, and run a scheduler.
+//! The compiled functions of a fence: start, stop, lease queries, pruning and the scheduler.
 
 use std::{
     sync::{Arc, Weak},
@@ -12,7 +12,10 @@ use crate::{
     fence::{Fence, builder::FenceBuilder, read_only, shutdown::Unfinished, startup},
     prune,
     scheduler::{self, Scheduler, event_loop::EventLoop},
-    state::shared::Shared,
+    state::{
+        lease_query::{AfterDisconnect, AnyOutput, Request},
+        shared::Shared,
+    },
     telemetry::reporting::DueRuns,
 };
 
@@ -33,6 +36,10 @@ compile_once! {
         is_pooled: bool,
     ) -> Result<(), Error>
         = crate::migrate::run::<DB>;
+
+    fn lease_query(request: Request<'a, DB>, after_disconnect: AfterDisconnect)
+        -> Result<AnyOutput, Error>
+        = Request::send;
 
     fn shutdown(fence: &'a Fence<DB>, grace: Duration) -> Vec<Unfinished>
         = Fence::shutdown_inner;

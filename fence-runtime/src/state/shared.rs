@@ -3,39 +3,37 @@
 use std::{
     collections::HashSet,
     fmt,
-    future::Future,
-    pin::{Pin, pin},
+    pin::pin,
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak, atomic::AtomicBool},
     time::Duration,
 };
 
-use futures_util::{FutureExt, future::select};
+use futures_util::future::select;
 use sqlx::Pool;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 use tracing::debug;
 
 use crate::{
-    backend::{Backend, Errors, FORGET_AT_ONCE, Isolation, Link, Sessions, Tables},
+    backend::{Backend, Errors, FORGET_AT_ONCE, Isolation, Tables},
     connection::{
-        connector::Unavailable,
-        pool::{Connections, User},
-        read_only::ReadOnlyPool,
-        timeout::is_disconnect,
+        connector::Unavailable, pool::Connections, read_only::ReadOnlyPool, timeout::is_disconnect,
     },
     error::Error,
     keeper::Keeper,
-    limits::{CONTENTION_LIMIT, FORGET_LIMIT, jittered},
+    limits::FORGET_LIMIT,
     state::{
-        active_run::Run, lease_registry::SeenLeases, pruning::Pruning, stop_signal::Stopping,
+        active_run::Run,
+        lease_query::{Question, Reply, ask, ask_once},
+        lease_registry::SeenLeases,
+        pruning::Pruning,
+        stop_signal::Stopping,
         workers::Workers,
     },
     telemetry::{Telemetry, given_up::Hook},
 };
-
-const CONTENTION_PAUSE: Duration = Duration::from_millis(10);
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::shared";
@@ -90,12 +88,6 @@ pub(crate) enum Advice {
     DoneItems { list: usize },
 }
 
-/// A lease query and its arguments. It is a function and not a closure, so that it can be retried.
-pub(crate) type Question<DB, About, T> =
-    for<'c> fn(&'c mut Link<'c, <DB as Backend>::Protocol>, &'c About) -> Answer<'c, T>;
-
-pub(crate) type Answer<'c, T> = Pin<Box<dyn Future<Output = Result<T, sqlx::Error>> + Send + 'c>>;
-
 impl<DB: Backend> Shared<DB> {
     /// The hooks whose scheduler is running, or that are still being called.
     pub(crate) fn hooks(&self) -> Vec<Arc<Hook>> {
@@ -136,18 +128,13 @@ impl<DB: Backend> Shared<DB> {
 
     /// Runs a lease query, and retries it after a lock conflict or a disconnect. If the future is
     /// dropped, the query finishes in the background. `failed` is the start of the error message.
-    pub(crate) async fn ask<About, T>(
+    pub(crate) fn ask<About: Send + Sync + 'static, T: Send + 'static>(
         &self,
         failed: &'static str,
         about: About,
         question: Question<DB, About, T>,
-    ) -> Result<T, Error>
-    where
-        About: Clone + Send + Sync + 'static,
-        T: Send + 'static,
-    {
-        // Boxed, or the compiler checks this large future for `Send` again in each job.
-        ask(&self.connections, &self.tables, failed, about, question).boxed().await
+    ) -> Reply<'_, T> {
+        ask(&self.connections, &self.tables, failed, about, question)
     }
 
     /// Prunes rows with a query that deletes at most [`FORGET_AT_ONCE`] and returns their number. A
@@ -168,78 +155,14 @@ impl<DB: Backend> Shared<DB> {
 
     /// As [`ask`](Self::ask), but without a retry after a disconnect. The query may still reach the
     /// server, and the caller must handle that.
-    pub(crate) async fn ask_once<About, T>(
+    pub(crate) fn ask_once<About: Send + Sync + 'static, T: Send + 'static>(
         &self,
         failed: &'static str,
         about: About,
         question: Question<DB, About, T>,
-    ) -> Result<T, Error>
-    where
-        About: Clone + Send + Sync + 'static,
-        T: Send + 'static,
-    {
-        ask_once(&self.connections, &self.tables, failed, about, question).await
+    ) -> Reply<'_, T> {
+        ask_once(&self.connections, &self.tables, failed, about, question)
     }
-}
-
-/// [`Shared::ask`] without a fence.
-pub(crate) async fn ask<DB: Backend, About, T>(
-    connections: &Arc<Connections<DB>>,
-    tables: &Arc<Tables>,
-    failed: &'static str,
-    about: About,
-    question: Question<DB, About, T>,
-) -> Result<T, Error>
-where
-    About: Clone + Send + Sync + 'static,
-    T: Send + 'static,
-{
-    match ask_once(connections, tables, failed, about.clone(), question).await {
-        Err(error) if is_lost_answer::<DB>(&error) => {
-            ask_once(connections, tables, failed, about, question).await
-        }
-        answered => answered,
-    }
-}
-
-async fn ask_once<DB: Backend, About, T>(
-    connections: &Arc<Connections<DB>>,
-    tables: &Arc<Tables>,
-    failed: &'static str,
-    about: About,
-    question: Question<DB, About, T>,
-) -> Result<T, Error>
-where
-    About: Clone + Send + Sync + 'static,
-    T: Send + 'static,
-{
-    let (started, mut was_read_only) = (Instant::now(), false);
-    loop {
-        let conn = connections.take(User::LeaseQuery).await;
-        let conn = conn.map_err(|error| database_error::<DB>(failed, error))?;
-        let (about, tables) = (about.clone(), tables.clone());
-        let answer = conn.first_request(|mut conn| async move {
-            let value = question(&mut conn.link(&tables), &about).await?;
-            conn.finished();
-            Ok(value)
-        });
-        match answer.await {
-            Ok(value) => return Ok(value),
-            // After a failover, a new connection may reach the new primary.
-            Err(error) if !was_read_only && DB::Protocol::is_read_only(&error) => {
-                was_read_only = true
-            }
-            Err(error) if is_passing::<DB>(&error) && started.elapsed() < CONTENTION_LIMIT => {
-                sleep(jittered(CONTENTION_PAUSE)).await;
-            }
-            Err(error) => return Err(database_error::<DB>(failed, error)),
-        }
-    }
-}
-
-/// Contention, or a row that another transaction has rolled back between two statements.
-fn is_passing<DB: Backend>(error: &sqlx::Error) -> bool {
-    matches!(error, sqlx::Error::RowNotFound) || DB::Protocol::is_contention(error)
 }
 
 pub(crate) fn is_contention<DB: Backend>(error: &Error) -> bool {

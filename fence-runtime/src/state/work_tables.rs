@@ -9,7 +9,10 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::shared::{Shared, ask, is_contention};
+use super::{
+    lease_query::ask,
+    shared::{Shared, is_contention},
+};
 use crate::{
     backend::{
         Backend, Tables,

@@ -30,7 +30,7 @@ use crate::{
         pool::Connections,
     },
     limits::LEAST_CONNECT_LIMIT,
-    state::shared::{Shared, ask},
+    state::{lease_query::ask, shared::Shared},
 };
 
 pub(super) const SILENT: &str = "the connection went silent";

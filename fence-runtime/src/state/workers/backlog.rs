@@ -14,7 +14,7 @@ use crate::{
     },
     connection::pool::Connections,
     limits::LONGEST_NOTE,
-    state::shared::ask,
+    state::lease_query::ask,
     text::excerpt,
 };
 

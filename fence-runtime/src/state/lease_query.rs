@@ -1,0 +1,140 @@
+//! Runs one of fence's own queries on a connection for lease queries, with retries.
+//!
+//! There are about 60 such queries, each with its own argument and result. [`ask`] and [`ask_once`]
+//! only erase those types, so that the retry loop is compiled once for each database.
+
+use std::{any::Any, sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+
+use super::shared::{database_error, is_lost_answer};
+use crate::{
+    backend::{Backend, Errors, Link, Sessions, Tables},
+    compiled,
+    connection::pool::{Connections, User},
+    error::Error,
+    limits::{CONTENTION_LIMIT, jittered},
+};
+
+const CONTENTION_PAUSE: Duration = Duration::from_millis(10);
+
+/// A lease query and its arguments. It is a function and not a closure, so that it can be retried.
+pub(crate) type Question<DB, About, T> =
+    for<'c> fn(&'c mut Link<'c, <DB as Backend>::Protocol>, &'c About) -> Answer<'c, T>;
+
+/// The result of one attempt.
+type Answer<'c, T> = BoxFuture<'c, sqlx::Result<T>>;
+
+/// The result of a query after its retries.
+pub(crate) type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
+
+/// [`Shared::ask`](super::shared::Shared::ask) without a fence.
+pub(crate) fn ask<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 'static>(
+    connections: &'a Arc<Connections<DB>>,
+    tables: &'a Arc<Tables>,
+    failed: &'static str,
+    about: About,
+    question: Question<DB, About, T>,
+) -> Reply<'a, T> {
+    let query = Arc::new(TypedQuery { about, question });
+    let request = Request { connections, tables, failed, query };
+    downcast(compiled::lease_query(request, AfterDisconnect::Retry))
+}
+
+/// As [`ask`], but without a retry after a disconnect.
+pub(super) fn ask_once<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 'static>(
+    connections: &'a Arc<Connections<DB>>,
+    tables: &'a Arc<Tables>,
+    failed: &'static str,
+    about: About,
+    question: Question<DB, About, T>,
+) -> Reply<'a, T> {
+    let query = Arc::new(TypedQuery { about, question });
+    let request = Request { connections, tables, failed, query };
+    downcast(compiled::lease_query(request, AfterDisconnect::Fail))
+}
+
+pub(crate) type AnyOutput = Box<dyn Any + Send>;
+
+trait AnyQuery<DB: Backend>: Send + Sync {
+    fn run<'c>(&'c self, link: &'c mut Link<'c, DB::Protocol>) -> Answer<'c, AnyOutput>;
+}
+
+struct TypedQuery<DB: Backend, About, T> {
+    about: About,
+    question: Question<DB, About, T>,
+}
+
+impl<DB: Backend, About: Send + Sync, T: Send + 'static> AnyQuery<DB> for TypedQuery<DB, About, T> {
+    fn run<'c>(&'c self, link: &'c mut Link<'c, DB::Protocol>) -> Answer<'c, AnyOutput> {
+        erase((self.question)(link, &self.about))
+    }
+}
+
+fn erase<T: Send + 'static>(answer: Answer<'_, T>) -> Answer<'_, AnyOutput> {
+    Box::pin(async { Ok(Box::new(answer.await?) as AnyOutput) })
+}
+
+fn downcast<T: 'static>(reply: Reply<'_, AnyOutput>) -> Reply<'_, T> {
+    Box::pin(async { Ok(*reply.await?.downcast().expect("`erase` has boxed this type")) })
+}
+
+#[derive(PartialEq)]
+pub(crate) enum AfterDisconnect {
+    Retry,
+    Fail,
+}
+
+pub(crate) struct Request<'a, DB: Backend> {
+    connections: &'a Arc<Connections<DB>>,
+    tables: &'a Arc<Tables>,
+    /// The start of the error message.
+    failed: &'static str,
+    /// An attempt shares it, because that finishes in the background if the caller is dropped.
+    query: Arc<dyn AnyQuery<DB>>,
+}
+
+impl<DB: Backend> Request<'_, DB> {
+    pub(crate) async fn send(self, after_disconnect: AfterDisconnect) -> Result<AnyOutput, Error> {
+        let may_retry = after_disconnect == AfterDisconnect::Retry;
+        match self.retry_conflicts().await {
+            Err(error) if may_retry && is_lost_answer::<DB>(&error) => self.retry_conflicts().await,
+            result => result,
+        }
+    }
+
+    async fn retry_conflicts(&self) -> Result<AnyOutput, Error> {
+        let started = Instant::now();
+        let mut was_read_only = false;
+        loop {
+            let conn = self.connections.take(User::LeaseQuery).await;
+            let conn = conn.map_err(|error| database_error::<DB>(self.failed, error))?;
+            let query = self.query.clone();
+            let tables = self.tables.clone();
+            let attempt = conn.first_request(|mut conn| async move {
+                // `conn` is captured first, so a failure closes it before the query's clean-up.
+                let mut link = conn.link(&tables);
+                let output = query.run(&mut link).await?;
+                conn.finished();
+                Ok(output)
+            });
+            match attempt.await {
+                Ok(output) => return Ok(output),
+                // After a failover, a new connection may reach the new primary.
+                Err(error) if !was_read_only && DB::Protocol::is_read_only(&error) => {
+                    was_read_only = true
+                }
+                Err(error) if is_passing::<DB>(&error) && started.elapsed() < CONTENTION_LIMIT => {
+                    sleep(jittered(CONTENTION_PAUSE)).await;
+                }
+                Err(error) => return Err(database_error::<DB>(self.failed, error)),
+            }
+        }
+    }
+}
+
+/// Contention, or a row that another transaction has rolled back between two statements.
+fn is_passing<DB: Backend>(error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::RowNotFound) || DB::Protocol::is_contention(error)
+}
