@@ -83,7 +83,12 @@ async fn main() -> anyhow::Result<()> {
     #[cfg(feature = "job")]
     let fence = jobs::start(pool.clone()).await?;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    axum::serve(listener, routes().route("/health", get(health)).with_state(pool)).await?;
+    let routes = routes().route("/health", get(health));
+    #[cfg(feature = "admin")]
+    println!("{:?}", fence.admin().status(&Default::default()).await?);
+    #[cfg(feature = "dashboard")]
+    let routes = routes.merge(fence_runtime::dashboard::Dashboard::new(fence.admin()).router());
+    axum::serve(listener, routes.with_state(pool)).await?;
     #[cfg(feature = "job")]
     fence.shutdown(std::time::Duration::from_secs(20)).await;
     Ok(())
