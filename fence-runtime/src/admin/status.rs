@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::FutureExt;
+
 use super::{
     Admin, Counts, DEFAULT_PAGE_SIZE, Health, LeaseReport, LeaseStatus, MAX_PAGE_SIZE, StatusPage,
     job_status::Jobs,
@@ -102,7 +104,7 @@ impl<DB: Backend> Admin<DB> {
     /// lease that matches the prefix.
     pub async fn status(&self, query: &StatusQuery) -> Result<StatusPage, Error> {
         if query.health.contains(&Health::Ok)
-            && let Some(page) = Box::pin(self.mostly_healthy(query)).await?
+            && let Some(page) = self.mostly_healthy(query).boxed().await?
         {
             return Ok(page);
         }

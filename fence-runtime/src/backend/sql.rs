@@ -1,5 +1,6 @@
 //! What differs between the SQL dialects, and how a list of statements is sent.
 
+use futures_util::{FutureExt, future::BoxFuture};
 use sqlx::{AssertSqlSafe, Executor};
 
 use super::{Conn, Driver, List, Response, Row, Tables, optional::Presence, values::Value};
@@ -94,22 +95,26 @@ pub struct Link<'c, P: Driver> {
 
 impl<P: Sql> Link<'_, P> {
     /// Needs no write access. After an error the connection must be closed.
-    pub(crate) async fn read(&mut self, list: List) -> sqlx::Result<Response<P>> {
-        P::run(self, list, false).await
+    pub(crate) fn read(&mut self, list: List) -> BoxFuture<'_, sqlx::Result<Response<P>>> {
+        self.run(list, false)
     }
 
     /// Fails on a standby, whose rows may be stale.
-    pub(super) async fn read_primary(&mut self, list: List) -> sqlx::Result<Response<P>> {
-        P::run(self, list, !P::ONE_WRITER).await
+    pub(super) fn read_primary(&mut self, list: List) -> BoxFuture<'_, sqlx::Result<Response<P>>> {
+        self.run(list, !P::ONE_WRITER)
     }
 
     /// Rolls back if the server rejects a statement, so that the caller can continue.
     pub(crate) async fn write(&mut self, list: List) -> sqlx::Result<Response<P>> {
-        let response = P::run(self, list, true).await;
+        let response = self.run(list, true).await;
         if let Err(sqlx::Error::Database(_)) = response {
             self.roll_back().await;
         }
         response
+    }
+
+    fn run(&mut self, list: List, writes: bool) -> BoxFuture<'_, sqlx::Result<Response<P>>> {
+        P::run(self, list, writes).boxed()
     }
 
     /// Follows an error, which may have ended the transaction, or the connection.

@@ -10,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{Either, select};
+use futures_util::{
+    FutureExt,
+    future::{Either, select},
+};
 use sqlx::{ConnectOptions, Connection, Executor, Pool};
 use tokio::{
     sync::Mutex,
@@ -101,7 +104,7 @@ impl<DB: Backend> Connector<DB> {
         let deadline = Instant::now() + limit;
         let options = unpanicked(async { self.options(purpose) }).await?;
         let hooked = Hooked::connect(self.pool.options(), options.clone());
-        let hooked = pin!(timeout_at(deadline, unpanicked(hooked)));
+        let hooked = pin!(timeout_at(deadline, unpanicked(hooked.boxed())));
         let is_reachable = AtomicBool::new(false);
         let rejected = pin!(self.diagnose(&options, limit, &is_reachable));
         let connected = match select(hooked, rejected).await {
@@ -153,7 +156,7 @@ impl<DB: Backend> Connector<DB> {
                 options.connect().await?.close().await
             };
             // In a task, so that the server never sees half a handshake.
-            match tokio::spawn(timeout_at(deadline, plain)).await {
+            match tokio::spawn(timeout_at(deadline, plain.boxed())).await {
                 Ok(Ok(Ok(()))) => is_reachable.store(true, Relaxed),
                 Ok(Ok(Err(error))) if Self::is_transient(&error) => return error,
                 _ => {}

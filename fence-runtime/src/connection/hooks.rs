@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use sqlx::{
     Pool,
     pool::{PoolConnection, PoolOptions},
@@ -47,7 +48,7 @@ impl<DB: Backend> Hooked<DB> {
         };
         // Pools of `#[sqlx::test]` share the permits of a parent pool. Leave those to the tests.
         let pool = of_one(hidden_sqlx::with_parent(hooks.clone(), of_one(PoolOptions::new())));
-        let conn = Some(pool.acquire().await?);
+        let conn = Some(pool.acquire().boxed().await?);
         Ok(Self { pool, conn, releasing: None })
     }
 
@@ -55,7 +56,7 @@ impl<DB: Backend> Hooked<DB> {
     pub(crate) fn release(&mut self, limit: Duration) {
         if let Some(conn) = self.conn.take() {
             let returned = answered(limit, hidden_sqlx::return_to_pool(conn));
-            self.releasing = Some(tokio::spawn(async move { drop(returned.await) }));
+            self.releasing = Some(tokio::spawn(returned.map(drop).boxed()));
         }
     }
 
@@ -67,7 +68,7 @@ impl<DB: Backend> Hooked<DB> {
             return Ok(false);
         }
         self.pool.set_connect_options(options);
-        self.conn = Some(self.pool.acquire().await?);
+        self.conn = Some(self.pool.acquire().boxed().await?);
         Ok(true)
     }
 

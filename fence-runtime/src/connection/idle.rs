@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join_all;
+use futures_util::{FutureExt, future::join_all};
 use tokio::{
     runtime::{Handle, Id},
     sync::watch,
@@ -95,7 +95,7 @@ impl<DB: Backend> IdleList<DB> {
         // One for each runtime, because another runtime may no longer be driven.
         if state.reapers.insert(runtime) {
             drop(state);
-            handle.spawn(Reaper(Arc::downgrade(self), runtime).run(self.wake.subscribe()));
+            handle.spawn(Reaper(Arc::downgrade(self), runtime).run(self.wake.subscribe()).boxed());
         }
     }
 

@@ -8,16 +8,21 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{runtime::Handle, time::timeout};
 
 use crate::backend::{Backend, Errors};
 
 /// The answer, if it comes in time. After an error the connection must be closed.
-pub(crate) async fn answered<T>(
+pub(crate) fn answered<'a, T: 'a>(
     limit: Duration,
-    question: impl Future<Output = T>,
-) -> Result<T, sqlx::Error> {
+    question: impl Future<Output = T> + Send + 'a,
+) -> impl Future<Output = Result<T, sqlx::Error>> + Send + 'a {
+    // Boxed, so that the timeout is compiled once for each type of answer and not for each caller.
+    with_timeout(limit, question.boxed())
+}
+
+async fn with_timeout<T>(limit: Duration, question: BoxFuture<'_, T>) -> Result<T, sqlx::Error> {
     unpanicked(timeout(limit, question)).await?.map_err(|_| no_answer(limit))
 }
 
@@ -75,7 +80,7 @@ impl<T: Send + 'static> Drop for ToTheEnd<T> {
     fn drop(&mut self) {
         if let Some(work) = self.work.take() {
             // On a runtime that has shut down, the work is dropped, and its connection closed.
-            self.runtime.spawn(async move { drop(work.await) });
+            self.runtime.spawn(work.map(drop).boxed());
         }
     }
 }

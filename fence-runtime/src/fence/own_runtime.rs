@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
     sync::oneshot,
@@ -31,13 +32,14 @@ pub(super) fn spawn_on(own: &Handle, spawn: Box<dyn FnOnce() + Send>) {
     let claim_for_own = claim.clone();
     // A runtime that has shut down drops the task, and with it the sender.
     let (responding, responded) = oneshot::channel::<()>();
-    own.spawn(async move {
+    let on_own = async move {
         if let Some(spawn) = claim_for_own() {
             spawn();
         }
         drop(responding);
-    });
-    caller.spawn(async move {
+    };
+    own.spawn(on_own.boxed());
+    let on_caller = async move {
         let is_silent = timeout(RESPONSE_TIMEOUT, responded).await.is_err();
         let Some(spawn) = claim() else { return };
         if is_silent {
@@ -47,5 +49,6 @@ pub(super) fn spawn_on(own: &Handle, spawn: Box<dyn FnOnce() + Send>) {
             );
         }
         spawn();
-    });
+    };
+    caller.spawn(on_caller.boxed());
 }

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use sqlx::Executor;
 use tracing::warn;
 
@@ -33,7 +34,7 @@ pub(super) async fn reject<DB: Backend>(
         Err(Error::new(ErrorKind::Config, format!("{cause}. {fix}")))
     };
     let transaction_mode = "the connections go through a pooler in transaction mode";
-    let name = answered(limit, Box::pin(statement_name::<DB>(conn))).await;
+    let name = answered(limit, statement_name::<DB>(conn)).await;
     if name.flatten().map_err(not_checked::<DB>)? == StatementName::OfPgBouncer {
         return wrong(transaction_mode);
     }
@@ -41,7 +42,7 @@ pub(super) async fn reject<DB: Backend>(
     // client gets them. Otherwise it uses start-up options, which a pooler does not pass on.
     if connections.connector.pooler == Some(Pooler::Session) {
         let options = connections.connector.options(Purpose::Setup);
-        let proof = Box::pin(DB::Protocol::keeps_session(options, conn, PROOF_LIMIT));
+        let proof = DB::Protocol::keeps_session(options, conn, PROOF_LIMIT);
         if !answered(limit + PROOF_LIMIT, proof).await.flatten().map_err(not_checked::<DB>)? {
             return wrong(
                 "the pooler did not deliver a notification to an idle connection, so it seems to \
@@ -123,7 +124,7 @@ async fn inspect<DB: Backend>(
 ) -> sqlx::Result<Findings> {
     DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_PINNED).await?;
     let settings = DB::Protocol::changed_settings(conn).await?;
-    let hook = Box::pin(session_hook(connector, conn)).await?;
+    let hook = session_hook(connector, conn).boxed().await?;
     let sees_names = DB::Protocol::statement_name(conn).await? == StatementName::OfSqlx;
     DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await?;
     Ok(Findings { hook, settings, sees_names })
@@ -135,7 +136,7 @@ async fn session_hook<DB: Backend>(
     conn: &mut DB::Connection,
 ) -> sqlx::Result<Option<(&'static str, String)>> {
     let id = fastrand::u64(..);
-    let Ok(mut hooked) = Box::pin(connector.connect(Purpose::Hooks(id), POOLER_PROBE_LIMIT)).await
+    let Ok(mut hooked) = connector.connect(Purpose::Hooks(id), POOLER_PROBE_LIMIT).boxed().await
     else {
         return Ok(None);
     };
@@ -148,13 +149,12 @@ async fn session_hook<DB: Backend>(
             DB::Protocol::session_command(conn, None, id).await?.map(|it| ("after_release", it));
     }
     if found.is_none() {
-        let acquired =
-            Box::pin(async { hooked.acquire(connector.options(Purpose::Hooks(id))).await });
+        let acquired = async { hooked.acquire(connector.options(Purpose::Hooks(id))).await };
         let _ = answered(POOLER_PROBE_LIMIT, acquired).await;
         found =
             DB::Protocol::session_command(conn, None, id).await?.map(|it| ("before_acquire", it));
     }
-    let _ = answered(POOLER_PROBE_LIMIT, Box::pin(hooked.close())).await;
+    let _ = answered(POOLER_PROBE_LIMIT, hooked.close()).await;
     Ok(found)
 }
 
@@ -164,7 +164,7 @@ async fn shares_sessions<DB: Backend>(
     may_pin: bool,
     limit: Duration,
 ) -> Result<bool, Error> {
-    let mut conn = Box::pin(connections.take(User::LeaseQuery)).await.map_err(not_checked::<DB>)?;
+    let mut conn = connections.take(User::LeaseQuery).await.map_err(not_checked::<DB>)?;
     let is_shared = answered(limit, DB::Protocol::shares_sessions(&mut conn, other, may_pin)).await;
     let is_shared = is_shared.flatten().map_err(not_checked::<DB>)?;
     conn.close().await;

@@ -2,6 +2,7 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -49,14 +50,14 @@ pub(crate) async fn start<DB: Backend>(
     builder: FenceBuilder<DB>,
 ) -> Result<Arc<Shared<DB>>, Error> {
     let mut startup = Startup::connect(&builder).await?;
-    let tables = Box::pin(startup.prepare(&builder, &mut Problems::StopAtFirst)).await?;
+    let tables = startup.prepare(&builder, &mut Problems::StopAtFirst).boxed().await?;
     for warning in &startup.warnings {
         warn!("{warning}");
     }
     let (Startup { mut conn, connections, limit, .. }, pool) = (startup, builder.pool);
     // With these tables, the acquire of plain `once` work also checks whether it may start.
     let link = &mut Link { conn: &mut conn, session: &mut Default::default(), tables: &tables };
-    let checked = answered(limit, Box::pin(handover::check::<DB::Protocol>(link))).await;
+    let checked = answered(limit, handover::check::<DB::Protocol>(link)).await;
     let import = checked.flatten().map_err(not_checked::<DB>)?.ok();
     let mut can_store_delays = false;
     if import.is_some() {
@@ -110,7 +111,7 @@ pub(crate) async fn start<DB: Backend>(
     };
     if is_imported == Some(false)
         && builder.migrate.is_some()
-        && let Err(error) = Box::pin(shared.check_work_tables()).await
+        && let Err(error) = shared.check_work_tables().boxed().await
     {
         warn!(target: import::TARGET, %error, "the import has stopped; a scheduler resumes it");
     }
@@ -190,7 +191,7 @@ impl<DB: Backend> Startup<DB> {
         // Before migrating: a transaction pooler would keep the migration lock.
         if DB::Protocol::HAS_POOLERS {
             let checked = match is_pooled {
-                true => Box::pin(pooler::check(connections, conn, schema.is_some(), limit)).await,
+                true => pooler::check(connections, conn, schema.is_some(), limit).boxed().await,
                 false => pooler::reject(connections, conn, limit).await,
             };
             match checked {
@@ -204,13 +205,7 @@ impl<DB: Backend> Startup<DB> {
 
         let topology = in_time::<DB, _>(limit, DB::Protocol::topology(conn)).await?;
         self.warnings.extend(topology.warning());
-        let home = Box::pin(home::find(
-            connector,
-            conn,
-            schema.as_deref(),
-            table_prefix,
-            migrate.is_some(),
-        ));
+        let home = home::find(connector, conn, schema.as_deref(), table_prefix, migrate.is_some());
         let Home { mut tables, mut owner, is_new } = in_time::<DB, _>(limit, home).await?;
         tables.topology = topology;
         self.tables = Some(tables.clone());
@@ -248,14 +243,14 @@ impl<DB: Backend> Startup<DB> {
             check_job_connection(connections, conn, is_pooled, limit).await?;
         }
         if builder.keeper_options.is_some() {
-            problems.check(Box::pin(check_renewal(connector, conn, &tables, limit)).await)?;
+            problems.check(check_renewal(connector, conn, &tables, limit).boxed().await)?;
         }
         // Last, so that a service that cannot start leaves its tables writable.
         #[cfg(feature = "migrate")]
         if migrate.is_some() {
             let installed =
                 super::protect::install(connector, conn, &tables, rules, is_pooled, limit);
-            in_time::<DB, _>(MIGRATION_LIMIT, Box::pin(installed)).await?;
+            in_time::<DB, _>(MIGRATION_LIMIT, installed).await?;
         }
         let plan =
             in_time::<DB, _>(limit, Plan::read_via::<DB>(conn, &tables, rules, is_pooled)).await;
@@ -278,12 +273,12 @@ pub(crate) async fn protection_sql<DB: Backend>(
     Ok(plan?.changes.into_iter().map(|change| change.sql).collect())
 }
 
-async fn in_time<DB: Backend, T>(
+/// Not an `async fn`, which would keep the large `step` in its own future before it is boxed.
+fn in_time<'a, DB: Backend, T: 'a>(
     limit: Duration,
-    step: impl Future<Output = Result<T, Error>>,
-) -> Result<T, Error> {
-    // Boxed, because an unoptimized build keeps several copies of a future on the stack.
-    answered(limit, Box::pin(step)).await.map_err(not_checked::<DB>)?
+    step: impl Future<Output = Result<T, Error>> + Send + 'a,
+) -> impl Future<Output = Result<T, Error>> {
+    answered(limit, step).map(|result| result.map_err(not_checked::<DB>)?)
 }
 
 pub(super) fn not_checked<DB: Backend>(error: sqlx::Error) -> Error {

@@ -7,7 +7,7 @@
 
 use std::{sync::Arc, thread::JoinHandle, time::Duration};
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep},
@@ -78,7 +78,8 @@ impl Keeper {
             .name("fence-keeper".into())
             .spawn(move || {
                 let _entered = telemetry.fence_span().entered();
-                runtime.block_on(event_loop::run(connections, tables, commands, connected));
+                let renewing = event_loop::run(connections, tables, commands, connected);
+                runtime.block_on(renewing.boxed_local());
             })
             .map_err(|error| failed("thread", error))?;
         let _ = first_attempt.await;

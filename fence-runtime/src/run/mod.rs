@@ -170,7 +170,7 @@ async fn find_takeover<DB: Backend>(shared: &Shared<DB>, run: &Run) {
     if run.lease.deadline().is_none_or(|deadline| deadline > Instant::now()) {
         return;
     }
-    let read = Box::pin(why_refused(shared, &run.id));
+    let read = why_refused(shared, &run.id).boxed();
     if let Either::Right((Some(loss), _)) = select(pin!(run.state.lost()), read).await
         && !loss.keeps_row()
     {
@@ -191,7 +191,7 @@ async fn store_late_attempt<DB: Backend>(shared: &Shared<DB>, run: &Run) {
         let failed = "the work's row could not be stored";
         shared.ask(failed, claim, |link, claim| Box::pin(start_late(link, claim))).await
     };
-    if let Err(error) = Box::pin(stored).await {
+    if let Err(error) = stored.boxed().await {
         tracing::warn!(
             lease = %id.name, job = &*run.info.job, %error,
             "the job has given up or postponed its work, but other runs may not learn of that"

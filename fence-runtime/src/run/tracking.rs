@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -44,7 +45,7 @@ pub(crate) async fn decide<DB: Backend>(
 ) -> Result<Vec<(Snapshot, Plan)>, Error> {
     let mut delay_error = None;
     if !shared.can_store_delays() && jobs.iter().any(|job| job.stores_delay()) {
-        delay_error = Box::pin(shared.check_delays()).await?;
+        delay_error = shared.check_delays().boxed().await?;
     }
     let plan = |at: usize, snapshot: &mut Snapshot| {
         snapshot.completions.extend_from_slice(known);
@@ -65,7 +66,7 @@ pub(crate) async fn decide<DB: Backend>(
         let is_reported = |it: &&Sighting| !reports_later || it.is_declared == Some(true);
         seen.extend(plan.changes.sightings.iter().filter(is_reported).cloned());
     }
-    Box::pin(sightings::report(shared, Reporter::Plan, seen.into())).await;
+    sightings::report(shared, Reporter::Plan, seen.into()).boxed().await;
     Ok(planned)
 }
 
@@ -153,7 +154,7 @@ async fn read_snapshots<DB: Backend>(
             Err(error)
                 if with_delays && error.as_sqlx().is_some_and(is_unusable::<DB::Protocol>) =>
             {
-                Box::pin(shared.check_delays()).await?;
+                shared.check_delays().boxed().await?;
                 with_delays = false;
             }
             read => return read,

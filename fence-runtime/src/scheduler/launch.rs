@@ -10,14 +10,12 @@ use super::{
 };
 use crate::{
     backend::Backend,
+    compiled,
     error::Error,
     plan::on_track::OnTrack,
     run::{
         CountedRun,
-        acquire::{
-            acquire,
-            batch::{BatchResponse, Startable, acquire_batch},
-        },
+        acquire::batch::{BatchResponse, Startable, acquire_batch},
         error::{NotStarted, RunError},
     },
     state::{active_run::Holding, shared::is_lost_answer, workers::WorkersBehind},
@@ -107,7 +105,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let shared = self.shared.clone();
         self.runs.push(Box::pin(async move {
             let _counted = CountedRun::new(shared.clone());
-            let acquired = acquire(&shared, &candidate.job).await;
+            let acquired = compiled::acquire(&shared, &candidate.job).await;
             Response::Acquired(candidate.into(), acquired)
         }));
     }

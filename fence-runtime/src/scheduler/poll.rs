@@ -184,7 +184,7 @@ async fn poll<DB: Backend>(
         return Err(Error::database(failed, sqlx::Error::PoolClosed));
     }
     if !has_tables {
-        Box::pin(shared.check_work_tables()).await?;
+        shared.check_work_tables().boxed().await?;
     }
     let sent = Instant::now();
     let polled = shared.ask(failed, cursor, |link, cursor| Box::pin(requests::poll(link, cursor)));

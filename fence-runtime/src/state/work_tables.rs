@@ -40,7 +40,7 @@ impl<DB: Backend> Shared<DB> {
         }
         let _turn = self.importing.lock().await;
         if !self.has_work_tables() {
-            self.check_work_tables().await?;
+            self.check_work_tables().boxed().await?;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! the transaction's snapshot. Renewals change the lease's row, and concurrent steps the work's.
 //! The record of the step or completion stays in the job's commit, so a crash repeats nothing.
 
-use futures_util::TryFutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -39,7 +39,7 @@ pub(super) async fn write<DB: Backend>(shared: &Shared<DB>, id: &Identity, updat
         });
         written.map_ok(Some)
     };
-    if Box::pin(until_known(id, write)).await.is_err() {
+    if until_known(id, write).boxed().await.is_err() {
         warn!(
             target: TARGET, lease = %id.name, token = %id.token,
             "a transaction was committed, but {failed}. If it has completed the work, the lease \
@@ -62,7 +62,7 @@ pub(super) async fn write_if_completed<DB: Backend>(
             Box::pin(done::is_proven(link, id, session))
         })
     };
-    if let Ok(Ok(true)) = timeout(RUN_RELEASE_LIMIT, Box::pin(until_known(id, look_up))).await {
+    if let Ok(Ok(true)) = timeout(RUN_RELEASE_LIMIT, until_known(id, look_up).boxed()).await {
         write(shared, id, updates.clone()).await;
     }
 }

@@ -15,7 +15,7 @@ use std::{
 };
 
 use futures_util::{
-    StreamExt,
+    FutureExt, StreamExt,
     future::BoxFuture,
     stream::{self, BoxStream},
     task::AtomicWaker,
@@ -127,7 +127,7 @@ impl<DB: Backend> Watch<DB> {
                 continue;
             }
             // In a task, so that it ends even if the job stops polling its statement.
-            match tokio::spawn(self.clone().check()).await.ok().flatten() {
+            match tokio::spawn(self.clone().check().boxed()).await.ok().flatten() {
                 _ if has_traffic() => idle_checks = 0,
                 Some(None) => break,
                 Some(Some(false)) if statement.is_some() => idle_checks += 1,

@@ -123,7 +123,7 @@ impl<DB: Backend> Transaction<DB> {
             let runtime = self.runtime();
             let lost =
                 compiled::silence(self.watch.clone(), None).map(move |()| lease.lose(Loss::Silent));
-            self.lent.insert(JoinSet::new()).spawn_on(lost, &runtime);
+            self.lent.insert(JoinSet::new()).spawn_on(lost.boxed(), &runtime);
         }
         self.for_job()
     }
@@ -184,12 +184,14 @@ impl<DB: Backend> Drop for Transaction<DB> {
         hidden_sqlx::start_rollback::<DB::Connection>(&mut conn);
         let closing = Ticket::new(&self.run, Stage::Settling);
         let suspension = self.suspension.take();
-        conn.runtime().clone().spawn(async move {
+        let runtime = conn.runtime().clone();
+        let close = async move {
             conn.close().await;
             // The open transaction blocks renewals until the connection is closed.
             drop(suspension);
             drop(closing);
-        });
+        };
+        runtime.spawn(close.boxed());
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::fmt::Write;
 
+use futures_util::{FutureExt, future::BoxFuture};
 use sqlx::{AssertSqlSafe, Connection, Executor};
 
 use super::{Pg, errors::is_unprepared};
@@ -149,7 +150,15 @@ impl Sql for Pg {
 
 /// Sends a list. If a hook or a job has deallocated its statements, this runs `undo` and sends the
 /// list again. The connection then writes its values in, because that would happen again.
-pub(super) async fn send(
+pub(super) fn send<'a>(
+    link: &'a mut Link<'_, Pg>,
+    list: &'a List,
+    undo: &'static str,
+) -> BoxFuture<'a, (Response<Pg>, sqlx::Result<()>)> {
+    bind_and_send(link, list, undo).boxed()
+}
+
+async fn bind_and_send(
     link: &mut Link<'_, Pg>,
     list: &List,
     undo: &'static str,

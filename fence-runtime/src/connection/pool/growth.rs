@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
@@ -21,12 +22,13 @@ impl<DB: Backend> Connections<DB> {
             return;
         }
         let pool = self.clone();
-        tokio::spawn(async move {
+        let growing = async move {
             if let Err(error) = pool.open_wanted(user).await {
                 debug!(%error, "a further job connection could not be opened; the job waits");
                 *next_growth = Instant::now() + RETRY_DELAY;
             }
-        });
+        };
+        tokio::spawn(growing.boxed());
     }
 
     async fn open_wanted(self: &Arc<Self>, user: User) -> sqlx::Result<()> {

@@ -12,7 +12,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join;
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, join},
+};
 use sqlx::Connection as _;
 use tokio::{
     runtime::Handle,
@@ -146,7 +149,14 @@ impl<DB: Backend> Connections<DB> {
     }
 
     /// An idle connection or a new one. Waits for the pool's `acquire_timeout`.
-    pub(crate) async fn take(self: &Arc<Self>, user: User) -> Result<Connection<DB>, sqlx::Error> {
+    pub(crate) fn take(
+        self: &Arc<Self>,
+        user: User,
+    ) -> BoxFuture<'_, sqlx::Result<Connection<DB>>> {
+        self.reuse_or_connect(user).boxed()
+    }
+
+    async fn reuse_or_connect(self: &Arc<Self>, user: User) -> sqlx::Result<Connection<DB>> {
         let (kind, limit) = (self.kind(user), self.connector.acquire_timeout());
         let requested = Instant::now();
         let admission = self.admit(user, limit).await?;
@@ -165,8 +175,8 @@ impl<DB: Backend> Connections<DB> {
             }
             // Boxed, because connecting is rare and its future is large.
             let connected = tokio::select! {
-                connected = Box::pin(self.connect(user, limit)) => connected,
-                () = Box::pin(self.make_room_in_pooler(user)) => continue,
+                connected = self.connect(user, limit).boxed() => connected,
+                () = self.make_room_in_pooler(user).boxed() => continue,
             };
             let error = match connected {
                 Ok(live) => break (live, false),
@@ -271,12 +281,12 @@ impl<DB: Backend> Connections<DB> {
             if !pings && live.run == user.run() {
                 return Some((live, true));
             }
-            let checked = Box::pin(async {
+            let checked = async {
                 match kind.purpose {
                     Purpose::Jobs(settings) => self.hand_over(&mut live, settings).await,
                     _ => live.conn.ping().await.map(|()| true),
                 }
-            });
+            };
             match answered(self.silence_timeout(), checked).await.flatten() {
                 Ok(true) => return Some((Live { run: user.run(), ..live }, !pings)),
                 Ok(false) => close_all(vec![live]).await,
@@ -293,7 +303,7 @@ impl<DB: Backend> Connections<DB> {
     ) -> Result<bool, sqlx::Error> {
         live.conn.release(self.connector.response_timeout);
         // `before_acquire` can have the connection replaced by a new one.
-        let acquired = Box::pin(live.conn.acquire(self.connector.options(self.jobs.purpose)));
+        let acquired = live.conn.acquire(self.connector.options(self.jobs.purpose)).boxed();
         if !opening_on(live.io_thread.as_deref(), acquired).await? {
             return Ok(false);
         }
@@ -305,7 +315,7 @@ impl<DB: Backend> Connections<DB> {
         let is_elsewhere = Handle::current().id() != self.own_runtime.id();
         let io_thread = is_elsewhere.then(|| IoThread::get(&self.io_thread));
         let io_thread = io_thread.transpose().map_err(sqlx::Error::Io)?;
-        let connecting = Box::pin(self.connector.connect(kind.purpose, limit));
+        let connecting = self.connector.connect(kind.purpose, limit).boxed();
         let mut conn = opening_on(io_thread.as_deref(), connecting).await?;
         let session = match &kind.purpose {
             Purpose::Jobs(settings) => {
@@ -326,7 +336,7 @@ impl<DB: Backend> Connections<DB> {
 
     /// A connection for the renewal thread. If the server is full, the others make room.
     pub(crate) async fn for_renewal(&self) -> Result<DB::Connection, sqlx::Error> {
-        let mut connecting = Box::pin(self.connector.connect_for_renewal(RENEWAL_LIMIT));
+        let mut connecting = self.connector.connect_for_renewal(RENEWAL_LIMIT).boxed();
         let connected = loop {
             match timeout(QUEUED_AFTER, &mut connecting).await {
                 Ok(connected) => break connected,
@@ -411,7 +421,7 @@ impl<DB: Backend> Connections<DB> {
         // A lease query can end after the last run, when the idle connections are already closed.
         let is_unneeded = user.run().is_none() && self.connector.pool.is_closed();
         if is_old || is_unneeded {
-            tokio::spawn(close_all(vec![live]));
+            tokio::spawn(close_all(vec![live]).boxed());
             return;
         }
         self.kind(user).idle.push(live, options.get_idle_timeout());

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use sqlx::{AssertSqlSafe, Executor};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
@@ -113,7 +114,7 @@ async fn apply<DB: Backend>(
     }
     let mut is_needed = true;
     if let Some((tables, rules)) = unlocked {
-        let now = Plan::read::<DB>(conn, tables, rules).await?;
+        let now = Plan::read::<DB>(conn, tables, rules).boxed().await?;
         is_needed = now.changes.iter().any(|it| it.sql == change.sql);
     }
     if is_needed {

@@ -1,5 +1,6 @@
 //! Compares the builder's protections with the triggers in the database.
 
+use futures_util::FutureExt;
 use sqlx::Executor;
 use tracing::warn;
 
@@ -48,11 +49,11 @@ impl Plan {
         is_pooled: bool,
     ) -> Result<Self, Error> {
         if !is_pooled {
-            return Self::read::<DB>(conn, tables, rules).await;
+            return Self::read::<DB>(conn, tables, rules).boxed().await;
         }
         let begin = DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_PINNED);
         begin.await.map_err(not_read::<DB>)?;
-        let plan = Self::read::<DB>(conn, tables, rules).await;
+        let plan = Self::read::<DB>(conn, tables, rules).boxed().await;
         let ended = DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await;
         plan.and_then(|plan| ended.map(|_| plan).map_err(not_read::<DB>))
     }

@@ -14,6 +14,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use tokio::{
     task::yield_now,
     time::{Instant, timeout},
@@ -156,7 +157,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
 
     async fn await_start(&self, run: &Run) -> Result<(), NotStarted> {
         if self.shared.workers.is_some() {
-            Box::pin(self.await_workers(run)).await?;
+            self.await_workers(run).boxed().await?;
         }
         if self.shared.stopping.has_begun() {
             return Err(shutting_down(&self.job.name));

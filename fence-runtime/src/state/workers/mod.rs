@@ -146,7 +146,8 @@ impl<DB: Backend> Workers<DB> {
         let mut is_logged = false;
         loop {
             // In a task, so that a job that stops polling its future does not keep a lock.
-            let polled = tokio::spawn(self.clone().backlog(id.clone(), scope.clone())).await;
+            let polled =
+                tokio::spawn(self.clone().backlog(id.clone(), scope.clone()).boxed()).await;
             let backlog = polled.map_err(|error| error.to_string())?;
             let Some(obstacle) = awaited.obstacle(backlog) else { return Ok(()) };
             if started.elapsed() >= LOGGED_AFTER && !is_logged {

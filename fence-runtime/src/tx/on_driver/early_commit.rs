@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::{runtime::Handle, time::timeout};
 
 use super::channel::Channel;
@@ -32,10 +33,11 @@ impl Drop for InspectOnDrop<'_> {
     fn drop(&mut self) {
         let Some(channel) = self.channel.cloned() else { return };
         let mut ticket = Ticket::new(&channel.run, Stage::Inspecting);
-        self.runtime.spawn(async move {
+        let inspect = async move {
             if let Ok(Some(end)) = timeout(LOOKUP_TIMEOUT, channel.abort()).await {
                 outcome::of_rollback(&mut ticket, &end);
             }
-        });
+        };
+        self.runtime.spawn(inspect.boxed());
     }
 }
