@@ -168,6 +168,7 @@ mod migrate {
     pub(crate) mod import;
 }
 mod model;
+mod order;
 mod plan;
 mod prune;
 mod run;

@@ -24,7 +24,7 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-const RUNTIME: &str = "text error limits model plan telemetry backend migrate connection \
+const RUNTIME: &str = "text order error limits model plan telemetry backend migrate connection \
                        run_state keeper state prune driver tx job run fence scheduler admin \
                        macro_support testing dashboard manual";
 /// It only forwards calls, from any folder of the runtime to any other.

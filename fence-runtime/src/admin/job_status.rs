@@ -15,6 +15,7 @@ use crate::{
         delay,
         run_end::outcome::{POSTPONED, SUCCEEDED},
     },
+    order::Order,
     plan::{
         phase::Delay,
         rows::{ScheduleRow, WorkRow},
@@ -52,9 +53,9 @@ impl Jobs {
     pub(super) fn statuses(&self, clock: &Clock, is_held: bool) -> (Vec<JobStatus>, u64) {
         let mut all =
             Vec::from_iter(self.schedules.iter().map(|it| self.of_schedule(it, clock, is_held)));
-        all.sort_by(|a, b| (a.health, &a.job).cmp(&(b.health, &b.job)));
+        all.order_by(|a, b| (a.health, &a.job).cmp(&(b.health, &b.job)));
         all.truncate(JOBS_LISTED);
-        all.sort_by(|a, b| a.job.cmp(&b.job));
+        all.order_by(|a, b| a.job.cmp(&b.job));
         let apart = self.work.iter().filter(|it| it.is_apart);
         let total = self.schedules.len() as u64 + apart.clone().next().map_or(0, |it| it.of_lease);
         all.extend(apart.map(|it| self.of_work(it, is_held)));

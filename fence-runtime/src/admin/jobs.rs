@@ -17,6 +17,7 @@ use crate::{
         },
     },
     error::{Error, ErrorKind},
+    order::Order,
 };
 
 /// The most job names that [`Admin::jobs`] reports. More are an error.
@@ -173,7 +174,7 @@ impl<DB: Backend> Admin<DB> {
         }));
         self.add_failures(clock, selector, &mut jobs).await?;
         self.add_successes(clock, selector, &mut jobs).await?;
-        jobs.sort_by_key(|it| (it.health.min(Health::Running), it.is_retired(), it.job.is_none()));
+        jobs.order_by_key(|it| (it.health.min(Health::Running), it.is_retired(), it.job.is_none()));
         let paused = clock.pauses.of_all().cloned().map(clean);
         Ok(JobsPage { now: at(clock.now), has_schedules: clock.has_schedules, paused, jobs })
     }

@@ -10,6 +10,7 @@ use crate::{
     },
     error::Error,
     model::schedule::Schedule,
+    order::Order,
     plan::rows::CONTINUOUS,
 };
 
@@ -64,7 +65,7 @@ impl<DB: Backend> Admin<DB> {
         let past = successors(schedule.after(clock.now - delay), |it| schedule.latest(it.at - 1));
         let period = |key: String| PeriodCounts { work_key: key, ..PeriodCounts::default() };
         let mut periods = Vec::from_iter(past.take(PERIODS + 1).map(|it| period(it.key)));
-        periods.sort_by(|a, b| a.work_key.cmp(&b.work_key));
+        periods.order_by(|a, b| a.work_key.cmp(&b.work_key));
         let first = periods.first().map(|it| it.work_key.clone()).unwrap_or_default();
         for select in periods::keys(&self.tables, clock, filter, &first) {
             self.read(select).await?.iter().for_each(|count| add(&mut periods, count));

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, time::SystemTime};
 use super::{
     Admin, MAX_PAGE_SIZE, Obstacle, Selector, UnfinishedCause, UnfinishedWork, values::at,
 };
-use crate::{backend::Backend, error::Error};
+use crate::{backend::Backend, error::Error, order::Order};
 
 /// How many pages of the list a summary examines, and how many groups it keeps.
 const PAGES: usize = 20;
@@ -71,7 +71,7 @@ impl<DB: Backend> Admin<DB> {
             }
         }
         let mut errors = Vec::from_iter(groups.into_values());
-        errors.sort_by_key(|group| Reverse(group.count));
+        errors.order_by_key(|group| Reverse(group.count));
         let total = self.total(clock, selector).await?;
         Ok(UnfinishedSummary { now: at(clock.now), total, errors, obstacles })
     }

@@ -35,6 +35,7 @@ use crate::{
         lease::{OwnerToken, Settings},
         run_end::{RunEnd, WorkEnd, outcome::SUPERSEDED},
     },
+    order::Order,
     run_state::loss::Loss,
 };
 
@@ -324,7 +325,7 @@ impl<DB: Backend> EventLoop<DB> {
     fn release(&mut self, mut conn: Conn<DB>, now: Instant) -> Started<DB> {
         self.releases_next = false;
         let mut batch = self.take_releases(now, RELEASES_AT_ONCE);
-        batch.sort_by(|a, b| a.claim.name.cmp(&b.claim.name));
+        batch.order_by(|a, b| a.claim.name.cmp(&b.claim.name));
         let limit = batch.iter().map(|release| release.limit).min();
         let ended = batch.iter().map(|release| (release.claim.clone(), release.outcome.clone()));
         let ended: Vec<_> = ended.collect();

@@ -12,11 +12,14 @@ use super::{
     rows::{NEW, ScheduleRow, Span, SpanKind, WorkRow, WorkState},
     snapshot::Snapshot,
 };
-use crate::model::{
-    delay::MAX_WAITING_PERIODS,
-    period::Times,
-    schedule::{Occurrence, Schedule},
-    status_names::UnfinishedCause::Missed,
+use crate::{
+    model::{
+        delay::MAX_WAITING_PERIODS,
+        period::Times,
+        schedule::{Occurrence, Schedule},
+        status_names::UnfinishedCause::Missed,
+    },
+    order::Order,
 };
 
 /// How many missed occurrences the history records one by one. Older ones share a record.
@@ -252,7 +255,7 @@ impl<'a> Calendar<'a> {
         let done = || snapshot.completions.iter();
         let rows = Vec::from_iter(rows.into_iter().flat_map(|row| {
             let mut parts = Vec::from_iter(done().filter_map(|it| row.with_key(&it.key)));
-            parts.sort_by_key(|it| it.period_end);
+            parts.order_by_key(|it| it.period_end);
             parts.iter().for_each(|part| self.claim(part));
             row.without(&parts)
         }));
@@ -315,7 +318,7 @@ impl<'a> Calendar<'a> {
         let excess = self.spans.iter().filter(|it| is_past(it)).count().saturating_sub(SPANS_KEPT);
         if excess > 0 {
             // One span without a schedule stands for the oldest ones.
-            self.spans.sort_by_key(|it| it.ends_at);
+            self.spans.order_by_key(|it| it.ends_at);
             let old = Vec::from_iter(self.spans.extract_if(.., |it| is_past(it)).take(excess + 1));
             let (starts_at, ends_at) = (old[0].starts_at, old[excess].ends_at);
             self.spans.push(self.row.span(SpanKind::Assigned, starts_at, ends_at));

@@ -7,7 +7,10 @@ use super::{
     calendar::Calendar,
     rows::{Span, SpanKind},
 };
-use crate::model::{period::Times, schedule::Schedule};
+use crate::{
+    model::{period::Times, schedule::Schedule},
+    order::Order,
+};
 
 /// How many `missed` spans are kept: the newest and the longest older ones.
 const MISSED_KEPT: usize = 4;
@@ -16,7 +19,7 @@ impl Calendar<'_> {
     pub(super) fn note_missed(&mut self, starts_at: i64, ends_at: i64) {
         let mut missed =
             Vec::from_iter(self.spans.extract_if(.., |it| it.kind == SpanKind::Missed));
-        missed.sort_by_key(|it| it.starts_at - it.ends_at);
+        missed.order_by_key(|it| it.starts_at - it.ends_at);
         missed.truncate(MISSED_KEPT - 1);
         self.spans.extend(missed);
         self.spans.push(self.row.span(SpanKind::Missed, starts_at, ends_at));

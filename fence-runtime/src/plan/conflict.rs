@@ -13,7 +13,10 @@ use super::{
     rules::Rules,
     snapshot::Snapshot,
 };
-use crate::model::{schedule::Schedule, status_names::UnfinishedCause};
+use crate::{
+    model::{schedule::Schedule, status_names::UnfinishedCause},
+    order::Order,
+};
 
 pub(crate) const SHARED_KEY: &str =
     "another job on this lease has the same work key. Give one of them a lease of its own";
@@ -57,7 +60,7 @@ impl WorkRow {
         if taken.is_empty() {
             return None;
         }
-        taken.sort_by_key(|it| it.period_end);
+        taken.order_by_key(|it| it.period_end);
         let mut parts = self.without(&taken);
         parts.extend(taken.into_iter().map(Self::into_conflict));
         Some(parts)

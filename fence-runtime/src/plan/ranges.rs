@@ -3,7 +3,10 @@
 use std::iter::successors;
 
 use super::rows::{WorkRow, is_time};
-use crate::model::{period::Times, schedule::Schedule};
+use crate::{
+    model::{period::Times, schedule::Schedule},
+    order::Order,
+};
 
 /// The length of the date in a key. Within a day, a repeated hour can put keys out of order.
 const DATE: usize = "2027-03-02".len();
@@ -127,7 +130,7 @@ impl WorkRow {
     /// These parts, which are in order, and the rest between them.
     pub(crate) fn split(&self, parts: &[Self]) -> Vec<Self> {
         let mut all = [self.without(parts), parts.to_vec()].concat();
-        all.sort_by_key(|it| it.period_end);
+        all.order_by_key(|it| it.period_end);
         all
     }
 

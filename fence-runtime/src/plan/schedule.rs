@@ -21,6 +21,7 @@ use crate::{
         status_names::UnfinishedCause::{self, GivenUp, Missed, Retired, TooLate},
         work::Required,
     },
+    order::Order,
 };
 
 pub(crate) fn plan_schedule(snapshot: &Snapshot, rules: Rules<'_>, schedule: &Schedule) -> Plan {
@@ -253,7 +254,7 @@ fn review(
 ) -> (Vec<WorkRow>, bool) {
     let (snapshot, mut candidates, mut needs_lock) = (calendar.snapshot, Vec::new(), false);
     let mut rows = Vec::from_iter(snapshot.own_work().cloned().chain(calendar.due.drain(..)));
-    rows.sort_by_key(|row| row.period_end);
+    rows.order_by_key(|row| row.period_end);
     let last_given_up =
         rows.iter().filter(|it| it.is_dropped_failure()).map(|it| it.updated_at).max();
     let due_periods =
@@ -388,7 +389,7 @@ fn choose(
     let attempted = Vec::from_iter(candidates.extract_if(.., |row| rules.is_attempted(row)));
     // Half-done work goes first. Then the fewest attempts do, so that a failure blocks nothing.
     // `run_due` ends a job's turn with an occurrence that is newer than the call, so that is last.
-    candidates.sort_by_key(|row| {
+    candidates.order_by_key(|row| {
         let is_resumed =
             row.continues_its_steps(job.start_delay) && row.phase().delay() != Delay::Postponed;
         (

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     backend::Backend,
     error::Error,
+    order::Order,
     plan::{
         Step,
         amend::{Amendment, amend},
@@ -171,7 +172,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
     fn describe_slots(&self) -> String {
         let now = self.clock.now().local;
         let mut holders = Vec::from_iter(self.core.slot_holders());
-        holders.sort_by_key(|(_, since)| *since);
+        holders.order_by_key(|(_, since)| *since);
         let named = holders.iter().take(HOLDERS_NAMED).map(|(key, since)| {
             let seconds = (now - since) / 1_000_000;
             format!("{} on {} for {seconds}s", key.job().name, excerpt(key.lease(), 60))

@@ -35,6 +35,7 @@ use crate::{
         fault::{Fault, Point},
         work::Work,
     },
+    order::Order,
     run::error::RunError,
     state::injector::Injector,
 };
@@ -218,7 +219,7 @@ where
             }
         }
         await_tasks(tasks).await;
-        found.scenarios.sort_by_key(|scenario| scenario.obstacle);
+        found.scenarios.order_by_key(|scenario| scenario.obstacle);
         found.changed = changed_tables(&before, &self.contents().await?);
         found.nested = self.nested_leases().await?;
         self.reopen().await?;

@@ -14,6 +14,7 @@ use crate::{
         run_end::RunEnd,
         work::{Key, WorkQuery, end_of_key},
     },
+    order::Order,
 };
 
 /// `{lease_columns}`: a [`LeaseRow`].
@@ -204,7 +205,7 @@ pub(crate) async fn take_all<P: Leases>(
     holder: &str,
 ) -> sqlx::Result<Vec<(usize, bool)>> {
     let mut order: Vec<usize> = (0..wanted.len()).collect();
-    order.sort_by_key(|&at| &wanted[at].claim.name);
+    order.order_by_key(|&at| &wanted[at].claim.name);
     let mut last_job = None;
     let list = List::from_iter(order.iter().map(|&at| {
         let Wanted { claim, job, token, valid, ttl } = &wanted[at];

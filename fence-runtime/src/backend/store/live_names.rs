@@ -2,6 +2,7 @@
 
 use crate::{
     backend::{Link, List, Sql, columns::constant_table, statement::Dialect, values},
+    order::Order,
     plan::conflict::Sighting,
 };
 
@@ -25,7 +26,7 @@ pub(crate) async fn report<P: Sql>(
 ) -> sqlx::Result<()> {
     // All replicas lock the rows in one order, and PostgreSQL rejects a row that comes twice.
     let mut sorted = Vec::from_iter(sightings);
-    sorted.sort_by_key(|it| (&it.lease, &it.job, &it.other_job));
+    sorted.order_by_key(|it| (&it.lease, &it.job, &it.other_job));
     sorted.dedup_by_key(|it| (&it.lease, &it.job, &it.other_job));
     let rows = sorted.into_iter().map(|it| {
         values!(

@@ -7,6 +7,7 @@ use super::{delays, history, leases::CREATE_LEASE, transitions};
 use crate::{
     backend::{Columns, Leases, Link, List, Note, Values, statements, values},
     model::lease::LeaseName,
+    order::Order,
     plan::{
         changes::{Changes, ScheduleChange, Transition},
         retirement::Absence,
@@ -198,7 +199,7 @@ pub(crate) async fn save<P: Leases>(
     history: Option<Duration>,
 ) -> sqlx::Result<Vec<bool>> {
     let mut order = Vec::from_iter(0..unsaved.len());
-    order.sort_by_key(|&at| &unsaved[at].lease);
+    order.order_by_key(|&at| &unsaved[at].lease);
     let list = |with_leases: bool| {
         List::from_iter(order.iter().map(|&at| {
             let Unsaved { lease, creates_lease, changes } = &unsaved[at];

@@ -21,6 +21,7 @@
 use crate::{
     backend::handover::OldState,
     model::{period::Times, run_end::outcome::SUCCEEDED, schedule::Schedule},
+    order::Order,
     plan::rows::{Span, SpanKind, is_time},
 };
 
@@ -108,7 +109,7 @@ impl Checkpoint {
         let text = state.checkpoint.clone().unwrap_or_else(settled);
         let mut parsed = Self::default();
         text.lines().try_for_each(|line| parsed.parse(line))?;
-        parsed.entries.sort_by_key(|entry| entry.times.at);
+        parsed.entries.order_by_key(|entry| entry.times.at);
         let succeeded_at = state.retry_at.map(|at| at.saturating_sub(state.backoff));
         let succeeded_at = succeeded_at.filter(|_| state.outcome.as_deref() == Some(SUCCEEDED));
         let latest = state.work_key.as_ref().and_then(|key| parsed.entry_mut(key));

@@ -3,6 +3,7 @@
 use super::checkpoint::{Checkpoint, Entry, Status};
 use crate::{
     backend::handover::OldState,
+    order::Order,
     plan::{
         damage::damaged,
         rows::{CONTINUOUS, JobState, NameRow, ScheduleRow, Span, SpanKind, is_time, new_version},
@@ -81,7 +82,7 @@ pub(super) fn jobs(states: &[OldState], now: i64) -> Vec<Job<'_>> {
 
 impl<'a> Job<'a> {
     fn new(id: i64, mut names: Vec<Name<'a>>, now: i64) -> Self {
-        names.sort_by_key(|it| {
+        names.order_by_key(|it| {
             let Checkpoint { listed_at, .. } = it.checkpoint;
             std::cmp::Reverse((
                 it.checkpoint.frontier(),
@@ -212,7 +213,7 @@ fn set_position(row: &mut ScheduleRow, old: &Checkpoint) -> Vec<Span> {
     spans
         .extend(early.clone().map(|&(from, through)| row.span(SpanKind::Early, from - 1, through)));
     row.early_from = early.map(|(from, _)| from - 1).min();
-    spans.sort_by_key(|span| (span.kind.as_str(), span.ends_at));
+    spans.order_by_key(|span| (span.kind.as_str(), span.ends_at));
     spans.dedup_by_key(|span| (span.kind, span.ends_at));
     schedule.iter().for_each(|schedule| row.apply_edit_rules(schedule, &spans));
     spans

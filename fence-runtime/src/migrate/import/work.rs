@@ -14,6 +14,7 @@ use crate::{
         run_end::outcome::{LOST, SUCCEEDED},
         status_names::{RequestKind, UnfinishedCause},
     },
+    order::Order,
     plan::{
         continuous::continuous_key,
         request::{request_key, retry_id},
@@ -38,7 +39,7 @@ pub(super) fn convert(
     let mut rows = Rows::new();
     // Of the rows that several names have for one key, the one that is still tried or listed wins.
     let mut states = Vec::from_iter(states);
-    states.sort_by_key(|it| (!is_closed(it), it.retry_at.is_some(), it.updated_at));
+    states.order_by_key(|it| (!is_closed(it), it.retry_at.is_some(), it.updated_at));
     let not_done = || states.iter().filter(|it| it.done_at.is_none());
     // Among listed rows the first one wins, so the newest goes first.
     for state in not_done().rev().filter(|it| it.unit.starts_with("unfinished") && !is_closed(it)) {
@@ -134,7 +135,7 @@ fn add_listed(rows: &mut Rows, jobs: &mut [Job<'_>], state: &OldState, now: i64)
         jobs.iter().any(|job| Some(job.row.schedule_id) == row.schedule_id && job.names.len() > 1);
     let mut known =
         Vec::from_iter(same_job().take_while(|_| has_twins).filter_map(|it| row.overlap(it)));
-    known.sort_by_key(|it| it.period_end);
+    known.order_by_key(|it| it.period_end);
     let parts = if known.is_empty() { vec![row] } else { row.without(&known) };
     rows.extend(parts.into_iter().map(|it| (it.work_key.clone(), it)));
 }

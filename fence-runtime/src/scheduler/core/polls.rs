@@ -1,7 +1,7 @@
 //! When to poll, and what a poll's result means for paused keys.
 
 use super::{Command, Core, Obstacle, PausedNames, State};
-use crate::{backend::requests::Cursor, plan::request::Pending};
+use crate::{backend::requests::Cursor, order::Order, plan::request::Pending};
 
 /// In microseconds: the longest time between polls during an outage or a pause.
 const LONGEST_SHORT_INTERVAL: i64 = 5_000_000;
@@ -92,7 +92,7 @@ impl Core {
         let affected = self.entries.iter().filter(|(_, entry)| is_affected(entry.state));
         let mut affected = Vec::from_iter(affected.map(|(key, it)| (it.position, key.clone())));
         // The order of a hash map would make a seeded test differ from run to run.
-        affected.sort_by_key(|(position, _)| *position);
+        affected.order_by_key(|(position, _)| *position);
         for (_, key) in affected {
             self.wake(&key);
         }

@@ -11,6 +11,7 @@ use std::{
 use super::{Core, JobId, Key, Mode, State, queues::Lane, state::Mark};
 use crate::{
     backend::requests::{Cursor, REQUESTS_READ},
+    order::Order,
     plan::{
         request::{Pending, Request},
         rows::WorkKind,
@@ -120,8 +121,8 @@ impl Core {
             return;
         }
 
-        triggers.sort_by_key(|it| it.requested_at);
-        retries.sort_by(|a, b| a.request.id.cmp(&b.request.id));
+        triggers.order_by_key(|it| it.requested_at);
+        retries.order_by(|a, b| a.request.id.cmp(&b.request.id));
         self.requests.has_unknown_jobs = false;
         let mut has_new = false;
         for pending in triggers.into_iter().chain(retries) {
