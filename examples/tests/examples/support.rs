@@ -29,7 +29,7 @@ pub fn example(name: &str) -> Command {
     let _one_at_a_time = BUILDS.lock().unwrap_or_else(PoisonError::into_inner);
     if !program.exists() {
         let profile = match folder.file_name().and_then(|name| name.to_str()) {
-            Some("debug") | None => "dev",
+            Some("debug") | None => "test",
             Some(profile) => profile,
         };
         let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));

@@ -26,7 +26,13 @@ async fn a_healthy_run_logs_nothing_above_info() {
 #[tokio::test]
 async fn explore_reports_a_job_that_does_not_return() {
     let db = sqlite().await;
-    let endless = || -> TestJob<SqliteDb> { job("relay", |_| Box::pin(pending())) };
+    let endless = || -> TestJob<SqliteDb> {
+        job("relay", |_| {
+            // From here on the runtime skips to its next timer, so the timeout takes no minute.
+            tokio::time::pause();
+            Box::pin(pending())
+        })
+    };
     let explored = explore(&db.fence().await, async || Ok(()), endless, async || Ok(())).await;
     let failure = explored.unwrap_err().to_string();
     assert!(failure.contains("the job did not return") && !failure.contains("mutex"), "{failure}");
