@@ -211,6 +211,8 @@ async fn a_part_that_is_dropped_half_way_is_not_committed<D: TestDb>(db: D) {
                         )
                         .await
                         .unwrap();
+                        // SQLite's thread can respond so quickly that no other await is pending.
+                        tokio::task::yield_now().await;
                         Ok::<_, Error>(())
                     });
                     let done = cut(at, part).await.is_some();
@@ -226,7 +228,7 @@ async fn a_part_that_is_dropped_half_way_is_not_committed<D: TestDb>(db: D) {
         assert_eq!(count(&db, run).await, i64::from(whole), "dropped at poll {at}");
         at += 1;
     }
-    assert!(at > 1, "{at}");
+    assert!(at > 2, "no round has dropped the savepoint");
 }
 
 async fn a_part_that_is_dropped_inside_another_is_not_committed<D: TestDb>(db: D) {
