@@ -95,7 +95,7 @@ const DELETE_EXISTS: Form = Form {
     ),
     happened: "SELECT 1 - count(*) FROM drafts",
 };
-/// The form that the tests call "the article's statement": it joins the run with its lease.
+/// One UPDATE that joins the run with its lease.
 const JOIN: Form = update(
     "UPDATE runs r JOIN leases l ON l.lease_name = 'job'
         SET r.status = 'done by a', r.fence_token = 1
@@ -351,9 +351,9 @@ mod control_is_saved {
     }
 }
 
-/// The article's statement is safe on InnoDB, at every isolation level: it also locks the lease
+/// The joined UPDATE is safe on InnoDB, at every isolation level: it also locks the lease
 /// row, which it only reads.
-mod article {
+mod joined_update {
     use super::*;
 
     cells! {
@@ -384,13 +384,13 @@ mod heartbeat {
     use super::*;
 
     fence_tests::conformance! { on mysql, mariadb:
-        waits_for_the_article_s_statement,
+        waits_for_a_joined_update,
         waits_for_a_lock_on_the_row,
         waits_for_a_guard_that_touches_the_row,
         passes_the_lock_on_the_token,
     }
 
-    async fn waits_for_the_article_s_statement(db: InnoDb) {
+    async fn waits_for_a_joined_update(db: InnoDb) {
         waits(db, JOIN).await;
     }
 
@@ -430,12 +430,12 @@ mod deadlock {
     use super::*;
 
     fence_tests::conformance! { on mysql, mariadb:
-        of_the_article_s_statement_with_a_takeover_that_claims,
+        of_a_joined_update_with_a_takeover_that_claims,
     }
 
-    /// The article's statement locks the run first and then the lease. A takeover that also claims
+    /// The joined UPDATE locks the run first and then the lease. A takeover that also claims
     /// the run in its own transaction locks them in the opposite order.
-    async fn of_the_article_s_statement_with_a_takeover_that_claims(db: InnoDb) {
+    async fn of_a_joined_update_with_a_takeover_that_claims(db: InnoDb) {
         let mut stage = Stage::set(db, READ_COMMITTED, JOIN).await;
         assert_eq!(stage.b.ok(format!("BEGIN; {TAKE_OVER}")).await.rows, 1);
         let mut write = stage.a.start(stage.form.write);
