@@ -75,7 +75,7 @@ impl RunState {
         refusal
     }
 
-    fn check(&self, tx: &TxState, request: &Request) -> Result<(), Refusal> {
+    pub(super) fn check(&self, tx: &TxState, request: &Request) -> Result<(), Refusal> {
         let halt = self.halts.first().filter(|_| !tx.records_effect);
         match request {
             Request::ReadRecord => self.check_completion(),

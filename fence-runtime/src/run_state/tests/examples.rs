@@ -31,6 +31,19 @@ fn an_unknown_commit_outranks_everything_but_a_later_commit() {
 }
 
 #[test]
+fn a_plain_commit_is_not_progress() {
+    assert!(!after([COMMITTED]).has_progressed());
+    assert!(after([TxEnd::Committed(Progress::Stepped), COMMITTED]).has_progressed());
+}
+
+#[test]
+fn a_loss_after_the_last_commit_does_not_fail_the_job() {
+    let mut state = after([COMMITTED]);
+    state.apply(Event::Lost(Loss::Expired));
+    assert_eq!(state.verdict(JobEnd::Ok).report, Report::Succeeded);
+}
+
+#[test]
 fn lost_says_how_the_last_transaction_ended() {
     for (end, last) in [
         (None, None),

@@ -15,17 +15,29 @@ use crate::{
 
 type Property = fn(&World) -> bool;
 
-const PROPERTIES: [(&str, Property); 5] = [
+const COMMITS: [Progress; 3] = [Progress::None, Progress::Stepped, Progress::Completed];
+
+const PROPERTIES: [(&str, Property); 9] = [
     ("a reported rollback has written nothing", reports_true_outcome),
     ("a known completion is reported", reports_completion),
     ("no effect starts without its record", starts_only_recordable_effects),
     ("an unrecorded write is not retried", retries_no_unrecorded_write),
     ("the verdict waits only for live tickets", waits_only_for_live_tickets),
+    ("a safe commit is admitted", admits_safe_commits),
+    ("an unsafe commit is refused", refuses_unsafe_commits),
+    ("a rejection after the last commit is reported", reports_rejection),
+    ("a job without a work key has no work to give up", gives_up_only_keyed_work),
 ];
 
 #[test]
 fn the_properties_hold_in_every_order_of_events() {
-    let first = Rc::new(World::new());
+    for has_work_key in [false, true] {
+        visit_every_state(World::new(has_work_key));
+    }
+}
+
+fn visit_every_state(first: World) {
+    let first = Rc::new(first);
     let mut origins = HashMap::from([(first.clone(), None::<(Rc<World>, Move)>)]);
     let mut queue = VecDeque::from([first]);
     while let Some(world) = queue.pop_front() {
@@ -98,6 +110,7 @@ fn starts_only_recordable_effects(world: &World) -> bool {
 fn retries_no_unrecorded_write(world: &World) -> bool {
     let facts = world.facts;
     !facts.knows_unrecorded_write
+        || !facts.has_work_key
         || facts.knows_completion
         || facts.knows_takeover
         || in_every_verdict(world, |verdict| matches!(verdict.work, WorkEnd::GivenUp(_)))
@@ -108,4 +121,43 @@ fn waits_only_for_live_tickets(world: &World) -> bool {
     let must_wait = world.calls.iter().any(|call| is_ending(call.at));
     let tickets: u32 = world.state.transactions.counts.iter().sum();
     world.state.is_settled() != must_wait && tickets as usize == world.calls.len()
+}
+
+/// Work must not continue after something that its records lack, or complete without a step.
+fn is_safe(world: &World, progress: Progress) -> bool {
+    let facts = world.facts;
+    let lacks_record = facts.knows_unrecorded_write || facts.unsettled_effects.contains(&true);
+    let lacks_step = facts.has_stopped_step && progress == Progress::Completed;
+    !facts.has_work_key || !(lacks_record || lacks_step)
+}
+
+/// The response that one more transaction of the job would get at this stage.
+fn admits(world: &World, stage: Stage, request: Request) -> bool {
+    let tx = TxState { stage, turn: None, records_effect: false };
+    world.state.check(&tx, &request).is_ok()
+}
+
+/// Even after a loss, because the lock of an open transaction prevents a takeover.
+fn admits_safe_commits(world: &World) -> bool {
+    COMMITS.into_iter().all(|progress| {
+        !is_safe(world, progress) || admits(world, Stage::Used, Request::Commit(progress))
+    })
+}
+
+fn refuses_unsafe_commits(world: &World) -> bool {
+    COMMITS.into_iter().filter(|progress| !is_safe(world, *progress)).all(|progress| {
+        !admits(world, Stage::Used, Request::Commit(progress))
+            && !admits(world, Stage::Wanted, Request::Guard(progress))
+    })
+}
+
+fn reports_rejection(world: &World) -> bool {
+    !world.facts.ends_with_rejection
+        || world.facts.knows_completion
+        || world.state.verdict(JobEnd::Ok).report != Report::Succeeded
+}
+
+fn gives_up_only_keyed_work(world: &World) -> bool {
+    world.facts.has_work_key
+        || in_every_verdict(world, |verdict| !matches!(verdict.work, WorkEnd::GivenUp(_)))
 }

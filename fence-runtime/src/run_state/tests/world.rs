@@ -25,6 +25,7 @@ pub(super) struct World {
 /// Kept without reading the run's state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Facts {
+    pub(super) has_work_key: bool,
     /// The database has committed all or part of the transaction that the job has left last.
     pub(super) last_has_written: bool,
     pub(super) knows_completion: bool,
@@ -33,6 +34,11 @@ pub(super) struct Facts {
     pub(super) knows_takeover: bool,
     /// Of an early commit or an unstorable effect.
     pub(super) knows_unrecorded_write: bool,
+    /// The effects that may have happened without the job getting their result.
+    pub(super) unsettled_effects: [bool; CALLS],
+    pub(super) has_stopped_step: bool,
+    /// A transaction was refused for a lost lease, and the job has left no other since.
+    pub(super) ends_with_rejection: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -107,7 +113,7 @@ pub(super) fn effect_name(effect: usize) -> Arc<str> {
 }
 
 impl Call {
-    fn actions(&self) -> Vec<Action> {
+    fn actions(&self, has_work_key: bool) -> Vec<Action> {
         use Action::*;
         use Written::{All, Nothing, Part};
         let stepped = Progress::Stepped;
@@ -121,7 +127,8 @@ impl Call {
                 for written in [Nothing, Part] {
                     actions.extend([RollBack(written), DropAndInspect(written)]);
                 }
-                for progress in [stepped, Progress::Completed] {
+                let step = has_work_key.then_some(stepped);
+                for progress in [Progress::None, Progress::Completed].into_iter().chain(step) {
                     actions.extend([Nothing, Part, All(progress)].map(|it| Commit(progress, it)));
                 }
                 actions
@@ -139,8 +146,9 @@ impl Call {
 }
 
 impl World {
-    pub(super) fn new() -> Self {
-        Self { state: RunState::new(true), calls: Vec::new(), started: 0, facts: Facts::default() }
+    pub(super) fn new(has_work_key: bool) -> Self {
+        let facts = Facts { has_work_key, ..Facts::default() };
+        Self { state: RunState::new(has_work_key), calls: Vec::new(), started: 0, facts }
     }
 
     pub(super) fn moves(&self) -> Vec<Move> {
@@ -149,19 +157,20 @@ impl World {
             moves.extend([Move::NoRenewal, Move::Overrun, Move::Expiry, Move::Takeover]);
         }
         if self.started < CALLS {
-            let guards = [Progress::Stepped, Progress::Completed].map(Start::Guard);
+            moves.push(Move::Start(Start::Transaction));
+            moves.extend([Progress::None, Progress::Completed].map(Start::Guard).map(Move::Start));
+        }
+        if self.started < CALLS && self.facts.has_work_key {
             let is_running = |effect| self.calls.iter().any(|call| call.effect == Some(effect));
             // The job calls a new effect, or repeats one that has halted the run.
             let names = if self.state.halts.first().is_some() { CALLS } else { 1 };
             let effects = (0..CALLS).filter(|it| !is_running(*it)).take(names).map(Start::Effect);
-            let starts = [Start::Transaction, Start::Step, Start::PausedStep]
-                .into_iter()
-                .chain(guards)
-                .chain(effects);
+            let starts = [Start::Step, Start::PausedStep].into_iter().chain(effects);
             moves.extend(starts.map(Move::Start));
         }
         for (index, call) in self.calls.iter().enumerate() {
-            moves.extend(call.actions().into_iter().map(|action| Move::Call(index, action)));
+            let actions = call.actions(self.facts.has_work_key);
+            moves.extend(actions.into_iter().map(|action| Move::Call(index, action)));
         }
         moves
     }
@@ -269,7 +278,10 @@ impl World {
                 self.leave(Written::Nothing);
             }
             (Action::Reject, at) => match self.state.reject(&mut call.tx, Loss::Outdated) {
-                Refusal::Lost(_) => self.note_takeover(),
+                Refusal::Lost(_) => {
+                    self.facts.ends_with_rejection = true;
+                    self.note_takeover();
+                }
                 _ if at == At::Closure => _ = self.leave(Written::Nothing),
                 _ => {}
             },
@@ -292,6 +304,7 @@ impl World {
                 self.facts.knows_completion |= progress == Progress::Completed;
                 self.end(call, TxEnd::Committed(progress));
                 if let Some(effect) = call.effect.take() {
+                    self.facts.unsettled_effects[effect] = false;
                     self.state.apply(Event::EffectSettled(effect_name(effect)));
                 }
             }
@@ -307,7 +320,11 @@ impl World {
     fn admit(&mut self, call: &mut Call, request: Request) -> Option<()> {
         match self.state.admit(&mut call.tx, request) {
             Ok(()) => return Some(()),
-            Err(Refusal::Lost(_)) => {}
+            Err(Refusal::Lost(_)) => self.facts.ends_with_rejection = true,
+            Err(Refusal::Stopped(_)) => {
+                self.facts.has_stopped_step = true;
+                self.leave(Written::Nothing);
+            }
             Err(_) => _ = self.leave(Written::Nothing),
         }
         None
@@ -320,6 +337,7 @@ impl World {
     /// The job leaves a transaction that it has used or wanted.
     fn leave(&mut self, written: Written) -> Written {
         self.facts.last_has_written = written != Written::Nothing;
+        self.facts.ends_with_rejection = false;
         written
     }
 
@@ -331,6 +349,7 @@ impl World {
 
     fn abandon_effect(&mut self, call: &mut Call) {
         if let Some(effect) = call.effect.take() {
+            self.facts.unsettled_effects[effect] = true;
             self.state.apply(Event::Halted(Halt::UnsettledEffect(effect_name(effect))));
         }
     }
@@ -348,10 +367,15 @@ impl World {
     fn normalize(&mut self) {
         self.state.notices.clear();
         self.state.progress = self.state.progress.max(Progress::Stepped);
+        if self.facts.knows_unrecorded_write {
+            // No effect can lift that halt.
+            self.facts.unsettled_effects = [false; CALLS];
+        }
         let all = &mut self.state.transactions;
         all.has_dropped_writes = false;
         match &mut all.last {
             Some(TxEnd::Abandoned(why)) => *why = "",
+            Some(TxEnd::Committed(progress @ Progress::None)) => *progress = Progress::Stepped,
             Some(end @ (TxEnd::Unknown(_) | TxEnd::EndedEarly(_))) => {
                 *end = TxEnd::Unknown("".into());
             }
