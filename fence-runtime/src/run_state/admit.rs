@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Halt, Lease, Loss, Notice, Progress, RunState, Stage, Stop, TxEnd, TxState};
+use super::{
+    Halt, Lease, Loss, Notice, Progress, RunState, Stage, Stop, Transition, TxEnd, TxState,
+};
 
 pub(crate) const CUT_SHORT: &str = "a shutdown or a pause has stopped one of the job's steps";
 
@@ -50,6 +52,7 @@ impl Refusal {
 impl RunState {
     /// A refusal also ends the transaction.
     pub(crate) fn admit(&mut self, tx: &mut TxState, request: Request) -> Result<(), Refusal> {
+        self.note_if_impossible(tx.stage, Transition::Request(&request));
         if let Err(refusal) = self.check(tx, &request) {
             self.refuse(tx, &refusal);
             return Err(refusal);
@@ -69,6 +72,7 @@ impl RunState {
     /// Ends a transaction that the fencing check has rejected. The lease's row shows this `loss`,
     /// but so does a row that the run's own completion has released.
     pub(crate) fn reject(&mut self, tx: &mut TxState, loss: Loss) -> Refusal {
+        self.note_if_impossible(tx.stage, Transition::Reject);
         self.end(tx, TxEnd::RolledBack);
         let refusal = self.check_completion().err().unwrap_or(Refusal::Lost(loss));
         self.refuse(tx, &refusal);

@@ -26,6 +26,7 @@
 //! A transaction can also commit without being used. A refusal or a rollback leads to `Settling`
 //! from any stage, and the transaction can be dropped at any stage. fence's own work starts at a
 //! later stage: a clean-up at `Inspecting` or `Settling`, and a completion record at `Completing`.
+//! `transitions` lists the stages at which each request and event is possible.
 
 // Only steps and other drivers cause some of the requests and events.
 #![cfg_attr(not(all(feature = "steps", feature = "postgres")), allow(dead_code))]
@@ -37,6 +38,7 @@ pub(crate) mod shared;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod transitions;
 mod verdict;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -47,7 +49,7 @@ pub(crate) use self::{
     transaction::{Stage, TxEnd, TxEvent, TxState},
     verdict::{JobEnd, Report, Uncommitted, Verdict},
 };
-use self::{halt::Halts, loss::Loss, transaction::Transactions};
+use self::{halt::Halts, loss::Loss, transaction::Transactions, transitions::Transition};
 use crate::model::run_end::Decision;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -121,6 +123,8 @@ enum Notice {
     Completed,
     StaleWrite,
     UnknownCommit,
+    /// A caller has made this transition, which `transitions` does not list.
+    Impossible(String),
 }
 
 impl RunState {

@@ -9,7 +9,7 @@ use std::{
 use tokio::{sync::Notify, task::coop::cooperative};
 use tracing::{debug, info, warn};
 
-use super::{Event, Loss, Notice, RunState, TxState};
+use super::{Event, Loss, Notice, RunState, TxState, transitions::fail_own_tests};
 use crate::{
     backend::Identity,
     model::lease::{FenceToken, LeaseName},
@@ -115,6 +115,7 @@ impl SharedState {
             Notice::Completed => debug!(target: TARGET, %lease, %token, "lease released"),
             Notice::StaleWrite => self.telemetry.stale_write(&self.job),
             Notice::UnknownCommit => self.telemetry.unknown_commit(&self.job),
+            Notice::Impossible(transition) => fail_own_tests(&transition),
         }
     }
 

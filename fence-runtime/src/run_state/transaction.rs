@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{Halt, Notice, Progress, RunState};
+use super::{Halt, Notice, Progress, RunState, Transition};
 use crate::backend::Outcome;
 
 pub(super) const DROPPED: &str = "it was dropped without a commit or a rollback";
@@ -120,11 +120,13 @@ impl Transactions {
 
 impl RunState {
     pub(crate) fn issue(&mut self, stage: Stage) -> TxState {
+        self.note_if_impossible(stage, Transition::Issue);
         self.transactions.counts[stage as usize] += 1;
         TxState { stage, turn: None, records_effect: false }
     }
 
     pub(crate) fn advance(&mut self, tx: &mut TxState, event: TxEvent) {
+        self.note_if_impossible(tx.stage, Transition::Event(&event));
         match event {
             TxEvent::Opened if tx.stage == Stage::Wanted => {
                 self.transactions.enter(tx, Stage::InClosure);

@@ -9,7 +9,12 @@ const UNKNOWN: TxEnd = TxEnd::Unknown(std::borrow::Cow::Borrowed("the response w
 fn after(ends: impl IntoIterator<Item = TxEnd>) -> RunState {
     let mut state = RunState::new(true);
     for end in ends {
-        let mut tx = state.issue(Stage::Used);
+        let mut tx = state.issue(Stage::Wanted);
+        state.advance(&mut tx, TxEvent::Opened);
+        state.advance(&mut tx, TxEvent::Used);
+        if end != TxEnd::RolledBack {
+            state.admit(&mut tx, Request::Commit(Progress::None)).unwrap();
+        }
         state.advance(&mut tx, TxEvent::Ended(end));
         state.retire(tx);
     }

@@ -17,7 +17,8 @@ type Property = fn(&World) -> bool;
 
 const COMMITS: [Progress; 3] = [Progress::None, Progress::Stepped, Progress::Completed];
 
-const PROPERTIES: [(&str, Property); 9] = [
+const PROPERTIES: [(&str, Property); 10] = [
+    ("every transition is possible", makes_only_possible_transitions),
     ("a reported rollback has written nothing", reports_true_outcome),
     ("a known completion is reported", reports_completion),
     ("no effect starts without its record", starts_only_recordable_effects),
@@ -72,6 +73,10 @@ fn in_every_verdict(world: &World, holds: fn(Verdict) -> bool) -> bool {
     })
 }
 
+fn makes_only_possible_transitions(world: &World) -> bool {
+    !world.state.notices.iter().any(|notice| matches!(notice, Notice::Impossible(_)))
+}
+
 /// Calls that have not ended count as leaked.
 fn reports_true_outcome(world: &World) -> bool {
     let any = |is: fn(At) -> bool| world.calls.iter().any(|call| is(call.at));
@@ -98,10 +103,10 @@ fn starts_only_recordable_effects(world: &World) -> bool {
     (0..CALLS).all(|effect| {
         let mut state = world.state.clone();
         let mut tx = state.issue(Stage::Wanted);
-        let mut admits = |request| state.admit(&mut tx, request).is_ok();
-        if !admits(Request::Effect(effect_name(effect))) {
+        if state.admit(&mut tx, Request::Effect(effect_name(effect))).is_err() {
             return true;
         }
+        let admits = |request| state.check(&tx, &request).is_ok();
         let has_lease = !world.facts.knows_loss && !world.facts.knows_completion;
         has_lease && admits(Request::Begin) && admits(Request::Commit(Progress::Stepped))
     })

@@ -277,7 +277,7 @@ impl World {
                 self.state.apply(Event::Halted(Halt::UnstorableEffect(effect_name(0))));
                 self.leave(Written::Nothing);
             }
-            (Action::Reject, at) => match self.state.reject(&mut call.tx, Loss::Outdated) {
+            (Action::Reject, at) => match self.reject(call) {
                 Refusal::Lost(_) => {
                     self.facts.ends_with_rejection = true;
                     self.note_takeover();
@@ -295,6 +295,14 @@ impl World {
             }
         }
         None
+    }
+
+    fn reject(&mut self, call: &mut Call) -> Refusal {
+        if call.at == At::Closure {
+            // The model has opened it with its admission, but a rejected transaction never opens.
+            self.state.transactions.enter(&mut call.tx, Stage::Wanted);
+        }
+        self.state.reject(&mut call.tx, Loss::Outdated)
     }
 
     fn respond(&mut self, call: &mut Call) {
@@ -365,7 +373,7 @@ impl World {
     /// Merges states that differ only in messages, in whether a step has committed, in the numbers
     /// of their turns, or in the order in which the calls are listed.
     fn normalize(&mut self) {
-        self.state.notices.clear();
+        self.state.notices.retain(|notice| matches!(notice, Notice::Impossible(_)));
         self.state.progress = self.state.progress.max(Progress::Stepped);
         if self.facts.knows_unrecorded_write {
             // No effect can lift that halt.
