@@ -32,14 +32,16 @@ const PROPERTIES: [(&str, Property); 10] = [
 
 #[test]
 fn the_properties_hold_in_every_order_of_events() {
-    for has_work_key in [false, true] {
+    for has_work_key in [true, false] {
         visit_every_state(World::new(has_work_key));
     }
 }
 
 fn visit_every_state(first: World) {
     let first = Rc::new(first);
-    let mut origins = HashMap::from([(first.clone(), None::<(Rc<World>, Move)>)]);
+    // A map that grows hashes every state again, which is slow in a debug build.
+    let mut origins = HashMap::with_capacity(200_000);
+    origins.insert(first.clone(), None::<(Rc<World>, Move)>);
     let mut queue = VecDeque::from([first]);
     while let Some(world) = queue.pop_front() {
         if let Some((name, _)) = PROPERTIES.iter().find(|(_, holds)| !holds(&world)) {
