@@ -7,7 +7,7 @@ use crate::text::excerpt;
 /// Servers quote whole values in their errors.
 const LONGEST_CAUSE: usize = 2000;
 
-/// The category of an [`Error`]. Match on this, not on the message.
+#[doc = page!("api/ErrorKind")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {

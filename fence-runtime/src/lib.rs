@@ -72,31 +72,15 @@
 //!
 //! # Cargo features
 //!
-//! The default features are `sqlite` and `migrate`. Choose TLS in your own dependency on sqlx.
-//!
-//! | feature | adds |
-//! |---|---|
-//! | `postgres` | PostgreSQL |
-//! | `mysql` | MySQL and MariaDB |
-//! | `sqlite` | SQLite |
-//! | `migrate` | `FenceBuilder::migrate` and the module `migrate`, which create fence's tables |
-//! | `cron` | the job options `cron` and `tz`, `CronSchedule`, and the local times of a [`Period`] |
-//! | `steps` | [steps](manual::steps), with which a job continues after a crash |
-//! | `testing` | the module `testing`, to test jobs under takeovers and crashes |
-//! | `metrics` | [metrics](manual::monitoring), through the crate `metrics` |
-//! | `dashboard` | the module `dashboard`, a web interface; enables `cron` and `serde` |
-//! | `serde` | `Serialize` for the reports of [`Admin`] and for [`DueRuns`] |
-//! | `query-macros` | `terminal_returning` with sqlx's `query!` and `query_as!` |
-//! | `sea-orm` | SeaORM in fenced transactions and reads |
-//! | `diesel-async`, `deadpool-postgres`, `sqlx08` | [Diesel, tokio-postgres or sqlx 0.8](manual::other_drivers) in a job; each enables `postgres` |
-//! | `cli` | the `fence` command, for all databases |
+//! The default features are `sqlite` and `migrate`. The manual lists
+//! [all features](manual::options#cargo-features), such as `postgres`, `mysql` and `cron`.
 //!
 //! # Where to look
 //!
 //! | task | see |
 //! |---|---|
 //! | start with the tutorial | [`manual::first_job`] |
-//! | define a job | [`fenced_job`](macro@fenced_job), [`FencedJob`] |
+//! | define a job | [`fenced_job`](macro@fenced_job), [`manual::options`], [`FencedJob`] |
 //! | give a lease a type | [`Lease`](macro@Lease) |
 //! | set up a fence | [`FenceBuilder`], [`migrate`] |
 //! | make the database reject unfenced writes | [`Protect`] |
@@ -125,6 +109,15 @@
     not(any(feature = "mysql", feature = "postgres", feature = "sqlite")),
     allow(dead_code, unused_imports, unreachable_pub)
 )]
+
+/// A Markdown file of `docs/`, as `build.rs` has prepared it for rustdoc.
+macro_rules! page {
+    ($name:expr) => {
+        include_str!(concat!(env!("OUT_DIR"), "/", $name, ".md"))
+    };
+}
+// The attributes of the re-exports below find a macro only by its path.
+use page;
 
 // rustdoc lists the methods of `Fence` in the order of their modules, so the three with the common
 // calls come first. The blank lines keep rustfmt from sorting them.
@@ -189,11 +182,11 @@ pub use error::{Error, ErrorKind, FromFenceError};
 pub use fence::resolve::Resolve;
 pub use fence::{Fence, builder::FenceBuilder};
 pub use fence::{shutdown::Unfinished, start::RunHandle};
-#[doc = include_str!("macro_support/derive_lease.md")]
+#[doc = page!("api/Lease")]
 pub use fence_macros::Lease;
-#[doc = include_str!("macro_support/fenced_job.md")]
+#[doc = page!("api/fenced_job")]
 pub use fence_macros::fenced_job;
-#[doc = include_str!("macro_support/terminal_write.md")]
+#[doc = page!("api/terminal_write")]
 pub use fence_macros::terminal_write;
 /// The date and time library of [`Period`]'s local times. Needs the feature `cron`.
 #[cfg(feature = "cron")]

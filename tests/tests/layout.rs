@@ -7,6 +7,8 @@ mod copies;
 mod links;
 #[path = "layout/manual.rs"]
 mod manual;
+#[path = "layout/pages.rs"]
+mod pages;
 
 use std::{
     collections::BTreeSet,

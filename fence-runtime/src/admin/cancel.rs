@@ -59,37 +59,7 @@ enum Holder {
 }
 
 impl<DB: Backend> Admin<DB> {
-    /// Stops the selected [open work](Self::open_work) for good, and revokes a run of it.
-    ///
-    /// **Once this returns `Ok`, no fenced write of that work commits.** Committed steps are not
-    /// undone, and an effect that was under way may still happen: check with its provider. The
-    /// job's other work and its later periods run as before.
-    ///
-    /// It waits up to `wait` for open fenced transactions, and returns what came first for each
-    /// unit: see [`CancelOutcome`]. It is safe to repeat.
-    ///
-    /// # What is selected
-    ///
-    /// One call cancels up to 100,000 units that are waiting or running. With a lease and a key, it
-    /// takes that unit even if it is unfinished or dismissed. For a key within a range of missed
-    /// periods, use [`dismiss`](Self::dismiss).
-    ///
-    /// An occurrence that is due, but that no replica has seen yet, is selected only if you name
-    /// its lease. For `once` work that the database does not know yet, use
-    /// [`cancel_unknown_work`](Self::cancel_unknown_work).
-    ///
-    /// # Afterwards
-    ///
-    /// Cancelled work is not listed as unfinished, and the scheduler and `repeat` skip it. For
-    /// `once` work, `run` and `start` fail with [`ErrorKind::Cancelled`]. Cancelled `once` work is
-    /// never pruned, so it does not start even if it stays in your list. Only an operator's
-    /// request, such as [`retry`](Self::retry) with its lease and key, starts cancelled work again.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Unknown`] if a transaction is still open after `wait`, and so may commit.
-    /// [`ErrorKind::Config`] if the selector has a lease and a key that the database does not know.
-    /// On SQLite an open transaction blocks the cancellation itself. After `wait` that is
-    /// [`ErrorKind::Database`], and the work continues.
+    #[doc = page!("api/Admin.cancel")]
     pub async fn cancel(
         &self,
         selector: &Selector,

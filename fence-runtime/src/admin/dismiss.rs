@@ -29,33 +29,7 @@ use crate::{
 const NOT_CONFIRMED: &str = "the dismissal was not confirmed; it is safe to repeat";
 
 impl<DB: Backend> Admin<DB> {
-    /// Closes [unfinished work](crate::manual::incidents#find-unfinished-work) of a lease without
-    /// running it, and returns the number of units.
-    ///
-    /// `work_key` is a key or a unique prefix, also of one occurrence in a range. It is an error if
-    /// that work is not listed. Without a key, all unfinished work of the lease, or of `job`, is
-    /// dismissed. Work that is running is left alone.
-    ///
-    /// Pending requests for the work end, and the scheduler and `repeat` do not start it again. The
-    /// history gets an entry for each key. A dismissal is kept for a
-    /// [limited time](crate::Fence::prune).
-    ///
-    /// The service can still start dismissed `once` work without steps by calling `run`. If that
-    /// run fails, the work stays dismissed. If it fails after committing a step, the work is listed
-    /// again.
-    ///
-    /// # Work with steps
-    ///
-    /// Committed steps stay committed, and their records are kept. fence cannot know whether you
-    /// have undone them, so such work starts again only after you choose:
-    ///
-    /// | method | command | committed steps |
-    /// |---|---|---|
-    /// | [`retry`](Self::retry) | `fence retry LEASE --key KEY` | are skipped |
-    /// | [`rerun_afresh`](Self::rerun_afresh) | `fence rerun LEASE KEY --afresh` | **run again** |
-    ///
-    /// After either choice, `once` work continues when it is in a scheduler's list again, or when
-    /// the service calls `run`.
+    #[doc = page!("api/Admin.dismiss")]
     pub async fn dismiss(
         &self,
         lease: &LeaseName,
@@ -144,7 +118,7 @@ impl<DB: Backend> Admin<DB> {
         Ok(count)
     }
 
-    #[doc = include_str!("conflicts.md")]
+    #[doc = page!("api/Admin.dismiss_conflicts")]
     pub async fn dismiss_conflicts(&self, selector: &Selector, reason: &str) -> Result<u64, Error> {
         let clock = &self.prepare_selected(selector, "an action", reason).await?;
         let mut closed = BTreeSet::new();

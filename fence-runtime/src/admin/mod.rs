@@ -1,4 +1,4 @@
-#![doc = include_str!("admin.md")]
+#![doc = page!("api/admin")]
 
 use std::{fmt, sync::Arc, time::Duration};
 

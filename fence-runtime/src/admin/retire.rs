@@ -28,7 +28,7 @@ use crate::{
 };
 
 impl<DB: Backend> Admin<DB> {
-    #[doc = include_str!("retire.md")]
+    #[doc = page!("api/Admin.retire")]
     pub async fn retire(
         &self,
         lease: &LeaseName,

@@ -50,34 +50,7 @@ pub struct PendingRetries {
 }
 
 impl<DB: Backend> Admin<DB> {
-    /// Requests another run of the selected
-    /// [unfinished work](crate::manual::incidents#find-unfinished-work), with its original keys and
-    /// periods.
-    ///
-    /// Work that is done by then does not run, so it is safe to repeat this call, to cancel it, and
-    /// to make it twice at once. With a lease and a whole key, it also continues cancelled or
-    /// dismissed work after its committed steps, and ends a backoff or a postponement.
-    ///
-    /// It returns once the [requests](super::Request) are stored, and calls `progress` with the
-    /// number of units so far. The schedulers run each lease's oldest request first, in turns with
-    /// scheduled runs. Each gets the job's `max_attempts`, or else three, and the work stays listed
-    /// until it succeeds. If a replica crashes during a retry, the requests of that lease wait
-    /// until it expires.
-    ///
-    /// # Requests that wait or are not stored
-    ///
-    /// | the work | its request | fix |
-    /// |---|---|---|
-    /// | belongs to a paused job | waits | `fence resume` |
-    /// | belongs to a job that is rejected as invalid | waits | correct the job's options |
-    /// | belongs to a job that is started with `run` or `repeat` | waits | give the job to a scheduler |
-    /// | belongs to a retired job | is not stored | schedule the job again |
-    /// | belongs to a removed job that is not retired | waits, and the job becomes overdue | schedule the job again, or retire it |
-    /// | is a `once` item that has left its list | waits, and the command does not warn | list it again, or dismiss it |
-    /// | is `once` work that no scheduler has run | is not stored | call `run` or `start` in the service, because fence stores no arguments |
-    /// | is listed, and its job's `delay` has not passed | waits; with a lease and a key, the call fails with the start time | wait, or shorten the delay |
-    /// | has the cause `while_retired` | is stored only if `--key` or `--at` selects that one period | check that no other lease has run the period, and add its key |
-    /// | has the cause `conflict` | is not stored | see [`dismiss_conflicts`](Self::dismiss_conflicts) |
+    #[doc = page!("api/Admin.retry")]
     pub async fn retry(
         &self,
         selector: &Selector,

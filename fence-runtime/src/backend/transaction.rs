@@ -8,31 +8,7 @@ use super::{
     transitions,
 };
 
-/// The isolation level of a fenced transaction. Fencing works at every level.
-///
-/// The default is READ COMMITTED. [`FenceBuilder::isolation`](crate::FenceBuilder::isolation) sets
-/// the level of all transactions, steps and batches, including those of `ctx.on`.
-/// [`TxOptions::isolation`](crate::TxOptions::isolation) sets it for one transaction. `ctx.read()`
-/// always has one snapshot.
-///
-/// # Above READ COMMITTED
-/// * As without fence, a conflict between your transactions fails one of them. Return that error,
-///   so that the job is retried.
-/// * `ctx.complete` commits your writes with the completion record, and releases the lease in one
-///   more round trip. After a crash or an outage between the two, the work is done, but the lease
-///   can stay held until it expires, and its status shows the run as lost or unknown. The history
-///   shows the success, except at SERIALIZABLE.
-/// * On MariaDB, a transaction also [delays](crate::manual::transactions#isolation-levels) the
-///   lease whose name sorts just before its own.
-/// * On MySQL and MariaDB, a transaction begins and completes without the stored procedures, so it
-///   takes more of the server's CPU time.
-/// * On PostgreSQL at SERIALIZABLE, each batch takes one more round trip.
-///
-/// # Guards
-/// Your own code begins the transaction of a [guard](crate::FenceCtx::guarded), so the builder's
-/// level never lowers the level that your driver has chosen. If the builder's level is
-/// SERIALIZABLE, the guard sets it. If it is REPEATABLE READ, the guard fails unless your driver
-/// has begun at that level or above. A level in `TxOptions` replaces these rules.
+#[doc = page!("api/Isolation")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Isolation {

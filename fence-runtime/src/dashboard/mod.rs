@@ -1,4 +1,4 @@
-#![doc = include_str!("dashboard.md")]
+#![doc = page!("api/dashboard")]
 
 use std::{fmt, sync::Arc};
 

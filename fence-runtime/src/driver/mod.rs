@@ -15,27 +15,7 @@ mod error;
 #[cfg(feature = "sqlx08")]
 mod old_sqlx;
 
-/// Another driver's pool, sealed so that a job can use it only through
-/// [`ctx.on(&db)`](crate::FenceCtx::on). Needs the feature `postgres`.
-///
-/// Enable `diesel-async`, `deadpool-postgres` or `sqlx08` for that driver's pool, or implement
-/// [`Driver`]. A `Fenced` is cheap to clone. See [Other drivers](crate::manual::other_drivers) for
-/// examples.
-///
-/// # Connections
-/// Jobs [share the pool](crate::FenceBuilder::fenced_connections) as they share fence's own
-/// connections, if they have clones of one `Fenced`. The timeout is the fence's `response_timeout`,
-/// 30 s by default.
-///
-/// A connection whose transaction did not end cleanly is closed, and never returns to the pool.
-/// Except after a read, fence also terminates its server session, so that a running statement
-/// blocks no successor. Both pools need the same role for that, or the fence's needs
-/// `pg_signal_backend`.
-///
-/// # Jobs that take an unsealed pool
-/// A job that takes a `Fenced` does not compile if it also takes that driver's pool or connection.
-/// Any other job that takes such a pool or connection gets a warning, unless its body uses a guard.
-/// If that is intended, as for a pool that it only reads, add `#[allow(deprecated)]` to the job.
+#[doc = page!("api/Fenced")]
 pub struct Fenced<D> {
     pub(crate) pool: Arc<D>,
     pub(crate) budget: Arc<Budget>,
@@ -65,11 +45,7 @@ impl<D> fmt::Debug for Fenced<D> {
 /// The result of a [`Driver`]'s operation. Needs the feature `postgres`.
 pub type DriverFuture<'a, T = ()> = BoxFuture<'a, Result<T, DriverError>>;
 
-/// The pool of a PostgreSQL driver on which fence can run transactions. Needs the feature
-/// `postgres`.
-///
-/// The features `diesel-async`, `deadpool-postgres` and `sqlx08` implement it. For another pool,
-/// implement it on a type of your own.
+#[doc = page!("api/Driver")]
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a pool that `Fenced` supports",
     note = "on PostgreSQL, enable the feature `diesel-async` (0.10, with deadpool), \

@@ -21,38 +21,7 @@ use crate::{
 const LEAST_KEPT: Duration = Duration::from_secs(60);
 const MOST_KEPT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// Configures and builds a [`Fence`].
-///
-/// Most services need only `Fence::builder(pool).migrate().build().await`. Add
-/// [`protect`](Self::protect) to make the database reject unfenced writes, and
-/// [`history`](Self::history) to record runs.
-///
-/// # Pool hooks
-///
-/// fence opens [connections of its own](Self::fenced_connections), with your pool's current connect
-/// options and its hooks.
-///
-/// | hook | when it runs |
-/// |---|---|
-/// | `after_connect` | on every new connection |
-/// | `after_release` | on a job connection, when its run ends or another run needs it |
-/// | `before_acquire` | when a run first gets a connection that another run has used; in the run's task |
-///
-/// Session state that your hooks reset never reaches another run. The hooks do not run between one
-/// run's transactions, and a run may get a different connection for each. A job that selects its
-/// tenant itself must do so in every transaction, with `SET LOCAL` on PostgreSQL.
-///
-/// Hooks must not write: a job connection is read-only outside a fenced transaction, and fence
-/// makes it read-only again after the hooks. `DISCARD ALL` and `RESET ALL` also undo
-/// `after_connect`, so with those in a hook each run gets a new connection. So does a hook that
-/// fails. Behind a transaction pooler, sessions are not read-only, and
-/// [hooks must not change them](crate::FenceBuilder::transaction_pooler).
-///
-/// On PostgreSQL, fence prepares its statements on each connection. A hook or a job may run
-/// `DEALLOCATE ALL`; that connection then sends them unprepared, which is slower. If a step itself
-/// runs it, that step can fail once, and is rolled back.
-///
-/// If `after_connect` fails only on the renewal thread, fence logs a warning and renews without it.
+#[doc = page!("api/FenceBuilder")]
 #[must_use = "call `build().await`"]
 pub struct FenceBuilder<DB: Backend> {
     pub(super) pool: Pool<DB>,
@@ -115,13 +84,13 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    #[doc = include_str!("shards.md")]
+    #[doc = page!("api/FenceBuilder.label")]
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.telemetry.label = Some(label.into().into());
         self
     }
 
-    #[doc = include_str!("schema.md")]
+    #[doc = page!("api/FenceBuilder.schema")]
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.schema = Some(schema.into());
         self
@@ -133,7 +102,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    #[doc = include_str!("connections.md")]
+    #[doc = page!("api/FenceBuilder.fenced_connections")]
     pub fn fenced_connections(mut self, most: usize) -> Self {
         self.job_connections = Size::fixed(most);
         self
@@ -146,26 +115,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         self.direct_with(move || options.clone())
     }
 
-    /// Like [`direct`](Self::direct), for credentials that rotate. `options` is called before every
-    /// new connection and between runs, also on the renewal thread, so it must not block.
-    ///
-    /// # Rotating passwords
-    ///
-    /// `pool.set_connect_options(…)` applies to fence's next connection. It does not change the
-    /// options given to `direct` or `keeper_options`, so pass a function to this method or to
-    /// [`keeper_options_with`](Self::keeper_options_with) instead:
-    ///
-    /// ```rust,no_run
-    /// use fence_runtime::{Error, Fence};
-    /// use sqlx::{PgPool, Postgres};
-    ///
-    /// async fn build(pool: PgPool) -> Result<Fence<Postgres>, Error> {
-    ///     let source = pool.clone();
-    ///     // The pool's current credentials, with the server's port instead of the pooler's.
-    ///     let direct = move || (*source.connect_options()).clone().port(5432);
-    ///     Fence::builder(pool).direct_with(direct).build().await
-    /// }
-    /// ```
+    #[doc = page!("api/FenceBuilder.direct_with")]
     pub fn direct_with(
         mut self,
         options: impl Fn() -> Options<DB> + Send + Sync + 'static,
@@ -174,35 +124,19 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// Allows a PostgreSQL pooler in session mode that does not pass start-up options. It has no
-    /// effect on other databases.
-    ///
-    /// fence then makes its job connections read-only with `SET`. In transaction mode, that setting
-    /// would reach the pooler's other clients. So `build` first checks that an idle connection
-    /// receives a notification, which shows that it keeps its session. It fails if none arrives
-    /// within 4 s.
-    ///
-    /// The pooler must reset a session before it goes to another client, as PgBouncer's default
-    /// `server_reset_query` does. A job must not run `RESET ALL`, which makes its session writable.
-    ///
-    /// Every connection of the fence occupies one of the pooler's server connections, so
-    /// [allow for all of them](crate::FenceBuilder::fenced_connections). Renewal takes one in
-    /// `build` and keeps it, so that the fence's jobs cannot crowd it out. A fence still works with
-    /// only two, but slowly: it waits half a second before it closes an idle connection to make
-    /// room for another. A job then cannot call `ctx.check()` or `ctx.read()` inside a transaction,
-    /// because no connection is left.
+    #[doc = page!("api/FenceBuilder.session_pooler")]
     pub fn session_pooler(mut self) -> Self {
         self.session_pooler = true;
         self
     }
 
-    #[doc = include_str!("transaction_pooler.md")]
+    #[doc = page!("api/FenceBuilder.transaction_pooler")]
     pub fn transaction_pooler(mut self) -> Self {
         self.transaction_pooler = true;
         self
     }
 
-    #[doc = include_str!("timeouts.md")]
+    #[doc = page!("api/FenceBuilder.response_timeout")]
     pub fn response_timeout(mut self, timeout: Duration) -> Self {
         self.response_timeout = timeout;
         self
@@ -242,7 +176,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    #[doc = include_str!("receipts.md")]
+    #[doc = page!("api/FenceBuilder.receipts")]
     pub fn receipts(mut self) -> Self {
         self.receipts = true;
         self
@@ -270,9 +204,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// Removes a protection, given as it was passed to [`protect`](Self::protect). `.migrate()`
-    /// drops those of its triggers that no other protection of this builder needs, and `build`
-    /// verifies that they are gone. See [Change or remove](Protect#change-or-remove).
+    #[doc = page!("api/FenceBuilder.unprotect")]
     pub fn unprotect(mut self, protection: Protect) -> Self {
         self.unprotect.push(protection);
         self
@@ -313,7 +245,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    #[doc = include_str!("build.md")]
+    #[doc = page!("api/FenceBuilder.build")]
     pub async fn build(self) -> Result<Fence<DB>, Error> {
         self.check()?;
         let span = self.telemetry.fence_span();

@@ -26,7 +26,7 @@ use crate::{
 
 /// # Start a job from a request
 impl<DB: Backend> Fence<DB> {
-    #[doc = include_str!("start.md")]
+    #[doc = page!("api/Fence.start")]
     pub async fn start<J>(
         &self,
         job: J,

@@ -15,30 +15,7 @@ use crate::{
 
 /// # Common calls
 impl<DB: Backend, L> FenceCtx<DB, L> {
-    /// Runs the job's last [`transaction`](Self::transaction). Its commit atomically releases the
-    /// lease and writes the completion record of the job's [work](crate::Work), so the next run can
-    /// start at once. Above READ COMMITTED, the release follows that commit.
-    ///
-    /// Call it last. After the commit other runs can start, and [`lost`](Self::lost) does not
-    /// report them. If the transaction rolls back, the job still holds the lease and can continue.
-    ///
-    /// ```no_run
-    /// # use fence_runtime::{Error, FenceCtx};
-    /// # async fn example(ctx: &FenceCtx<sqlx::Postgres>, run: i64) -> Result<(), Error> {
-    /// let done = "UPDATE runs SET status = 'done'
-    ///             WHERE run_id = $1 AND fence_token = $2 AND status <> 'done'";
-    /// let done = sqlx::query(done).bind(run).bind(ctx.fence_token());
-    /// ctx.complete(async |tx| tx.terminal(done).await).await?;
-    /// Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// As for [`transaction`](Self::transaction). Later transactions, [`check`](Self::check) and
-    /// [`progress`](Self::progress) fail with [`ErrorKind::Completed`].
-    ///
-    /// # Cancel safety
-    /// As for [`transaction`](Self::transaction).
+    #[doc = page!("api/FenceCtx.complete")]
     pub fn complete<T, E: FromFenceError>(
         &self,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,
@@ -46,7 +23,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         self.complete_with(TxOptions::new(), body)
     }
 
-    #[doc = include_str!("transaction.md")]
+    #[doc = page!("api/FenceCtx.transaction")]
     pub fn transaction<T, E: FromFenceError>(
         &self,
         body: impl AsyncFnOnce(&mut FencedTx<'_, DB, L>) -> Result<T, E>,

@@ -18,36 +18,7 @@ use crate::{
     },
 };
 
-/// The context of a running job, and its only access to the database.
-///
-/// Most jobs make their writes in one call of [`complete`](Self::complete), which commits them
-/// together with the record that the work is done:
-///
-/// ```no_run
-/// use fence_runtime::{Error, FenceCtx, fenced_job};
-///
-/// #[fenced_job(lease = "tenant:{tenant}:billing", once = "{month}")]
-/// async fn bill(ctx: &FenceCtx<sqlx::Postgres>, tenant: i64, month: &str) -> Result<(), Error> {
-///     let insert = sqlx::query("INSERT INTO invoices (tenant, month) VALUES ($1, $2)");
-///     ctx.complete(async |tx| tx.terminal(insert.bind(tenant).bind(month)).await).await?;
-///     Ok(())
-/// }
-/// ```
-///
-/// | to | call | feature |
-/// |---|---|---|
-/// | make the job's only or last write | [`complete`](Self::complete) | |
-/// | make an earlier write that a retry may repeat | [`transaction`](Self::transaction) | |
-/// | read from one snapshot | [`read`](Self::read) | |
-/// | get the period of a scheduled run | [`period`](Self::period) | |
-/// | make an earlier write exactly once | [`step`](Self::step), [`batches`](Self::batches) | `steps` |
-/// | call another system | [`effect`](Self::effect) | `steps` |
-/// | write with Diesel, tokio-postgres or sqlx 0.8 | [`on`](Self::on) | [the driver's](crate::Fenced) |
-/// | stop retrying, or continue later | [`give_up`](Self::give_up), [`postpone`](Self::postpone) | |
-/// | notice a shutdown or a pause | [`stopping`](Self::stopping) | |
-///
-/// The context lives as long as the run. You cannot construct it, clone it or move it out of the
-/// job.
+#[doc = page!("api/FenceCtx")]
 pub struct FenceCtx<DB: Backend, L = Untyped> {
     pub(super) shared: Arc<Shared<DB>>,
     run: Arc<Run>,
@@ -82,7 +53,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
 
 /// # Stopping, and losing the lease
 impl<DB: Backend, L> FenceCtx<DB, L> {
-    #[doc = include_str!("stopping.md")]
+    #[doc = page!("api/FenceCtx.stopping")]
     pub async fn stopping(&self) {
         let paused = pin!(self.run.state.paused());
         if self.run.info.is_continuous {
@@ -187,27 +158,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         self.transact(self.write_ticket(), options, body, |value| Ok((value, lease)))
     }
 
-    /// Begins a fenced transaction that you must commit. Prefer [`transaction`](Self::transaction),
-    /// which commits for you.
-    ///
-    /// # Dropped transactions
-    /// A transaction that is dropped or cancelled rolls back. If that was the job's last
-    /// transaction and the job returns `Ok`, the run fails with
-    /// [`Uncommitted`](crate::RunError::Uncommitted). If the job commits a later transaction, or
-    /// [`complete`](Self::complete) has committed, the run succeeds. fence then logs a warning if
-    /// the dropped transaction had sent SQL.
-    ///
-    /// To discard writes on purpose, call [`FencedTx::rollback`], or return an error from the
-    /// transaction's closure.
-    ///
-    /// # Errors
-    /// * [`ErrorKind::Lost`] if the database reports, or has reported before, that this run no
-    ///   longer holds the lease.
-    /// * [`ErrorKind::Completed`] after [`complete`](Self::complete).
-    /// * [`ErrorKind::Database`].
-    ///
-    /// # Cancel safety
-    /// If cancelled, it finishes and rolls back in the background.
+    #[doc = page!("api/FenceCtx.begin")]
     pub async fn begin(&self) -> Result<FencedTx<'_, DB, L>, Error> {
         self.begin_with(TxOptions::new()).await
     }

@@ -19,34 +19,7 @@ const RECORD: TxOptions = TxOptions::new().isolation(Isolation::ReadCommitted).l
 
 /// # Effects
 impl<DB: Backend, L> FenceCtx<DB, L> {
-    /// Calls another system **at least once** for this unit of work, always with the same key: that
-    /// of [`work_idempotency_key`](Self::work_idempotency_key). The other system must use the key
-    /// to detect a repeat. Needs the feature `steps`.
-    ///
-    /// `body` runs outside any transaction, after a [`check`](Self::check) of the lease and of
-    /// `max_runtime`. A fenced write then records its result, which a later attempt gets without
-    /// running `body`. Names and results have the limits of a [`step`](Self::step).
-    ///
-    /// # When an effect fails
-    /// After any error, the effect may have happened, so return that error. To act on a refusal,
-    /// make it part of the result: see [Handle a refusal](crate::manual::steps#handle-a-refusal).
-    /// [`explore`](crate::testing::explore()) fails a job whose steps depend on an effect's error.
-    ///
-    /// The call can also fail outside `body`, as when its record cannot be written. The run then
-    /// commits no write of yours and starts no other effect. The work is retried, even if the job
-    /// returns `Ok` or calls [`give_up`](Self::give_up). To continue in the same run, call each
-    /// such effect again, in the order in which they failed.
-    ///
-    /// If work completes with records that its last run did not ask for, a warning and the run's
-    /// entry in the history name those steps. Check their writes.
-    ///
-    /// # Errors
-    /// As for [`step`](Self::step). A result that cannot be stored gives the work up.
-    ///
-    /// # Cancel safety
-    /// The effect may have happened without being recorded. A cancellation inside `body` counts as
-    /// `body`'s error. Any other cancellation, which `try_join!` can cause, counts as a failure
-    /// outside `body`.
+    #[doc = page!("api/FenceCtx.effect")]
     pub fn effect<T: Serialize + DeserializeOwned, E: FromFenceError>(
         &self,
         name: impl AsRef<str>,

@@ -19,7 +19,7 @@ use crate::{
 
 /// # Guards for other drivers
 impl<L> FenceCtx<Postgres, L> {
-    #[doc = include_str!("guarded.md")]
+    #[doc = page!("api/FenceCtx.guarded")]
     pub fn guarded<T, E: FromFenceError + Display>(
         &self,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,

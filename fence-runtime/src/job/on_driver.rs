@@ -37,33 +37,7 @@ impl<L> FenceCtx<Postgres, L> {
     }
 }
 
-/// A job's context with another driver's pool, from [`FenceCtx::on`]. Needs the feature `postgres`.
-///
-/// A transaction commits if its closure returns `Ok`. The closure's error type needs
-/// `From<fence_runtime::Error>`, as `anyhow::Error` and the errors of sqlx and Diesel have. Convert
-/// any other inside the closure: `anyhow::Ok(call().await?)`. If the compiler asks for type
-/// annotations, end the closure with `anyhow::Ok(())`.
-///
-/// The server ends a transaction that stays idle for too long, so make slow calls between
-/// transactions. [`TxOptions`] describes that timeout.
-///
-/// # Nested transactions
-/// A transaction that your function begins on the connection is a savepoint. Diesel's
-/// `build_transaction()` cannot make a savepoint, and fails with `AlreadyInTransaction`. Use
-/// Diesel's `transaction` instead, and set the isolation level with
-/// [`transaction_with`](Self::transaction_with).
-///
-/// Do not [send COMMIT or ROLLBACK as SQL](crate::FencedTx#ending-the-transaction-with-sql). fence
-/// then gives the work up, but a direct [`run`](crate::Fence::run) starts given-up work again, and
-/// repeats what was committed.
-///
-/// # Errors
-/// The methods return the same errors as those of [`FenceCtx`]. If the response to COMMIT is lost,
-/// fence looks the outcome up, as with [`receipts`](crate::FenceBuilder::receipts).
-///
-/// # Cancel safety
-/// Dropping a method's future closes its connection, which rolls the transaction back. If COMMIT
-/// may have been sent, the run waits until its outcome is known.
+#[doc = page!("api/DriverCtx")]
 #[must_use = "call a method such as `transaction` or `complete`"]
 pub struct DriverCtx<'c, D, L = Untyped> {
     ctx: &'c FenceCtx<Postgres, L>,

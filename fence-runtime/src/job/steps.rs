@@ -15,7 +15,7 @@ use crate::{
 
 /// # Steps
 impl<DB: Backend, L> FenceCtx<DB, L> {
-    #[doc = include_str!("step.md")]
+    #[doc = page!("api/FenceCtx.step")]
     pub fn step<T: Serialize + DeserializeOwned, E: FromFenceError>(
         &self,
         name: impl AsRef<str>,
@@ -26,22 +26,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         })
     }
 
-    /// Runs `body` in one fenced transaction after another, until it returns `None`. It gets a
-    /// cursor, at first `start`, and returns the next one. Each batch commits **exactly once**,
-    /// together with its cursor, and a later attempt continues from there. Returns the last cursor.
-    /// Needs the feature `steps`.
-    ///
-    /// `body` is cloned for each batch, so it cannot borrow mutably. Keep running totals in the
-    /// cursor, which survives a crash. The status shows the cursor, so keep secrets out of it.
-    ///
-    /// To page through a table, SELECT each page with `ORDER BY`, and return its last key. See
-    /// [Backfill a table](crate::manual::steps#backfill-a-table).
-    ///
-    /// # Errors
-    /// As for [`step`](Self::step). Earlier batches stay committed.
-    ///
-    /// # Cancel safety
-    /// As for [`transaction`](Self::transaction).
+    #[doc = page!("api/FenceCtx.batches")]
     pub fn batches<C: Serialize + DeserializeOwned, E: FromFenceError>(
         &self,
         name: impl AsRef<str>,
@@ -52,16 +37,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         self.batches_with_delay(name, start, Duration::ZERO, body)
     }
 
-    /// As [`batches`](Self::batches), and waits for `delay` between two batches, for example to let
-    /// replicas catch up. No transaction is open meanwhile, but the job keeps its lease and its
-    /// slot. A shutdown or a pause ends the wait at once. Needs the feature `steps`.
-    ///
-    /// # Errors
-    /// As for [`batches`](Self::batches). [`ErrorKind::Config`] for a delay above an hour: use
-    /// [`postpone`](Self::postpone) for that.
-    ///
-    /// # Cancel safety
-    /// As for [`transaction`](Self::transaction).
+    #[doc = page!("api/FenceCtx.batches_with_delay")]
     pub fn batches_with_delay<C: Serialize + DeserializeOwned, E: FromFenceError>(
         &self,
         name: impl AsRef<str>,

@@ -19,6 +19,7 @@
 //! * [Other drivers](crate::manual::other_drivers): Diesel, tokio-postgres and sqlx 0.8 on
 //!   PostgreSQL
 //! * [Older drivers on MySQL](crate::manual::mysql_drivers): keep sqlx 0.8 or SeaORM 1
+//! * [Options](crate::manual::options): job options, cron syntax and Cargo features
 //!
 //! **Operate**
 //!
@@ -33,15 +34,9 @@
 //! * [The guarantee](crate::manual::guarantee): its SQL, and what it does not cover
 //! * [Cost and alternatives](crate::manual::cost): benchmarks, and when a lock is enough
 
-// A page's links lead to files, for readers of the repository. The first definition of a label
-// counts, so rustdoc gets those of `links.md` instead.
 macro_rules! pages {
     ($($page:ident)+) => {$(
-        #[doc = concat!(
-            include_str!("links.md"),
-            "\n",
-            include_str!(concat!("../../docs/", stringify!($page), ".md")),
-        )]
+        #[doc = page!(stringify!($page))]
         pub mod $page {}
     )+};
 }
@@ -49,7 +44,7 @@ macro_rules! pages {
 pages! {
     first_job concepts service
     transactions schedules steps side_effects changing_jobs unfenced_writes testing
-    other_drivers mysql_drivers
+    other_drivers mysql_drivers options
     databases monitoring incidents upgrading reference
     guarantee cost
 }

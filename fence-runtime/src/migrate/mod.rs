@@ -1,4 +1,4 @@
-#![doc = include_str!("migrate.md")]
+#![doc = page!("api/migrate")]
 
 use crate::{
     backend::{Backend, Driver, Migrations, Tables},
@@ -53,36 +53,7 @@ pub fn from_format_1<DB: Backend>(
     Ok([conversion::<DB>(&tables)].into_iter().chain(numbered::<DB>(&tables)).collect())
 }
 
-/// Returns the statements that create the optional stored procedures of MySQL and MariaDB.
-///
-/// Send each string as one statement. They are not part of [`steps`], because they need the
-/// privilege CREATE ROUTINE. For other databases, the list is empty.
-///
-/// Needs the feature `migrate`.
-///
-/// # Stored procedures
-///
-/// Six optional procedures replace the statements that start a scheduled job, and that begin and
-/// commit a fenced transaction. They save CPU time on the server; jobs
-/// behave the same without them. They run with their caller's privileges.
-///
-/// | task | how |
-/// |---|---|
-/// | create them | `.migrate()` or `fence migrate`, as a user with CREATE ROUTINE |
-/// | create them with your own tool | `fence migrate --print --routines`, or this function |
-/// | let a service use them | `GRANT EXECUTE ON app.* TO service`, then restart the service |
-/// | check whether a login can call them | `fence doctor` prints a hint if it cannot |
-///
-/// `.migrate()` skips them without an error if its user may not create them. `build` checks once
-/// whether it can call all six. If the server later rejects a call, as after a DROP or REVOKE,
-/// fence logs a warning and sends the statements instead, also in the middle of a transaction.
-///
-/// The procedures cover the common cases. fence sends plain statements for the others, such as a
-/// late occurrence, the commit of a step, a transaction with a lock or statement timeout, or the
-/// start of a transaction with receipts or a stricter isolation level.
-///
-/// # Errors
-/// [`ErrorKind::Config`](crate::ErrorKind::Config) if the schema or the prefix is not a valid name.
+#[doc = page!("api/migrate.routines")]
 pub fn routines<DB: Backend>(
     schema: Option<&str>,
     table_prefix: &str,

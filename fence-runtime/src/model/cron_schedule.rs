@@ -7,27 +7,12 @@ use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 use super::cron::Cron;
 use crate::error::Error;
 
-/// A cron expression in a time zone, read as a job's `cron` and `tz` are. Use it to check and
-/// preview a tenant's schedule before you save it.
-///
-/// Needs the feature `cron`.
-///
-/// ```
-/// use fence_runtime::{CronSchedule, jiff::Timestamp};
-///
-/// let schedule = CronSchedule::parse("0 30 2 ? * FRI-MON *", "Europe/Berlin")?;
-/// println!("{}", schedule.describe());
-/// for time in schedule.after(Timestamp::now()).take(3) {
-///     println!("{time}");
-/// }
-/// assert!(CronSchedule::parse("0 0 30 2 *", "UTC").is_err());
-/// # Ok::<(), fence_runtime::Error>(())
-/// ```
+#[doc = page!("api/CronSchedule")]
 #[derive(Clone)]
 pub struct CronSchedule(Arc<Cron>);
 
 impl CronSchedule {
-    /// See [`fenced_job`](macro@crate::fenced_job) for the syntax.
+    /// The manual describes [the syntax](crate::manual::options#cron-schedules).
     ///
     /// # Errors
     /// [`ErrorKind::Config`](crate::ErrorKind::Config), with the mistake and its fix.

@@ -293,7 +293,7 @@ impl LeaseOptions {
         self
     }
 
-    #[doc = include_str!("generations.md")]
+    #[doc = page!("api/LeaseOptions.generation")]
     #[must_use]
     pub const fn generation(mut self, generation: i64) -> Self {
         self.generation = Some(generation);

@@ -30,7 +30,7 @@ impl Times {
     }
 }
 
-#[doc = include_str!("period.md")]
+#[doc = page!("api/Period")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Period {
     pub(crate) previous: i64,

@@ -6,7 +6,7 @@ use crate::{
     text::quoted,
 };
 
-#[doc = include_str!("protect.md")]
+#[doc = page!("api/Protect")]
 #[derive(Clone, Debug)]
 #[must_use = "pass it to `FenceBuilder::protect`"]
 pub struct Protect<L = String> {

@@ -10,8 +10,7 @@ use crate::{
 /// The start of the year 5000, in microseconds.
 const TOO_LATE: i64 = 95_617_584_000_000_000;
 
-/// A value for [`Work::starts`](crate::Work::starts): a [`SystemTime`], a text, or an `Option` of
-/// either. With the feature `cron`, also a `jiff::Timestamp`.
+#[doc = page!("api/StartTime")]
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a time for `starts`",
     note = "use a `SystemTime`, a text such as \"2027-03-01\", or an `Option` of either; convert \

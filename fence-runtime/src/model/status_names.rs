@@ -51,37 +51,7 @@ macro_rules! named {
 }
 
 named! {
-    /// The state of a job or lease.
-    ///
-    /// The database computes health from stored times and its own clock, so it is correct even when
-    /// every replica is down. A job has the first value that applies, and a lease has that of its
-    /// most urgent job. The most urgent value sorts first.
-    ///
-    /// # Why a job is overdue
-    ///
-    /// A job's [`cause`](crate::admin::JobStatus::cause) starts with one of these:
-    ///
-    /// | cause | meaning |
-    /// |---|---|
-    /// | not started | an occurrence or the retry of required `once` work is late, or a continuous job is down |
-    /// | waiting | the same, because other jobs hold its lease or a replica's slots |
-    /// | never finishing | two occurrences in a row have neither succeeded nor been [given up](Self::GivenUp), or work keeps failing or being postponed |
-    /// | hung | a scheduled run without `max_runtime`, or any run of a scheduler's `once` work, has lasted [12 hours](crate::Admin::with_hung_after) |
-    /// | conflict | [two names](crate::Admin::dismiss_conflicts) share the job's schedule, and both are in use |
-    /// | rejected | the job's options or its stored data are invalid; the error follows |
-    ///
-    /// A hung run makes its job overdue at once. The other causes do so only after the
-    /// [grace period](crate::Admin::with_grace_period), which is 5 minutes by default. Until then,
-    /// a rejected job is `failing`, and already shows its cause. Raise the grace period if work
-    /// normally waits longer, for example when many tenants are due together.
-    ///
-    /// A single long postponement never makes work overdue. Work is "never finishing" in these
-    /// cases:
-    ///
-    /// * `once` work has failed or been postponed, without a new step, for as long as the cap of
-    ///   its `backoff`. If it is meant to poll for days, raise that cap.
-    /// * An occurrence is postponed again after the next one was due.
-    /// * A rerun or an extra run is postponed again more than an hour after its request.
+    #[doc = page!("api/admin.Health")]
     Health {
         /// Work is no longer tried: it was given up, or it is [unfinished](UnfinishedCause). A job
         /// that keeps failing gets here when a period leaves its `catch_up` window.
@@ -251,11 +221,7 @@ named! {
 }
 
 named! {
-    /// Why required work is [unfinished](crate::admin::UnfinishedWork).
-    ///
-    /// A replica lists an occurrence when it skips it. While no replica runs, the job is
-    /// [overdue](Health::Overdue) instead. After more than 100 missed occurrences, one row lists
-    /// the whole range. You can still retry or dismiss each key in it.
+    #[doc = page!("api/admin.UnfinishedCause")]
     UnfinishedCause {
         /// Its job gave it up, it used up `max_attempts`, or it was still failing when it left the
         /// `catch_up` window.

@@ -24,24 +24,7 @@ pub(crate) const MAX_CATCH_UP: u32 = 100;
 const MAX_FORMER_NAMES: usize = 20;
 const CONTINUOUS_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// A unit of work that must be done only once, as set by the options `once`, `every` or `cron`. A
-/// lease alone lets one replica repeat what another has finished.
-///
-/// A successful run writes a completion record to `fenced_job_done`. Later runs return
-/// [`RunError::Done`](crate::RunError::Done) without acquiring the lease.
-///
-/// [`FenceCtx::complete`](crate::FenceCtx::complete) commits the record with the job's last writes,
-/// whatever the job returns afterwards. Without it, the record is written after the job returns
-/// `Ok`, so return `Ok` only when all the work is done. A crash before the record is written causes
-/// the work to be repeated. A run that cannot write the record fails.
-///
-/// After a failure or a deploy, the next run with the same key retries the work. Missed periods are
-/// skipped unless you set [`catch_up`](Self::catch_up). To repeat finished `once` work, delete its
-/// record or use [`forget_done_after`](crate::FenceBuilder::forget_done_after).
-///
-/// Only the lease name and the key identify a unit of work; other arguments do not. Two jobs with
-/// the same lease and keys would cause each other to be skipped. A fence rejects the second job if
-/// both run in one process and their attributes define the same keys.
+#[doc = page!("api/Work")]
 #[derive(Clone, Debug, Default)]
 pub struct Work {
     kind: Kind,
@@ -127,16 +110,16 @@ impl Work {
     /// At most one run succeeds for each occurrence of a cron expression in an IANA time zone, as
     /// in `Work::cron("30 2 * * *", "Europe/Berlin")`. Needs the feature `cron`.
     ///
-    /// [`fenced_job`](macro@crate::fenced_job) describes the syntax. An invalid expression or zone
-    /// fails the run with [`ErrorKind::Config`]. The key is the nominal local time, such as
-    /// `2027-03-28T02:30:00`, followed by `+2` in the second pass of a repeated hour.
+    /// The manual describes [the syntax](crate::manual::options#cron-schedules). An invalid
+    /// expression or zone fails the run with [`ErrorKind::Config`]. The key is the nominal local
+    /// time, such as `2027-03-28T02:30:00`, followed by `+2` in the second pass of a repeated hour.
     #[cfg(feature = "cron")]
     #[must_use]
     pub fn cron(expression: impl Into<String>, zone: impl Into<String>) -> Self {
         Self::new(Kind::Cron((expression.into(), zone.into())))
     }
 
-    #[doc = include_str!("delay.md")]
+    #[doc = page!("api/Work.delay")]
     #[must_use]
     pub fn delay(mut self, delay: impl Into<Option<Duration>>) -> Self {
         self.delay = delay.into().unwrap_or_default();
@@ -151,7 +134,7 @@ impl Work {
         self
     }
 
-    #[doc = include_str!("required.md")]
+    #[doc = page!("api/Work.required")]
     #[must_use]
     pub const fn required(mut self, is_required: bool) -> Self {
         self.required = Some(is_required);
@@ -161,9 +144,7 @@ impl Work {
     /// Makes nothing before this time due. For a new job, a time in the past makes the occurrences
     /// since then due. It requires `every` or `cron`.
     ///
-    /// A text is a date, or a date and a time: `"2027-03-01"`, `"2027-03-01T06:00"`. It is in the
-    /// job's time zone unless it ends in `Z` or an offset. An invalid value fails the run with
-    /// [`ErrorKind::Config`].
+    /// [`StartTime`] lists the accepted values.
     #[must_use]
     pub fn starts(mut self, time: impl StartTime) -> Self {
         self.starts = time.start();
@@ -187,7 +168,7 @@ impl Work {
         self
     }
 
-    #[doc = include_str!("renamed_from.md")]
+    #[doc = page!("api/Work.renamed_from")]
     #[must_use]
     pub fn renamed_from(mut self, name: impl Into<String>) -> Self {
         self.renamed_from.push(name.into().into());

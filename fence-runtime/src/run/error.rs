@@ -8,28 +8,7 @@ use std::{
 
 use crate::{backend::Outcome, error::Error, model::lease::LeaseName};
 
-/// The error of [`Fence::run`](crate::Fence::run).
-///
-/// The variant depends on what fence has observed, not on the type of the job's error.
-///
-/// | `RunError` | meaning |
-/// |---|---|
-/// | `Contended`, `Done`, `NotDue`, `Paused`, `Superseded`, `ShuttingDown` | skipped; the job did not start |
-/// | `Fence` | an error kept the job from starting |
-/// | `Job` | the job's own error |
-/// | `GivenUp`, `Postponed` | the same, after `ctx.give_up` or `ctx.postpone` |
-/// | `Lost` | the lease was lost |
-/// | `Stopped` | cancelled at the end of the shutdown's grace period |
-/// | `Unknown` | a commit may or may not have happened |
-/// | `Uncommitted` | the job returned `Ok`, but its last transaction was [dropped](crate::FenceCtx::begin) or rejected |
-///
-/// If several variants apply, `Unknown` takes precedence over `Lost`, and `Lost` over the errors
-/// that result from it.
-///
-/// # The job's error type
-/// A job may return any error type that implements `Display`. `?` converts `fence_runtime::Error`
-/// into `anyhow::Error`, `eyre::Report`, `Box<dyn Error + Send + Sync>`, `sqlx::Error`, SeaORM's
-/// `DbErr`, or your own enum with `#[from]`.
+#[doc = page!("api/RunError")]
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum RunError<E> {

@@ -1,7 +1,8 @@
 //! The stages at which a transaction can make each request and report each event.
 //!
 //! A transition that is not listed is a bug in the caller. It fails fence's own tests, both the
-//! model and those with a database. Everywhere else, the state accepts it as it accepts any other.
+//! model and those with a database. Unless cargo has started a debug build inside this repository,
+//! the state accepts it as it accepts any other.
 
 use std::{
     backtrace::Backtrace,

@@ -7,27 +7,7 @@ use tracing::{Id, Span};
 use super::given_up::{GivenUp, Hook};
 use crate::model::run_end::WorkEnd;
 
-/// Counts what [`run_due`](crate::Scheduler::run_due) has done with the work that was due.
-///
-/// A unit of work, such as one period of one tenant, is *due* when it is time for its next attempt.
-/// So it is not due during a backoff or a postponement, or once it is listed as unfinished;
-/// `fence status` reports those. A job that is not required replaces a period with a later one.
-///
-/// Each unit that is due when the call starts is in one count:
-///
-/// | count | the unit | what follows |
-/// |---|---|---|
-/// | `succeeded` | has run | |
-/// | `failed`, `postponed`, `interrupted` | has run, and is not done | a later call retries it |
-/// | `contended` | is running elsewhere, or its lease is held | that process or a later call runs it |
-/// | `blocked` | is paused, or its lease has a newer generation | resume it, or deploy that generation |
-/// | `rejected` | could not start; an invalid job counts once | fix the error in the log |
-/// | `missed` | is required, and too old for `catch_up` or skipped in a [conflict](crate::manual::changing_jobs#conflicts) | it is listed as unfinished |
-///
-/// `given_up` is separate: it counts the units that this call has given up, even if an earlier call
-/// made their last attempt.
-///
-/// `Serialize` needs the feature `serde`.
+#[doc = page!("api/DueRuns")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]

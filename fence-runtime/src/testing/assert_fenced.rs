@@ -8,7 +8,7 @@ use sqlx::error::BoxDynError;
 use super::bypasses::Search;
 use crate::{backend::Backend, fence::Fence, job::FencedJob};
 
-#[doc = include_str!("assert_fenced.md")]
+#[doc = page!("api/testing.assert_fenced")]
 pub fn assert_fenced<J, S, F>(
     fence: &Fence<J::Db>,
     setup: S,

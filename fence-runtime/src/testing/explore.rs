@@ -39,7 +39,7 @@ pub struct Report {
     pub is_given_up: bool,
 }
 
-#[doc = include_str!("explore.md")]
+#[doc = page!("api/testing.explore")]
 pub async fn explore<J: FencedJob>(
     fence: &Fence<J::Db>,
     setup: impl AsyncFnMut() -> Result<(), BoxDynError>,

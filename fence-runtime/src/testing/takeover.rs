@@ -13,41 +13,7 @@ use crate::{
     state::active_run::Run,
 };
 
-/// Runs `job` until `point`, pauses it, revokes its lease, awaits `meanwhile`, and resumes the job.
-/// Needs the feature `testing`.
-///
-/// Use it to see a stale write rejected. It returns the results of the job and of `meanwhile`,
-/// which is usually `fence.run(successor)`.
-///
-/// ```rust,no_run
-/// # #[cfg(feature = "testing")] mod example {
-/// # use fence_runtime::{Error, Fence, FenceCtx, fenced_job};
-/// # #[fenced_job(lease = "tenant:{tenant}:billing")]
-/// # async fn bill(_ctx: &FenceCtx<sqlx::Postgres>, tenant: i64) -> Result<i64, Error> {
-/// #     Ok(tenant)
-/// # }
-/// # async fn test(fence: Fence<sqlx::Postgres>) {
-/// use fence_runtime::testing::{self, Point};
-///
-/// let point = Point::BeforeTransaction(1);
-/// let (old, new) = testing::takeover(&fence, bill(7), point, fence.run(bill(7))).await.unwrap();
-/// assert!(old.unwrap_err().is_lost());
-/// assert!(new.is_ok());
-/// # }}
-/// ```
-///
-/// Reads, transactions and effects are numbered separately, from 1. Transactions of
-/// [other drivers](crate::FenceCtx::on) count too.
-///
-/// Wrap a `cron` job and its successor in [`occurrence`](super::occurrence()). Without that
-/// wrapper, `takeover` rejects the job.
-///
-/// A takeover waits for open fenced transactions, and on SQLite for reads too. If one is open at
-/// `point`, the job pauses at the next point where none is.
-///
-/// # Errors
-/// Fails if the job ends without reaching `point`, the revocation fails, or all this takes more
-/// than a minute.
+#[doc = page!("api/testing.takeover")]
 pub async fn takeover<J: FencedJob, T>(
     fence: &Fence<J::Db>,
     job: J,

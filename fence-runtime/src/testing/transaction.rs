@@ -27,38 +27,7 @@ pub fn lease(name: impl Into<String>) -> Untyped {
     Untyped::of_template(name.into(), None)
 }
 
-/// Acquires `lease`, runs `body` in a fenced transaction, and releases the lease. Commits if `body`
-/// returns `Ok`, and rolls back otherwise. Each call gets a higher fencing token. Needs the feature
-/// `testing`.
-///
-/// Use it to test one terminal write. Pass a typed lease as a value, and any other as
-/// [`testing::lease(name)`](lease).
-///
-/// ```rust,no_run
-/// # #[cfg(feature = "testing")] mod example {
-/// # use fence_runtime::{Error, Fence, FencedTx, Written};
-/// # async fn mark_paid(_: &mut FencedTx<'_, sqlx::Postgres>, _: i64) -> Result<Written, Error> {
-/// #     unimplemented!()
-/// # }
-/// # async fn test(fence: Fence<sqlx::Postgres>) {
-/// use fence_runtime::{ErrorKind, testing};
-///
-/// let pay = async || {
-///     let lease = testing::lease("tenant:7:billing");
-///     testing::transaction(&fence, lease, async |tx| mark_paid(tx, 42).await).await
-/// };
-/// pay().await.unwrap();
-/// assert_eq!(pay().await.unwrap_err().kind(), ErrorKind::Unwritten);
-/// # }}
-/// ```
-///
-/// A protected table rejects your test's pool too. To fill or empty it in `setup`, use
-/// `transaction`, or
-/// [lift the protection](crate::manual::unfenced_writes#backfill-or-repair-data).
-///
-/// # Errors
-/// As for [`FenceCtx::transaction`], or why the lease was not acquired: [`ErrorKind::Config`] if
-/// another run holds it.
+#[doc = page!("api/testing.transaction")]
 pub async fn transaction<DB: Backend, L: Lease, T, E: FromFenceError>(
     fence: &Fence<DB>,
     lease: L,

@@ -19,29 +19,7 @@ use crate::{
     },
 };
 
-/// The isolation level and timeouts of one transaction.
-///
-/// The server ends a fenced transaction that sends no statement for the lease's TTL, or for 5 s if
-/// the TTL is shorter. That keeps a frozen replica from blocking a takeover, so do slow work
-/// between transactions. If you cannot, pass a longer timeout to
-/// [`complete_with`](crate::FenceCtx::complete_with),
-/// [`transaction_with`](crate::FenceCtx::transaction_with) or
-/// [`begin_with`](crate::FenceCtx::begin_with):
-///
-/// ```rust,no_run
-/// # use std::time::Duration;
-/// # use fence_runtime::{Error, FenceCtx, TxOptions};
-/// # async fn example(ctx: &FenceCtx<sqlx::Postgres>) -> Result<(), Error> {
-/// let options = TxOptions::new().idle_limit(Duration::from_secs(120));
-/// ctx.complete_with(options, async |tx| {
-///     // … a slow HTTP call, and the writes …
-///     Ok(())
-/// })
-/// .await
-/// # }
-/// ```
-///
-/// The options apply to that transaction only. SQLite ignores them.
+#[doc = page!("api/TxOptions")]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TxOptions {
     isolation: Option<Isolation>,
@@ -72,28 +50,22 @@ impl TxOptions {
         self
     }
 
-    /// Sets the idle timeout: the longest time between two statements. The default is the lease's
-    /// TTL, at least 5 s. MySQL and MariaDB round up to whole seconds. SQLite has no idle timeout.
-    ///
-    /// On PostgreSQL it also applies to a job that stops reading rows. MySQL and MariaDB use the
-    /// server's `net_write_timeout` for that, 60 s by default.
+    /// Sets the [idle timeout](TxOptions#all-settings): the longest time between two statements.
     #[must_use]
     pub const fn idle_limit(mut self, limit: Duration) -> Self {
         self.idle_limit = Some(limit);
         self
     }
 
-    /// Sets the lock wait timeout. On PostgreSQL a timeout aborts the transaction. MySQL and
-    /// MariaDB round up to whole seconds, and undo only the statement. On SQLite, statements inside
-    /// a transaction never wait.
+    /// Sets the [lock wait timeout](TxOptions#all-settings). On SQLite, statements inside a
+    /// transaction never wait.
     #[must_use]
     pub const fn lock_limit(mut self, limit: Duration) -> Self {
         self.lock_limit = Some(limit);
         self
     }
 
-    /// Sets the statement timeout. It does not apply to the commit. MySQL applies it to SELECT
-    /// only, and SQLite ignores it.
+    /// Sets the [statement timeout](TxOptions#all-settings).
     #[must_use]
     pub const fn statement_limit(mut self, limit: Duration) -> Self {
         self.statement_limit = Some(limit);
@@ -121,7 +93,7 @@ impl TxOptions {
     }
 }
 
-#[doc = concat!(include_str!("fenced.md"), "\n", include_str!("unfenceable_statements.md"))]
+#[doc = page!("api/FencedTx")]
 #[must_use = "a fenced transaction that is dropped writes nothing: `commit` it"]
 pub struct FencedTx<'c, DB: Backend, L = Untyped> {
     pub(crate) inner: FencedTransaction<DB>,
@@ -149,8 +121,10 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
         self.lease
     }
 
-    /// The fencing token of this run. Store it in the rows that you write, and check it in the
-    /// write's condition.
+    /// The fencing token of this run. This transaction is fenced whether or not you use it.
+    ///
+    /// Storing it in your rows and comparing it in each write is a fallback for
+    /// [unfenced writes](crate::manual::unfenced_writes).
     #[must_use]
     pub fn fence_token(&self) -> FenceToken {
         self.inner.run().id.token
@@ -226,36 +200,12 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
         result
     }
 
-    /// Runs a write that another owner must never overwrite or repeat, such as a completion, a
-    /// publication or a deletion.
-    ///
-    /// Awaiting it returns [`Written`](crate::Written). It fails if it affects no row;
-    /// [`Terminal::rows`] sets another range. A row that is updated to its current values counts as
-    /// affected.
-    ///
-    /// # Upserts on MySQL and MariaDB
-    /// An `ON DUPLICATE KEY UPDATE` that only assigns columns to themselves (`id = id`) works like
-    /// `ON CONFLICT DO NOTHING`: duplicates do not count. fence adds a counter to such a statement,
-    /// which costs two more round trips.
-    ///
-    /// With any other assignment, including `id = VALUES(id)`, a duplicate counts as written even
-    /// if the values are equal. An upsert or REPLACE that changes an existing row counts as two
-    /// rows.
-    ///
-    /// The driver cannot tell whether `UPDATE IGNORE`, or an upsert with `IGNORE`, `IF`, `CASE`,
-    /// `COALESCE` or the like, kept the old value. These count as written, and fence logs a
-    /// warning. Use a plain INSERT, or an UPDATE with a WHERE clause.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Unwritten`](crate::ErrorKind::Unwritten) for an unexpected row count,
-    /// [`ErrorKind::NotAWrite`](crate::ErrorKind::NotAWrite) for another kind of statement, or
-    /// [`ErrorKind::Database`](crate::ErrorKind::Database). After an error or a cancellation, the
-    /// transaction can only be rolled back.
+    #[doc = page!("api/FencedTx.terminal")]
     pub fn terminal<'q>(&mut self, query: impl Execute<'q, DB>) -> Terminal<'_, DB> {
         Terminal::new(&mut self.inner, query)
     }
 
-    #[doc = include_str!("returning.md")]
+    #[doc = page!("api/FencedTx.terminal_returning")]
     pub fn terminal_returning<Q: ReturningQuery<DB>>(&mut self, query: Q) -> Returning<'_, DB, Q> {
         Returning::new(&mut self.inner, query)
     }

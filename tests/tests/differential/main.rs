@@ -1,4 +1,5 @@
-//! Runs ordinary code with and without fence, and compares the results.
+//! Runs ordinary code with and without fence, and compares returned rows, row counts, generated
+//! IDs, error codes, committed data, polls and round trips.
 //!
 //! `fence-runtime/docs/transactions.md` states the guarantee and lists its exceptions.
 

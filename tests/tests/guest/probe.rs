@@ -22,7 +22,7 @@ async fn can_run_jobs(fence: &Fence<Postgres>, pod: &str) -> bool {
 #[tokio::test]
 async fn the_probe_fails_while_its_replica_reaches_only_a_standby() {
     let manual = include_str!("../../../fence-runtime/docs/monitoring.md");
-    let example = manual.split("# use sqlx::Postgres;\n").nth(1).unwrap();
+    let example = manual.split("use sqlx::Postgres;\n").nth(1).unwrap();
     assert!(include_str!("probe.rs").contains(example.split("```").next().unwrap()));
 
     let Cluster { primary, standby, .. } = &Cluster::start().await;

@@ -1,7 +1,10 @@
 //! The links of the Markdown files, as a reader of the repository follows them. `.ci/docs` checks
 //! them in rustdoc.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use pulldown_cmark::{BrokenLink, Event, Options, Parser, Tag, TagEnd};
 
@@ -42,13 +45,24 @@ fn is_markdown(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "md")
 }
 
+/// Every Markdown file that the README leads to.
+pub fn all_pages() -> Vec<PathBuf> {
+    let places = "README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md fence-runtime/docs \
+                  fence-runtime/migrations examples migrations tests";
+    let pages = places.split(' ').flat_map(|place| files(&root().join(place)));
+    pages.filter(|page| is_markdown(page)).collect()
+}
+
+/// The pages directly in a folder of `fence-runtime`.
+fn pages_in(folder: &str) -> Vec<PathBuf> {
+    let folder = root().join("fence-runtime").join(folder);
+    all_pages().into_iter().filter(|page| page.parent() == Some(&folder)).collect()
+}
+
 #[test]
 fn links_lead_to_files_and_headings() {
-    let places = "README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md fence-runtime/docs examples \
-                  migrations tests";
-    let pages = places.split(' ').flat_map(|place| files(&root().join(place)));
     let mut dead = Vec::new();
-    for page in pages.filter(|page| is_markdown(page)) {
+    for page in all_pages() {
         for (target, label) in links(&read(&page)).iter().filter(|it| !it.0.starts_with("http")) {
             let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
             let file = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
@@ -60,23 +74,54 @@ fn links_lead_to_files_and_headings() {
     assert!(dead.is_empty(), "{dead:#?}");
 }
 
+/// rustdoc follows a link's label, and GitHub its target.
 #[test]
 fn every_link_of_the_manual_has_the_same_target_in_rustdoc() {
-    let defined = read(&root().join("fence-runtime/src/manual/links.md"));
-    let mut needed = BTreeSet::new();
-    for page in files(&root().join("fence-runtime/docs")).iter().filter(|it| is_markdown(it)) {
-        for (target, label) in links(&read(page)) {
-            assert!(!label.is_empty(), "{}: use a label for {target}", page.display());
-            needed.insert(if target.starts_with("../") {
-                format!("[{label}]: crate::{label}")
-            } else {
-                format!("[{label}]: crate::manual::{}", target.replace(".md", ""))
-            });
+    let mut wrong = Vec::new();
+    for page in [pages_in("docs"), pages_in("docs/api")].concat() {
+        for (target, label) in links(&read(&page)) {
+            if !target.starts_with('#') && !names_the_target(&label, &target) {
+                wrong.push(format!("{}: [{label}]: {target}", page.display()));
+            }
         }
     }
-    let defined =
-        defined.lines().map(|line| line.replace("macro@", "").replace("fn@", "")).collect();
-    assert_eq!(Vec::from_iter(needed.symmetric_difference(&defined)), [""; 0]);
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+fn names_the_target(label: &str, target: &str) -> bool {
+    let (item, label_anchor) = label.split_once('#').unwrap_or((label, ""));
+    let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
+    if file.contains("migrations/") {
+        return item == "migrate";
+    }
+    let item = item.replace("::", ".");
+    let page = Path::new(file).file_stem().unwrap().to_str().unwrap();
+    if root().join(format!("fence-runtime/docs/api/{item}.md")).exists() || item == page {
+        return is_markdown(file.as_ref()) && item == page && anchor == label_anchor;
+    }
+    // An item without a page links to the page of its type, or else to its source.
+    let is_member = item.to_lowercase().starts_with(&page.to_lowercase());
+    !item.is_empty() && (is_member || file.ends_with(".rs"))
+}
+
+#[test]
+fn the_manual_links_to_no_rust_file() {
+    for page in pages_in("docs") {
+        for (target, _) in links(&read(&page)) {
+            assert!(!target.ends_with(".rs"), "{}: give {target} a page", page.display());
+        }
+    }
+}
+
+#[test]
+fn each_api_page_documents_an_item() {
+    let sources = files(&root().join("fence-runtime/src"));
+    assert!(!sources.iter().any(|file| is_markdown(file)), "move Markdown files to docs/api");
+    let source = String::from_iter(sources.iter().map(|file| read(file)));
+    for page in pages_in("docs/api") {
+        let name = page.file_stem().unwrap().to_str().unwrap();
+        assert!(source.contains(&format!("page!(\"api/{name}\")")), "no item includes {name}");
+    }
 }
 
 #[test]
@@ -90,8 +135,7 @@ fn the_readme_and_rustdoc_list_every_page_in_one_order() {
     let table = readme.split_once("| page | topic |").unwrap().1.split_once("\n\n").unwrap().0;
     let mut pages = listed(table, "docs/", ".md");
     assert_eq!(pages, listed(index.split_once("macro_rules").unwrap().0, "crate::manual::", ")"));
-    let mut found = files(&root().join("fence-runtime/docs"));
-    found.retain(|it| is_markdown(it));
+    let mut found = pages_in("docs");
     found.sort();
     pages.sort();
     assert_eq!(

@@ -1,5 +1,5 @@
 //! Performs every action on every kind of work in every phase, and compares the results with the
-//! tables of the manual page `reference`.
+//! tables in `actions.md`.
 
 mod scene;
 
@@ -19,7 +19,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     actions_on_other_work,
 }
 
-const PAGE: &str = include_str!("../../../fence-runtime/docs/reference.md");
+const TABLES: &str = include_str!("actions.md");
 
 async fn actions_on_required_periods<D: Settable>(db: D) {
     use Phase::*;
@@ -107,7 +107,7 @@ async fn assert_table<D: Settable>(db: D, rows: &[(Kind, Phase)]) {
         }
         table += "\n";
     }
-    assert!(PAGE.contains(&table), "the manual lacks this table:\n{table}");
+    assert!(TABLES.contains(&table), "actions.md lacks this table:\n{table}");
 }
 
 /// The effect as one word, or else the command that the advice names.
@@ -144,7 +144,8 @@ async fn perform<D: Settable>(scene: &Scene<'_, D>, action: WorkAction) -> Strin
         let command =
             advice.split('`').nth(1).unwrap_or_else(|| panic!("{scene} {action}: {advice}"));
         let name = command.trim_start_matches("fence ").split(' ').next().unwrap();
-        return format!("→ {name}");
+        let flag = if command.contains("--afresh") { " --afresh" } else { "" };
+        return format!("→ {name}{flag}");
     }
     match action {
         WorkAction::Trigger if after.extra_runs > before.extra_runs => "extra run",

@@ -63,7 +63,7 @@ where
 }
 
 impl<DB: OrmBackend, L> FencedTx<'_, DB, L> {
-    #[doc = include_str!("sea_orm.md")]
+    #[doc = page!("api/FencedTx.orm")]
     pub fn orm(&mut self) -> &OrmConnection<DB> {
         let isolation = self.inner.opening.isolation;
         self.inner.used().orm(Access { isolation, is_read_only: false })

@@ -189,7 +189,7 @@ async fn with_receipts_an_ignored_deadlock_is_retried(db: InnoDb) {
 }
 
 async fn the_recipe_of_the_manual_moves_the_rows(db: InnoDb) {
-    let page = include_str!("../../../../fence-runtime/src/tx/unfenceable_statements.md");
+    let page = include_str!("../../../../fence-runtime/docs/api/FencedTx.md");
     assert!(page.contains(include_str!("recipe.rs")));
     db.sql("CREATE TABLE events (id int PRIMARY KEY); INSERT INTO events VALUES (1), (2)").await;
     let archive = recipe::Archive { pool: db.pool().clone() };

@@ -13,7 +13,7 @@ conformance! { on postgres, pgbouncer: it_vacuums_and_replaces_an_invalid_index 
 #[test]
 fn the_manual_has_the_recipe() {
     let recipe = include_str!("recipe.rs");
-    let page = include_str!("../../../../../fence-runtime/src/tx/unfenceable_statements.md");
+    let page = include_str!("../../../../../fence-runtime/docs/api/FencedTx.md");
     assert!(page.contains(recipe));
     assert!(!recipe.contains("unfenced"), "that word turns the macro's checks off");
 }
