@@ -32,6 +32,7 @@ pub mod refuse;
 pub mod rows;
 pub mod servers;
 pub mod stepper;
+pub mod tenant;
 pub mod witness;
 
 /// How many rounds a test with random input or faults runs: 20, or `FENCE_TEST_ROUNDS`.

@@ -18,6 +18,7 @@ mod protected_setup;
 mod runtimes;
 #[cfg(feature = "servers")]
 mod shards;
+mod tenants;
 mod tools;
 
 use std::time::Duration;

@@ -181,8 +181,9 @@ impl Ledger {
     }
 
     pub(super) fn set_open(&mut self, open: usize) {
-        self.open = open;
-        self.serve();
+        if std::mem::replace(&mut self.open, open) != open {
+            self.serve();
+        }
     }
 
     /// Allows growth if a further connection could serve this request, and its queue has served
@@ -190,16 +191,15 @@ impl Ledger {
     pub(super) fn allow_growth(&mut self, ticket: Ticket, before: Progress) -> bool {
         let is_stalled = self.served.of(ticket.access) == before.of(ticket.access);
         let is_further = self.waiting(ticket).is_some_and(|it| self.is_further(ticket, it));
-        is_stalled && is_further && !std::mem::replace(&mut self.may_grow, true)
+        let starts = is_stalled && is_further && !self.may_grow;
+        if starts {
+            self.may_grow = true;
+            self.serve();
+        }
+        starts
     }
 
     /// Whether a request waits only because too few connections are open.
-    pub(super) fn wants_another(&self) -> bool {
-        let is_wanted = |access: Access| self.first_within_share(access).is_some();
-        self.can_grow() && (is_wanted(Access::Read) || is_wanted(Access::Transaction))
-    }
-
-    /// The same for one request. It does not search the queues, because each request checks it.
     pub(super) fn wants_another_for(&self, ticket: Ticket) -> bool {
         let fits =
             |it: &Request| self.has_shared_room(ticket.access) || self.is_further(ticket, it);

@@ -7,6 +7,7 @@
 //! * If every holder still waits, one of those requests times out, and it does so before the server
 //!   ends their idle transactions.
 
+mod growth;
 mod idle_timeout;
 mod ledger;
 mod size;
@@ -19,16 +20,20 @@ use std::{
 };
 
 use tokio::{
-    sync::oneshot,
+    sync::{oneshot, watch},
     time::{Instant, sleep, timeout},
 };
 use tracing::{info, warn};
 
-use self::ledger::{Expiry, Job, Ledger, Ticket};
 pub(crate) use self::{
+    growth::Growing,
     idle_timeout::{IdleTimeout, ServerSession},
     ledger::Access,
     size::Size,
+};
+use self::{
+    growth::Growth,
+    ledger::{Expiry, Job, Ledger, Ticket},
 };
 use super::connector::Unavailable;
 use crate::model::lease::OwnerToken;
@@ -60,6 +65,8 @@ fn job_of(run: OwnerToken) -> Job {
 
 pub(crate) struct Budget {
     ledger: Mutex<Ledger>,
+    /// When a further connection may be opened. A send wakes the waiting requests.
+    next_growth: watch::Sender<Instant>,
     /// The setting that gives the number of connections, for messages.
     setting: &'static str,
 }
@@ -72,7 +79,8 @@ pub(crate) struct Permit {
 
 impl Budget {
     pub(crate) fn new(size: Size, setting: &'static str) -> Arc<Self> {
-        let budget = Self { ledger: Mutex::default(), setting };
+        let next_growth = watch::Sender::new(Instant::now());
+        let budget = Self { ledger: Mutex::default(), next_growth, setting };
         budget.resize(size);
         Arc::new(budget)
     }
@@ -96,19 +104,13 @@ impl Budget {
         self.ledger().set_open(open);
     }
 
-    /// Whether the pool should open one more connection.
-    pub(super) fn wants_another(&self) -> bool {
-        self.ledger().wants_another()
-    }
-
     /// Fails if nothing brings the request closer to its turn for `limit`.
-    /// `grow` must start to open connections for as long as the budget wants another.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         run: OwnerToken,
         access: Access,
         limit: Duration,
-        grow: &(dyn Fn() + Sync),
+        pool: Option<&dyn Growing>,
     ) -> Result<Permit, Unavailable> {
         let job = job_of(run);
         let (grant, mut granted) = oneshot::channel();
@@ -116,12 +118,15 @@ impl Budget {
         let permit = Permit { budget: self.clone(), ticket };
         if granted.is_empty() {
             // Boxed, because most requests do not wait.
-            let deadlock = Box::pin(self.resolve_stalls(&job, ticket, limit, grow));
+            let deadlock = Box::pin(self.resolve_stalls(&job, ticket, limit));
+            let mut growth = Growth::new(self, ticket, pool);
             tokio::select! {
                 biased;
                 waited = Box::pin(self.wait(&job, ticket, &mut granted, limit)) => waited?,
                 error = deadlock => return Err(error),
+                never = Box::pin(growth.run()) => match never {},
             }
+            Box::pin(growth.finish()).await;
         }
         Ok(permit)
     }
@@ -158,16 +163,7 @@ impl Budget {
 
     /// Lets the pool grow for a waiting request. Returns only if that request must fail to end a
     /// deadlock.
-    async fn resolve_stalls(
-        &self,
-        job: &Job,
-        ticket: Ticket,
-        limit: Duration,
-        grow: &(dyn Fn() + Sync),
-    ) -> Unavailable {
-        if self.ledger().wants_another_for(ticket) {
-            grow();
-        }
+    async fn resolve_stalls(&self, job: &Job, ticket: Ticket, limit: Duration) -> Unavailable {
         let mut before = self.ledger().progress;
         let mut advanced_at = Instant::now();
         loop {
@@ -180,9 +176,7 @@ impl Budget {
                      to {most} connections. Set {} for a fixed number",
                     self.setting
                 );
-            }
-            if self.ledger().wants_another_for(ticket) {
-                grow();
+                self.next_growth.send_modify(|_| ());
             }
             let progress = self.ledger().progress;
             if progress != before {

@@ -23,8 +23,8 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use self::in_use::Admission;
 pub(crate) use self::in_use::Connection;
+use self::{growth::PoolFor, in_use::Admission};
 use super::{
     budget::{Access, Budget, Size},
     connector::{ConnectError, Connector, Unavailable},
@@ -68,8 +68,6 @@ pub(crate) struct Connections<DB: Backend> {
     jobs: Kind<DB>,
     leases: Kind<DB>,
     job_budget: Arc<Budget>,
-    /// When a further job connection may be opened. Held by the task that opens them.
-    next_growth: Arc<Mutex<Instant>>,
     lease_permits: Arc<Semaphore>,
     reports: Arc<Semaphore>,
     /// Held while renewal waits for room on the server.
@@ -119,7 +117,6 @@ impl<DB: Backend> Connections<DB> {
             jobs: Kind::new(Purpose::Jobs(settings)),
             leases: Kind::new(Purpose::Leases),
             job_budget: Budget::new(jobs, "`fenced_connections`"),
-            next_growth: Arc::new(Mutex::new(Instant::now())),
             lease_permits: Arc::new(Semaphore::new(LEASE_CONNECTIONS)),
             reports: Arc::new(Semaphore::new(REPORT_CONNECTIONS)),
             renewal_queue: Mutex::new(()),
@@ -211,7 +208,8 @@ impl<DB: Backend> Connections<DB> {
     ) -> Result<Admission, Unavailable> {
         if let User::Run(run, access) = user {
             self.job_budget.set_open(self.jobs.open());
-            let permit = self.job_budget.acquire(run, access, limit, &|| self.grow(user)).await;
+            let pool = PoolFor { pool: self, user };
+            let permit = self.job_budget.acquire(run, access, limit, Some(&pool)).await;
             return permit.map(Admission::Job);
         }
         match timeout(limit, self.lease_permits.clone().acquire_owned()).await {

@@ -91,9 +91,9 @@ impl Channel {
         budget: &'a Arc<Budget>,
         access: Access,
     ) -> BoxFuture<'a, sqlx::Result<Permit>> {
-        Box::pin(async move {
-            Ok(budget.acquire(self.run.id.owner, access, self.timeout, &|| ()).await?)
-        })
+        Box::pin(
+            async move { Ok(budget.acquire(self.run.id.owner, access, self.timeout, None).await?) },
+        )
     }
 
     pub(super) async fn begin<'t, D: Driver>(

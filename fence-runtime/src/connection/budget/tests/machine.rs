@@ -13,7 +13,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::program::{Code, Program, transaction};
 use crate::{
-    connection::budget::{Access, Budget, IdleTimeout, Permit, ServerSession, Size, as_one_job},
+    connection::budget::{
+        Access, Budget, Growing, IdleTimeout, Permit, ServerSession, Size, as_one_job,
+    },
     model::lease::OwnerToken,
 };
 
@@ -91,20 +93,30 @@ pub(super) fn run_on_server(size: Size, accepted: usize, program: &Program) -> R
     Report { jobs, connections: machine.open.load(Relaxed) }
 }
 
+impl Growing for Machine {
+    fn open(&self) -> usize {
+        self.open.load(Relaxed)
+    }
+
+    fn open_another(&self) -> BoxFuture<'_, sqlx::Result<()>> {
+        Box::pin(async {
+            if self.open() >= self.accepted {
+                return Err(sqlx::Error::PoolTimedOut);
+            }
+            self.open.fetch_add(1, Relaxed);
+            Ok(())
+        })
+    }
+}
+
 impl Machine {
     async fn job(&self, code: &Code, inside: &[&OpenTransaction]) -> Result<(), Failure> {
         let run = OwnerToken::fresh();
         as_one_job(run, self.execute(run, code, inside)).await
     }
 
-    fn grow(&self) {
-        while self.budget.wants_another() && self.open.load(Relaxed) < self.accepted {
-            self.budget.set_open(self.open.fetch_add(1, Relaxed) + 1);
-        }
-    }
-
     async fn begin(&self, run: OwnerToken, access: Access) -> Result<Permit, Failure> {
-        let permit = self.budget.acquire(run, access, TIMEOUT, &|| self.grow()).await;
+        let permit = self.budget.acquire(run, access, TIMEOUT, Some(self)).await;
         let permit = permit.map_err(|_| Failure::NoConnection)?;
         self.open.fetch_max(self.budget.lent(), Relaxed);
         sleep(Duration::from_millis(1)).await;
