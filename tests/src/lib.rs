@@ -33,6 +33,7 @@ pub mod rows;
 pub mod servers;
 pub mod stepper;
 pub mod tenant;
+pub mod users;
 pub mod witness;
 
 /// How many rounds a test with random input or faults runs: 20, or `FENCE_TEST_ROUNDS`.

@@ -68,6 +68,8 @@ impl fmt::Display for Refused {
     }
 }
 
+impl std::error::Error for Refused {}
+
 impl From<sqlx::Error> for Refused {
     fn from(error: sqlx::Error) -> Self {
         let code = error.as_database_error().map(code_of).unwrap_or_default();

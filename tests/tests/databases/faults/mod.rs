@@ -21,6 +21,7 @@ mod transaction_pooler;
 mod writers;
 
 use fence_runtime::{Error, Fence, RunError};
+pub use fence_tests::users::{drop_user, login, new_user};
 use fence_tests::{app::on, jobs::job, servers::TestDb};
 use sqlx::pool::PoolOptions;
 
@@ -47,42 +48,4 @@ async fn write<D: TestDb>(fence: &Fence<D::Db>, sql: &str) -> Result<String, Run
         })
     });
     fence.run(writes).await
-}
-
-/// A new user with all rights in this database, the password `first`, and a connection limit.
-pub async fn new_user<D: TestDb>(db: &D, connections: u32) -> String {
-    let user = format!("fence_user_{:x}", fastrand::u64(..));
-    if D::NAME == "postgres" {
-        // Cheap logins in a debug build. The setting needs PostgreSQL 16.
-        _ = db.try_sql("SET scram_iterations = 1").await;
-    }
-    db.sql(match D::NAME {
-        "postgres" => format!(
-            "CREATE ROLE {user} LOGIN PASSWORD 'first' CONNECTION LIMIT {connections};
-             GRANT ALL ON SCHEMA public TO {user}"
-        ),
-        _ => format!(
-            "CREATE USER {user} IDENTIFIED BY 'first' WITH MAX_USER_CONNECTIONS {connections};
-             GRANT ALL ON * TO {user}"
-        ),
-    })
-    .await;
-    user
-}
-
-pub async fn drop_user<D: TestDb>(db: &D, user: &str) {
-    if D::NAME == "postgres" {
-        db.sql(format!("DROP OWNED BY {user} CASCADE")).await;
-    }
-    db.sql(format!("DROP USER {user}")).await;
-}
-
-pub fn login<D: TestDb>(
-    db: &D,
-    user: &str,
-    password: &str,
-) -> fence_tests::servers::ConnectOptionsOf<D::Db> {
-    let (scheme, rest) = db.url().split_once("://").unwrap();
-    let server = rest.rsplit('@').next().unwrap();
-    format!("{scheme}://{user}:{password}@{server}").parse().unwrap()
 }

@@ -7,6 +7,7 @@ use fence_tests::{
     app::eventually,
     conformance,
     jobs::job,
+    log,
     parked::{HOUR, OFTEN, Parked},
     servers::TestDb,
     stepper::within,
@@ -77,6 +78,7 @@ async fn jobs_share_the_connections_that_renewal_leaves<D: TestDb>(db: D) {
 /// The server has room for renewal, lease queries and five job connections. A fifth read would
 /// leave none for the transactions.
 async fn a_job_waits_if_a_further_connection_is_refused<D: TestDb>(db: D) {
+    log::capture();
     let user = new_user(&db, 7).await;
     let pool = PoolOptions::<D::Db>::new().acquire_timeout(HOUR);
     let pool = pool.connect_lazy_with(login(&db, &user, "first"));
@@ -85,12 +87,14 @@ async fn a_job_waits_if_a_further_connection_is_refused<D: TestDb>(db: D) {
         Box::pin(async move {
             let first = try_join_all((0..4).map(|_| ctx.read())).await?;
             let write_meanwhile = async move {
-                // Each attempt to connect has time to fail before the last transaction.
-                for _ in 0..20 {
-                    ctx.progress("reading").await?;
-                    ctx.begin().await?.commit().await?;
-                    tokio::time::sleep(OFTEN * 2).await;
-                }
+                // The message of each server has "too many connections" or "max_user_connections".
+                let is_refusal = |line: &log::Line| {
+                    line.message.starts_with("a further job connection could not be opened")
+                        && line.field("error").is_some_and(|it| it.contains("connections"))
+                };
+                eventually("it is refused", async || log::here().iter().any(is_refusal)).await;
+                ctx.progress("reading").await?;
+                ctx.begin().await?.commit().await?;
                 try_join_all(first.into_iter().map(|read| read.close())).await
             };
             tokio::try_join!(ctx.read(), write_meanwhile).map(drop)
