@@ -80,7 +80,7 @@ async fn diagnose<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Diagnosis, E
     found.lease_table = tables.as_ref().map(Tables::leases);
     let risks = async {
         let Startup { mut conn, limit, .. } = Startup::connect(&builder).await?;
-        let needed = builder.job_connections.shared.saturating_add(OWN_CONNECTIONS);
+        let needed = builder.job_connections.most().saturating_add(OWN_CONNECTIONS);
         answered(limit, risks::<DB>(&mut conn, tables.as_ref(), needed, &mut found)).await??;
         close(conn).await;
         Ok::<_, Error>(())
@@ -205,7 +205,7 @@ impl Diagnosis {
         for limit in limits.iter().filter(|limit| free(limit) < needed as u64) {
             self.warn(&format!(
                 "{} leaves {} of {} connections free, and one more replica can need {needed} \
-                 besides its pool. Raise the limit, or use smaller pools",
+                 besides its pool. Raise the limit, use smaller pools, or set `fenced_connections`",
                 limit.name,
                 free(limit),
                 limit.most

@@ -18,7 +18,7 @@ async fn broken_innodb_tables_and_a_limited_user(db: InnoDb) {
     fence(db.url(), "migrate", 0);
     let user = Reader::new(&db).await;
     db.sql(format!(
-        "ALTER USER {} WITH MAX_USER_CONNECTIONS 8;
+        "ALTER USER {} WITH MAX_USER_CONNECTIONS 14;
          ALTER TABLE fenced_job_leases ENGINE = MyISAM, DROP INDEX uq_fence, DROP COLUMN progress,
              MODIFY ended_at int, MODIFY holder varchar(255) CHARACTER SET latin1 NOT NULL,
              MODIFY renewed_at bigint NULL;
@@ -41,6 +41,7 @@ async fn broken_innodb_tables_and_a_limited_user(db: InnoDb) {
         "9 errors",
         "To use history, run `GRANT SELECT, INSERT, UPDATE, DELETE",
         "max_user_connections leaves",
+        "can need 15",
         "old_fenced_job_leases",
     ]);
 }
@@ -84,7 +85,7 @@ async fn broken_postgres_tables_and_a_limited_role() {
     let user = Reader::new(&db).await;
     let (role, database) = (&user.name, db.text("SELECT current_database()").await.unwrap());
     db.sql(format!(
-        "ALTER ROLE {role} CONNECTION LIMIT 8;
+        "ALTER ROLE {role} CONNECTION LIMIT 14;
          ALTER DATABASE {database} CONNECTION LIMIT 9;
          ALTER TABLE fenced_job_leases SET UNLOGGED, ENABLE ROW LEVEL SECURITY,
              DROP COLUMN progress, ALTER ended_at TYPE timestamp,
