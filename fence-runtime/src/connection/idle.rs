@@ -23,6 +23,8 @@ use crate::{
 
 /// How long an unused connection stays open, unless the pool's or the server's timeout is shorter.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for further connections, whose logins the service may need.
+const FURTHER_TIMEOUT: Duration = Duration::from_secs(2);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An open connection, idle or in use.
@@ -68,6 +70,10 @@ impl<DB: Backend> Idle<DB> {
 /// The idle connections of one kind.
 pub(super) struct IdleList<DB: Backend> {
     state: Mutex<State<DB>>,
+    /// Cloned into every open connection of this kind.
+    pub(super) open: Arc<()>,
+    /// More open connections than this are further ones.
+    usual: usize,
     /// Makes the reapers check now. Each has a receiver.
     wake: watch::Sender<()>,
 }
@@ -80,9 +86,14 @@ struct State<DB: Backend> {
 }
 
 impl<DB: Backend> IdleList<DB> {
-    pub(super) fn new() -> Arc<Self> {
+    pub(super) fn new(usual: usize) -> Arc<Self> {
         let state = Mutex::new(State { idle: Vec::new(), reapers: HashSet::new() });
-        Arc::new(Self { state, wake: watch::Sender::new(()) })
+        Arc::new(Self { state, open: Arc::new(()), usual, wake: watch::Sender::new(()) })
+    }
+
+    /// How many connections of this kind there are, idle or in use.
+    pub(super) fn count_open(&self) -> usize {
+        Arc::strong_count(&self.open) - 1
     }
 
     pub(super) fn push(self: &Arc<Self>, live: Live<DB>, pool_timeout: Option<Duration>) {
@@ -180,8 +191,12 @@ impl<DB: Backend> Reaper<DB> {
             self.0 = Weak::new();
             return None;
         }
-        let expired = state.idle.extract_if(.., |idle| idle.since.elapsed() >= idle.limit);
-        Some(expired.map(|idle| idle.live).collect())
+        // The last idle connection may be the one that reads leave to transactions.
+        let further = list.count_open().saturating_sub(list.usual).min(state.idle.len() - 1);
+        let is_unused = |idle: &mut Idle<DB>| idle.since.elapsed() >= FURTHER_TIMEOUT;
+        let mut expired = Vec::from_iter(state.idle.extract_if(..further, is_unused));
+        expired.extend(state.idle.extract_if(.., |idle| idle.since.elapsed() >= idle.limit));
+        Some(expired.into_iter().map(|idle| idle.live).collect())
     }
 }
 

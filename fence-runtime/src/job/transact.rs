@@ -27,7 +27,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         closing: impl FnOnce(T) -> Result<(U, LeaseAfter), Error>,
     ) -> Result<U, E> {
         let mut tx = FencedTx::begin(&self.shared, ticket, self.lease(), options).await?;
-        let error = match body(&mut tx).await.map(closing) {
+        let closure = tx.inner.closure();
+        let error = match closure.scope(body(&mut tx)).await.map(closing) {
             Ok(Ok((value, lease))) => {
                 tx.commit_and(lease).await?;
                 return Ok(value);

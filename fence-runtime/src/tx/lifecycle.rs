@@ -11,7 +11,7 @@ use crate::{
         Transactions, distribution::Distribution, new_mark,
     },
     connection::{
-        budget::Access,
+        budget::{Access, Closure},
         pool::Connection,
         timeout::{ToTheEnd, answered, is_disconnect},
     },
@@ -84,6 +84,10 @@ impl<DB: Backend> FencedTransaction<DB> {
     pub(crate) fn runtime(&mut self) -> Handle {
         self.used = self.tx.last_lent().unwrap_or(self.used);
         self.tx.runtime()
+    }
+
+    pub(crate) fn closure(&mut self) -> Closure {
+        self.tx.closure()
     }
 
     /// The transaction for the job's SQL. From now on, dropping it counts as a lost write.

@@ -12,7 +12,7 @@ use super::{screen::Screen, silence::Watch};
 use crate::{
     backend::{Backend, Driver, End, Link, Transactions, hidden_sqlx},
     compiled,
-    connection::{pool::Connection, timeout::answered},
+    connection::{budget::Closure, pool::Connection, timeout::answered},
     keeper::held_lease::Suspension,
     run_state::{Stage, loss::Loss},
     state::{active_run::Run, ticket::Ticket},
@@ -68,6 +68,7 @@ impl<DB: Backend> Transaction<DB> {
     fn for_job(&mut self) -> &mut Connection<DB> {
         self.reclaim();
         let conn = self.conn.as_mut().expect(WHOLE);
+        conn.permit().note_use();
         DB::Protocol::contain(&mut conn.link(&self.watch.tables));
         conn
     }
@@ -133,6 +134,10 @@ impl<DB: Backend> Transaction<DB> {
         self.lent = None;
         self.reclaim();
         (self.conn.as_mut().expect(WHOLE).link(&self.watch.tables), self.mark.clone())
+    }
+
+    pub(super) fn closure(&mut self) -> Closure {
+        self.conn().permit().closure()
     }
 
     pub(crate) fn runtime(&mut self) -> Handle {
@@ -206,7 +211,7 @@ impl<DB: Backend> Begun<DB> {
     /// From now on, the transaction ends only when the job ends or drops it.
     pub(super) fn hand_over(mut self, idle_limit: Option<Duration>) -> Transaction<DB> {
         let idle_timeout = idle_limit.and_then(|limit| self.tx.watch.idle_timeout(limit));
-        self.tx.conn().hand_over(idle_timeout);
+        self.tx.conn().permit().hand_over(idle_timeout);
         self.tx
     }
 

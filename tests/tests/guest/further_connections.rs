@@ -19,6 +19,12 @@ conformance! { on postgres, mysql, mariadb, sqlite:
     a_branch_that_is_not_polled_prevents_no_growth,
 }
 
+mod timers {
+    use super::*;
+
+    conformance! { on sqlite: a_short_acquire_timeout_leaves_time_to_grow }
+}
+
 /// With these timeouts, a test ends only if no job waits for one of them.
 async fn patient_fence<D: TestDb>(db: &D, connections: Option<usize>) -> Fence<D::Db> {
     db.sql(ENTRIES).await;
@@ -100,6 +106,122 @@ async fn a_branch_that_is_not_polled_prevents_no_growth<D: TestDb>(db: D) {
         })
     });
     within("the job", patient_fence(&db, None).await.run(branches)).await.unwrap();
+}
+
+async fn a_short_acquire_timeout_leaves_time_to_grow<D: TestDb>(db: D) {
+    let timeout = Duration::from_secs(1);
+    fence_tests::witness::real_time(&db, timeout * 2).await;
+    db.sql(ENTRIES).await;
+    let pool = PoolOptions::new().acquire_timeout(timeout).connect_lazy_with(db.options("a"));
+    let fence = db.builder(pool).build().await.unwrap();
+    try_join_all(reads_inside_completions::<D>().map(|job| fence.run(job))).await.unwrap();
+    assert_eq!(db.int(COUNT).await, 4);
+}
+
+mod with_concurrent_writers {
+    use fence_tests::users::{connections_of, drop_user, login, new_user};
+
+    use super::*;
+
+    conformance! { on postgres, mysql, mariadb:
+        four_branches_nest_a_transaction_in_a_closure,
+        four_branches_nest_a_transaction_after_begin,
+        a_first_connection_is_awaited_beyond_the_timeout,
+        further_connections_close_soon,
+    }
+
+    /// Ends only if four of these transactions are open at once.
+    async fn insert_together<D: TestDb>(ctx: &Ctx<D>, all: &Barrier) -> Result<()> {
+        all.wait().await;
+        let mut tx = ctx.begin().await?;
+        D::run(tx.connection(), INSERT).await?;
+        all.wait().await;
+        Ok(tx.commit().await?)
+    }
+
+    /// The outer transactions stay busy, so only their closures show the nesting.
+    async fn four_branches_nest_a_transaction_in_a_closure<D: TestDb>(db: D) {
+        async fn branch<D: TestDb>(ctx: &Ctx<D>, all: &Barrier) -> Result<()> {
+            ctx.transaction(async |outer| {
+                let mut inner = Box::pin(insert_together::<D>(ctx, all));
+                loop {
+                    D::run(outer.connection(), "SELECT 1").await?;
+                    let delay = Duration::from_millis(100);
+                    if let Ok(result) = tokio::time::timeout(delay, &mut inner).await {
+                        return result;
+                    }
+                }
+            })
+            .await
+        }
+        let nests = job("job", |ctx: &Ctx<D>| {
+            Box::pin(async move {
+                let all = Barrier::new(4);
+                try_join_all((0..4).map(|_| branch::<D>(ctx, &all))).await
+            })
+        });
+        within("the job", patient_fence(&db, None).await.run(nests)).await.unwrap();
+        assert_eq!(db.int(COUNT).await, 4);
+    }
+
+    async fn four_branches_nest_a_transaction_after_begin<D: TestDb>(db: D) {
+        let nests = job("job", |ctx: &Ctx<D>| {
+            Box::pin(async move {
+                let all = Barrier::new(4);
+                let branches = (0..4).map(|_| async {
+                    let outer = ctx.begin().await?;
+                    insert_together::<D>(ctx, &all).await?;
+                    anyhow::Ok(outer.commit().await?)
+                });
+                try_join_all(branches).await
+            })
+        });
+        within("the job", patient_fence(&db, None).await.run(nests)).await.unwrap();
+        assert_eq!(db.int(COUNT).await, 4);
+    }
+
+    async fn a_first_connection_is_awaited_beyond_the_timeout<D: TestDb>(db: D) {
+        let timeout = Duration::from_secs(3);
+        fence_tests::witness::real_time(&db, timeout).await;
+        log::capture();
+        db.sql(ENTRIES).await;
+        let pool = PoolOptions::new().acquire_timeout(timeout).connect_lazy_with(db.options("a"));
+        let fence = db.builder(pool).default_ttl(HOUR).build().await.unwrap();
+        let begun = Arc::new(Barrier::new(5));
+        let holders = ["a", "b", "c", "d"].map(|lease| {
+            let begun = begun.clone();
+            fence.run(job(lease, |ctx: &Ctx<D>| {
+                Box::pin(ctx.transaction(async move |_| {
+                    begun.wait().await;
+                    let is_warning = |line: &log::Line| line.message.contains("has waited");
+                    eventually("the timeout", async || log::here().iter().any(is_warning)).await;
+                    anyhow::Ok(())
+                }))
+            }))
+        });
+        let fifth = inserts::<D>("e").after(async move { _ = begun.wait().await });
+        tokio::try_join!(try_join_all(holders), fence.run(fifth)).unwrap();
+        assert_eq!(db.int(COUNT).await, 1);
+    }
+
+    /// One connection for renewal, one for lease queries, and the four shared ones remain.
+    async fn further_connections_close_soon<D: TestDb>(db: D) {
+        fence_tests::witness::real_time(&db, Duration::from_secs(20)).await;
+        let user = new_user(&db, 20).await;
+        let pool = PoolOptions::new().connect_lazy_with(login(&db, &user, "first"));
+        let fence = db.builder(pool).default_ttl(HOUR).build().await.unwrap();
+        let reads = job("job", |ctx: &Ctx<D>| {
+            Box::pin(async move {
+                let reads = try_join_all((0..9).map(|_| ctx.read())).await?;
+                try_join_all(reads.into_iter().map(|read| read.close())).await
+            })
+        });
+        fence.run(reads).await.unwrap();
+        let closed = eventually("they close", async || connections_of(&db, &user).await == 6);
+        tokio::time::timeout(Duration::from_secs(20), closed).await.unwrap();
+        fence.shutdown(Duration::ZERO).await;
+        drop_user(&db, &user).await;
+    }
 }
 
 mod with_a_limit {

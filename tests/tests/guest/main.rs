@@ -8,6 +8,8 @@ mod configuration;
 mod connections;
 #[cfg(feature = "servers")]
 mod dumps;
+#[cfg(feature = "servers")]
+mod fan_out;
 mod further_connections;
 mod hidden_sqlx;
 mod logs;

@@ -1,11 +1,6 @@
 //! Shares a limited number of connections so that jobs do not starve each other.
 //!
-//! * Reads leave one connection, the *reserve*, to transactions. So jobs that stream from a read
-//!   and write for each row always advance.
-//! * A request keeps waiting while the jobs before it advance, because a read can take hours.
-//! * If a holder stalls while it waits for another, a pool of the default [`Size`] grows.
-//! * If every holder still waits, one of those requests times out, and it does so before the server
-//!   ends their idle transactions.
+//! [`ledger`] lists the rules. The other modules add the clock and the server to them.
 
 mod growth;
 mod idle_timeout;
@@ -13,6 +8,7 @@ mod ledger;
 mod size;
 #[cfg(test)]
 mod tests;
+mod waiting;
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -21,9 +17,9 @@ use std::{
 
 use tokio::{
     sync::{oneshot, watch},
-    time::{Instant, sleep, timeout},
+    task::futures::TaskLocalFuture,
+    time::Instant,
 };
-use tracing::{info, warn};
 
 pub(crate) use self::{
     growth::Growing,
@@ -32,22 +28,26 @@ pub(crate) use self::{
     size::Size,
 };
 use self::{
-    growth::Growth,
-    ledger::{Expiry, Job, Ledger, Ticket},
+    ledger::{Activity, Job, Ledger, Ticket},
+    waiting::Waiting,
 };
 use super::connector::Unavailable;
 use crate::model::lease::OwnerToken;
 
-/// How long a request waits behind a read whose job returns no connection. That job might be
-/// waiting for this one, for example through a mutex.
-const LONGEST_STALL: Duration = Duration::from_secs(600);
+/// Users' log filters may name this module.
+const LOG_TARGET: &str = module_path!();
 
 /// How often a waiting request checks whether its queue has stalled.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// When a read without a query counts as unused.
+const UNUSED_AFTER: Duration = Duration::from_millis(500);
+
 tokio::task_local! {
     /// Set while the body of a job is being polled.
     static JOB: Job;
+    /// Set while the closure of a transaction is being polled.
+    static CLOSURE: Ticket;
 }
 
 /// Wraps the body of a run, so that the runs which it awaits count as part of the same job.
@@ -75,6 +75,17 @@ pub(crate) struct Budget {
 pub(crate) struct Permit {
     budget: Arc<Budget>,
     ticket: Ticket,
+    is_unused_read: bool,
+}
+
+/// The closure of an open transaction.
+pub(crate) struct Closure(Ticket);
+
+impl Closure {
+    /// Wraps the closure's future, so that its requests are known to be nested in the transaction.
+    pub(crate) fn scope<F: Future>(self, body: F) -> TaskLocalFuture<Ticket, F> {
+        CLOSURE.scope(self.0, body)
+    }
 }
 
 impl Budget {
@@ -113,99 +124,21 @@ impl Budget {
         pool: Option<&dyn Growing>,
     ) -> Result<Permit, Unavailable> {
         let job = job_of(run);
-        let (grant, mut granted) = oneshot::channel();
-        let ticket = self.ledger().request(job.clone(), access, grant);
-        let permit = Permit { budget: self.clone(), ticket };
+        let (grant, granted) = oneshot::channel();
+        let ticket = self.ledger().request(job.clone(), access, CLOSURE.try_get().ok(), grant);
+        let permit =
+            Permit { budget: self.clone(), ticket, is_unused_read: access == Access::Read };
         if granted.is_empty() {
+            let waiting = Waiting { budget: self, job, ticket, limit };
             // Boxed, because most requests do not wait.
-            let deadlock = Box::pin(self.resolve_stalls(&job, ticket, limit));
-            let mut growth = Growth::new(self, ticket, pool);
-            tokio::select! {
-                biased;
-                waited = Box::pin(self.wait(&job, ticket, &mut granted, limit)) => waited?,
-                error = deadlock => return Err(error),
-                never = Box::pin(growth.run()) => match never {},
-            }
-            Box::pin(growth.finish()).await;
+            Box::pin(waiting.until(granted, pool)).await?;
         }
         Ok(permit)
     }
 
-    async fn wait(
-        &self,
-        job: &Job,
-        ticket: Ticket,
-        granted: &mut oneshot::Receiver<()>,
-        limit: Duration,
-    ) -> Result<(), Unavailable> {
-        let started = Instant::now();
-        let mut advanced_at = started;
-        let mut warn_after = limit;
-        loop {
-            let before = self.ledger().progress;
-            if timeout(limit, &mut *granted).await.is_ok() {
-                return Ok(());
-            }
-            let is_stalled = advanced_at.elapsed() >= LONGEST_STALL;
-            let expiry = self.ledger().expire(ticket, job, before, is_stalled);
-            match expiry {
-                Expiry::Advanced => advanced_at = Instant::now(),
-                Expiry::BehindRead => {}
-                Expiry::Failed => return Err(self.shortage()),
-            }
-            let waited = started.elapsed();
-            if waited >= warn_after {
-                warn_after = waited * 4;
-                warn!("a job has waited {waited:.0?} for a connection; raise {}", self.setting);
-            }
-        }
-    }
-
-    /// Lets the pool grow for a waiting request. Returns only if that request must fail to end a
-    /// deadlock.
-    async fn resolve_stalls(&self, job: &Job, ticket: Ticket, limit: Duration) -> Unavailable {
-        let mut before = self.ledger().progress;
-        let mut advanced_at = Instant::now();
-        loop {
-            let served = self.ledger().served;
-            sleep(STALL_CHECK_INTERVAL).await;
-            if self.ledger().allow_growth(ticket, served) {
-                let most = self.ledger().size.most();
-                info!(
-                    "a job that holds a connection is waiting for another, so jobs may now use up \
-                     to {most} connections. Set {} for a fixed number",
-                    self.setting
-                );
-                self.next_growth.send_modify(|_| ());
-            }
-            let progress = self.ledger().progress;
-            if progress != before {
-                before = progress;
-                advanced_at = Instant::now();
-            }
-            let has_long_stalled = advanced_at.elapsed() >= limit / 4 * 3;
-            let timeouts = self.ledger().deadlocked_around(ticket, has_long_stalled);
-            for timeout in timeouts {
-                if timeout.is_near().await
-                    && self.ledger().expire(ticket, job, before, true) == Expiry::Failed
-                {
-                    return self.shortage();
-                }
-            }
-        }
-    }
-
-    fn shortage(&self) -> Unavailable {
-        let capacity = self.ledger().capacity();
-        let remedy = if self.ledger().can_grow() {
-            format!("Let the server accept more than {capacity} of them")
-        } else {
-            format!("Raise {} above {capacity}", self.setting)
-        };
-        Unavailable(format!(
-            "all job connections stayed in use. {remedy}, or end each read or transaction before \
-             you open the next"
-        ))
+    /// Makes the waiting requests check now whether they may open a connection.
+    fn wake_growth(&self) {
+        self.next_growth.send_modify(|_| ());
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
@@ -216,7 +149,28 @@ impl Budget {
 impl Permit {
     /// Notes that the job's code now has the connection, and may keep it during further requests.
     pub(crate) fn hand_over(&self, idle_timeout: Option<IdleTimeout>) {
-        self.budget.ledger().hand_over(self.ticket, idle_timeout);
+        let first_check = match &idle_timeout {
+            Some(timeout) => Some(timeout.idle_after()),
+            None => self.is_unused_read.then_some(UNUSED_AFTER),
+        };
+        let mut ledger = self.budget.ledger();
+        ledger.hand_over(self.ticket, idle_timeout);
+        ledger.schedule_check(self.ticket, first_check.map(|delay| Instant::now() + delay));
+    }
+
+    /// Notes that the job sends a statement.
+    pub(crate) fn note_use(&mut self) {
+        if std::mem::take(&mut self.is_unused_read) {
+            let mut ledger = self.budget.ledger();
+            ledger.schedule_check(self.ticket, None);
+            ledger.set_activity(self.ticket, Activity::Working);
+        }
+    }
+
+    /// Notes that the job uses this transaction only inside a closure.
+    pub(crate) fn closure(&self) -> Closure {
+        self.budget.ledger().note_closure(self.ticket);
+        Closure(self.ticket)
     }
 }
 

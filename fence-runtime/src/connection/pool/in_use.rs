@@ -13,7 +13,7 @@ use super::{Connections, User, is_timeout, is_unusable};
 use crate::{
     backend::{Backend, Driver, Link, Tables},
     connection::{
-        budget::{IdleTimeout, Permit},
+        budget::Permit,
         idle::Live,
         timeout::{ToTheEnd, answered},
     },
@@ -42,9 +42,11 @@ impl<DB: Backend> Connection<DB> {
         &self.runtime
     }
 
-    pub(crate) fn hand_over(&self, idle_timeout: Option<IdleTimeout>) {
-        if let Admission::Job(permit) = &self.admission {
-            permit.hand_over(idle_timeout);
+    /// Only a job's connection has one.
+    pub(crate) fn permit(&mut self) -> &mut Permit {
+        match &mut self.admission {
+            Admission::Job(permit) => permit,
+            Admission::LeaseQuery { .. } => unreachable!("a job gets only job connections"),
         }
     }
 

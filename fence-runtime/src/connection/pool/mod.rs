@@ -33,7 +33,7 @@ use super::{
     timeout::{answered, is_disconnect},
 };
 use crate::{
-    backend::{Backend, Driver, Purpose, SessionSettings, Sessions, WrongServer},
+    backend::{Backend, Driver, Pooler, Purpose, SessionSettings, Sessions, WrongServer},
     limits::{CONNECT_RETRY_DELAY, RENEWAL_LIMIT, TASK_END_LIMIT, jittered},
     model::lease::OwnerToken,
 };
@@ -79,19 +79,17 @@ pub(crate) struct Connections<DB: Backend> {
 struct Kind<DB: Backend> {
     purpose: Purpose,
     idle: Arc<IdleList<DB>>,
-    /// Cloned into every open connection.
-    open: Arc<()>,
     /// Held by the first task that waits for room on the server, so that no later one passes it.
     queue: Mutex<()>,
 }
 
 impl<DB: Backend> Kind<DB> {
-    fn new(purpose: Purpose) -> Self {
-        Self { purpose, idle: IdleList::new(), open: Arc::new(()), queue: Mutex::new(()) }
+    fn new(purpose: Purpose, usual: usize) -> Self {
+        Self { purpose, idle: IdleList::new(usual), queue: Mutex::new(()) }
     }
 
     fn open(&self) -> usize {
-        Arc::strong_count(&self.open) - 1
+        self.idle.count_open()
     }
 }
 
@@ -110,12 +108,13 @@ impl<DB: Backend> Connections<DB> {
         settings: SessionSettings,
         jobs: Size,
     ) -> Arc<Self> {
+        let jobs = if settings.pooler == Pooler::None { jobs } else { jobs.behind_pooler() };
         Arc::new(Self {
             connector,
             own_runtime: Handle::current(),
             io_thread: Default::default(),
-            jobs: Kind::new(Purpose::Jobs(settings)),
-            leases: Kind::new(Purpose::Leases),
+            jobs: Kind::new(Purpose::Jobs(settings), jobs.shared),
+            leases: Kind::new(Purpose::Leases, LEASE_CONNECTIONS),
             job_budget: Budget::new(jobs, "`fenced_connections`"),
             lease_permits: Arc::new(Semaphore::new(LEASE_CONNECTIONS)),
             reports: Arc::new(Semaphore::new(REPORT_CONNECTIONS)),
@@ -328,7 +327,7 @@ impl<DB: Backend> Connections<DB> {
             made: Instant::now(),
             run: user.run(),
             io_thread,
-            _open: kind.open.clone(),
+            _open: kind.idle.open.clone(),
         })
     }
 

@@ -50,7 +50,7 @@ struct Machine {
     accepted: usize,
 }
 
-struct OpenTransaction {
+pub(crate) struct OpenTransaction {
     busy_until: Mutex<Instant>,
 }
 
@@ -144,17 +144,24 @@ impl Machine {
                     inside.iter().try_for_each(|open| open.execute(time))?;
                     sleep(time).await;
                 }
+                Code::Wait(milliseconds) => sleep(Duration::from_millis(*milliseconds)).await,
                 Code::Reads(count, code) => {
                     let reads = (0..*count).map(|_| self.begin(run, Access::Read));
-                    let _permits = try_join_all(reads).await?;
+                    let mut permits = try_join_all(reads).await?;
+                    permits.iter_mut().for_each(Permit::note_use);
                     self.execute(run, code, inside).await?;
                 }
-                Code::Transaction(code) => {
+                Code::Transaction(body) | Code::Begin(body) => {
                     let permit = self.begin(run, Access::Transaction).await?;
                     let open = Arc::new(OpenTransaction { busy_until: Instant::now().into() });
                     let session = Arc::downgrade(&open);
                     permit.hand_over(Some(IdleTimeout { limit: TIMEOUT, session }));
-                    self.execute(run, code, &[inside, &[&open]].concat()).await?;
+                    let inside = [inside, &[&open]].concat();
+                    let body = self.execute(run, body, &inside);
+                    match code {
+                        Code::Transaction(_) => permit.closure().scope(body).await?,
+                        _ => body.await?,
+                    }
                     open.execute(Duration::ZERO)?;
                 }
                 Code::Sequence(parts) => {

@@ -1,6 +1,6 @@
 //! How jobs share connections, without a database.
 
-mod machine;
+pub(super) mod machine;
 mod program;
 
 use std::time::Duration;
@@ -8,13 +8,14 @@ use std::time::Duration;
 use self::{
     machine::{Failure, run, run_on_server},
     program::{
-        Code::{self, Concurrent, Work},
-        generate, read, repeat, stream, tenants, transaction,
+        Code::{self, Concurrent, Sequence, Wait, Work},
+        begin, generate, read, repeat, stream, tenants, transaction, without_closures,
     },
 };
 use super::Size;
 
 const DEFAULT: Size = Size::growing(false);
+const POOLED: Size = DEFAULT.behind_pooler();
 const SECOND: Duration = Duration::from_secs(1);
 
 /// The seeds whose programs release 0.5.0 finished with this many connections.
@@ -36,6 +37,55 @@ fn by_default_programs_that_want_at_most_nine_connections_finish() {
     let programs = (0..).map(generate);
     let modest = programs.filter(|jobs| jobs.iter().map(|it| it.1.demand()).sum::<usize>() <= 9);
     for program in modest.take(500) {
+        assert_eq!(run(DEFAULT, &program).failures(), [], "{program:?}");
+        let program = without_closures(program);
+        assert_eq!(run(POOLED, &program).failures(), [], "{program:?}");
+    }
+}
+
+#[test]
+fn what_finished_with_further_connections_still_finishes() {
+    let failed_in_0_6 = [36, 100, 111, 181, 203, 231, 240, 244];
+    for program in (0..256).filter(|seed| !failed_in_0_6.contains(seed)).map(generate) {
+        assert_eq!(run(DEFAULT, &program).failures(), [], "{program:?}");
+    }
+}
+
+/// Each outer transaction is idle meanwhile, so the inner ones cannot take turns.
+#[test]
+fn branches_nest_a_long_transaction_in_a_transaction() {
+    for count in 1..=5 {
+        let program = tenants(1, branches(count, transaction(transaction(Wait(18_000)))));
+        assert_eq!(run(DEFAULT, &program).failures(), [], "{count}");
+        assert_eq!(run(DEFAULT, &without_closures(program)).failures(), [], "{count}");
+    }
+}
+
+#[test]
+fn a_fan_out_keeps_to_four_connections() {
+    // Each branch starts when the earlier ones already hold their connections.
+    let staggered = |code: Code| {
+        Concurrent((0..16).map(|it| Sequence(vec![Wait(it * 10), code.clone()])).collect())
+    };
+    for (size, code) in [
+        (DEFAULT, branches(100, transaction(Work(2500)))),
+        (DEFAULT, branches(16, begin(Wait(20_000)))),
+        (DEFAULT, staggered(transaction(Wait(20_000)))),
+        (DEFAULT, staggered(begin(Wait(4000)))),
+        (DEFAULT, staggered(begin(Work(20_000)))),
+        (POOLED, branches(8, read(Work(35_000)))),
+        (POOLED, staggered(read(Work(10_000)))),
+    ] {
+        let report = run(size, &tenants(1, code.clone()));
+        assert_eq!(report.failures(), [], "{code:?}");
+        assert!(report.connections <= 4, "{report:?} for {code:?}");
+    }
+}
+
+#[test]
+fn statements_that_outlast_the_timeout_fail_no_other_transaction() {
+    let slow = transaction(Work(40_000));
+    for program in [tenants(5, slow.clone()), tenants(1, branches(8, slow))] {
         assert_eq!(run(DEFAULT, &program).failures(), [], "{program:?}");
     }
 }
@@ -59,6 +109,7 @@ fn what_finished_by_default_still_finishes_whatever_the_server_accepts() {
             assert_eq!(report.failures(), [], "{accepted}: {program:?}");
             assert!(report.connections <= accepted.min(10));
         }
+        assert_eq!(run(POOLED, &program).failures(), [], "{program:?}");
     }
 }
 

@@ -8,9 +8,14 @@ use fastrand::Rng;
 pub(super) enum Code {
     /// A statement of this many milliseconds, in the enclosing transactions if there are any.
     Work(u64),
+    /// The enclosing transactions are idle for this many milliseconds.
+    Wait(u64),
     /// Opens this many reads at once, and holds them during the code.
     Reads(usize, Box<Code>),
+    /// `ctx.transaction`, with the code in its closure.
     Transaction(Box<Code>),
+    /// `ctx.begin`, the code, and a commit.
+    Begin(Box<Code>),
     Sequence(Vec<Code>),
     Concurrent(Vec<Code>),
     /// A second branch commits every two seconds until the code ends.
@@ -30,6 +35,10 @@ pub(super) fn transaction(code: Code) -> Code {
     Code::Transaction(code.into())
 }
 
+pub(super) fn begin(code: Code) -> Code {
+    Code::Begin(code.into())
+}
+
 pub(super) fn repeat(times: usize, code: Code) -> Code {
     Code::Sequence(vec![code; times])
 }
@@ -43,13 +52,40 @@ pub(super) fn tenants(count: usize, code: Code) -> Program {
     vec![(Duration::ZERO, code); count]
 }
 
+/// The same program with `ctx.begin` in place of each closure.
+pub(super) fn without_closures(mut program: Program) -> Program {
+    for (_, code) in &mut program {
+        code.remove_closures();
+    }
+    program
+}
+
 impl Code {
+    fn remove_closures(&mut self) {
+        match self {
+            Self::Work(_) | Self::Wait(_) => {}
+            Self::Transaction(code) => {
+                code.remove_closures();
+                *self = Self::Begin(code.clone());
+            }
+            Self::Reads(_, code)
+            | Self::Begin(code)
+            | Self::WithHeartbeat(code)
+            | Self::NestedRun(code) => code.remove_closures(),
+            Self::Sequence(parts) | Self::Concurrent(parts) => {
+                parts.iter_mut().for_each(Self::remove_closures)
+            }
+        }
+    }
+
     /// The most connections that this code can want at once.
     pub(super) fn demand(&self) -> usize {
         match self {
-            Self::Work(_) => 0,
+            Self::Work(_) | Self::Wait(_) => 0,
             Self::Reads(count, code) => count + code.demand(),
-            Self::Transaction(code) | Self::WithHeartbeat(code) => 1 + code.demand(),
+            Self::Transaction(code) | Self::Begin(code) | Self::WithHeartbeat(code) => {
+                1 + code.demand()
+            }
             Self::Sequence(parts) => parts.iter().map(Self::demand).max().unwrap_or(0),
             Self::Concurrent(parts) => parts.iter().map(Self::demand).sum(),
             Self::NestedRun(code) => code.demand(),

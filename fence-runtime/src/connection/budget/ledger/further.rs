@@ -1,0 +1,178 @@
+//! Which requests may have a further connection, and when the pool opens one.
+
+use tokio::time::Instant;
+
+use super::{Access, Activity, IdleTimeout, Job, Ledger, Loan, Progress, Request, Ticket};
+
+impl Ledger {
+    /// A further connection is lent only once it is open. Otherwise a read whose connection the
+    /// server refuses would take the idle one that is reserved for transactions.
+    pub(crate) fn capacity(&self) -> usize {
+        let most = if self.may_grow { self.size.most() } else { self.size.shared };
+        self.open.clamp(self.size.shared, most)
+    }
+
+    pub(crate) fn set_open(&mut self, open: usize) {
+        if self.open != open {
+            self.open = open;
+            self.serve();
+        }
+    }
+
+    /// Allows growth if a further connection could serve this request, and its queue has served
+    /// none since `before`. Returns true only the first time.
+    pub(crate) fn allow_growth(&mut self, ticket: Ticket, before: Progress) -> bool {
+        let is_stalled = self.served.of(ticket.access) == before.of(ticket.access);
+        let starts = !self.may_grow && is_stalled && self.may_have_further(ticket);
+        if starts {
+            self.may_grow = true;
+            self.serve();
+        }
+        starts
+    }
+
+    /// Whether a request waits only because too few connections are open.
+    pub(crate) fn wants_another_for(&self, ticket: Ticket) -> bool {
+        self.can_grow()
+            && self.waiting(ticket).is_some()
+            && (self.has_shared_room(ticket.access) || self.may_have_further(ticket))
+    }
+
+    pub(crate) fn can_grow(&self) -> bool {
+        self.may_grow && self.capacity() < self.size.most()
+    }
+
+    pub(crate) fn may_have_further(&self, ticket: Ticket) -> bool {
+        self.has_further_room(ticket.access)
+            && self.waiting(ticket).is_some_and(|it| self.needs_further(ticket.access, it))
+    }
+
+    pub(super) fn first_for_further(&self, access: Access) -> Option<Ticket> {
+        if !self.has_further_room(access) {
+            return None;
+        }
+        // In a group, a later request differs only in being inside more of the open loans. So if
+        // any of them may have a further connection, the first or the last may.
+        let groups = self.groups.iter().filter(|(group, _)| group.access == access);
+        let ends = groups.flat_map(|(_, tickets)| [tickets.first(), tickets.last()]).flatten();
+        ends.copied().filter(|ticket| self.may_have_further(*ticket)).min()
+    }
+
+    fn has_further_room(&self, access: Access) -> bool {
+        self.size.grows_for(access)
+            && self.loans.values().filter(|loan| loan.is_further).count() < self.size.further
+    }
+
+    fn needs_further(&self, access: Access, request: &Request) -> bool {
+        self.holds_any(&request.job)
+            && (self.size.grows_for_fan_out(access)
+                || request.is_last_resort
+                || self.is_first_in_closure(access, request)
+                || self.completes_pair(access, request)
+                || self.is_lone_second(access, request)
+                || self.blocks_idle_loan(access, request))
+    }
+
+    fn is_first_in_closure(&self, access: Access, request: &Request) -> bool {
+        request.closure.is_some()
+            && self.loans_for(access, request).all(|(_, loan)| loan.closure != request.closure)
+    }
+
+    /// Whether the job holds fewer connections of this kind than of the other.
+    fn completes_pair(&self, access: Access, request: &Request) -> bool {
+        2 * self.loans_for(access, request).count() < self.loans_of(request).count()
+    }
+
+    fn is_lone_second(&self, access: Access, request: &Request) -> bool {
+        let mut alike = self.loans_for(access, request);
+        let mut waiting = self.queue(access).values().filter(|it| it.job == request.job);
+        alike.next().is_some_and(|(held, _)| request.inside.contains(held))
+            && alike.next().is_none()
+            && waiting.nth(1).is_none()
+    }
+
+    /// Whether the job seems to have stopped using a connection until this request is served.
+    fn blocks_idle_loan(&self, access: Access, request: &Request) -> bool {
+        self.loans_of(request).any(|(held, loan)| match loan.activity {
+            Activity::Working => false,
+            Activity::UnusedRead => access == Access::Read,
+            Activity::IdleTransaction => {
+                let is_of_other_branch = loan.runs_closure && request.closure.is_none();
+                request.inside.contains(held) && !is_of_other_branch
+            }
+            Activity::ExpiringTransaction => true,
+        })
+    }
+
+    fn loans_for(
+        &self,
+        access: Access,
+        request: &Request,
+    ) -> impl Iterator<Item = (&Ticket, &Loan)> {
+        self.loans_of(request).filter(move |(held, _)| held.access == access)
+    }
+
+    /// Lets a request that would fail have a further connection. Returns false if there is no room
+    /// for one, or if the request could already have one.
+    pub(super) fn try_last_resort(&mut self, ticket: Ticket) -> bool {
+        if !self.has_further_room(ticket.access) || self.may_have_further(ticket) {
+            return false;
+        }
+        let Some(request) = self.dequeue(ticket) else { return false };
+        let helps = self.holds_any(&request.job);
+        self.enqueue(ticket, Request { is_last_resort: true, ..request });
+        self.serve();
+        helps
+    }
+
+    /// Checks the loans of a request's job, if their inactivity could help that request. Marks the
+    /// unused reads, and returns the transactions whose idle time the caller must query. No other
+    /// request gets those before `next`.
+    pub(crate) fn start_checks(
+        &mut self,
+        ticket: Ticket,
+        now: Instant,
+        next: Instant,
+    ) -> Vec<(Ticket, IdleTimeout)> {
+        let could_help = self.has_further_room(ticket.access) && !self.may_have_further(ticket);
+        let Some(request) = self.waiting(ticket).filter(|_| could_help) else { return Vec::new() };
+        let due = self.loans_of(request).filter(|(_, it)| it.check_at.is_some_and(|at| at <= now));
+        let due = Vec::from_iter(due.map(|(held, loan)| (*held, loan.idle_timeout.clone())));
+        let mut transactions = Vec::new();
+        for (held, timeout) in due {
+            self.schedule_check(held, Some(next));
+            match timeout {
+                Some(timeout) => transactions.push((held, timeout)),
+                None => self.set_activity(held, Activity::UnusedRead),
+            }
+        }
+        transactions
+    }
+
+    pub(crate) fn schedule_check(&mut self, held: Ticket, at: Option<Instant>) {
+        if let Some(loan) = self.loans.get_mut(&held) {
+            loan.check_at = at;
+        }
+    }
+
+    pub(crate) fn set_activity(&mut self, held: Ticket, activity: Activity) {
+        if let Some(loan) = self.loans.get_mut(&held).filter(|it| it.activity != activity) {
+            loan.activity = activity;
+            self.serve();
+        }
+    }
+
+    /// A job's second shared read takes the place of a further loan that has ended. Otherwise its
+    /// long reads could keep the shared connections while its short writes use the further ones.
+    pub(super) fn free_a_shared_connection(&mut self) {
+        let mut holders: Vec<&Job> = Vec::new();
+        for (ticket, loan) in self.loans.iter_mut().filter(|(_, loan)| !loan.is_further) {
+            let is_second = holders.iter().any(|holder| loan.job.starts_with(holder));
+            if is_second && self.size.grows_for_fan_out(ticket.access) {
+                loan.is_further = true;
+                return;
+            }
+            holders.push(&loan.job);
+        }
+    }
+}

@@ -1,0 +1,378 @@
+//! Which jobs hold a pool's connections, and which request is served next. It has no I/O or clock.
+//!
+//! Jobs queue for the *shared* connections. A *holder* is a job that has one, and only a holder can
+//! get a *further* connection. Each rule below has a test of the same name in `tests.rs`. Add no
+//! rule for another shape of job: such a job needs an explicit `fenced_connections`.
+//!
+//! | order of requests | rule |
+//! |---|---|
+//! | `first_come` | Requests are served in the order of their arrival. |
+//! | `reserve` | Reads leave one connection to transactions, so a job can write while it streams. |
+//! | `locks_first` | A read inside a transaction goes first, because that transaction holds locks. |
+//!
+//! | `further.rs` | rule |
+//! |---|---|
+//! | `stall_first` | The pool does not grow until the queue of a holder's request has stalled. |
+//! | `open_first` | A further connection is lent only once the server has accepted it. |
+//! | `closure` | A transaction's closure gets one further connection of each kind. |
+//! | `pair` | A holder gets a transaction for each of its reads, and a read for each transaction. |
+//! | `lone_second` | A holder gets a second connection of one kind, unless it waits for several. |
+//! | `any_read` | Without a pooler, every read of a holder can be a further one. |
+//! | `make_room` | Such reads do not keep the shared connections from other jobs. |
+//! | `fan_out` | Other requests take turns, except by the next four rules. |
+//! | `unused_read` | A job that leaves a read unused gets its other reads. |
+//! | `idle_transaction` | An idle transaction gets the requests that may be nested in it. |
+//! | `expiring_transaction` | If the server is about to end it, its job gets all its requests. |
+//! | `last_resort` | A holder's request gets a further connection instead of failing. |
+//! | `one_writer` | On SQLite, only reads get further connections. |
+//!
+//! | `timeouts.rs` | rule |
+//! |---|---|
+//! | `progress` | A request does not time out while its queue advances. |
+//! | `heartbeat` | A commit advances the queue of reads only if its job is streaming. |
+//! | `holds_nothing` | A job that holds nothing waits on, because its failure would help no other. |
+//! | `working_read` | So does a request behind a long read, unless it is inside a transaction. |
+//! | `overdue_read` | A read that times out gets the reserve, as do its job's later reads. |
+//! | `nested_reads` | After a nested read has timed out, such reads get the reserve without a wait. |
+//! | `one_victim` | A deadlock fails one request at a time. |
+//! | `early_victim` | It does so before the server ends the idle transactions of several jobs. |
+
+mod further;
+#[cfg(test)]
+mod tests;
+mod timeouts;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, hash_map::Entry};
+
+use tokio::{sync::oneshot, time::Instant};
+
+pub(super) use self::timeouts::Expiry;
+use super::{IdleTimeout, Size};
+use crate::model::lease::OwnerToken;
+
+/// A run, after the runs that it is nested in. Each of them waits while that run waits.
+pub(crate) type Job = Vec<OwnerToken>;
+
+/// What a connection is needed for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Access {
+    Read,
+    Transaction,
+}
+
+/// Identifies a request. The least ticket that fits is served first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Ticket {
+    priority: Priority,
+    number: u64,
+    access: Access,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Priority {
+    /// A read that may take the connection which is reserved for transactions.
+    Reserve,
+    /// A read of a job whose open transaction may be waiting for it.
+    InsideTransaction,
+    Normal,
+}
+
+struct Request {
+    job: Job,
+    /// The loans that its job was using when it was made. They may be kept until it is served. The
+    /// job's other loans belong to concurrent branches.
+    inside: Vec<Ticket>,
+    /// The transaction whose closure has made this request.
+    closure: Option<Ticket>,
+    /// It would have failed, so it may have a further connection even if its job fans out.
+    is_last_resort: bool,
+    grant: oneshot::Sender<()>,
+}
+
+/// What the requests of one fan-out have in common.
+#[derive(PartialEq, Eq, Hash)]
+struct Group {
+    job: Job,
+    access: Access,
+    priority: Priority,
+    closure: Option<Ticket>,
+    is_last_resort: bool,
+}
+
+impl Group {
+    fn of(ticket: Ticket, request: &Request) -> Self {
+        let Ticket { access, priority, .. } = ticket;
+        let Request { closure, is_last_resort, .. } = *request;
+        Self { job: request.job.clone(), access, priority, closure, is_last_resort }
+    }
+}
+
+struct Loan {
+    job: Job,
+    /// Until then, the job's code cannot make a request that is inside this loan.
+    is_handed_over: bool,
+    /// Its job has waited a whole timeout for a further connection. That job's next reads may take
+    /// the reserve without such a wait.
+    has_timed_out: bool,
+    /// Its job already had a connection, so it does not count against the shared ones.
+    is_further: bool,
+    /// The transaction whose closure has requested this loan.
+    closure: Option<Ticket>,
+    /// It is a transaction with a closure, so the requests that are nested in it are known.
+    runs_closure: bool,
+    idle_timeout: Option<IdleTimeout>,
+    activity: Activity,
+    /// When a waiting request of its job next checks `activity`.
+    check_at: Option<Instant>,
+}
+
+/// What a job was last seen to do with a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Activity {
+    Working,
+    /// The job has sent no query yet, so it is probably opening several reads at once.
+    UnusedRead,
+    IdleTransaction,
+    /// The server is about to end the transaction because it is idle.
+    ExpiringTransaction,
+}
+
+impl Loan {
+    /// Whether one of the job's runs holds it.
+    fn belongs_to(&self, job: &Job) -> bool {
+        job.starts_with(&self.job)
+    }
+}
+
+/// A count of events for each queue.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    reads: u64,
+    transactions: u64,
+}
+
+impl Progress {
+    fn of(self, access: Access) -> u64 {
+        match access {
+            Access::Read => self.reads,
+            Access::Transaction => self.transactions,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Ledger {
+    pub(crate) size: Size,
+    /// A job has stalled, so the pool opens further connections when jobs want them.
+    may_grow: bool,
+    /// How many connections the pool has, idle or in use.
+    open: usize,
+    loans: BTreeMap<Ticket, Loan>,
+    reads: BTreeMap<Ticket, Request>,
+    transactions: BTreeMap<Ticket, Request>,
+    /// An index of both queues, so that a search need not visit thousands of equal requests.
+    groups: HashMap<Group, BTreeSet<Ticket>>,
+    tickets: u64,
+    /// A read that has timed out, and gets the reserve as soon as that is free.
+    overdue: Option<Ticket>,
+    /// A timeout has shown that jobs nest their reads. Until then, a second read may also belong to
+    /// a concurrent branch, and lending it the reserve would leave none for the branches' writes.
+    has_nested_reads: bool,
+    /// The events that have brought each queue's requests closer to their turn.
+    pub(crate) progress: Progress,
+    /// The requests that each queue has served.
+    pub(crate) served: Progress,
+}
+
+impl Ledger {
+    pub(crate) fn request(
+        &mut self,
+        job: Job,
+        access: Access,
+        closure: Option<Ticket>,
+        grant: oneshot::Sender<()>,
+    ) -> Ticket {
+        let may_enclose = |loan: &Loan| loan.belongs_to(&job) && loan.is_handed_over;
+        let enclosing = self.loans.iter().filter(|(_, loan)| may_enclose(loan));
+        let inside: Vec<Ticket> = enclosing.map(|(ticket, _)| *ticket).collect();
+        // The closure's transaction may belong to another pool.
+        let closure = closure.filter(|it| inside.contains(it));
+        let may_use_reserve = self.loans.values().any(|it| it.belongs_to(&job) && it.has_timed_out);
+        let request = Request { job, inside, closure, is_last_resort: false, grant };
+        let priority = match access {
+            Access::Read if may_use_reserve => Priority::Reserve,
+            Access::Read if self.is_inside_transaction(&request) => Priority::InsideTransaction,
+            _ => Priority::Normal,
+        };
+        self.tickets += 1;
+        let ticket = Ticket { priority, number: self.tickets, access };
+        self.enqueue(ticket, request);
+        self.serve();
+        ticket
+    }
+
+    /// Withdraws a request, or returns its connection.
+    pub(crate) fn remove(&mut self, ticket: Ticket) {
+        self.dequeue(ticket);
+        if let Some(loan) = self.loans.get(&ticket) {
+            self.progress.transactions += 1;
+            if ticket.access == Access::Read || self.streams(&loan.job) {
+                self.progress.reads += 1;
+            }
+        }
+        if self.loans.remove(&ticket).is_some_and(|loan| loan.is_further) {
+            self.free_a_shared_connection();
+        }
+        self.serve();
+    }
+
+    pub(crate) fn hand_over(&mut self, ticket: Ticket, idle_timeout: Option<IdleTimeout>) {
+        if let Some(loan) = self.loans.get_mut(&ticket) {
+            loan.is_handed_over = true;
+            loan.idle_timeout = idle_timeout;
+        }
+    }
+
+    pub(crate) fn note_closure(&mut self, ticket: Ticket) {
+        if let Some(loan) = self.loans.get_mut(&ticket) {
+            loan.runs_closure = true;
+        }
+    }
+
+    pub(crate) fn free(&self) -> usize {
+        self.capacity().saturating_sub(self.loans.len())
+    }
+
+    pub(crate) fn lent(&self) -> usize {
+        self.loans.len()
+    }
+
+    fn serve(&mut self) {
+        while let Some(ticket) = self.next_in_turn() {
+            self.grant(ticket);
+        }
+    }
+
+    fn next_in_turn(&self) -> Option<Ticket> {
+        if self.free() == 0 {
+            return None;
+        }
+        let read = match self.reads.keys().next() {
+            Some(read) if read.priority == Priority::Reserve => Some(*read),
+            Some(_) if self.open_reads().count() < most_reads(self.capacity()) => {
+                self.first_within_share(Access::Read)
+            }
+            _ => None,
+        };
+        let first = read.into_iter().chain(self.first_within_share(Access::Transaction)).min();
+        match self.overdue.or(first) {
+            None if self.has_nested_reads && !self.has_working_read() => self.first_nested_read(),
+            next => next,
+        }
+    }
+
+    /// The first request for which a shared connection is free, or that may have a further one.
+    fn first_within_share(&self, access: Access) -> Option<Ticket> {
+        let first = self.queue(access).keys().next()?;
+        if self.has_shared_room(access) { Some(*first) } else { self.first_for_further(access) }
+    }
+
+    fn has_shared_room(&self, access: Access) -> bool {
+        let shared = || self.loans.iter().filter(|(_, loan)| !loan.is_further);
+        let reads = shared().filter(|(held, _)| held.access == Access::Read);
+        shared().count() < self.size.shared
+            && (access == Access::Transaction || reads.count() < most_reads(self.size.shared))
+    }
+
+    pub(crate) fn holds_any(&self, job: &Job) -> bool {
+        self.loans.values().any(|loan| loan.belongs_to(job))
+    }
+
+    fn loans_of(&self, request: &Request) -> impl Iterator<Item = (&Ticket, &Loan)> {
+        self.loans.iter().filter(|(_, loan)| loan.belongs_to(&request.job))
+    }
+
+    /// The first waiting read that is inside exactly one open loan.
+    fn first_nested_read(&self) -> Option<Ticket> {
+        let is_nested =
+            |it: &Request| matches!(&*it.inside, [loan] if self.loans.contains_key(loan));
+        self.reads.iter().find(|(_, request)| is_nested(request)).map(|(ticket, _)| *ticket)
+    }
+
+    fn grant(&mut self, ticket: Ticket) {
+        let is_further = self.may_have_further(ticket);
+        let Some(request) = self.dequeue(ticket) else { return };
+        let loan = Loan {
+            is_further,
+            job: request.job,
+            is_handed_over: false,
+            has_timed_out: false,
+            closure: request.closure,
+            runs_closure: false,
+            idle_timeout: None,
+            activity: Activity::Working,
+            check_at: None,
+        };
+        self.loans.insert(ticket, loan);
+        match ticket.access {
+            Access::Read => self.served.reads += 1,
+            Access::Transaction => self.served.transactions += 1,
+        }
+        // If the request is being cancelled, the drop of its permit returns the loan.
+        let _ = request.grant.send(());
+    }
+
+    fn is_inside_transaction(&self, request: &Request) -> bool {
+        let mut open = request.inside.iter().filter(|loan| self.loans.contains_key(loan));
+        open.any(|loan| loan.access == Access::Transaction)
+    }
+
+    fn open_reads(&self) -> impl Iterator<Item = &Loan> {
+        let reads = self.loans.iter().filter(|(ticket, _)| ticket.access == Access::Read);
+        reads.map(|(_, loan)| loan)
+    }
+
+    fn waiting(&self, ticket: Ticket) -> Option<&Request> {
+        self.reads.get(&ticket).or(self.transactions.get(&ticket))
+    }
+
+    fn requests(&self) -> impl Iterator<Item = &Request> {
+        self.reads.values().chain(self.transactions.values())
+    }
+
+    fn enqueue(&mut self, ticket: Ticket, request: Request) {
+        self.groups.entry(Group::of(ticket, &request)).or_default().insert(ticket);
+        self.queue_mut(ticket.access).insert(ticket, request);
+    }
+
+    fn dequeue(&mut self, ticket: Ticket) -> Option<Request> {
+        self.overdue.take_if(|overdue| *overdue == ticket);
+        let request = self.queue_mut(ticket.access).remove(&ticket)?;
+        if let Entry::Occupied(mut group) = self.groups.entry(Group::of(ticket, &request)) {
+            group.get_mut().remove(&ticket);
+            if group.get().is_empty() {
+                group.remove();
+            }
+        }
+        Some(request)
+    }
+
+    fn queue(&self, access: Access) -> &BTreeMap<Ticket, Request> {
+        match access {
+            Access::Read => &self.reads,
+            Access::Transaction => &self.transactions,
+        }
+    }
+
+    fn queue_mut(&mut self, access: Access) -> &mut BTreeMap<Ticket, Request> {
+        match access {
+            Access::Read => &mut self.reads,
+            Access::Transaction => &mut self.transactions,
+        }
+    }
+}
+
+/// Reads leave one connection to transactions, unless there is only one.
+fn most_reads(connections: usize) -> usize {
+    connections.saturating_sub(1).max(1)
+}

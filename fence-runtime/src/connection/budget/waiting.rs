@@ -1,0 +1,164 @@
+//! The timers of a request that waits for a connection.
+
+use std::time::Duration;
+
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep, timeout},
+};
+use tracing::{info, warn};
+
+use super::{
+    Budget, Growing, IdleTimeout, LOG_TARGET, STALL_CHECK_INTERVAL, Unavailable,
+    growth::Growth,
+    ledger::{Activity, Expiry, Job, Ticket},
+};
+
+/// How long a request waits behind jobs that return no connection. They might be waiting for its
+/// job, for example through a mutex.
+const LONGEST_STALL: Duration = Duration::from_secs(600);
+
+/// The shortest timeout of a request that may have a further connection. It covers the check for
+/// a stall, and the logins.
+const TIME_TO_GROW: Duration = Duration::from_secs(5);
+
+pub(super) struct Waiting<'a> {
+    pub(super) budget: &'a Budget,
+    pub(super) job: Job,
+    pub(super) ticket: Ticket,
+    /// The pool's `acquire_timeout`.
+    pub(super) limit: Duration,
+}
+
+impl Waiting<'_> {
+    pub(super) async fn until(
+        self,
+        granted: oneshot::Receiver<()>,
+        pool: Option<&dyn Growing>,
+    ) -> Result<(), Unavailable> {
+        let mut growth = Growth::new(self.budget, self.ticket, pool);
+        tokio::select! {
+            biased;
+            waited = self.grant_or_timeout(granted) => waited?,
+            deadlock = self.resolve_stalls() => return Err(deadlock),
+            never = growth.run() => match never {},
+        }
+        growth.finish().await;
+        Ok(())
+    }
+
+    async fn grant_or_timeout(
+        &self,
+        mut granted: oneshot::Receiver<()>,
+    ) -> Result<(), Unavailable> {
+        let Self { budget, ticket, limit, .. } = *self;
+        let started = Instant::now();
+        let mut advanced_at = started;
+        let mut warn_after = limit;
+        loop {
+            let before = budget.ledger().progress;
+            if timeout(limit, &mut granted).await.is_ok() {
+                return Ok(());
+            }
+            let needs_time = limit < TIME_TO_GROW && budget.ledger().may_have_further(ticket);
+            if needs_time && timeout(TIME_TO_GROW - limit, &mut granted).await.is_ok() {
+                return Ok(());
+            }
+            let is_stalled = advanced_at.elapsed() >= LONGEST_STALL;
+            let expiry = budget.ledger().expire(ticket, &self.job, before, is_stalled);
+            match expiry {
+                Expiry::TakesTurns | Expiry::Advanced => advanced_at = Instant::now(),
+                Expiry::BehindWork => {}
+                Expiry::Failed => return Err(self.shortage()),
+            }
+            let waited = started.elapsed();
+            if waited >= warn_after && expiry != Expiry::TakesTurns {
+                warn_after = waited * 4;
+                warn!(
+                    target: LOG_TARGET,
+                    "a job has waited {waited:.0?} for a connection; raise {}", budget.setting
+                );
+            }
+        }
+    }
+
+    /// Lets the pool grow for the request. Returns only if it must fail to end a deadlock.
+    async fn resolve_stalls(&self) -> Unavailable {
+        let Self { budget, ticket, limit, .. } = *self;
+        let mut before = budget.ledger().progress;
+        let mut advanced_at = Instant::now();
+        loop {
+            let served = budget.ledger().served;
+            sleep(STALL_CHECK_INTERVAL).await;
+            self.check_activity().await;
+            if budget.ledger().allow_growth(ticket, served) {
+                let most = budget.ledger().size.most();
+                info!(
+                    target: LOG_TARGET,
+                    "a job that holds a connection is waiting for another, so jobs may now use up \
+                     to {most} connections. Set {} for a fixed number",
+                    budget.setting
+                );
+                budget.wake_growth();
+            }
+            let progress = budget.ledger().progress;
+            if progress != before {
+                before = progress;
+                advanced_at = Instant::now();
+            }
+            let has_long_stalled = advanced_at.elapsed() >= limit / 4 * 3;
+            let timeouts = budget.ledger().deadlocked_around(ticket, has_long_stalled);
+            for timeout in timeouts {
+                if timeout.idle_time().await >= timeout.expiring_after()
+                    && budget.ledger().expire(ticket, &self.job, before, true) == Expiry::Failed
+                {
+                    return self.shortage();
+                }
+            }
+        }
+    }
+
+    /// Finds the connections that the job has stopped using, perhaps to wait for this request.
+    async fn check_activity(&self) {
+        let now = Instant::now();
+        let due = self.budget.ledger().start_checks(self.ticket, now, now + STALL_CHECK_INTERVAL);
+        for (held, timeout) in due {
+            self.check_transaction(held, &timeout).await;
+        }
+    }
+
+    async fn check_transaction(&self, held: Ticket, timeout: &IdleTimeout) {
+        let asked_at = Instant::now();
+        let idle = timeout.idle_time().await;
+        if idle >= timeout.expiring_after() {
+            self.note_inactive(held, Activity::ExpiringTransaction);
+        } else if idle >= timeout.idle_after() {
+            self.note_inactive(held, Activity::IdleTransaction);
+        } else {
+            self.budget
+                .ledger()
+                .schedule_check(held, Some(asked_at + (timeout.idle_after() - idle)));
+        }
+    }
+
+    fn note_inactive(&self, held: Ticket, activity: Activity) {
+        self.budget.ledger().set_activity(held, activity);
+        self.budget.wake_growth();
+    }
+
+    fn shortage(&self) -> Unavailable {
+        let ledger = self.budget.ledger();
+        let capacity = ledger.capacity();
+        let remedy = if ledger.can_grow() && ledger.holds_any(&self.job) {
+            format!("Let the server accept more than {capacity} of them")
+        } else {
+            format!("Raise {} above {capacity}", self.budget.setting)
+        };
+        let alternative = if ledger.holds_any(&self.job) {
+            "end each read or transaction before you open the next"
+        } else {
+            "shorten the reads and transactions of the other jobs"
+        };
+        Unavailable(format!("all job connections stayed in use. {remedy}, or {alternative}"))
+    }
+}
