@@ -17,6 +17,9 @@ pub struct Tables {
     pub(super) templates: super::named::Templates,
     /// This login can call the optional routines.
     pub(super) has_routines: Arc<AtomicBool>,
+    /// Set when the tables are verified.
+    #[cfg(feature = "mysql")]
+    pub(super) is_mariadb: Arc<AtomicBool>,
     #[cfg(feature = "sqlite")]
     pub(super) writers: Arc<super::sqlite::Writers>,
 }

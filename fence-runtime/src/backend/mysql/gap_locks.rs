@@ -7,7 +7,8 @@
 
 use crate::backend::statements;
 
-/// `{no_wait}`: for a batch, whose other leases must not wait.
+/// `{no_wait}`: for a batch, whose other leases must not wait. It must not cover `SKIP LOCKED`:
+/// with a lock wait of zero, MariaDB fails with error 1180 and rolls back if it skips a row.
 pub(super) const NO_WAIT: &str = "/*M!100600 SET STATEMENT innodb_lock_wait_timeout = 0 FOR*/ ";
 
 /// `{short_wait}`: for one lease. Without any wait it would rarely get in between the batches of

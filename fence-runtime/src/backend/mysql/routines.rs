@@ -6,12 +6,13 @@
 //!
 //! The statements remain the only source: a test generates `migrations/routines/` from them.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use sqlx::{MySqlConnection, mysql::MySqlDatabaseError};
 
 use super::{
     My,
     errors::{ROUTINE_DENIED, number_of},
-    gap_locks::NO_WAIT,
     leases::TAKE,
     sql::IF_PRIMARY,
     transaction::{CHECK_SESSION, COMMIT_PROOF, GUARD, IDENTIFY, LEAVE_PROOF, RESUME},
@@ -111,9 +112,13 @@ impl Routine {
                 arguments.extend(template.distinct.iter().map(|it| My::literal(&values[it])));
             }
         }
-        // The released routine has `TAKE` without this prefix.
-        let prefix = if self.statements.contains(&TAKE) { NO_WAIT } else { "" };
-        format!("{prefix}CALL {}({})", tables.name(self.name), arguments.join(", "))
+        format!("CALL {}({})", tables.name(self.name), arguments.join(", "))
+    }
+
+    /// The released routine has `TAKE` without `{no_wait}`, which MariaDB needs. Before the CALL,
+    /// that prefix would also apply to the routine's `SKIP LOCKED`.
+    pub(super) fn suits_server(&self, tables: &Tables) -> bool {
+        !(tables.is_mariadb.load(Relaxed) && self.statements.contains(&TAKE))
     }
 
     /// Whether the server has rejected its CALL before running any part of it.

@@ -45,7 +45,10 @@ impl Sessions for My {
             // `build` reports a read-only server in its own words.
             Purpose::Setup => own,
             Purpose::Jobs(_) => format!("SET completion_type = {IF_PRIMARY}"),
-            _ => format!("{own}, {ISOLATION} = 'READ-COMMITTED', completion_type = {IF_PRIMARY}"),
+            _ => format!(
+                "{own}, {ISOLATION} = 'READ-COMMITTED', completion_type = {IF_PRIMARY} \
+                 {NONZERO_LOCK_WAIT}"
+            ),
         };
         fetch::<Self>(conn, &sql).await.map(drop).map_err(explain)
     }
@@ -88,6 +91,9 @@ impl Sessions for My {
 }
 
 const ISOLATION: &str = "/*!80000 transaction_isolation*//*M!100600 tx_isolation*/";
+/// Only MariaDB allows a lock wait of zero, with which `SKIP LOCKED` fails at a locked row.
+const NONZERO_LOCK_WAIT: &str =
+    "/*M!100600 , innodb_lock_wait_timeout = GREATEST(@@innodb_lock_wait_timeout, 1)*/";
 /// `{mark_session}`. The process list hides a session while it runs another user's routine or
 /// trigger. A named lock shows to every user that the session still exists. A hook may release it.
 pub(super) const MARK: &str = "\

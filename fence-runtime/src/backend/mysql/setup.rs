@@ -1,6 +1,8 @@
 //! Is everything in place on MySQL or MariaDB? Each error names what is wrong, and the statement
 //! that mends it.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row, mysql::MySqlRow};
 
 use super::{
@@ -27,6 +29,7 @@ impl Setup for My {
         let long = conn.execute("SET SESSION group_concat_max_len = 1000000").await;
         long.map_err(not_verified)?;
         let is_mariadb = server(conn, problems).await?;
+        tables.is_mariadb.store(is_mariadb, Relaxed);
         Format::read::<Self>(conn, tables).await.map_err(not_verified)?.verify(tables)?;
         let name = tables.leases();
         let table = quoted_parts(&name);

@@ -172,7 +172,7 @@ fn compose<'l>(
     // MariaDB would apply a job's statement timeout to a whole CALL, and so to its COMMIT.
     let may_call = tables.has_routines.load(Relaxed) && !session.of_job;
     while let Some(item) = items.first() {
-        let routine = Routine::for_start_of(items).filter(|_| may_call);
+        let routine = Routine::for_start_of(items).filter(|it| may_call && it.suits_server(tables));
         let (sent, rest) = items.split_at(routine.map_or(1, |it| it.statements.len()));
         match (routine, item) {
             (Some(routine), _) => {

@@ -5,6 +5,8 @@ mod clock;
 mod costs;
 mod edits;
 mod history;
+#[cfg(feature = "servers")]
+mod locked_leases;
 mod passes;
 #[cfg(feature = "servers")]
 mod races;

@@ -17,10 +17,17 @@ use sqlx::{MySql, MySqlPool};
 use crate::faults::{drop_user, login, new_user};
 
 conformance! { on mysql, mariadb:
-    jobs_call_every_routine,
+    transactions_call_their_routines,
     a_role_without_the_privileges_works,
     a_routine_may_vanish_during_a_transaction,
     a_dump_restores_under_another_user_and_name,
+}
+
+/// On MariaDB, a batch calls no routine.
+mod batches {
+    use super::*;
+
+    conformance! { on mysql: a_batch_calls_its_routine_until_it_is_dropped }
 }
 
 const COUNT: &str =
@@ -47,7 +54,7 @@ fn as_user(db: &InnoDb, user: &str) -> FenceBuilder<MySql> {
     Fence::builder(MySqlPool::connect_lazy_with(login(db, user, "first")))
 }
 
-async fn jobs_call_every_routine(db: InnoDb) {
+async fn transactions_call_their_routines(db: InnoDb) {
     db.use_routines(true).await;
     db.sql(RUNS).await;
     let (proxy, through) = Proxy::before(&db, "a").await;
@@ -80,6 +87,12 @@ async fn jobs_call_every_routine(db: InnoDb) {
     });
     plain.run(limited).await.unwrap();
     assert!(proxy.is_armed());
+}
+
+async fn a_batch_calls_its_routine_until_it_is_dropped(db: InnoDb) {
+    db.use_routines(true).await;
+    let (proxy, builder) = Proxy::before_pool(&db, 4).await;
+    let plain = builder.table_prefix("x_").build().await.unwrap();
 
     // A job's first occurrence changes more of its row, so a later one makes this call.
     proxy.set_at(".x_fence_start_v1(", Mode::Pass);

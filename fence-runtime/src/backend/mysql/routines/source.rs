@@ -1,7 +1,7 @@
 //! Generates the file of the routines from their statements, and compares it with the released one.
 
-use super::{My, NO_WAIT, ROUTINES, Routine};
-use crate::backend::{Migrations, Tables};
+use super::{My, ROUTINES, Routine};
+use crate::backend::{Migrations, Tables, mysql::gap_locks::NO_WAIT};
 
 const HEADER: &str = "\
 -- Optional procedures for MySQL and MariaDB, which save the server from parsing the statements of
