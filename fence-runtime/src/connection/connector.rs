@@ -41,6 +41,8 @@ pub(crate) struct Connector<DB: Backend> {
     pub(crate) response_timeout: Duration,
     /// What `build` verifies. `None`: an `Admin` without a fence, which works through any pooler.
     pub(crate) pooler: Option<Pooler>,
+    /// The pool's options when the fence was built.
+    first_options: Arc<Options<DB>>,
     direct: Option<OptionsSource<DB>>,
     renewal: Option<OptionsSource<DB>>,
     /// Decided by the first renewal connection.
@@ -65,6 +67,7 @@ impl<DB: Backend> Connector<DB> {
         response_timeout: Duration,
     ) -> Self {
         Self {
+            first_options: pool.connect_options(),
             pool,
             response_timeout,
             pooler: None,
@@ -85,6 +88,11 @@ impl<DB: Backend> Connector<DB> {
         let source = renewal.or(self.direct.as_ref());
         let options = source.map_or_else(|| options_of(&self.pool), |source| source());
         DB::Protocol::options(options, purpose)
+    }
+
+    /// Whether an open connection for lease queries may have another role than a new one would.
+    pub(crate) fn may_have_changed_role(&self) -> bool {
+        self.direct.is_some() || !Arc::ptr_eq(&self.first_options, &self.pool.connect_options())
     }
 
     /// The state of a new connection for lease queries or renewals.

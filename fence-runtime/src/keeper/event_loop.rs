@@ -1,13 +1,7 @@
 //! The keeper's loop: at most one task at a time on its connection, beside a clock that never waits
 //! for that task.
 
-use std::{
-    collections::BTreeMap,
-    future::Future,
-    pin::Pin,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{mpsc, oneshot},
@@ -18,7 +12,7 @@ use tracing::{debug, trace, warn};
 use super::{
     Command, Ending,
     backoff::Backoff,
-    release::Release,
+    release::{Release, note_denial},
     roster::{Roster, count_failure},
 };
 use crate::{
@@ -26,7 +20,6 @@ use crate::{
         Backend, Claim, Driver, Identity, Leases, Link, Purpose, Renewal, Renewals, SessionOf,
         Tables,
         leases::{self, Released},
-        optional,
     },
     connection::{connector::close, pool::Connections, timeout::unpanicked},
     keeper::held_lease::HeldLease,
@@ -333,10 +326,8 @@ impl<DB: Backend> EventLoop<DB> {
         let question = async move {
             let link = &mut Link { conn: &mut conn.0, session: &mut conn.1, tables: &tables };
             let released = leases::release::<DB::Protocol>(link, &ended).await;
-            if released.as_ref().is_err_and(optional::is_unusable::<DB::Protocol>) {
-                for attempt in ended.iter().filter_map(|(claim, _)| claim.attempt.as_ref()) {
-                    attempt.is_unwritable.store(true, Ordering::Relaxed);
-                }
+            if let Err(error) = &released {
+                note_denial::<DB>(&ended, error);
             }
             Ok((conn, released?))
         };

@@ -1,11 +1,11 @@
 //! A lease that the keeper has yet to release.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
-    backend::Claim,
+    backend::{Backend, Claim, optional},
     model::{
         lease::FenceToken,
         run_end::{RunEnd, WorkEnd},
@@ -46,5 +46,23 @@ impl Release {
         if let Some(done) = self.done.take() {
             let _ = done.send(());
         }
+    }
+}
+
+/// Decides after a failed release whether its retry leaves out the work rows. That loses a job's
+/// decision to give up or postpone, so it is the last resort.
+pub(super) fn note_denial<DB: Backend>(batch: &[(Claim, Option<RunEnd>)], error: &sqlx::Error) {
+    // No release works without the lease table.
+    let names_lease_table = error.to_string().contains("fenced_job_leases");
+    if names_lease_table || !optional::is_unusable::<DB::Protocol>(error) {
+        return;
+    }
+    let attempts = batch.iter().filter_map(|(claim, _)| claim.attempt.as_ref());
+    // The first denial may concern a role that the service has replaced. It closes the connection,
+    // so a second one concerns the current role.
+    let is_repeated = attempts.clone().any(|attempt| attempt.was_denied.load(Relaxed));
+    for attempt in attempts {
+        attempt.was_denied.store(true, Relaxed);
+        attempt.is_unwritable.store(is_repeated, Relaxed);
     }
 }

@@ -34,6 +34,8 @@ pub(crate) struct Attempt {
     pub(crate) history: Option<Duration>,
     /// The row's version after the release. A release that is repeated recognizes its work by it.
     pub(crate) released_version: i64,
+    /// A release has failed because of a missing table or privilege.
+    pub(crate) was_denied: AtomicBool,
     /// The renewal connection may not write these tables. The lease must still be released.
     pub(crate) is_unwritable: AtomicBool,
 }
@@ -77,6 +79,7 @@ impl Attempt {
             start_delay,
             history,
             released_version: new_version(),
+            was_denied: false.into(),
             is_unwritable: false.into(),
         }
     }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::shared::{database_error, is_lost_answer};
 use crate::{
-    backend::{Backend, Errors, Link, Sessions, Tables},
+    backend::{Backend, Errors, Link, Migrations, Sessions, Tables},
     compiled,
     connection::pool::{Connections, User},
     error::Error,
@@ -104,9 +104,14 @@ impl<DB: Backend> Request<'_, DB> {
         }
     }
 
+    fn may_concern_old_role(&self, error: &sqlx::Error) -> bool {
+        DB::Protocol::is_denied(error) && self.connections.connector.may_have_changed_role()
+    }
+
     async fn retry_conflicts(&self) -> Result<AnyOutput, Error> {
         let started = Instant::now();
         let mut was_read_only = false;
+        let mut was_denied = false;
         loop {
             let conn = self.connections.take(User::LeaseQuery).await;
             let conn = conn.map_err(|error| database_error::<DB>(self.failed, error))?;
@@ -124,6 +129,11 @@ impl<DB: Backend> Request<'_, DB> {
                 // After a failover, a new connection may reach the new primary.
                 Err(error) if !was_read_only && DB::Protocol::is_read_only(&error) => {
                     was_read_only = true
+                }
+                // Callers stop using a table that is denied, so the current role must confirm that.
+                Err(error) if !was_denied && self.may_concern_old_role(&error) => {
+                    was_denied = true;
+                    self.connections.discard_idle();
                 }
                 Err(error) if is_passing::<DB>(&error) && started.elapsed() < CONTENTION_LIMIT => {
                     sleep(jittered(CONTENTION_PAUSE)).await;

@@ -48,7 +48,13 @@ impl<DB: Backend> Shared<DB> {
     /// The error names the migration or the privilege that is missing.
     pub(crate) async fn check_work_tables(&self) -> Result<(), Error> {
         let failed = "the tables of schedules could not be checked";
-        let checked = self.ask(failed, (), |link, ()| Box::pin(handover::check(link))).await?;
+        let check = || self.ask(failed, (), |link, ()| Box::pin(handover::check(link)));
+        let mut checked = check().await?;
+        // A failed check keeps its connection, so every later one would use the old role too.
+        if checked.is_err() && self.connections.connector.may_have_changed_role() {
+            self.connections.discard_idle();
+            checked = check().await?;
+        }
         self.work_tables
             .send_if_modified(|known| checked.is_err() && known.take_if(|it| it.0).is_some());
         finish_import(&self.connections, &self.tables, checked?, drop).await?;

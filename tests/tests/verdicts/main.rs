@@ -6,6 +6,7 @@
 mod batch_acquire;
 mod given_up;
 mod losses;
+mod new_role;
 mod uncommitted;
 
 use std::time::Duration;
