@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+use super::roster::Roster;
 use crate::limits::{RETRY_PAUSE, jittered};
 
 const LONGEST_RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -31,10 +32,12 @@ impl Backoff {
         }
     }
 
-    /// `at_stake`: how many leases are lost if nothing is renewed. The first failure is not
-    /// reported: it may be a connection that was closed while it was idle.
-    pub(super) fn failed(&mut self, error: &str, at_stake: usize) {
+    /// The first failure is not reported: it may be a connection that was closed while it was idle.
+    /// Any write locks a SQLite file, so a lock is reported only when a deadline is near.
+    pub(super) fn failed(&mut self, error: &str, roster: &Roster) {
         let now = Instant::now();
+        let at_stake = roster.at_stake();
+        let is_harmless = is_file_locked(error) && !roster.has_near_deadline(now);
         let error = with_advice(error);
         let failures = self.0.get_or_insert_with(|| Failures {
             count: 0,
@@ -48,7 +51,7 @@ impl Backoff {
         failures.pause = jittered(doubled.min(LONGEST_RETRY_PAUSE));
         failures.count += 1;
         (failures.last, failures.error) = (now, error.clone());
-        if failures.count >= 2 && !failures.was_reported && at_stake > 0 {
+        if failures.count >= 2 && !failures.was_reported && at_stake > 0 && !is_harmless {
             failures.was_reported = true;
             let message =
                 "leases cannot be renewed at present: they are lost when their deadlines pass";
@@ -79,10 +82,38 @@ impl Backoff {
     }
 }
 
+fn is_file_locked(error: &str) -> bool {
+    error.contains("database is locked")
+}
+
 /// SQLite has one writer. If the job's own VACUUM outlasts the TTL, each retry loses its lease too.
 fn with_advice(error: &str) -> Arc<str> {
-    if !error.contains("database is locked") {
+    if !is_file_locked(error) {
         return error.into();
     }
     format!("{error}. If a long write such as VACUUM locks the file, set a longer `ttl`").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{keeper::held_lease::tests::held, model::lease::LeaseOptions};
+
+    /// Whether two failures are reported, so long after the renewal of a lease with a TTL of 30 s.
+    async fn is_reported(error: &str, seconds: u64) -> bool {
+        let mut roster = Roster::default();
+        roster.add(held(LeaseOptions::new()));
+        tokio::time::advance(Duration::from_secs(seconds)).await;
+        let mut backoff = Backoff::default();
+        backoff.failed(error, &roster);
+        backoff.failed(error, &roster);
+        backoff.0.is_some_and(|failures| failures.was_reported)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_locked_file_is_reported_in_the_last_third_of_the_ttl() {
+        assert!(!is_reported("database is locked", 19).await);
+        assert!(is_reported("database is locked", 20).await);
+        assert!(is_reported("connection refused", 10).await);
+    }
 }

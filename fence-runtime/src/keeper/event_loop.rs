@@ -482,6 +482,6 @@ impl<DB: Backend> EventLoop<DB> {
     }
 
     fn failed(&mut self, error: &str) {
-        self.backoff.failed(error, self.roster.at_stake());
+        self.backoff.failed(error, &self.roster);
     }
 }

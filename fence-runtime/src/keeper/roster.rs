@@ -21,6 +21,9 @@ use crate::{
 const SUSPENDED_LOOK: Duration = Duration::from_millis(100);
 /// A run that was not polled for this long is reported, or for its time to live if that is longer.
 const LEAST_SILENCE: Duration = Duration::from_secs(1);
+/// A deadline is near within this time, or a third of the TTL if that is longer. The last third of
+/// a short TTL could pass between two failed renewals.
+const NEAR_DEADLINE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Roster {
@@ -95,6 +98,14 @@ impl Roster {
         let mut renewed = self.entries.values().filter(|entry| entry.loss.is_none());
         let is_any = renewed.any(|entry| entry.lease.deadline().is_some());
         if is_any { self.limits.len() } else { 0 }
+    }
+
+    /// Whether a lease will be lost soon unless it is renewed.
+    pub(super) fn has_near_deadline(&self, now: Instant) -> bool {
+        self.entries.values().filter(|entry| entry.loss.is_none()).any(|entry| {
+            let near = NEAR_DEADLINE.max(entry.lease.settings.ttl / 3);
+            entry.lease.deadline().is_some_and(|deadline| deadline <= now + near)
+        })
     }
 
     /// Takes the leases that are due, and those that will be soon. Each comes back through

@@ -5,6 +5,7 @@
 
 mod batch_acquire;
 mod given_up;
+mod locked_file;
 mod losses;
 mod new_role;
 mod uncommitted;
