@@ -133,6 +133,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Err(error) => {
                 self.report_outage(&error);
                 for candidate in candidates {
+                    self.reports.failed_keys.insert(candidate.key.clone());
                     self.notify(Event::Ended(candidate.key, Outcome::Failed));
                 }
             }
@@ -140,6 +141,9 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     }
 
     pub(super) fn not_acquired(&mut self, key: Key, why: NotStarted) {
+        if matches!(&why, RunError::Fence(error) if error.as_sqlx().is_some()) {
+            self.reports.failed_keys.insert(key.clone());
+        }
         let outcome = match why {
             RunError::Contended(_) => Outcome::Blocked(Obstacle::HeldElsewhere),
             RunError::Superseded(_) => Outcome::Blocked(Obstacle::Superseded),
@@ -181,6 +185,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         {
             pass.note_attempt(&mut candidate, &attempt.row().work_key);
         }
+        self.reports.failed_keys.clear();
         self.notify(Event::Acquired(candidate.key.clone()));
         let is_spawned = self.spawn.is_some();
         self.runs.push(self.isolated(Box::pin(async move {

@@ -124,6 +124,14 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 outcomes.extend(candidates.into_iter().map(|it| (it.key, Outcome::Failed)));
             }
         }
+        for (key, outcome) in &outcomes {
+            if *outcome == Outcome::Failed {
+                self.reports.failed_keys.insert(key.clone());
+            } else if *outcome == Outcome::Blocked(Obstacle::Rejected) {
+                // An invalid job would keep the outage open forever.
+                self.reports.failed_keys.remove(key);
+            }
+        }
         self.notify(Event::Planned(outcomes));
     }
 

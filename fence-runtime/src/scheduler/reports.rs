@@ -1,6 +1,6 @@
 //! Stores and logs why jobs and requests do not run.
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use tokio::time::Instant;
 use tracing::{error, info, warn};
@@ -43,6 +43,9 @@ pub(super) struct Reports {
     outage: LogLimit,
     /// The log has an outage, but not yet its end.
     has_open_outage: bool,
+    /// The keys whose plan or acquire has failed since the latest successful acquire. Polls only
+    /// read, so they can succeed throughout an outage, as on a locked SQLite file.
+    pub(super) failed_keys: HashSet<Key>,
     shortage: LogLimit,
     unloaded_list: LogLimit,
 }
@@ -97,7 +100,9 @@ impl<DB: Backend> EventLoop<'_, DB> {
         if let Some(pass) = &mut self.pass {
             pass.note_recovery();
         }
-        if std::mem::take(&mut self.reports.has_open_outage) {
+        self.reports.failed_keys.retain(|key| self.core.is_trying_to_start(key));
+        if self.reports.failed_keys.is_empty() && std::mem::take(&mut self.reports.has_open_outage)
+        {
             info!(target: TARGET, "scheduled jobs are no longer delayed: the database works again");
         }
     }

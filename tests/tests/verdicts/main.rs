@@ -8,6 +8,7 @@ mod given_up;
 mod locked_file;
 mod losses;
 mod new_role;
+mod recovery;
 mod uncommitted;
 
 use std::time::Duration;

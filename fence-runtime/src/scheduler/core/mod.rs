@@ -197,6 +197,15 @@ impl Core {
         self.entries.get(key).is_some_and(|entry| entry.mark.is_some())
     }
 
+    /// False if the key is running or removed, or has found out that it has nothing to start now.
+    pub(super) fn is_trying_to_start(&self, key: &Key) -> bool {
+        match self.state(key) {
+            None | Some(State::Running | State::Sleeping | State::Done) => false,
+            Some(State::Blocked(obstacle, _)) => obstacle == Obstacle::Rejected,
+            Some(_) => true,
+        }
+    }
+
     /// Whether a plan or an acquire is in flight.
     pub(super) fn has_query(&self) -> bool {
         let is_acquiring = |key: &Key| self.state(key) == Some(State::Acquiring);
