@@ -13,6 +13,7 @@ use crate::{
     limits::jittered,
     model::lease::Lease,
     run::{error::RunError, log, prepared::Caller, run},
+    state::shared::Advice,
     telemetry::reporting::Reporting,
 };
 
@@ -34,6 +35,7 @@ impl<DB: Backend> Fence<DB> {
         async move {
             let (caller, mut was_paused) = ((Caller::Repeat, Reporting::detached(true)), false);
             let mut has_outage = false;
+            let mut is_first_try = true;
             let mut _pinned = None;
             while !shared.is_closing() {
                 let (mut name, mut lease, mut has_keys) = ("".into(), None, false);
@@ -61,6 +63,13 @@ impl<DB: Backend> Fence<DB> {
                 };
                 log::not_started(&shared.telemetry, &name, lease.as_ref(), &ended, was_paused);
                 was_paused = matches!(ended, Ok(Ok(Err(RunError::Paused(_)))));
+                if let Ok(Ok(Err(RunError::Contended(contended)))) = &ended
+                    && is_first_try
+                    && shared.warns_of(Advice::EarlierHolder, &name)
+                {
+                    log::earlier_holder(&shared.telemetry, &name, contended);
+                }
+                is_first_try = false;
                 match &ended {
                     Ok(Ok(Err(RunError::Fence(error)))) => {
                         has_outage |= error.kind() == ErrorKind::Database;

@@ -75,6 +75,8 @@ pub(crate) struct Details {
 pub(crate) struct LeaseState {
     pub(crate) token: i64,
     pub(crate) owner: String,
+    pub(crate) holder: String,
+    pub(crate) acquired_at: i64,
     /// 0 after a release.
     pub(crate) until: i64,
     pub(crate) is_paused: bool,

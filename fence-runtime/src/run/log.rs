@@ -6,7 +6,7 @@ use tracing::{Span, debug, error, info, warn};
 
 use super::{
     ending::{Judged, Panic, error_text, message_of},
-    error::RunError,
+    error::{Contended, RunError},
 };
 use crate::{
     error::ErrorKind,
@@ -32,6 +32,8 @@ const LONGEST_ERROR: usize = 4000;
 const READ_ONLY_ADVICE: &str = ". The write ran on a read-only connection. Run it on \
     `tx.connection()` inside `ctx.transaction` or `ctx.complete`, or with another driver inside \
     those of `ctx.on(&db)`";
+pub(crate) const EARLIER_HOLDER: &str = "waiting for a lease that was already held at startup. If \
+    its holder was killed, the job starts after the lease's expiry and any backoff";
 
 /// For a run whose job has started. `is_last`: its release is expected to give the work up.
 pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_last: bool) {
@@ -134,6 +136,13 @@ pub(crate) fn outage_ended(telemetry: &Telemetry, job: &str, lease: Option<&Leas
     let _entered = telemetry.fence_span().entered();
     let lease = lease.map(LeaseName::as_str);
     info!(target: TARGET, lease, job, "the job is no longer delayed: the database works again");
+}
+
+/// For a repeated job whose first try has found its lease held.
+pub(crate) fn earlier_holder(telemetry: &Telemetry, job: &str, contended: &Contended) {
+    let _entered = telemetry.fence_span().entered();
+    let Contended { lease, holder, remaining, .. } = contended;
+    info!(target: TARGET, %lease, job, holder, expires_in = ?remaining, "{EARLIER_HOLDER}");
 }
 
 /// Logs why a job did not start, if no caller gets that error. `was_paused`: so was its last try.

@@ -150,6 +150,10 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let outcome = outcome_of(&candidate, &snapshot, &plan.step);
         if let Outcome::Blocked(Obstacle::HeldElsewhere | Obstacle::RunningElsewhere) = outcome {
             debug!(target: TARGET, lease = %key.job().lease, "lease contended");
+            self.report_earlier_holder(key, &snapshot);
+        } else if outcome == Outcome::Start && job.settings.generation.is_some() {
+            // Such a job also tries to acquire a lease that is held.
+            self.report_earlier_holder(key, &snapshot);
         }
         if !matches!(outcome, Outcome::Start | Outcome::TakeOver) {
             self.note_idle_plan(key, plan.step, snapshot.now);

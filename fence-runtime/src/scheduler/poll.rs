@@ -36,6 +36,8 @@ pub(super) struct Polling {
     /// The latest poll has succeeded, so the next one need not check the tables.
     has_tables: bool,
     pauses: Pauses,
+    /// The time of the first poll, by the database's clock.
+    pub(super) started_at: Option<i64>,
     /// When a poll last looked for changed jobs, by the database's clock.
     changes_read_at: Option<i64>,
     /// The IDs of the requests that are being cancelled.
@@ -102,6 +104,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
         }
         self.set_clock(now, received);
         self.polling.has_tables = true;
+        self.polling.started_at.get_or_insert(now);
         if changed.is_some() || self.polling.changes_read_at.is_none() {
             self.polling.changes_read_at = Some(now);
         }

@@ -14,14 +14,15 @@ use super::{
 use crate::{
     backend::Backend,
     error::Error,
+    limits::LONGEST_NOTE,
     order::Order,
     plan::{
         Step,
         amend::{Amendment, amend},
         rules::micros,
-        snapshot::Target,
+        snapshot::{Snapshot, Target},
     },
-    run::tracking::plan_and_save,
+    run::{log::EARLIER_HOLDER, tracking::plan_and_save},
     state::shared::Shared,
     telemetry::reporting::Reporting,
     text::excerpt,
@@ -48,6 +49,8 @@ pub(super) struct Reports {
     pub(super) failed_keys: HashSet<Key>,
     shortage: LogLimit,
     unloaded_list: LogLimit,
+    /// The holders that [`EventLoop::report_earlier_holder`] has logged.
+    earlier_holders: HashSet<String>,
 }
 
 /// When a message was last logged.
@@ -81,6 +84,27 @@ impl<DB: Backend> EventLoop<'_, DB> {
                 target: TARGET, lease = %id.lease, job = &*id.name,
                 "not started until all lists have loaded: the job has the schedule of another \
                  name, which may be in one of them. If it was renamed, set `renamed_from`"
+            );
+        }
+    }
+
+    /// A lease that was acquired before this scheduler started may belong to a killed process. Each
+    /// holder is logged once. A pass, which may start in every period, counts such work instead.
+    pub(super) fn report_earlier_holder(&mut self, key: &Key, snapshot: &Snapshot) {
+        let Some(lease) = snapshot.lease.as_ref().filter(|it| it.until > snapshot.now) else {
+            return;
+        };
+        let is_earlier = self.polling.started_at.is_some_and(|start| lease.acquired_at <= start);
+        if !is_earlier || self.pass.is_some() {
+            return;
+        }
+        if self.reports.earlier_holders.insert(lease.holder.clone()) {
+            let id = key.job();
+            let holder = excerpt(&lease.holder, LONGEST_NOTE);
+            let expires_in = Duration::from_micros(lease.until.abs_diff(snapshot.now));
+            info!(
+                target: TARGET, lease = %id.lease, job = &*id.name, holder, ?expires_in,
+                "{EARLIER_HOLDER}"
             );
         }
     }

@@ -85,6 +85,7 @@ pub(crate) enum Advice {
     SetRequired,
     LateRename,
     UncheckedNames,
+    EarlierHolder,
     DoneItems { list: usize },
 }
 

@@ -9,6 +9,7 @@ mod locked_file;
 mod losses;
 mod new_role;
 mod recovery;
+mod restart;
 mod uncommitted;
 
 use std::time::Duration;

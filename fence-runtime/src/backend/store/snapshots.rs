@@ -18,7 +18,8 @@ use crate::{
 pub(super) const COLUMNS: &str = "
     {now} AS now_us, l.fence_token, l.owner_token AS lease_owner,
     {micros l.leased_until} AS until_us, length(l.paused) AS is_paused,
-    {bytes l.outcome} AS lease_outcome,
+    {bytes l.outcome} AS lease_outcome, {bytes l.holder} AS lease_holder,
+    {micros l.acquired_at} AS lease_acquired_us,
     CASE WHEN n.is_shared = 1 THEN (
         SELECT MIN(o.job) FROM {names} o JOIN {leases} r ON r.lease_name = {rule_of o.job}
         WHERE o.lease_name = $lease AND o.schedule_id = n.schedule_id AND r.paused IS NOT NULL)
@@ -144,6 +145,8 @@ fn decode<P: Sql>(target: &Target, rows: &[Row<P>]) -> sqlx::Result<Snapshot> {
         snapshot.lease = Some(LeaseState {
             token,
             owner: row.text("lease_owner")?,
+            holder: row.text("lease_holder")?,
+            acquired_at: row.int("lease_acquired_us")?,
             until: row.int("until_us")?,
             is_paused: row.opt_int("is_paused")?.is_some(),
             outcome: row.opt_text("lease_outcome")?,
