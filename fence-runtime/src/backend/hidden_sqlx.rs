@@ -3,7 +3,7 @@
 //! against the newest sqlx. `build` also checks the transaction depth.
 
 use sqlx::{
-    Connection, Database, Pool, Result, SqlStr,
+    ConnectOptions, Connection, Database, Pool, Result, SqlStr,
     pool::{PoolConnection, PoolOptions},
 };
 use sqlx_core::transaction::TransactionManager;
@@ -50,6 +50,14 @@ pub(crate) fn return_to_pool<DB: Database>(
     mut conn: PoolConnection<DB>,
 ) -> impl Future<Output = ()> + Send + 'static {
     conn.return_to_pool()
+}
+
+/// Whether these options are known to log every statement. Only their `Debug` output shows that.
+/// Its test is `tests/tests/verdicts/statement_log.rs`.
+pub(crate) fn logs_statements(options: &impl ConnectOptions) -> bool {
+    // The space excludes `slow_statements_level`.
+    let fields = format!("{options:?}");
+    fields.rsplit_once(" statements_level: ").is_some_and(|(_, level)| !level.starts_with("Off"))
 }
 
 /// Every implementation of `Executor` must have this hidden method.

@@ -26,7 +26,9 @@ use super::{
     timeout::{answered, no_answer, unpanicked},
 };
 use crate::{
-    backend::{Backend, Driver, Options, Pooler, Purpose, SessionOf, Sessions, options_of},
+    backend::{
+        Backend, Driver, Options, Pooler, Purpose, SessionOf, Sessions, hidden_sqlx, options_of,
+    },
     limits::{CONNECT_RETRY_DELAY, DISCONNECT_LIMIT, LONGEST_GRACE, jittered},
 };
 
@@ -86,7 +88,14 @@ impl<DB: Backend> Connector<DB> {
     pub(crate) fn options(&self, purpose: Purpose) -> Options<DB> {
         let renewal = self.renewal.as_ref().filter(|_| matches!(purpose, Purpose::Renewal));
         let source = renewal.or(self.direct.as_ref());
-        let options = source.map_or_else(|| options_of(&self.pool), |source| source());
+        let mut options = source.map_or_else(|| options_of(&self.pool), |source| source());
+        // At the pool's level, polls and renewals would fill the log of an idle service.
+        if matches!(purpose, Purpose::Leases | Purpose::Renewal)
+            && hidden_sqlx::logs_statements(&options)
+        {
+            // sqlx does not export the type of a level.
+            options = options.log_statements("trace".parse().expect("a valid level"));
+        }
         DB::Protocol::options(options, purpose)
     }
 

@@ -10,6 +10,7 @@ mod losses;
 mod new_role;
 mod recovery;
 mod restart;
+mod statement_log;
 mod uncommitted;
 
 use std::time::Duration;
