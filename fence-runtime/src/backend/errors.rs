@@ -16,6 +16,11 @@ pub trait Errors {
     fn is_disconnect(_error: &sqlx::Error) -> bool {
         false
     }
+    /// sqlx has rejected a query's number of bound values, but still expects its result. Every
+    /// later statement on the connection would wait for that result forever.
+    fn is_stuck_on_binds(_error: &sqlx::Error) -> bool {
+        false
+    }
     /// A pooler has refused the settings of a connection for jobs.
     fn is_of_pooler(_error: &sqlx::Error) -> bool {
         false

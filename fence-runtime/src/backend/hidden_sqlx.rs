@@ -36,6 +36,12 @@ pub(crate) fn start_rollback<C: Connection>(conn: &mut C) {
     Manager::<C>::start_rollback(conn);
 }
 
+/// Sends what is queued, and reads the responses that sqlx still expects. Without either, it does
+/// no I/O. `tests/tests/databases/tx/wrong_binds.rs` covers it.
+pub(crate) async fn flush<C: Connection>(conn: &mut C) -> Result<()> {
+    conn.flush().await
+}
+
 /// Makes a pool take its permits from `parent`, instead of from an earlier one.
 pub(crate) fn with_parent<DB: Database>(
     options: PoolOptions<DB>,

@@ -22,14 +22,14 @@ use crate::{
         admission::{self, NotBegun},
         follow_up, outcome, receipts,
         screen::Screen,
-        silence::{SILENT, Watch},
+        silence::{Failure, Watch},
         transaction::{Begun, Transaction},
     },
 };
 
 /// A fenced transaction without its borrow of the context, so that it can end in the background.
 pub(crate) struct FencedTransaction<DB: Backend> {
-    tx: Transaction<DB>,
+    pub(super) tx: Transaction<DB>,
     ticket: Ticket,
     pub(crate) shared: Arc<Shared<DB>>,
     /// How many savepoints are open, one inside the other.
@@ -116,9 +116,9 @@ impl<DB: Backend> FencedTransaction<DB> {
 
     /// Must not be dropped half-way.
     pub(crate) async fn commit(mut self, mut lease: LeaseAfter) -> Result<(), Error> {
-        let silent = self.tx.watch.is_silent().then_some(SILENT);
+        let failure = self.tx.watch.failure().map(Failure::reason);
         let poison = self.poison.or(self.tx.reclaim()).or(self.tx.screen.poison());
-        if let Err(why) = outcome::before_commit(&mut self.ticket, &lease, poison.or(silent)) {
+        if let Err(why) = outcome::before_commit(&mut self.ticket, &lease, poison.or(failure)) {
             let end = roll_back(self.tx, &self.shared, self.ticket.run()).await;
             return Err(outcome::of_refusal(&mut self.ticket, &end, why));
         }

@@ -22,7 +22,7 @@ use crate::{
         ticket::Ticket,
     },
     tx::{
-        silence::{SILENT, Watch},
+        silence::Watch,
         transaction::{Begun, Transaction},
     },
 };
@@ -85,10 +85,11 @@ impl<DB: Backend> ReadTx<'_, DB> {
             ticket.end(TxEnd::RolledBack);
             let run = ticket.run().clone();
             let limit = tx.response_timeout();
-            let (is_silent, (mut link, mark)) = (tx.watch.is_silent(), tx.parts());
-            let end = match is_silent {
-                true => End::unknown(SILENT, None),
-                false => answered(limit, DB::Protocol::end_read(&mut link, &mark))
+            let failure = tx.watch.failure();
+            let (mut link, mark) = tx.parts();
+            let end = match failure {
+                Some(failure) => End::unknown(failure.reason(), None),
+                None => answered(limit, DB::Protocol::end_read(&mut link, &mark))
                     .await
                     .unwrap_or_else(|error| End::unknown("the database did not respond", error)),
             };

@@ -7,7 +7,7 @@
 use std::{
     io,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll, Wake, Waker, ready},
@@ -23,7 +23,10 @@ use futures_util::{
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    backend::{Backend, Driver, Tables, Values, idle_time, is_executing},
+    backend::{
+        Backend, Driver, Errors, Tables, Values, hidden_sqlx, idle_time, is_executing,
+        statement::Dialect,
+    },
     compiled,
     connection::{
         budget::{IdleTimeout, ServerSession},
@@ -33,10 +36,40 @@ use crate::{
     state::{lease_query::ask, shared::Shared},
 };
 
-pub(super) const SILENT: &str = "the connection went silent";
 /// A response may be on its way, so the session must be idle in this many checks in a row.
 const IDLE_CHECKS: u8 = 3;
 const MIN_INTERVAL: Duration = Duration::from_millis(400);
+
+/// Why no response can arrive on a connection any more.
+#[derive(Clone, Copy)]
+pub(super) enum Failure {
+    Silent,
+    /// See [`Errors::is_stuck_on_binds`].
+    WrongBinds,
+}
+
+impl Failure {
+    pub(super) fn reason(self) -> &'static str {
+        match self {
+            Self::Silent => "the connection went silent",
+            Self::WrongBinds => "an earlier query had too few or too many bound values",
+        }
+    }
+
+    /// The error of a statement on that connection.
+    pub(super) fn error(self) -> sqlx::Error {
+        let reason = self.reason();
+        match self {
+            Self::Silent => {
+                let message = format!("{reason}: the server is not executing this statement");
+                io::Error::new(io::ErrorKind::TimedOut, message).into()
+            }
+            Self::WrongBinds => sqlx::Error::InvalidArgument(format!(
+                "{reason}, so sqlx cannot use this connection again. Bind one value for each `?`"
+            )),
+        }
+    }
+}
 
 /// Watches the connection of one transaction.
 pub(crate) struct Watch<DB: Backend> {
@@ -44,7 +77,7 @@ pub(crate) struct Watch<DB: Backend> {
     pub(super) tables: Arc<Tables>,
     pub(super) session: Values,
     interval: Duration,
-    is_silent: AtomicBool,
+    failure: OnceLock<Failure>,
 }
 
 /// The waker of a statement. It notes that the socket has made progress.
@@ -65,7 +98,7 @@ impl<DB: Backend> Watch<DB> {
     pub(super) fn new(shared: &Shared<DB>, session: Values, ttl: Duration) -> Arc<Self> {
         let (connections, tables) = (shared.connections.clone(), shared.tables.clone());
         let interval = MIN_INTERVAL.max(ttl / 4);
-        Arc::new(Self { connections, tables, session, interval, is_silent: false.into() })
+        Arc::new(Self { connections, tables, session, interval, failure: OnceLock::new() })
     }
 
     /// Lets the pool end a deadlock before the server ends this transaction. SQLite ends none.
@@ -74,9 +107,13 @@ impl<DB: Backend> Watch<DB> {
         (!DB::Protocol::ONE_WRITER).then_some(IdleTimeout { limit, session })
     }
 
-    /// Nothing more may be sent on the connection.
-    pub(super) fn is_silent(&self) -> bool {
-        self.is_silent.load(Relaxed)
+    /// After a failure, nothing more may be sent on the connection.
+    pub(super) fn failure(&self) -> Option<Failure> {
+        self.failure.get().copied()
+    }
+
+    fn fail(&self, failure: Failure) {
+        self.failure.get_or_init(|| failure);
     }
 
     /// Ends a statement's response with an error if the connection goes silent.
@@ -91,18 +128,26 @@ impl<DB: Backend> Watch<DB> {
         let mut silence = compiled::silence(self.clone(), Some(traffic.clone()));
         let (waker, mut has_failed) = (Waker::from(traffic.clone()), false);
         Box::pin(stream::poll_fn(move |cx| {
-            if !watch.is_silent() {
+            if has_failed {
+                return Poll::Ready(None);
+            }
+            if watch.failure().is_none() {
                 traffic.task.register(cx.waker());
                 let next = response.poll_next_unpin(&mut Context::from_waker(&waker));
+                if let Poll::Ready(Some(Err(error))) = &next
+                    && DB::Protocol::is_stuck_on_binds(error)
+                {
+                    watch.fail(Failure::WrongBinds);
+                    has_failed = true;
+                }
                 if next.is_ready() {
                     traffic.is_seen.store(true, Relaxed);
                     return next;
                 }
                 ready!(silence.as_mut().poll(cx));
             }
-            let cause = format!("{SILENT}: the server is not executing this statement");
-            let error = io::Error::new(io::ErrorKind::TimedOut, cause).into();
-            Poll::Ready((!std::mem::replace(&mut has_failed, true)).then_some(Err(error)))
+            has_failed = true;
+            Poll::Ready(Some(Err(watch.failure().unwrap_or(Failure::Silent).error())))
         }))
     }
 
@@ -113,6 +158,27 @@ impl<DB: Backend> Watch<DB> {
     ) -> sqlx::Result<T> {
         let mut response = self.stream(Box::pin(stream::once(response)));
         response.next().await.unwrap_or(Err(sqlx::Error::RowNotFound))
+    }
+
+    /// Reads the responses that sqlx still expects, before a rollback of statements on the
+    /// bare connection. fence has not seen their errors, so on MySQL sqlx may be stuck as in
+    /// [`Failure::WrongBinds`]. Only the idle session shows that, so the checks follow quickly.
+    pub(super) async fn drain(&self, conn: &mut DB::Connection) -> sqlx::Result<()> {
+        if DB::Protocol::DIALECT != Dialect::MySql {
+            return Ok(());
+        }
+        let quick = Arc::new(Self {
+            connections: self.connections.clone(),
+            tables: self.tables.clone(),
+            session: self.session.clone(),
+            interval: MIN_INTERVAL,
+            failure: self.failure.clone(),
+        });
+        let drained = quick.clone().future(hidden_sqlx::flush(conn)).boxed().await;
+        if let Some(failure) = quick.failure() {
+            self.fail(failure);
+        }
+        drained
     }
 
     /// Resolves when the session is gone. If a `statement` is known to be waiting, it also resolves
@@ -139,7 +205,7 @@ impl<DB: Backend> Watch<DB> {
                 None => {}
             }
         }
-        self.is_silent.store(true, Relaxed);
+        self.fail(Failure::Silent);
         self.connections.discard_idle();
     }
 

@@ -129,6 +129,15 @@ impl<DB: Backend> Transaction<DB> {
         self.for_job()
     }
 
+    /// Takes a lent connection back before a rollback: see [`Watch::drain`].
+    pub(super) async fn drain(&mut self) -> sqlx::Result<()> {
+        if self.lent.take().is_none() {
+            return Ok(());
+        }
+        let watch = self.watch.clone();
+        watch.drain(self.conn()).await
+    }
+
     /// What a database needs to end the transaction.
     pub(crate) fn parts(&mut self) -> (Link<'_, DB::Protocol>, String) {
         self.lent = None;
@@ -159,21 +168,32 @@ impl<DB: Backend> Transaction<DB> {
     }
 
     pub(super) async fn roll_back(mut self) -> End {
-        let (is_silent, limit) = (self.watch.is_silent(), self.response_timeout());
-        let (mut link, mark) = self.parts();
-        // Behind a pooler, a transaction that the job has ended itself also looks silent.
-        let unanswered = match DB::Protocol::can_write_outside(link.session) {
-            true => End::unknown("the transaction is gone, or its connection went silent", None),
-            false => End::unconfirmed(),
-        };
-        let end = match is_silent {
-            true => unanswered,
-            false => answered(limit, DB::Protocol::roll_back(&mut link, &mark))
-                .await
-                .unwrap_or(unanswered),
-        };
+        let limit = self.response_timeout();
+        let end = answered(limit, self.send_rollback()).await.ok().flatten();
+        let end = end.unwrap_or_else(|| self.without_response());
         self.give_back(end.reusable);
         end
+    }
+
+    /// Returns `None` if nothing can be sent on the connection.
+    async fn send_rollback(&mut self) -> Option<End> {
+        // The error of a statement that the job has dropped does not prevent a rollback.
+        let _ = self.drain().await;
+        if self.watch.failure().is_some() {
+            return None;
+        }
+        let (mut link, mark) = self.parts();
+        Some(DB::Protocol::roll_back(&mut link, &mark).await)
+    }
+
+    /// Behind a pooler, a transaction that the job has ended itself also looks silent.
+    fn without_response(&mut self) -> End {
+        let (link, _) = self.parts();
+        if DB::Protocol::can_write_outside(link.session) {
+            End::unknown("the transaction is gone, or its connection went silent", None)
+        } else {
+            End::unconfirmed()
+        }
     }
 }
 

@@ -39,6 +39,11 @@ impl Errors for My {
     fn is_disconnect(error: &sqlx::Error) -> bool {
         number_of(error).is_some_and(|number| DISCONNECTED.contains(&number))
     }
+
+    fn is_stuck_on_binds(error: &sqlx::Error) -> bool {
+        let sqlx::Error::Protocol(message) = error else { return false };
+        message.starts_with("prepared statement expected")
+    }
 }
 
 pub(super) fn number_of(error: &sqlx::Error) -> Option<u16> {

@@ -13,3 +13,5 @@ pub(crate) mod receipts;
 pub(crate) mod returning;
 #[cfg(feature = "servers")]
 pub(crate) mod upsert;
+#[cfg(feature = "servers")]
+mod wrong_binds;
