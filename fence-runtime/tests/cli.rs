@@ -49,6 +49,14 @@ fn a_closed_pipe_keeps_the_exit_code() {
 }
 
 #[test]
+fn printed_migrations_fit_every_encoding() {
+    for arguments in ["migrate --print", "migrate --print --from-format-1 --json"] {
+        let output = fence("postgres://db", arguments).output().unwrap();
+        assert!(output.status.success() && output.stdout.is_ascii(), "{arguments}");
+    }
+}
+
+#[test]
 fn completions_need_no_database() {
     for shell in ["bash", "zsh", "fish", "powershell"] {
         let script = fence("", &format!("completions {shell}")).output().unwrap().stdout;

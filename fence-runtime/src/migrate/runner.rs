@@ -216,7 +216,9 @@ impl<DB: Backend<Connection: Migrate>> Runner<'_, DB> {
                 None => true,
             };
             if needed {
-                self.execute(part.sql).await?;
+                // A comment in migration 8 has this character, which encodings such as LATIN1 lack.
+                // The checksum still covers the released text.
+                self.execute(&part.sql.replace('…', "...")).await?;
             }
             self.delimit(DB::Protocol::COMMIT_STEP).await?;
         }

@@ -17,7 +17,12 @@ pub(crate) async fn migrate(db: &Database<'_>, args: MigrateArgs) -> Result<Repo
         return Ok(as_script(db, &db.routines()?));
     }
     if args.print {
-        let steps = db.migrations(args.from_format_1)?;
+        let mut steps = db.migrations(args.from_format_1)?;
+        // Encodings such as LATIN1 lack this character of a comment. `migrate::steps` keeps it,
+        // because a service's own migrator may have stored a checksum of that text.
+        for step in &mut steps {
+            step.sql = step.sql.replace('…', "...");
+        }
         let scripts = steps.iter().map(|it| format!("-- {} {}\n{}", it.version, it.name, it.sql));
         let script = scripts.collect::<Vec<_>>().join("\n");
         let sql: Vec<_> = steps.into_iter().map(|step| step.sql).collect();

@@ -7,6 +7,8 @@ mod config;
 mod engines;
 #[cfg(feature = "servers")]
 mod innodb;
+#[cfg(feature = "servers")]
+mod latin1;
 mod migrations;
 mod reach;
 #[cfg(feature = "servers")]
