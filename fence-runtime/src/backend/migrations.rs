@@ -69,6 +69,14 @@ pub trait Migrations: Driver {
     fn delete_record(tables: &Tables, version: i64) -> String {
         format!("DELETE FROM {} WHERE version = {version}", tables.migrations())
     }
+    /// Creates the schema of these tables, unless it exists.
+    fn create_schema(
+        conn: &mut Conn<Self>,
+        tables: &Tables,
+    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send {
+        let sql = format!("CREATE SCHEMA IF NOT EXISTS {}", tables.parts().0);
+        async move { fetch::<Self>(conn, &sql).await.map(drop) }
+    }
     /// Whether a table exists and has this column. `table` is without schema and prefix.
     fn has_column(
         conn: &mut Conn<Self>,

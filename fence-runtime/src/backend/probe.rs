@@ -4,7 +4,7 @@ use std::{future::Future, time::Duration};
 
 use sqlx::{AssertSqlSafe, Executor};
 
-use super::{Conn, Driver, Isolation, Options, SessionSettings, Tables, fetch};
+use super::{Conn, Driver, Isolation, Migrations, Options, SessionSettings, Tables, fetch};
 use crate::error::Error;
 
 /// An empty table that is created before a new lease table. It tells that table from those of
@@ -162,11 +162,14 @@ pub(crate) async fn is_used<P: Driver>(
 
 /// Tries to create the table [`HOME`]. The caller looks for it afterwards, because a statement
 /// also fails when another replica runs it at the same moment.
-pub(crate) async fn mark_home<P: Driver>(conn: &mut Conn<P>, tables: &Tables, create_schema: bool) {
-    let schema = tables.prefix().split_once('.').filter(|_| create_schema);
-    let schema = schema.map(|(schema, _)| format!("CREATE SCHEMA IF NOT EXISTS {schema}"));
-    let table = format!("CREATE TABLE IF NOT EXISTS {} (id int PRIMARY KEY)", tables.name(HOME));
-    for sql in schema.into_iter().chain([table]) {
-        let _ = P::executor(conn).execute(sqlx::raw_sql(AssertSqlSafe(sql))).await;
+pub(crate) async fn mark_home<P: Migrations>(
+    conn: &mut Conn<P>,
+    tables: &Tables,
+    create_schema: bool,
+) {
+    if create_schema {
+        let _ = P::create_schema(conn, tables).await;
     }
+    let table = format!("CREATE TABLE IF NOT EXISTS {} (id int PRIMARY KEY)", tables.name(HOME));
+    let _ = fetch::<P>(conn, &table).await;
 }

@@ -200,7 +200,7 @@ impl<DB: Backend<Connection: Migrate>> Runner<'_, DB> {
         }
         self.delimit(DB::Protocol::BEGIN_STEP).await?;
         if self.create_schema && !self.format.usable && !self.format.unconverted {
-            self.conn.create_schema_if_not_exists(self.tables.parts().0).await?;
+            DB::Protocol::create_schema(self.conn, self.tables).await?;
         }
         self.conn.ensure_migrations_table(&self.tables.migrations()).await?;
         self.delimit(DB::Protocol::COMMIT_STEP).await

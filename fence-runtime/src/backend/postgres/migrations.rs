@@ -44,6 +44,16 @@ impl Migrations for Pg {
         Ok(sqlx::migrate::Migrate::unlock(conn).await?)
     }
 
+    /// `IF NOT EXISTS` needs CREATE on the database even if the schema exists.
+    async fn create_schema(conn: &mut PgConnection, tables: &Tables) -> Result<(), sqlx::Error> {
+        let (schema, _) = tables.parts();
+        let find = format!("SELECT 1 WHERE to_regnamespace({}) IS NOT NULL", text(schema));
+        if conn.fetch_all(AssertSqlSafe(find)).await?.is_empty() {
+            conn.execute(AssertSqlSafe(format!("CREATE SCHEMA IF NOT EXISTS {schema}"))).await?;
+        }
+        Ok(())
+    }
+
     async fn has_column(
         conn: &mut PgConnection,
         tables: &Tables,

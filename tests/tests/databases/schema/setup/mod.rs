@@ -10,6 +10,8 @@ mod innodb;
 #[cfg(feature = "servers")]
 mod latin1;
 mod migrations;
+#[cfg(feature = "servers")]
+mod own_schema;
 mod reach;
 #[cfg(feature = "servers")]
 mod roles;
