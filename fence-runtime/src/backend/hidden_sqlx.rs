@@ -37,7 +37,7 @@ pub(crate) fn start_rollback<C: Connection>(conn: &mut C) {
 }
 
 /// Sends what is queued, and reads the responses that sqlx still expects. Without either, it does
-/// no I/O. `tests/tests/databases/tx/wrong_binds.rs` covers it.
+/// no I/O.
 pub(crate) async fn flush<C: Connection>(conn: &mut C) -> Result<()> {
     conn.flush().await
 }

@@ -188,16 +188,12 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
         &mut self,
         part: impl AsyncFnOnce(&mut Transaction<'_, DB>) -> Result<T, E>,
     ) -> Result<T, E> {
-        let watch = self.inner.tx.watch.clone();
-        if let Some(failure) = watch.failure() {
-            return Err(Error::from(failure.error()).into());
-        }
         let before = self.inner.poison.replace("a nested transaction failed or was cancelled");
         let mut nested = self.connection().begin().await.map_err(Error::from)?;
         let result = part(&mut nested).await;
         if result.is_ok() {
             nested.commit().await.map_err(Error::from)?;
-        } else if watch.drain(&mut nested).await.is_err() || nested.rollback().await.is_err() {
+        } else if nested.rollback().await.is_err() {
             return result;
         }
         self.inner.poison = before;
@@ -238,7 +234,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
         let is_sound = self.inner.savepoints == depth && self.inner.poison == Some(HALF_WAY);
         if result.is_err() {
             let undo = format!("ROLLBACK TO SAVEPOINT fence_part_{depth}");
-            if self.inner.tx.drain().await.is_err() || self.inner.execute(undo).await.is_err() {
+            if self.inner.execute(undo).await.is_err() {
                 // The error of `part` has ended the whole transaction, which stays poisoned.
                 return result;
             }

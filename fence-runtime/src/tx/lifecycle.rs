@@ -29,7 +29,7 @@ use crate::{
 
 /// A fenced transaction without its borrow of the context, so that it can end in the background.
 pub(crate) struct FencedTransaction<DB: Backend> {
-    pub(super) tx: Transaction<DB>,
+    tx: Transaction<DB>,
     ticket: Ticket,
     pub(crate) shared: Arc<Shared<DB>>,
     /// How many savepoints are open, one inside the other.

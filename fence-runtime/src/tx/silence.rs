@@ -163,9 +163,10 @@ impl<DB: Backend> Watch<DB> {
     /// Reads the responses that sqlx still expects, before a rollback of statements on the
     /// bare connection. fence has not seen their errors, so on MySQL sqlx may be stuck as in
     /// [`Failure::WrongBinds`]. Only the idle session shows that, so the checks follow quickly.
-    pub(super) async fn drain(&self, conn: &mut DB::Connection) -> sqlx::Result<()> {
+    /// A slow network looks the same, so call this only when the whole transaction is ending.
+    pub(super) async fn drain(&self, conn: &mut DB::Connection) {
         if DB::Protocol::DIALECT != Dialect::MySql {
-            return Ok(());
+            return;
         }
         let quick = Arc::new(Self {
             connections: self.connections.clone(),
@@ -174,11 +175,11 @@ impl<DB: Backend> Watch<DB> {
             interval: MIN_INTERVAL,
             failure: self.failure.clone(),
         });
-        let drained = quick.clone().future(hidden_sqlx::flush(conn)).boxed().await;
+        // The error of a statement that the job has dropped does not prevent a rollback.
+        let _ = quick.clone().future(hidden_sqlx::flush(conn)).boxed().await;
         if let Some(failure) = quick.failure() {
             self.fail(failure);
         }
-        drained
     }
 
     /// Resolves when the session is gone. If a `statement` is known to be waiting, it also resolves

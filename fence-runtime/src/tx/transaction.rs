@@ -129,15 +129,6 @@ impl<DB: Backend> Transaction<DB> {
         self.for_job()
     }
 
-    /// Takes a lent connection back before a rollback: see [`Watch::drain`].
-    pub(super) async fn drain(&mut self) -> sqlx::Result<()> {
-        if self.lent.take().is_none() {
-            return Ok(());
-        }
-        let watch = self.watch.clone();
-        watch.drain(self.conn()).await
-    }
-
     /// What a database needs to end the transaction.
     pub(crate) fn parts(&mut self) -> (Link<'_, DB::Protocol>, String) {
         self.lent = None;
@@ -177,8 +168,9 @@ impl<DB: Backend> Transaction<DB> {
 
     /// Returns `None` if nothing can be sent on the connection.
     async fn send_rollback(&mut self) -> Option<End> {
-        // The error of a statement that the job has dropped does not prevent a rollback.
-        let _ = self.drain().await;
+        if self.lent.take().is_some() {
+            self.watch.clone().drain(self.conn()).await;
+        }
         if self.watch.failure().is_some() {
             return None;
         }

@@ -20,6 +20,7 @@ type Manager<D> = <<D as TestDb>::Db as Database>::TransactionManager;
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     each_call_ends_only_the_innermost_level,
+    a_flush_keeps_the_transaction_usable,
     a_new_parent_replaces_the_old_one,
     returning_a_connection_awaits_its_hook,
 }
@@ -41,6 +42,20 @@ async fn each_call_ends_only_the_innermost_level<D: TestDb>(db: D) {
     Manager::<D>::commit(conn).await.unwrap();
     assert!(!conn.is_in_transaction());
     assert_eq!(db.int("SELECT count(*) FROM t").await, 1);
+}
+
+async fn a_flush_keeps_the_transaction_usable<D: TestDb>(db: D) {
+    db.sql("CREATE TABLE t (n int)").await;
+    let conn = &mut db.connect("a").await;
+    for _ in 0..2 {
+        Manager::<D>::begin(conn, None).await.unwrap();
+        D::run(conn, "INSERT INTO t VALUES (1)").await.unwrap();
+    }
+    Manager::<D>::start_rollback(conn);
+    within("the queued rollback", conn.flush()).await.unwrap();
+    assert!(!conn.should_flush());
+    within("a flush with nothing to do", conn.flush()).await.unwrap();
+    assert_eq!(D::run(conn, "SELECT count(*) FROM t").await.unwrap().int(), 1);
 }
 
 async fn a_new_parent_replaces_the_old_one<D: TestDb>(db: D) {

@@ -20,7 +20,6 @@ conformance! { on mysql, mariadb:
     wrong_binds_fail_a_savepoint,
     wrong_binds_fail_a_read,
     ignored_wrong_binds_commit_nothing,
-    an_unread_response_does_not_break_a_savepoint,
 }
 
 const WRITE: &str = "INSERT INTO payouts VALUES (1)";
@@ -36,7 +35,6 @@ enum Mistake {
     Terminal,
     Orm,
     OnConnection,
-    InNestedTransaction,
 }
 
 use Mistake::*;
@@ -52,9 +50,6 @@ async fn write(tx: &mut FencedTx<'_, MySql, Named>, mistake: Mistake) -> anyhow:
         Terminal => _ = tx.terminal(insert).await?,
         Orm => _ = tx.orm().execute_raw(Statement::from_string(DbBackend::MySql, INSERT)).await?,
         OnConnection => _ = insert.execute(tx.connection()).await?,
-        InNestedTransaction => {
-            _ = tx.with_transaction(async |it| it.execute(query(INSERT)).await).await?
-        }
     }
     Ok(())
 }
@@ -79,7 +74,7 @@ where
 }
 
 async fn wrong_binds_fail_a_transaction(db: InnoDb) {
-    for mistake in [TooFew, TooMany, Uncached, Terminal, Orm, OnConnection, InNestedTransaction] {
+    for mistake in [TooFew, TooMany, Uncached, Terminal, Orm, OnConnection] {
         assert_fails(&db, SQLX_ERROR, move |ctx| {
             Box::pin(ctx.transaction(async move |tx| write(tx, mistake).await))
         })
@@ -97,7 +92,7 @@ async fn wrong_binds_fail_a_step(db: InnoDb) {
 }
 
 async fn wrong_binds_fail_a_savepoint(db: InnoDb) {
-    for mistake in [TooFew, OnConnection] {
+    for mistake in [TooFew, Terminal] {
         assert_fails(&db, SQLX_ERROR, move |ctx| {
             Box::pin(ctx.transaction(async move |tx| {
                 tx.savepoint(async move |part| write(part, mistake).await).await
@@ -126,7 +121,6 @@ async fn ignored_wrong_binds_commit_nothing(db: InnoDb) {
                 write(&mut tx, mistake).await.unwrap_err();
                 let next = tx.executor().execute(WRITE).await.unwrap_err();
                 assert!(next.to_string().contains(FENCE_ERROR), "{next}");
-                tx.with_transaction(async |_| anyhow::Ok(())).await.unwrap_err();
                 let error = tx.commit().await.unwrap_err();
                 assert_eq!(error.kind(), ErrorKind::RolledBack);
                 Err(error.into())
@@ -134,22 +128,4 @@ async fn ignored_wrong_binds_commit_nothing(db: InnoDb) {
         })
         .await;
     }
-}
-
-/// `fetch_one` returns after the first row, so sqlx waits here too, but for a real response.
-async fn an_unread_response_does_not_break_a_savepoint(db: InnoDb) {
-    db.sql("CREATE TABLE payouts (id int)").await;
-    let pay = job("payouts", |ctx: &FenceCtx<MySql, Named>| {
-        Box::pin(ctx.transaction(async |tx| {
-            let undone = tx.with_transaction(async |it| -> anyhow::Result<()> {
-                it.execute(WRITE).await?;
-                it.fetch_one("SELECT 1; DO SLEEP(3)").await?;
-                anyhow::bail!("undo this part")
-            });
-            undone.await.unwrap_err();
-            tx.executor().execute(WRITE).await
-        }))
-    });
-    db.fence().await.run(pay.ttl(HOUR)).await.unwrap();
-    assert_eq!(db.int("SELECT COUNT(*) FROM payouts").await, 1);
 }
