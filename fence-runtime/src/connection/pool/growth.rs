@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, future::BoxFuture};
 
-use super::{Connections, User};
+use super::{Connection, Connections, User};
 use crate::{backend::Backend, connection::budget::Growing};
 
 /// The job connections, as one waiting request sees them.
@@ -25,7 +25,11 @@ impl<DB: Backend> Growing for PoolFor<'_, DB> {
         Box::pin(async move {
             // If the server has room for only one more connection, lease queries must get it.
             if pool.leases.open() == 0 {
-                pool.take(User::LeaseQuery).await?.finished();
+                // In a task, so that the hooks do not give all lease queries this job's tenant.
+                let pool = pool.clone();
+                let open =
+                    async move { pool.take(User::LeaseQuery).await.map(Connection::finished) };
+                tokio::spawn(open.boxed()).await.map_err(|_| sqlx::Error::WorkerCrashed)??;
             }
             pool.give_way(user, false).await;
             let live = pool.connect(user, pool.silence_timeout()).await?;
