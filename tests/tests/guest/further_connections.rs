@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use fence_tests::log;
 use futures_util::{
-    FutureExt,
+    FutureExt, StreamExt,
     future::{join_all, try_join_all},
+    stream,
 };
 use sqlx::pool::PoolOptions;
 use tokio::sync::Barrier;
@@ -126,6 +127,7 @@ mod with_concurrent_writers {
     conformance! { on postgres, mysql, mariadb:
         four_branches_nest_a_transaction_in_a_closure,
         four_branches_nest_a_transaction_after_begin,
+        a_loop_over_buffered_transactions_writes_in_its_body,
         a_first_connection_is_awaited_beyond_the_timeout,
         further_connections_close_soon,
     }
@@ -178,6 +180,22 @@ mod with_concurrent_writers {
         });
         within("the job", patient_fence(&db, None).await.run(nests)).await.unwrap();
         assert_eq!(db.int(COUNT).await, 4);
+    }
+
+    /// During the body, the stream's other transactions keep their connections but are not polled.
+    async fn a_loop_over_buffered_transactions_writes_in_its_body<D: TestDb>(db: D) {
+        let loops = job("job", |ctx: &Ctx<D>| {
+            Box::pin(async move {
+                let mut results = stream::iter(0..20).map(|_| insert::<D>(ctx)).buffer_unordered(8);
+                while let Some(result) = results.next().await {
+                    result?;
+                    insert::<D>(ctx).await?;
+                }
+                anyhow::Ok(())
+            })
+        });
+        within("the job", patient_fence(&db, None).await.run(loops)).await.unwrap();
+        assert_eq!(db.int(COUNT).await, 40);
     }
 
     async fn a_first_connection_is_awaited_beyond_the_timeout<D: TestDb>(db: D) {

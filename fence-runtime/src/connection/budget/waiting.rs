@@ -43,6 +43,7 @@ impl Waiting<'_> {
             deadlock = self.resolve_stalls() => return Err(deadlock),
             never = growth.run() => match never {},
         }
+        self.budget.ledger().pick_up(self.ticket);
         growth.finish().await;
         Ok(())
     }
@@ -89,7 +90,11 @@ impl Waiting<'_> {
         let mut advanced_at = Instant::now();
         loop {
             let served = budget.ledger().served;
+            let granted = budget.ledger().not_picked_up(&self.job);
             sleep(STALL_CHECK_INTERVAL).await;
+            if let Some(held) = granted {
+                budget.ledger().check_picked_up(held);
+            }
             self.check_activity().await;
             if budget.ledger().allow_growth(ticket, served) {
                 let most = budget.ledger().size.most();

@@ -2,7 +2,10 @@
 
 use tokio::time::Instant;
 
-use super::{Access, Activity, IdleTimeout, Job, Ledger, Loan, Progress, Request, Ticket};
+use super::{Access, Activity, IdleTimeout, Job, Ledger, Loan, Progress, Request, Stage, Ticket};
+
+/// More than can hold a connection at once. A job that is forgotten is detected again.
+const REMEMBERED_JOBS: usize = 16;
 
 impl Ledger {
     /// A further connection is lent only once it is open. Otherwise a read whose connection the
@@ -67,6 +70,7 @@ impl Ledger {
         self.holds_any(&request.job)
             && (self.size.grows_for_fan_out(access)
                 || request.is_last_resort
+                || self.with_unpolled_branches.iter().any(|job| request.job.starts_with(job))
                 || self.is_first_in_closure(access, request)
                 || self.completes_pair(access, request)
                 || self.is_lone_second(access, request)
@@ -110,6 +114,23 @@ impl Ledger {
         request: &Request,
     ) -> impl Iterator<Item = (&Ticket, &Loan)> {
         self.loans_of(request).filter(move |(held, _)| held.access == access)
+    }
+
+    /// The job's oldest loan that its request has not picked up.
+    pub(crate) fn not_picked_up(&self, job: &Job) -> Option<Ticket> {
+        let mut loans = self.loans.iter().filter(|(_, loan)| loan.belongs_to(job));
+        loans.find(|(_, loan)| loan.stage == Stage::Granted).map(|(held, _)| *held)
+    }
+
+    /// If that loan is still not picked up some time later, the job is not polling its branch, as
+    /// in the body of a loop over `buffer_unordered`.
+    pub(crate) fn check_picked_up(&mut self, held: Ticket) {
+        let Some(loan) = self.loans.get(&held) else { return };
+        if loan.stage == Stage::Granted && !self.with_unpolled_branches.contains(&loan.job) {
+            self.with_unpolled_branches.push_front(loan.job.clone());
+            self.with_unpolled_branches.truncate(REMEMBERED_JOBS);
+            self.serve();
+        }
     }
 
     /// Lets a request that would fail have a further connection. Returns false if there is no room

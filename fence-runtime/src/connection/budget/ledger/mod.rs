@@ -19,7 +19,8 @@
 //! | `lone_second` | A holder gets a second connection of one kind, unless it waits for several. |
 //! | `any_read` | Without a pooler, every read of a holder can be a further one. |
 //! | `make_room` | Such reads do not keep the shared connections from other jobs. |
-//! | `fan_out` | Other requests take turns, except by the next four rules. |
+//! | `fan_out` | Other requests take turns, except by the next five rules. |
+//! | `unpolled_branch` | A job that leaves a served branch unpolled gets all its requests. |
 //! | `unused_read` | A job that leaves a read unused gets its other reads. |
 //! | `idle_transaction` | An idle transaction gets the requests that may be nested in it. |
 //! | `expiring_transaction` | If the server is about to end it, its job gets all its requests. |
@@ -42,7 +43,7 @@ mod further;
 mod tests;
 mod timeouts;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, hash_map::Entry};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque, hash_map::Entry};
 
 use tokio::{sync::oneshot, time::Instant};
 
@@ -109,8 +110,7 @@ impl Group {
 
 struct Loan {
     job: Job,
-    /// Until then, the job's code cannot make a request that is inside this loan.
-    is_handed_over: bool,
+    stage: Stage,
     /// Its job has waited a whole timeout for a further connection. That job's next reads may take
     /// the reserve without such a wait.
     has_timed_out: bool,
@@ -126,7 +126,17 @@ struct Loan {
     check_at: Option<Instant>,
 }
 
-/// What a job was last seen to do with a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The waiting request has not been polled since.
+    Granted,
+    Opening,
+    /// Only now can the job's code make a request that is inside this loan.
+    HandedOver,
+}
+
+/// Whether a job has stopped using a connection. A transaction does not return to `Working`, so a
+/// loop of nested transactions in it waits only once.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Activity {
     Working,
@@ -173,6 +183,8 @@ pub(crate) struct Ledger {
     /// An index of both queues, so that a search need not visit thousands of equal requests.
     groups: HashMap<Group, BTreeSet<Ticket>>,
     tickets: u64,
+    /// The latest jobs that have left a served branch unpolled. Their branches cannot take turns.
+    with_unpolled_branches: VecDeque<Job>,
     /// A read that has timed out, and gets the reserve as soon as that is free.
     overdue: Option<Ticket>,
     /// A timeout has shown that jobs nest their reads. Until then, a second read may also belong to
@@ -192,7 +204,7 @@ impl Ledger {
         closure: Option<Ticket>,
         grant: oneshot::Sender<()>,
     ) -> Ticket {
-        let may_enclose = |loan: &Loan| loan.belongs_to(&job) && loan.is_handed_over;
+        let may_enclose = |loan: &Loan| loan.belongs_to(&job) && loan.stage == Stage::HandedOver;
         let enclosing = self.loans.iter().filter(|(_, loan)| may_enclose(loan));
         let inside: Vec<Ticket> = enclosing.map(|(ticket, _)| *ticket).collect();
         // The closure's transaction may belong to another pool.
@@ -208,7 +220,15 @@ impl Ledger {
         let ticket = Ticket { priority, number: self.tickets, access };
         self.enqueue(ticket, request);
         self.serve();
+        self.pick_up(ticket);
         ticket
+    }
+
+    /// Notes that a request has learned of its loan, if it has one.
+    pub(crate) fn pick_up(&mut self, ticket: Ticket) {
+        if let Some(loan) = self.loans.get_mut(&ticket) {
+            loan.stage = Stage::Opening;
+        }
     }
 
     /// Withdraws a request, or returns its connection.
@@ -228,7 +248,7 @@ impl Ledger {
 
     pub(crate) fn hand_over(&mut self, ticket: Ticket, idle_timeout: Option<IdleTimeout>) {
         if let Some(loan) = self.loans.get_mut(&ticket) {
-            loan.is_handed_over = true;
+            loan.stage = Stage::HandedOver;
             loan.idle_timeout = idle_timeout;
         }
     }
@@ -305,7 +325,7 @@ impl Ledger {
         let loan = Loan {
             is_further,
             job: request.job,
-            is_handed_over: false,
+            stage: Stage::Granted,
             has_timed_out: false,
             closure: request.closure,
             runs_closure: false,

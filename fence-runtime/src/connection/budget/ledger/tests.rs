@@ -185,6 +185,23 @@ fn fan_out() {
 }
 
 #[test]
+fn unpolled_branch() {
+    let [job] = &jobs();
+    for is_polled in [true, false] {
+        let mut ledger = grown(DEFAULT);
+        let [first, .., fifth] = ledger.ask_all::<5>(job, Transaction);
+        ledger.remove(first);
+        let in_body = ledger.ask(job, Transaction);
+        let granted = ledger.not_picked_up(job).unwrap();
+        if is_polled {
+            ledger.pick_up(fifth);
+        }
+        ledger.check_picked_up(granted);
+        assert_eq!(ledger.has_lent(in_body), !is_polled);
+    }
+}
+
+#[test]
 fn unused_read() {
     let [job] = &jobs();
     let mut ledger = grown(POOLED);

@@ -8,7 +8,11 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::{
+    StreamExt,
+    future::{BoxFuture, try_join_all},
+    stream,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::program::{Code, Program, transaction};
@@ -171,6 +175,15 @@ impl Machine {
                 }
                 Code::Concurrent(parts) => {
                     try_join_all(parts.iter().map(|part| self.execute(run, part, inside))).await?;
+                }
+                Code::Buffered { at_once, items, body } => {
+                    let items = stream::iter(0..items.len())
+                        .map(|at| self.execute(run, &items[at], inside));
+                    let mut results = items.buffer_unordered(*at_once);
+                    while let Some(result) = results.next().await {
+                        result?;
+                        self.execute(run, body, inside).await?;
+                    }
                 }
                 Code::WithHeartbeat(code) => tokio::select! {
                     biased;

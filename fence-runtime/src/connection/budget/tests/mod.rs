@@ -73,12 +73,33 @@ fn a_fan_out_keeps_to_four_connections() {
         (DEFAULT, staggered(transaction(Wait(20_000)))),
         (DEFAULT, staggered(begin(Wait(4000)))),
         (DEFAULT, staggered(begin(Work(20_000)))),
+        (
+            DEFAULT,
+            Code::Buffered {
+                at_once: 8,
+                items: vec![transaction(Work(2500)); 30],
+                body: Wait(2000).into(),
+            },
+        ),
         (POOLED, branches(8, read(Work(35_000)))),
         (POOLED, staggered(read(Work(10_000)))),
     ] {
         let report = run(size, &tenants(1, code.clone()));
         assert_eq!(report.failures(), [], "{code:?}");
         assert!(report.connections <= 4, "{report:?} for {code:?}");
+    }
+}
+
+#[test]
+fn a_loop_over_a_buffered_stream_can_use_the_database() {
+    for (size, access) in [(DEFAULT, transaction as fn(Code) -> Code), (POOLED, read)] {
+        for (jobs, at_once) in [(1, 4), (1, 5), (1, 8), (2, 4), (3, 3)] {
+            let items = (0..40).map(|item| access(Work(50 + item * 7 % 20))).collect();
+            let code = Code::Buffered { at_once, items, body: access(Work(5)).into() };
+            let report = run(size, &tenants(jobs, code));
+            let is_quick = report.jobs.iter().all(|it| it.unwrap() < SECOND * 10);
+            assert!(is_quick, "{size:?}, {at_once} at once: {report:?}");
+        }
     }
 }
 

@@ -18,6 +18,12 @@ pub(super) enum Code {
     Begin(Box<Code>),
     Sequence(Vec<Code>),
     Concurrent(Vec<Code>),
+    /// A loop over `buffer_unordered`, whose items are not polled during its body.
+    Buffered {
+        at_once: usize,
+        items: Vec<Code>,
+        body: Box<Code>,
+    },
     /// A second branch commits every two seconds until the code ends.
     WithHeartbeat(Box<Code>),
     /// The job awaits another job.
@@ -64,6 +70,10 @@ impl Code {
     fn remove_closures(&mut self) {
         match self {
             Self::Work(_) | Self::Wait(_) => {}
+            Self::Buffered { items, body, .. } => {
+                items.iter_mut().for_each(Self::remove_closures);
+                body.remove_closures();
+            }
             Self::Transaction(code) => {
                 code.remove_closures();
                 *self = Self::Begin(code.clone());
@@ -89,6 +99,7 @@ impl Code {
             Self::Sequence(parts) => parts.iter().map(Self::demand).max().unwrap_or(0),
             Self::Concurrent(parts) => parts.iter().map(Self::demand).sum(),
             Self::NestedRun(code) => code.demand(),
+            Self::Buffered { at_once, items, body } => at_once * items[0].demand() + body.demand(),
         }
     }
 }
