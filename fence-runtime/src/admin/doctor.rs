@@ -12,7 +12,7 @@ use crate::{
         handover,
         optional::{DELAYS, FOR_ATTEMPTS, GENERATIONS, HISTORY, LIVE_NAMES, STEPS, WORK},
     },
-    connection::{connector::close, pool::LEASE_CONNECTIONS, timeout::answered},
+    connection::{budget::Size, connector::close, pool::LEASE_CONNECTIONS, timeout::answered},
     error::Error,
     fence::{builder::FenceBuilder, startup::Startup},
     text::excerpt,
@@ -80,8 +80,8 @@ async fn diagnose<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Diagnosis, E
     found.lease_table = tables.as_ref().map(Tables::leases);
     let risks = async {
         let Startup { mut conn, limit, .. } = Startup::connect(&builder).await?;
-        let needed = builder.job_connections.most().saturating_add(OWN_CONNECTIONS);
-        answered(limit, risks::<DB>(&mut conn, tables.as_ref(), needed, &mut found)).await??;
+        let jobs = builder.job_connections;
+        answered(limit, risks::<DB>(&mut conn, tables.as_ref(), jobs, &mut found)).await??;
         close(conn).await;
         Ok::<_, Error>(())
     };
@@ -94,7 +94,7 @@ async fn diagnose<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Diagnosis, E
 async fn risks<DB: Backend>(
     conn: &mut DB::Connection,
     tables: Option<&Tables>,
-    needed: usize,
+    jobs: Size,
     found: &mut Diagnosis,
 ) -> Result<(), sqlx::Error> {
     found.note_round_trip(doctor::round_trip::<DB::Protocol>(conn).await?);
@@ -108,7 +108,7 @@ async fn risks<DB: Backend>(
     }
     found.warnings.extend(DB::Protocol::risky_privilege(conn).await?);
     found.hints.extend(DB::Protocol::protection_hints(conn).await?);
-    found.note_limits(&doctor::connection_limits::<DB::Protocol>(conn).await?, needed);
+    found.note_limits(&doctor::connection_limits::<DB::Protocol>(conn).await?, jobs);
     let Some(tables) = tables else { return Ok(()) };
     found.note_triggers(&DB::Protocol::obsolete_triggers(conn, tables).await?);
     let format = Format::read::<DB::Protocol>(conn, tables).await?;
@@ -198,18 +198,26 @@ impl Diagnosis {
         }
     }
 
-    fn note_limits(&mut self, limits: &[ConnectionLimit], needed: usize) {
+    fn note_limits(&mut self, limits: &[ConnectionLimit], jobs: Size) {
         // The connection that counted them is about to close.
         let free = |it: &ConnectionLimit| u64::try_from(it.most - it.used + 1).unwrap_or(0);
         self.free_connections = limits.iter().map(free).min();
-        for limit in limits.iter().filter(|limit| free(limit) < needed as u64) {
-            self.warn(&format!(
-                "{} leaves {} of {} connections free, and one more replica can need {needed} \
+        let usual = jobs.shared.saturating_add(OWN_CONNECTIONS) as u64;
+        let most = jobs.most().saturating_add(OWN_CONNECTIONS) as u64;
+        for limit in limits.iter().filter(|limit| free(limit) < most) {
+            let finding = format!(
+                "{} leaves {} of {} connections free, and one more replica can need {most} \
                  besides its pool. Raise the limit, use smaller pools, or set `fenced_connections`",
                 limit.name,
                 free(limit),
                 limit.most
-            ));
+            );
+            if free(limit) < usual {
+                self.warn(&finding);
+            } else {
+                // The command cannot know whether the service's jobs get further connections.
+                self.hints.push(finding);
+            }
         }
     }
 

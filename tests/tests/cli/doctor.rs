@@ -18,7 +18,7 @@ async fn broken_innodb_tables_and_a_limited_user(db: InnoDb) {
     fence(db.url(), "migrate", 0);
     let user = Reader::new(&db).await;
     db.sql(format!(
-        "ALTER USER {} WITH MAX_USER_CONNECTIONS 14;
+        "ALTER USER {} WITH MAX_USER_CONNECTIONS 8;
          ALTER TABLE fenced_job_leases ENGINE = MyISAM, DROP INDEX uq_fence, DROP COLUMN progress,
              MODIFY ended_at int, MODIFY holder varchar(255) CHARACTER SET latin1 NOT NULL,
              MODIFY renewed_at bigint NULL;
@@ -57,6 +57,8 @@ async fn mariadb_server_settings() {
     db.sql("CREATE USER service IDENTIFIED BY 'secret'; GRANT ALL ON * TO service").await;
     let limited = format!("mysql://service:secret@{}", db.url().rsplit_once('@').unwrap().1);
     fence(&limited, "doctor --strict", 0).has(&["No problems found"]);
+    db.sql("ALTER USER service WITH MAX_USER_CONNECTIONS 14").await;
+    fence(&limited, "doctor --strict", 0).has(&["of 14 connections free", "can need 15"]);
     db.sql(
         "SET GLOBAL innodb_flush_log_at_trx_commit = 2, GLOBAL sync_binlog = 0,
          GLOBAL max_connections = 10, GLOBAL binlog_format = STATEMENT,
@@ -85,7 +87,7 @@ async fn broken_postgres_tables_and_a_limited_role() {
     let user = Reader::new(&db).await;
     let (role, database) = (&user.name, db.text("SELECT current_database()").await.unwrap());
     db.sql(format!(
-        "ALTER ROLE {role} CONNECTION LIMIT 14;
+        "ALTER ROLE {role} CONNECTION LIMIT 8;
          ALTER DATABASE {database} CONNECTION LIMIT 9;
          ALTER TABLE fenced_job_leases SET UNLOGGED, ENABLE ROW LEVEL SECURITY,
              DROP COLUMN progress, ALTER ended_at TYPE timestamp,
