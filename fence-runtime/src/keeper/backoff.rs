@@ -61,6 +61,10 @@ impl Backoff {
         }
     }
 
+    pub(super) fn has_logged_outage(&self) -> bool {
+        self.0.as_ref().is_some_and(|failures| failures.was_reported)
+    }
+
     /// When to try again. `shortest`: the time that the most demanding lease has for a renewal.
     pub(super) fn pauses_until(&self, shortest: Option<Duration>) -> Option<Instant> {
         let failures = self.0.as_ref()?;
@@ -107,7 +111,7 @@ mod tests {
         let mut backoff = Backoff::default();
         backoff.failed(error, &roster);
         backoff.failed(error, &roster);
-        backoff.0.is_some_and(|failures| failures.was_reported)
+        backoff.has_logged_outage()
     }
 
     #[tokio::test(start_paused = true)]

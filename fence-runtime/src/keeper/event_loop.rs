@@ -167,6 +167,10 @@ impl<DB: Backend> EventLoop<DB> {
     /// Returns whether it was the last command.
     async fn obey(&mut self, command: Command) -> bool {
         match command {
+            // Only a success ends a logged outage, and short jobs never need a renewal.
+            Command::Renew(lease) if self.backoff.has_logged_outage() => {
+                self.roster.add_due_in(Duration::ZERO, lease);
+            }
             Command::Renew(lease) => self.roster.add(lease),
             Command::Release(lease, ending, done) => self.begin_release(&lease, ending, done),
             Command::ReleaseLate(claim, settings) => {

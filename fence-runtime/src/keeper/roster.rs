@@ -56,8 +56,12 @@ impl Roster {
     }
 
     pub(super) fn add(&mut self, lease: Arc<HeldLease>) {
+        self.add_due_in(jittered(lease.settings.renew), lease);
+    }
+
+    pub(super) fn add_due_in(&mut self, delay: Duration, lease: Arc<HeldLease>) {
         let (owner, now) = (lease.id.owner, Instant::now());
-        let (due, look) = (now + jittered(lease.settings.renew), next_look(&lease, now));
+        let (due, look) = (now + delay, next_look(&lease, now));
         self.due.insert((due, owner));
         self.looks.insert((look, owner));
         self.limits.insert((lease.settings.renewal_limit(), owner));

@@ -1,4 +1,4 @@
-//! When a scheduler logs the end of an outage in which its polls have kept working.
+//! When a scheduler and the renewal thread log the end of an outage.
 
 use std::{
     future::ready,
@@ -7,10 +7,17 @@ use std::{
 
 use fence_tests::{
     jobs::token_of,
+    parked::{OFTEN, Parked},
     servers::{SqliteDb, sqlite},
 };
 
 use super::*;
+
+mod renewal {
+    use super::*;
+
+    conformance! { on sqlite: the_next_lease_ends_a_logged_outage_of_renewals }
+}
 
 const INTERVAL: Duration = Duration::from_millis(10);
 const RECOVERY: &str = "the database works again";
@@ -50,4 +57,25 @@ async fn an_outage_lasts_until_an_acquire_succeeds() {
 #[tokio::test]
 async fn an_outage_ends_if_the_delayed_job_leaves_its_list() {
     assert_outage_lasts_until(async |_, tenants| tenants.store(0, Relaxed)).await;
+}
+
+/// The next lease needs no renewal for 20 minutes, as a short job needs none at all.
+async fn the_next_lease_ends_a_logged_outage_of_renewals(db: SqliteDb) {
+    let ttl = Duration::from_secs(3);
+    fence_tests::witness::real_time(&db, ttl).await;
+    let App { db, fence, lease } = App::new(db).await;
+    let has_logged = |part| log::of_keeper(&lease).iter().any(|line| line.message.contains(part));
+    let _first = Parked::renewed_every(&fence, &lease, ttl, OFTEN).await;
+    db.sql(
+        "CREATE TRIGGER outage BEFORE UPDATE ON fenced_job_leases
+         BEGIN SELECT RAISE(ABORT, 'no writes'); END",
+    )
+    .await;
+    eventually("the lease is given up", async || has_logged("lease not released")).await;
+    assert!(has_logged("leases cannot be renewed"));
+    db.sql("DROP TRIGGER outage").await;
+
+    let next = Parked::start(&fence, &log::lease("next"), HOUR).await;
+    eventually("the end is logged", async || has_logged("leases are renewed again")).await;
+    next.end().await;
 }
