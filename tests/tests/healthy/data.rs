@@ -49,7 +49,8 @@ pub async fn problems<D: TestDb>(db: &D) -> Vec<String> {
             "(SELECT sum(till - since) covered, max(till) - min(since) span FROM closings) c
              WHERE covered <> span",
             "(SELECT count(*) paid FROM payouts) p WHERE paid <> 1",
-            "exports WHERE at_once > 4",
+            // Four shared connections, and a further one if the second step has asked alone.
+            "exports WHERE at_once > 5",
         ]
         .map(String::from),
     );

@@ -147,6 +147,11 @@ fn lone_second() {
     assert!(!ledger.has_lent(second));
     ledger.remove(sibling);
     assert!(ledger.has_lent(second));
+
+    // So a fan-out whose branches start one after another has one further connection.
+    let mut ledger = grown(DEFAULT);
+    let branches = [(); 8].map(|()| ledger.ask(job, Transaction));
+    assert_eq!(ledger.lent_of(branches), 5);
 }
 
 #[test]
