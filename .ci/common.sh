@@ -14,8 +14,13 @@ export FENCE_TEST_SEED=${FENCE_TEST_SEED:-1}
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0
 
 owns_docker=false
+lints_pid=
 clean_up() {
   local code=$?
+  if [ -n "$lints_pid" ]; then
+    kill "$lints_pid" 2>/dev/null || true
+    grep -a -m 5 -A 8 '^error' "$FENCE_CI_SERVERS/lints.log" || true
+  fi
   .ci/servers down || true
   rm -rf "$FENCE_CI_SERVERS"
   timeout 20 docker ps -aq --filter "label=fence-tests=$FENCE_TEST_LABEL" 2>/dev/null |
