@@ -88,7 +88,8 @@ impl fmt::Display for Loss {
             Self::Outdated => f.write_str("superseded by a newer generation"),
             Self::Expired => f.write_str("it expired or was revoked"),
             Self::RowGone => f.write_str(
-                "its row was deleted or its token set back; look for a restored or truncated table",
+                "its row was deleted or its token set back; look for a restored or truncated \
+                 table, or a failover that has lost commits",
             ),
             Self::Overrun(limit) => {
                 write!(f, "the job took longer than its `max_runtime` of {limit:?}")

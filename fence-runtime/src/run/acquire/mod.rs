@@ -229,8 +229,8 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
         let Contended { lease, fence_token: token, holder, .. } = &contended;
         if *token < floor {
             self.shared.telemetry.token_set_back(&self.job.policy.job);
-            let message = "the holder's fencing token is below one seen earlier; if the lease \
-                           table was restored, call `raise_floor`";
+            let message = "the holder's fencing token is below one seen earlier; after a restore \
+                           or a failover, see `fence_runtime::manual::incidents`";
             warn!(target: TARGET, %lease, token, before = floor, holder, "{message}");
         }
         self.failing_since = None;
@@ -328,12 +328,10 @@ fn paused<E>(lease: &LeaseName, reason: &str) -> RunError<E> {
 }
 
 fn token_set_back(lease: &LeaseName, token: i64, before: i64) -> Error {
-    // Only a lease without a row would get the first token.
-    let option = if token == 1 { "LEASE --create" } else { "--all" };
     let message = format!(
-        "the job was not started: this process has seen token {before} before, so the lease table \
-         was restored or emptied, or a failover has lost commits. Call `raise_floor` or run `fence \
-         raise-floor {option}` with a number above every token that was used, and at least {before}"
+        "this process has seen token {before} before, so the lease table was restored or emptied, \
+         or a failover has lost commits. Follow \"Restores and lost commits\" in \
+         `fence_runtime::manual::incidents`; the job starts again after `raise_floor`"
     );
     Error::new(ErrorKind::TokenSetBack, message).of_lease(lease).with_token(token)
 }
