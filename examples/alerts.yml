@@ -18,7 +18,7 @@ groups:
       - alert: FenceJobOverdue
         expr: max by (fence, job_name) (last_over_time(fence_job_overdue[10m])) > 0
         labels: { severity: page }
-        annotations: { summary: "The job is late. Check the replicas, and `fence jobs`." }
+        annotations: { summary: "The job is late, hangs or keeps failing. See `fence jobs`." }
 
       # Every other reason for which `fence status --check` fails. The job's next success ends it,
       # so `for` waits for that.
@@ -82,4 +82,4 @@ groups:
             or (fence_token_setbacks_total > 0
               unless last_over_time(fence_token_setbacks_total[1d] offset 15m)))
         labels: { severity: page }
-        annotations: { summary: "The database has lost commits. Check the data, and raise floors." }
+        annotations: { summary: "The database has lost commits. Follow the steps in incidents.md." }

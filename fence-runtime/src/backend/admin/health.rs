@@ -290,6 +290,27 @@ fn is_being_repaired<P: Sql>(tables: &Tables, now: i64) -> String {
     )
 }
 
+/// `w` is a required period that nothing would give up before the next one is due, which can take a
+/// month. With the default backoff, its eighth attempt fails about an hour after the first.
+///
+/// The time of the first failure is not stored. So that quick retries after a late start stay
+/// quiet, the backoff serves as an estimate of it. Under `run` or `repeat`, a job may have none.
+fn period_keeps_failing(clock: &Clock, is_running: &str) -> String {
+    const FAILURES: i64 = 8;
+    let due_before = clock.overdue_before.saturating_sub(micros(Retry::default().longest_delay()));
+    let grace_period = clock.now - clock.overdue_before;
+    let delay = delays::length(clock);
+    let is_postponed = transitions::is_postponed("w.");
+    let failures = format!("{COUNTED_ATTEMPTS} - CASE WHEN {is_running} THEN 1 ELSE 0 END");
+    // `1.0` keeps the product from overflowing.
+    format!(
+        "(w.required = 1 AND w.ordinal IS NOT NULL AND w.max_attempts IS NULL \
+         AND w.state IN ('waiting', 'running') AND NOT {is_postponed} \
+         AND {failures} >= {FAILURES} AND w.period_end + {delay} < {due_before} \
+         AND (COALESCE(w.backoff, 0) = 0 OR ({failures} - 1.0) * w.backoff >= {grace_period}))"
+    )
+}
+
 /// Expressions about a `w` that [`is_shown`], in the tables of [`work`].
 pub(super) struct Work {
     pub(super) is_running: String,
@@ -357,12 +378,14 @@ pub(super) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
     // No later occurrence is due for a rerun or an extra run, so it has the limit of `once` work.
     let request_limit = micros(Retry::default().longest_delay());
     let delay = delays::length(clock);
+    let keeps_failing = period_keeps_failing(clock, &is_running);
     let is_stalled = format!(
         "((w.kind = 'once' AND w.state IN ('waiting', 'running') AND w.first_due_at < \
                 CASE WHEN {is_running} OR {is_postponed} THEN {late_then} ELSE {late} END \
             OR w.ordinal IS NOT NULL AND {is_postponed} AND w.next_due_at < {late_then} - {delay} \
             OR w.schedule_id IS NOT NULL AND w.ordinal IS NULL AND w.request_id IS NOT NULL \
-                AND {is_postponed} AND w.requested_at + {request_limit} < {late_then}) IS TRUE)"
+                AND {is_postponed} AND w.requested_at + {request_limit} < {late_then} \
+            OR {keeps_failing}) IS TRUE)"
     );
     // A continuous job is down since its latest run ended, or since its series of failures began.
     let down_since = format!(

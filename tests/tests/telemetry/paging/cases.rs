@@ -10,11 +10,18 @@ use fence_tests::parked::HOUR;
 
 use super::service::Op::{self, *};
 
+/// The step that each attempt begins with.
+pub(super) enum Steps {
+    None,
+    Same,
+    New,
+}
+
 pub(super) struct Case {
     pub(super) name: String,
     pub(super) work: Work,
     pub(super) is_continuous: bool,
-    pub(super) has_steps: bool,
+    pub(super) steps: Steps,
     pub(super) ops: Vec<Op>,
     /// The samples at which the check fails. They count from 1.
     pub(super) fails: Range<usize>,
@@ -22,12 +29,12 @@ pub(super) struct Case {
     pub(super) health: Option<Health>,
 }
 
-fn case(name: &str, work: Work, ops: &[Op], health: impl Into<Option<Health>>) -> Case {
+pub(super) fn case(name: &str, work: Work, ops: &[Op], health: impl Into<Option<Health>>) -> Case {
     Case {
         name: name.to_owned(),
         work: work.name("paged"),
         is_continuous: false,
-        has_steps: false,
+        steps: Steps::None,
         ops: ops.to_vec(),
         fails: 0..0,
         health: health.into(),
@@ -35,12 +42,12 @@ fn case(name: &str, work: Work, ops: &[Op], health: impl Into<Option<Health>>) -
 }
 
 impl Case {
-    fn fails_from(self, minute: usize) -> Self {
+    pub(super) fn fails_from(self, minute: usize) -> Self {
         Self { fails: minute..usize::MAX, ..self }
     }
 }
 
-fn every(seconds: u64) -> Work {
+pub(super) fn every(seconds: u64) -> Work {
     Work::every(Duration::from_secs(seconds), Duration::ZERO)
 }
 
@@ -114,7 +121,7 @@ fn of_required_jobs() -> Vec<Case> {
             Overdue,
         )
         .fails_from(21),
-        Case { has_steps: true, ..backfill },
+        Case { steps: Steps::New, ..backfill },
     ]
 }
 

@@ -5,7 +5,9 @@
 
 mod cases;
 #[path = "../../simulation/clock.rs"]
-mod clock;
+pub(crate) mod clock;
+mod failing_periods;
+mod manual;
 mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +17,7 @@ use fence_tests::conformance;
 use serde_json::{Value, json};
 
 use self::{
+    cases::Case,
     clock::Settable,
     service::{Sample, Service},
 };
@@ -24,13 +27,30 @@ use crate::promtool;
 const PENDING: usize = 5;
 const IS_PAGING: &str = r#"group(ALERTS{severity="page",alertstate="firing"}) or vector(0)"#;
 
-conformance! { on postgres, sqlite, mysql, mariadb: the_check_and_the_pages_agree }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    the_check_and_the_pages_agree,
+    only_a_period_that_keeps_failing_pages,
+    pages_come_when_the_manual_says,
+}
 
 async fn the_check_and_the_pages_agree<D: Settable>(db: D) {
+    play(db, "paging", cases::all()).await;
+}
+
+async fn only_a_period_that_keeps_failing_pages<D: Settable>(db: D) {
+    play(db, "failing-periods", failing_periods::all()).await;
+}
+
+async fn pages_come_when_the_manual_says<D: Settable>(db: D) {
+    play(db, "paging-times", manual::all()).await;
+}
+
+/// `folder` gets the files for promtool.
+async fn play<D: Settable>(db: D, folder: &str, cases: Vec<Case>) {
     let mut service = Service::new(db).await;
     let mut faults = Vec::new();
     let mut tests = Vec::new();
-    for case in cases::all() {
+    for case in cases {
         println!("{}", case.name);
         let samples = service.play(&case).await;
         let minutes = 1..=samples.len();
@@ -43,7 +63,7 @@ async fn the_check_and_the_pages_agree<D: Settable>(db: D) {
         tests.push(pages_follow_the_check(&case.name, &samples));
     }
     if D::NAME == "postgres" {
-        faults.extend(promtool::test("paging", "1m", &tests).err());
+        faults.extend(promtool::test(folder, "1m", &tests).err());
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
@@ -57,7 +77,8 @@ fn every_health_has_a_case_for_required_and_other_jobs() {
     }
 }
 
-/// Nothing pages while the check passes, and a rule does once a failure outlasts [`PENDING`].
+/// Nothing pages while the check passes, and a rule does once a failure outlasts [`PENDING`]. An
+/// overdue job pages at once.
 fn pages_follow_the_check(name: &str, samples: &[Sample]) -> Value {
     let mut series = BTreeMap::new();
     let mut checks = Vec::new();
@@ -68,7 +89,8 @@ fn pages_follow_the_check(name: &str, samples: &[Sample]) -> Value {
             series.entry(name).or_insert_with(|| vec!["stale"; samples.len()])[minute] = value;
         }
         failures = if sample.fails_check { failures + 1 } else { 0 };
-        if failures == 0 || failures > PENDING {
+        let is_overdue = sample.health == Some(Health::Overdue);
+        if failures == 0 || failures > PENDING || is_overdue {
             // promtool reports a failure with its expression.
             checks.push(json!({
                 "expr": format!("{IS_PAGING} # {name}"),

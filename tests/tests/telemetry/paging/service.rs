@@ -8,7 +8,7 @@ use axum::{
 };
 use fence_runtime::{
     Admin, Fence, LeaseName, Stepped,
-    admin::{Health, StatusQuery},
+    admin::{Health, Selector, StatusQuery},
     dashboard::Dashboard,
 };
 use fence_tests::{
@@ -19,11 +19,12 @@ use fence_tests::{
     rows,
     stepper::within,
 };
+use jiff::{Timestamp, tz::TimeZone};
 use tokio::{process::Command, sync::oneshot};
 use tower::ServiceExt;
 
 use super::{
-    cases::Case,
+    cases::{Case, Steps},
     clock::{Now, Settable},
 };
 
@@ -47,8 +48,18 @@ pub(super) enum Op {
     Wait(u32),
     /// One more sample, without a wait.
     Sample,
+    SkipMinutes(i64),
     SkipHours(i64),
+    /// The clock moves to the first minute of the next month.
+    NextMonth,
+    /// The clock moves to the end of the backoff or the postponement.
+    AwaitRetry,
+    /// These minutes pass without a sample. Each attempt in them starts on time, and fails at once.
+    FailFor(i64),
     Pause,
+    Resume,
+    /// `fence retry LEASE --key KEY`
+    Retry,
     Trigger,
     /// A required job of another service uses the job's schedule under another name.
     Conflict,
@@ -117,8 +128,14 @@ impl<D: Settable> Service<D> {
                     }
                 }
                 Op::Sample => samples.push(self.sample(samples.last()).await),
+                Op::SkipMinutes(minutes) => self.pass(minutes * 60).await,
                 Op::SkipHours(hours) => self.pass(hours * 3600).await,
+                Op::NextMonth => self.pass(self.until_next_month()).await,
+                Op::AwaitRetry => self.pass(self.until_retry().await).await,
+                Op::FailFor(minutes) => self.fail_for(&mut replica, minutes).await,
                 Op::Pause => self.admin.pause(&lease, "why").await.unwrap(),
+                Op::Resume => self.admin.resume(&lease, "why").await.unwrap(),
+                Op::Retry => self.retry(&lease).await,
                 Op::Trigger => _ = self.admin.trigger(&lease, None, "why").await.unwrap(),
                 Op::Conflict => self.add_conflict().await,
                 Op::DropTable => _ = self.db.sql("DROP TABLE fenced_job_work").await,
@@ -148,9 +165,45 @@ impl<D: Settable> Service<D> {
         self.db.move_clock(&self.now, seconds).await;
     }
 
+    fn until_next_month(&self) -> i64 {
+        let today = Timestamp::from_second(self.now()).unwrap().to_zoned_datetime(TimeZone::UTC);
+        let first = today.last_of_month().unwrap().tomorrow().unwrap().start_of_day().unwrap();
+        first.timestamp().as_second() + START % 60 - self.now()
+    }
+
+    /// In seconds. It is zero before the first attempt.
+    async fn until_retry(&self) -> i64 {
+        let retry_at = self.db.int("SELECT COALESCE(MAX(retry_at), 0) FROM fenced_job_work").await;
+        (retry_at / 1_000_000 - self.now()).max(0)
+    }
+
+    async fn fail_for(&self, replica: &mut Stepped<'_, D::Db>, minutes: i64) {
+        let end = self.now() + minutes * 60;
+        loop {
+            let delay = self.until_retry().await;
+            if self.now() + delay >= end {
+                return self.pass((end - self.now()).max(0)).await;
+            }
+            self.pass(delay).await;
+            assert!(self.start(replica).await.send(Op::Fail).is_ok());
+            assert!(self.step(replica).await.is_none(), "the retry has no backoff");
+            self.fence.released().await;
+        }
+    }
+
+    async fn retry(&self, lease: &LeaseName) {
+        let key = self.db.text("SELECT work_key FROM fenced_job_work").await.unwrap();
+        let selector = Selector::all().lease(lease).key_prefix(key);
+        assert_eq!(self.admin.retry(&selector, "why", |_| ()).await.unwrap().requested, 1);
+    }
+
     fn job(&self, case: &Case) -> Job<'static, D::Db, (), anyhow::Error> {
         let started = self.started.0.clone();
-        let step = case.has_steps.then(|| format!("page-{}", self.now()));
+        let step = match case.steps {
+            Steps::None => None,
+            Steps::Same => Some("debit".to_owned()),
+            Steps::New => Some(format!("page-{}", self.now())),
+        };
         let job = job(&self.lease, move |ctx| {
             Box::pin(async move {
                 if let Some(step) = step {
@@ -227,7 +280,8 @@ impl<D: Settable> Service<D> {
 
     async fn sample(&self, previous: Option<&Sample>) -> Sample {
         let page = self.admin.status(&StatusQuery::new()).await.ok();
-        let health = page.filter(|it| it.has_schedules).map(|it| it.leases[0].health);
+        let page = page.filter(|it| it.has_schedules);
+        let health = page.map(|it| it.leases.first().map_or(Health::Ok, |lease| lease.health));
         if D::NAME != "postgres" {
             let fails_check = health.is_none_or(Health::needs_operator);
             return Sample { fails_check, health, gauges: String::new() };
