@@ -1,6 +1,9 @@
 //! Stores and logs why jobs and requests do not run.
 
-use std::{collections::HashSet, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 use tracing::{error, info, warn};
@@ -51,6 +54,8 @@ pub(super) struct Reports {
     unloaded_list: LogLimit,
     /// The holders that [`EventLoop::report_earlier_holder`] has logged.
     earlier_holders: HashSet<String>,
+    /// The local time at which the rejection of each continuous job was last logged.
+    rejections: HashMap<Key, i64>,
 }
 
 /// When a message was last logged.
@@ -69,11 +74,21 @@ impl LogLimit {
 
 impl<DB: Backend> EventLoop<'_, DB> {
     /// Logs an error that concerns one key alone.
-    pub(super) fn report_rejection(&self, key: &Key, error: &Error) {
+    pub(super) fn report_rejection(&mut self, key: &Key, error: &Error) {
         let id = key.job();
+        self.shared.telemetry.start_failed(&id.name);
+        // Other jobs are retried less and less often, which limits their errors. A continuous job
+        // must start as soon as it can, so only its log slows down.
+        if self.core.is_continuous(key) {
+            let now = self.clock.now().local;
+            let logged_at = self.reports.rejections.get(key);
+            if logged_at.is_some_and(|at| now - at < self.core.longest_delay()) {
+                return;
+            }
+            self.reports.rejections.insert(key.clone(), now);
+        }
         let request = key.request().map(|request| &*request.id);
         error!(target: TARGET, lease = %id.lease, job = &*id.name, request, "not started: {error}");
-        self.shared.telemetry.start_failed(&id.name);
     }
 
     /// The first plan often precedes a slower list, so only a later one is logged.

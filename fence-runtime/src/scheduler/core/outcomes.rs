@@ -189,6 +189,15 @@ impl Core {
         self.mode == Mode::Service && (has_urgent_queue || self.lane(key).iter().any(is_urgent))
     }
 
+    /// The longest time between two plans of a blocked key, in microseconds.
+    pub(crate) fn longest_delay(&self) -> i64 {
+        self.polls.short_interval() * i64::from(LONGEST_DELAY)
+    }
+
+    pub(crate) fn is_continuous(&self, key: &Key) -> bool {
+        self.lane(key).is_some_and(|lane| self.slots.is_exempt(&lane))
+    }
+
     pub(super) fn lane(&self, key: &Key) -> Option<Lane> {
         self.entries.get(key).map(|entry| Lane::of(key, entry.list))
     }
