@@ -50,6 +50,8 @@ pub(crate) struct Snapshot {
     pub(crate) work: Vec<WorkRow>,
     /// Includes the records of the work rows, and of the target's key or the schedule's `last_key`.
     pub(crate) completions: Vec<Completion>,
+    /// The record of the target's key is not pruned before this time. `None` if there is none.
+    pub(crate) kept_until: Option<i64>,
     /// A name of the job that is known to be paused. The empty name stands for all jobs.
     pub(crate) paused_name: Option<String>,
     /// Read by a second query, which a run that starts on time does not need.

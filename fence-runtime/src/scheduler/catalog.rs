@@ -11,6 +11,7 @@ use tracing::{error, warn};
 use super::{
     TARGET,
     core::JobId,
+    finished::{Ending, FinishedItems, Listing},
     source::{Factory, Invalid, List, Listed, NAMELESS},
 };
 use crate::{
@@ -26,6 +27,7 @@ const ERRORS_LOGGED: usize = 10;
 
 pub(super) struct Catalog<'a, DB: Backend> {
     pub(super) items: HashMap<JobId, Item<'a, DB>>,
+    pub(super) finished: FinishedItems,
     /// For each list, the jobs that it has had and that are neither scheduled nor retired.
     missing: Vec<HashSet<JobId>>,
     /// The lists that have never loaded.
@@ -47,20 +49,9 @@ pub(super) struct Item<'a, DB: Backend> {
     is_reloaded: bool,
     /// Its status says that it waits for a slot.
     pub(super) is_delayed: bool,
-    completion: Completion,
     /// Lets the next plan do without a read.
     pub(super) on_track: Option<OnTrack>,
     _pinned: Pinned,
-}
-
-/// Whether a `once` item is done. The first reload after its completion may have read the list
-/// before that, so only the second shows that the item stays listed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Completion {
-    Open,
-    Done,
-    ReloadedOnce,
-    StaysListed,
 }
 
 #[derive(Default)]
@@ -76,6 +67,7 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
     pub(super) fn new(lists: usize) -> Self {
         Self {
             items: HashMap::new(),
+            finished: FinishedItems::default(),
             missing: vec![HashSet::new(); lists],
             unloaded: (0..lists).collect(),
             once_names: BTreeSet::new(),
@@ -123,6 +115,7 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
             item.list == list && !std::mem::take(&mut item.is_reloaded)
         };
         reloaded.left = self.items.extract_if(has_left).map(|(id, _)| id).collect();
+        self.finished.note_reload(list, &reloaded.left);
         reloaded.invalid = invalid.len();
         let with_rows = reloaded.left.iter().filter(|id| id.has_schedule_row());
         self.missing[list].extend(with_rows.cloned());
@@ -152,7 +145,6 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
                 listed_at: None,
                 is_reloaded: true,
                 is_delayed: false,
-                completion: Completion::Open,
                 on_track: None,
                 _pinned: seen.pin(&id.lease),
             };
@@ -170,11 +162,6 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
         }
         item.factory = factory;
         item.is_reloaded = true;
-        item.completion = match item.completion {
-            Completion::Open => Completion::Open,
-            Completion::Done => Completion::ReloadedOnce,
-            Completion::ReloadedOnce | Completion::StaysListed => Completion::StaysListed,
-        };
         if item.settings == settings {
             return Ok(None);
         }
@@ -216,16 +203,15 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
         }
     }
 
-    pub(super) fn note_completion(&mut self, id: &JobId, completion: Completion) {
-        if let Some(item) = self.items.get_mut(id).filter(|_| !id.has_schedule_row()) {
-            item.completion = completion;
+    /// Remembers how a `once` item has ended, or without an `ending` that it is open.
+    pub(super) fn note_ending(&mut self, id: &JobId, ending: Option<Ending>, listing: Listing) {
+        if id.has_schedule_row() {
+            return;
         }
-    }
-
-    /// The `once` items that stay in this list although they are done.
-    pub(super) fn done_items(&self, list: usize) -> impl Iterator<Item = &JobId> {
-        let of_list = self.items.iter().filter(move |(_, item)| item.list == list);
-        of_list.filter(|(_, item)| item.completion == Completion::StaysListed).map(|(id, _)| id)
+        match self.items.get(id).zip(ending) {
+            Some((item, ending)) => self.finished.insert(id.clone(), item.list, ending, listing),
+            None => self.finished.remove(id),
+        }
     }
 
     /// Stores why a due job has not started.

@@ -8,6 +8,7 @@
 //! | [`launch`](super::launch) | [`Command::Start`] |
 //! | [`lists`](super::lists), [`reports`](super::reports) | reloads, and the status of idle jobs |
 //! | [`live_names`](super::live_names) | the reports that show two jobs with one schedule |
+//! | [`lost_work`](super::lost_work) | the check of finished items for lost commits |
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -20,9 +21,11 @@ use super::{
     catalog::Catalog,
     clock::Clock,
     core::{Command, Config, Core, Event, JobId, Key, Mode, Outcome},
+    finished::Expected,
     launch::{Batches, Ran},
     lists::UserList,
     live_names::LiveNames,
+    lost_work::LossCheck,
     pass::Pass,
     planning::{Candidate, Planned, Plans},
     poll::{Polled, Polling},
@@ -30,7 +33,7 @@ use super::{
     source::List,
 };
 use crate::{
-    backend::Backend,
+    backend::{Backend, finished::Stored},
     error::Error,
     plan::{amend::Amendment, rules::micros},
     prune,
@@ -60,6 +63,7 @@ pub(super) enum Response<'a, DB: Backend> {
         request_id: String,
     },
     NamesReported,
+    CheckedForLoss(Vec<Expected>, Result<Vec<Stored>, Error>),
 }
 
 pub(crate) struct EventLoop<'a, DB: Backend> {
@@ -75,6 +79,7 @@ pub(crate) struct EventLoop<'a, DB: Backend> {
     pub(super) polling: Polling,
     pub(super) reports: Reports,
     pub(super) live_names: LiveNames,
+    pub(super) loss_check: LossCheck,
     pub(super) reporting: Reporting,
     /// The state of `run_due`.
     pub(super) pass: Option<Pass>,
@@ -110,6 +115,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             polling: Polling::default(),
             reports: Reports::default(),
             live_names: LiveNames::default(),
+            loss_check: LossCheck::AllowedFrom(0),
             reporting: Reporting { hook, ..Reporting::detached(true) },
             pass: None,
             queries: FuturesUnordered::new(),
@@ -181,6 +187,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Response::Amended { amendments, are_stored } => self.amended(amendments, &are_stored),
             Response::Cancelled { request_id } => self.cancelled(&request_id),
             Response::NamesReported => self.live_names.is_reporting = false,
+            Response::CheckedForLoss(expected, stored) => self.checked_for_loss(expected, stored),
         }
     }
 

@@ -3,13 +3,13 @@
 use std::{collections::VecDeque, time::Duration};
 
 use super::{
-    catalog::Completion,
     core::{BATCH, Event, Key, Obstacle, Outcome},
     event_loop::{EventLoop, Response},
+    finished::{Ending, Listing},
     planning::{Candidate, Planned},
 };
 use crate::{
-    backend::Backend,
+    backend::{Backend, Identity},
     compiled,
     error::Error,
     plan::on_track::OnTrack,
@@ -37,6 +37,7 @@ pub(super) struct Batches<'a> {
 /// A run that has ended.
 pub(super) struct Ran {
     key: Key,
+    run: Identity,
     outcome: Outcome,
     on_track: Option<OnTrack>,
 }
@@ -194,13 +195,14 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         })));
     }
 
-    pub(super) fn ran(&mut self, Ran { key, outcome, on_track }: Ran) {
+    pub(super) fn ran(&mut self, Ran { key, run, outcome, on_track }: Ran) {
         if let Key::Job(id) = &key {
             self.catalog.clear_reports(id);
-            if matches!(outcome, Outcome::Done) {
-                self.catalog.note_completion(id, Completion::Done);
-            }
             let now = self.clock.now().database;
+            if matches!(outcome, Outcome::Done) {
+                let ending = Ending::of_success(id, &run, now);
+                self.catalog.note_ending(id, ending, Listing::NotReloaded);
+            }
             // A job that has gone on past its next occurrence has completed long before now.
             let is_in_time = matches!(outcome, Outcome::Sleep(next_due) if next_due > now);
             if let Some(item) = self.catalog.items.get_mut(id) {
@@ -236,5 +238,5 @@ async fn run(candidate: Candidate<'_>, holding: Holding, is_spawned: bool) -> Ra
     // acquire that fails, which costs more than the read.
     let completed = attempt.filter(|_| has_succeeded && run.lease.is_released());
     let on_track = completed.and_then(|it| OnTrack::after(it, run.id.token.get(), job.rules()));
-    Ran { key, outcome, on_track }
+    Ran { key, run: run.id.clone(), outcome, on_track }
 }

@@ -65,7 +65,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
 
     /// An item that is listed again for new rows never runs, and nothing else would show why.
     pub(super) fn report_done_items(&self, list: usize) {
-        let mut done = self.catalog.done_items(list);
+        let mut done = self.catalog.finished.done(list);
         let Some(example) = done.next() else { return };
         if self.shared.warns_of(Advice::DoneItems { list }, &example.name) {
             info!(
@@ -85,6 +85,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         self.notify(Event::Listed { list, changed, left });
         if self.core.is_online() {
             self.amend();
+            self.check_for_lost_work();
         }
     }
 }

@@ -7,17 +7,15 @@ use tracing::{debug, info};
 
 use super::{
     TARGET,
-    catalog::Completion,
     core::{Event, JobId, Key, Obstacle, Outcome, ToPlan},
     event_loop::{EventLoop, Response},
+    finished::{Ending, Listing},
     source::Body,
 };
 use crate::{
     backend::Backend,
     error::Error,
-    plan::{
-        Idle, Plan, Step, amend::Amendment, attempt::Attempt, on_track::OnTrack, snapshot::Snapshot,
-    },
+    plan::{Plan, Step, amend::Amendment, attempt::Attempt, on_track::OnTrack, snapshot::Snapshot},
     run::{acquire::batch::can_batch, prepared::Prepared, tracking::decide},
     state::shared::{Shared, is_contention, is_lost_answer},
 };
@@ -144,6 +142,12 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         if job.policy.schedule.is_some() {
             self.live_names.note(&key.job(), job.rules(), &snapshot.other_names);
         }
+        if let Key::Job(id) = key {
+            // A pass does not reload its lists.
+            let listing =
+                if self.pass.is_some() { Listing::StaysListed } else { Listing::NotReloaded };
+            self.catalog.note_ending(id, Ending::of_plan(&snapshot, &plan.step), listing);
+        }
         // A poll may have found a pause while the plan was in flight.
         let polled_pause = self.polling.paused_name(&job.policy.job);
         snapshot.paused_name = snapshot.paused_name.or(polled_pause);
@@ -180,12 +184,6 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     fn note_idle_plan(&mut self, key: &Key, step: Step, read_at: i64) {
         let id = key.job();
         let lease = &id.lease;
-        if let Step::Wait { why: Idle::Done(_), .. } = step {
-            // A pass does not reload its lists.
-            let completion =
-                if self.pass.is_some() { Completion::StaysListed } else { Completion::Done };
-            self.catalog.note_completion(&id, completion);
-        }
         match step {
             Step::Wait { until, .. } | Step::Paused { name: Some(_), until } => {
                 // If the estimate stayed ahead, the key would be planned in a tight loop.

@@ -9,6 +9,7 @@ mod alerts;
 mod events;
 mod label;
 mod lifetime;
+mod lost_work;
 mod paging;
 mod promtool;
 

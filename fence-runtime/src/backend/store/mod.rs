@@ -12,6 +12,7 @@ use crate::plan::rows::{NameRow, ScheduleRow, Span, WorkRow};
 pub(crate) mod blockers;
 pub(crate) mod delays;
 pub(crate) mod done;
+pub(crate) mod finished;
 pub(crate) mod generations;
 pub(crate) mod handover;
 pub(crate) mod history;
@@ -34,6 +35,7 @@ pub(super) fn fragments() -> Vec<(&'static str, String)> {
         ("{lease_columns}", leases::COLUMNS),
         ("{job_pause}", leases::JOB_PAUSE),
         ("{snapshot_columns}", snapshots::COLUMNS),
+        ("{record_expiry}", finished::RECORD_EXPIRY),
         ("{other_jobs}", snapshots::OTHER_JOBS),
         ("{job_tables}", snapshots::JOB_TABLES),
         ("{is_planned_work}", snapshots::IS_PLANNED_WORK),

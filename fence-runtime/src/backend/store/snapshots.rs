@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use super::done::{self, READ_COMPLETIONS};
+use super::{
+    done::{self, READ_COMPLETIONS},
+    finished,
+};
 use crate::{
     backend::{Columns, Link, List, Response, Row, Sql, Statement, Values, statements, values},
     model::pauses::rule_of,
@@ -72,7 +75,7 @@ statements! {
         LEFT JOIN {done} wd ON wd.lease_name = $lease AND wd.work_key = w.completion_key";
 
     READ_UNIT = "
-        SELECT {snapshot_columns} FROM {job_tables}
+        SELECT {snapshot_columns}, {record_expiry} FROM {job_tables}
         LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = $key
         LEFT JOIN {work} w ON w.lease_name = $lease AND w.work_key = $key
         LEFT JOIN {done} wd ON wd.lease_name = $lease AND wd.work_key = w.completion_key";
@@ -154,6 +157,9 @@ fn decode<P: Sql>(target: &Target, rows: &[Row<P>]) -> sqlx::Result<Snapshot> {
     }
     if row.opt_int("done_token")?.is_some() {
         snapshot.completions.push(done::decode(row)?);
+    }
+    if target.key.is_some() {
+        snapshot.kept_until = finished::kept_until(row)?;
     }
     // The query returns each work row once for each other name.
     let first_name = row.opt_text("other_name")?;
