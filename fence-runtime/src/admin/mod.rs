@@ -19,6 +19,8 @@ mod delays;
 mod dismiss;
 mod doctor;
 mod fence;
+#[cfg(feature = "cli")]
+mod floors;
 mod generations;
 mod handover;
 mod history;

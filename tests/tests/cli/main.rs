@@ -17,6 +17,7 @@ mod on_call;
 mod optional_job;
 mod protection;
 mod raise_floor;
+mod raise_floor_races;
 mod reading;
 mod setup;
 mod support;

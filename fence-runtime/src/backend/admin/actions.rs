@@ -6,6 +6,7 @@ use crate::{
     model::{lease::LeaseName, status_names::HistoryOutcome},
 };
 
+#[derive(Clone)]
 pub(crate) struct Action {
     pub(crate) id: String,
     pub(crate) lease: LeaseName,

@@ -14,6 +14,8 @@ pub(crate) mod actions;
 pub(crate) mod conflicts;
 mod delays;
 pub(crate) mod failures;
+#[cfg(feature = "cli")]
+pub(crate) mod floors;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod jobs;

@@ -120,6 +120,22 @@ statements! {
             fence_token = GREATEST(fence_token + 1, $floor), leased_until = 0
         WHERE lease_name = IF(@fence_found, $lease, NULL) AND fence_token = $token";
 
+    /// `$leases` is a JSON array of `[name, token]`, with the name in hexadecimal.
+    RAISE_RELEASED = "
+        SET @fence_want = CONVERT($leases USING utf8mb4), SESSION group_concat_max_len = 1000000;
+        SELECT GROUP_CONCAT(place) INTO @fence_held FROM (
+            SELECT w.place FROM (SELECT * FROM JSON_TABLE(@fence_want, '$[*]' COLUMNS (
+                place FOR ORDINALITY, name VARCHAR(400) PATH '$[0]', token BIGINT PATH '$[1]')) j) w
+            STRAIGHT_JOIN {leases} l FORCE INDEX (uq_fence) ON lease_name = UNHEX(w.name)
+                AND fence_token = w.token AND leased_until = 0
+            FOR UPDATE SKIP LOCKED) held;
+        {no_wait}UPDATE (SELECT * FROM JSON_TABLE(@fence_want, '$[*]' COLUMNS (
+            place FOR ORDINALITY, name VARCHAR(400) PATH '$[0]')) j) w
+        STRAIGHT_JOIN {leases} l FORCE INDEX (PRIMARY) ON lease_name = UNHEX(w.name)
+        SET l.owner_token = '', l.holder = '', l.progress = NULL,
+            l.fence_token = GREATEST(fence_token + 1, $floor)
+        WHERE FIND_IN_SET(w.place, @fence_held)";
+
     LOCK_OWN = "
         SELECT COUNT(*) INTO @fence_found FROM {leases} FORCE INDEX (uq_fence)
         WHERE lease_name = $lease AND fence_token = $token AND owner_token = $owner
@@ -141,6 +157,12 @@ impl Leases for My {
 
     fn may_be_gap_lock(error: &sqlx::Error) -> bool {
         number_of(error) == Some(LOCK_WAIT_TIMEOUT)
+    }
+
+    fn raise_released(tokens: &[(String, i64)], floor: i64) -> List {
+        let each = tokens.iter().map(|(lease, token)| format!(r#"["{}",{token}]"#, hex(lease)));
+        let leases = format!("[{}]", Vec::from_iter(each).join(","));
+        List::of(&[RAISE_RELEASED], &values!(leases: leases, floor: floor))
     }
 
     async fn acquire(link: &mut Link<'_, My>, acquire: Acquire) -> sqlx::Result<Response<My>> {

@@ -82,6 +82,12 @@ statements! {
         WHERE lease_name = (SELECT lease_name FROM {leases}
             WHERE lease_name = $lease AND fence_token = $token FOR UPDATE)";
 
+    RAISE_RELEASED = "
+        UPDATE {leases} SET owner_token = '', holder = '', progress = NULL,
+            fence_token = GREATEST(fence_token + 1, $floor)
+        WHERE lease_name = (SELECT lease_name FROM {leases} WHERE lease_name = $lease
+            AND fence_token = $token AND leased_until = 'epoch' FOR UPDATE SKIP LOCKED)";
+
     /// The lock is written to the WAL, so COMMIT waits for the synchronous standbys.
     AWAIT_REPLICATION = "SELECT fence_token FROM {leases} WHERE lease_name = $lease FOR KEY SHARE";
 
@@ -127,6 +133,12 @@ impl Leases for Pg {
         } else {
             &[READ_EXPIRED_OWNER, END_STALLED]
         }
+    }
+
+    fn raise_released(tokens: &[(String, i64)], floor: i64) -> List {
+        let each =
+            tokens.iter().map(|(lease, token)| values!(lease: lease, token: token, floor: floor));
+        each.map(|values| List::of(&[RAISE_RELEASED], &values)).collect()
     }
 
     async fn acquire(link: &mut Link<'_, Pg>, acquire: Acquire) -> sqlx::Result<Response<Pg>> {

@@ -55,6 +55,11 @@ statements! {
         UPDATE {leases} SET owner_token = '', holder = '', progress = NULL,
             fence_token = max(fence_token + 1, $floor), leased_until = 0
         WHERE lease_name = $lease AND fence_token = $token";
+
+    RAISE_RELEASED = "
+        UPDATE {leases} SET owner_token = '', holder = '', progress = NULL,
+            fence_token = max(fence_token + 1, $floor)
+        WHERE lease_name = $lease AND fence_token = $token AND leased_until = 0";
 }
 
 impl Leases for Lite {
@@ -62,6 +67,12 @@ impl Leases for Lite {
     const TAKE: Statement = TAKE;
     const RAISE: &'static [Statement] = &[RAISE_TOKEN];
     const CHECK_GENERATION: (Statement, &'static str) = (CHECK_GENERATION, "generations.pending");
+
+    fn raise_released(tokens: &[(String, i64)], floor: i64) -> List {
+        let each =
+            tokens.iter().map(|(lease, token)| values!(lease: lease, token: token, floor: floor));
+        each.map(|values| List::of(&[RAISE_RELEASED], &values)).collect()
+    }
 
     async fn acquire(link: &mut Link<'_, Lite>, mut it: Acquire) -> sqlx::Result<Response<Lite>> {
         let own: &[Statement] = match it.has_work {

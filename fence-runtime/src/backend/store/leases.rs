@@ -119,6 +119,10 @@ pub trait Leases: Sql + Errors {
         &[]
     }
 
+    /// As [`RAISE`](Self::RAISE), for each lease that is released and still has the given token. It
+    /// skips a locked row: a lease that looks released can still have an open transaction, as
+    /// during a revocation.
+    fn raise_released(tokens: &[(String, i64)], floor: i64) -> List;
     /// See [`acquire`]. The response has `job_pause`, the lease's row afterwards, and with
     /// work the columns `work_key`, `done_token` and `done_at_us`.
     fn acquire(link: &mut Link<'_, Self>, acquire: Acquire) -> impl Query<Response<Self>>;

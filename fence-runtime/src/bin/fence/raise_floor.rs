@@ -1,7 +1,7 @@
 //! `raise-floor`, for one lease or for a selection.
 
 use fence_runtime::{
-    LeaseName, Revocation,
+    LeaseName,
     admin::{MAX_PAGE_SIZE, StatusQuery},
 };
 use serde_json::json;
@@ -104,24 +104,11 @@ async fn raise_selected(admin: &AnyAdmin, args: &RaiseFloorArgs, floor: i64) -> 
         confirm(&format!("{effect}. That stops {}.", count(held, "run"))).await?;
     }
 
-    let mut progress = Progress::new("raising", to_raise.len() as u64);
-    let mut draining = Vec::new();
-    for (done, lease) in (0..).zip(&to_raise) {
-        progress.set(done);
-        match call!(admin, create_with_floor(lease, floor, args.wait, &args.reason)) {
-            Ok(Revocation::Complete { .. }) => {}
-            Ok(_) => draining.push(lease.as_str()),
-            Err(error) => {
-                progress.log(&format!("note: stopped after {done} of {}", to_raise.len()));
-                return Err(error.into());
-            }
-        }
-    }
+    let draining = raise_all(admin, args, &to_raise, floor).await?;
+    let draining = Vec::from_iter(draining.iter().map(LeaseName::as_str));
 
-    log(
-        "note: a lease whose row was lost cannot be selected. If a replica still logs that it has \
-         seen a token before, pass that lease with --create, or restart the replica",
-    );
+    log("note: restart every replica that has kept running, or it does not repeat lost work. A \
+         lease whose row was lost then starts at token 1, unless you raise it with --create");
     let raised = to_raise.len() - draining.len();
     let mut lines = vec![format!("Raised {} to at least {floor}.", count(raised, "token"))];
     if above_floor > 0 {
@@ -137,4 +124,24 @@ async fn raise_selected(admin: &AnyAdmin, args: &RaiseFloorArgs, floor: i64) -> 
         "result": result, "count": raised, "unchanged": above_floor, "draining": draining,
     });
     Ok(Report::new(lines, json).exit_if(!draining.is_empty(), Exit::Draining))
+}
+
+/// Returns the leases that still have an open transaction.
+async fn raise_all(
+    admin: &AnyAdmin,
+    args: &RaiseFloorArgs,
+    leases: &[LeaseName],
+    floor: i64,
+) -> Result<Vec<LeaseName>> {
+    let mut progress = Progress::new("raising", leases.len() as u64);
+    let mut done = 0;
+    let show = |finished: usize| {
+        done = finished;
+        progress.set(finished as u64);
+    };
+    let draining = call!(admin, raise_floors(leases, floor, args.wait, &args.reason, show));
+    if draining.is_err() {
+        progress.log(&format!("note: stopped after {done} of {}", leases.len()));
+    }
+    Ok(draining?)
 }
