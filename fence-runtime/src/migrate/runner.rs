@@ -42,6 +42,7 @@ pub(crate) async fn run<DB: Backend<Connection: Migrate>>(
         format: Format::default(),
         locked: false,
         repeat_all: false,
+        creates_tables: false,
     };
     let result = runner.retry().await;
     let unlocked = match runner.locked {
@@ -54,6 +55,13 @@ pub(crate) async fn run<DB: Backend<Connection: Migrate>>(
             warn!(target: TARGET, %error, "migrations were skipped; using the existing tables");
         }
         result => result?,
+    }
+    if runner.creates_tables {
+        info!(
+            target: TARGET, table = tables.leases(),
+            "created fence's tables. If this database had them before, they were dropped, and \
+             finished work can run again"
+        );
     }
     unlocked.map_err(|error| Error::database("could not release the migration lock", error))?;
     let created = create_routines::<DB>(conn, tables).await;
@@ -91,6 +99,8 @@ struct Runner<'a, DB: Backend> {
     locked: bool,
     /// The schema was seen to need every migration, whatever the records show.
     repeat_all: bool,
+    /// This process has applied migrations to a schema that lacked the tables.
+    creates_tables: bool,
 }
 
 impl<DB: Backend<Connection: Migrate>> Runner<'_, DB> {
@@ -150,6 +160,7 @@ impl<DB: Backend<Connection: Migrate>> Runner<'_, DB> {
         if pending.is_empty() {
             return Ok(());
         }
+        self.creates_tables |= !self.format.usable && !self.format.unconverted;
         self.create_records().await?;
         if self.format.unconverted {
             self.apply(&conversion::<DB>(self.tables).sql).await?;

@@ -129,6 +129,7 @@ async fn finished_items_leave_no_state_and_no_noise<D: Settable>(db: D) {
     payouts.set(&[1, 2, 3, 4], End::Succeeds);
     service.fence.start(payouts.job::<D>(1)).await.unwrap().await.unwrap();
     log::capture();
+    let earlier = log::here().len();
     let mut replica = payouts.replica(&service);
     work(&service, &mut replica).await;
     let token = service.db.fence_token(LEASE).await;
@@ -138,7 +139,7 @@ async fn finished_items_leave_no_state_and_no_noise<D: Settable>(db: D) {
     work(&service, &mut replica).await;
     assert_eq!((payouts.debits.take().len(), service.db.fence_token(LEASE).await), (4, token));
     assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_work").await, 0);
-    let lines = log::here().into_iter().filter(|it| it.level <= tracing::Level::INFO);
+    let lines = log::here().into_iter().skip(earlier).filter(|it| it.level <= tracing::Level::INFO);
     let mut lines = Vec::from_iter(lines.map(|it| it.message));
     lines.retain(|it| !["lease acquired", "the job has succeeded"].contains(&&**it));
     // The done items stayed in the list for several reloads, which is logged once.
