@@ -13,6 +13,7 @@ mod dismissal;
 mod doctor;
 mod incident;
 mod jobs;
+mod lost_commits;
 mod on_call;
 mod optional_job;
 mod protection;
