@@ -1,17 +1,15 @@
 //! The option `delay` in reports, as SQL over a schedule row `s`, its delay `y` and a work row `w`.
 //! While no job has a delay, reports leave its optional table alone.
 
-use super::{Tables, health::Clock};
+use super::{Sql, Tables, by_key, health::Clock, look_up};
 
 /// Follows `s` in `FROM`. The other functions of this file need it.
-pub(super) fn join(tables: &Tables, clock: &Clock) -> String {
+pub(super) fn join<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     if !clock.has_delays {
         return String::new();
     }
-    format!(
-        " LEFT JOIN {} y ON y.lease_name = s.lease_name AND y.schedule_id = s.schedule_id",
-        tables.delays()
-    )
+    let condition = "y.lease_name = s.lease_name AND y.schedule_id = s.schedule_id";
+    look_up::<P>(tables.delays(), "y", condition)
 }
 
 /// In microseconds; 0 for a job without a delay.
@@ -43,18 +41,18 @@ pub(super) fn waits_until(clock: &Clock) -> String {
 }
 
 /// Whether `w` is its schedule's latest period whose delay has passed.
-pub(super) fn is_latest_due(tables: &Tables, clock: &Clock) -> String {
+pub(super) fn is_latest_due<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     if !clock.has_delays {
         return "w.work_key = s.last_key".to_owned();
     }
     format!(
         "CASE WHEN {} IS NULL THEN w.work_key = s.last_key \
-            OR y.start_delay > 0 AND EXISTS (SELECT 1 FROM {} o \
+            OR y.start_delay > 0 AND EXISTS (SELECT 1 FROM {} \
                 WHERE o.lease_name = w.lease_name AND o.schedule_id = w.schedule_id \
                 AND o.previous_key = w.work_key AND o.attempts = 0 AND o.has_steps = 0 \
                 AND o.period_end > {} - y.start_delay) END",
         waits_until(clock),
-        tables.work(),
+        by_key::<P>(tables.work(), "o"),
         clock.now
     )
 }

@@ -1,8 +1,9 @@
-//! Sums by job. Only the schedules that may be unhealthy are joined with their leases.
+//! Sums by job. Only the schedules that may be unhealthy are ranked.
 
 use super::{
-    Row, Select, Sql, Tables, conflicts, delays,
+    Row, Select, Sql, Tables, by_key, conflicts, delays,
     health::{self, Clock, FAILING, IS_RETIRED, Work, is_shown},
+    look_up,
     unfinished::Filter,
 };
 use crate::model::status_names::Health;
@@ -69,6 +70,7 @@ pub(crate) fn parts<P: Sql>(
 ) -> Vec<Select<P, JobPart>> {
     let scope = |row| filter.scope::<P>(tables, clock, row);
     let done_at = P::micros("d.done_at");
+    let is_latest_period = "d.lease_name = s.lease_name AND d.work_key = s.last_key";
     let has_conflict = conflicts::is_of_schedule(tables, clock);
     let schedules = select(
         "s.job",
@@ -90,11 +92,10 @@ pub(crate) fn parts<P: Sql>(
             ),
         ],
         &format!(
-            "{} s{} LEFT JOIN {} d ON d.lease_name = s.lease_name AND d.work_key = s.last_key \
-             WHERE {} GROUP BY s.job LIMIT {limit}",
+            "{} s{}{} WHERE {} GROUP BY s.job LIMIT {limit}",
             tables.schedules(),
-            delays::join(tables, clock),
-            tables.done(),
+            delays::join::<P>(tables, clock),
+            look_up::<P>(tables.done(), "d", is_latest_period),
             scope("s")
         ),
     );
@@ -139,15 +140,13 @@ fn notable<P: Sql>(
     let schedules = format!(
         "SELECT s.lease_name AS lease_name, s.job AS job, {of_schedule} AS health, \
             {} AS with_pause, {} AS late, 0 AS unfinished, 0 AS open_work, {} AS retry \
-         FROM {} WHERE {} AND ({} \
-            OR s.lease_name IN (SELECT p.lease_name FROM {} p WHERE p.paused IS NOT NULL))",
+         FROM {} WHERE {} AND ({} OR l.paused IS NOT NULL)",
         has_pause("s"),
         flag(&format!("{of_schedule} = {}", Health::Overdue as u8)),
         P::to_integer("NULL"),
         health::schedules::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "s"),
         health::is_notable_schedule::<P>(tables, clock),
-        tables.leases(),
     );
     let Work { is_listed, is_delayed, is_overdue, retry_at, health, .. } =
         health::of_work::<P>(tables, clock);
@@ -199,18 +198,20 @@ fn other_leases<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Sele
         filter.names.leases::<P>(tables, clock, None)
     );
     if clock.has_schedules {
-        let schedules =
-            format!("SELECT 1 FROM {} s WHERE s.lease_name = l.lease_name", tables.schedules());
+        let schedules = format!(
+            "SELECT 1 FROM {} WHERE s.lease_name = l.lease_name",
+            by_key::<P>(tables.schedules(), "s")
+        );
         let work = format!(
-            "SELECT 1 FROM {} w WHERE w.lease_name = l.lease_name AND {}",
-            tables.work(),
+            "SELECT 1 FROM {} WHERE w.lease_name = l.lease_name AND {}",
+            by_key::<P>(tables.work(), "w"),
             is_shown(tables)
         );
-        leases = format!(
-            "{leases} AND NOT EXISTS ({schedules}) AND NOT EXISTS ({work}) \
-             UNION ALL {leases} AND {} AND CASE WHEN {health} = {FAILING} \
-                THEN (EXISTS ({schedules}) OR EXISTS ({work})) \
-                AND NOT EXISTS ({work} AND w.owner_token = l.owner_token) END",
+        // One pass over the leases, of which most are finished and have no other row.
+        leases += &format!(
+            " AND CASE WHEN NOT EXISTS ({schedules}) AND NOT EXISTS ({work}) THEN 1 = 1 \
+                WHEN {} AND {health} = {FAILING} \
+                THEN NOT EXISTS ({work} AND w.owner_token = l.owner_token) END",
             health::is_notable_lease::<P>(clock)
         );
     }

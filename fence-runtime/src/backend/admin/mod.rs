@@ -7,6 +7,7 @@ use super::{
     now,
     optional::{self, Presence},
     response::invalid,
+    statement::Dialect,
 };
 use crate::error::{Error, ErrorKind};
 
@@ -78,6 +79,24 @@ pub(crate) struct Query<P: Sql, S, T> {
 pub(crate) type Select<P, T> = Query<P, String, T>;
 /// The statements of one transaction. It is safe to run them twice.
 pub(crate) type Write<P, T = ()> = Query<P, List, T>;
+
+/// A table and its alias, for a subquery that finds a lease's rows. With statistics from before an
+/// incident, MariaDB would read the whole table each time.
+fn by_key<P: Sql>(table: String, alias: &str) -> String {
+    format!("{table} {alias}{}", P::force_index("PRIMARY"))
+}
+
+/// A LEFT JOIN of the one row whose primary key meets `condition`.
+///
+/// If PostgreSQL expects few rows on the left, it may scan the whole table for each of them. A
+/// subquery with a limit is planned apart, so it uses the index.
+fn look_up<P: Sql>(table: String, alias: &str, condition: &str) -> String {
+    let table = by_key::<P>(table, alias);
+    if P::DIALECT != Dialect::Postgres {
+        return format!(" LEFT JOIN {table} ON {condition}");
+    }
+    format!(" LEFT JOIN LATERAL (SELECT * FROM {table} WHERE {condition} LIMIT 1) {alias} ON true")
+}
 
 fn join(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(", ")

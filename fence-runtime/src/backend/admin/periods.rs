@@ -52,7 +52,7 @@ pub(crate) fn schedules<P: Sql>(
          GROUP BY s.schedule ORDER BY 2 DESC, 1 LIMIT 2",
         P::to_integer(&format!("MIN({})", delays::length(clock))),
         tables.schedules(),
-        delays::join(tables, clock),
+        delays::join::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "s")
     );
     Select { sql, decode: |row| Ok((row.text("schedule")?, row.int("start_delay")?)) }

@@ -53,7 +53,7 @@ pub(crate) fn schedules<P: Sql>(
         ScheduleRow::selected(),
         P::to_integer(delays::length(clock)),
         tables.schedules(),
-        delays::join(tables, clock),
+        delays::join::<P>(tables, clock),
         keys::<P>(leases)
     );
     Select { sql, decode: ScheduleRow::decode }

@@ -355,7 +355,7 @@ pub(crate) fn work<P: Sql>(
         ("is_listed", &is_listed),
         ("is_delayed", &is_delayed),
         ("is_apart", &is_apart),
-        ("is_latest", &delays::is_latest_due(tables, clock)),
+        ("is_latest", &delays::is_latest_due::<P>(tables, clock)),
     ];
     let flags = join(
         flags.iter().map(|(name, test)| format!("CASE WHEN {test} THEN 1 ELSE 0 END AS {name}")),

@@ -49,7 +49,7 @@ pub(crate) fn latest<P: Sql>(
          FROM {} WHERE {}{selected} ORDER BY w.updated_at DESC LIMIT {limit}",
         WorkRow::selected(),
         is_not_done(tables),
-        delays::is_latest_due(tables, clock),
+        delays::is_latest_due::<P>(tables, clock),
         P::to_integer(&delays::waits_until(clock)),
         health::work::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "w"),

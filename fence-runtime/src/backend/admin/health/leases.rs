@@ -1,0 +1,65 @@
+//! The health of a lease row `l`.
+
+use super::{Clock, FAILING, OK, PAUSED, RUNNING, is_lease_paused};
+use crate::backend::{Sql, Tables, admin::by_key};
+
+/// The latest finished run of the lease row `l` failed or was lost, and was not dismissed.
+pub(crate) fn has_failed<P: Sql>(l: &str, now: i64) -> String {
+    format!(
+        "({l}outcome NOT IN \
+            ('succeeded', 'dropped', 'postponed', 'revoked', 'superseded', 'retired') \
+         OR ({} BETWEEN 1 AND {now} \
+            AND ({l}outcome = 'retired' AND {l}ended_at = {l}leased_until) IS NOT TRUE))",
+        P::micros(&format!("{l}leased_until"))
+    )
+}
+
+/// The health of `l` itself. A work row reports the failures of its own runs. A row that has
+/// changed since the latest run ended is taken to cover that run: an acquire that starts nothing
+/// replaces the owner, and a plan removes the rows that are no longer shown.
+pub(crate) fn of_lease<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+    let mut failing = has_failed::<P>("l.", clock.now);
+    if clock.has_schedules {
+        let (until, ended) = (P::micros("l.leased_until"), P::micros("l.ended_at"));
+        let has_expired = format!("{until} BETWEEN 1 AND {}", clock.now);
+        let ended = format!("CASE WHEN {has_expired} THEN {until} ELSE {ended} END");
+        // A guard's commit completes the work, and a crash may come before the release.
+        failing += &format!(
+            " AND NOT ({has_expired} AND EXISTS (SELECT 1 FROM {} \
+                WHERE d.lease_name = l.lease_name AND d.fence_token = l.fence_token))",
+            by_key::<P>(tables.done(), "d")
+        );
+        failing += &format!(
+            " AND NOT EXISTS (SELECT 1 FROM {} \
+                WHERE s.lease_name = l.lease_name AND s.updated_at >= {ended}) \
+             AND NOT EXISTS (SELECT 1 FROM {} \
+                WHERE w.lease_name = l.lease_name AND w.retry_at IS NOT NULL \
+                AND (w.owner_token = l.owner_token OR w.updated_at >= {ended}))",
+            by_key::<P>(tables.schedules(), "s"),
+            by_key::<P>(tables.work(), "w")
+        );
+    }
+    by_lease::<P>(&failing, &is_lease_paused(clock), clock.now)
+}
+
+/// The run that holds `l` has renewed it, and started ten seconds ago. A job that loops never ends
+/// with a success, so this makes up for its earlier failure.
+pub(super) fn has_recovered<P: Sql>(now: i64) -> String {
+    let [until, acquired] = ["l.leased_until", "l.acquired_at"].map(P::micros);
+    format!("({until} > {now} AND {acquired} <= {now} - 10000000 AND l.renewed_at > l.acquired_at)")
+}
+
+pub(super) fn by_lease<P: Sql>(is_failing: &str, is_paused: &str, now: i64) -> String {
+    format!(
+        "CASE WHEN {is_failing} AND NOT {} THEN {FAILING} WHEN {is_paused} THEN {PAUSED} \
+         WHEN {} > {now} THEN {RUNNING} ELSE {OK} END",
+        has_recovered::<P>(now),
+        P::micros("l.leased_until")
+    )
+}
+
+/// A cheap test that passes every lease row whose health is not `Ok`.
+pub(crate) fn is_notable_lease<P: Sql>(clock: &Clock) -> String {
+    let until = P::micros("l.leased_until");
+    format!("({} OR l.outcome <> 'succeeded' OR {until} > 0)", is_lease_paused(clock))
+}
