@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Admin, values::micros};
 use crate::{
     backend::{
-        Backend, LeaseRow, List, Migrations, Row, Sql,
+        Backend, LeaseRow, Migrations, Row, Sql,
         admin::{self, Select, Write, conflicts, health::Clock, status},
         blockers, delays,
         optional::Presence,
@@ -14,7 +14,7 @@ use crate::{
     limits::LONGEST_NOTE,
     model::lease::LeaseName,
     state::{
-        lease_query::{Question, Reply, ask},
+        lease_query::{Question, Reply, ask, ask_slow},
         shared,
     },
     text::{excerpt, quoted},
@@ -40,8 +40,11 @@ impl<DB: Backend> Admin<DB> {
     }
 
     async fn rows(&self, select: String) -> Result<Vec<Row<DB::Protocol>>, Error> {
-        let about = (DB::Protocol::REPORT_SETTINGS.to_owned() + &select, self.permit().await?);
-        let rows = self.ask(NOT_READ, about, |link, (sql, _)| Box::pin(link.read(List::text(sql))));
+        let about = (select, self.connections.connector.response_timeout, self.permit().await?);
+        let rows = ask_slow(&self.connections, &self.tables, NOT_READ, about, |link, about| {
+            let (select, timeout, _permit) = about;
+            Box::pin(DB::Protocol::report(link, select, *timeout))
+        });
         Ok(rows.await.map_err(|error| explain::<DB>(error, NOT_READ, "SELECT"))?.into_rows())
     }
 

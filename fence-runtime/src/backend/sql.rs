@@ -1,5 +1,7 @@
 //! What differs between the SQL dialects, and how a list of statements is sent.
 
+use std::time::Duration;
+
 use futures_util::{FutureExt, future::BoxFuture};
 use sqlx::{AssertSqlSafe, Executor};
 
@@ -22,8 +24,6 @@ pub trait Sql: Driver {
     /// | `ignore`, `or_skip` | surround an INSERT that skips duplicates |
     /// | `or_update` | follows an INSERT that updates a duplicate `lease_name` |
     const WORDS: &'static [(&'static str, &'static str)];
-    /// Precedes each report query.
-    const REPORT_SETTINGS: &'static str = "";
     /// The lease table's key in byte order, in a form that can use its index.
     const LEASE_KEY: &'static str = "l.lease_name";
     /// Whether a table of constants is written with `VALUES`, and not with `UNION ALL`.
@@ -80,6 +80,13 @@ pub trait Sql: Driver {
     }
     /// Runs a list at READ COMMITTED in one round trip; if it `writes`, as one transaction.
     fn run(link: &mut Link<'_, Self>, list: List, writes: bool) -> impl Query<Response<Self>>;
+    /// Runs a SELECT that the database itself ends after `timeout`, so that it does not outlive its
+    /// client. A shorter timeout of the session stays. After an error, close the connection.
+    fn report(
+        link: &mut Link<'_, Self>,
+        select: &str,
+        timeout: Duration,
+    ) -> impl Query<Response<Self>>;
 }
 
 /// The future of a query.

@@ -1,6 +1,6 @@
 //! Runs one of fence's own queries on a connection for lease queries, with retries.
 //!
-//! There are about 60 such queries, each with its own argument and result. [`ask`] and [`ask_once`]
+//! There are about 60 such queries, each with its own argument and result. [`ask`] and its variants
 //! only erase those types, so that the retry loop is compiled once for each database.
 
 use std::{any::Any, sync::Arc, time::Duration};
@@ -12,7 +12,10 @@ use super::shared::{database_error, is_lost_answer};
 use crate::{
     backend::{Backend, Errors, Link, Migrations, Sessions, Tables},
     compiled,
-    connection::pool::{Connections, User},
+    connection::{
+        pool::{Connections, User},
+        timeout::no_answer,
+    },
     error::Error,
     limits::{CONTENTION_LIMIT, jittered},
 };
@@ -38,7 +41,7 @@ pub(crate) fn ask<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 'stat
     question: Question<DB, About, T>,
 ) -> Reply<'a, T> {
     let query = Arc::new(TypedQuery { about, question });
-    let request = Request { connections, tables, failed, query };
+    let request = Request { connections, tables, failed, query, speed: Speed::Quick };
     downcast(compiled::lease_query(request, AfterDisconnect::Retry))
 }
 
@@ -51,8 +54,21 @@ pub(super) fn ask_once<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 
     question: Question<DB, About, T>,
 ) -> Reply<'a, T> {
     let query = Arc::new(TypedQuery { about, question });
-    let request = Request { connections, tables, failed, query };
+    let request = Request { connections, tables, failed, query, speed: Speed::Quick };
     downcast(compiled::lease_query(request, AfterDisconnect::Fail))
+}
+
+/// As [`ask`], for a report.
+pub(crate) fn ask_slow<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 'static>(
+    connections: &'a Arc<Connections<DB>>,
+    tables: &'a Arc<Tables>,
+    failed: &'static str,
+    about: About,
+    question: Question<DB, About, T>,
+) -> Reply<'a, T> {
+    let query = Arc::new(TypedQuery { about, question });
+    let request = Request { connections, tables, failed, query, speed: Speed::MayBeSlow };
+    downcast(compiled::lease_query(request, AfterDisconnect::Retry))
 }
 
 pub(crate) type AnyOutput = Box<dyn Any + Send>;
@@ -86,6 +102,15 @@ pub(crate) enum AfterDisconnect {
     Fail,
 }
 
+#[derive(PartialEq)]
+enum Speed {
+    /// A few seconds of silence mean that a reused connection is dead, so the query is sent again.
+    Quick,
+    /// The query has the whole `response_timeout`. A report first reads the clock with a quick
+    /// query, which replaces a dead connection.
+    MayBeSlow,
+}
+
 pub(crate) struct Request<'a, DB: Backend> {
     connections: &'a Arc<Connections<DB>>,
     tables: &'a Arc<Tables>,
@@ -93,6 +118,7 @@ pub(crate) struct Request<'a, DB: Backend> {
     failed: &'static str,
     /// An attempt shares it, because that finishes in the background if the caller is dropped.
     query: Arc<dyn AnyQuery<DB>>,
+    speed: Speed,
 }
 
 impl<DB: Backend> Request<'_, DB> {
@@ -114,9 +140,14 @@ impl<DB: Backend> Request<'_, DB> {
         let mut was_denied = false;
         loop {
             let conn = self.connections.take(User::LeaseQuery).await;
-            let conn = conn.map_err(|error| database_error::<DB>(self.failed, error))?;
+            let mut conn = conn.map_err(|error| database_error::<DB>(self.failed, error))?;
+            if self.speed == Speed::MayBeSlow {
+                conn.assume_alive();
+            }
             let query = self.query.clone();
             let tables = self.tables.clone();
+            let timeout = conn.response_timeout();
+            let sent = Instant::now();
             let attempt = conn.first_request(|mut conn| async move {
                 // `conn` is captured first, so a failure closes it before the query's clean-up.
                 let mut link = conn.link(&tables);
@@ -126,6 +157,11 @@ impl<DB: Backend> Request<'_, DB> {
             });
             match attempt.await {
                 Ok(output) => return Ok(output),
+                // The server has the same timeout, so either side may report it first.
+                Err(_) if self.speed == Speed::MayBeSlow && sent.elapsed() >= timeout => {
+                    let failed = format!("{}, because a query timed out", self.failed);
+                    return Err(Error::database(failed, no_answer(timeout)));
+                }
                 // After a failover, a new connection may reach the new primary.
                 Err(error) if !was_read_only && DB::Protocol::is_read_only(&error) => {
                     was_read_only = true

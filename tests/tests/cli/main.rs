@@ -21,4 +21,5 @@ mod raise_floor;
 mod raise_floor_races;
 mod reading;
 mod setup;
+mod slow_reports;
 mod support;

@@ -104,7 +104,8 @@ pub(super) const RESTORE: &str = "\
     SESSION /*!80000 transaction_isolation*//*M!100600 tx_isolation*/ = 'READ-COMMITTED', \
     SESSION /*!80000 transaction_read_only*//*M!100600 tx_read_only*/ = 1, SESSION autocommit = 0";
 /// How long a statement may take: milliseconds on MySQL, seconds with a fraction on MariaDB.
-const STATEMENT_LIMIT: &str = "/*!80000 max_execution_time*//*M!100600 max_statement_time*/";
+pub(super) const STATEMENT_LIMIT: &str =
+    "/*!80000 max_execution_time*//*M!100600 max_statement_time*/";
 
 /// The limits that a session has at present: there are none for one transaction only.
 #[derive(Default)]

@@ -3,7 +3,7 @@
 //! There is no conditional SIGNAL outside a routine. To fail with a message, a statement assigns
 //! that message to `completion_type`, and otherwise the value that fence requires anyway.
 
-use std::{io, sync::atomic::Ordering::Relaxed};
+use std::{io, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use sqlx::{AssertSqlSafe, MySqlConnection};
 use tracing::warn;
@@ -12,7 +12,7 @@ use super::{
     My,
     gap_locks::{NO_WAIT, SHORT_WAIT},
     routines::Routine,
-    session::{MARK, RESTORE},
+    session::{MARK, RESTORE, STATEMENT_LIMIT},
 };
 use crate::backend::{
     Link, List, Response, Sql, Values, WrongServer, has_raised, hex, named::Item, new_mark,
@@ -98,6 +98,23 @@ impl Sql for My {
             }
             (response, result) => result.map(|()| response),
         }
+    }
+
+    async fn report(
+        link: &mut Link<'_, My>,
+        select: &str,
+        timeout: Duration,
+    ) -> sqlx::Result<Response<My>> {
+        let ms = timeout.as_micros().div_ceil(1000);
+        let timeout = format!("/*!80000 CAST({ms} AS UNSIGNED)*//*M!100600 {ms} / 1000*/");
+        let limit = format!(
+            "SET @fence_before_report = @@SESSION.{STATEMENT_LIMIT}; \
+             SET SESSION {STATEMENT_LIMIT} = \
+                IF(@fence_before_report > 0 AND @fence_before_report < {timeout}, \
+                    @fence_before_report, {timeout})"
+        );
+        let restore = format!("SET SESSION {STATEMENT_LIMIT} = @fence_before_report");
+        link.read(List::text(limit).and_text(select).and_text(restore)).await
     }
 }
 

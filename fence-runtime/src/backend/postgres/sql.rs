@@ -1,7 +1,7 @@
 //! PostgreSQL's dialect. A list is one message of `EXECUTE name(values)`, with a `PREPARE` before
 //! the first use of a statement on a connection.
 
-use std::fmt::Write;
+use std::{fmt::Write, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use sqlx::{AssertSqlSafe, Connection, Executor};
@@ -20,6 +20,12 @@ statements! {
     pub(super) MAKE_DURABLE = "
         SELECT set_config('synchronous_commit', 'on', true)
         WHERE current_setting('synchronous_commit') = 'off'";
+
+    /// Returns no row.
+    LIMIT_REPORT = "
+        SELECT 1 WHERE CASE WHEN current_setting('statement_timeout')::interval
+                NOT BETWEEN {microsecond} AND $timeout * {microsecond}
+            THEN set_config('statement_timeout', (($timeout + 999) / 1000)::text, true) = '' END";
 
     /// NULL for a table that does not exist.
     FIND_TABLE = "SELECT row_security_active(to_regclass($table))::int AS is_hidden";
@@ -81,8 +87,6 @@ impl Sql for Pg {
         ("or_skip", " ON CONFLICT DO NOTHING"),
         ("or_update", "ON CONFLICT (lease_name) DO UPDATE SET"),
     ];
-    // The planner charges every row for subqueries that few rows run, and would compile the query.
-    const REPORT_SETTINGS: &'static str = "SET LOCAL jit = off; ";
     const LEASE_KEY: &'static str = "l.lease_name COLLATE \"C\"";
     // The time to plan a `UNION ALL` grows with the square of its rows.
     const HAS_VALUES_TABLE: bool = true;
@@ -144,6 +148,24 @@ impl Sql for Pg {
             None => begin,
         };
         let (response, result) = send(link, &begin.then(list).and_text(end), "ROLLBACK").await;
+        result.map(|()| response)
+    }
+
+    async fn report(
+        link: &mut Link<'_, Pg>,
+        select: &str,
+        timeout: Duration,
+    ) -> sqlx::Result<Response<Pg>> {
+        // The planner charges every row for subqueries that few rows run, and would compile them.
+        let mut begin =
+            List::text("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; SET LOCAL jit = off")
+                .and_text(LIMIT_REPORT.inline::<Pg>(link.tables, &values!(timeout: timeout)));
+        // PostgreSQL 12 applies a new `statement_timeout` only to the next message.
+        if link.conn.server_version_num() < Some(130_000) {
+            send(link, &std::mem::take(&mut begin), "ROLLBACK").await.1?;
+        }
+        let (response, result) =
+            send(link, &begin.and_text(select).and_text("END"), "ROLLBACK").await;
         result.map(|()| response)
     }
 }

@@ -1,5 +1,7 @@
 //! SQLite's dialect. A list runs as bound, cached statements.
 
+use std::time::{Duration, Instant};
+
 use sqlx::{Arguments, AssertSqlSafe, sqlite::SqliteArguments};
 
 use super::{Lite, writers};
@@ -9,6 +11,8 @@ use crate::backend::{
 
 /// How many statements go to the connection's thread at once. They are cached together.
 const CHUNK: usize = 12;
+/// After this many of SQLite's instructions, a report checks its deadline.
+const DEADLINE_INTERVAL: i32 = 100_000;
 
 statements! {
     BEGIN = "BEGIN IMMEDIATE";
@@ -56,6 +60,19 @@ impl Sql for Lite {
         let (_turn, none) = (writers::await_turn(link).await?, Values::default());
         let list = List::of(&[BEGIN], &none).then(list).and(&[COMMIT], &none);
         send(link, list).await.inspect(|_| link.tables.writers.advance())
+    }
+
+    async fn report(
+        link: &mut Link<'_, Lite>,
+        select: &str,
+        timeout: Duration,
+    ) -> sqlx::Result<Response<Lite>> {
+        let deadline = Instant::now() + timeout;
+        let may_continue = move || Instant::now() < deadline;
+        link.conn.lock_handle().await?.set_progress_handler(DEADLINE_INTERVAL, may_continue);
+        let response = link.read(List::text(select)).await?;
+        link.conn.lock_handle().await?.remove_progress_handler();
+        Ok(response)
     }
 }
 

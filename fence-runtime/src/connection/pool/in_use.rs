@@ -83,6 +83,11 @@ impl<DB: Backend> Connection<DB> {
         })
     }
 
+    /// Lets the first request be slow without counting as a disconnect.
+    pub(crate) fn assume_alive(&mut self) {
+        self.is_unverified = false;
+    }
+
     pub(crate) fn link<'c>(&'c mut self, tables: &'c Tables) -> Link<'c, DB::Protocol> {
         let live = self.live.as_mut().expect("a connection is there until it is consumed");
         Link { conn: &mut live.conn, session: &mut live.session, tables }
