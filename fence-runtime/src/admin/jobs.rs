@@ -153,7 +153,22 @@ impl<DB: Backend> Admin<DB> {
     /// Returns a row for each selected job. A key or a time in the selector is ignored.
     pub async fn jobs(&self, selector: &Selector) -> Result<JobsPage, Error> {
         selector.check()?;
-        let (clock, mut parts) = (&self.report_clock().await?, BTreeMap::<_, Vec<_>>::new());
+        let clock = &self.report_clock().await?;
+        let mut page = self.sum_by_job(clock, selector).await?;
+        self.add_failures(clock, selector, &mut page.jobs).await?;
+        self.add_successes(clock, selector, &mut page.jobs).await?;
+        Ok(page)
+    }
+
+    /// As [`jobs`](Self::jobs), without the queries for failures and of the history.
+    #[cfg(feature = "dashboard")]
+    pub(crate) async fn job_counts(&self, selector: &Selector) -> Result<JobsPage, Error> {
+        selector.check()?;
+        self.sum_by_job(&self.report_clock().await?, selector).await
+    }
+
+    async fn sum_by_job(&self, clock: &Clock, selector: &Selector) -> Result<JobsPage, Error> {
+        let mut parts = BTreeMap::<_, Vec<_>>::new();
         for select in jobs::parts(&self.tables, clock, &selector.0, MAX_JOBS + 1) {
             for part in self.read(select).await? {
                 parts.entry(part.job.clone()).or_default().push(part);
@@ -172,8 +187,6 @@ impl<DB: Backend> Admin<DB> {
             let pause = job.as_ref().and_then(|job| clock.pauses.of_own(job)).cloned().map(clean);
             JobSummary::sum(job, pause, &parts)
         }));
-        self.add_failures(clock, selector, &mut jobs).await?;
-        self.add_successes(clock, selector, &mut jobs).await?;
         jobs.order_by_key(|it| (it.health.min(Health::Running), it.is_retired(), it.job.is_none()));
         let paused = clock.pauses.of_all().cloned().map(clean);
         Ok(JobsPage { now: at(clock.now), has_schedules: clock.has_schedules, paused, jobs })

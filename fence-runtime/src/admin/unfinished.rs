@@ -30,6 +30,7 @@ pub struct UnfinishedQuery {
     selector: Selector,
     after: Option<String>,
     limit: Option<usize>,
+    known_total: Option<u64>,
 }
 
 impl From<Selector> for UnfinishedQuery {
@@ -77,6 +78,15 @@ impl UnfinishedQuery {
     /// The page size, limited to 1 to 1,000. Default: 50.
     pub fn limit(mut self, limit: usize) -> Self {
         self.limit = Some(limit.clamp(1, MAX_PAGE_SIZE));
+        self
+    }
+
+    /// Gives each page this total, because counting again for each takes quadratic time. This
+    /// serves the `fence` command, and is not part of the public API.
+    #[cfg(feature = "cli")]
+    #[doc(hidden)]
+    pub fn known_total(mut self, total: u64) -> Self {
+        self.known_total = Some(total);
         self
     }
 }
@@ -135,7 +145,7 @@ impl<DB: Backend> Admin<DB> {
     /// Returns a page of [unfinished work](crate::manual::incidents#find-unfinished-work). It needs
     /// no history.
     pub async fn unfinished(&self, query: &UnfinishedQuery) -> Result<UnfinishedPage, Error> {
-        let UnfinishedQuery { selector, after, limit } = query;
+        let UnfinishedQuery { selector, after, limit, known_total } = query;
         selector.check().and(check_filters(after))?;
         let position = after.as_deref().map(|cursor| {
             let parts = Vec::from_iter(cursor.split(SEPARATOR).map(str::to_owned));
@@ -150,8 +160,11 @@ impl<DB: Backend> Admin<DB> {
                 break;
             }
         }
-        let (total, next) =
-            (self.total(clock, selector).await?, after.map(|it| it.join(SEPARATOR)));
+        let total = match known_total {
+            Some(total) => *total,
+            None => self.total(clock, selector).await?,
+        };
+        let next = after.map(|it| it.join(SEPARATOR));
         Ok(UnfinishedPage { now: at(clock.now), total, work, next })
     }
 

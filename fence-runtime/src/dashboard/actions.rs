@@ -17,7 +17,11 @@ use super::{
     pages::{self, Page, View, confirm::Facts},
     source::Command,
 };
-use crate::{admin::StatusQuery, error::ErrorKind, model::lease::LeaseName};
+use crate::{
+    admin::{Selector, StatusQuery},
+    error::ErrorKind,
+    model::lease::LeaseName,
+};
 
 #[derive(Deserialize)]
 pub(super) struct Confirmation {
@@ -61,6 +65,7 @@ impl Dashboard {
     pub(super) async fn confirmation(&self, view: View<'_>) -> Result<Page, Failure> {
         let (link, mut facts) = (view.link, Facts::default());
         let action = self.allowed(link)?;
+        let mut selected = None;
         if let Some(lease) = link.lease.clone().map(LeaseName::new).transpose()? {
             facts.lease = Some(self.report(&lease).await?);
             if let (Action::Rerun, Some(key)) = (action, &link.key) {
@@ -71,7 +76,9 @@ impl Dashboard {
                     };
             }
         } else if let Some(job) = &link.job {
-            facts.job = self.job(job).await?.jobs.pop();
+            let page = self.source.job_counts(&Selector::all().job(job)).await?;
+            let page = selected.insert(self.if_known(job, page).await?);
+            facts.job = page.jobs.last().cloned();
         }
         if action == Action::Retry {
             facts.work = Some(self.source.unfinished(&link.selector()?.with_dismissed()).await?);
@@ -84,7 +91,11 @@ impl Dashboard {
             facts.open = Some((now, self.source.open_work(&link.selector()?).await?));
         }
         if action == Action::Retry {
-            let jobs = self.source.jobs(&link.selector()?).await?.jobs.into_iter();
+            let page = match selected {
+                Some(page) => page,
+                None => self.source.job_counts(&link.selector()?).await?,
+            };
+            let jobs = page.jobs.into_iter();
             let others = jobs.filter(|it| it.unfinished > 0 && it.job != link.job);
             facts.later_names = others.filter_map(|it| it.job).collect();
         }

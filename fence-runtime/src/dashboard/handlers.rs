@@ -57,7 +57,7 @@ pub(super) async fn in_time<T>(
     read: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     tokio::time::timeout(PAGE_TIMEOUT, read).await.unwrap_or_else(|_| {
-        let message = format!("the database did not respond within {PAGE_TIMEOUT:?}");
+        let message = format!("timed out: the database did not respond within {PAGE_TIMEOUT:?}");
         Err(Failure(StatusCode::SERVICE_UNAVAILABLE, message))
     })
 }
@@ -78,7 +78,9 @@ impl Dashboard {
             }
             (None, _) if link.lists_leases() => self.leases(view).await?,
             (None, Some(job)) => {
-                let (jobs, periods) = (self.job(job).await?, self.source.periods(job).await?);
+                let jobs = self.source.jobs(&Selector::all().job(job)).await?;
+                let jobs = self.if_known(job, jobs).await?;
+                let periods = self.source.periods(job).await?;
                 let work = self.source.unfinished(&link.selector()?).await?;
                 let late = self.late_entries(job, &jobs).await?;
                 pages::job::page(view, job, &jobs, &periods, &work, &late)
@@ -135,9 +137,8 @@ impl Dashboard {
         Ok(pages::leases::page(view, &counts, &status, jobs.as_ref()))
     }
 
-    /// It has no row for a job that only the history knows.
-    pub(super) async fn job(&self, job: &str) -> Result<JobsPage, Failure> {
-        let page = self.source.jobs(&Selector::all().job(job)).await?;
+    /// Rejects an unknown job. The page has no row for one that only the history knows.
+    pub(super) async fn if_known(&self, job: &str, page: JobsPage) -> Result<JobsPage, Failure> {
         if page.jobs.is_empty() && !self.source.knows_job(job).await? {
             let message = format!("There is no job {}. Check its name.", quoted(job, 100));
             return Err(Failure(StatusCode::NOT_FOUND, message));

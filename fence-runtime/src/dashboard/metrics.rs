@@ -34,13 +34,14 @@ const GAUGES: [Gauge; 6] = [
 /// An error has no gauges, so that an unknown state does not look healthy.
 pub(super) async fn show(State(dashboard): State<Dashboard>) -> Response {
     let selector = Selector::all();
-    let cause = match in_time(async { Ok(dashboard.source.jobs(&selector).await?) }).await {
-        Ok(page) if page.has_schedules => {
+    let cause = match in_time(async { Ok(dashboard.source.job_counts(&selector).await) }).await {
+        Ok(Ok(page)) if page.has_schedules => {
             let kind = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
             return (kind, render(&page, dashboard.label.as_deref())).into_response();
         }
-        Ok(_) => "the schedule tables are missing: run `fence migrate`\n",
-        Err(_) => "the database could not be read: `fence jobs` shows why\n",
+        Ok(Ok(_)) => "the schedule tables are missing: run `fence migrate`\n",
+        Ok(Err(_)) => "the database could not be read: `fence jobs` shows why\n",
+        Err(_) => "reading the database timed out\n",
     };
     (StatusCode::SERVICE_UNAVAILABLE, cause).into_response()
 }

@@ -41,6 +41,7 @@ pub(crate) trait Source: Send + Sync {
     fn lease<'a>(&'a self, lease: &'a LeaseName) -> Reply<'a, Option<LeaseReport>>;
     fn history<'a>(&'a self, query: &'a HistoryQuery) -> Reply<'a, HistoryPage>;
     fn jobs<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage>;
+    fn job_counts<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage>;
     fn knows_job<'a>(&'a self, job: &'a str) -> Reply<'a, bool>;
     fn periods<'a>(&'a self, job: &'a str) -> Reply<'a, RecentPeriods>;
     fn unfinished<'a>(&'a self, selector: &'a Selector) -> Reply<'a, UnfinishedSummary>;
@@ -73,6 +74,10 @@ impl<DB: Backend> Source for Admin<DB> {
 
     fn jobs<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage> {
         Box::pin(self.jobs(selector))
+    }
+
+    fn job_counts<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage> {
+        Box::pin(self.job_counts(selector))
     }
 
     fn knows_job<'a>(&'a self, job: &'a str) -> Reply<'a, bool> {

@@ -68,7 +68,8 @@ pub(crate) async fn list(
 ) -> Result<(Report, UnfinishedSummary)> {
     let summary = call!(admin, unfinished_summary(selector))?;
     let UnfinishedSummary { now, total, errors, obstacles, .. } = &summary;
-    let (mut query, mut work) = (UnfinishedQuery::from(selector.clone()), Vec::new());
+    let mut query = UnfinishedQuery::from(selector.clone()).known_total(*total);
+    let mut work = Vec::new();
     let has_more = loop {
         query = query.limit(limit - work.len());
         let page = call!(admin, unfinished(&query))?;
