@@ -20,6 +20,7 @@ mod protection;
 mod raise_floor;
 mod raise_floor_races;
 mod reading;
+mod scale;
 mod setup;
 mod slow_reports;
 mod support;
