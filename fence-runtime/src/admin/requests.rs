@@ -21,7 +21,7 @@ use crate::{
         request::request_key,
         rows::{JobState, NEW, ScheduleRow, WorkKind, WorkRow},
         snapshot::{Snapshot, Target},
-        unit::dismissed_with_steps,
+        unit::closed_with_steps,
     },
     text::command,
 };
@@ -177,7 +177,7 @@ fn decide(
         Phase::Dismissed(_) | Phase::Cancelled
             if snapshot.has_dismissed_steps() && !wish.is_afresh =>
         {
-            return Err(dismissed_with_steps(wish.lease.as_str(), key).of_lease(wish.lease));
+            return Err(closed_with_steps(row).of_lease(wish.lease));
         }
         // A later success has made up for it. With an ordinal, its schedule would drop it again.
         Phase::Stopped | Phase::Refused if row.cause.is_none() => {

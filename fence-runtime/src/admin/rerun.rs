@@ -21,7 +21,7 @@ use crate::{
         phase::Phase,
         rows::{WorkKind, WorkRow},
         snapshot::Target,
-        unit::dismissed_with_steps,
+        unit::closed_with_steps,
     },
     text::command,
 };
@@ -57,8 +57,8 @@ impl<DB: Backend> Admin<DB> {
     /// repeats work that is done; [`retry`](Self::retry) does not.
     ///
     /// An occurrence that was never due, is waiting for its first run or is running is an error. So
-    /// is one that was dismissed after it had committed steps. If a request for it is pending, that
-    /// one is returned, and its backoff ends.
+    /// is one that was dismissed or cancelled after it had committed steps. If a request for it is
+    /// pending, that one is returned, and its backoff ends.
     pub async fn rerun(
         &self,
         lease: &LeaseName,
@@ -102,8 +102,8 @@ impl<DB: Backend> Admin<DB> {
             let once = once.filter(|it| job.is_none_or(|job| job == it.job));
             let new = match once {
                 Some(row) if wish.is_afresh => row.clone(),
-                Some(_) if unit.has_dismissed_steps() => {
-                    return Err(dismissed_with_steps(lease.as_str(), text).of_lease(lease));
+                Some(row) if unit.has_dismissed_steps() => {
+                    return Err(closed_with_steps(row).of_lease(lease));
                 }
                 _ => {
                     let (_, new, stored) = self.resolve(lease, job, text).await?;
@@ -141,9 +141,10 @@ impl<DB: Backend> Admin<DB> {
         let entries = self.history(&entries).await?.entries;
         let has_succeeded = (conflict.is_none() && self.is_done(lease, &new.work_key).await?)
             || entries.iter().any(|it| it.outcome == HistoryOutcome::Succeeded);
-        let recorded = entries
-            .into_iter()
-            .find(|it| !it.outcome.is_action() || it.outcome == HistoryOutcome::Dismiss);
+        let recorded = entries.into_iter().find(|it| {
+            !it.outcome.is_action()
+                || matches!(it.outcome, HistoryOutcome::Dismiss | HistoryOutcome::Cancel)
+        });
         let with = |what: String, detail: Option<String>| {
             detail.map_or(what.clone(), |it| format!("{what}: {it}"))
         };

@@ -25,7 +25,7 @@ use crate::{
     model::name_rules::{ROW_ADVICE, check_step},
     plan::{
         phase::Phase as WorkPhase,
-        unit::{cancelled, dismissed_with_steps},
+        unit::{cancelled, closed_with_steps},
     },
     run_state::{Event, Request, RunState, loss::Loss},
     state::{active_run::Run, shared::Shared, ticket::Ticket},
@@ -169,7 +169,7 @@ pub(crate) async fn load<DB: Backend>(
         return Err(id.named_in(cancelled(id.name.as_str(), key)));
     }
     if is_dismissed && !records.is_empty() {
-        return Err(id.named_in(dismissed_with_steps(id.name.as_str(), key)));
+        return Err(id.named_in(closed_with_steps(&row)));
     }
     id.late.has_steps.store(true, SeqCst);
     if let Some(new) = new {

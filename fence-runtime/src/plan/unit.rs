@@ -15,10 +15,13 @@ use crate::{
     text::{command::action, quoted},
 };
 
-/// The error for dismissed work that has records of steps.
-pub(crate) fn dismissed_with_steps(lease: &str, key: &str) -> Error {
+/// The error for dismissed or cancelled work that has records of steps.
+pub(crate) fn closed_with_steps(row: &WorkRow) -> Error {
+    let lease = row.lease_name.as_str();
+    let key = row.work_key.as_str();
+    let closed = if row.phase() == Phase::Cancelled { "cancelled" } else { "dismissed" };
     let message = format!(
-        "the work {} was dismissed after it had committed steps. Continue after those with {}, or \
+        "the work {} was {closed} after it had committed steps. Continue after those with {}, or \
          repeat them with {}",
         quoted(key, 190),
         action("retry", &[lease], Some(("key", key))),
@@ -95,7 +98,7 @@ fn plan_row(snapshot: &Snapshot, rules: Rules<'_>, mut row: WorkRow) -> Plan {
             return Step::ReadDetails.into();
         }
         Phase::Dismissed(_) if snapshot.has_dismissed_steps() => {
-            Step::Fail(dismissed_with_steps(&row.lease_name, &row.work_key))
+            Step::Fail(closed_with_steps(&row))
         }
         Phase::Stopped | Phase::Refused if rules.backs_off() && !rules.reopens(&row) => given_up,
         _ if rules.is_attempted(&row) => Step::Wait { until: None, why: Idle::NotDue },
