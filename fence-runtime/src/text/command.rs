@@ -14,6 +14,8 @@ pub(crate) fn command(verb: &str, operands: &[&str], options: &str) -> String {
     let words = Vec::from_iter(operands.iter().map(|operand| word(operand))).join(" ");
     if operands.iter().any(|operand| operand.starts_with('-')) {
         format!("`fence {verb}{options} -- {words}`")
+    } else if operands.is_empty() {
+        format!("`fence {verb}{options}`")
     } else {
         format!("`fence {verb} {words}{options}`")
     }

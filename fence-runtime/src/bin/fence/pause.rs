@@ -1,11 +1,15 @@
 //! `pause` and `resume`.
 
-use fence_runtime::admin::{JobsPage, LeaseReport, Selector};
+use fence_runtime::{
+    LeaseName,
+    admin::{JobsPage, LeaseReport, Selector},
+};
 use serde_json::json;
 
 use crate::{
     action_args::PauseArgs,
     actions::{holder, recorded},
+    command,
     database::{AnyAdmin, call},
     exit::Result,
     output::{Report, count, log},
@@ -58,7 +62,7 @@ pub(crate) async fn resume(admin: &AnyAdmin, args: &PauseArgs) -> Result<Report>
                 call!(admin, resume(name, reason))?;
             }
             if before.as_ref().is_some_and(|it| it.job_pause.is_some()) {
-                log("warning: its job, or everything, is paused too: see `fence jobs`");
+                warn_of_job_pauses(admin, name).await;
             }
             (lease.as_str(), was_paused)
         }
@@ -77,6 +81,28 @@ pub(crate) async fn resume(admin: &AnyAdmin, args: &PauseArgs) -> Result<Report>
         (false, None) => report(args, "unchanged", format!("There is no pause of {subject}.")),
     };
     Ok(recorded(admin, report).await)
+}
+
+/// Names the pauses that still stop the jobs of a lease.
+async fn warn_of_job_pauses(admin: &AnyAdmin, lease: &LeaseName) {
+    let Ok(mut page) = call!(admin, jobs(&Selector::all().lease(lease))) else {
+        log("warning: its job, or everything, is paused too: see `fence jobs`");
+        return;
+    };
+    if page.paused.is_some() {
+        log("warning: everything is still paused: run `fence resume --all -m REASON`");
+    }
+    // The page also has the paused jobs of other leases.
+    page.jobs.retain(|it| it.leases > 0);
+    let paused = page.jobs.iter().filter(|it| it.pause.is_some());
+    let mut names = Vec::from_iter(paused.filter_map(|it| it.job.clone()));
+    if names.is_empty() {
+        names.extend(paused_other_name(admin, &page).await);
+    }
+    for name in names {
+        let resume = command::action("resume", &[], Some(("job", &name)));
+        log(&format!("warning: the job {name} is still paused on all its leases: run {resume}"));
+    }
 }
 
 /// The action has succeeded, so an error here must not fail the command.

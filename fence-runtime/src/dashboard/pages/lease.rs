@@ -40,7 +40,13 @@ pub(crate) fn page(
         }
         @if let Some(reason) = paused { p.callout.held { b { "Paused: " } (reason) } }
         @if let Some(reason) = &report.job_pause {
-            p.callout.held { b { "Job paused: " } (reason) }
+            p.callout.held {
+                b { "Job paused: " } (reason)
+                small {
+                    "Resuming the lease does not end this pause. See the "
+                    a href="?" { "list of jobs" } "."
+                }
+            }
         }
         (facts(report))
         @if !report.jobs.is_empty() {
