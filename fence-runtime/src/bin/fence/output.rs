@@ -12,7 +12,7 @@ use crate::{
 
 /// How many characters a long detail keeps of its start, and of its end.
 const DETAIL_START: usize = 80;
-const DETAIL_END: usize = 120;
+const DETAIL_END: usize = 200;
 
 /// The result of a command in both formats.
 pub(crate) struct Report {
