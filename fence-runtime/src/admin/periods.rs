@@ -6,9 +6,12 @@ use super::{Admin, Selector};
 use crate::{
     backend::{
         Backend,
-        admin::periods::{self, KeyCount, KeyState},
+        admin::{
+            health::Clock,
+            periods::{self, KeyCount, KeyState},
+        },
     },
-    error::Error,
+    error::{Error, ErrorKind},
     model::schedule::Schedule,
     order::Order,
     plan::rows::CONTINUOUS,
@@ -28,11 +31,15 @@ pub struct RecentPeriods {
     pub has_other_schedules: bool,
     /// Up to 14 occurrences of that schedule, oldest first, from the first that has any work.
     pub periods: Vec<PeriodCounts>,
+    /// From the shortest to the longest `delay` of the leases with that schedule, in microseconds.
+    #[cfg(feature = "dashboard")]
+    #[serde(skip)]
+    pub(crate) delays: Option<std::ops::RangeInclusive<i64>>,
 }
 
-/// The work of one occurrence on all leases. What is in none of the counts has not started, was
-/// dismissed or skipped, or has a completion record that was
-/// [pruned](crate::Fence::prune).
+/// The work of one occurrence on all leases. What is in none of the counts has not started, or
+/// was skipped. Without the history, it may also have failed or been dismissed, or have a
+/// completion record that was [pruned](crate::Fence::prune).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -51,24 +58,40 @@ pub struct PeriodCounts {
 
 impl<DB: Backend> Admin<DB> {
     /// Counts how the latest periods of a job went. It needs no history.
+    ///
+    /// A job that is not required keeps no rows of its older failed periods. Those, and periods
+    /// whose completion record is pruned, are counted if the newest 10,000 entries of the history
+    /// have them under this job name. For up to 20 leases, only their own entries are searched.
     pub async fn recent_periods(&self, job: &str) -> Result<RecentPeriods, Error> {
         let selector = Selector::all().job(job);
         selector.check()?;
         let (clock, filter) = (&self.require_schedules("a job's periods").await?, &selector.0);
         let schedules = self.read(periods::schedules(&self.tables, clock, filter)).await?;
-        let Some(schedule) = schedules.first().and_then(|it| Schedule::parse(&it.0).ok()) else {
-            let continuous = schedules.into_iter().map(|it| it.0).find(|it| it == CONTINUOUS);
+        let Some(schedule) = schedules.first().and_then(|it| Schedule::parse(&it.schedule).ok())
+        else {
+            let continuous =
+                schedules.into_iter().map(|it| it.schedule).find(|it| it == CONTINUOUS);
             return Ok(RecentPeriods { schedule: continuous, ..RecentPeriods::default() });
         };
-        let delay = schedules.first().map_or(0, |it| it.1);
+        let commonest = &schedules[0];
+        let delay = *commonest.delays.start();
         // Leases in a zone further east may have reached the next key.
         let past = successors(schedule.after(clock.now - delay), |it| schedule.latest(it.at - 1));
+        let past = Vec::from_iter(past.take(PERIODS + 1));
+        let since = past.last().map_or(clock.now, |it| it.at);
         let period = |key: String| PeriodCounts { work_key: key, ..PeriodCounts::default() };
-        let mut periods = Vec::from_iter(past.take(PERIODS + 1).map(|it| period(it.key)));
+        let mut periods = Vec::from_iter(past.into_iter().map(|it| period(it.key)));
         periods.order_by(|a, b| a.work_key.cmp(&b.work_key));
         let first = periods.first().map(|it| it.work_key.clone()).unwrap_or_default();
         for select in periods::keys(&self.tables, clock, filter, &first) {
             self.read(select).await?.iter().for_each(|count| add(&mut periods, count));
+        }
+        let leases = schedules.iter().map(|it| it.leases).sum();
+        let has_gaps = periods.iter().rev().skip(1).any(|it| it.total() < leases);
+        if has_gaps {
+            for count in self.recorded_keys(clock, job, since).await? {
+                add(&mut periods, &count);
+            }
         }
         periods.pop_if(|next| next.total() == 0);
         let start = periods.iter().position(|it| it.total() > 0).unwrap_or(periods.len());
@@ -76,7 +99,24 @@ impl<DB: Backend> Admin<DB> {
             schedule: Some(schedule.text().to_owned()),
             has_other_schedules: schedules.len() > 1,
             periods: periods.split_off(start.max(periods.len().saturating_sub(PERIODS))),
+            #[cfg(feature = "dashboard")]
+            delays: Some(commonest.delays.clone()),
         })
+    }
+
+    async fn recorded_keys(
+        &self,
+        clock: &Clock,
+        job: &str,
+        since: i64,
+    ) -> Result<Vec<KeyCount>, Error> {
+        let selector = Selector::all().job(job);
+        let leases = self.read(periods::some_leases(&self.tables, clock, &selector.0)).await?;
+        match self.read(periods::recorded_keys(&self.tables, clock, job, &leases, since)).await {
+            // A login may see the jobs, but not the history.
+            Err(error) if error.kind() == ErrorKind::Schema => Ok(Vec::new()),
+            counts => counts,
+        }
     }
 }
 

@@ -1,14 +1,22 @@
 //! Counts a job's leases by work key, for the picture of its recent periods.
 
+use std::ops::RangeInclusive;
+
 use self::KeyState::{Done, Failed, Running, Unfinished};
 use super::{
     Row, Select, Sql, Tables, delays,
     health::{self, Clock, Work, is_shown},
+    join,
     unfinished::Filter,
 };
+use crate::model::status_names::HistoryOutcome;
 
 /// The most keys that a query returns. Only a job with a schedule for each tenant has as many.
 const KEYS: usize = 50_000;
+/// The history has no index on jobs, so only this many of its newest entries are searched.
+const SEARCHED_ENTRIES: usize = 10_000;
+/// For a job with at most this many leases, the search skips the entries of other leases.
+const FEW_LEASES: usize = 20;
 
 /// How many leases have this key, or this range of keys, in one state.
 pub(crate) struct KeyCount {
@@ -40,22 +48,40 @@ fn decode<P: Sql>(row: &Row<P>) -> Result<KeyCount, sqlx::Error> {
     })
 }
 
-/// The commonest valid schedules, each with the shortest delay of its leases.
+/// The leases of a job that have one schedule.
+pub(crate) struct ScheduleCount {
+    pub(crate) schedule: String,
+    pub(crate) leases: u64,
+    pub(crate) delays: RangeInclusive<i64>,
+}
+
+/// The commonest valid schedules.
 pub(crate) fn schedules<P: Sql>(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
-) -> Select<P, (String, i64)> {
+) -> Select<P, ScheduleCount> {
     let sql = format!(
-        "SELECT s.schedule AS schedule, COUNT(*) AS n, {} AS start_delay FROM {} s{} WHERE {} \
+        "SELECT s.schedule AS schedule, COUNT(*) AS n, {} AS shortest, {} AS longest \
+         FROM {} s{} WHERE {} \
          AND s.state NOT IN ('rejected', 'damaged') AND s.schedule IS NOT NULL \
          GROUP BY s.schedule ORDER BY 2 DESC, 1 LIMIT 2",
         P::to_integer(&format!("MIN({})", delays::length(clock))),
+        P::to_integer(&format!("MAX({})", delays::length(clock))),
         tables.schedules(),
         delays::join::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "s")
     );
-    Select { sql, decode: |row| Ok((row.text("schedule")?, row.int("start_delay")?)) }
+    Select {
+        sql,
+        decode: |row| {
+            Ok(ScheduleCount {
+                schedule: row.text("schedule")?,
+                leases: row.count("n")?,
+                delays: row.int("shortest")?..=row.int("longest")?,
+            })
+        },
+    }
 }
 
 /// The queries for the keys from `first` on.
@@ -98,4 +124,75 @@ pub(crate) fn keys<P: Sql>(
     );
     [completed, open]
         .map(|sql| Select { sql: format!("{sql} ORDER BY 1 DESC LIMIT {KEYS}"), decode })
+}
+
+/// The job's leases, or some of them if it has more than [`FEW_LEASES`].
+pub(crate) fn some_leases<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    filter: &Filter,
+) -> Select<P, String> {
+    let sql = format!(
+        "SELECT DISTINCT s.lease_name AS lease_name FROM {} s WHERE {} LIMIT {}",
+        tables.schedules(),
+        filter.scope::<P>(tables, clock, "s"),
+        FEW_LEASES + 1
+    );
+    Select { sql, decode: |row| row.text("lease_name") }
+}
+
+/// The entries to search. With each failure, they include any later success on its lease.
+fn newest_entries<P: Sql>(tables: &Tables, leases: &[String], since: i64) -> String {
+    let newest = |index: &str, condition: &str, limit: usize| {
+        format!(
+            "SELECT * FROM (SELECT h.lease_name, h.job, h.work_key, h.outcome FROM {} h{} \
+                WHERE h.started_at >= {since}{condition} \
+                ORDER BY h.started_at DESC LIMIT {limit}) newest",
+            tables.history(),
+            P::force_index(index)
+        )
+    };
+    if !(1..=FEW_LEASES).contains(&leases.len()) {
+        return newest("by_time", "", SEARCHED_ENTRIES);
+    }
+    let of_leases = leases.iter().map(|lease| {
+        let condition = format!(" AND h.lease_name = {}", P::key(lease));
+        newest("by_lease", &condition, SEARCHED_ENTRIES / leases.len())
+    });
+    Vec::from_iter(of_leases).join(" UNION ALL ")
+}
+
+/// The failed and the completed work that [`keys`] does not count, because only the history still
+/// has it. `leases` is the result of [`some_leases`].
+pub(crate) fn recorded_keys<P: Sql>(
+    tables: &Tables,
+    clock: &Clock,
+    job: &str,
+    leases: &[String],
+    since: i64,
+) -> Select<P, KeyCount> {
+    let [done, failed] = [Done, Failed].map(|it| it as u8);
+    let ended = format!(
+        "SELECT e.lease_name AS lease_name, e.work_key AS work_key, \
+            MIN(CASE WHEN e.outcome = 'succeeded' THEN {done} ELSE {failed} END) AS state \
+         FROM ({}) e WHERE e.job = {} AND e.work_key LIKE '____-__-__T%' \
+            AND e.outcome IN ('succeeded', {}) \
+         GROUP BY e.lease_name, e.work_key LIMIT {SEARCHED_ENTRIES}",
+        newest_entries::<P>(tables, leases, since),
+        P::key(job),
+        join(HistoryOutcome::FAILURES.iter().map(|outcome| format!("'{outcome}'")))
+    );
+    let sql = format!(
+        "SELECT r.work_key AS first_key, r.work_key AS last_key, NULL AS schedule, \
+            r.state AS state, COUNT(*) AS n FROM ({ended}) r \
+         WHERE (SELECT 1 FROM {} d \
+                WHERE d.lease_name = r.lease_name AND d.work_key = r.work_key) IS NULL \
+            AND (SELECT 1 FROM {} WHERE w.lease_name = r.lease_name AND w.work_key = r.work_key \
+                AND {}) IS NULL \
+         GROUP BY r.work_key, r.state",
+        tables.done(),
+        health::work::<P>(tables, clock),
+        is_shown(tables)
+    );
+    Select { sql, decode }
 }

@@ -23,8 +23,8 @@ pub(super) fn section(view: View<'_>, job: &str, recent: &RecentPeriods, leases:
                 h2 { "Recent periods" }
                 .row.end.legend {
                     @for (tone, text) in PARTS.into_iter().rev() { small.(tone) { (text) } }
-                    small.none title="Not started, dismissed, or its record was pruned" {
-                        "no record"
+                    small.none title="No success is recorded. Old records are pruned" {
+                        "not done"
                     }
                 }
             }
@@ -40,7 +40,7 @@ fn bar(view: View<'_>, job: &str, period: &PeriodCounts, full: u64) -> Markup {
     let parts = PARTS.iter().zip(counts).filter(|it| it.1 > 0);
     let parts = Vec::from_iter(parts.map(|((_, text), n)| format!("{} {text}", count(n))));
     let summary =
-        format!("{key}: {}", if parts.is_empty() { "no record".into() } else { parts.join(", ") });
+        format!("{key}: {}", if parts.is_empty() { "not done".into() } else { parts.join(", ") });
     let (stack, link) =
         (heights.iter().sum::<u64>(), Link { key: Some(key.clone()), ..Link::job(job) });
     let top = HEIGHT.saturating_sub(stack);

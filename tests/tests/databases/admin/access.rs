@@ -70,6 +70,16 @@ async fn a_missing_privilege_never_looks_healthy<D: TestDb>(db: D) {
     assert_eq!(admin.status(&all).await.unwrap().leases[0].health, Health::Overdue);
     admin.history(&HistoryQuery::new()).await.unwrap();
 
+    // A job's periods do not need the history. On MySQL and MariaDB, every report does.
+    rig.db.sql(format!("REVOKE SELECT ON fenced_job_history FROM {user}")).await;
+    let job = &rig.report("a").await.jobs[0].job;
+    if D::NAME == "postgres" {
+        assert!(admin.recent_periods(job).await.unwrap().schedule.is_some());
+    } else {
+        assert_fails(admin.counts(&all).await, ErrorKind::Schema, "fenced_job_history");
+    }
+    grant("SELECT", "history").await;
+
     grant("INSERT, UPDATE", "leases").await;
     assert_fails(admin.pause(&name("a"), "why").await, ErrorKind::Schema, "fenced_job_history");
     assert_eq!(rig.report("a").await.health, Health::Overdue);
