@@ -56,3 +56,19 @@ pub(super) fn is_latest_due<P: Sql>(tables: &Tables, clock: &Clock) -> String {
         clock.now
     )
 }
+
+/// When the next period of `s` may start. A period that has ended and waits for its delay has a
+/// row, and `next_due_at` is already past it.
+pub(super) fn next_start<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+    if !clock.has_delays {
+        return "s.next_due_at".to_owned();
+    }
+    format!(
+        "COALESCE((SELECT MIN(o.period_end) FROM {} \
+            WHERE o.lease_name = s.lease_name AND o.schedule_id = s.schedule_id \
+            AND o.ordinal IS NOT NULL AND o.state = 'waiting' AND o.owner_token IS NULL) \
+            + y.start_delay, s.next_due_at + {})",
+        by_key::<P>(tables.work(), "o"),
+        length(clock)
+    )
+}

@@ -35,7 +35,7 @@ pub(crate) fn of_jobs<P: Sql>(
         is_shown(tables)
     );
     let next_start =
-        format!("CASE WHEN s.state = 'active' THEN s.next_due_at + {} END", delays::length(clock));
+        format!("CASE WHEN s.state = 'active' THEN {} END", delays::next_start::<P>(tables, clock));
     let sql = format!(
         "SELECT {}, {outcome} AS outcome, {retry_at} AS retry_at, {} AS next_start FROM {from} \
          JOIN ({ranked}) r ON r.lease_name = w.lease_name AND r.work_key = w.work_key \
