@@ -78,6 +78,9 @@ pub struct JobSummary {
     pub conflicts: u64,
     /// Its units of [unfinished work](Admin::unfinished).
     pub unfinished: u64,
+    /// Of the leases in `given_up`, those that have unfinished work.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(super) unfinished_leases: u64,
     /// Its units that are waiting or running, which [`cancel`](Admin::cancel) would stop.
     pub open_work: u64,
     /// Its pending triggers, reruns and retries.
@@ -277,6 +280,7 @@ impl JobSummary {
             with_pause: sum(|it| it.with_pause),
             retired: sum(|it| it.retired),
             unfinished: sum(|it| it.unfinished),
+            unfinished_leases: sum(|it| it.unfinished_leases),
             conflicts: sum(|it| it.conflicts),
             open_work: sum(|it| it.open_work),
             latest_failure: None,

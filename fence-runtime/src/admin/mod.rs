@@ -29,6 +29,7 @@ mod jobs;
 mod lease_status;
 mod occurrences;
 mod open_work;
+mod parts;
 mod pauses;
 mod periods;
 #[cfg(feature = "testing")]
@@ -61,6 +62,8 @@ pub use history::{HistoryEntry, HistoryPage, HistoryQuery};
 pub use jobs::{Failure, JobSummary, JobsPage, MAX_JOBS};
 pub use lease_status::LeaseStatus;
 pub use open_work::OpenWork;
+#[doc(hidden)]
+pub use parts::Part;
 pub use periods::{PeriodCounts, RecentPeriods};
 pub use report::{Counts, JobStatus, LeaseReport, Request, StatusPage};
 pub use rerun::PastOccurrence;

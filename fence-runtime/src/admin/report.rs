@@ -173,6 +173,9 @@ pub struct Counts {
     pub with_retired_job: u64,
     /// Their units of [unfinished work](super::Admin::unfinished).
     pub unfinished: u64,
+    /// Of the leases in `given_up`, those that have unfinished work.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(super) unfinished_leases: u64,
 }
 
 impl Counts {

@@ -182,7 +182,8 @@ impl<DB: Backend> Admin<DB> {
         let rows = self.read(status::counts(&self.tables, clock, &query.names)).await?;
         let facts = self.read(status::facts(&self.tables, clock, &query.names)).await?;
         let [with_pause, with_retired_job, unfinished] = facts.first().copied().unwrap_or_default();
-        let of = |health| rows.iter().filter(|row| row.0 == health).map(|row| row.1).sum();
+        let with = |health| rows.iter().filter(move |row| row.health == health);
+        let of = |health| with(health).map(|row| row.leases).sum();
         let mut counts = Counts {
             now: at(clock.now),
             total: of(None),
@@ -195,6 +196,7 @@ impl<DB: Backend> Admin<DB> {
             with_pause,
             with_retired_job,
             unfinished,
+            unfinished_leases: with(Some(Health::GivenUp)).map(|row| row.listed).sum(),
         };
         counts.ok = counts.total.saturating_sub(counts.attention() + counts.running);
         Ok(counts)

@@ -83,7 +83,8 @@ impl Dashboard {
                 let periods = self.source.periods(job).await?;
                 let work = self.source.unfinished(&link.selector()?).await?;
                 let late = self.late_entries(job, &jobs).await?;
-                pages::job::page(view, job, &jobs, &periods, &work, &late)
+                let lease = self.lease_to_trigger(&jobs).await?;
+                pages::job::page(view, job, &jobs, &periods, &work, &late, lease.as_deref())
             }
             (None, None) => match self.source.jobs(&Selector::all()).await? {
                 jobs if jobs.jobs.iter().any(|it| it.job.is_some()) || jobs.paused.is_some() => {
@@ -92,6 +93,17 @@ impl Dashboard {
                 _ => self.leases(view).await?,
             },
         })
+    }
+
+    /// The job's only lease, if the job accepts a trigger there.
+    async fn lease_to_trigger(&self, page: &JobsPage) -> Result<Option<String>, Error> {
+        // Only a job with a schedule tracks its success.
+        let summary = page.jobs.first().filter(|it| it.leases == 1 && it.tracks_success);
+        let Some(job) = summary.and_then(|it| it.job.as_ref()) else { return Ok(None) };
+        let leases = self.source.status(&StatusQuery::new().job(job)).await?.leases;
+        let accepts =
+            |lease: &LeaseReport| lease.jobs.iter().any(|it| it.job == *job && it.accepts_trigger);
+        Ok(leases.into_iter().find(accepts).map(|lease| lease.name))
     }
 
     /// The schedules of a job on the first leases where it is overdue.

@@ -24,3 +24,4 @@ mod scale;
 mod setup;
 mod slow_reports;
 mod support;
+mod wording;

@@ -2,7 +2,7 @@
 
 use super::{
     Row, Select, Sql, Tables, by_key, conflicts, delays,
-    health::{self, Clock, FAILING, IS_RETIRED, Work, is_shown},
+    health::{self, Clock, FAILING, GIVEN_UP, IS_RETIRED, Work, is_shown},
     look_up,
     unfinished::Filter,
 };
@@ -21,6 +21,7 @@ pub(crate) struct JobPart {
     pub(crate) with_pause: u64,
     pub(crate) late: u64,
     pub(crate) unfinished: u64,
+    pub(crate) unfinished_leases: u64,
     pub(crate) open_work: u64,
     pub(crate) conflicts: u64,
     pub(crate) requests: u64,
@@ -30,7 +31,8 @@ pub(crate) struct JobPart {
 }
 
 const COLUMNS: &str = "health leases schedules retired with_pause late unfinished open_work \
-                       valid_schedules conflicts requests requested_at next_at succeeded_at";
+                       valid_schedules conflicts requests requested_at next_at succeeded_at \
+                       unfinished_leases";
 
 fn select<P: Sql>(job: &str, known: &[(&str, &str)], rest: &str) -> Select<P, JobPart> {
     let column = |name: &str| {
@@ -52,6 +54,7 @@ fn decode<P: Sql>(row: &Row<P>) -> Result<JobPart, sqlx::Error> {
         with_pause: count("with_pause")?,
         late: count("late")?,
         unfinished: count("unfinished")?,
+        unfinished_leases: count("unfinished_leases")?,
         open_work: count("open_work")?,
         conflicts: count("conflicts")?,
         requests: count("requests")?,
@@ -180,6 +183,10 @@ fn notable<P: Sql>(
             ("with_pause", "SUM(j.with_pause)"),
             ("late", "SUM(j.late)"),
             ("unfinished", "SUM(j.unfinished)"),
+            (
+                "unfinished_leases",
+                &format!("COUNT(CASE WHEN j.health = {GIVEN_UP} AND j.unfinished > 0 THEN 1 END)"),
+            ),
             ("open_work", "SUM(j.open_work)"),
             ("next_at", "MIN(j.retry)"),
         ],

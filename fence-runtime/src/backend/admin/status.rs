@@ -137,31 +137,35 @@ pub(crate) fn names<P: Sql>(
     Select { sql, decode: |row| Ok((None, row.text("name")?)) }
 }
 
-/// A table of `name` and `health`. Unless `with_ok`, it lacks most healthy leases.
+/// A table of `name`, `health` and `is_listed`. Unless `with_ok`, it lacks most healthy leases.
 fn ranked<P: Sql>(tables: &Tables, clock: &Clock, filter: &NameFilter, with_ok: bool) -> String {
     let only = |test: String| if with_ok { String::new() } else { format!(" AND {test}") };
     let mut rows = format!(
-        "SELECT {} AS name, {} AS health FROM {}{}",
+        "SELECT {} AS name, {} AS health, 0 AS is_listed FROM {}{}",
         P::LEASE_KEY,
         health::of_lease::<P>(tables, clock),
         filter.leases::<P>(tables, clock, None),
         only(health::is_notable_lease::<P>(clock))
     );
     if clock.has_schedules {
+        let Work { health, is_listed, .. } = health::of_work::<P>(tables, clock);
         rows += &format!(
-            " UNION ALL SELECT s.lease_name, {} FROM {} WHERE {}{} \
-             UNION ALL SELECT w.lease_name, {} FROM {} WHERE {} AND {}",
+            " UNION ALL SELECT s.lease_name, {}, 0 FROM {} WHERE {}{} \
+             UNION ALL SELECT w.lease_name, {health}, CASE WHEN {is_listed} THEN 1 ELSE 0 END \
+             FROM {} WHERE {} AND {}",
             health::of_schedule::<P>(tables, clock),
             health::schedules::<P>(tables, clock),
             filter.on::<P>(tables, clock, "s.lease_name", None),
             only(health::is_notable_schedule::<P>(tables, clock)),
-            health::of_work::<P>(tables, clock).health,
             health::work::<P>(tables, clock),
             filter.on::<P>(tables, clock, "w.lease_name", None),
             is_shown(tables)
         );
     }
-    format!("(SELECT u.name AS name, MIN(u.health) AS health FROM ({rows}) u GROUP BY u.name) r")
+    format!(
+        "(SELECT u.name AS name, MIN(u.health) AS health, MAX(u.is_listed) AS is_listed \
+         FROM ({rows}) u GROUP BY u.name) r"
+    )
 }
 
 /// Names ordered by health.
@@ -184,15 +188,23 @@ pub(crate) fn by_health<P: Sql>(
     Select { sql, decode: |row| Ok((Some(health::decode(row)?), row.text("name")?)) }
 }
 
+pub(crate) struct LeaseCount {
+    pub(crate) health: Option<Health>,
+    pub(crate) leases: u64,
+    /// Those of them that have unfinished work.
+    pub(crate) listed: u64,
+}
+
 /// The number of leases of each health but `Ok`. The rows without a health add up to the total.
 pub(crate) fn counts<P: Sql>(
     tables: &Tables,
     clock: &Clock,
     filter: &NameFilter,
-) -> Select<P, (Option<Health>, u64)> {
+) -> Select<P, LeaseCount> {
     let mut sql = format!(
-        "SELECT r.health AS health, COUNT(*) AS n FROM {} WHERE r.health < {} GROUP BY r.health \
-         UNION ALL SELECT NULL, COUNT(*) FROM {}",
+        "SELECT r.health AS health, COUNT(*) AS n, COUNT(NULLIF(r.is_listed, 0)) AS listed \
+         FROM {} WHERE r.health < {} GROUP BY r.health \
+         UNION ALL SELECT NULL, COUNT(*), 0 FROM {}",
         ranked::<P>(tables, clock, filter, false),
         health::OK,
         filter.leases::<P>(tables, clock, None)
@@ -200,14 +212,23 @@ pub(crate) fn counts<P: Sql>(
     if clock.has_schedules {
         // A job that has succeeded has held its lease, so the lease row is counted above.
         sql += &format!(
-            " UNION ALL SELECT NULL, COUNT(DISTINCT s.lease_name) FROM {} \
+            " UNION ALL SELECT NULL, COUNT(DISTINCT s.lease_name), 0 FROM {} \
              WHERE s.succeeded_at IS NULL AND {} AND {} IS NOT TRUE",
             health::schedules::<P>(tables, clock),
             filter.on::<P>(tables, clock, "s.lease_name", None),
             is_used::<P>()
         );
     }
-    Select { sql, decode: |row| Ok((health::decode(row).ok(), row.count("n")?)) }
+    Select {
+        sql,
+        decode: |row| {
+            Ok(LeaseCount {
+                health: health::decode(row).ok(),
+                leases: row.count("n")?,
+                listed: row.count("listed")?,
+            })
+        },
+    }
 }
 
 /// The number of leases that are paused, of those with a retired job, and of unfinished units.

@@ -46,9 +46,8 @@ pub(crate) fn lines(page: &JobsPage, zone: &TimeZone) -> Vec<String> {
 }
 
 fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
-    let word = |health: Health| health.word(job.unfinished);
-    let health = Health::ALL.iter().map(|it| (job.count(*it), word(*it)));
-    let health = health.filter(|it| it.0 > 0).map(|(number, name)| format!("{number} {name}"));
+    let parts = job.parts().into_iter().filter(|it| it.leases > 0);
+    let health = parts.map(|it| format!("{} {}", it.leases, it.word));
     let requests = count(job.requests as usize, "request");
     let details = [
         (job.conflicts > 0)
@@ -69,7 +68,7 @@ fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
     let next = job.next_run.map_or("-".to_owned(), |time| clock.due(time));
     [
         job.job.clone().unwrap_or("(no schedule)".into()),
-        if is_gone { "retired".into() } else { word(job.health).into() },
+        if is_gone { "retired".into() } else { job.health.word(job.unfinished).into() },
         health
             .filter(|_| !is_gone)
             .reduce(|all, next| format!("{all}, {next}"))

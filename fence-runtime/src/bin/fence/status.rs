@@ -82,15 +82,8 @@ pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> 
 }
 
 fn totals(counts: &Counts) -> String {
-    let parts = [
-        (counts.given_up, Health::GivenUp.word(counts.unfinished)),
-        (counts.overdue, "overdue"),
-        (counts.failing, "failing"),
-        (counts.paused, "paused"),
-        (counts.running, "running"),
-        (counts.ok, "ok"),
-    ];
-    let parts = parts.iter().filter(|it| it.0 > 0).map(|(number, name)| format!("{number} {name}"));
+    let parts = counts.parts().into_iter().filter(|it| it.leases > 0);
+    let parts = parts.map(|it| format!("{} {}", it.leases, it.word));
     let retired = match counts.with_retired_job {
         0 => String::new(),
         leases => format!(" {leases} with a retired job."),

@@ -10,10 +10,10 @@ use super::{
 };
 use crate::{
     admin::{
-        Failure, Health, JobStatus, JobSummary, JobsPage, RecentPeriods, UnfinishedSummary,
-        WorkAction,
+        Failure, JobStatus, JobSummary, JobsPage, RecentPeriods, UnfinishedSummary, WorkAction,
     },
     dashboard::link::{Action, Entries, Link},
+    model::delay,
     plan::rows::CONTINUOUS,
 };
 
@@ -25,6 +25,7 @@ pub(crate) fn page(
     periods: &RecentPeriods,
     work: &UnfinishedSummary,
     late: &[JobStatus],
+    lease_to_trigger: Option<&str>,
 ) -> Page {
     let summary = page.jobs.first();
     let pause = summary.and_then(|it| it.pause.as_ref());
@@ -32,12 +33,17 @@ pub(crate) fn page(
     let failure = summary.and_then(|it| it.latest_failure.as_ref());
     // A replica that still runs the job would revive it.
     let seems_removed = late.iter().any(|it| it.actions.contains(&WorkAction::Retire));
+    // A continuous job has this button beside its failure.
+    let to_trigger = lease_to_trigger.filter(|_| !is_continuous(periods));
     let main = html! {
         .row {
             h1 { (name(job)) }
             @if let Some(summary) = summary { (jobs::badge(summary)) }
             .row.end {
                 a.tab href=(Link { history: Some(Entries::All), ..Link::job(job) }) { "History" }
+                @if let Some(lease) = to_trigger {
+                    (view.button(Action::Trigger, lease, Some(job), None))
+                }
                 @if seems_removed { (button(Action::Retire)) }
                 @if summary.is_some_and(|it| it.open_work > 0) { (button(Action::Cancel)) }
                 span { (button(if pause.is_some() { Action::Resume } else { Action::Pause })) }
@@ -76,14 +82,13 @@ fn latest_failure(
 ) -> Markup {
     let Failure { lease, work_key, next_retry, .. } = failure;
     let is_delayed = next_retry.is_some_and(|time| time > page.now);
-    let is_continuous = periods.schedule.as_deref() == Some(CONTINUOUS);
     html! {
         section.card #failure {
             header.row {
                 h2 { "Latest failure, on " a href=(Link::lease(lease)) { (name(lease)) } }
                 @if let Some(key) = work_key { code { (name(key)) } }
                 .row.end {
-                    @if is_delayed && is_continuous {
+                    @if is_delayed && is_continuous(periods) {
                         (view.button(Action::Trigger, lease, Some(job), None))
                     }
                 }
@@ -116,17 +121,25 @@ fn unfinished(view: View<'_>, job: &str, work: &UnfinishedSummary) -> Markup {
     }
 }
 
+fn is_continuous(periods: &RecentPeriods) -> bool {
+    periods.schedule.as_deref() == Some(CONTINUOUS)
+}
+
+fn delay_text(periods: &RecentPeriods) -> Option<String> {
+    let delays = periods.delays.as_ref().filter(|it| *it.end() > 0)?;
+    let up_to = if delays.start() < delays.end() { "up to " } else { "" };
+    Some(format!("delay {up_to}{}", delay::describe(*delays.end())))
+}
+
 fn facts(page: &JobsPage, job: &JobSummary, periods: &RecentPeriods) -> Markup {
-    let of = |health: Health| match health {
-        Health::Paused => job.with_pause,
-        _ => job.count(health),
-    };
+    let parts = job.parts();
     html! {
-        (tiles(&Link::leases(job.job.as_deref()), false, job.leases, job.unfinished, of))
+        (tiles(&Link::leases(job.job.as_deref()), false, job.leases, job.with_pause, &parts))
         section.card #facts aria-label="Job" {
             dl.facts {
                 div { dt { "Schedule" } dd {
                     (periods.schedule.as_deref().unwrap_or("none"))
+                    @if let Some(delay) = delay_text(periods) { " " (delay) }
                     @if periods.has_other_schedules { small { "and others" } }
                     @if job.retired > 0 { small { "retired on " (count(job.retired)) " leases" } }
                 } }

@@ -63,11 +63,12 @@ pub(super) fn next_run(page: &JobsPage, job: &JobSummary) -> Markup {
 
 fn row(view: View<'_>, page: &JobsPage, job: &JobSummary) -> Markup {
     let link = job.job.as_deref().map_or_else(|| Link::leases(None), Link::job);
-    let parts = Health::ALL.iter().map(|it| (*it, job.count(*it)));
-    let parts = Vec::from_iter(parts.filter(|it| it.1 > 0));
-    let text = parts.iter().map(|(it, n)| format!("{} {}", count(*n), it.word(job.unfinished)));
+    let mut parts = job.parts();
+    parts.retain(|it| it.leases > 0);
+    let text = parts.iter().map(|it| format!("{} {}", count(it.leases), it.word));
     // A single lease among thousands must still be visible.
-    let widths = Vec::from_iter(parts.iter().map(|it| (it.1 * 100 / job.leases.max(1)).max(3)));
+    let widths =
+        Vec::from_iter(parts.iter().map(|it| (it.leases * 100 / job.leases.max(1)).max(3)));
     html! {
         tr id=(link) {
             td.state { (badge(job)) }
@@ -83,8 +84,8 @@ fn row(view: View<'_>, page: &JobsPage, job: &JobSummary) -> Markup {
             td.wide data-label="Leases" {
                 svg.share viewBox={ "0 0 " (widths.iter().sum::<u64>().max(1)) " 1" }
                     preserveAspectRatio="none" aria-hidden="true" {
-                    @for (at, (health, _)) in parts.iter().enumerate() {
-                        rect.(health_tone(*health)) x=(widths[..at].iter().sum::<u64>())
+                    @for (at, part) in parts.iter().enumerate() {
+                        rect.(health_tone(part.health)) x=(widths[..at].iter().sum::<u64>())
                             width=(widths[at]) height="1" {}
                     }
                 }

@@ -43,7 +43,7 @@ pub(crate) fn page(
             (view.search())
         }
         @if let Some(page) = jobs.filter(|page| !page.jobs.is_empty()) { (jobs::table(view, page)) }
-        (tiles(&list, true, counts.total, counts.unfinished, of))
+        (tiles(&list, true, counts.total, with_pause, &counts.parts()))
         @if counts.unfinished > 0 {
             p.callout.bad #unfinished {
                 b { "Unfinished: " (count(counts.unfinished)) ". " }
@@ -102,7 +102,8 @@ fn row(view: View<'_>, report: &LeaseReport, no_run: &str) -> Markup {
                 @for job in report.jobs.iter().filter(|job| is_scheduled(job)).take(SCHEDULES) {
                     small { (name(&job.job)) " · " (job.schedule.as_deref().unwrap_or_default()) }
                 }
-                @if let Some(problem) = problem { p.note.short.(tone) { (problem) } }
+                // Not cut, because an error ends with its cause.
+                @if let Some(problem) = problem { p.note.(tone) { (problem) } }
                 @if let Some(reason) = paused { p.note.short.held { "Paused: " (reason) } }
                 @if let Some(progress) = held.and_then(|lease| lease.progress.as_ref()) {
                     p.note.short.busy { (progress) }

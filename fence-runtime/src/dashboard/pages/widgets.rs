@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     admin::{
-        Failure, Health, HistoryOutcome, JobStatus, LeaseReport, Obstacle, UnfinishedSummary,
+        Failure, Health, HistoryOutcome, JobStatus, LeaseReport, Obstacle, Part, UnfinishedSummary,
         WorkAction,
     },
     dashboard::link::{Action, Link},
@@ -62,20 +62,25 @@ pub(super) fn tiles(
     list: &Link,
     is_shown: bool,
     total: u64,
-    unfinished: u64,
-    of: impl Fn(Health) -> u64,
+    with_pause: u64,
+    parts: &[Part],
 ) -> Markup {
+    let tile = |health: Option<Health>, word: &str, number: u64| {
+        let tone = if number == 0 { "plain" } else { health.map_or("", health_tone) };
+        let link = Link { health: health.map(|it| it.to_string()), ..list.clone() };
+        let is_current = is_shown && link.health == list.health;
+        html! {
+            a.card href=(link) aria-current=[is_current.then_some("true")] {
+                (health_label(word)) b class=(tone) { (count(number)) }
+            }
+        }
+    };
     html! {
         nav.counts aria-label="Leases by status" {
-            @for health in [None].into_iter().chain(Health::ALL.iter().copied().map(Some)) {
-                @let tone = health.map_or("", health_tone);
-                @let text = health_label(health.map_or("all", |it| it.word(unfinished)));
-                @let link = Link { health: health.map(|it| it.to_string()), ..list.clone() };
-                @let number = health.map_or(total, &of);
-                @let is_current = is_shown && link.health == list.health;
-                a.card href=(link) aria-current=[is_current.then_some("true")] {
-                    (text) b class=(if number == 0 { "plain" } else { tone }) { (count(number)) }
-                }
+            (tile(None, "all", total))
+            @for part in parts {
+                @let number = if part.health == Health::Paused { with_pause } else { part.leases };
+                (tile(Some(part.health), part.word, number))
             }
         }
     }

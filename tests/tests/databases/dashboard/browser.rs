@@ -164,6 +164,19 @@ async fn an_outage_is_seen_and_repaired_in_three_clicks() {
     browser.until(&bars("3 done|3 done|3 done")).await;
     browser.until("!document.getElementById('unfinished')").await;
     scheduler.abort();
+
+    // On a phone, nothing scrolls sideways, and the cause at the end of an error is visible.
+    let error = format!("failed: {}the cause", "some context: ".repeat(15));
+    db.sql(format!("UPDATE fenced_job_leases SET outcome = '{error}'")).await;
+    browser.client.set_window_size(360, 800).await.unwrap();
+    for page in ["", "?job=invoice", "?lease=invoices:1", "?history=all", "?search="] {
+        browser.client.goto(&format!("{url}{page}")).await.unwrap();
+        browser.until("innerWidth === 360").await;
+        browser.until("document.documentElement.scrollWidth <= innerWidth").await;
+    }
+    browser.shows("the cause").await;
+    let note = "document.querySelector('.note')";
+    browser.until(&format!("{note}.scrollHeight <= {note}.clientHeight")).await;
     browser.client.close().await.unwrap();
 }
 

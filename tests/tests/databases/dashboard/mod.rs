@@ -4,5 +4,6 @@ mod actions;
 #[cfg(all(unix, feature = "servers"))]
 mod browser;
 mod client;
+mod failures;
 mod jobs;
 mod pages;

@@ -63,7 +63,7 @@ pub(crate) struct Clock {
     pub(crate) has_delays: bool,
 }
 
-const GIVEN_UP: u8 = Health::GivenUp as u8;
+pub(super) const GIVEN_UP: u8 = Health::GivenUp as u8;
 const OVERDUE: u8 = Health::Overdue as u8;
 pub(super) const FAILING: u8 = Health::Failing as u8;
 const PAUSED: u8 = Health::Paused as u8;

@@ -1,0 +1,45 @@
+//! Divides a number of leases by the word for their health. Unfinished and given-up leases have the
+//! same [`Health`], but the command and the dashboard count them apart. None of this is public API.
+
+use super::{Counts, Health, JobSummary};
+
+/// A number of leases, and the word for them.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Part {
+    pub health: Health,
+    pub word: &'static str,
+    pub leases: u64,
+}
+
+impl Counts {
+    /// At least one part for each health, the most urgent first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn parts(&self) -> Vec<Part> {
+        split(|health| self.count(health), self.unfinished_leases)
+    }
+}
+
+impl JobSummary {
+    /// At least one part for each health, the most urgent first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn parts(&self) -> Vec<Part> {
+        split(|health| self.count(health), self.unfinished_leases)
+    }
+}
+
+fn split(count: impl Fn(Health) -> u64, unfinished: u64) -> Vec<Part> {
+    let mut parts = Vec::new();
+    for &health in Health::ALL {
+        let leases = count(health);
+        if health == Health::GivenUp && (1..leases).contains(&unfinished) {
+            parts.push(Part { health, word: health.word(unfinished), leases: unfinished });
+            parts.push(Part { health, word: health.word(0), leases: leases - unfinished });
+        } else {
+            parts.push(Part { health, word: health.word(unfinished), leases });
+        }
+    }
+    parts
+}
