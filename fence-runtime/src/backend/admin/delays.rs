@@ -9,7 +9,7 @@ pub(super) fn join<P: Sql>(tables: &Tables, clock: &Clock) -> String {
         return String::new();
     }
     let condition = "y.lease_name = s.lease_name AND y.schedule_id = s.schedule_id";
-    look_up::<P>(tables.delays(), "y", condition)
+    look_up::<P>(tables.delays(), "y", "start_delay", condition)
 }
 
 /// In microseconds; 0 for a job without a delay.

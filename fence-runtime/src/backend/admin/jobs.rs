@@ -98,7 +98,7 @@ pub(crate) fn parts<P: Sql>(
             "{} s{}{} WHERE {} GROUP BY s.job LIMIT {limit}",
             tables.schedules(),
             delays::join::<P>(tables, clock),
-            look_up::<P>(tables.done(), "d", is_latest_period),
+            look_up::<P>(tables.done(), "d", "done_at", is_latest_period),
             scope("s")
         ),
     );

@@ -90,12 +90,13 @@ fn by_key<P: Sql>(table: String, alias: &str) -> String {
 ///
 /// If PostgreSQL expects few rows on the left, it may scan the whole table for each of them. A
 /// subquery with a limit is planned apart, so it uses the index.
-fn look_up<P: Sql>(table: String, alias: &str, condition: &str) -> String {
+fn look_up<P: Sql>(table: String, alias: &str, columns: &str, condition: &str) -> String {
     let table = by_key::<P>(table, alias);
     if P::DIALECT != Dialect::Postgres {
         return format!(" LEFT JOIN {table} ON {condition}");
     }
-    format!(" LEFT JOIN LATERAL (SELECT * FROM {table} WHERE {condition} LIMIT 1) {alias} ON true")
+    let row = format!("SELECT {columns} FROM {table} WHERE {condition} LIMIT 1");
+    format!(" LEFT JOIN LATERAL ({row}) {alias} ON true")
 }
 
 fn join(items: impl Iterator<Item = String>) -> String {

@@ -1,7 +1,18 @@
 //! The health of a lease row `l`.
 
 use super::{Clock, FAILING, OK, PAUSED, RUNNING, is_lease_paused};
-use crate::backend::{Sql, Tables, admin::by_key};
+use crate::backend::{
+    Sql, Tables,
+    admin::{by_key, look_up},
+};
+
+/// Joins the lease of `row` as `l`. It leaves out `holder` and `progress`, which a login for
+/// monitoring may not be allowed to read.
+pub(super) fn lease_of<P: Sql>(tables: &Tables, row: &str) -> String {
+    let columns = "lease_name, owner_token, fence_token, leased_until, acquired_at, renewed_at, \
+                   ended_at, outcome, paused";
+    look_up::<P>(tables.leases(), "l", columns, &format!("l.lease_name = {row}.lease_name"))
+}
 
 /// The latest finished run of the lease row `l` failed or was lost, and was not dismissed.
 pub(crate) fn has_failed<P: Sql>(l: &str, now: i64) -> String {

@@ -3,11 +3,13 @@
 use super::{
     Clock, FAILING, IS_RETIRED, OK, OVERDUE, PAUSED,
     attempt::{IS_FIRST_RUN, was_lost_once},
-    is_paused, paused_name,
+    is_paused,
+    leases::lease_of,
+    paused_name,
 };
 use crate::backend::{
     Sql, Tables,
-    admin::{by_key, conflicts, delays, look_up},
+    admin::{by_key, conflicts, delays},
 };
 
 /// `s` with its lease and its delay, to follow `FROM`.
@@ -15,7 +17,7 @@ pub(crate) fn schedules<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     format!(
         "{} s{}{}",
         tables.schedules(),
-        look_up::<P>(tables.leases(), "l", "l.lease_name = s.lease_name"),
+        lease_of::<P>(tables, "s"),
         delays::join::<P>(tables, clock)
     )
 }

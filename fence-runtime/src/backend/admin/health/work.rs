@@ -4,7 +4,7 @@ use super::{
     Clock, FAILING, GIVEN_UP, IS_RETIRED, OK, OVERDUE, PAUSED, RUNNING,
     attempt::{Attempt, COUNTED_ATTEMPTS, IS_FIRST_RUN, was_lost_once},
     is_paused,
-    leases::{by_lease, has_failed, has_recovered},
+    leases::{by_lease, has_failed, has_recovered, lease_of},
 };
 use crate::{
     backend::{
@@ -21,8 +21,8 @@ pub(crate) fn work<P: Sql>(tables: &Tables, clock: &Clock) -> String {
     format!(
         "{} w{}{}{}",
         tables.work(),
-        look_up::<P>(tables.leases(), "l", "l.lease_name = w.lease_name"),
-        look_up::<P>(tables.schedules(), "s", of_schedule),
+        lease_of::<P>(tables, "w"),
+        look_up::<P>(tables.schedules(), "s", "*", of_schedule),
         delays::join::<P>(tables, clock)
     )
 }
@@ -293,10 +293,10 @@ fn is_being_repaired<P: Sql>(tables: &Tables, now: i64) -> String {
         by_key::<P>(tables.work(), "o")
     );
     format!(
-        "(w.state = 'dropped' AND {} AND {} > {now} AND EXISTS ({other} AND {IS_FIRST_RUN}) \
-         AND (s.succeeded_at >= w.period_start \
+        "CASE WHEN w.state = 'dropped' AND {} AND {} > {now} \
+         THEN EXISTS ({other} AND {IS_FIRST_RUN}) AND (s.succeeded_at >= w.period_start \
             OR w.cause = 'given_up' AND (w.attempts >= w.max_attempts) IS NOT TRUE \
-            AND NOT EXISTS ({other} AND o.state = 'dropped' AND o.cause IS NOT NULL)))",
+            AND NOT EXISTS ({other} AND o.state = 'dropped' AND o.cause IS NOT NULL)) END",
         was_lost_once("w"),
         P::micros("l.leased_until")
     )
