@@ -5,7 +5,7 @@ use super::{
     calendar::Calendar,
     changes::{Changes, Transition},
     damage::stop_if_damaged,
-    rows::{JobState, ScheduleRow, Span, WorkKind, is_time},
+    rows::{JobState, ScheduleRow, Span, WorkKind, WorkRow, is_time},
     snapshot::Snapshot,
 };
 use crate::{
@@ -17,6 +17,9 @@ use crate::{
 /// A replica with an outdated list revives a job that an operator has retired. If it drops the job
 /// within this many microseconds, the operator's retirement still counts.
 const RETIREMENT_HOLDS: i64 = 3_600_000_000;
+/// For this many microseconds, no replica replaces another's reason why a job has not started. An
+/// older reason may be from a replica that a deploy has ended.
+const REASON_HOLDS: i64 = 120_000_000;
 const NEVER_RAN: &str = "it has left its list and never ran; retire it once that is settled: ";
 
 #[derive(Clone, Debug, PartialEq)]
@@ -48,13 +51,15 @@ pub(crate) fn amend(snapshot: &Snapshot, job: &str, amendment: &Amendment) -> Pl
         (None, Amendment::Reject { .. }, Some(details)) => snapshot.own_row(details, job),
         (None, ..) => return step.into(),
     };
+    if matches!(amendment, Amendment::Delay(_)) && !needs_reason(snapshot, &row) {
+        return step.into();
+    }
     if snapshot.name.is_none() {
         changes.names.push(snapshot.name_row(job, row.schedule_id, false));
     }
     let mut calendar = Calendar::new(snapshot, row);
     match amendment {
         Amendment::Reject { error, is_required } => reject(&mut calendar, job, error, *is_required),
-        Amendment::Delay(_) if snapshot.own_work().any(|row| snapshot.is_running(row)) => {}
         Amendment::Delay(why) => calendar.row.delay = Some(excerpt(why, LONGEST_NOTE)),
         Amendment::Leave => leave(&mut calendar, &mut changes),
         Amendment::Assign => assign(&mut calendar),
@@ -68,6 +73,19 @@ pub(crate) fn amend(snapshot: &Snapshot, job: &str, amendment: &Amendment) -> Pl
     changes.skips.append(&mut calendar.skips);
     changes.schedule = Some(calendar.into_change());
     Plan { step, changes }
+}
+
+/// Whether the job still waits to start, and no replica has stored why. Another replica may have
+/// run it meanwhile. Changing its row would outdate the plan that this other replica remembers.
+fn needs_reason(snapshot: &Snapshot, row: &ScheduleRow) -> bool {
+    let now = snapshot.now;
+    let may_start = |work: &WorkRow| {
+        work.is_open() && snapshot.waits_until(work).is_none() && snapshot.retry_at(work) <= now
+    };
+    let is_due = row.next_due_at.is_some_and(|at| at <= now) || snapshot.own_work().any(may_start);
+    let is_running = snapshot.own_work().any(|work| snapshot.is_running(work));
+    let has_reason = row.delay.is_some() && now.saturating_sub(row.updated_at) < REASON_HOLDS;
+    is_due && !is_running && !has_reason
 }
 
 fn reject(calendar: &mut Calendar<'_>, job: &str, error: &str, is_required: bool) {

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     Idle, Plan, Step,
+    amend::{Amendment, amend},
     changes::Transition,
     continuous::{continuous_key, plan_continuous},
     phase::{Delay, Phase},
@@ -254,4 +255,34 @@ fn a_trigger_starts_a_continuous_job_and_is_closed() {
     snapshot.work[0].backoff = None;
     let plan = plan_continuous(&snapshot, rules(&policy, &snapshot));
     assert_eq!((&started(&plan).request_id, started(&plan).max_attempts), (&None, None));
+}
+
+#[test]
+fn a_wait_for_a_slot_is_stored_once_and_only_while_the_job_is_due() {
+    let is_stored = |snapshot: &Snapshot| {
+        !amend(snapshot, "bill", &Amendment::Delay("no slot on b".into())).changes.is_empty()
+    };
+    let mut snapshot = after_days(0, &daily());
+    snapshot.schedule.as_mut().unwrap().next_due_at = Some(START + DAY);
+    assert!(!is_stored(&snapshot), "another replica has run it");
+
+    let mut failed = started(&plan(&after_days(1, &daily()), &daily())).clone();
+    failed.state = WorkState::Waiting;
+    failed.backoff = Some(HOUR);
+    failed.retry_at = Some(snapshot.now + HOUR);
+    snapshot.work.push(failed);
+    assert!(!is_stored(&snapshot), "it waits for its backoff");
+    snapshot.now += HOUR;
+    assert!(is_stored(&snapshot), "its retry is due");
+
+    snapshot.work.clear();
+    snapshot.now += DAY;
+    assert!(is_stored(&snapshot), "its next period is due");
+
+    let row = snapshot.schedule.as_mut().unwrap();
+    row.delay = Some("no slot on a".into());
+    row.updated_at = snapshot.now;
+    assert!(!is_stored(&snapshot), "another replica has stored a reason");
+    snapshot.now += HOUR;
+    assert!(is_stored(&snapshot), "that reason is old");
 }
