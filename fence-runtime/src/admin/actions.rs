@@ -93,7 +93,8 @@ impl<DB: Backend> Admin<DB> {
             Box::pin(async move {
                 let has_schedule = targets.iter().any(|it| it.key.is_none());
                 let with_delays = has_schedule && delays::exist(link).await?;
-                let read = snapshots::read(link, targets, with_delays).await?;
+                let options = snapshots::Options { with_delays, may_combine: false };
+                let read = snapshots::read(link, targets, options).await?;
                 snapshots::read_details(link, &Vec::from_iter(targets.iter().cloned().zip(read)))
                     .await
             })

@@ -145,8 +145,11 @@ async fn read_snapshots<DB: Backend>(
     targets: &Arc<[Target]>,
 ) -> Result<Vec<Snapshot>, Error> {
     let mut with_delays = shared.can_store_delays();
+    // The combined statement is not tested on Citus.
+    let may_combine = shared.workers.is_none();
     loop {
-        let read = shared.ask(NOT_READ, (targets.clone(), with_delays), |link, it| {
+        let options = snapshots::Options { with_delays, may_combine };
+        let read = shared.ask(NOT_READ, (targets.clone(), options), |link, it| {
             Box::pin(snapshots::read(link, &it.0, it.1))
         });
         match read.await {

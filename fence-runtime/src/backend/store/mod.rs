@@ -31,7 +31,12 @@ pub(crate) mod transitions;
 
 /// The parts that several statements share. An earlier one may contain a later one.
 pub(super) fn fragments() -> Vec<(&'static str, String)> {
+    let derived = [
+        ("{target_schedule}", snapshots::for_target(snapshots::READ_SCHEDULE)),
+        ("{target_schedule_and_delay}", snapshots::for_target(snapshots::READ_SCHEDULE_AND_DELAY)),
+    ];
     let written = [
+        ("{targets}", snapshots::TARGETS),
         ("{lease_columns}", leases::COLUMNS),
         ("{job_pause}", leases::JOB_PAUSE),
         ("{snapshot_columns}", snapshots::COLUMNS),
@@ -59,5 +64,6 @@ pub(super) fn fragments() -> Vec<(&'static str, String)> {
         ("{work_columns}", WorkRow::listed("")),
         ("{work_values}", WorkRow::listed("$")),
     ];
-    written.map(|(word, sql)| (word, sql.to_owned())).into_iter().chain(lists).collect()
+    let written = written.map(|(word, sql)| (word, sql.to_owned()));
+    derived.into_iter().chain(written).chain(lists).collect()
 }

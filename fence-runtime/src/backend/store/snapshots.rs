@@ -1,13 +1,16 @@
 //! Reads what a plan needs to know about a job.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     done::{self, READ_COMPLETIONS},
     finished,
 };
 use crate::{
-    backend::{Columns, Link, List, Response, Row, Sql, Statement, Values, statements, values},
+    backend::{
+        Columns, Link, List, Response, Row, Sql, Statement, Values, hex, statement::Dialect,
+        statements, values,
+    },
     model::pauses::rule_of,
     plan::{
         phase::Phase,
@@ -55,9 +58,28 @@ pub(super) const IS_PLANNED_WORK: &str = "
             OR w.state IN ('waiting', 'running', 'dropped')
                 AND (w.cause IS NULL OR w.request_id IS NULL)))";
 
+/// `{targets}`: the table `t`. Each parameter has names in hexadecimal, with `:` between them.
+pub(super) const TARGETS: &str = r#"
+    (SELECT convert_from(decode(lease, 'hex'), 'UTF8') COLLATE "default" AS lease,
+        convert_from(decode(job, 'hex'), 'UTF8') COLLATE "default" AS job, place
+    FROM unnest(string_to_array($leases, ':'), string_to_array($jobs, ':'))
+        WITH ORDINALITY AS hex (lease, job, place) OFFSET 0) t"#;
+
+/// A statement about `$lease` and `$job`, rewritten for a row of [`TARGETS`]. It must fill in
+/// every fragment that has one of those parameters.
+pub(super) fn for_target(statement: Statement) -> String {
+    statement
+        .sql
+        .replace("{snapshot_columns}", COLUMNS)
+        .replace("{other_jobs}", OTHER_JOBS)
+        .replace("{job_tables}", JOB_TABLES)
+        .replace("$lease", "t.lease")
+        .replace("$job", "t.job")
+}
+
 statements! {
     /// For a login that cannot use `fenced_job_delays`.
-    READ_SCHEDULE = "
+    pub(super) READ_SCHEDULE = "
         SELECT {snapshot_columns}, {other_jobs} FROM {job_tables}
         LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = s.last_key
         LEFT JOIN {work} w ON w.lease_name = $lease AND {is_planned_work}
@@ -65,7 +87,7 @@ statements! {
 
     /// A delayed job needs further closed rows: the periods that wait, the latest one that is due,
     /// and those that it takes up again when it returns to its list.
-    READ_SCHEDULE_AND_DELAY = "
+    pub(super) READ_SCHEDULE_AND_DELAY = "
         SELECT {snapshot_columns}, {other_jobs}, y.start_delay AS start_delay FROM {job_tables}
         LEFT JOIN {delays} y ON y.lease_name = $lease AND y.schedule_id = s.schedule_id
         LEFT JOIN {done} d ON d.lease_name = $lease AND d.work_key = s.last_key
@@ -73,6 +95,14 @@ statements! {
             OR w.schedule_id = y.schedule_id AND w.ordinal IS NOT NULL
                 AND (w.next_due_at > {now} - y.start_delay OR w.cause = 'retired'))
         LEFT JOIN {done} wd ON wd.lease_name = $lease AND wd.work_key = w.completion_key";
+
+    /// `READ_SCHEDULE` for many jobs, on PostgreSQL. `OFFSET 0` keeps the planner from replacing
+    /// the lookups by joins, which would read whole tables.
+    READ_SCHEDULES = "
+        SELECT t.place, r.* FROM {targets}, LATERAL ({target_schedule} OFFSET 0) r";
+
+    READ_SCHEDULES_AND_DELAYS = "
+        SELECT t.place, r.* FROM {targets}, LATERAL ({target_schedule_and_delay} OFFSET 0) r";
 
     READ_UNIT = "
         SELECT {snapshot_columns}, {record_expiry} FROM {job_tables}
@@ -105,25 +135,29 @@ fn of(Target { lease, job, key, .. }: &Target) -> Values {
     values!(lease: lease, job: job, key: key)
 }
 
-/// One snapshot for each target, in order and without details. `with_delays` needs migration 10.
+/// What a read may rely on.
+#[derive(Clone, Copy)]
+pub(crate) struct Options {
+    /// Needs migration 10.
+    pub(crate) with_delays: bool,
+    /// PostgreSQL may read all schedules in one statement. Starting a statement with so many tables
+    /// costs it more than running it.
+    pub(crate) may_combine: bool,
+}
+
+/// One snapshot for each target, in order and without details.
 pub(crate) async fn read<P: Sql>(
     link: &mut Link<'_, P>,
     targets: &[Target],
-    with_delays: bool,
+    options: Options,
 ) -> sqlx::Result<Vec<Snapshot>> {
-    let read_schedule = if with_delays { READ_SCHEDULE_AND_DELAY } else { READ_SCHEDULE };
-    let list = targets.iter().map(|target| {
-        let read = if target.key.is_some() { READ_UNIT } else { read_schedule };
-        let pause = |name| List::of(&[FIND_PAUSE], &values!(rule: rule_of(name)));
-        List::of(&[read], &of(target))
-            .then(target.renamed_from.iter().map(|it| pause(it)).collect())
-    });
-    let response = link.read(list.collect()).await?;
+    let response = link.read(read_statements::<P>(targets, options)).await?;
+    let mut schedules = rows_of_schedules(&response)?.into_iter();
+    let mut units = response.of(&[READ_UNIT]).map(|result| Vec::from_iter(&result.rows));
     let mut pauses = response.of(&[FIND_PAUSE]);
-    let reads = [read_schedule, READ_UNIT];
-    let results = targets.iter().zip(response.of(&reads));
-    Result::from_iter(results.map(|(target, result)| {
-        let mut snapshot = decode(target, &result.rows)?;
+    Result::from_iter(targets.iter().map(|target| {
+        let rows = if target.key.is_some() { units.next() } else { schedules.next() };
+        let mut snapshot = decode(target, &rows.unwrap_or_default())?;
         for (name, pause) in target.renamed_from.iter().zip(pauses.by_ref()) {
             snapshot.paused_name =
                 snapshot.paused_name.or(pause.rows.first().map(|_| name.to_string()));
@@ -132,7 +166,43 @@ pub(crate) async fn read<P: Sql>(
     }))
 }
 
-fn decode<P: Sql>(target: &Target, rows: &[Row<P>]) -> sqlx::Result<Snapshot> {
+fn read_statements<P: Sql>(targets: &[Target], options: Options) -> List {
+    let (units, schedules): (Vec<_>, Vec<_>) = targets.iter().partition(|it| it.key.is_some());
+    let mut list = List::default();
+    if P::DIALECT == Dialect::Postgres && options.may_combine && schedules.len() > 1 {
+        let read = if options.with_delays { READ_SCHEDULES_AND_DELAYS } else { READ_SCHEDULES };
+        let leases = Vec::from_iter(schedules.iter().map(|it| hex(it.lease.as_str())));
+        let jobs = Vec::from_iter(schedules.iter().map(|it| hex(&it.job)));
+        list = list.and(&[read], &values!(leases: leases.join(":"), jobs: jobs.join(":")));
+    } else {
+        let read = if options.with_delays { READ_SCHEDULE_AND_DELAY } else { READ_SCHEDULE };
+        for target in schedules {
+            list = list.and(&[read], &of(target));
+        }
+    }
+    for target in units {
+        list = list.and(&[READ_UNIT], &of(target));
+    }
+    for name in targets.iter().flat_map(|target| target.renamed_from.iter()) {
+        list = list.and(&[FIND_PAUSE], &values!(rule: rule_of(name)));
+    }
+    list
+}
+
+/// The rows of each target without a key, in order. Every target has at least one.
+fn rows_of_schedules<P: Sql>(response: &Response<P>) -> sqlx::Result<Vec<Vec<&Row<P>>>> {
+    let Some(combined) = response.of(&[READ_SCHEDULES, READ_SCHEDULES_AND_DELAYS]).next() else {
+        let results = response.of(&[READ_SCHEDULE, READ_SCHEDULE_AND_DELAY]);
+        return Ok(results.map(|result| Vec::from_iter(&result.rows)).collect());
+    };
+    let mut by_place = BTreeMap::<i64, Vec<_>>::new();
+    for row in &combined.rows {
+        by_place.entry(row.int("place")?).or_default().push(row);
+    }
+    Ok(by_place.into_values().collect())
+}
+
+fn decode<P: Sql>(target: &Target, rows: &[&Row<P>]) -> sqlx::Result<Snapshot> {
     let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
     let mut snapshot = Snapshot {
         now: row.int("now_us")?,

@@ -20,6 +20,12 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     bulk_actions_work_in_batches,
 }
 
+mod combined_read {
+    use super::*;
+
+    conformance! { on postgres, pgbouncer: a_batch_of_schedules_is_read_by_one_statement }
+}
+
 struct Meter(Box<dyn Fn() -> u64 + Send + Sync>);
 
 impl Meter {
@@ -172,4 +178,28 @@ async fn bulk_actions_work_in_batches<D: Metered>(db: D) {
         // Ten for each batch of 100, and some to connect and to check the selector.
         assert!((1..=LEASES / 10 + 20).contains(&cost), "{action}: {cost}");
     }
+}
+
+/// Each job must get its own rows, also beside `once` work and with any characters in its names.
+async fn a_batch_of_schedules_is_read_by_one_statement<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let (proxy, builder) = Proxy::before_pool(&db, 4).await;
+    let fence = builder.default_ttl(HOUR).build().await.unwrap();
+    let tenant = |n: u8| {
+        let work = if n.is_multiple_of(3) { Work::once("key") } else { yearly() };
+        completing::<D>(&format!("ten'ant:{n}; é"), work.name(format!("job:{}", n % 2)))
+    };
+    let run_due = async |tenants: u8| {
+        let scheduler = fence.scheduler().each(async || anyhow::Ok(0..tenants), tenant);
+        scheduler.run_due().await.unwrap().succeeded
+    };
+    assert_eq!(run_due(5).await, 5);
+    assert_eq!(run_due(12).await, 7);
+    proxy.record();
+    assert_eq!(run_due(12).await, 0);
+    let sent = proxy.recorded().concat();
+    assert!(sent.contains("fence_read_schedules_and_delays"), "{sent}");
+    assert!(!sent.contains("fence_read_schedule_and_delay"), "{sent}");
 }
