@@ -14,7 +14,7 @@ use crate::{
     limits::LONGEST_NOTE,
     model::lease::LeaseName,
     state::{
-        lease_query::{Question, Reply, ask, ask_slow},
+        lease_query::{Kind, Question, Reply, ask, ask_as},
         shared,
     },
     text::{excerpt, quoted},
@@ -41,10 +41,17 @@ impl<DB: Backend> Admin<DB> {
 
     async fn rows(&self, select: String) -> Result<Vec<Row<DB::Protocol>>, Error> {
         let about = (select, self.connections.connector.response_timeout, self.permit().await?);
-        let rows = ask_slow(&self.connections, &self.tables, NOT_READ, about, |link, about| {
-            let (select, timeout, _permit) = about;
-            Box::pin(DB::Protocol::report(link, select, *timeout))
-        });
+        let rows = ask_as(
+            Kind::Report,
+            &self.connections,
+            &self.tables,
+            NOT_READ,
+            about,
+            |link, about| {
+                let (select, timeout, _permit) = about;
+                Box::pin(DB::Protocol::report(link, select, *timeout))
+            },
+        );
         Ok(rows.await.map_err(|error| explain::<DB>(error, NOT_READ, "SELECT"))?.into_rows())
     }
 

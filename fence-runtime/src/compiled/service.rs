@@ -13,7 +13,7 @@ use crate::{
     prune,
     scheduler::{self, Scheduler, event_loop::EventLoop},
     state::{
-        lease_query::{AfterDisconnect, AnyOutput, Request},
+        lease_query::{AnyOutput, Request},
         shared::Shared,
     },
     telemetry::reporting::DueRuns,
@@ -37,8 +37,7 @@ compile_once! {
     ) -> Result<(), Error>
         = crate::migrate::run::<DB>;
 
-    fn lease_query(request: Request<'a, DB>, after_disconnect: AfterDisconnect)
-        -> Result<AnyOutput, Error>
+    fn lease_query(request: Request<'a, DB>) -> Result<AnyOutput, Error>
         = Request::send;
 
     fn shutdown(fence: &'a Fence<DB>, grace: Duration) -> Vec<Unfinished>

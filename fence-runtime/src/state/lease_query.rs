@@ -1,7 +1,7 @@
 //! Runs one of fence's own queries on a connection for lease queries, with retries.
 //!
-//! There are about 60 such queries, each with its own argument and result. [`ask`] and its variants
-//! only erase those types, so that the retry loop is compiled once for each database.
+//! There are about 60 such queries, each with its own argument and result. [`ask_as`] only erases
+//! those types, so that the retry loop is compiled once for each database.
 
 use std::{any::Any, sync::Arc, time::Duration};
 
@@ -40,13 +40,12 @@ pub(crate) fn ask<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 'stat
     about: About,
     question: Question<DB, About, T>,
 ) -> Reply<'a, T> {
-    let query = Arc::new(TypedQuery { about, question });
-    let request = Request { connections, tables, failed, query, speed: Speed::Quick };
-    downcast(compiled::lease_query(request, AfterDisconnect::Retry))
+    ask_as(Kind::Quick, connections, tables, failed, about, question)
 }
 
-/// As [`ask`], but without a retry after a disconnect.
-pub(super) fn ask_once<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 'static>(
+/// As [`ask`], for any kind of query.
+pub(crate) fn ask_as<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 'static>(
+    kind: Kind,
     connections: &'a Arc<Connections<DB>>,
     tables: &'a Arc<Tables>,
     failed: &'static str,
@@ -54,21 +53,7 @@ pub(super) fn ask_once<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 
     question: Question<DB, About, T>,
 ) -> Reply<'a, T> {
     let query = Arc::new(TypedQuery { about, question });
-    let request = Request { connections, tables, failed, query, speed: Speed::Quick };
-    downcast(compiled::lease_query(request, AfterDisconnect::Fail))
-}
-
-/// As [`ask`], for a report.
-pub(crate) fn ask_slow<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 'static>(
-    connections: &'a Arc<Connections<DB>>,
-    tables: &'a Arc<Tables>,
-    failed: &'static str,
-    about: About,
-    question: Question<DB, About, T>,
-) -> Reply<'a, T> {
-    let query = Arc::new(TypedQuery { about, question });
-    let request = Request { connections, tables, failed, query, speed: Speed::MayBeSlow };
-    downcast(compiled::lease_query(request, AfterDisconnect::Retry))
+    downcast(compiled::lease_query(Request { connections, tables, failed, query, kind }))
 }
 
 pub(crate) type AnyOutput = Box<dyn Any + Send>;
@@ -96,19 +81,16 @@ fn downcast<T: 'static>(reply: Reply<'_, AnyOutput>) -> Reply<'_, T> {
     Box::pin(async { Ok(*reply.await?.downcast().expect("`erase` has boxed this type")) })
 }
 
+/// Decides when a query without a response is sent again.
 #[derive(PartialEq)]
-pub(crate) enum AfterDisconnect {
-    Retry,
-    Fail,
-}
-
-#[derive(PartialEq)]
-enum Speed {
-    /// A few seconds of silence mean that a reused connection is dead, so the query is sent again.
+pub(crate) enum Kind {
+    /// After a disconnect, or after a few seconds of silence on a reused connection.
     Quick,
-    /// The query has the whole `response_timeout`. A report first reads the clock with a quick
-    /// query, which replaces a dead connection.
-    MayBeSlow,
+    /// Never.
+    Unrepeatable,
+    /// Only after a disconnect, because it may need the whole `response_timeout`. A report first
+    /// reads the clock with a quick query, which replaces a dead connection.
+    Report,
 }
 
 pub(crate) struct Request<'a, DB: Backend> {
@@ -118,12 +100,12 @@ pub(crate) struct Request<'a, DB: Backend> {
     failed: &'static str,
     /// An attempt shares it, because that finishes in the background if the caller is dropped.
     query: Arc<dyn AnyQuery<DB>>,
-    speed: Speed,
+    kind: Kind,
 }
 
 impl<DB: Backend> Request<'_, DB> {
-    pub(crate) async fn send(self, after_disconnect: AfterDisconnect) -> Result<AnyOutput, Error> {
-        let may_retry = after_disconnect == AfterDisconnect::Retry;
+    pub(crate) async fn send(self) -> Result<AnyOutput, Error> {
+        let may_retry = self.kind != Kind::Unrepeatable;
         match self.retry_conflicts().await {
             Err(error) if may_retry && is_lost_answer::<DB>(&error) => self.retry_conflicts().await,
             result => result,
@@ -141,7 +123,7 @@ impl<DB: Backend> Request<'_, DB> {
         loop {
             let conn = self.connections.take(User::LeaseQuery).await;
             let mut conn = conn.map_err(|error| database_error::<DB>(self.failed, error))?;
-            if self.speed == Speed::MayBeSlow {
+            if self.kind == Kind::Report {
                 conn.assume_alive();
             }
             let query = self.query.clone();
@@ -158,7 +140,7 @@ impl<DB: Backend> Request<'_, DB> {
             match attempt.await {
                 Ok(output) => return Ok(output),
                 // The server has the same timeout, so either side may report it first.
-                Err(_) if self.speed == Speed::MayBeSlow && sent.elapsed() >= timeout => {
+                Err(_) if self.kind == Kind::Report && sent.elapsed() >= timeout => {
                     let failed = format!("{}, because a query timed out", self.failed);
                     return Err(Error::database(failed, no_answer(timeout)));
                 }

@@ -26,7 +26,7 @@ use crate::{
     limits::FORGET_LIMIT,
     state::{
         active_run::Run,
-        lease_query::{Question, Reply, ask, ask_once},
+        lease_query::{Kind, Question, Reply, ask, ask_as},
         lease_registry::SeenLeases,
         pruning::Pruning,
         stop_signal::Stopping,
@@ -162,7 +162,7 @@ impl<DB: Backend> Shared<DB> {
         about: About,
         question: Question<DB, About, T>,
     ) -> Reply<'_, T> {
-        ask_once(&self.connections, &self.tables, failed, about, question)
+        ask_as(Kind::Unrepeatable, &self.connections, &self.tables, failed, about, question)
     }
 }
 
