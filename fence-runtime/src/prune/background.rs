@@ -11,13 +11,14 @@ use tokio::{
 };
 use tracing::{Instrument, debug, warn};
 
-use super::{Sweep, TABLES, pace::Pace};
+use super::{Sweep, TABLES, pace::Pace, recent_history};
 use crate::{
     backend::{
         Backend, Identity,
-        prune::{Position, Table},
+        prune::{PAGE, Position, Table},
     },
     compiled,
+    error::Error,
     limits::jittered,
     state::shared::Shared,
 };
@@ -66,6 +67,14 @@ pub(crate) async fn sweep_once<DB: Backend>(shared: &Shared<DB>) {
         pace.advance(Duration::ZERO, runs);
         while pace.is_due() {
             step(shared, &mut sweep, &mut pace).await;
+        }
+        // Operators' actions are kept longer than runs. If they fill the oldest page, every process
+        // would stop there.
+        if sweep.table == Table::History
+            && sweep.after.is_some()
+            && let Err(error) = recent_history(shared, PAGE as u64 + runs).await
+        {
+            warn_of_failure(sweep.table, &error);
         }
     }
 }
@@ -123,8 +132,12 @@ async fn step<DB: Backend>(shared: &Shared<DB>, sweep: &mut Sweep, pace: &mut Pa
             }
         }
         Err(error) => {
-            warn!(target: TARGET, ?table, %error, "pruning failed, and is retried later");
+            warn_of_failure(table, &error);
             pace.rest();
         }
     }
+}
+
+fn warn_of_failure(table: Table, error: &Error) {
+    warn!(target: TARGET, ?table, %error, "pruning failed, and is retried later");
 }

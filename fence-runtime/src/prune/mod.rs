@@ -10,12 +10,13 @@ use crate::{
         Backend, handover, optional,
         prune::{
             Page, Position, Table, dependents, expired_completions, expired_history, expired_steps,
-            forget_completed, prune_work,
+            forget_completed, newest_due_history, prune_work,
         },
     },
     error::Error,
     limits::FORGET_LIMIT,
     model::lease::LeaseName,
+    plan::rules::micros,
     state::shared::Shared,
 };
 
@@ -154,6 +155,16 @@ async fn if_usable<DB: Backend, T>(
         }
         result => result.map(Some),
     }
+}
+
+/// Prunes the newest `count` entries of the history whose retention has passed. The sweep ends
+/// after those, because [`expired_history`] stops at the first page that is newer.
+async fn recent_history<DB: Backend>(shared: &Shared<DB>, count: u64) -> Result<(), Error> {
+    let Some(retention) = shared.history.map(micros) else { return Ok(()) };
+    let start = shared.ask(FAILED, (retention, count), |link, &(retention, count)| {
+        Box::pin(newest_due_history(link, retention, count))
+    });
+    Sweep { after: start.await?, ..Sweep::new(Table::History) }.finish(shared).await
 }
 
 /// One pass over every table, without delays.

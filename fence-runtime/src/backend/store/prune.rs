@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::steps::FORGET_COMPLETED;
-use crate::backend::{Link, List, Row, Sql, Tables, statement::Dialect, statements, values};
+use crate::backend::{Link, List, Row, Sql, Tables, now, statement::Dialect, statements, values};
 
 /// Rows in a page.
 pub(crate) const PAGE: usize = 500;
@@ -215,6 +215,26 @@ pub(crate) async fn expired_history<P: Sql>(
         }
     }
     Ok((expired, last))
+}
+
+/// The position before the newest `count` entries that are older than `retention`. `None` if there
+/// are no more than those.
+pub(crate) async fn newest_due_history<P: Sql>(
+    link: &mut Link<'_, P>,
+    retention: i64,
+    count: u64,
+) -> Result<Option<Position>, sqlx::Error> {
+    // PostgreSQL would not use an index for a comparison with its running clock.
+    let before = now::<P>(link.conn).await?.saturating_sub(retention);
+    let key = Table::History.key();
+    let select = format!(
+        "SELECT {} FROM {} WHERE started_at < {before} ORDER BY {} DESC LIMIT 1 OFFSET {count}",
+        key.join(", "),
+        link.tables.history(),
+        key.join(" DESC, ")
+    );
+    let rows = link.read(List::text(select)).await?.into_rows();
+    rows.first().map(|row| Table::History.position(row)).transpose()
 }
 
 /// Deletes the expired work rows of a page, with their steps. Returns their number.

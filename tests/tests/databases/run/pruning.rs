@@ -19,6 +19,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     live_and_given_up_work_is_kept,
     a_run_starts_the_pruning_of_other_leases,
     an_idle_scheduler_prunes,
+    run_due_prunes_behind_entries_that_are_kept_longer,
 }
 
 const FUTURE: i64 = 1 << 60;
@@ -177,6 +178,17 @@ async fn an_idle_scheduler_prunes<D: TestDb>(db: D) {
         _ = fence.scheduler().job(leap_day).run() => panic!("the scheduler ended"),
         () = eventually("it is pruned", async || count(&db, "history").await == 0) => {}
     }
+}
+
+/// As after 600 retries, which stay in the history for 90 days.
+async fn run_due_prunes_behind_entries_that_are_kept_longer<D: TestDb>(db: D) {
+    let fence = db.builder(db.pool().clone()).history(HOUR).build().await.unwrap();
+    insert(&db, HISTORY, (0..600).map(|n| format!("'retry', 0, '{n}', '', '', 1, {FUTURE}"))).await;
+    insert(&db, HISTORY, (0..3).map(|n| format!("'expired', 1, '{n}', '', '', 2, 0"))).await;
+    let scheduler = fence.scheduler().job(|| token_of("a").work(Work::once("key")));
+    assert_eq!(scheduler.run_due().await.unwrap().succeeded, 1);
+    assert_eq!(count(&db, "history WHERE lease_name = 'expired'").await, 0);
+    assert_eq!(count(&db, "history").await, 601);
 }
 
 /// It lets the delay before the first sweep pass, which is up to a minute.
