@@ -38,6 +38,14 @@ impl Incident {
         }
         analyze(db).await;
         self.add_failed_periods(db).await;
+        // An operator has retried some tenants long ago, but another job holds their leases.
+        let retried = "lease_name IN ('tenant:0', 'tenant:1', 'tenant:10', 'tenant:11')";
+        let held = if D::NAME == "postgres" { "'2100-01-01'" } else { "4000000000000000" };
+        db.sql(format!(
+            "UPDATE fenced_job_work SET state = 'waiting' WHERE {retried};
+             UPDATE fenced_job_leases SET leased_until = {held} WHERE {retried}"
+        ))
+        .await;
     }
 
     async fn add_failed_periods<D: TestDb>(&self, db: &D) {

@@ -256,11 +256,14 @@ fn is_retry_late<P: Sql>(tables: &Tables, clock: &Clock, attempt: &Attempt) -> S
     let retry_at = &attempt.retry_at;
     let &Clock { now, overdue_before: late, .. } = clock;
     let is_held = format!("{} > {now}", P::micros("l.leased_until"));
+    // The server computes this list once. A search of the lease's rows for each of its waiting
+    // periods would take quadratic time.
     let runs_another = format!(
-        "EXISTS (SELECT 1 FROM {} \
-            WHERE o.lease_name = w.lease_name AND o.schedule_id = w.schedule_id \
-            AND o.state = 'running' AND o.owner_token = l.owner_token)",
-        by_key::<P>(tables.work(), "o")
+        "(((w.lease_name, w.schedule_id, {}) IN (SELECT * FROM \
+            (SELECT DISTINCT o.lease_name, o.schedule_id, o.owner_token FROM {} o \
+                WHERE o.state = 'running' AND o.schedule_id IS NOT NULL) o)) IS TRUE)",
+        P::bytewise("l.owner_token"),
+        tables.work()
     );
     format!(
         "CASE WHEN w.ordinal IS NOT NULL AND {retry_at} < {late} \
