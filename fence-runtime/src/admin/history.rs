@@ -94,6 +94,20 @@ impl HistoryQuery {
         self.limit = Some(limit.clamp(1, MAX_PAGE_SIZE));
         self
     }
+
+    pub(super) fn page_size(&self) -> usize {
+        self.limit.unwrap_or(DEFAULT_PAGE_SIZE)
+    }
+
+    /// The filter, with the position of the cursor.
+    pub(super) fn checked_filter(&self) -> Result<Filter, Error> {
+        check_filters(self.filter.texts().chain(&self.after))?;
+        let mut filter = self.filter.clone();
+        if let Some(cursor) = &self.after {
+            filter.before = Some(position(cursor).ok_or_else(|| invalid_cursor(cursor))?);
+        }
+        Ok(filter)
+    }
 }
 
 /// A page of [`Admin::history`].
@@ -152,7 +166,8 @@ impl<DB: Backend> Admin<DB> {
     /// as its lease expires.
     ///
     /// To read the next page, pass a page's `next` to `after`. New entries do not shift later
-    /// pages.
+    /// pages. Only the lease and the time have an index, so any other filter may have to examine
+    /// the whole history. Add [`since`](HistoryQuery::since) to limit that.
     ///
     /// ```no_run
     /// # use fence_runtime::{Admin, Backend, Error};
@@ -170,28 +185,22 @@ impl<DB: Backend> Admin<DB> {
     /// # }
     /// ```
     pub async fn history(&self, query: &HistoryQuery) -> Result<HistoryPage, Error> {
-        check_filters(query.filter.texts().chain(&query.after))?;
-        let mut filter = query.filter.clone();
-        if let Some(cursor) = &query.after {
-            filter.before = Some(position(cursor).ok_or_else(|| invalid_cursor(cursor))?);
-        }
+        let filter = query.checked_filter()?;
         let now = self.require_history().await?.now;
-        let limit = query.limit.unwrap_or(DEFAULT_PAGE_SIZE);
-        let mut rows = self.entries(filter, now, limit + 1).await?;
-        let has_more = rows.len() > limit;
-        rows.truncate(limit);
-        let next = rows.last().filter(|_| has_more).map(|row| cursor(&row.position));
-        let entries = rows.into_iter().map(HistoryEntry::read).collect();
-        Ok(HistoryPage { now: at(now), entries, next })
+        let limit = query.page_size();
+        let found = self.search(filter, now, limit + 1, usize::MAX).await?;
+        Ok(HistoryPage::new(now, found.rows, limit))
     }
 
     /// Searches in slices of time, so that no query times out or blocks SQLite's writers for long.
-    async fn entries(
+    /// It stops after `limit` matches, or after the slice that reaches `depth` entries.
+    pub(super) async fn search(
         &self,
         mut filter: Filter,
         now: i64,
         limit: usize,
-    ) -> Result<Vec<HistoryRow>, Error> {
+        mut depth: usize,
+    ) -> Result<Found, Error> {
         let (mut rows, mut size) = (Vec::new(), FIRST_SLICE);
         loop {
             let start = match filter.is_indexed() {
@@ -201,15 +210,34 @@ impl<DB: Backend> Admin<DB> {
             let slice = Filter { since: start.or(filter.since), ..filter.clone() };
             let select = history::entries(&self.tables, &slice, now, limit - rows.len());
             rows.extend(self.read(select).await?);
-            if start.is_none() || rows.len() >= limit {
-                return Ok(rows);
+            let stopped_at = start.filter(|_| rows.len() < limit);
+            depth = depth.saturating_sub(size);
+            if stopped_at.is_none() || depth == 0 {
+                return Ok(Found { rows, stopped_at });
             }
             (filter.until, size) = (start, (size * 4).min(LARGEST_SLICE));
         }
     }
 }
 
-fn cursor(Position { started_at, lease, token, id }: &Position) -> String {
+pub(super) struct Found {
+    pub(super) rows: Vec<HistoryRow>,
+    /// The search has reached its depth, and has not examined the entries before this time.
+    pub(super) stopped_at: Option<i64>,
+}
+
+impl HistoryPage {
+    /// A row beyond `limit` shows that there is a next page.
+    pub(super) fn new(now: i64, mut rows: Vec<HistoryRow>, limit: usize) -> Self {
+        let has_more = rows.len() > limit;
+        rows.truncate(limit);
+        let next = rows.last().filter(|_| has_more).map(|row| cursor(&row.position));
+        let entries = rows.into_iter().map(HistoryEntry::read).collect();
+        Self { now: at(now), entries, next }
+    }
+}
+
+pub(super) fn cursor(Position { started_at, lease, token, id }: &Position) -> String {
     format!("{started_at}:{token}:{}:{lease}{id}", lease.len())
 }
 

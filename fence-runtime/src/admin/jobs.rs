@@ -25,6 +25,9 @@ pub const MAX_JOBS: usize = 10_000;
 /// The history has no index on jobs, so only this many of its newest entries are searched.
 const SEARCHED_ENTRIES: usize = 10_000;
 
+/// By job. The empty name stands for the leases that belong to none.
+type Parts = BTreeMap<String, Vec<JobPart>>;
+
 /// The result of [`Admin::jobs`].
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -127,6 +130,18 @@ pub struct Failure {
 }
 
 impl Failure {
+    fn of_lease(lease: &str, error: String) -> Self {
+        Self {
+            lease: lease.to_owned(),
+            work_key: None,
+            error: clean(error),
+            attempts: None,
+            max_attempts: None,
+            next_retry: None,
+            next_run: None,
+        }
+    }
+
     fn read(FailedWork { row, error, retry_at, next_start }: FailedWork) -> Self {
         Self {
             work_key: row.public_key().map(str::to_owned),
@@ -157,8 +172,9 @@ impl<DB: Backend> Admin<DB> {
     pub async fn jobs(&self, selector: &Selector) -> Result<JobsPage, Error> {
         selector.check()?;
         let clock = &self.report_clock().await?;
-        let mut page = self.sum_by_job(clock, selector).await?;
-        self.add_failures(clock, selector, &mut page.jobs).await?;
+        let parts = self.parts_by_job(clock, selector).await?;
+        let mut page = JobsPage::sum(clock, &parts);
+        self.add_failures(clock, selector, &parts, &mut page.jobs).await?;
         self.add_successes(clock, selector, &mut page.jobs).await?;
         Ok(page)
     }
@@ -167,11 +183,12 @@ impl<DB: Backend> Admin<DB> {
     #[cfg(feature = "dashboard")]
     pub(crate) async fn job_counts(&self, selector: &Selector) -> Result<JobsPage, Error> {
         selector.check()?;
-        self.sum_by_job(&self.report_clock().await?, selector).await
+        let clock = &self.report_clock().await?;
+        Ok(JobsPage::sum(clock, &self.parts_by_job(clock, selector).await?))
     }
 
-    async fn sum_by_job(&self, clock: &Clock, selector: &Selector) -> Result<JobsPage, Error> {
-        let mut parts = BTreeMap::<_, Vec<_>>::new();
+    async fn parts_by_job(&self, clock: &Clock, selector: &Selector) -> Result<Parts, Error> {
+        let mut parts = Parts::new();
         for select in jobs::parts(&self.tables, clock, &selector.0, MAX_JOBS + 1) {
             for part in self.read(select).await? {
                 parts.entry(part.job.clone()).or_default().push(part);
@@ -185,14 +202,7 @@ impl<DB: Backend> Admin<DB> {
         for (job, _) in clock.pauses.iter().filter(|it| !it.0.is_empty() && is_selected(it.0)) {
             parts.entry(job.clone()).or_default();
         }
-        let mut jobs = Vec::from_iter(parts.into_iter().map(|(job, parts)| {
-            let job = Some(job).filter(|job| !job.is_empty());
-            let pause = job.as_ref().and_then(|job| clock.pauses.of_own(job)).cloned().map(clean);
-            JobSummary::sum(job, pause, &parts)
-        }));
-        jobs.order_by_key(|it| (it.health.min(Health::Running), it.is_retired(), it.job.is_none()));
-        let paused = clock.pauses.of_all().cloned().map(clean);
-        Ok(JobsPage { now: at(clock.now), has_schedules: clock.has_schedules, paused, jobs })
+        Ok(parts)
     }
 
     /// Looks up the jobs whose successes only the history has.
@@ -220,39 +230,53 @@ impl<DB: Backend> Admin<DB> {
         Ok(())
     }
 
-    /// Healthy jobs cost no query.
+    /// Healthy jobs cost no query. For the others, their `parts` show where to look.
     async fn add_failures(
         &self,
         clock: &Clock,
         selector: &Selector,
+        parts: &Parts,
         jobs: &mut [JobSummary],
     ) -> Result<(), Error> {
-        let unhealthy = jobs.iter_mut().filter(|it| it.health <= Health::Failing);
-        let mut unhealthy = BTreeMap::from_iter(unhealthy.map(|it| (it.job.clone(), it)));
-        if let Some(others) = unhealthy.remove(&None) {
-            let found =
-                self.read(failures::of_other_leases(&self.tables, clock, &selector.0)).await?;
-            others.latest_failure = found.into_iter().next().map(|(lease, error)| Failure {
-                lease,
-                work_key: None,
-                error: clean(error),
-                attempts: None,
-                max_attempts: None,
-                next_retry: None,
-                next_run: None,
-            });
+        let mut unhealthy = BTreeMap::new();
+        let mut times = Vec::new();
+        for job in jobs.iter_mut().filter(|it| it.health <= Health::Failing) {
+            let name = job.job.clone().unwrap_or_default();
+            let own = || parts.get(&name).into_iter().flatten();
+            if let Some(lease) = own().find_map(|part| part.failed_lease.as_ref()) {
+                let error = self.read(failures::of_lease(&self.tables, clock, lease)).await?.pop();
+                job.latest_failure = error.map(|error| Failure::of_lease(lease, error));
+            } else if let Some(time) = own().filter_map(|part| part.failed_at).max() {
+                times.push(time);
+                unhealthy.insert(name, job);
+            }
         }
-        if unhealthy.is_empty() {
-            return Ok(());
-        }
-        for failed in
-            self.read(failures::of_jobs(&self.tables, clock, &selector.0, MAX_JOBS)).await?
-        {
-            if let Some(job) = unhealthy.get_mut(&Some(failed.row.job.clone())) {
-                job.latest_failure = Some(Failure::read(failed));
+        // The full search is needed only if a job's failed work has changed since it was counted.
+        for times in [Some(&times[..]), None] {
+            if unhealthy.is_empty() {
+                break;
+            }
+            let select = failures::of_jobs(&self.tables, clock, &selector.0, times, MAX_JOBS);
+            for failed in self.read(select).await? {
+                if let Some(job) = unhealthy.remove(&failed.row.job) {
+                    job.latest_failure = Some(Failure::read(failed));
+                }
             }
         }
         Ok(())
+    }
+}
+
+impl JobsPage {
+    fn sum(clock: &Clock, parts: &Parts) -> Self {
+        let mut jobs = Vec::from_iter(parts.iter().map(|(job, parts)| {
+            let job = Some(job.clone()).filter(|job| !job.is_empty());
+            let pause = job.as_ref().and_then(|job| clock.pauses.of_own(job)).cloned().map(clean);
+            JobSummary::sum(job, pause, parts)
+        }));
+        jobs.order_by_key(|it| (it.health.min(Health::Running), it.is_retired(), it.job.is_none()));
+        let paused = clock.pauses.of_all().cloned().map(clean);
+        Self { now: at(clock.now), has_schedules: clock.has_schedules, paused, jobs }
     }
 }
 

@@ -13,6 +13,8 @@ use crate::{
 mod actions;
 mod advice;
 mod batches;
+#[cfg(feature = "dashboard")]
+pub(crate) mod bounded_history;
 mod builder;
 mod cancel;
 mod delays;

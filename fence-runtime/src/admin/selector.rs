@@ -96,6 +96,13 @@ impl Selector {
         self
     }
 
+    /// Makes [`Admin::jobs`] leave out the leases that belong to no job, which can be millions.
+    #[cfg(feature = "dashboard")]
+    pub(crate) fn named_jobs(mut self) -> Self {
+        self.0.needs_job_name = true;
+        self
+    }
+
     /// Removes the filters on keys and times.
     pub fn any_work(self) -> Self {
         Self(Filter { names: self.0.names, job: self.0.job, ..Filter::default() })
@@ -144,6 +151,11 @@ impl<DB: Backend> Admin<DB> {
     /// Whether the database knows a job with this name. It knows one without a schedule only while
     /// that has unfinished work, a pause, or an entry in the history.
     pub async fn knows_job(&self, job: &str) -> Result<bool, Error> {
+        self.may_know_job(job, usize::MAX).await
+    }
+
+    /// Searches about `depth` entries of the history. If it has more, the job counts as known.
+    pub(crate) async fn may_know_job(&self, job: &str, depth: usize) -> Result<bool, Error> {
         check_filters([job])?;
         let clock = self.clock().await?;
         if job.is_empty() || clock.pauses.of_own(job).is_some() || !clock.has_history {
@@ -154,10 +166,12 @@ impl<DB: Backend> Admin<DB> {
         {
             return Ok(true);
         }
-        match self.history(&HistoryQuery::new().job(job).limit(1)).await?.entries.is_empty() {
-            true => self.report_clock().await.map(|_| false),
-            false => Ok(true),
+        let filter = HistoryQuery::new().job(job).checked_filter()?;
+        let found = self.search(filter, clock.now, 1, depth).await?;
+        if found.rows.is_empty() && found.stopped_at.is_none() {
+            return self.report_clock().await.map(|_| false);
         }
+        Ok(true)
     }
 
     /// Whether the database knows work with the selector's key or time, even if it is done or

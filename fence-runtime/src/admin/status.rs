@@ -16,6 +16,7 @@ use crate::{
         admin::{
             conflicts,
             health::Clock,
+            ranking::{self, ByJobs, LeaseCount, Rank},
             requests,
             status::{self, NameFilter},
         },
@@ -103,31 +104,59 @@ impl<DB: Backend> Admin<DB> {
     /// Returns a page of leases with their jobs. With a health filter, the database examines every
     /// lease that matches the prefix.
     pub async fn status(&self, query: &StatusQuery) -> Result<StatusPage, Error> {
-        if query.health.contains(&Health::Ok)
-            && let Some(page) = self.mostly_healthy(query).boxed().await?
-        {
-            return Ok(page);
+        self.status_from(query, None).await
+    }
+
+    /// [`counts`](Self::counts) and [`status`](Self::status), where the count also finds the
+    /// unhealthy leases of the page. This serves the dashboard and the `fence` command, and is not
+    /// part of the public API.
+    #[cfg(feature = "dashboard")]
+    #[doc(hidden)]
+    pub async fn counted_status(&self, query: &StatusQuery) -> Result<(Counts, StatusPage), Error> {
+        check_filters(&query.after)?;
+        let after = query.after.as_deref().filter(|_| !query.health.is_empty());
+        let after = after.map(health_cursor).transpose()?;
+        let limit = query.limit.unwrap_or(DEFAULT_PAGE_SIZE);
+        let (counts, ranked) = self.count(&query.names, after, limit + 1).await?;
+        Ok((counts, self.status_from(query, Some(&ranked)).boxed().await?))
+    }
+
+    /// `ranked` names the page's leases whose health is not `Ok`, if the caller has counted them.
+    async fn status_from(
+        &self,
+        query: &StatusQuery,
+        ranked: Option<&[LeaseCount]>,
+    ) -> Result<StatusPage, Error> {
+        if !query.health.contains(&Health::Ok) {
+            return self.page(query, ranked).await;
         }
-        self.page(query).await
+        match self.mostly_healthy(query, ranked).boxed().await? {
+            Some(page) => Ok(page),
+            None => self.page(query, None).await,
+        }
     }
 
     /// Ranking many leases is slow, so this ranks only the unhealthy ones and fills the page from
     /// the index of names. `None`: too few of those are healthy.
-    async fn mostly_healthy(&self, query: &StatusQuery) -> Result<Option<StatusPage>, Error> {
+    async fn mostly_healthy(
+        &self,
+        query: &StatusQuery,
+        ranked: Option<&[LeaseCount]>,
+    ) -> Result<Option<StatusPage>, Error> {
         let limit = query.limit.unwrap_or(DEFAULT_PAGE_SIZE);
         let after = query.after.as_deref().map(health_cursor).transpose()?;
         let after = after.filter(|it| it.0 == Health::Ok).map(|it| it.1.to_owned());
         let (mut others, mut leases) = (query.clone(), Vec::new());
         others.health.retain(|health| *health != Health::Ok);
         if after.is_none() && !others.health.is_empty() {
-            let page = self.page(&others).await?;
+            let page = self.page(&others, ranked).await?;
             if page.next.is_some() {
                 return Ok(Some(page));
             }
             leases = page.leases;
         }
         let by_name = StatusQuery { health: Vec::new(), after, limit: Some(limit + 100), ..others };
-        let mut named = self.page(&by_name).await?;
+        let mut named = self.page(&by_name, None).await?;
         // A lease may have recovered between the two queries.
         named
             .leases
@@ -144,18 +173,27 @@ impl<DB: Backend> Admin<DB> {
         Ok(Some(StatusPage { leases, next, ..named }))
     }
 
-    async fn page(&self, query: &StatusQuery) -> Result<StatusPage, Error> {
+    async fn page(
+        &self,
+        query: &StatusQuery,
+        ranked: Option<&[LeaseCount]>,
+    ) -> Result<StatusPage, Error> {
         let StatusQuery { names, health, after, limit } = query;
         check_filters(
             [&names.prefix, &names.search].into_iter().chain(after).chain(&names.with_job),
         )?;
         let (clock, limit) = (&self.clock_for(names).await?, limit.unwrap_or(DEFAULT_PAGE_SIZE));
+        // The count has not named the finished leases, which a pause of everything includes.
+        let wants_finished = clock.pauses.of_all().is_some() && health.contains(&Health::Paused);
         let mut found = if health.is_empty() {
             self.read(status::names(&self.tables, clock, names, after.as_deref(), limit + 1))
                 .await?
+        } else if let Some(ranked) = ranked.filter(|_| !wants_finished) {
+            let wanted = ranked.iter().filter(|it| health.contains(&it.health));
+            wanted.filter_map(|it| Some((Some(it.health), it.name.clone()?))).collect()
         } else {
             let after = after.as_deref().map(health_cursor).transpose()?;
-            self.read(status::by_health(&self.tables, clock, names, health, after, limit + 1))
+            self.read(ranking::by_health(&self.tables, clock, names, health, after, limit + 1))
                 .await?
         };
         let has_more = found.len() > limit;
@@ -175,31 +213,51 @@ impl<DB: Backend> Admin<DB> {
 
     /// Counts the leases that match the query, by health. It ignores the query's health filter.
     pub async fn counts(&self, query: &StatusQuery) -> Result<Counts, Error> {
-        check_filters(
-            [&query.names.prefix, &query.names.search].into_iter().chain(&query.names.with_job),
-        )?;
-        let clock = &self.clock_for(&query.names).await?;
-        let rows = self.read(status::counts(&self.tables, clock, &query.names)).await?;
-        let facts = self.read(status::facts(&self.tables, clock, &query.names)).await?;
-        let [with_pause, with_retired_job, unfinished] = facts.first().copied().unwrap_or_default();
+        Ok(self.count(&query.names, None, 0).await?.0)
+    }
+
+    /// Also returns the rows of [`ranking::counts`].
+    async fn count(
+        &self,
+        names: &NameFilter,
+        after: Option<Rank<'_>>,
+        named: usize,
+    ) -> Result<(Counts, Vec<LeaseCount>), Error> {
+        check_filters([&names.prefix, &names.search].into_iter().chain(&names.with_job))?;
+        let clock = &self.clock_for(names).await?;
+        let rows = self.read(ranking::counts(&self.tables, clock, names, after, named)).await?;
+        let mut by_jobs = ByJobs::default();
+        if clock.has_schedules {
+            let select = ranking::by_jobs(&self.tables, clock, names);
+            by_jobs = self.read(select).await?.pop().unwrap_or_default();
+        }
+        let sum = |field: fn(&LeaseCount) -> u64| rows.iter().map(field).sum::<u64>();
         let with = |health| rows.iter().filter(move |row| row.health == health);
         let of = |health| with(health).map(|row| row.leases).sum();
         let mut counts = Counts {
             now: at(clock.now),
-            total: of(None),
-            given_up: of(Some(Health::GivenUp)),
-            overdue: of(Some(Health::Overdue)),
-            failing: of(Some(Health::Failing)),
-            paused: of(Some(Health::Paused)),
-            running: of(Some(Health::Running)),
+            total: sum(|row| row.lease_rows) + by_jobs.unused,
+            given_up: of(Health::GivenUp),
+            overdue: of(Health::Overdue),
+            failing: of(Health::Failing),
+            paused: of(Health::Paused),
+            running: of(Health::Running),
             ok: 0,
-            with_pause,
-            with_retired_job,
-            unfinished,
-            unfinished_leases: with(Some(Health::GivenUp)).map(|row| row.listed).sum(),
+            with_pause: sum(|row| row.paused) + by_jobs.paused,
+            with_retired_job: by_jobs.retired,
+            unfinished: sum(|row| row.units),
+            unfinished_leases: with(Health::GivenUp).map(|row| row.listed).sum(),
         };
-        counts.ok = counts.total.saturating_sub(counts.attention() + counts.running);
-        Ok(counts)
+        if clock.pauses.of_all().is_some() {
+            let finished = sum(|row| row.lease_rows).saturating_sub(sum(|row| row.used));
+            counts.paused += finished;
+            counts.with_pause += finished;
+        }
+        // A lease can get its row between the two queries, so that neither counts it.
+        let notable = counts.attention() + counts.running;
+        counts.total = counts.total.max(notable);
+        counts.ok = counts.total - notable;
+        Ok((counts, rows))
     }
 
     async fn clock_for(&self, names: &NameFilter) -> Result<Clock, Error> {
@@ -270,7 +328,7 @@ impl<DB: Backend> Admin<DB> {
     }
 }
 
-fn health_cursor(cursor: &str) -> Result<(Health, &str), Error> {
+fn health_cursor(cursor: &str) -> Result<Rank<'_>, Error> {
     let parts = cursor.split_once(':');
     let parsed = parts.and_then(|(health, name)| Some((health.parse().ok()?, name)));
     parsed.ok_or_else(|| invalid_cursor(cursor))

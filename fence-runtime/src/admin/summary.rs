@@ -49,14 +49,25 @@ impl<DB: Backend> Admin<DB> {
         &self,
         selector: &Selector,
     ) -> Result<UnfinishedSummary, Error> {
+        self.summarize(selector, None).await
+    }
+
+    /// `known_total` saves a pass over the work, if the caller has just counted it.
+    pub(crate) async fn summarize(
+        &self,
+        selector: &Selector,
+        known_total: Option<u64>,
+    ) -> Result<UnfinishedSummary, Error> {
         selector.check()?;
         let clock = &self.require_schedules("unfinished work").await?;
         self.refuse_early_retry(clock, selector).await?;
         let (mut groups, mut obstacles, mut after) = (BTreeMap::new(), BTreeMap::new(), None);
+        let mut examined = 0;
         for _ in 0..PAGES {
             let rows = self.rows_after(clock, selector, &mut after, MAX_PAGE_SIZE).await?;
             for work in rows.iter().flat_map(|row| UnfinishedWork::parts(row, selector)) {
                 let UnfinishedWork { lease, cause, last_error: error, count, obstacle, .. } = work;
+                examined += count;
                 obstacle.into_iter().for_each(|it| *obstacles.entry(it).or_insert(0) += count);
                 let key = (cause, error.as_ref().map(|error| pattern(error, &lease)));
                 if groups.len() < GROUPS || groups.contains_key(&key) {
@@ -72,7 +83,11 @@ impl<DB: Backend> Admin<DB> {
         }
         let mut errors = Vec::from_iter(groups.into_values());
         errors.order_by_key(|group| Reverse(group.count));
-        let total = self.total(clock, selector).await?;
+        let total = match known_total {
+            _ if after.is_none() => examined,
+            Some(total) => total.max(examined),
+            None => self.total(clock, selector).await?,
+        };
         Ok(UnfinishedSummary { now: at(clock.now), total, errors, obstacles })
     }
 }

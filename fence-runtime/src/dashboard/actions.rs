@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::{
     Actor, Dashboard,
-    handlers::Failure,
+    handlers::{Failure, known_total},
     link::{Action, Link},
     pages::{self, Page, View, confirm::Facts},
     source::Command,
@@ -81,10 +81,13 @@ impl Dashboard {
             facts.job = page.jobs.last().cloned();
         }
         if action == Action::Retry {
-            facts.work = Some(self.source.unfinished(&link.selector()?.with_dismissed()).await?);
+            let total = selected.as_ref().and_then(|page| known_total(link, page));
+            let selector = link.selector()?.with_dismissed();
+            facts.work = Some(self.source.unfinished(&selector, total).await?);
         }
         if action == Action::Dismiss {
-            facts.work = Some(self.source.unfinished(&link.selector()?).await?);
+            // An earlier count could lack work that the form's `as_of` includes.
+            facts.work = Some(self.source.unfinished(&link.selector()?, None).await?);
         }
         if action == Action::Cancel {
             let now = self.source.status(&StatusQuery::new().limit(1)).await?.now;
@@ -118,7 +121,7 @@ impl Dashboard {
             return Err(Failure(StatusCode::CONFLICT, message));
         }
         if let Some(shown) = form.shown.filter(|_| action == Action::Retry)
-            && self.source.unfinished(&link.selector()?.with_dismissed()).await?.total > shown
+            && self.source.unfinished(&link.selector()?.with_dismissed(), None).await?.total > shown
         {
             let message = "More work is unfinished than the form showed. Check the job again.";
             return Err(Failure(StatusCode::CONFLICT, message.into()));

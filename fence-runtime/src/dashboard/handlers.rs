@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     admin::{
-        Health, HistoryOutcome, HistoryPage, HistoryQuery, JobStatus, JobsPage, LeaseReport,
-        Selector, StatusQuery,
+        Health, HistoryOutcome, HistoryQuery, JobStatus, JobsPage, LeaseReport, Selector,
+        StatusQuery, bounded_history::BoundedHistory,
     },
     error::{Error, ErrorKind},
     model::lease::{LeaseName, MAX_NAME_BYTES},
@@ -81,7 +81,8 @@ impl Dashboard {
                 let jobs = self.source.jobs(&Selector::all().job(job)).await?;
                 let jobs = self.if_known(job, jobs).await?;
                 let periods = self.source.periods(job).await?;
-                let work = self.source.unfinished(&link.selector()?).await?;
+                let work =
+                    self.source.unfinished(&link.selector()?, known_total(link, &jobs)).await?;
                 let late = self.late_entries(job, &jobs).await?;
                 let lease = self.lease_to_trigger(&jobs).await?;
                 pages::job::page(view, job, &jobs, &periods, &work, &late, lease.as_deref())
@@ -133,17 +134,19 @@ impl Dashboard {
         let search = search.as_deref().unwrap_or_default().trim();
         let query = job.iter().fold(StatusQuery::new().search(search), StatusQuery::job);
         let only = health.as_deref().map(str::parse).transpose()?;
-        let counts = self.source.counts(&query).await?;
-        let query = match only {
-            Some(Health::Paused) => query.health(Health::ALL).paused(),
-            Some(only) => query.health(&[only]),
-            None => query.health(Health::ALL),
+        let query = after.iter().fold(query, StatusQuery::after).health(Health::ALL);
+        let (counts, status) = match only {
+            // The tiles count all leases, and this tab lists the paused ones of any health.
+            Some(Health::Paused) => {
+                (self.source.counts(&query).await?, self.source.status(&query.paused()).await?)
+            }
+            Some(only) => self.source.counted_status(&query.health(&[only])).await?,
+            None => self.source.counted_status(&query).await?,
         };
-        let status = self.source.status(&after.iter().fold(query, StatusQuery::after)).await?;
         let mut jobs = None;
         if !search.is_empty() && job.is_none() && after.is_none() {
             let matches = |job: &String| job.to_lowercase().contains(&search.to_lowercase());
-            let found = jobs.insert(self.source.jobs(&Selector::all()).await?);
+            let found = jobs.insert(self.source.jobs(&Selector::all().named_jobs()).await?);
             found.jobs.retain(|it| it.job.as_ref().is_some_and(matches));
         }
         Ok(pages::leases::page(view, &counts, &status, jobs.as_ref()))
@@ -151,7 +154,7 @@ impl Dashboard {
 
     /// Rejects an unknown job. The page has no row for one that only the history knows.
     pub(super) async fn if_known(&self, job: &str, page: JobsPage) -> Result<JobsPage, Failure> {
-        if page.jobs.is_empty() && !self.source.knows_job(job).await? {
+        if page.jobs.is_empty() && !self.source.may_know_job(job).await? {
             let message = format!("There is no job {}. Check its name.", quoted(job, 100));
             return Err(Failure(StatusCode::NOT_FOUND, message));
         }
@@ -170,7 +173,7 @@ impl Dashboard {
         &self,
         link: &Link,
         mut query: HistoryQuery,
-    ) -> Result<Result<HistoryPage, Error>, Failure> {
+    ) -> Result<Result<BoundedHistory, Error>, Failure> {
         if link.history == Some(Entries::Failures) {
             query = query.outcomes(HistoryOutcome::FAILURES);
         }
@@ -186,6 +189,11 @@ impl Dashboard {
             history => Ok(history),
         }
     }
+}
+
+/// The units of unfinished work that `link` selects, if the page of its job shows that number.
+pub(super) fn known_total(link: &Link, page: &JobsPage) -> Option<u64> {
+    link.key.is_none().then(|| page.jobs.iter().map(|job| job.unfinished).sum())
 }
 
 fn start_of(day: &str) -> Result<SystemTime, Failure> {

@@ -7,9 +7,10 @@ use futures_util::future::BoxFuture;
 use super::link::{Action, Notice};
 use crate::{
     admin::{
-        Admin, CancelOutcome, Counts, HistoryPage, HistoryQuery, JobsPage, LeaseReport, OpenWork,
+        Admin, CancelOutcome, Counts, HistoryQuery, JobsPage, LeaseReport, OpenWork,
         PastOccurrence, RecentPeriods, Revocation, Selector, StatusPage, StatusQuery,
         UnfinishedSummary,
+        bounded_history::{BoundedHistory, DEPTH},
     },
     backend::Backend,
     error::{Error, ErrorKind},
@@ -38,13 +39,18 @@ pub(crate) struct Command {
 pub(crate) trait Source: Send + Sync {
     fn status<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, StatusPage>;
     fn counts<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, Counts>;
+    fn counted_status<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, (Counts, StatusPage)>;
     fn lease<'a>(&'a self, lease: &'a LeaseName) -> Reply<'a, Option<LeaseReport>>;
-    fn history<'a>(&'a self, query: &'a HistoryQuery) -> Reply<'a, HistoryPage>;
+    fn history<'a>(&'a self, query: &'a HistoryQuery) -> Reply<'a, BoundedHistory>;
     fn jobs<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage>;
     fn job_counts<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage>;
-    fn knows_job<'a>(&'a self, job: &'a str) -> Reply<'a, bool>;
+    fn may_know_job<'a>(&'a self, job: &'a str) -> Reply<'a, bool>;
     fn periods<'a>(&'a self, job: &'a str) -> Reply<'a, RecentPeriods>;
-    fn unfinished<'a>(&'a self, selector: &'a Selector) -> Reply<'a, UnfinishedSummary>;
+    fn unfinished<'a>(
+        &'a self,
+        selector: &'a Selector,
+        known_total: Option<u64>,
+    ) -> Reply<'a, UnfinishedSummary>;
     fn open_work<'a>(&'a self, selector: &'a Selector) -> Reply<'a, Vec<OpenWork>>;
     fn occurrence<'a>(
         &'a self,
@@ -64,12 +70,16 @@ impl<DB: Backend> Source for Admin<DB> {
         Box::pin(self.counts(query))
     }
 
+    fn counted_status<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, (Counts, StatusPage)> {
+        Box::pin(self.counted_status(query))
+    }
+
     fn lease<'a>(&'a self, lease: &'a LeaseName) -> Reply<'a, Option<LeaseReport>> {
         Box::pin(self.lease(lease))
     }
 
-    fn history<'a>(&'a self, query: &'a HistoryQuery) -> Reply<'a, HistoryPage> {
-        Box::pin(self.history(query))
+    fn history<'a>(&'a self, query: &'a HistoryQuery) -> Reply<'a, BoundedHistory> {
+        Box::pin(self.bounded_history(query))
     }
 
     fn jobs<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage> {
@@ -80,16 +90,20 @@ impl<DB: Backend> Source for Admin<DB> {
         Box::pin(self.job_counts(selector))
     }
 
-    fn knows_job<'a>(&'a self, job: &'a str) -> Reply<'a, bool> {
-        Box::pin(self.knows_job(job))
+    fn may_know_job<'a>(&'a self, job: &'a str) -> Reply<'a, bool> {
+        Box::pin(self.may_know_job(job, DEPTH))
     }
 
     fn periods<'a>(&'a self, job: &'a str) -> Reply<'a, RecentPeriods> {
         Box::pin(self.recent_periods(job))
     }
 
-    fn unfinished<'a>(&'a self, selector: &'a Selector) -> Reply<'a, UnfinishedSummary> {
-        Box::pin(self.unfinished_summary(selector))
+    fn unfinished<'a>(
+        &'a self,
+        selector: &'a Selector,
+        known_total: Option<u64>,
+    ) -> Reply<'a, UnfinishedSummary> {
+        Box::pin(self.summarize(selector, known_total))
     }
 
     fn open_work<'a>(&'a self, selector: &'a Selector) -> Reply<'a, Vec<OpenWork>> {

@@ -3,6 +3,7 @@
 use super::{
     Select, Sql, Tables, delays,
     health::{self, Clock, FAILING, IS_RETIRED, Work, is_shown},
+    join,
     unfinished::Filter,
 };
 use crate::{backend::Columns, plan::rows::WorkRow};
@@ -15,23 +16,35 @@ pub(crate) struct FailedWork {
     pub(crate) next_start: Option<i64>,
 }
 
-/// For each of up to `limit` jobs, the work whose attempt has failed last.
+/// Whether `w` can be its job's latest failure. `outcome` is [`Work::outcome`].
+pub(super) fn is_failure(outcome: &str) -> String {
+    format!(
+        "w.attempts > 0 AND (w.required = 1 OR ({IS_RETIRED}) IS NOT TRUE) \
+         AND {outcome} NOT IN ('succeeded', 'postponed', 'dropped', 'superseded')"
+    )
+}
+
+/// For each of up to `limit` jobs, the work whose attempt has failed last. With `times`, it only
+/// examines the rows that have changed at one of those, which is much quicker.
 pub(crate) fn of_jobs<P: Sql>(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
+    times: Option<&[i64]>,
     limit: usize,
 ) -> Select<P, FailedWork> {
     let Work { outcome, retry_at, .. } = health::of_work::<P>(tables, clock);
     let from = health::work::<P>(tables, clock);
+    let mut scope = filter.scope::<P>(tables, clock, "w");
+    if let Some(times) = times {
+        scope = format!("w.updated_at IN ({}) AND {scope}", join(times.iter().map(i64::to_string)));
+    }
     // Only the keys are sorted, because an outage can fail the work of 100,000 leases.
     let ranked = format!(
         "SELECT w.lease_name AS lease_name, w.work_key AS work_key, ROW_NUMBER() OVER ( \
             PARTITION BY w.job ORDER BY w.updated_at DESC, w.lease_name, w.work_key DESC) AS place \
-         FROM {from} WHERE {} AND {} AND w.attempts > 0 \
-            AND (w.required = 1 OR ({IS_RETIRED}) IS NOT TRUE) \
-            AND {outcome} NOT IN ('succeeded', 'postponed', 'dropped', 'superseded')",
-        filter.scope::<P>(tables, clock, "w"),
+         FROM {from} WHERE {scope} AND {} AND {}",
+        is_failure(&outcome),
         is_shown(tables)
     );
     let next_start =
@@ -56,23 +69,17 @@ pub(crate) fn of_jobs<P: Sql>(
     }
 }
 
-/// The name and the error of the lease that has failed last, among those whose failure no work row
-/// reports.
-pub(crate) fn of_other_leases<P: Sql>(
-    tables: &Tables,
-    clock: &Clock,
-    filter: &Filter,
-) -> Select<P, (String, String)> {
+/// The error of a lease whose failure no work row reports. There is no row if it has recovered.
+pub(crate) fn of_lease<P: Sql>(tables: &Tables, clock: &Clock, lease: &str) -> Select<P, String> {
     let sql = format!(
-        "SELECT l.lease_name AS name, \
-            CASE WHEN {} BETWEEN 1 AND {} THEN 'lost' ELSE {} END AS outcome \
-         FROM {} AND {} AND {} = {FAILING} ORDER BY l.acquired_at DESC LIMIT 1",
+        "SELECT CASE WHEN {} BETWEEN 1 AND {} THEN 'lost' ELSE {} END AS outcome \
+         FROM {} l WHERE l.lease_name = {} AND {} = {FAILING}",
         P::micros("l.leased_until"),
         clock.now,
         P::bytewise("l.outcome"),
-        filter.names.leases::<P>(tables, clock, None),
-        health::is_notable_lease::<P>(clock),
+        tables.leases(),
+        P::key(lease),
         health::of_lease::<P>(tables, clock)
     );
-    Select { sql, decode: |row| Ok((row.text("name")?, row.text("outcome")?)) }
+    Select { sql, decode: |row| row.text("outcome") }
 }

@@ -17,7 +17,7 @@ pub(crate) struct Filter {
 }
 
 /// An entry's place in the order of the history.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
     pub(crate) started_at: i64,
     pub(crate) lease: String,

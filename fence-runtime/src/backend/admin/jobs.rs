@@ -1,9 +1,10 @@
 //! Sums by job. Only the schedules that may be unhealthy are ranked.
 
 use super::{
-    Row, Select, Sql, Tables, by_key, conflicts, delays,
+    Row, Select, Sql, Tables, by_key, conflicts, delays, failures,
     health::{self, Clock, FAILING, GIVEN_UP, IS_RETIRED, Work, is_shown},
     look_up,
+    status::NameFilter,
     unfinished::Filter,
 };
 use crate::model::status_names::Health;
@@ -28,19 +29,23 @@ pub(crate) struct JobPart {
     pub(crate) requested_at: Option<i64>,
     pub(crate) next_at: Option<i64>,
     pub(crate) succeeded_at: Option<i64>,
+    /// The latest change of work that has failed.
+    pub(crate) failed_at: Option<i64>,
+    /// Of the failing leases that belong to no job, the one that was acquired last.
+    pub(crate) failed_lease: Option<String>,
 }
 
 const COLUMNS: &str = "health leases schedules retired with_pause late unfinished open_work \
                        valid_schedules conflicts requests requested_at next_at succeeded_at \
-                       unfinished_leases";
+                       unfinished_leases failed_at";
 
 fn select<P: Sql>(job: &str, known: &[(&str, &str)], rest: &str) -> Select<P, JobPart> {
-    let column = |name: &str| {
-        let value = known.iter().find(|it| it.0 == name).map_or("NULL", |it| it.1);
-        format!(", {} AS {name}", P::to_integer(value))
-    };
-    let columns = String::from_iter(COLUMNS.split_whitespace().map(column));
-    Select { sql: format!("SELECT {job} AS job{columns} FROM {rest}"), decode }
+    let value = |name: &str| known.iter().find(|it| it.0 == name).map_or("NULL", |it| it.1);
+    let column = |name: &str| format!(", {} AS {name}", P::to_integer(value(name)));
+    let numbers = String::from_iter(COLUMNS.split_whitespace().map(column));
+    let lease = value("failed_lease");
+    let sql = format!("SELECT {job} AS job, {lease} AS failed_lease{numbers} FROM {rest}");
+    Select { sql, decode }
 }
 
 fn decode<P: Sql>(row: &Row<P>) -> Result<JobPart, sqlx::Error> {
@@ -61,6 +66,8 @@ fn decode<P: Sql>(row: &Row<P>) -> Result<JobPart, sqlx::Error> {
         requested_at: row.opt_int("requested_at")?,
         next_at: row.opt_int("next_at")?,
         succeeded_at: row.opt_int("succeeded_at")?.filter(|at| *at > 0),
+        failed_at: row.opt_int("failed_at")?,
+        failed_lease: row.opt_text("failed_lease")?,
     })
 }
 
@@ -112,7 +119,8 @@ pub(crate) fn parts<P: Sql>(
         ),
     );
     let named = [schedules, notable(tables, clock, filter, limit), requests];
-    let others = filter.job.is_none().then(|| other_leases(tables, clock, filter));
+    let has_others = filter.job.is_none() && !filter.needs_job_name;
+    let others = has_others.then(|| other_leases(tables, clock, filter));
     named.into_iter().filter(|_| clock.has_schedules).chain(others).collect()
 }
 
@@ -139,30 +147,34 @@ fn notable<P: Sql>(
             health::is_paused::<P>(tables, clock, row)
         ))
     };
+    let no_time = P::to_integer("NULL");
     let of_schedule = health::of_schedule::<P>(tables, clock);
     let schedules = format!(
         "SELECT s.lease_name AS lease_name, s.job AS job, {of_schedule} AS health, \
-            {} AS with_pause, {} AS late, 0 AS unfinished, 0 AS open_work, {} AS retry \
+            {} AS with_pause, {} AS late, 0 AS unfinished, 0 AS open_work, \
+            {no_time} AS retry, {no_time} AS failed_at \
          FROM {} WHERE {} AND ({} OR l.paused IS NOT NULL)",
         has_pause("s"),
         flag(&format!("{of_schedule} = {}", Health::Overdue as u8)),
-        P::to_integer("NULL"),
         health::schedules::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "s"),
         health::is_notable_schedule::<P>(tables, clock),
     );
-    let Work { is_listed, is_delayed, is_overdue, retry_at, health, .. } =
+    let Work { is_listed, is_delayed, is_overdue, retry_at, health, outcome, .. } =
         health::of_work::<P>(tables, clock);
     let waits_until = delays::waits_until(clock);
+    let is_failure = failures::is_failure(&outcome);
+    // Grouped here, because MySQL copies the rows of a union into a temporary table.
     let work = format!(
-        "SELECT w.lease_name, w.job, {health}, {}, {}, \
-            CASE WHEN {is_listed} THEN w.units ELSE 0 END, \
-            CASE WHEN w.kind IN ('once', 'occurrence', 'extra') \
-                AND w.state IN ('waiting', 'running') AND {waits_until} IS NULL \
-                THEN 1 ELSE 0 END, \
-            CASE WHEN w.ordinal IS NOT NULL AND s.state = 'active' \
-                OR w.kind IN ('once', 'continuous') AND {is_delayed} THEN {retry_at} END \
-         FROM {} WHERE {} AND {}",
+        "SELECT w.lease_name, w.job, MIN({health}), MAX({}), MAX({}), \
+            SUM(CASE WHEN {is_listed} THEN w.units ELSE 0 END), \
+            COUNT(CASE WHEN w.state IN ('waiting', 'running') \
+                AND w.kind IN ('once', 'occurrence', 'extra') AND {waits_until} IS NULL \
+                THEN 1 END), \
+            MIN(CASE WHEN w.ordinal IS NOT NULL AND s.state = 'active' \
+                OR w.kind IN ('once', 'continuous') AND {is_delayed} THEN {retry_at} END), \
+            MAX(CASE WHEN {is_failure} THEN w.updated_at END) \
+         FROM {} WHERE {} AND {} GROUP BY w.lease_name, w.job",
         has_pause("w"),
         flag(&is_overdue),
         health::work::<P>(tables, clock),
@@ -172,7 +184,7 @@ fn notable<P: Sql>(
     let leases = format!(
         "SELECT u.job AS job, MIN(u.health) AS health, MAX(u.with_pause) AS with_pause, \
             MAX(u.late) AS late, SUM(u.unfinished) AS unfinished, \
-            SUM(u.open_work) AS open_work, MIN(u.retry) AS retry \
+            SUM(u.open_work) AS open_work, MIN(u.retry) AS retry, MAX(u.failed_at) AS failed_at \
          FROM ({schedules} UNION ALL {work}) u GROUP BY u.lease_name, u.job"
     );
     select(
@@ -189,6 +201,7 @@ fn notable<P: Sql>(
             ),
             ("open_work", "SUM(j.open_work)"),
             ("next_at", "MIN(j.retry)"),
+            ("failed_at", "MAX(j.failed_at)"),
         ],
         &format!("({leases}) j GROUP BY j.job, j.health LIMIT {}", limit * Health::ALL.len()),
     )
@@ -197,39 +210,65 @@ fn notable<P: Sql>(
 /// Leases without a job's row, and those with a failure that none of their work rows reports.
 fn other_leases<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<P, JobPart> {
     let health = health::of_lease::<P>(tables, clock);
-    let mut leases = format!(
-        "SELECT {health} AS health, {} AS succeeded_at, \
-            CASE WHEN {} THEN 1 ELSE 0 END AS with_pause FROM {}",
-        P::micros("l.succeeded_at"),
-        health::is_lease_paused(clock),
+    let from = if clock.has_schedules {
+        leases_without_job::<P>(tables, clock, &filter.names)
+    } else {
         filter.names.leases::<P>(tables, clock, None)
+    };
+    let groups = format!(
+        "SELECT {} AS lease_name, COUNT(*) AS leases, MAX(l.succeeded_at) AS succeeded_at \
+         FROM {from} GROUP BY 1",
+        health::name_unless_finished::<P>()
     );
-    if clock.has_schedules {
-        let schedules = format!(
-            "SELECT 1 FROM {} WHERE s.lease_name = l.lease_name",
-            by_key::<P>(tables.schedules(), "s")
-        );
-        let work = format!(
-            "SELECT 1 FROM {} WHERE w.lease_name = l.lease_name AND {}",
-            by_key::<P>(tables.work(), "w"),
-            is_shown(tables)
-        );
-        // One pass over the leases, of which most are finished and have no other row.
-        leases += &format!(
-            " AND CASE WHEN NOT EXISTS ({schedules}) AND NOT EXISTS ({work}) THEN 1 = 1 \
-                WHEN {} AND {health} = {FAILING} \
-                THEN NOT EXISTS ({work} AND w.owner_token = l.owner_token) END",
-            health::is_notable_lease::<P>(clock)
-        );
-    }
+    let of_finished = clock.pauses.of_all().map_or(Health::Ok, |_| Health::Paused) as u8;
+    let health = format!("CASE WHEN g.lease_name IS NULL THEN {of_finished} ELSE {health} END");
+    let judged = format!(
+        "SELECT g.*, {health} AS health, CASE WHEN {} THEN g.leases END AS with_pause, \
+            l.acquired_at FROM ({groups}) g{}",
+        health::is_lease_paused(clock),
+        health::lease_of::<P>(tables, "g")
+    );
+    let numbered = format!(
+        "SELECT h.*, ROW_NUMBER() OVER (PARTITION BY h.health ORDER BY h.acquired_at DESC) \
+            AS place FROM ({judged}) h"
+    );
+    let failed_lease =
+        format!("MAX(CASE WHEN j.health = {FAILING} AND j.place = 1 THEN j.lease_name END)");
     select(
         "''",
         &[
             ("health", "j.health"),
-            ("leases", "COUNT(*)"),
+            ("leases", "SUM(j.leases)"),
             ("with_pause", "SUM(j.with_pause)"),
-            ("succeeded_at", "MAX(j.succeeded_at)"),
+            ("succeeded_at", &P::micros("MAX(j.succeeded_at)")),
+            ("failed_lease", &failed_lease),
         ],
-        &format!("({leases}) j GROUP BY j.health"),
+        &format!("({numbered}) j GROUP BY j.health"),
+    )
+}
+
+/// The rows of [`other_leases`], to follow `FROM`. Most leases are finished and have no other row.
+/// A join with the names that have one finds those in a fifth of the time that subqueries take.
+fn leases_without_job<P: Sql>(tables: &Tables, clock: &Clock, names: &NameFilter) -> String {
+    let schedules = by_key::<P>(tables.schedules(), "s");
+    let work = by_key::<P>(tables.work(), "w");
+    let with_rows = format!(
+        " LEFT JOIN (SELECT s.lease_name AS name FROM {schedules} WHERE {} \
+            UNION SELECT DISTINCT w.lease_name FROM {work} WHERE {}) k ON k.name = {}",
+        names.on::<P>(tables, clock, "s.lease_name", None),
+        names.on::<P>(tables, clock, "w.lease_name", None),
+        P::LEASE_KEY
+    );
+    let schedules = format!("SELECT 1 FROM {schedules} WHERE s.lease_name = l.lease_name");
+    let work =
+        format!("SELECT 1 FROM {work} WHERE w.lease_name = l.lease_name AND {}", is_shown(tables));
+    format!(
+        "{} AND CASE WHEN k.name IS NULL THEN 1 = 1 \
+            WHEN NOT EXISTS ({schedules}) AND NOT EXISTS ({work}) THEN 1 = 1 \
+            WHEN {} AND {} = {FAILING} \
+            THEN NOT EXISTS ({work} AND w.owner_token = l.owner_token) END",
+        names.leases_with::<P>(tables, clock, &with_rows, None),
+        health::is_notable_lease::<P>(clock),
+        health::of_lease::<P>(tables, clock)
     )
 }

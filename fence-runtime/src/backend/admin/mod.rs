@@ -24,6 +24,7 @@ pub(crate) mod open;
 pub(crate) mod periods;
 #[cfg(feature = "testing")]
 pub(crate) mod phases;
+pub(crate) mod ranking;
 pub(crate) mod requests;
 pub(crate) mod retire;
 pub(crate) mod status;

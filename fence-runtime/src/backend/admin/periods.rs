@@ -16,7 +16,7 @@ const KEYS: usize = 50_000;
 /// The history has no index on jobs, so only this many of its newest entries are searched.
 const SEARCHED_ENTRIES: usize = 10_000;
 /// For a job with at most this many leases, the search skips the entries of other leases.
-const FEW_LEASES: usize = 20;
+pub(crate) const FEW_LEASES: usize = 20;
 
 /// How many leases have this key, or this range of keys, in one state.
 pub(crate) struct KeyCount {

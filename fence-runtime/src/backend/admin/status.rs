@@ -1,9 +1,9 @@
-//! Pages and counts of leases. A lease exists if it has a lease row or a schedule.
+//! Pages of leases. A lease exists if it has a lease row or a schedule.
 
 use super::{
-    Row, Select, Sql, Tables, delays,
+    Row, Select, Sql, Tables, by_key, delays,
     health::{self, Clock, IS_RETIRED, Work, is_shown},
-    join, keys, starts_with, unfinished, up_to_prefix,
+    join, keys, starts_with, up_to_prefix,
 };
 use crate::{
     backend::{Columns, LeaseRow},
@@ -23,7 +23,7 @@ pub(crate) const JOBS_LISTED: usize = 20;
 
 /// On MySQL, an acquire that did not succeed leaves a row with token 0. The pause of a job has a
 /// row that is no lease.
-fn is_used<P: Sql>() -> String {
+pub(super) fn is_used<P: Sql>() -> String {
     let is_rule = starts_with::<P>(P::LEASE_KEY, RULE);
     format!("((l.fence_token > 0 OR l.paused IS NOT NULL) AND NOT ({is_rule}))")
 }
@@ -71,18 +71,8 @@ impl NameFilter {
         let (schedules, work) = (tables.schedules(), tables.work());
         let mut sets = Vec::new();
         if self.is_paused && clock.pauses.of_all().is_none() {
-            let mut paused =
-                format!("SELECT lease_name FROM {} WHERE paused IS NOT NULL", tables.leases());
-            if clock.has_schedules && !clock.pauses.is_empty() {
-                paused += &format!(
-                    " UNION SELECT lease_name FROM {schedules} s WHERE NOT {IS_RETIRED} \
-                     AND {} IS NOT NULL \
-                     UNION SELECT lease_name FROM {work} w WHERE schedule_id IS NULL \
-                     AND {} IS NOT NULL",
-                    health::paused_name::<P>(tables, clock, "s"),
-                    health::paused_name::<P>(tables, clock, "w")
-                );
-            }
+            let mut paused = with_own_pause::<P>(tables, column);
+            paused.extend(with_paused_job::<P>(tables, clock).map(|set| format!(" UNION {set}")));
             sets.push(paused);
         }
         sets.extend(self.with_job.as_deref().map(P::key).map(|job| {
@@ -109,10 +99,52 @@ impl NameFilter {
         clock: &Clock,
         after: Option<&str>,
     ) -> String {
-        let (index, matches) =
-            (P::force_index("PRIMARY"), self.on::<P>(tables, clock, P::LEASE_KEY, after));
-        format!("{} l{index} WHERE {} AND {matches}", tables.leases(), is_used::<P>())
+        self.leases_with::<P>(tables, clock, "", after)
     }
+
+    /// The same with a `join`.
+    pub(super) fn leases_with<P: Sql>(
+        &self,
+        tables: &Tables,
+        clock: &Clock,
+        join: &str,
+        after: Option<&str>,
+    ) -> String {
+        let leases = by_key::<P>(tables.leases(), "l");
+        let matches = self.on::<P>(tables, clock, P::LEASE_KEY, after);
+        format!("{leases}{join} WHERE {} AND {matches}", is_used::<P>())
+    }
+}
+
+/// A query of the paused leases that `column` can name. Any column but the lease's key must be of a
+/// schedule or a work row. For those, the query reads no finished leases.
+fn with_own_pause<P: Sql>(tables: &Tables, column: &str) -> String {
+    let leases = tables.leases();
+    if column == P::LEASE_KEY {
+        return format!("SELECT lease_name FROM {leases} WHERE paused IS NOT NULL");
+    }
+    format!(
+        "SELECT j.lease_name AS lease_name \
+         FROM (SELECT lease_name FROM {} UNION SELECT lease_name FROM {}) j \
+         WHERE (SELECT o.paused FROM {leases} o WHERE o.lease_name = j.lease_name) IS NOT NULL",
+        tables.schedules(),
+        tables.work()
+    )
+}
+
+/// A query of the leases on which a job is paused by its name. `None` if no job is.
+pub(super) fn with_paused_job<P: Sql>(tables: &Tables, clock: &Clock) -> Option<String> {
+    if !clock.has_schedules || clock.pauses.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "SELECT lease_name FROM {} s WHERE NOT {IS_RETIRED} AND {} IS NOT NULL \
+         UNION SELECT lease_name FROM {} w WHERE schedule_id IS NULL AND {} IS NOT NULL",
+        tables.schedules(),
+        health::paused_name::<P>(tables, clock, "s"),
+        tables.work(),
+        health::paused_name::<P>(tables, clock, "w")
+    ))
 }
 
 /// Names in byte order.
@@ -135,132 +167,6 @@ pub(crate) fn names<P: Sql>(
         );
     }
     Select { sql, decode: |row| Ok((None, row.text("name")?)) }
-}
-
-/// A table of `name`, `health` and `is_listed`. Unless `with_ok`, it lacks most healthy leases.
-fn ranked<P: Sql>(tables: &Tables, clock: &Clock, filter: &NameFilter, with_ok: bool) -> String {
-    let only = |test: String| if with_ok { String::new() } else { format!(" AND {test}") };
-    let mut rows = format!(
-        "SELECT {} AS name, {} AS health, 0 AS is_listed FROM {}{}",
-        P::LEASE_KEY,
-        health::of_lease::<P>(tables, clock),
-        filter.leases::<P>(tables, clock, None),
-        only(health::is_notable_lease::<P>(clock))
-    );
-    if clock.has_schedules {
-        let Work { health, is_listed, .. } = health::of_work::<P>(tables, clock);
-        rows += &format!(
-            " UNION ALL SELECT s.lease_name, {}, 0 FROM {} WHERE {}{} \
-             UNION ALL SELECT w.lease_name, {health}, CASE WHEN {is_listed} THEN 1 ELSE 0 END \
-             FROM {} WHERE {} AND {}",
-            health::of_schedule::<P>(tables, clock),
-            health::schedules::<P>(tables, clock),
-            filter.on::<P>(tables, clock, "s.lease_name", None),
-            only(health::is_notable_schedule::<P>(tables, clock)),
-            health::work::<P>(tables, clock),
-            filter.on::<P>(tables, clock, "w.lease_name", None),
-            is_shown(tables)
-        );
-    }
-    format!(
-        "(SELECT u.name AS name, MIN(u.health) AS health, MAX(u.is_listed) AS is_listed \
-         FROM ({rows}) u GROUP BY u.name) r"
-    )
-}
-
-/// Names ordered by health.
-pub(crate) fn by_health<P: Sql>(
-    tables: &Tables,
-    clock: &Clock,
-    filter: &NameFilter,
-    wanted: &[Health],
-    after: Option<(Health, &str)>,
-    limit: usize,
-) -> Select<P, (Option<Health>, String)> {
-    let (rank, name) = after.map_or((0, ""), |(health, name)| (health as u8, name));
-    let sql = format!(
-        "SELECT r.health AS health, r.name AS name FROM {} WHERE r.health IN ({}) \
-         AND (r.health, r.name) > ({rank}, {}) ORDER BY 1, 2 LIMIT {limit}",
-        ranked::<P>(tables, clock, filter, wanted.contains(&Health::Ok)),
-        join(wanted.iter().map(|health| (*health as u8).to_string())),
-        P::key(name)
-    );
-    Select { sql, decode: |row| Ok((Some(health::decode(row)?), row.text("name")?)) }
-}
-
-pub(crate) struct LeaseCount {
-    pub(crate) health: Option<Health>,
-    pub(crate) leases: u64,
-    /// Those of them that have unfinished work.
-    pub(crate) listed: u64,
-}
-
-/// The number of leases of each health but `Ok`. The rows without a health add up to the total.
-pub(crate) fn counts<P: Sql>(
-    tables: &Tables,
-    clock: &Clock,
-    filter: &NameFilter,
-) -> Select<P, LeaseCount> {
-    let mut sql = format!(
-        "SELECT r.health AS health, COUNT(*) AS n, COUNT(NULLIF(r.is_listed, 0)) AS listed \
-         FROM {} WHERE r.health < {} GROUP BY r.health \
-         UNION ALL SELECT NULL, COUNT(*), 0 FROM {}",
-        ranked::<P>(tables, clock, filter, false),
-        health::OK,
-        filter.leases::<P>(tables, clock, None)
-    );
-    if clock.has_schedules {
-        // A job that has succeeded has held its lease, so the lease row is counted above.
-        sql += &format!(
-            " UNION ALL SELECT NULL, COUNT(DISTINCT s.lease_name), 0 FROM {} \
-             WHERE s.succeeded_at IS NULL AND {} AND {} IS NOT TRUE",
-            health::schedules::<P>(tables, clock),
-            filter.on::<P>(tables, clock, "s.lease_name", None),
-            is_used::<P>()
-        );
-    }
-    Select {
-        sql,
-        decode: |row| {
-            Ok(LeaseCount {
-                health: health::decode(row).ok(),
-                leases: row.count("n")?,
-                listed: row.count("listed")?,
-            })
-        },
-    }
-}
-
-/// The number of leases that are paused, of those with a retired job, and of unfinished units.
-pub(crate) fn facts<P: Sql>(
-    tables: &Tables,
-    clock: &Clock,
-    filter: &NameFilter,
-) -> Select<P, [u64; 3]> {
-    let (mut retired, mut unfinished) = ("0".to_owned(), "0".to_owned());
-    if clock.has_schedules {
-        let (schedules, matches) =
-            (tables.schedules(), filter.on::<P>(tables, clock, "s.lease_name", None));
-        retired = format!(
-            "SELECT COUNT(DISTINCT s.lease_name) FROM {schedules} s WHERE {IS_RETIRED} \
-             AND {matches}"
-        );
-        let filter = unfinished::Filter {
-            job: filter.with_job.clone(),
-            names: filter.clone(),
-            ..Default::default()
-        };
-        unfinished = unfinished::total::<P>(tables, clock, &filter).sql;
-    }
-    let sql = format!(
-        "SELECT (SELECT COUNT(*) FROM {}) AS paused, \
-            ({retired}) AS retired, ({unfinished}) AS unfinished",
-        NameFilter { is_paused: true, ..filter.clone() }.leases::<P>(tables, clock, None)
-    );
-    Select {
-        sql,
-        decode: |row| Ok([row.count("paused")?, row.count("retired")?, row.count("unfinished")?]),
-    }
 }
 
 pub(crate) fn leases<P: Sql>(

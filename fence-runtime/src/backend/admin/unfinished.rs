@@ -22,6 +22,8 @@ const IS_FROM_ABSENCE: &str =
 pub(crate) struct Filter {
     pub(crate) names: NameFilter,
     pub(crate) job: Option<String>,
+    /// Leaves out the leases that belong to no job.
+    pub(crate) needs_job_name: bool,
     pub(crate) key: Option<String>,
     pub(crate) key_prefix: Option<String>,
     /// A time in the period.

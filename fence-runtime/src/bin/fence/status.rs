@@ -32,16 +32,18 @@ pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> 
     query = job.into_iter().fold(query, StatusQuery::job);
     query = if args.paused { query.paused() } else { query };
     query = if args.retired { query.retired() } else { query };
-    let counts = call!(admin, counts(&query))?;
-    let (mut leases, limit) = (Vec::new(), args.limit.get());
+    let limit = args.limit.get();
+    query = query.limit(limit);
+    let (counts, mut page) = call!(admin, counted_status(&query))?;
+    let mut leases = Vec::new();
     let (has_schedules, has_more) = loop {
-        query = query.limit(limit - leases.len());
-        let page = call!(admin, status(&query))?;
         leases.extend(page.leases);
         match page.next {
             Some(next) if leases.len() < limit => query = query.after(next),
             next => break (page.has_schedules, next.is_some()),
         }
+        query = query.limit(limit - leases.len());
+        page = call!(admin, status(&query))?;
     };
     if args.check && !has_schedules {
         return Err(Exit::Failed.because(NO_SCHEDULES));

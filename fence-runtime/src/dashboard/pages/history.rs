@@ -11,13 +11,13 @@ use super::{
     widgets::{empty, is_scheduled, outcome_badge, outcome_style},
 };
 use crate::{
-    admin::{HistoryEntry, HistoryOutcome, HistoryPage, LeaseReport, Obstacle},
+    admin::{HistoryEntry, HistoryOutcome, LeaseReport, Obstacle, bounded_history::BoundedHistory},
     dashboard::link::{Action, Entries, Link},
     error::Error,
     model::pauses::RULE,
 };
 
-pub(crate) fn page(view: View<'_>, history: &Result<HistoryPage, Error>) -> Page {
+pub(crate) fn page(view: View<'_>, history: &Result<BoundedHistory, Error>) -> Page {
     let main = html! {
         h1 {
             "History"
@@ -25,13 +25,13 @@ pub(crate) fn page(view: View<'_>, history: &Result<HistoryPage, Error>) -> Page
         }
         (section(view, history, None, &[]))
     };
-    let refresh = history.as_ref().map_or(Refresh::Never, |page| Refresh::Live(page.now));
+    let refresh = history.as_ref().map_or(Refresh::Never, |it| Refresh::Live(it.page.now));
     Page { title: "History".into(), main, refresh }
 }
 
 pub(super) fn section(
     view: View<'_>,
-    history: &Result<HistoryPage, Error>,
+    history: &Result<BoundedHistory, Error>,
     report: Option<&LeaseReport>,
     runs: &[Run<'_>],
 ) -> Markup {
@@ -39,15 +39,19 @@ pub(super) fn section(
     html! {
         section.card #history {
             header.row { h2 { "Runs and actions" } (filters(view.link)) }
+            @if let Ok(history) = history { (limits(history)) }
             @match history {
                 Err(error) => { (empty("The history is not available", html! { (error) })) }
-                Ok(page) if page.entries.is_empty() => {
+                Ok(BoundedHistory { page, stopped_at: Some(_), .. }) if page.entries.is_empty() => {
+                    (view.pager("No match so far", page.next.as_ref()))
+                }
+                Ok(BoundedHistory { page, .. }) if page.entries.is_empty() => {
                     (empty(if is_filtered { "No entries match" } else { "No entries" }, html! {
                         "Runs are recorded only by a fence that is built with "
                         code { ".history(retention)" } "."
                     }))
                 }
-                Ok(page) => {
+                Ok(BoundedHistory { page, .. }) => {
                     table.list {
                         (view.table_head(&["Outcome", "Work", "Started", "Duration", "By"]))
                         tbody {
@@ -58,6 +62,24 @@ pub(super) fn section(
                     }
                     (view.pager("Newest first", page.next.as_ref()))
                 }
+            }
+        }
+    }
+}
+
+/// Says which entries the page has not examined.
+fn limits(history: &BoundedHistory) -> Markup {
+    html! {
+        @if let Some(time) = history.stopped_at {
+            p.callout.plain #stopped {
+                "This page has searched back to " (utc(time, "%a %-d %b, %T")) ". "
+                "The next page searches older entries."
+            }
+        }
+        @if let Some(time) = history.narrowed_at {
+            p.callout.plain #narrowed {
+                "Before " (utc(time, "%a %-d %b, %T")) ", this list has only the leases on which "
+                "the job has a schedule. " code { "fence history --job" } " searches all leases."
             }
         }
     }

@@ -11,7 +11,7 @@ use super::{
     },
 };
 use crate::{
-    admin::{Health, HistoryPage, JobStatus, LeaseReport, WorkAction},
+    admin::{Health, JobStatus, LeaseReport, WorkAction, bounded_history::BoundedHistory},
     dashboard::link::{Action, Entries, Link},
     error::Error,
 };
@@ -19,14 +19,14 @@ use crate::{
 pub(crate) fn page(
     view: View<'_>,
     report: &LeaseReport,
-    history: &Result<HistoryPage, Error>,
+    history: &Result<BoundedHistory, Error>,
 ) -> Page {
     let lease = report.lease.as_ref();
     let paused = lease.and_then(|lease| lease.paused.as_ref());
     let button = |action| view.button(action, &report.name, None, None);
     let runs = match history {
         // Failures alone do not show which run took over from which.
-        Ok(page) if view.link.history != Some(Entries::Failures) => timeline::runs(page),
+        Ok(it) if view.link.history != Some(Entries::Failures) => timeline::runs(&it.page),
         _ => Vec::new(),
     };
     let main = html! {

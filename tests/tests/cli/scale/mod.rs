@@ -6,13 +6,13 @@ mod incident;
 
 use fence_runtime::{
     Admin, Backend,
-    admin::{Health, Selector, StatusQuery, UnfinishedQuery},
+    admin::{Health, Selector, StatusPage, StatusQuery, UnfinishedQuery},
 };
 use fence_tests::{conformance, proxy::Proxy, servers::postgres};
 use sqlx::ConnectOptions;
 
 use self::{counters::Counted, incident::Incident};
-use crate::support::fence;
+use crate::support::{HOUR, fence, now, schedule};
 
 const SMALL: Incident = Incident { tenants: 10, periods: 50, orders: 600 };
 const LARGE: Incident = Incident { tenants: 20, periods: 200, orders: 4800 };
@@ -26,16 +26,21 @@ enum Report {
     OneJob,
     Periods,
     Unfinished,
-    Counts,
     Leases,
+    CountedLeases,
+    PausedLeases,
 }
 
-const REPORTS: [Report; 6] = {
+const REPORTS: [Report; 7] = {
     use Report::*;
-    [Jobs, OneJob, Periods, Unfinished, Counts, Leases]
+    [Jobs, OneJob, Periods, Unfinished, Leases, CountedLeases, PausedLeases]
 };
 
-conformance! { on postgres, sqlite, mysql, mariadb: reports_grow_linearly_with_an_incident }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    reports_grow_linearly_with_an_incident,
+    a_report_reads_finished_leases_at_most_once,
+    a_counted_page_equals_a_plain_one,
+}
 
 async fn reports_grow_linearly_with_an_incident<D: Counted>(db: D) {
     let large = measure(&db.another().await, &LARGE).await;
@@ -48,6 +53,42 @@ async fn reports_grow_linearly_with_an_incident<D: Counted>(db: D) {
         }
     }
     assert!(faults.is_empty(), "{faults:?}");
+}
+
+async fn a_report_reads_finished_leases_at_most_once<D: Counted>(db: D) {
+    let incident = Incident { tenants: 5, periods: 2, orders: 3000 };
+    incident.store(&db).await;
+    db.sql("UPDATE fenced_job_leases SET outcome = 'failed' WHERE lease_name = 'order:7'").await;
+    let (pool, counter) = db.counting_pool().await;
+    let admin = Admin::builder(pool).build().await.unwrap();
+    let mut passes = Vec::new();
+    for report in REPORTS {
+        read(&admin, report, &incident).await;
+        passes.push(db.take_stored_rows(&counter).await / incident.orders);
+    }
+    assert_eq!(passes.iter().max(), Some(&1), "{REPORTS:?}: {passes:?}");
+    let others = admin.jobs(&Selector::all()).await.unwrap().jobs.remove(1);
+    assert_eq!(others.latest_failure.unwrap().lease, "order:7");
+}
+
+/// The count names the leases of a page, in place of the query that `status` uses.
+async fn a_counted_page_equals_a_plain_one<D: Counted>(db: D) {
+    Incident { tenants: 3, periods: 1, orders: 4 }.store(&db).await;
+    db.sql(schedule("unused", now() + HOUR)).await;
+    let admin = db.fence().await.admin();
+    admin.pause(&"order:2".parse().unwrap(), "a test").await.unwrap();
+    let names = |page: &StatusPage| Vec::from_iter(page.leases.iter().map(|it| it.name.clone()));
+    for (paused, with_pause) in [(1, 1), (5, 7)] {
+        let mut next = Some(StatusQuery::new().health(Health::ALL).limit(2));
+        while let Some(query) = next {
+            let (counts, page) = admin.counted_status(&query).await.unwrap();
+            assert_eq!((counts.total, counts.paused, counts.with_pause), (8, paused, with_pause));
+            let plain = admin.status(&query).await.unwrap();
+            assert_eq!((names(&page), &page.next), (names(&plain), &plain.next));
+            next = page.next.map(|cursor| query.after(cursor));
+        }
+        admin.pause_all("a test").await.unwrap();
+    }
 }
 
 /// First with the statistics from before the incident, and then with fresh ones.
@@ -86,24 +127,33 @@ async fn read<DB: Backend>(admin: &Admin<DB>, report: Report, incident: &Inciden
         Report::Unfinished => {
             assert_eq!(admin.unfinished(&UnfinishedQuery::from(bill)).await.unwrap().total, units);
         }
-        Report::Counts => {
-            assert_eq!(admin.counts(&StatusQuery::new()).await.unwrap().unfinished, units);
-        }
         Report::Leases => {
             let page = admin.status(&StatusQuery::new().attention().limit(5)).await.unwrap();
             assert_eq!(page.leases[4].health, Health::GivenUp);
+        }
+        Report::CountedLeases => {
+            let query = StatusQuery::new().attention().limit(5);
+            let (counts, page) = admin.counted_status(&query).await.unwrap();
+            assert_eq!(counts.unfinished, units);
+            assert_eq!(counts.given_up, incident.tenants);
+            assert_eq!(counts.ok + counts.failing, incident.orders);
+            assert_eq!(page.leases[4].health, Health::GivenUp);
+        }
+        Report::PausedLeases => {
+            assert_eq!(admin.counts(&StatusQuery::new().paused()).await.unwrap().total, 0);
         }
     }
 }
 
 #[cfg(feature = "servers")]
 #[tokio::test(flavor = "multi_thread")]
-async fn listing_all_unfinished_work_counts_it_once() {
+async fn listing_all_unfinished_work_does_not_count_it_for_each_page() {
     let db = postgres().await;
     Incident { tenants: 11, periods: 100, orders: 1 }.store(&db).await;
     let (proxy, options) = Proxy::before(&db, "operator").await;
     proxy.record();
     let listed = fence(options.to_url_lossy().as_str(), "unfinished --all --json", 0);
     assert_eq!(listed.each("work", "lease").len(), 1100);
-    assert_eq!(proxy.recorded().concat().matches("SUM(w.units)").count(), 1);
+    assert_eq!(listed.json()["total"], 1100);
+    assert_eq!(proxy.recorded().concat().matches("SUM(w.units)").count(), 0);
 }

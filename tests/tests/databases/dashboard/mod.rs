@@ -6,4 +6,5 @@ mod browser;
 mod client;
 mod failures;
 mod jobs;
+mod long_history;
 mod pages;

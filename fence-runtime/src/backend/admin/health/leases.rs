@@ -8,7 +8,7 @@ use crate::backend::{
 
 /// Joins the lease of `row` as `l`. It leaves out `holder` and `progress`, which a login for
 /// monitoring may not be allowed to read.
-pub(super) fn lease_of<P: Sql>(tables: &Tables, row: &str) -> String {
+pub(crate) fn lease_of<P: Sql>(tables: &Tables, row: &str) -> String {
     let columns = "lease_name, owner_token, fence_token, leased_until, acquired_at, renewed_at, \
                    ended_at, outcome, paused";
     look_up::<P>(tables.leases(), "l", columns, &format!("l.lease_name = {row}.lease_name"))
@@ -71,6 +71,17 @@ pub(super) fn by_lease<P: Sql>(is_failing: &str, is_paused: &str, now: i64) -> S
 
 /// A cheap test that passes every lease row whose health is not `Ok`.
 pub(crate) fn is_notable_lease<P: Sql>(clock: &Clock) -> String {
+    clock.pauses.of_all().map_or_else(is_unusual_lease::<P>, |_| "1 = 1".to_owned())
+}
+
+/// A key for `GROUP BY` that puts all finished leases into one group. Look up the other leases
+/// afterwards: on MySQL, each further expression in that pass adds seconds for a million rows.
+pub(crate) fn name_unless_finished<P: Sql>() -> String {
+    format!("CASE WHEN {} THEN {} END", is_unusual_lease::<P>(), P::LEASE_KEY)
+}
+
+/// The opposite of a finished lease, which is released after a success and has no pause of its own.
+fn is_unusual_lease<P: Sql>() -> String {
     let until = P::micros("l.leased_until");
-    format!("({} OR l.outcome <> 'succeeded' OR {until} > 0)", is_lease_paused(clock))
+    format!("(l.paused IS NOT NULL OR l.outcome <> 'succeeded' OR {until} > 0)")
 }

@@ -1,0 +1,102 @@
+//! The history for the dashboard. No index serves a filter for a job or an outcome, and a page must
+//! not time out on millions of entries. So it examines a limited number, and says where it stopped.
+
+use std::time::SystemTime;
+
+use super::{
+    Admin, HistoryPage, HistoryQuery, Selector,
+    history::{Found, cursor},
+    values::at,
+};
+use crate::{
+    backend::{
+        Backend,
+        admin::{
+            health::Clock,
+            history::{Filter, Position},
+            periods::{self, FEW_LEASES},
+        },
+    },
+    error::Error,
+    model::pauses::rule_of,
+    order::Order,
+};
+
+/// About how many entries one page examines.
+pub(crate) const DEPTH: usize = 200_000;
+/// For a job with few leases: how many entries of all leases are examined before only its own.
+const DEPTH_OF_ALL_LEASES: usize = 10_000;
+
+pub(crate) struct BoundedHistory {
+    pub(crate) page: HistoryPage,
+    /// The search has stopped at this time before the page was full. The next page continues it.
+    pub(crate) stopped_at: Option<SystemTime>,
+    /// Before this time, only the leases on which the job has a schedule were searched.
+    pub(crate) narrowed_at: Option<SystemTime>,
+}
+
+impl<DB: Backend> Admin<DB> {
+    pub(crate) async fn bounded_history(
+        &self,
+        query: &HistoryQuery,
+    ) -> Result<BoundedHistory, Error> {
+        let filter = query.checked_filter()?;
+        let limit = query.page_size();
+        let clock = self.require_history().await?;
+        let leases = self.few_leases(&clock, &filter).await?;
+        let depth = if leases.is_empty() { DEPTH } else { DEPTH_OF_ALL_LEASES };
+        let mut found = self.search(filter.clone(), clock.now, limit + 1, depth).await?;
+        let narrowed_at = found.stopped_at.filter(|_| !leases.is_empty());
+        if narrowed_at.is_some() {
+            let older = Filter { until: narrowed_at, ..filter };
+            let older = self.search_leases(&leases, &older, clock.now, limit + 1).await?;
+            found.rows.extend(older.rows);
+            found.stopped_at = older.stopped_at;
+        }
+        let mut page = HistoryPage::new(clock.now, found.rows, limit);
+        let stopped_at = found.stopped_at.filter(|_| page.next.is_none());
+        if let Some(started_at) = stopped_at {
+            page.next = Some(cursor(&Position { started_at, ..Position::default() }));
+        }
+        Ok(BoundedHistory {
+            page,
+            stopped_at: stopped_at.map(at),
+            narrowed_at: narrowed_at.map(at),
+        })
+    }
+
+    /// The leases on which the filter's job has a schedule, and the name under which its pauses are
+    /// recorded. Empty if it has no such leases, or many.
+    async fn few_leases(&self, clock: &Clock, filter: &Filter) -> Result<Vec<String>, Error> {
+        let job = filter.job.as_ref().filter(|_| clock.has_schedules && filter.lease.is_none());
+        let Some(job) = job else { return Ok(Vec::new()) };
+        let selector = Selector::all().job(job);
+        let mut leases = self.read(periods::some_leases(&self.tables, clock, &selector.0)).await?;
+        if !(1..=FEW_LEASES).contains(&leases.len()) {
+            return Ok(Vec::new());
+        }
+        leases.push(rule_of(job));
+        Ok(leases)
+    }
+
+    /// Merges the searches of these leases, back to the time that all of them have reached.
+    async fn search_leases(
+        &self,
+        leases: &[String],
+        filter: &Filter,
+        now: i64,
+        limit: usize,
+    ) -> Result<Found, Error> {
+        let mut rows = Vec::new();
+        let mut stopped_at = None;
+        for lease in leases {
+            let filter = Filter { lease: Some(lease.clone()), ..filter.clone() };
+            let found = self.search(filter, now, limit, DEPTH / leases.len()).await?;
+            rows.extend(found.rows);
+            stopped_at = stopped_at.max(found.stopped_at);
+        }
+        rows.retain(|row| stopped_at.is_none_or(|time| row.position.started_at >= time));
+        rows.order_by(|a, b| b.position.cmp(&a.position));
+        Ok(Found { rows, stopped_at })
+    }
+}
