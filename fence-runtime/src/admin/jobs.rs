@@ -118,7 +118,7 @@ pub struct Failure {
     pub error: String,
     /// The attempts at that work so far. `None` if they are not counted.
     pub attempts: Option<u64>,
-    /// The job's limit, if it has one.
+    /// The limit of `attempts`, if there is one. A step or a request raises it.
     pub max_attempts: Option<u64>,
     /// When the work may be retried. `None` if nothing retries it.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]

@@ -84,7 +84,7 @@ pub struct JobStatus {
     pub work_key: Option<String>,
     /// The attempts at that work so far; 0 once it has succeeded.
     pub attempts: u64,
-    /// The job's limit, if it has one.
+    /// The limit of `attempts`, if there is one. A step or a request raises it.
     pub max_attempts: Option<u64>,
     /// When that work may be retried.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]

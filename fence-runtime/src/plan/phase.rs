@@ -5,7 +5,7 @@
 //! leases. The test `phases` compares the two over generated rows.
 
 use super::{
-    rows::{WorkKind, WorkRow, WorkState},
+    rows::{WorkRow, WorkState},
     snapshot::{CLOCK_TOLERANCE, Snapshot},
 };
 use crate::model::{
@@ -90,12 +90,11 @@ impl WorkRow {
         self.phase().is_open()
     }
 
-    /// The number of the attempt after which the work is given up, for the status.
+    /// The number of the attempt after which the work is given up. The status counts all
+    /// attempts, including those that a step or a request has forgiven.
     pub(crate) fn last_allowed_attempt(&self) -> Option<i64> {
         let limit = self.max_attempts.filter(|_| self.max_attempts != REFUSED)?;
-        // The limit counts on from the forgiven attempts, if the numbers of the runs do.
-        let counts_on = self.kind == WorkKind::Once || self.request_kind.is_none();
-        Some(if counts_on { limit.saturating_add(self.forgiven_attempts) } else { limit })
+        Some(limit.saturating_add(self.forgiven_attempts))
     }
 
     /// In microseconds: how long after the end of the latest attempt the next one is due.

@@ -85,3 +85,14 @@ async fn a_resumed_lease_points_to_the_pause_of_its_job() {
     fence.admin().pause_job("bill", "prices").await.unwrap();
     post(&app, "/?lease=a&action=resume", "").await.shows(200, &["prices", "list of jobs"]);
 }
+
+#[tokio::test]
+async fn the_limit_of_attempts_includes_those_before_a_retry() {
+    let db = sqlite().await;
+    let (_, app) = with_leases(&db, &["a"]).await;
+    add_overdue_job(&db, "a").await;
+    add_unfinished(&db, "a", 1, "failed").await;
+    db.sql("UPDATE fenced_job_work SET attempts = 3, max_attempts = 3").await;
+    get(&app, "/?job=bill").await.shows(200, &["ttempt 3 of 3 failed"]);
+    post(&app, "/?job=bill&action=retry", "").await.shows(200, &["ttempt 3 of 6 failed"]);
+}
