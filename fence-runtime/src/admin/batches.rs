@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use super::{
     Admin, Obstacle, Selector,
     actions::{BATCH, TRIES, keeps_changing},
+    queries::Reader,
     split::Split,
 };
 use crate::{
@@ -61,7 +62,8 @@ impl<'a> Batches<'a> {
         while self.tries < TRIES {
             self.tries += 1;
             let mut end = self.after.clone();
-            let mut rows = admin.rows_after(clock, self.selector, &mut end, BATCH).await?;
+            let mut rows =
+                admin.rows_after(Reader::BulkAction, clock, self.selector, &mut end, BATCH).await?;
             rows.retain(|row| {
                 !self.settled.contains(&row.position())
                     && !self.selector.parts(&row.work).is_empty()

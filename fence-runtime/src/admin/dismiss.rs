@@ -9,6 +9,7 @@ use super::{
     actions::{BATCH, TARGET, list, rejected, unknown_job},
     batches::{Batches, Cut},
     occurrences::candidates,
+    queries::Reader,
     queries::check_filters,
 };
 use crate::{
@@ -59,7 +60,8 @@ impl<DB: Backend> Admin<DB> {
         let selector = job.into_iter().fold(Selector::all().lease(lease), Selector::job);
         let Some(text) = work_key else { return Ok(selector) };
         let with_prefix = selector.clone().key_prefix(text);
-        let rows = self.rows_after(clock, &with_prefix, &mut None, MAX_PAGE_SIZE).await?;
+        let rows =
+            self.rows_after(Reader::Report, clock, &with_prefix, &mut None, MAX_PAGE_SIZE).await?;
         match choose(&rows, text, clock.now) {
             Ok(key) => Ok(selector.key(key)),
             Err(mut why) => {

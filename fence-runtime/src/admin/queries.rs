@@ -24,6 +24,14 @@ const NOT_READ: &str = "could not read fence's tables";
 /// In bytes. No name, key or cursor is longer.
 const LONGEST_FILTER: usize = 1000;
 
+#[derive(Clone, Copy)]
+pub(super) enum Reader {
+    /// Reports share two permits, which leaves connections for the jobs' lease queries.
+    Report,
+    /// It reads thousands of small batches in turn, and none of them may wait for a slow report.
+    BulkAction,
+}
+
 impl<DB: Backend> Admin<DB> {
     pub(super) fn ask<About: Send + Sync + 'static, T: Send + 'static>(
         &self,
@@ -35,12 +43,24 @@ impl<DB: Backend> Admin<DB> {
     }
 
     pub(super) async fn read<T>(&self, select: Select<DB::Protocol, T>) -> Result<Vec<T>, Error> {
-        let rows = self.rows(select.sql).await?;
+        self.read_for(Reader::Report, select).await
+    }
+
+    pub(super) async fn read_for<T>(
+        &self,
+        reader: Reader,
+        select: Select<DB::Protocol, T>,
+    ) -> Result<Vec<T>, Error> {
+        let rows = self.rows(reader, select.sql).await?;
         Ok(rows.iter().map(select.decode).collect::<Result<_, _>>()?)
     }
 
-    async fn rows(&self, select: String) -> Result<Vec<Row<DB::Protocol>>, Error> {
-        let about = (select, self.connections.connector.response_timeout, self.permit().await?);
+    async fn rows(&self, reader: Reader, select: String) -> Result<Vec<Row<DB::Protocol>>, Error> {
+        let permit = match reader {
+            Reader::Report => Some(self.permit().await?),
+            Reader::BulkAction => None,
+        };
+        let about = (select, self.connections.connector.response_timeout, permit);
         let rows = ask_as(
             Kind::Report,
             &self.connections,

@@ -3,7 +3,8 @@
 use std::{cmp::Reverse, collections::BTreeMap, time::SystemTime};
 
 use super::{
-    Admin, MAX_PAGE_SIZE, Obstacle, Selector, UnfinishedCause, UnfinishedWork, values::at,
+    Admin, MAX_PAGE_SIZE, Obstacle, Selector, UnfinishedCause, UnfinishedWork, queries::Reader,
+    values::at,
 };
 use crate::{backend::Backend, error::Error, order::Order};
 
@@ -64,7 +65,8 @@ impl<DB: Backend> Admin<DB> {
         let (mut groups, mut obstacles, mut after) = (BTreeMap::new(), BTreeMap::new(), None);
         let mut examined = 0;
         for _ in 0..PAGES {
-            let rows = self.rows_after(clock, selector, &mut after, MAX_PAGE_SIZE).await?;
+            let rows =
+                self.rows_after(Reader::Report, clock, selector, &mut after, MAX_PAGE_SIZE).await?;
             for work in rows.iter().flat_map(|row| UnfinishedWork::parts(row, selector)) {
                 let UnfinishedWork { lease, cause, last_error: error, count, obstacle, .. } = work;
                 examined += count;

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use super::{
     Admin, DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE, Obstacle, Selector, UnfinishedCause,
-    queries::{check_filters, invalid_cursor},
+    queries::{Reader, check_filters, invalid_cursor},
     values::{at, clean},
 };
 use crate::{
@@ -154,7 +154,9 @@ impl<DB: Backend> Admin<DB> {
         let (mut after, limit) = (position.transpose()?, limit.unwrap_or(DEFAULT_PAGE_SIZE));
         let (clock, mut work) = (&self.require_schedules("unfinished work").await?, Vec::new());
         loop {
-            let rows = self.rows_after(clock, selector, &mut after, limit - work.len()).await?;
+            let rows = self
+                .rows_after(Reader::Report, clock, selector, &mut after, limit - work.len())
+                .await?;
             work.extend(rows.iter().flat_map(|row| UnfinishedWork::parts(row, selector)));
             if after.is_none() || work.len() >= limit {
                 break;
@@ -171,13 +173,14 @@ impl<DB: Backend> Admin<DB> {
     /// Returns the rows that follow a position, and advances that. It becomes `None` at the end.
     pub(super) async fn rows_after(
         &self,
+        reader: Reader,
         clock: &Clock,
         selector: &Selector,
         after: &mut Option<Position>,
         limit: usize,
     ) -> Result<Vec<UnfinishedRow>, Error> {
         let page = unfinished::page(&self.tables, clock, &selector.0, after.as_ref(), limit + 1);
-        let mut rows = self.read(page).await?;
+        let mut rows = self.read_for(reader, page).await?;
         let has_more = rows.len() > limit;
         rows.truncate(limit);
         for row in &mut rows {
@@ -200,7 +203,8 @@ impl<DB: Backend> Admin<DB> {
             self.read(unfinished::total(&self.tables, clock, &whole.0)).await?.iter().sum();
         let (ranges, mut after, mut has_more) = (only(Some(true)), None, selector.selects_work());
         while has_more {
-            let rows = self.rows_after(clock, &ranges, &mut after, MAX_PAGE_SIZE).await?;
+            let rows =
+                self.rows_after(Reader::Report, clock, &ranges, &mut after, MAX_PAGE_SIZE).await?;
             let parts = rows.iter().flat_map(|row| UnfinishedWork::parts(row, selector));
             (total, has_more) = (total + parts.map(|it| it.count).sum::<u64>(), after.is_some());
         }

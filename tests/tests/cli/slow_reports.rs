@@ -7,7 +7,9 @@ use fence_tests::{
     app::eventually,
     conformance,
     proxy::Proxy,
+    rows,
     servers::{PostgresDb, TestDb},
+    stepper::within,
     witness,
 };
 use sqlx::{Postgres, pool::PoolOptions};
@@ -29,6 +31,7 @@ mod network {
 
     conformance! { on postgres:
         a_slow_report_is_sent_once,
+        slow_reports_do_not_stop_a_retry,
         a_connection_that_died_before_a_report_is_replaced,
     }
 }
@@ -111,4 +114,37 @@ async fn a_connection_that_died_before_a_report_is_replaced(db: PostgresDb) {
     proxy.mute_at([0]);
     admin.jobs(&Selector::all()).await.unwrap();
     assert!(!proxy.is_armed() && proxy.connections() > connections);
+}
+
+/// An open page and a scrape take both permits for reports, after the retry's first batch.
+async fn slow_reports_do_not_stop_a_retry(db: PostgresDb) {
+    db.fence().await;
+    db.sql(schedule("a", now())).await;
+    let unit = |n| rows::work("a", &format!("work_key='{n}', {}", rows::UNFINISHED));
+    db.sql(Vec::from_iter((0..201).map(unit)).join(";")).await;
+    witness::real_time(&db, TIMEOUT).await;
+    let (proxy, options) = Proxy::before(&db, "operator").await;
+    let pool = PoolOptions::<Postgres>::new().acquire_timeout(TIMEOUT).connect_lazy_with(options);
+    let admin = Admin::builder(pool).build().await.unwrap();
+    let all = Selector::all();
+
+    let has_begun = tokio::sync::Notify::new();
+    let mut retry = Box::pin(admin.retry(&all, "a test", |_| has_begun.notify_one()));
+    tokio::select! {
+        biased;
+        () = has_begun.notified() => {}
+        _ = &mut retry => panic!("the retry has only one batch"),
+    }
+    for _ in 0..2 {
+        proxy.mute_at("GROUP BY s.job");
+        tokio::select! {
+            _ = admin.jobs(&all) => panic!("the report has ended"),
+            () = eventually("the report is sent", async || !proxy.is_armed()) => {}
+        }
+    }
+    assert_eq!(within("the retry ends", retry).await.unwrap().requested, 201);
+
+    // A further report waits for those two, and does not fail after the pool's timeout.
+    let third = tokio::time::timeout(TIMEOUT * 3 / 2, admin.jobs(&all)).await;
+    assert!(third.is_err(), "{third:?}");
 }

@@ -136,10 +136,12 @@ impl<DB: Backend> Connections<DB> {
         }
     }
 
-    /// Permits one status or history query. Waits for the pool's `acquire_timeout`.
+    /// Permits one status or history query. It waits as long as an earlier one can take.
     pub(crate) async fn report_permit(&self) -> Result<OwnedSemaphorePermit, sqlx::Error> {
         let permit = self.reports.clone().acquire_owned();
-        let permit = timeout(self.connector.acquire_timeout(), permit).await;
+        let limit =
+            self.connector.acquire_timeout().saturating_add(self.connector.response_timeout);
+        let permit = timeout(limit, permit).await;
         let busy = |_| Unavailable("earlier status queries have not finished".to_owned());
         permit.map_err(busy)?.map_err(|_| sqlx::Error::PoolClosed)
     }
