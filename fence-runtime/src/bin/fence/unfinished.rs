@@ -112,12 +112,15 @@ pub(crate) fn advice(obstacles: &BTreeMap<Obstacle, u64>) -> impl Iterator<Item 
 
 fn groups(UnfinishedSummary { total, errors, .. }: &UnfinishedSummary) -> Vec<String> {
     let shown = &errors[..errors.len().min(ERRORS)];
-    let rest = total.saturating_sub(shown.iter().map(|it| it.count).sum());
+    let rest: u64 = errors[shown.len()..].iter().map(|it| it.count).sum();
+    let ungrouped = total.saturating_sub(errors.iter().map(|it| it.count).sum());
     let rows = shown.iter().map(|it| {
         let similar = if it.varies { " (and similar)" } else { "" };
         (it.count, it.cause.as_str(), it.error.clone().unwrap_or_default() + similar)
     });
     let rows = rows.chain((rest > 0).then(|| (rest, "others", String::new())));
+    let note = "not examined; perhaps with these errors".to_owned();
+    let rows = rows.chain((ungrouped > 0).then_some((ungrouped, "more", note)));
     table(rows.map(|(count, cause, error)| [format!("{count:>7}"), cause.to_owned(), error]))
 }
 

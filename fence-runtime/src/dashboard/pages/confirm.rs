@@ -171,7 +171,7 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
         ),
         Action::Retry => (
             "Retry this work?",
-            "The schedulers start each selected unit now. Nothing that is done runs again.",
+            "The schedulers run the selected units in turn. Nothing that is done runs again.",
         ),
         Action::Dismiss => (
             "Dismiss this work?",

@@ -43,7 +43,10 @@ enum Refresh {
 
 impl Page {
     pub(super) fn outage(cause: String) -> Self {
-        let hint = html! { "Jobs may or may not be running. This page retries by itself." };
+        let hint = html! {
+            "Jobs may or may not be running. This page retries by itself. "
+            "If the database is slow, use the " code { "fence" } " command, which waits longer."
+        };
         let main = html! { .card { (widgets::empty("The database could not be read", hint)) } };
         Self { title: "Status unknown".into(), main, refresh: Refresh::Outage(cause) }
     }

@@ -89,7 +89,8 @@ pub(super) fn tiles(
 /// The commonest errors, and what would stop a retry.
 pub(super) fn errors(work: &UnfinishedSummary) -> Markup {
     let shown = &work.errors[..work.errors.len().min(5)];
-    let rest = work.total.saturating_sub(shown.iter().map(|it| it.count).sum());
+    let rest: u64 = work.errors[shown.len()..].iter().map(|it| it.count).sum();
+    let ungrouped = work.total.saturating_sub(work.errors.iter().map(|it| it.count).sum());
     html! {
         ul.errors {
             @for group in shown {
@@ -105,6 +106,9 @@ pub(super) fn errors(work: &UnfinishedSummary) -> Markup {
                 }
             }
             @if rest > 0 { li { b { (count(rest)) } span.muted { "others" } } }
+            @if ungrouped > 0 {
+                li { b { (count(ungrouped)) } span.muted { "more, perhaps with these errors" } }
+            }
         }
     }
 }

@@ -8,7 +8,11 @@ use fence_runtime::{
     Admin, Backend,
     admin::{Health, Selector, StatusPage, StatusQuery, UnfinishedQuery},
 };
-use fence_tests::{conformance, proxy::Proxy, servers::postgres};
+use fence_tests::{
+    conformance,
+    proxy::Proxy,
+    servers::{TestDb, postgres, sqlite},
+};
 use sqlx::ConnectOptions;
 
 use self::{counters::Counted, incident::Incident};
@@ -156,4 +160,12 @@ async fn listing_all_unfinished_work_does_not_count_it_for_each_page() {
     assert_eq!(listed.each("work", "lease").len(), 1100);
     assert_eq!(listed.json()["total"], 1100);
     assert_eq!(proxy.recorded().concat().matches("SUM(w.units)").count(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn work_beyond_the_summary_is_not_reported_as_other_errors() {
+    let db = sqlite().await;
+    Incident { tenants: 101, periods: 200, orders: 1 }.store(&db).await;
+    let listed = fence(db.url(), "unfinished", 0);
+    listed.has(&["20200 units", "20000  given_up", "200  more", "not examined"]).lacks("others");
 }
