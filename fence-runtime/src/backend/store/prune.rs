@@ -96,9 +96,11 @@ impl Table {
             // itself, and needs that of its latest occurrence. `rerun` reaches back without limit,
             // so a dismissed occurrence keeps its steps. Cancelled `once` work stays, because the
             // service may still have it in its list.
+            //
+            // With `EXISTS`, PostgreSQL would read all completion records for each page.
             Self::Work => format!(
-                "(units <= 1 AND EXISTS (SELECT 1 FROM {done} d \
-                    WHERE d.lease_name = {row}.lease_name AND d.work_key = {row}.completion_key) \
+                "(units <= 1 AND (SELECT 1 FROM {done} d WHERE d.lease_name = {row}.lease_name \
+                    AND d.work_key = {row}.completion_key) IS NOT NULL \
                  OR state = 'dismissed' AND updated_at < {now} - retention \
                     AND (kind <> 'once' OR COALESCE(cause, '') <> 'cancelled') \
                     AND (schedule_id IS NULL OR has_steps = 0) AND COALESCE(retry_at, 0) < {now} \

@@ -169,3 +169,19 @@ async fn work_beyond_the_summary_is_not_reported_as_other_errors() {
     let listed = fence(db.url(), "unfinished", 0);
     listed.has(&["20200 units", "20000  given_up", "200  more", "not examined"]).lacks("others");
 }
+
+#[cfg(feature = "servers")]
+#[tokio::test(flavor = "multi_thread")]
+async fn pruning_a_page_of_work_does_not_scan_the_completion_records() {
+    let db = postgres().await;
+    Incident { tenants: 10, periods: 60, orders: 2000 }.store(&db).await;
+    incident::analyze(&db).await;
+    let (proxy, builder) = Proxy::before_pool(&db, 1).await;
+    let fence = builder.build().await.unwrap();
+    proxy.record();
+    fence.prune().await.unwrap();
+    let sent = proxy.recorded().concat();
+    let query = sent.split(';').find(|it| it.contains("version, has_steps")).unwrap();
+    let plan = format!("{:?}", db.sql(format!("EXPLAIN {query}")).await.values);
+    assert!(plan.contains("using fenced_job_done_pkey"), "{plan}");
+}
