@@ -1,7 +1,9 @@
 //! Pages of leases. A lease exists if it has a lease row or a schedule.
 
+use std::iter::once;
+
 use super::{
-    Row, Select, Sql, Tables, by_key, delays,
+    Dialect, Row, Select, Sql, Tables, any_of, by_key, delays,
     health::{self, Clock, IS_RETIRED, Work, is_shown},
     join, keys, starts_with, up_to_prefix,
 };
@@ -71,9 +73,7 @@ impl NameFilter {
         let (schedules, work) = (tables.schedules(), tables.work());
         let mut sets = Vec::new();
         if self.is_paused && clock.pauses.of_all().is_none() {
-            let mut paused = with_own_pause::<P>(tables, column);
-            paused.extend(with_paused_job::<P>(tables, clock).map(|set| format!(" UNION {set}")));
-            sets.push(paused);
+            sql += &format!(" AND {}", has_pause::<P>(tables, clock, column));
         }
         sets.extend(self.with_job.as_deref().map(P::key).map(|job| {
             format!(
@@ -116,20 +116,28 @@ impl NameFilter {
     }
 }
 
-/// A query of the paused leases that `column` can name. Any column but the lease's key must be of a
-/// schedule or a work row. For those, the query reads no finished leases.
-fn with_own_pause<P: Sql>(tables: &Tables, column: &str) -> String {
+/// Whether the lease in `column` is paused or has a paused job. That is the lease's key, or else a
+/// column of a schedule or a work row.
+fn has_pause<P: Sql>(tables: &Tables, clock: &Clock, column: &str) -> String {
     let leases = tables.leases();
-    if column == P::LEASE_KEY {
-        return format!("SELECT lease_name FROM {leases} WHERE paused IS NOT NULL");
-    }
-    format!(
-        "SELECT j.lease_name AS lease_name \
-         FROM (SELECT lease_name FROM {} UNION SELECT lease_name FROM {}) j \
-         WHERE (SELECT o.paused FROM {leases} o WHERE o.lease_name = j.lease_name) IS NOT NULL",
-        tables.schedules(),
-        tables.work()
-    )
+    let is_in = |names: String| format!("{column} IN (SELECT lease_name FROM ({names}) p)");
+    let of_jobs = with_paused_job::<P>(tables, clock);
+    let of_leases = if column != P::LEASE_KEY {
+        // This reads no finished leases.
+        format!(
+            "SELECT j.lease_name AS lease_name \
+             FROM (SELECT lease_name FROM {} UNION SELECT DISTINCT lease_name FROM {}) j WHERE \
+                (SELECT o.paused FROM {leases} o WHERE o.lease_name = j.lease_name) IS NOT NULL",
+            tables.schedules(),
+            tables.work()
+        )
+    } else if P::DIALECT == Dialect::MySql {
+        // With a subquery for the paused rows, MySQL would read all leases twice.
+        return any_of(once("l.paused IS NOT NULL".to_owned()).chain(of_jobs.map(is_in)));
+    } else {
+        format!("SELECT lease_name FROM {leases} WHERE paused IS NOT NULL")
+    };
+    is_in(Vec::from_iter(once(of_leases).chain(of_jobs)).join(" UNION "))
 }
 
 /// A query of the leases on which a job is paused by its name. `None` if no job is.
