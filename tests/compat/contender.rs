@@ -4,7 +4,8 @@
 //! `contender URL WORKLOAD JOBS` prints 0 when it is ready, and then the number of jobs that it has
 //! finished in each round. A `burst` starts its rounds by its schedule. Transactions, steps and
 //! the baselines start at one line of input and stop at the next. `idle` only has schedules that
-//! are not due, and `timed` adds five jobs that print their start delay every second.
+//! are not due, and `timed` adds five jobs that print their start delay every second. A `replica`
+//! or a `slow replica` shares its jobs with other processes, and prints nothing more.
 
 use std::{
     sync::{
@@ -87,6 +88,17 @@ async fn scheduled<DB: Dialect>(
     Ok(())
 }
 
+#[fenced_job(lease = "tenant:{row}", cron = "* * * * *", tz = "UTC")]
+async fn quick<DB: Dialect>(ctx: &FenceCtx<DB>, row: usize) -> Result<(), Error> {
+    ctx.complete(async |tx| tx.terminal(DB::write(row)).await.map(drop)).await
+}
+
+#[fenced_job(lease = "tenant:{row}", cron = "*/2 * * * *", tz = "UTC")]
+async fn slow<DB: Dialect>(ctx: &FenceCtx<DB>, row: usize) -> Result<(), Error> {
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    ctx.complete(async |tx| tx.terminal(DB::write(row)).await.map(drop)).await
+}
+
 #[fenced_job(lease = "tenant:{tenant}:billing", cron = "30 2 29 2 *", tz = "Europe/Berlin")]
 async fn idle<DB: Dialect>(_: &FenceCtx<DB>, tenant: usize) -> Result<(), Error> {
     Ok(())
@@ -165,10 +177,17 @@ where
     let pool = PoolOptions::<DB>::new().max_connections(pooled).test_before_acquire(false);
     let pool = pool.acquire_timeout(Duration::from_secs(60)).connect_lazy(url)?;
     let fence = || Fence::builder(pool.clone()).fenced_connections(fenced).migrate().build();
+    let jobs = rounds.jobs;
+    let rows = move || async move { Ok::<_, Error>(0..jobs) };
     match workload {
+        "replica" => {
+            tokio::spawn(fence().await?.scheduler().each(rows, quick).run());
+        }
+        "slow replica" => {
+            let builder = Fence::builder(pool.clone()).history(Duration::from_secs(3600));
+            tokio::spawn(builder.migrate().build().await?.scheduler().each(rows, slow).run());
+        }
         "burst" => {
-            let jobs = rounds.jobs;
-            let rows = move || async move { Ok::<_, Error>(0..jobs) };
             let scheduler = fence().await?.scheduler().concurrency(AT_ONCE);
             tokio::spawn(scheduler.each(rows, move |row| scheduled(row, rounds.clone())).run());
         }

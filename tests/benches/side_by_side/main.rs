@@ -10,11 +10,13 @@
 //! | `transaction` | single transactions beside a tuned pool, not a burst beside a lock table |
 //! | `step` | the same with steps |
 //! | `idle` | on PostgreSQL: registration, memory, idle statements and the start delay |
+//! | `replicas` | on PostgreSQL: bursts that one, four and eight replicas share |
 //! | `delayed` | a proxy adds 1 to 2 ms each way |
 //! | a git revision, or the path of a built contender | runs that in place of the default releases |
 
 mod cpu;
 mod idle;
+mod replicas;
 #[path = "../runner/mod.rs"]
 mod runner;
 mod variant;
@@ -65,11 +67,15 @@ fn main() {
             ["--bench", "delayed", "mysql", "mariadb", "sqlite", "postgres"].map(&mut has);
         let workload = ["transaction", "step"].into_iter().find(|it| has(it)).unwrap_or("burst");
         let is_idle = has("idle");
+        let has_replicas = has("replicas");
         if arguments.is_empty() {
             arguments = vec!["afd1b4e".to_owned(), WORKING_TREE.to_owned()];
         }
         if is_idle {
             return idle::compare(PostgresDb::open().await, &arguments).await;
+        }
+        if has_replicas {
+            return replicas::compare(PostgresDb::open().await, &arguments).await;
         }
         let delay = delayed.then_some(Mode::Delay(Duration::from_millis(1)));
         let options = Options { workload, delay, releases: arguments };
@@ -94,7 +100,7 @@ async fn compare<D: TestDb>(db: D, all_jobs: usize, options: &Options) {
         vec![Variant::start(db.another().await, &programs[0], (baseline, jobs), *delay).await];
     // So that all bursts are registered in the same period.
     if is_burst {
-        sleep(until_next_period()).await;
+        sleep(until_next(PERIOD)).await;
     }
     let started = programs.iter().map(async |program| {
         Variant::start(db.another().await, program, (workload, jobs), *delay).await
@@ -139,12 +145,12 @@ fn print<'n>(names: impl Iterator<Item = &'n str>, rounds: &[Vec<Figures>]) {
 /// The baseline, which is the first variant, keeps running until the last burst has ended.
 async fn round<D: TestDb>(variants: &mut [Variant<D>], is_burst: bool) -> Vec<Figures> {
     if is_burst {
-        sleep(until_next_period().saturating_sub(SETTLING * 3)).await;
+        sleep(until_next(PERIOD).saturating_sub(SETTLING * 3)).await;
     }
     let before = join_all(variants.iter().map(Variant::cpu)).await;
     if is_burst {
-        assert!(until_next_period() < PERIOD / 2, "the machine is too busy to start a round");
-        sleep(until_next_period()).await;
+        assert!(until_next(PERIOD) < PERIOD / 2, "the machine is too busy to start a round");
+        sleep(until_next(PERIOD)).await;
     }
     let start = Instant::now();
     let (looping, bursts) = variants.split_at_mut(if is_burst { 1 } else { variants.len() });
@@ -166,7 +172,7 @@ async fn round<D: TestDb>(variants: &mut [Variant<D>], is_burst: bool) -> Vec<Fi
     figures.collect()
 }
 
-fn until_next_period() -> Duration {
-    let passed = UNIX_EPOCH.elapsed().unwrap().as_micros() % PERIOD.as_micros();
-    PERIOD - Duration::from_micros(passed as u64)
+fn until_next(period: Duration) -> Duration {
+    let passed = UNIX_EPOCH.elapsed().unwrap().as_micros() % period.as_micros();
+    period - Duration::from_micros(passed as u64)
 }
