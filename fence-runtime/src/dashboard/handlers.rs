@@ -113,28 +113,27 @@ impl Dashboard {
             return Ok(Vec::new());
         };
         let name = summary.job.as_deref().unwrap_or(job);
-        let has_late =
-            |entries: &[JobStatus]| entries.iter().any(|it| it.health == Health::Overdue);
-        // A filter for health reads all work. If most leases are late, the first ones will do.
+        // A filter for health reads all work. If most leases are late, the first few will do.
         if summary.conflicts == 0 && summary.late * 2 > summary.leases - summary.retired {
-            let entries = self.schedules_on(&[], name).await?;
-            if has_late(&entries) {
+            let entries = self.schedules_on(StatusQuery::new().limit(10), name).await?;
+            if entries.iter().any(|it| it.health.needs_operator()) {
                 return Ok(entries);
             }
         }
+        let with = |health: Health| StatusQuery::new().health(&[health]);
         if summary.overdue > 0 {
-            let entries = self.schedules_on(&[Health::Overdue], name).await?;
-            if has_late(&entries) {
+            let entries = self.schedules_on(with(Health::Overdue), name).await?;
+            if entries.iter().any(|it| it.health == Health::Overdue) {
                 return Ok(entries);
             }
         }
         // Unfinished work, also of another job, gives a lease this health instead.
-        self.schedules_on(&[Health::GivenUp], name).await
+        self.schedules_on(with(Health::GivenUp), name).await
     }
 
-    /// The schedules of a job on the first leases that pass this filter.
-    async fn schedules_on(&self, health: &[Health], job: &str) -> Result<Vec<JobStatus>, Error> {
-        let query = StatusQuery::new().job(job).health(health);
+    /// The schedules of a job on the first page of these leases.
+    async fn schedules_on(&self, query: StatusQuery, job: &str) -> Result<Vec<JobStatus>, Error> {
+        let query = query.job(job);
         let leases = self.source.status(&query).await?.leases;
         let entries = leases.into_iter().flat_map(|lease| lease.jobs);
         Ok(entries.filter(|it| it.job == job && it.schedule.is_some()).collect())

@@ -96,3 +96,20 @@ async fn the_limit_of_attempts_includes_those_before_a_retry() {
     get(&app, "/?job=bill").await.shows(200, &["ttempt 3 of 3 failed"]);
     post(&app, "/?job=bill&action=retry", "").await.shows(200, &["ttempt 3 of 6 failed"]);
 }
+
+/// After a long incident, each ranking of the work takes seconds.
+#[cfg(feature = "servers")]
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_job_that_is_late_everywhere_ranks_its_work_once() {
+    let db = fence_tests::servers::postgres().await;
+    let _service = with_leases(&db, &["a"]).await;
+    add_overdue_job(&db, "a").await;
+    add_unfinished(&db, "a", 1, "failed").await;
+    db.sql("UPDATE fenced_job_schedules SET last_key = (SELECT work_key FROM fenced_job_work)")
+        .await;
+    let (proxy, builder) = fence_tests::proxy::Proxy::before_pool(&db, 1).await;
+    let app = Dashboard::new(builder.build().await.unwrap().admin()).actions(true).router();
+    proxy.record();
+    get(&app, "/?job=bill").await.shows(200, &["action=retry"]);
+    assert_eq!(proxy.recorded().concat().matches("GROUP BY w.lease_name").count(), 1);
+}
