@@ -32,11 +32,13 @@ where
     (PoolOptions::new().connect_lazy_with(options), proxy)
 }
 
-/// A report's query follows the statement with this text, which sets its timeout.
+/// A report's query is the first one after this text, which sets its timeout. On PostgreSQL 12, it
+/// is in the next message.
 fn take_queries(proxy: &Proxy, after: &str) -> Vec<String> {
     let sent = proxy.recorded().concat();
     proxy.record();
-    sent.split(after).skip(1).map(|rest| rest.split(';').nth(1).unwrap().to_owned()).collect()
+    let starts = sent.split(after).skip(1).map(|rest| &rest[rest.find("SELECT").unwrap()..]);
+    starts.map(|rest| rest.split(';').next().unwrap().to_owned()).collect()
 }
 
 impl Counted for PostgresDb {
@@ -59,7 +61,7 @@ impl Counted for PostgresDb {
 /// The rows that the nodes of the plans have returned or removed, if their title has this text.
 async fn rows_of_nodes(db: &PostgresDb, proxy: &Proxy, title: &str) -> u64 {
     let mut rows = 0.0;
-    for query in take_queries(proxy, "fence_limit_report") {
+    for query in take_queries(proxy, "set_config('statement_timeout'") {
         let plan = db.sql(format!("EXPLAIN (ANALYZE, COSTS off, TIMING off) {query}")).await;
         let mut loops = 0.0;
         for line in plan.values.into_iter().flatten().flatten() {
