@@ -123,10 +123,11 @@ async fn plans_from_empty_tables_suit_large_ones(db: PostgresDb) {
     }
     run_tenants::<PostgresDb>(&fence, 24..48).await;
 
-    // A connection reports its statistics when it closes.
-    fence.shutdown(HOUR).await;
+    // A connection reports its statistics when it closes. The dropped scheduler's last query can
+    // return its connection after a shutdown, so the shutdown is repeated.
     let reported = "SELECT n_tup_upd FROM pg_stat_user_tables WHERE relname = 'fenced_job_history'";
     eventually("the statistics are complete", async || {
+        fence.shutdown(HOUR).await;
         db.view().pids("a").await.is_empty() && db.int(reported).await == 96
     })
     .await;
