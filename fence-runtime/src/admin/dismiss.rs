@@ -29,6 +29,7 @@ use crate::{
 
 const NOT_CONFIRMED: &str = "the dismissal was not confirmed; it is safe to repeat";
 
+/// # Older form for one lease: use `dismiss_selected` with a `Selector` instead
 impl<DB: Backend> Admin<DB> {
     #[doc = page!("api/Admin.dismiss")]
     pub async fn dismiss(
@@ -73,7 +74,10 @@ impl<DB: Backend> Admin<DB> {
             }
         }
     }
+}
 
+/// # Dismiss work and conflicts
+impl<DB: Backend> Admin<DB> {
     /// As [`dismiss`](Self::dismiss), for all selected work. It commits in batches, and calls
     /// `progress` with the number of units so far. It is safe to cancel and to repeat.
     pub async fn dismiss_selected(

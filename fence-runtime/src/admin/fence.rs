@@ -18,9 +18,10 @@ use crate::{
     model::lease::LeaseName,
 };
 
-/// # Operator actions
+/// # Older operator methods: use `admin` instead
 ///
-/// These methods act on leases. For jobs and units of work, use [`admin`](Self::admin).
+/// These methods stay supported. [`admin`](Self::admin) has the same actions, always records them
+/// with a reason, and also covers jobs and units of work.
 impl<DB: Backend> Fence<DB> {
     /// Lists all leases, ordered by name. [`Admin::status`](super::Admin::status) has pages and
     /// filters.

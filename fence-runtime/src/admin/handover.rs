@@ -10,6 +10,7 @@ use crate::{
     state::work_tables::finish_import,
 };
 
+/// # Only for an upgrade from format 5 or 6: usually use `.migrate()` instead
 impl<DB: Backend> Admin<DB> {
     /// Imports the schedules and the open work of format 5 or 6 after migration 8, or resumes that.
     /// `.migrate()` and a scheduler do it too. See `migrations/upgrading.md` in fence's source.

@@ -27,6 +27,9 @@ use crate::{
     },
 };
 
+/// # Older form for one lease: use `retire_selected` with a `Selector` instead
+///
+/// Only `retire` also closes given-up work without retiring its job.
 impl<DB: Backend> Admin<DB> {
     #[doc = page!("api/Admin.retire")]
     pub async fn retire(
@@ -72,7 +75,10 @@ impl<DB: Backend> Admin<DB> {
         info!(target: TARGET, %lease, job, reason, "job retired");
         Ok(())
     }
+}
 
+/// # Retire jobs
+impl<DB: Backend> Admin<DB> {
     /// Retires the selected jobs on all their leases, and returns how many it has retired. Unlike
     /// [`retire`](Self::retire), one call is always enough, and all required work stays listed.
     ///

@@ -39,6 +39,9 @@ struct Loss {
     is_unsafe: bool,
 }
 
+/// # Only for a rollback to format 5 or 6
+///
+/// To return to a later release, follow [Upgrading](crate::manual::upgrading) instead.
 impl<DB: Backend> Admin<DB> {
     /// Describes what a rollback would lose. It returns the error of
     /// [`force_rollback`](Self::force_rollback), if that would fail.
