@@ -129,7 +129,8 @@ fn explain<DB: Backend>(change: &Change, error: sqlx::Error) -> Error {
         return Error::database(failed, error);
     }
     let reason = if DB::Protocol::is_denied(&error) {
-        " because this role lacks a privilege (apply the SQL from `protection_sql` as the owner)"
+        " because this role lacks a privilege (as the table's owner, build this fence once, or \
+         apply the SQL from `protection_sql`)"
     } else if DB::Protocol::is_contention(&error) {
         " because another transaction kept the table locked (retry when it has ended)"
     } else {
