@@ -9,10 +9,26 @@ use crate::{
     function::item::Item,
 };
 
+/// The units of work that would share a literal idempotency key.
+#[derive(Clone, Copy)]
+pub(crate) enum SharedKey {
+    Periods,
+    WorkKeys,
+}
+
+impl SharedKey {
+    fn warning(self) -> &'static str {
+        match self {
+            Self::Periods => "constant_key",
+            Self::WorkKeys => "shared_key",
+        }
+    }
+}
+
 /// A macro cannot emit a warning on stable Rust, so the body names a deprecated function.
-pub(crate) fn add(item: &mut Item, krate: &Path, has_periods: bool) {
+pub(crate) fn add(item: &mut Item, krate: &Path, shared: Option<SharedKey>) {
     let mut found = Vec::new();
-    find(item.body.statements.clone(), has_periods, &mut found);
+    find(item.body.statements.clone(), shared, &mut found);
     let warnings = found.into_iter().map(|(function, span)| {
         let function = format_ident!("{function}", span = span);
         let call = quote_spanned!(span=> fence_warning::#function());
@@ -22,17 +38,17 @@ pub(crate) fn add(item: &mut Item, krate: &Path, has_periods: bool) {
     item.body.statements = quote!(#(#warnings)* #body);
 }
 
-fn find(body: TokenStream, has_periods: bool, found: &mut Vec<(&'static str, Span)>) {
+fn find(body: TokenStream, shared: Option<SharedKey>, found: &mut Vec<(&'static str, Span)>) {
     let tokens = Vec::from_iter(body);
     for (at, token) in tokens.iter().enumerate() {
         if let TokenTree::Group(group) = token {
-            find(group.stream(), has_periods, found);
+            find(group.stream(), shared, found);
         }
         if let Some(arguments) = call(&tokens[at..], "idempotency_key")
             && let Ok(literal) = syn::parse2::<LitStr>(arguments)
-            && has_periods
+            && let Some(shared) = shared
         {
-            found.push(("constant_key", literal.span()));
+            found.push((shared.warning(), literal.span()));
         }
         if call(&tokens[at..], "connection").is_some()
             && call(&tokens[at + 3..], "begin").is_some()
@@ -73,7 +89,7 @@ mod tests {
             ("add(&mut *tx.connection())", false, None),
         ] {
             let mut found = Vec::new();
-            find(body.parse().unwrap(), has_periods, &mut found);
+            find(body.parse().unwrap(), has_periods.then_some(SharedKey::Periods), &mut found);
             assert_eq!(found.pop().map(|it| it.0), expected, "{body}");
         }
     }

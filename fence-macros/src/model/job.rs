@@ -42,8 +42,7 @@ impl Job {
         let Some((context, returns)) = check(&item.sig, errors) else {
             return Err(item.into_token_stream());
         };
-        let has_periods = matches!(options.work, Some(Work::Cron(_) | Work::Every { .. }));
-        warnings::add(&mut item, &options.krate, has_periods);
+        warnings::add(&mut item, &options.krate, options.shared_key());
         body::refuse_in_job(&mut item);
         pool_writes::refuse(&mut item, &options.krate);
         let mut params = Params::without_context(&item.sig);

@@ -36,7 +36,7 @@ impl Terminal {
         let Some(returns) = check(&item.sig, errors) else {
             return Err(item.into_token_stream());
         };
-        warnings::add(&mut item, &options.krate, false);
+        warnings::add(&mut item, &options.krate, None);
         body::refuse_in_terminal(&mut item);
         pool_writes::refuse(&mut item, &options.krate);
         let params = Params::all(&item.sig);

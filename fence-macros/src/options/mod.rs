@@ -7,8 +7,10 @@ use proc_macro2::{Span, TokenStream};
 use syn::{Expr, Path};
 
 use crate::{
+    check::warnings::SharedKey,
     diag::{self, Errors},
     function::params::Param,
+    names::Part,
     names::{self, PlaceholderKind},
     options::{
         duration::{DisplayDuration, ShortClock, UNITS},
@@ -105,6 +107,21 @@ pub(crate) struct TerminalOptions {
 }
 
 impl JobOptions {
+    /// `None` unless the options show that one lease name has several units of work.
+    pub(crate) fn shared_key(&self) -> Option<SharedKey> {
+        match (self.work.as_ref()?, &self.lease) {
+            (Work::Cron(_) | Work::Every { .. }, _) => Some(SharedKey::Periods),
+            // With `generation`, the work key may only name a version of the same work.
+            (Work::Once(key), Some(Lease::Untyped(lease))) if self.generation.is_none() => {
+                let is_missing = |part: &Part| {
+                    matches!(part, Part::Placeholder(_)) && !lease.parts.contains(part)
+                };
+                key.parts.iter().any(is_missing).then_some(SharedKey::WorkKeys)
+            }
+            (Work::Once(_), _) => None,
+        }
+    }
+
     /// Whether an option uses the parameter.
     pub(crate) fn uses(&self, param: &Param) -> bool {
         self.lease.as_ref().is_some_and(|lease| lease.uses(param))

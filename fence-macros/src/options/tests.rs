@@ -259,3 +259,22 @@ fn a_former_name_is_not_the_jobs_own() {
         assert_eq!(errors.messages().len(), expected, "{args}");
     }
 }
+
+#[test]
+fn a_key_is_shared_if_only_the_work_key_has_a_placeholder() {
+    for (options, is_shared) in [
+        (r#"lease = "billing", once = "{month}""#, true),
+        (r#"lease = "billing:{tenant}", once = "{tenant}:{month}""#, true),
+        (r#"lease = "billing:{self.tenant}", once = "{self.month}""#, true),
+        (r#"lease = "billing:{month}", once = "pay:{month}""#, false),
+        (r#"lease = "billing", once = "import""#, false),
+        (r#"lease = Billing(*month), once = "{month}""#, false),
+        (r#"lease = "billing", once = "{month}", generation = 2"#, false),
+        (r#"lease = "billing""#, false),
+    ] {
+        let mut errors = crate::diag::Errors::default();
+        let parsed = JobOptions::parse(options.parse().unwrap(), true, &mut errors);
+        assert!(errors.is_empty(), "{options}");
+        assert_eq!(parsed.shared_key().is_some(), is_shared, "{options}");
+    }
+}

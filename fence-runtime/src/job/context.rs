@@ -224,7 +224,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// key. Other jobs need [`work_idempotency_key`](Self::work_idempotency_key).
     ///
     /// All runs get the same key, so `step` must identify the unit of work: `"invoice:4711"`, not
-    /// `"invoice"`. In a `cron` or `every` job, a literal causes a warning at compile time.
+    /// `"invoice"`. A literal causes a warning at compile time in a `cron` or `every` job, or if
+    /// `once` has a placeholder that the lease's template lacks.
     #[must_use]
     pub fn idempotency_key(&self, step: &str) -> String {
         #[cfg(feature = "testing")]

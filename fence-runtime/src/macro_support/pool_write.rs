@@ -1,89 +1,141 @@
-//! The type check that the macros put around a value in a body: is it a pool?
+//! The type check that the macros put around an expression in a body: is it a pool?
+//!
+//! A check is a method chain such as `ask(executor).refuse_pool().warn_of_executor().value()`. For
+//! a pool, [`Asked`] has inherent methods that cause an error or a warning. For any other type, the
+//! compiler falls back to the methods of [`Pass`], which do nothing.
 
-/// What a body writes through: `ask(executor).pass()` is the executor, if it is no pool.
-pub fn ask<E>(executor: E) -> Asked<E> {
-    Asked(executor)
+use std::{marker::PhantomData, ops::Deref};
+
+use sqlx::{Database, Pool, pool::PoolConnection};
+
+/// Starts a check that returns the value at its end.
+pub fn ask<T, Depth>(value: T) -> Asked<T, T, Depth> {
+    Asked(value, PhantomData)
 }
 
-/// [`ask`] inside a method chain.
-pub trait Ask: Sized {
+/// Starts a check that keeps nothing of the value.
+pub fn ask_type<T: ?Sized, Depth>(_: &T) -> Asked<(), T, Depth> {
+    Asked((), PhantomData)
+}
+
+/// Starts a check inside a method chain.
+pub trait Ask {
     /// Calls [`ask`].
-    fn fence_ask(self) -> Asked<Self> {
-        Asked(self)
+    fn fence_ask<Depth>(self) -> Asked<Self, Self, Depth>
+    where
+        Self: Sized,
+    {
+        ask(self)
+    }
+
+    /// Calls [`ask_type`].
+    fn fence_ask_type<Depth>(&self) -> Asked<(), Self, Depth> {
+        ask_type(self)
     }
 }
 
-impl<E> Ask for E {}
+impl<T: ?Sized> Ask for T {}
 
-/// Something that may be a pool.
-pub struct Asked<E>(E);
+/// A check of the type `T`, which carries a value `V`. The compiler infers `Depth`: that of
+/// [`Reaches`] for a warning, and otherwise [`Done`].
+pub struct Asked<V, T: ?Sized, Depth>(V, PhantomData<fn(*const T, Depth)>);
 
-/// The answer for everything that is none.
+/// The `Depth` of a check that has nothing more to report.
+pub struct Done;
+
+impl<V, T: ?Sized> Asked<V, T, Done> {
+    /// Ends the check, and returns its value.
+    pub fn value(self) -> V {
+        self.0
+    }
+
+    /// Ends the check, and returns the result of the call that was checked.
+    pub fn then<R>(self, result: R) -> R {
+        result
+    }
+}
+
+/// The steps of a check for a type that they do not report.
+#[expect(clippy::return_self_not_must_use, reason = "only generated code calls these")]
 pub trait Pass: Sized {
-    /// What was asked about.
-    type Executor;
-
-    /// Returns it.
-    fn pass(self) -> Self::Executor;
-
-    /// Returns nothing, so that nothing is kept across an await.
-    fn pass_by(self) {}
-
-    /// As `pass`, where a pool is only a warning.
-    fn warn(self) -> Self::Executor {
-        self.pass()
+    /// Does nothing.
+    fn refuse_pool(self) -> Self {
+        self
     }
 
-    /// As `pass_by`, where a pool is only a warning.
-    fn warn_by(self) {}
-}
+    /// Does nothing.
+    fn warn_of_executor(self) -> Self {
+        self
+    }
 
-impl<E> Pass for Asked<E> {
-    type Executor = E;
-
-    fn pass(self) -> E {
-        self.0
+    /// Does nothing.
+    fn warn_of_receiver(self) -> Self {
+        self
     }
 }
 
-/// The compiler prefers these methods to those of [`Pass`]. A call of `pass` does not compile,
-/// because no pool implements [`Lends`].
-impl<P: Pooled> Asked<P> {
-    /// Refuses the pool.
-    pub fn pass(self) -> P
+impl<V, T: ?Sized, Depth> Pass for Asked<V, T, Depth> {}
+
+impl<V, T: Pooled + ?Sized> Asked<V, T, Done> {
+    /// Does not compile, because no pool implements [`Lends`].
+    #[must_use]
+    pub fn refuse_pool(self) -> Self
     where
-        P::Pool: Lends,
+        T::Pool: Lends,
     {
-        self.0
+        self
     }
-
-    /// Refuses the pool.
-    pub fn pass_by(self)
-    where
-        P::Pool: Lends,
-    {
-    }
-
-    /// Warns about the pool. Deprecation is the only warning that a library can cause by type.
-    #[deprecated = "this write goes through a pool and bypasses the fence: use `tx.executor()` \
-                    or `tx.terminal(query)` in a fenced transaction"]
-    pub fn warn(self) -> P {
-        self.0
-    }
-
-    /// Warns about the pool.
-    #[deprecated = "this write goes through a pool and bypasses the fence: use `tx.executor()` \
-                    or `tx.terminal(query)` in a fenced transaction"]
-    pub fn warn_by(self) {}
 }
 
-/// A pool, or what a method of one can be called on.
+// Deprecation is the only warning that a library can cause by type.
+impl<V, T: PoolExecutor<Depth> + ?Sized, Depth> Asked<V, T, Depth> {
+    #[deprecated = "this query goes through a pool, and may bypass the fence: use `tx.executor()` \
+                    in a fenced transaction. If it only reads, or is for another database, add \
+                    `#[allow(deprecated)]` to the statement or the function"]
+    pub fn warn_of_executor(self) -> Asked<V, T, Done> {
+        Asked(self.0, PhantomData)
+    }
+}
+
+impl<V, T: Reaches<Depth> + ?Sized, Depth> Asked<V, T, Depth> {
+    #[deprecated = "this call goes through a pool, and may bypass the fence: write in a fenced \
+                    transaction instead. For a transaction that only reads, or another database, \
+                    add `#[allow(deprecated)]` to the statement or the function"]
+    pub fn warn_of_receiver(self) -> Asked<V, T, Done> {
+        Asked(self.0, PhantomData)
+    }
+}
+
+/// A type that dereferences to a pool or its connection. `Depth` counts the steps, which keeps the
+/// implementations from overlapping.
+pub trait Reaches<Depth> {}
+
+/// The `Depth` of the pool or connection itself.
+pub struct Here;
+
+/// One `Deref` more than `Depth`.
+pub struct Behind<Depth>(PhantomData<Depth>);
+
+impl<DB: Database> Reaches<Here> for Pool<DB> {}
+impl<DB: Database> Reaches<Here> for PoolConnection<DB> {}
+#[cfg(feature = "sea-orm")]
+impl Reaches<Here> for sea_orm::DatabaseConnection {}
+impl<T: Deref<Target: Reaches<Depth>> + ?Sized, Depth> Reaches<Behind<Depth>> for T {}
+
+/// An argument that sends a query through a pool. It leaves out `&mut T`, because the `T` of a
+/// fenced connection may not be inferred yet, and would then count as a pool.
+pub trait PoolExecutor<Depth> {}
+
+impl<T: Reaches<Depth> + ?Sized, Depth> PoolExecutor<Depth> for &T {}
+impl<DB: Database> PoolExecutor<Here> for PoolConnection<DB> {}
+
+/// The types that are an error. Adding one would stop programs from compiling.
 pub trait Pooled {
     /// The pool.
     type Pool;
 }
 
-impl<DB: sqlx::Database> Pooled for sqlx::Pool<DB> {
+impl<DB: Database> Pooled for Pool<DB> {
     type Pool = Self;
 }
 

@@ -21,7 +21,7 @@ pub use crate::{
     job::{FencedJob, Start, context::FenceCtx},
     macro_support::{
         option_values::{Backoff, Count, Delay, Interval, backoff, set},
-        pool_write::{Ask, Pass, ask},
+        pool_write::{Ask, Pass, ask, ask_type},
         raw_handle::{admit, keep, probe},
         sealed_pools::{admit_beside, beside, role},
         template::{Piece, template},
@@ -67,6 +67,13 @@ pub fn untyped(name: &'static str) -> Untyped {
 #[deprecated = "this idempotency key is the same in every period, so only the first period has an \
                 effect: use `ctx.work_idempotency_key(…)?`"]
 pub const fn constant_key() {}
+
+/// The macro names this to warn about a literal idempotency key in a job with `once = "{month}"`.
+#[deprecated = "this idempotency key is the same for every value of `once`, so only the first has \
+                an effect: use `ctx.work_idempotency_key(…)?`. Finish open work before you deploy \
+                that, or its retry gets a new key. If the key is shared on purpose, add \
+                `#[allow(deprecated)]` to the job"]
+pub const fn shared_key() {}
 
 /// The macro names this to warn about a nested transaction that cannot be committed.
 #[deprecated = "this nested transaction is dropped without a commit, which undoes its writes: use \

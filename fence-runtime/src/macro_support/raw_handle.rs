@@ -341,7 +341,8 @@ pub fn admit<T: ?Sized, Answer: Admissible<T> + OneLease<T>>(_: Verdict<T, Answe
     message = "a fenced function must not take a raw database handle, found `{T}`",
     label = "bypasses the fence",
     note = "in a job, use `ctx.transaction(async |tx| …)` or `ctx.read()`",
-    note = "in a terminal write, use `tx.terminal(query)` or `tx.executor()`"
+    note = "in a terminal write, use `tx.terminal(query)` or `tx.executor()`",
+    note = "to read through `fence.read_only_pool()`, put it into a field of the job's state"
 )]
 #[cfg_attr(
     feature = "sea-orm",

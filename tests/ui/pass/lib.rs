@@ -2,6 +2,9 @@
 //! mistake that does not compile.
 #![allow(dead_code, reason = "the modules are there to compile")]
 
+// The cases of `fail` and their twins import `service` by the same path.
+extern crate self as fence_tests_ui;
+
 #[cfg(test)]
 mod admin_futures;
 #[cfg(test)]
@@ -11,6 +14,7 @@ mod methods;
 #[cfg(test)]
 mod pool_wrapper;
 mod reexported;
+pub mod service;
 mod signatures;
 mod strict;
 // The path makes its folders relative to this one. `cfg(test)` compiles the twins once, and not

@@ -197,6 +197,10 @@ mod handles {
     mod readme;
     #[path = "sea-orm.rs"]
     mod sea_orm_connections;
+    #[path = "spellings-errors.rs"]
+    mod spellings_errors;
+    #[path = "spellings-warnings.rs"]
+    mod spellings_warnings;
     #[path = "terminal-connection.rs"]
     mod terminal_connection;
     #[path = "terminal-executor.rs"]

@@ -3,6 +3,7 @@
 use proc_macro2::{Delimiter, Ident, TokenTree};
 use syn::LitStr;
 
+use super::{call::variable, position::Position};
 use crate::check::body::{FINISHERS, binds, is_punct, is_word, makes_query};
 
 pub(super) const WRITES: &[&str] = &["INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE"];
@@ -153,7 +154,7 @@ fn only_builds(mut chain: &[TokenTree]) -> bool {
 }
 
 /// The name at `at` and its value, in `let name: Type = value;` or `name = value;`.
-fn assignment(tokens: &[TokenTree], at: usize) -> Option<(&Ident, &[TokenTree])> {
+pub(super) fn assignment(tokens: &[TokenTree], at: usize) -> Option<(&Ident, &[TokenTree])> {
     let TokenTree::Ident(name) = &tokens[at] else { return None };
     let before = tokens[..at].last();
     let declares = ["let", "mut", "const"].iter().any(|keyword| is_word(before, keyword));
@@ -168,8 +169,44 @@ fn assignment(tokens: &[TokenTree], at: usize) -> Option<(&Ident, &[TokenTree])>
     (equals == 0 || has_type).then(|| (name, &rest[equals + 1..]))
 }
 
+/// The effect of the method chain that the tokens end in, where [`Scope`] knows no query. SQL that
+/// writes counts only in a macro, such as `own_query!(Row, "INSERT …")`: the argument of a function
+/// may be a value, as in `find_tasks("delete old rows")`.
+pub(super) fn literal_effect(tokens: &[TokenTree], position: Position<'_>) -> Effect {
+    if let Some((position, value)) = variable(tokens).and_then(|name| position.assigned(name)) {
+        return literal_effect(value, position);
+    }
+    let Some((last, before)) = tokens.split_last() else { return Effect::Unknown };
+    let effect = first_text(last.clone(), position).map_or(Effect::Unknown, |text| effect(&text));
+    match before {
+        _ if effect == Effect::Read || is_punct(before.last(), '!') => effect,
+        [receiver @ .., dot, TokenTree::Ident(_)] if is_punct(Some(dot), '.') => {
+            literal_effect(receiver, position)
+        }
+        _ => Effect::Unknown,
+    }
+}
+
+/// The first string literal of several words in the token, also in a variable that it names.
+fn first_text(token: TokenTree, position: Position<'_>) -> Option<String> {
+    match token {
+        TokenTree::Group(group) => {
+            group.stream().into_iter().find_map(|it| first_text(it, position))
+        }
+        TokenTree::Ident(name) => match position.assigned(&name)? {
+            (position, [text @ TokenTree::Literal(_)]) => first_text(text.clone(), position),
+            _ => None,
+        },
+        TokenTree::Literal(_) => {
+            let text = syn::parse2::<LitStr>(token.into()).ok()?.value();
+            text.contains(char::is_whitespace).then_some(text)
+        }
+        TokenTree::Punct(_) => None,
+    }
+}
+
 /// The strongest effect among the statements of the text.
-fn effect(sql: &str) -> Effect {
+pub(super) fn effect(sql: &str) -> Effect {
     let code = without_comments_and_quotes(sql).to_ascii_uppercase();
     let effects = code.split(';').filter_map(|statement| {
         let verb = first_word(statement)?;

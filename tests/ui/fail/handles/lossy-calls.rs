@@ -15,4 +15,9 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
     ctx.complete(async |tx| add(&mut tx.connection().begin().await?, &key).await).await
 }
 
+#[fenced_job(lease = "ui:handles", once = "{month}")]
+async fn charge(ctx: &FenceCtx<Sqlite>, month: u8) -> Result<String, Error> {
+    Ok(ctx.idempotency_key("charge"))
+}
+
 fn main() {}

@@ -15,4 +15,10 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
     ctx.complete(async |tx| tx.with_transaction(async |inner| add(inner, &key).await).await).await
 }
 
+#[fenced_job(lease = "ui:handles", once = "{month}")]
+#[allow(deprecated)]
+async fn charge(ctx: &FenceCtx<Sqlite>, month: u8) -> Result<String, Error> {
+    Ok(ctx.idempotency_key("charge"))
+}
+
 fn main() {}

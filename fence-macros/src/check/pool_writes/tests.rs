@@ -1,0 +1,124 @@
+//! Which calls get a type check. `tests/ui` has the compiler's findings.
+
+use proc_macro2::{Delimiter, Group, Span};
+
+use super::*;
+
+fn ask(body: TokenStream, is_method: bool) -> (TokenStream, bool) {
+    let lent = Some(Ident::new("ctx", Span::call_site()));
+    let mut checks = Checks { lent, is_method, found: false };
+    (checks.insert(body, Scope::default(), None), checks.found)
+}
+
+#[test]
+fn indirect_writes_are_errors_in_methods_and_warnings_in_functions() {
+    for body in [
+        r#"pool.execute("UPDATE t SET a = 1").await"#,
+        r#"state.pool().fetch_one(query("DELETE FROM t").bind(1),).await"#,
+        "(&state.pool).execute(sql::CLOSE).await",
+        r#"let q = sqlx::query!("DELETE FROM t"); if a { q.fetch_all(&state.pool) }"#,
+        "let mut q: Query<_, _> = query(sql); q = q.bind(1); let q = q.execute(pool);",
+        r#"let sql = format!("DELETE FROM {t}"); query(AssertSqlSafe(sql)).fetch_one(pool)"#,
+        r#"let mut b = QueryBuilder::<Pg>::new("INSERT "); b.build().execute(pool())"#,
+        r#"let q = query_as!(Row, "DELETE FROM t"); pool.fetch_all(q).await"#,
+        r#"query_as::<_, (i64,)>("DELETE FROM t").fetch_one(&pool)"#,
+    ] {
+        for is_method in [false, true] {
+            let checked = ask(body.parse().unwrap(), is_method).0.to_string();
+            let found = (checked.contains("refuse"), checked.contains("warn"));
+            assert_eq!(found, (is_method, true), "{checked}");
+        }
+    }
+}
+
+#[test]
+fn reads_and_shadowed_writes_are_not_checked() {
+    for rest in [
+        r#"pool.execute("SELECT 1").await"#,
+        "pool.fetch_all(unknown).await",
+        "ctx.execute(q).await",
+        "q.execute(tx.executor()).await",
+        "other.q.fetch_one(pool)",
+        "read(q).fetch_one(pool)",
+        "let q = read(); q.fetch_one(pool)",
+        "let (q, a) = reads; q.fetch_one(pool)",
+        "for q in reads { q.fetch_one(pool) }",
+        "reads.map(|q| q.fetch_one(pool))",
+        "match read { Some(q) => q.fetch_one(pool) }",
+        "{ let r = q; } r.fetch_one(pool)",
+        "let row = q.fetch_one(tx.executor()).await?; row.fetch_all(pool)",
+        r#"query_as::<_, (i64,)>("SELECT ?").bind("DELETE FROM t").fetch_one(pool)"#,
+    ] {
+        let body = format!(r#"let q = query("DELETE FROM t"); {rest}"#);
+        assert!(!ask(body.parse().unwrap(), true).1, "{rest}");
+    }
+}
+
+#[test]
+fn what_is_asked_about() {
+    for (body, is_asked) in [
+        ("sqlx::query(\"UPDATE x\").execute(&state.pool).await?;", true),
+        ("async { query!(\"UPDATE x\", 1).execute(pool()).await? }", true),
+        ("query(x).execute(&*POOL,)", true),
+        ("query_scalar(\"INSERT INTO x VALUES (1) returning id\").fetch_one(&state.pool)", true),
+        ("query(\"UPDATE x SET a = 1\").fetch_optional(&state.pool)", true),
+        (
+            "query_as!(Row, \"WITH d AS (DELETE FROM x RETURNING a) SELECT a \
+             FROM d\").fetch_all(&state.pool)",
+            true,
+        ),
+        ("query_scalar(\"SELECT 1\").fetch_one(&state.pool)", false),
+        (
+            "query_scalar(\"SELECT count(*) FROM x \
+             WHERE is_returning\").fetch_one(&state.pool)",
+            false,
+        ),
+        (
+            "let returning = query_scalar(\"SELECT 1\").bind(\"update \
+             x\").fetch_one(&state.pool)",
+            false,
+        ),
+        (
+            "query(\"UPDATE x \
+             RETURNING a\"); query_scalar(\"SELECT 1\").fetch_one(&state.pool)",
+            false,
+        ),
+        (r#"query("WITH a AS (SELECT $x$'$x$) DELETE FROM t RETURNING 1").fetch(pool)"#, true),
+        ("query(x).execute(&mut *conn)", false),
+        ("query(x).execute(tx.executor())", false),
+        ("builder.build().execute(&state.pool)", true),
+        ("update.execute(&*pool)", true),
+        ("query(x).execute(*pool)", true),
+        ("handler.execute(&command)", false),
+        ("step.execute(conn)", false),
+        ("step.execute(&|row| row)", false),
+        ("step.execute(&state, 1)", false),
+        ("let mut tx = state.pool.begin().await?;", true),
+        ("return pool.begin().await", true),
+        ("let tx = state.0.pool.try_begin().await?;", true),
+        ("phase.begin();", false),
+        ("if x { y } phase.begin();", false),
+        ("const FIRST: i64 = NIGHT.begin();", false),
+        ("let mut tx = ctx.begin().await?;", false),
+        ("tx.connection().begin().await?", true),
+        ("db::POOL.begin().await?", true),
+        ("Batch::EMPTY.begin().await?", false),
+        ("return ::db::POOL.begin().await", false),
+        ("connected.await.begin()", false),
+        ("mod more { fn f() { query(x).execute(pool()) } }", false),
+        ("macro_rules! begin { ($pool:expr) => { $pool.begin() } }", false),
+    ] {
+        let (asking, found) = ask(body.parse().unwrap(), false);
+        assert_eq!(
+            (found, asking.to_string().contains("fence_ask")),
+            (is_asked, is_asked),
+            "{asking}"
+        );
+    }
+}
+
+#[test]
+fn what_a_macro_was_given_is_asked_about() {
+    let pool = Group::new(Delimiter::None, quote!(&state.pool));
+    assert!(ask(quote!(sqlx::query(sql).execute(#pool)), false).1);
+}

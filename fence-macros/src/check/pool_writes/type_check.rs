@@ -1,0 +1,86 @@
+//! Generates the type check of a call's argument or receiver. The spans are the user's, so that the
+//! finding, and any other error about the expression, points at it.
+
+use proc_macro2::{Ident, Span, TokenStream, TokenTree};
+use quote::{quote, quote_spanned};
+
+use crate::{check::body::is_punct, function::params::ends};
+
+pub(super) struct TypeCheck {
+    pub(super) access: Access,
+    pub(super) severity: Severity,
+}
+
+/// How a check gets the type.
+pub(super) enum Access {
+    /// The value passes through the check.
+    Value,
+    /// The same, for the `value` in the argument `&mut *value`.
+    DereferencedValue,
+    /// The check borrows this variable or field before the call, so that nothing is moved.
+    Borrow(Vec<TokenTree>),
+}
+
+/// What a check reports.
+#[derive(Clone, Copy)]
+pub(super) enum Severity {
+    /// A pool is an error.
+    Error,
+    /// A pool is an error. A wrapper of one, or a pooled connection, is a warning.
+    ErrorOrWarning,
+    /// All of those are warnings.
+    Warning,
+}
+
+impl TypeCheck {
+    pub(super) fn warning(access: Access) -> Self {
+        Self { access, severity: Severity::Warning }
+    }
+
+    /// The argument with its check. `span` is that of the parentheses.
+    pub(super) fn around_argument(&self, argument: TokenStream, span: Span) -> TokenStream {
+        let mut tokens = Vec::from_iter(argument);
+        tokens.pop_if(|last| is_punct(Some(last), ','));
+        let argument = TokenStream::from_iter(tokens);
+        let reports = self.reports("warn_of_executor", span);
+        let (first, last) = ends(&argument);
+        let value = quote_spanned!(last=> .value());
+        match &self.access {
+            Access::Value => quote_spanned!(first=> fence_ask(#argument) #reports #value),
+            Access::DereferencedValue => {
+                quote_spanned!(last=> #argument.fence_ask() #reports #value)
+            }
+            Access::Borrow(place) => {
+                quote_spanned!(span=> { fence_ask_type(&#(#place)*) #reports #value; #argument })
+            }
+        }
+    }
+
+    /// Adds the check to the method call that `out` ends in.
+    pub(super) fn around_receiver(&self, out: &mut Vec<TokenTree>) {
+        let dot = out.len() - 3;
+        if let Access::Borrow(place) = &self.access {
+            let span = out[dot - 1].span();
+            let reports = self.reports("warn_of_receiver", span);
+            let call = out.split_off(dot - place.len());
+            // Unlike a block, `then` lets the call's temporaries live to the end of the statement.
+            out.extend(quote_spanned!(span=> #(#place)*.fence_ask_type() #reports.then(#(#call)*)));
+        } else {
+            let span = out[dot + 1].span();
+            let reports = self.reports("warn_of_receiver", span);
+            out.splice(dot..dot, quote_spanned!(span=> .fence_ask() #reports.value()));
+        }
+    }
+
+    /// The calls that cause the error and the warning.
+    fn reports(&self, warning: &str, span: Span) -> TokenStream {
+        let warning = Ident::new(warning, span);
+        let warn = quote_spanned!(span=> .#warning());
+        let refuse = quote_spanned!(span=> .refuse_pool());
+        match self.severity {
+            Severity::Error => refuse,
+            Severity::ErrorOrWarning => quote!(#refuse #warn),
+            Severity::Warning => warn,
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Each of these spellings compiles, and gets a warning.
+
+#![deny(deprecated, unfulfilled_lint_expectations)]
+
+use fence_tests_ui::service::*;
+
+fence_tests_ui::functions_and_methods! { |ctx, app|
+    #[expect(deprecated)]
+    fetch_own_macro {
+        joined_query!(Row, "INSERT INTO t VALUES (1) RETURNING ", "id")
+            .fetch_one(&app.pool)
+            .await?;
+    }
+    #[expect(deprecated)]
+    begin_wrapper {
+        let pool = app.data.clone();
+        finish(pool.begin().await?).await?;
+    }
+    #[expect(deprecated)]
+    acquired_execute {
+        let mut conn = app.pool.acquire().await?;
+        query("DELETE FROM t RETURNING id").execute(&mut *conn).await?;
+    }
+    #[expect(deprecated)]
+    begin_static {
+        finish(db::POOL.begin().await?).await?;
+    }
+    #[expect(deprecated)]
+    begin_acquired {
+        finish(app.pool.acquire().await?.begin().await?).await?;
+    }
+    #[expect(deprecated)]
+    acquired_at_once {
+        query("DELETE FROM t RETURNING id").execute(&mut *app.data.acquire().await?).await?;
+    }
+    #[expect(deprecated)]
+    acquired_in_a_pattern {
+        if let Ok(mut conn) = app.pool.acquire().await {
+            purge().execute(conn.as_mut()).await?;
+        }
+    }
+    #[expect(deprecated)]
+    acquired_receiver {
+        let mut conn = app.pool.acquire().await?;
+        conn.execute("DELETE FROM t RETURNING id").await?;
+    }
+    #[expect(deprecated)]
+    execute_own_function {
+        let pool = app.pool.clone();
+        purge().execute(&pool).await?;
+    }
+    #[expect(deprecated)]
+    fetch_earlier_own_macro {
+        let q = joined_query!("DELETE FROM t RETURNING id").bind(1);
+        q.fetch_one(app.pool()).await?;
+    }
+    #[expect(deprecated)]
+    fetch_as_ref {
+        joined_query!("DELETE FROM t RETURNING id").fetch_one(app.data.as_ref()).await?;
+    }
+    #[expect(deprecated)]
+    fetch_negated_static {
+        if !(joined_query!("DELETE FROM t RETURNING id").fetch_all(&*db::POOL).await?.is_empty()) {}
+    }
+    #[expect(deprecated)]
+    begin_with_timeout {
+        tokio::time::timeout(Default::default(), app.pool.acquire().await?.begin()).await??;
+    }
+    #[expect(deprecated)]
+    orm_wrapper {
+        model().insert(app.orm.get_ref()).await?;
+    }
+    #[expect(deprecated)]
+    orm_in_a_transaction {
+        let statement = Entity::delete_many().into_query();
+        ctx.transaction(async |_| Res::Ok(app.orm.execute(&statement).await?)).await?;
+    }
+}
+
+// In a method, these are errors.
+fence_tests_ui::functions! { |ctx, app|
+    #[expect(deprecated)]
+    execute_builder {
+        let pool = &app.pool;
+        let mut b = QueryBuilder::new("INSERT INTO t ");
+        b.push("VALUES (1)");
+        b.build().execute(pool).await?;
+    }
+    #[expect(deprecated)]
+    execute_earlier_accessor {
+        let q = query("DELETE FROM t RETURNING id");
+        q.execute(app.pool()).await?;
+    }
+    #[expect(deprecated)]
+    begin_accessor {
+        finish(app.pool().begin().await?).await?;
+    }
+    #[expect(deprecated)]
+    orm_statement {
+        let db = &app.db;
+        let statement = Entity::delete_many().into_query();
+        db.execute(&statement).await?;
+    }
+    #[expect(deprecated)]
+    limit_read_transaction {
+        let mut tx = app.pool().begin().await?;
+        query("SELECT id FROM t").fetch_all(&mut *tx).await?;
+    }
+}
+
+#[fenced_job(lease = "ui:spellings")]
+async fn allowed_as_the_warnings_advise(_: &FenceCtx<Postgres>, app: &App) -> Res {
+    #[allow(deprecated)]
+    let mut tx = app.data.begin().await?;
+    #[allow(deprecated)]
+    purge().execute(app.pool()).await?;
+    Ok(())
+}
