@@ -14,7 +14,7 @@ use crate::{
     database::{AnyAdmin, call},
     exit::{Exit, Result},
     output::{Report, table},
-    suggest::{if_migrated, lease_or_job},
+    suggest::{exact_lease, if_migrated, lease_or_job},
     time::{Clock, duration},
 };
 
@@ -23,15 +23,16 @@ const FEW_LEASES: usize = 20;
 
 pub(crate) async fn run(admin: &AnyAdmin, args: HistoryArgs, zone: &TimeZone) -> Result<Report> {
     let (search, job) = lease_or_job(admin, args.lease.as_deref(), args.job.as_deref()).await?;
-    let leases = StatusQuery::new().search(search).limit(FEW_LEASES);
+    let exact = exact_lease(admin, search).await?;
+    let leases = match exact {
+        // This query only gets the database's time.
+        Some(_) => StatusQuery::new().prefix(search).limit(1),
+        None => StatusQuery::new().search(search).limit(FEW_LEASES),
+    };
     let matching = if_migrated(call!(admin, status(&leases)))?;
     let clock = Clock { now: matching.as_ref().map_or_else(SystemTime::now, |it| it.now), zone };
     let (query, limit) =
         (job.into_iter().fold(query(&args, &clock)?, HistoryQuery::job), args.limit.get());
-    let exact = match LeaseName::new(search.to_owned()) {
-        Ok(name) => if_migrated(call!(admin, lease(&name)))?.flatten(),
-        Err(_) => None,
-    };
     let shows_lease = exact.is_none();
     let few = matching.filter(|it| it.next.is_none() && !search.is_empty()).map(|it| it.leases);
     let mut entries = Vec::new();

@@ -108,6 +108,7 @@ pub(crate) async fn lease_or_job<'t>(
     }
     let (text, leases) = (text.unwrap_or_default(), StatusQuery::new().limit(1));
     if text.is_empty()
+        || exact_lease(admin, text).await?.is_some()
         || if_migrated(call!(admin, status(&leases.clone().search(text))))?
             .is_none_or(|page| !page.leases.is_empty())
     {
@@ -117,6 +118,12 @@ pub(crate) async fn lease_or_job<'t>(
         return Ok(("", Some(text)));
     }
     Err(unknown_lease(admin, text).await)
+}
+
+/// The lease with exactly that name. Try this before a search, which reads every lease.
+pub(crate) async fn exact_lease(admin: &AnyAdmin, text: &str) -> Result<Option<LeaseReport>> {
+    let Ok(name) = LeaseName::new(text.to_owned()) else { return Ok(None) };
+    Ok(if_migrated(call!(admin, lease(&name)))?.flatten())
 }
 
 pub(crate) async fn unknown_lease(admin: &AnyAdmin, typed: &str) -> Failure {
