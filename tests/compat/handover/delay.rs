@@ -1,12 +1,12 @@
-//! A job of release 0.5.0 gets the option `delay`, first without migration 10 and then with it.
-//! That deploy is reverted while a period waits.
+//! Deploys and reverts while a period waits for its `delay`.
 
 use crate::{
     protocol::Command,
     rolling::{assert_completed, unfinished},
-    world::{DAY, HOUR, RELEASE_0_5, TREE, World, daily, job, march},
+    world::{DAY, HOUR, RELEASE_0_5, RELEASE_0_6, TREE, World, daily, job, march},
 };
 
+/// A job of release 0.5.0 gets the option, first without migration 10 and then with it.
 pub fn add_and_revert(world: &mut World) {
     world.jobs = vec![job("delayed", daily()), job("steady", daily())];
     let mut old = world.start(RELEASE_0_5);
@@ -44,6 +44,28 @@ pub fn add_and_revert(world: &mut World) {
     assert_eq!(unfinished(&mut old), Vec::<String>::new());
     world.assert_nothing_repeats();
     world.assert_periods_tile(since, &mut old);
+}
+
+/// Each release runs a period that the other has left waiting, and neither runs it early.
+pub fn share(world: &mut World) {
+    world.jobs = vec![job("delayed", daily())];
+    world.edit(&["delayed"], |job| job.delay_hours = 5);
+    let mut current = world.start(RELEASE_0_6);
+    // By then, the delay of the 17th is over.
+    world.pass(2 * HOUR);
+    world.work_off(&mut current);
+    for (day, next) in [(18, TREE), (19, RELEASE_0_6)] {
+        world.pass(DAY - HOUR);
+        world.work_off(&mut current);
+        current = world.start(next);
+        world.work_off(&mut current);
+        assert_waiting(world, day);
+        world.pass(HOUR);
+        world.work_off(&mut current);
+        assert_completed(world, "delayed", &march(day), next, next);
+    }
+    assert_eq!(unfinished(&mut current), Vec::<String>::new());
+    world.assert_nothing_repeats();
 }
 
 #[track_caller]

@@ -1,5 +1,5 @@
 //! Moves the schedules of earlier releases to the working tree and back, with real binaries.
-//! Formats 5 and 6 hand them over, and formats 7 and 8 share them during a rolling deploy.
+//! Formats 5 and 6 hand them over, and formats 7 to 9 share them during a rolling deploy.
 //!
 //! Usage: `handover DIR URL TITLE [FILTER]`. `DIR/service-<format>/program` are the builds of
 //! `service`. **The test empties the database.** `FENCE_TEST_SEED` is the seed of the first random
@@ -19,7 +19,7 @@ mod world;
 
 use std::{env, time::Instant};
 
-use world::{RELEASE_0_5, TREE, World};
+use world::{RELEASE_0_5, RELEASE_0_6, TREE, World};
 
 fn main() {
     let [programs, url, database] =
@@ -37,7 +37,8 @@ fn main() {
     for format in [5, 6] {
         run(format!("format {format}"), &|world| scripted::hand_over(world, format));
     }
-    for (release, format) in [("0.3.3", 7), ("0.4.0", 8), ("0.5.0", RELEASE_0_5)] {
+    let releases = [("0.3.3", 7), ("0.4.0", 8), ("0.5.0", RELEASE_0_5), ("0.6.0", RELEASE_0_6)];
+    for (release, format) in releases {
         run(format!("rolling deploy, {release} first"), &|world| {
             rolling::deploy(world, format, TREE)
         });
@@ -46,6 +47,7 @@ fn main() {
         });
     }
     run("a delay after 0.5.0".to_owned(), &delay::add_and_revert);
+    run("a delay beside 0.6.0".to_owned(), &delay::share);
     run("new causes in 0.3.3".to_owned(), &new_causes::revert);
     let first = number("FENCE_TEST_SEED").unwrap_or(1);
     for seed in first..first + number("FENCE_TEST_ROUNDS").unwrap_or(2) {

@@ -64,7 +64,7 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
             Kind::Once(key) => Work::once(key),
             Kind::Continuous => return Work::unnamed().name(name).backoff(BACKOFF, BACKOFF),
         };
-        #[cfg(feature = "tree")]
+        #[cfg(feature = "release-0-6")]
         let work = work.delay(Duration::from_hours(self.0.delay_hours));
         work.name(name).max_attempts(*max_attempts).backoff(BACKOFF, BACKOFF)
     }

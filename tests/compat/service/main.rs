@@ -1,5 +1,5 @@
 //! A replica that `handover` controls through standard input. `.ci/compat` compiles it against the
-//! releases of formats 5 to 8, and against the working tree. The features select their API.
+//! releases of formats 5 to 9, and against the working tree. The features select their API.
 //!
 //! Usage: `service URL`
 
@@ -30,13 +30,14 @@ use crate::{
     protocol::{Action, Command, Job, Kind},
 };
 
-/// Shows which build has written a row. Release 0.5.0 is 9 and the working tree 10, whatever
-/// their formats.
+/// Shows which build has written a row. Release 0.5.0 is 9, 0.6.0 is 10 and the working tree 11,
+/// whatever their formats.
 const FORMAT: u8 = 5
     + cfg!(feature = "format-6") as u8
     + cfg!(feature = "format-7") as u8
     + cfg!(feature = "format-8") as u8
     + cfg!(feature = "release-0-5") as u8
+    + cfg!(feature = "release-0-6") as u8
     + cfg!(feature = "tree") as u8;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REASON: &str = "it's a test";

@@ -40,7 +40,7 @@ async fn it_follows_each_migration<D: TestDb>(db: D) {
 }
 
 async fn it_recognizes_the_tables_of_earlier_releases<D: TestDb>(db: D) {
-    for format in 1..=8 {
+    for format in 1..=9 {
         let db = db.another().await;
         load(&db, format).await;
         assert_eq!(table_format(&db).await, Some(format.into()));

@@ -78,7 +78,7 @@ const WRITES: [&str; 3] = [
 async fn it_opens_whole<D: TestDb>(db: D) {
     for migrates in [false, true] {
         let db = db.another().await;
-        let admin = open(&db, migrates).await.admin();
+        let admin = open(&db, 8, migrates).await.admin();
         if migrates {
             assert_migrated(&db).await;
         }
@@ -95,7 +95,7 @@ async fn it_opens_whole<D: TestDb>(db: D) {
 async fn only_owed_work_continues_after_its_step<D: TestDb>(db: D) {
     for migrates in [false, true] {
         let db = db.another().await;
-        let fence = open(&db, migrates).await;
+        let fence = open(&db, 8, migrates).await;
         let leases = ["completed", "failed"];
         run_due(&fence, &leases, MAX_ATTEMPTS).await;
         assert_eq!(lines(&db, NEW_EFFECTS).await, ["failed done old", "once:failed done old"]);
@@ -105,9 +105,13 @@ async fn only_owed_work_continues_after_its_step<D: TestDb>(db: D) {
 }
 
 async fn the_table_stays_protected<D: TestDb>(db: D) {
+    assert_stays_protected(&db, 8).await;
+}
+
+pub(super) async fn assert_stays_protected<D: TestDb>(db: &D, format: u8) {
     for migrates in [false, true] {
         let db = db.another().await;
-        let fence = open(&db, migrates).await;
+        let fence = open(&db, format, migrates).await;
         for sql in WRITES {
             let error = db.try_sql(sql).await.unwrap_err();
             assert!(error.message.contains("needs a fenced transaction"), "{error:?}");
@@ -120,8 +124,8 @@ async fn the_table_stays_protected<D: TestDb>(db: D) {
     }
 }
 
-async fn open<D: TestDb>(db: &D, migrates: bool) -> Fence<D::Db> {
-    load(db, 8).await;
+pub(super) async fn open<D: TestDb>(db: &D, format: u8, migrates: bool) -> Fence<D::Db> {
+    load(db, format).await;
     let mut builder = builder(db)
         .protect(Protect::table("invoices").lease("tenant:{tenant}:billing"))
         .response_timeout(LIMIT)

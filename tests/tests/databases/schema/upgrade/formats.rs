@@ -23,7 +23,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
 fn checksums_are_pinned() {
     fn lines<DB: Backend>(schema: Option<&str>) -> String {
         let checksums = checksums::<DB>(schema);
-        for format in 2..=8 {
+        for format in 2..=9 {
             let sql = fixture::<DB>(format);
             // Format 2 has three migrations, and each later format adds one.
             let applied = &checksums[..=usize::from(format)];
