@@ -88,6 +88,26 @@ pub fn here() -> Vec<Line> {
     LOG.lock().unwrap().threads.get(&thread::current().id()).cloned().unwrap_or_default()
 }
 
+/// Runs `waiting` on this thread. When it has logged `message`, `release` runs beside it.
+///
+/// # Panics
+/// If `waiting` ends without that message.
+pub async fn release_after<T>(
+    message: &str,
+    waiting: impl Future<Output = T>,
+    release: impl Future,
+) -> T {
+    capture();
+    let earlier = here().len();
+    let is_logged = async || here()[earlier..].iter().any(|line| line.message == message);
+    let mut waiting = Box::pin(waiting);
+    tokio::select! {
+        _ = &mut waiting => panic!("it has ended instead of {message:?}"),
+        () = crate::app::eventually(message, is_logged) => {}
+    }
+    tokio::join!(crate::stepper::within(message, waiting), release).0
+}
+
 /// Returns all events so far and clears the log. For a process in which nobody else reads it.
 pub fn take() -> Vec<Line> {
     std::mem::take(&mut *LOG.lock().unwrap()).threads.into_values().flatten().collect()

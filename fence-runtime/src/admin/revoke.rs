@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tracing::info;
+use tracing::{info, trace};
 
 use super::{
     Admin,
@@ -115,7 +115,7 @@ impl<DB: Backend> Admin<DB> {
             match expired.await {
                 // Only where an open fenced transaction keeps all others from writing.
                 Err(error) if started.elapsed() < wait && is_contention::<DB>(&error) => {
-                    sleep(jittered(RAISE_PAUSE)).await;
+                    wait_for_transaction(lease).await;
                 }
                 Ok(None) => return Ok(None),
                 Ok(Some(row)) => {
@@ -172,9 +172,14 @@ impl<DB: Backend> Admin<DB> {
             if started.elapsed() >= wait {
                 return Ok(None);
             }
-            sleep(jittered(RAISE_PAUSE)).await;
+            wait_for_transaction(lease).await;
         }
     }
+}
+
+async fn wait_for_transaction(lease: &LeaseName) {
+    trace!(target: TARGET, %lease, "waiting for an open transaction");
+    sleep(jittered(RAISE_PAUSE)).await;
 }
 
 pub(super) fn check_floor(lease: &LeaseName, floor: i64) -> Result<(), Error> {

@@ -19,7 +19,7 @@ use tokio::{
     task::yield_now,
     time::{Instant, timeout},
 };
-use tracing::{debug, warn};
+use tracing::{debug, trace, warn};
 
 use self::{classify::Refusal, intent::Intent};
 use crate::{
@@ -242,6 +242,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
             return takeover.delay(contended, sent).map_err(RunError::Fence);
         }
         if let Some(delay) = self.waiting.pause(&contended, sent) {
+            trace!(target: TARGET, %lease, holder, "waiting for the lease");
             return Ok(delay);
         }
         debug!(target: TARGET, %lease, holder, "lease contended");

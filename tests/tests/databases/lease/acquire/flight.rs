@@ -13,6 +13,7 @@ use fence_tests::{
     app::eventually,
     conformance,
     jobs::{job, token_of},
+    log::release_after,
     owner::{Act, FOR_GOOD, Owner},
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, InnoDb, PostgresDb, TestDb, postgres},
@@ -152,11 +153,10 @@ mod innodb {
         let (fence, mut c) = (db.fence_as("b").await, db.session("c").await);
         let insert = "INSERT IGNORE INTO fenced_job_leases (lease_name) VALUES ('lease')";
         c.ok(format!("{insert}; BEGIN; {insert}")).await;
-        let run = Task::start("b", db.view(), fence.run(token_of::<sqlx::MySql>("lease")));
-        // As long as an insert may take on a busy machine.
-        tokio::time::sleep(Duration::from_millis(80)).await;
-        c.ok("COMMIT").await;
-        assert_eq!(run.done().await.unwrap(), 1);
+        // A run waits for a locked row for one second.
+        fence_tests::witness::real_time(&db, Duration::from_secs(1)).await;
+        let run = fence.run(token_of::<sqlx::MySql>("lease"));
+        assert_eq!(release_after("waiting for the lease", run, c.ok("COMMIT")).await.unwrap(), 1);
     }
 
     async fn lease_statements_are_read_committed_whatever_the_default(db: InnoDb) {

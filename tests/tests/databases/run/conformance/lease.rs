@@ -14,6 +14,7 @@ use fence_tests::{
     app::{RUNS, complete, status},
     conformance,
     jobs::{free_soon, job, token_of},
+    log::release_after,
     owner::{
         Act::{Begin, Commit, Execute, Terminal},
         Owner,
@@ -137,11 +138,9 @@ async fn a_contender_learns_who_holds_the_lease_and_for_how_long<D: TestDb>(db: 
 async fn a_run_may_wait_until_the_lease_is_released<D: TestDb>(db: D) {
     let a = Owner::start(&db, "a", LEASE).await.unwrap();
     let fence = db.fence_as("b").await;
-    let b = Task::start("b", db.view(), fence.run(token_of(LEASE).wait(HOUR)));
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    assert!(!b.is_finished());
-    a.end().await.unwrap();
-    assert_eq!(b.done().await.unwrap(), 2);
+    let b = fence.run(token_of(LEASE).wait(HOUR));
+    let end = async { a.end().await.unwrap() };
+    assert_eq!(release_after("waiting for the lease", b, end).await.unwrap(), 2);
 }
 
 async fn a_wait_that_ends_in_vain_says_contended<D: TestDb>(db: D) {

@@ -11,6 +11,7 @@ use fence_tests::{
     app::{COMPLETE, RUNS, status},
     conformance,
     jobs::token_of,
+    log::release_after,
     owner::{
         Act::{Begin, Commit, Execute, Sql, Terminal},
         Owner,
@@ -19,7 +20,7 @@ use fence_tests::{
     servers::TestDb,
     stepper::{Task, within},
 };
-use sqlx::{AssertSqlSafe, Sqlite, sqlite::SqlitePoolOptions};
+use sqlx::{AssertSqlSafe, Sqlite, pool::PoolOptions, sqlite::SqlitePoolOptions};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     leases_are_listed_with_who_holds_them,
@@ -149,19 +150,25 @@ async fn revoking_an_unknown_lease_is_an_error<D: TestDb>(db: D) {
 
 async fn a_revocation_waits_for_an_open_fenced_transaction<D: TestDb>(db: D) {
     db.sql(RUNS).await;
-    let fence = db.fence_as("operator").await;
+    // Otherwise the revocation waits inside SQLite, where the test cannot see it.
+    let pool = PoolOptions::<D::Db>::new().after_connect(|conn, _| {
+        Box::pin(async move {
+            if D::NAME == "sqlite" {
+                D::run(conn, "PRAGMA busy_timeout = 500").await.unwrap();
+            }
+            Ok(())
+        })
+    });
+    let fence = db.builder(pool.connect_lazy_with(db.options("operator"))).build().await.unwrap();
     let mut a = Owner::start(&db, "a", LEASE).await.unwrap();
     a.ok(Begin(TxOptions::new())).await;
     a.ok(Terminal(COMPLETE.replace("$1", "{token}"))).await;
-    let revoke = Task::start("operator", db.view(), async move {
-        fence.revoke(&name(LEASE), Duration::from_secs(20)).await
-    });
+    let lease = name(LEASE);
+    let revoke = fence.revoke(&lease, Duration::from_secs(20));
     // The open transaction may still commit: the revocation promises nothing before it returns
     // `Complete`.
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    assert!(!revoke.is_finished());
-    a.ok(Commit).await;
-    assert_eq!(revoke.done().await.unwrap(), Revocation::Complete { fence_token: 2 });
+    let revoked = release_after("waiting for an open transaction", revoke, a.ok(Commit)).await;
+    assert_eq!(revoked.unwrap(), Revocation::Complete { fence_token: 2 });
     assert_eq!(
         (
             status(&db).await.as_str(),
