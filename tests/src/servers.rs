@@ -250,6 +250,12 @@ fn run_id() -> u32 {
     *RUN.get_or_init(|| RandomState::new().hash_one(std::process::id()) as u32 & 0x7fff_ffff)
 }
 
+/// Sixteen tests with several replicas each need about 600 files and sockets. macOS allows 256 to a
+/// process that does not ask for more.
+fn raise_file_limit() {
+    rlimit::increase_nofile_limit(10_240).expect("the limit of open files can be raised");
+}
+
 /// A test that takes longer than this hangs. Long runs by hand get a second more for each round.
 fn test_limit() -> Duration {
     Duration::from_secs(300 + 2 * crate::rounds())
@@ -364,6 +370,7 @@ pub fn with_database(url: &str, name: &str) -> String {
 
 /// A runtime of two workers for one test: what a test spawns runs beside it, as in a service.
 pub fn block_on<T>(test: impl Future<Output = T>) -> T {
+    raise_file_limit();
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()

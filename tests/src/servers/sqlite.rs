@@ -12,7 +12,7 @@ use sqlx::{
 };
 use tokio::sync::Mutex;
 
-use super::{TestDb, run_id};
+use super::{TestDb, raise_file_limit, run_id};
 use crate::stepper::{self, Answer, Answers, Session, View};
 
 /// A SQLite file of one test in WAL mode: readers and the writer do not block each other.
@@ -47,6 +47,7 @@ impl SqliteFile {
     }
 
     async fn create(is_wal: bool) -> Self {
+        raise_file_limit();
         let folder = Folder::new();
         let file = folder.0.join("test.db");
         let options = SqliteConnectOptions::new().filename(&file);

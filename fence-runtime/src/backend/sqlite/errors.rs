@@ -24,6 +24,10 @@ impl Errors for Lite {
                  to this job, write through its `tx` or after it; otherwise keep it short or raise \
                  the timeout",
             ),
+            CANNOT_OPEN if is_out_of_descriptors() => Some(
+                "this process has reached its limit of open files. Raise the limit, for example \
+                 with `ulimit -n`",
+            ),
             CANNOT_OPEN => Some(
                 "the file or its directory is missing or not accessible. To create the file, set \
                  `create_if_missing(true)` in the connect options, or `?mode=rwc` in the URL",
@@ -31,6 +35,13 @@ impl Errors for Lite {
             _ => None,
         }
     }
+}
+
+/// SQLite's error does not say why a file could not be opened. A connection needs three
+/// descriptors, and two pipes take four. Opening the database itself is no safe test, because
+/// closing it again would release this process's locks on it.
+fn is_out_of_descriptors() -> bool {
+    [std::io::pipe(), std::io::pipe()].iter().any(Result::is_err)
 }
 
 /// SQLite's primary result code, of which the others are extended forms.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use fence_runtime::{ErrorKind, Fence};
 use fence_tests::{
     conformance,
+    log::release_after,
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, InnoDb, MariaDb, PostgresDb, SqliteFile, TestDb},
 };
@@ -174,6 +175,28 @@ async fn a_database_that_does_not_exist(db: PostgresDb) {
     );
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn the_limit_of_open_files_is_named_as_the_cause() {
+    let db = SqliteFile::open().await;
+    let name = "schema::setup::reach::a_process_without_descriptors";
+    let output = fence_tests::process::process(name, db.url()).output().await.unwrap();
+    let error = String::from_utf8_lossy(&output.stdout);
+    assert!(error.contains("limit of open files"), "{output:?}");
+    assert!(!error.contains("create_if_missing"), "{error}");
+}
+
+#[cfg(unix)]
+#[tokio::test]
+#[ignore = "runs as a child process"]
+async fn a_process_without_descriptors() {
+    let url = fence_tests::process::database_of_this_process();
+    let builder = Fence::builder(SqlitePoolOptions::new().connect_lazy(&url).unwrap());
+    rlimit::Resource::NOFILE.set(64, 64).unwrap();
+    let _all = Vec::from_iter(std::iter::from_fn(|| std::fs::File::open(".").ok()));
+    println!("{}", builder.migrate().build().await.unwrap_err());
+}
+
 async fn a_file_that_is_not_there(db: SqliteFile) {
     for file in ["nothing.db", "no/such/folder/nothing.db", "."] {
         let file = db.folder().join(file);
@@ -239,10 +262,13 @@ async fn a_file_that_somebody_writes_to_meanwhile(db: SqliteFile) {
     // With a rollback journal, the COMMIT must wait for a read of `build` to end.
     writer.ok("PRAGMA busy_timeout = 10000").await;
     writer.ok("BEGIN IMMEDIATE; CREATE TABLE t (n int)").await;
-    let build = tokio::spawn(builder(&db).migrate().build());
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    writer.ok("COMMIT").await;
-    let fence = fence_tests::stepper::within("build", build).await.unwrap().unwrap();
+    // With a longer timeout, `build` waits inside SQLite, where the test cannot see it.
+    let options = db.options("setup pool").busy_timeout(Duration::from_millis(500));
+    let build =
+        Fence::builder(SqlitePoolOptions::new().connect_lazy_with(options)).migrate().build();
+    let retries = "a migration could not lock a table; retrying";
+    release_after(retries, build, writer.ok("COMMIT")).await.unwrap();
+    let fence = builder(&db).build().await.unwrap();
     works(&fence, "after a writer").await;
 }
 
