@@ -27,6 +27,7 @@ pub mod log;
 pub mod owner;
 pub mod parked;
 pub mod process;
+mod programs;
 pub mod proxy;
 pub mod refuse;
 pub mod rows;
@@ -64,11 +65,7 @@ pub fn seeded_rng() -> fastrand::Rng {
 /// # Panics
 /// If it has not been built.
 pub fn fence_program() -> std::path::PathBuf {
-    let test = std::env::current_exe().unwrap();
-    let name = format!("fence{}", std::env::consts::EXE_SUFFIX);
-    let program = test.ancestors().nth(2).unwrap().join(name);
-    assert!(program.exists(), "run `cargo test` with `--workspace`, which builds {program:?}");
-    program
+    programs::built("fence").expect("run `cargo test` with `--workspace`, which builds `fence`")
 }
 
 /// The program in the README compiles.

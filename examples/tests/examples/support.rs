@@ -3,12 +3,15 @@
 #![allow(missing_docs, unreachable_pub, reason = "a module of tests")]
 
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Output},
     sync::{Mutex, PoisonError},
 };
 
 use serde_json::Value;
+
+#[path = "../../../tests/src/programs.rs"]
+mod programs;
 
 /// What `data/generate.py` puts into the committed files.
 const KNOWN: [(&str, i64); 3] =
@@ -21,26 +24,24 @@ const NEED_SERVERS: [&str; 1] = ["diesel"];
 /// but `cargo test --test NAME` does not.
 pub fn example(name: &str) -> Command {
     static BUILDS: Mutex<()> = Mutex::new(());
-    // Cargo does not tell tests the path of an example, but puts examples beside the folder of the
-    // tests.
-    let test = std::env::current_exe().expect("a test has a path");
-    let folder = test.parent().and_then(Path::parent).expect("target/<profile>/deps/<test>");
-    let program = folder.join("examples").join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
     let _one_at_a_time = BUILDS.lock().unwrap_or_else(PoisonError::into_inner);
-    if !program.exists() {
-        let profile = match folder.file_name().and_then(|name| name.to_str()) {
-            Some("debug") | None => "test",
-            Some(profile) => profile,
-        };
-        let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        build.args(["build", "--workspace", "--profile", profile, "--example", name]);
-        if NEED_SERVERS.contains(&name) {
-            build.args(["--features", "servers"]);
-        }
-        let built = build.status().is_ok_and(|status| status.success());
-        assert!(built, "the example {name} cannot be built");
+    Command::new(programs::built(&format!("examples/{name}")).unwrap_or_else(|| build(name)))
+}
+
+/// Builds an example, and returns the path that cargo reports.
+fn build(name: &str) -> PathBuf {
+    let profile = if cfg!(debug_assertions) { "test" } else { "release" };
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["build", "--workspace", "--profile", profile, "--example", name]);
+    cargo.arg("--message-format=json-render-diagnostics");
+    if NEED_SERVERS.contains(&name) {
+        cargo.args(["--features", "servers"]);
     }
-    Command::new(program)
+    let output = cargo.output().expect("cargo starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let mut messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+    let path = messages.find_map(|message| Some(message.ok()?["executable"].as_str()?.into()));
+    path.expect("cargo reports the executable")
 }
 
 /// Runs the example `reconciliation`.
