@@ -60,19 +60,38 @@ fn used(code: TokenStream, found: &mut BTreeSet<String>) {
     }
 }
 
-/// Every Rust file of a file or folder in the list.
+/// The file itself, or all source files below a folder.
 fn files(path: &Path) -> Vec<PathBuf> {
     if path.is_file() {
         return vec![path.to_owned()];
     }
-    let inside = fs::read_dir(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    inside.flat_map(|entry| files(&entry.unwrap().path())).collect()
+    entries(path).iter().flat_map(|entry| files(entry)).collect()
+}
+
+/// A folder's entries, without those that editors, file managers and builds leave there.
+fn entries(folder: &Path) -> Vec<PathBuf> {
+    let all = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let sources = all.map(Result::unwrap).filter(|entry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        !name.starts_with(['.', '#'])
+            && !["~", ".bak", ".orig", ".rej", ".swp", ".tmp"].iter().any(|end| name.ends_with(end))
+            && !["Thumbs.db", "desktop.ini", "target"].contains(&name.as_str())
+    });
+    sources.map(|entry| entry.path()).collect()
+}
+
+#[test]
+fn the_files_of_editors_are_no_sources() {
+    let folder = tempfile::tempdir().unwrap();
+    for name in ["lib.rs", ".DS_Store", ".#lib.rs", "#lib.rs#", "lib.rs~", "Thumbs.db"] {
+        fs::write(folder.path().join(name), [0xff]).unwrap();
+    }
+    assert_eq!(files(folder.path()), [folder.path().join("lib.rs")]);
 }
 
 fn check(source: &str, order: &str) {
     let order: Vec<_> = order.split_whitespace().collect();
-    for entry in fs::read_dir(root().join(source)).unwrap() {
-        let path = entry.unwrap().path();
+    for path in entries(&root().join(source)) {
         let module = path.file_stem().unwrap().to_str().unwrap();
         if module == "lib" || module == "bin" || module == BOUNDARY {
             continue;

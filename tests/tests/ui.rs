@@ -32,7 +32,10 @@ const UNRECORDED: &str = "FENCE_UI_UNRECORDED";
 #[test]
 fn misuse_does_not_compile() {
     if let Some(cases) = env::var_os(CASES) {
-        trybuild::TestCases::new().compile_fail(Path::new(&cases).join("*/*.rs"));
+        let tests = trybuild::TestCases::new();
+        for case in sources(Path::new(&cases)) {
+            tests.compile_fail(case);
+        }
     } else if IS_RECORDED_COMPILER && env::var_os(UNRECORDED).is_none() {
         compile(&cases(), None);
     } else {
@@ -143,13 +146,16 @@ fn messages(stderr: &str) -> impl Iterator<Item = &str> {
 }
 
 fn sources(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for class in fs::read_dir(dir).expect("cases").map(|class| class.expect("cases").path()) {
-        let files = fs::read_dir(&class).expect("a class").map(|file| file.expect("a case").path());
-        found.extend(
-            files.filter(|file| file.extension().is_some_and(|extension| extension == "rs")),
-        );
-    }
+    let classes = visible_entries(dir).into_iter().filter(|class| class.is_dir());
+    let mut found = Vec::from_iter(classes.flat_map(|class| visible_entries(&class)));
+    found.retain(|file| file.extension().is_some_and(|extension| extension == "rs"));
     found.sort();
     found
+}
+
+/// Leaves out the hidden files of editors, such as `.#case.rs`.
+fn visible_entries(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).expect("a folder of cases").map(Result::unwrap);
+    let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    visible.map(|entry| entry.path()).collect()
 }

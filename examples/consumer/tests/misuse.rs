@@ -14,7 +14,8 @@ const IS_RECORDED_COMPILER: bool = rustversion::cfg!(stable(1.95));
 fn unfenced_writes_do_not_compile() {
     let cases = Path::new("tests/misuse");
     if let Some(cases) = env::var_os("MISUSE_CASES") {
-        trybuild::TestCases::new().compile_fail(Path::new(&cases).join("*.rs"));
+        // Editors leave hidden files such as `.#case.rs`.
+        trybuild::TestCases::new().compile_fail(Path::new(&cases).join("[!.]*.rs"));
     } else if IS_RECORDED_COMPILER && env::var_os("FENCE_UI_UNRECORDED").is_none() {
         assert!(trybuild(cases).status().unwrap().success());
     } else {
@@ -36,6 +37,7 @@ fn compare_error_codes(cases: &Path) {
     let names: Vec<_> = fs::read_dir(cases)
         .unwrap()
         .map(|file| file.unwrap().file_name())
+        .filter(|name| !name.to_string_lossy().starts_with('.'))
         .filter(|name| Path::new(name).extension().is_some_and(|extension| extension == "rs"))
         .collect();
     for name in &names {

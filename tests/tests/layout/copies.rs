@@ -3,11 +3,10 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     path::{Path, PathBuf},
 };
 
-use super::{files, read, root};
+use super::{entries, files, read, root};
 
 /// Each original file or folder, and its copy.
 const COPIES: [(&str, &str); 8] = [
@@ -42,7 +41,7 @@ fn no_source_is_a_symbolic_link() {
     while let Some(path) = paths.pop() {
         assert!(!path.is_symlink(), "replace the link {} with a copy", path.display());
         if path.is_dir() {
-            paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+            paths.extend(entries(&path));
         }
     }
 }
