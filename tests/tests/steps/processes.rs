@@ -12,6 +12,7 @@ use fence_tests::{
     proxy::{Mode, Proxy},
     servers::{InnoDb, PostgresDb, SqliteDb},
 };
+#[cfg(unix)]
 use rustix::process::{Pid, Signal, kill_process};
 use sqlx::Pool;
 use tokio::{
@@ -98,6 +99,7 @@ impl Worker {
         }
     }
 
+    #[cfg(unix)]
     fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(self.process.id().unwrap().cast_signed()).unwrap();
         kill_process(pid, signal).unwrap();
@@ -113,6 +115,7 @@ impl Worker {
         if self.killed_at.take_if(|at| *at <= Instant::now()).is_some() {
             self.restart().await;
         }
+        #[cfg(unix)]
         if self.frozen_until.take_if(|at| *at <= Instant::now()).is_some() {
             self.signal(Signal::CONT);
         }
@@ -172,6 +175,8 @@ async fn pay_out<D: TestDb>(
         if keys.len() >= next_fault {
             match (faults % 5, &worker.proxy) {
                 (0, _) => worker.restart().await,
+                // Windows has no signal that freezes a process.
+                #[cfg(unix)]
                 (1, _) => {
                     worker.signal(Signal::STOP);
                     worker.frozen_until = Some(Instant::now() + TTL * 3 / 2);

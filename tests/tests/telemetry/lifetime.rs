@@ -64,8 +64,7 @@ async fn a_spawned_run_has_a_root_span_and_lets_its_callers_close() {
     fence.shutdown(HOUR).await;
 }
 
-/// It runs in a process of its own, because it counts threads.
-#[cfg(target_os = "linux")]
+/// It runs in a process of its own, because it counts threads where the system lists them.
 #[tokio::test]
 async fn a_shutdown_leaves_no_task_and_no_thread() {
     const NAME: &str = "lifetime::a_shutdown_leaves_no_task_and_no_thread";
@@ -76,9 +75,9 @@ async fn a_shutdown_leaves_no_task_and_no_thread() {
         return assert!(text.contains("1 passed"), "{text}");
     }
     let threads = || {
-        let all = std::fs::read_dir("/proc/self/task").unwrap().flatten();
+        let all = std::fs::read_dir("/proc/self/task").ok()?.flatten();
         let names = all.filter_map(|it| std::fs::read_to_string(it.path().join("comm")).ok());
-        names.filter(|name| name.starts_with("fence-")).count()
+        Some(names.filter(|name| name.starts_with("fence-")).count())
     };
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let db = sqlite().await;
@@ -90,9 +89,9 @@ async fn a_shutdown_leaves_no_task_and_no_thread() {
     let job = |id: u8| token_of(id.to_string()).work(Work::every(HOUR, Duration::ZERO));
     let scheduler = fence.scheduler().each(|| ready(Ok::<_, Error>(0..3)), job);
     assert!(scheduler.run_due().await.unwrap().succeeded >= 3);
-    assert!(threads() > 0 && tasks() > before);
+    assert!(threads() != Some(0) && tasks() > before);
     fence.shutdown(HOUR).await;
     // The fence is still alive, and so would be a thread or a task that waits for it.
-    eventually("nothing is left", async || threads() == 0 && tasks() <= before).await;
+    eventually("nothing is left", async || threads().unwrap_or(0) == 0 && tasks() <= before).await;
     drop(fence);
 }

@@ -22,6 +22,7 @@ const PASSED: u8 = 2;
 const ROLLED_BACK: u8 = 3;
 
 impl Hooks {
+    #[allow(deprecated, reason = "the new name of `fetch_update` needs Rust 1.95")]
     pub(super) async fn install(conn: &mut SqliteConnection) -> Result<Arc<Self>, sqlx::Error> {
         let hooks = Arc::new(Self::default());
         let (commits, rollbacks) = (hooks.clone(), hooks.clone());
@@ -56,6 +57,7 @@ impl Hooks {
     }
 
     /// Lets no COMMIT pass any more. False: the transaction was rolled back.
+    #[allow(deprecated, reason = "the new name of `fetch_update` needs Rust 1.95")]
     pub(super) fn close_again(&self) -> bool {
         let close = |state| (state != ROLLED_BACK).then_some(CLOSED);
         self.0.fetch_update(SeqCst, SeqCst, close).is_ok()

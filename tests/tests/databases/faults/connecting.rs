@@ -129,10 +129,15 @@ async fn the_server_counts_no_aborted_connection(db: InnoDb) {
 }
 
 async fn any_file_name_opens(db: SqliteFile) {
-    // Relative, because the first part of the name is what makes no URL.
-    let windows = format!("C:\\data\\app-{}.db", std::process::id());
     let uri = format!("file:{}", db.folder().join("a b.db").display());
-    for name in [windows.into(), uri.into(), db.folder().join("100% [a]?cache=shared#.db")] {
+    let mut names = vec![uri.into(), db.folder().join("100% [a]#.db")];
+    // On Windows, the folder already starts with a drive, and no name can contain a `?`.
+    if cfg!(unix) {
+        // Relative, because the first part of the name is what makes no URL.
+        names.push(format!("C:\\data\\app-{}.db", std::process::id()).into());
+        names.push(db.folder().join("100% [a]?cache=shared#.db"));
+    }
+    for name in names {
         let options = SqliteConnectOptions::new().filename(&name).create_if_missing(true);
         let fence = db.builder(SqlitePool::connect_lazy_with(options)).build().await.unwrap();
         let written = write::<SqliteFile>(&fence, "SELECT 'yes'").await;

@@ -15,11 +15,9 @@ use fence_tests::{
     servers::{ConnectOptionsOf, TestDb},
     stepper::within,
 };
-use rustix::process::{Pid, Signal, kill_process};
 use sqlx::Pool;
 use tokio::{
-    io::{AsyncBufReadExt, BufReader},
-    signal::unix::{SignalKind, signal},
+    io::{AsyncBufReadExt, AsyncReadExt, BufReader},
     sync::oneshot,
     task::JoinHandle,
     time::timeout,
@@ -217,15 +215,15 @@ async fn a_process_that_is_told_to_stop<D: TestDb>(db: D) {
     let (next, mut rng) = (db.fence().await, seeded_rng());
     for _ in 0..rounds().div_ceil(4) {
         let mut service = process("run::shutdown::a_service", db.url());
-        let mut service = service.stdout(Stdio::piped()).spawn().unwrap();
+        let mut service = service.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(service.stdout.take().unwrap()).lines();
         let ready = async {
             while !lines.next_line().await.unwrap().expect("it says so").contains("it serves") {}
         };
         within("it serves", ready).await;
         tokio::time::sleep(Duration::from_micros(rng.u64(0..20_000))).await;
-        let pid = Pid::from_raw(service.id().unwrap().cast_signed()).unwrap();
-        kill_process(pid, Signal::TERM).unwrap();
+        // The end of its input stands for SIGTERM, which Windows lacks.
+        drop(service.stdin.take());
         assert!(within("it ends", service.wait()).await.unwrap().success());
         // At once, although its time to live is an hour.
         next.run(token_of(LEASE)).await.unwrap();
@@ -245,7 +243,6 @@ async fn a_service() {
 }
 
 async fn serve<DB: Backend>(url: &str) {
-    let mut told_to_stop = signal(SignalKind::terminate()).unwrap();
     let fence = Fence::builder(Pool::<DB>::connect(url).await.unwrap()).build().await.unwrap();
     let working = fence.clone();
     tokio::spawn(async move {
@@ -270,6 +267,6 @@ async fn serve<DB: Backend>(url: &str) {
         }
     });
     println!("it serves");
-    told_to_stop.recv().await;
+    tokio::io::stdin().read_to_end(&mut Vec::new()).await.unwrap();
     assert!(fence.shutdown(Duration::from_secs(10)).await.is_empty());
 }

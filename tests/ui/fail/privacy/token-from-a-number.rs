@@ -3,7 +3,7 @@
 use fence_runtime::FenceToken;
 
 fn token(number: i64) -> FenceToken {
-    FenceToken::from(number)
+    number.into()
 }
 
 fn main() {}

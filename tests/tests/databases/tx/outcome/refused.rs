@@ -41,6 +41,8 @@ mod on_a_file {
     use super::a_commit_that_is_broken_off_in_one_of_two_files;
 }
 
+// Windows does not let anybody delete an open journal.
+#[cfg(unix)]
 mod with_a_journal {
     fence_tests::conformance! { on sqlite_rollback: a_commit_that_is_broken_off_at_its_end }
     use super::a_commit_that_is_broken_off_at_its_end;
@@ -192,6 +194,7 @@ async fn a_serialization_failure_at_commit(db: PostgresDb) {
 
 /// With a rollback journal SQLite commits by deleting the journal. If that fails, SQLite reports
 /// that COMMIT failed, although everything is written.
+#[cfg(unix)]
 async fn a_commit_that_is_broken_off_at_its_end(db: SqliteFile) {
     db.sql(RUNS).await;
     let journal = db.file().with_file_name("test.db-journal");
@@ -226,17 +229,12 @@ async fn a_commit_that_is_broken_off_in_one_of_two_files(db: SqliteFile) {
     db.sql(RUNS).await;
     // The second file is attached only after the lease was acquired, because that is a transaction
     // in every attached file.
-    let (acquired, later) = (
-        Arc::new(AtomicBool::new(false)),
-        "ATTACH '/dev/full' AS full; PRAGMA full.journal_mode = MEMORY",
-    );
+    let acquired = Arc::new(AtomicBool::new(false));
     let attaches = acquired.clone();
     let pool =
         PoolOptions::<sqlx::Sqlite>::new().max_connections(1).after_connect(move |conn, _| {
             let attaches = attaches.load(SeqCst);
-            Box::pin(
-                async move { if attaches { conn.execute(later).await.map(drop) } else { Ok(()) } },
-            )
+            Box::pin(async move { if attaches { attach_full_file(conn).await } else { Ok(()) } })
         });
     let builder =
         db.builder(pool.connect_lazy_with(db.options("a"))).keeper_options(db.options("keeper"));
@@ -255,4 +253,20 @@ async fn a_commit_that_is_broken_off_in_one_of_two_files(db: SqliteFile) {
     assert!(refused.message.contains("disk is full"), "{refused}");
     assert!(a.end().await.unwrap_err().is_unknown());
     assert_eq!(count(&db, 2).await, i64::from(db.is_wal()));
+}
+
+/// Attaches a file in memory that cannot grow. SQLite first writes to it during COMMIT.
+async fn attach_full_file(conn: &mut sqlx::SqliteConnection) -> sqlx::Result<()> {
+    use libsqlite3_sys::{SQLITE_FCNTL_SIZE_LIMIT, SQLITE_OK, sqlite3_file_control};
+
+    conn.execute("ATTACH 'file:full?vfs=memdb' AS full").await?;
+    let mut handle = conn.lock_handle().await?;
+    let mut bytes: i64 = 0;
+    // SAFETY: the handle is locked, and this operation takes a pointer to an `i64`.
+    let code = unsafe {
+        let db = handle.as_raw_handle().as_ptr();
+        sqlite3_file_control(db, c"full".as_ptr(), SQLITE_FCNTL_SIZE_LIMIT, (&raw mut bytes).cast())
+    };
+    assert_eq!(code, SQLITE_OK);
+    Ok(())
 }
