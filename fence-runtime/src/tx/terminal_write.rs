@@ -55,14 +55,7 @@ impl Written {
     /// The `AUTO_INCREMENT` value that MySQL or MariaDB reported for this statement. If it
     /// generated several, this is the first.
     ///
-    /// ```no_run
-    /// # use fence_runtime::{Error, FenceCtx};
-    /// # async fn example(ctx: &FenceCtx<sqlx::MySql>, cents: i64) -> Result<Option<u64>, Error> {
-    /// let insert = sqlx::query("INSERT INTO invoices (cents) VALUES (?)").bind(cents);
-    /// let id = ctx.execute(insert).await?.last_insert_id();
-    /// # Ok(id)
-    /// # }
-    /// ```
+    /// Usage: `tx.terminal(insert).await?.last_insert_id()`.
     ///
     /// `None` if the statement set no such value or has a `RETURNING` clause, and always on
     /// PostgreSQL and SQLite: use [`terminal_returning`](crate::FencedTx::terminal_returning).
