@@ -16,7 +16,7 @@ use sqlx::{Sqlite, SqlitePool};
 /// Without AUTOINCREMENT, a new invoice could get the ID and idempotency key of a deleted one.
 const TABLES: &str = "CREATE TABLE IF NOT EXISTS invoices (
     id integer PRIMARY KEY AUTOINCREMENT, region text NOT NULL, cents integer NOT NULL,
-    fence_token integer NOT NULL DEFAULT 0, receipt text);
+    fence_token integer NOT NULL DEFAULT 0, receipt text, refusal text);
     CREATE TABLE IF NOT EXISTS bookings (invoice integer NOT NULL, cents integer NOT NULL)";
 
 /// The state that the web handlers share. No job may take it, because `fence.unfenced` bypasses
@@ -52,6 +52,18 @@ impl AppState {
             .await?
             .last_insert_rowid())
     }
+
+    /// A web handler's edit. Returns false once a job has claimed the invoice, because the bank may
+    /// already have paid the old amount.
+    ///
+    /// # Errors
+    /// Returns database errors.
+    pub async fn change_amount(&self, invoice: i64, cents: i64) -> sqlx::Result<bool> {
+        let pool = self.fence.unfenced("http handler: an unclaimed invoice");
+        let change = sqlx::query("UPDATE invoices SET cents = ? WHERE id = ? AND fence_token = 0");
+        let changed = change.bind(cents).bind(invoice).execute(&pool).await?;
+        Ok(changed.rows_affected() == 1)
+    }
 }
 
 /// The lease of the payouts of one region.
@@ -68,9 +80,14 @@ pub trait Bank: Sync {
     fn pay(&self, key: &str, cents: i64) -> impl Future<Output = Result<String, BankError>> + Send;
 }
 
-/// The reason why the bank declined a payment.
+/// Why the bank returned no receipt.
 #[derive(Debug)]
-pub struct BankError(pub String);
+pub enum BankError {
+    /// The bank has not paid, and never will for this key.
+    Refused(String),
+    /// The bank may have paid, as after a timeout.
+    Unavailable(String),
+}
 
 /// Why payouts ended early.
 #[derive(Debug)]
@@ -78,7 +95,7 @@ pub struct BankError(pub String);
 pub enum PayoutError {
     /// The lease was lost, or the database failed.
     Fence(Error),
-    /// The bank declined a payment.
+    /// A call to the bank failed. The next run repeats it.
     Bank(BankError),
 }
 
@@ -98,7 +115,9 @@ impl fmt::Display for PayoutError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Fence(error) => error.fmt(f),
-            Self::Bank(BankError(why)) => write!(f, "the bank declined the payment: {why}"),
+            Self::Bank(BankError::Refused(why) | BankError::Unavailable(why)) => {
+                write!(f, "the payment failed: {why}")
+            }
         }
     }
 }
@@ -106,16 +125,19 @@ impl fmt::Display for PayoutError {
 impl std::error::Error for PayoutError {}
 
 /// Claims an invoice for the current lease holder: a previous holder that comes back finds another
-/// token in the invoice's row.
+/// token in the invoice's row. Returns the amount, which handlers can no longer change.
 ///
 /// # Errors
 /// Fails if the invoice is already paid, a later holder has claimed it, or the database fails.
 #[terminal_write]
-pub async fn claim(tx: &mut FencedTx<'_, Sqlite, Payouts>, invoice: i64) -> Result<Written, Error> {
+pub async fn claim(
+    tx: &mut FencedTx<'_, Sqlite, Payouts>,
+    invoice: i64,
+) -> Result<(i64, Written), Error> {
     let token = tx.fence_token();
     let claim = "UPDATE invoices SET fence_token = ?1 \
-                 WHERE id = ?2 AND fence_token <= ?1 AND receipt IS NULL";
-    tx.terminal(sqlx::query(claim).bind(token).bind(invoice)).await
+                 WHERE id = ?2 AND fence_token <= ?1 AND receipt IS NULL RETURNING cents";
+    tx.terminal_returning(sqlx::query_scalar(claim).bind(token).bind(invoice)).fetch_one().await
 }
 
 /// Marks an invoice as paid.
@@ -134,7 +156,20 @@ pub async fn mark_paid(
     tx.terminal(sqlx::query(paid).bind(receipt).bind(invoice).bind(region).bind(token)).await
 }
 
-/// Pays and books the open invoices of a region; returns how many there were.
+/// Closes an invoice that the bank has refused. Alert on such rows. A corrected payment needs a new
+/// invoice, so that it gets a new idempotency key.
+#[terminal_write]
+async fn mark_refused(
+    tx: &mut FencedTx<'_, Sqlite, Payouts>,
+    invoice: i64,
+    why: &str,
+) -> Result<Written, Error> {
+    let token = tx.fence_token();
+    let refused = "UPDATE invoices SET refusal = ? WHERE id = ? AND fence_token = ?";
+    tx.terminal(sqlx::query(refused).bind(why).bind(invoice).bind(token)).await
+}
+
+/// Pays and books the open invoices of a region; returns how many it has paid.
 #[fenced_job(lease = Payouts { region: region.to_owned() })]
 pub async fn pay_out<B: Bank>(
     ctx: &FenceCtx<Sqlite, Payouts>,
@@ -142,22 +177,32 @@ pub async fn pay_out<B: Bank>(
     region: &str,
 ) -> Result<usize, PayoutError> {
     let mut read = ctx.read().await?;
-    let open = "SELECT id, cents FROM invoices WHERE region = ? AND receipt IS NULL ORDER BY id";
-    let open: Vec<(i64, i64)> =
-        sqlx::query_as(open).bind(region).fetch_all(read.executor()).await?;
+    let open = "SELECT id FROM invoices \
+                WHERE region = ? AND receipt IS NULL AND refusal IS NULL ORDER BY id";
+    let open: Vec<i64> = sqlx::query_scalar(open).bind(region).fetch_all(read.executor()).await?;
     read.close().await?;
-    for &(invoice, cents) in &open {
-        ctx.transaction(async |tx| claim(tx, invoice).await).await?;
+    let mut paid = 0;
+    for invoice in open {
+        let (cents, _) = ctx.transaction(async |tx| claim(tx, invoice).await).await?;
         // No transaction is open meanwhile. The key is the same for every holder: a successor that
         // repeats the payment pays nothing twice.
         let key = ctx.idempotency_key(&format!("invoice:{invoice}"));
-        let receipt = bank.pay(&key, cents).await.map_err(PayoutError::Bank)?;
+        let receipt = match bank.pay(&key, cents).await {
+            Ok(receipt) => receipt,
+            // A retry would be refused too, and would block every later invoice.
+            Err(BankError::Refused(why)) => {
+                ctx.transaction(async |tx| mark_refused(tx, invoice, &why).await).await?;
+                continue;
+            }
+            Err(error) => return Err(PayoutError::Bank(error)),
+        };
         ctx.transaction(async |tx| {
             let book = sqlx::query("INSERT INTO bookings (invoice, cents) VALUES (?, ?)");
             tx.terminal(book.bind(invoice).bind(cents)).await?;
             mark_paid(tx, invoice, &receipt).await
         })
         .await?;
+        paid += 1;
     }
-    Ok(open.len())
+    Ok(paid)
 }

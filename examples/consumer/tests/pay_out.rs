@@ -14,7 +14,7 @@ impl Bank for Books {
     async fn pay(&self, key: &str, cents: i64) -> Result<String, BankError> {
         let mut books = self.0.lock().expect("nobody panics with the books open");
         if cents > 1_000_000 {
-            return Err(BankError(format!("{cents} is too much")));
+            return Err(BankError::Refused(format!("{cents} is too much")));
         }
         let at = books.iter().position(|(paid, _)| paid == key).unwrap_or_else(|| {
             books.push((key.to_owned(), cents));
@@ -46,28 +46,67 @@ async fn each_invoice_is_paid_once() {
     assert_eq!(paid, [100, 300]);
 }
 
+async fn numbers(service: &AppState, sql: &'static str) -> Vec<i64> {
+    let pool = service.fence.unfenced("the test reads");
+    sqlx::query_scalar(sql).fetch_all(&pool).await.expect("rows")
+}
+
 #[tokio::test]
-async fn what_the_bank_refuses_stays_open_and_is_paid_by_the_next_run() {
+async fn a_refusal_closes_its_invoice_and_blocks_no_other() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (service, bank) = (service(&dir).await, Books::default());
-    let small = service.add_invoice("eu", 100).await.expect("an invoice");
+    let service = service(&dir).await;
     let large = service.add_invoice("eu", 2_000_000).await.expect("an invoice");
-    match service.fence.run(pay_out(&bank, "eu")).await {
-        Err(RunError::Job(error)) => {
-            assert_eq!(error.to_string(), "the bank declined the payment: 2000000 is too much")
-        }
-        other => panic!("{other:?}"),
+    service.add_invoice("eu", 100).await.expect("an invoice");
+    assert_eq!(service.fence.run(pay_out(&Books::default(), "eu")).await.expect("paid"), 1);
+    service.fence.run(pay_out(&Offline, "eu")).await.expect("no further call");
+
+    assert_eq!(numbers(&service, "SELECT cents FROM bookings").await, [100]);
+    let refused = "SELECT id FROM invoices WHERE refusal = '2000000 is too much'";
+    assert_eq!(numbers(&service, refused).await, [large]);
+}
+
+struct Offline;
+
+impl Bank for Offline {
+    async fn pay(&self, _: &str, _: i64) -> Result<String, BankError> {
+        Err(BankError::Unavailable("timeout".to_owned()))
     }
-    let pool = service.fence.unfenced("the test looks");
-    let open: Vec<i64> = sqlx::query_scalar("SELECT id FROM invoices WHERE receipt IS NULL")
-        .fetch_all(&pool)
-        .await
-        .expect("rows");
-    assert_eq!((open, small), (vec![large], 1));
-    sqlx::query("UPDATE invoices SET cents = 5 WHERE id = ?")
-        .bind(large)
-        .execute(&pool)
-        .await
-        .expect("mended");
-    assert_eq!(service.fence.run(pay_out(&bank, "eu")).await.expect("paid"), 1);
+}
+
+#[tokio::test]
+async fn the_next_run_pays_after_a_timeout() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let service = service(&dir).await;
+    service.add_invoice("eu", 100).await.expect("an invoice");
+    assert!(matches!(service.fence.run(pay_out(&Offline, "eu")).await, Err(RunError::Job(_))));
+    assert_eq!(service.fence.run(pay_out(&Books::default(), "eu")).await.expect("paid"), 1);
+}
+
+/// During each payment, a handler tries to change invoices 1 and 2 to 900 cents.
+struct EditsMeanwhile<'a>(&'a AppState);
+
+impl Bank for EditsMeanwhile<'_> {
+    async fn pay(&self, _: &str, cents: i64) -> Result<String, BankError> {
+        for invoice in [1, 2] {
+            self.0.change_amount(invoice, 900).await.expect("an edit");
+        }
+        Ok(cents.to_string())
+    }
+}
+
+#[tokio::test]
+async fn an_amount_can_change_until_its_invoice_is_claimed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let service = service(&dir).await;
+    for cents in [100, 200] {
+        service.add_invoice("eu", cents).await.expect("an invoice");
+    }
+    service.fence.run(pay_out(&EditsMeanwhile(&service), "eu")).await.expect("paid");
+    for amounts in [
+        "SELECT cents FROM invoices ORDER BY id",
+        "SELECT CAST(receipt AS integer) FROM invoices ORDER BY id",
+        "SELECT cents FROM bookings ORDER BY invoice",
+    ] {
+        assert_eq!(numbers(&service, amounts).await, [100, 900], "{amounts}");
+    }
 }
