@@ -53,6 +53,7 @@ fn outbox_pays_once_despite_a_lost_response() {
         "provider: pays 1200 cents",
         "provider: pays 350 cents",
         "provider: has already paid 350 cents",
+        "provider: refuses 0 cents",
         "provider: pays 9900 cents",
     ];
     assert_eq!(output_of("outbox"), expected);

@@ -3,10 +3,17 @@
 use fence_runtime::{FencedJob, Lease};
 use fence_tests::{app::eventually, conformance, parked::HOUR};
 
-use crate::{dialect::translate, handler::Handler, jobs::Jobs, provider::Provider};
+use crate::{
+    dialect::translate,
+    handler::Handler,
+    jobs::Jobs,
+    provider::{Provider, REFUSED, UNAVAILABLE},
+    service::integers,
+};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     the_outbox_delivers_each_row_once,
+    the_outbox_continues_after_a_refusal,
     the_mailing_delivers_each_row_once,
 }
 
@@ -37,6 +44,20 @@ async fn the_outbox_delivers_each_row_once<D: Jobs>(db: D) {
     let queue = Queue { table: "outbox", column: "cents", count_open };
     let provider = Provider::default();
     assert_delivers_once(&db, &queue, &provider, || D::relay(&provider)).await;
+}
+
+async fn the_outbox_continues_after_a_refusal<D: Jobs>(db: D) {
+    db.sql(translate::<D::Db>(D::OUTBOX_TABLES)).await;
+    db.sql(format!("INSERT INTO outbox (cents) VALUES ({REFUSED}), (1), ({UNAVAILABLE})")).await;
+    let provider = Provider::default();
+    let result = db.fence().await.run(D::relay(&provider)).await;
+    assert!(result.is_err(), "the last payment fails the run");
+
+    assert_eq!(provider.delivered(), [1]);
+    let refused = "SELECT cents FROM outbox WHERE refusal = 'no such account'";
+    assert_eq!(integers(&db, refused).await, [[REFUSED]]);
+    let open = "SELECT cents FROM outbox WHERE refusal IS NULL";
+    assert_eq!(integers(&db, open).await, [[UNAVAILABLE]]);
 }
 
 async fn the_mailing_delivers_each_row_once<D: Jobs>(db: D) {

@@ -99,7 +99,11 @@ macro_rules! jobs_for {
         include_job!(by_uuid, "../../../examples/backfill/job.rs", type Id = $uuid;);
         include_job!(naive_by_integer, "naive_backfill.rs", type Id = i64;);
         include_job!(naive_by_text, "naive_backfill.rs", type Id = String;);
-        include_job!(outbox, "../../../examples/outbox/job.rs", use crate::provider::Provider;);
+        include_job!(
+            outbox,
+            "../../../examples/outbox/job.rs",
+            use crate::provider::{PayError, Provider};
+        );
         include_job!(mailing, "../../../examples/mailing/job.rs", use crate::provider as mailer;);
 
         impl Jobs for $test_db {

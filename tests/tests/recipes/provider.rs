@@ -9,7 +9,16 @@ use fence_tests::stepper::Gate;
 
 pub type Mailer = Provider;
 
-#[expect(dead_code, reason = "the mailing handles these, but this provider accepts every call")]
+/// The message that the provider always refuses.
+pub const REFUSED: i64 = 403;
+/// The message for which the provider always fails.
+pub const UNAVAILABLE: i64 = 503;
+
+pub enum PayError {
+    Refused(String),
+    Other(anyhow::Error),
+}
+
 pub enum SendError {
     Refused,
     Unavailable,
@@ -46,13 +55,23 @@ impl Provider {
         self.0.lock().unwrap().dropped.clone()
     }
 
-    pub async fn pay(&self, key: &str, cents: i64) -> anyhow::Result<()> {
-        self.receive(key, cents).await;
-        Ok(())
+    pub fn reset(&self) {
+        *self.0.lock().unwrap() = State::default();
+    }
+
+    pub async fn pay(&self, key: &str, cents: i64) -> Result<(), PayError> {
+        self.send(key, &cents.to_string()).await.map_err(|error| match error {
+            SendError::Refused => PayError::Refused("no such account".to_owned()),
+            SendError::Unavailable => PayError::Other(anyhow::anyhow!("unavailable")),
+        })
     }
 
     pub async fn send(&self, key: &str, address: &str) -> Result<(), SendError> {
-        self.receive(key, address.parse().unwrap()).await;
+        match address.parse().unwrap() {
+            REFUSED => return Err(SendError::Refused),
+            UNAVAILABLE => return Err(SendError::Unavailable),
+            message => self.receive(key, message).await,
+        }
         Ok(())
     }
 
