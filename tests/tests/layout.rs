@@ -1,8 +1,10 @@
-//! Each folder of a crate uses only the folders before it, lines stay short, links resolve, and
-//! copies of files are equal.
+//! Each folder of a crate uses only the folders before it, lines stay short, links resolve,
+//! copies of files are equal, and examples are tested.
 
 #[path = "layout/copies.rs"]
 mod copies;
+#[path = "layout/examples.rs"]
+mod examples;
 #[path = "layout/links.rs"]
 mod links;
 #[path = "layout/manual.rs"]

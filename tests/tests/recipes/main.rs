@@ -15,5 +15,6 @@ mod interruption;
 mod jobs;
 mod manual;
 mod marking;
+mod pages;
 mod provider;
 mod service;

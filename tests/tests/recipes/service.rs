@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use fence_runtime::{Fence, FencedJob, Isolation, Lease, Scheduler, Work};
+use fence_runtime::{DueRuns, Fence, FencedJob, Isolation, Lease, Scheduler, Work};
 use fence_tests::{parked::HOUR, servers::TestDb, stepper::within};
 use futures_util::FutureExt;
 
@@ -47,10 +47,18 @@ impl<D: Settable> Service<D> {
 
     /// The long-lived replica runs all that is due.
     pub async fn run_due<J: FencedJob<Db = D::Db>>(&self, job: impl Fn() -> J + Send + Sync) {
+        assert_eq!(self.try_due(job).await.failed, 0);
+    }
+
+    /// As `run_due`, but runs may fail.
+    pub async fn try_due<J: FencedJob<Db = D::Db>>(
+        &self,
+        job: impl Fn() -> J + Send + Sync,
+    ) -> DueRuns {
         let scheduler = self.scheduler(&self.fence, job, None);
         let runs = within("the due work ends", scheduler.run_due()).await.unwrap();
-        assert_eq!(runs.failed, 0);
         self.fence.released().await;
+        runs
     }
 
     /// Another replica starts the job, and dies at this statement. Its lease then expires.
@@ -109,7 +117,7 @@ impl<D: Settable> Service<D> {
         tokio::join!(self.run_due(job), commit);
     }
 
-    async fn new_replica(&self) -> Fence<D::Db> {
+    pub async fn new_replica(&self) -> Fence<D::Db> {
         self.db.verifier(self.pool.clone()).isolation(LEVEL).build().await.unwrap()
     }
 

@@ -1,0 +1,11 @@
+//! Runs the examples of the manual and the API pages, each on the database that it is written for.
+//!
+//! `shown/` has their code. The test `layout::examples` compares it with the pages.
+
+#[cfg(feature = "servers")]
+mod calls;
+mod first_job;
+#[cfg(feature = "servers")]
+mod once;
+mod operator;
+mod scheduled;
