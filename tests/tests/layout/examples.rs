@@ -115,8 +115,9 @@ fn a_test_has_each_rust_example_that_writes() {
     for file in documents() {
         let blocks = writing_blocks(&file, &["rust", "", "no_run", "ignore"]);
         for item in blocks.iter().flat_map(|block| items(block)) {
-            // The job's options and its reads decide what it writes.
-            let matters = writes(&item) || item.contains("#[fenced_job") || item.contains("SELECT");
+            // The job's options, its reads and the tutorial's fence decide what it writes.
+            let parts = ["#[fenced_job", "SELECT", "fn build_fence"];
+            let matters = writes(&item) || parts.iter().any(|part| item.contains(part));
             if matters && !tested.contains(&normalized(&item)) {
                 untested.push(format!("{}:\n{item}", file.display()));
             }

@@ -35,8 +35,9 @@ async fn run_two_days<D: Settable, J: FencedJob<Db = D::Db>>(
 
     let admin = service.fence.admin();
     let lease = job().lease().lease_name().unwrap();
-    if admin.trigger(&lease, None, "impatience").await.is_ok() {
-        service.run_due(&job).await;
+    match admin.trigger(&lease, None, "impatience").await {
+        Ok(_) => assert_eq!(service.try_due(&job).await.succeeded, 1),
+        Err(error) => assert!(error.to_string().contains("required"), "{error}"),
     }
     admin.rerun(&lease, None, "2027-03-20", "an audit").await.unwrap();
     assert_eq!(service.try_due(&job).await.succeeded, 1);
@@ -62,18 +63,52 @@ mod crate_root {
 
 #[cfg(feature = "servers")]
 mod tutorial {
+    use fence_tests::users::{drop_user, new_user, url_as};
+
     use super::*;
 
     include!("shown/service.rs");
+
+    const TABLES: &str = "
+        CREATE TABLE closings (since timestamptz PRIMARY KEY, until timestamptz, entries int);
+        CREATE TABLE entries AS SELECT timestamptz '2027-03-19 00:00Z' AS booked_at";
+
+    #[tokio::test]
+    async fn postgres_a_role_without_ddl_starts_after_the_migration_step() {
+        // As `fence migrate` does, this creates the tables without the protection.
+        let service = Service::new(postgres().await).await;
+        service.advance(4 * HOUR).await;
+        let db = &service.db;
+        db.sql(TABLES).await;
+        let user = new_user(db, 30).await;
+        db.sql(format!(
+            "REVOKE CREATE ON SCHEMA public FROM PUBLIC, {user};
+             GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO {user};
+             GRANT EXECUTE ON ALL ROUTINES IN SCHEMA public TO {user}"
+        ))
+        .await;
+        let pool = PgPool::connect_lazy(&url_as(db, &user, "first")).unwrap();
+        let error = build_fence(pool.clone()).await.unwrap_err();
+        assert!(error.to_string().contains("build this fence once"), "{error}");
+
+        build_fence(db.pool().clone()).await.unwrap();
+        let fence = build_fence(pool.clone()).await.unwrap();
+        let ledger = Ledger { pool: fence.read_only_pool().unwrap() };
+        fence.run(close_books(ledger.clone(), 24 * HOUR)).await.unwrap();
+        for (pool, cause) in [(&ledger.pool, "read-only"), (&pool, "needs a fenced transaction")] {
+            let error = sqlx::query("DELETE FROM closings").execute(pool).await.unwrap_err();
+            assert!(error.to_string().contains(cause), "{error}");
+        }
+        assert_eq!(db.int("SELECT count(*) FROM closings").await, 1);
+        fence.shutdown(HOUR).await;
+        drop_user(db, &user).await;
+    }
 
     #[tokio::test]
     async fn postgres_a_rerun_corrects_its_closing() {
         let service = Service::new(postgres().await).await;
         let db = &service.db;
-        let tables = "
-            CREATE TABLE closings (since timestamptz PRIMARY KEY, until timestamptz, entries int);
-            CREATE TABLE entries AS SELECT timestamptz '2027-03-19 00:00Z' AS booked_at";
-        db.sql(tables).await;
+        db.sql(TABLES).await;
         let ledger = Ledger { pool: service.fence.read_only_pool().unwrap() };
         let book = "INSERT INTO entries VALUES ('2027-03-19 23:59:59Z'), ('2027-03-20 00:00Z')";
         run_two_days(&service, "closings", book, || close_books(ledger.clone(), 24 * HOUR)).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{FenceCtx, fenced_job};
+use fence_runtime::{Fence, FenceCtx, Protect, fenced_job};
 use sqlx::{PgPool, Postgres};
 
 /// Your existing repository.
@@ -32,4 +32,14 @@ async fn close_books(
     let close = sqlx::query(close).bind(period.start).bind(period.end).bind(entries);
     ctx.complete(async |tx| tx.terminal(close).await).await?;
     Ok(())
+}
+
+/// Run your own migrations first: `closings` must exist.
+async fn build_fence(pool: PgPool) -> Result<Fence<Postgres>, fence_runtime::Error> {
+    Fence::builder(pool)
+        .protect(Protect::table("closings").lease("ledger:closing"))
+        .history(Duration::from_secs(90 * 24 * 3600))
+        .migrate()
+        .build()
+        .await
 }
