@@ -10,8 +10,7 @@ use crate::{
     check::warnings::SharedKey,
     diag::{self, Errors},
     function::params::Param,
-    names::Part,
-    names::{self, PlaceholderKind},
+    names::{self, Part, PlaceholderKind},
     options::{
         duration::{DisplayDuration, ShortClock, UNITS},
         key_value::{Entries, Entry, runtime},

@@ -98,9 +98,10 @@ impl<V, T: PoolExecutor<Depth> + ?Sized, Depth> Asked<V, T, Depth> {
 }
 
 impl<V, T: Reaches<Depth> + ?Sized, Depth> Asked<V, T, Depth> {
-    #[deprecated = "this call goes through a pool, and may bypass the fence: write in a fenced \
-                    transaction instead. For a transaction that only reads, or another database, \
-                    add `#[allow(deprecated)]` to the statement or the function"]
+    #[deprecated = "this call goes through a pool, and may bypass the fence: use a fenced \
+                    transaction, such as the `tx` of `ctx.complete`. For a transaction that only \
+                    reads, or another database, add `#[allow(deprecated)]` to the statement or \
+                    the function"]
     pub fn warn_of_receiver(self) -> Asked<V, T, Done> {
         Asked(self.0, PhantomData)
     }

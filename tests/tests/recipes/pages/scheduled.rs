@@ -83,8 +83,7 @@ mod tutorial {
         let user = new_user(db, 30).await;
         db.sql(format!(
             "REVOKE CREATE ON SCHEMA public FROM PUBLIC, {user};
-             GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO {user};
-             GRANT EXECUTE ON ALL ROUTINES IN SCHEMA public TO {user}"
+             GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO {user}"
         ))
         .await;
         let pool = PgPool::connect_lazy(&url_as(db, &user, "first")).unwrap();
