@@ -152,8 +152,11 @@ async fn an_env_file_names_the_database_unless_one_is_given() {
         assert!(!String::from_utf8(output.stderr).unwrap().contains(PASSWORD));
         output.status.code().unwrap()
     };
-    assert_eq!(run(format!("\u{feff}# app\r\nexport DATABASE_URL=\"{}\"\r\n", db.url()), None), 0);
-    assert_eq!(run(format!("DATABASE_URL={}\nKEY=a {PASSWORD}\n", db.url()), None), 0);
+    // A backslash, as in a path on Windows, starts an escape unless it is in single quotes.
+    assert_eq!(run(format!("HOME='C:\\Users'\nDATABASE_URL='{}'\n", db.url()), None), 0);
+    let url = db.url().replace('\\', "/");
+    assert_eq!(run(format!("\u{feff}# app\r\nexport DATABASE_URL=\"{url}\"\r\n"), None), 0);
+    assert_eq!(run(format!("DATABASE_URL={url}\nKEY=a {PASSWORD}\n"), None), 0);
     assert_eq!(run("FENCE_TABLE_PREFIX=other_\n".into(), Some(db.url())), 0);
     assert_eq!(run(format!("KEY=a {PASSWORD}\n"), None), 2);
 }

@@ -72,7 +72,8 @@ fn parse() -> std::result::Result<Cli, clap::Error> {
     match dotenvy::from_path(".env") {
         // The error quotes the line, which may have a password.
         Err(dotenvy::Error::LineParse(..)) => {
-            log("warning: .env has an invalid line, and the rest is ignored: quote its value");
+            log("warning: .env has an invalid line, and the rest is ignored: put its value in \
+                 single quotes");
         }
         Err(error) if !error.not_found() => log(&format!("warning: cannot read .env: {error}")),
         _ => {}
