@@ -59,7 +59,7 @@ async fn bill(
 async fn main() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("billing.db");
-    let db = Database::connect(format!("sqlite://{}?mode=rwc", file.display())).await?;
+    let db = Database::connect(format!("sqlite:{}?mode=rwc", file.display())).await?;
     db.execute_unprepared(TABLE).await?;
     let fence = Fence::builder(db.get_sqlite_connection_pool().clone()).migrate().build().await?;
 

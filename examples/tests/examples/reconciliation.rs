@@ -81,7 +81,7 @@ fn files_that_agree_and_empty_ledgers() {
 #[test]
 fn invalid_arguments_are_rejected() {
     let bad_url = |url: &str, parts: &[&str]| {
-        assert_rejected(&[&SMALL_FILES[..], &["--database-url", url]].concat(), parts);
+        assert_rejected(&[&SMALL_FILES[..], &["--once", "--database-url", url]].concat(), parts);
     };
     // A server that closes every connection.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -90,8 +90,8 @@ fn invalid_arguments_are_rejected() {
 
     let folder = folder();
     let missing = folder.path().join("missing.csv");
-    assert_rejected(&["--ours", text(&missing)], &["missing.csv", "cannot be read"]);
-    assert_rejected(&["--bank", text(folder.path())], &["cannot be read"]);
+    assert_rejected(&["--once", "--ours", text(&missing)], &["missing.csv", "cannot be read"]);
+    assert_rejected(&["--once", "--bank", text(folder.path())], &["cannot be read"]);
     bad_url(
         &format!("mssql://root:secret@{server}"),
         &["unknown scheme \"mssql\"", "sqlite://FILE"],
