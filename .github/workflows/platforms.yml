@@ -29,4 +29,4 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal --no-self-update
       - run: cargo run -p quickstart
-      - run: cargo test --workspace
+      - run: cargo test --workspace --no-fail-fast

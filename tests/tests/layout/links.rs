@@ -78,9 +78,10 @@ fn links_lead_to_files_and_headings() {
 #[test]
 fn every_link_of_the_manual_has_the_same_target_in_rustdoc() {
     let mut wrong = Vec::new();
-    for page in [pages_in("docs"), pages_in("docs/api")].concat() {
-        for (target, label) in links(&read(&page)) {
-            if !target.starts_with('#') && !names_the_target(&label, &target) {
+    let api_pages = pages_in("docs/api");
+    for page in pages_in("docs").iter().chain(&api_pages) {
+        for (target, label) in links(&read(page)) {
+            if !target.starts_with('#') && !names_the_target(&label, &target, &api_pages) {
                 wrong.push(format!("{}: [{label}]: {target}", page.display()));
             }
         }
@@ -88,7 +89,7 @@ fn every_link_of_the_manual_has_the_same_target_in_rustdoc() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-fn names_the_target(label: &str, target: &str) -> bool {
+fn names_the_target(label: &str, target: &str, api_pages: &[PathBuf]) -> bool {
     let (item, label_anchor) = label.split_once('#').unwrap_or((label, ""));
     let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
     if file.contains("migrations/") {
@@ -96,7 +97,9 @@ fn names_the_target(label: &str, target: &str) -> bool {
     }
     let item = item.replace("::", ".");
     let page = Path::new(file).file_stem().unwrap().to_str().unwrap();
-    if root().join(format!("fence-runtime/docs/api/{item}.md")).exists() || item == page {
+    // On macOS and Windows, `exists` would take `admin.md` for the page of the type `Admin`.
+    let has_page = api_pages.iter().any(|page| page.ends_with(format!("{item}.md")));
+    if has_page || item == page {
         return is_markdown(file.as_ref()) && item == page && anchor == label_anchor;
     }
     // An item without a page links to the page of its type, or else to its source.

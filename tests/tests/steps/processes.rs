@@ -175,7 +175,7 @@ async fn pay_out<D: TestDb>(
         if keys.len() >= next_fault {
             match (faults % 5, &worker.proxy) {
                 (0, _) => worker.restart().await,
-                // Windows has no signal that freezes a process.
+                // Windows has no signal that freezes a process, so it gets a fault at COMMIT.
                 #[cfg(unix)]
                 (1, _) => {
                     worker.signal(Signal::STOP);

@@ -33,7 +33,7 @@ impl Receipts for Lite {
 mod tests {
     use std::time::Duration;
 
-    use sqlx::{ConnectOptions, Executor, sqlite::SqliteConnectOptions};
+    use sqlx::{ConnectOptions, Connection, Executor, sqlite::SqliteConnectOptions};
 
     use super::*;
     use crate::{
@@ -54,10 +54,14 @@ mod tests {
         other.execute(receipts).await.unwrap();
         Lite::verify_receipts(&mut conn, &tables).await.unwrap();
         // One that has not read yet which tables there are.
-        let mut conn = options.connect().await.unwrap();
+        let mut fresh = options.connect().await.unwrap();
         other.execute("BEGIN EXCLUSIVE").await.unwrap();
-        let locked = Lite::verify_receipts(&mut conn, &tables).await.unwrap_err();
+        let locked = Lite::verify_receipts(&mut fresh, &tables).await.unwrap_err();
         assert_eq!((missing.kind(), locked.kind()), (ErrorKind::Schema, ErrorKind::Database));
+        // Windows cannot delete an open file.
+        for connection in [conn, other, fresh] {
+            connection.close().await.unwrap();
+        }
         std::fs::remove_file(file).unwrap();
     }
 }

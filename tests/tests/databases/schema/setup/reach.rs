@@ -268,6 +268,7 @@ async fn a_file_that_somebody_writes_to_meanwhile(db: SqliteFile) {
         Fence::builder(SqlitePoolOptions::new().connect_lazy_with(options)).migrate().build();
     let retries = "a migration could not lock a table; retrying";
     release_after(retries, build, writer.ok("COMMIT")).await.unwrap();
+    // A job needs the usual timeout on a busy machine.
     let fence = builder(&db).build().await.unwrap();
     works(&fence, "after a writer").await;
 }
