@@ -176,6 +176,16 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        _ = std::fs::remove_dir_all(&self.0);
+        if std::fs::remove_dir_all(&self.0).is_err() {
+            let folder = self.0.clone();
+            std::thread::spawn(move || remove_when_closed(&folder));
+        }
+    }
+}
+
+/// Windows cannot delete an open file, and sqlx closes dropped connections on their own threads.
+fn remove_when_closed(folder: &Path) {
+    while folder.exists() && std::fs::remove_dir_all(folder).is_err() {
+        std::thread::sleep(Duration::from_millis(100));
     }
 }

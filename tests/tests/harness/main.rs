@@ -14,6 +14,7 @@ use std::{
 
 use fence_runtime::TxOptions;
 use fence_tests::{
+    app::eventually,
     conformance,
     owner::{Act, Owner},
     proxy::{Mode, Proxy},
@@ -181,7 +182,7 @@ async fn sqlite_a_file_goes_with_its_test() {
     sqlx::raw_sql(AssertSqlSafe(RUNS.to_owned())).execute(db.pool()).await.unwrap();
     assert!(folder.join("test.db").exists());
     drop(db);
-    assert!(!folder.exists());
+    eventually("the folder is removed", async || !folder.exists()).await;
 }
 
 /// How often the harness runs a test that always fails, after the test has asked for real time for

@@ -75,7 +75,8 @@ async fn a_shutdown_leaves_no_task_and_no_thread() {
         return assert!(text.contains("1 passed"), "{text}");
     }
     let threads = || {
-        let all = std::fs::read_dir("/proc/self/task").ok()?.flatten();
+        let all = cfg!(target_os = "linux").then(|| std::fs::read_dir("/proc/self/task"))?;
+        let all = all.unwrap().flatten();
         let names = all.filter_map(|it| std::fs::read_to_string(it.path().join("comm")).ok());
         Some(names.filter(|name| name.starts_with("fence-")).count())
     };

@@ -19,7 +19,11 @@ async fn the_kit_works_under_sqlx_test<D: TestDb>(db: D) {
     let output = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.contains("ok. 1 passed"), "{output}");
     // sqlx only logs that a connection has outlived the test.
-    assert!(!output.contains("failed to delete") && !output.contains("held onto"), "{output}");
+    assert!(!output.contains("held onto"), "{output}");
+    // fence disconnects just after the pool closes, and Windows cannot delete a file before that.
+    // sqlx then deletes it at the start of the next run.
+    let may_remain = cfg!(windows) && D::NAME == "sqlite";
+    assert!(may_remain || !output.contains("failed to delete"), "{output}");
 }
 
 #[cfg(feature = "servers")]
