@@ -80,8 +80,6 @@ impl Probe for Pg {
 
     /// Not every operating system supports the two settings, so they are tried.
     async fn session_settings(conn: &mut PgConnection) -> Result<SessionSettings, sqlx::Error> {
-        let check = "SELECT set_config('client_connection_check_interval', '300', true)";
-        let checks_clients = conn.execute(check).await.is_ok();
         // On a system without support, the server logs a message and shows 0.
         let stall = format!(
             "BEGIN; SET LOCAL {STALL_LIMIT} = 300; SELECT current_setting('{STALL_LIMIT}'); COMMIT"
@@ -89,6 +87,10 @@ impl Probe for Pg {
         let rows = conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(stall))).await?;
         let kept = rows.first().map(|row| row.try_get::<String, _>(0)).transpose()?;
         let ends_stalled_clients = kept.is_some_and(|kept| kept != "0");
+        // This fails before PostgreSQL 14. It comes after the COMMIT, so that it cannot abort a
+        // transaction that a hook has left open, for which a later check has a clear error.
+        let check = "SELECT set_config('client_connection_check_interval', '300', true)";
+        let checks_clients = conn.execute(check).await.is_ok();
         Ok(SessionSettings { checks_clients, ends_stalled_clients, ..SessionSettings::default() })
     }
 
