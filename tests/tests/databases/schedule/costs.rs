@@ -166,6 +166,9 @@ async fn bulk_actions_work_in_batches<D: Metered>(db: D) {
     drop(replica);
     service.released().await;
     let (fence, meter) = db.metered().await;
+    // PostgreSQL 12 needs a round trip of its own for the timeout of each read.
+    let version = "SELECT current_setting('server_version_num')::bigint / 10000";
+    let per_batch = if D::NAME == "postgres" && db.int(version).await == 12 { 15 } else { 10 };
     let (admin, all) = (fence.admin(), Selector::all().job("bill"));
     let retry = async { admin.retry(&all, "why", |_| ()).await.map(|it| it.requested) };
     for (action, (count, cost)) in [
@@ -175,8 +178,8 @@ async fn bulk_actions_work_in_batches<D: Metered>(db: D) {
     ] {
         println!("{action}: {cost}");
         assert_eq!(count.unwrap(), LEASES, "{action}");
-        // Ten for each batch of 100, and some to connect and to check the selector.
-        assert!((1..=LEASES / 10 + 20).contains(&cost), "{action}: {cost}");
+        // A batch has 100 leases. The rest is for connecting and for checking the selector.
+        assert!((1..=LEASES / 100 * per_batch + 20).contains(&cost), "{action}: {cost}");
     }
 }
 

@@ -189,7 +189,7 @@ async fn a_release_during_a_plan_is_not_missed<D: TestDb>(db: D) {
         *names.lock().unwrap() = vec!["waiting", "slow"];
         let mut session = db.session("lock").await;
         let insert = "INSERT INTO fenced_job_leases (lease_name, owner_token, fence_token, \
-                      leased_until) VALUES ('slow', gen_random_uuid(), 1, 'epoch')";
+                      leased_until) VALUES ('slow', 'other', 1, 'epoch')";
         session.ok(format!("BEGIN; {insert}")).await;
         tokio::join!(replica.step(), async {
             await_rows(&db, BLOCKED, &["1"]).await;
