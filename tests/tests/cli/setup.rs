@@ -29,8 +29,11 @@ async fn printed_and_applied_sql_agree<D: TestDb>(db: D) {
     run("status", 0).has(&["No leases yet"]);
     if D::NAME == "mysql" {
         run("doctor", 0).has(&["hint: stored procedures"]);
-        for _ in 0..2 {
-            apply(&db, &run("migrate --print --routines", 0).stdout).await;
+        let script = run("migrate --print --routines", 0).stdout;
+        apply(&db, &script).await;
+        // Older versions of MySQL have no IF NOT EXISTS for a procedure.
+        if db.is_mariadb() || db.int("SELECT 0 /*!80029 + 1 */").await == 1 {
+            apply(&db, &script).await;
         }
     }
     run("doctor", 0).lacks("hint:");

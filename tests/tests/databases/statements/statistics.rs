@@ -37,8 +37,9 @@ async fn runs_add_no_digests(db: InnoDb) {
     let db = db.started_with(options).await;
     db.use_routines(true).await;
     let fence = db.builder(db.pool().clone()).history(HOUR).receipts().build().await.unwrap();
+    // MySQL 8.0.19 gives a statement a second digest when it opens a table and parses its CHECKs.
     let sql = "SELECT DIGEST_TEXT FROM performance_schema.events_statements_summary_by_digest \
-               WHERE SCHEMA_NAME = DATABASE()";
+               WHERE SCHEMA_NAME = DATABASE() AND DIGEST_TEXT NOT LIKE '%parse_gcol_expr%'";
     let texts = async || db.sql(sql).await.values.into_iter().flatten().flatten().collect();
     assert_bounded::<InnoDb>(&fence, texts).await;
 }

@@ -66,6 +66,10 @@ async fn schema<D: TestDb>(db: &D) -> Option<String> {
 /// Loads a fixture. Its checksums are adjusted to the name of a MySQL database.
 pub(crate) async fn load<D: TestDb>(db: &D, format: u8) {
     let mut sql = fixture::<D::Db>(format);
+    if sql.contains("fence_start_v1") {
+        // Otherwise a placeholder of the harness can have the name of this stored procedure.
+        db.use_routines(true).await;
+    }
     let here = checksums::<D::Db>(schema(db).await.as_deref());
     for (frozen, here) in checksums::<D::Db>(Some("fence_fixture")).iter().zip(here) {
         sql = sql.replace(frozen, &here);
