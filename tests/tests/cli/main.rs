@@ -1,8 +1,8 @@
 //! Runs the `fence` command against real databases:
 //! `cargo test --workspace --features servers --test cli`.
 
-// Some functions and imports serve only the tests on servers.
-#![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
+// Some functions and imports serve only the tests that need a server, a shell or a terminal.
+#![cfg_attr(not(all(target_os = "linux", feature = "servers")), allow(dead_code, unused_imports))]
 
 mod actions;
 mod advice;
