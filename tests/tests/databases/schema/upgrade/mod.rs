@@ -66,15 +66,22 @@ async fn schema<D: TestDb>(db: &D) -> Option<String> {
 /// Loads a fixture. Its checksums are adjusted to the name of a MySQL database.
 pub(crate) async fn load<D: TestDb>(db: &D, format: u8) {
     let mut sql = fixture::<D::Db>(format);
-    if sql.contains("fence_start_v1") {
-        // Otherwise a placeholder of the harness can have the name of this stored procedure.
-        db.use_routines(true).await;
-    }
     let here = checksums::<D::Db>(schema(db).await.as_deref());
     for (frozen, here) in checksums::<D::Db>(Some("fence_fixture")).iter().zip(here) {
         sql = sql.replace(frozen, &here);
     }
+    // The harness turns stored procedures off with a placeholder that has the name of the first.
+    // Before 8.0.29, MySQL would reject the fixture's procedure of that name.
+    let placeholders = "SELECT count(*) FROM information_schema.ROUTINES \
+        WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_NAME = 'fence_start_v1'";
+    let name_is_taken = sql.contains("fence_start_v1") && db.int(placeholders).await > 0;
+    if name_is_taken {
+        db.use_routines(true).await;
+    }
     db.sql(sql).await;
+    if name_is_taken {
+        db.use_routines(false).await;
+    }
 }
 
 /// A line for each row, without its NULLs.
