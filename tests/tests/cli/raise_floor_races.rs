@@ -216,7 +216,7 @@ async fn a_neighbor_at_repeatable_read_fails_no_batch<D: TestDb>(db: D) {
 
 #[cfg(feature = "servers")]
 #[tokio::test]
-async fn each_batch_commits_durably_with_its_history_and_shows_progress() {
+async fn each_batch_commits_durably_with_its_history() {
     let db = postgres().await;
     db.fence().await;
     add_payouts(&db, 250).await;
@@ -226,14 +226,24 @@ async fn each_batch_commits_durably_with_its_history_and_shows_progress() {
          ADD CHECK (current_setting('synchronous_commit') <> 'off') NOT VALID",
     )
     .await;
+    fence(db.url(), RAISE, 0);
+    let transactions = "
+        SELECT count(*) FROM (SELECT xmin::text FROM fenced_job_leases
+            UNION SELECT xmin::text FROM fenced_job_history) ids";
+    assert_eq!([db.int(transactions).await, db.int(ENTRIES).await], [3, 250]);
+}
+
+/// `script` of util-linux gives the command a terminal. That of macOS has other options.
+#[cfg(all(target_os = "linux", feature = "servers"))]
+#[tokio::test]
+async fn a_terminal_shows_how_many_floors_are_raised() {
+    let db = postgres().await;
+    db.fence().await;
+    add_payouts(&db, 250).await;
     let mut terminal = Command::new("script");
     terminal.args(["-qec", &format!(r#""$FENCE" {RAISE} --connect-timeout=60s"#), "/dev/null"]);
     terminal.env("FENCE", fence_tests::fence_program()).env("DATABASE_URL", db.url());
     let output = terminal.env("TERM", "xterm").stdin(Stdio::null()).output().await.unwrap();
     let shown = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && shown.contains("100/250"), "{shown}");
-    let transactions = "
-        SELECT count(*) FROM (SELECT xmin::text FROM fenced_job_leases
-            UNION SELECT xmin::text FROM fenced_job_history) ids";
-    assert_eq!([db.int(transactions).await, db.int(ENTRIES).await], [3, 250]);
 }
