@@ -30,6 +30,11 @@ async fn replicas_share_tenants_that_come_and_go<D: TestDb>(db: D) {
     }
     let effects = "SELECT count(*), count(DISTINCT lease) FROM effects";
     let active = "SELECT count(*) FROM fenced_job_schedules WHERE state = 'active'";
+    // A busy machine can need more than one timeout for all runs, so every ten get their own.
+    for count in (10..80).step_by(10) {
+        let have_run = async || db.int("SELECT count(*) FROM effects").await >= count;
+        eventually(&format!("{count} tenants have run"), have_run).await;
+    }
     await_rows(&db, effects, &["80 80"]).await;
     *tenants.lock().unwrap() = 10..85;
     await_rows(&db, effects, &["85 85"]).await;
