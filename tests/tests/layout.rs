@@ -121,21 +121,18 @@ fn macro_folders_use_only_earlier_folders() {
 }
 
 /// Tables cannot be wrapped, and snapshots are as the macros make them.
+/// `.ci/lints` checks Markdown.
 #[test]
 fn lines_are_at_most_100_columns_wide() {
     let here = root();
-    let mut paths: Vec<_> = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"]
-        .map(|name| here.join(name))
-        .into();
+    let mut paths = Vec::new();
     for folder in ["fence-macros", "fence-runtime", "examples", "migrations", "tests"] {
         paths.extend(files(&here.join(folder)));
     }
     let mut long = Vec::new();
     for path in &paths {
         let extension = path.extension().and_then(|extension| extension.to_str());
-        if !matches!(extension, Some("rs" | "md" | "sql"))
-            || path.iter().any(|part| part == "snapshots")
-        {
+        if !matches!(extension, Some("rs" | "sql")) || path.iter().any(|part| part == "snapshots") {
             continue;
         }
         for (number, line) in read(path).lines().enumerate() {
