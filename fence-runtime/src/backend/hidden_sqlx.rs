@@ -1,6 +1,6 @@
 //! Every call of an sqlx API that semver does not cover. A patch release of sqlx can change these,
-//! so `tests/tests/guest/hidden_sqlx.rs` tests what fence relies on, and `.ci/release` runs that
-//! against the newest sqlx. `build` also checks the transaction depth.
+//! so `tests/tests/scenarios/guest/hidden_sqlx.rs` tests what fence relies on, and `.ci/release`
+//! runs that against the newest sqlx. `build` also checks the transaction depth.
 
 use sqlx::{
     ConnectOptions, Connection, Database, Pool, Result, SqlStr,
@@ -59,7 +59,7 @@ pub(crate) fn return_to_pool<DB: Database>(
 }
 
 /// Whether these options are known to log every statement. Only their `Debug` output shows that.
-/// Its test is `tests/tests/verdicts/statement_log.rs`.
+/// Its test is `tests/tests/scenarios/verdicts/statement_log.rs`.
 pub(crate) fn logs_statements(options: &impl ConnectOptions) -> bool {
     // The space excludes `slow_statements_level`.
     let fields = format!("{options:?}");

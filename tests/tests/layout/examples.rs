@@ -11,10 +11,10 @@ use super::{files, links::all_pages, read, root};
 
 /// The files and folders with the tested copies.
 const COPIES: [&str; 6] = [
-    "tests/tests/recipes/pages/shown",
+    "tests/tests/scenarios/recipes/pages/shown",
     "tests/tests/simulation/documented",
     "tests/tests/databases/tx/maintenance/recipe.rs",
-    "tests/tests/differential/early_commits/recipe.rs",
+    "tests/tests/scenarios/differential/early_commits/recipe.rs",
     "tests/drivers/tests/sealed/documented.rs",
     "tests/old_driver/src/lib.rs",
 ];
@@ -29,7 +29,7 @@ const SQL: [(&str, usize, &str); 6] = [
     ("docs/unfenced_writes.md", 1, "databases/protect/backfill.rs"),
     ("docs/upgrading.md", 1, "databases/protect/obsolete.rs"),
     ("migrations/moving.md", 2, "databases/schema/upgrade/copies.rs"),
-    ("migrations/tables.md", 1, "recipes/pages/operator.rs"),
+    ("migrations/tables.md", 1, "scenarios/recipes/pages/operator.rs"),
 ];
 
 /// Whether the code has a writing statement, or uses a fenced transaction for a query.

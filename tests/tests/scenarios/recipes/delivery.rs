@@ -1,0 +1,123 @@
+//! The examples `outbox` and `mailing`, which make one call for each row.
+
+use fence_runtime::{FencedJob, Lease};
+use fence_tests::{app::eventually, conformance, parked::HOUR};
+
+use crate::recipes::{
+    dialect::translate,
+    handler::Handler,
+    jobs::Jobs,
+    provider::{Provider, REFUSED, UNAVAILABLE},
+    service::integers,
+};
+
+conformance! { on postgres, sqlite, mysql, mariadb:
+    the_outbox_delivers_each_row_once,
+    the_outbox_continues_after_a_refusal,
+    the_mailing_delivers_each_row_once,
+}
+
+/// The table in which the service stores its messages.
+struct Queue {
+    table: &'static str,
+    /// The column with the message, which is a number.
+    column: &'static str,
+    count_open: &'static str,
+}
+
+impl Queue {
+    fn insert(&self, message: i64) -> String {
+        format!("INSERT INTO {} ({}) VALUES ('{message}')", self.table, self.column)
+    }
+
+    /// Deletes by ID, because on InnoDB a scan would wait for other handlers' rows.
+    async fn delete<D: Jobs>(&self, db: &D, message: i64) {
+        let Self { table, column, .. } = self;
+        let id = db.int(format!("SELECT id FROM {table} WHERE {column} = '{message}'")).await;
+        db.sql(format!("DELETE FROM {table} WHERE id = {id}")).await;
+    }
+}
+
+async fn the_outbox_delivers_each_row_once<D: Jobs>(db: D) {
+    db.sql(translate::<D::Db>(D::OUTBOX_TABLES)).await;
+    let count_open = "SELECT count(*) FROM outbox";
+    let queue = Queue { table: "outbox", column: "cents", count_open };
+    let provider = Provider::default();
+    assert_delivers_once(&db, &queue, &provider, || D::relay(&provider)).await;
+}
+
+async fn the_outbox_continues_after_a_refusal<D: Jobs>(db: D) {
+    db.sql(translate::<D::Db>(D::OUTBOX_TABLES)).await;
+    db.sql(format!("INSERT INTO outbox (cents) VALUES ({REFUSED}), (1), ({UNAVAILABLE})")).await;
+    let provider = Provider::default();
+    let result = db.fence().await.run(D::relay(&provider)).await;
+    assert!(result.is_err(), "the last payment fails the run");
+
+    assert_eq!(provider.delivered(), [1]);
+    let refused = "SELECT cents FROM outbox WHERE refusal = 'no such account'";
+    assert_eq!(integers(&db, refused).await, [[REFUSED]]);
+    let open = "SELECT cents FROM outbox WHERE refusal IS NULL";
+    assert_eq!(integers(&db, open).await, [[UNAVAILABLE]]);
+}
+
+async fn the_mailing_delivers_each_row_once<D: Jobs>(db: D) {
+    db.sql(translate::<D::Db>(D::MAILING_TABLES)).await;
+    let count_open = "SELECT count(*) FROM deliveries WHERE status <> 'sent'";
+    let queue = Queue { table: "deliveries", column: "address", count_open };
+    let provider = Provider::default();
+    assert_delivers_once(&db, &queue, &provider, || D::deliver(&provider)).await;
+}
+
+async fn assert_delivers_once<D: Jobs, J: FencedJob<Db = D::Db>>(
+    db: &D,
+    queue: &Queue,
+    provider: &Provider,
+    job: impl Fn() -> J,
+) {
+    let replica = async || db.builder(db.pool().clone()).default_ttl(HOUR).build().await.unwrap();
+    let late = Handler::beside_reader(db, queue.insert(1)).await;
+    for message in 2..=4 {
+        db.sql(queue.insert(message)).await;
+    }
+
+    // The first replica never gets the response to its first call, and its lease expires.
+    let first = replica().await;
+    let response = provider.hold(2);
+    let mut dead_run = Box::pin(first.run(job()));
+    tokio::select! {
+        () = response.reached() => {}
+        _ = &mut dead_run => panic!("the job has ended before its first call"),
+    }
+    assert!(db.expire(job().lease().lease_name().unwrap().as_str()).await);
+    queue.delete(db, 3).await;
+
+    // During a call of the second, a new row replaces that call's row, and a deploy begins.
+    let second = replica().await;
+    let response = provider.hold(4);
+    let deploy = async {
+        response.reached().await;
+        queue.delete(db, 4).await;
+        for message in 5..=7 {
+            db.sql(queue.insert(message)).await;
+        }
+        tokio::join!(biased; second.shutdown(HOUR), async { response.open() });
+    };
+    let (result, ()) = tokio::join!(second.run(job()), deploy);
+    result.unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(provider.delivered(), [2, 4]);
+
+    // The oldest row commits when the third replica has delivered all the others.
+    let third = replica().await;
+    let is_idle = || async { db.int(queue.count_open).await == 0 };
+    let finish = async {
+        eventually("the committed rows are delivered", is_idle).await;
+        late.commit(db).await;
+        eventually("the late row is delivered", is_idle).await;
+        third.shutdown(HOUR).await;
+    };
+    let (result, ()) = tokio::join!(third.run(job()), finish);
+    result.unwrap_or_else(|error| panic!("{error}"));
+
+    assert_eq!(provider.delivered(), [1, 2, 4, 5, 6, 7]);
+    assert_eq!(provider.dropped(), [2], "only the call without a response is repeated");
+}

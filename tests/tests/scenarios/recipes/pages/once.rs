@@ -1,0 +1,97 @@
+//! The jobs without a schedule that write only to the database.
+
+use fence_tests::servers::{TestDb, postgres};
+
+use crate::recipes::service::integers;
+
+mod stopping {
+    use fence_runtime::testing::{Point, pause};
+
+    use super::*;
+
+    include!("shown/stopping.rs");
+
+    #[tokio::test]
+    async fn postgres_each_month_is_billed_once_through_a_pause() {
+        let db = postgres().await;
+        db.sql("CREATE TABLE tenants AS SELECT generate_series(1, 2)::bigint AS id").await;
+        db.sql("CREATE TABLE invoices (tenant bigint, month text)").await;
+        let fence = db.fence().await;
+        let stopped = pause(&fence, bill("2027-03"), Point::AfterTransaction(1)).await.unwrap();
+        assert!(stopped.is_err());
+        assert_eq!(db.int("SELECT count(*) FROM invoices").await, 1);
+
+        fence.run(bill("2027-03")).await.unwrap();
+        fence.run(bill("2027-04")).await.unwrap();
+        let invoices = "SELECT right(month, 1), tenant FROM invoices ORDER BY 1, 2";
+        assert_eq!(integers(&db, invoices).await, [[3, 1], [3, 2], [4, 1], [4, 2]]);
+    }
+}
+
+mod orm {
+    use super::*;
+
+    include!("shown/orm.rs");
+
+    #[tokio::test]
+    async fn postgres_late_usage_is_on_the_next_invoice() {
+        let db = postgres().await;
+        let tables = "
+            CREATE TABLE usage (id bigint, tenant bigint, month text, cents bigint, billed_in text);
+            INSERT INTO usage VALUES (1, 7, '2027-03', 1), (2, 7, '2027-04', 2);
+            INSERT INTO usage VALUES (3, 8, '2027-03', 4)";
+        db.sql(tables).await;
+        let fence = start(&db.pool().clone().into()).await.unwrap();
+        fence.run(bill(7, "2027-03")).await.expect_err("`invoices` is missing");
+        db.sql("CREATE TABLE invoices (id bigserial, tenant bigint, cents bigint)").await;
+        fence.run(bill(7, "2027-03")).await.unwrap();
+
+        db.sql("INSERT INTO usage VALUES (4, 7, '2027-03', 8)").await;
+        assert!(fence.run(bill(7, "2027-03")).await.unwrap_err().is_done());
+        fence.run(bill(7, "2027-04")).await.unwrap();
+        fence.run(bill(7, "2027-05")).await.unwrap();
+        let invoices = "SELECT cents FROM invoices ORDER BY id";
+        assert_eq!(integers(&db, invoices).await, [[1], [2 + 8], [0]]);
+    }
+}
+
+mod transactions {
+    use super::*;
+
+    include!("shown/transactions.rs");
+
+    #[fence_runtime::fenced_job(lease = "payments", ttl = "1h")]
+    async fn pay(ctx: &FenceCtx<Postgres>) -> Result<(), Error> {
+        pay_one(ctx).await
+    }
+
+    #[tokio::test]
+    async fn postgres_each_run_pays_the_oldest_invoice_if_there_is_one() {
+        let db = postgres().await;
+        db.sql("CREATE TABLE invoices (id bigint, paid bool)").await;
+        db.sql("INSERT INTO invoices VALUES (2, false), (1, false)").await;
+        let fence = db.fence().await;
+        for expected in [&[[1]][..], &[[1], [2]], &[[1], [2]]] {
+            fence.run(pay()).await.unwrap();
+            let paid = "SELECT id FROM invoices WHERE paid ORDER BY id";
+            assert_eq!(integers::<1>(&db, paid).await, expected);
+        }
+    }
+}
+
+/// `api/fenced_job.md` starts with the same job.
+mod testing_page {
+    use super::*;
+
+    include!("shown/testing.rs");
+
+    #[tokio::test]
+    async fn postgres_the_test_passes_and_the_next_month_is_billed() {
+        let db = postgres().await;
+        db.sql("CREATE TABLE invoices (tenant bigint, month text)").await;
+        a_month_is_billed_once(db.pool().clone()).await;
+        db.fence().await.run(bill(7, "2026-12")).await.unwrap();
+        let months = "SELECT right(month, 2) FROM invoices ORDER BY 1";
+        assert_eq!(integers(&db, months).await, [[11], [12]]);
+    }
+}
