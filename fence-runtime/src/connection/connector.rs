@@ -12,7 +12,7 @@ use std::{
 
 use futures_util::{
     FutureExt,
-    future::{Either, select},
+    future::{BoxFuture, Either, select},
 };
 use sqlx::{ConnectOptions, Connection, Executor, Pool};
 use tokio::{
@@ -23,6 +23,7 @@ use tracing::warn;
 
 use super::{
     hooks::Hooked,
+    own_task,
     timeout::{answered, no_answer, unpanicked},
 };
 use crate::{
@@ -102,6 +103,15 @@ impl<DB: Backend> Connector<DB> {
     /// Whether an open connection for lease queries may have another role than a new one would.
     pub(crate) fn may_have_changed_role(&self) -> bool {
         self.direct.is_some() || !Arc::ptr_eq(&self.first_options, &self.pool.connect_options())
+    }
+
+    /// Runs lease queries in their [own task](own_task). They stay in the caller's task if renewal
+    /// has found that `after_connect` fails elsewhere, as it can without a task-local value.
+    pub(crate) async fn in_own_task<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> T {
+        if self.renewal_runs_hook.get() == Some(&false) {
+            return work.await;
+        }
+        own_task::run(work).await
     }
 
     /// The state of a new connection for lease queries or renewals.

@@ -5,7 +5,7 @@
 
 use std::{any::Any, sync::Arc, time::Duration};
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, future::BoxFuture};
 use tokio::time::{Instant, sleep};
 
 use super::shared::{database_error, is_lost_answer};
@@ -13,6 +13,7 @@ use crate::{
     backend::{Backend, Errors, Link, Migrations, Sessions, Tables},
     compiled,
     connection::{
+        budget::is_in_job,
         pool::{Connections, User},
         timeout::no_answer,
     },
@@ -104,7 +105,24 @@ pub(crate) struct Request<'a, DB: Backend> {
 }
 
 impl<DB: Backend> Request<'_, DB> {
+    /// A job's query gets its own task, because a few unpolled branches would otherwise keep all
+    /// connections for lease queries. A nested acquire does not: only its caller renews the lease.
     pub(crate) async fn send(self) -> Result<AnyOutput, Error> {
+        if !is_in_job() || self.kind == Kind::Unrepeatable {
+            return self.retry_disconnect().await;
+        }
+        let Self { failed, query, kind, .. } = self;
+        let connections = self.connections.clone();
+        let tables = self.tables.clone();
+        let reply = async move {
+            let request =
+                Request { connections: &connections, tables: &tables, failed, query, kind };
+            request.retry_disconnect().await
+        };
+        self.connections.connector.in_own_task(reply.boxed()).await
+    }
+
+    async fn retry_disconnect(self) -> Result<AnyOutput, Error> {
         let may_retry = self.kind != Kind::Unrepeatable;
         match self.retry_conflicts().await {
             Err(error) if may_retry && is_lost_answer::<DB>(&error) => self.retry_conflicts().await,

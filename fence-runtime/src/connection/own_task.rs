@@ -1,0 +1,30 @@
+//! Runs fence's own work in a task, so that it continues while a job does not poll it.
+//!
+//! tokio hands a mutex, permit or once-cell to its next waiter, even if nobody polls that one. In
+//! the body of a loop over `buffer_unordered`, the other branches would keep what the body needs.
+
+use std::{future::pending, panic::resume_unwind};
+
+use futures_util::future::BoxFuture;
+use tokio::task::{AbortHandle, JoinError};
+use tracing::Instrument;
+
+struct AbortOnDrop(AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Dropping this future cancels `work`. The task has the caller's span, but not its task-locals.
+pub(super) async fn run<T: Send + 'static>(work: BoxFuture<'static, T>) -> T {
+    let task = tokio::spawn(work.in_current_span());
+    let _abort = AbortOnDrop(task.abort_handle());
+    match task.await.map_err(JoinError::try_into_panic) {
+        Ok(output) => output,
+        Err(Ok(panic)) => resume_unwind(panic),
+        // The runtime is shutting down, and drops the caller too.
+        Err(Err(_cancelled)) => pending().await,
+    }
+}
