@@ -37,7 +37,11 @@ compile_once! {
     fn interruption(shared: &'a Shared<DB>, run: &'a Arc<Run>) -> ()
         = run::interruption;
 
-    fn conclude(shared: &'a Shared<DB>, run: &'a Arc<Run>, end: JobEnd) -> (Verdict, Option<Error>)
+    fn conclude(
+        shared: &'a Arc<Shared<DB>>,
+        run: &'a Arc<Run>,
+        end: JobEnd,
+    ) -> (Verdict, Option<Error>)
         = run::conclude;
 
     fn read_step_names(shared: &'a Shared<DB>, run: &'a Run) -> ()
@@ -89,11 +93,12 @@ compile_once! {
 
     #[cfg(feature = "steps")]
     fn load_steps(
-        shared: &'a Shared<DB>,
-        run: &'a Run,
+        shared: &'a Arc<Shared<DB>>,
+        run: &'a Arc<Run>,
         key: &'a str,
-    ) -> Result<std::sync::Mutex<records::Slots>, Error>
-        = records::load;
+        records: &'a records::Records,
+    ) -> Result<&'a std::sync::Mutex<records::Slots>, Error>
+        = records::load_once;
 
     #[cfg(feature = "steps")]
     fn read_step(

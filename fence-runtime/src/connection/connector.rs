@@ -177,13 +177,18 @@ impl<DB: Backend> Connector<DB> {
         let deadline = Instant::now() + limit;
         loop {
             sleep(DIAGNOSE_AFTER.min(limit / 2)).await;
-            let (turn, options) = (self.diagnosing.clone().lock_owned().await, options.clone());
-            let plain = async move {
-                let _turn = turn;
-                options.connect().await?.close().await
+            let turn = self.diagnosing.clone().lock_owned();
+            let options = options.clone();
+            let attempt = async move {
+                let turn = turn.await;
+                let plain = async move {
+                    let _turn = turn;
+                    options.connect().await?.close().await
+                };
+                // This task is never cancelled, so that the server never sees half a handshake.
+                tokio::spawn(timeout_at(deadline, plain.boxed())).await
             };
-            // In a task, so that the server never sees half a handshake.
-            match tokio::spawn(timeout_at(deadline, plain.boxed())).await {
+            match own_task::run(attempt.boxed()).await {
                 Ok(Ok(Ok(()))) => is_reachable.store(true, Relaxed),
                 Ok(Ok(Err(error))) if Self::is_transient(&error) => return error,
                 _ => {}

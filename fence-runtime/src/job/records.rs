@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering::SeqCst},
 };
 
+use futures_util::FutureExt;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::OnceCell;
 
@@ -38,7 +39,7 @@ const MAX_STEPS: usize = 100_000;
 const MAX_STORED_BYTES: usize = 64 << 20;
 
 /// Read at the first step.
-pub(super) type Records = OnceCell<Mutex<Slots>>;
+pub(crate) type Records = Arc<OnceCell<Mutex<Slots>>>;
 
 #[derive(Default)]
 pub(crate) struct Slots {
@@ -98,8 +99,10 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         let (run, key) = (self.run(), self.required_work_key()?);
         check_step(name).map_err(|error| run.id.named_in(error))?;
         ticket.admit(Request::ReadRecord).map_err(|refusal| refused(&run.id, refusal))?;
-        let load = || compiled::load_steps(&self.shared, run, key);
-        let slots = self.records.get_or_try_init(load).await?;
+        let slots = match self.records.get() {
+            Some(slots) => slots,
+            None => compiled::load_steps(&self.shared, run, key, &self.records).await?,
+        };
         let (phase, stored) = lock(slots).enter(name).map_err(|why| self.misuse(name, &why))?;
         run.id.late.unused_steps.names().remove(name);
         let recorder = Recorder { slots, run, name: name.clone() };
@@ -147,9 +150,27 @@ pub(crate) async fn locate<DB: Backend>(
     found.await.map_err(|error| run.id.named_in(error))
 }
 
+/// Fills `records`. Each caller waits in a task, so an unpolled branch blocks no other step.
+pub(crate) async fn load_once<'a, DB: Backend>(
+    shared: &Arc<Shared<DB>>,
+    run: &Arc<Run>,
+    key: &str,
+    records: &'a Records,
+) -> Result<&'a Mutex<Slots>, Error> {
+    let loading = {
+        let shared = shared.clone();
+        let run = run.clone();
+        let key = key.to_owned();
+        let records = records.clone();
+        async move { records.get_or_try_init(|| load(&shared, &run, &key).boxed()).await.map(drop) }
+    };
+    shared.connections.connector.in_own_task(loading.boxed()).await?;
+    Ok(records.get().expect("the task has filled the cell"))
+}
+
 /// Reads the records of all steps of the work with this key.
-pub(crate) async fn load<DB: Backend>(
-    shared: &Shared<DB>,
+async fn load<DB: Backend>(
+    shared: &Arc<Shared<DB>>,
     run: &Run,
     key: &str,
 ) -> Result<Mutex<Slots>, Error> {

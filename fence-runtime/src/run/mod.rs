@@ -124,7 +124,7 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
 /// Gets the verdict of a job that has ended, and makes the writes that must precede the release.
 /// The error is that of the completion record.
 pub(crate) async fn conclude<DB: Backend>(
-    shared: &Shared<DB>,
+    shared: &Arc<Shared<DB>>,
     run: &Arc<Run>,
     end: JobEnd,
 ) -> (Verdict, Option<Error>) {
@@ -179,7 +179,7 @@ async fn find_takeover<DB: Backend>(shared: &Shared<DB>, run: &Run) {
 }
 
 /// Inserts a row for work that has none, so that the release can store the job's decision.
-async fn store_late_attempt<DB: Backend>(shared: &Shared<DB>, run: &Run) {
+async fn store_late_attempt<DB: Backend>(shared: &Arc<Shared<DB>>, run: &Run) {
     let id = &run.id;
     let Some(attempt) = run.late_attempt().filter(|_| id.late.attempt.get().is_none()) else {
         return;

@@ -251,7 +251,7 @@ fn log_skips(lease: &LeaseName, job: &Arc<str>, skips: &[Skip], telemetry: &Tele
 
 /// Whether runs of this job are planned from its rows. Plain `every` also works without them.
 pub(crate) async fn is_planned<DB: Backend>(
-    shared: &Shared<DB>,
+    shared: &Arc<Shared<DB>>,
     job: &Prepared,
 ) -> Result<bool, Error> {
     let is_planned = job.policy.needs_state || (job.policy.schedule.is_some() && job.has_own_name);

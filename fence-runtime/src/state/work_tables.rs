@@ -34,10 +34,14 @@ impl<DB: Backend> Shared<DB> {
     }
 
     /// Sends no query once it has succeeded.
-    pub(crate) async fn require_work_tables(&self) -> Result<(), Error> {
+    pub(crate) async fn require_work_tables(self: &Arc<Self>) -> Result<(), Error> {
         if self.has_work_tables() {
             return Ok(());
         }
+        self.connections.connector.in_own_task(self.clone().check_in_turn().boxed()).await
+    }
+
+    async fn check_in_turn(self: Arc<Self>) -> Result<(), Error> {
         let _turn = self.importing.lock().await;
         if !self.has_work_tables() {
             self.check_work_tables().boxed().await?;

@@ -55,9 +55,20 @@ pub(crate) async fn look_up<DB: Backend>(
 /// Precedes a transaction of another driver, whose commit fence can look up only by its receipt.
 #[cfg(feature = "postgres")]
 pub(super) async fn require_receipts<DB: Backend>(
-    shared: &Shared<DB>,
+    shared: &Arc<Shared<DB>>,
     id: &Identity,
 ) -> Result<(), Error> {
+    if !shared.has_receipts.initialized() {
+        let verified =
+            shared.connections.connector.in_own_task(Box::pin(verify_once(shared.clone())));
+        verified.await.map_err(|error| id.named_in(error))?;
+    }
+    id.late.has_receipts.store(true, std::sync::atomic::Ordering::SeqCst);
+    Ok(())
+}
+
+#[cfg(feature = "postgres")]
+async fn verify_once<DB: Backend>(shared: Arc<Shared<DB>>) -> Result<(), Error> {
     use crate::backend::Receipts;
 
     let verify = || async {
@@ -66,9 +77,7 @@ pub(super) async fn require_receipts<DB: Backend>(
         });
         verified.await?
     };
-    shared.has_receipts.get_or_try_init(verify).await.map_err(|error| id.named_in(error))?;
-    id.late.has_receipts.store(true, std::sync::atomic::Ordering::SeqCst);
-    Ok(())
+    shared.has_receipts.get_or_try_init(verify).await.copied()
 }
 
 /// Follows a confirmed commit. Deleting its receipt keeps a run of weeks from filling the table.

@@ -55,7 +55,7 @@ impl<'a> Intent<'a> {
     /// the rows even of a job that usually starts without that.
     pub(super) async fn plan<DB: Backend>(
         &mut self,
-        shared: &Shared<DB>,
+        shared: &Arc<Shared<DB>>,
         completions: &[Completion],
         must_read: bool,
     ) -> Result<Result<(), Refusal>, Error> {
