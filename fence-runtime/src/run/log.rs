@@ -32,6 +32,7 @@ const LONGEST_ERROR: usize = 4000;
 const READ_ONLY_ADVICE: &str = ". The write ran on a read-only connection. Run it on \
     `tx.connection()` inside `ctx.transaction` or `ctx.complete`, or with another driver inside \
     those of `ctx.on(&db)`";
+const AFTER_COMPLETION: &str = "after `ctx.complete`. Its work counts as done, and is not retried";
 pub(crate) const EARLIER_HOLDER: &str = "waiting for a lease that was already held at startup. If \
     its holder was killed, the job starts after the lease's expiry and any backoff";
 
@@ -82,6 +83,9 @@ pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_las
         }
         (_, WorkEnd::Interrupted) if verdict.report != Report::Dropped => {
             log!(warn, "the job has failed while the service stops{advice}");
+        }
+        (_, work) if work != WorkEnd::Interrupted && run.lease.is_released() => {
+            log!(error, "the job has {what} {AFTER_COMPLETION}{advice}");
         }
         (_, WorkEnd::Failed | WorkEnd::GivenUp(_)) if is_unattended || is_unknown => {
             log!(error, "the job has {what}{advice}");

@@ -96,8 +96,8 @@ pub(crate) fn refused(id: &Identity, refusal: Refusal) -> Error {
     match refusal {
         Refusal::Completed => id.error(
             ErrorKind::Completed,
-            "`ctx.complete` has released the lease, so this call wrote nothing. Move it before \
-             `ctx.complete`",
+            "`ctx.complete` has released the lease, so this call wrote nothing. Call \
+             `ctx.complete` once and last, and make earlier writes with `ctx.transaction`",
         ),
         Refusal::Completing => id.error(
             ErrorKind::RolledBack,
