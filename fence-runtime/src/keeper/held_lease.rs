@@ -97,10 +97,14 @@ impl HeldLease {
         self.clock().deadline.saturating_duration_since(Instant::now())
     }
 
-    /// When `max_runtime` ends. `None` without that option, or if the job is releasing the lease.
+    /// When `max_runtime` ends. `None` without that option.
+    pub(crate) fn runtime_limit(&self) -> Option<Instant> {
+        self.started.checked_add(self.settings.max_runtime?)
+    }
+
+    /// The same, but also `None` if the job is releasing the lease.
     pub(super) fn end_of_runtime(&self) -> Option<Instant> {
-        let end = self.started.checked_add(self.settings.max_runtime?)?;
-        (!self.is_releasing()).then_some(end)
+        self.runtime_limit().filter(|_| !self.is_releasing())
     }
 
     /// Set once `max_runtime` has passed, whether or not the keeper has noticed yet.

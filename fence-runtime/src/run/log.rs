@@ -94,6 +94,17 @@ pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_las
     }
 }
 
+/// For a job that is still running after its completion and its `max_runtime`.
+pub(super) fn lingering(run: &Run) {
+    error!(
+        target: TARGET, lease = run.id.name.as_str(), job = &*run.info.job,
+        work_key = run.info.work_key.as_deref(), attempt = run.info.attempt,
+        "the job is still running after `ctx.complete`, and has exceeded its `max_runtime`. Its \
+         work counts as done, so it is neither stopped nor retried. Give its last calls a \
+         timeout, or move them before `ctx.complete`"
+    );
+}
+
 /// By the text of PostgreSQL, MySQL or SQLite, because a job's error can have any type.
 fn is_read_only_error(error: &str) -> bool {
     let texts = ["in a read-only transaction", "in a READ ONLY transaction", "a readonly database"];

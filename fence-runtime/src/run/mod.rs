@@ -4,7 +4,7 @@ use std::{future::pending, panic::AssertUnwindSafe, pin::pin, sync::Arc};
 
 use futures_util::{
     FutureExt,
-    future::{Either, select},
+    future::{Either, join, select},
 };
 use tokio::{
     sync::oneshot,
@@ -34,7 +34,7 @@ use crate::{
     },
     run_state::{Event, JobEnd, Report, Verdict, loss::Loss},
     state::{
-        active_run::{Holding, Run},
+        active_run::{BodyEnd, Holding, Run},
         shared::Shared,
     },
     telemetry::reporting::Reporting,
@@ -46,6 +46,7 @@ pub(crate) mod completion;
 mod ending;
 pub(crate) mod error;
 pub(crate) mod generation;
+pub(crate) mod lingering;
 pub(crate) mod log;
 pub(crate) mod prepared;
 pub(crate) mod sightings;
@@ -128,6 +129,7 @@ pub(crate) async fn conclude<DB: Backend>(
     run: &Arc<Run>,
     end: JobEnd,
 ) -> (Verdict, Option<Error>) {
+    run.body_end.get_or_init(|| BodyEnd::InTime);
     settle(shared, run).await;
     if shared.shuts_down(run) {
         run.state.apply(Event::ShuttingDown);
@@ -260,7 +262,8 @@ pub(crate) async fn interruption<DB: Backend>(shared: &Shared<DB>, run: &Arc<Run
         shared.stopping.over().await;
         shared.stopping.note_dropped(&run.lease);
     };
-    select(select(pin!(lost), pin!(out_of_time)), pin!(note_polls(run))).await;
+    let watching = join(note_polls(run), lingering::detect(run));
+    select(select(pin!(lost), pin!(out_of_time)), pin!(watching)).await;
 }
 
 /// Shows the keeper that the run's task is not blocked. It never resolves.

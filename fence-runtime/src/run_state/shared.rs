@@ -81,6 +81,10 @@ impl SharedState {
         self.until(&self.retired, RunState::is_settled).await;
     }
 
+    pub(crate) async fn completed(&self) {
+        self.until(&self.retired, RunState::is_completed).await;
+    }
+
     pub(crate) async fn inspected(&self) {
         self.until(&self.retired, |state| !state.is_inspecting()).await;
     }

@@ -23,6 +23,7 @@ use super::{
     core::{Command, Config, Core, Event, JobId, Key, Mode, Outcome},
     finished::Expected,
     launch::{Batches, Ran},
+    lingering::LingeringRuns,
     lists::UserList,
     live_names::LiveNames,
     lost_work::LossCheck,
@@ -55,6 +56,12 @@ pub(super) enum Response<'a, DB: Backend> {
     /// The key has changed since it got its slot, so no acquire was sent.
     Withdrawn(Key),
     Ran(Ran),
+    /// The run has ended for the core, but the `rest` of its job must still be polled.
+    Lingering {
+        ran: Ran,
+        rest: Task<'a, DB>,
+    },
+    LingeringEnded,
     Amended {
         amendments: Vec<(JobId, Amendment)>,
         are_stored: Vec<bool>,
@@ -76,6 +83,7 @@ pub(crate) struct EventLoop<'a, DB: Backend> {
     /// The plans that wait for a slot.
     pub(super) planned: HashMap<Key, Planned<'a>>,
     pub(super) batches: Batches<'a>,
+    pub(super) lingering: LingeringRuns,
     pub(super) polling: Polling,
     pub(super) reports: Reports,
     pub(super) live_names: LiveNames,
@@ -112,6 +120,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             lists: UserList::all(sources),
             planned: HashMap::new(),
             batches: Batches::default(),
+            lingering: LingeringRuns::new(scheduler.concurrency),
             polling: Polling::default(),
             reports: Reports::default(),
             live_names: LiveNames::default(),
@@ -184,6 +193,11 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             Response::Acquired(candidate, Err(why)) => self.not_acquired(candidate.key, why),
             Response::Withdrawn(key) => self.notify(Event::Ended(key, Outcome::Outdated)),
             Response::Ran(ran) => self.ran(ran),
+            Response::Lingering { ran, rest } => {
+                self.runs.push(rest);
+                self.ran(ran);
+            }
+            Response::LingeringEnded => {}
             Response::Amended { amendments, are_stored } => self.amended(amendments, &are_stored),
             Response::Cancelled { request_id } => self.cancelled(&request_id),
             Response::NamesReported => self.live_names.is_reporting = false,
@@ -207,7 +221,11 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     pub(super) async fn drain(&mut self) {
         self.queries.clear();
         // Dropping a response releases the leases in it.
-        while self.runs.next().await.is_some() {}
+        while let Some(response) = self.runs.next().await {
+            if let Response::Lingering { rest, .. } = response {
+                self.runs.push(rest);
+            }
+        }
     }
 
     /// Gives the user's code a tokio task of its own, if the scheduler was spawned.

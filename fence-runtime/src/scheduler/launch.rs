@@ -17,8 +17,13 @@ use crate::{
         CountedRun,
         acquire::batch::{BatchResponse, Startable, acquire_batch},
         error::{NotStarted, RunError},
+        prepared::Prepared,
     },
-    state::{active_run::Holding, shared::is_lost_answer, workers::WorkersBehind},
+    state::{
+        active_run::{Holding, Run},
+        shared::is_lost_answer,
+        workers::WorkersBehind,
+    },
 };
 
 /// The most batches in flight. Keys that get a slot meanwhile form the next one.
@@ -189,10 +194,15 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         self.reports.failed_keys.clear();
         self.notify(Event::Acquired(candidate.key.clone()));
         let is_spawned = self.spawn.is_some();
-        self.runs.push(self.isolated(Box::pin(async move {
+        let watcher = self.lingering.watcher(&candidate, holding.run());
+        let running = self.isolated(Box::pin(async move {
             let _counted = counted;
             Response::Ran(run(candidate, holding, is_spawned).await)
-        })));
+        }));
+        self.runs.push(match watcher {
+            Some(watcher) => Box::pin(watcher.watch(running)),
+            None => running,
+        });
     }
 
     pub(super) fn ran(&mut self, Ran { key, run, outcome, on_track }: Ran) {
@@ -221,22 +231,27 @@ async fn run(candidate: Candidate<'_>, holding: Holding, is_spawned: bool) -> Ra
     let Candidate { key, job, body, .. } = candidate;
     let run = holding.run().clone();
     let has_succeeded = body(holding, is_spawned).await;
+    Ran::new(key, &job, &run, has_succeeded)
+}
 
-    let attempt = run.id.attempt.as_ref();
-    let is_single_unit = !matches!(&key, Key::Job(id) if id.has_schedule_row());
-    // Otherwise `run_due` would never end for a job that takes longer than its period.
-    let is_last_of_pass = attempt
-        .map(|it| it.row())
-        .is_some_and(|row| job.rules().is_after_pass_start(row, row.updated_at));
-    let next_due = attempt.and_then(|it| it.start.next_due).filter(|_| has_succeeded);
-    let outcome = if is_last_of_pass || (is_single_unit && has_succeeded) {
-        Outcome::Done
-    } else {
-        next_due.map_or(Outcome::PlanNext, Outcome::Sleep)
-    };
-    // Only the replica that has run the job remembers it. If all did, all but one would send an
-    // acquire that fails, which costs more than the read.
-    let completed = attempt.filter(|_| has_succeeded && run.lease.is_released());
-    let on_track = completed.and_then(|it| OnTrack::after(it, run.id.token.get(), job.rules()));
-    Ran { key, run: run.id.clone(), outcome, on_track }
+impl Ran {
+    pub(super) fn new(key: Key, job: &Prepared, run: &Run, has_succeeded: bool) -> Self {
+        let attempt = run.id.attempt.as_ref();
+        let is_single_unit = !matches!(&key, Key::Job(id) if id.has_schedule_row());
+        // Otherwise `run_due` would never end for a job that takes longer than its period.
+        let is_last_of_pass = attempt
+            .map(|it| it.row())
+            .is_some_and(|row| job.rules().is_after_pass_start(row, row.updated_at));
+        let next_due = attempt.and_then(|it| it.start.next_due).filter(|_| has_succeeded);
+        let outcome = if is_last_of_pass || (is_single_unit && has_succeeded) {
+            Outcome::Done
+        } else {
+            next_due.map_or(Outcome::PlanNext, Outcome::Sleep)
+        };
+        // Only the replica that has run the job remembers it. If all did, all but one would send an
+        // acquire that fails, which costs more than the read.
+        let completed = attempt.filter(|_| has_succeeded && run.lease.is_released());
+        let on_track = completed.and_then(|it| OnTrack::after(it, run.id.token.get(), job.rules()));
+        Self { key, run: run.id.clone(), outcome, on_track }
+    }
 }

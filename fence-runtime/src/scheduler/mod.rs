@@ -38,6 +38,7 @@ mod core;
 pub(crate) mod event_loop;
 mod finished;
 mod launch;
+mod lingering;
 mod lists;
 mod live_names;
 mod lost_work;

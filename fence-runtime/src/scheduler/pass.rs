@@ -206,7 +206,8 @@ impl<DB: Backend> EventLoop<'_, DB> {
     async fn run_until_finished(&mut self) -> Result<(), Error> {
         loop {
             self.check_pass()?;
-            if self.core.is_finished() {
+            // The core no longer knows the runs that linger.
+            if self.core.is_finished() && self.runs.is_empty() {
                 return Ok(());
             }
             let next_timer = self.tick();

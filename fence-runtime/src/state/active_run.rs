@@ -1,6 +1,6 @@
 //! A run that has acquired its lease, as its context, its transactions and its caller share it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::oneshot;
 
@@ -29,6 +29,15 @@ pub(crate) struct Run {
     pub(crate) lease: Arc<HeldLease>,
     pub(crate) state: Arc<SharedState>,
     pub(crate) commits: OwnCommits,
+    /// Set when the job's body ends or begins to linger, whichever comes first.
+    pub(crate) body_end: OnceLock<BodyEnd>,
+}
+
+#[derive(PartialEq, Eq)]
+pub(crate) enum BodyEnd {
+    InTime,
+    /// The body was still running after both its completion and its `max_runtime`.
+    Late,
 }
 
 impl Run {
@@ -49,6 +58,7 @@ impl Run {
             lease,
             state,
             commits: OwnCommits::default(),
+            body_end: OnceLock::new(),
         }
     }
 
