@@ -1,6 +1,7 @@
 //! How jobs share connections, without a database.
 
 pub(super) mod machine;
+mod neighbors;
 mod program;
 
 use std::time::Duration;

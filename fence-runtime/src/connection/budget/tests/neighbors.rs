@@ -1,0 +1,103 @@
+//! Buffered loops and fan-outs beside jobs that start at other times. A plain pool is the oracle.
+
+use fastrand::Rng;
+
+use super::{
+    machine::{run_on_plain_pool, run_with_slow_logins},
+    program::Program,
+    *,
+};
+
+const PLAIN_POOL: usize = 10;
+
+fn any_access(rng: &mut Rng) -> fn(Code) -> Code {
+    [read, transaction, begin][usize::from(rng.u8(..3))]
+}
+
+fn buffered_loop(rng: &mut Rng, at_once: usize) -> Code {
+    let access = any_access(rng);
+    let items = (0..rng.u8(8..24)).map(|_| access(Work(rng.u64(20..1500)))).collect();
+    let body = any_access(rng)(Work(rng.u64(1..300)));
+    Code::Buffered { at_once, items, body: body.into() }
+}
+
+fn any_job(rng: &mut Rng) -> Code {
+    let at_once = rng.u8(2..=8).into();
+    match rng.u8(..6) {
+        0 | 1 => buffered_loop(rng, at_once),
+        2 => branches(at_once, any_access(rng)(Work(rng.u64(500..9000)))),
+        3 => any_access(rng)(any_access(rng)(Work(rng.u64(1..3000)))),
+        _ => any_access(rng)(Work(rng.u64(20_000..100_000))),
+    }
+}
+
+/// Two to four jobs that start within five seconds.
+fn staggered_jobs(seed: u64) -> Program {
+    let rng = &mut Rng::with_seed(seed);
+    (0..rng.u8(2..=4)).map(|_| (Duration::from_millis(rng.u64(..5000)), any_job(rng))).collect()
+}
+
+fn demand(program: &Program) -> usize {
+    program.iter().map(|(_, code)| code.demand()).sum()
+}
+
+/// The runs of a job that is due every two seconds.
+fn frequent_runs() -> Program {
+    (1..=16).map(|period| (SECOND * 2 * period, transaction(Work(10)))).collect()
+}
+
+#[test]
+fn what_finishes_on_a_plain_pool_finishes() {
+    let modest = (0..).map(staggered_jobs).filter(|program| demand(program) <= PLAIN_POOL);
+    for program in modest.take(500) {
+        assert_eq!(run_on_plain_pool(PLAIN_POOL, &program).failures(), [], "{program:?}");
+        for size in [DEFAULT, POOLED] {
+            assert_eq!(run_with_slow_logins(size, &program).failures(), [], "{size:?} {program:?}");
+        }
+    }
+}
+
+#[test]
+fn a_long_statement_delays_a_buffered_loop_only_briefly() {
+    for (size, access, at_once) in
+        [(DEFAULT, transaction as fn(Code) -> Code, 4), (POOLED, read, 3)]
+    {
+        for start in (0..2000).step_by(100) {
+            let items = (0..12).map(|item| access(Work(500 + item * 70))).collect();
+            let program = vec![
+                (SECOND, Code::Buffered { at_once, items, body: access(Work(5)).into() }),
+                (Duration::from_millis(start), access(Work(40_000))),
+            ];
+            let plain = run_on_plain_pool(PLAIN_POOL, &program).jobs[0].unwrap();
+            let report = run_with_slow_logins(size, &program);
+            assert!(report.jobs[0].is_ok_and(|it| it < plain + SECOND * 5), "{start}: {report:?}");
+        }
+    }
+}
+
+/// A run waits for one check for a stall, or for two if its queue has moved during the first.
+#[test]
+fn a_frequent_job_waits_only_briefly_beside_a_fan_out() {
+    for size in [DEFAULT, POOLED] {
+        for count in 4..=9 {
+            let fan_out = tenants(1, repeat(2, branches(count, transaction(Work(8000)))));
+            let report = run_with_slow_logins(size, &[fan_out, frequent_runs()].concat());
+            assert!(report.jobs[1..].iter().all(|it| it.unwrap() < SECOND * 3), "{report:?}");
+            assert!(report.connections <= 6, "{report:?}");
+        }
+    }
+}
+
+/// None of the long jobs waits, so only the frequent job can make the pool grow.
+#[test]
+fn a_frequent_job_waits_only_briefly_beside_jobs_that_nest() {
+    let long = Work(40_000);
+    let three_reads =
+        [tenants(1, branches(3, read(long.clone()))), tenants(1, transaction(long.clone()))];
+    for busy in [three_reads.concat(), tenants(2, read(transaction(long)))] {
+        for size in [DEFAULT, POOLED] {
+            let report = run_with_slow_logins(size, &[busy.clone(), frequent_runs()].concat());
+            assert!(report.jobs[2..].iter().all(|it| it.unwrap() < SECOND * 3), "{report:?}");
+        }
+    }
+}
