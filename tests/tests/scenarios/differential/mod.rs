@@ -6,6 +6,7 @@
 #[cfg(feature = "servers")]
 mod early_commits;
 mod isolation;
+mod neighbors;
 mod polls;
 mod pools;
 mod sql;

@@ -1,0 +1,174 @@
+//! fence's own queries for a job finish even if the job stops polling them.
+
+use fence_tests::{jobs::token_of, parked::row};
+use sqlx::pool::PoolOptions;
+use tokio::sync::watch;
+
+use super::*;
+
+conformance! { on postgres, mysql, mariadb, sqlite:
+    a_step_does_not_wait_for_the_branch_that_began_to_load_the_records,
+    a_failed_load_of_the_records_is_repeated,
+    a_run_does_not_wait_for_the_run_that_began_to_check_the_tables,
+    progress_notes_keep_their_order,
+    a_dropped_note_that_waits_for_a_connection_is_not_stored,
+    a_hook_that_needs_the_jobs_task_still_runs_there,
+}
+
+#[cfg(feature = "servers")]
+mod guards {
+    use fence_tests::servers::PostgresDb;
+    use futures_util::future::poll_immediate;
+
+    use super::*;
+
+    conformance! { on postgres: a_ticker_beside_guards_can_use_a_guard }
+
+    /// The first guard checks the table of receipts, and each one looks up its commit.
+    async fn a_ticker_beside_guards_can_use_a_guard(db: PostgresDb) {
+        db.sql("CREATE TABLE items (item integer)").await;
+        let pool = db.pool().clone();
+        let guards = job("job", |ctx: &Ctx<PostgresDb>| {
+            Box::pin(async move {
+                let insert = || {
+                    ctx.guarded(async |guard| {
+                        let sql =
+                            format!("BEGIN; {}; INSERT INTO items VALUES (1); COMMIT", guard.sql());
+                        anyhow::Ok(on::<PostgresDb>(&pool, sql).await?)
+                    })
+                };
+                let mut all = try_join_all((0..8).map(|_| insert()));
+                assert!(poll_immediate(&mut all).await.is_none());
+                insert().await?;
+                while poll_immediate(&mut all).await.transpose()?.is_none() {
+                    ctx.progress("working").await?;
+                }
+                anyhow::Ok(())
+            })
+        });
+        within("the job", fence_with(&db, PoolOptions::new()).await.run(guards)).await.unwrap();
+        assert_eq!(db.int("SELECT count(*) FROM items").await, 9);
+    }
+}
+
+const HIDE_STEPS: &str = "ALTER TABLE fenced_job_steps RENAME TO hidden";
+const RESTORE_STEPS: &str = "ALTER TABLE hidden RENAME TO fenced_job_steps";
+
+async fn fence_with<D: TestDb>(db: &D, pool: PoolOptions<D::Db>) -> Fence<D::Db> {
+    let pool = pool.acquire_timeout(HOUR).connect_lazy_with(db.options("a"));
+    db.builder(pool).default_ttl(HOUR).build().await.unwrap()
+}
+
+/// Each query needs a new connection, whose hook waits while the flag is false.
+fn gated_pool<D: TestDb>() -> (PoolOptions<D::Db>, watch::Sender<bool>) {
+    let may_connect = watch::Sender::new(true);
+    let for_hook = may_connect.clone();
+    let pool = PoolOptions::<D::Db>::new().max_lifetime(Duration::from_micros(1));
+    let pool = pool.after_connect(move |_, _| {
+        let mut may_connect = for_hook.subscribe();
+        Box::pin(async move {
+            may_connect.wait_for(|it| *it).await.unwrap();
+            Ok(())
+        })
+    });
+    (pool, may_connect)
+}
+
+async fn poll_until_it_connects(call: impl Future, may_connect: &watch::Sender<bool>) {
+    may_connect.send_replace(false);
+    let is_waiting = || std::future::ready(may_connect.receiver_count() > 0);
+    tokio::select! {
+        _ = call => panic!("the call has opened no connection"),
+        () = eventually("the hook waits", is_waiting) => {}
+    }
+}
+
+async fn a_step_does_not_wait_for_the_branch_that_began_to_load_the_records<D: TestDb>(db: D) {
+    let (pool, may_connect) = gated_pool::<D>();
+    let steps = job("job", |ctx: &Ctx<D>| {
+        Box::pin(async move {
+            let mut effect = pin!(ctx.effect("effect", async |_| anyhow::Ok(1)));
+            poll_until_it_connects(&mut effect, &may_connect).await;
+            may_connect.send_replace(true);
+            let step = ctx.step("step", async |_| anyhow::Ok(2)).await?;
+            anyhow::Ok([effect.await?, step])
+        })
+    });
+    let fence = fence_with(&db, pool).await;
+    assert_eq!(within("the job", fence.run(steps.work(Work::once("a")))).await.unwrap(), [1, 2]);
+}
+
+async fn a_failed_load_of_the_records_is_repeated<D: TestDb>(db: D) {
+    let fence = fence_with(&db, PoolOptions::new()).await;
+    let db = std::sync::Arc::new(db);
+    let in_job = db.clone();
+    let steps = job("job", |ctx: &Ctx<D>| {
+        Box::pin(async move {
+            in_job.sql(HIDE_STEPS).await;
+            ctx.step("step", async |_| anyhow::Ok(1)).await.unwrap_err();
+            in_job.sql(RESTORE_STEPS).await;
+            ctx.step("step", async |_| anyhow::Ok(2)).await
+        })
+    });
+    assert_eq!(fence.run(steps.work(Work::once("a"))).await.unwrap(), 2);
+}
+
+async fn a_run_does_not_wait_for_the_run_that_began_to_check_the_tables<D: TestDb>(db: D) {
+    db.fence().await;
+    db.sql("ALTER TABLE fenced_job_work RENAME TO hidden").await;
+    let (pool, may_connect) = gated_pool::<D>();
+    let pool = pool.connect_lazy_with(db.options("a"));
+    let fence = db.verifier(pool).default_ttl(HOUR).build().await.unwrap();
+    db.sql("ALTER TABLE hidden RENAME TO fenced_job_work").await;
+    let run = |lease| fence.run(token_of(lease).work(Work::once("a").max_attempts(3)));
+    let mut first = pin!(run("first"));
+    poll_until_it_connects(&mut first, &may_connect).await;
+    may_connect.send_replace(true);
+    within("the second run", run("second")).await.unwrap();
+    first.await.unwrap();
+}
+
+async fn progress_notes_keep_their_order<D: TestDb>(db: D) {
+    let fence = fence_with(&db, PoolOptions::new()).await;
+    let observer = fence.clone();
+    let notes = job("job", |ctx: &Ctx<D>| {
+        Box::pin(async move {
+            for note in (0..10).map(|it| it.to_string()) {
+                ctx.progress(&note).await?;
+                assert_eq!(row(&observer, "job").await.progress, Some(note));
+            }
+            anyhow::Ok(())
+        })
+    });
+    fence.run(notes).await.unwrap();
+}
+
+async fn a_dropped_note_that_waits_for_a_connection_is_not_stored<D: TestDb>(db: D) {
+    let (pool, may_connect) = gated_pool::<D>();
+    let fence = fence_with(&db, pool).await;
+    let observer = db.fence().await;
+    let notes = job("job", |ctx: &Ctx<D>| {
+        Box::pin(async move {
+            ctx.progress("kept").await?;
+            poll_until_it_connects(ctx.progress("dropped"), &may_connect).await;
+            within("the hook is dropped", may_connect.closed()).await;
+            may_connect.send_replace(true);
+            ctx.check().await?;
+            anyhow::Ok(row(&observer, "job").await.progress)
+        })
+    });
+    assert_eq!(fence.run(notes).await.unwrap().as_deref(), Some("kept"));
+}
+
+async fn a_hook_that_needs_the_jobs_task_still_runs_there<D: TestDb>(db: D) {
+    let pool = PoolOptions::<D::Db>::new().after_connect(|_, _| {
+        assert_eq!(TENANT.get(), 101);
+        Box::pin(async { Ok(()) })
+    });
+    let effects = job("job", |ctx: &Ctx<D>| {
+        let effect = |item| ctx.effect(format!("{item}"), async move |_| anyhow::Ok(item));
+        try_join_all((0..4).map(effect)).boxed()
+    });
+    let service = async { fence_with(&db, pool).await.run(effects.work(Work::once("a"))).await };
+    assert_eq!(TENANT.scope(101, service).await.unwrap(), [0, 1, 2, 3]);
+}
