@@ -3,6 +3,7 @@
 // Some functions and imports serve only the tests on servers.
 #![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
 
+mod after_complete;
 mod batch_acquire;
 mod given_up;
 mod locked_file;
