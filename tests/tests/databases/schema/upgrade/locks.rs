@@ -1,5 +1,7 @@
 //! Migrating beside running jobs and other migrations.
 
+use std::time::Duration;
+
 use fence_runtime::{Fence, TxOptions};
 use fence_tests::{
     app::eventually,
@@ -7,14 +9,16 @@ use fence_tests::{
     owner::{Act, FOR_GOOD, Owner},
     parked::{Parked, renewals},
     servers::{PostgresDb, TestDb},
+    witness,
 };
-use sqlx::migrate::Migrate;
+use sqlx::{Connection, migrate::Migrate};
 
 use super::{Log, assert_migrated, builder, load};
 
 conformance! { on postgres, mysql, mariadb:
     format_2_is_upgraded_beside_a_fenced_transaction,
     ddl_is_retried_and_lets_renewals_pass,
+    a_late_migration_still_waits_for_a_reader,
 }
 
 mod timeouts {
@@ -61,6 +65,33 @@ async fn ddl_is_retried_and_lets_renewals_pass<D: TestDb>(db: D) {
     assert_migrated(&db).await;
     owner.end().await.unwrap();
     parked.end().await;
+}
+
+/// A service can start without migration 8, so that one is retried for only five seconds. Those
+/// must not include the time that it has waited for another replica's migration lock.
+async fn a_late_migration_still_waits_for_a_reader<D: TestDb>(db: D) {
+    witness::real_time(&db, Duration::from_secs(5)).await;
+    load(&db, 6).await;
+    let mut other = db.connect("other").await;
+    if D::NAME == "postgres" {
+        other.lock().await.unwrap();
+    } else {
+        let lock = "DO GET_LOCK(CONCAT('fence:', SHA2(CONCAT('`', DATABASE(), '`.'), 224)), 60)";
+        D::run(&mut other, lock).await.unwrap();
+    }
+    let mut reader = db.session("reader").await;
+    reader.ok("BEGIN; SELECT count(*) FROM fenced_job_state").await;
+    let log = Log::default();
+    let (built, _) = tokio::join!(log.of(builder(&db).migrate().build()), async {
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        assert!(!log.contains("retrying"), "the migration has not waited for the lock");
+        other.close().await.unwrap();
+        let has_timed_out = async || log.contains("retrying") || log.contains("were skipped");
+        eventually("the DDL times out", has_timed_out).await;
+        reader.ok("COMMIT").await
+    });
+    built.unwrap();
+    assert_migrated(&db).await;
 }
 
 async fn a_locked_table_does_not_stop_the_service(db: PostgresDb) {
