@@ -90,14 +90,35 @@ fn a_frequent_job_waits_only_briefly_beside_a_fan_out() {
 
 /// None of the long jobs waits, so only the frequent job can make the pool grow.
 #[test]
-fn a_frequent_job_waits_only_briefly_beside_jobs_that_nest() {
-    let long = Work(40_000);
-    let three_reads =
-        [tenants(1, branches(3, read(long.clone()))), tenants(1, transaction(long.clone()))];
-    for busy in [three_reads.concat(), tenants(2, read(transaction(long)))] {
-        for size in [DEFAULT, POOLED] {
-            let report = run_with_slow_logins(size, &[busy.clone(), frequent_runs()].concat());
-            assert!(report.jobs[2..].iter().all(|it| it.unwrap() < SECOND * 3), "{report:?}");
+fn a_frequent_job_waits_only_briefly_beside_long_reads() {
+    let reads = tenants(1, branches(3, read(Work(40_000))));
+    let program = [reads, tenants(1, transaction(Work(40_000))), frequent_runs()].concat();
+    for size in [DEFAULT, POOLED] {
+        let report = run_with_slow_logins(size, &program);
+        assert!(report.jobs[2..].iter().all(|it| it.unwrap() < SECOND * 3), "{report:?}");
+    }
+}
+
+#[test]
+fn jobs_that_each_nest_once_still_take_turns() {
+    let jobs = (0..4).map(|job| (SECOND / 10 * job, transaction(read(Work(40_000)))));
+    let report = run(DEFAULT, &jobs.collect());
+    assert_eq!((report.failures(), report.connections), (vec![], 4));
+}
+
+#[test]
+fn a_displaced_request_keeps_its_second_timeout_on_a_full_server() {
+    let long = transaction(Work(40_000));
+    let program = vec![(Duration::ZERO, long.clone()), (SECOND, branches(4, long))];
+    assert_eq!(run_on_server(DEFAULT, 4, &program).failures(), []);
+}
+
+#[test]
+fn programs_finish_if_the_server_accepts_what_they_want() {
+    for accepted in 5..=8 {
+        let fitting = (0..).map(staggered_jobs).filter(|program| demand(program) == accepted);
+        for program in fitting.take(40) {
+            assert_eq!(run_on_server(DEFAULT, accepted, &program).failures(), [], "{program:?}");
         }
     }
 }
