@@ -105,10 +105,10 @@ impl<DB: Backend> Connector<DB> {
         self.direct.is_some() || !Arc::ptr_eq(&self.first_options, &self.pool.connect_options())
     }
 
-    /// Runs lease queries in their [own task](own_task). They stay in the caller's task if renewal
-    /// has found that `after_connect` fails elsewhere, as it can without a task-local value.
+    /// Runs lease queries in their [own task](own_task), if renewal has shown that `after_connect`
+    /// works outside the caller's task. A hook that requires a task-local value does not.
     pub(crate) async fn in_own_task<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> T {
-        if self.renewal_runs_hook.get() == Some(&false) {
+        if self.renewal_runs_hook.get() != Some(&true) {
             return work.await;
         }
         own_task::run(work).await

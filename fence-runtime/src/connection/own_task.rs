@@ -3,11 +3,14 @@
 //! tokio hands a mutex, permit or once-cell to its next waiter, even if nobody polls that one. In
 //! the body of a loop over `buffer_unordered`, the other branches would keep what the body needs.
 
-use std::{future::pending, panic::resume_unwind};
+use std::{
+    future::{pending, ready},
+    panic::resume_unwind,
+};
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, future::BoxFuture};
 use tokio::task::{AbortHandle, JoinError};
-use tracing::Instrument;
+use tracing::{Dispatch, Instrument, instrument::WithSubscriber, subscriber::NoSubscriber};
 
 struct AbortOnDrop(AbortHandle);
 
@@ -19,12 +22,24 @@ impl Drop for AbortOnDrop {
 
 /// Dropping this future cancels `work`. The task has the caller's span, but not its task-locals.
 pub(super) async fn run<T: Send + 'static>(work: BoxFuture<'static, T>) -> T {
-    let task = tokio::spawn(work.in_current_span());
+    let task = tokio::spawn(with_callers_logging(work));
     let _abort = AbortOnDrop(task.abort_handle());
+    // No other thread can take a worker's newest task. This empty one takes that place, so `work`
+    // runs even if a synchronous callback blocks the worker to wait for it.
+    tokio::spawn(ready(()));
     match task.await.map_err(JoinError::try_into_panic) {
         Ok(output) => output,
         Err(Ok(panic)) => resume_unwind(panic),
         // The runtime is shutting down, and drops the caller too.
         Err(Err(_cancelled)) => pending().await,
     }
+}
+
+fn with_callers_logging<T: 'static>(work: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
+    let subscriber = Dispatch::default();
+    // Setting any subscriber would stop `tracing` from forwarding events to the `log` crate.
+    if subscriber.is::<NoSubscriber>() {
+        return work;
+    }
+    work.in_current_span().with_subscriber(subscriber).boxed()
 }

@@ -60,7 +60,7 @@ impl Mailer {
         eventually("the mails start", async || *self.started.borrow() >= mails).await;
     }
 
-    /// A slow machine can exceed `max_runtime` before the commit, so this job continues then.
+    /// `max_runtime` can end during the transaction. `Signal` lets the job reach its mail then.
     fn job<D: TestDb>(&self, lease: &str) -> Payout<D> {
         let mailer = self.clone();
         let pays = job(lease, move |ctx| {

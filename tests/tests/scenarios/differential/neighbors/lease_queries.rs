@@ -1,6 +1,8 @@
 //! fence's own queries for a job finish even if the job stops polling them.
 
-use fence_tests::{jobs::token_of, parked::row};
+use fence_runtime::testing::explore;
+use fence_tests::{jobs::token_of, parked::row, stepper::LIMIT};
+use futures_util::future::maybe_done;
 use sqlx::pool::PoolOptions;
 use tokio::sync::watch;
 
@@ -11,8 +13,10 @@ conformance! { on postgres, mysql, mariadb, sqlite:
     a_failed_load_of_the_records_is_repeated,
     a_run_does_not_wait_for_the_run_that_began_to_check_the_tables,
     progress_notes_keep_their_order,
+    a_callback_that_blocks_its_worker_can_report_progress,
     a_dropped_note_that_waits_for_a_connection_is_not_stored,
     a_hook_that_needs_the_jobs_task_still_runs_there,
+    the_test_kit_explores_a_job_with_unpolled_checks,
 }
 
 #[cfg(feature = "servers")]
@@ -128,19 +132,42 @@ async fn a_run_does_not_wait_for_the_run_that_began_to_check_the_tables<D: TestD
     first.await.unwrap();
 }
 
+/// An unpolled note is stored at once, so it cannot replace a later one when its branch resumes.
 async fn progress_notes_keep_their_order<D: TestDb>(db: D) {
-    let fence = fence_with(&db, PoolOptions::new()).await;
-    let observer = fence.clone();
+    let (pool, may_connect) = gated_pool::<D>();
+    let fence = fence_with(&db, pool).await;
+    let observer = db.fence().await;
     let notes = job("job", |ctx: &Ctx<D>| {
         Box::pin(async move {
-            for note in (0..10).map(|it| it.to_string()) {
-                ctx.progress(&note).await?;
-                assert_eq!(row(&observer, "job").await.progress, Some(note));
-            }
-            anyhow::Ok(())
+            let stored = || row(&observer, "job").map(|row| row.progress.unwrap_or_default());
+            let mut first = pin!(ctx.progress("first"));
+            poll_until_it_connects(&mut first, &may_connect).await;
+            may_connect.send_replace(true);
+            eventually("the first note", || stored().map(|note| note == "first")).await;
+            ctx.progress("second").await?;
+            first.await?;
+            anyhow::Ok(stored().await)
         })
     });
-    fence.run(notes).await.unwrap();
+    assert_eq!(fence.run(notes).await.unwrap(), "second");
+}
+
+/// Polls without yielding to tokio, as a library's synchronous callback would.
+async fn a_callback_that_blocks_its_worker_can_report_progress<D: TestDb>(db: D) {
+    let reports = job("job", |ctx: &Ctx<D>| {
+        Box::pin(async move {
+            let mut note = pin!(ctx.progress("working"));
+            let started = std::time::Instant::now();
+            loop {
+                if let Some(stored) = note.as_mut().now_or_never() {
+                    return stored;
+                }
+                assert!(started.elapsed() < LIMIT, "the query has not run");
+                std::thread::sleep(Duration::from_millis(5));
+            }
+        })
+    });
+    fence_with(&db, PoolOptions::new()).await.start(reports).await.unwrap().await.unwrap();
 }
 
 async fn a_dropped_note_that_waits_for_a_connection_is_not_stored<D: TestDb>(db: D) {
@@ -171,4 +198,31 @@ async fn a_hook_that_needs_the_jobs_task_still_runs_there<D: TestDb>(db: D) {
     });
     let service = async { fence_with(&db, pool).await.run(effects.work(Work::once("a"))).await };
     assert_eq!(TENANT.scope(101, service).await.unwrap(), [0, 1, 2, 3]);
+}
+
+async fn the_test_kit_explores_a_job_with_unpolled_checks<D: TestDb>(db: D) {
+    db.sql("CREATE TABLE items (item integer)").await;
+    let checks_and_writes = || {
+        let writes = job("job", |ctx: &Ctx<D>| {
+            Box::pin(async move {
+                let mut checks = pin!(maybe_done(try_join_all((0..5).map(|_| ctx.check()))));
+                checks.as_mut().now_or_never();
+                let insert = "INSERT INTO items VALUES (1)".to_owned();
+                ctx.step("insert", async |tx| write::<D>(tx, insert).await).await?;
+                checks.await;
+                anyhow::Ok(())
+            })
+        });
+        writes.work(Work::once("a"))
+    };
+    let setup = async || {
+        db.sql("DELETE FROM items").await;
+        Ok(())
+    };
+    let check = async || {
+        assert_eq!(db.int("SELECT count(*) FROM items").await, 1);
+        Ok(())
+    };
+    let fence = fence_with(&db, PoolOptions::new()).await;
+    explore(&fence, setup, checks_and_writes, check).await.unwrap();
 }
