@@ -122,3 +122,18 @@ fn programs_finish_if_the_server_accepts_what_they_want() {
         }
     }
 }
+
+/// The unpolled branches keep all shared connections, so only its timeout ends the body's wait.
+#[test]
+fn a_displaced_neighbor_does_not_put_off_a_timeout() {
+    let mut items = vec![transaction(Work(10)); 7];
+    items.push(Sequence(Vec::new()));
+    let stalls = Code::Buffered { at_once: 8, items, body: transaction(Work(5)).into() };
+    for neighbor in
+        [transaction(Work(10)), read(transaction(Work(10))), branches(2, read(Work(10)))]
+    {
+        let runs = (1..=100).map(|period| (SECOND * 3 * period, neighbor.clone()));
+        let report = run(DEFAULT, &[tenants(1, stalls.clone()), runs.collect()].concat());
+        assert!(report.jobs[0].unwrap() < SECOND * 40, "{neighbor:?}: {:?}", report.jobs[0]);
+    }
+}
