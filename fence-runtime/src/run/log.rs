@@ -81,10 +81,13 @@ pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_las
         (_, WorkEnd::Postponed(delay)) => {
             log!(info, "the job has postponed its work for {delay:?}");
         }
+        (_, WorkEnd::Interrupted) if run.lease.is_released() => {
+            log!(warn, "the job has failed while the service stops, {AFTER_COMPLETION}{advice}");
+        }
         (_, WorkEnd::Interrupted) if verdict.report != Report::Dropped => {
             log!(warn, "the job has failed while the service stops{advice}");
         }
-        (_, work) if work != WorkEnd::Interrupted && run.lease.is_released() => {
+        _ if run.lease.is_released() => {
             log!(error, "the job has {what} {AFTER_COMPLETION}{advice}");
         }
         (_, WorkEnd::Failed | WorkEnd::GivenUp(_)) if is_unattended || is_unknown => {

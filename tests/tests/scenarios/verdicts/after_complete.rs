@@ -138,7 +138,7 @@ async fn an_error_after_complete_during_a_shutdown_stays_a_warning<D: TestDb>(db
     let run = app.fence.start(stops).await.unwrap();
     app.fence.shutdown(HOUR).await;
     run.await.unwrap_err();
-    assert_eq!(app.logged("the job has failed")[0].level, Level::WARN);
+    assert_eq!(app.logged("counts as done")[0].level, Level::WARN);
 }
 
 async fn hanging_mails_leave_no_payout_unpaid<D: TestDb>(db: D) {

@@ -1,12 +1,13 @@
 //! Jobs that stop polling some of their branches, beside other jobs.
 //!
-//! The pool's `acquire_timeout` and the TTL are an hour here. So a stall that one of them would end
+//! The pool's `acquire_timeout` and the TTL are an hour, except in `limits`. So a stall
 //! becomes a hang, and no test needs to measure time.
 
 mod calls;
 #[cfg(feature = "servers")]
 mod full_server;
 mod lease_queries;
+mod limits;
 mod loops;
 mod replica;
 
