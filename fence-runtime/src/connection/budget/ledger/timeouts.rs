@@ -56,7 +56,10 @@ impl Ledger {
         is_stalled: bool,
     ) -> Expiry {
         let transactions_advance = self.progress.transactions != before.transactions;
-        let has_advanced = self.progress.of(ticket.access) != before.of(ticket.access);
+        let request = self.queue_mut(ticket.access).get_mut(&ticket);
+        let has_own_progress = request.is_some_and(|it| std::mem::take(&mut it.has_own_progress));
+        let has_advanced =
+            has_own_progress || self.progress.of(ticket.access) != before.of(ticket.access);
         if has_advanced && self.has_working_branch(ticket) {
             return Expiry::TakesTurns;
         }

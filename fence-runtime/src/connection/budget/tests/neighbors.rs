@@ -137,3 +137,23 @@ fn a_displaced_neighbor_does_not_put_off_a_timeout() {
         assert!(report.jobs[0].unwrap() < SECOND * 40, "{neighbor:?}: {:?}", report.jobs[0]);
     }
 }
+
+#[test]
+fn a_displaced_job_does_not_time_out_while_its_own_branches_commit() {
+    let program = vec![
+        (Duration::ZERO, branches(4, transaction(Work(90_000)))),
+        (SECOND, read(branches(300, transaction(Work(2000))))),
+    ];
+    assert_eq!(run(DEFAULT, &program).failures(), []);
+}
+
+#[test]
+fn a_displaced_job_does_not_hide_the_stall_from_another() {
+    let program = vec![
+        (Duration::ZERO, branches(4, transaction(Work(100_000)))),
+        (SECOND, repeat(100, transaction(Work(5)))),
+        (Duration::from_millis(5500), transaction(Work(10))),
+    ];
+    let report = run(DEFAULT, &program);
+    assert!(report.jobs[2].unwrap() < SECOND * 2, "{report:?}");
+}
