@@ -24,8 +24,8 @@ impl Drop for AbortOnDrop {
 pub(super) async fn run<T: Send + 'static>(work: BoxFuture<'static, T>) -> T {
     let task = tokio::spawn(with_callers_logging(work));
     let _abort = AbortOnDrop(task.abort_handle());
-    // No other thread can take a worker's newest task. This empty one takes that place, so `work`
-    // runs even if a synchronous callback blocks the worker to wait for it.
+    // No other thread can take a worker's newest task. This empty one takes that place, so another
+    // worker can run `work` if a synchronous callback blocks this one to wait for it.
     tokio::spawn(ready(()));
     match task.await.map_err(JoinError::try_into_panic) {
         Ok(output) => output,

@@ -243,6 +243,9 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ///
     /// On SQLite, call it outside fenced transactions, because it waits for them.
     ///
+    /// The query runs in its own task. So in a synchronous callback, wait for it inside
+    /// `tokio::task::block_in_place`, or send the notes to the job through a channel.
+    ///
     /// # Errors
     /// As for [`check`](Self::check).
     pub async fn progress(&self, text: &str) -> Result<(), Error> {
