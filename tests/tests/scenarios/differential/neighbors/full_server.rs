@@ -23,6 +23,8 @@ async fn an_unpolled_rejected_branch_stops_no_other_job<D: TestDb>(db: D) {
     let reads = job("job", |ctx: &Ctx<D>| {
         Box::pin(async move {
             let first = ctx.read().await?;
+            // After a slow login, fence may have closed the connection for lease queries.
+            ctx.check().await?;
             let mut second = pin!(ctx.read());
             let earlier = rejections();
             let is_rejected = || std::future::ready(rejections() > earlier);
