@@ -12,6 +12,9 @@ unset FENCE_TEST_POSTGRES_URL FENCE_TEST_MYSQL_URL FENCE_TEST_MARIADB_URL
 export FENCE_TEST_SEED=${FENCE_TEST_SEED:-1}
 # As in the workspace's profile, for the programs that are built outside it.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0
+# Lets rustc's allocator use huge pages where Linux provides them only on request. That saves about
+# a tenth of the runtime's compile time, and takes about 150 MB more memory.
+export MALLOC_CONF=${MALLOC_CONF:-thp:always}
 
 owns_docker=false
 lints_pid=
