@@ -30,6 +30,7 @@ use crate::{
     backend::{
         Backend, Driver, Options, Pooler, Purpose, SessionOf, Sessions, hidden_sqlx, options_of,
     },
+    error::Error,
     limits::{CONNECT_RETRY_DELAY, DISCONNECT_LIMIT, LONGEST_GRACE, jittered},
 };
 
@@ -107,11 +108,14 @@ impl<DB: Backend> Connector<DB> {
 
     /// Runs lease queries in their [own task](own_task), if renewal has shown that `after_connect`
     /// works outside the caller's task. A hook that requires a task-local value does not.
-    pub(crate) async fn in_own_task<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> T {
+    pub(crate) async fn in_own_task<T: Send + 'static>(
+        &self,
+        work: BoxFuture<'static, Result<T, Error>>,
+    ) -> Result<T, Error> {
         if self.renewal_runs_hook.get() != Some(&true) {
             return work.await;
         }
-        own_task::run(work).await
+        own_task::run(work).await?
     }
 
     /// The state of a new connection for lease queries or renewals.
@@ -188,7 +192,8 @@ impl<DB: Backend> Connector<DB> {
                 // This task is never cancelled, so that the server never sees half a handshake.
                 tokio::spawn(timeout_at(deadline, plain.boxed())).await
             };
-            match own_task::run(attempt.boxed()).await {
+            let Ok(attempted) = own_task::run(attempt.boxed()).await else { continue };
+            match attempted {
                 Ok(Ok(Ok(()))) => is_reachable.store(true, Relaxed),
                 Ok(Ok(Err(error))) if Self::is_transient(&error) => return error,
                 _ => {}

@@ -3,14 +3,13 @@
 //! tokio hands a mutex, permit or once-cell to its next waiter, even if nobody polls that one. In
 //! the body of a loop over `buffer_unordered`, the other branches would keep what the body needs.
 
-use std::{
-    future::{pending, ready},
-    panic::resume_unwind,
-};
+use std::{future::ready, panic::resume_unwind};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::task::{AbortHandle, JoinError};
 use tracing::{Dispatch, Instrument, instrument::WithSubscriber, subscriber::NoSubscriber};
+
+use crate::error::{Error, ErrorKind};
 
 struct AbortOnDrop(AbortHandle);
 
@@ -21,17 +20,20 @@ impl Drop for AbortOnDrop {
 }
 
 /// Dropping this future cancels `work`. The task has the caller's span, but not its task-locals.
-pub(super) async fn run<T: Send + 'static>(work: BoxFuture<'static, T>) -> T {
+pub(super) async fn run<T: Send + 'static>(work: BoxFuture<'static, T>) -> Result<T, Error> {
     let task = tokio::spawn(with_callers_logging(work));
     let _abort = AbortOnDrop(task.abort_handle());
     // No other thread can take a worker's newest task. This empty one takes that place, so another
     // worker can run `work` if a synchronous callback blocks this one to wait for it.
     tokio::spawn(ready(()));
     match task.await.map_err(JoinError::try_into_panic) {
-        Ok(output) => output,
+        Ok(output) => Ok(output),
         Err(Ok(panic)) => resume_unwind(panic),
-        // The runtime is shutting down, and drops the caller too.
-        Err(Err(_cancelled)) => pending().await,
+        // The runtime cannot drop a caller that blocks its thread, and waits for that to return.
+        Err(Err(_cancelled)) => Err(Error::new(
+            ErrorKind::ShuttingDown,
+            "the query was cancelled, because the tokio runtime is shutting down",
+        )),
     }
 }
 

@@ -14,6 +14,7 @@ conformance! { on postgres, mysql, mariadb, sqlite:
     a_run_does_not_wait_for_the_run_that_began_to_check_the_tables,
     progress_notes_keep_their_order,
     a_callback_that_blocks_its_worker_can_report_progress,
+    a_blocked_callback_does_not_keep_the_process_from_exiting,
     a_dropped_note_that_waits_for_a_connection_is_not_stored,
     a_hook_that_needs_the_jobs_task_still_runs_there,
     the_test_kit_explores_a_job_with_unpolled_checks,
@@ -168,6 +169,31 @@ async fn a_callback_that_blocks_its_worker_can_report_progress<D: TestDb>(db: D)
         })
     });
     fence_with(&db, PoolOptions::new()).await.start(reports).await.unwrap().await.unwrap();
+}
+
+/// A runtime's drop waits for its blocked threads, as at the end of `main`.
+async fn a_blocked_callback_does_not_keep_the_process_from_exiting<D: TestDb>(db: D) {
+    let (reports, has_reported) = flume::unbounded();
+    let import = job("job", move |ctx: &Ctx<D>| {
+        Box::pin(async move {
+            let runtime = tokio::runtime::Handle::current();
+            tokio::task::block_in_place(|| -> Result<()> {
+                loop {
+                    runtime.block_on(ctx.progress("working"))?;
+                    reports.send(())?;
+                }
+            })
+        })
+    });
+    let (exits, has_exited) = flume::bounded(1);
+    std::thread::spawn(move || {
+        fence_tests::servers::block_on(async {
+            fence_with(&db, PoolOptions::new()).await.start(import).await.unwrap();
+            has_reported.recv_async().await.unwrap();
+        });
+        exits.send(db).ok();
+    });
+    within("the runtime is dropped", has_exited.recv_async()).await.unwrap();
 }
 
 async fn a_dropped_note_that_waits_for_a_connection_is_not_stored<D: TestDb>(db: D) {
