@@ -18,10 +18,13 @@ use crate::{
 };
 
 /// How many runs can continue without a slot. Each may hold a socket, so further ones keep theirs.
-const MOST_WITHOUT_SLOT: usize = 64;
+pub(super) const MOST_WITHOUT_SLOT: usize = 64;
 
 /// The permits to continue without a slot.
-pub(super) struct LingeringRuns(Arc<Semaphore>);
+pub(super) struct LingeringRuns {
+    permits: Arc<Semaphore>,
+    limit: usize,
+}
 
 /// Watches one run from the scheduler's task, because the job may block its own.
 pub(super) struct Watcher {
@@ -34,15 +37,20 @@ pub(super) struct Watcher {
 impl LingeringRuns {
     pub(super) fn new(concurrency: usize) -> Self {
         // With one slot, jobs may rely on running alone.
-        let permits = if concurrency == 1 { 0 } else { MOST_WITHOUT_SLOT };
-        Self(Arc::new(Semaphore::new(permits)))
+        let limit = if concurrency == 1 { 0 } else { MOST_WITHOUT_SLOT };
+        Self { permits: Arc::new(Semaphore::new(limit)), limit }
+    }
+
+    /// Whether [`MOST_WITHOUT_SLOT`] runs linger, so that further ones keep their slots.
+    pub(super) fn are_at_limit(&self) -> bool {
+        self.limit > 0 && self.permits.available_permits() == 0
     }
 
     /// `None` if the run keeps its place however long it takes.
     pub(super) fn watcher(&self, candidate: &Candidate<'_>, run: &Arc<Run>) -> Option<Watcher> {
         let can_lose_slot = run.lease.runtime_limit().is_some() && !run.info.is_continuous;
         can_lose_slot.then(|| Watcher {
-            permits: self.0.clone(),
+            permits: self.permits.clone(),
             key: candidate.key.clone(),
             job: candidate.job.clone(),
             run: run.clone(),

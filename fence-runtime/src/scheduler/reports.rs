@@ -12,6 +12,7 @@ use super::{
     TARGET,
     core::{Event, JobId, Key},
     event_loop::{EventLoop, Response},
+    lingering::MOST_WITHOUT_SLOT,
     planning::is_rejection,
 };
 use crate::{
@@ -51,6 +52,7 @@ pub(super) struct Reports {
     /// read, so they can succeed throughout an outage, as on a locked SQLite file.
     pub(super) failed_keys: HashSet<Key>,
     shortage: LogLimit,
+    lingering_limit: LogLimit,
     unloaded_list: LogLimit,
     /// The holders that [`EventLoop::report_earlier_holder`] has logged.
     earlier_holders: HashSet<String>,
@@ -188,7 +190,16 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let interval = self.poll_interval.min(Duration::from_secs(1));
         let Some(id) = self.waiting(interval * LOGGED_AFTER).next().cloned() else { return };
         let holders = self.describe_slots();
-        if self.reports.shortage.admits() {
+        if self.lingering.are_at_limit() {
+            if self.reports.lingering_limit.admits() {
+                error!(
+                    target: TARGET, lease = %id.lease, job = &*id.name,
+                    "due jobs wait for a slot: {holders}. {MOST_WITHOUT_SLOT} other runs hang \
+                     after `ctx.complete`, so no more slots are freed. Give the calls after \
+                     `ctx.complete` a timeout, and restart this replica"
+                );
+            }
+        } else if self.reports.shortage.admits() {
             warn!(
                 target: TARGET, lease = %id.lease, job = &*id.name,
                 "due jobs wait for a slot: {holders}. Raise `concurrency`, or set `max_runtime`"

@@ -260,5 +260,8 @@ async fn at_most_64_runs_linger_without_a_slot<D: TestDb>(db: D) {
     let app = App::in_real_time(db).await;
     let mailer = Mailer::default();
     app.payouts(64 + 16 + 1, &mailer).concurrency(16).spawn();
+    let lines = || app.leases(64 + 16 + 1).into_iter().flat_map(|lease| log::about(&lease));
+    let names_the_limit = |line: log::Line| line.message.contains("64 other runs hang");
+    eventually("the limit is reported", async || lines().any(names_the_limit)).await;
     assert_limit(&app, &mailer, 64 + 16).await;
 }
