@@ -243,8 +243,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ///
     /// On SQLite, call it outside fenced transactions, because it waits for them.
     ///
-    /// The query runs in its own task. So in a synchronous callback, wait for it inside
-    /// `tokio::task::block_in_place`, or send the notes to the job through a channel.
+    /// The query runs in its own task. So from a synchronous callback, send the notes to the job
+    /// through a channel. On a multi-threaded runtime, `tokio::task::block_in_place` works too.
     ///
     /// # Errors
     /// As for [`check`](Self::check).
