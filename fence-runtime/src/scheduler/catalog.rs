@@ -61,6 +61,8 @@ pub(super) struct Reloaded {
     /// Jobs that are gone or have become invalid.
     pub(super) left: Vec<JobId>,
     pub(super) invalid: usize,
+    /// More jobs are retired than the list still has, as after a fault in its query.
+    pub(super) has_lost_most: bool,
 }
 
 impl<'a, DB: Backend> Catalog<'a, DB> {
@@ -121,7 +123,8 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
         self.missing[list].extend(with_rows.cloned());
 
         let retired = self.amend_missing(list, invalid);
-        if retired > listed.max(1) {
+        reloaded.has_lost_most = retired > listed.max(1);
+        if reloaded.has_lost_most {
             warn!(
                 target: TARGET, list = list + 1, left = retired, listed,
                 "most jobs have left their list and are retired: check the list's query"

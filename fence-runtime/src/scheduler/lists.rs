@@ -78,8 +78,11 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     }
 
     fn replace_jobs(&mut self, list: usize, jobs: List<'a, DB>) {
-        let Reloaded { changed, left, invalid } =
+        let Reloaded { changed, left, invalid, has_lost_most } =
             self.catalog.reload(list, jobs, &self.shared.seen);
+        if has_lost_most {
+            self.shared.telemetry.scheduler_failed();
+        }
         self.report_done_items(list);
         self.reporting.count(|counts| counts.rejected += invalid as u64);
         self.notify(Event::Listed { list, changed, left });

@@ -144,7 +144,7 @@ impl Telemetry {
         START_FAILURES.add(self.series(job), 1);
     }
 
-    /// A query of the scheduler or a list of jobs failed, which concerns no single job.
+    /// A query of the scheduler failed, or a list did or lost most of its jobs.
     pub(crate) fn scheduler_failed(&self) {
         self.start_failed(&"(scheduler)".into());
     }

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeSet,
     future::pending,
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -221,4 +222,22 @@ async fn a_token_that_went_back_is_counted() {
     let _holder = db.fence().await.start(endless("a")).await.unwrap();
     assert!(run().await.unwrap_err().is_contended());
     assert_eq!(value("token_setbacks_total", "restored"), Some(2.0));
+}
+
+/// Other tests count under the name `(scheduler)` too, so this fence has a label.
+#[tokio::test]
+async fn a_list_that_loses_most_of_its_jobs_is_a_start_failure() {
+    let (db, _) = setup().await;
+    let fence = db.builder(db.pool().clone()).label("emptied").build().await.unwrap();
+    let tenants = AtomicUsize::new(20);
+    let list = || std::future::ready(Ok::<_, Error>(0..tenants.load(SeqCst)));
+    let work = Work::cron("@yearly", "UTC").name("emptied");
+    let job = |tenant| token_of(format!("tenant:{tenant}")).work(work.clone());
+    let mut replica = fence.scheduler().reload_interval(Duration::ZERO).each(list, job).stepped();
+    let failures = r#"fence_start_failures_total{fence="emptied",job_name="(scheduler)"}"#;
+    for (listed, expected) in [(20, 0.0), (19, 0.0), (0, 1.0), (0, 1.0)] {
+        tenants.store(listed, SeqCst);
+        replica.step().await;
+        assert_eq!(sample(failures).unwrap_or(0.0), expected, "with {listed} tenants");
+    }
 }
