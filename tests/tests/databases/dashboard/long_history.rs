@@ -1,6 +1,6 @@
 //! A page examines a limited part of a long history, and says so.
 
-use fence_tests::{conformance, servers::TestDb};
+use fence_tests::{conformance, servers::TestDb, witness};
 
 use super::client::{add_overdue_job, get, with_leases};
 
@@ -49,6 +49,7 @@ async fn a_rare_job_is_found_through_its_leases<D: TestDb>(db: D) {
 }
 
 async fn the_next_page_continues_a_search<D: TestDb>(db: D) {
+    let _machine = witness::whole_machine().await;
     let (_fence, app) = with_leases(&db, &[]).await;
     add_other_runs(&db, 203).await;
     add_failure(&db, "a", 1).await;
