@@ -162,7 +162,11 @@ impl Rules<'_> {
         let has_failed = self.has_backoff() && row.counted_attempts() > 0;
         let stalled_since = match row.phase() {
             Phase::Waiting(Delay::Postponed) => Some(now),
-            Phase::Waiting(Delay::None) | Phase::Lost(Delay::None) => None,
+            // Otherwise a request after each failure would keep the work from becoming overdue.
+            Phase::Waiting(Delay::None) | Phase::Lost(Delay::None) => {
+                let ends_backoff = row.request_id.is_some() && row.cause.is_none();
+                (ends_backoff && row.attempts > 0).then_some(now)
+            }
             _ => has_failed.then(|| now.saturating_sub(row.delay_length())),
         };
         let longest = micros(self.policy.retry.longest_delay());
