@@ -1,4 +1,4 @@
-# Prometheus rules for fence. The first four use the gauges of `fence dashboard`, and the others
+# Prometheus rules for fence. The first six use the gauges of `fence dashboard`, and the others
 # use the metrics of the replicas.
 #
 # `last_over_time` bridges missed scrapes and restarts. A job's counters start at zero when a
@@ -39,6 +39,20 @@ groups:
         labels: { severity: page }
         annotations: { summary: "`fence dashboard` or its database is down." }
 
+      # It needs no known cause. To exempt jobs that wait for days on purpose, add a matcher to the
+      # gauge, as in `fence_job_oldest_work_age_seconds{job_name!~"await_signature|dunning"}`.
+      - alert: FenceWorkOld
+        expr: |
+          max by (fence, job_name) (last_over_time(fence_job_oldest_work_age_seconds[10m])) > 86400
+        labels: { severity: ticket }
+        annotations: { summary: "Required work has made no progress for a day. See `fence jobs`." }
+
+      - alert: FenceJobPaused
+        expr: max by (fence, job_name) (last_over_time(fence_job_paused[10m])) > 0
+        for: 1d
+        labels: { severity: ticket }
+        annotations: { summary: "The job has been paused for a day. See `fence jobs`." }
+
       - alert: FenceJobFailing
         expr: |
           count by (fence, job_name) (
@@ -52,7 +66,7 @@ groups:
             or (fence_given_up_total > 0
               unless last_over_time(fence_given_up_total[1d] offset 15m)))
         labels: { severity: ticket }
-        annotations: { summary: "A run failed. Its error is in the log and the history." }
+        annotations: { summary: "A run or a list failed, or a list lost most jobs. See the log." }
 
       - alert: FenceLeaseLost
         expr: |

@@ -87,8 +87,12 @@ impl<DB: Backend> Admin<DB> {
         mut progress: impl FnMut(u64) + Send,
     ) -> Result<u64, Error> {
         let clock = &self.prepare_selected(selector, "an action", reason).await?;
-        let selector =
-            &Selector(Filter { is_idle: true, with_dismissed: false, ..selector.0.clone() });
+        let selector = &Selector(Filter {
+            is_idle: true,
+            with_dismissed: false,
+            with_failing: false,
+            ..selector.0.clone()
+        });
         let (mut batches, mut count) = (Batches::new(selector, Cut::Parts), 0);
         while let Some(batch) = batches.next(self, clock).await? {
             let rows =

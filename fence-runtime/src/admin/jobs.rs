@@ -1,6 +1,10 @@
 //! A row for each job, however many leases it has.
 
-use std::{collections::BTreeMap, fmt, time::SystemTime};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    time::{Duration, SystemTime},
+};
 
 use super::{
     Admin, Health, Selector,
@@ -38,6 +42,8 @@ pub struct JobsPage {
     pub now: SystemTime,
     /// False if the schedule tables are not migrated yet. No lease then belongs to a job.
     pub has_schedules: bool,
+    /// False if the age of work is unknown, because this login cannot read `fenced_job_steps`.
+    pub has_work_ages: bool,
     /// Why [everything is paused](Admin::pause_all), if it is.
     pub paused: Option<String>,
     /// The jobs, the most urgent first and retired ones last.
@@ -86,6 +92,11 @@ pub struct JobSummary {
     pub(super) unfinished_leases: u64,
     /// Its units that are waiting or running, which [`cancel`](Admin::cancel) would stop.
     pub open_work: u64,
+    /// Since when its [oldest required work](crate::manual::monitoring#the-age-of-work) has been
+    /// due without progress. `None` if it has no such work, or unless the page
+    /// [`has_work_ages`](JobsPage::has_work_ages).
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
+    pub oldest_work_since: Option<SystemTime>,
     /// Its pending triggers, reruns and retries.
     pub requests: u64,
     /// When the oldest of them was stored.
@@ -101,7 +112,8 @@ pub struct JobSummary {
     /// comes from the newest 10,000 entries of the history, and `None` means unknown.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub last_success: Option<SystemTime>,
-    /// The failure that came last, among those that no success has made up for.
+    /// The failure that came last, among those that no success has made up for. During a retry, it
+    /// has only the lease and the error of its previous run.
     pub latest_failure: Option<Failure>,
 }
 
@@ -142,7 +154,10 @@ impl Failure {
         }
     }
 
-    fn read(FailedWork { row, error, retry_at, next_start }: FailedWork) -> Self {
+    fn read(FailedWork { row, error, is_running, retry_at, next_start }: FailedWork) -> Self {
+        if is_running {
+            return Self::of_lease(&row.lease_name, error);
+        }
         Self {
             work_key: row.public_key().map(str::to_owned),
             error: clean(error),
@@ -268,26 +283,42 @@ impl<DB: Backend> Admin<DB> {
 }
 
 impl JobsPage {
+    /// How long the job's oldest required work has been due without progress: zero if it has none,
+    /// and `None` if that is unknown.
+    #[must_use]
+    pub fn oldest_work_age(&self, job: &JobSummary) -> Option<Duration> {
+        let since = job.oldest_work_since.unwrap_or(self.now);
+        self.has_work_ages.then(|| self.now.duration_since(since).unwrap_or_default())
+    }
+
     fn sum(clock: &Clock, parts: &Parts) -> Self {
         let mut jobs = Vec::from_iter(parts.iter().map(|(job, parts)| {
             let job = Some(job.clone()).filter(|job| !job.is_empty());
             let pause = job.as_ref().and_then(|job| clock.pauses.of_own(job)).cloned().map(clean);
-            JobSummary::sum(job, pause, parts)
+            JobSummary::sum(clock, job, pause, parts)
         }));
         jobs.order_by_key(|it| (it.health.min(Health::Running), it.is_retired(), it.job.is_none()));
         let paused = clock.pauses.of_all().cloned().map(clean);
-        Self { now: at(clock.now), has_schedules: clock.has_schedules, paused, jobs }
+        Self {
+            now: at(clock.now),
+            has_schedules: clock.has_schedules,
+            has_work_ages: clock.can_read_steps,
+            paused,
+            jobs,
+        }
     }
 }
 
 impl JobSummary {
-    fn sum(job: Option<String>, pause: Option<String>, parts: &[JobPart]) -> Self {
+    fn sum(clock: &Clock, job: Option<String>, pause: Option<String>, parts: &[JobPart]) -> Self {
         let sum = |field: fn(&JobPart) -> u64| parts.iter().map(field).sum::<u64>();
         let counted = || parts.iter().filter_map(|part| part.health);
         let of = |health: Health| counted().filter(|it| it.0 == health).map(|it| it.1).sum::<u64>();
         let all: u64 = counted().map(|it| it.1).sum();
         let leases = sum(|it| it.schedules).max(all);
         let least = if pause.is_some() { Health::Paused } else { Health::Ok };
+        let due_since = parts.iter().filter_map(|it| it.due_since).min();
+        let due_since = due_since.filter(|since| clock.can_read_steps && *since <= clock.now);
         Self {
             tracks_success: job.is_none() || sum(|it| it.valid_schedules) > 0,
             job,
@@ -307,6 +338,7 @@ impl JobSummary {
             unfinished_leases: sum(|it| it.unfinished_leases),
             conflicts: sum(|it| it.conflicts),
             open_work: sum(|it| it.open_work),
+            oldest_work_since: due_since.map(at),
             latest_failure: None,
             requests: sum(|it| it.requests),
             oldest_request: parts.iter().filter_map(|it| it.requested_at).min().map(at),

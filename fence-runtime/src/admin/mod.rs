@@ -12,6 +12,8 @@ use crate::{
 
 mod actions;
 mod advice;
+#[cfg(feature = "cli")]
+mod awaited;
 mod batches;
 #[cfg(feature = "dashboard")]
 pub(crate) mod bounded_history;
@@ -57,6 +59,9 @@ mod values;
 pub use crate::model::status_names::{
     CancelOutcome, Health, HistoryOutcome, Obstacle, RequestKind, UnfinishedCause, WorkAction,
 };
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use awaited::AwaitedWork;
 pub use builder::AdminBuilder;
 pub use cancel::Cancellation;
 pub use doctor::Diagnosis;

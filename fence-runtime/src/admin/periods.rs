@@ -37,8 +37,8 @@ pub struct RecentPeriods {
     pub(crate) delays: Option<std::ops::RangeInclusive<i64>>,
 }
 
-/// The work of one occurrence on all leases. What is in none of the counts has not started, or
-/// was skipped. Without the history, it may also have failed or been dismissed, or have a
+/// The work of one occurrence on all leases. What is in none of the counts was skipped, or is not
+/// stored yet. Without the history, it may also have failed or been dismissed, or have a
 /// completion record that was [pruned](crate::Fence::prune).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -54,6 +54,8 @@ pub struct PeriodCounts {
     pub failed: u64,
     /// It is listed as unfinished, and is not running.
     pub unfinished: u64,
+    /// It is due and has not failed, but is postponed, paused or not started yet.
+    pub waiting: u64,
 }
 
 impl<DB: Backend> Admin<DB> {
@@ -87,14 +89,14 @@ impl<DB: Backend> Admin<DB> {
             self.read(select).await?.iter().for_each(|count| add(&mut periods, count));
         }
         let leases = schedules.iter().map(|it| it.leases).sum();
-        let has_gaps = periods.iter().rev().skip(1).any(|it| it.total() < leases);
+        let has_gaps = periods.iter().rev().skip(1).any(|it| it.with_waiting() < leases);
         if has_gaps {
             for count in self.recorded_keys(clock, job, since).await? {
                 add(&mut periods, &count);
             }
         }
-        periods.pop_if(|next| next.total() == 0);
-        let start = periods.iter().position(|it| it.total() > 0).unwrap_or(periods.len());
+        periods.pop_if(|next| next.with_waiting() == 0);
+        let start = periods.iter().position(|it| it.with_waiting() > 0).unwrap_or(periods.len());
         Ok(RecentPeriods {
             schedule: Some(schedule.text().to_owned()),
             has_other_schedules: schedules.len() > 1,
@@ -131,14 +133,19 @@ fn add(periods: &mut [PeriodCounts], count: &KeyCount) {
             KeyState::Running => period.running += leases,
             KeyState::Failed => period.failed += leases,
             KeyState::Unfinished => period.unfinished += leases,
+            KeyState::Waiting => period.waiting += leases,
         }
     }
 }
 
 impl PeriodCounts {
-    /// The sum of the four counts.
+    /// The sum of all counts except `waiting`.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.done + self.running + self.failed + self.unfinished
+    }
+
+    pub(crate) fn with_waiting(&self) -> u64 {
+        self.total() + self.waiting
     }
 }

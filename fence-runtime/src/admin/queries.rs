@@ -6,7 +6,7 @@ use super::{Admin, values::micros};
 use crate::{
     backend::{
         Backend, LeaseRow, Migrations, Row, Sql,
-        admin::{self, Select, Write, conflicts, health::Clock, status},
+        admin::{self, Select, Write, conflicts, health::Clock, status, steps},
         blockers, delays,
         optional::Presence,
     },
@@ -146,6 +146,7 @@ impl<DB: Backend> Admin<DB> {
             pauses,
             has_conflicts: false,
             has_delays,
+            can_read_steps: false,
         })
     }
 
@@ -163,6 +164,9 @@ impl<DB: Backend> Admin<DB> {
             let found = self
                 .ask(NOT_READ, about, |link, (clock, _)| Box::pin(conflicts::exist(link, clock)));
             clock.has_conflicts = found.await?;
+            let permit = self.permit().await?;
+            clock.can_read_steps =
+                self.ask(NOT_READ, permit, |link, _| Box::pin(steps::are_readable(link))).await?;
         }
         Ok(clock)
     }

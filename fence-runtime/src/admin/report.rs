@@ -51,6 +51,16 @@ impl LeaseReport {
     pub fn health_word(&self) -> &'static str {
         self.health.word(self.jobs.iter().map(|job| job.unfinished).sum())
     }
+
+    /// Whether this request was already running at the time of this report. A trigger or rerun of
+    /// the same work returns such a request, and no further run follows.
+    #[must_use]
+    pub fn is_running(&self, request: &Request) -> bool {
+        let is_pending = |job: &JobStatus| job.requests.iter().any(|it| it.id == request.id);
+        let has_started =
+            |job: &JobStatus| job.running && job.work_key.as_ref() == Some(&request.work_key);
+        self.jobs.iter().any(is_pending) && self.jobs.iter().any(has_started)
+    }
 }
 
 /// A job's schedule, or a unit of work outside a schedule that was attempted and is not done.

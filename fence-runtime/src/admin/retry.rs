@@ -13,6 +13,7 @@ use crate::{
     backend::{
         Backend,
         admin::{
+            Select,
             unfinished::{self, UnfinishedRow},
             work,
         },
@@ -32,6 +33,9 @@ pub struct Retried {
     pub requested: u64,
     /// Those that already had one.
     pub already_pending: u64,
+    /// [Failing](Selector::with_failing) units that need none, because their next attempt is
+    /// running or due.
+    pub already_due: u64,
     /// Those that no scheduler runs now. Each obstacle says whether their request is stored.
     pub obstacles: BTreeMap<Obstacle, u64>,
 }
@@ -80,7 +84,11 @@ impl<DB: Backend> Admin<DB> {
                     if is_unreadable { Some(Obstacle::Rejected) } else { it.obstacle },
                     units,
                 );
-                retried.already_pending += u64::from(it.work.request_id.is_some());
+                if it.work.request_id.is_some() {
+                    retried.already_pending += 1;
+                } else if it.cause == UnfinishedCause::Failing {
+                    retried.already_due += 1;
+                }
                 batches.settle(&it);
             }
             if !rows.is_empty() {
@@ -95,7 +103,7 @@ impl<DB: Backend> Admin<DB> {
                     batches.settle(it);
                 }
             }
-            progress(retried.requested + retried.already_pending);
+            progress(retried.requested + retried.already_pending + retried.already_due);
         }
         let (job, count) = (selector.0.job.as_deref(), retried.requested);
         info!(target: TARGET, job, count, reason, "retries requested");
@@ -107,8 +115,15 @@ impl<DB: Backend> Admin<DB> {
     pub async fn pending_retries(&self, selector: &Selector) -> Result<PendingRetries, Error> {
         selector.check()?;
         let clock = &self.require_schedules("a retry").await?;
-        let counts =
-            self.read(unfinished::pending_retries(&self.tables, clock, &selector.0)).await?;
+        self.count_retries(unfinished::pending_retries(&self.tables, clock, &selector.0, true))
+            .await
+    }
+
+    pub(super) async fn count_retries(
+        &self,
+        select: Select<DB::Protocol, [u64; 3]>,
+    ) -> Result<PendingRetries, Error> {
+        let counts = self.read(select).await?;
         let [total, blocked, active] = counts.first().copied().unwrap_or_default();
         Ok(PendingRetries { total, blocked, active })
     }
@@ -122,9 +137,14 @@ fn requested_row(
     now: i64,
 ) -> Option<WorkRow> {
     let mut row = it.work.clone();
-    let ends_delay = it.is_delayed && selector.0.named_key() == Some(&row.work_key);
+    let is_failing = it.cause == UnfinishedCause::Failing;
+    let is_named = selector.0.named_key() == Some(&row.work_key);
+    let ends_delay = it.is_delayed && (is_failing || is_named);
     if row.request_id.is_some() || row.units > 1 {
         return ends_delay.then_some(row);
+    }
+    if is_failing && !ends_delay {
+        return None;
     }
     let id = match (it.obstacle, row.phase()) {
         (obstacle, _) if obstacle.is_none_or(Obstacle::stores_retry) => Some(retry_id(&row)),
@@ -133,7 +153,8 @@ fn requested_row(
         (Some(Obstacle::Once), _) if ends_delay => None,
         _ => return None,
     };
-    if it.cause != UnfinishedCause::Waiting {
+    // A cause would list the work as unfinished, and limit its attempts.
+    if !matches!(it.cause, UnfinishedCause::Waiting | UnfinishedCause::Failing) {
         row.cause = Some(it.cause);
     }
     Some(row.requested(id, RequestKind::Retry, reason, now))

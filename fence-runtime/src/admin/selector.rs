@@ -96,6 +96,17 @@ impl Selector {
         self
     }
 
+    /// Also selects required work that is failing, if a scheduler has it. With this,
+    /// [`retry`](Admin::retry) does what `fence retry` does, and the lists of unfinished work show
+    /// what it would start. Other actions ignore it.
+    ///
+    /// Work with `max_attempts` is added only if it is [overdue](super::Health::Overdue). A request
+    /// restarts the count of attempts, so regular retries would keep it from being given up.
+    pub fn with_failing(mut self) -> Self {
+        self.0.with_failing = true;
+        self
+    }
+
     /// Makes [`Admin::jobs`] leave out the leases that belong to no job, which can be millions.
     #[cfg(feature = "dashboard")]
     pub(crate) fn named_jobs(mut self) -> Self {

@@ -6,7 +6,14 @@ use super::{
     Admin, MAX_PAGE_SIZE, Obstacle, Selector, UnfinishedCause, UnfinishedWork, queries::Reader,
     values::at,
 };
-use crate::{backend::Backend, error::Error, order::Order};
+use crate::{
+    backend::{
+        Backend,
+        admin::{failing, health::Clock},
+    },
+    error::Error,
+    order::Order,
+};
 
 /// How many pages of the list a summary examines, and how many groups it keeps.
 const PAGES: usize = 20;
@@ -22,6 +29,8 @@ pub struct UnfinishedSummary {
     pub now: SystemTime,
     /// All selected units.
     pub total: u64,
+    /// Those of them that only [`Selector::with_failing`] selects.
+    pub failing: u64,
     /// Up to 1,000 groups, the largest first.
     pub errors: Vec<ErrorCount>,
     /// How many units have each obstacle to a retry.
@@ -53,7 +62,21 @@ impl<DB: Backend> Admin<DB> {
         self.summarize(selector, None).await
     }
 
-    /// `known_total` saves a pass over the work, if the caller has just counted it.
+    /// The units that only [`Selector::with_failing`] selects.
+    #[cfg(feature = "dashboard")]
+    pub(crate) async fn count_failing(&self, selector: &Selector) -> Result<u64, Error> {
+        selector.check()?;
+        self.failing_total(&self.require_schedules("failing work").await?, selector).await
+    }
+
+    async fn failing_total(&self, clock: &Clock, selector: &Selector) -> Result<u64, Error> {
+        if !selector.0.with_failing {
+            return Ok(0);
+        }
+        Ok(self.read(failing::count(&self.tables, clock, &selector.0)).await?.iter().sum())
+    }
+
+    /// `known_total` saves a pass, if the caller has just counted the work that is not failing.
     pub(crate) async fn summarize(
         &self,
         selector: &Selector,
@@ -64,12 +87,16 @@ impl<DB: Backend> Admin<DB> {
         self.refuse_early_retry(clock, selector).await?;
         let (mut groups, mut obstacles, mut after) = (BTreeMap::new(), BTreeMap::new(), None);
         let mut examined = 0;
+        let mut failing = 0;
         for _ in 0..PAGES {
             let rows =
                 self.rows_after(Reader::Report, clock, selector, &mut after, MAX_PAGE_SIZE).await?;
             for work in rows.iter().flat_map(|row| UnfinishedWork::parts(row, selector)) {
                 let UnfinishedWork { lease, cause, last_error: error, count, obstacle, .. } = work;
                 examined += count;
+                if cause == UnfinishedCause::Failing {
+                    failing += count;
+                }
                 obstacle.into_iter().for_each(|it| *obstacles.entry(it).or_insert(0) += count);
                 let key = (cause, error.as_ref().map(|error| pattern(error, &lease)));
                 if groups.len() < GROUPS || groups.contains_key(&key) {
@@ -85,12 +112,15 @@ impl<DB: Backend> Admin<DB> {
         }
         let mut errors = Vec::from_iter(groups.into_values());
         errors.order_by_key(|group| Reverse(group.count));
+        if after.is_some() {
+            failing = self.failing_total(clock, selector).await?;
+        }
         let total = match known_total {
             _ if after.is_none() => examined,
-            Some(total) => total.max(examined),
-            None => self.total(clock, selector).await?,
+            Some(total) => (total + failing).max(examined),
+            None => self.total(clock, selector).await?.max(failing),
         };
-        Ok(UnfinishedSummary { now: at(clock.now), total, errors, obstacles })
+        Ok(UnfinishedSummary { now: at(clock.now), total, failing, errors, obstacles })
     }
 }
 

@@ -82,7 +82,7 @@ impl Dashboard {
         }
         if action == Action::Retry {
             let total = selected.as_ref().and_then(|page| known_total(link, page));
-            let selector = link.selector()?.with_dismissed();
+            let selector = link.selector()?.with_dismissed().with_failing();
             facts.work = Some(self.source.unfinished(&selector, total).await?);
         }
         if action == Action::Dismiss {

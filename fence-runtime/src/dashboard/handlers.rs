@@ -77,22 +77,31 @@ impl Dashboard {
                 pages::history::page(view, &self.history(link, query).await?)
             }
             (None, _) if link.lists_leases() => self.leases(view).await?,
-            (None, Some(job)) => {
-                let jobs = self.source.jobs(&Selector::all().job(job)).await?;
-                let jobs = self.if_known(job, jobs).await?;
-                let periods = self.source.periods(job).await?;
-                let work =
-                    self.source.unfinished(&link.selector()?, known_total(link, &jobs)).await?;
-                let late = self.late_entries(job, &jobs).await?;
-                let lease = self.lease_to_trigger(&jobs).await?;
-                pages::job::page(view, job, &jobs, &periods, &work, &late, lease.as_deref())
-            }
+            (None, Some(job)) => pages::job::page(view, job, &self.job_facts(job, link).await?),
             (None, None) => match self.source.jobs(&Selector::all()).await? {
                 jobs if jobs.jobs.iter().any(|it| it.job.is_some()) || jobs.paused.is_some() => {
                     pages::jobs::page(view, &jobs)
                 }
                 _ => self.leases(view).await?,
             },
+        })
+    }
+
+    async fn job_facts(&self, job: &str, link: &Link) -> Result<pages::job::Facts, Failure> {
+        let jobs = self.source.jobs(&Selector::all().job(job)).await?;
+        let jobs = self.if_known(job, jobs).await?;
+        let selector = link.selector()?;
+        let mut failing = 0;
+        if jobs.jobs.iter().any(|it| it.health <= Health::Failing && it.open_work > 0) {
+            failing = self.source.failing(&selector.clone().with_failing()).await?;
+        }
+        Ok(pages::job::Facts {
+            periods: self.source.periods(job).await?,
+            work: self.source.unfinished(&selector, known_total(link, &jobs)).await?,
+            failing,
+            late: self.late_entries(job, &jobs).await?,
+            lease_to_trigger: self.lease_to_trigger(&jobs).await?,
+            jobs,
         })
     }
 

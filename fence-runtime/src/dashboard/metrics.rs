@@ -22,7 +22,10 @@ const GAUGES: [Gauge; 6] = [
     }),
     ("unfinished", "Units of required work that are unfinished.", |it| Some(it.unfinished)),
     ("overdue", "Leases on which the job is overdue.", |it| Some(it.late)),
-    ("paused", "Leases on which the job is paused.", |it| Some(it.with_pause)),
+    ("paused", "Leases on which the job is paused.", |it| {
+        // A paused job of `once` items has no lease until one of them starts.
+        Some(it.with_pause.max(it.pause.is_some().into()))
+    }),
     ("pending_requests", "Triggers, reruns and retries that are pending.", |it| Some(it.requests)),
     ("last_success_timestamp_seconds", "Unix time of the latest success on any lease.", |it| {
         // A time from the history would come and go with the job's open work.
@@ -30,6 +33,8 @@ const GAUGES: [Gauge; 6] = [
         Some(time.duration_since(UNIX_EPOCH).ok()?.as_secs())
     }),
 ];
+
+const AGE: &str = "fence_job_oldest_work_age_seconds";
 
 /// An error has no gauges, so that an unknown state does not look healthy.
 pub(super) async fn show(State(dashboard): State<Dashboard>) -> Response {
@@ -46,16 +51,18 @@ pub(super) async fn show(State(dashboard): State<Dashboard>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, cause).into_response()
 }
 
-fn render(JobsPage { jobs, .. }: &JobsPage, fence: Option<&str>) -> String {
+fn render(page: &JobsPage, fence: Option<&str>) -> String {
+    let jobs = &page.jobs;
     let header = |name: &str, about: &str| format!("# HELP {name} {about}\n# TYPE {name} gauge\n");
     let fence = fence.map(|label| pair("fence", label));
-    let label = |job: &JobSummary| {
-        let job = pair("job_name", job.job.as_deref().unwrap_or("(no schedule)"));
+    let of_name = |name: &str| {
+        let job = pair("job_name", name);
         match &fence {
             Some(fence) => format!("{fence},{job}"),
             None => job,
         }
     };
+    let label = |job: &JobSummary| of_name(job.job.as_deref().unwrap_or("(no schedule)"));
     let mut text = header("fence_jobs", "Jobs that the database knows.");
     let of_fence = fence.as_ref().map(|fence| format!("{{{fence}}}")).unwrap_or_default();
     text += &format!("fence_jobs{of_fence} {}\n", jobs.len());
@@ -64,6 +71,13 @@ fn render(JobsPage { jobs, .. }: &JobsPage, fence: Option<&str>) -> String {
         for (job, value) in jobs.iter().filter_map(|job| Some((job, value(job)?))) {
             text += &format!("fence_job_{name}{{{}}} {value}\n", label(job));
         }
+        if name == "paused" && page.paused.is_some() && jobs.iter().all(|it| it.with_pause == 0) {
+            text += &format!("fence_job_paused{{{}}} 1\n", of_name("(all)"));
+        }
+    }
+    text += &header(AGE, "How long the job's oldest required work has been due without progress.");
+    for (job, age) in jobs.iter().filter_map(|job| Some((job, page.oldest_work_age(job)?))) {
+        text += &format!("{AGE}{{{}}} {}\n", label(job), age.as_secs());
     }
     text += &header("fence_job_leases", "Leases of the job, by health.");
     for (job, health) in jobs.iter().flat_map(|job| Health::ALL.iter().map(move |it| (job, it))) {

@@ -8,7 +8,7 @@ use super::link::{Action, Notice};
 use crate::{
     admin::{
         Admin, CancelOutcome, Counts, HistoryQuery, JobsPage, LeaseReport, OpenWork,
-        PastOccurrence, RecentPeriods, Revocation, Selector, StatusPage, StatusQuery,
+        PastOccurrence, RecentPeriods, Request, Revocation, Selector, StatusPage, StatusQuery,
         UnfinishedSummary,
         bounded_history::{BoundedHistory, DEPTH},
     },
@@ -51,6 +51,7 @@ pub(crate) trait Source: Send + Sync {
         selector: &'a Selector,
         known_total: Option<u64>,
     ) -> Reply<'a, UnfinishedSummary>;
+    fn failing<'a>(&'a self, selector: &'a Selector) -> Reply<'a, u64>;
     fn open_work<'a>(&'a self, selector: &'a Selector) -> Reply<'a, Vec<OpenWork>>;
     fn occurrence<'a>(
         &'a self,
@@ -106,6 +107,10 @@ impl<DB: Backend> Source for Admin<DB> {
         Box::pin(self.summarize(selector, known_total))
     }
 
+    fn failing<'a>(&'a self, selector: &'a Selector) -> Reply<'a, u64> {
+        Box::pin(self.count_failing(selector))
+    }
+
     fn open_work<'a>(&'a self, selector: &'a Selector) -> Reply<'a, Vec<OpenWork>> {
         Box::pin(self.open_work(selector))
     }
@@ -129,8 +134,14 @@ async fn perform<DB: Backend>(admin: &Admin<DB>, command: &Command) -> Result<No
     let Command { action, lease, job, key, selector, shown, reason, .. } = command;
     match (action, lease, job.as_deref()) {
         (Action::Retry, _, Some(_)) => {
-            let retried = admin.retry(selector, reason, |_| ()).await?;
-            Ok(if retried.obstacles.is_empty() { Notice::Retried } else { Notice::NotRetried })
+            let retried = admin.retry(&selector.clone().with_failing(), reason, |_| ()).await?;
+            Ok(if !retried.obstacles.is_empty() {
+                Notice::NotRetried
+            } else if retried.requested == 0 && retried.already_due > 0 {
+                Notice::AlreadyDue
+            } else {
+                Notice::Retried
+            })
         }
         (Action::Dismiss, _, Some(_)) => {
             let count = admin.dismiss_selected(selector, reason, |_| ()).await?;
@@ -165,10 +176,12 @@ async fn perform<DB: Backend>(admin: &Admin<DB>, command: &Command) -> Result<No
             Ok(if count == 0 { Notice::NotRetired } else { Notice::Retired })
         }
         (Action::Trigger, Some(lease), job) => {
-            admin.trigger(lease, job, reason).await.and(Ok(Notice::Requested))
+            let before = admin.lease(lease).await?;
+            Ok(requested(&admin.trigger(lease, job, reason).await?, before))
         }
         (Action::Rerun, Some(lease), job) => {
-            admin.rerun(lease, job, key, reason).await.and(Ok(Notice::Requested))
+            let before = admin.lease(lease).await?;
+            Ok(requested(&admin.rerun(lease, job, key, reason).await?, before))
         }
         (Action::Revoke, Some(lease), _) => match admin.revoke(lease, REVOKE_WAIT, reason).await? {
             Revocation::Complete { .. } => Ok(Notice::Revoked),
@@ -176,4 +189,11 @@ async fn perform<DB: Backend>(admin: &Admin<DB>, command: &Command) -> Result<No
         },
         _ => Err(Error::new(ErrorKind::Config, "this action needs a lease or a job")),
     }
+}
+
+fn requested(request: &Request, before: Option<LeaseReport>) -> Notice {
+    if before.is_some_and(|lease| lease.is_running(request)) {
+        return Notice::AlreadyRunning;
+    }
+    Notice::Requested
 }

@@ -248,6 +248,9 @@ named! {
         /// It is not unfinished, but waits for its backoff or is postponed. Only
         /// [`with_dismissed`](crate::admin::Selector::with_dismissed) selects it.
         Waiting = "waiting",
+        /// It is not unfinished, but has failed and is still tried. Only
+        /// [`with_failing`](crate::admin::Selector::with_failing) selects it.
+        Failing = "failing",
     }
 }
 

@@ -11,6 +11,7 @@ mod cron;
 mod dashboard;
 mod dismissal;
 mod doctor;
+mod failing;
 mod incident;
 mod jobs;
 mod lost_commits;

@@ -61,7 +61,7 @@ async fn a_shell_can_run_the_advice() {
     const YEAR: Duration = Duration::from_hours(365 * 24);
     let long = "x".repeat(190);
     for name in ["billing", "Ann's $shop; *", "-7", &long] {
-        for work in [Work::every(YEAR, Duration::ZERO), Work::once(name)] {
+        for work in [Work::every(YEAR, Duration::ZERO), Work::once(name).max_attempts(3)] {
             let db = sqlite().await;
             let service = db.fence().await;
             let failing = |work: Work| {

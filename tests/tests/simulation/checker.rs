@@ -7,7 +7,10 @@ use std::{
 
 use fence_runtime::admin::Health;
 
-use crate::history::{End, Setup, TENANTS};
+use crate::{
+    ages::random::Signals,
+    history::{End, Setup, TENANTS},
+};
 
 pub const TTL: Duration = Duration::from_secs(3600);
 pub const POSTPONEMENT: Duration = Duration::from_secs(1800);
@@ -63,6 +66,8 @@ pub struct Facts {
     pub ever_listed: Vec<Listed>,
     pub dismissed: Vec<Listed>,
     pub health: [Option<Health>; TENANTS],
+    /// Empty unless the world notes them.
+    pub signals: Vec<Signals>,
     /// The tenant and key of each accepted request, and whether it is meant to repeat work.
     pub requests: Vec<(usize, String, bool)>,
     /// The tenant, and the times between which a gap may start.
@@ -248,7 +253,7 @@ impl Facts {
     }
 }
 
-fn has_time(spans: &[(usize, Period)], tenant: usize, time: i64) -> bool {
+pub fn has_time(spans: &[(usize, Period)], tenant: usize, time: i64) -> bool {
     spans.iter().any(|(of, (from, to))| *of == tenant && (*from..*to).contains(&time))
 }
 

@@ -6,6 +6,8 @@ pub const REPLICAS: usize = 2;
 pub const TENANTS: usize = 2;
 /// The job's names, in the order of its releases.
 pub const NAMES: [&str; 3] = ["bill", "invoice", "charge"];
+/// As `Setup::max_attempts`, it leaves that option out.
+pub const UNLIMITED: u32 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Schedule {
@@ -71,6 +73,8 @@ pub enum Op {
     ResumeJob,
     /// Of all that is listed, or of the nth row's first key if that is much.
     Retry(usize),
+    /// Of all required work that is failing.
+    RetryFailing,
     /// Of a tenant's work, or with 2 of all.
     DismissAll(usize),
     Trigger(usize),
@@ -209,6 +213,38 @@ pub fn random_with_delays(rng: &mut Rng) -> (Setup, Vec<Op>) {
         }
     }
     (setup, ops)
+}
+
+/// A random history of a required job, with stretches in which the same thing happens every few
+/// hours. Most have long periods, so that no later one reports the work.
+pub fn random_with_stalls(rng: &mut Rng) -> (Setup, Vec<Op>) {
+    let (random_setup, events) =
+        if rng.u8(..4) == 0 { random_with_delays(rng) } else { random(rng) };
+    let weekly = Schedule::Cron("0 2 * * MON", "UTC");
+    let setup = Setup {
+        schedule: rng.choice([weekly, weekly, random_setup.schedule]).unwrap(),
+        max_attempts: rng.choice([2, 9, UNLIMITED, UNLIMITED]).unwrap(),
+        required: Some(true),
+        concurrency: 1,
+        ..random_setup
+    };
+    let mut ops = vec![Op::Wait(2 * 1440)];
+    for op in events.into_iter().filter(|op| !op.is_rename()) {
+        if matches!(op, Op::Work(..)) && rng.u8(..3) == 0 {
+            ops.extend(stall(rng));
+        }
+        ops.push(op);
+    }
+    (setup, ops)
+}
+
+fn stall(rng: &mut Rng) -> Vec<Op> {
+    let tenant = rng.usize(..TENANTS);
+    let ends = [End::Postpones, End::ShutsDown, End::Crashes, End::Fails, End::IsPaused];
+    let work = Op::Work(rng.usize(..REPLICAS), rng.choice(ends).unwrap());
+    let actions = [Op::Wait(0), Op::RetryFailing, Op::Trigger(tenant), Op::Pause(tenant, true)];
+    let round = [Op::Wait(rng.u32(400..700)), work, rng.choice(actions).unwrap()];
+    [round.repeat(4), vec![Op::Pause(tenant, false)]].concat()
 }
 
 fn event(rng: &mut Rng, schedules: [Schedule; 3]) -> Option<Op> {

@@ -9,6 +9,7 @@
 #![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
 
 mod actions;
+mod ages;
 mod checker;
 mod clock;
 mod conflicts;
@@ -19,6 +20,7 @@ mod dismissal;
 mod documented;
 mod due_counts;
 mod endings;
+mod failing;
 mod faults;
 mod history;
 mod items;

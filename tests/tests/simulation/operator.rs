@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use fence_runtime::{
     ErrorKind,
-    admin::{CancelOutcome, Selector},
+    admin::{CancelOutcome, Selector, UnfinishedCause, UnfinishedQuery},
 };
 
 use crate::{
@@ -49,6 +49,7 @@ impl<D: Settable> World<D> {
                 let requests = listed.into_iter().map(|it| (it.tenant, it.key, false));
                 self.stage(|it| it.facts.requests.extend(requests));
             }
+            Op::RetryFailing => self.retry_failing().await,
             Op::Continue(nth) => {
                 let row = self.stage(|it| it.facts.dismissed.iter().nth_back(nth).cloned());
                 if let Some(Listed { tenant, key, .. }) = row {
@@ -136,6 +137,21 @@ impl<D: Settable> World<D> {
             _ => unreachable!("{op:?} is not an operator's"),
         }
         Ok(())
+    }
+
+    /// A key keeps each retry from starting all unfinished work too, which can be much.
+    async fn retry_failing(&self) {
+        let admin = self.admin();
+        let query = UnfinishedQuery::from(Selector::all().with_failing()).limit(1000);
+        let mut selected = admin.unfinished(&query).await.unwrap().work;
+        selected.retain(|it| it.cause == UnfinishedCause::Failing);
+        for work in selected {
+            let tenant = (0..TENANTS).find(|it| self.lease(*it).as_str() == work.lease).unwrap();
+            let selector = Selector::all().prefix(work.lease).key(&work.work_key).with_failing();
+            if admin.retry(&selector, "why", |_| ()).await.unwrap().requested > 0 {
+                self.stage(|it| it.facts.requests.push((tenant, work.work_key, false)));
+            }
+        }
     }
 
     pub async fn cancel(&self, tenant: usize, key: &str) -> CancelOutcome {

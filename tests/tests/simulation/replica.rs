@@ -15,7 +15,7 @@ use fence_tests::{
 use crate::{
     checker::{Facts, POSTPONEMENT, Run},
     clock::Settable,
-    history::{End, NAMES, REPLICAS, Schedule, Setup, TENANTS},
+    history::{End, NAMES, REPLICAS, Schedule, Setup, TENANTS, UNLIMITED},
     world::{World, seconds},
 };
 
@@ -52,7 +52,7 @@ impl Schedule {
     }
 
     /// As the status shows it.
-    fn text(self) -> String {
+    pub fn text(self) -> String {
         let hours = |it| if it % 24 == 0 { format!("{}d", it / 24) } else { format!("{it}h") };
         match self {
             Self::Cron(expression, zone) => format!("{expression} {zone}"),
@@ -162,8 +162,10 @@ impl<D: Settable> World<D> {
                             }
                         })
                     });
-                let work =
-                    schedule.work().catch_up(setup.catch_up).max_attempts(setup.max_attempts);
+                let mut work = schedule.work().catch_up(setup.catch_up);
+                if setup.max_attempts != UNLIMITED {
+                    work = work.max_attempts(setup.max_attempts);
+                }
                 let work =
                     required.into_iter().fold(work.starts(starts).delay(delay), Work::required);
                 let former = NAMES.into_iter().take_while(|it| declares && *it != job_name);

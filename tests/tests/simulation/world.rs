@@ -44,6 +44,8 @@ pub struct World<D: Settable> {
     pub generation: i64,
     pub stage: Arc<Mutex<Option<Stage>>>,
     pub hangs: Arc<Notify>,
+    /// Whether it reads the gauges after each operation, which takes time.
+    pub notes_signals: bool,
     plays: u32,
 }
 
@@ -79,6 +81,7 @@ impl<D: Settable> World<D> {
             generation: 0,
             stage,
             hangs,
+            notes_signals: false,
             plays: 0,
         };
         world.pass(0).await;
@@ -183,7 +186,9 @@ impl<D: Settable> World<D> {
             ensure!(self.stage(|it| it.facts.listed.is_empty()), "dismissed work is still listed");
             self.check_recovery((start, end)).await?;
         }
-        Ok(self.stage(|it| it.facts.clone()))
+        let facts = self.stage(|it| it.facts.clone());
+        facts.check_signals()?;
+        Ok(facts)
     }
 
     async fn reset(&mut self, setup: Setup) {
@@ -240,6 +245,9 @@ impl<D: Settable> World<D> {
         self.pass(1).await;
         let (runs, requests) = self.stage(|it| (it.facts.runs.len(), it.facts.requests.len()));
         self.act(op).await?;
+        if self.notes_signals {
+            self.note_signals().await;
+        }
         self.stage(|Stage { facts, .. }| {
             // The key of an extra run is random.
             let key = |key: &str| key.split('/').next().unwrap().to_owned();

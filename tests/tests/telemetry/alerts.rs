@@ -73,8 +73,31 @@ fn cases() -> Vec<Value> {
             cases.push(case(alert, &series, values, &minutes));
         }
     }
+    cases.extend(after_a_day());
     cases.push(shards_alert_separately());
     cases
+}
+
+fn after_a_day() -> Vec<Value> {
+    let age = r#"fence_job_oldest_work_age_seconds{job_name="bill"}"#;
+    let paused = r#"fence_job_paused{job_name="bill"}"#;
+    vec![
+        // It is a day old at minute 10, a scrape is missed at minute 20, and it is done at 31.
+        case(
+            "FenceWorkOld",
+            age,
+            "85800+60x19 stale 87060+60x9 0+0x9",
+            &[(5, false), (15, true), (20, true), (30, true), (35, false)],
+        ),
+        // The pause begins at minute 10, and the dashboard restarts at minute 700.
+        case(
+            "FenceJobPaused",
+            paused,
+            "0+0x9 1+0x689 stale _x3 1+0x795 0+0x9",
+            &[(1445, false), (1455, true), (1505, false)],
+        ),
+        case("FenceJobPaused", paused, "1+0x1000 0+0x9 1+0x1000", &[(1445, false), (2000, false)]),
+    ]
 }
 
 /// The dashboard of `eu` stops, and a job is overdue on `us`.

@@ -10,13 +10,15 @@ use crate::{backend::Columns, plan::rows::WorkRow};
 
 pub(crate) struct FailedWork {
     pub(crate) row: WorkRow,
+    /// While it is running, that of its lease's previous run, which may have been of other work.
     pub(crate) error: String,
+    pub(crate) is_running: bool,
     pub(crate) retry_at: Option<i64>,
     /// When the next occurrence of its schedule may start.
     pub(crate) next_start: Option<i64>,
 }
 
-/// Whether `w` can be its job's latest failure. `outcome` is [`Work::outcome`].
+/// Whether `w` can be its job's latest failure. `outcome` is [`Work::last_error`].
 pub(super) fn is_failure(outcome: &str) -> String {
     format!(
         "w.attempts > 0 AND (w.required = 1 OR ({IS_RETIRED}) IS NOT TRUE) \
@@ -33,7 +35,8 @@ pub(crate) fn of_jobs<P: Sql>(
     times: Option<&[i64]>,
     limit: usize,
 ) -> Select<P, FailedWork> {
-    let Work { outcome, retry_at, .. } = health::of_work::<P>(tables, clock);
+    let Work { last_error: outcome, retry_at, is_running, .. } =
+        health::of_work::<P>(tables, clock);
     let from = health::work::<P>(tables, clock);
     let mut scope = filter.scope::<P>(tables, clock, "w");
     if let Some(times) = times {
@@ -50,7 +53,8 @@ pub(crate) fn of_jobs<P: Sql>(
     let next_start =
         format!("CASE WHEN s.state = 'active' THEN {} END", delays::next_start::<P>(tables, clock));
     let sql = format!(
-        "SELECT {}, {outcome} AS outcome, {retry_at} AS retry_at, {} AS next_start FROM {from} \
+        "SELECT {}, {outcome} AS outcome, {retry_at} AS retry_at, {} AS next_start, \
+            CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running FROM {from} \
          JOIN ({ranked}) r ON r.lease_name = w.lease_name AND r.work_key = w.work_key \
          WHERE r.place = 1 LIMIT {limit}",
         WorkRow::selected(),
@@ -62,6 +66,7 @@ pub(crate) fn of_jobs<P: Sql>(
             Ok(FailedWork {
                 row: WorkRow::decode(row)?,
                 error: row.opt_text("outcome")?.unwrap_or_default(),
+                is_running: row.int("is_running")? != 0,
                 retry_at: row.opt_int("retry_at")?,
                 next_start: row.opt_int("next_start")?,
             })

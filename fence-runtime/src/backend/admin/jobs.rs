@@ -29,6 +29,8 @@ pub(crate) struct JobPart {
     pub(crate) requested_at: Option<i64>,
     pub(crate) next_at: Option<i64>,
     pub(crate) succeeded_at: Option<i64>,
+    /// See [`health::age`]. It can be in the future.
+    pub(crate) due_since: Option<i64>,
     /// The latest change of work that has failed.
     pub(crate) failed_at: Option<i64>,
     /// Of the failing leases that belong to no job, the one that was acquired last.
@@ -37,7 +39,7 @@ pub(crate) struct JobPart {
 
 const COLUMNS: &str = "health leases schedules retired with_pause late unfinished open_work \
                        valid_schedules conflicts requests requested_at next_at succeeded_at \
-                       unfinished_leases failed_at";
+                       unfinished_leases due_since failed_at";
 
 fn select<P: Sql>(job: &str, known: &[(&str, &str)], rest: &str) -> Select<P, JobPart> {
     let value = |name: &str| known.iter().find(|it| it.0 == name).map_or("NULL", |it| it.1);
@@ -66,6 +68,7 @@ fn decode<P: Sql>(row: &Row<P>) -> Result<JobPart, sqlx::Error> {
         requested_at: row.opt_int("requested_at")?,
         next_at: row.opt_int("next_at")?,
         succeeded_at: row.opt_int("succeeded_at")?.filter(|at| *at > 0),
+        due_since: row.opt_int("due_since")?,
         failed_at: row.opt_int("failed_at")?,
         failed_lease: row.opt_text("failed_lease")?,
     })
@@ -93,6 +96,7 @@ pub(crate) fn parts<P: Sql>(
             ),
             ("retired", &format!("COUNT(CASE WHEN {IS_RETIRED} THEN 1 END)")),
             ("next_at", &format!("MIN(CASE WHEN s.state = 'active' THEN {} END)", next_run(clock))),
+            ("due_since", &format!("MIN({})", health::age::next_period_since(clock))),
             (
                 "succeeded_at",
                 &format!(
@@ -152,7 +156,7 @@ fn notable<P: Sql>(
     let schedules = format!(
         "SELECT s.lease_name AS lease_name, s.job AS job, {of_schedule} AS health, \
             {} AS with_pause, {} AS late, 0 AS unfinished, 0 AS open_work, \
-            {no_time} AS retry, {no_time} AS failed_at \
+            {no_time} AS retry, {no_time} AS failed_at, {no_time} AS due_since \
          FROM {} WHERE {} AND ({} OR l.paused IS NOT NULL)",
         has_pause("s"),
         flag(&format!("{of_schedule} = {}", Health::Overdue as u8)),
@@ -160,10 +164,11 @@ fn notable<P: Sql>(
         filter.scope::<P>(tables, clock, "s"),
         health::is_notable_schedule::<P>(tables, clock),
     );
-    let Work { is_listed, is_delayed, is_overdue, retry_at, health, outcome, .. } =
+    let Work { is_listed, is_delayed, is_overdue, retry_at, health, last_error, .. } =
         health::of_work::<P>(tables, clock);
     let waits_until = delays::waits_until(clock);
-    let is_failure = failures::is_failure(&outcome);
+    let is_failure = failures::is_failure(&last_error);
+    let due_since = health::age::work_since::<P>(tables, clock);
     // Grouped here, because MySQL copies the rows of a union into a temporary table.
     let work = format!(
         "SELECT w.lease_name, w.job, MIN({health}), MAX({}), MAX({}), \
@@ -173,7 +178,7 @@ fn notable<P: Sql>(
                 THEN 1 END), \
             MIN(CASE WHEN w.ordinal IS NOT NULL AND s.state = 'active' \
                 OR w.kind IN ('once', 'continuous') AND {is_delayed} THEN {retry_at} END), \
-            MAX(CASE WHEN {is_failure} THEN w.updated_at END) \
+            MAX(CASE WHEN {is_failure} THEN w.updated_at END), MIN({due_since}) \
          FROM {} WHERE {} AND {} GROUP BY w.lease_name, w.job",
         has_pause("w"),
         flag(&is_overdue),
@@ -184,7 +189,8 @@ fn notable<P: Sql>(
     let leases = format!(
         "SELECT u.job AS job, MIN(u.health) AS health, MAX(u.with_pause) AS with_pause, \
             MAX(u.late) AS late, SUM(u.unfinished) AS unfinished, \
-            SUM(u.open_work) AS open_work, MIN(u.retry) AS retry, MAX(u.failed_at) AS failed_at \
+            SUM(u.open_work) AS open_work, MIN(u.retry) AS retry, MAX(u.failed_at) AS failed_at, \
+            MIN(u.due_since) AS due_since \
          FROM ({schedules} UNION ALL {work}) u GROUP BY u.lease_name, u.job"
     );
     select(
@@ -201,6 +207,7 @@ fn notable<P: Sql>(
             ),
             ("open_work", "SUM(j.open_work)"),
             ("next_at", "MIN(j.retry)"),
+            ("due_since", "MIN(j.due_since)"),
             ("failed_at", "MAX(j.failed_at)"),
         ],
         &format!("({leases}) j GROUP BY j.job, j.health LIMIT {}", limit * Health::ALL.len()),

@@ -14,6 +14,7 @@ use crate::error::{Error, ErrorKind};
 pub(crate) mod actions;
 pub(crate) mod conflicts;
 mod delays;
+pub(crate) mod failing;
 pub(crate) mod failures;
 #[cfg(feature = "cli")]
 pub(crate) mod floors;

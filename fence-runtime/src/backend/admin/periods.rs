@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use self::KeyState::{Done, Failed, Running, Unfinished};
+use self::KeyState::{Done, Failed, Running, Unfinished, Waiting};
 use super::{
     Row, Select, Sql, Tables, delays,
     health::{self, Clock, Work, is_shown},
@@ -34,11 +34,12 @@ pub(crate) enum KeyState {
     Running,
     Failed,
     Unfinished,
+    Waiting,
 }
 
 fn decode<P: Sql>(row: &Row<P>) -> Result<KeyCount, sqlx::Error> {
     let number = row.int("state")?;
-    let state = [Running, Failed, Unfinished].into_iter().find(|it| *it as i64 == number);
+    let state = [Running, Failed, Unfinished, Waiting].into_iter().find(|it| *it as i64 == number);
     Ok(KeyCount {
         key: row.text("first_key")?,
         last_key: row.text("last_key")?,
@@ -92,8 +93,8 @@ pub(crate) fn keys<P: Sql>(
     first: &str,
 ) -> [Select<P, KeyCount>; 2] {
     let (schedules, first) = (tables.schedules(), P::key(first));
-    let [done, running, failed, unfinished] =
-        [Done, Running, Failed, Unfinished].map(|it| it as u8);
+    let [done, running, failed, unfinished, waiting] =
+        [Done, Running, Failed, Unfinished, Waiting].map(|it| it as u8);
     // The limit keeps the subquery from running once for each record.
     let completed = format!(
         "SELECT d.work_key AS first_key, d.work_key AS last_key, j.shared AS schedule, \
@@ -109,14 +110,15 @@ pub(crate) fn keys<P: Sql>(
         tables.done()
     );
     let Work { is_running, is_listed, .. } = health::of_work::<P>(tables, clock);
+    let is_waiting = format!("w.state = 'waiting' AND {} IS NULL", delays::waits_until(clock));
     let open = format!(
         "SELECT a.first_key AS first_key, a.last_key AS last_key, NULL AS schedule, \
             a.state AS state, COUNT(*) AS n \
          FROM (SELECT w.work_key AS first_key, w.last_key AS last_key, \
                 CASE WHEN {is_running} THEN {running} WHEN {is_listed} THEN {unfinished} \
-                    ELSE {failed} END AS state \
+                    WHEN w.attempts > 0 THEN {failed} ELSE {waiting} END AS state \
             FROM {} WHERE {} AND w.last_key >= {first} AND w.completion_key = w.work_key \
-            AND (w.attempts > 0 OR {is_listed}) AND {}) a \
+            AND (w.attempts > 0 OR {is_listed} OR {is_waiting}) AND {}) a \
          GROUP BY a.first_key, a.last_key, a.state",
         health::work::<P>(tables, clock),
         filter.scope::<P>(tables, clock, "w"),

@@ -37,6 +37,8 @@ pub(crate) struct Filter {
     /// Adds cancelled work, dismissed work with steps, and work that waits for a delay, if the
     /// filter names its lease and its whole key.
     pub(crate) with_dismissed: bool,
+    /// Adds required work that is failing.
+    pub(crate) with_failing: bool,
 }
 
 /// A row's lease and work key.
@@ -96,9 +98,26 @@ impl Filter {
         keys.chain(at).collect()
     }
 
-    /// To follow `FROM`.
+    /// Whether `w` is selected only because of `with_failing`.
+    pub(super) fn is_failing<P: Sql>(&self, tables: &Tables, clock: &Clock) -> String {
+        if !self.with_failing {
+            return "1 = 0".to_owned();
+        }
+        let Work { is_retriable, is_delayed, .. } = health::of_work::<P>(tables, clock);
+        match self.named_key() {
+            Some(key) => {
+                format!("({is_retriable} AND NOT (w.work_key = {} AND {is_delayed}))", P::key(key))
+            }
+            None => is_retriable,
+        }
+    }
+
+    /// The selected work, to follow `FROM`.
     pub(super) fn rows<P: Sql>(&self, tables: &Tables, clock: &Clock) -> String {
-        let Work { is_listed, is_running, is_delayed, .. } = health::of_work::<P>(tables, clock);
+        let Work { mut is_listed, is_delayed, .. } = health::of_work::<P>(tables, clock);
+        if self.with_failing {
+            is_listed = format!("({is_listed} OR {})", self.is_failing::<P>(tables, clock));
+        }
         let mut is_selected = format!("{is_listed} AND {}", is_shown(tables));
         if let Some(key) = self.named_key() {
             is_selected = format!(
@@ -109,6 +128,17 @@ impl Filter {
                 is_not_done(tables)
             );
         }
+        self.rows_where::<P>(tables, clock, &is_selected)
+    }
+
+    /// The work that passes the filters and this test, to follow `FROM`.
+    pub(super) fn rows_where<P: Sql>(
+        &self,
+        tables: &Tables,
+        clock: &Clock,
+        is_selected: &str,
+    ) -> String {
+        let is_running = health::of_work::<P>(tables, clock).is_running;
         let as_of = self.as_of.map(|time| format!(" AND w.updated_at <= {time}"));
         let is_range =
             self.is_range.map(|it| if it { " AND w.units > 1" } else { " AND w.units <= 1" });
@@ -194,11 +224,15 @@ pub(crate) fn page<P: Sql>(
     after: Option<&Position>,
     limit: usize,
 ) -> Select<P, UnfinishedRow> {
-    let Work { outcome, is_delayed, is_listed, .. } = health::of_work::<P>(tables, clock);
+    let Work { outcome, last_error, is_delayed, is_listed, .. } =
+        health::of_work::<P>(tables, clock);
+    let is_failing = filter.is_failing::<P>(tables, clock);
     let sql = format!(
-        "SELECT {}, {outcome} AS outcome, {} AS obstacle, \
+        "SELECT {}, CASE WHEN {is_failing} THEN {last_error} ELSE {outcome} END AS outcome, \
+            {} AS obstacle, \
             CASE WHEN {is_delayed} THEN 1 ELSE 0 END AS is_delayed, \
             CASE WHEN {is_listed} THEN 1 ELSE 0 END AS is_listed, \
+            CASE WHEN {is_failing} THEN 1 ELSE 0 END AS is_failing, \
             CASE WHEN {IS_FROM_ABSENCE} THEN 1 ELSE 0 END AS is_from_absence FROM {}{} \
          ORDER BY w.lease_name, w.work_key LIMIT {limit}",
         WorkRow::selected(),
@@ -212,6 +246,7 @@ pub(crate) fn page<P: Sql>(
             let (work, obstacle) = (WorkRow::decode(row)?, health::decode_obstacle(row)?);
             let is_delayed = row.int("is_delayed")? != 0;
             let cause = match work.cause {
+                _ if row.int("is_failing")? != 0 => UnfinishedCause::Failing,
                 _ if is_delayed && row.int("is_listed")? == 0 => UnfinishedCause::Waiting,
                 _ if row.int("is_from_absence")? != 0 => UnfinishedCause::WhileRetired,
                 Some(cause) => cause,
@@ -224,16 +259,18 @@ pub(crate) fn page<P: Sql>(
 }
 
 /// The number of pending retries, of those with an obstacle, and of those that are running or wait
-/// for their backoff.
+/// for their backoff. `with_unlisted` includes the retries of work that is not unfinished.
 pub(crate) fn pending_retries<P: Sql>(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
+    with_unlisted: bool,
 ) -> Select<P, [u64; 3]> {
     let Work { is_running, is_delayed, .. } = health::of_work::<P>(tables, clock);
     let is_retry = match filter.named_key() {
         Some(key) => format!("w.work_key = {}", P::key(key)),
-        None => "w.request_kind = 'retry'".to_owned(),
+        None if with_unlisted => "w.request_kind = 'retry'".to_owned(),
+        None => "w.request_kind = 'retry' AND w.cause IS NOT NULL".to_owned(),
     };
     let sql = format!(
         "SELECT COUNT(*) AS pending, COUNT(NULLIF({}, -1)) AS blocked, \

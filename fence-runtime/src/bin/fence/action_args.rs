@@ -8,7 +8,7 @@ use crate::{args::WorkFilter, help::help_text, time::parse_duration};
 
 #[derive(Subcommand)]
 pub(crate) enum JobAction {
-    /// Run unfinished work again; what is done is never repeated
+    /// Run unfinished or failing work; what is done is never repeated
     #[command(after_long_help = help_text!("retry", "filters"))]
     Retry(RetryArgs),
     /// Close unfinished work without running it

@@ -3,8 +3,8 @@
 use fence_runtime::{
     ErrorKind, LeaseName, Revocation,
     admin::{
-        Health, LeaseReport, Obstacle, PastOccurrence, Request, Selector, StatusQuery,
-        UnfinishedQuery, UnfinishedWork, WorkAction,
+        LeaseReport, Obstacle, PastOccurrence, Request, Selector, StatusQuery, UnfinishedQuery,
+        UnfinishedWork, WorkAction,
     },
 };
 use jiff::tz::TimeZone;
@@ -156,22 +156,35 @@ fn show(fields: &[(&str, &str)]) {
 
 fn requested(request: &Request, before: &LeaseReport) -> Report {
     let Request { lease, job, kind, work_key, .. } = request;
-    let mut schedules = before.jobs.iter().filter(|it| it.job == *job && it.schedule.is_some());
+    let json = |is_running: bool| {
+        json!({
+            "lease": lease, "result": "requested", "request": request,
+            "already_running": is_running,
+        })
+    };
+    if before.is_running(request) {
+        let lines = [
+            format!("An earlier {kind} of {job} on {lease} is running, with work key {work_key}."),
+            "No further run follows. For another, repeat this command after it has ended.".into(),
+        ];
+        return Report::new(lines, json(true));
+    }
+    let schedule = before.jobs.iter().find(|it| it.job == *job && it.schedule.is_some());
+    let cause = schedule.and_then(|it| it.cause.as_deref()).unwrap_or_default();
     if before.lease.as_ref().is_some_and(|it| it.paused.is_some()) {
         log("warning: the lease is paused, so the request waits for `fence resume`");
-    } else if let Some(obstacle) = schedules.find_map(|it| it.obstacle) {
+    } else if let Some(obstacle) = schedule.and_then(|it| it.obstacle) {
         log(&format!("warning: the request {}", obstacle.advice()));
-    } else if before.health == Health::Overdue {
+    } else if cause.starts_with("not started: no replica") {
         log("warning: the lease is overdue; check that a replica is running");
     }
-    let is_continuous =
-        before.jobs.iter().any(|it| it.job == *job && it.schedule.as_deref() == Some("continuous"));
+    let is_continuous = schedule.is_some_and(|it| it.schedule.as_deref() == Some("continuous"));
     let key = if is_continuous { String::new() } else { format!(", with work key {work_key}") };
     let lines = [
         format!("Requested a {kind} of {job} on {lease}{key}."),
         format!("{WHO_STARTS} `fence history` shows the result."),
     ];
-    Report::new(lines, json!({ "lease": lease, "result": "requested", "request": request }))
+    Report::new(lines, json(false))
 }
 
 pub(crate) fn revoked(lease: &str, revocation: Revocation) -> Report {

@@ -1,5 +1,7 @@
 //! `jobs`.
 
+use std::time::Duration;
+
 use fence_runtime::admin::{Failure, Health, JobSummary, JobsPage, Selector};
 use jiff::tz::TimeZone;
 use serde_json::json;
@@ -11,7 +13,7 @@ use crate::{
     output::{Report, count, shorten, table},
     status::NO_SCHEDULES,
     suggest::{known_job, known_prefix},
-    time::Clock,
+    time::{Clock, duration},
 };
 
 pub(crate) async fn run(admin: &AnyAdmin, args: JobsArgs, zone: &TimeZone) -> Result<Report> {
@@ -45,10 +47,14 @@ pub(crate) fn lines(page: &JobsPage, zone: &TimeZone) -> Vec<String> {
     lines
 }
 
+/// Younger work is normal, so its age is left out.
+const NOTABLE_AGE: Duration = Duration::from_hours(1);
+
 fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
     let parts = job.parts().into_iter().filter(|it| it.leases > 0);
     let health = parts.map(|it| format!("{} {}", it.leases, it.word));
     let requests = count(job.requests as usize, "request");
+    let age = job.oldest_work_since.and_then(|since| clock.now.duration_since(since).ok());
     let details = [
         (job.conflicts > 0)
             .then(|| "conflict: two names are in use, see `fence status`".to_owned()),
@@ -56,6 +62,8 @@ fn row(job: &JobSummary, clock: &Clock<'_>) -> [String; 7] {
         // An invalid job has no attempt that could have failed.
         (job.failing > 0 && job.latest_failure.is_none())
             .then(|| "`fence status` shows the cause".to_owned()),
+        age.filter(|age| *age >= NOTABLE_AGE)
+            .map(|age| format!("required work without progress for {}", duration(age))),
         job.pause.as_ref().map(|reason| format!("paused: {reason}")),
         (job.pause.is_none() && job.with_pause > job.paused)
             .then(|| format!("{} paused", job.with_pause)),

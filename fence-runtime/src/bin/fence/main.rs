@@ -23,6 +23,7 @@ mod pause;
 mod prompt;
 mod raise_floor;
 mod retire;
+mod retry;
 mod setup;
 mod status;
 mod suggest;
@@ -117,7 +118,7 @@ async fn run(Cli { command, global }: Cli) -> Result<Exit> {
 
 async fn act(admin: &AnyAdmin, action: &JobAction, zone: &TimeZone) -> Result<Report> {
     match action {
-        JobAction::Retry(args) => bulk::retry(admin, args, zone).await,
+        JobAction::Retry(args) => retry::run(admin, args, zone).await,
         JobAction::Dismiss { work, work_key, grace } => {
             let admin = &each!(map admin, it => it.with_grace_period(*grace));
             bulk::dismiss(admin, work, work_key.as_deref(), zone).await

@@ -127,6 +127,12 @@ fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
     let error = job.and_then(|job| job.last_error.clone());
     // Postponed work has that as its cause, as long as it waits.
     let is_error = |outcome: &String| outcome != "succeeded" && outcome != "postponed";
+    // The start of a retry clears the error of its work, but not that of its lease.
+    let outcome = match outcome.filter(is_error) {
+        Some(_) if held.is_some() && report.health > Health::Failing => None,
+        Some(outcome) if held.is_some() => Some(format!("last run {outcome}")),
+        outcome => outcome,
+    };
     let parts = [
         blockers(report).map(|sessions| format!("blocked by {sessions}")),
         job.filter(|job| job.retired).map(|job| format!("{} is retired", job.job)),
@@ -139,7 +145,7 @@ fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
         job.filter(|job| job.cause.is_none())
             .and_then(|job| job.given_up.clone())
             .filter(|key| !key.is_empty()),
-        error.or(outcome.filter(|it| held.is_none() && is_error(it))),
+        error.or(outcome),
     ];
     Vec::from_iter(parts.into_iter().flatten()).join("; ")
 }

@@ -67,7 +67,7 @@ pub(crate) async fn list(
     zone: &TimeZone,
 ) -> Result<(Report, UnfinishedSummary)> {
     let summary = call!(admin, unfinished_summary(selector))?;
-    let UnfinishedSummary { now, total, errors, obstacles, .. } = &summary;
+    let UnfinishedSummary { now, total, failing, errors, obstacles, .. } = &summary;
     let mut query = UnfinishedQuery::from(selector.clone()).known_total(*total);
     let mut work = Vec::new();
     let has_more = loop {
@@ -93,14 +93,13 @@ pub(crate) async fn list(
         let rows = work.iter().map(|it| row(it, &Clock { now: *now, zone }));
         lines = table([header.map(String::from)].into_iter().chain(rows));
         lines.extend(has_more.then(|| "…".to_owned()));
-        let is_waiting = errors.iter().all(|it| it.cause == UnfinishedCause::Waiting);
-        let state = if is_waiting { "waiting" } else { "unfinished" };
-        lines.extend([String::new(), format!("{} {state}:", units(*total))]);
+        lines.extend([String::new(), heading(&summary)]);
         lines.extend(groups(&summary));
         lines.extend(advice(obstacles));
     }
     let json = json!({
-        "total": total, "work": work, "more": has_more, "errors": errors, "obstacles": obstacles,
+        "total": total, "failing": failing, "work": work, "more": has_more, "errors": errors,
+        "obstacles": obstacles,
     });
     Ok((Report::new(lines, json), summary))
 }
@@ -108,6 +107,16 @@ pub(crate) async fn list(
 /// A line for each reason why no scheduler would run a retry.
 pub(crate) fn advice(obstacles: &BTreeMap<Obstacle, u64>) -> impl Iterator<Item = String> {
     obstacles.iter().map(|(it, count)| format!("{} {}.", units(*count), it.advice()))
+}
+
+fn heading(UnfinishedSummary { total, failing, errors, .. }: &UnfinishedSummary) -> String {
+    let is_waiting = errors.iter().all(|it| it.cause == UnfinishedCause::Waiting);
+    match total - failing {
+        0 => format!("{} failing:", units(*failing)),
+        others if *failing > 0 => format!("{} unfinished, and {failing} failing:", units(others)),
+        others if is_waiting => format!("{} waiting:", units(others)),
+        others => format!("{} unfinished:", units(others)),
+    }
 }
 
 fn groups(UnfinishedSummary { total, errors, .. }: &UnfinishedSummary) -> Vec<String> {

@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use fence_runtime::{ErrorKind, admin::Selector};
+use fence_runtime::{
+    ErrorKind,
+    admin::{AwaitedWork, Selector},
+};
 use tokio::time::sleep;
 
 use crate::{
@@ -22,13 +25,14 @@ const WARN_AFTER: Duration = Duration::from_secs(15);
 pub(crate) async fn wait(
     admin: &AnyAdmin,
     selector: &Selector,
+    failing: &mut AwaitedWork,
     total: u64,
     timeout: Duration,
 ) -> Result<u64> {
     let (mut progress, mut delay) = (Progress::new("retrying", total), Duration::from_millis(50));
     let (mut pending, mut advanced, mut has_warned) = (total, Instant::now(), false);
     loop {
-        let problem = match call!(admin, pending_retries(selector)) {
+        let problem = match call!(admin, pending_attempts(selector, failing)) {
             Ok(now) if now.total == now.blocked => return Ok(now.total),
             Ok(now) => {
                 if std::mem::replace(&mut pending, now.total) > now.total || now.active > 0 {

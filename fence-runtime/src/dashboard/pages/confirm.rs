@@ -139,13 +139,14 @@ fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
             @if let Some(work) = &facts.work {
                 dt { "Unfinished" }
                 dd {
-                    (count(work.total))
+                    (count(work.total - work.failing))
                     @if action == Action::Dismiss {
                         @let time = work.now.duration_since(UNIX_EPOCH).unwrap_or_default();
                         input type="hidden" name="as_of" value=(time.as_micros());
                     }
-                    input type="hidden" name="shown" value=(work.total);
+                    input type="hidden" name="shown" value=(work.total - work.failing);
                 }
+                @if work.failing > 0 { dt { "Failing" } dd { (count(work.failing)) } }
             }
         }
     }
@@ -171,7 +172,8 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
         ),
         Action::Retry => (
             "Retry this work?",
-            "The schedulers run the selected units in turn. Nothing that is done runs again.",
+            "The schedulers run the selected units in turn, and failing ones without their \
+             backoff. Nothing that is done runs again.",
         ),
         Action::Dismiss => (
             "Dismiss this work?",

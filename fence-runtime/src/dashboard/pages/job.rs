@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::{
     Page, Refresh, View,
-    format::{count, last_success, name, relative},
+    format::{count, duration, last_success, name, relative},
     jobs, periods,
     widgets::{action_label, errors, failure_text, obstacles, sentence, tiles},
 };
@@ -17,16 +17,20 @@ use crate::{
     plan::rows::CONTINUOUS,
 };
 
-/// `late` has the job's entries on some of the leases where it needs attention.
-pub(crate) fn page(
-    view: View<'_>,
-    job: &str,
-    page: &JobsPage,
-    periods: &RecentPeriods,
-    work: &UnfinishedSummary,
-    late: &[JobStatus],
-    lease_to_trigger: Option<&str>,
-) -> Page {
+/// What the page shows.
+pub(crate) struct Facts {
+    pub(crate) jobs: JobsPage,
+    pub(crate) periods: RecentPeriods,
+    pub(crate) work: UnfinishedSummary,
+    /// The failing units that a retry would select.
+    pub(crate) failing: u64,
+    /// The job's entries on some of the leases where it needs attention.
+    pub(crate) late: Vec<JobStatus>,
+    pub(crate) lease_to_trigger: Option<String>,
+}
+
+pub(crate) fn page(view: View<'_>, job: &str, facts: &Facts) -> Page {
+    let Facts { jobs: page, periods, work, late, lease_to_trigger, .. } = facts;
     let summary = page.jobs.first();
     let pause = summary.and_then(|it| it.pause.as_ref());
     let button = |action: Action| view.action(action, Link::job(job), action_label(action));
@@ -34,7 +38,7 @@ pub(crate) fn page(
     // A replica that still runs the job would revive it.
     let seems_removed = late.iter().any(|it| it.actions.contains(&WorkAction::Retire));
     // A continuous job has this button beside its failure.
-    let to_trigger = lease_to_trigger.filter(|_| !is_continuous(periods));
+    let to_trigger = lease_to_trigger.as_deref().filter(|_| !is_continuous(periods));
     let main = html! {
         .row {
             h1 { (name(job)) }
@@ -61,8 +65,9 @@ pub(crate) fn page(
             (periods::section(view, job, periods, summary.map_or(0, |it| it.leases - it.retired)))
         }
         @if work.total > 0 || view.link.key.is_some() { (unfinished(view, job, work)) }
+        @if facts.failing > 0 { (failing(view, job, facts.failing)) }
         @match summary {
-            Some(summary) => { (facts(page, summary, periods)) }
+            Some(summary) => { (overview(page, summary, periods)) }
             None => { p.callout.plain { "It has no schedule and no unfinished work." } }
         }
     };
@@ -121,6 +126,18 @@ fn unfinished(view: View<'_>, job: &str, work: &UnfinishedSummary) -> Markup {
     }
 }
 
+fn failing(view: View<'_>, job: &str, units: u64) -> Markup {
+    let selected = Link { key: view.link.key.clone(), ..Link::job(job) };
+    html! {
+        section.card #failing {
+            header.row {
+                h2 { "Required work that is failing: " span.figure.bad { (count(units)) } }
+                .row.end { (view.action(Action::Retry, selected, action_label(Action::Retry))) }
+            }
+        }
+    }
+}
+
 fn is_continuous(periods: &RecentPeriods) -> bool {
     periods.schedule.as_deref() == Some(CONTINUOUS)
 }
@@ -131,7 +148,17 @@ fn delay_text(periods: &RecentPeriods) -> Option<String> {
     Some(format!("delay {up_to}{}", delay::describe(*delays.end())))
 }
 
-fn facts(page: &JobsPage, job: &JobSummary, periods: &RecentPeriods) -> Markup {
+fn oldest_work(page: &JobsPage, job: &JobSummary) -> Markup {
+    html! {
+        @match (page.oldest_work_age(job), job.oldest_work_since) {
+            (Some(age), Some(_)) => { (duration(age)) small { "without progress" } }
+            (Some(_), None) => { span.muted { "none is due" } }
+            (None, _) => { span.muted { "unknown" } small { "needs SELECT on fenced_job_steps" } }
+        }
+    }
+}
+
+fn overview(page: &JobsPage, job: &JobSummary, periods: &RecentPeriods) -> Markup {
     let parts = job.parts();
     html! {
         (tiles(&Link::leases(job.job.as_deref()), false, job.leases, job.with_pause, &parts))
@@ -145,6 +172,7 @@ fn facts(page: &JobsPage, job: &JobSummary, periods: &RecentPeriods) -> Markup {
                 } }
                 div { dt { "Last success" } dd { (last_success(job, page.now)) } }
                 div { dt { "Next run" } dd { (jobs::next_run(page, job)) } }
+                div #age { dt { "Oldest required work" } dd { (oldest_work(page, job)) } }
                 div { dt { "Pending requests" } dd {
                     (count(job.requests))
                     @if let Some(time) = job.oldest_request {

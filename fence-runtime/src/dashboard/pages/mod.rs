@@ -122,6 +122,11 @@ fn notice(notice: Notice) -> (&'static str, &'static str) {
         Notice::Paused => ("held", "The lease was paused."),
         Notice::Resumed => ("good", "The lease was resumed."),
         Notice::Requested => ("busy", "The run was requested."),
+        Notice::AlreadyRunning => (
+            "warn",
+            "An earlier request for this run has already started, so no further run follows. \
+             Repeat the action after that run has ended.",
+        ),
         Notice::Revoked => ("good", "The lease was revoked. Its old holder can no longer commit."),
         Notice::Draining => (
             "warn",
@@ -132,6 +137,7 @@ fn notice(notice: Notice) -> (&'static str, &'static str) {
         Notice::JobPaused => ("held", "The pause has begun. Runs in progress are told to stop."),
         Notice::JobResumed => ("good", "The pause has ended. Other pauses stay."),
         Notice::Retried => ("busy", "The retries were requested."),
+        Notice::AlreadyDue => ("busy", "The next attempts are already running or due."),
         Notice::NotRetried => ("warn", "No scheduler can run some of the retries now."),
         Notice::Dismissed => ("good", "The work was dismissed."),
         Notice::Cancelled => ("good", "The work was cancelled. No write of it commits any more."),

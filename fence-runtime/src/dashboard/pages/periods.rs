@@ -12,11 +12,16 @@ const HEIGHT: u64 = 120;
 /// A single lease among thousands must still be visible.
 const LEAST_HEIGHT: u64 = 4;
 /// The tone and the name of each part, from the top.
-const PARTS: [(&str, &str); 4] =
-    [("bad", "unfinished"), ("warn", "failed"), ("busy", "running"), ("good", "done")];
+const PARTS: [(&str, &str); 5] = [
+    ("bad", "unfinished"),
+    ("warn", "failed"),
+    ("held", "waiting"),
+    ("busy", "running"),
+    ("good", "done"),
+];
 
 pub(super) fn section(view: View<'_>, job: &str, recent: &RecentPeriods, leases: u64) -> Markup {
-    let full = recent.periods.iter().map(PeriodCounts::total).fold(leases.max(1), u64::max);
+    let full = recent.periods.iter().map(PeriodCounts::with_waiting).fold(leases.max(1), u64::max);
     html! {
         section.card #periods {
             header.row {
@@ -34,8 +39,8 @@ pub(super) fn section(view: View<'_>, job: &str, recent: &RecentPeriods, leases:
 }
 
 fn bar(view: View<'_>, job: &str, period: &PeriodCounts, full: u64) -> Markup {
-    let PeriodCounts { work_key: key, done, running, failed, unfinished } = period;
-    let counts = [*unfinished, *failed, *running, *done];
+    let PeriodCounts { work_key: key, done, running, failed, unfinished, waiting } = period;
+    let counts = [*unfinished, *failed, *waiting, *running, *done];
     let heights = counts.map(|n| if n == 0 { 0 } else { (n * HEIGHT / full).max(LEAST_HEIGHT) });
     let parts = PARTS.iter().zip(counts).filter(|it| it.1 > 0);
     let parts = Vec::from_iter(parts.map(|((_, text), n)| format!("{} {text}", count(n))));

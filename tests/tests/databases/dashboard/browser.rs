@@ -180,6 +180,43 @@ async fn an_outage_is_seen_and_repaired_in_three_clicks() {
     browser.client.close().await.unwrap();
 }
 
+#[fenced_job(lease = "ledger", every = "365d", required = true, ttl = "1h", backoff = "1h..1h")]
+async fn close(_: &FenceCtx<Sqlite>, has_rates: Arc<AtomicBool>) -> anyhow::Result<()> {
+    anyhow::ensure!(has_rates.load(SeqCst), "no rates");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failing_period_shows_its_age_and_starts_with_retry() {
+    let _machine = witness::whole_machine().await;
+    let browser = Browser::start().await;
+    let db = SqliteDb::open().await;
+    let fence = db.fence().await;
+    let has_rates = Arc::new(AtomicBool::new(false));
+    let rates = has_rates.clone();
+    let scheduler = fence.scheduler().job(move || close(rates.clone()));
+    scheduler.poll_interval(Duration::from_millis(50)).spawn();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/?job=close", listener.local_addr().unwrap());
+    let dashboard = Dashboard::new(fence.admin()).actions(true).local_router();
+    tokio::spawn(axum::serve(listener, dashboard).into_future());
+    let failed = "SELECT count(*) FROM fenced_job_work WHERE outcome = 'failed: no rates'";
+    eventually("the failure", || async { db.int(failed).await == 1 }).await;
+
+    has_rates.store(true, SeqCst);
+    browser.client.goto(&url).await.unwrap();
+    browser.shows("without progress").await;
+    browser.click("#failing a[href*=retry]", "Retry this work?").await;
+    browser.click("button", "were requested").await;
+    let done = "SELECT count(*) FROM fenced_job_done";
+    eventually("the retry", || async { db.int(done).await == 1 }).await;
+    browser.refresh_now().await;
+    browser.shows("none is due").await;
+    browser.until("!document.getElementById('failing')").await;
+    fence.shutdown(Duration::from_secs(60)).await;
+    browser.client.close().await.unwrap();
+}
+
 #[fenced_job(lease = "outbox", ttl = "1h", backoff = "1h..1h")]
 async fn relay(ctx: &FenceCtx<Sqlite>, is_repaired: Arc<AtomicBool>) -> anyhow::Result<()> {
     anyhow::ensure!(is_repaired.load(SeqCst), "the <b>broker</b> is gone");

@@ -18,6 +18,9 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_retry_of_a_period_from_an_absence_warns,
     another_jobs_work_does_not_hide_retire,
     the_gauges_need_no_replica,
+    failing_work_has_an_age_and_a_retry,
+    a_paused_job_without_work_has_its_gauge,
+    a_trigger_during_a_triggered_run_says_that_none_follows,
 }
 
 const CHANGES: &str = "SELECT count(*) FROM fenced_job_history";
@@ -138,6 +141,56 @@ async fn the_gauges_need_no_replica<D: TestDb>(db: D) {
         db.sql(format!("DROP TABLE fenced_job_{table}")).await;
         get(&app, "/metrics").await.shows(503, &[]).lacks("fence_job");
     }
+}
+
+async fn failing_work_has_an_age_and_a_retry<D: TestDb>(db: D) {
+    let (fence, app) = with_leases(&db, &["a"]).await;
+    let metrics = Dashboard::new(fence.admin()).metrics_router();
+    let age = async || {
+        let page = get(&metrics, "/metrics").await.html;
+        let series = "\nfence_job_oldest_work_age_seconds{job_name=\"bill\"} ";
+        page.split_once(series).unwrap().1.lines().next().unwrap().parse::<u64>().unwrap()
+    };
+    db.sql(rows::schedule("a", "required=1, next_due_at=4e15")).await;
+    assert_eq!(age().await, 0);
+    get(&app, "/?job=bill").await.shows(200, &["Oldest required work", "none is due"]);
+
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_micros();
+    let due = now - 50 * 3_600_000_000;
+    let failed = "required=1, attempts=1, owner_token='o', outcome='failed: no rates'";
+    db.sql(rows::work("a", &format!("{failed}, period_end={due}, retry_at=4e15"))).await;
+    assert_eq!(age().await / 3600, 50);
+    add_unfinished(&db, "a", 1, "failed: earlier").await;
+    let job = get(&app, "/?job=bill").await;
+    job.shows(200, &["that is failing: ", ">1<", ">Retry<", "Oldest required work", "2d 2h"]);
+    let retry = &job.links("Retry")[1];
+    let counts = ["<dt>Unfinished</dt><dd>1", "value=\"1\"", "<dt>Failing</dt><dd>1", "no rates"];
+    get(&app, retry).await.shows(200, &counts);
+    post(&app, retry, "shown=1").await.shows(200, &["were requested"]);
+    assert_eq!(db.int("SELECT count(request_id) FROM fenced_job_work").await, 2);
+}
+
+async fn a_paused_job_without_work_has_its_gauge<D: TestDb>(db: D) {
+    let admin = db.fence().await.admin();
+    let app = Dashboard::new(admin.clone()).metrics_router();
+    admin.pause_all("why").await.unwrap();
+    get(&app, "/metrics").await.shows(200, &["fence_job_paused{job_name=\"(all)\"} 1\n"]);
+    admin.resume_all("why").await.unwrap();
+    admin.pause_unknown_job("pay", "why").await.unwrap();
+    get(&app, "/metrics").await.shows(200, &["fence_job_paused{job_name=\"pay\"} 1\n"]);
+}
+
+async fn a_trigger_during_a_triggered_run_says_that_none_follows<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
+    db.sql(rows::schedule("a", "assigned_until=4e15, next_due_at=4e15")).await;
+    let trigger = "/?lease=a&job=bill&action=trigger";
+    for _ in 0..2 {
+        post(&app, trigger, "").await.shows(200, &["was requested"]);
+    }
+    db.sql("UPDATE fenced_job_work SET state = 'running', attempts = 1, owner_token = 'owner'")
+        .await;
+    db.sql(format!("UPDATE fenced_job_leases SET leased_until = {}", D::UNEXPIRED)).await;
+    post(&app, trigger, "").await.shows(200, &["no further run follows"]);
 }
 
 #[tokio::test]

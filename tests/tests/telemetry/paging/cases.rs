@@ -13,6 +13,8 @@ use super::service::Op::{self, *};
 /// The step that each attempt begins with.
 pub(super) enum Steps {
     None,
+    /// It is never recorded.
+    Failing,
     Same,
     New,
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fence_runtime::{
     Work,
-    admin::Health::{self, Failing, Overdue},
+    admin::Health::{self, Failing, GivenUp, Overdue},
 };
 use fence_tests::parked::HOUR;
 
@@ -33,13 +33,12 @@ fn late(ops: &[Op]) -> Vec<Op> {
 }
 
 pub(super) fn all() -> Vec<Case> {
-    paging().into_iter().chain(quiet()).collect()
+    paging().into_iter().chain(with_requests()).chain(quiet()).collect()
 }
 
 fn paging() -> Vec<Case> {
     let until_success = [FailFor(66), Sample, AwaitRetry, Start, Sample, Succeed, Sample];
     let pause = [FailFor(66), Pause, Sample, Resume, Sample];
-    let retry = [FailFor(66), Retry, Sample, FailFor(50), Sample, FailFor(15), Sample];
     let delayed = [Plan, SkipHours(2), FailFor(64), Sample, FailFor(2), Sample];
     let late_start = late(&[FailFor(50), Sample, FailFor(15), Sample]);
     let quick_retries = late(&[FailFor(4), Sample, FailFor(3), Sample]);
@@ -49,7 +48,6 @@ fn paging() -> Vec<Case> {
     vec![
         Case { fails: 1..3, ..case("until a success", daily(), &until_success, Health::Ok) },
         case("paused and resumed", daily(), &pause, Overdue).fails_from(2),
-        case("retried", daily(), &retry, Overdue).fails_from(3),
         case("delayed", daily().delay(HOUR * 2), &delayed, Overdue).fails_from(2),
         case("late start", daily(), &late_start, Overdue).fails_from(2),
         case("short backoff", with_backoff(30), &quick_retries, Overdue).fails_from(2),
@@ -59,9 +57,32 @@ fn paging() -> Vec<Case> {
     ]
 }
 
+/// A request ends no page, and a script that repeats `retry --all` prevents none.
+fn with_requests() -> Vec<Case> {
+    let request = |op| [FailFor(66), op, Sample, Start, Sample, Fail, Sample, FailFor(9), Sample];
+    let failing_step = case("a step that fails", daily(), &request(Retry), Overdue);
+    let one_step = [FailFor(66), Retry, Sample, FailFor(65), Sample];
+    let after_step = case("retried after a step", daily(), &one_step, Overdue);
+    let script = [Start, Fail, RetryAllFor(50), Sample, RetryAllFor(30), Sample];
+    let payout = || Work::once("pay").backoff(HOUR / 2, HOUR);
+    let limited = with_backoff(900).max_attempts(3);
+    let until_given_up = [Start, Fail, RetryAllFor(30), Sample, RetryAllFor(10), Sample];
+    vec![
+        case("retried", daily(), &request(Retry), Overdue).fails_from(1),
+        case("triggered", daily(), &request(Trigger), Overdue).fails_from(1),
+        case("retried payout", Work::once("pay"), &request(Retry), Overdue).fails_from(1),
+        Case { steps: Steps::Failing, ..failing_step.fails_from(1) },
+        // With a step's record, the row does not show what has forgiven its attempts.
+        Case { steps: Steps::Same, ..after_step.fails_from(2) },
+        case("a script", with_backoff(1800), &script, Overdue).fails_from(2),
+        case("a script and a payout", payout(), &script, Overdue).fails_from(2),
+        case("a script and `max_attempts`", limited, &until_given_up, GivenUp).fails_from(2),
+    ]
+}
+
 fn quiet() -> Vec<Case> {
     let long_retry = [Start, SkipHours(2), Crash, Sample, Wait(1), Start, SkipHours(6), Sample];
-    let triggers = late(&[vec![Start, Fail], times(8, &[Trigger, Start, Fail])].concat());
+    let triggers = late(&[vec![Start, Fail], times(6, &[Trigger, Start, Fail])].concat());
     let postponements = times(9, &[SkipMinutes(10), Start, Postpone]);
     let postponed = [FailFor(64), AwaitRetry, Start, Postpone, Sample];
     let progress = case("new steps", with_backoff(600), &[FailFor(90), Sample], Failing);

@@ -5,6 +5,7 @@ use fence_runtime::{
     Work,
     admin::Health::{self, GivenUp, Overdue, Running},
 };
+use fence_tests::parked::HOUR;
 
 use super::{
     cases::{Case, case, every},
@@ -50,6 +51,22 @@ fn of_row(row: &str) -> Vec<Case> {
                 monthly(&[&*slow_failure.repeat(7), &last].concat()),
                 given_up(every(7200).required(true), &into_next_period),
             ]
+        }
+        [
+            "scheduled, required",
+            "every attempt fails, with a `backoff` of 6 hours",
+            "up to 42 hours",
+        ] => {
+            let work = Work::cron("@monthly", "UTC").required(true).backoff(HOUR * 6, HOUR * 6);
+            let ops = [Plan, NextMonth, FailFor(37 * 60), Sample, FailFor(5 * 60 + 1), Sample];
+            vec![overdue(work, &ops)]
+        }
+        [
+            "scheduled, with `catch_up`",
+            "every attempt fails",
+            "at most one period and 5 minutes",
+        ] => {
+            vec![overdue(every(1200).catch_up(9), &failing_for(25))]
         }
         ["scheduled, not required", "every attempt fails", "one period"] => {
             vec![given_up(every(7200), &failing_for_a_period(120))]

@@ -60,6 +60,8 @@ pub(super) enum Op {
     Resume,
     /// `fence retry LEASE --key KEY`
     Retry,
+    /// These minutes pass, in which a script repeats `fence retry --all`. Each attempt fails.
+    RetryAllFor(i64),
     Trigger,
     /// A required job of another service uses the job's schedule under another name.
     Conflict,
@@ -136,6 +138,7 @@ impl<D: Settable> Service<D> {
                 Op::Pause => self.admin.pause(&lease, "why").await.unwrap(),
                 Op::Resume => self.admin.resume(&lease, "why").await.unwrap(),
                 Op::Retry => self.retry(&lease).await,
+                Op::RetryAllFor(minutes) => self.retry_all_for(&mut replica, minutes).await,
                 Op::Trigger => _ = self.admin.trigger(&lease, None, "why").await.unwrap(),
                 Op::Conflict => self.add_conflict().await,
                 Op::DropTable => _ = self.db.sql("DROP TABLE fenced_job_work").await,
@@ -191,6 +194,20 @@ impl<D: Settable> Service<D> {
         }
     }
 
+    /// The script runs every ten minutes, so the job needs a longer backoff.
+    async fn retry_all_for(&self, replica: &mut Stepped<'_, D::Db>, minutes: i64) {
+        for _ in 0..minutes / 10 {
+            self.pass(600).await;
+            let all = Selector::all().with_failing();
+            self.admin.retry(&all, "a script", |_| ()).await.unwrap();
+            if self.until_retry().await == 0 {
+                assert!(self.start(replica).await.send(Op::Fail).is_ok());
+                assert!(self.step(replica).await.is_none(), "the retry has no backoff");
+                self.fence.released().await;
+            }
+        }
+    }
+
     async fn retry(&self, lease: &LeaseName) {
         let key = self.db.text("SELECT work_key FROM fenced_job_work").await.unwrap();
         let selector = Selector::all().lease(lease).key_prefix(key);
@@ -200,12 +217,17 @@ impl<D: Settable> Service<D> {
     fn job(&self, case: &Case) -> Job<'static, D::Db, (), anyhow::Error> {
         let started = self.started.0.clone();
         let step = match case.steps {
-            Steps::None => None,
+            Steps::None | Steps::Failing => None,
             Steps::Same => Some("debit".to_owned()),
             Steps::New => Some(format!("page-{}", self.now())),
         };
+        let has_failing_step = matches!(case.steps, Steps::Failing);
         let job = job(&self.lease, move |ctx| {
             Box::pin(async move {
+                if has_failing_step {
+                    let debit = ctx.step("debit", async |_| Err::<(), _>(anyhow::anyhow!("no")));
+                    debit.await.unwrap_err();
+                }
                 if let Some(step) = step {
                     ctx.step(&step, async |_| anyhow::Ok(())).await?;
                 }

@@ -28,6 +28,7 @@
 use super::{Row, Sql, invalid};
 use crate::model::{pauses::Pauses, status_names::Health};
 
+pub(super) mod age;
 mod attempt;
 mod leases;
 mod obstacles;
@@ -61,6 +62,8 @@ pub(crate) struct Clock {
     pub(crate) has_conflicts: bool,
     /// Some schedule has the option `delay`, and this login can read it.
     pub(crate) has_delays: bool,
+    /// This login can read when steps were recorded.
+    pub(crate) can_read_steps: bool,
 }
 
 pub(super) const GIVEN_UP: u8 = Health::GivenUp as u8;

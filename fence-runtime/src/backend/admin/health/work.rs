@@ -9,7 +9,7 @@ use super::{
 use crate::{
     backend::{
         Sql, Tables,
-        admin::{by_key, delays, look_up},
+        admin::{by_key, delays, look_up, steps},
     },
     model::retry::Retry,
     plan::{continuous::STABLE_AFTER, rules::micros},
@@ -65,12 +65,16 @@ pub(crate) struct Work {
     pub(crate) is_listed: String,
     /// Its backoff or its postponement has not ended yet.
     pub(crate) is_delayed: String,
+    /// It is failing work that a bulk retry selects. It may be running, or due already.
+    pub(crate) is_retriable: String,
     pub(crate) is_hung: String,
     /// It has been failing or postponed for too long without progress.
     pub(crate) is_stalled: String,
     /// Also if its health is `GivenUp`.
     pub(crate) is_overdue: String,
     pub(crate) outcome: String,
+    /// As `outcome`, which the start of a retry clears. The lease has its latest one meanwhile.
+    pub(crate) last_error: String,
     /// NULL unless it waits for an attempt.
     pub(crate) retry_at: String,
     pub(crate) health: String,
@@ -82,15 +86,27 @@ pub(crate) fn of_work<P: Sql>(tables: &Tables, clock: &Clock) -> Work {
     Work {
         is_delayed: format!("((w.backoff IS NOT NULL AND {retry_at} > {}) IS TRUE)", clock.now),
         is_listed: is_listed::<P>(tables, clock, &attempt),
+        is_retriable: is_retriable::<P>(tables, clock, &attempt),
         is_hung: is_hung::<P>(clock, &attempt),
-        is_stalled: is_stalled(clock, &attempt),
+        is_stalled: is_stalled::<P>(tables, clock, &attempt),
         is_overdue: is_overdue::<P>(tables, clock, &attempt),
         health: health::<P>(tables, clock, &attempt),
+        last_error: last_error::<P>(clock, &attempt),
         is_running: attempt.is_running,
         is_exhausted: attempt.is_exhausted,
         outcome: attempt.outcome,
         retry_at: attempt.retry_at,
     }
+}
+
+fn last_error<P: Sql>(clock: &Clock, attempt: &Attempt) -> String {
+    let Attempt { is_running, outcome, .. } = attempt;
+    format!(
+        "CASE WHEN w.state <> 'running' THEN w.outcome WHEN NOT {is_running} THEN {outcome} \
+         WHEN {} THEN {} END",
+        is_failing::<P>(clock, attempt),
+        P::bytewise("l.outcome")
+    )
 }
 
 /// A row without `retry_at` only numbers runs for the history, so it has its lease's health.
@@ -122,6 +138,29 @@ fn is_listed<P: Sql>(tables: &Tables, clock: &Clock, attempt: &Attempt) -> Strin
     format!("(w.required = 1 AND (w.cause IS NOT NULL OR {is_exhausted} OR {is_abandoned}))")
 }
 
+/// A request forgives attempts, so a script that repeats `retry --all` would keep work with
+/// `max_attempts` from being given up. Such work is selected only while it fails the check anyway.
+fn is_retriable<P: Sql>(tables: &Tables, clock: &Clock, attempt: &Attempt) -> String {
+    let is_failing = is_failing::<P>(clock, attempt);
+    let is_listed = is_listed::<P>(tables, clock, attempt);
+    let is_overdue = is_overdue::<P>(tables, clock, attempt);
+    let is_paused = is_paused::<P>(tables, clock, "w");
+    let has_scheduler = format!(
+        "CASE WHEN w.schedule_id IS NULL THEN w.has_scheduler = 1 \
+         ELSE s.has_scheduler = 1 AND NOT {IS_RETIRED} END"
+    );
+    let is_job_late = format!(
+        "(w.ordinal IS NOT NULL AND s.overdue_at < {} AND NOT {is_paused})",
+        clock.overdue_before
+    );
+    format!(
+        "(CASE WHEN w.cause IS NULL AND w.state IN ('waiting', 'running') AND w.required = 1 \
+            AND w.retry_at IS NOT NULL AND w.kind IN ('once', 'occurrence', 'extra') \
+         THEN {has_scheduler} AND {is_failing} AND NOT {is_listed} \
+            AND (w.max_attempts IS NULL OR {is_overdue} OR {is_job_late}) END IS TRUE)"
+    )
+}
+
 fn is_given_up<P: Sql>(clock: &Clock, attempt: &Attempt) -> String {
     let is_exhausted = &attempt.is_exhausted;
     let is_failing = is_failing::<P>(clock, attempt);
@@ -139,7 +178,7 @@ fn is_given_up<P: Sql>(clock: &Clock, attempt: &Attempt) -> String {
 fn is_overdue<P: Sql>(tables: &Tables, clock: &Clock, attempt: &Attempt) -> String {
     let is_paused = is_paused::<P>(tables, clock, "w");
     let is_hung = is_hung::<P>(clock, attempt);
-    let is_stalled = is_stalled(clock, attempt);
+    let is_stalled = is_stalled::<P>(tables, clock, attempt);
     let is_down = is_down(clock, attempt);
     let is_retry_late = is_retry_late::<P>(tables, clock, attempt);
     let is_abandoned = is_abandoned::<P>(tables, clock, attempt);
@@ -174,12 +213,12 @@ fn is_hung<P: Sql>(clock: &Clock, Attempt { is_running, .. }: &Attempt) -> Strin
 }
 
 /// The causes that a report calls "never finishing".
-fn is_stalled(clock: &Clock, attempt: &Attempt) -> String {
+fn is_stalled<P: Sql>(tables: &Tables, clock: &Clock, attempt: &Attempt) -> String {
     format!(
         "(({} OR {} OR {}) IS TRUE)",
         has_passed_deadline(clock, attempt),
         keeps_being_postponed(clock, attempt),
-        period_keeps_failing(clock, attempt)
+        period_keeps_failing::<P>(tables, clock, attempt)
     )
 }
 
@@ -218,19 +257,31 @@ fn keeps_being_postponed(clock: &Clock, Attempt { is_postponed, .. }: &Attempt) 
 ///
 /// The time of the first failure is not stored. So that quick retries after a late start stay
 /// quiet, the backoff serves as an estimate of it. Under `run` or `repeat`, a job may have none.
-fn period_keeps_failing(clock: &Clock, attempt: &Attempt) -> String {
+///
+/// A request must not end the page, although it forgives attempts and restarts the backoff. A new
+/// step forgives them too, and the row does not show which of the two has done so.
+fn period_keeps_failing<P: Sql>(tables: &Tables, clock: &Clock, attempt: &Attempt) -> String {
     const FAILURES: i64 = 8;
     let due_before = clock.overdue_before.saturating_sub(micros(Retry::default().longest_delay()));
     let grace_period = clock.now - clock.overdue_before;
     let delay = delays::length(clock);
     let Attempt { is_running, is_postponed, .. } = attempt;
-    let failures = format!("{COUNTED_ATTEMPTS} - CASE WHEN {is_running} THEN 1 ELSE 0 END");
+    let ended = format!("w.attempts - CASE WHEN {is_running} THEN 1 ELSE 0 END");
     // `1.0` keeps the product from overflowing.
+    let have_lasted = |failures: &str| {
+        format!(
+            "{failures} >= {FAILURES} AND (COALESCE(w.backoff, 0) = 0 \
+                OR ({failures} - 1.0) * w.backoff >= {grace_period})"
+        )
+    };
     format!(
-        "(w.required = 1 AND w.ordinal IS NOT NULL AND w.max_attempts IS NULL \
-         AND w.state IN ('waiting', 'running') AND NOT {is_postponed} \
-         AND {failures} >= {FAILURES} AND w.period_end + {delay} < {due_before} \
-         AND (COALESCE(w.backoff, 0) = 0 OR ({failures} - 1.0) * w.backoff >= {grace_period}))"
+        "CASE WHEN w.required = 1 AND w.ordinal IS NOT NULL AND w.max_attempts IS NULL \
+            AND w.state IN ('waiting', 'running') AND NOT {is_postponed} \
+            AND w.attempts >= {FAILURES} AND w.period_end + {delay} < {due_before} \
+         THEN CASE WHEN {} THEN {} ELSE w.forgiven_attempts >= {FAILURES} OR {} END END",
+        steps::may_exist::<P>(tables, clock),
+        have_lasted(&format!("{ended} - w.forgiven_attempts")),
+        have_lasted(&ended)
     )
 }
 
