@@ -45,7 +45,7 @@ groups:
         expr: |
           max by (fence, job_name) (last_over_time(fence_job_oldest_work_age_seconds[10m])) > 86400
         labels: { severity: ticket }
-        annotations: { summary: "Required work has made no progress for a day. See `fence jobs`." }
+        annotations: { summary: "Required work has not advanced for a day. See `fence status`." }
 
       - alert: FenceJobPaused
         expr: max by (fence, job_name) (last_over_time(fence_job_paused[10m])) > 0

@@ -54,7 +54,7 @@ pub struct PeriodCounts {
     pub failed: u64,
     /// It is listed as unfinished, and is not running.
     pub unfinished: u64,
-    /// It is due and has not failed, but is postponed, paused or not started yet.
+    /// It is postponed, or is due and has had no attempt, as during a pause.
     pub waiting: u64,
 }
 

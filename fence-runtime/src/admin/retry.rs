@@ -19,7 +19,11 @@ use crate::{
         },
     },
     error::Error,
-    plan::{phase::Phase, request::retry_id, rows::WorkRow},
+    plan::{
+        phase::{Delay, Phase},
+        request::retry_id,
+        rows::WorkRow,
+    },
 };
 
 const NOT_CONFIRMED: &str = "not all retries were confirmed; it is safe to repeat this";
@@ -139,7 +143,9 @@ fn requested_row(
     let mut row = it.work.clone();
     let is_failing = it.cause == UnfinishedCause::Failing;
     let is_named = selector.0.named_key() == Some(&row.work_key);
-    let ends_delay = it.is_delayed && (is_failing || is_named);
+    // Unfinished work has a backoff too, after a failed attempt of an earlier retry.
+    let ends_backoff = selector.0.with_failing && row.phase().delay() == Delay::Backoff;
+    let ends_delay = it.is_delayed && (ends_backoff || is_named);
     if row.request_id.is_some() || row.units > 1 {
         return ends_delay.then_some(row);
     }
@@ -150,7 +156,7 @@ fn requested_row(
         (obstacle, _) if obstacle.is_none_or(Obstacle::stores_retry) => Some(retry_id(&row)),
         // No scheduler has this work, so the retry only lets the service's own `run` start it.
         (Some(Obstacle::Once), Phase::Dismissed(_) | Phase::Cancelled) => None,
-        (Some(Obstacle::Once), _) if ends_delay => None,
+        (Some(Obstacle::Once), _) if ends_delay && is_named => None,
         _ => return None,
     };
     // A cause would list the work as unfinished, and limit its attempts.

@@ -92,8 +92,9 @@ async fn a_period_ages_from_its_end_and_its_delay<D: Settable>(db: D) {
 
 async fn a_postponed_period_has_an_age_and_a_bar<D: Settable>(db: D) {
     let service = Service::new(db).await;
+    service.fail(Some("no rates"));
     for _ in 0..4 {
-        service.run_replica(|| postpones::<D>(&weekly(), None)).await;
+        service.work(&weekly()).await;
         service.wait(DAY).await;
     }
     service.run_replica(|| postpones::<D>(&weekly(), None)).await;

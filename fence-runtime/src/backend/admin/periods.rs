@@ -9,7 +9,7 @@ use super::{
     join,
     unfinished::Filter,
 };
-use crate::model::status_names::HistoryOutcome;
+use crate::{backend::transitions, model::status_names::HistoryOutcome};
 
 /// The most keys that a query returns. Only a job with a schedule for each tenant has as many.
 const KEYS: usize = 50_000;
@@ -110,13 +110,15 @@ pub(crate) fn keys<P: Sql>(
         tables.done()
     );
     let Work { is_running, is_listed, .. } = health::of_work::<P>(tables, clock);
+    let is_postponed = transitions::is_postponed("w.");
     let is_waiting = format!("w.state = 'waiting' AND {} IS NULL", delays::waits_until(clock));
     let open = format!(
         "SELECT a.first_key AS first_key, a.last_key AS last_key, NULL AS schedule, \
             a.state AS state, COUNT(*) AS n \
          FROM (SELECT w.work_key AS first_key, w.last_key AS last_key, \
                 CASE WHEN {is_running} THEN {running} WHEN {is_listed} THEN {unfinished} \
-                    WHEN w.attempts > 0 THEN {failed} ELSE {waiting} END AS state \
+                    WHEN w.attempts > 0 AND NOT {is_postponed} THEN {failed} \
+                    ELSE {waiting} END AS state \
             FROM {} WHERE {} AND w.last_key >= {first} AND w.completion_key = w.work_key \
             AND (w.attempts > 0 OR {is_listed} OR {is_waiting}) AND {}) a \
          GROUP BY a.first_key, a.last_key, a.state",

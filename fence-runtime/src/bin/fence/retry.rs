@@ -174,7 +174,11 @@ impl Retry<'_> {
             report.lines.push(format!("Retries that are still pending: {pending}."));
         }
         if failing > 0 {
-            report.lines.push(format!("Failing work that is not done: {}.", units(failing)));
+            report.lines.push(format!(
+                "Failing work that is not done: {}. `fence status` shows why. If an error is from \
+                 an outage or from before your fix, repeat this command.",
+                units(failing)
+            ));
         }
         let mut is_left = unfinished + failing > 0;
         // Work that was only waiting is not listed, also while it runs or if no scheduler has it.

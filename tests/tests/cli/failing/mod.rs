@@ -15,6 +15,7 @@ use crate::support::{self, Reader, command, fence, now};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_retry_starts_failing_and_unfinished_work,
+    a_retry_ends_the_backoff_of_one_that_came_too_early,
     waiting_includes_an_attempt_that_is_running,
     waiting_fails_unless_the_failing_work_is_done,
     waiting_ends_if_the_attempt_crashes_or_hangs,
@@ -52,6 +53,20 @@ async fn a_retry_starts_failing_and_unfinished_work<D: TestDb>(db: D) {
     fence(url, RETRY, 0).has(&["Nothing was requested"]);
     service.assert_billed_once(5).await;
     fence(url, "status --check", 0).has(&["3 ok"]);
+}
+
+async fn a_retry_ends_the_backoff_of_one_that_came_too_early<D: TestDb>(db: D) {
+    let service = Service::new(&db).await;
+    service.start(1, yearly().starts(years_ago(2)), Bank::Fails).await;
+    service.await_rows("attempts = 1 AND state = 'waiting'", 1).await;
+    fence(db.url(), "retry --job bill -y -m early", 0);
+    service.await_rows("attempts = forgiven_attempts + 1 AND requested_at > 0", 2).await;
+    service.await_rows("state = 'waiting'", 2).await;
+
+    service.set(Bank::Works);
+    fence(db.url(), "retry --job bill -y -m fixed", 0).has(&["a retry of 2 units of work."]);
+    service.await_rows("1 = 1", 0).await;
+    service.assert_billed_once(2).await;
 }
 
 /// Ends the attempt only once the command has printed this text, and so waits for it.
