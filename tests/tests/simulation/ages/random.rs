@@ -109,8 +109,8 @@ impl Facts {
         Ok(())
     }
 
-    fn count_tickets_without_a_page(&self) -> usize {
-        self.signals_of_late_work().filter(|(signals, _)| !signals.pages).count()
+    fn count_tickets_without_a_page(&self, tenant: usize) -> usize {
+        self.signals_of_late_work().filter(|(it, _)| it.tenant == tenant && !it.pages).count()
     }
 }
 
@@ -127,7 +127,7 @@ async fn late_work_is_never_silent<D: Settable>(db: D) {
         let (setup, ops) = history::random_with_stalls(&mut rng);
         let facts = assert_holds(&mut world, setup, &ops).await;
         assert!(facts.signals.len() >= ops.len());
-        tickets += facts.count_tickets_without_a_page();
+        tickets += (0..TENANTS).map(|it| facts.count_tickets_without_a_page(it)).sum::<usize>();
     }
     println!("only the age has shown late work {tickets} times");
 }
@@ -146,7 +146,7 @@ async fn only_the_age_shows_these_histories<D: Settable>(db: D) {
         concurrency: 1,
     };
     let with_steps = Setup { has_steps: true, ..setup };
-    let every_eight_hours = |ops: &[Op]| [&[Op::Wait(480)], ops].concat().repeat(4);
+    let every_eight_hours = |ops: &[Op]| [&[Op::Wait(480)], ops].concat().repeat(5);
     let histories = [
         (setup, every_eight_hours(&[Op::Work(0, End::Postpones)])),
         (setup, every_eight_hours(&[Op::Work(0, End::ShutsDown)])),
@@ -155,9 +155,10 @@ async fn only_the_age_shows_these_histories<D: Settable>(db: D) {
         (setup, vec![Op::PauseJob(NAMES[0]), Op::Wait(2000)]),
     ];
     for (setup, ops) in histories {
-        // The first period is due after two days.
-        let ops = [vec![Op::Wait(2 * 1440 + 90)], ops].concat();
+        // The first period is due after two days. With one slot, chance would decide whose run
+        // hangs, so the second tenant is paused.
+        let ops = [vec![Op::Pause(1, true), Op::Wait(2 * 1440 + 90)], ops].concat();
         let facts = assert_holds(&mut world, setup, &ops).await;
-        assert!(facts.count_tickets_without_a_page() > 0, "{ops:?}");
+        assert!(facts.count_tickets_without_a_page(0) > 0, "{ops:?}");
     }
 }
