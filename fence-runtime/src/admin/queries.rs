@@ -152,6 +152,17 @@ impl<DB: Backend> Admin<DB> {
 
     /// For a report of health, which must not leave out the jobs that an older format has.
     pub(super) async fn report_clock(&self) -> Result<Clock, Error> {
+        let mut clock = self.clock_without_steps().await?;
+        if clock.has_schedules {
+            let permit = self.permit().await?;
+            clock.can_read_steps =
+                self.ask(NOT_READ, permit, |link, _| Box::pin(steps::are_readable(link))).await?;
+        }
+        Ok(clock)
+    }
+
+    /// The same with one query less, for a caller that needs no age or other use of step records.
+    pub(super) async fn clock_without_steps(&self) -> Result<Clock, Error> {
         let mut clock = self.clock().await?;
         if let Some(why) = &clock.handover {
             return Err(Error::new(
@@ -164,9 +175,6 @@ impl<DB: Backend> Admin<DB> {
             let found = self
                 .ask(NOT_READ, about, |link, (clock, _)| Box::pin(conflicts::exist(link, clock)));
             clock.has_conflicts = found.await?;
-            let permit = self.permit().await?;
-            clock.can_read_steps =
-                self.ask(NOT_READ, permit, |link, _| Box::pin(steps::are_readable(link))).await?;
         }
         Ok(clock)
     }

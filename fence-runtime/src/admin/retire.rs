@@ -101,7 +101,7 @@ impl<DB: Backend> Admin<DB> {
         self.prepare_selected(selector, "retiring jobs", reason).await?;
         let (filter, mut after, mut count) = (&selector.0, Default::default(), 0);
         loop {
-            let clock = &self.report_clock().await?;
+            let clock = &self.clock_without_steps().await?;
             let page =
                 self.read(retire::unretired(&self.tables, clock, filter, &after, BATCH)).await?;
             let Some(last) = page.last().cloned() else { break };
