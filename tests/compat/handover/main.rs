@@ -19,7 +19,7 @@ mod world;
 
 use std::{env, time::Instant};
 
-use world::{RELEASE_0_5, RELEASE_0_6, TREE, World};
+use world::{RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, TREE, World};
 
 fn main() {
     let [programs, url, database] =
@@ -37,7 +37,13 @@ fn main() {
     for format in [5, 6] {
         run(format!("format {format}"), &|world| scripted::hand_over(world, format));
     }
-    let releases = [("0.3.3", 7), ("0.4.0", 8), ("0.5.0", RELEASE_0_5), ("0.6.0", RELEASE_0_6)];
+    let releases = [
+        ("0.3.3", 7),
+        ("0.4.0", 8),
+        ("0.5.0", RELEASE_0_5),
+        ("0.6.0", RELEASE_0_6),
+        ("0.7.0", RELEASE_0_7),
+    ];
     for (release, format) in releases {
         run(format!("rolling deploy, {release} first"), &|world| {
             rolling::deploy(world, format, TREE)

@@ -20,8 +20,10 @@ use crate::{
 pub const RELEASE_0_5: u8 = 9;
 /// The `service` of release 0.6.0, which has format 9.
 pub const RELEASE_0_6: u8 = 10;
+/// The `service` of release 0.7.0, which also has format 9.
+pub const RELEASE_0_7: u8 = 11;
 /// The `service` that is built against the working tree.
-pub const TREE: u8 = 11;
+pub const TREE: u8 = 12;
 
 pub const MINUTE: i64 = 60;
 pub const HOUR: i64 = 60 * MINUTE;

@@ -30,14 +30,15 @@ use crate::{
     protocol::{Action, Command, Job, Kind},
 };
 
-/// Shows which build has written a row. Release 0.5.0 is 9, 0.6.0 is 10 and the working tree 11,
-/// whatever their formats.
+/// Shows which build has written a row. Release 0.5.0 is 9, 0.6.0 is 10, 0.7.0 is 11 and the
+/// working tree 12, whatever their formats.
 const FORMAT: u8 = 5
     + cfg!(feature = "format-6") as u8
     + cfg!(feature = "format-7") as u8
     + cfg!(feature = "format-8") as u8
     + cfg!(feature = "release-0-5") as u8
     + cfg!(feature = "release-0-6") as u8
+    + cfg!(feature = "release-0-7") as u8
     + cfg!(feature = "tree") as u8;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REASON: &str = "it's a test";
