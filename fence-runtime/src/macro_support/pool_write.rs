@@ -90,7 +90,8 @@ impl<V, T: Pooled + ?Sized> Asked<V, T, Done> {
 // Deprecation is the only warning that a library can cause by type.
 impl<V, T: PoolExecutor<Depth> + ?Sized, Depth> Asked<V, T, Depth> {
     #[deprecated = "this query goes through a pool, and may bypass the fence: use `tx.executor()` \
-                    in a fenced transaction. If it only reads, or is for another database, add \
+                    in a fenced transaction. If it only reads, is for another database, or cannot \
+                    run in a transaction, such as CREATE INDEX CONCURRENTLY, add \
                     `#[allow(deprecated)]` to the statement or the function"]
     pub fn warn_of_executor(self) -> Asked<V, T, Done> {
         Asked(self.0, PhantomData)
@@ -99,9 +100,9 @@ impl<V, T: PoolExecutor<Depth> + ?Sized, Depth> Asked<V, T, Depth> {
 
 impl<V, T: Reaches<Depth> + ?Sized, Depth> Asked<V, T, Depth> {
     #[deprecated = "this call goes through a pool, and may bypass the fence: use a fenced \
-                    transaction, such as the `tx` of `ctx.complete`. For a transaction that only \
-                    reads, or another database, add `#[allow(deprecated)]` to the statement or \
-                    the function"]
+                    transaction, such as the `tx` of `ctx.complete`. If it only reads, is for \
+                    another database, or cannot run in a transaction, such as CREATE INDEX \
+                    CONCURRENTLY, add `#[allow(deprecated)]` to the statement or the function"]
     pub fn warn_of_receiver(self) -> Asked<V, T, Done> {
         Asked(self.0, PhantomData)
     }

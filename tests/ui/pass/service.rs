@@ -60,8 +60,18 @@ macro_rules! joined_query {
         sqlx::query(concat!($($sql),+))
     };
 }
+
+/// A query with a label for the service's metrics.
+#[macro_export]
+macro_rules! labelled {
+    ($label:literal, $sql:literal) => {
+        sqlx::query($sql)
+    };
+}
+
 pub use crate::{
     joined_query, joined_query as query, joined_query as query_as, joined_query as query_file,
+    labelled,
 };
 
 // With a glob, the macros above hide those of sqlx, and its functions remain.
@@ -126,6 +136,10 @@ pub mod db {
 
     pub const DAY: Phase = Phase(2);
     pub static POOL: LazyLock<PgPool> = LazyLock::new(|| PgPool::connect_lazy("").unwrap());
+
+    pub fn pool() -> &'static PgPool {
+        &POOL
+    }
 }
 
 pub const LIST: &str = "SELECT id FROM t";
@@ -289,4 +303,25 @@ impl Step {
     pub async fn execute(&self, _: &mut PgConnection) -> Res<i64> {
         Ok(1)
     }
+}
+
+/// The caller's use of the result decides its type.
+pub fn generic_conn<T: Default>() -> T {
+    T::default()
+}
+
+pub struct Ping;
+
+impl Ping {
+    pub fn new() -> Self {
+        Self
+    }
+
+    pub async fn execute(&self, _: &Request) {}
+}
+
+pub struct Tool;
+
+impl Tool {
+    pub async fn execute(&self, _: &std::path::Path) {}
 }

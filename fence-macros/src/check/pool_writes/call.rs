@@ -47,10 +47,17 @@ impl<'a> MethodCall<'a> {
         FINISHERS.contains(&&*self.method)
     }
 
-    /// Whether the method's name alone counts as a write through the receiver, as `begin` does.
+    /// Whether the call counts as a write through the receiver without any SQL that writes, as
+    /// `begin` does. A read-only transaction does not count.
     pub(super) fn always_writes(&self) -> bool {
-        ["begin", "begin_with", "try_begin"].contains(&&*self.method)
-            || orm_calls::writes_through_receiver(self)
+        match &*self.method {
+            "begin" | "try_begin" => true,
+            "begin_with" => {
+                let statement = self.scope.value(&self.arguments());
+                statement.is_none_or(|sql| sql.effect != Effect::Session)
+            }
+            _ => orm_calls::writes_through_receiver(self),
+        }
     }
 
     /// Whether this call counts as a write if it runs SQL with that effect.
@@ -58,7 +65,7 @@ impl<'a> MethodCall<'a> {
         match effect {
             Effect::Write => self.runs_sql(),
             Effect::Unknown => self.method.starts_with("execute"),
-            Effect::Read => false,
+            Effect::Read | Effect::Session => false,
         }
     }
 

@@ -1,6 +1,6 @@
 //! The spellings of a write in which a pool is an error, at least in a method.
 
-use proc_macro2::{Delimiter, Group, TokenTree};
+use proc_macro2::{Delimiter, Group, Ident, TokenTree};
 use syn::LitStr;
 
 use super::{
@@ -81,9 +81,17 @@ fn argument_effect(call: &MethodCall<'_>, is_method: bool) -> Option<Effect> {
     call.scope.value(&tokens).map(|sql| sql.effect).or(unknown)
 }
 
-/// Whether the tokens end in a value that a check may move: `self.pool()` or `(&self.pool)`.
+/// Whether the tokens end in a value that a check may move: `self.pool()` or `(&self.pool)`. A
+/// macro such as `client!()` is none, because it may expand to a variable or a static.
 pub(super) fn is_temporary(receiver: &[TokenTree]) -> bool {
     let [before @ .., TokenTree::Group(group)] = receiver else { return false };
+    // Parsing rejects a keyword, as in `if !(&pool)`.
+    if let [.., name, bang] = before
+        && is_punct(Some(bang), '!')
+        && syn::parse2::<Ident>(name.clone().into()).is_ok()
+    {
+        return false;
+    }
     let first = group.stream().into_iter().next();
     let is_method = matches!(before, [.., dot, TokenTree::Ident(_)] if is_punct(Some(dot), '.'));
     let is_call = first.is_none() || is_method;

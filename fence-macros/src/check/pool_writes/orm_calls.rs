@@ -4,6 +4,7 @@
 use proc_macro2::{Group, TokenTree};
 
 use super::call::{MethodCall, is_named_like_a_pool, place, without_references};
+use crate::check::body::is_word;
 
 /// `model.insert(&state.db).await`, `query.exec(db).await`.
 pub(super) fn writes_through_argument(call: &MethodCall<'_>) -> bool {
@@ -32,7 +33,14 @@ pub(super) fn writes_through_receiver(call: &MethodCall<'_>) -> bool {
         "transaction",
         "transaction_with_config",
     ];
-    methods.contains(&&*call.method) && counts(call)
+    methods.contains(&&*call.method) && counts(call) && !is_read_only(call)
+}
+
+/// `db.begin_with_config(None, Some(AccessMode::ReadOnly))`.
+fn is_read_only(call: &MethodCall<'_>) -> bool {
+    let Some(TokenTree::Group(mode)) = call.arguments().pop() else { return false };
+    let mode = Vec::from_iter(mode.stream());
+    call.method.ends_with("_with_config") && is_word(mode.last(), "ReadOnly")
 }
 
 fn counts(call: &MethodCall<'_>) -> bool {

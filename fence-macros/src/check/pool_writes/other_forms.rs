@@ -8,6 +8,7 @@
 //! * move a variable, evaluate an expression twice, or change what a future borrows.
 
 use proc_macro2::{Delimiter, Ident, TokenTree};
+use quote::quote;
 
 use super::{
     call::{
@@ -58,17 +59,20 @@ pub(super) fn connection(call: &MethodCall<'_>, context: Option<&Ident>) -> Opti
 /// The check of `pool` in `own_query!("INSERT …").fetch_one(pool)` or `purge().execute(pool)`.
 pub(super) fn argument(call: &MethodCall<'_>, context: Option<&Ident>) -> Option<TypeCheck> {
     let argument = call.arguments();
+    let visibly_writes = query_effect(call) == Some(Effect::Write);
+    if let [source @ .., _dot, method, _] = &argument[..]
+        && is_word(Some(method), "as_ref")
+    {
+        return source_of_as_ref(source, call, context).filter(|_| visibly_writes);
+    }
     let is_write = orm_calls::writes_through_argument(call) || runs_write(call);
-    // The result of `as_ref` may depend on the method, but a query's methods take any executor.
-    let source = match &argument[..] {
-        [source @ .., _dot, method, _]
-            if is_word(Some(method), "as_ref") && query_effect(call) == Some(Effect::Write) =>
-        {
-            source
-        }
-        whole => whole,
+    let has_known_type = match origin(&argument, call.position) {
+        Some(Origin::Place | Origin::Accessor) => true,
+        // A query takes any executor, so it cannot be what decides the function's type.
+        Some(Origin::Function) => visibly_writes,
+        None => false,
     };
-    if !is_write || !has_known_type(source, call.position) {
+    if !is_write || !has_known_type {
         return None;
     }
     if is_punct(argument.first(), '*') {
@@ -80,6 +84,21 @@ pub(super) fn argument(call: &MethodCall<'_>, context: Option<&Ident>) -> Option
     let may_borrow = argument.last().is_some_and(is_named_like_a_pool)
         && !call.position.may_outlive_variables(context);
     may_borrow.then(|| TypeCheck::warning(Access::Borrow(argument)))
+}
+
+/// The check of `app.data` in `query.fetch_one(app.data.as_ref())`. The result of `as_ref` cannot
+/// be checked, because its type may depend on the method that takes it.
+fn source_of_as_ref(
+    source: &[TokenTree],
+    call: &MethodCall<'_>,
+    context: Option<&Ident>,
+) -> Option<TypeCheck> {
+    let may_borrow = path_start(source) == Some(0)
+        && origin(source, call.position).is_some()
+        && !call.position.may_outlive_variables(context);
+    // An executor is a reference to a pool.
+    let reference = quote!(&#(#source)*).into_iter().collect();
+    may_borrow.then(|| TypeCheck::warning(Access::Borrow(reference)))
 }
 
 /// The check of the receiver in `state.pool().begin()` or `db.execute(statement)`. Its type is
@@ -121,7 +140,8 @@ fn may_hold_a_pool(place: &[TokenTree], position: Position<'_>) -> bool {
     let [token @ TokenTree::Ident(name)] = place else { return true };
     let is_named = is_named_like_a_pool(token) || is_upper_case(token);
     let Some((position, value)) = position.assigned(name) else { return is_named };
-    acquires(value) || has_known_type(value, position) && (is_named || is_punct(value.first(), '&'))
+    let is_reference = is_punct(value.first(), '&');
+    acquires(value) || origin(value, position).is_some() && (is_named || is_reference)
 }
 
 /// Whether the receiver may be a query, and running it counts as a write.
@@ -150,28 +170,42 @@ fn acquires(expression: &[TokenTree]) -> bool {
         && !expression.iter().any(|token| is_punct(Some(token), ','))
 }
 
-/// Whether the expression is a field, a static, a call such as `state.pool()`, or a variable that
-/// was assigned one of those. The type of `text.parse()?`, in contrast, may depend on its use.
-fn has_known_type(expression: &[TokenTree], position: Position<'_>) -> bool {
+/// Where a value that may be a pool comes from.
+enum Origin {
+    /// A field or a static.
+    Place,
+    /// A method such as `state.pool()`.
+    Accessor,
+    /// A function such as `db::pool()`. If it is generic, its type depends on its use.
+    Function,
+}
+
+/// The origin of the expression, or of the value that was assigned to it if it is a variable.
+/// `text.parse()?` has none, because its type usually depends on its use.
+fn origin(expression: &[TokenTree], position: Position<'_>) -> Option<Origin> {
     match without_references(expression) {
-        [name] if is_upper_case(name) => true,
+        [name] if is_upper_case(name) => Some(Origin::Place),
         [TokenTree::Ident(name)] => {
-            position.assigned(name).is_some_and(|(position, value)| has_known_type(value, position))
+            let (position, value) = position.assigned(name)?;
+            origin(value, position)
         }
         [inner @ .., _dot, TokenTree::Ident(method), TokenTree::Group(_)]
             if method == "clone" || method == "get_ref" =>
         {
-            has_known_type(inner, position)
+            origin(inner, position)
         }
         // `tx.connection()` is fenced.
-        [.., method, TokenTree::Group(_)] if is_word(Some(method), "connection") => false,
+        [.., method, TokenTree::Group(_)] if is_word(Some(method), "connection") => None,
         [function @ .., TokenTree::Group(arguments)] => {
-            arguments.stream().is_empty()
+            let (name, before) = function.split_last()?;
+            let may_return_a_pool = arguments.stream().is_empty()
                 && path_start(function) == Some(0)
-                && function.last().is_some_and(is_named_like_a_pool)
+                && is_named_like_a_pool(name);
+            let is_method = is_punct(before.last(), '.');
+            may_return_a_pool.then_some(if is_method { Origin::Accessor } else { Origin::Function })
         }
-        field @ [.., TokenTree::Ident(_)] => path_start(field) == Some(0),
-        _ => false,
+        field @ [.., TokenTree::Ident(_)] if path_start(field) == Some(0) => Some(Origin::Place),
+        _ => None,
     }
 }
 

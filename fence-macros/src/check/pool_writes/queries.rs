@@ -9,6 +9,9 @@ use crate::check::body::{FINISHERS, binds, is_punct, is_word, makes_query};
 pub(super) const WRITES: &[&str] = &["INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE"];
 const SCHEMA_CHANGES: &[&str] = &["TRUNCATE", "CREATE", "ALTER", "DROP"];
 const READS: &[&str] = &["SELECT", "VALUES", "TABLE", "SHOW", "EXPLAIN", "WITH"];
+const SESSION_COMMANDS: &[&str] = &["SET", "RESET", "DISCARD", "LISTEN", "UNLISTEN"];
+/// A write has one of these after its verb, which tells it from a label such as "delete old rows".
+const CLAUSES: &[&str] = &["INTO", "FROM", "SET", "TABLE", "VIEW"];
 /// Functions and macros whose result starts with the text of their first argument.
 const TEXT_WRAPPERS: &[&str] = &["AssertSqlSafe", "String", "concat", "format"];
 
@@ -16,6 +19,8 @@ const TEXT_WRAPPERS: &[&str] = &["AssertSqlSafe", "String", "concat", "format"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Effect {
     Read,
+    /// Changes only the session, as `SET statement_timeout` and `BEGIN READ ONLY` do.
+    Session,
     Unknown,
     Write,
 }
@@ -177,9 +182,16 @@ pub(super) fn literal_effect(tokens: &[TokenTree], position: Position<'_>) -> Ef
         return literal_effect(value, position);
     }
     let Some((last, before)) = tokens.split_last() else { return Effect::Unknown };
-    let effect = first_text(last.clone(), position).map_or(Effect::Unknown, |text| effect(&text));
+    let is_macro = is_punct(before.last(), '!');
+    let effect = match &texts(last.clone(), position)[..] {
+        [] => Effect::Unknown,
+        [label, sql, ..] if is_label(label) && effect(sql) == Effect::Read => Effect::Read,
+        // This may be a label, as in `labelled!("reset counters", "UPDATE …")`.
+        [first, _, ..] if effect(first) == Effect::Session => Effect::Unknown,
+        [first, ..] => effect(first),
+    };
     match before {
-        _ if effect == Effect::Read || is_punct(before.last(), '!') => effect,
+        _ if effect == Effect::Read || is_macro => effect,
         [receiver @ .., dot, TokenTree::Ident(_)] if is_punct(Some(dot), '.') => {
             literal_effect(receiver, position)
         }
@@ -187,22 +199,29 @@ pub(super) fn literal_effect(tokens: &[TokenTree], position: Position<'_>) -> Ef
     }
 }
 
-/// The first string literal of several words in the token, also in a variable that it names.
-fn first_text(token: TokenTree, position: Position<'_>) -> Option<String> {
+/// The string literals of several words in the token, also in the variables that it names.
+fn texts(token: TokenTree, position: Position<'_>) -> Vec<String> {
     match token {
         TokenTree::Group(group) => {
-            group.stream().into_iter().find_map(|it| first_text(it, position))
+            group.stream().into_iter().flat_map(|it| texts(it, position)).collect()
         }
-        TokenTree::Ident(name) => match position.assigned(&name)? {
-            (position, [text @ TokenTree::Literal(_)]) => first_text(text.clone(), position),
-            _ => None,
+        TokenTree::Ident(name) => match position.assigned(&name) {
+            Some((position, [text @ TokenTree::Literal(_)])) => texts(text.clone(), position),
+            _ => Vec::new(),
         },
         TokenTree::Literal(_) => {
-            let text = syn::parse2::<LitStr>(token.into()).ok()?.value();
-            text.contains(char::is_whitespace).then_some(text)
+            let text = syn::parse2::<LitStr>(token.into()).ok().map(|text| text.value());
+            Vec::from_iter(text.filter(|text| text.contains(char::is_whitespace)))
         }
-        TokenTree::Punct(_) => None,
+        TokenTree::Punct(_) => Vec::new(),
     }
+}
+
+/// Whether the text only names a query. `"INSERT INTO t "`, in contrast, starts a statement that a
+/// SELECT in the next literal continues.
+fn is_label(text: &str) -> bool {
+    let text = text.to_ascii_uppercase();
+    !text.contains(['(', ';']) && !text.split_whitespace().skip(1).any(|it| CLAUSES.contains(&it))
 }
 
 /// The strongest effect among the statements of the text.
@@ -217,10 +236,22 @@ pub(super) fn effect(sql: &str) -> Effect {
             _ if writes(statement) || SCHEMA_CHANGES.contains(&verb) => Effect::Write,
             "WITH" if inner.any(writes) => Effect::Write,
             _ if READS.contains(&verb) => Effect::Read,
+            _ if changes_only_the_session(statement) => Effect::Session,
             _ => Effect::Unknown,
         })
     });
     effects.max().unwrap_or(Effect::Unknown)
+}
+
+fn changes_only_the_session(statement: &str) -> bool {
+    let words = Vec::from_iter(statement.split([' ', ',']).filter(|word| !word.is_empty()));
+    match words[..] {
+        // MariaDB's `SET STATEMENT … FOR DELETE …` runs another statement.
+        ["SET", "STATEMENT", ..] | [] => false,
+        ["BEGIN" | "START", ..] => words.windows(2).any(|pair| pair == ["READ", "ONLY"]),
+        ["COMMIT" | "ROLLBACK"] => true,
+        [verb, ..] => SESSION_COMMANDS.contains(&verb),
+    }
 }
 
 fn first_word(code: &str) -> Option<&str> {
@@ -256,6 +287,11 @@ mod tests {
             ("WITH a AS (SELECT 1) UPDATE t SET b = 1", Write),
             ("WITH a AS (SELECT max(replace(b, 'x', 'y')) FROM t FOR UPDATE) TABLE a", Read),
             ("(SELECT '; DELETE FROM t');", Read),
+            ("set local statement_timeout = '5s'; SELECT 1; RESET ALL", Session),
+            ("START TRANSACTION READ ONLY, ISOLATION LEVEL SERIALIZABLE", Session),
+            ("BEGIN", Unknown),
+            ("SET a = 1; DELETE FROM t", Write),
+            ("SET STATEMENT max_statement_time = 1 FOR DELETE FROM t", Unknown),
             ("CALL close_books()", Unknown),
             ("", Unknown),
         ] {

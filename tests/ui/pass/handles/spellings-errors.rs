@@ -60,6 +60,57 @@ fence_tests_ui::functions_and_methods! { |ctx, app|
         let mut conn = app.pool.acquire().await?;
         query("SELECT pg_advisory_lock(1)").execute(&mut *conn).await?;
     }
+    session_settings {
+        let mut conn = app.pool.acquire().await?;
+        query("SET statement_timeout = '5min'").execute(&mut *conn).await?;
+        conn.execute("SET lock_timeout = 0").await?;
+        joined_query!("RESET statement_timeout").execute(&mut *conn).await?;
+    }
+    read_only_transaction {
+        app.pool().begin_with("BEGIN READ ONLY").await?.rollback().await?;
+        let begin = "START TRANSACTION READ ONLY";
+        app.pool.begin_with(begin).await?.rollback().await?;
+    }
+    read_only_orm_transaction {
+        app.db.begin_with_config(None, Some(sea_orm::AccessMode::ReadOnly)).await?;
+    }
+    read_with_a_label {
+        labelled!("delete candidates", "SELECT 1").fetch_all(&app.pool).await?;
+    }
+    macro_names_a_static {
+        static CLIENT: Http = Http;
+        macro_rules! client {
+            () => {
+                CLIENT
+            };
+        }
+        client!().execute(Request).await?;
+    }
+    macro_names_a_variable {
+        let mut mailer = Mailer::default();
+        macro_rules! client {
+            () => {
+                mailer
+            };
+        }
+        client!().execute(()).await;
+        client!().execute(()).await;
+    }
+    inferred_from_a_function {
+        let conn = generic_conn();
+        Ping::new().execute(&conn).await;
+        Ping::new().execute(&generic_conn()).await;
+    }
+    inferred_as_ref {
+        macro_rules! tool {
+            ($command:literal) => {
+                Tool
+            };
+        }
+        let dir = app.name.clone();
+        tool!("create x").execute(dir.as_ref()).await;
+        tool!("drop table x").execute(app.name.as_ref()).await;
+    }
     read_orm {
         Entity::find().all(&app.db).await?;
     }

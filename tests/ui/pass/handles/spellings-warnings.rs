@@ -67,6 +67,29 @@ fence_tests_ui::functions_and_methods! { |ctx, app|
         tokio::time::timeout(Default::default(), app.pool.acquire().await?.begin()).await??;
     }
     #[expect(deprecated)]
+    setting_and_write {
+        let mut conn = app.pool.acquire().await?;
+        conn.execute("SET lock_timeout = 0; DELETE FROM t").await?;
+    }
+    #[expect(deprecated)]
+    begin_writable {
+        finish(app.data.begin_with("BEGIN ISOLATION LEVEL SERIALIZABLE").await?).await?;
+    }
+    #[expect(deprecated)]
+    write_with_a_label {
+        labelled!("reset counters", "UPDATE t SET n = 0").execute(app.pool()).await?;
+    }
+    #[expect(deprecated)]
+    write_continued_by_a_read {
+        joined_query!("INSERT INTO t ", "SELECT id FROM u RETURNING id")
+            .fetch_all(&app.pool)
+            .await?;
+    }
+    #[expect(deprecated)]
+    fetch_from_a_function {
+        joined_query!("DELETE FROM t RETURNING id").fetch_one(db::pool()).await?;
+    }
+    #[expect(deprecated)]
     orm_wrapper {
         model().insert(app.orm.get_ref()).await?;
     }
