@@ -80,7 +80,7 @@ async fn main() -> anyhow::Result<()> {
 
     let (resume, stall) = oneshot::channel();
     let stalled = fence.start(bill(db.clone(), Some(stall))).await?;
-    fence.revoke(&"billing".parse()?, Duration::from_secs(5)).await?;
+    fence.admin().revoke(&"billing".parse()?, Duration::from_secs(5), "a simulated freeze").await?;
     fence.run(bill(db.clone(), None)).await?;
     drop(resume);
     println!("the stalled run is rejected: {}", stalled.await.is_err_and(|it| it.is_lost()));

@@ -6,23 +6,35 @@
 use std::time::Duration;
 
 use fence_runtime::{Fence, FenceCtx, admin::UnfinishedQuery, fenced_job};
-use sqlx::{Sqlite, SqlitePool, query, query_scalar, sqlite::SqliteConnectOptions};
+use sqlx::{Sqlite, SqlitePool, query, query_as, sqlite::SqliteConnectOptions};
 
-/// Without AUTOINCREMENT, a new payout could get the ID of a deleted one, and be skipped as done.
+/// The bank's key derives from the lease's name, so that has the random `reference`. After a
+/// restore, a new payout can get the `id` of a lost one, and the bank would take it for a repeat.
 const TABLES: &str = "
-    CREATE TABLE payouts (id integer PRIMARY KEY AUTOINCREMENT, receipt text);
-    INSERT INTO payouts (id) VALUES (1), (2), (3)";
+    CREATE TABLE payouts (
+        id integer PRIMARY KEY,
+        reference text NOT NULL UNIQUE DEFAULT (hex(randomblob(16))),
+        account int,
+        receipt text);
+    INSERT INTO payouts (account) VALUES (1), (2), (3)";
+const OPEN: &str = "SELECT reference, account FROM payouts WHERE receipt IS NULL";
+const MARK_PAID: &str = "UPDATE payouts SET receipt = $2 WHERE reference = $1";
 const THROTTLE: Duration = Duration::from_millis(200);
 
-#[fenced_job(lease = "payout:{id}", once = "pay", backoff = "1m..30m", max_attempts = 5)]
-async fn pay_out(ctx: &FenceCtx<Sqlite>, bank: Bank, id: i64) -> anyhow::Result<()> {
-    let transfer = ctx.effect("transfer", async |key| match bank.transfer(key, id) {
+#[fenced_job(lease = "payout:{reference}", once = "pay", backoff = "1m..30m", max_attempts = 5)]
+async fn pay_out(
+    ctx: &FenceCtx<Sqlite>,
+    bank: Bank,
+    reference: String,
+    account: i64,
+) -> anyhow::Result<()> {
+    let transfer = ctx.effect("transfer", async |key| match bank.transfer(key, account) {
         Response::Paid(receipt) => Ok(receipt),
         Response::Throttled(delay) => Err(ctx.postpone(delay).into()),
         Response::Refused(why) => Err(ctx.give_up(anyhow::anyhow!(why))),
     });
     let receipt = transfer.await?;
-    let paid = query("UPDATE payouts SET receipt = $2 WHERE id = $1").bind(id).bind(receipt);
+    let paid = query(MARK_PAID).bind(&reference).bind(receipt);
     ctx.complete(async |tx| tx.terminal(paid).await).await?;
     Ok(())
 }
@@ -30,8 +42,9 @@ async fn pay_out(ctx: &FenceCtx<Sqlite>, bank: Bank, id: i64) -> anyhow::Result<
 /// All that the process does. Two of them may overlap, and then share the work.
 async fn invoke(pool: &SqlitePool, bank: Bank) -> anyhow::Result<()> {
     let fence = Fence::builder(pool.clone()).migrate().build().await?;
-    let open = || query_scalar("SELECT id FROM payouts WHERE receipt IS NULL").fetch_all(pool);
-    let scheduler = fence.scheduler().each(open, |id: i64| pay_out(bank, id));
+    let open = || query_as(OPEN).fetch_all(pool);
+    let pay = |(reference, account): (String, i64)| pay_out(bank, reference, account);
+    let scheduler = fence.scheduler().each(open, pay);
     let scheduler = scheduler.on_given_up(|it| println!("given up: {}, {}", it.lease, it.error));
     let counts = scheduler.run_due().await;
     fence.shutdown(Duration::from_secs(5)).await;
@@ -57,8 +70,8 @@ enum Response {
 }
 
 impl Bank {
-    fn transfer(self, key: &str, id: i64) -> Response {
-        match id {
+    fn transfer(self, key: &str, account: i64) -> Response {
+        match account {
             2 if self.is_busy => Response::Throttled(THROTTLE),
             3 => Response::Refused("the account is closed"),
             _ => Response::Paid(format!("receipt {key}")),
@@ -94,6 +107,26 @@ async fn the_job_is_fenced(pool: SqlitePool) -> anyhow::Result<()> {
     let setup = async || {
         Ok(sqlx::raw_sql("UPDATE payouts SET receipt = NULL").execute(&pool).await.map(drop)?)
     };
-    assert_fenced(&fence, setup, || pay_out(Bank { is_busy: false }, 1)).await;
+    let (reference, account): (String, i64) = query_as(OPEN).fetch_one(&pool).await?;
+    let job = || pay_out(Bank { is_busy: false }, reference.clone(), account);
+    assert_fenced(&fence, setup, job).await;
+    Ok(())
+}
+
+/// The second database is the first one, restored to the time before its payouts.
+#[cfg(test)]
+#[tokio::test]
+async fn a_payout_with_the_id_of_a_lost_one_gets_a_new_key() -> anyhow::Result<()> {
+    let mut receipts = Vec::<String>::new();
+    for _ in 0..2 {
+        let directory = tempfile::tempdir()?;
+        let options = SqliteConnectOptions::new().filename(directory.path().join("payouts.db"));
+        let pool = SqlitePool::connect_with(options.create_if_missing(true)).await?;
+        sqlx::raw_sql(TABLES).execute(&pool).await?;
+        invoke(&pool, Bank { is_busy: false }).await?;
+        let receipt = sqlx::query_scalar("SELECT receipt FROM payouts WHERE id = 1");
+        receipts.push(receipt.fetch_one(&pool).await?);
+    }
+    assert_ne!(receipts[0], receipts[1]);
     Ok(())
 }

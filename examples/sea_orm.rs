@@ -65,7 +65,7 @@ async fn main() -> anyhow::Result<()> {
 
     let (resume, delay) = oneshot::channel();
     let stalled = fence.start(bill("2026-01", Some(delay))).await?;
-    fence.revoke(&"billing".parse()?, Duration::from_secs(5)).await?;
+    fence.admin().revoke(&"billing".parse()?, Duration::from_secs(5), "a simulated freeze").await?;
     fence.run(bill("2026-01", None)).await?;
     drop(resume);
     println!("the stalled run is rejected: {}", stalled.await.is_err_and(|it| it.is_lost()));

@@ -18,13 +18,16 @@ pub(crate) struct Plan {
 /// A retry gets the results of finished tool calls from their records. By default a superseded job
 /// is dropped. This one continues, to show that its result is rejected.
 ///
+/// `task` must be a random ID. The keys of the messages derive from it, and after a restore, a new
+/// task with a lost one's serial ID would send none.
+///
 /// With `stall`, the second tool call meets the barrier twice before it returns.
 #[fenced_job(
     lease = "agent:{task}", once = "plan:{plan}", generation = plan.version, on_lost = "signal"
 )]
 pub(crate) async fn follow(
     ctx: &FenceCtx<Sqlite>,
-    task: i64,
+    task: &str,
     plan: &Plan,
     directory: &Path,
     stall: Option<&Barrier>,

@@ -13,9 +13,8 @@ use fence_runtime::{Fence, RunError};
 use sqlx::{SqlitePool, sqlite::SqliteConnectOptions};
 use tokio::sync::Barrier;
 
-const TASK: i64 = 42;
-const TABLES: &str = "CREATE TABLE tasks (id integer PRIMARY KEY, version int, summary text);
-                      INSERT INTO tasks (id) VALUES (42)";
+const TABLE: &str = "CREATE TABLE tasks (id text PRIMARY KEY, version int, summary text)";
+const NEW_TASK: &str = "INSERT INTO tasks (id) VALUES (hex(randomblob(16))) RETURNING id";
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -27,14 +26,15 @@ async fn main() -> anyhow::Result<()> {
 
     let options = SqliteConnectOptions::new().filename(directory.join("agent.db"));
     let pool = SqlitePool::connect_with(options.create_if_missing(true)).await?;
-    sqlx::raw_sql(TABLES).execute(&pool).await?;
+    sqlx::raw_sql(TABLE).execute(&pool).await?;
+    let task: String = sqlx::query_scalar(NEW_TASK).fetch_one(&pool).await?;
     // Two replicas, which share only the database.
     let a = Fence::builder(pool.clone()).migrate().build().await?;
     let b = Fence::builder(pool.clone()).build().await?;
 
     let stall = Barrier::new(2);
     let first = async {
-        match a.run(follow(TASK, &old, directory, Some(&stall))).await {
+        match a.run(follow(&task, &old, directory, Some(&stall))).await {
             Err(error) if error.is_lost() => {
                 println!("plan 1 has lost the lease, and its result is rejected")
             }
@@ -45,17 +45,17 @@ async fn main() -> anyhow::Result<()> {
     let second = async {
         stall.wait().await;
         println!("plan 2 arrives while plan 1 waits for a tool");
-        if let Err(RunError::Job(_)) = b.run(follow(TASK, &new, directory, None)).await {
+        if let Err(RunError::Job(_)) = b.run(follow(&task, &new, directory, None)).await {
             println!("plan 2 fails, because db.log is missing; it is retried");
         }
         fs::write(directory.join("db.log"), "checkpoint\ndeadlock on orders\ndeadlock on stock\n")?;
-        b.run(follow(TASK, &new, directory, None)).await?;
+        b.run(follow(&task, &new, directory, None)).await?;
         stall.wait().await;
         anyhow::Ok(())
     };
     tokio::try_join!(first, second)?;
 
-    match a.run(follow(TASK, &old, directory, None)).await {
+    match a.run(follow(&task, &old, directory, None)).await {
         Err(error) if error.is_superseded() => println!("a retry of plan 1 is skipped"),
         result => result?,
     }

@@ -55,7 +55,8 @@ async fn main() -> anyhow::Result<()> {
     let (wake_a, stall) = oneshot::channel();
     let run_of_a = a.start(close_books("2026-01", stall)).await?;
     // A frozen process loses its lease after 30 s. The revocation stands in for that freeze.
-    b.revoke(&"ledger:closing".parse()?, Duration::from_secs(5)).await?;
+    let lease = "ledger:closing".parse()?;
+    b.admin().revoke(&lease, Duration::from_secs(5), "a simulated freeze").await?;
     println!("A stalls while closing 2026-01, and loses its lease (revoked, to simulate a freeze)");
 
     let cents = b.run(close_books("2026-01", async {})).await?;

@@ -69,9 +69,9 @@ async fn the_agent_is_fenced(pool: SqlitePool) {
     fs::write(directory.path().join("web.log"), "POST /pay 502\n").unwrap();
     let plans: Vec<agent::Plan> =
         serde_json::from_str(include_str!("../agent_plan/plans.json")).unwrap();
-    let reset = "REPLACE INTO tasks (id) VALUES (42)";
+    let reset = "REPLACE INTO tasks (id) VALUES ('a')";
     let setup = async || Ok(sqlx::raw_sql(reset).execute(&pool).await.map(drop)?);
-    assert_fenced(&fence, setup, || agent::follow(42, &plans[0], directory.path(), None)).await;
+    assert_fenced(&fence, setup, || agent::follow("a", &plans[0], directory.path(), None)).await;
 }
 
 #[sqlx::test]

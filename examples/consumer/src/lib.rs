@@ -13,9 +13,11 @@ use fence_runtime::{
 };
 use sqlx::{Sqlite, SqlitePool};
 
-/// Without AUTOINCREMENT, a new invoice could get the ID and idempotency key of a deleted one.
+/// The bank's key derives from the random `reference`. After a restore, a new invoice can get the
+/// `id` of a lost one, and the bank would take it for a repeat.
 const TABLES: &str = "CREATE TABLE IF NOT EXISTS invoices (
     id integer PRIMARY KEY AUTOINCREMENT, region text NOT NULL, cents integer NOT NULL,
+    reference text NOT NULL DEFAULT (hex(randomblob(16))),
     fence_token integer NOT NULL DEFAULT 0, receipt text, refusal text);
     CREATE TABLE IF NOT EXISTS bookings (invoice integer NOT NULL, cents integer NOT NULL)";
 
@@ -177,16 +179,17 @@ pub async fn pay_out<B: Bank>(
     region: &str,
 ) -> Result<usize, PayoutError> {
     let mut read = ctx.read().await?;
-    let open = "SELECT id FROM invoices \
+    let open = "SELECT id, reference FROM invoices \
                 WHERE region = ? AND receipt IS NULL AND refusal IS NULL ORDER BY id";
-    let open: Vec<i64> = sqlx::query_scalar(open).bind(region).fetch_all(read.executor()).await?;
+    let open: Vec<(i64, String)> =
+        sqlx::query_as(open).bind(region).fetch_all(read.executor()).await?;
     read.close().await?;
     let mut paid = 0;
-    for invoice in open {
+    for (invoice, reference) in open {
         let (cents, _) = ctx.transaction(async |tx| claim(tx, invoice).await).await?;
         // No transaction is open meanwhile. The key is the same for every holder: a successor that
         // repeats the payment pays nothing twice.
-        let key = ctx.idempotency_key(&format!("invoice:{invoice}"));
+        let key = ctx.idempotency_key(&format!("invoice:{reference}"));
         let receipt = match bank.pay(&key, cents).await {
             Ok(receipt) => receipt,
             // A retry would be refused too, and would block every later invoice.

@@ -87,19 +87,27 @@ async fn the_job_survives_every_fault(pool: SqlitePool) {
 
 const BOOK: &str = "INSERT INTO bookings (invoice, cents) VALUES (?, ?)";
 
-async fn open_invoices(ctx: &Ctx) -> sqlx::Result<Vec<(i64, i64)>> {
-    let open = sqlx::query_as("SELECT id, cents FROM invoices WHERE receipt IS NULL");
+#[derive(sqlx::FromRow)]
+struct Invoice {
+    id: i64,
+    reference: String,
+    cents: i64,
+}
+
+async fn open_invoices(ctx: &Ctx) -> sqlx::Result<Vec<Invoice>> {
+    let open = sqlx::query_as("SELECT id, reference, cents FROM invoices WHERE receipt IS NULL");
     open.fetch_all(ctx.read().await?.executor()).await
 }
 
-async fn pay(ctx: &Ctx, bank: &FakeBank, id: i64, cents: i64) -> Result<String, PayoutError> {
-    bank.pay(&ctx.idempotency_key(&format!("invoice:{id}")), cents).await.map_err(PayoutError::Bank)
+async fn pay(ctx: &Ctx, bank: &FakeBank, invoice: &Invoice) -> Result<String, PayoutError> {
+    let key = ctx.idempotency_key(&format!("invoice:{}", invoice.reference));
+    bank.pay(&key, invoice.cents).await.map_err(PayoutError::Bank)
 }
 
-async fn pay_and_mark(ctx: &Ctx, bank: &FakeBank, id: i64, cents: i64) -> Result<(), PayoutError> {
-    ctx.transaction(async |tx| claim(tx, id).await).await?;
-    let receipt = pay(ctx, bank, id, cents).await?;
-    ctx.transaction(async |tx| mark_paid(tx, id, &receipt).await).await?;
+async fn pay_and_mark(ctx: &Ctx, bank: &FakeBank, invoice: &Invoice) -> Result<(), PayoutError> {
+    ctx.transaction(async |tx| claim(tx, invoice.id).await).await?;
+    let receipt = pay(ctx, bank, invoice).await?;
+    ctx.transaction(async |tx| mark_paid(tx, invoice.id, &receipt).await).await?;
     Ok(())
 }
 
@@ -118,8 +126,8 @@ async fn books_a_batch(
 ) -> Result<(), PayoutError> {
     let batch = "INSERT INTO bookings SELECT id, cents FROM invoices WHERE receipt IS NULL";
     ctx.transaction(async |tx| sqlx::query(batch).execute(tx.executor()).await).await?;
-    for (id, cents) in open_invoices(ctx).await? {
-        pay_and_mark(ctx, bank, id, cents).await?;
+    for invoice in open_invoices(ctx).await? {
+        pay_and_mark(ctx, bank, &invoice).await?;
     }
     Ok(())
 }
@@ -147,9 +155,9 @@ async fn books_through_a_pool(
     bank: &FakeBank,
     ledger: &Ledger,
 ) -> Result<(), PayoutError> {
-    for (id, cents) in open_invoices(ctx).await? {
-        ledger.book(id, cents).await?;
-        pay_and_mark(ctx, bank, id, cents).await?;
+    for invoice in open_invoices(ctx).await? {
+        ledger.book(invoice.id, invoice.cents).await?;
+        pay_and_mark(ctx, bank, &invoice).await?;
     }
     Ok(())
 }
@@ -164,14 +172,14 @@ async fn finds_a_write_through_a_hidden_pool(pool: SqlitePool) {
 /// Bug: the invoice counts as paid before the bank has paid it.
 #[fenced_job(lease = eu())]
 async fn marks_first(ctx: &FenceCtx<Sqlite, Payouts>, bank: &FakeBank) -> Result<(), PayoutError> {
-    for (id, cents) in open_invoices(ctx).await? {
+    for invoice in open_invoices(ctx).await? {
         ctx.transaction(async |tx| {
-            claim(tx, id).await?;
-            tx.terminal(sqlx::query(BOOK).bind(id).bind(cents)).await?;
-            mark_paid(tx, id, "sent").await
+            claim(tx, invoice.id).await?;
+            tx.terminal(sqlx::query(BOOK).bind(invoice.id).bind(invoice.cents)).await?;
+            mark_paid(tx, invoice.id, "sent").await
         })
         .await?;
-        pay(ctx, bank, id, cents).await?;
+        pay(ctx, bank, &invoice).await?;
     }
     Ok(())
 }

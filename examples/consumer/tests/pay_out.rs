@@ -46,6 +46,19 @@ async fn each_invoice_is_paid_once() {
     assert_eq!(paid, [100, 300]);
 }
 
+/// The second database is the first one, restored to the time before its invoice.
+#[tokio::test]
+async fn an_invoice_with_the_id_of_a_lost_one_is_paid() {
+    let bank = Books::default();
+    for cents in [100, 200] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let service = service(&dir).await;
+        assert_eq!(service.add_invoice("eu", cents).await.expect("an invoice"), 1);
+        service.fence.run(pay_out(&bank, "eu")).await.expect("paid");
+    }
+    assert_eq!(bank.0.lock().expect("the books").len(), 2);
+}
+
 async fn numbers(service: &AppState, sql: &'static str) -> Vec<i64> {
     let pool = service.fence.unfenced("the test reads");
     sqlx::query_scalar(sql).fetch_all(&pool).await.expect("rows")

@@ -38,11 +38,12 @@ fn payout_resumes_between_its_steps() {
 #[test]
 fn platform_cron_finishes_what_can_be_paid() {
     let lines = output_of("platform_cron");
+    let lease = lines.last().unwrap().strip_prefix("unfinished: ").unwrap();
     let expected = [
-        "given up: payout:3, failed: the account is closed",
+        &format!("given up: {lease}, failed: the account is closed"),
         "1 paid, 1 postponed, 1 given up",
         "1 paid, 0 postponed, 0 given up",
-        "unfinished: payout:3",
+        &format!("unfinished: {lease}"),
     ];
     assert_eq!(lines, expected);
 }
