@@ -1,11 +1,12 @@
-//! The manual. Read the first three pages in order, and the others when you need them.
+//! The manual. Read the first four pages in order, and the others when you need them.
 //!
 //! **Learn**
 //!
 //! * [Your first job](crate::manual::first_job): run a job, and see a stale write rejected
 //! * [Concepts](crate::manual::concepts): leases, tokens and units of work
-//! * [Add it to a service](crate::manual::service): the scheduler, shutdown, and a checklist for
-//!   production
+//! * [Add it to a service](crate::manual::service): a sweep, a period and a loop, with your
+//!   existing helpers
+//! * [Go to production](crate::manual::production): a checklist for the first deploy
 //!
 //! **Write**
 //!
@@ -32,7 +33,8 @@
 //! **Evaluate**
 //!
 //! * [The guarantee](crate::manual::guarantee): its SQL, and what it does not cover
-//! * [Cost and alternatives](crate::manual::cost): benchmarks, and when a lock is enough
+//! * [Cost and alternatives](crate::manual::cost): when a lock or a queue is enough, and what fence
+//!   costs
 
 macro_rules! pages {
     ($($page:ident)+) => {$(
@@ -42,7 +44,7 @@ macro_rules! pages {
 }
 
 pages! {
-    first_job concepts service
+    first_job concepts service production
     transactions schedules steps side_effects changing_jobs unfenced_writes testing
     other_drivers mysql_drivers options
     databases monitoring incidents upgrading reference
@@ -60,6 +62,6 @@ macro_rules! former_pages {
 
 former_pages! {
     actions alternatives backups clusters command_line connections dashboard differences generations
-    hazards history hosting methods mysql operations platform_cron production protected_tables
-    retention returning still_compiles stopping stored_state unfinished
+    hazards history hosting methods mysql operations platform_cron protected_tables retention
+    returning still_compiles stopping stored_state unfinished
 }

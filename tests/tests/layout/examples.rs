@@ -27,9 +27,9 @@ const SQL: [(&str, usize, &str); 6] = [
     ("docs/guarantee.md", 5, "layout/manual.rs"),
     ("docs/schedules.md", 1, "simulation/documented.rs"),
     ("docs/unfenced_writes.md", 1, "databases/protect/backfill.rs"),
-    ("docs/upgrading.md", 1, "databases/protect/obsolete.rs"),
     ("migrations/moving.md", 2, "databases/schema/upgrade/copies.rs"),
     ("migrations/tables.md", 1, "scenarios/recipes/pages/operator.rs"),
+    ("migrations/upgrading.md", 1, "databases/protect/obsolete.rs"),
 ];
 
 /// Whether the code has a writing statement, or uses a fenced transaction for a query.

@@ -98,7 +98,7 @@ async fn the_documented_queries_repair_the_wrong_row(db: InnoDb) {
     load(&db, 8).await;
     db.sql("CREATE TABLE other (at timestamp DEFAULT NOW(), n int DEFAULT (1 + 1))").await;
     fenced::<InnoDb>(&protect(&db, invoices()).await, ONE, INSERT).await.unwrap();
-    let page = include_str!("../../../../fence-runtime/docs/upgrading.md");
+    let page = include_str!("../../../../migrations/upgrading.md");
     let queries = Vec::from_iter(page.split("```").filter_map(|it| it.strip_prefix("sql")));
     assert!(include_str!("../../../../CHANGELOG.md").contains(queries[0]));
     let columns = db.sql(queries[0]).await.values;

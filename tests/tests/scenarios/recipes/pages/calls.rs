@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fence_tests::servers::{TestDb, postgres};
+use fence_tests::servers::{PostgresDb, TestDb, postgres};
 
 use crate::recipes::{
     provider::{Provider, REFUSED},
@@ -26,11 +26,38 @@ mod payout {
         }
     }
 
+    /// A database with one payout, whose `id` is 1. Returns its `uuid` too.
+    async fn with_payout(cents: i64) -> (PostgresDb, String) {
+        let page = include_str!("../../../../../fence-runtime/docs/steps.md");
+        let uuid = page.split('`').find(|code| code.starts_with("uuid text")).unwrap();
+        let db = postgres().await;
+        // PostgreSQL 12 has `gen_random_uuid` only in this extension.
+        db.sql(format!(
+            "CREATE EXTENSION IF NOT EXISTS pgcrypto;
+             CREATE TABLE ledger (id bigint, cents bigint);
+             CREATE TABLE payouts (id bigserial, {uuid}, cents bigint, receipt text);
+             INSERT INTO payouts (cents) VALUES ({cents})"
+        ))
+        .await;
+        let uuid = open_payouts(db.pool().clone()).await.unwrap().remove(0);
+        (db, uuid)
+    }
+
+    /// The second database is the first one, restored to the time before its payout.
+    #[tokio::test]
+    async fn postgres_a_payout_with_the_id_of_a_lost_one_is_paid() {
+        let bank = Bank::default();
+        for cents in [200, 300] {
+            let (db, uuid) = with_payout(cents).await;
+            db.fence().await.run(pay_out(bank.clone(), uuid)).await.unwrap();
+            assert_eq!(integers(&db, "SELECT id, cents FROM ledger").await, [[1, cents]]);
+        }
+        assert_eq!(bank.0.delivered(), [200, 300]);
+    }
+
     #[tokio::test]
     async fn postgres_it_debits_and_pays_once_through_every_fault() {
-        let db = postgres().await;
-        db.sql("CREATE TABLE ledger (id bigint, cents bigint)").await;
-        db.sql("CREATE TABLE payouts AS SELECT 7::bigint AS id, 200 AS cents, '' AS receipt").await;
+        let (db, uuid) = with_payout(200).await;
         let bank = Bank::default();
         let setup = async || {
             bank.0.reset();
@@ -38,12 +65,13 @@ mod payout {
             Ok(())
         };
         let check = async || {
-            assert_eq!(integers(&db, "SELECT id, cents FROM ledger").await, [[7, 200]]);
+            assert_eq!(integers(&db, "SELECT id, cents FROM ledger").await, [[1, 200]]);
             assert_eq!(bank.0.delivered(), [200]);
             assert!(open_payouts(db.pool().clone()).await?.is_empty());
             Ok(())
         };
-        explore(&db.fence().await, setup, || pay_out(bank.clone(), 7), check).await.unwrap();
+        let job = || pay_out(bank.clone(), uuid.clone());
+        explore(&db.fence().await, setup, job, check).await.unwrap();
     }
 }
 
@@ -70,19 +98,19 @@ mod refusal {
     async fn postgres_a_timeout_is_retried_and_a_refusal_is_refunded() {
         let db = postgres().await;
         let fence = db.fence().await;
-        db.sql("CREATE TABLE receipts (payout bigint, receipt text)").await;
+        db.sql("CREATE TABLE receipts (payout text, receipt text)").await;
 
         // The retry gets the recorded refusal, although the bank would now pay.
         respond_with(Err(BankError::Refused("no such account".to_owned())));
-        fence.run(pay_out(1)).await.expect_err("`refunds` is missing");
-        db.sql("CREATE TABLE refunds (payout bigint, why text)").await;
+        fence.run(pay_out("1")).await.expect_err("`refunds` is missing");
+        db.sql("CREATE TABLE refunds (payout text, why text)").await;
         respond_with(Ok("receipt".to_owned()));
-        fence.run(pay_out(1)).await.unwrap();
+        fence.run(pay_out("1")).await.unwrap();
 
         respond_with(Err(BankError::Other(anyhow::anyhow!("timeout"))));
-        fence.run(pay_out(2)).await.unwrap_err();
+        fence.run(pay_out("2")).await.unwrap_err();
         respond_with(Ok("receipt".to_owned()));
-        fence.run(pay_out(2)).await.unwrap();
+        fence.run(pay_out("2")).await.unwrap();
 
         assert_eq!(integers(&db, "SELECT payout FROM refunds").await, [[1]]);
         assert_eq!(integers(&db, "SELECT payout FROM receipts").await, [[2]]);

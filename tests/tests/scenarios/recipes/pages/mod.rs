@@ -9,3 +9,5 @@ mod first_job;
 mod once;
 mod operator;
 mod scheduled;
+#[cfg(feature = "servers")]
+mod service;

@@ -4,30 +4,6 @@ use fence_tests::servers::{TestDb, postgres};
 
 use crate::recipes::service::integers;
 
-mod stopping {
-    use fence_runtime::testing::{Point, pause};
-
-    use super::*;
-
-    include!("shown/stopping.rs");
-
-    #[tokio::test]
-    async fn postgres_each_month_is_billed_once_through_a_pause() {
-        let db = postgres().await;
-        db.sql("CREATE TABLE tenants AS SELECT generate_series(1, 2)::bigint AS id").await;
-        db.sql("CREATE TABLE invoices (tenant bigint, month text)").await;
-        let fence = db.fence().await;
-        let stopped = pause(&fence, bill("2027-03"), Point::AfterTransaction(1)).await.unwrap();
-        assert!(stopped.is_err());
-        assert_eq!(db.int("SELECT count(*) FROM invoices").await, 1);
-
-        fence.run(bill("2027-03")).await.unwrap();
-        fence.run(bill("2027-04")).await.unwrap();
-        let invoices = "SELECT right(month, 1), tenant FROM invoices ORDER BY 1, 2";
-        assert_eq!(integers(&db, invoices).await, [[3, 1], [3, 2], [4, 1], [4, 2]]);
-    }
-}
-
 mod orm {
     use super::*;
 
@@ -76,6 +52,43 @@ mod transactions {
             let paid = "SELECT id FROM invoices WHERE paid ORDER BY id";
             assert_eq!(integers::<1>(&db, paid).await, expected);
         }
+    }
+}
+
+mod repository {
+    use super::*;
+
+    include!("shown/repository.rs");
+
+    /// A web framework spawns its handlers, so their futures must be `Send`.
+    #[tokio::test]
+    async fn postgres_a_helper_serves_spawned_handlers_and_a_job() {
+        use fence_runtime::testing::{Point, takeover};
+
+        let db = postgres().await;
+        let tables = "
+            CREATE TABLE accounts AS SELECT generate_series(1, 3) AS id, false AS closed;
+            CREATE TABLE sessions AS SELECT generate_series(1, 3) AS account";
+        db.sql(tables).await;
+        let pool = db.pool().clone();
+        let handler = tokio::spawn(async move {
+            close_account(&pool, 1).await?;
+            let mut tx = pool.begin().await?;
+            close_account(&mut *tx, 2).await?;
+            anyhow::Ok(tx.commit().await?)
+        });
+        handler.await.unwrap().unwrap();
+
+        let fence = db.fence().await;
+        let open = "SELECT id FROM accounts JOIN sessions ON account = id WHERE NOT closed";
+        let point = Point::BeforeTransaction(1);
+        let (stale, ()) = takeover(&fence, close(3), point, async {}).await.unwrap();
+        assert!(stale.unwrap_err().is_lost());
+        assert_eq!(integers(&db, open).await, [[3]]);
+
+        fence.run(close(3)).await.unwrap();
+        assert_eq!(db.int("SELECT count(*) FROM sessions").await, 0);
+        assert_eq!(db.int("SELECT count(*) FROM accounts WHERE closed").await, 3);
     }
 }
 

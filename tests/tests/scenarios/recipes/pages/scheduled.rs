@@ -11,12 +11,12 @@ use crate::recipes::{
     service::{START, Service, integers},
 };
 
-const FIRST_DAY: i64 = START - 24 * 3600;
-const SECOND_DAY: i64 = START;
+pub const FIRST_DAY: i64 = START - 24 * 3600;
+pub const SECOND_DAY: i64 = START;
 
 /// The first day fails once, because `table` is missing. Then the service makes `change`, the
 /// second day runs, and an operator triggers the job and reruns the first day.
-async fn run_two_days<D: Settable, J: FencedJob<Db = D::Db>>(
+pub async fn run_two_days<D: Settable, J: FencedJob<Db = D::Db>>(
     service: &Service<D>,
     table: &str,
     change: &str,
@@ -58,84 +58,6 @@ mod crate_root {
         run_two_days(&service, "closings", &book, close_books).await;
         let closings = "SELECT since, entries FROM closings ORDER BY 1";
         assert_eq!(integers(db, closings).await, [[FIRST_DAY, 2], [SECOND_DAY, 1]]);
-    }
-}
-
-#[cfg(feature = "servers")]
-mod tutorial {
-    use fence_tests::users::{drop_user, new_user, url_as};
-
-    use super::*;
-
-    include!("shown/service.rs");
-
-    const TABLES: &str = "
-        CREATE TABLE closings (since timestamptz PRIMARY KEY, until timestamptz, entries int);
-        CREATE TABLE entries AS SELECT timestamptz '2027-03-19 00:00Z' AS booked_at";
-
-    #[tokio::test]
-    async fn postgres_a_role_without_ddl_starts_after_the_migration_step() {
-        // As `fence migrate` does, this creates the tables without the protection.
-        let service = Service::new(postgres().await).await;
-        service.advance(4 * HOUR).await;
-        let db = &service.db;
-        db.sql(TABLES).await;
-        let user = new_user(db, 30).await;
-        db.sql(format!(
-            "REVOKE CREATE ON SCHEMA public FROM PUBLIC, {user};
-             GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO {user}"
-        ))
-        .await;
-        let pool = PgPool::connect_lazy(&url_as(db, &user, "first")).unwrap();
-        let error = build_fence(pool.clone()).await.unwrap_err();
-        assert!(error.to_string().contains("build this fence once"), "{error}");
-
-        build_fence(db.pool().clone()).await.unwrap();
-        let fence = build_fence(pool.clone()).await.unwrap();
-        let ledger = Ledger { pool: fence.read_only_pool().unwrap() };
-        fence.run(close_books(ledger.clone(), 24 * HOUR)).await.unwrap();
-        for (pool, cause) in [(&ledger.pool, "read-only"), (&pool, "needs a fenced transaction")] {
-            let error = sqlx::query("DELETE FROM closings").execute(pool).await.unwrap_err();
-            assert!(error.to_string().contains(cause), "{error}");
-        }
-        assert_eq!(db.int("SELECT count(*) FROM closings").await, 1);
-        fence.shutdown(HOUR).await;
-        drop_user(db, &user).await;
-    }
-
-    #[tokio::test]
-    async fn postgres_a_rerun_corrects_its_closing() {
-        let service = Service::new(postgres().await).await;
-        let db = &service.db;
-        db.sql(TABLES).await;
-        let ledger = Ledger { pool: service.fence.read_only_pool().unwrap() };
-        let book = "INSERT INTO entries VALUES ('2027-03-19 23:59:59Z'), ('2027-03-20 00:00Z')";
-        run_two_days(&service, "closings", book, || close_books(ledger.clone(), 24 * HOUR)).await;
-        let closings = "SELECT extract(epoch FROM since)::bigint, entries FROM closings ORDER BY 1";
-        assert_eq!(integers(db, closings).await, [[FIRST_DAY, 2], [SECOND_DAY, 1]]);
-    }
-}
-
-#[cfg(feature = "servers")]
-mod methods {
-    use super::*;
-
-    include!("shown/methods.rs");
-
-    #[tokio::test]
-    async fn postgres_a_rerun_keeps_the_old_price() {
-        let service = Service::new(postgres().await).await;
-        let db = &service.db;
-        let tables = "
-            CREATE TABLE plans AS SELECT 42 AS tenant, 100::bigint AS cents;
-            CREATE TABLE invoices (
-                region text, tenant bigint, day bigint, cents int, UNIQUE (region, tenant, day))";
-        db.sql(tables).await;
-        let billing = Billing { pool: db.pool().clone(), region: "eu".to_owned() };
-        let raise_price = "UPDATE plans SET cents = 900";
-        run_two_days(&service, "invoices", raise_price, || billing.invoice(42)).await;
-        let invoices = "SELECT day, cents FROM invoices ORDER BY 1";
-        assert_eq!(integers(db, invoices).await, [[FIRST_DAY, 100], [SECOND_DAY, 900]]);
     }
 }
 

@@ -8,8 +8,8 @@ enum BankError {
     Other(anyhow::Error),
 }
 
-#[fenced_job(lease = "payout:{id}", once = "pay")]
-async fn pay_out(ctx: &FenceCtx<Postgres>, id: i64) -> anyhow::Result<()> {
+#[fenced_job(lease = "payout:{uuid}", once = "pay")]
+async fn pay_out(ctx: &FenceCtx<Postgres>, uuid: &str) -> anyhow::Result<()> {
     let sent = ctx.effect("transfer", async |key| match transfer(key).await {
         Ok(receipt) => Ok(Ok(receipt)),
         Err(BankError::Refused(why)) => Ok(Err(why)), // recorded, so every attempt sees it
@@ -17,8 +17,8 @@ async fn pay_out(ctx: &FenceCtx<Postgres>, id: i64) -> anyhow::Result<()> {
     }).await?;
 
     let write = match sent {
-        Ok(receipt) => query("INSERT INTO receipts VALUES ($1, $2)").bind(id).bind(receipt),
-        Err(why) => query("INSERT INTO refunds VALUES ($1, $2)").bind(id).bind(why),
+        Ok(receipt) => query("INSERT INTO receipts VALUES ($1, $2)").bind(uuid).bind(receipt),
+        Err(why) => query("INSERT INTO refunds VALUES ($1, $2)").bind(uuid).bind(why),
     };
     ctx.complete(async |tx| tx.terminal(write).await).await?;
     Ok(())
