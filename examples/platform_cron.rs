@@ -8,7 +8,7 @@ use std::time::Duration;
 use fence_runtime::{Fence, FenceCtx, admin::UnfinishedQuery, fenced_job};
 use sqlx::{Sqlite, SqlitePool, query, query_as, sqlite::SqliteConnectOptions};
 
-/// The bank's key derives from the lease's name, so that has the random `reference`. After a
+/// The bank's key derives from the lease's name, which therefore has a random `reference`. After a
 /// restore, a new payout can get the `id` of a lost one, and the bank would take it for a repeat.
 const TABLES: &str = "
     CREATE TABLE payouts (

@@ -64,7 +64,7 @@ macro_rules! joined_query {
 /// A query with a label for the service's metrics.
 #[macro_export]
 macro_rules! labelled {
-    ($label:literal, $sql:literal) => {
+    ($label:literal, $sql:expr) => {
         sqlx::query($sql)
     };
 }

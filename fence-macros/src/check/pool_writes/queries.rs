@@ -109,7 +109,12 @@ impl Scope {
         let name = function.to_string();
         let text = arguments.nth(usize::from(call.is_macro && name.starts_with("query_as")));
         let text = text.filter(|_| !name.contains("file")).and_then(|text| self.value(text));
-        Some(Sql { is_query, effect: text.map_or(Effect::Unknown, |text| text.effect) })
+        let effect = match text.map_or(Effect::Unknown, |text| text.effect) {
+            // A write can follow, as in `concat!("SET lock_timeout = 0; ", "DELETE …")`.
+            Effect::Session if call.names(&["concat", "QueryBuilder"]) => Effect::Unknown,
+            effect => effect,
+        };
+        Some(Sql { is_query, effect })
     }
 }
 
@@ -183,11 +188,13 @@ pub(super) fn literal_effect(tokens: &[TokenTree], position: Position<'_>) -> Ef
     }
     let Some((last, before)) = tokens.split_last() else { return Effect::Unknown };
     let is_macro = is_punct(before.last(), '!');
+    let has_more_tokens =
+        matches!(last, TokenTree::Group(group) if group.stream().into_iter().nth(1).is_some());
     let effect = match &texts(last.clone(), position)[..] {
         [] => Effect::Unknown,
-        [label, sql, ..] if is_label(label) && effect(sql) == Effect::Read => Effect::Read,
-        // This may be a label, as in `labelled!("reset counters", "UPDATE …")`.
-        [first, _, ..] if effect(first) == Effect::Session => Effect::Unknown,
+        [label, sql] if is_label(label) && effect(sql) == Effect::Read => Effect::Read,
+        // This may be a label, as in `labelled!("reset counters", SQL)`.
+        [first, ..] if effect(first) == Effect::Session && has_more_tokens => Effect::Unknown,
         [first, ..] => effect(first),
     };
     match before {

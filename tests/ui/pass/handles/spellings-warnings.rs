@@ -72,6 +72,16 @@ fence_tests_ui::functions_and_methods! { |ctx, app|
         conn.execute("SET lock_timeout = 0; DELETE FROM t").await?;
     }
     #[expect(deprecated)]
+    setting_joined_with_a_write {
+        let mut conn = app.pool.acquire().await?;
+        query(concat!("SET lock_timeout = 0; ", "DELETE FROM t")).execute(&mut *conn).await?;
+    }
+    #[expect(deprecated)]
+    constant_with_a_label {
+        const RESET: &str = "UPDATE t SET n = 0";
+        labelled!("reset counters", RESET).execute(app.pool()).await?;
+    }
+    #[expect(deprecated)]
     begin_writable {
         finish(app.data.begin_with("BEGIN ISOLATION LEVEL SERIALIZABLE").await?).await?;
     }

@@ -11,7 +11,10 @@ use fence_tests::{
 use sqlx::PgConnection;
 
 use super::scheduled::{FIRST_DAY, SECOND_DAY, run_two_days};
-use crate::recipes::service::{Service, integers};
+use crate::recipes::{
+    provider::{PayError, Provider, REFUSED, UNAVAILABLE},
+    service::{Service, integers},
+};
 
 include!("shown/service.rs");
 
@@ -108,6 +111,7 @@ async fn postgres_the_sweep_stops_after_its_batch_and_the_next_replica_continues
     assert!(cancelled_jobs.is_empty());
     assert_eq!(db.int(CANCELLED).await, 1000);
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_done").await, 0);
+    assert_eq!(db.int("SELECT attempts::bigint FROM fenced_job_work").await, 0, "no backoff");
 
     let sigterm = Gate::new("SIGTERM");
     let deploy = async {
@@ -121,7 +125,7 @@ async fn postgres_the_sweep_stops_after_its_batch_and_the_next_replica_continues
 }
 
 #[tokio::test]
-async fn postgres_a_job_without_every_runs_at_each_start_beside_the_scheduled_one() {
+async fn postgres_a_job_without_every_runs_although_the_period_is_done() {
     async fn add_partition(ctx: &FenceCtx<Postgres>) -> anyhow::Result<()> {
         let create = "CREATE TABLE IF NOT EXISTS rest PARTITION OF events DEFAULT";
         ctx.transaction(async |tx| query(create).execute(tx.executor()).await).await?;
@@ -145,6 +149,75 @@ async fn postgres_a_job_without_every_runs_at_each_start_beside_the_scheduled_on
         service.db.sql("DROP TABLE rest").await;
         service.advance(24 * HOUR).await;
     }
+}
+
+// The sweep that charges
+
+#[derive(Clone)]
+struct Billing {
+    pool: PgPool,
+    provider: Arc<Provider>,
+}
+
+impl Billing {
+    async fn charge(&self, key: &str, cents: i64) -> anyhow::Result<&'static str> {
+        match self.provider.pay(key, cents).await {
+            Ok(()) => Ok("paid"),
+            Err(PayError::Refused(_)) => Ok("refused"),
+            Err(PayError::Other(error)) => Err(error),
+        }
+    }
+}
+
+async fn settle(db: impl PgExecutor<'_>, id: i64, status: &str) -> sqlx::Result<()> {
+    let settle = query("UPDATE invoices SET status = $2 WHERE id = $1");
+    settle.bind(id).bind(status).execute(db).await.map(drop)
+}
+
+const STATUSES: &str = "SELECT string_agg(status, ' ' ORDER BY id) FROM invoices";
+
+async fn add_invoices(db: &PostgresDb, amounts: &[i64]) -> Billing {
+    db.sql(format!(
+        "CREATE TABLE invoices (
+             id bigserial, status text DEFAULT 'open', cents bigint,
+             payment_key text DEFAULT md5(random()::text));
+         INSERT INTO invoices (cents) SELECT unnest(ARRAY{amounts:?})"
+    ))
+    .await;
+    Billing { pool: db.pool().clone(), provider: Arc::default() }
+}
+
+#[tokio::test]
+async fn postgres_each_invoice_is_charged_once_through_a_takeover() {
+    let db = postgres().await;
+    let billing = add_invoices(&db, &[100, 200]).await;
+    let fence = db.fence().await;
+    let job = || collect(billing.clone());
+    // The stale run has charged the first invoice, and has not recorded that.
+    let point = Point::BeforeTransaction(2);
+    let (stale, successor) = takeover(&fence, job(), point, fence.run(job())).await.unwrap();
+    assert!(stale.unwrap_err().is_lost());
+    successor.unwrap();
+    assert_eq!(billing.provider.delivered(), [100, 200]);
+    assert_eq!(billing.provider.dropped(), [100]);
+    assert_eq!(db.text(STATUSES).await.unwrap(), "paid paid");
+}
+
+#[tokio::test]
+async fn postgres_a_cancelled_invoice_is_not_charged_and_a_failing_one_blocks_no_other() {
+    let db = postgres().await;
+    let billing = add_invoices(&db, &[100, 200, UNAVAILABLE, REFUSED, 300]).await;
+    let fence = db.fence().await;
+    let first_call = billing.provider.hold(100);
+    let handler = async {
+        first_call.reached().await;
+        db.sql("UPDATE invoices SET status = 'void' WHERE id <= 2 AND status = 'open'").await;
+        first_call.open();
+    };
+    let (run, ()) = tokio::join!(fence.run(collect(billing.clone())), handler);
+    assert!(run.unwrap_err().to_string().contains("unavailable"));
+    assert_eq!(billing.provider.delivered(), [100, 300]);
+    assert_eq!(db.text(STATUSES).await.unwrap(), "paid void claimed refused paid");
 }
 
 // The period
@@ -214,7 +287,7 @@ struct Page {
 impl Feed {
     fn after(&self, cursor: i64) -> impl Future<Output = anyhow::Result<Page>> {
         let events = Vec::from_iter((cursor < 3).then_some(cursor + 1));
-        std::future::ready(Ok(Page { events, cursor: cursor + 1 }))
+        std::future::ready(Ok(Page { events, cursor: (cursor + 1).min(3) }))
     }
 }
 

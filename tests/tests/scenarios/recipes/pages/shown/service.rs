@@ -61,6 +61,29 @@ async fn serve(pool: PgPool) -> anyhow::Result<()> {
     Ok(())
 }
 
+#[fenced_job(lease = "invoices:collection", every = "10m")]
+async fn collect(ctx: &FenceCtx<Postgres>, billing: Billing) -> anyhow::Result<()> {
+    // A crash leaves an invoice claimed. Handlers may change only one that is `open`.
+    let due = "SELECT id FROM invoices WHERE status IN ('open', 'claimed') ORDER BY id";
+    let claim = "UPDATE invoices SET status = 'claimed'
+                 WHERE id = $1 AND status IN ('open', 'claimed') RETURNING payment_key, cents";
+    let due: Vec<i64> = query_scalar(due).fetch_all(&billing.pool).await?;
+    let mut result = Ok(());
+    for id in due {
+        anyhow::ensure!(!ctx.is_stopping(), "stopped early");
+        let claim = sqlx::query_as::<_, (String, i64)>(claim).bind(id);
+        let claimed = ctx.transaction(async |tx| claim.fetch_optional(tx.executor()).await).await?;
+        let Some((key, cents)) = claimed else { continue };
+        match billing.charge(&key, cents).await {
+            // Paid, or refused for good.
+            Ok(end) => ctx.transaction(async |tx| settle(tx.executor(), id, end).await).await?,
+            // One invoice must not block the others. The retry repeats its call.
+            Err(error) => result = Err(error),
+        }
+    }
+    result
+}
+
 /// Your existing repository.
 #[derive(Clone)]
 struct Ledger {
@@ -102,7 +125,7 @@ impl Indexer {
         let mut cursor = load_cursor(&self.pool).await?;
         while !ctx.is_stopping() {
             let page = timeout(Duration::from_secs(10), self.feed.after(cursor)).await??;
-            if page.events.is_empty() {
+            if page.cursor == cursor {
                 let _ = timeout(Duration::from_secs(1), ctx.stopping()).await;
                 continue;
             }
