@@ -164,8 +164,8 @@ impl Retry<'_> {
             let unchanged = format!("Still unfinished: {}.", units(unfinished));
             report.lines = Vec::from_iter((unfinished > 0).then_some(unchanged));
         } else if unfinished > pending && stored(retried) > 0 && named_key(args).is_none() {
-            let note = "Work that became unfinished during the wait was not retried. If an error \
-                        is from before your fix, repeat this command.";
+            let note = "Any work that became unfinished during the wait was not retried. If an \
+                        error is from before your fix, repeat this command.";
             report.lines.push(note.to_owned());
         }
         let repeated = Vec::from_iter(advice(&retried.obstacles));

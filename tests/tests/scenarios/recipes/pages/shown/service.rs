@@ -63,7 +63,7 @@ async fn serve(pool: PgPool) -> anyhow::Result<()> {
 
 #[fenced_job(lease = "invoices:collection", every = "10m")]
 async fn collect(ctx: &FenceCtx<Postgres>, billing: Billing) -> anyhow::Result<()> {
-    // A crash leaves an invoice claimed. Handlers may change only one that is `open`.
+    // A crash leaves an invoice claimed. With a LIMIT, failing invoices would hide later ones.
     let due = "SELECT id FROM invoices WHERE status IN ('open', 'claimed') ORDER BY id";
     let claim = "UPDATE invoices SET status = 'claimed'
                  WHERE id = $1 AND status IN ('open', 'claimed') RETURNING payment_key, cents";
@@ -120,7 +120,7 @@ use std::sync::Arc;
 use tokio::time::timeout;
 
 impl Indexer {
-    #[fenced_job(lease = "feed:indexer")]
+    #[fenced_job(lease = "feed:indexer", backoff = "1s..5s")]
     async fn follow(self: Arc<Self>, ctx: &FenceCtx<Postgres>) -> anyhow::Result<()> {
         let mut cursor = load_cursor(&self.pool).await?;
         while !ctx.is_stopping() {
