@@ -179,7 +179,7 @@ const STATUSES: &str = "SELECT string_agg(status, ' ' ORDER BY id) FROM invoices
 async fn add_invoices(db: &PostgresDb, amounts: &[i64]) -> Billing {
     db.sql(format!(
         "CREATE TABLE invoices (
-             id bigserial, status text DEFAULT 'open', cents bigint,
+             id bigserial, status text DEFAULT 'open', cents bigint, tried_at timestamptz,
              payment_key text DEFAULT md5(random()::text));
          INSERT INTO invoices (cents) SELECT unnest(ARRAY{amounts:?})"
     ))
@@ -218,6 +218,23 @@ async fn postgres_a_cancelled_invoice_is_not_charged_and_a_failing_one_blocks_no
     assert!(run.unwrap_err().to_string().contains("unavailable"));
     assert_eq!(billing.provider.delivered(), [100, 300]);
     assert_eq!(db.text(STATUSES).await.unwrap(), "paid void claimed refused paid");
+}
+
+#[tokio::test]
+async fn postgres_a_new_invoice_does_not_wait_for_one_that_has_been_tried() {
+    let db = postgres().await;
+    let billing = add_invoices(&db, &[UNAVAILABLE]).await;
+    let fence = db.fence().await;
+    fence.run(collect(billing.clone())).await.unwrap_err();
+    db.sql("UPDATE invoices SET cents = 100; INSERT INTO invoices (cents) VALUES (200)").await;
+    let slow_call = billing.provider.hold(100);
+    let check = async {
+        slow_call.reached().await;
+        assert_eq!(db.text(STATUSES).await.unwrap(), "claimed paid");
+        slow_call.open();
+    };
+    let (run, ()) = tokio::join!(fence.run(collect(billing.clone())), check);
+    run.unwrap();
 }
 
 // The period

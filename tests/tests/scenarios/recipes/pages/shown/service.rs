@@ -63,9 +63,10 @@ async fn serve(pool: PgPool) -> anyhow::Result<()> {
 
 #[fenced_job(lease = "invoices:collection", every = "10m")]
 async fn collect(ctx: &FenceCtx<Postgres>, billing: Billing) -> anyhow::Result<()> {
-    // A crash leaves an invoice claimed. With a LIMIT, failing invoices would hide later ones.
-    let due = "SELECT id FROM invoices WHERE status IN ('open', 'claimed') ORDER BY id";
-    let claim = "UPDATE invoices SET status = 'claimed'
+    // A crash leaves an invoice claimed. Those that have failed go last, because they can be slow.
+    let due = "SELECT id FROM invoices WHERE status IN ('open', 'claimed')
+               ORDER BY tried_at NULLS FIRST, id";
+    let claim = "UPDATE invoices SET status = 'claimed', tried_at = now()
                  WHERE id = $1 AND status IN ('open', 'claimed') RETURNING payment_key, cents";
     let due: Vec<i64> = query_scalar(due).fetch_all(&billing.pool).await?;
     let mut result = Ok(());
@@ -78,7 +79,10 @@ async fn collect(ctx: &FenceCtx<Postgres>, billing: Billing) -> anyhow::Result<(
             // Paid, or refused for good.
             Ok(end) => ctx.transaction(async |tx| settle(tx.executor(), id, end).await).await?,
             // One invoice must not block the others. The retry repeats its call.
-            Err(error) => result = Err(error),
+            Err(error) => {
+                tracing::warn!(id, "the charge has failed: {error:#}");
+                result = Err(error);
+            }
         }
     }
     result
@@ -124,7 +128,7 @@ impl Indexer {
     async fn follow(self: Arc<Self>, ctx: &FenceCtx<Postgres>) -> anyhow::Result<()> {
         let mut cursor = load_cursor(&self.pool).await?;
         while !ctx.is_stopping() {
-            let page = timeout(Duration::from_secs(10), self.feed.after(cursor)).await??;
+            let page = self.feed.after(cursor).await?; // with a timeout, and a few retries
             if page.cursor == cursor {
                 let _ = timeout(Duration::from_secs(1), ctx.stopping()).await;
                 continue;
