@@ -307,10 +307,21 @@ impl<'a> Calendar<'a> {
     }
 
     pub(super) fn skip(&mut self, skip: Skip) {
-        if skip.attempts == 0 {
+        if skip.attempts == 0 && !self.precedes_latest_skip(&skip) {
             self.row.skipped_key = Some(skip.key.clone());
         }
         self.skips.push(skip);
+    }
+
+    /// A missed occurrence that already has a work row is found after the later ones without a row.
+    fn precedes_latest_skip(&self, skip: &Skip) -> bool {
+        let is_older = skip.why == MISSED && Some(&skip.key) != self.row.last_key.as_ref();
+        let (true, Some(times), Some(key)) = (is_older, skip.times, &self.row.skipped_key) else {
+            return false;
+        };
+        let latest = self.row.parsed().and_then(|schedule| schedule.find(key));
+        // After the clock was set back, the stored key can be in the future.
+        latest.is_some_and(|it| times.at < it.at && it.at <= self.now)
     }
 
     pub(super) fn into_change(mut self) -> ScheduleChange {

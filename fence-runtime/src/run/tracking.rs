@@ -20,6 +20,7 @@ use crate::{
     },
     error::{Error, ErrorKind},
     model::lease::LeaseName,
+    order::Order,
     plan::{
         Plan, Step,
         changes::{Changes, Skip, Transition},
@@ -230,7 +231,8 @@ pub(super) fn log_changes(
 
 /// Logs the occurrences that are passed over without an attempt.
 fn log_skips(lease: &LeaseName, job: &Arc<str>, skips: &[Skip], telemetry: &Telemetry) {
-    let skips = Vec::from_iter(skips.iter().filter(|skip| skip.attempts == 0));
+    let mut skips = Vec::from_iter(skips.iter().filter(|skip| skip.attempts == 0));
+    skips.order_by_key(|skip| skip.times.map(|times| times.at));
     skips.iter().for_each(|_| telemetry.skipped(job));
     let job = &**job;
     for group in skips.chunk_by(|a, b| a.why == b.why) {

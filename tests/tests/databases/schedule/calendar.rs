@@ -12,6 +12,9 @@ use super::{
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_new_cron_job_waits_for_its_first_occurrence,
     catch_up_runs_the_oldest_first_and_records_the_rest,
+    skips_are_reported_by_their_times,
+    skips_are_reported_by_their_times_after_a_failure,
+    the_latest_skip_stays_if_a_trigger_has_recorded_it,
     a_moved_job_neither_repeats_a_day_nor_leaves_a_gap,
     an_edit_that_adds_occurrences_runs_them,
     random_edits_and_failures_bill_no_hour_twice,
@@ -27,6 +30,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
 
 const SKIPS: &str = "SELECT outcome, substr(work_key, 1, 13) FROM fenced_job_history \
                      WHERE fence_token = 0 ORDER BY work_key";
+const LATEST_SKIP: &str = "SELECT substr(skipped_key, 1, 10) FROM fenced_job_schedules";
 
 fn daily(hour: u32) -> Work {
     Work::cron(format!("0 {hour} * * *"), "UTC")
@@ -102,6 +106,50 @@ async fn catch_up_runs_the_oldest_first_and_records_the_rest<D: Settable>(db: D)
     service.at("12-01 12:00", daily(2), &["11-30 02..12-01 02"]).await;
     let skips = rows(&service.db, SKIPS).await;
     assert_eq!((skips.len(), &*skips[2]), (103, "skipped 2027-01-06T02"));
+}
+
+/// A trigger would leave the missed occurrences of a required job to its next plan.
+fn optional() -> Work {
+    daily(2).catch_up(1).required(false)
+}
+
+/// January 1 and 2 are due, and only the first gets an attempt, so the second has a row. After four
+/// days of downtime, January 2 to 4 are skipped.
+async fn interrupt_catch_up<D: Settable>(db: D, job: fn(&str, Work) -> TestJob<D>) -> Service<D> {
+    let service = Service::new(db).await;
+    service.at("01-01 00:00", optional(), &[]).await;
+    service.clock.set(&service.db, "2027-01-02 12:00").await;
+    repeat_once::<D>(&service.fence, job(&service.lease, optional())).await;
+    service.db.sql("DELETE FROM effects").await;
+    service.clock.set(&service.db, "2027-01-06 12:00").await;
+    service
+}
+
+async fn check_the_first_and_last_skip<D: Settable>(service: Service<D>) {
+    let periods = ["01-04 02..01-05 02", "01-05 02..01-06 02"];
+    service.at("01-06 12:00", optional(), &periods).await;
+    let lines = log::about(&service.lease);
+    let line = lines.iter().find(|it| it.message.contains("3 occurrences skipped")).unwrap();
+    let days = ["first", "last"].map(|name| &line.field(name).unwrap()[..10]);
+    assert_eq!(days, ["2027-01-02", "2027-01-04"]);
+    assert_eq!(rows(&service.db, LATEST_SKIP).await, ["2027-01-04"]);
+}
+
+async fn skips_are_reported_by_their_times<D: Settable>(db: D) {
+    check_the_first_and_last_skip(interrupt_catch_up(db, writing::<D>).await).await;
+}
+
+async fn skips_are_reported_by_their_times_after_a_failure<D: Settable>(db: D) {
+    check_the_first_and_last_skip(interrupt_catch_up(db, failing::<D>).await).await;
+}
+
+async fn the_latest_skip_stays_if_a_trigger_has_recorded_it<D: Settable>(db: D) {
+    let Service { db, fence, lease, .. } = &interrupt_catch_up(db, writing::<D>).await;
+    fence.admin().trigger(&lease.parse().unwrap(), None, "now").await.unwrap();
+    assert_eq!(rows(db, LATEST_SKIP).await, ["2027-01-04"]);
+    fence.run(writing::<D>(lease, optional())).await.unwrap();
+    assert_eq!(rows(db, SKIPS).await[0], "skipped 2027-01-02T02");
+    assert_eq!(rows(db, LATEST_SKIP).await, ["2027-01-04"]);
 }
 
 async fn a_moved_job_neither_repeats_a_day_nor_leaves_a_gap<D: Settable>(db: D) {
