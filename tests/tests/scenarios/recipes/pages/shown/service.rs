@@ -128,7 +128,7 @@ impl Indexer {
     async fn follow(self: Arc<Self>, ctx: &FenceCtx<Postgres>) -> anyhow::Result<()> {
         let mut cursor = load_cursor(&self.pool).await?;
         while !ctx.is_stopping() {
-            let page = self.feed.after(cursor).await?; // with a timeout, and a few retries
+            let page = timeout(Duration::from_secs(10), self.feed.after(cursor)).await??;
             if page.cursor == cursor {
                 let _ = timeout(Duration::from_secs(1), ctx.stopping()).await;
                 continue;
