@@ -63,7 +63,7 @@ async fn serve(pool: PgPool) -> anyhow::Result<()> {
 
 #[fenced_job(lease = "invoices:collection", every = "10m")]
 async fn collect(ctx: &FenceCtx<Postgres>, billing: Billing) -> anyhow::Result<()> {
-    // A crash leaves an invoice claimed. Those that have failed go last, because they can be slow.
+    // A failure or a crash leaves an invoice claimed. Those go last, because they can be slow.
     let due = "SELECT id FROM invoices WHERE status IN ('open', 'claimed')
                ORDER BY tried_at NULLS FIRST, id";
     let claim = "UPDATE invoices SET status = 'claimed', tried_at = now()
