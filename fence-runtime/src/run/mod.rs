@@ -254,12 +254,14 @@ pub(crate) async fn interruption<DB: Backend>(shared: &Shared<DB>, run: &Arc<Run
         match settings.on_lost {
             OnLost::Drop => {
                 run.state.lost().await;
+                run.commits.let_waits_end().await;
             }
             OnLost::Signal => pending().await,
         }
     };
     let out_of_time = async {
         shared.stopping.over().await;
+        run.commits.let_waits_end().await;
         shared.stopping.note_dropped(&run.lease);
     };
     let watching = join(note_polls(run), lingering::detect(run));

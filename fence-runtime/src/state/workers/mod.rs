@@ -99,6 +99,7 @@ impl<DB: Backend> Shared<DB> {
             Outcome::RolledBack => return run.commits.remove(commit),
             Outcome::Unknown => return run.commits.add(Scope::All),
         }
+        let _wait = run.commits.begin_wait();
         let mut end_of_job = self.end_of_job(run).boxed();
         while let Either::Left((waited, _)) =
             select(workers.wait(&run.id, commit), &mut end_of_job).await

@@ -1,6 +1,11 @@
 //! The commits of one run that Citus's workers may not have applied yet.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{
+    Mutex, MutexGuard, PoisonError,
+    atomic::{AtomicUsize, Ordering},
+};
+
+use tokio::task::yield_now;
 
 use crate::backend::distribution::CommitId;
 
@@ -13,7 +18,19 @@ pub(crate) enum Scope {
 }
 
 #[derive(Default)]
-pub(crate) struct OwnCommits(Mutex<Vec<Scope>>);
+pub(crate) struct OwnCommits {
+    list: Mutex<Vec<Scope>>,
+    waits: AtomicUsize,
+}
+
+/// Exists while the job waits for the workers after a commit.
+pub(super) struct Wait<'a>(&'a OwnCommits);
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        self.0.waits.fetch_sub(1, Ordering::SeqCst);
+    }
+}
 
 impl OwnCommits {
     pub(super) fn add(&self, commit: Scope) {
@@ -32,7 +49,20 @@ impl OwnCommits {
         if list.contains(&Scope::All) { vec![Scope::All] } else { list.clone() }
     }
 
+    pub(super) fn begin_wait(&self) -> Wait<'_> {
+        self.waits.fetch_add(1, Ordering::SeqCst);
+        Wait(self)
+    }
+
+    /// Precedes the drop of the job. If it still waits after a commit, it is polled once more, so
+    /// that it can return. It has missed a loss that another thread reported after its last poll.
+    pub(crate) async fn let_waits_end(&self) {
+        if self.waits.load(Ordering::SeqCst) > 0 {
+            yield_now().await;
+        }
+    }
+
     fn list(&self) -> MutexGuard<'_, Vec<Scope>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,6 +1,6 @@
 //! A worker is down, or stays behind.
 
-use std::time::Duration;
+use std::{future::pending, time::Duration};
 
 use fence_runtime::{
     Fence, LeaseName, OnLost, RunError, Work,
@@ -157,4 +157,33 @@ async fn a_job_that_ends_with_its_commit_succeeds_despite_an_overrun_or_a_shutdo
         run.await.unwrap().unwrap();
     }
     assert_eq!(citus.int("SELECT count(*) FROM fenced_job_done").await, 3);
+}
+
+/// The lease is lost after the step has been polled, and before fence checks for a loss.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_ends_with_its_commit_succeeds_if_the_overrun_comes_during_a_poll() {
+    let citus = open().await;
+    let fence = citus.fence().await;
+    let sql = debit(&citus, 0).await;
+    let lease = log::lease("pay");
+    let (inner, name) = (citus.clone(), lease.clone());
+    let work = job(&lease, move |ctx| {
+        Box::pin(async move {
+            let sever = || inner.links[0].sever_at("COMMIT", Mode::Pass);
+            let block_until_lost = async {
+                eventually("the step waits", async || waits(&name) > 0).await;
+                while !ctx.is_lost() {
+                    std::thread::sleep(Duration::from_millis(10));
+                }
+                pending().await
+            };
+            tokio::select! {
+                biased;
+                result = Route::Step.run(ctx, &inner, &sql, sever) => result,
+                never = block_until_lost => never,
+            }
+        })
+    });
+    fence.run(work.work(Work::once("pay")).max_runtime(Duration::from_secs(5))).await.unwrap();
+    assert_eq!(citus.int("SELECT count(*) FROM fenced_job_done").await, 1);
 }
