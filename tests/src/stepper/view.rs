@@ -49,6 +49,7 @@ const MYSQL_SESSIONS: &str = "(
       FROM performance_schema.threads t
      WHERE t.PROCESSLIST_DB = DATABASE() AND t.PROCESSLIST_ID <> CONNECTION_ID()) s";
 /// Every transaction that has not written yet has the ID 0, so a waiter is matched by its lock too.
+/// Readers of triggers are left out, for the reason given at [`processes`].
 const MARIADB_SESSIONS: &str = "(
     SELECT p.ID AS pid, SUBSTRING(p.USER, 12) AS application_name, p.COMMAND AS command,
            p.STATE AS state, p.INFO AS info, w.waits_for
@@ -61,13 +62,19 @@ const MARIADB_SESSIONS: &str = "(
               AND r.trx_requested_lock_id = w.requested_lock_id
              JOIN information_schema.INNODB_TRX b ON b.trx_id = w.blocking_trx_id
             GROUP BY r.trx_mysql_thread_id) w ON w.id = p.ID
-     WHERE p.DB = DATABASE() AND p.ID <> CONNECTION_ID()) s";
+     WHERE p.DB = DATABASE() AND p.ID <> CONNECTION_ID()
+       AND COALESCE(p.INFO, '') NOT LIKE '%information_schema.TRIGGERS%') s";
 
 /// The connections of a server: `ID`, `USER`, `DB`, `STATE`. Not from MySQL's PROCESSLIST: reading
 /// it fails while any session runs a statement that is not valid UTF-8.
+///
+/// While MariaDB reads a trigger for the catalog, it lists the connection in that trigger's
+/// database. So `DB` is NULL during such a query. Otherwise the clean-up of one test could end a
+/// connection of another.
 pub fn processes(mariadb: bool) -> &'static str {
     if mariadb {
-        "information_schema.PROCESSLIST"
+        "(SELECT ID, USER, IF(INFO LIKE '%information_schema.TRIGGERS%', NULL, DB) AS DB, STATE
+            FROM information_schema.PROCESSLIST) processes"
     } else {
         "(SELECT PROCESSLIST_ID AS ID, PROCESSLIST_USER AS USER, PROCESSLIST_DB AS DB,
                  PROCESSLIST_STATE AS STATE

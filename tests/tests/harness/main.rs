@@ -5,6 +5,7 @@
 #![cfg_attr(not(feature = "servers"), allow(dead_code, unused_imports))]
 
 mod proxy;
+mod sessions;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
