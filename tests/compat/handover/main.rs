@@ -19,7 +19,7 @@ mod world;
 
 use std::{env, time::Instant};
 
-use world::{RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, TREE, World};
+use world::{RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, TREE, World};
 
 fn main() {
     let [programs, url, database] =
@@ -43,6 +43,7 @@ fn main() {
         ("0.5.0", RELEASE_0_5),
         ("0.6.0", RELEASE_0_6),
         ("0.7.0", RELEASE_0_7),
+        ("0.8.0", RELEASE_0_8),
     ];
     for (release, format) in releases {
         run(format!("rolling deploy, {release} first"), &|world| {
