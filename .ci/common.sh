@@ -18,6 +18,7 @@ export MALLOC_CONF=${MALLOC_CONF:-thp:always}
 
 owns_docker=false
 lints_pid=
+last_line=
 clean_up() {
   local code=$?
   if [ -n "$lints_pid" ]; then
@@ -30,6 +31,7 @@ clean_up() {
     xargs -r timeout 60 docker rm -f -v >/dev/null 2>&1 || true
   if $owns_docker; then .ci/engine.sh down || true; fi
   if [ $code = 0 ]; then echo "== all passed in $SECONDS s"; else echo "== FAILED after $SECONDS s"; fi
+  [ -z "$last_line" ] || echo "$last_line"
 }
 trap clean_up EXIT
 trap 'exit 130' INT TERM HUP
@@ -49,16 +51,22 @@ with_failures_last() {
   return $code
 }
 
-# Starts Docker unless it is running, and provides the default images and PgBouncer.
+# start_docker [SERVER…]: starts Docker unless it is running, and provides the default images of
+# these servers, or of all. PostgreSQL comes with PgBouncer.
 start_docker() {
+  local server image
   timeout 10 docker version >/dev/null 2>&1 || owns_docker=true
   .ci/engine.sh up
-  # Assigned before the export, which would hide a failure.
-  FENCE_TEST_POSTGRES_IMAGE=$(.ci/images.sh postgres)
-  FENCE_TEST_MYSQL_IMAGE=$(.ci/images.sh mysql)
-  FENCE_TEST_MARIADB_IMAGE=$(.ci/images.sh mariadb)
-  FENCE_TEST_PGBOUNCER=${FENCE_TEST_PGBOUNCER:-$(.ci/images.sh pgbouncer)}
-  export FENCE_TEST_POSTGRES_IMAGE FENCE_TEST_MYSQL_IMAGE FENCE_TEST_MARIADB_IMAGE FENCE_TEST_PGBOUNCER
+  [ $# != 0 ] || set -- postgres mysql mariadb
+  for server; do
+    # Assigned before the export, which would hide a failure.
+    image=$(.ci/images.sh "$server")
+    export "FENCE_TEST_${server^^}_IMAGE=$image"
+    if [ "$server" = postgres ]; then
+      FENCE_TEST_PGBOUNCER=${FENCE_TEST_PGBOUNCER:-$(.ci/images.sh pgbouncer)}
+      export FENCE_TEST_PGBOUNCER
+    fi
+  done
 }
 
 # The servers that all test binaries share. A test that stops or reconfigures one starts its own.

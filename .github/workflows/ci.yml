@@ -14,7 +14,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        script: [run, release]
+        script:
+          - run lints
+          - run readme
+          - run servers
+          - run simulation
+          - run mariadb
+          - run builds
+          - release
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:
