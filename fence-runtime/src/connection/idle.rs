@@ -8,6 +8,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::join_all};
+use sqlx::pool::PoolOptions;
 use tokio::{
     runtime::{Handle, Id},
     sync::watch,
@@ -96,8 +97,11 @@ impl<DB: Backend> IdleList<DB> {
         Arc::strong_count(&self.open) - 1
     }
 
-    pub(super) fn push(self: &Arc<Self>, live: Live<DB>, pool_timeout: Option<Duration>) {
-        let limits = [pool_timeout, DB::Protocol::idle_timeout(&live.session)];
+    pub(super) fn push(self: &Arc<Self>, live: Live<DB>, pool: &PoolOptions<DB>) {
+        // After its lifetime, a connection may lead to a server that the database has left.
+        let life_left = pool.get_max_lifetime().map(|it| it.saturating_sub(live.made.elapsed()));
+        let limits =
+            [pool.get_idle_timeout(), life_left, DB::Protocol::idle_timeout(&live.session)];
         let limit = limits.into_iter().flatten().fold(IDLE_TIMEOUT, Duration::min);
         let handle = live.runtime();
         let runtime = handle.id();
