@@ -80,6 +80,8 @@ pub struct Proxy {
 }
 
 struct Shared {
+    /// `host:port` of the server for new connections.
+    server: Mutex<String>,
     mode: watch::Sender<Mode>,
     /// The next fault, and where it begins.
     trap: Mutex<Option<(Trigger, Fault)>>,
@@ -152,10 +154,10 @@ impl Proxy {
 
     /// A proxy in front of this server (`host:port`).
     pub async fn to(server: impl Into<String>) -> std::io::Result<Self> {
-        let server = server.into();
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
         let shared = Arc::new(Shared {
+            server: Mutex::new(server.into()),
             mode: watch::Sender::new(Mode::Pass),
             trap: Mutex::new(None),
             rewrites: Mutex::default(),
@@ -167,8 +169,14 @@ impl Proxy {
             connections: AtomicU64::new(0),
             open: AtomicU64::new(0),
         });
-        let listener = tokio::spawn(accept(listener, server, Arc::clone(&shared)));
+        let listener = tokio::spawn(accept(listener, Arc::clone(&shared)));
         Ok(Self { address, shared, listener })
+    }
+
+    /// Sends new connections to another server (`host:port`), and keeps the open ones, as a DNS
+    /// name does that has moved.
+    pub fn redirect(&self, server: impl Into<String>) {
+        *self.shared.server.lock().unwrap() = server.into();
     }
 
     /// Starts a new recording of requests.
@@ -288,10 +296,10 @@ impl Drop for Proxy {
     }
 }
 
-async fn accept(listener: TcpListener, server: String, shared: Arc<Shared>) {
+async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     while let Ok((client, _)) = listener.accept().await {
         shared.connections.fetch_add(1, Ordering::Relaxed);
-        let (server, shared) = (server.clone(), Open::new(&shared));
+        let (server, shared) = (shared.server.lock().unwrap().clone(), Open::new(&shared));
         tokio::spawn(async move {
             let shared = &shared.0;
             if *shared.mode.borrow() == Mode::Cut {

@@ -1,11 +1,11 @@
 //! The keeper's loop: at most one task at a time on its connection, beside a clock that never waits
 //! for that task.
 
-use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Instant, sleep_until, timeout_at},
+    time::{Instant, sleep_until},
 };
 use tracing::{debug, trace, warn};
 
@@ -13,15 +13,16 @@ use super::{
     Command, Ending,
     backoff::Backoff,
     release::{Release, note_denial},
+    replacement::Replacement,
     roster::{Roster, count_failure},
+    task::{Conn, Done, Running, Started, Task},
 };
 use crate::{
     backend::{
-        Backend, Claim, Driver, Identity, Leases, Link, Purpose, Renewal, Renewals, SessionOf,
-        Tables,
+        Backend, Claim, Driver, Identity, Leases, Link, Purpose, Renewal, Renewals, Tables,
         leases::{self, Released},
     },
-    connection::{connector::close, pool::Connections, timeout::unpanicked},
+    connection::{connector::close, pool::Connections},
     keeper::held_lease::HeldLease,
     limits::{LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
     model::{
@@ -45,41 +46,16 @@ struct EventLoop<DB: Backend> {
     /// `None` while a task has it, and after a failure.
     conn: Option<Conn<DB>>,
     running: Option<Running<DB>>,
+    replacement: Replacement<DB>,
     roster: Roster,
     /// Ordered by when to try.
     releases: BTreeMap<(Instant, OwnerToken), Release>,
+    /// Releases that have found no row, and wait for the replacement of the connection.
+    unmatched_releases: Vec<Release>,
     /// Whose turn it is when both renewals and releases are due.
     releases_next: bool,
     backoff: Backoff,
     await_idle: Vec<oneshot::Sender<()>>,
-}
-
-type Conn<DB> = (<DB as sqlx::Database>::Connection, SessionOf<DB>);
-/// The answer, and the connection that it came by.
-type Answer<DB, T, E> = Result<(Conn<DB>, T), E>;
-type Question<DB, T> = Pin<Box<dyn Future<Output = Answer<DB, T, sqlx::Error>>>>;
-
-struct Running<DB: Backend> {
-    since: Instant,
-    limit: Duration,
-    task: Task<DB>,
-}
-
-/// Each task has the connection with it, or is there to make one.
-enum Task<DB: Backend> {
-    Connect(Question<DB, ()>),
-    Renew(Vec<Arc<HeldLease>>, Question<DB, Renewals>),
-    Release(Vec<Release>, Question<DB, Vec<Released>>),
-}
-
-/// A task, and how long it may take for the most demanding lease in it.
-type Started<DB> = (Task<DB>, Option<Duration>);
-
-/// What has come of the task of the same name.
-enum Done<DB: Backend> {
-    Connect(Answer<DB, (), String>),
-    Renew(Answer<DB, Renewals, String>),
-    Release(Answer<DB, Vec<Released>, String>),
 }
 
 pub(super) async fn run<DB: Backend>(
@@ -92,25 +68,29 @@ pub(super) async fn run<DB: Backend>(
     let conn = connect(&connections).await.ok();
     let _ = connected.send(());
     let mut this = EventLoop::<DB> {
+        replacement: Replacement::new(connections.clone(), tables.clone()),
         connections,
         tables,
         conn,
         running: None,
         roster: Roster::default(),
         releases: BTreeMap::new(),
+        unmatched_releases: Vec::new(),
         releases_next: true,
         backoff: Backoff::default(),
         await_idle: Vec::new(),
     };
     let mut is_closed = false;
     while !(is_closed && this.is_idle()) {
+        this.replace_connection().await;
         this.start_task();
         let (wake, give_up) = (this.next_wake(), this.give_up());
-        let EventLoop { running, .. } = &mut this;
+        let EventLoop { running, replacement, .. } = &mut this;
         tokio::select! {
             biased;
             done = async { running.as_mut().expect("guarded").until(give_up).await },
                 if running.is_some() => this.finish_task(done),
+            () = replacement.drive() => {}
             command = commands.recv(), if !is_closed => match command {
                 Some(command) => is_closed = this.obey(command).await,
                 None => is_closed = true,
@@ -130,38 +110,53 @@ async fn connect<DB: Backend>(connections: &Connections<DB>) -> Result<Conn<DB>,
     Ok((connections.for_renewal().await?, connections.connector.session(Purpose::Renewal)))
 }
 
-impl<DB: Backend> Running<DB> {
-    /// After an error, and when it is given up, the connection is gone: a statement without an
-    /// answer may still be running on it, and an error may have left a transaction open.
-    async fn until(&mut self, give_up: Instant) -> Done<DB> {
-        let since = self.since;
-        match &mut self.task {
-            Task::Connect(question) => Done::Connect(answer(question, since, give_up).await),
-            Task::Renew(_, question) => Done::Renew(answer(question, since, give_up).await),
-            Task::Release(_, question) => Done::Release(answer(question, since, give_up).await),
-        }
-    }
-}
-
-async fn answer<T>(
-    question: impl Future<Output = Result<T, sqlx::Error>>,
-    since: Instant,
-    give_up: Instant,
-) -> Result<T, String> {
-    match timeout_at(give_up, unpanicked(question)).await {
-        Ok(Ok(answer)) => answer.map_err(|error| error.to_string()),
-        Ok(Err(panicked)) => Err(panicked.to_string()),
-        Err(_) => Err(format!("no response within {:.1?}", since.elapsed())),
-    }
-}
-
 impl<DB: Backend> EventLoop<DB> {
     /// A connection that is still being made is not needed then.
     fn is_idle(&self) -> bool {
-        let running = self.running.as_ref().map(|running| &running.task);
-        matches!(running, None | Some(Task::Connect(_)))
+        !self.is_connection_in_use()
             && self.releases.is_empty()
+            && self.unmatched_releases.is_empty()
             && self.roster.is_empty()
+    }
+
+    fn is_connection_in_use(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| !matches!(running.task, Task::Connect(_)))
+    }
+
+    /// Between two tasks, takes the result of a replacement's login, or starts one that is due.
+    async fn replace_connection(&mut self) {
+        if self.is_connection_in_use() {
+            return;
+        }
+        let Some(result) = self.replacement.take_result() else {
+            if self.replacement_due().is_some_and(|due| due <= Instant::now()) {
+                self.replacement.start();
+            }
+            return;
+        };
+        match result {
+            Ok(conn) => {
+                debug!("the renewal connection was replaced");
+                // The loop's own login may be waiting for the slot that the replacement has taken.
+                self.running = None;
+                self.replacement.note_new_connection();
+                if let Some((old, _)) = self.conn.replace(conn) {
+                    close(old).await;
+                }
+            }
+            Err(error) => debug!(%error, "the renewal connection could not be replaced"),
+        }
+        // Whichever connection the keeper has now decides about the rows that were missing.
+        let now = Instant::now();
+        self.roster.recheck_missing_rows(now);
+        for release in self.unmatched_releases.drain(..) {
+            self.releases.insert((now, release.claim.owner), release);
+        }
+    }
+
+    /// An idle keeper does not log in, because that would wake a database that has scaled to zero.
+    fn replacement_due(&self) -> Option<Instant> {
+        self.replacement.due().filter(|_| self.conn.is_some() && !self.roster.is_empty())
     }
 
     /// Returns whether it was the last command.
@@ -200,6 +195,7 @@ impl<DB: Backend> EventLoop<DB> {
             if let Some(conn) = self.conn.take() {
                 close(conn.0).await;
             }
+            self.replacement.cancel().await;
         }
     }
 
@@ -222,8 +218,9 @@ impl<DB: Backend> EventLoop<DB> {
         let (token, limit) = (Some(token), lease.settings.renewal_limit());
         let outcome = ending.as_ref().map(|it| it.end.clone());
         let given_up = ending.and_then(|it| it.given_up);
-        let mut release =
-            Release { claim, token, outcome, given_up, times: 0, limit, until: now, done };
+        let expects_row = matches!(removed, Some(None)) && lease.loss().is_none();
+        let release = Release::new(claim, limit, now);
+        let mut release = Release { token, outcome, given_up, expects_row, done, ..release };
         match removed {
             // The job's last transaction has released it.
             _ if lease.is_released() => return release.answer(),
@@ -254,17 +251,7 @@ impl<DB: Backend> EventLoop<DB> {
     fn release_late(&mut self, claim: Claim, settings: Settings, first: Instant) {
         let (owner, limit) = (claim.owner, settings.renewal_limit());
         let until = first + RELEASE_LIMIT.min(settings.ttl);
-        let release = Release {
-            claim,
-            token: None,
-            outcome: None,
-            given_up: None,
-            times: 0,
-            limit,
-            until,
-            done: None,
-        };
-        self.releases.insert((first, owner), release);
+        self.releases.insert((first, owner), Release::new(claim, limit, until));
     }
 
     /// Renewals and releases take turns: a contender may be waiting for a release, but not at the
@@ -380,13 +367,16 @@ impl<DB: Backend> EventLoop<DB> {
             due => due.unwrap_or(far),
         };
         let due = self.pauses_until().map_or(due, |until| due.max(until));
-        look.min(due).min(far)
+        look.min(due).min(self.replacement_due().unwrap_or(far)).min(far)
     }
 
     fn finish_task(&mut self, done: Done<DB>) {
         let Some(Running { since: sent, task, .. }) = self.running.take() else { return };
         match (task, done) {
-            (Task::Connect(_), Done::Connect(Ok((conn, ())))) => self.conn = Some(conn),
+            (Task::Connect(_), Done::Connect(Ok((conn, ())))) => {
+                self.conn = Some(conn);
+                self.replacement.note_new_connection();
+            }
             (Task::Connect(_), Done::Connect(Err(error))) => {
                 self.roster.overdue(Instant::now()).for_each(count_failure);
                 self.failed(&error);
@@ -414,6 +404,7 @@ impl<DB: Backend> EventLoop<DB> {
                     match released.get(place) {
                         Some(Released::Yes) => self.released(release),
                         Some(Released::AndGivenUp) => self.released(release.reported()),
+                        Some(Released::NotHeld) => self.release_unmatched(release),
                         _ => self.release_again(release, LOCKED),
                     }
                 }
@@ -442,6 +433,10 @@ impl<DB: Backend> EventLoop<DB> {
             // The server has answered for fewer leases than it was asked about.
             None => None,
         };
+        let may_have_moved = loss == Some(Loss::RowGone) && Replacement::<DB>::IS_USEFUL;
+        if may_have_moved && self.roster.doubt_missing_row(lease.id.owner) {
+            return self.replacement.start();
+        }
         match loss {
             Some(loss) if !lease.is_releasing() => self.roster.lose(lease.id.owner, loss),
             _ => {
@@ -462,6 +457,16 @@ impl<DB: Backend> EventLoop<DB> {
             release.times += 1;
             self.releases.insert((next, release.claim.owner), release);
         }
+    }
+
+    /// A job that ends before its first renewal shows only here that the database has moved.
+    fn release_unmatched(&mut self, mut release: Release) {
+        if !release.expects_row || !Replacement::<DB>::IS_USEFUL {
+            return self.released(release);
+        }
+        release.expects_row = false;
+        self.unmatched_releases.push(release);
+        self.replacement.start();
     }
 
     fn release_again(&mut self, mut release: Release, error: &str) {

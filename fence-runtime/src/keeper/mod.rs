@@ -30,7 +30,9 @@ pub(crate) mod held_lease;
 mod backoff;
 mod event_loop;
 mod release;
+mod replacement;
 mod roster;
+mod task;
 
 /// A handle on the keeper's thread. The thread ends with a shutdown, or when the last handle is
 /// gone, once nothing is left to release.

@@ -20,6 +20,8 @@ pub(super) struct Release {
     /// How the run ended, if there was one.
     pub(super) outcome: Option<RunEnd>,
     pub(super) given_up: Option<Expected>,
+    /// The lease should still be held. If its row is not found, a new connection tries once more.
+    pub(super) expects_row: bool,
     /// How often the release was confirmed so far.
     pub(super) times: u32,
     /// How long one try may take.
@@ -29,6 +31,21 @@ pub(super) struct Release {
 }
 
 impl Release {
+    /// For a lease whose acquire has had no response.
+    pub(super) fn new(claim: Claim, limit: Duration, until: Instant) -> Self {
+        Self {
+            claim,
+            token: None,
+            outcome: None,
+            given_up: None,
+            expects_row: false,
+            times: 0,
+            limit,
+            until,
+            done: None,
+        }
+    }
+
     pub(super) fn token(&self) -> Option<i64> {
         self.token.map(FenceToken::get)
     }

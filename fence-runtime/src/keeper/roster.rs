@@ -48,6 +48,17 @@ struct Entry {
     reported_silence: Option<Instant>,
     /// The lease is not renewed any more, but it is not released before its job has ended.
     loss: Option<Loss>,
+    missing_row: MissingRow,
+}
+
+/// A renewal that finds no row may have reached a server that the database has moved away from.
+#[derive(PartialEq)]
+enum MissingRow {
+    NotSeen,
+    /// The lease is not renewed until the keeper has tried to replace its connection.
+    Doubted,
+    /// The keeper has tried that, so it believes the next report of a missing row.
+    Rechecked,
 }
 
 impl Roster {
@@ -65,7 +76,15 @@ impl Roster {
         self.due.insert((due, owner));
         self.looks.insert((look, owner));
         self.limits.insert((lease.settings.renewal_limit(), owner));
-        let entry = Entry { lease, due, look, why: None, reported_silence: None, loss: None };
+        let entry = Entry {
+            lease,
+            due,
+            look,
+            why: None,
+            reported_silence: None,
+            loss: None,
+            missing_row: MissingRow::NotSeen,
+        };
         self.entries.insert(owner, entry);
     }
 
@@ -113,7 +132,8 @@ impl Roster {
     }
 
     /// Takes the leases that are due, and those that will be soon. Each comes back through
-    /// [`confirmed`](Self::confirmed), [`unconfirmed`](Self::unconfirmed) or [`lose`](Self::lose).
+    /// [`confirmed`](Self::confirmed), [`unconfirmed`](Self::unconfirmed) or [`lose`](Self::lose),
+    /// or after [`doubt_missing_row`](Self::doubt_missing_row).
     pub(super) fn take_due(&mut self, now: Instant, most: usize) -> Vec<Arc<HeldLease>> {
         let mut batch = Vec::new();
         while batch.len() < most
@@ -153,6 +173,29 @@ impl Roster {
         self.put_back(lease, again, why);
     }
 
+    /// A renewal has found no row. Returns true the first time for each run, whose lease then waits
+    /// for [`recheck_missing_rows`](Self::recheck_missing_rows).
+    pub(super) fn doubt_missing_row(&mut self, owner: OwnerToken) -> bool {
+        match self.entries.get_mut(&owner) {
+            Some(entry) if entry.loss.is_none() && entry.missing_row == MissingRow::NotSeen => {
+                entry.missing_row = MissingRow::Doubted;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Makes the leases whose missing rows were doubted due at `now`.
+    pub(super) fn recheck_missing_rows(&mut self, now: Instant) {
+        for (owner, entry) in &mut self.entries {
+            if entry.missing_row == MissingRow::Doubted && entry.loss.is_none() {
+                entry.missing_row = MissingRow::Rechecked;
+                entry.due = now;
+                self.due.insert((now, *owner));
+            }
+        }
+    }
+
     fn put_back(&mut self, lease: &HeldLease, due: Instant, why: Option<&'static str>) {
         let owner = lease.id.owner;
         if let Some(entry) = self.entries.get_mut(&owner).filter(|entry| entry.loss.is_none()) {
@@ -183,7 +226,8 @@ impl Roster {
             }
             if entry.lease.deadline().is_some_and(|deadline| deadline <= now) {
                 let why = trouble.cloned().or_else(|| entry.why.map(Arc::from));
-                self.lose(owner, Loss::Unconfirmed(why));
+                let is_missing = entry.missing_row == MissingRow::Doubted;
+                self.lose(owner, if is_missing { Loss::RowGone } else { Loss::Unconfirmed(why) });
             } else if let Some(overrun) = entry.lease.overrun() {
                 self.lose(owner, overrun);
             } else {

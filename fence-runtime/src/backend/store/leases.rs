@@ -95,6 +95,7 @@ pub trait Leases: Sql + Errors {
     /// run has acquired it. SQLite does not need it.
     const LOCK_OWN: &'static [Statement] = &[];
     /// Releases one lease. It may wait for the lock on its own row, but not on another run's.
+    /// Here and in a batch, the last statement is the update.
     const RELEASE_ALONE: &'static [Statement] = &[RELEASE];
     /// Releases a lease of a batch, unless its row is locked.
     const RELEASE_IN_BATCH: &'static [Statement] = &[RELEASE];
@@ -237,6 +238,8 @@ pub(crate) enum Released {
     /// This release has also stored that the run's work is given up.
     AndGivenUp,
     RowWasLocked,
+    /// No row shows the run as its holder.
+    NotHeld,
 }
 
 /// Releases leases, and records how their runs ended.
@@ -245,24 +248,26 @@ pub(crate) async fn release<P: Leases>(
     ended: &[(Claim, Option<RunEnd>)],
 ) -> sqlx::Result<Vec<Released>> {
     let (is_batch, mut may_give_up) = (ended.len() > 1, Vec::new());
+    let statements = if is_batch { P::RELEASE_IN_BATCH } else { P::RELEASE_ALONE };
     let list = List::from_iter(ended.iter().map(|(claim, end)| {
         let outcome = end.as_ref().map(|end| Note(&end.outcome));
         let values = values!(lease: claim.name, owner: claim.owner, outcome: outcome);
         let after = transitions::after_release(claim, end.as_ref());
         may_give_up.push(after.has(&[transitions::FIND_GIVEN_UP]));
-        List::of(if is_batch { P::RELEASE_IN_BATCH } else { P::RELEASE_ALONE }, &values)
-            .then(after)
-            .and_if(is_batch, &[FIND_UNRELEASED], &values)
+        List::of(statements, &values).then(after).and_if(is_batch, &[FIND_UNRELEASED], &values)
     }));
     // A crash may bring a released lease back until it expires, but no token: the next takeover is
     // durable, and so is everything before it.
     let response = link.write(list.durable(false)).await?;
+    let mut updates = response.of(&statements[statements.len() - 1..]);
     let mut left = response.of(&[FIND_UNRELEASED]);
     let mut given_up = response.of(&[transitions::FIND_GIVEN_UP]);
     let results = may_give_up.into_iter().map(|may_give_up| {
         let is_given_up = may_give_up && given_up.next().is_some_and(|it| !it.rows.is_empty());
+        let is_unchanged = updates.next().is_some_and(|it| it.changed == 0);
         match left.next().is_none_or(|it| it.rows.is_empty()) {
             true if is_given_up => Released::AndGivenUp,
+            true if is_unchanged => Released::NotHeld,
             true => Released::Yes,
             false => Released::RowWasLocked,
         }

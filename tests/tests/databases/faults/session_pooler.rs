@@ -20,6 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 conformance! { on pgbouncer:
     two_transaction_poolers_on_one_port_are_rejected,
     renewal_keeps_a_connection_in_a_small_pool,
+    renewal_keeps_its_old_connection_in_a_small_pool,
 }
 
 /// Sends each new connection to the other process, so that two probes never meet.
@@ -60,9 +61,18 @@ async fn two_transaction_poolers_on_one_port_are_rejected(db: PostgresDb) {
     }
 }
 
+async fn renewal_keeps_a_connection_in_a_small_pool(db: PostgresDb) {
+    run_in_a_small_pool(db, PgPoolOptions::new()).await;
+}
+
+/// The login that should replace the renewal connection waits in the pooler's queue with the job's.
+async fn renewal_keeps_its_old_connection_in_a_small_pool(db: PostgresDb) {
+    run_in_a_small_pool(db, PgPoolOptions::new().max_lifetime(Duration::from_millis(1))).await;
+}
+
 /// The service has two of the four server connections, and renewal the third. Lease queries and the
 /// job's transactions take turns on the last.
-async fn renewal_keeps_a_connection_in_a_small_pool(db: PostgresDb) {
+async fn run_in_a_small_pool(db: PostgresDb, pool: PgPoolOptions) {
     db.sql(RUNS).await;
     let (db, mut service) = (Arc::new(db), Vec::new());
     let options = db.through_pgbouncer("pool_mode = session");
@@ -70,7 +80,7 @@ async fn renewal_keeps_a_connection_in_a_small_pool(db: PostgresDb) {
         service.push(options.connect().await.unwrap());
         on::<PostgresDb>(service.last_mut().unwrap(), "SELECT 1").await.unwrap();
     }
-    let builder = Fence::builder(PgPoolOptions::new().connect_lazy_with(options));
+    let builder = Fence::builder(pool.connect_lazy_with(options));
     let fence = builder.session_pooler().migrate().build().await.unwrap();
     let connected = "SELECT count(*) FROM pg_stat_activity
                      WHERE datname = current_database() AND query = 'SELECT 1'";

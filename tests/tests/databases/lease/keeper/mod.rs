@@ -9,11 +9,15 @@ mod blocked;
 mod crowd;
 mod files;
 #[cfg(feature = "servers")]
+mod moves;
+#[cfg(feature = "servers")]
 mod network;
 #[cfg(feature = "servers")]
 mod refusals;
 #[cfg(feature = "servers")]
 mod release;
+#[cfg(feature = "servers")]
+mod replacement;
 
 use std::time::Duration;
 

@@ -1,0 +1,117 @@
+//! Opens a new connection for the keeper while the old one keeps renewing.
+//!
+//! A DNS name or a proxy can move to another server while the old server stays up. Only a new
+//! connection follows that move. The old connection stays in use until the new one has worked, so a
+//! slow or failed login costs no lease.
+
+use std::{future::pending, mem, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt, future::LocalBoxFuture};
+use tokio::time::{Instant, timeout};
+
+use super::task::{Conn, answer};
+use crate::{
+    backend::{Backend, Driver, Leases, Link, Purpose, Tables},
+    connection::{connector::close, pool::Connections},
+    limits::{DISCONNECT_LIMIT, LONGEST_GRACE, RENEWAL_LIMIT},
+};
+
+/// The shortest time between two logins that the connection's age causes, even if they fail or
+/// `max_lifetime` is shorter.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) struct Replacement<DB: Backend> {
+    connections: Arc<Connections<DB>>,
+    tables: Tables,
+    login: Login<DB>,
+    /// When the keeper got its current connection.
+    connected_at: Instant,
+    /// The connection's age starts no login before this.
+    next_login: Instant,
+}
+
+enum Login<DB: Backend> {
+    None,
+    Pending(LocalBoxFuture<'static, Result<Conn<DB>, String>>),
+    /// The result waits until the keeper is between two tasks.
+    Finished(Result<Conn<DB>, String>),
+}
+
+impl<DB: Backend> Replacement<DB> {
+    /// A SQLite file cannot move to another server.
+    pub(super) const IS_USEFUL: bool = !DB::Protocol::ONE_WRITER;
+
+    pub(super) fn new(connections: Arc<Connections<DB>>, tables: Tables) -> Self {
+        let now = Instant::now();
+        Self { connections, tables, login: Login::None, connected_at: now, next_login: now }
+    }
+
+    pub(super) fn note_new_connection(&mut self) {
+        self.connected_at = Instant::now();
+    }
+
+    /// When the connection's age calls for a login. `None` during a login, and if the pool has no
+    /// `max_lifetime`.
+    pub(super) fn due(&self) -> Option<Instant> {
+        if !Self::IS_USEFUL || !matches!(self.login, Login::None) {
+            return None;
+        }
+        let lifetime = self.connections.connector.pool.options().get_max_lifetime()?;
+        // Adding `Duration::MAX` to an instant would panic.
+        let expiry = self.connected_at + lifetime.min(LONGEST_GRACE);
+        Some(expiry.max(self.next_login))
+    }
+
+    /// Starts a login, unless there is one already.
+    pub(super) fn start(&mut self) {
+        if !matches!(self.login, Login::None) {
+            return;
+        }
+        let now = Instant::now();
+        let opening = open(self.connections.clone(), self.tables.clone());
+        self.login = Login::Pending(answer(opening, now, now + RENEWAL_LIMIT).boxed_local());
+        self.next_login = now + LOGIN_INTERVAL;
+    }
+
+    /// Drives a pending login, and resolves when it has finished. Dropping this does not cancel it.
+    pub(super) async fn drive(&mut self) {
+        let Login::Pending(login) = &mut self.login else { return pending().await };
+        self.login = Login::Finished(login.await);
+    }
+
+    pub(super) fn take_result(&mut self) -> Option<Result<Conn<DB>, String>> {
+        match mem::replace(&mut self.login, Login::None) {
+            Login::Finished(result) => Some(result),
+            unfinished => {
+                self.login = unfinished;
+                None
+            }
+        }
+    }
+
+    /// Waits briefly for a pending login, because MySQL blocks a host after many broken handshakes.
+    pub(super) async fn cancel(&mut self) {
+        if matches!(self.login, Login::Pending(_)) {
+            let _ = timeout(DISCONNECT_LIMIT, self.drive()).await;
+        }
+        if let Login::Finished(Ok((conn, _))) = mem::replace(&mut self.login, Login::None) {
+            close(conn).await;
+        }
+    }
+}
+
+/// Unlike [`Connections::for_renewal`], this takes no connection from jobs on a full server.
+async fn open<DB: Backend>(
+    connections: Arc<Connections<DB>>,
+    tables: Tables,
+) -> Result<Conn<DB>, sqlx::Error> {
+    let mut conn = connections.connector.connect_for_renewal(RENEWAL_LIMIT).await?;
+    let mut session = connections.connector.session(Purpose::Renewal);
+    // An empty renewal fails on a read-only standby, and for a login without the privileges.
+    let link = &mut Link { conn: &mut conn, session: &mut session, tables: &tables };
+    if let Err(error) = DB::Protocol::renew(link, &[]).await {
+        close(conn).await;
+        return Err(error);
+    }
+    Ok((conn, session))
+}
