@@ -37,6 +37,8 @@ pub(super) struct Jobs {
     pub(super) steps: Vec<StepRow>,
     /// The lease or everything is paused.
     pub(super) is_paused: bool,
+    /// Why the lease itself is overdue. No job on it can start then.
+    pub(super) lease_cause: Option<String>,
 }
 
 fn count(number: i64) -> u64 {
@@ -73,6 +75,7 @@ impl Jobs {
         let cause = match (row.units, *health) {
             (units @ 2.., _) => Some(format!("unfinished: {units} periods from {}", row.work_key)),
             _ if shown.is_listed => Some(format!("unfinished: {}", row.work_key)),
+            (_, Health::Overdue) if self.lease_cause.is_some() => self.lease_cause.clone(),
             (_, Health::Overdue) if shown.is_hung => {
                 Some("hung: its run has lasted too long".into())
             }
@@ -163,8 +166,10 @@ impl Jobs {
         let conflict = self.conflicts.iter().find(|it| it.schedule_id == job.schedule_id);
         let conflict = conflict.filter(|_| !job.is_retired()).map(Conflict::describe);
         let has_conflict = conflict.is_some();
-        let cause =
-            conflict.or_else(|| cause(job, health, (latest, &own), next_run, clock, is_held));
+        let is_held_up = health == Health::Overdue && job.error.is_none();
+        let cause = conflict
+            .or_else(|| self.lease_cause.clone().filter(|_| is_held_up))
+            .or_else(|| cause(job, health, (latest, &own), next_run, clock, is_held));
         let is_running = attempt.as_ref().is_some_and(|it| it.running);
         let has_extra_runs = has_periods && job.allows_extra_runs;
         let accepts_trigger = obstacle.is_none() && !is_running && (has_extra_runs || is_due);

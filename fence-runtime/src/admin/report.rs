@@ -32,6 +32,9 @@ pub struct LeaseReport {
     pub name: String,
     /// The most urgent health of the lease and its jobs.
     pub health: Health,
+    /// Why the lease itself is overdue, with the command that frees it. Its jobs have their own
+    /// [causes](JobStatus::cause).
+    pub cause: Option<String>,
     /// Holder, progress and latest outcome. `None` if the lease table has no row for it.
     pub lease: Option<LeaseStatus>,
     /// Why one of its jobs, or everything, is [paused](super::Admin::pause_job).

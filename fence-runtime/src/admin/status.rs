@@ -23,6 +23,7 @@ use crate::{
     },
     error::Error,
     model::lease::LeaseName,
+    text::command,
 };
 
 /// Selects leases for [`Admin::status`] and [`Admin::counts`].
@@ -311,6 +312,8 @@ impl<DB: Backend> Admin<DB> {
             jobs.is_paused = clock.pauses.of_all().is_some()
                 || lease.as_ref().is_some_and(|(_, row)| row.paused.is_some());
             let paused = jobs.paused_name().and_then(|name| clock.pauses.of(name));
+            let cause = (own == Some(Health::Overdue)).then(|| stuck_lease(&name));
+            jobs.lease_cause.clone_from(&cause);
             let (jobs, omitted_jobs) = jobs.statuses(clock, is_held);
             let blockers = blockers.iter().filter(|(lease, _)| *lease == name);
             Some(LeaseReport {
@@ -318,6 +321,7 @@ impl<DB: Backend> Admin<DB> {
                 job_pause: paused.or(clock.pauses.of_all()).cloned().map(clean),
                 now: at(clock.now),
                 name,
+                cause,
                 health: jobs.iter().map(|job| job.health).chain(own).min()?,
                 lease: lease.map(|(_, row)| LeaseStatus::read(row)),
                 omitted_jobs,
@@ -326,6 +330,15 @@ impl<DB: Backend> Admin<DB> {
         });
         Ok(reports.collect())
     }
+}
+
+/// The only cause that makes a lease overdue by itself.
+fn stuck_lease(name: &str) -> String {
+    let revoke = command::action("revoke", &[name], None);
+    clean(format!(
+        "hung: the lease was renewed while the database's clock was ahead, so it expires too \
+         late. If its holder is gone, run {revoke}"
+    ))
 }
 
 fn health_cursor(cursor: &str) -> Result<Rank<'_>, Error> {

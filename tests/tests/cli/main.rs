@@ -7,6 +7,7 @@
 mod actions;
 mod advice;
 mod cancel;
+mod clock;
 mod cron;
 mod dashboard;
 mod dismissal;

@@ -12,6 +12,7 @@ mod actions;
 mod ages;
 mod checker;
 mod clock;
+mod clock_ahead;
 mod conflicts;
 mod continuous;
 mod damage;

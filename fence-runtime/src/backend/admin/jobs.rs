@@ -2,7 +2,7 @@
 
 use super::{
     Row, Select, Sql, Tables, by_key, conflicts, delays, failures,
-    health::{self, Clock, FAILING, GIVEN_UP, IS_RETIRED, Work, is_shown},
+    health::{self, Clock, FAILING, GIVEN_UP, IS_RETIRED, OVERDUE, Work, is_shown},
     look_up,
     status::NameFilter,
     unfinished::Filter,
@@ -214,7 +214,7 @@ fn notable<P: Sql>(
     )
 }
 
-/// Leases without a job's row, and those with a failure that none of their work rows reports.
+/// Leases without a job's row, and those with a problem that none of their work rows reports.
 fn other_leases<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<P, JobPart> {
     let health = health::of_lease::<P>(tables, clock);
     let from = if clock.has_schedules {
@@ -247,6 +247,7 @@ fn other_leases<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Sele
             ("health", "j.health"),
             ("leases", "SUM(j.leases)"),
             ("with_pause", "SUM(j.with_pause)"),
+            ("late", &format!("SUM(CASE WHEN j.health = {OVERDUE} THEN j.leases END)")),
             ("succeeded_at", &P::micros("MAX(j.succeeded_at)")),
             ("failed_lease", &failed_lease),
         ],
@@ -272,7 +273,7 @@ fn leases_without_job<P: Sql>(tables: &Tables, clock: &Clock, names: &NameFilter
     format!(
         "{} AND CASE WHEN k.name IS NULL THEN 1 = 1 \
             WHEN NOT EXISTS ({schedules}) AND NOT EXISTS ({work}) THEN 1 = 1 \
-            WHEN {} AND {} = {FAILING} \
+            WHEN {} AND {} <= {FAILING} \
             THEN NOT EXISTS ({work} AND w.owner_token = l.owner_token) END",
         names.leases_with::<P>(tables, clock, &with_rows, None),
         health::is_notable_lease::<P>(clock),

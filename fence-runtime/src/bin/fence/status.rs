@@ -136,7 +136,7 @@ fn summary(report: &LeaseReport, clock: &Clock<'_>) -> String {
     let parts = [
         blockers(report).map(|sessions| format!("blocked by {sessions}")),
         job.filter(|job| job.retired).map(|job| format!("{} is retired", job.job)),
-        job.filter(|job| !job.retired).and_then(|job| job.cause.clone()),
+        report.cause.clone().or_else(|| job.filter(|job| !job.retired)?.cause.clone()),
         lease.and_then(|it| it.paused.as_ref()).map(|reason| format!("paused: {reason}")),
         report.job_pause.as_ref().map(|reason| format!("job paused: {reason}")),
         held.map(|it| format!("{} started {}", it.holder, clock.relative(it.acquired_at))),
@@ -163,6 +163,8 @@ fn details(report: &LeaseReport, clock: &Clock<'_>) -> Vec<String> {
         ("Lease", Some(report.name.clone())),
         ("Health", Some(report.health_word().to_owned())),
     ];
+    let is_shown = report.jobs.iter().any(|job| job.cause == report.cause);
+    fields.push(("Cause", report.cause.clone().filter(|_| !is_shown)));
     fields.push(("Blocked by", blockers(report)));
     fields.push(("Job paused", report.job_pause.clone()));
     match &report.lease {

@@ -8,6 +8,7 @@ use super::{
     history, timeline,
     widgets::{
         health_badge, health_tone, is_unfinished_period, job_problem, last_failure, next_run,
+        sentence,
     },
 };
 use crate::{
@@ -71,6 +72,7 @@ fn facts(report: &LeaseReport) -> Markup {
         return html! { p.callout.plain { "No run has acquired this lease yet." } };
     };
     let has_job_error = report.jobs.iter().any(|job| job.last_error.is_some());
+    let has_job_cause = report.jobs.iter().any(|job| job.cause == report.cause);
     html! {
         section.card #facts aria-label="Lease" {
             dl.facts {
@@ -89,6 +91,9 @@ fn facts(report: &LeaseReport) -> Markup {
                 div { dt { "Fencing token" } dd { (lease.fence_token) } }
                 div { dt { "Last success" } dd { (moment(lease.succeeded_at, now, "never")) } }
                 div { dt { "Last run ended" } dd { (moment(lease.ended_at, now, "never")) } }
+            }
+            @if let Some(cause) = report.cause.as_deref().filter(|_| !has_job_cause) {
+                p.callout.bad { (sentence(cause)) }
             }
             @for session in &report.blocking_sessions {
                 p.callout.bad {

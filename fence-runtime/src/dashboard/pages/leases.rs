@@ -7,7 +7,8 @@ use super::{
     format::{count, moment, name},
     jobs,
     widgets::{
-        empty, health_badge, health_tone, is_scheduled, job_problem, last_failure, next_run, tiles,
+        empty, health_badge, health_tone, is_scheduled, job_problem, last_failure, next_run,
+        sentence, tiles,
     },
 };
 use crate::{
@@ -90,6 +91,7 @@ fn row(view: View<'_>, report: &LeaseReport, no_run: &str) -> Markup {
     let is_retired = !report.jobs.is_empty() && report.jobs.iter().all(|job| job.retired);
     let worst = report.jobs.iter().min_by_key(|job| job.health);
     let problem = worst.and_then(job_problem).or_else(|| last_failure(report));
+    let problem = report.cause.as_deref().map(sentence).or(problem);
     let tone = if report.health < Health::Paused { health_tone(report.health) } else { "plain" };
     html! {
         tr id=(link) {

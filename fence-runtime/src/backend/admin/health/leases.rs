@@ -1,9 +1,13 @@
 //! The health of a lease row `l`.
 
-use super::{Clock, FAILING, OK, PAUSED, RUNNING, is_lease_paused};
-use crate::backend::{
-    Sql, Tables,
-    admin::{by_key, look_up},
+use super::{Clock, FAILING, OK, OVERDUE, PAUSED, RUNNING, is_lease_paused};
+use crate::{
+    backend::{
+        Sql, Tables,
+        admin::{by_key, look_up},
+    },
+    limits::MAX_TTL,
+    plan::{rules::micros, snapshot::CLOCK_TOLERANCE},
 };
 
 /// Joins the lease of `row` as `l`. It leaves out `holder` and `progress`, which a login for
@@ -60,10 +64,23 @@ pub(super) fn has_recovered<P: Sql>(now: i64) -> String {
     format!("({until} > {now} AND {acquired} <= {now} - 10000000 AND l.renewed_at > l.acquired_at)")
 }
 
+/// `l` was renewed while the database's clock was ahead, so it outlasts a holder that is gone. A
+/// renewal after the clock's correction resets `renewed_at`, but keeps the distant expiry.
+///
+/// On MySQL and SQLite, `renewed_at` is 0 in a row that was migrated from format 1.
+pub(super) fn is_stuck<P: Sql>(now: i64) -> String {
+    let [until, renewed] = ["l.leased_until", "l.renewed_at"].map(P::micros);
+    let future = now + CLOCK_TOLERANCE;
+    let long_ago = now - micros(MAX_TTL) - CLOCK_TOLERANCE;
+    format!("({until} > {now} AND ({renewed} > {future} OR {renewed} BETWEEN 1 AND {long_ago}))")
+}
+
 pub(super) fn by_lease<P: Sql>(is_failing: &str, is_paused: &str, now: i64) -> String {
     format!(
-        "CASE WHEN {is_failing} AND NOT {} THEN {FAILING} WHEN {is_paused} THEN {PAUSED} \
+        "CASE WHEN {} THEN {OVERDUE} \
+         WHEN {is_failing} AND NOT {} THEN {FAILING} WHEN {is_paused} THEN {PAUSED} \
          WHEN {} > {now} THEN {RUNNING} ELSE {OK} END",
+        is_stuck::<P>(now),
         has_recovered::<P>(now),
         P::micros("l.leased_until")
     )

@@ -15,6 +15,7 @@
 //! | | a continuous job does not stay up | `work::is_down` |
 //! | | the retry of a period is late | `work::is_retry_late` |
 //! | | nothing retries required work | `work::is_abandoned` |
+//! | | the lease was renewed while the clock was ahead | `leases::is_stuck` |
 //! | failing | an attempt has failed | `work::is_failing` |
 //! | | one crash has dropped a period, and the next one runs | `work::is_being_repaired` |
 //! | | a run has failed that no work row reports | `leases::of_lease` |
@@ -67,7 +68,7 @@ pub(crate) struct Clock {
 }
 
 pub(super) const GIVEN_UP: u8 = Health::GivenUp as u8;
-const OVERDUE: u8 = Health::Overdue as u8;
+pub(super) const OVERDUE: u8 = Health::Overdue as u8;
 pub(super) const FAILING: u8 = Health::Failing as u8;
 const PAUSED: u8 = Health::Paused as u8;
 const RUNNING: u8 = Health::Running as u8;

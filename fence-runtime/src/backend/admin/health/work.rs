@@ -4,7 +4,7 @@ use super::{
     Clock, FAILING, GIVEN_UP, IS_RETIRED, OK, OVERDUE, PAUSED, RUNNING,
     attempt::{Attempt, COUNTED_ATTEMPTS, IS_FIRST_RUN, was_lost_once},
     is_paused,
-    leases::{by_lease, has_failed, has_recovered, lease_of},
+    leases::{by_lease, has_failed, has_recovered, is_stuck, lease_of},
 };
 use crate::{
     backend::{
@@ -182,11 +182,13 @@ fn is_overdue<P: Sql>(tables: &Tables, clock: &Clock, attempt: &Attempt) -> Stri
     let is_down = is_down(clock, attempt);
     let is_retry_late = is_retry_late::<P>(tables, clock, attempt);
     let is_abandoned = is_abandoned::<P>(tables, clock, attempt);
+    let is_running = &attempt.is_running;
+    let is_stuck = is_stuck::<P>(clock.now);
     format!(
         "(w.state NOT IN ('unfinished', 'dropped') \
          AND (({IS_RETIRED}) IS NOT TRUE AND NOT {is_paused} \
                 AND ({is_hung} OR {is_stalled} OR {is_down} OR {is_retry_late}) \
-            OR w.required = 1 AND {is_abandoned}) IS TRUE)"
+            OR w.required = 1 AND {is_abandoned} OR {is_running} AND {is_stuck}) IS TRUE)"
     )
 }
 
