@@ -3,13 +3,21 @@
 //! tokio hands a mutex, permit or once-cell to its next waiter, even if nobody polls that one. In
 //! the body of a loop over `buffer_unordered`, the other branches would keep what the body needs.
 
-use std::{future::ready, panic::resume_unwind};
+use std::{
+    future::{poll_fn, ready},
+    panic::resume_unwind,
+    task::Poll,
+};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::task::{AbortHandle, JoinError};
 use tracing::{Dispatch, Instrument, instrument::WithSubscriber, subscriber::NoSubscriber};
 
 use crate::error::{Error, ErrorKind};
+
+/// How often a caller yields before it gets the error of a runtime that shuts down. Each nested
+/// `FuturesUnordered` doubles the number of polls that pass before the caller's task yields.
+const YIELDS_AT_SHUTDOWN: usize = 64;
 
 struct AbortOnDrop(AbortHandle);
 
@@ -29,12 +37,30 @@ pub(super) async fn run<T: Send + 'static>(work: BoxFuture<'static, T>) -> Resul
     match task.await.map_err(JoinError::try_into_panic) {
         Ok(output) => Ok(output),
         Err(Ok(panic)) => resume_unwind(panic),
-        // The runtime cannot drop a caller that blocks its thread, and waits for that to return.
-        Err(Err(_cancelled)) => Err(Error::new(
-            ErrorKind::ShuttingDown,
-            "the query was cancelled, because the tokio runtime is shutting down",
-        )),
+        Err(Err(_cancelled)) => {
+            yield_to_shutdown().await;
+            // The runtime cannot drop a caller that blocks its thread, and waits for it to return.
+            let message = "the query was cancelled, because the tokio runtime is shutting down";
+            Err(Error::new(ErrorKind::ShuttingDown, message))
+        }
     }
+}
+
+/// Lets the runtime drop the caller's task. With an error instead, a job would fail its attempt, or
+/// ignore the error and delay the exit.
+///
+/// tokio's `yield_now` leaves the wake-up to the worker, which the caller may be blocking.
+async fn yield_to_shutdown() {
+    let mut yields = 0;
+    poll_fn(|cx| {
+        if yields == YIELDS_AT_SHUTDOWN {
+            return Poll::Ready(());
+        }
+        yields += 1;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 fn with_callers_logging<T: 'static>(work: BoxFuture<'static, T>) -> BoxFuture<'static, T> {

@@ -15,6 +15,7 @@ conformance! { on postgres, mysql, mariadb, sqlite:
     progress_notes_keep_their_order,
     a_callback_that_blocks_its_worker_can_report_progress,
     a_blocked_callback_does_not_keep_the_process_from_exiting,
+    an_exit_without_a_shutdown_drops_a_job_at_its_next_note,
     a_dropped_note_that_waits_for_a_connection_is_not_stored,
     a_hook_that_needs_the_jobs_task_still_runs_there,
     the_test_kit_explores_a_job_with_unpolled_checks,
@@ -194,6 +195,53 @@ async fn a_blocked_callback_does_not_keep_the_process_from_exiting<D: TestDb>(db
         exits.send(db).ok();
     });
     within("the runtime is dropped", has_exited.recv_async()).await.unwrap();
+}
+
+/// The job computes while its runtime begins to shut down, as when `main` returns.
+async fn an_exit_without_a_shutdown_drops_a_job_at_its_next_note<D: TestDb>(db: D) {
+    let db = std::sync::Arc::new(db);
+    let observer = db.fence().await;
+    for nesting in [0, 1, 3] {
+        let lease = format!("job {nesting}");
+        let (computes, is_computing) = flume::bounded(1);
+        let (continues, has_continued) = flume::bounded(1);
+        let import = job(&lease, move |ctx: &Ctx<D>| {
+            Box::pin(async move {
+                let cancelled_at_exit = tokio::spawn(std::future::pending::<()>());
+                computes.send(())?;
+                while !cancelled_at_exit.is_finished() {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+                let note = async { ctx.progress("working").await }.boxed();
+                let noted = (0..nesting).fold(note, |note, _| among_idle_branches(note)).await;
+                continues.send(())?;
+                anyhow::Ok(noted?)
+            })
+        });
+        let import = import.work(Work::once("key").max_attempts(1));
+        let (exits, has_exited) = flume::bounded(1);
+        let db = db.clone();
+        std::thread::spawn(move || {
+            fence_tests::servers::block_on(async {
+                fence_with(&*db, PoolOptions::new()).await.start(import).await.unwrap();
+                is_computing.recv_async().await.unwrap();
+            });
+            exits.send(()).ok();
+        });
+        within("the runtime is dropped", has_exited.recv_async()).await.unwrap();
+        assert!(has_continued.is_empty(), "the job has continued, at depth {nesting}");
+        eventually("it is released", async || row(&observer, &lease).await.remaining.is_none())
+            .await;
+        assert_eq!(row(&observer, &lease).await.outcome.as_deref(), Some("dropped"));
+    }
+    assert_eq!(db.int("SELECT max(attempts - forgiven_attempts) FROM fenced_job_work").await, 0);
+}
+
+/// `FuturesUnordered` polls a branch that has woken itself again, before its own task yields.
+fn among_idle_branches<T: Send + 'static>(branch: BoxFuture<'_, T>) -> BoxFuture<'_, T> {
+    let mut branches = stream::FuturesUnordered::from_iter([branch]);
+    branches.extend((0..200).map(|_| std::future::pending().boxed()));
+    async move { branches.next().await.unwrap() }.boxed()
 }
 
 async fn a_dropped_note_that_waits_for_a_connection_is_not_stored<D: TestDb>(db: D) {
