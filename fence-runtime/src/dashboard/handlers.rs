@@ -7,6 +7,7 @@ use axum::{
     http::StatusCode,
     response::{Html, IntoResponse, Response},
 };
+use tracing::warn;
 
 use super::{
     Dashboard, assets,
@@ -23,6 +24,7 @@ use crate::{
     text::quoted,
 };
 
+const TARGET: &str = "fence_runtime::dashboard";
 /// For all queries of a page together. The script's timeout is longer.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -45,12 +47,19 @@ pub(super) async fn show(State(dashboard): State<Dashboard>, Query(link): Query<
     let view = View { link: &link, has_actions: dashboard.has_actions };
     let (status, page) = match in_time(dashboard.page(view)).await {
         Ok(page) => (StatusCode::OK, page),
-        Err(Failure(status, cause)) if status.is_server_error() => (status, Page::outage(cause)),
+        Err(Failure(status, cause)) if status.is_server_error() => {
+            log_outage(&cause);
+            (status, Page::outage(cause))
+        }
         Err(Failure(status, cause)) => {
             (status, Page::error("This page cannot be shown", &cause, &Link::default()))
         }
     };
     (status, Html(page.render(view, dashboard.label.as_deref()))).into_response()
+}
+
+pub(super) fn log_outage(error: &str) {
+    warn!(target: TARGET, error, "the dashboard cannot read the database");
 }
 
 pub(super) async fn in_time<T>(

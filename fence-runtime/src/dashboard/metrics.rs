@@ -9,7 +9,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use super::{Dashboard, handlers::in_time};
+use super::{
+    Dashboard,
+    handlers::{Failure, in_time, log_outage},
+};
 use crate::admin::{Health, JobSummary, JobsPage, Selector};
 
 /// The name, the description, and the value if the job has one.
@@ -45,8 +48,15 @@ pub(super) async fn show(State(dashboard): State<Dashboard>) -> Response {
             return (kind, render(&page, dashboard.label.as_deref())).into_response();
         }
         Ok(Ok(_)) => "the schedule tables are missing: run `fence migrate`\n",
-        Ok(Err(_)) => "the database could not be read: `fence jobs` shows why\n",
-        Err(_) => "reading the database timed out\n",
+        Ok(Err(error)) => {
+            log_outage(&error.to_string());
+            // The error can name hosts and roles, and this route often has no authentication.
+            "the database could not be read: the dashboard's log shows why\n"
+        }
+        Err(Failure(_, timeout)) => {
+            log_outage(&timeout);
+            "reading the database timed out\n"
+        }
     };
     (StatusCode::SERVICE_UNAVAILABLE, cause).into_response()
 }

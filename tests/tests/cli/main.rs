@@ -7,6 +7,8 @@
 mod actions;
 mod advice;
 mod cancel;
+#[cfg(feature = "servers")]
+mod certificates;
 mod clock;
 mod cron;
 mod dashboard;

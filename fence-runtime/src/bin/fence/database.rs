@@ -70,8 +70,34 @@ pub(crate) struct Setup {
     pub(crate) unprotect: Option<Protect>,
 }
 
+type AnyPool = Any<Pool<Postgres>, Pool<MySql>, Pool<Sqlite>>;
+
+/// Makes new connections read the certificate files again. sqlx reads them only once for each set
+/// of connect options.
+pub(crate) struct Certificates {
+    pool: AnyPool,
+    url: String,
+}
+
+impl Certificates {
+    pub(crate) fn reload(&self) {
+        match &self.pool {
+            Any::Postgres(pool) => parse_again(pool, &self.url),
+            Any::MySql(pool) => parse_again(pool, &self.url),
+            Any::Sqlite(_) => {}
+        }
+    }
+}
+
+fn parse_again<DB: Backend>(pool: &Pool<DB>, url: &str) {
+    // The same URL was valid when the command started.
+    if let Ok(options) = url.parse() {
+        pool.set_connect_options(options);
+    }
+}
+
 pub(crate) struct Database<'a> {
-    pool: Any<Pool<Postgres>, Pool<MySql>, Pool<Sqlite>>,
+    pool: AnyPool,
     options: &'a Global,
 }
 
@@ -103,6 +129,11 @@ impl<'a> Database<'a> {
 
     pub(crate) fn is_mysql(&self) -> bool {
         matches!(self.pool, Any::MySql(_))
+    }
+
+    pub(crate) fn certificates(&self) -> Certificates {
+        let pool = each!(map self.pool, pool => pool.clone());
+        Certificates { pool, url: self.options.database_url.clone().unwrap_or_default() }
     }
 
     pub(crate) async fn admin(&self) -> Result<AnyAdmin> {

@@ -104,7 +104,11 @@ async fn run(Cli { command, global }: Cli) -> Result<Exit> {
         Command::Protect(args) => setup::protect(&db?, args).await,
         Command::Doctor(args) => setup::doctor(&db?, args).await,
         Command::Dashboard(args) => {
-            return with(db?, async |it| dashboard::serve(it, args, global.json).await).await;
+            let db = db?;
+            let certificates = db.certificates();
+            let serve =
+                async |it: &AnyAdmin| dashboard::serve(it, certificates, args, global.json).await;
+            return with(db, serve).await;
         }
         Command::Completions { shell } => {
             // Not straight to standard output: the generator panics on a closed pipe.
