@@ -12,9 +12,10 @@ use super::{
 use crate::{
     keeper::Ending,
     limits::LONGEST_NOTE,
-    model::run_end::{RunEnd, outcome},
+    model::run_end::{RunEnd, WorkEnd, outcome},
     run_state::{JobEnd, Report, Verdict, loss::Loss},
     state::active_run::{Holding, Run},
+    telemetry::mark_failed,
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -57,6 +58,12 @@ impl<'h> Started<'h> {
         let ending = self.ending(verdict, error);
         let run = self.holding.run();
         self.span.in_scope(|| log::end(run, verdict, error, ending.given_up.is_some()));
+        let has_failed =
+            matches!(verdict.work, WorkEnd::Failed | WorkEnd::Lost | WorkEnd::GivenUp(_));
+        // Given-up work has one more line to log, and marks the span afterwards.
+        if has_failed && ending.given_up.is_none() {
+            mark_failed(&self.span);
+        }
         run.reporting.count_run(verdict.work);
         self.store(ending);
     }

@@ -10,7 +10,7 @@ use std::{
 use tokio::{runtime::Handle, sync::watch};
 use tracing::{Span, error};
 
-use super::{Telemetry, reporting::Reporting};
+use super::{Telemetry, mark_failed, reporting::Reporting};
 use crate::{model::lease::LeaseName, plan::rows::WorkRow};
 
 const TARGET: &str = "fence_runtime::scheduler";
@@ -81,7 +81,14 @@ pub(crate) struct Expected {
 impl Expected {
     pub(crate) fn report(self) {
         self.span.in_scope(|| self.event.log(&self.error, &self.telemetry));
-        self.reporting.given_up(self.event);
+        self.reporting.given_up(self.event.clone());
+    }
+}
+
+/// The run has failed, whether or not its work is given up.
+impl Drop for Expected {
+    fn drop(&mut self) {
+        mark_failed(&self.span);
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use tracing::{Level, Span, span};
+use tracing::{Level, Span, field::Empty, span};
 
 use self::{
     metric::{Counter, Gauge, Histogram, Series},
@@ -60,6 +60,12 @@ macro_rules! visible_span {
     }};
 }
 
+/// Gives a run's span the status of an error in OpenTelemetry. Call it after the run's last log
+/// line, because a formatter would print the field in every later one.
+pub(crate) fn mark_failed(run_span: &Span) {
+    run_span.record("otel.status_code", "ERROR");
+}
+
 /// Reports the events of one fence.
 #[derive(Clone, Default)]
 pub(crate) struct Telemetry {
@@ -89,9 +95,21 @@ impl Telemetry {
         let lease = lease.as_str();
         let token = token.get();
         let span = if reporting.is_detached {
-            visible_span!(parent: None, "run", fence, job, lease, token, work_key, attempt)
+            visible_span!(
+                parent: None, "run", fence, job, lease, token, work_key, attempt,
+                otel.status_code = Empty
+            )
         } else {
-            visible_span!("run", fence, job, lease, token, work_key, attempt)
+            visible_span!(
+                "run",
+                fence,
+                job,
+                lease,
+                token,
+                work_key,
+                attempt,
+                otel.status_code = Empty
+            )
         };
         span.follows_from(reporting.follows_from.clone());
         span

@@ -12,6 +12,7 @@ mod lifetime;
 mod lost_work;
 mod paging;
 mod promtool;
+mod span_status;
 
 use std::{
     fs,
@@ -19,6 +20,7 @@ use std::{
 };
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use tracing_subscriber::prelude::*;
 
 const MANUAL: &str = include_str!("../../../fence-runtime/docs/reference.md");
 const RULES: &str = include_str!("../../../examples/alerts.yml");
@@ -36,7 +38,9 @@ fn warnings() -> String {
     static INSTALL: Once = Once::new();
     INSTALL.call_once(|| {
         let writer = Arc::new(fs::File::create(LOG).unwrap());
-        tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(writer).init();
+        let log =
+            tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(writer);
+        log.finish().with(span_status::Statuses).init();
     });
     String::from_utf8_lossy(&fs::read(LOG).unwrap()).into_owned()
 }
