@@ -2,11 +2,14 @@
 
 /// An action of `fence`, in backticks. Only its reason is left to fill in.
 pub(crate) fn action(verb: &str, operands: &[&str], option: Option<(&str, &str)>) -> String {
-    let option = option.map_or(String::new(), |(name, value)| {
-        let separator = if value.starts_with('-') { '=' } else { ' ' };
-        format!(" --{name}{separator}{}", word(value))
-    });
+    let option = option.map_or(String::new(), |(name, value)| self::option(name, value));
     command(verb, operands, &format!("{option} -m REASON"))
+}
+
+/// An option with its value, after a space.
+pub(crate) fn option(name: &str, value: &str) -> String {
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    format!(" --{name}{separator}{}", word(value))
 }
 
 /// Any command of `fence`, in backticks. Each of the `options` follows a space.

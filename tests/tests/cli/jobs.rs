@@ -13,6 +13,7 @@ use crate::support::fence;
 conformance! { on postgres, sqlite, mysql, mariadb:
     the_last_success_of_once_work_is_known_from_the_history,
     an_invalid_tenant_has_no_next_run,
+    the_status_of_finished_once_work_names_the_history,
 }
 
 async fn the_last_success_of_once_work_is_known_from_the_history<D: TestDb>(db: D) {
@@ -43,4 +44,21 @@ async fn an_invalid_tenant_has_no_next_run<D: TestDb>(db: D) {
     assert_eq!(page.jobs[0].leases, 2);
     assert!(page.jobs[0].next_run > Some(page.now), "{page:?}");
     fence(db.url(), "jobs", 0).has(&["`fence status` shows the cause"]);
+}
+
+async fn the_status_of_finished_once_work_names_the_history<D: TestDb>(db: D) {
+    let replica = db.builder(db.pool().clone()).history(HOUR).build().await.unwrap();
+    replica.run(token_of("payout:1").work(Work::once("pay").name("pay"))).await.unwrap();
+
+    let shown = fence(db.url(), "status --job pay", 0);
+    shown.has(&["No lease matches. Finished one-off work is not kept by its job's name"]);
+    assert_eq!(shown.advice(), "fence history --job pay");
+    fence(db.url(), "history --job pay", 0).has(&["payout:1", "succeeded"]);
+
+    // Another filter may be why nothing matches.
+    for filters in ["--job pay --paused", "--job pay --retired", "payout --job pay", "--paused"] {
+        fence(db.url(), &format!("status {filters}"), 0)
+            .has(&["No lease matches."])
+            .lacks("history");
+    }
 }

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::{
     args::StatusArgs,
+    command,
     database::{AnyAdmin, call},
     exit::{Exit, Result},
     output::{Report, count, shorten, table},
@@ -18,6 +19,8 @@ use crate::{
 
 pub(crate) const NO_SCHEDULES: &str = "whether jobs are overdue is unknown, because the schedule \
      tables are missing: run `fence migrate`";
+
+const NO_MATCH: &str = "No lease matches.";
 
 pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> Result<Report> {
     let admin = &admin.with(&args.thresholds);
@@ -65,9 +68,14 @@ pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> 
             sections.push(table([header].into_iter().chain(rows)));
         }
         let more = if has_more { " Use --all to list the rest." } else { "" };
-        let none = (counts.total == 0 && (args.paused || args.retired || job.is_some()))
-            .then_some("No lease matches.");
-        sections.push(vec![none.map_or_else(|| totals(&counts), str::to_owned) + more]);
+        let filters_state = args.paused || args.retired;
+        let summary = match job {
+            _ if counts.total > 0 => totals(&counts),
+            Some(job) if search.is_empty() && !filters_state => no_lease_of(job),
+            None if !filters_state => totals(&counts),
+            _ => NO_MATCH.to_owned(),
+        };
+        sections.push(vec![summary + more]);
     }
     if counts.unfinished > 0 {
         let units = count(counts.unfinished as usize, "unit");
@@ -81,6 +89,11 @@ pub(crate) async fn run(admin: &AnyAdmin, args: StatusArgs, zone: &TimeZone) -> 
         "counts": counts, "has_schedules": has_schedules, "leases": leases, "more": has_more,
     });
     Ok(Report::new(sections.join(&String::new()), json).exit_if(has_failed, Exit::CheckFailed))
+}
+
+fn no_lease_of(job: &str) -> String {
+    let history = command::command("history", &[], &command::option("job", job));
+    format!("{NO_MATCH} Finished one-off work is not kept by its job's name: see {history}.")
 }
 
 fn totals(counts: &Counts) -> String {
