@@ -161,6 +161,8 @@ usable() {
 prepare() {
   command -v apt-get >/dev/null || { say "not a Debian machine: pull or build the image yourself"; exit 1; }
   [ "$(id -u)" = 0 ] || { say "only root can build the image; pull it, or run as root"; exit 1; }
+  # apt names no archive before its first update
+  [ -n "$(apt-get indextargets)" ] || apt-get update -qq >&2
   # the first archive that is not one of updates only
   archive=$(apt-get indextargets --format '$(REPO_URI) $(RELEASE)' 'Created-By: Packages' |
     awk '$2 !~ /security|updates|backports/ {print $1; exit}')

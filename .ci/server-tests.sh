@@ -8,9 +8,9 @@ with_servers=(--workspace --features servers)
 assign_suites() {
   awk '
     $1 == "old_driver" || $1 == "sealed_misuse"                   { print "builds", $0; next }
-    $1 == "simulation" && $2 ~ /(^|::)(postgres|mysql|mariadb)::/ { print "simulation", $0; next }
     # The lease, the races and their controls stay in the default on every database.
-    $2 ~ /^lease::|races?::|control/                              { print "servers", $0; next }
+    $2 ~ /^lease::|(^|[:_])races?[:_]|control/                    { print "servers", $0; next }
+    $1 == "simulation" && $2 ~ /(^|::)(postgres|mysql|mariadb)::/ { print "simulation", $0; next }
     $2 ~ /(^|::)mariadb::/                                        { print "mariadb", $0; next }
                                                                   { print "servers", $0 }'
 }
