@@ -63,7 +63,10 @@ macro_rules! visible_span {
 /// Gives a run's span the status of an error in OpenTelemetry. Call it after the run's last log
 /// line, because a formatter would print the field in every later one.
 pub(crate) fn mark_failed(run_span: &Span) {
-    run_span.record("otel.status_code", "ERROR");
+    // Without a subscriber, `tracing` would pass the field to the `log` crate as a line of its own.
+    if !run_span.is_disabled() {
+        run_span.record("otel.status_code", "ERROR");
+    }
 }
 
 /// Reports the events of one fence.

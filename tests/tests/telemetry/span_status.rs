@@ -113,3 +113,37 @@ async fn a_success_postponement_pause_or_shutdown_is_no_error() {
         assert_eq!(status_of(&format!("span:{lease}")).await, None, "{lease}");
     }
 }
+
+struct Lines(Mutex<Vec<String>>);
+
+impl log::Log for Lines {
+    fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
+        metadata.target().starts_with("fence_runtime")
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        self.0.lock().unwrap().push(record.args().to_string());
+    }
+
+    fn flush(&self) {}
+}
+
+/// It runs in a process of its own, because `tracing` writes to `log` only without a subscriber.
+#[tokio::test]
+async fn the_log_crate_gets_no_line_for_the_status() {
+    const NAME: &str = "span_status::the_log_crate_gets_no_line_for_the_status";
+    static LINES: Lines = Lines(Mutex::new(Vec::new()));
+    if std::env::var_os("FENCE_TEST_ALONE").is_none() {
+        let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
+        alone.args([NAME, "--exact"]).env("FENCE_TEST_ALONE", "1");
+        let text = String::from_utf8(alone.output().unwrap().stdout).unwrap();
+        return assert!(text.contains("1 passed"), "{text}");
+    }
+    log::set_logger(&LINES).unwrap();
+    log::set_max_level(log::LevelFilter::Warn);
+    let db = sqlite().await;
+    db.fence().await.run(fails("logged")).await.unwrap_err();
+    let lines = LINES.0.lock().unwrap();
+    assert!(lines.iter().any(|line| line.contains("the job has failed")), "{lines:?}");
+    assert!(!lines.iter().any(|line| line.contains("otel")), "{lines:?}");
+}
