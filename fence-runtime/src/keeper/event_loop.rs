@@ -12,7 +12,7 @@ use tracing::{debug, trace, warn};
 use super::{
     Command, Ending,
     backoff::Backoff,
-    release::{Release, note_denial},
+    release::{Release, find_missing_rows, note_denial},
     replacement::Replacement,
     roster::{Roster, count_failure},
     task::{Conn, Done, Running, Started, Task},
@@ -218,9 +218,10 @@ impl<DB: Backend> EventLoop<DB> {
         let (token, limit) = (Some(token), lease.settings.renewal_limit());
         let outcome = ending.as_ref().map(|it| it.end.clone());
         let given_up = ending.and_then(|it| it.given_up);
-        let expects_row = matches!(removed, Some(None)) && lease.loss().is_none();
+        let is_held = matches!(removed, Some(None)) && lease.loss().is_none();
+        let expected_row = (is_held && Replacement::<DB>::IS_USEFUL).then(|| lease.id.clone());
         let release = Release::new(claim, limit, now);
-        let mut release = Release { token, outcome, given_up, expects_row, done, ..release };
+        let mut release = Release { token, outcome, given_up, expected_row, done, ..release };
         match removed {
             // The job's last transaction has released it.
             _ if lease.is_released() => return release.answer(),
@@ -313,14 +314,14 @@ impl<DB: Backend> EventLoop<DB> {
         let limit = batch.iter().map(|release| release.limit).min();
         let ended = batch.iter().map(|release| (release.claim.clone(), release.outcome.clone()));
         let ended: Vec<_> = ended.collect();
+        let expected_rows = batch.iter().map(|release| release.expected_row.clone()).collect();
         let tables = self.tables.clone();
         let question = async move {
             let link = &mut Link { conn: &mut conn.0, session: &mut conn.1, tables: &tables };
             let released = leases::release::<DB::Protocol>(link, &ended).await;
-            if let Err(error) = &released {
-                note_denial::<DB>(&ended, error);
-            }
-            Ok((conn, released?))
+            let mut released = released.inspect_err(|error| note_denial::<DB>(&ended, error))?;
+            find_missing_rows(link, expected_rows, &mut released).await?;
+            Ok((conn, released))
         };
         (Task::Release(batch, Box::pin(question)), limit)
     }
@@ -402,9 +403,9 @@ impl<DB: Backend> EventLoop<DB> {
                 self.succeeded(conn);
                 for (place, release) in batch.into_iter().enumerate() {
                     match released.get(place) {
-                        Some(Released::Yes) => self.released(release),
+                        Some(Released::Yes | Released::NotHeld) => self.released(release),
                         Some(Released::AndGivenUp) => self.released(release.reported()),
-                        Some(Released::NotHeld) => self.release_unmatched(release),
+                        Some(Released::RowGone) => self.release_unmatched(release),
                         _ => self.release_again(release, LOCKED),
                     }
                 }
@@ -461,10 +462,7 @@ impl<DB: Backend> EventLoop<DB> {
 
     /// A job that ends before its first renewal shows only here that the database has moved.
     fn release_unmatched(&mut self, mut release: Release) {
-        if !release.expects_row || !Replacement::<DB>::IS_USEFUL {
-            return self.released(release);
-        }
-        release.expects_row = false;
+        release.expected_row = None;
         self.unmatched_releases.push(release);
         self.replacement.start();
     }

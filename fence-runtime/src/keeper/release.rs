@@ -5,11 +5,13 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
-    backend::{Backend, Claim, optional},
+    backend::{Backend, Claim, Identity, Leases, Link, Renewal, leases::Released, optional},
+    limits::MIN_TTL,
     model::{
         lease::FenceToken,
         run_end::{RunEnd, WorkEnd},
     },
+    run_state::loss::Loss,
     telemetry::given_up::Expected,
 };
 
@@ -20,8 +22,8 @@ pub(super) struct Release {
     /// How the run ended, if there was one.
     pub(super) outcome: Option<RunEnd>,
     pub(super) given_up: Option<Expected>,
-    /// The lease should still be held. If its row is not found, a new connection tries once more.
-    pub(super) expects_row: bool,
+    /// Set if the lease should still be held. If its row is gone, a new connection tries once more.
+    pub(super) expected_row: Option<Identity>,
     /// How often the release was confirmed so far.
     pub(super) times: u32,
     /// How long one try may take.
@@ -38,7 +40,7 @@ impl Release {
             token: None,
             outcome: None,
             given_up: None,
-            expects_row: false,
+            expected_row: None,
             times: 0,
             limit,
             until,
@@ -64,6 +66,36 @@ impl Release {
             let _ = done.send(());
         }
     }
+}
+
+/// Changes [`Released::NotHeld`] to [`Released::RowGone`] where the expected row is missing or has
+/// an older token. A revocation or an earlier release leaves the row, and needs no new connection.
+pub(super) async fn find_missing_rows<P: Leases>(
+    link: &mut Link<'_, P>,
+    expected_rows: Vec<Option<Identity>>,
+    released: &mut [Released],
+) -> sqlx::Result<()> {
+    let mut leases = Vec::new();
+    let mut results = Vec::new();
+    for (expected, result) in expected_rows.into_iter().zip(released) {
+        if let (Some(id), Released::NotHeld) = (expected, &result) {
+            leases.push((id, MIN_TTL));
+            results.push(result);
+        }
+    }
+    if leases.is_empty() {
+        return Ok(());
+    }
+    // None of these leases is held, so their renewal only reads the rows.
+    let renewals = P::renew(link, &leases).await?.0;
+    for (((id, _), result), renewal) in leases.iter().zip(results).zip(renewals) {
+        if let Renewal::Unchanged(row) = renewal
+            && Loss::read(id, row.as_ref()) == Some(Loss::RowGone)
+        {
+            *result = Released::RowGone;
+        }
+    }
+    Ok(())
 }
 
 /// Decides after a failed release whether its retry leaves out the work rows. That loses a job's

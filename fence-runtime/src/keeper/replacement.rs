@@ -16,9 +16,11 @@ use crate::{
     limits::{DISCONNECT_LIMIT, LONGEST_GRACE, RENEWAL_LIMIT},
 };
 
-/// The shortest time between two logins that the connection's age causes, even if they fail or
-/// `max_lifetime` is shorter.
+/// The shortest time between two attempts that the connection's age causes, even if `max_lifetime`
+/// is shorter.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(10);
+/// That time doubles after each failure, up to this. A server logs each login that it rejects.
+const LONGEST_LOGIN_INTERVAL: Duration = Duration::from_secs(600);
 
 pub(super) struct Replacement<DB: Backend> {
     connections: Arc<Connections<DB>>,
@@ -28,6 +30,8 @@ pub(super) struct Replacement<DB: Backend> {
     connected_at: Instant,
     /// The connection's age starts no login before this.
     next_login: Instant,
+    /// How many attempts in a row have failed.
+    failures: u32,
 }
 
 enum Login<DB: Backend> {
@@ -43,11 +47,19 @@ impl<DB: Backend> Replacement<DB> {
 
     pub(super) fn new(connections: Arc<Connections<DB>>, tables: Tables) -> Self {
         let now = Instant::now();
-        Self { connections, tables, login: Login::None, connected_at: now, next_login: now }
+        Self {
+            connections,
+            tables,
+            login: Login::None,
+            connected_at: now,
+            next_login: now,
+            failures: 0,
+        }
     }
 
     pub(super) fn note_new_connection(&mut self) {
         self.connected_at = Instant::now();
+        self.failures = 0;
     }
 
     /// When the connection's age calls for a login. `None` during a login, and if the pool has no
@@ -70,13 +82,15 @@ impl<DB: Backend> Replacement<DB> {
         let now = Instant::now();
         let opening = open(self.connections.clone(), self.tables.clone());
         self.login = Login::Pending(answer(opening, now, now + RENEWAL_LIMIT).boxed_local());
-        self.next_login = now + LOGIN_INTERVAL;
     }
 
     /// Drives a pending login, and resolves when it has finished. Dropping this does not cancel it.
     pub(super) async fn drive(&mut self) {
         let Login::Pending(login) = &mut self.login else { return pending().await };
-        self.login = Login::Finished(login.await);
+        let result = login.await;
+        self.failures = if result.is_ok() { 0 } else { self.failures.saturating_add(1) };
+        self.next_login = Instant::now() + login_interval(self.failures);
+        self.login = Login::Finished(result);
     }
 
     pub(super) fn take_result(&mut self) -> Option<Result<Conn<DB>, String>> {
@@ -100,6 +114,11 @@ impl<DB: Backend> Replacement<DB> {
     }
 }
 
+fn login_interval(failures: u32) -> Duration {
+    let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
+    LOGIN_INTERVAL.saturating_mul(factor).min(LONGEST_LOGIN_INTERVAL)
+}
+
 /// Unlike [`Connections::for_renewal`], this takes no connection from jobs on a full server.
 async fn open<DB: Backend>(
     connections: Arc<Connections<DB>>,
@@ -114,4 +133,15 @@ async fn open<DB: Backend>(
         return Err(error);
     }
     Ok((conn, session))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_logins_back_off() {
+        let seconds = [0, 1, 2, 3, 6, 7, u32::MAX].map(|it| login_interval(it).as_secs());
+        assert_eq!(seconds, [10, 10, 20, 40, 320, 600, 600]);
+    }
 }

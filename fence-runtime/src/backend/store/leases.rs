@@ -240,6 +240,8 @@ pub(crate) enum Released {
     RowWasLocked,
     /// No row shows the run as its holder.
     NotHeld,
+    /// The same, and the keeper has found the row missing, or with an older token.
+    RowGone,
 }
 
 /// Releases leases, and records how their runs ended.

@@ -31,6 +31,7 @@ conformance! { on postgres, mysql, mariadb:
     a_login_that_cannot_renew_keeps_the_old_connection,
     a_full_server_keeps_the_old_connection,
     healthy_runs_cause_no_login,
+    the_release_of_a_revoked_lease_causes_no_login,
     a_deleted_row_is_a_loss_after_one_login,
     a_deleted_row_is_a_loss_although_the_login_hangs,
 }
@@ -181,6 +182,20 @@ where
     join_all((0..20).map(|n| fence.run(fails(n).ttl(HOUR)))).await;
     join_all((0..20).map(|n| fence.run(token_of(format!("succeeds {n}")).ttl(HOUR)))).await;
     renewals(&fence, "parked", 2).await;
+    parked.end().await;
+    fence.released().await;
+    assert_eq!(proxy.connections(), before);
+}
+
+/// The job ends before a renewal has noticed the revocation, so its release changes no row.
+async fn the_release_of_a_revoked_lease_causes_no_login<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let (proxy, fence) = keeper_behind_proxy(&db).await;
+    let before = proxy.connections();
+    let parked = Parked::start(&fence, "revoked", HOUR).await;
+    db.fence().await.revoke(&"revoked".parse().unwrap(), HOUR).await.unwrap();
     parked.end().await;
     fence.released().await;
     assert_eq!(proxy.connections(), before);
