@@ -83,4 +83,12 @@ async fn the_dashboard_logs_an_outage_and_reads_new_certificates() {
         let recovered = get(url).await;
         assert!(recovered.starts_with("HTTP/1.1 200"), "{recovered}");
     }
+
+    // Without its files, the dashboard keeps the certificate that it has read.
+    fs::remove_file(folder.path().join("client.key")).unwrap();
+    let url = urls["url"].as_str().unwrap();
+    server.stop().await;
+    assert!(get(url).await.starts_with("HTTP/1.1 503"));
+    server.start().await;
+    assert!(get(url).await.starts_with("HTTP/1.1 200"));
 }

@@ -90,9 +90,9 @@ impl Certificates {
 }
 
 fn parse_again<DB: Backend>(pool: &Pool<DB>, url: &str) {
-    // The same URL was valid when the command started.
-    if let Ok(options) = url.parse() {
-        pool.set_connect_options(options);
+    // If a file is gone, the certificates that sqlx has read may still work.
+    if let Ok(parsed) = server::<DB>(url, pool.options().get_acquire_timeout()) {
+        pool.set_connect_options((*parsed.connect_options()).clone());
     }
 }
 
