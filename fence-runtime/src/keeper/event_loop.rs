@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::future::OptionFuture;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until},
@@ -192,10 +193,8 @@ impl<DB: Backend> EventLoop<DB> {
     async fn disconnect(&mut self) {
         if self.is_idle() {
             self.running = None;
-            if let Some(conn) = self.conn.take() {
-                close(conn.0).await;
-            }
-            self.replacement.cancel().await;
+            let closed = OptionFuture::from(self.conn.take().map(|conn| close(conn.0)));
+            tokio::join!(closed, self.replacement.cancel());
         }
     }
 
@@ -470,6 +469,8 @@ impl<DB: Backend> EventLoop<DB> {
     fn release_again(&mut self, mut release: Release, error: &str) {
         let now = Instant::now();
         if now < release.until {
+            // Either its row exists, or the retry has a new connection anyway.
+            release.expected_row = None;
             let next = now + jittered(RETRY_PAUSE);
             self.releases.insert((next, release.claim.owner), release);
         } else {

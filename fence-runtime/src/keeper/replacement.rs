@@ -4,10 +4,18 @@
 //! connection follows that move. The old connection stays in use until the new one has worked, so a
 //! slow or failed login costs no lease.
 
-use std::{future::pending, mem, sync::Arc, time::Duration};
+use std::{future::pending, mem, sync::Arc, thread, time::Duration};
 
-use futures_util::{FutureExt, future::LocalBoxFuture};
-use tokio::time::{Instant, timeout};
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, LocalBoxFuture},
+};
+use tokio::{
+    runtime::Handle,
+    sync::oneshot,
+    time::{Instant, timeout},
+};
+use tracing::Instrument;
 
 use super::task::{Conn, answer};
 use crate::{
@@ -80,7 +88,7 @@ impl<DB: Backend> Replacement<DB> {
             return;
         }
         let now = Instant::now();
-        let opening = open(self.connections.clone(), self.tables.clone());
+        let opening = on_own_thread(open(self.connections.clone(), self.tables.clone()).boxed());
         self.login = Login::Pending(answer(opening, now, now + RENEWAL_LIMIT).boxed_local());
     }
 
@@ -117,6 +125,26 @@ impl<DB: Backend> Replacement<DB> {
 fn login_interval(failures: u32) -> Duration {
     let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
     LOGIN_INTERVAL.saturating_mul(factor).min(LONGEST_LOGIN_INTERVAL)
+}
+
+/// A pool's hook may block, for example to fetch a token, and renewals must continue meanwhile. The
+/// new socket still belongs to the keeper's runtime. Dropping this future cancels `login`.
+async fn on_own_thread<T: Send + 'static>(
+    login: BoxFuture<'static, Result<T, sqlx::Error>>,
+) -> Result<T, sqlx::Error> {
+    let (mut sender, result) = oneshot::channel();
+    let login = login.in_current_span();
+    let until_cancelled = async move {
+        tokio::select! {
+            biased;
+            () = sender.closed() => {}
+            result = login => drop(sender.send(result)),
+        }
+    };
+    let runtime = Handle::current();
+    let thread = thread::Builder::new().name("fence-login".into());
+    thread.spawn(move || runtime.block_on(until_cancelled))?;
+    result.await.map_err(|_panicked| sqlx::Error::WorkerCrashed)?
 }
 
 /// Unlike [`Connections::for_renewal`], this takes no connection from jobs on a full server.

@@ -2,7 +2,10 @@
 
 use std::{
     future::pending,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     time::{Duration, Instant},
 };
 
@@ -27,6 +30,7 @@ use super::{PATIENT, keeper_behind_proxy};
 
 conformance! { on postgres, mysql, mariadb:
     a_slow_login_delays_no_renewal_or_release,
+    a_hook_that_blocks_delays_no_renewal,
     a_failed_login_keeps_the_old_connection,
     a_login_that_cannot_renew_keeps_the_old_connection,
     a_full_server_keeps_the_old_connection,
@@ -116,6 +120,30 @@ where
     let before = slow.round_trips();
     replica.assert_kept_quietly(&db, parked).await;
     assert!(slow.round_trips() > before, "renewals use the new connection");
+}
+
+/// The hook blocks its thread until the test drops the sender.
+async fn a_hook_that_blocks_delays_no_renewal<D: TestDb>(db: D) {
+    let is_armed = Arc::new(AtomicBool::new(false));
+    let (unblock, blocked) = flume::bounded::<()>(0);
+    let (enters, has_entered) = flume::unbounded();
+    let armed = is_armed.clone();
+    let pool = PoolOptions::<D::Db>::new().max_lifetime(Duration::from_micros(1));
+    let pool = pool.after_connect(move |_, _| {
+        let is_renewal = std::thread::current().name().is_some_and(|it| it.starts_with("fence-"));
+        if is_renewal && armed.load(SeqCst) {
+            _ = enters.send(());
+            _ = blocked.recv();
+        }
+        Box::pin(async { Ok(()) })
+    });
+    let fence = db.builder(pool.connect_lazy_with(db.options("a"))).build().await.unwrap();
+    is_armed.store(true, SeqCst);
+    let parked = Parked::for_good(&fence, "parked").await;
+    within("the hook blocks", has_entered.recv_async()).await.unwrap();
+    renewals(&db.fence().await, "parked", 3).await;
+    parked.end().await;
+    drop(unblock);
 }
 
 async fn a_failed_login_keeps_the_old_connection<D: TestDb>(db: D) {
