@@ -4,6 +4,7 @@ use std::{fs, path::Path, process::Stdio};
 
 use fence_runtime::Fence;
 use fence_tests::{
+    app::eventually,
     servers::{Cluster, Node},
     stepper::within,
 };
@@ -80,12 +81,11 @@ async fn the_dashboard_logs_an_outage_and_reads_new_certificates() {
             let body = "\r\n\r\nthe database could not be read: the dashboard's log shows why\n";
             assert!(outage.ends_with(body), "{outage}");
         }
-        let recovered = get(url).await;
-        assert!(recovered.starts_with("HTTP/1.1 200"), "{recovered}");
+        eventually("it recovers", async || get(url).await.starts_with("HTTP/1.1 200")).await;
     }
 
-    // Without its files, the dashboard keeps the certificate that it has read.
-    fs::remove_file(folder.path().join("client.key")).unwrap();
+    // The dashboard keeps the key that it has read if the file is now empty, as a pipe would be.
+    fs::write(folder.path().join("client.key"), "").unwrap();
     let url = urls["url"].as_str().unwrap();
     server.stop().await;
     assert!(get(url).await.starts_with("HTTP/1.1 503"));

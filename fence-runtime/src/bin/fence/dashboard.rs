@@ -1,13 +1,13 @@
 //! `dashboard`.
 
-use std::{net::Ipv4Addr, sync::Arc};
+use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
 use axum::{
     extract::State, http::StatusCode, middleware::map_response_with_state, response::Response,
 };
 use fence_runtime::dashboard::Dashboard;
 use serde_json::json;
-use tokio::{net::TcpListener, signal::ctrl_c};
+use tokio::{net::TcpListener, signal::ctrl_c, time::timeout};
 
 use crate::{
     args::DashboardArgs,
@@ -15,6 +15,9 @@ use crate::{
     exit::{Exit, Result},
     output::Report,
 };
+
+/// How long a failed response waits, so that the next request finds new certificates.
+const RELOAD_WAIT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn serve(
     admin: &AnyAdmin,
@@ -61,7 +64,8 @@ async fn reload_after_outage(
     response: Response,
 ) -> Response {
     if response.status() == StatusCode::SERVICE_UNAVAILABLE {
-        certificates.reload();
+        // The reload continues in the background if the server is slow.
+        let _ = timeout(RELOAD_WAIT, tokio::spawn(certificates.reload())).await;
     }
     response
 }

@@ -1,6 +1,6 @@
 //! Selects the database by its URL, so that the commands need not be generic over it.
 
-use std::{env, fs, time::Duration};
+use std::{env, fs, sync::Arc, time::Duration};
 
 use fence_runtime::{
     Admin, Backend, Error, Fence, FenceBuilder, Protect,
@@ -8,11 +8,12 @@ use fence_runtime::{
     migrate::{self, Step},
 };
 use sqlx::{
-    MySql, Pool, Postgres, Sqlite,
+    ConnectOptions, Connection, MySql, Pool, Postgres, Sqlite,
     migrate::Migrate,
     pool::PoolOptions,
     sqlite::{SqliteConnectOptions, SqliteJournalMode},
 };
+use tokio::{sync::Mutex, time::timeout};
 use url::Url;
 
 use crate::{
@@ -77,22 +78,27 @@ type AnyPool = Any<Pool<Postgres>, Pool<MySql>, Pool<Sqlite>>;
 pub(crate) struct Certificates {
     pool: AnyPool,
     url: String,
+    reloading: Mutex<()>,
 }
 
 impl Certificates {
-    pub(crate) fn reload(&self) {
+    pub(crate) async fn reload(self: Arc<Self>) {
+        let Ok(_only_one) = self.reloading.try_lock() else { return };
         match &self.pool {
-            Any::Postgres(pool) => parse_again(pool, &self.url),
-            Any::MySql(pool) => parse_again(pool, &self.url),
+            Any::Postgres(pool) => parse_again(pool, &self.url).await,
+            Any::MySql(pool) => parse_again(pool, &self.url).await,
             Any::Sqlite(_) => {}
         }
     }
 }
 
-fn parse_again<DB: Backend>(pool: &Pool<DB>, url: &str) {
-    // If a file is gone, the certificates that sqlx has read may still work.
-    if let Ok(parsed) = server::<DB>(url, pool.options().get_acquire_timeout()) {
-        pool.set_connect_options((*parsed.connect_options()).clone());
+/// The old options stay unless the new ones work: a key or password file may be gone by now.
+async fn parse_again<DB: Backend>(pool: &Pool<DB>, url: &str) {
+    let Ok(options) = url.parse::<<DB::Connection as Connection>::Options>() else { return };
+    let limit = pool.options().get_acquire_timeout();
+    if let Ok(Ok(conn)) = timeout(limit, options.connect()).await {
+        pool.set_connect_options(options);
+        let _ = timeout(limit, conn.close()).await;
     }
 }
 
@@ -133,7 +139,8 @@ impl<'a> Database<'a> {
 
     pub(crate) fn certificates(&self) -> Certificates {
         let pool = each!(map self.pool, pool => pool.clone());
-        Certificates { pool, url: self.options.database_url.clone().unwrap_or_default() }
+        let url = self.options.database_url.clone().unwrap_or_default();
+        Certificates { pool, url, reloading: Mutex::default() }
     }
 
     pub(crate) async fn admin(&self) -> Result<AnyAdmin> {
