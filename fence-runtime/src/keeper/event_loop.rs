@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::OptionFuture;
 use tokio::{
+    runtime::Runtime,
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until},
 };
@@ -62,6 +63,7 @@ struct EventLoop<DB: Backend> {
 pub(super) async fn run<DB: Backend>(
     connections: Arc<Connections<DB>>,
     tables: Tables,
+    runtime: Arc<Runtime>,
     mut commands: mpsc::UnboundedReceiver<Command>,
     connected: oneshot::Sender<()>,
 ) {
@@ -69,7 +71,7 @@ pub(super) async fn run<DB: Backend>(
     let conn = connect(&connections).await.ok();
     let _ = connected.send(());
     let mut this = EventLoop::<DB> {
-        replacement: Replacement::new(connections.clone(), tables.clone()),
+        replacement: Replacement::new(connections.clone(), tables.clone(), runtime),
         connections,
         tables,
         conn,

@@ -73,6 +73,7 @@ impl Keeper {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
+            .map(Arc::new)
             .map_err(|error| failed("runtime", error))?;
         let (sender, commands) = mpsc::unbounded_channel();
         let (connected, first_attempt) = oneshot::channel();
@@ -80,7 +81,8 @@ impl Keeper {
             .name("fence-keeper".into())
             .spawn(move || {
                 let _entered = telemetry.fence_span().entered();
-                let renewing = event_loop::run(connections, tables, commands, connected);
+                let renewing =
+                    event_loop::run(connections, tables, runtime.clone(), commands, connected);
                 runtime.block_on(renewing.boxed_local());
             })
             .map_err(|error| failed("thread", error))?;

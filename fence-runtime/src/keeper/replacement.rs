@@ -11,7 +11,7 @@ use futures_util::{
     future::{BoxFuture, LocalBoxFuture},
 };
 use tokio::{
-    runtime::Handle,
+    runtime::Runtime,
     sync::oneshot,
     time::{Instant, timeout},
 };
@@ -33,6 +33,8 @@ const LONGEST_LOGIN_INTERVAL: Duration = Duration::from_secs(600);
 pub(super) struct Replacement<DB: Backend> {
     connections: Arc<Connections<DB>>,
     tables: Tables,
+    /// The keeper's. A login keeps it alive, because tokio panics on a runtime that is gone.
+    runtime: Arc<Runtime>,
     login: Login<DB>,
     /// When the keeper got its current connection.
     connected_at: Instant,
@@ -53,11 +55,16 @@ impl<DB: Backend> Replacement<DB> {
     /// A SQLite file cannot move to another server.
     pub(super) const IS_USEFUL: bool = !DB::Protocol::ONE_WRITER;
 
-    pub(super) fn new(connections: Arc<Connections<DB>>, tables: Tables) -> Self {
+    pub(super) fn new(
+        connections: Arc<Connections<DB>>,
+        tables: Tables,
+        runtime: Arc<Runtime>,
+    ) -> Self {
         let now = Instant::now();
         Self {
             connections,
             tables,
+            runtime,
             login: Login::None,
             connected_at: now,
             next_login: now,
@@ -88,7 +95,8 @@ impl<DB: Backend> Replacement<DB> {
             return;
         }
         let now = Instant::now();
-        let opening = on_own_thread(open(self.connections.clone(), self.tables.clone()).boxed());
+        let opening = open(self.connections.clone(), self.tables.clone());
+        let opening = on_own_thread(self.runtime.clone(), opening.boxed());
         self.login = Login::Pending(answer(opening, now, now + RENEWAL_LIMIT).boxed_local());
     }
 
@@ -130,6 +138,7 @@ fn login_interval(failures: u32) -> Duration {
 /// A pool's hook may block, for example to fetch a token, and renewals must continue meanwhile. The
 /// new socket still belongs to the keeper's runtime. Dropping this future cancels `login`.
 async fn on_own_thread<T: Send + 'static>(
+    runtime: Arc<Runtime>,
     login: BoxFuture<'static, Result<T, sqlx::Error>>,
 ) -> Result<T, sqlx::Error> {
     let (mut sender, result) = oneshot::channel();
@@ -141,9 +150,8 @@ async fn on_own_thread<T: Send + 'static>(
             result = login => drop(sender.send(result)),
         }
     };
-    let runtime = Handle::current();
     let thread = thread::Builder::new().name("fence-login".into());
-    thread.spawn(move || runtime.block_on(until_cancelled))?;
+    thread.spawn(move || runtime.handle().block_on(until_cancelled))?;
     result.await.map_err(|_panicked| sqlx::Error::WorkerCrashed)?
 }
 

@@ -22,7 +22,7 @@ use fence_tests::{
     users::{drop_user, login, new_user},
     witness,
 };
-use futures_util::future::join_all;
+use futures_util::{FutureExt, future::join_all};
 use sqlx::pool::PoolOptions;
 use tracing::Level;
 
@@ -134,6 +134,9 @@ async fn a_hook_that_blocks_delays_no_renewal<D: TestDb>(db: D) {
         if is_renewal && armed.load(SeqCst) {
             _ = enters.send(());
             _ = blocked.recv();
+            // tokio panics here if the keeper's runtime is gone.
+            tokio::time::sleep(HOUR).now_or_never();
+            _ = enters.send(());
         }
         Box::pin(async { Ok(()) })
     });
@@ -143,7 +146,9 @@ async fn a_hook_that_blocks_delays_no_renewal<D: TestDb>(db: D) {
     within("the hook blocks", has_entered.recv_async()).await.unwrap();
     renewals(&db.fence().await, "parked", 3).await;
     parked.end().await;
+    fence.shutdown(HOUR).await;
     drop(unblock);
+    within("the hook continues after the shutdown", has_entered.recv_async()).await.unwrap();
 }
 
 async fn a_failed_login_keeps_the_old_connection<D: TestDb>(db: D) {
