@@ -45,7 +45,7 @@ fn every_option() {
         FENCED_JOB,
         r#"lease = "a", ttl = "30s", renew = "5s", wait = "1m", max_runtime = "2h",
            on_lost = "signal", every = "1d", offset = "3h", generation = 7,
-           crate = "crate::fence""#,
+           fenced_pool = true, crate = "crate::fence""#,
         "async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> { Ok(()) }",
     );
 }

@@ -149,6 +149,7 @@ pub mod dashboard;
 #[cfg(feature = "postgres")]
 mod driver;
 mod error;
+mod fenced_pool;
 mod job;
 mod keeper;
 mod limits;

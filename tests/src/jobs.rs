@@ -108,6 +108,11 @@ impl<DB: Backend, T, E> Job<'_, DB, T, E> {
         self.with(|options| options.generation(generation))
     }
 
+    /// Lets it use a fenced pool.
+    pub fn fenced_pool(self) -> Self {
+        self.with(|options| options.fenced_pool(true))
+    }
+
     /// Which piece of work it does.
     pub fn work(mut self, work: Work) -> Self {
         self.work = work;

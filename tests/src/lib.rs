@@ -26,6 +26,7 @@ pub mod jobs;
 pub mod log;
 pub mod owner;
 pub mod parked;
+pub mod pool_owner;
 pub mod process;
 mod programs;
 pub mod proxy;

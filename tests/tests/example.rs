@@ -1,4 +1,4 @@
-//! Runs `reconciliation` on every database, and `service`.
+//! Runs `reconciliation` on every database, `service` and `fenced_pool`.
 //!
 //! `examples/tests` covers the other examples, invalid input and dying processes.
 #![cfg(unix)]
@@ -19,6 +19,17 @@ use tokio::{
 mod support;
 
 use support::{assert_takeover, example, number, result, run};
+
+#[cfg(feature = "servers")]
+#[test]
+fn postgres_the_fenced_pool_rejects_a_stale_price() {
+    let output = example("fenced_pool").output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let printed = String::from_utf8(output.stdout).unwrap();
+    let end = "the price of 100 cents is rejected\nA's run counts as lost: true\n\
+               the price in the database: 120\n";
+    assert!(printed.ends_with(end), "{printed}");
+}
 
 conformance! { on postgres, sqlite, mysql, mariadb: twice_on_one_database }
 async fn twice_on_one_database<D: TestDb>(db: D) {

@@ -18,7 +18,7 @@ const KNOWN: [(&str, i64); 3] =
     [("missing_at_bank", 23), ("missing_in_books", 17), ("other_amount", 32)];
 
 /// The examples that cargo builds only with the feature `servers`.
-const NEED_SERVERS: [&str; 1] = ["diesel"];
+const NEED_SERVERS: [&str; 2] = ["diesel", "fenced_pool"];
 
 /// The executable of an example, built if it is missing. `cargo test` rebuilds outdated examples,
 /// but `cargo test --test NAME` does not.

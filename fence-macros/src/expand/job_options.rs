@@ -220,5 +220,8 @@ pub(super) fn lease_options(options: &JobOptions, rt: &TokenStream) -> TokenStre
     if let Some(generation) = &options.generation {
         tokens.extend(quote!(.generation(#generation)));
     }
+    if options.fenced_pool {
+        tokens.extend(quote!(.fenced_pool(true)));
+    }
     tokens
 }

@@ -59,6 +59,7 @@ const JOB_OPTIONS: &[&str] = &[
     "backoff",
     "max_attempts",
     "generation",
+    "fenced_pool",
     "crate",
 ];
 const TERMINAL_OPTIONS: &[&str] = &["crate"];
@@ -80,6 +81,7 @@ pub(crate) struct JobOptions {
     pub(crate) work: Option<Work>,
     pub(crate) policy: Policy,
     pub(crate) generation: Option<Expr>,
+    pub(crate) fenced_pool: bool,
     pub(crate) krate: Path,
 }
 
@@ -178,12 +180,25 @@ impl JobOptions {
         }
         let generation =
             options.take("generation").and_then(|entry| generation(entry, is_method, errors));
+        let fenced_pool = options.take("fenced_pool").is_some_and(|it| fenced_pool(&it, errors));
         let krate = options.krate(errors);
 
         if let Some(Value { literal: Some(Duration::ZERO), source }) = &max_runtime {
             errors.push(source, "`max_runtime` must be greater than zero");
         }
-        Self { lease, ttl, renew, wait, max_runtime, on_lost, work, policy, generation, krate }
+        Self {
+            lease,
+            ttl,
+            renew,
+            wait,
+            max_runtime,
+            on_lost,
+            work,
+            policy,
+            generation,
+            fenced_pool,
+            krate,
+        }
     }
 }
 
@@ -330,6 +345,13 @@ fn generation(Entry { value, .. }: Entry, is_method: bool, errors: &mut Errors) 
         return None;
     }
     expression::check("generation", &value, is_method, errors).then_some(value)
+}
+
+fn fenced_pool(entry: &Entry, errors: &mut Errors) -> bool {
+    schedule::boolean(&entry.value).unwrap_or_else(|| {
+        errors.push(&entry.value, "`fenced_pool` must be `true` or `false`, without quotes");
+        false
+    })
 }
 
 fn on_lost(entry: &Entry, errors: &mut Errors) -> Option<OnLost> {

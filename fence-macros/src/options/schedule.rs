@@ -106,7 +106,7 @@ impl Policy {
     }
 }
 
-fn boolean(value: &Expr) -> Option<bool> {
+pub(super) fn boolean(value: &Expr) -> Option<bool> {
     match value {
         Expr::Lit(ExprLit { lit: Lit::Bool(flag), .. }) => Some(flag.value),
         Expr::Group(group) => boolean(&group.expr),

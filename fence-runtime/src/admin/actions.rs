@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{
@@ -50,9 +51,12 @@ impl<DB: Backend> Admin<DB> {
         reason: &str,
     ) -> Result<Revocation, Error> {
         let (clock, _) = self.prepare(lease, reason).await?;
+        let started = Instant::now();
         let revocation = self.revoke_lease(lease, wait).await?;
-        self.record(clock.has_history, self.action(lease, HistoryOutcome::Revoke, reason)).await?;
-        Ok(revocation)
+        let action = self.action(lease, HistoryOutcome::Revoke, reason);
+        let recorded = self.record(clock.has_history, action).await;
+        self.drain_after(revocation, lease, started, wait).await?;
+        recorded.map(|()| revocation)
     }
 
     /// As [`Fence::raise_floor`](crate::Fence::raise_floor), but an unknown lease is an error. For

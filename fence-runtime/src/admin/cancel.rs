@@ -149,6 +149,14 @@ impl<DB: Backend> Admin<DB> {
             holders.insert(name, self.revoke_run(&name.parse()?, &rows, started, wait).await?);
         }
         info!(target: TARGET, count = rows.len(), reason, "work cancelled");
+        // After all revocations, so that a slow rollback delays none of them.
+        let mut drained = Ok(());
+        for (name, holder) in &holders {
+            if matches!(holder, Holder::Idle | Holder::Revoked(_)) {
+                drained = drained.and(self.drain(&name.parse()?, started, wait).await);
+            }
+        }
+        drained?;
         if let Some((lease, _)) = holders.iter().find(|it| matches!(it.1, Holder::Draining)) {
             let message = "the work starts no other transaction, but one that is open may still \
                            commit. Repeat the cancellation to wait for it";

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::{
@@ -88,7 +89,8 @@ impl<DB: Backend> Fence<DB> {
     }
 
     /// Takes the lease from its holder. New fenced transactions are rejected at once. The call then
-    /// waits up to `wait` for open ones, and raises the token as a takeover does.
+    /// waits up to `wait` for open ones, and raises the token as a takeover does. Last, it ends the
+    /// sessions of the holder's [fenced pool](crate::manual::fenced_pool), if it has one.
     ///
     /// ```no_run
     /// # use fence_runtime::{Backend, Error, Fence};
@@ -109,14 +111,16 @@ impl<DB: Backend> Fence<DB> {
     /// # Errors
     /// [`ErrorKind::Config`] if the lease does not exist, or [`ErrorKind::Database`]. On SQLite an
     /// open fenced transaction blocks all writers. If it outlasts `wait`, the call fails with
-    /// [`ErrorKind::Database`] and revokes nothing.
+    /// [`ErrorKind::Database`] and revokes nothing. If a pool's session does not end within `wait`,
+    /// or within 5 s if that is longer, the error says that the token was raised.
     ///
     /// # Cancel safety
     /// After a cancellation either step may have happened. It is safe to call again.
     pub async fn revoke(&self, lease: &LeaseName, wait: Duration) -> Result<Revocation, Error> {
+        let started = Instant::now();
         let revocation = self.admin().revoke_lease(lease, wait).await?;
         self.record(lease, HistoryOutcome::Revoke, "").await;
-        Ok(revocation)
+        self.admin().drain_after(revocation, lease, started, wait).await
     }
 
     /// [Revokes](Self::revoke) the lease and raises its token, so that the next token exceeds

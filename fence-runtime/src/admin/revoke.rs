@@ -3,21 +3,27 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tracing::{info, trace};
+use tracing::{info, trace, warn};
 
 use super::{
     Admin,
     actions::{TARGET, rejected},
 };
 use crate::{
-    backend::{Backend, LeaseRow, leases, optional::is_unusable, transitions::interrupt_if_paused},
+    backend::{
+        Backend, LeaseRow, Migrations, leases, markers::Markers, optional::is_unusable,
+        transitions::interrupt_if_paused,
+    },
     error::{Error, ErrorKind},
+    fenced_pool::drain::Drain,
     limits::{LEAST_RAISE_LIMIT, RAISE_LIMIT, jittered},
     model::lease::LeaseName,
     state::shared::is_contention,
 };
 
 const RAISE_PAUSE: Duration = Duration::from_millis(20);
+/// Even with a `wait` of zero, the server gets this long to end the sessions of a fenced pool.
+const LEAST_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of [`revoke`](crate::Fence::revoke) or [`raise_floor`](crate::Fence::raise_floor).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +31,9 @@ const RAISE_PAUSE: Duration = Duration::from_millis(20);
 #[cfg_attr(feature = "serde", serde(tag = "state"))]
 #[non_exhaustive]
 pub enum Revocation {
-    /// The old holder can no longer commit any fenced transaction.
+    /// The old holder can no longer commit any fenced transaction. `revoke` has also ended the
+    /// sessions of its [fenced pool](crate::manual::fenced_pool), unless another run has taken
+    /// over.
     Complete {
         /// The current token. It has no holder, unless another run has already taken over.
         fence_token: i64,
@@ -57,6 +65,50 @@ impl<DB: Backend> Admin<DB> {
             }
             None => Err(never_acquired(lease)),
         }
+    }
+
+    /// Follows a raise: ends the sessions of the old owner's fenced pool, if it has any. It stops
+    /// once a run has acquired the lease, because that run drains them itself.
+    pub(super) async fn drain(
+        &self,
+        lease: &LeaseName,
+        started: Instant,
+        wait: Duration,
+    ) -> Result<(), Error> {
+        if DB::Protocol::MARKER_SQL.is_none() {
+            return Ok(());
+        }
+        let drain = Drain {
+            connections: &self.connections,
+            tables: &self.tables,
+            lease,
+            owner: String::new(),
+            grace_period: Duration::ZERO,
+            timeout: wait.saturating_sub(started.elapsed()).max(LEAST_DRAIN_TIMEOUT),
+            failed: "the token was raised, but the old owner's fenced pool may still write",
+        };
+        match drain.run().await {
+            // A role that may not read `pg_locks` must still be able to revoke other jobs.
+            Err(error) if error.as_sqlx().is_some_and(DB::Protocol::is_denied) => {
+                warn!(target: TARGET, %lease, %error, "cannot look for a fenced pool's sessions");
+                Ok(())
+            }
+            drained => drained.map(drop),
+        }
+    }
+
+    /// As [`drain`](Self::drain), unless an open transaction has kept the token from being raised.
+    pub(super) async fn drain_after(
+        &self,
+        revocation: Revocation,
+        lease: &LeaseName,
+        started: Instant,
+        wait: Duration,
+    ) -> Result<Revocation, Error> {
+        if let Revocation::Complete { .. } = revocation {
+            self.drain(lease, started, wait).await?;
+        }
+        Ok(revocation)
     }
 
     pub(super) async fn raise_lease(

@@ -26,6 +26,7 @@ mod format;
 pub(crate) mod held_commit;
 pub(crate) mod hidden_sqlx;
 mod lease;
+pub(crate) mod markers;
 mod migrations;
 mod named;
 pub(crate) mod probe;
@@ -59,6 +60,7 @@ pub use format::FORMAT;
 pub(crate) use format::Format;
 pub(crate) use lease::{Asked, Claim, Identity, LeaseRow, Renewal, Renewals, Wanted};
 pub(crate) use leases::Leases;
+use markers::Markers;
 pub(crate) use migrations::{Migrations, UnusableRoutine};
 use named::statements;
 pub(crate) use named::{List, Statement};
@@ -114,9 +116,9 @@ pub trait Backend: Database<Arguments: IntoArguments<Self>> {
 ///
 /// Callers must not drop these futures half-way on a connection that is reused. They let them
 /// finish in the background: see `connection/timeout.rs`.
-pub trait Protocol: Leases + Transactions + Receipts + Setup + Sessions + Probe {}
+pub trait Protocol: Leases + Markers + Transactions + Receipts + Setup + Sessions + Probe {}
 
-impl<P: Leases + Transactions + Receipts + Setup + Sessions + Probe> Protocol for P {}
+impl<P: Leases + Markers + Transactions + Receipts + Setup + Sessions + Probe> Protocol for P {}
 
 /// What is kept beside a connection for jobs of this database.
 pub(crate) type SessionOf<DB> = <<DB as Backend>::Protocol as Driver>::Session;

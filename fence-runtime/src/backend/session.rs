@@ -23,6 +23,8 @@ pub enum Purpose {
     Hooks(u64),
     /// The service's own queries through `Fence::read_only_pool`.
     ReadOnly(SessionSettings),
+    /// The service's own queries through `FenceCtx::fenced_pool`.
+    FencedPool,
 }
 
 /// What is between the fence and a PostgreSQL server.

@@ -7,6 +7,11 @@ use crate::{backend::steps::Record, job::records};
 use crate::{
     backend::{LeaseAfter, Opening},
     error::Error,
+    fenced_pool::{
+        self,
+        pool::{PoolSlot, RunPool},
+        run::NotDrained,
+    },
     job::lease_queries,
     run::{self, error::NotStarted, prepared::Prepared},
     run_state::{JobEnd, Verdict},
@@ -52,6 +57,19 @@ compile_once! {
 
     fn prune_records(shared: &'a Shared<DB>, job: &'a Prepared, has_run: bool) -> ()
         = run::completion::prune_records;
+
+    fn drain(shared: &'a Shared<DB>, run: &'a Run) -> Result<(), NotDrained>
+        = fenced_pool::run::drain;
+
+    fn fenced_pool(
+        shared: &'a Arc<Shared<DB>>,
+        run: &'a Arc<Run>,
+        slot: &'a PoolSlot<DB>,
+    ) -> Result<sqlx::Pool<DB>, Error>
+        = fenced_pool::pool::get;
+
+    fn close_pool(pool: &'a RunPool<DB>) -> ()
+        = fenced_pool::pool::close_and_wait;
 
     fn check_lease(shared: &'a Shared<DB>, run: &'a Run) -> Result<Duration, Error>
         = lease_queries::check;

@@ -33,7 +33,7 @@ pub(crate) struct Hooked<DB: Backend> {
 
 impl<DB: Backend> Hooked<DB> {
     /// Retries as a pool does, until it is dropped.
-    pub(super) async fn connect(
+    pub(crate) async fn connect(
         hooks: &PoolOptions<DB>,
         options: Options<DB>,
     ) -> Result<Self, sqlx::Error> {

@@ -9,6 +9,7 @@ use crate::{
     backend::{Backend, LeaseAfter},
     compiled,
     error::{Error, ErrorKind, FromFenceError},
+    fenced_pool::pool::PoolSlot,
     model::lease::{FenceToken, LeaseName, OwnerToken, Untyped},
     run_state::{RunState, Stage},
     state::{active_run::Run, shared::Shared, ticket::Ticket},
@@ -23,6 +24,7 @@ pub struct FenceCtx<DB: Backend, L = Untyped> {
     pub(super) shared: Arc<Shared<DB>>,
     run: Arc<Run>,
     lease: L,
+    pub(crate) pool: PoolSlot<DB>,
     #[cfg(feature = "steps")]
     pub(super) records: super::records::Records,
     /// Invariant, so that a subtype of a lease type counts as another lease.
@@ -35,6 +37,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             shared,
             run,
             lease,
+            pool: PoolSlot::new(),
             #[cfg(feature = "steps")]
             records: Default::default(),
             invariant: PhantomData,

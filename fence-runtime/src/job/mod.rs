@@ -15,6 +15,8 @@ use crate::{
 // rustfmt from sorting them.
 mod common_calls;
 
+mod fenced_pool;
+
 #[cfg(feature = "steps")]
 mod steps;
 

@@ -168,6 +168,8 @@ impl<P: Pooled, F> Pooled for std::sync::LazyLock<P, F> {
     label = "bypasses the fence",
     note = "in a job, use `tx.executor()` inside `ctx.transaction(async |tx| …)`; in a terminal \
             write, use `tx.terminal(query)`",
+    note = "to write through a pool, add the option `fenced_pool = true`, and use the variable in \
+            `let pool = ctx.fenced_pool().await?`, or pass it to a function",
     note = "to write to another database, move the write to a separate function; to bypass the \
             fence on purpose, use `fence.unfenced(\"reason\")`"
 )]

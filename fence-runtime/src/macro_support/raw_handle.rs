@@ -342,6 +342,8 @@ pub fn admit<T: ?Sized, Answer: Admissible<T> + OneLease<T>>(_: Verdict<T, Answe
     label = "bypasses the fence",
     note = "in a job, use `ctx.transaction(async |tx| …)` or `ctx.read()`",
     note = "in a terminal write, use `tx.terminal(query)` or `tx.executor()`",
+    note = "for a helper that takes a pool, add the option `fenced_pool = true`, and pass it \
+            `ctx.fenced_pool().await?`",
     note = "to read through `fence.read_only_pool()`, put it into a field of the job's state"
 )]
 #[cfg_attr(

@@ -10,6 +10,7 @@
 //!
 //! **Write**
 //!
+//! * [The fenced pool](crate::manual::fenced_pool): fence a job without changing its helpers
 //! * [Transactions](crate::manual::transactions): reads, writes, and differences from sqlx
 //! * [Schedules](crate::manual::schedules): cron, periods, retries and tenants
 //! * [Steps](crate::manual::steps): long jobs that continue after a crash, give up or wait
@@ -44,7 +45,7 @@ macro_rules! pages {
 }
 
 pages! {
-    first_job concepts service production
+    first_job concepts service fenced_pool production
     transactions schedules steps side_effects changing_jobs unfenced_writes testing
     other_drivers mysql_drivers options
     databases monitoring incidents upgrading reference

@@ -213,7 +213,8 @@ pub enum OnLost {
     Drop,
     /// The job continues and can watch [`FenceCtx::lost`](crate::FenceCtx::lost). An open fenced
     /// transaction can still commit, because it blocks takeovers. New ones are rejected once the
-    /// lease has expired by the database's clock.
+    /// lease has expired by the database's clock. With a [fenced pool](crate::manual::fenced_pool),
+    /// no step or completion commits after the loss.
     ///
     /// A [shutdown](crate::Fence::shutdown) still drops the job at the end of its grace period.
     Signal,
@@ -228,6 +229,7 @@ pub struct LeaseOptions {
     pub(crate) max_runtime: Option<Duration>,
     pub(crate) on_lost: OnLost,
     pub(crate) generation: Option<i64>,
+    pub(crate) fenced_pool: bool,
 }
 
 impl LeaseOptions {
@@ -241,6 +243,7 @@ impl LeaseOptions {
             max_runtime: None,
             on_lost: OnLost::Drop,
             generation: None,
+            fenced_pool: false,
         }
     }
 
@@ -299,6 +302,14 @@ impl LeaseOptions {
         self.generation = Some(generation);
         self
     }
+
+    /// Lets the job use a [fenced pool](crate::manual::fenced_pool). Before the job starts, each
+    /// run ends the sessions of earlier runs' pools. Off by default.
+    #[must_use]
+    pub const fn fenced_pool(mut self, is_enabled: bool) -> Self {
+        self.fenced_pool = is_enabled;
+        self
+    }
 }
 
 /// The options of a job with every default filled in and every rule checked.
@@ -310,6 +321,7 @@ pub(crate) struct Settings {
     pub(crate) max_runtime: Option<Duration>,
     pub(crate) on_lost: OnLost,
     pub(crate) generation: Option<i64>,
+    pub(crate) fenced_pool: bool,
 }
 
 impl Settings {
@@ -330,12 +342,13 @@ impl Settings {
             );
             return Err(Error::new(ErrorKind::Config, message));
         }
-        let LeaseOptions { wait, max_runtime, on_lost, generation, .. } = options;
+        let LeaseOptions { wait, max_runtime, on_lost, generation, fenced_pool, .. } = options;
         let renew = if generation.is_some() { renew.min(GENERATION_RENEWAL) } else { renew };
         if max_runtime.is_some_and(|limit| limit.is_zero()) {
             return Err(Error::new(ErrorKind::Config, "`max_runtime` must be more than zero"));
         }
-        Ok(Self { ttl, renew, wait: wait.unwrap_or_default(), max_runtime, on_lost, generation })
+        let wait = wait.unwrap_or_default();
+        Ok(Self { ttl, renew, wait, max_runtime, on_lost, generation, fenced_pool })
     }
 
     /// How long one try to renew may take, so that there is time for another one. This does not

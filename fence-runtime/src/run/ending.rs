@@ -11,6 +11,7 @@ use crate::{
     backend::{Identity, Outcome},
     error::{Error, ErrorKind},
     run_state::{CUT_SHORT, JobEnd, Report, Stop, Uncommitted, Verdict},
+    state::active_run::Run,
     text,
 };
 
@@ -24,13 +25,15 @@ pub(super) enum Driven<T, E> {
     /// Because the lease was lost, or the fence is shut down.
     Dropped,
     Panicked(Panic),
+    /// The sessions of an earlier run's pool could not be ended.
+    NotStarted(Error),
 }
 
 impl<T, E> Driven<T, E> {
     pub(super) fn end(&self) -> JobEnd {
         match self {
             Self::Returned(Ok(_)) => JobEnd::Ok,
-            Self::Returned(Err(_)) => JobEnd::Err,
+            Self::Returned(Err(_)) | Self::NotStarted(_) => JobEnd::Err,
             Self::Dropped => JobEnd::Dropped,
             Self::Panicked(_) => JobEnd::Panicked,
         }
@@ -39,16 +42,20 @@ impl<T, E> Driven<T, E> {
     /// `record_error` is why fence could not write the completion record.
     pub(super) fn into_result(
         self,
-        id: &Identity,
+        run: &Run,
         verdict: &Verdict,
         record_error: Option<Error>,
     ) -> Judged<T, E> {
+        let id = &run.id;
         let job = match self {
             Self::Returned(Ok(value)) if verdict.report == Report::Succeeded => {
                 return Ok(Ok(value));
             }
             Self::Returned(result) => result.err(),
-            Self::Dropped => None,
+            Self::NotStarted(error) if verdict.report == Report::Failed => {
+                return Ok(Err(RunError::Fence(error)));
+            }
+            Self::Dropped | Self::NotStarted(_) => None,
             Self::Panicked(panic) => return Err(panic),
         };
         let last = verdict.last;
@@ -58,14 +65,14 @@ impl<T, E> Driven<T, E> {
                 RunError::Unknown { error, job }
             }
             (Report::Lost(loss), job) => {
-                let error = record_error.unwrap_or(loss.error(id, consequence(last)));
+                let error = record_error.unwrap_or(loss.error(id, consequence(run, last)));
                 RunError::Lost { error, job, last }
             }
             (Report::Uncommitted(why), _) => RunError::Uncommitted(uncommitted(id, why)),
             (Report::GivenUp(_), Some(job)) => RunError::GivenUp(job),
             (Report::Postponed(delay), Some(job)) => RunError::Postponed { delay: *delay, job },
             (_, Some(job)) => RunError::Job(job),
-            (_, None) => RunError::Stopped { error: dropped(id, last), last },
+            (_, None) => RunError::Stopped { error: dropped(run, last), last },
         }))
     }
 }
@@ -89,13 +96,14 @@ fn uncommitted(id: &Identity, why: &Uncommitted) -> Error {
     id.error(kind, format!("the job returned Ok, but {cause}"))
 }
 
-fn dropped(id: &Identity, last: Option<Outcome>) -> Error {
+fn dropped(run: &Run, last: Option<Outcome>) -> Error {
     let cause = "the job was dropped at the end of the shutdown's grace period";
-    id.error(ErrorKind::ShuttingDown, format!("{cause}{}", consequence(last)))
+    run.id.error(ErrorKind::ShuttingDown, format!("{cause}{}", consequence(run, last)))
 }
 
-fn consequence(last: Option<Outcome>) -> &'static str {
+fn consequence(run: &Run, last: Option<Outcome>) -> &'static str {
     match last {
+        None if run.lease.settings.fenced_pool => "; any commits of its fenced pool remain",
         None => "; no fenced transaction had anything to commit",
         Some(Outcome::Committed) => "; its earlier commits remain",
         // A dropped transaction's connection is closed, so an early COMMIT goes unnoticed.

@@ -9,7 +9,7 @@ use futures_util::{
 use tokio::{
     sync::oneshot,
     task::unconstrained,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 use tracing::Instrument;
 
@@ -19,6 +19,7 @@ use crate::{
     compiled,
     connection::budget::as_one_job,
     error::{Error, ErrorKind},
+    fenced_pool::{self, run::NotDrained},
     job::{FencedJob, Start, context::FenceCtx},
     limits::{RUN_RELEASE_LIMIT, SETTLE_LIMIT},
     model::{
@@ -108,15 +109,35 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
     if let Some(read_only) = shared.read_only.get() {
         read_only.update_options();
     }
+    let drained = if run.lease.settings.fenced_pool {
+        compiled::drain(shared, &run).instrument(shared.telemetry.fence_span()).await
+    } else {
+        Ok(())
+    };
+    let not_driven = match drained {
+        Ok(()) => None,
+        Err(NotDrained::Lost) => Some(Driven::Dropped),
+        Err(NotDrained::Failed(error)) => Some(Driven::NotStarted(error)),
+        Err(NotDrained::ShuttingDown) => {
+            compiled::release(shared, holding).await;
+            return Ok(Err(acquire::shutting_down(&run.id.name)));
+        }
+    };
     let started = Started::new(&mut holding);
     if run.has_earlier_steps {
         compiled::read_step_names(shared, &run).await;
     }
-    let driven = drive(shared, &ctx, job).instrument(started.span.clone()).await;
+    let driven = match not_driven {
+        Some(driven) => driven,
+        None => drive(shared, &ctx, job).instrument(started.span.clone()).await,
+    };
+    if let Some(pool) = ctx.pool.get() {
+        compiled::close_pool(pool).await;
+    }
     let (verdict, record_error) = compiled::conclude(shared, &run, driven.end())
         .instrument(shared.telemetry.fence_span())
         .await;
-    let judged = driven.into_result(&run.id, &verdict, record_error);
+    let judged = driven.into_result(&run, &verdict, record_error);
     started.finish(&verdict, &judged);
     compiled::release(shared, holding).await;
     judged
@@ -138,6 +159,10 @@ pub(crate) async fn conclude<DB: Backend>(
     // Not after `give_up` or `postpone`: the lease could expire during the query, and void them.
     if verdict.report == Report::Failed {
         find_takeover(shared, run).await;
+        verdict = run.state.read(|state| state.verdict(end));
+    }
+    if verdict.report == Report::Succeeded && run.lease.settings.fenced_pool {
+        fenced_pool::run::confirm_lease(shared, run).await;
         verdict = run.state.read(|state| state.verdict(end));
     }
     match verdict.work {
@@ -167,9 +192,10 @@ async fn settle<DB: Backend>(shared: &Shared<DB>, run: &Run) {
 
 /// After the process was frozen, a timeout can end the job before the keeper sees that the lease's
 /// deadline has passed. The deadline alone proves nothing, because a test can advance the job's
-/// clock.
+/// clock. With a fenced pool, a revocation can end the job's sessions at any time.
 async fn find_takeover<DB: Backend>(shared: &Shared<DB>, run: &Run) {
-    if run.lease.deadline().is_none_or(|deadline| deadline > Instant::now()) {
+    let has_pool = run.lease.settings.fenced_pool;
+    if run.lease.deadline().is_none_or(|deadline| deadline > Instant::now() && !has_pool) {
         return;
     }
     let read = why_refused(shared, &run.id).boxed();
@@ -264,14 +290,6 @@ pub(crate) async fn interruption<DB: Backend>(shared: &Shared<DB>, run: &Arc<Run
         run.commits.let_waits_end().await;
         shared.stopping.note_dropped(&run.lease);
     };
-    let watching = join(note_polls(run), lingering::detect(run));
+    let watching = join(run.note_polls(), lingering::detect(run));
     select(select(pin!(lost), pin!(out_of_time)), pin!(watching)).await;
-}
-
-/// Shows the keeper that the run's task is not blocked. It never resolves.
-async fn note_polls(run: &Run) {
-    loop {
-        run.lease.polled();
-        sleep(run.lease.settings.renewal_limit()).await;
-    }
 }

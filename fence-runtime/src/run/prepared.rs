@@ -6,6 +6,7 @@ pub(crate) use crate::plan::rules::Caller;
 use crate::{
     backend::Backend,
     error::Error,
+    fenced_pool,
     job::FencedJob,
     model::{
         lease::{Lease, LeaseName, Settings},
@@ -82,6 +83,9 @@ impl Prepared {
         work: Work,
         caller: Caller,
     ) -> Result<Self, Error> {
+        if settings.fenced_pool {
+            fenced_pool::supported(shared).map_err(|error| error.of_lease(&name))?;
+        }
         if let Some(rule) = work.rule() {
             shared.seen.check_work(&name, rule, path)?;
         }

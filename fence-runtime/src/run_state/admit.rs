@@ -7,6 +7,7 @@ use super::{
 };
 
 pub(crate) const CUT_SHORT: &str = "a shutdown or a pause has stopped one of the job's steps";
+pub(crate) const POOL_LOST: &str = "the lease is lost, so writes of the fenced pool may be missing";
 
 /// What the job wants to do next for one transaction.
 #[derive(Clone, Debug)]
@@ -29,6 +30,8 @@ pub(crate) enum Refusal {
     /// The COMMIT of the completion is pending.
     Completing,
     Lost(Loss),
+    /// The database would accept the commit, but it would record incomplete work as done.
+    PoolLost(Loss),
     Halted(Halt),
     Stopped(Stop),
     /// The work must not be completed, because one of its steps was stopped.
@@ -43,6 +46,7 @@ impl Refusal {
                 "it was rejected, because `ctx.complete` releases the lease"
             }
             Self::Lost(_) => "the lease is lost",
+            Self::PoolLost(_) => POOL_LOST,
             Self::Halted(_) => "an effect or another transaction of this run may be unrecorded",
             Self::Stopped(_) | Self::CutShort => CUT_SHORT,
         }
@@ -110,6 +114,9 @@ impl RunState {
         if let Lease::Lost(loss) = &self.lease {
             return Err(Refusal::Lost(loss.clone()));
         }
+        if let Some(loss) = self.loss_of_pool() {
+            return Err(Refusal::PoolLost(loss));
+        }
         // A halted run may repeat only the effect that has halted it first. A later one could be
         // the refund for it.
         let own_halt = Halt::UnsettledEffect(name.clone());
@@ -129,10 +136,14 @@ impl RunState {
         }
     }
 
-    /// A loss does not matter here: the open transaction's lock prevents a takeover.
+    /// Without a fenced pool, a loss does not matter here: the open transaction's lock prevents a
+    /// takeover.
     fn check_commit(&self, halt: Option<&Halt>, progress: Progress) -> Result<(), Refusal> {
         if let Some(halt) = halt {
             return Err(Refusal::Halted(halt.clone()));
+        }
+        if let Some(loss) = self.loss_of_pool().filter(|_| progress != Progress::None) {
+            return Err(Refusal::PoolLost(loss));
         }
         if progress == Progress::Completed && self.is_cut_short {
             return Err(Refusal::CutShort);

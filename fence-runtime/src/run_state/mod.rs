@@ -44,7 +44,7 @@ mod verdict;
 use std::{collections::BTreeSet, sync::Arc};
 
 pub(crate) use self::{
-    admit::{CUT_SHORT, Refusal, Request},
+    admit::{CUT_SHORT, POOL_LOST, Refusal, Request},
     halt::Halt,
     transaction::{Stage, TxEnd, TxEvent, TxState},
     verdict::{JobEnd, Report, Uncommitted, Verdict},
@@ -55,6 +55,9 @@ use crate::model::run_end::Decision;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct RunState {
     has_work_key: bool,
+    /// After a loss, the writes of the job's fenced pool fail, and its helpers may ignore that. So
+    /// such a run then records nothing as done.
+    has_pool: bool,
     lease: Lease,
     progress: Progress,
     transactions: Transactions,
@@ -100,6 +103,8 @@ pub(crate) enum Stop {
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     Lost(Loss),
+    /// The job has the option `fenced_pool`.
+    PoolEnabled,
     /// With the operator's reason. A resume does not undo it for this run.
     Paused(String),
     ShuttingDown,
@@ -135,6 +140,7 @@ impl RunState {
     pub(crate) fn apply(&mut self, event: Event) {
         match event {
             Event::Lost(loss) => self.lose(loss),
+            Event::PoolEnabled => self.has_pool = true,
             Event::Paused(reason) => self.pause(reason),
             Event::ShuttingDown => self.stop = self.stop.or(Some(Stop::Shutdown)),
             #[cfg(all(feature = "testing", feature = "steps"))]
@@ -187,6 +193,11 @@ impl RunState {
             Lease::Held => None,
             Lease::Doubted(loss) | Lease::Lost(loss) => Some(loss.clone()),
         }
+    }
+
+    /// The loss, if it may have made writes of a fenced pool fail.
+    fn loss_of_pool(&self) -> Option<Loss> {
+        self.loss().filter(|_| self.has_pool && !self.is_completed())
     }
 
     pub(crate) fn is_paused(&self) -> bool {

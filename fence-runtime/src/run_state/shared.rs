@@ -3,7 +3,7 @@
 
 use std::{
     mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use tokio::{sync::Notify, task::coop::cooperative};
@@ -20,11 +20,14 @@ use crate::{
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::term";
 
+type Callback = Box<dyn Fn() + Send + Sync>;
+
 pub(crate) struct SharedState {
     state: Mutex<RunState>,
     /// For a loss or a pause. Every job waits on this, so transactions must not wake it.
     interrupted: Notify,
     retired: Notify,
+    on_lease_end: OnceLock<Callback>,
     lease: LeaseName,
     token: FenceToken,
     job: Arc<str>,
@@ -37,6 +40,7 @@ impl SharedState {
             state: Mutex::new(RunState::new(info.work_key.is_some())),
             interrupted: Notify::new(),
             retired: Notify::new(),
+            on_lease_end: OnceLock::new(),
             lease: id.name.clone(),
             token: id.token,
             job: info.job.clone(),
@@ -66,6 +70,15 @@ impl SharedState {
     pub(crate) fn retire(&self, tx: TxState) {
         self.update(|state| state.retire(tx));
         self.retired.notify_waiters();
+    }
+
+    /// Calls `callback` when the lease is lost or the work is completed, or now if that has already
+    /// happened. It may be called again. Only a run's first callback is kept.
+    pub(crate) fn on_lease_end(&self, callback: Callback) {
+        let callback = self.on_lease_end.get_or_init(|| callback);
+        if self.read(|state| state.loss().is_some() || state.is_completed()) {
+            callback();
+        }
     }
 
     /// This and the next use tokio's budget, so that a job's loop around them yields.
@@ -103,6 +116,11 @@ impl SharedState {
     fn announce(&self, notice: Notice) {
         let Self { lease, token, .. } = self;
         let job = &*self.job;
+        if matches!(notice, Notice::Lost(_) | Notice::Completed)
+            && let Some(callback) = self.on_lease_end.get()
+        {
+            callback();
+        }
         match notice {
             Notice::Lost(loss) => {
                 // Giving way to a newer generation is normal.

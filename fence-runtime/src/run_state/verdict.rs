@@ -117,6 +117,9 @@ impl RunState {
     }
 
     fn after_ok(&self, last: Option<&TxEnd>) -> Report {
+        if let Some(loss) = self.loss_of_pool() {
+            return self.unknown().map_or(Report::Lost(loss), Report::Unknown);
+        }
         if self.is_cut_short && !self.is_completed() {
             let why = Uncommitted::CutShort(self.stop.unwrap_or(Stop::Shutdown));
             return self.unknown().map_or(Report::Uncommitted(why), Report::Unknown);

@@ -1,8 +1,11 @@
 //! A run that has acquired its lease, as its context, its transactions and its caller share it.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    convert::Infallible,
+    sync::{Arc, OnceLock},
+};
 
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::sleep};
 
 use super::workers::OwnCommits;
 use crate::{
@@ -64,6 +67,14 @@ impl Run {
 
     pub(crate) fn telemetry(&self) -> &Telemetry {
         &self.state.telemetry
+    }
+
+    /// Shows the keeper that the run's task is not blocked.
+    pub(crate) async fn note_polls(&self) -> Infallible {
+        loop {
+            self.lease.polled();
+            sleep(self.lease.settings.renewal_limit()).await;
+        }
     }
 
     /// The attempt to store for work that has a key but no row yet.

@@ -50,6 +50,9 @@ const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const NESTED: &str =
     "The test cannot judge a nested job, whose commits it does not stop. Test each job by itself";
 
+const FENCED_POOL: &str = "the test cannot judge a job with `fenced_pool = true`, because it \
+    cannot tell the writes of that pool from those of another. Use `takeover` or `explore`";
+
 /// What keeps fenced transactions from committing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Obstacle {
@@ -331,6 +334,9 @@ where
         }
         let job = (self.test.job)();
         self.name = job.name();
+        if job.options().fenced_pool {
+            return Err(FENCED_POOL.into());
+        }
         let work = job.work();
         let is_scheduled = work.policy(self.name).is_ok_and(|policy| policy.schedule.is_some());
         if is_scheduled && self.occurrence.is_none() {

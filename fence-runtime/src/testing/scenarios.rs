@@ -238,7 +238,9 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
     async fn without_fault(&mut self, mut trial: Trial<'_, J>) -> Result<(), String> {
         let mut result = trial.finish().await;
         let has_decided = result.as_ref().is_err_and(|it| it.is_given_up() || it.is_postponed());
-        let commits = trial.injector.commits();
+        // The kit does not see the commits of a fenced pool.
+        let has_pool = trial.injector.run().is_some_and(|run| run.lease.settings.fenced_pool);
+        let commits = trial.injector.commits() || has_pool;
         if let Some(run) = trial.injector.run() {
             (result, self.postponements) = self.after_postponements(&run, result).await?;
         }

@@ -105,6 +105,7 @@ pub(crate) fn refused(id: &Identity, refusal: Refusal) -> Error {
              this call wrote nothing. Await `ctx.complete` first",
         ),
         Refusal::Lost(loss) => loss.error(id, "; this transaction wrote nothing"),
+        Refusal::PoolLost(loss) => loss.error(id, "; this call wrote nothing"),
         Refusal::Halted(halt) => id.error(
             ErrorKind::RolledBack,
             format!("this run commits nothing more, because {halt}. Return this error"),

@@ -3,7 +3,7 @@
 use crate::{
     backend::{End, LeaseAfter, Outcome},
     error::{Error, ErrorKind},
-    run_state::{Progress, Request, TxEnd},
+    run_state::{POOL_LOST, Progress, Request, TxEnd},
     state::ticket::Ticket,
 };
 
@@ -54,7 +54,7 @@ pub(super) fn of_commit(
         Outcome::RolledBack => {
             ticket.end(TxEnd::Abandoned(end.why));
             let message = format!("not committed, because {}{hint}; nothing was written", end.why);
-            Err(ticket.run().id.error(ErrorKind::RolledBack, message).because(end.error))
+            Err(ticket.run().id.error(kind_of_rollback(end.why), message).because(end.error))
         }
         Outcome::Unknown => {
             let advice = match lease.record() {
@@ -94,11 +94,15 @@ pub(super) fn of_rollback(ticket: &mut Ticket, end: &End) {
 pub(super) fn of_refusal(ticket: &mut Ticket, end: &End, why: &str) -> Error {
     if end.outcome != Outcome::Unknown {
         let message = format!("not committed, because {why}: it was rolled back");
-        return ticket.run().id.error(ErrorKind::RolledBack, message);
+        return ticket.run().id.error(kind_of_rollback(why), message);
     }
     let message = format!("{why}; and {IN_PART}: {}", end.why);
     note_unknown(ticket, end.is_early, message.clone());
     ticket.run().id.error(ErrorKind::Unknown, message)
+}
+
+fn kind_of_rollback(why: &str) -> ErrorKind {
+    if why == POOL_LOST { ErrorKind::Lost } else { ErrorKind::RolledBack }
 }
 
 fn note_unknown(ticket: &mut Ticket, is_early: bool, message: String) {

@@ -8,6 +8,7 @@
 mod admin;
 mod dashboard;
 mod faults;
+mod fenced_pool;
 mod kit;
 mod lease;
 mod protect;

@@ -14,6 +14,7 @@ pub const TABLES: &str = "
     CREATE TABLE invoices (tenant bigint, seen bigint, since bigint, till bigint);
     CREATE TABLE exports (tenant bigint, seen bigint, since bigint, till bigint, at_once bigint);
     CREATE TABLE reports (tenant bigint, seen bigint, since bigint, till bigint);
+    CREATE TABLE syncs (tenant bigint, seen bigint, since bigint, till bigint);
     CREATE TABLE payouts (tenant bigint, seen bigint)";
 
 /// An SQL expression for the Unix time.
@@ -54,11 +55,16 @@ pub async fn problems<D: TestDb>(db: &D) -> Vec<String> {
         ]
         .map(String::from),
     );
-    for table in ["entries", "charges", "invoices", "exports", "reports", "payouts"] {
+    for table in ["entries", "charges", "invoices", "exports", "reports", "syncs", "payouts"] {
         wrong.push(format!("{table} WHERE seen IS NULL OR seen <> tenant"));
     }
-    let rows_per_period =
-        [("charges", 3), ("invoices", 1), ("exports", BRANCHES), ("reports", PARTITIONS)];
+    let rows_per_period = [
+        ("charges", 3),
+        ("invoices", 1),
+        ("exports", BRANCHES),
+        ("reports", PARTITIONS),
+        ("syncs", 1),
+    ];
     for (table, rows) in rows_per_period {
         wrong.push(format!("{table} GROUP BY tenant, since HAVING count(*) <> {rows}"));
         let has_gaps = format!("sum(till - since) <> {rows} * (max(till) - min(since))");

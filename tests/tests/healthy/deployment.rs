@@ -16,8 +16,9 @@ use crate::{
 };
 
 /// Each replica has its pool, one read-only connection, and fence's usual nine. The six further
-/// ones follow the jobs that nest, so there is room for those of only two replicas.
-const CONNECTION_LIMIT: u32 = REPLICAS * (POOL_SIZE + 1 + 9) + 2 * 6;
+/// ones follow the jobs that nest, so there is room for those of only two replicas. The fenced
+/// pool has one session, which takes two logins.
+const CONNECTION_LIMIT: u32 = REPLICAS * (POOL_SIZE + 1 + 9) + 2 * 6 + 2;
 
 pub struct Deployment {
     pub settings: Settings,

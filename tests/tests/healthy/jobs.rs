@@ -9,6 +9,7 @@ use anyhow::Result;
 use fence_runtime::{FenceCtx, ReadTx, fenced_job};
 use fence_tests::{
     app::on,
+    pool_owner::through,
     servers::TestDb,
     stepper::Gate,
     tenant::{self, TENANT},
@@ -53,6 +54,11 @@ impl<D: TestDb> App<D> {
         let seen = self.tenant_of(&mut read).await?;
         read.close().await?;
         Ok(seen)
+    }
+
+    /// SQLite and a transaction pooler have no fenced pool.
+    pub fn has_fenced_pool(&self) -> bool {
+        D::NAME != "sqlite" && self.route != Route::TransactionPooler
     }
 
     async fn count_entries(&self, since: i64, till: i64) -> Result<i64> {
@@ -153,6 +159,22 @@ pub async fn report<D: TestDb>(ctx: &FenceCtx<D::Db>, app: &'static App<D>) -> R
     };
     TENANT.scope(107, reporting).await?;
     Ok(())
+}
+
+/// An existing helper on the fenced pool. Every second run ends with `ctx.complete`, which frees
+/// the lease before the pool's sessions are closed.
+#[fenced_job(lease = "sync", every = "1s", required = true, catch_up = 100, fenced_pool = true)]
+pub async fn sync<D: TestDb>(ctx: &FenceCtx<D::Db>, app: &'static App<D>) -> Result<()> {
+    let period = period_columns::<D, _>(ctx)?;
+    let syncing = async {
+        let pool = ctx.fenced_pool().await?;
+        through::<D>(&pool, app.insert("syncs", &format!(", {period}"))).await?;
+        if ctx.fence_token().get() % 2 == 0 {
+            ctx.complete(async |_| anyhow::Ok(())).await?;
+        }
+        Ok(())
+    };
+    TENANT.scope(109, syncing).await
 }
 
 /// A handler starts this job.

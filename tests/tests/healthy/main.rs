@@ -67,6 +67,8 @@ async fn assert_healthy<D: TestDb>(db: &D, deployment: Deployment) {
     let mut problems = deployment.count_connections_during(db, scenario).await;
     problems.extend(join_all(replicas.into_iter().map(Replica::stop)).await.concat());
     problems.extend(data::problems(db).await);
+    let has_pool = D::NAME != "sqlite" && deployment.settings.route != Route::TransactionPooler;
+    assert_eq!(db.int("SELECT count(*) FROM syncs").await > 0, has_pool);
     deployment.remove(db).await;
     assert!(problems.is_empty(), "{problems:#?}");
 }

@@ -85,13 +85,16 @@ async fn serve<D: TestDb>(settings: Settings) -> Result<()> {
         None => fence.read_only_pool()?,
     };
     let app = &*Box::leak(Box::new(App::<D> { read_only, route: settings.route }));
-    fence
-        .scheduler()
+    let mut scheduler = fence.scheduler();
+    if app.has_fenced_pool() {
+        scheduler = scheduler.job(move || jobs::sync(app));
+    }
+    scheduler
         .job(move || jobs::close_books(app))
         .job(move || jobs::export(app))
         .job(move || jobs::report(app))
         .each(|| async { anyhow::Ok(TENANTS) }, move |tenant| jobs::bill(app, tenant))
-        .concurrency(3 + TENANTS.len())
+        .concurrency(4 + TENANTS.len())
         .spawn();
     let clients = TENANTS.map(|it| tokio::spawn(TENANT.scope(it, book_entries(app, pool.clone()))));
 

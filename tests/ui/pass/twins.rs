@@ -119,6 +119,8 @@ mod handles {
     mod acquire_bound;
     #[path = "all-wrapped.rs"]
     mod all_wrapped;
+    #[path = "beside-the-fenced-pool.rs"]
+    mod beside_the_fenced_pool;
     #[path = "connect-options.rs"]
     mod connect_options;
     #[path = "connection.rs"]
@@ -263,6 +265,8 @@ mod options {
     mod duration_without_unit;
     #[path = "every-of-another-type.rs"]
     mod every_of_another_type;
+    #[path = "fenced-pool.rs"]
+    mod fenced_pool;
     #[path = "generation.rs"]
     mod generation;
     #[path = "lease-that-can-fail.rs"]

@@ -7,6 +7,7 @@
 
 mod call;
 mod common_forms;
+mod fenced_pool;
 mod orm_calls;
 mod other_forms;
 mod position;
@@ -97,7 +98,9 @@ impl Checks {
                 .or_else(|| other_forms::argument(call, lent));
             receiver = receiver.or_else(|| other_forms::receiver(call, lent));
         }
-        let receiver = receiver.filter(|_| !call.is_on(lent));
+        let argument = argument.filter(|_| !fenced_pool::is_argument(call, lent));
+        let receiver =
+            receiver.filter(|_| !call.is_on(lent) && !fenced_pool::is_receiver(call, lent));
         self.found |= argument.is_some() || receiver.is_some();
 
         let mut arguments = call.parentheses.stream();

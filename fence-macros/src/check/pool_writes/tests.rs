@@ -55,6 +55,34 @@ fn reads_and_shadowed_writes_are_not_checked() {
 }
 
 #[test]
+fn only_a_variable_that_is_bound_to_the_fenced_pool_may_write() {
+    let writes = [
+        r#"query("DELETE FROM t").execute(&pool).await?;"#,
+        r#"pool.execute("DELETE FROM t").await?;"#,
+        "for id in ids { let mut tx = pool.begin().await?; }",
+    ];
+    for (binding, is_fenced) in [
+        ("let pool = ctx.fenced_pool().await?;", true),
+        ("let pool: PgPool = ctx.fenced_pool().await?;", true),
+        ("let mut pool = ctx.fenced_pool().await?; if a { pool = other; }", false),
+        ("let pool = ctx.fenced_pool().await?; let pool = app.pool.clone();", false),
+        ("let pool = app.pool.clone(); { let pool = ctx.fenced_pool().await?; }", false),
+        ("let pool = app.fenced_pool().await?;", false),
+        ("let pool = ctx.other_pool().await?;", false),
+        ("let pool = app.choose(ctx.fenced_pool().await?);", false),
+    ] {
+        for write in writes {
+            let body = format!("{binding} {write}");
+            assert_eq!(ask(body.parse().unwrap(), true).1, !is_fenced, "{body}");
+        }
+    }
+    for rest in ["app.pool.begin().await?;", "for pool in pools { pool.begin().await?; }"] {
+        let body = format!("let pool = ctx.fenced_pool().await?; {rest}");
+        assert!(ask(body.parse().unwrap(), true).1, "{body}");
+    }
+}
+
+#[test]
 fn what_is_asked_about() {
     for (body, is_asked) in [
         ("sqlx::query(\"UPDATE x\").execute(&state.pool).await?;", true),

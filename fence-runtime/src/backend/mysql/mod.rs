@@ -20,6 +20,7 @@ mod early_commit;
 mod errors;
 mod gap_locks;
 mod leases;
+mod markers;
 mod migrations;
 mod probe;
 mod protect;

@@ -11,6 +11,7 @@ use tracing::warn;
 use super::{
     My,
     gap_locks::{NO_WAIT, SHORT_WAIT},
+    markers,
     routines::Routine,
     session::{MARK, RESTORE, STATEMENT_LIMIT},
 };
@@ -45,6 +46,9 @@ impl Sql for My {
         ("if_primary", IF_PRIMARY),
         ("restore_session", RESTORE),
         ("mark_session", MARK),
+        ("marker", markers::MARKER),
+        ("marker_holders", markers::HOLDERS),
+        ("take_marker", markers::TAKE),
         ("clock", Self::NOW),
         ("microsecond", "1"),
         ("moment", Self::NOW),

@@ -15,6 +15,7 @@ mod doctor;
 mod errors;
 pub(crate) mod guard;
 mod leases;
+mod markers;
 mod migrations;
 pub(crate) mod on_driver;
 mod pooled;

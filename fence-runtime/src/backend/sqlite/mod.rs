@@ -5,7 +5,7 @@
 
 use sqlx::{Sqlite, sqlite::SqliteRow};
 
-use super::{Backend, Driver, distribution::Distribution, driver::driver};
+use super::{Backend, Driver, distribution::Distribution, driver::driver, markers::Markers};
 use crate::backend::statement::Dialect;
 
 mod doctor;
@@ -34,6 +34,8 @@ impl Backend for Sqlite {
 pub enum Lite {}
 
 impl Distribution for Lite {}
+
+impl Markers for Lite {}
 
 impl Driver for Lite {
     driver!(Sqlite, SqliteRow, str);

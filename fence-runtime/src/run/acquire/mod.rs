@@ -174,7 +174,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
             () = self.shared.stopping.begun() => return Err(shutting_down(lease)),
             () = run.state.paused() => return Err(paused(lease, "it was waiting for Citus")),
             () = run.state.lost() => {}
-            () = super::note_polls(run) => {}
+            never = run.note_polls() => match never {},
             waited = self.shared.await_workers(&run.id, FAILED) => waited.map_err(RunError::Fence)?,
         }
         let error = match run.lease.loss() {
@@ -318,7 +318,7 @@ fn is_closed(error: &Error) -> bool {
     matches!(error.as_sqlx(), Some(sqlx::Error::PoolClosed))
 }
 
-fn shutting_down<E>(lease: &LeaseName) -> RunError<E> {
+pub(super) fn shutting_down<E>(lease: &LeaseName) -> RunError<E> {
     let message = "the fence is shutting down, so the job was not started";
     RunError::ShuttingDown(Error::new(ErrorKind::ShuttingDown, message).of_lease(lease))
 }

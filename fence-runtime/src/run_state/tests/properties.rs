@@ -17,7 +17,7 @@ type Property = fn(&World) -> bool;
 
 const COMMITS: [Progress; 3] = [Progress::None, Progress::Stepped, Progress::Completed];
 
-const PROPERTIES: [(&str, Property); 10] = [
+const PROPERTIES: [(&str, Property); 11] = [
     ("every transition is possible", makes_only_possible_transitions),
     ("a reported rollback has written nothing", reports_true_outcome),
     ("a known completion is reported", reports_completion),
@@ -28,6 +28,7 @@ const PROPERTIES: [(&str, Property); 10] = [
     ("an unsafe commit is refused", refuses_unsafe_commits),
     ("a rejection after the last commit is reported", reports_rejection),
     ("a job without a work key has no work to give up", gives_up_only_keyed_work),
+    ("a fenced pool's loss completes nothing", completes_nothing_after_loss_of_pool),
 ];
 
 #[test]
@@ -162,6 +163,22 @@ fn reports_rejection(world: &World) -> bool {
     !world.facts.ends_with_rejection
         || world.facts.knows_completion
         || world.state.verdict(JobEnd::Ok).report != Report::Succeeded
+}
+
+/// The option changes only what the state admits, so every state is also checked with it.
+fn completes_nothing_after_loss_of_pool(world: &World) -> bool {
+    if world.state.loss().is_none() || world.facts.knows_completion {
+        return true;
+    }
+    let mut world = world.clone();
+    world.state.apply(Event::PoolEnabled);
+    let records = [Progress::Stepped, Progress::Completed];
+    world.state.verdict(JobEnd::Ok).report != Report::Succeeded
+        && !admits(&world, Stage::Wanted, Request::Effect(effect_name(0)))
+        && records.into_iter().all(|progress| {
+            !admits(&world, Stage::Used, Request::Commit(progress))
+                && !admits(&world, Stage::Wanted, Request::Guard(progress))
+        })
 }
 
 fn gives_up_only_keyed_work(world: &World) -> bool {

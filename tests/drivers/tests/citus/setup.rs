@@ -23,6 +23,16 @@ async fn rejected(builder: FenceBuilder<Postgres>, reason: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_fenced_pool_is_refused() {
+    for citus in [Citus::open().await, Citus::without_tables().await] {
+        let fence = citus.fence().await;
+        let error = fence_tests::pool_owner::PoolOwner::start(&fence, "sync").await.unwrap_err();
+        assert!(error.to_string().contains("does not work on Citus"), "{error}");
+        assert!(fence.leases().await.unwrap().is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn two_phase_commit_begins_with_the_first_distributed_table() {
     log::capture();
     let citus = Arc::new(Citus::without_tables().await);

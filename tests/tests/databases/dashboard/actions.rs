@@ -105,6 +105,25 @@ async fn revoking_spares_a_run_that_started_after_the_confirmation<D: TestDb>(db
     assert_eq!(db.fence_token("a").await, 3);
 }
 
+#[cfg(feature = "servers")]
+mod fenced_pool {
+    use fence_tests::pool_owner::PoolOwner;
+
+    use super::*;
+
+    conformance! { on postgres, mysql, mariadb: revoking_ends_the_sessions_of_a_fenced_pool }
+
+    async fn revoking_ends_the_sessions_of_a_fenced_pool<D: TestDb>(db: D) {
+        let (fence, app) = with_leases(&db, &[]).await;
+        let owner = PoolOwner::start(&fence, "a").await.unwrap();
+        let mut stale = db.session("attached").await;
+        stale.ok(&owner.attach).await;
+        let revoke = &get(&app, "/?lease=a").await.links("Revoke")[0];
+        post(&app, revoke, "token=1").await.shows(200, &["was revoked"]);
+        stale.run("SELECT 1").await.unwrap_err();
+    }
+}
+
 async fn a_job_is_triggered_and_retired_by_the_signed_in_user<D: TestDb>(db: D) {
     let (_, app) = with_leases(&db, &[]).await;
     add_overdue_job(&db, "a").await;

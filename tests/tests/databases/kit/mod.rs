@@ -1,6 +1,8 @@
 //! The test kit, `fence_runtime::testing`.
 
 mod explorer;
+#[cfg(feature = "servers")]
+mod fenced_pool;
 mod method;
 mod occurrence;
 mod sqlx_test;

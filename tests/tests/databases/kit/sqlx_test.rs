@@ -57,6 +57,10 @@ async fn everything<D: TestDb>(pool: Pool<D::Db>) {
     a_takeover_waits_for_the_open_transaction(&plain).await;
     a_hidden_pool_is_found(&plain).await;
     a_blind_retry_needs_receipts(&plain, &with_receipts).await;
+    #[cfg(feature = "servers")]
+    if D::NAME != "sqlite" {
+        fenced_pool::a_repeated_write_is_found(&plain).await;
+    }
     drop((plain, with_receipts));
     let protected = builder().protect(Protect::table("entries").lease(LEASE));
     setup_writes_a_protected_table(&App::<D>::new(protected.build().await.unwrap()).await).await;

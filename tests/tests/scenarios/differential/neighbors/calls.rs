@@ -15,10 +15,11 @@ pub enum Call {
     Step,
     Batches,
     Effect,
+    FencedPool,
 }
 
 impl Call {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Check,
         Self::Progress,
         Self::Read,
@@ -28,6 +29,7 @@ impl Call {
         Self::Step,
         Self::Batches,
         Self::Effect,
+        Self::FencedPool,
     ];
 
     pub fn opens_transaction(self) -> bool {
@@ -82,6 +84,7 @@ async fn in_job<D: TestDb>(ctx: &Ctx<D>, call: Call, name: String, insert: Strin
                 .await?;
         }
         Call::Effect => ctx.effect(name, async |_| anyhow::Ok(())).await?,
+        Call::FencedPool => on_pool::<D>(&ctx.fenced_pool().await?, call, insert).await?,
     }
     Ok(())
 }

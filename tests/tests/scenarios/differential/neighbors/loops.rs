@@ -119,12 +119,17 @@ async fn compare<D: TestDb>(db: &D, replica: &Replica<D>, program: Program) {
     within(&format!("{name} on the plain pool"), plain).await.unwrap();
     let expected = take_rows(db).await;
 
+    let has_pool = program.call == Call::FencedPool;
     let neighbor = Some(replica.frequent.clone());
     let fenced = job("the loop", move |ctx| {
         TENANT.scope(JOBS_TENANT, program.run::<D>(Way::Job(ctx), neighbor)).boxed()
     });
+    let fenced = if has_pool { fenced.fenced_pool() } else { fenced };
     let run = replica.fence.start(fenced.work(Work::once(&name))).await.unwrap();
-    within(&name, run).await.expect(&name);
+    let Ok(result) = tokio::time::timeout(fence_tests::stepper::LIMIT, run).await else {
+        panic!("{name} hangs\n{}", db.view().describe().await)
+    };
+    result.expect(&name);
     assert_eq!(take_rows(db).await, expected, "{name}");
 }
 

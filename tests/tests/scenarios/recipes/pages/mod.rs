@@ -4,6 +4,8 @@
 
 #[cfg(feature = "servers")]
 mod calls;
+#[cfg(feature = "servers")]
+mod fenced_pool;
 mod first_job;
 #[cfg(feature = "servers")]
 mod once;

@@ -1,0 +1,48 @@
+//! The fenced pool: an ordinary sqlx pool whose sessions are ended before a successor starts.
+//!
+//! Each session takes a [marker](crate::backend::markers) when it connects, and each run first
+//! [drains](drain) the sessions that have one. Safety depends on nothing else. Closing the pool
+//! only makes a stale job fail sooner, and frees its connections.
+
+pub(crate) mod drain;
+pub(crate) mod pool;
+pub(crate) mod run;
+mod session;
+
+use crate::{
+    backend::{
+        Backend, Driver, Pooler,
+        distribution::Topology,
+        markers::{MarkerSql, Markers},
+    },
+    error::{Error, ErrorKind},
+    state::shared::Shared,
+};
+
+/// The database's SQL for markers, or why this fence cannot have a fenced pool.
+pub(crate) fn supported<DB: Backend>(shared: &Shared<DB>) -> Result<MarkerSql, Error> {
+    let refuse = |why: &str| {
+        Err(Error::new(ErrorKind::Config, format!("`fenced_pool = true` does not work {why}")))
+    };
+    let Some(sql) = DB::Protocol::MARKER_SQL else {
+        return refuse(&format!(
+            "on {}, where a successor cannot end another process's connection. Remove the option, \
+             and write in `ctx.transaction` or `ctx.complete`",
+            DB::Protocol::NAME
+        ));
+    };
+    if shared.tables.topology != Topology::OneServer {
+        return refuse(
+            "on Citus, where a worker can commit after the coordinator's session has ended. Remove \
+             the option, and write in `ctx.transaction` or `ctx.complete`",
+        );
+    }
+    if shared.connections.job_settings().pooler == Pooler::Transaction {
+        return refuse(
+            "behind a pooler in transaction mode, whose clients share sessions. Replace \
+             `.transaction_pooler()` with `.direct(options)`, or remove the option and write in \
+             `ctx.transaction` or `ctx.complete`",
+        );
+    }
+    Ok(sql)
+}

@@ -1,0 +1,89 @@
+//! What a run with `fenced_pool = true` does before and after its job's body.
+
+use std::{pin::pin, time::Duration};
+
+use futures_util::future::{Either, select};
+use tokio::time::timeout;
+
+use super::drain::{Drain, Drained};
+use crate::{
+    backend::{Backend, leases},
+    error::Error,
+    run_state::{Event, loss::Loss},
+    state::{active_run::Run, shared::Shared},
+};
+
+/// The previous run closes its pool after its completion has released the lease, and the server
+/// needs a moment to end those sessions. That needs neither a privilege nor a warning.
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// MySQL took 24 s to roll back 300,000 rows.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// How long a drain continues during a shutdown. A job that `Fence::start` has just accepted must
+/// still run, but a slow rollback need not hold up a deploy.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why the job's body must not start.
+pub(crate) enum NotDrained {
+    ShuttingDown,
+    /// The run's state has the loss.
+    Lost,
+    Failed(Error),
+}
+
+/// Ends the sessions of earlier runs.
+pub(crate) async fn drain<DB: Backend>(shared: &Shared<DB>, run: &Run) -> Result<(), NotDrained> {
+    run.state.apply(Event::PoolEnabled);
+    let drain = Drain {
+        connections: &shared.connections,
+        tables: &shared.tables,
+        lease: &run.id.name,
+        owner: run.id.owner.to_string(),
+        grace_period: GRACE_PERIOD,
+        timeout: DRAIN_TIMEOUT,
+        failed: "an earlier run's fenced pool may still write, so the job was not started",
+    };
+    let drained = match select(pin!(drain.run()), pin!(interruption(shared, run))).await {
+        Either::Left((drained, _)) => drained,
+        Either::Right((why, _)) => return Err(why),
+    };
+    match drained {
+        Ok(Drained::Empty) => Ok(()),
+        Ok(Drained::Overtaken(row)) => {
+            run.lease.lose(shared.seen.read_loss(&run.id, row.as_ref()).unwrap_or(Loss::RowGone));
+            Err(NotDrained::Lost)
+        }
+        Err(error) => Err(NotDrained::Failed(run.id.named_in(error))),
+    }
+}
+
+async fn interruption<DB: Backend>(shared: &Shared<DB>, run: &Run) -> NotDrained {
+    let shutdown = async {
+        shared.stopping.begun().await;
+        let _ = timeout(SHUTDOWN_TIMEOUT, shared.stopping.over()).await;
+    };
+    tokio::select! {
+        () = run.state.lost() => NotDrained::Lost,
+        () = shutdown => NotDrained::ShuttingDown,
+        never = run.note_polls() => match never {},
+    }
+}
+
+/// Follows the job's `Ok`. A revocation ends the pool's sessions before a renewal notices it, and
+/// an expiry rejects new ones. A helper may have ignored those errors.
+pub(crate) async fn confirm_lease<DB: Backend>(shared: &Shared<DB>, run: &Run) {
+    if !run.lease.is_released()
+        && let Some(loss) = read_loss(shared, run).await
+    {
+        run.lease.lose(loss);
+    }
+}
+
+/// Reads the lease's row. `None`: the run still holds the lease.
+pub(super) async fn read_loss<DB: Backend>(shared: &Shared<DB>, run: &Run) -> Option<Loss> {
+    let failed = "the lease row could not be read";
+    let name = run.id.name.clone();
+    match shared.ask(failed, name, |link, name| Box::pin(leases::select(link, Some(name)))).await {
+        Ok(rows) => shared.seen.read_loss(&run.id, rows.first()),
+        Err(error) => Some(Loss::Unconfirmed(Some(error.to_string().into()))),
+    }
+}

@@ -1,0 +1,39 @@
+//! The calls that fence existing helpers, which take a pool.
+
+use sqlx::Pool;
+
+use super::context::FenceCtx;
+use crate::{backend::Backend, compiled, error::Error, fenced_pool};
+
+/// # Existing helpers
+impl<DB: Backend, L> FenceCtx<DB, L> {
+    /// Returns this run's [fenced pool](crate::manual::fenced_pool): an ordinary pool whose
+    /// sessions are ended before a successor starts. The job needs the option `fenced_pool = true`.
+    ///
+    /// Every call returns the same pool. The first one opens a session.
+    ///
+    /// # Errors
+    /// [`Config`](crate::ErrorKind::Config) without the option, or if a pool hook releases the
+    /// session's locks. [`Lost`](crate::ErrorKind::Lost),
+    /// [`Completed`](crate::ErrorKind::Completed) or [`Database`](crate::ErrorKind::Database).
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn fenced_pool(&self) -> Result<Pool<DB>, Error> {
+        compiled::fenced_pool(&self.shared, self.run(), &self.pool).await
+    }
+
+    /// Returns one SQL statement that fences a session of
+    /// [another driver's pool](crate::manual::fenced_pool#other-drivers) for this run. The job
+    /// needs the option `fenced_pool = true`.
+    ///
+    /// Run it on each new session, outside a transaction. It fails once the lease is lost, and the
+    /// session must then be closed.
+    ///
+    /// # Errors
+    /// [`Config`](crate::ErrorKind::Config) without the option. [`Lost`](crate::ErrorKind::Lost) or
+    /// [`Completed`](crate::ErrorKind::Completed).
+    pub fn attach_sql(&self) -> Result<String, Error> {
+        fenced_pool::pool::attach_sql(&self.shared, self.run())
+    }
+}

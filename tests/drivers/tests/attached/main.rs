@@ -1,0 +1,160 @@
+//! The recipes for `ctx.attach_sql()` in the manual's page `fenced_pool`, on the real libraries.
+//!
+//! `shown/` has their text. Each module supplies the helper that the page leaves to its reader.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        LazyLock, Mutex,
+        atomic::{AtomicI64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use fence_runtime::{FenceCtx, FencedJob, fenced_job};
+use fence_tests::{
+    conformance,
+    pool_owner::PoolOwner,
+    servers::{InnoDb, PostgresDb, TestDb},
+    stepper::{Gate, within},
+};
+use tokio::sync::oneshot;
+
+const LEASE: &str = "accounts:trials";
+const WRITE: &str = "UPDATE counters SET n = n + 1";
+const SCRIPT: &str = "SELECT script FROM counters";
+
+/// Lets a test pause the helper after its first write.
+struct Script {
+    pause: Gate,
+    /// Whether a write on the held connection succeeds afterwards, and whether a new one opens.
+    report: oneshot::Sender<[bool; 2]>,
+}
+
+/// By the number in the test's table.
+static SCRIPTS: LazyLock<Mutex<HashMap<i64, Script>>> = LazyLock::new(Mutex::default);
+
+fn script(number: i64) -> Option<Script> {
+    SCRIPTS.lock().unwrap().remove(&number)
+}
+
+/// The helper outlives its job, as a spawned task or a blocking thread does.
+async fn assert_fenced<D: TestDb, J>(db: &D, job: impl Fn(String) -> J)
+where
+    J: FencedJob<Db = D::Db, Output = (), Error = anyhow::Error> + 'static,
+{
+    static NEXT: AtomicI64 = AtomicI64::new(0);
+    let number = NEXT.fetch_add(1, Relaxed);
+    db.sql("CREATE TABLE counters (n bigint, script bigint)").await;
+    db.sql(format!("INSERT INTO counters VALUES (0, {number})")).await;
+    let pause = Gate::new("after the first write");
+    let (report, reported) = oneshot::channel();
+    let script = Script { pause: pause.clone(), report };
+    SCRIPTS.lock().unwrap().insert(number, script);
+    let mut stale = tokio::spawn(db.fence_as("a").await.run(job(db.url().to_owned())));
+    tokio::select! {
+        () = pause.reached() => {}
+        ended = &mut stale => panic!("{ended:?}"),
+    }
+
+    let fence = db.fence_as("b").await;
+    db.expire(LEASE).await;
+    let successor = PoolOwner::start(&fence, LEASE).await.unwrap();
+    pause.open();
+    assert_eq!(within("the helper ends", reported).await.unwrap(), [false, false]);
+    assert!(stale.await.unwrap().unwrap_err().is_lost());
+    assert_eq!(db.int("SELECT n FROM counters").await, 1);
+
+    successor.end().await.unwrap();
+    db.fence_as("c").await.run(job(db.url().to_owned())).await.unwrap();
+    assert_eq!(db.int("SELECT n FROM counters").await, 2);
+}
+
+/// A pool retries a rejected session until its timeout of 30 s. Those retries begin at once.
+const RETRIES: Duration = Duration::from_secs(2);
+
+/// Defines the printed recipe for sqlx 0.8, with `$driver` in place of `MySql`.
+macro_rules! sqlx08 {
+    ($driver:ident) => {
+        mod sqlx09 {
+            pub(super) use fence_runtime::sqlx::$driver as MySql;
+        }
+
+        include!("shown/sqlx08.rs");
+
+        async fn end_trials(pool: &Pool<sqlx::$driver>) -> sqlx::Result<()> {
+            let mut conn = pool.acquire().await?;
+            conn.execute(WRITE).await?;
+            let number = sqlx::query_scalar(SCRIPT).fetch_one(&mut *conn).await?;
+            let Some(Script { pause, report }) = script(number) else { return Ok(()) };
+            let pool = pool.clone();
+            let task = tokio::spawn(async move {
+                pause.stop().await;
+                let has_written = conn.execute(WRITE).await.is_ok();
+                let acquired = tokio::time::timeout(RETRIES, pool.acquire()).await;
+                report.send([has_written, matches!(acquired, Ok(Ok(_)))]).unwrap();
+            });
+            task.await.unwrap();
+            Ok(())
+        }
+    };
+}
+
+mod sqlx08_innodb {
+    use super::*;
+
+    sqlx08!(MySql);
+
+    conformance! { on mysql, mariadb: a_takeover_stops_the_helper }
+
+    async fn a_takeover_stops_the_helper(db: InnoDb) {
+        assert_fenced(&db, trials).await;
+    }
+}
+
+mod sqlx08 {
+    use super::*;
+
+    sqlx08!(Postgres);
+
+    conformance! { on postgres: a_takeover_stops_the_helper }
+
+    async fn a_takeover_stops_the_helper(db: PostgresDb) {
+        assert_fenced(&db, trials).await;
+    }
+}
+
+mod diesel_r2d2 {
+    use diesel::{RunQueryDsl, dsl::sql, sql_types::BigInt};
+    use fence_runtime::sqlx::Postgres;
+
+    use super::*;
+
+    include!("shown/diesel.rs");
+
+    conformance! { on postgres: a_takeover_stops_the_helper }
+
+    async fn a_takeover_stops_the_helper(db: PostgresDb) {
+        assert_fenced(&db, trials).await;
+    }
+
+    fn end_trials(pool: &r2d2::Pool<r2d2::ConnectionManager<PgConnection>>) -> anyhow::Result<()> {
+        let mut conn = pool.get()?;
+        conn.batch_execute(WRITE)?;
+        let number = sql::<BigInt>(SCRIPT).get_result(&mut conn)?;
+        let Some(Script { pause, report }) = script(number) else { return Ok(()) };
+        tokio::runtime::Handle::current().block_on(pause.stop());
+        let has_written = conn.batch_execute(WRITE).is_ok();
+        report.send([has_written, pool.get_timeout(RETRIES).is_ok()]).unwrap();
+        Ok(())
+    }
+}
+
+#[test]
+fn the_tested_code_is_the_printed_text() {
+    let page = include_str!("../../../../fence-runtime/docs/fenced_pool.md");
+    for copy in [include_str!("shown/sqlx08.rs"), include_str!("shown/diesel.rs")] {
+        let (_, code) = copy.split_once("\n\n").unwrap();
+        assert!(page.contains(&format!("```rust,ignore\n{code}```")), "{code}");
+    }
+}

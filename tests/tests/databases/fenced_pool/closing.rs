@@ -1,0 +1,124 @@
+//! The pool closes at a loss, after `ctx.complete`, and when the run ends.
+
+use futures_util::FutureExt;
+
+use super::*;
+
+conformance! { on postgres, mysql, mariadb:
+    the_end_of_a_run_closes_every_session,
+    a_held_transaction_does_not_keep_a_run_from_ending,
+    the_pool_is_closed_when_complete_returns,
+    a_rejected_session_reports_the_loss_and_fails_at_once,
+    a_loss_closes_the_pool_of_a_job_that_is_not_polled,
+}
+
+/// The test keeps a clone of the pool, as a spawned task would.
+async fn the_end_of_a_run_closes_every_session<D: TestDb>(db: D) {
+    // The hook keeps a connection on its way back to the pool until the pool is closed.
+    let pool = std::sync::Arc::new(std::sync::Mutex::new(None::<(Pool<D::Db>, Gate)>));
+    let hooked = pool.clone();
+    let options = PoolOptions::<D::Db>::new().after_release(move |_, _| {
+        let armed = hooked.lock().unwrap().take();
+        Box::pin(async move {
+            if let Some((pool, gate)) = armed {
+                gate.open();
+                pool.close_event().await;
+            }
+            Ok(true)
+        })
+    });
+    let fence = db.builder(options.connect_lazy_with(db.options("a"))).build().await.unwrap();
+    for is_dropped in [false, true] {
+        let a = PoolOwner::with_pool(&fence, &is_dropped.to_string()).await.unwrap();
+        let kept = a.pool();
+        let mut idle = kept.acquire().await.unwrap();
+        let mut returning = kept.acquire().await.unwrap();
+        let sessions = [D::run(&mut idle, D::PID).await, D::run(&mut returning, D::PID).await];
+        drop(idle);
+        eventually("one is idle", async || kept.num_idle() == 1).await;
+        let in_hook = Gate::new("after_release");
+        *pool.lock().unwrap() = Some((kept.clone(), in_hook.clone()));
+        drop(returning);
+        in_hook.reached().await;
+
+        if is_dropped {
+            a.abort().await
+        } else {
+            a.end().await.unwrap()
+        }
+        assert!(matches!(kept.acquire().await, Err(sqlx::Error::PoolClosed)));
+        for session in sessions.map(|id| id.unwrap().int()) {
+            eventually("the session is closed", async || !exists(&db, session).await).await;
+        }
+    }
+}
+
+async fn a_held_transaction_does_not_keep_a_run_from_ending<D: TestDb>(db: D) {
+    let fence = setup(&db).await;
+    let a = PoolOwner::with_pool(&fence, LEASE).await.unwrap();
+    let pool = a.pool();
+    let mut held = pool.begin().await.unwrap();
+    D::run(&mut held, WRITE).await.unwrap();
+    let idle = through::<D>(&pool, D::PID).await.unwrap().int();
+    eventually("one is idle", async || pool.num_idle() == 1).await;
+    a.end().await.unwrap();
+    eventually("the idle session is closed", async || !exists(&db, idle).await).await;
+
+    let _next = PoolOwner::start(&fence, LEASE).await.unwrap();
+    held.commit().await.unwrap_err();
+    assert_eq!(db.int(READ).await, 0);
+}
+
+async fn the_pool_is_closed_when_complete_returns<D: TestDb>(db: D) {
+    let fence = setup(&db).await;
+    let import = job(LEASE, |ctx| {
+        Box::pin(async {
+            let pool = ctx.fenced_pool().await?;
+            ctx.complete(async |_| anyhow::Ok(through::<D>(&pool, WRITE).await?)).await?;
+            assert!(matches!(pool.acquire().now_or_never(), Some(Err(sqlx::Error::PoolClosed))));
+            assert_eq!(ctx.fenced_pool().await.unwrap_err().kind(), ErrorKind::Completed);
+            assert_eq!(ctx.attach_sql().unwrap_err().kind(), ErrorKind::Completed);
+            anyhow::Ok(())
+        })
+    });
+    fence.run(import.fenced_pool()).await.unwrap();
+    assert_eq!(db.int(READ).await, 1);
+}
+
+/// sqlx alone would retry the rejected session for an hour.
+async fn a_rejected_session_reports_the_loss_and_fails_at_once<D: TestDb>(db: D) {
+    create_table(&db).await;
+    let service = PoolOptions::new().acquire_timeout(HOUR).connect_lazy_with(db.options("a"));
+    let fence = db.builder(service).build().await.unwrap();
+    let a = PoolOwner::with_pool(&fence, LEASE).await.unwrap();
+    let pool = a.pool();
+    let _b = take_over(&db, LEASE).await;
+
+    let error = within("the helper fails", through::<D>(&pool, WRITE)).await.unwrap_err();
+    assert!(error.message.contains("the job's pool is closed"), "{error}");
+    assert!(matches!(pool.acquire().now_or_never(), Some(Err(sqlx::Error::PoolClosed))));
+    assert!(a.end().await.unwrap_err().to_string().contains("superseded by fencing token 2"));
+    assert_eq!(db.int(READ).await, 0);
+}
+
+async fn a_loss_closes_the_pool_of_a_job_that_is_not_polled<D: TestDb>(db: D) {
+    let fence = setup(&db).await;
+    let (sender, pool) = tokio::sync::oneshot::channel();
+    let import = job(LEASE, |ctx| {
+        Box::pin(async {
+            sender.send(ctx.fenced_pool().await?).unwrap();
+            std::future::pending::<Result<(), Error>>().await
+        })
+    });
+    let mut run =
+        Box::pin(fence.run(import.fenced_pool().ttl(HOUR).renew(Duration::from_millis(50))));
+    let pool = tokio::select! {
+        ended = &mut run => panic!("{ended:?}"),
+        pool = pool => pool.unwrap(),
+    };
+    let session = through::<D>(&pool, D::PID).await.unwrap().int();
+    db.expire(LEASE).await;
+    within("the pool closes", pool.close_event()).await;
+    eventually("the session is closed", async || !exists(&db, session).await).await;
+    assert!(run.await.unwrap_err().is_lost());
+}

@@ -1,0 +1,137 @@
+//! `revoke` and `cancel` end the pool's sessions, although no successor starts.
+
+use fence_runtime::{
+    Revocation,
+    admin::{CancelOutcome, Selector},
+};
+use fence_tests::{
+    owner::{Act, FOR_GOOD, Owner},
+    users::{drop_user, login, new_user},
+};
+
+use super::*;
+
+conformance! { on postgres, mysql, mariadb:
+    revoke_and_cancel_drain,
+    the_command_drains,
+    cancel_spares_the_run_of_other_work,
+    a_revocation_stops_after_a_takeover,
+    a_revocation_that_is_draining_ends_no_session,
+}
+
+mod postgres_only {
+    use super::*;
+
+    conformance! { on postgres: a_role_that_cannot_read_the_locks_still_revokes }
+}
+
+/// A run of the `once` work `key`, and its session.
+async fn importing<D: TestDb>(
+    db: &D,
+    fence: &Fence<D::Db>,
+    key: &str,
+) -> (PoolOwner<D::Db>, Session) {
+    let work = Work::once(key.to_owned()).max_attempts(3);
+    let owner = PoolOwner::start_with(fence, LEASE, work, false).await.unwrap();
+    let session = attached(db, &owner).await;
+    (owner, session)
+}
+
+async fn revoke_and_cancel_drain<D: TestDb>(db: D) {
+    let fence = setup(&db).await;
+    let admin = fence_runtime::Admin::builder(db.pool().clone()).build().await.unwrap();
+    let lease = &LEASE.parse().unwrap();
+    for action in ["revoke", "admin revoke", "cancel"] {
+        let (a, mut stale) = importing(&db, &fence, action).await;
+        match action {
+            "revoke" => _ = fence.revoke(lease, Duration::ZERO).await.unwrap(),
+            "admin revoke" => _ = admin.revoke(lease, Duration::ZERO, "test").await.unwrap(),
+            _ => {
+                let unit = Selector::all().lease(lease).key(action);
+                let cancelled = admin.cancel(&unit, Duration::ZERO, "test").await.unwrap();
+                assert_eq!(cancelled[0].outcome, CancelOutcome::Revoked);
+            }
+        }
+        assert!(stale.run(WRITE).await.is_err(), "{action}");
+        assert!(a.end().await.unwrap_err().is_lost());
+    }
+}
+
+async fn the_command_drains<D: TestDb>(db: D) {
+    let fence = setup(&db).await;
+    for arguments in [&["revoke", LEASE][..], &["cancel", LEASE, "--key", "cancel"]] {
+        let (_a, mut stale) = importing(&db, &fence, arguments[0]).await;
+        let mut command = tokio::process::Command::new(fence_tests::fence_program());
+        command.args(arguments).args(["--yes", "--reason", "test"]).env("DATABASE_URL", db.url());
+        let output = command.output().await.unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        assert!(stale.run(WRITE).await.is_err(), "{arguments:?}");
+    }
+}
+
+async fn cancel_spares_the_run_of_other_work<D: TestDb>(db: D) {
+    let fence = setup(&db).await;
+    let failing = job(LEASE, |_| Box::pin(async { Err::<(), _>(anyhow::anyhow!("no network")) }));
+    fence.run(failing.work(Work::once("first").max_attempts(3))).await.unwrap_err();
+    let (a, mut session) = importing(&db, &fence, "second").await;
+
+    let unit = Selector::all().lease(&LEASE.parse().unwrap()).key("first");
+    let cancelled = fence.admin().cancel(&unit, HOUR, "test").await.unwrap();
+    assert_eq!(cancelled[0].outcome, CancelOutcome::NotRunning);
+    session.ok(WRITE).await;
+    a.end().await.unwrap();
+}
+
+async fn a_revocation_stops_after_a_takeover<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let fence = setup(&db).await;
+    let (_a, mut stale) = importing(&db, &fence, "first").await;
+    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+    let operator = builder.build().await.unwrap();
+    proxy.set_at("fence_find_markers", Mode::Hold);
+    let successor = async {
+        eventually("the token is raised", async || proxy.mode() == Mode::Hold).await;
+        let successor = importing(&db, &fence, "second").await;
+        proxy.set(Mode::Pass);
+        successor
+    };
+    let lease = LEASE.parse().unwrap();
+    let (revoked, (_b, mut session)) = tokio::join!(operator.revoke(&lease, HOUR), successor);
+    assert!(matches!(revoked, Ok(Revocation::Complete { .. })), "{revoked:?}");
+    stale.run(WRITE).await.unwrap_err();
+    session.ok(WRITE).await;
+}
+
+async fn a_revocation_that_is_draining_ends_no_session<D: TestDb>(db: D) {
+    let fence = setup(&db).await;
+    let (a, mut stale) = importing(&db, &fence, "first").await;
+    a.end().await.unwrap();
+    let mut open = Owner::start_on::<D>(&fence, "a", LEASE, FOR_GOOD, db.view()).await.unwrap();
+    open.ok(Act::Begin(Default::default())).await;
+
+    let lease = LEASE.parse().unwrap();
+    let revoked = fence.revoke(&lease, Duration::ZERO).await.unwrap();
+    assert!(matches!(revoked, Revocation::Draining { .. }));
+    stale.ok(WRITE).await;
+    open.ok(Act::Rollback).await;
+    assert!(matches!(fence.revoke(&lease, HOUR).await, Ok(Revocation::Complete { .. })));
+    stale.run(WRITE).await.unwrap_err();
+}
+
+async fn a_role_that_cannot_read_the_locks_still_revokes(db: PostgresDb) {
+    log::capture();
+    let lease = log::lease(LEASE);
+    let _a = Owner::start(&db, "a", &lease).await.unwrap();
+    let user = new_user(&db, 20).await;
+    db.sql(format!("GRANT ALL ON ALL TABLES IN SCHEMA public TO {user}")).await;
+    db.sql("REVOKE SELECT ON pg_locks FROM PUBLIC").await;
+    let pool = PoolOptions::new().connect_lazy_with(login(&db, &user, "first"));
+    let operator = db.verifier(pool).build().await.unwrap();
+
+    let revoked = operator.revoke(&lease.parse().unwrap(), HOUR).await.unwrap();
+    assert_eq!(revoked, Revocation::Complete { fence_token: 2 });
+    assert!(warnings(&lease).iter().any(|line| line.contains("pg_locks")));
+    drop_user(&db, &user).await;
+}

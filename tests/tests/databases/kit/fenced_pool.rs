@@ -1,0 +1,45 @@
+//! The kit with a job that has `fenced_pool = true`.
+
+use std::panic::AssertUnwindSafe;
+
+use fence_runtime::{Work, testing::Point};
+use fence_tests::conformance;
+use futures_util::FutureExt;
+
+use super::*;
+
+conformance! { on postgres, mysql, mariadb:
+    explore_accepts_a_job_without_a_fenced_commit,
+    assert_fenced_refuses_the_job,
+}
+
+fn writes_through_the_pool<D: TestDb>(statement: &'static str) -> TestJob<D> {
+    let import = job(LEASE, move |ctx: &Ctx<D>| {
+        Box::pin(async move {
+            sql::<D>(&ctx.fenced_pool().await?, statement).await;
+            Ok(())
+        })
+    });
+    import.fenced_pool().work(Work::once("import"))
+}
+
+pub(super) async fn a_repeated_write_is_found<D: TestDb>(app: &App<D>) {
+    let replace = "DELETE FROM entries; INSERT INTO entries VALUES (1)";
+    let report = app.explore(&|| writes_through_the_pool::<D>(replace)).await.unwrap();
+    assert!(report.scenarios.iter().any(|(_, point)| *point == Point::End));
+    app.fails(&|| writes_through_the_pool::<D>(INSERT), "2 entries").await;
+}
+
+async fn explore_accepts_a_job_without_a_fenced_commit<D: TestDb>(db: D) {
+    a_repeated_write_is_found(&App::<D>::new(db.fence().await).await).await;
+}
+
+async fn assert_fenced_refuses_the_job<D: TestDb>(db: D) {
+    let app = App::<D>::new(db.fence().await).await;
+    let job = || writes_through_the_pool::<D>(INSERT);
+    let assertion = testing::assert_fenced(&app.fence, async || Ok(()), job).into_future();
+    let panic = AssertUnwindSafe(assertion).catch_unwind().await.unwrap_err();
+    let message = panic.downcast_ref::<String>().unwrap();
+    assert!(message.contains("cannot tell the writes of that pool"), "{message}");
+    assert_eq!(app.entries().await, 0);
+}
