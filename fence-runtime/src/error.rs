@@ -18,8 +18,8 @@ pub enum ErrorKind {
     /// includes that statement.
     Schema,
     /// The next fencing token would not exceed one that this process has seen: the lease table was
-    /// restored or emptied. The job was not started. Call
-    /// [`raise_floor`](crate::Fence::raise_floor) to continue.
+    /// restored or emptied. The job was not started. Raise the tokens and restart every replica, as
+    /// in the [steps after a restore](crate::manual::incidents#restores-and-lost-commits).
     TokenSetBack,
     /// This run no longer holds the lease: it was superseded, expired or revoked, or its row is
     /// gone. No fenced transaction committed after a takeover.
@@ -91,6 +91,16 @@ impl Error {
     pub(crate) fn because(mut self, source: impl Into<Option<sqlx::Error>>) -> Self {
         self.0.source = source.into();
         self
+    }
+
+    /// A copy for another caller. sqlx's errors cannot be cloned, so the cause becomes text.
+    pub(crate) fn duplicate(&self) -> Self {
+        let Inner { lease, message, source, .. } = &*self.0;
+        let message = match source {
+            Some(source) => format!("{message}: {}", excerpt(source, LONGEST_CAUSE)),
+            None => message.clone(),
+        };
+        Self(Box::new(Inner { lease: lease.clone(), message, source: None, ..*self.0 }))
     }
 
     pub(crate) fn superseded(mut self, by: i64) -> Self {

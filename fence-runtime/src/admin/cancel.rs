@@ -150,18 +150,16 @@ impl<DB: Backend> Admin<DB> {
         }
         info!(target: TARGET, count = rows.len(), reason, "work cancelled");
         // After all revocations, so that a slow rollback delays none of them.
-        let mut drained = Ok(());
-        for (name, holder) in &holders {
-            if matches!(holder, Holder::Idle | Holder::Revoked(_)) {
-                drained = drained.and(self.drain(&name.parse()?, started, wait).await);
-            }
-        }
-        drained?;
+        let may_have_sessions = holders.iter().filter_map(|(name, holder)| {
+            matches!(holder, Holder::Idle | Holder::Revoked(_)).then_some(*name)
+        });
+        let drained = self.drain_each(&Vec::from_iter(may_have_sessions), started, wait).await;
         if let Some((lease, _)) = holders.iter().find(|it| matches!(it.1, Holder::Draining)) {
             let message = "the work starts no other transaction, but one that is open may still \
                            commit. Repeat the cancellation to wait for it";
             return Err(Error::new(ErrorKind::Unknown, message).of_lease(lease));
         }
+        drained?;
 
         let mut results = Vec::with_capacity(rows.len());
         for batch in rows.chunks(BATCH) {

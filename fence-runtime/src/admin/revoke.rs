@@ -15,7 +15,7 @@ use crate::{
         transitions::interrupt_if_paused,
     },
     error::{Error, ErrorKind},
-    fenced_pool::drain::Drain,
+    fenced_pool::drain::{Drain, Drained},
     limits::{LEAST_RAISE_LIMIT, RAISE_LIMIT, jittered},
     model::lease::LeaseName,
     state::shared::is_contention,
@@ -33,7 +33,7 @@ const LEAST_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum Revocation {
     /// The old holder can no longer commit any fenced transaction. `revoke` has also ended the
     /// sessions of its [fenced pool](crate::manual::fenced_pool), unless another run has taken
-    /// over.
+    /// over, or this login may not read `pg_locks`, which logs a warning.
     Complete {
         /// The current token. It has no holder, unless another run has already taken over.
         fence_token: i64,
@@ -74,9 +74,9 @@ impl<DB: Backend> Admin<DB> {
         lease: &LeaseName,
         started: Instant,
         wait: Duration,
-    ) -> Result<(), Error> {
+    ) -> Result<Drained, Error> {
         if DB::Protocol::MARKER_SQL.is_none() {
-            return Ok(());
+            return Ok(Drained::Empty);
         }
         let drain = Drain {
             connections: &self.connections,
@@ -91,10 +91,27 @@ impl<DB: Backend> Admin<DB> {
             // A role that may not read `pg_locks` must still be able to revoke other jobs.
             Err(error) if error.as_sqlx().is_some_and(DB::Protocol::is_denied) => {
                 warn!(target: TARGET, %lease, %error, "cannot look for a fenced pool's sessions");
-                Ok(())
+                Ok(Drained::Empty)
             }
-            drained => drained.map(drop),
+            drained => drained,
         }
+    }
+
+    /// Drains each lease, even if a session of another one does not end. A failed query ends the
+    /// call, because in an outage each further lease would wait for its own timeout.
+    pub(super) async fn drain_each(
+        &self,
+        leases: &[&str],
+        started: Instant,
+        wait: Duration,
+    ) -> Result<(), Error> {
+        let mut first_stuck = None;
+        for lease in leases {
+            if let Drained::Stuck(error) = self.drain(&lease.parse()?, started, wait).await? {
+                first_stuck.get_or_insert(error);
+            }
+        }
+        first_stuck.map_or(Ok(()), Err)
     }
 
     /// As [`drain`](Self::drain), unless an open transaction has kept the token from being raised.
@@ -105,8 +122,10 @@ impl<DB: Backend> Admin<DB> {
         started: Instant,
         wait: Duration,
     ) -> Result<Revocation, Error> {
-        if let Revocation::Complete { .. } = revocation {
-            self.drain(lease, started, wait).await?;
+        if let Revocation::Complete { .. } = revocation
+            && let Drained::Stuck(error) = self.drain(lease, started, wait).await?
+        {
+            return Err(error);
         }
         Ok(revocation)
     }

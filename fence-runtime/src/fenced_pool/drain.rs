@@ -43,7 +43,9 @@ pub(crate) enum Drained {
     /// No session has a marker.
     Empty,
     /// The lease has another owner. This is its row.
-    Overtaken(Option<LeaseRow>),
+    Overtaken(Option<Box<LeaseRow>>),
+    /// The database responds, but the sessions that the error names have not ended.
+    Stuck(Error),
 }
 
 impl<DB: Backend> Drain<'_, DB> {
@@ -54,7 +56,10 @@ impl<DB: Backend> Drain<'_, DB> {
                 Either::Left(_) => None,
                 Either::Right((result, _)) => Some(result),
             };
-        let result = finished.unwrap_or_else(|| Err(self.not_ended(&remaining)));
+        let result = finished.unwrap_or_else(|| match &remaining[..] {
+            [] => Err(self.not_ended(&[])),
+            sessions => Ok(Drained::Stuck(self.not_ended(sessions))),
+        });
         result.map_err(|error| error.of_lease(self.lease))
     }
 
@@ -67,7 +72,7 @@ impl<DB: Backend> Drain<'_, DB> {
         loop {
             let ends_sessions = started.elapsed() >= self.grace_period;
             *remaining = match self.round(ends_sessions).await? {
-                Found::OtherOwner(row) => return Ok(Drained::Overtaken(row)),
+                Found::OtherOwner(row) => return Ok(Drained::Overtaken(row.map(Box::new))),
                 Found::Sessions(sessions) => sessions,
             };
             if remaining.is_empty() {
@@ -80,7 +85,7 @@ impl<DB: Backend> Drain<'_, DB> {
             if remaining.iter().all(|session| !session.is_denied) {
                 denied_since = None;
             } else if denied_since.get_or_insert_with(Instant::now).elapsed() >= DENIAL_TIMEOUT {
-                return Err(self.not_ended(remaining));
+                return Ok(Drained::Stuck(self.not_ended(remaining)));
             }
             sleep(delay).await;
             delay = (delay * 2).min(LONGEST_DELAY);
@@ -98,7 +103,7 @@ impl<DB: Backend> Drain<'_, DB> {
     fn log(&self, ended: &BTreeSet<i64>) {
         if !ended.is_empty() {
             warn!(
-                target: TARGET, lease = %self.lease, sessions = list(ended.iter().copied()),
+                target: TARGET, lease = %self.lease, session_ids = list(ended.iter().copied()),
                 "ended the database sessions of an earlier run's fenced pool"
             );
         }
@@ -125,6 +130,7 @@ impl<DB: Backend> Drain<'_, DB> {
             )
         };
         Error::new(ErrorKind::Database, format!("{}, because {cause}", self.failed))
+            .of_lease(self.lease)
     }
 }
 

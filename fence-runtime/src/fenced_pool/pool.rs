@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::{self, BoxFuture, Either, FutureExt, WeakShared, join_all, select};
 use sqlx::{
     Pool,
     pool::{PoolConnection, PoolOptions},
@@ -45,8 +45,36 @@ const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// rejected session until its timeout. With this as its database, its next login fails instead.
 const CLOSED: &str = "fence: the job's pool is closed";
 
-/// Where a context keeps its pool. It is empty until the job asks for the pool.
-pub(crate) type PoolSlot<DB> = OnceLock<Arc<RunPool<DB>>>;
+/// Where a context keeps its pool.
+pub(crate) struct PoolSlot<DB: Backend> {
+    /// Empty until the job has asked for the pool, and the pool has passed its check.
+    open: OnceLock<Arc<RunPool<DB>>>,
+    /// Concurrent first calls share one attempt, so that they open one session between them. Each
+    /// of them polls it, so a call that the job has stopped polling blocks no other.
+    opening: Mutex<Option<WeakShared<Opening<DB>>>>,
+}
+
+type Opening<DB> = BoxFuture<'static, Result<Arc<RunPool<DB>>, Arc<Error>>>;
+
+impl<DB: Backend> PoolSlot<DB> {
+    pub(crate) fn new() -> Self {
+        Self { open: OnceLock::new(), opening: Mutex::new(None) }
+    }
+
+    pub(crate) fn get(&self) -> Option<&Arc<RunPool<DB>>> {
+        self.open.get()
+    }
+
+    /// Returns the attempt that is under way, or else a new one.
+    fn attempt(&self, new: impl FnOnce() -> Opening<DB>) -> future::Shared<Opening<DB>> {
+        let mut opening = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = opening.as_ref().and_then(WeakShared::upgrade);
+        let current = current.filter(|attempt| !matches!(attempt.peek(), Some(Err(_))));
+        let attempt = current.unwrap_or_else(|| new().shared());
+        *opening = attempt.downgrade();
+        attempt
+    }
+}
 
 /// Dropping it closes the pool, although the job's tasks may still have clones of that.
 pub(crate) struct RunPool<DB: Backend> {
@@ -68,16 +96,11 @@ pub(crate) async fn get<DB: Backend>(
     if let Some(open) = slot.get() {
         return Ok(open.pool.clone());
     }
-    // Concurrent first calls each open a pool, and one is kept. With a lock instead, a call that
-    // the job has stopped polling would block the others.
-    let new = Arc::new(RunPool::new(shared, run, sql));
-    let checked = match select(pin!(run.state.lost()), pin!(new.check_hooks())).await {
-        Either::Left(_) => Ok(()),
-        Either::Right((checked, _)) => checked,
-    };
+    let attempt = slot.attempt(|| open(shared.clone(), run.clone(), sql).boxed());
+    let opened = attempt.await;
     check_lease(run)?;
-    checked?;
-    let kept = slot.get_or_init(|| new);
+    let new = opened.map_err(|error| Arc::try_unwrap(error).unwrap_or_else(|it| it.duplicate()))?;
+    let kept = slot.open.get_or_init(|| new);
     let weak = Arc::downgrade(kept);
     run.state.on_lease_end(Box::new(move || {
         if let Some(pool) = weak.upgrade() {
@@ -85,6 +108,21 @@ pub(crate) async fn get<DB: Backend>(
         }
     }));
     Ok(kept.pool.clone())
+}
+
+/// Builds a pool and checks its hooks. The caller reports a loss, which ends the check.
+async fn open<DB: Backend>(
+    shared: Arc<Shared<DB>>,
+    run: Arc<Run>,
+    sql: MarkerSql,
+) -> Result<Arc<RunPool<DB>>, Arc<Error>> {
+    let new = Arc::new(RunPool::new(&shared, &run, sql));
+    if let Either::Right((checked, _)) =
+        select(pin!(run.state.lost()), pin!(new.check_hooks())).await
+    {
+        checked?;
+    }
+    Ok(new)
 }
 
 /// See [`FenceCtx::attach_sql`](crate::FenceCtx::attach_sql).

@@ -49,10 +49,10 @@ pub(crate) async fn drain<DB: Backend>(shared: &Shared<DB>, run: &Run) -> Result
     match drained {
         Ok(Drained::Empty) => Ok(()),
         Ok(Drained::Overtaken(row)) => {
-            run.lease.lose(shared.seen.read_loss(&run.id, row.as_ref()).unwrap_or(Loss::RowGone));
+            run.lease.lose(shared.seen.read_loss(&run.id, row.as_deref()).unwrap_or(Loss::RowGone));
             Err(NotDrained::Lost)
         }
-        Err(error) => Err(NotDrained::Failed(run.id.named_in(error))),
+        Ok(Drained::Stuck(error)) | Err(error) => Err(NotDrained::Failed(run.id.named_in(error))),
     }
 }
 

@@ -61,7 +61,8 @@ statements! {
         SELECT CONCAT_WS(',', {marker_holders}) AS sessions, CONNECTION_ID() AS own_id
         FROM (SELECT {marker} AS marker) markers";
 
-    /// It needs no lock on the lease, because the server does not reuse a session's ID.
+    /// It needs no lock on the lease, because a running server does not reuse a session's ID. IDs
+    /// start anew after a restart, so send it only on the connection that has listed the ID.
     END_SESSION = "KILL CONNECTION $session";
 }
 

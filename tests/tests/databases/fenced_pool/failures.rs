@@ -1,5 +1,6 @@
 //! A drain that cannot finish. The job's body never starts then.
 
+use fence_runtime::admin::Selector;
 use fence_tests::users::{drop_user, login, new_user};
 use sqlx::ConnectOptions;
 
@@ -17,6 +18,8 @@ mod logic {
         a_shutdown_ends_a_slow_drain_and_costs_no_attempt,
         a_started_job_still_runs_in_a_shutdown,
         a_loss_ends_a_slow_drain,
+        a_cancellation_drains_the_other_leases_before_it_fails,
+        a_cancellation_stops_draining_in_an_outage,
     }
 }
 
@@ -202,4 +205,42 @@ async fn a_drain_outlasts_a_routine_of_another_definer(db: InnoDb) {
     let (_, _b) = tokio::join!(InnoDb::run(&mut stale, "CALL wait()"), takeover);
     InnoDb::run(&mut stale, WRITE).await.unwrap_err();
     drop_user(&db, &user).await;
+}
+
+/// The operator may end only the session of the lease `b`, which has its own login.
+async fn a_cancellation_drains_the_other_leases_before_it_fails(db: PostgresDb) {
+    let superuser = setup(&db).await;
+    let (user, operator) = user_with_tables(&db).await;
+    let work = || Work::once("import").max_attempts(3);
+    let a = PoolOwner::start_with(&superuser, "a", work(), true).await.unwrap();
+    let b = PoolOwner::start_with(&operator, "b", work(), true).await.unwrap();
+    let (_stuck, mut stale) =
+        (a.pool().acquire().await.unwrap(), b.pool().acquire().await.unwrap());
+
+    let error =
+        operator.admin().cancel(&Selector::all(), Duration::ZERO, "test").await.unwrap_err();
+    assert_eq!(error.lease(), Some("a"));
+    assert!(error.to_string().contains("the token was raised"), "{error}");
+    PostgresDb::run(&mut stale, WRITE).await.unwrap_err();
+    drop_user(&db, &user).await;
+}
+
+/// Each drain that times out gives its connection up, so the next one would open another.
+async fn a_cancellation_stops_draining_in_an_outage(db: PostgresDb) {
+    let fence = setup(&db).await;
+    for lease in ["a", "b", "c", "d", "e", "f"] {
+        let failing =
+            job(lease, |_| Box::pin(async { Err::<(), _>(anyhow::anyhow!("no network")) }));
+        fence.run(failing.work(Work::once("import").max_attempts(3))).await.unwrap_err();
+    }
+    fence.released().await;
+    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+    let operator = builder.build().await.unwrap();
+    proxy.set_at("fence_find_markers", Mode::Hold);
+    let before = proxy.connections();
+    let error =
+        operator.admin().cancel(&Selector::all(), Duration::ZERO, "test").await.unwrap_err();
+    assert!(error.to_string().contains("did not respond"), "{error}");
+    let opened = proxy.connections() - before;
+    assert!(opened < 3, "{opened}");
 }

@@ -12,6 +12,7 @@ use super::*;
 conformance! { on postgres, mysql, mariadb:
     spawned_tasks_share_a_transaction,
     every_call_returns_the_same_pool,
+    concurrent_first_calls_open_one_session,
     the_pool_has_the_size_and_the_session_of_the_service,
     a_protected_table_rejects_the_pool,
 }
@@ -71,6 +72,22 @@ async fn every_call_returns_the_same_pool<D: TestDb>(db: D) {
         })
     });
     within("the run", setup(&db).await.run(import.fenced_pool())).await.unwrap();
+}
+
+async fn concurrent_first_calls_open_one_session<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+    let fence = builder.build().await.unwrap();
+    let import = job(LEASE, |ctx| {
+        Box::pin(async { try_join_all((0..40).map(|_| ctx.fenced_pool())).await.map(drop) })
+    });
+    let before = proxy.connections();
+    fence.run(import.fenced_pool()).await.unwrap();
+    // A session takes two logins, and the run may open a few connections for its lease.
+    let opened = proxy.connections() - before;
+    assert!(opened < 10, "{opened}");
 }
 
 async fn the_pool_has_the_size_and_the_session_of_the_service<D: TestDb>(db: D) {

@@ -14,6 +14,12 @@ conformance! { on postgres, mysql, mariadb:
     a_frozen_drainer_blocks_no_takeover_and_harms_no_successor,
 }
 
+mod innodb {
+    use super::*;
+
+    conformance! { on mysql, mariadb: a_drainer_reads_the_lease_after_the_markers }
+}
+
 mod server {
     use super::*;
 
@@ -222,4 +228,31 @@ where
         session.ok(WRITE).await;
         c.end().await.unwrap();
     }
+}
+
+/// B's message pauses in the server, just before it looks for markers. C takes over meanwhile. A
+/// KILL checks nothing, so only the order of B's two reads protects C's session.
+async fn a_drainer_reads_the_lease_after_the_markers(db: InnoDb) {
+    let _a = PoolOwner::start(&setup(&db).await, LEASE).await.unwrap();
+    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+    let operator = builder.build().await.unwrap();
+    let (mut gate, pass) = closed_gate(&db).await;
+    let pause = format!(
+        "FROM (SELECT IF({}, 1, 0) AS paused) gate, (SELECT CONCAT(",
+        pass.replace('\'', "\"")
+    );
+    proxy.rewrite("FROM (SELECT CONCAT(", &pause);
+
+    let successor = async {
+        db.view().at_user_lock().await;
+        let c = PoolOwner::start(&db.fence_as("c").await, LEASE).await.unwrap();
+        let session = attached(&db, &c).await;
+        open_gate::<InnoDb>(&mut gate).await;
+        (c, session)
+    };
+    let lease = LEASE.parse().unwrap();
+    let (revoked, (c, mut session)) = tokio::join!(operator.revoke(&lease, HOUR), successor);
+    revoked.unwrap();
+    session.ok(WRITE).await;
+    c.end().await.unwrap();
 }
