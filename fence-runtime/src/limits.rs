@@ -18,26 +18,26 @@ pub const MIN_TTL: Duration = ms(100);
 /// The longest time to live that a lease may have: a crashed holder blocks its successors for this
 /// long.
 pub const MAX_TTL: Duration = s(24 * 60 * 60);
-/// The time to live of a lease when neither the job nor the [`Fence`](crate::Fence) names one.
+/// The time to live of a lease if neither the job nor the [`Fence`](crate::Fence) sets one.
 pub const DEFAULT_TTL: Duration = s(30);
 
-/// How much earlier than the database a holder takes its lease for expired, because their clocks
+/// How much earlier than the database a holder treats its lease as expired, because their clocks
 /// run at slightly different speeds.
 pub(crate) fn safety_margin(remaining: Duration) -> Duration {
     (remaining / 20).clamp(ms(5), ms(500))
 }
 
-/// How long a fenced transaction may stand idle before the server ends it, where the job names no
-/// limit: as long as the lease lives, but not so short that a busy machine breaks it.
+/// The default idle timeout of a fenced transaction. It is the lease's TTL, but not so short that a
+/// busy machine would exceed it.
 pub(crate) fn idle_limit(ttl: Duration) -> Duration {
     ttl.max(s(5))
 }
 
-// ---- Questions to the database ----
+// ---- Database queries ----
 
-/// How long an answer is waited for before its connection is given up: sqlx has no read timeout.
+/// Timeout for a response, after which fence closes the connection. sqlx has no read timeout.
 pub(crate) const ANSWER_LIMIT: Duration = s(30);
-/// How long a question about leases is repeated while others have the row or the file locked.
+/// How long fence retries a lease query while another session locks the row or the file.
 pub(crate) const CONTENTION_LIMIT: Duration = s(5);
 pub(crate) const CONNECT_RETRY_DELAY: Duration = ms(50);
 /// The range of `response_timeout`.
@@ -46,9 +46,9 @@ pub(crate) const MAX_RESPONSE_TIMEOUT: Duration = s(60);
 
 // ---- The builder ----
 
-/// How long all migrations together may take.
+/// Timeout for all migrations together.
 pub(crate) const MIGRATION_LIMIT: Duration = s(900);
-/// How long another process that migrates is waited for.
+/// How long the builder waits for another process to finish migrating.
 #[cfg(feature = "mysql")]
 pub(crate) const MIGRATION_LOCK_LIMIT: Duration = s(600);
 #[cfg(feature = "migrate")]
@@ -64,46 +64,49 @@ pub(crate) const READ_IDLE_LIMIT: Duration = s(28_800);
 
 /// How long a run waits for its transactions that are still ending in the background.
 pub(crate) const SETTLE_LIMIT: Duration = ANSWER_LIMIT.saturating_mul(4);
-/// How long a run that has ended waits for the release of its lease. The keeper tries for longer.
+/// How long a finished run waits for the release of its lease. The renewal thread keeps trying
+/// after that.
 pub(crate) const RUN_RELEASE_LIMIT: Duration = s(5);
-/// The longest grace time of a shutdown: a year is for ever.
+/// The longest grace period of a shutdown, which also caps the pool's timeouts. A year stands for
+/// no timeout.
 pub(crate) const LONGEST_GRACE: Duration = s(365 * 24 * 3600);
-/// How long it then waits until the fence's connections are closed.
+/// Timeout for closing connections, as at the end of a shutdown.
 pub(crate) const DISCONNECT_LIMIT: Duration = s(1);
-/// How long it waits for a background task that it has told to end.
+/// How long a shutdown waits for a background task or thread that it has stopped.
 pub(crate) const TASK_END_LIMIT: Duration = ms(250);
-/// How long the outcome of a commit is looked up.
+/// How long fence tries to look up the outcome of a commit.
 pub(crate) const LOOK_UP_LIMIT: Duration = s(30);
-/// How long one look-up waits for a transaction that has not ended.
+/// How long one lookup waits for a transaction that is still open.
 #[cfg(feature = "postgres")]
 pub(crate) const LOOK_UP_LOCK_LIMIT: Duration = ms(200);
 
-/// How many characters the columns `outcome` and `paused` have room for.
+/// The maximum length of the columns `outcome` and `paused`, in characters.
 pub(crate) const LONGEST_NOTE: usize = 500;
 
-/// The longest period of work that is done once in each.
+/// The longest period that `every` accepts.
 pub(crate) const LONGEST_PERIOD: Duration = s(365 * 24 * 3600);
-/// How long it is known at least that a period's work was done. Only the last period is asked for,
-/// unless the database's clock is set back.
+/// Minimum retention of a period's completion record. A run queries only the latest period, unless
+/// the database's clock is set back.
 pub(crate) const PERIODS_KEPT: Duration = s(7 * 24 * 3600);
-/// How long a run that has ended goes on to delete old rows.
+/// Timeout for pruning old rows after a run or after `run_due`.
 pub(crate) const FORGET_LIMIT: Duration = RUN_RELEASE_LIMIT;
 
-// ---- The keeper ----
+// ---- The renewal thread ----
 
-/// How long a renewal or a release may take, where no lease needs it sooner.
+/// Timeout for a renewal or a release, unless a lease needs a shorter one.
 pub(crate) const RENEWAL_LIMIT: Duration = s(10);
-/// How long the keeper gives a new connection at least, even for the shortest lease: connecting
-/// takes several round trips.
+/// The renewal thread's minimum timeout for connecting, even with the shortest TTL, because
+/// connecting takes several round trips.
 pub(crate) const LEAST_CONNECT_LIMIT: Duration = s(1);
-/// How long the release of a lease is tried that would otherwise live longer than that.
+/// How long the renewal thread retries a release, unless the lease's TTL is shorter.
 pub(crate) const RELEASE_LIMIT: Duration = s(30);
-/// The pause after a failure; it doubles with each further failure, up to the longest.
+/// The delay after a first failure. It doubles with each further failure, up to a cap.
 pub(crate) const RETRY_PAUSE: Duration = ms(100);
 
-// ---- An operator ----
+// ---- Operator actions ----
 
-/// How long one try to raise a token waits for open fenced transactions, at most and at least.
+/// The longest and shortest time that one attempt to raise a token waits for open fenced
+/// transactions.
 pub(crate) const RAISE_LIMIT: Duration = ms(500);
 pub(crate) const LEAST_RAISE_LIMIT: Duration = ms(200);
 
@@ -112,24 +115,25 @@ pub(crate) const LEAST_RAISE_LIMIT: Duration = ms(200);
 /// The longest `busy_timeout` of the fence's connections.
 #[cfg(feature = "sqlite")]
 pub(crate) const BUSY_LIMIT: Duration = s(15);
-/// How long a COMMIT is repeated that readers are in the way of. The last try may take as long as
-/// the pool's `busy_timeout`.
+/// How long fence retries a COMMIT that readers block. The last attempt may take as long as the
+/// pool's `busy_timeout`.
 #[cfg(feature = "sqlite")]
 pub(crate) const BUSY_COMMIT_LIMIT: Duration = s(10);
-/// The keeper's `busy_timeout`: the deadline of a lease must not pass while the keeper waits.
+/// The renewal thread's `busy_timeout`. It is short, so that the thread does not miss a lease's
+/// deadline while it waits.
 #[cfg(feature = "sqlite")]
 pub(crate) const KEEPER_BUSY_LIMIT: Duration = ms(100);
 
-/// The TTL of a job under test: no renewal falls into a scenario.
+/// The TTL of a job under test. It is so long that no renewal happens during a scenario.
 #[cfg(feature = "testing")]
 pub(crate) const TEST_TTL: Duration = s(3600);
 
-/// Between nine tenths of a duration and all of it, so that many do not wake together.
+/// A random duration from 90 % to 100 % of `duration`, so that waiters do not all wake together.
 pub(crate) fn jittered(duration: Duration) -> Duration {
     duration.mul_f64(0.9) + drawn_from(duration.mul_f64(0.1))
 }
 
-/// Any part of a duration.
+/// A random duration from zero to `duration`.
 pub(crate) fn drawn_from(duration: Duration) -> Duration {
     duration.mul_f64(fastrand::f64())
 }
@@ -138,22 +142,22 @@ const fn fits(inner: Duration, outer: Duration) -> bool {
     inner.as_nanos() < outer.as_nanos()
 }
 
-// A run hears the outcome of its commit, also where that is looked up.
+// A run waits long enough for the outcome of its commit, even if that needs a lookup.
 const _: () = assert!(fits(MAX_RESPONSE_TIMEOUT.saturating_add(LOOK_UP_LIMIT), SETTLE_LIMIT));
-// A lease that a run has given up on is released by the keeper later.
+// The renewal thread still retries a release after the run has stopped waiting for it.
 const _: () = assert!(fits(RUN_RELEASE_LIMIT, RELEASE_LIMIT));
-// The keeper gives a statement up before everybody else does.
+// The renewal thread's statements time out sooner than other queries.
 const _: () = assert!(fits(RENEWAL_LIMIT, ANSWER_LIMIT));
-// A question that is repeated in a locked row's way is still answered in time.
+// The retries of a query on a locked row end before the response timeout.
 const _: () = assert!(fits(CONTENTION_LIMIT, ANSWER_LIMIT));
 const _: () = assert!(fits(LEAST_RAISE_LIMIT, RAISE_LIMIT));
-// The builder outlives its own wait for another process that migrates.
+// The wait for another process's migration ends before the timeout for all migrations.
 #[cfg(feature = "mysql")]
 const _: () = assert!(fits(MIGRATION_LOCK_LIMIT, MIGRATION_LIMIT));
-// A COMMIT on SQLite ends before its connection is given up, which would leave its outcome unknown.
+// A COMMIT on SQLite ends before the response timeout, which would leave its outcome unknown.
 #[cfg(feature = "sqlite")]
 const _: () = assert!(fits(BUSY_COMMIT_LIMIT.saturating_add(BUSY_LIMIT), ANSWER_LIMIT));
-// The keeper tries more than once within the shortest time that it gives a statement.
+// The renewal thread can make more than one attempt within its minimum timeout for connecting.
 #[cfg(feature = "sqlite")]
 const _: () = assert!(fits(KEEPER_BUSY_LIMIT, LEAST_CONNECT_LIMIT));
 
