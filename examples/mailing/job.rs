@@ -43,7 +43,7 @@ const RECORD: &str = "
         attempts = attempts + 1
     WHERE id = $5";
 
-#[fenced_job(lease = "mailing", ttl = config.ttl)]
+#[fenced_job(lease = "mailing", ttl = config.ttl, backoff = "1s..5s")]
 pub(crate) async fn deliver(
     ctx: &FenceCtx<Sqlite>,
     mailer: &Mailer,

@@ -1,4 +1,4 @@
-// The job: it sends each row of the outbox to a payment provider, and then deletes the row.
+// The job: it sends each row of the outbox to a message broker, and then deletes the row.
 
 use std::time::Duration;
 
@@ -6,50 +6,50 @@ use fence_runtime::{FenceCtx, fenced_job};
 use sqlx::Sqlite;
 use tokio::time::timeout;
 
-use super::{PayError, Provider};
+use super::{Broker, PublishError};
 
 /// The idempotency key is random, because `id` is not safe for that. SQLite without AUTOINCREMENT
-/// reuses the IDs of deleted rows, and any database reuses IDs after a restore. The provider would
-/// drop such a new payment as a repeat.
+/// reuses the IDs of deleted rows, and any database reuses IDs after a restore. The broker would
+/// drop such a new event as a repeat.
 ///
-/// Never change a row's amount: the provider may already have paid it. A refused row stays in the
-/// table, so alert on `refusal`, and insert a new row for the corrected payment.
+/// Never change a row: the broker may already have published it. A refused row stays in the table,
+/// so alert on `refusal`, and insert a new row for the corrected event.
 pub(crate) const TABLES: &str = "
     CREATE TABLE outbox (
         id integer PRIMARY KEY,
         idempotency_key varchar(36) NOT NULL DEFAULT (hex(randomblob(16))) UNIQUE,
-        cents bigint NOT NULL,
+        order_id bigint NOT NULL,
         refusal text)";
 
 /// There is no cursor, because a row with a lower ID can commit later.
 const NEXT: &str =
-    "SELECT idempotency_key, cents FROM outbox WHERE refusal IS NULL ORDER BY id LIMIT 1";
+    "SELECT idempotency_key, order_id FROM outbox WHERE refusal IS NULL ORDER BY id LIMIT 1";
 const DELETE: &str = "DELETE FROM outbox WHERE idempotency_key = $1";
 const REFUSE: &str = "UPDATE outbox SET refusal = $1 WHERE idempotency_key = $2";
 
 #[fenced_job(lease = "outbox:relay")]
-pub(crate) async fn relay(ctx: &FenceCtx<Sqlite>, provider: &Provider) -> anyhow::Result<()> {
+pub(crate) async fn relay(ctx: &FenceCtx<Sqlite>, broker: &Broker) -> anyhow::Result<()> {
     while !ctx.is_stopping() {
-        if !pay_next(ctx, provider).await? {
+        if !send_next(ctx, broker).await? {
             let _ = timeout(Duration::from_secs(1), ctx.stopping()).await;
         }
     }
     Ok(())
 }
 
-/// Sends a payment, then deletes its row. A failure between the two causes a second request with
+/// Sends an event, then deletes its row. A failure between the two causes a second request with
 /// the same key. Returns false if no row is open.
-pub(crate) async fn pay_next(ctx: &FenceCtx<Sqlite>, provider: &Provider) -> anyhow::Result<bool> {
+pub(crate) async fn send_next(ctx: &FenceCtx<Sqlite>, broker: &Broker) -> anyhow::Result<bool> {
     let mut read = ctx.read().await?;
     let next: Option<(String, i64)> = sqlx::query_as(NEXT).fetch_optional(read.executor()).await?;
     read.close().await?;
-    let Some((key, cents)) = next else { return Ok(false) };
+    let Some((key, order)) = next else { return Ok(false) };
 
-    let record = match provider.pay(&key, cents).await {
+    let record = match timeout(Duration::from_secs(15), broker.publish(&key, order)).await? {
         Ok(()) => sqlx::query(DELETE).bind(key),
-        // A retry would be refused too, and would block every later payment.
-        Err(PayError::Refused(why)) => sqlx::query(REFUSE).bind(why).bind(key),
-        Err(PayError::Other(error)) => return Err(error),
+        // A retry would be refused too, and would block every later event.
+        Err(PublishError::Refused(why)) => sqlx::query(REFUSE).bind(why).bind(key),
+        Err(PublishError::Other(error)) => return Err(error),
     };
 
     // The service may have deleted the row during the call, so no row count is expected.

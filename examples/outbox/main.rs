@@ -1,4 +1,4 @@
-//! Pays invoices through an external provider, once each, although a response is lost.
+//! Publishes an event for each order, once each, although a response of the broker is lost.
 //!
 //! The database cannot fence a call to another system. So the service commits outbox rows together
 //! with its own changes, and a continuous job delivers them with an idempotency key.
@@ -7,34 +7,35 @@
 
 mod job;
 
-use std::{collections::HashMap, sync::Mutex, time::Duration};
+use std::{collections::HashSet, sync::Mutex, time::Duration};
 
 use fence_runtime::Fence;
 use sqlx::{SqlitePool, sqlite::SqliteConnectOptions};
 use tokio::time::sleep;
 
-pub(crate) enum PayError {
-    /// The provider has not paid, and never will for this key.
+pub(crate) enum PublishError {
+    /// The broker has not published the event, and never will for this key.
     Refused(String),
-    /// The provider may have paid, as after a timeout.
+    /// The broker may have published the event, as after a timeout.
     Other(anyhow::Error),
 }
 
-/// A mock payment API, with the cents for each key. Its second response is lost.
+/// A mock message broker, with the keys that it has seen. Its second response is lost.
 #[derive(Default)]
-pub(crate) struct Provider(Mutex<HashMap<String, i64>>);
+pub(crate) struct Broker(Mutex<HashSet<String>>);
 
-impl Provider {
-    async fn pay(&self, key: &str, cents: i64) -> Result<(), PayError> {
-        if cents <= 0 {
-            println!("provider: refuses {cents} cents");
-            return Err(PayError::Refused("the amount must be positive".to_owned()));
+impl Broker {
+    async fn publish(&self, key: &str, order: i64) -> Result<(), PublishError> {
+        if order <= 0 {
+            println!("broker: refuses order {order}");
+            return Err(PublishError::Refused("the ID must be positive".to_owned()));
         }
-        let mut payments = self.0.lock().expect("no panic");
-        let is_new = payments.insert(key.to_owned(), cents).is_none();
-        println!("provider: {} {cents} cents", if is_new { "pays" } else { "has already paid" });
-        if is_new && payments.len() == 2 {
-            return Err(PayError::Other(anyhow::anyhow!("the provider timed out")));
+        let mut keys = self.0.lock().expect("no panic");
+        let is_new = keys.insert(key.to_owned());
+        let action = if is_new { "publishes" } else { "has already published" };
+        println!("broker: {action} order {order}");
+        if is_new && keys.len() == 2 {
+            return Err(PublishError::Other(anyhow::anyhow!("the broker timed out")));
         }
         Ok(())
     }
@@ -43,13 +44,13 @@ impl Provider {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
-    let options = SqliteConnectOptions::new().filename(directory.path().join("invoices.db"));
+    let options = SqliteConnectOptions::new().filename(directory.path().join("orders.db"));
     let pool = SqlitePool::connect_with(options.create_if_missing(true)).await?;
     sqlx::raw_sql(job::TABLES).execute(&pool).await?;
-    let payments = "INSERT INTO outbox (cents) VALUES (1200), (350), (0), (9900)";
-    sqlx::raw_sql(payments).execute(&pool).await?;
+    let events = "INSERT INTO outbox (order_id) VALUES (12), (35), (0), (99)";
+    sqlx::raw_sql(events).execute(&pool).await?;
     let fence = Fence::builder(pool.clone()).migrate().build().await?;
-    let provider = Provider::default();
+    let broker = Broker::default();
 
     let stop_when_done = async {
         let open = "SELECT 1 FROM outbox WHERE refusal IS NULL";
@@ -59,7 +60,7 @@ async fn main() -> anyhow::Result<()> {
         anyhow::Ok(fence.shutdown(Duration::from_secs(5)).await)
     };
     // After the timeout, the scheduler starts the relay again.
-    let scheduler = fence.scheduler().continuous(|| job::relay(&provider));
+    let scheduler = fence.scheduler().continuous(|| job::relay(&broker));
     tokio::select! {
         stopped = stop_when_done => stopped.map(drop),
         () = scheduler.run() => Ok(()),
@@ -70,7 +71,7 @@ async fn main() -> anyhow::Result<()> {
 #[cfg(test)]
 #[fence_runtime::fenced_job(lease = "outbox:relay")]
 async fn one_pass(ctx: &fence_runtime::FenceCtx<sqlx::Sqlite>) -> anyhow::Result<bool> {
-    job::pay_next(ctx, &Provider::default()).await
+    job::send_next(ctx, &Broker::default()).await
 }
 
 #[cfg(test)]
@@ -81,7 +82,7 @@ async fn the_job_is_fenced(pool: SqlitePool) -> anyhow::Result<()> {
     sqlx::raw_sql(job::TABLES).execute(&pool).await?;
     let fence = Fence::builder(pool.clone()).migrate().build().await?;
     let setup = async || {
-        Ok(sqlx::raw_sql("REPLACE INTO outbox VALUES (1, 'a', 1200, NULL)")
+        Ok(sqlx::raw_sql("REPLACE INTO outbox VALUES (1, 'a', 12, NULL)")
             .execute(&pool)
             .await
             .map(drop)?)

@@ -7,12 +7,12 @@
 mod job;
 mod queries;
 
-#[path = "../cleanup.rs"]
-mod cleanup;
 mod connect;
 mod csv;
 #[cfg(unix)]
 mod demo;
+#[path = "../demo_signals.rs"]
+mod demo_signals;
 mod dialect;
 mod ledger;
 mod runs;
@@ -69,7 +69,7 @@ async fn main() -> ExitCode {
     // An interrupt drops the future, which kills the workers and removes the temporary directory.
     tokio::select! {
         code = start(Args::parse()) => code.unwrap_or_else(|invalid_input| fail(&invalid_input, 2)),
-        () = cleanup::interrupted() => ExitCode::from(130),
+        () = demo_signals::interrupted() => ExitCode::from(130),
     }
 }
 

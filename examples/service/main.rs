@@ -6,10 +6,10 @@
 //! instead, and keeps killing replicas until Ctrl-C.
 
 #[cfg(unix)]
-#[path = "../cleanup.rs"]
-mod cleanup;
-#[cfg(unix)]
 mod demo;
+#[cfg(unix)]
+#[path = "../demo_signals.rs"]
+mod demo_signals;
 #[cfg(unix)]
 mod job;
 #[cfg(unix)]
@@ -53,13 +53,13 @@ async fn main() -> anyhow::Result<std::process::ExitCode> {
     if arguments.serve {
         tokio::select! {
             served = demo::serve::run(arguments.port.unwrap_or(0)) => served?,
-            () = cleanup::interrupted() => {}
+            () = demo_signals::interrupted() => {}
         }
         return Ok(130.into());
     }
     let totals = tokio::select! {
         totals = demo::run() => totals?,
-        () = cleanup::interrupted() => return Ok(130.into()),
+        () = demo_signals::interrupted() => return Ok(130.into()),
     };
     let last = if arguments.json { serde_json::to_string(&totals)? } else { format!("\n{totals}") };
     writeln!(std::io::stdout(), "{last}")?;

@@ -17,7 +17,7 @@ mod ledger;
 mod mailing;
 #[path = "../outbox/main.rs"]
 mod outbox;
-#[path = "../payout.rs"]
+#[path = "../payout/main.rs"]
 mod payout;
 #[path = "../platform_cron.rs"]
 mod platform_cron;

@@ -5,8 +5,11 @@
 //! back late cannot mark anything as paid any more: its transaction fails. A terminal write
 //! outside of a fenced transaction does not compile, and `tests/misuse.rs` checks that.
 //! `tests/faults.rs` runs the job under takeovers, crashes and lost commits.
+//!
+//! One run tries a region's invoices in turn. To give each payment its own retries and a limit of
+//! attempts, follow the recipe "Payments" in `fence_runtime::manual::side_effects`.
 
-use std::{fmt, future::Future};
+use std::{fmt, future::Future, time::Duration};
 
 use fence_runtime::{
     Error, Fence, FenceCtx, FencedTx, Lease, RawHandle, Written, fenced_job, terminal_write,
@@ -76,10 +79,13 @@ pub struct Payouts {
     pub region: String,
 }
 
-/// A bank that pays only once for each idempotency key.
+/// A bank that detects a repeat by its idempotency key, but may forget the key after a while.
 pub trait Bank: Sync {
-    /// Pays and returns the receipt, or returns that of the earlier payment with this key.
+    /// Pays and returns the receipt. The bank keeps `key` as the payment's reference.
     fn pay(&self, key: &str, cents: i64) -> impl Future<Output = Result<String, BankError>> + Send;
+
+    /// Returns the receipt of the payment with this reference. A pending payment is an error.
+    fn find(&self, key: &str) -> impl Future<Output = Result<Option<String>, BankError>> + Send;
 }
 
 /// Why the bank returned no receipt.
@@ -185,27 +191,54 @@ pub async fn pay_out<B: Bank>(
         sqlx::query_as(open).bind(region).fetch_all(read.executor()).await?;
     read.close().await?;
     let mut paid = 0;
+    let mut failure = None;
     for (invoice, reference) in open {
-        let (cents, _) = ctx.transaction(async |tx| claim(tx, invoice).await).await?;
-        // No transaction is open meanwhile. The key is the same for every holder: a successor that
-        // repeats the payment pays nothing twice.
-        let key = ctx.idempotency_key(&format!("invoice:{reference}"));
-        let receipt = match bank.pay(&key, cents).await {
-            Ok(receipt) => receipt,
-            // A retry would be refused too, and would block every later invoice.
-            Err(BankError::Refused(why)) => {
-                ctx.transaction(async |tx| mark_refused(tx, invoice, &why).await).await?;
-                continue;
-            }
-            Err(error) => return Err(PayoutError::Bank(error)),
-        };
-        ctx.transaction(async |tx| {
-            let book = sqlx::query("INSERT INTO bookings (invoice, cents) VALUES (?, ?)");
-            tx.terminal(book.bind(invoice).bind(cents)).await?;
-            mark_paid(tx, invoice, &receipt).await
-        })
-        .await?;
-        paid += 1;
+        match pay_invoice(ctx, bank, invoice, &reference).await {
+            Ok(is_paid) => paid += usize::from(is_paid),
+            Err(error) if ctx.is_lost() => return Err(error),
+            // One invoice must not block the others. The next run tries it again.
+            Err(error) => failure = Some(error),
+        }
     }
-    Ok(paid)
+    failure.map_or(Ok(paid), Err)
+}
+
+/// Returns false if the bank refuses the payment.
+async fn pay_invoice(
+    ctx: &FenceCtx<Sqlite, Payouts>,
+    bank: &impl Bank,
+    invoice: i64,
+    reference: &str,
+) -> Result<bool, PayoutError> {
+    // An earlier run may have paid, so long ago that the bank no longer detects a repeat.
+    let key = ctx.idempotency_key(&format!("invoice:{reference}"));
+    let earlier = in_time(bank.find(&key)).await.map_err(PayoutError::Bank)?;
+    // The claim is fenced, so a run that lost its lease during the lookup pays nothing.
+    let (cents, _) = ctx.transaction(async |tx| claim(tx, invoice).await).await?;
+    let payment = match earlier {
+        Some(receipt) => Ok(receipt),
+        None => in_time(bank.pay(&key, cents)).await,
+    };
+    let receipt = match payment {
+        Ok(receipt) => receipt,
+        // A retry would be refused too.
+        Err(BankError::Refused(why)) => {
+            ctx.transaction(async |tx| mark_refused(tx, invoice, &why).await).await?;
+            return Ok(false);
+        }
+        Err(error) => return Err(PayoutError::Bank(error)),
+    };
+    ctx.transaction(async |tx| {
+        let book = sqlx::query("INSERT INTO bookings (invoice, cents) VALUES (?, ?)");
+        tx.terminal(book.bind(invoice).bind(cents)).await?;
+        mark_paid(tx, invoice, &receipt).await
+    })
+    .await?;
+    Ok(true)
+}
+
+/// A call that hangs would keep the region's lease for ever.
+async fn in_time<T>(call: impl Future<Output = Result<T, BankError>>) -> Result<T, BankError> {
+    let answer = tokio::time::timeout(Duration::from_secs(15), call).await;
+    answer.unwrap_or_else(|elapsed| Err(BankError::Unavailable(elapsed.to_string())))
 }

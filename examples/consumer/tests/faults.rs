@@ -25,6 +25,10 @@ impl Bank for FakeBank {
         self.0.lock().unwrap().insert(key.to_owned(), cents);
         Ok(format!("receipt {key}"))
     }
+
+    async fn find(&self, key: &str) -> Result<Option<String>, BankError> {
+        Ok(self.0.lock().unwrap().contains_key(key).then(|| format!("receipt {key}")))
+    }
 }
 
 /// Whatever goes wrong, both invoices are paid once, booked once and marked as paid.

@@ -1,27 +1,31 @@
 //! Runs the job on a SQLite file of its own.
 
-use std::sync::Mutex;
+#[path = "../../../tests/tests/scenarios/recipes/forgetful.rs"]
+#[allow(dead_code, unreachable_pub, reason = "other tests use the rest of this provider")]
+mod forgetful;
 
 use fence_consumer::{AppState, Bank, BankError, pay_out};
 use fence_runtime::RunError;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions};
 
-/// What was paid, by key.
-#[derive(Default)]
-struct Books(Mutex<Vec<(String, i64)>>);
+use self::forgetful::{Answer, Forgetful, HANGS, REFUSED, UNAVAILABLE};
 
-impl Bank for Books {
+impl Bank for Forgetful {
     async fn pay(&self, key: &str, cents: i64) -> Result<String, BankError> {
-        let mut books = self.0.lock().expect("nobody panics with the books open");
-        if cents > 1_000_000 {
-            return Err(BankError::Refused(format!("{cents} is too much")));
+        match self.charge(key, cents).await.map_err(unavailable)? {
+            Answer::Paid => Ok(format!("receipt {key}")),
+            Answer::Refused => Err(BankError::Refused("no such account".to_owned())),
         }
-        let at = books.iter().position(|(paid, _)| paid == key).unwrap_or_else(|| {
-            books.push((key.to_owned(), cents));
-            books.len() - 1
-        });
-        Ok(format!("receipt {}", at + 1))
     }
+
+    async fn find(&self, key: &str) -> Result<Option<String>, BankError> {
+        let answer = Forgetful::find(self, key).map_err(unavailable)?;
+        Ok(matches!(answer, Some(Answer::Paid)).then(|| format!("receipt {key}")))
+    }
+}
+
+fn unavailable(why: &str) -> BankError {
+    BankError::Unavailable(why.to_owned())
 }
 
 async fn service(dir: &tempfile::TempDir) -> AppState {
@@ -35,28 +39,26 @@ async fn service(dir: &tempfile::TempDir) -> AppState {
 #[tokio::test]
 async fn each_invoice_is_paid_once() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (service, bank) = (service(&dir).await, Books::default());
+    let (service, bank) = (service(&dir).await, Forgetful::default());
     for (region, cents) in [("eu", 100), ("us", 200), ("eu", 300)] {
         service.add_invoice(region, cents).await.expect("an invoice");
     }
     assert_eq!(service.fence.run(pay_out(&bank, "eu")).await.expect("paid"), 2);
     assert_eq!(service.fence.run(pay_out(&bank, "eu")).await.expect("nothing to do"), 0);
-    let paid: Vec<i64> =
-        bank.0.lock().expect("the books").iter().map(|(_, cents)| *cents).collect();
-    assert_eq!(paid, [100, 300]);
+    assert_eq!(bank.charged(), [100, 300]);
 }
 
 /// The second database is the first one, restored to the time before its invoice.
 #[tokio::test]
 async fn an_invoice_with_the_id_of_a_lost_one_is_paid() {
-    let bank = Books::default();
+    let bank = Forgetful::default();
     for cents in [100, 200] {
         let dir = tempfile::tempdir().expect("a directory");
         let service = service(&dir).await;
         assert_eq!(service.add_invoice("eu", cents).await.expect("an invoice"), 1);
         service.fence.run(pay_out(&bank, "eu")).await.expect("paid");
     }
-    assert_eq!(bank.0.lock().expect("the books").len(), 2);
+    assert_eq!(bank.charged(), [100, 200]);
 }
 
 async fn numbers(service: &AppState, sql: &'static str) -> Vec<i64> {
@@ -68,31 +70,33 @@ async fn numbers(service: &AppState, sql: &'static str) -> Vec<i64> {
 async fn a_refusal_closes_its_invoice_and_blocks_no_other() {
     let dir = tempfile::tempdir().expect("a directory");
     let service = service(&dir).await;
-    let large = service.add_invoice("eu", 2_000_000).await.expect("an invoice");
+    let closed = service.add_invoice("eu", REFUSED).await.expect("an invoice");
     service.add_invoice("eu", 100).await.expect("an invoice");
-    assert_eq!(service.fence.run(pay_out(&Books::default(), "eu")).await.expect("paid"), 1);
-    service.fence.run(pay_out(&Offline, "eu")).await.expect("no further call");
+    assert_eq!(service.fence.run(pay_out(&Forgetful::default(), "eu")).await.expect("paid"), 1);
+    let offline = Forgetful::default();
+    offline.set_down(true);
+    service.fence.run(pay_out(&offline, "eu")).await.expect("no further call");
 
     assert_eq!(numbers(&service, "SELECT cents FROM bookings").await, [100]);
-    let refused = "SELECT id FROM invoices WHERE refusal = '2000000 is too much'";
-    assert_eq!(numbers(&service, refused).await, [large]);
+    let refused = "SELECT id FROM invoices WHERE refusal = 'no such account'";
+    assert_eq!(numbers(&service, refused).await, [closed]);
 }
 
-struct Offline;
-
-impl Bank for Offline {
-    async fn pay(&self, _: &str, _: i64) -> Result<String, BankError> {
-        Err(BankError::Unavailable("timeout".to_owned()))
-    }
-}
-
+/// The bank's answer to 101 cents is lost, and its call for `HANGS` runs into the timeout.
 #[tokio::test]
-async fn the_next_run_pays_after_a_timeout() {
+async fn nothing_is_paid_twice_and_a_failing_invoice_blocks_no_other() {
     let dir = tempfile::tempdir().expect("a directory");
-    let service = service(&dir).await;
-    service.add_invoice("eu", 100).await.expect("an invoice");
-    assert!(matches!(service.fence.run(pay_out(&Offline, "eu")).await, Err(RunError::Job(_))));
-    assert_eq!(service.fence.run(pay_out(&Books::default(), "eu")).await.expect("paid"), 1);
+    let (service, bank) = (service(&dir).await, Forgetful::default());
+    for cents in [UNAVAILABLE, 101, HANGS, 200] {
+        service.add_invoice("eu", cents).await.expect("an invoice");
+    }
+    for is_down in [false, true, false] {
+        bank.set_down(is_down);
+        assert!(matches!(service.fence.run(pay_out(&bank, "eu")).await, Err(RunError::Job(_))));
+    }
+    assert_eq!(bank.charged(), [101, 200, HANGS]);
+    let booked = numbers(&service, "SELECT cents FROM bookings ORDER BY cents").await;
+    assert_eq!(booked, [101, 200, HANGS]);
 }
 
 /// During each payment, a handler tries to change invoices 1 and 2 to 900 cents.
@@ -104,6 +108,10 @@ impl Bank for EditsMeanwhile<'_> {
             self.0.change_amount(invoice, 900).await.expect("an edit");
         }
         Ok(cents.to_string())
+    }
+
+    async fn find(&self, _: &str) -> Result<Option<String>, BankError> {
+        Ok(None)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads ledgers from CSV files as banks and spreadsheets write them. `examples/README.md` has the
+//! Reads ledgers from CSV files as banks and spreadsheets write them. The example's README has the
 //! rules. An invalid or ambiguous value is an error that names the line, the value and the fix.
 
 mod amount;

@@ -96,6 +96,6 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        crate::cleanup::kill_and_wait(&mut self.child);
+        crate::demo_signals::kill_and_wait(&mut self.child);
     }
 }

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, ChildStdin, Command};
 
-use crate::cleanup::kill_and_wait;
+use crate::demo_signals::kill_and_wait;
 
 pub(crate) struct Replica {
     pub(crate) name: String,

@@ -29,33 +29,33 @@ fn payout_resumes_between_its_steps() {
     let expected = [
         "bank: pays 2500 cents",
         "the process has died; its last step: debit (1 recorded)",
-        "bank: has already paid 2500 cents",
+        "bank: finds the transfer",
         "debits: 1, transfers: 1",
     ];
     assert_eq!(output_of("payout"), expected);
 }
 
 #[test]
-fn platform_cron_finishes_what_can_be_paid() {
+fn platform_cron_finishes_what_can_be_sent() {
     let lines = output_of("platform_cron");
     let lease = lines.last().unwrap().strip_prefix("unfinished: ").unwrap();
     let expected = [
-        &format!("given up: {lease}, failed: the account is closed"),
-        "1 paid, 1 postponed, 1 given up",
-        "1 paid, 0 postponed, 0 given up",
+        &format!("given up: {lease}, failed: the mailbox is closed"),
+        "1 sent, 1 postponed, 1 given up",
+        "1 sent, 0 postponed, 0 given up",
         &format!("unfinished: {lease}"),
     ];
     assert_eq!(lines, expected);
 }
 
 #[test]
-fn outbox_pays_once_despite_a_lost_response() {
+fn outbox_publishes_once_despite_a_lost_response() {
     let expected = [
-        "provider: pays 1200 cents",
-        "provider: pays 350 cents",
-        "provider: has already paid 350 cents",
-        "provider: refuses 0 cents",
-        "provider: pays 9900 cents",
+        "broker: publishes order 12",
+        "broker: publishes order 35",
+        "broker: has already published order 35",
+        "broker: refuses order 0",
+        "broker: publishes order 99",
     ];
     assert_eq!(output_of("outbox"), expected);
 }

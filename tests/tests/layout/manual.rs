@@ -42,8 +42,9 @@ fn the_readme_shows_the_real_compiler_error() {
     assert!(read(&root().join("tests/ui/pass/handles/readme.rs")).contains(job));
 
     let unfenced = job
-        .replace("Sqlite>)", "Sqlite>, app: App)")
-        .replace("ctx.complete(async |tx| tx.terminal(close).await)", "close.execute(&app.pool)");
+        .replace("run: i64)", "run: i64, app: App)")
+        .replace("ctx.complete(async |tx| tx.terminal(finish).await)", "finish.execute(&app.pool)")
+        .replace(" // fails if no row changes", "");
     assert!(read(&root().join("tests/ui/fail/handles/readme.rs")).contains(&unfenced));
 
     let recorded = read(&root().join("tests/ui/fail/handles/readme.stderr"));

@@ -1,4 +1,4 @@
-//! The jobs of the README and the manual bill each period once under a trigger and a schedule move.
+//! The jobs of the manual bill each period once under a trigger and a schedule move.
 
 use std::time::Duration;
 
@@ -8,23 +8,16 @@ use fence_tests::servers::{TestDb, postgres, sqlite};
 use crate::{clock::Settable, service::Service};
 
 mod calendar;
-#[rustfmt::skip]
-mod readme;
+mod daily_closing;
 #[rustfmt::skip]
 mod schedules;
 
 #[test]
-fn the_jobs_are_those_of_the_documents() {
-    for (document, source) in [
-        (include_str!("../../../README.md"), include_str!("documented/readme.rs")),
-        (
-            include_str!("../../../fence-runtime/docs/schedules.md"),
-            include_str!("documented/schedules.rs"),
-        ),
-    ] {
-        let jobs = source[source.find("#[fenced_job").unwrap()..].replace("pub async", "async");
-        assert!(document.contains(&jobs), "{jobs}");
-    }
+fn the_jobs_are_those_of_the_manual() {
+    let page = include_str!("../../../fence-runtime/docs/schedules.md");
+    let source = include_str!("documented/schedules.rs");
+    let jobs = source[source.find("#[fenced_job").unwrap()..].replace("pub async", "async");
+    assert!(page.contains(&jobs), "{jobs}");
 }
 
 #[test]
@@ -92,13 +85,13 @@ async fn live<D: Settable, J: FencedJob<Db = D::Db>>(
 }
 
 #[tokio::test]
-async fn the_readme_closes_each_day_once() {
+async fn each_day_is_closed_once() {
     let service = Service::new(sqlite().await).await;
     let tables = "CREATE TABLE entries (booked_at);
                   CREATE TABLE closings (since PRIMARY KEY, until, entries)";
     service.db.sql(tables).await;
     let later = Work::every(Duration::from_hours(24), Duration::from_hours(5));
-    live(&service, readme::close_books, later.delay(Duration::from_hours(3)), 12).await;
+    live(&service, daily_closing::close_books, later.delay(Duration::from_hours(3)), 12).await;
     let periods = "SELECT group_concat(strftime('%dT%H..', since, 'unixepoch')
                        || strftime('%dT%H', until, 'unixepoch'), ' ') FROM closings";
     let expected = "19T00..20T00 20T00..21T00 21T00..22T05";

@@ -1,4 +1,4 @@
-//! The recipes for `ctx.attach_sql()` in the manual's page `fenced_pool`, on the real libraries.
+//! The recipes for `ctx.attach_sql()` in `fenced_pool.md` and `service.md`, on the real libraries.
 //!
 //! `shown/` has their text. Each module supplies the helper that the page leaves to its reader.
 
@@ -73,54 +73,104 @@ where
 /// A pool retries a rejected session until its timeout of 30 s. Those retries begin at once.
 const RETRIES: Duration = Duration::from_secs(2);
 
-/// Defines the printed recipe for sqlx 0.8, with `$driver` in place of `MySql`.
-macro_rules! sqlx08 {
-    ($driver:ident) => {
-        mod sqlx09 {
-            pub(super) use fence_runtime::sqlx::$driver as MySql;
-        }
-
-        include!("shown/sqlx08.rs");
-
-        async fn end_trials(pool: &Pool<sqlx::$driver>) -> sqlx::Result<()> {
-            let mut conn = pool.acquire().await?;
-            conn.execute(WRITE).await?;
-            let number = sqlx::query_scalar(SCRIPT).fetch_one(&mut *conn).await?;
-            let Some(Script { pause, report }) = script(number) else { return Ok(()) };
-            let pool = pool.clone();
-            let task = tokio::spawn(async move {
-                pause.stop().await;
-                let has_written = conn.execute(WRITE).await.is_ok();
-                let acquired = tokio::time::timeout(RETRIES, pool.acquire()).await;
-                report.send([has_written, matches!(acquired, Ok(Ok(_)))]).unwrap();
-            });
-            task.await.unwrap();
-            Ok(())
-        }
-    };
-}
-
 mod sqlx08_innodb {
+    use fence_runtime::sqlx as sqlx09;
+
     use super::*;
 
-    sqlx08!(MySql);
+    include!("shown/sqlx08.rs");
 
     conformance! { on mysql, mariadb: a_takeover_stops_the_helper }
 
     async fn a_takeover_stops_the_helper(db: InnoDb) {
         assert_fenced(&db, trials).await;
     }
+
+    async fn end_trials(pool: &sqlx::MySqlPool) -> sqlx::Result<()> {
+        let mut conn = pool.acquire().await?;
+        conn.execute(WRITE).await?;
+        let number = sqlx::query_scalar(SCRIPT).fetch_one(&mut *conn).await?;
+        let Some(Script { pause, report }) = script(number) else { return Ok(()) };
+        let pool = pool.clone();
+        let task = tokio::spawn(async move {
+            pause.stop().await;
+            let has_written = conn.execute(WRITE).await.is_ok();
+            let acquired = tokio::time::timeout(RETRIES, pool.acquire()).await;
+            report.send([has_written, matches!(acquired, Ok(Ok(_)))]).unwrap();
+        });
+        task.await.unwrap();
+        Ok(())
+    }
 }
 
-mod sqlx08 {
+/// The job of `service.md`, with the repository of that page.
+mod service {
+    use fence_runtime::sqlx as sqlx09;
+    use fence_tests::app::eventually;
+
     use super::*;
 
-    sqlx08!(Postgres);
+    include!("shown/service.rs");
 
-    conformance! { on postgres: a_takeover_stops_the_helper }
+    /// Reports this stock for the product `a`, after the gate.
+    struct Warehouse(i64, Option<Gate>);
 
-    async fn a_takeover_stops_the_helper(db: PostgresDb) {
-        assert_fenced(&db, trials).await;
+    impl Warehouse {
+        async fn stock(&self) -> Result<Vec<(String, i64)>> {
+            if let Some(gate) = &self.1 {
+                gate.stop().await;
+            }
+            Ok(vec![("a".to_owned(), self.0)])
+        }
+    }
+
+    conformance! { on postgres:
+        a_takeover_ends_a_waiting_write,
+        a_rejected_session_reaches_no_helper,
+    }
+
+    /// The lease expires while the warehouse is asked, before the pool has a session.
+    async fn a_rejected_session_reaches_no_helper(db: PostgresDb) {
+        db.sql("CREATE TABLE products AS SELECT 'a' AS sku, 0::bigint AS stock").await;
+        let answer = Gate::new("the warehouse's answer");
+        let job = sync(Warehouse(1, Some(answer.clone())), db.url().to_owned());
+        let stale = db.fence_as("a").await.start(job).await.unwrap();
+        answer.reached().await;
+        db.expire("stock:sync").await;
+        let _successor = PoolOwner::start(&db.fence_as("b").await, "stock:sync").await.unwrap();
+        answer.open();
+        assert!(stale.await.unwrap_err().is_lost());
+        assert_eq!(db.int("SELECT stock FROM products").await, 0);
+    }
+
+    async fn a_takeover_ends_a_waiting_write(db: PostgresDb) {
+        db.sql("CREATE TABLE products AS SELECT 'a' AS sku, 0::bigint AS stock").await;
+        let mut handler = db.session("handler").await;
+        handler.ok("BEGIN; SELECT FROM products FOR UPDATE").await;
+        let job = |stock| sync(Warehouse(stock, None), db.url().to_owned());
+        let stale = db.fence_as("a").await.start(job(1)).await.unwrap();
+        let waits = "SELECT count(*) FROM pg_stat_activity
+                     WHERE datname = current_database() AND wait_event = 'transactionid'";
+        eventually("the write waits", async || db.int(waits).await == 1).await;
+
+        db.expire("stock:sync").await;
+        let successor = PoolOwner::start(&db.fence_as("b").await, "stock:sync").await.unwrap();
+        handler.ok("COMMIT").await;
+        assert!(stale.await.unwrap_err().is_lost());
+        assert_eq!(db.int("SELECT stock FROM products").await, 0);
+
+        successor.end().await.unwrap();
+        db.fence_as("c").await.run(job(2)).await.unwrap();
+        assert_eq!(db.int("SELECT stock FROM products").await, 2);
+    }
+
+    #[test]
+    fn the_tested_code_is_the_printed_text() {
+        let page = include_str!("../../../../fence-runtime/docs/service.md");
+        let blocks =
+            Vec::from_iter(page.split("```").filter_map(|it| it.strip_prefix("rust,ignore\n")));
+        let (_, tested) = include_str!("shown/service.rs").split_once("\n\n").unwrap();
+        assert_eq!([blocks[0], blocks[2]].join("\n"), tested);
     }
 }
 

@@ -21,26 +21,26 @@ fn they_are_those_of_the_manual() {
 
 async fn they_are_fenced_and_write_once(db: PostgresDb) {
     db.sql("CREATE TABLE ledger (id bigint, cents bigint);
-            CREATE TABLE payouts AS SELECT 7 AS id, 200 AS cents, false AS paid").await;
+            CREATE TABLE orders AS SELECT 7 AS id, 200 AS cents, false AS booked").await;
     let (fence, diesel) = start(db.url()).await.unwrap();
     let sqlx = sqlx_pool(db.url()).unwrap();
     let clients = clients(db.url()).unwrap();
     let setup = async || {
-        db.sql("DELETE FROM ledger; UPDATE payouts SET paid = false").await;
+        db.sql("DELETE FROM ledger; UPDATE orders SET booked = false").await;
         Ok(())
     };
-    assert_fenced(&fence, setup, || pay(diesel.clone(), 7)).await;
+    assert_fenced(&fence, setup, || sale(diesel.clone(), 7)).await;
     assert_fenced(&fence, setup, || fee(sqlx.clone(), 7)).await;
     the_fee_is_fenced(sqlx::PgPool::connect_lazy(db.url()).unwrap()).await.unwrap();
     assert_fenced(&fence, setup, || bonus(clients.clone(), 7)).await;
     assert_fenced(&fence, setup, || open_ledger(db.url().into())).await;
 
     setup().await.unwrap();
-    fence.run(pay(diesel, 7)).await.unwrap();
+    fence.run(sale(diesel, 7)).await.unwrap();
     fence.run(fee(sqlx, 7)).await.unwrap();
     fence.run(bonus(clients, 7)).await.unwrap();
     fence.run(open_ledger(db.url().into())).await.unwrap();
-    assert_eq!(db.int("SELECT sum(cents)::bigint FROM ledger").await, 1000 - 200 - 30 + 5);
+    assert_eq!(db.int("SELECT sum(cents)::bigint FROM ledger").await, 1000 + 200 - 30 + 5);
 }
 
 async fn their_pools_are_read_only(db: PostgresDb) {
@@ -75,24 +75,24 @@ use fence_runtime::sqlx::{PgPool, Postgres};
 type Pool = deadpool::Pool<AsyncPgConnection>;
 
 /// An ordinary Diesel function.
-async fn debit(conn: &mut AsyncPgConnection, id: i64) -> anyhow::Result<()> {
-    let insert = sql_query("INSERT INTO ledger SELECT id, -cents FROM payouts WHERE id = $1");
+async fn book(conn: &mut AsyncPgConnection, id: i64) -> anyhow::Result<()> {
+    let insert = sql_query("INSERT INTO ledger SELECT id, cents FROM orders WHERE id = $1");
     insert.bind::<BigInt, _>(id).execute(conn).await?;
     Ok(())
 }
 
 /// Only a fenced transaction can call this one.
 #[terminal_write]
-async fn mark_paid(tx: &mut DriverTx<'_, Pool>, id: i64) -> anyhow::Result<Written> {
-    let update = sql_query("UPDATE payouts SET paid = true WHERE id = $1 AND NOT paid");
+async fn mark_booked(tx: &mut DriverTx<'_, Pool>, id: i64) -> anyhow::Result<Written> {
+    let update = sql_query("UPDATE orders SET booked = true WHERE id = $1 AND NOT booked");
     let rows = update.bind::<BigInt, _>(id).execute(tx.connection()).await?;
     Ok(tx.written(rows)?) // no row is an error
 }
 
-#[fenced_job(lease = "payout:{id}", once = "pay")]
-async fn pay(ctx: &FenceCtx<Postgres>, db: Fenced<Pool>, id: i64) -> anyhow::Result<()> {
-    ctx.on(&db).step("debit", async |tx| debit(tx.connection(), id).await).await?;
-    ctx.on(&db).complete(async |tx| mark_paid(tx, id).await).await?;
+#[fenced_job(lease = "order:{id}", once = "book")]
+async fn sale(ctx: &FenceCtx<Postgres>, db: Fenced<Pool>, id: i64) -> anyhow::Result<()> {
+    ctx.on(&db).step("book", async |tx| book(tx.connection(), id).await).await?;
+    ctx.on(&db).complete(async |tx| mark_booked(tx, id).await).await?;
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The README's job, which selects entries by time, beside handlers that commit two hours late.
+//! A daily closing, which selects entries by time, beside handlers that commit two hours late.
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,7 @@ use crate::recipes::{
 };
 
 conformance! { on postgres, sqlite, mysql, mariadb:
-    the_readme_job_counts_every_entry,
+    the_closing_counts_every_entry,
     an_offset_in_place_of_the_delay_loses_entries,
 }
 
@@ -78,7 +78,7 @@ async fn closings<D: Jobs>(db: &D) -> Vec<Closing> {
     rows.map(|[since, until, counted, booked]| Closing { since, until, counted, booked }).collect()
 }
 
-async fn the_readme_job_counts_every_entry<D: Jobs>(db: D) {
+async fn the_closing_counts_every_entry<D: Jobs>(db: D) {
     let service = Service::new(db).await;
     run_four_days(&service).await;
     let mut expected = [0, 1, 2, 3].map(|day| {

@@ -41,22 +41,22 @@ impl Queue {
 async fn the_outbox_delivers_each_row_once<D: Jobs>(db: D) {
     db.sql(translate::<D::Db>(D::OUTBOX_TABLES)).await;
     let count_open = "SELECT count(*) FROM outbox";
-    let queue = Queue { table: "outbox", column: "cents", count_open };
+    let queue = Queue { table: "outbox", column: "order_id", count_open };
     let provider = Provider::default();
     assert_delivers_once(&db, &queue, &provider, || D::relay(&provider)).await;
 }
 
 async fn the_outbox_continues_after_a_refusal<D: Jobs>(db: D) {
     db.sql(translate::<D::Db>(D::OUTBOX_TABLES)).await;
-    db.sql(format!("INSERT INTO outbox (cents) VALUES ({REFUSED}), (1), ({UNAVAILABLE})")).await;
+    db.sql(format!("INSERT INTO outbox (order_id) VALUES ({REFUSED}), (1), ({UNAVAILABLE})")).await;
     let provider = Provider::default();
     let result = db.fence().await.run(D::relay(&provider)).await;
-    assert!(result.is_err(), "the last payment fails the run");
+    assert!(result.is_err(), "the last event fails the run");
 
     assert_eq!(provider.delivered(), [1]);
-    let refused = "SELECT cents FROM outbox WHERE refusal = 'no such account'";
+    let refused = "SELECT order_id FROM outbox WHERE refusal = 'no such order'";
     assert_eq!(integers(&db, refused).await, [[REFUSED]]);
-    let open = "SELECT cents FROM outbox WHERE refusal IS NULL";
+    let open = "SELECT order_id FROM outbox WHERE refusal IS NULL";
     assert_eq!(integers(&db, open).await, [[UNAVAILABLE]]);
 }
 

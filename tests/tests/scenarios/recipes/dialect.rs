@@ -15,7 +15,7 @@ const MYSQL: &[(&str, &str)] = &[
     ("hex(randomblob(16))", "uuid()"),
     ("unixepoch()", "unix_timestamp()"),
     ("(due_at, id) WHERE status = 'open'", "(status, due_at, id)"),
-    // The README's job uses each parameter twice, which `?` cannot do.
+    // The daily closing uses each parameter twice, which `?` cannot do.
     ("$1, $2, count(*) FROM entries", "since, until, (SELECT count(*) FROM entries"),
     (
         ">= $1 AND booked_at < $2",

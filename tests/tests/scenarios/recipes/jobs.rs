@@ -92,7 +92,7 @@ macro_rules! jobs_for {
     ($test_db:ty, $db:ty, uuid = $uuid:ty) => {
         translating_sqlx!($db);
 
-        include_job!(readme, "../../simulation/documented/readme.rs");
+        include_job!(closing, "../../simulation/documented/daily_closing.rs");
         include_job!(billing, "../../../../examples/service/job.rs");
         include_job!(by_integer, "../../../../examples/backfill/job.rs", type Id = i64;);
         include_job!(by_text, "../../../../examples/backfill/job.rs", type Id = String;);
@@ -102,7 +102,7 @@ macro_rules! jobs_for {
         include_job!(
             outbox,
             "../../../../examples/outbox/job.rs",
-            use crate::recipes::provider::{PayError, Provider};
+            use crate::recipes::provider::{Provider as Broker, PublishError};
         );
         include_job!(
             mailing,
@@ -116,7 +116,7 @@ macro_rules! jobs_for {
             const MAILING_TABLES: &str = mailing::job::TABLES;
 
             fn close_books() -> impl FencedJob<Db = $db> {
-                readme::job::close_books()
+                closing::job::close_books()
             }
 
             fn bill(tenant: &str) -> impl FencedJob<Db = $db> {

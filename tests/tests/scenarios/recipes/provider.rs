@@ -14,7 +14,7 @@ pub const REFUSED: i64 = 403;
 /// The message for which the provider always fails.
 pub const UNAVAILABLE: i64 = 503;
 
-pub enum PayError {
+pub enum PublishError {
     Refused(String),
     Other(anyhow::Error),
 }
@@ -59,10 +59,10 @@ impl Provider {
         *self.0.lock().unwrap() = State::default();
     }
 
-    pub async fn pay(&self, key: &str, cents: i64) -> Result<(), PayError> {
-        self.send(key, &cents.to_string()).await.map_err(|error| match error {
-            SendError::Refused => PayError::Refused("no such account".to_owned()),
-            SendError::Unavailable => PayError::Other(anyhow::anyhow!("unavailable")),
+    pub async fn publish(&self, key: &str, order: i64) -> Result<(), PublishError> {
+        self.send(key, &order.to_string()).await.map_err(|error| match error {
+            SendError::Refused => PublishError::Refused("no such order".to_owned()),
+            SendError::Unavailable => PublishError::Other(anyhow::anyhow!("unavailable")),
         })
     }
 

@@ -2,19 +2,18 @@
 
 use fence_runtime::{FenceCtx, fenced_job};
 
-#[fenced_job(lease = "ledger:closing", every = "1d", delay = "3h", required = true)]
-async fn close_books(ctx: &FenceCtx<sqlx::Sqlite>, app: App) -> anyhow::Result<()> {
-    let day = ctx.period()?.unix_seconds();
-    let sql = "INSERT INTO closings SELECT $1, $2, count(*) FROM entries
-               WHERE booked_at >= $1 AND booked_at < $2
-               ON CONFLICT (since) DO UPDATE SET entries = excluded.entries";
-    let close = sqlx::query(sql).bind(day.start).bind(day.end);
-    close.execute(&app.pool).await?;
+#[fenced_job(lease = "admin:reconciliation")]
+async fn reconcile(ctx: &FenceCtx<sqlx::Postgres>, run: i64, app: App) -> anyhow::Result<()> {
+    let sql = "UPDATE reconciliation_runs SET status = 'done',
+                   balance = (SELECT coalesce(sum(cents), 0) FROM entries WHERE run_id = $1)
+               WHERE id = $1 AND status = 'open'";
+    let finish = sqlx::query(sql).bind(run);
+    finish.execute(&app.pool).await?;
     Ok(())
 }
 
 struct App {
-    pool: sqlx::SqlitePool,
+    pool: sqlx::PgPool,
 }
 
 fn main() {}

@@ -2,14 +2,13 @@
 
 use fence_runtime::{FenceCtx, fenced_job};
 
-#[fenced_job(lease = "ledger:closing", every = "1d", delay = "3h", required = true)]
-async fn close_books(ctx: &FenceCtx<sqlx::Sqlite>) -> anyhow::Result<()> {
-    let day = ctx.period()?.unix_seconds();
-    let sql = "INSERT INTO closings SELECT $1, $2, count(*) FROM entries
-               WHERE booked_at >= $1 AND booked_at < $2
-               ON CONFLICT (since) DO UPDATE SET entries = excluded.entries";
-    let close = sqlx::query(sql).bind(day.start).bind(day.end);
-    ctx.complete(async |tx| tx.terminal(close).await).await?;
+#[fenced_job(lease = "admin:reconciliation")]
+async fn reconcile(ctx: &FenceCtx<sqlx::Postgres>, run: i64) -> anyhow::Result<()> {
+    let sql = "UPDATE reconciliation_runs SET status = 'done',
+                   balance = (SELECT coalesce(sum(cents), 0) FROM entries WHERE run_id = $1)
+               WHERE id = $1 AND status = 'open'";
+    let finish = sqlx::query(sql).bind(run);
+    ctx.complete(async |tx| tx.terminal(finish).await).await?; // fails if no row changes
     Ok(())
 }
 

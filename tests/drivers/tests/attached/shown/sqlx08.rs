@@ -1,22 +1,16 @@
 // From `fence-runtime/docs/fenced_pool.md`.
 
-use sqlx::{Database, Executor, Pool, pool::PoolOptions};
-
-fn attached_pool<DB: Database>(url: &str, attach: String) -> sqlx::Result<Pool<DB>>
-where
-    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
-{
-    let options = PoolOptions::<DB>::new().after_connect(move |conn, _| {
-        let attach = attach.clone();
-        // Run the statements of your own `after_connect` first.
-        Box::pin(async move { conn.execute(attach.as_str()).await.map(drop) })
-    });
-    options.connect_lazy(url)
-}
+use sqlx::{Executor, mysql::MySqlPoolOptions};
 
 #[fenced_job(lease = "accounts:trials", every = "1m", fenced_pool = true)]
 async fn trials(ctx: &FenceCtx<sqlx09::MySql>, url: String) -> anyhow::Result<()> {
-    let pool = attached_pool(&url, ctx.attach_sql()?)?;
+    // Without autocommit, the session would keep a lock that blocks every takeover.
+    let attach = format!("{}; COMMIT", ctx.attach_sql()?);
+    let options = MySqlPoolOptions::new().after_connect(move |conn, _| {
+        let attach = attach.clone(); // send it after your own hook's statements
+        Box::pin(async move { conn.execute(attach.as_str()).await.map(drop) })
+    });
+    let pool = options.connect_lazy(&url)?;
     let result = end_trials(&pool).await;
     let _ = tokio::time::timeout(Duration::from_secs(1), pool.close()).await;
     Ok(result?)

@@ -3,7 +3,6 @@
 use fence_tests::servers::{TestDb, postgres};
 
 const PAGE: &str = include_str!("../../../../../fence-runtime/docs/guarantee.md");
-const MIGRATION: &str = include_str!("../../../../../migrations/postgres/0001_leases.sql");
 
 fn experiment() -> &'static str {
     let (_, section) = PAGE.split_once("# Try it").unwrap();
@@ -13,7 +12,7 @@ fn experiment() -> &'static str {
 /// Runs each step in the session that its comment names.
 async fn results(experiment: &str) -> Vec<String> {
     let db = postgres().await;
-    db.sql(MIGRATION).await;
+    db.fence().await; // migrates
     let mut a = db.session("a").await;
     let mut b = db.session("b").await;
     let mut results = Vec::new();

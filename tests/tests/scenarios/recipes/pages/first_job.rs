@@ -28,18 +28,19 @@ impl SqlitePool {
 }
 
 #[tokio::test]
-async fn a_second_start_and_a_frozen_replica_pay_nothing() {
+async fn a_second_start_and_a_frozen_replica_write_nothing() {
     let db = sqlite().await;
     URL.set(db.url().to_owned()).unwrap();
     for _ in 0..2 {
         tokio::task::spawn_blocking(main).await.unwrap().unwrap();
     }
-    assert_eq!(db.int("SELECT count(*) FROM payouts WHERE id = 7").await, 1);
+    assert_eq!(db.int("SELECT count(*) FROM closings WHERE year = 2026").await, 1);
 
     let fence = db.fence().await;
+    let job = || close_books(2027);
     let point = Point::BeforeTransaction(1);
-    let (old, new) = takeover(&fence, pay_out(8), point, fence.run(pay_out(8))).await.unwrap();
+    let (old, new) = takeover(&fence, job(), point, fence.run(job())).await.unwrap();
     assert!(old.unwrap_err().is_lost());
     new.unwrap();
-    assert_eq!(db.int("SELECT count(*) FROM payouts WHERE id = 8").await, 1);
+    assert_eq!(db.int("SELECT count(*) FROM closings WHERE year = 2027").await, 1);
 }

@@ -10,6 +10,10 @@ mod first_job;
 #[cfg(feature = "servers")]
 mod once;
 mod operator;
+#[cfg(feature = "servers")]
+mod payments;
+#[cfg(feature = "servers")]
+mod readme;
 mod scheduled;
 #[cfg(feature = "servers")]
 mod service;

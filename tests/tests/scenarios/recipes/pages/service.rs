@@ -11,10 +11,7 @@ use fence_tests::{
 use sqlx::PgConnection;
 
 use super::scheduled::{FIRST_DAY, SECOND_DAY, run_two_days};
-use crate::recipes::{
-    provider::{PayError, Provider, REFUSED, UNAVAILABLE},
-    service::{Service, integers},
-};
+use crate::recipes::service::{Service, integers};
 
 include!("shown/service.rs");
 
@@ -30,9 +27,71 @@ mod production {
 fn the_tested_code_is_the_printed_text() {
     let page = include_str!("../../../../../fence-runtime/docs/service.md");
     let blocks = page.split("```").filter(|block| block.starts_with("rust"));
+    // `tests/drivers` runs the job for sqlx 0.8.
+    let blocks = blocks.filter(|block| !block.contains("sqlx09"));
     let printed = Vec::from_iter(blocks.map(|block| block.split_once('\n').unwrap().1));
     let (_, tested) = include_str!("shown/service.rs").split_once("\n\n").unwrap();
     assert_eq!(printed.join("\n"), tested);
+}
+
+// The existing job
+
+/// Reports this stock for the products `a` and `b`.
+#[derive(Clone)]
+struct Warehouse(i64);
+
+impl Warehouse {
+    fn stock(&self) -> impl Future<Output = Result<Vec<(String, i64)>>> {
+        std::future::ready(Ok(Vec::from(["a", "b"].map(|sku| (sku.to_owned(), self.0)))))
+    }
+}
+
+struct Config {
+    sync_interval: Duration,
+}
+
+tokio::task_local! {
+    static SIGTERM: Gate;
+}
+
+async fn serve_requests() -> anyhow::Result<()> {
+    SIGTERM.get().stop().await;
+    Ok(())
+}
+
+const STOCK: &str = "SELECT string_agg(sku || stock, ' ' ORDER BY sku) FROM products";
+
+/// The stale run has written `a`, and waits for a handler's lock on `b`. Its lease then expires.
+#[tokio::test]
+async fn postgres_a_stale_sync_does_not_overwrite_newer_figures() {
+    let db = postgres().await;
+    db.sql("CREATE TABLE products AS SELECT unnest(ARRAY['a', 'b']) AS sku, 0::bigint AS stock")
+        .await;
+    let mut handler = db.session("handler").await;
+    handler.ok("BEGIN; SELECT FROM products WHERE sku = 'b' FOR UPDATE").await;
+    let stale = db.fence_as("a").await.start(sync(Warehouse(1), HOUR)).await.unwrap();
+    db.view().blocked_as("a").await;
+    assert!(db.expire("stock:sync").await);
+
+    let sigterm = Gate::new("SIGTERM");
+    let successor = serve(db.pool().clone(), Warehouse(2), Config { sync_interval: HOUR });
+    let deploy = async {
+        sigterm.reached().await;
+        let fence = db.fence().await;
+        let lease = "stock:sync".parse().unwrap();
+        let has_written = async || {
+            // Skips the backoff that follows a crash.
+            _ = fence_runtime::testing::make_due(&fence, &lease).await;
+            db.text(STOCK).await.unwrap() == "a2 b0"
+        };
+        eventually("the successor writes", has_written).await;
+        handler.ok("COMMIT").await;
+        assert!(stale.await.unwrap_err().is_lost());
+        sigterm.open();
+    };
+    let (served, ()) = tokio::join!(SIGTERM.scope(sigterm.clone(), successor), deploy);
+    served.unwrap();
+    assert_eq!(db.text(STOCK).await.unwrap(), "a2 b2");
 }
 
 // The sweep
@@ -49,24 +108,6 @@ async fn add_orders(db: &PostgresDb) {
         SELECT id::bigint, 'open' AS status, now() + (id - 1200.5) * interval '1 day' AS expires_at
         FROM generate_series(1, 1201) AS id";
     db.sql(orders).await;
-}
-
-tokio::task_local! {
-    static SIGTERM: Gate;
-}
-
-async fn serve_requests() -> anyhow::Result<()> {
-    SIGTERM.get().stop().await;
-    Ok(())
-}
-
-#[tokio::test]
-async fn postgres_the_sweep_with_a_lock_cancels_the_expired_orders() {
-    let db = postgres().await;
-    add_orders(&db).await;
-    let sweep = tokio::spawn(expire_with_a_lock(db.pool().clone()));
-    eventually("the sweep ends", || async { db.int(CANCELLED).await == 1200 }).await;
-    sweep.abort();
 }
 
 #[tokio::test]
@@ -113,15 +154,8 @@ async fn postgres_the_sweep_stops_after_its_batch_and_the_next_replica_continues
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_done").await, 0);
     assert_eq!(db.int("SELECT attempts::bigint FROM fenced_job_work").await, 0, "no backoff");
 
-    let sigterm = Gate::new("SIGTERM");
-    let deploy = async {
-        eventually("the sweep ends", || async { db.int(CANCELLED).await == 1200 }).await;
-        sigterm.reached().await;
-        sigterm.open();
-    };
-    let (served, ()) =
-        tokio::join!(SIGTERM.scope(sigterm.clone(), serve(db.pool().clone())), deploy);
-    served.unwrap();
+    db.fence().await.run(expire_orders()).await.unwrap();
+    assert_eq!(db.int(CANCELLED).await, 1200);
 }
 
 #[tokio::test]
@@ -149,92 +183,6 @@ async fn postgres_a_job_without_every_runs_although_the_period_is_done() {
         service.db.sql("DROP TABLE rest").await;
         service.advance(24 * HOUR).await;
     }
-}
-
-// The sweep that charges
-
-#[derive(Clone)]
-struct Billing {
-    pool: PgPool,
-    provider: Arc<Provider>,
-}
-
-impl Billing {
-    async fn charge(&self, key: &str, cents: i64) -> anyhow::Result<&'static str> {
-        match self.provider.pay(key, cents).await {
-            Ok(()) => Ok("paid"),
-            Err(PayError::Refused(_)) => Ok("refused"),
-            Err(PayError::Other(error)) => Err(error),
-        }
-    }
-}
-
-async fn settle(db: impl PgExecutor<'_>, id: i64, status: &str) -> sqlx::Result<()> {
-    let settle = query("UPDATE invoices SET status = $2 WHERE id = $1");
-    settle.bind(id).bind(status).execute(db).await.map(drop)
-}
-
-const STATUSES: &str = "SELECT string_agg(status, ' ' ORDER BY id) FROM invoices";
-
-async fn add_invoices(db: &PostgresDb, amounts: &[i64]) -> Billing {
-    db.sql(format!(
-        "CREATE TABLE invoices (
-             id bigserial, status text DEFAULT 'open', cents bigint, tried_at timestamptz,
-             payment_key text DEFAULT md5(random()::text));
-         INSERT INTO invoices (cents) SELECT unnest(ARRAY{amounts:?})"
-    ))
-    .await;
-    Billing { pool: db.pool().clone(), provider: Arc::default() }
-}
-
-#[tokio::test]
-async fn postgres_each_invoice_is_charged_once_through_a_takeover() {
-    let db = postgres().await;
-    let billing = add_invoices(&db, &[100, 200]).await;
-    let fence = db.fence().await;
-    let job = || collect(billing.clone());
-    // The stale run has charged the first invoice, and has not recorded that.
-    let point = Point::BeforeTransaction(2);
-    let (stale, successor) = takeover(&fence, job(), point, fence.run(job())).await.unwrap();
-    assert!(stale.unwrap_err().is_lost());
-    successor.unwrap();
-    assert_eq!(billing.provider.delivered(), [100, 200]);
-    assert_eq!(billing.provider.dropped(), [100]);
-    assert_eq!(db.text(STATUSES).await.unwrap(), "paid paid");
-}
-
-#[tokio::test]
-async fn postgres_a_cancelled_invoice_is_not_charged_and_a_failing_one_blocks_no_other() {
-    let db = postgres().await;
-    let billing = add_invoices(&db, &[100, 200, UNAVAILABLE, REFUSED, 300]).await;
-    let fence = db.fence().await;
-    let first_call = billing.provider.hold(100);
-    let handler = async {
-        first_call.reached().await;
-        db.sql("UPDATE invoices SET status = 'void' WHERE id <= 2 AND status = 'open'").await;
-        first_call.open();
-    };
-    let (run, ()) = tokio::join!(fence.run(collect(billing.clone())), handler);
-    assert!(run.unwrap_err().to_string().contains("unavailable"));
-    assert_eq!(billing.provider.delivered(), [100, 300]);
-    assert_eq!(db.text(STATUSES).await.unwrap(), "paid void claimed refused paid");
-}
-
-#[tokio::test]
-async fn postgres_a_new_invoice_does_not_wait_for_one_that_has_been_tried() {
-    let db = postgres().await;
-    let billing = add_invoices(&db, &[UNAVAILABLE]).await;
-    let fence = db.fence().await;
-    fence.run(collect(billing.clone())).await.unwrap_err();
-    db.sql("UPDATE invoices SET cents = 100; INSERT INTO invoices (cents) VALUES (200)").await;
-    let slow_call = billing.provider.hold(100);
-    let check = async {
-        slow_call.reached().await;
-        assert_eq!(db.text(STATUSES).await.unwrap(), "claimed paid");
-        slow_call.open();
-    };
-    let (run, ()) = tokio::join!(fence.run(collect(billing.clone())), check);
-    run.unwrap();
 }
 
 // The period

@@ -26,7 +26,7 @@ const RECORD: &str = "
         attempts = attempts + 1
     WHERE id = $5";
 
-#[fenced_job(lease = "mailing", ttl = config.ttl)]
+#[fenced_job(lease = "mailing", ttl = config.ttl, backoff = "1s..5s")]
 async fn deliver(ctx: &FenceCtx<Postgres>, mailer: Mailer, config: Config) -> Result<()> {
     while !ctx.is_stopping() {
         if !send_page(ctx, &mailer, &config).await? {

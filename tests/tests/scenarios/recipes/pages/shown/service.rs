@@ -1,41 +1,60 @@
 // From `fence-runtime/docs/service.md`.
 
+use anyhow::Result;
+use sqlx::{PgPool, query};
+
+struct Products {
+    pool: PgPool,
+}
+
+impl Products {
+    async fn set_stock(&self, sku: &str, stock: i64) -> sqlx::Result<()> {
+        let set = query("UPDATE products SET stock = $2 WHERE sku = $1");
+        set.bind(sku).bind(stock).execute(&self.pool).await.map(drop)
+    }
+}
+
+async fn sync_stock(products: &Products, warehouse: &Warehouse) -> Result<()> {
+    for (sku, stock) in warehouse.stock().await? {
+        products.set_stock(&sku, stock).await?;
+    }
+    Ok(())
+}
+
 use std::time::Duration;
 
-use sqlx::{PgExecutor, PgPool, query, query_scalar};
+use fence_runtime::{Fence, FenceCtx, fenced_job};
+use sqlx::Postgres;
 
-/// Locks the orders, so that no handler changes one before the transaction ends.
+#[fenced_job(lease = "stock:sync", every = interval, fenced_pool = true, max_runtime = "1h")]
+async fn sync(ctx: &FenceCtx<Postgres>, warehouse: Warehouse, interval: Duration) -> Result<()> {
+    let products = Products { pool: ctx.fenced_pool().await? };
+    sync_stock(&products, &warehouse).await
+}
+
+/// Every replica runs this, with the same configuration.
+async fn serve(pool: PgPool, warehouse: Warehouse, config: Config) -> Result<()> {
+    let fence = Fence::builder(pool).migrate().build().await?;
+    fence.scheduler().job(move || sync(warehouse.clone(), config.sync_interval)).spawn();
+
+    serve_requests().await?; // your server, until SIGTERM or Ctrl-C
+    fence.shutdown(Duration::from_secs(20)).await;
+    Ok(())
+}
+
+use sqlx::{PgExecutor, query_scalar};
+
+/// Locks the orders against handlers, until the transaction ends.
 async fn expired_orders(db: impl PgExecutor<'_>) -> sqlx::Result<Vec<i64>> {
     let expired = "SELECT id FROM orders WHERE status = 'open' AND expires_at < now()
                    ORDER BY expires_at LIMIT 500 FOR UPDATE";
     query_scalar(expired).fetch_all(db).await
 }
 
-/// Request handlers call this too, with their pool.
 async fn cancel_orders(db: impl PgExecutor<'_>, ids: &[i64]) -> sqlx::Result<u64> {
     let cancel = "UPDATE orders SET status = 'cancelled' WHERE id = ANY($1) AND status = 'open'";
     Ok(query(cancel).bind(ids).execute(db).await?.rows_affected())
 }
-
-async fn expire_with_a_lock(pool: PgPool) -> sqlx::Result<()> {
-    let mut interval = tokio::time::interval(Duration::from_secs(300));
-    loop {
-        interval.tick().await;
-        let mut lock = pool.begin().await?;
-        let try_lock = query_scalar("SELECT pg_try_advisory_xact_lock(42)");
-        let mut has_work: bool = try_lock.fetch_one(&mut *lock).await?;
-        while has_work {
-            let mut tx = pool.begin().await?;
-            let ids = expired_orders(&mut *tx).await?;
-            has_work = cancel_orders(&mut *tx, &ids).await? > 0;
-            tx.commit().await?;
-        }
-        lock.rollback().await?;
-    }
-}
-
-use fence_runtime::{Fence, FenceCtx, fenced_job};
-use sqlx::Postgres;
 
 #[fenced_job(lease = "orders:expiry", every = "5m")]
 async fn expire_orders(ctx: &FenceCtx<Postgres>) -> anyhow::Result<()> {
@@ -51,44 +70,6 @@ async fn expire_orders(ctx: &FenceCtx<Postgres>) -> anyhow::Result<()> {
     anyhow::bail!("stopped early") // `Ok` would record this run's work as done
 }
 
-/// Every replica runs this.
-async fn serve(pool: PgPool) -> anyhow::Result<()> {
-    let fence = Fence::builder(pool).migrate().build().await?;
-    fence.scheduler().job(expire_orders).spawn();
-
-    serve_requests().await?; // your server, until SIGTERM or Ctrl-C
-    fence.shutdown(Duration::from_secs(20)).await;
-    Ok(())
-}
-
-#[fenced_job(lease = "invoices:collection", every = "10m")]
-async fn collect(ctx: &FenceCtx<Postgres>, billing: Billing) -> anyhow::Result<()> {
-    // A failure or a crash leaves an invoice claimed. Those go last, because they can be slow.
-    let due = "SELECT id FROM invoices WHERE status IN ('open', 'claimed')
-               ORDER BY tried_at NULLS FIRST, id";
-    let claim = "UPDATE invoices SET status = 'claimed', tried_at = now()
-                 WHERE id = $1 AND status IN ('open', 'claimed') RETURNING payment_key, cents";
-    let due: Vec<i64> = query_scalar(due).fetch_all(&billing.pool).await?;
-    let mut result = Ok(());
-    for id in due {
-        anyhow::ensure!(!ctx.is_stopping(), "stopped early");
-        let claim = sqlx::query_as::<_, (String, i64)>(claim).bind(id);
-        let claimed = ctx.transaction(async |tx| claim.fetch_optional(tx.executor()).await).await?;
-        let Some((key, cents)) = claimed else { continue };
-        match billing.charge(&key, cents).await {
-            // Paid, or refused for good.
-            Ok(end) => ctx.transaction(async |tx| settle(tx.executor(), id, end).await).await?,
-            // One invoice must not block the others. The retry repeats its call.
-            Err(error) => {
-                tracing::warn!(id, "the charge has failed: {error:#}");
-                result = Err(error);
-            }
-        }
-    }
-    result
-}
-
-/// Your existing repository.
 #[derive(Clone)]
 struct Ledger {
     pool: PgPool,

@@ -1,4 +1,4 @@
-// The job of `README.md`, word for word. The test `recipes` includes this file too.
+// A job that closes each day, as in `service.md`, for SQLite. The test `recipes` includes it too.
 
 use fence_runtime::{FenceCtx, fenced_job};
 
