@@ -84,8 +84,17 @@ pub trait Bank: Sync {
     /// Pays and returns the receipt. The bank keeps `key` as the payment's reference.
     fn pay(&self, key: &str, cents: i64) -> impl Future<Output = Result<String, BankError>> + Send;
 
-    /// Returns the receipt of the payment with this reference. A pending payment is an error.
-    fn find(&self, key: &str) -> impl Future<Output = Result<Option<String>, BankError>> + Send;
+    /// Returns the payment with this reference. A pending payment is an error.
+    fn find(&self, key: &str) -> impl Future<Output = Result<Option<Payment>, BankError>> + Send;
+}
+
+/// What the bank has paid.
+#[derive(Debug)]
+pub struct Payment {
+    /// The bank's receipt.
+    pub receipt: String,
+    /// The amount. After a restore, a handler may have changed an invoice that was already paid.
+    pub cents: i64,
 }
 
 /// Why the bank returned no receipt.
@@ -216,11 +225,11 @@ async fn pay_invoice(
     // The claim is fenced, so a run that lost its lease during the lookup pays nothing.
     let (cents, _) = ctx.transaction(async |tx| claim(tx, invoice).await).await?;
     let payment = match earlier {
-        Some(receipt) => Ok(receipt),
-        None => in_time(bank.pay(&key, cents)).await,
+        Some(payment) => Ok(payment),
+        None => in_time(bank.pay(&key, cents)).await.map(|receipt| Payment { receipt, cents }),
     };
-    let receipt = match payment {
-        Ok(receipt) => receipt,
+    let payment = match payment {
+        Ok(payment) => payment,
         // A retry would be refused too.
         Err(BankError::Refused(why)) => {
             ctx.transaction(async |tx| mark_refused(tx, invoice, &why).await).await?;
@@ -230,8 +239,8 @@ async fn pay_invoice(
     };
     ctx.transaction(async |tx| {
         let book = sqlx::query("INSERT INTO bookings (invoice, cents) VALUES (?, ?)");
-        tx.terminal(book.bind(invoice).bind(cents)).await?;
-        mark_paid(tx, invoice, &receipt).await
+        tx.terminal(book.bind(invoice).bind(payment.cents)).await?;
+        mark_paid(tx, invoice, &payment.receipt).await
     })
     .await?;
     Ok(true)

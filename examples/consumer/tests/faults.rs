@@ -3,7 +3,9 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use fence_consumer::{AppState, Bank, BankError, PayoutError, Payouts, claim, mark_paid, pay_out};
+use fence_consumer::{
+    AppState, Bank, BankError, Payment, PayoutError, Payouts, claim, mark_paid, pay_out,
+};
 use fence_runtime::{
     ErrorKind, FenceCtx, FencedJob, fenced_job,
     testing::{self, Failure, Fault, Point, Report},
@@ -26,8 +28,9 @@ impl Bank for FakeBank {
         Ok(format!("receipt {key}"))
     }
 
-    async fn find(&self, key: &str) -> Result<Option<String>, BankError> {
-        Ok(self.0.lock().unwrap().contains_key(key).then(|| format!("receipt {key}")))
+    async fn find(&self, key: &str) -> Result<Option<Payment>, BankError> {
+        let paid = self.0.lock().unwrap().get(key).copied();
+        Ok(paid.map(|cents| Payment { receipt: format!("receipt {key}"), cents }))
     }
 }
 

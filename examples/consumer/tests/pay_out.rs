@@ -4,7 +4,7 @@
 #[allow(dead_code, unreachable_pub, reason = "other tests use the rest of this provider")]
 mod forgetful;
 
-use fence_consumer::{AppState, Bank, BankError, pay_out};
+use fence_consumer::{AppState, Bank, BankError, Payment, pay_out};
 use fence_runtime::RunError;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions};
 
@@ -18,9 +18,10 @@ impl Bank for Forgetful {
         }
     }
 
-    async fn find(&self, key: &str) -> Result<Option<String>, BankError> {
-        let answer = Forgetful::find(self, key).map_err(unavailable)?;
-        Ok(matches!(answer, Some(Answer::Paid)).then(|| format!("receipt {key}")))
+    async fn find(&self, key: &str) -> Result<Option<Payment>, BankError> {
+        let charge = self.find_charge(key).map_err(unavailable)?;
+        let paid = charge.filter(|(answer, _)| matches!(answer, Answer::Paid));
+        Ok(paid.map(|(_, cents)| Payment { receipt: format!("receipt {key}"), cents }))
     }
 }
 
@@ -59,6 +60,22 @@ async fn an_invoice_with_the_id_of_a_lost_one_is_paid() {
         service.fence.run(pay_out(&bank, "eu")).await.expect("paid");
     }
     assert_eq!(bank.charged(), [100, 200]);
+}
+
+#[tokio::test]
+async fn the_paid_amount_is_booked_although_it_was_changed_after_a_restore() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (service, bank) = (service(&dir).await, Forgetful::default());
+    let invoice = service.add_invoice("eu", 100).await.expect("an invoice");
+    service.fence.run(pay_out(&bank, "eu")).await.expect("paid");
+    let restore = "UPDATE invoices SET fence_token = 0, receipt = NULL; DELETE FROM bookings";
+    let pool = service.fence.unfenced("the test restores");
+    sqlx::raw_sql(restore).execute(&pool).await.expect("restored");
+
+    assert!(service.change_amount(invoice, 900).await.expect("an edit"));
+    service.fence.run(pay_out(&bank, "eu")).await.expect("found");
+    assert_eq!(bank.charged(), [100]);
+    assert_eq!(numbers(&service, "SELECT cents FROM bookings").await, [100]);
 }
 
 async fn numbers(service: &AppState, sql: &'static str) -> Vec<i64> {
@@ -110,7 +127,7 @@ impl Bank for EditsMeanwhile<'_> {
         Ok(cents.to_string())
     }
 
-    async fn find(&self, _: &str) -> Result<Option<String>, BankError> {
+    async fn find(&self, _: &str) -> Result<Option<Payment>, BankError> {
         Ok(None)
     }
 }

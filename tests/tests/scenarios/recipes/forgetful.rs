@@ -26,7 +26,8 @@ pub struct Forgetful(Arc<Mutex<Books>>);
 
 #[derive(Default)]
 struct Books {
-    answers: HashMap<String, Answer>,
+    /// Each key's answer and amount.
+    answers: HashMap<String, (Answer, i64)>,
     charged: Vec<i64>,
     is_down: bool,
     remembers_keys: bool,
@@ -54,6 +55,11 @@ impl Forgetful {
     }
 
     pub fn find(&self, key: &str) -> Result<Option<Answer>, &'static str> {
+        Ok(self.find_charge(key)?.map(|(answer, _)| answer))
+    }
+
+    /// Also returns the amount.
+    pub fn find_charge(&self, key: &str) -> Result<Option<(Answer, i64)>, &'static str> {
         let books = self.0.lock().unwrap();
         if books.is_down { Err("unavailable") } else { Ok(books.answers.get(key).copied()) }
     }
@@ -73,11 +79,11 @@ impl Forgetful {
         if books.is_down || cents == UNAVAILABLE {
             return Err("unavailable");
         }
-        if let Some(answer) = books.answers.get(key).filter(|_| books.remembers_keys) {
+        if let Some((answer, _)) = books.answers.get(key).filter(|_| books.remembers_keys) {
             return Ok(*answer);
         }
         let answer = if cents == REFUSED { Answer::Refused } else { Answer::Paid };
-        books.answers.insert(key.to_owned(), answer);
+        books.answers.insert(key.to_owned(), (answer, cents));
         if cents != REFUSED {
             books.charged.push(cents);
         }
