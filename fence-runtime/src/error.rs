@@ -103,6 +103,12 @@ impl Error {
         Self(Box::new(Inner { lease: lease.clone(), message, source: None, ..*self.0 }))
     }
 
+    /// Puts advice before the message, because `Display` ends with the database's error.
+    pub(crate) fn after(mut self, advice: &str) -> Self {
+        self.0.message = format!("{advice}. Cause: {}", self.0.message);
+        self
+    }
+
     pub(crate) fn superseded(mut self, by: i64) -> Self {
         self.0.superseded_by = Some(by);
         self

@@ -3,7 +3,10 @@
 //! A cancellation first dismisses the work's row, so that no run starts it. Then it revokes the run
 //! that had started before that. Only then can it tell whether that run has completed the work.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 use tracing::info;
@@ -19,6 +22,7 @@ use crate::{
         leases,
     },
     error::{Error, ErrorKind},
+    fenced_pool::drain::{Drained, Rounds},
     model::{
         lease::{LeaseName, Untyped},
         name_rules::check_job,
@@ -141,25 +145,11 @@ impl<DB: Backend> Admin<DB> {
         for batch in rows.chunks(BATCH) {
             self.mark_cancelled(batch, reason, started, wait).await?;
         }
-
-        let mut by_lease = BTreeMap::<&str, Vec<&WorkRow>>::new();
-        rows.iter().for_each(|row| by_lease.entry(&row.lease_name).or_default().push(row));
-        let mut holders = BTreeMap::new();
-        for (name, rows) in by_lease {
-            holders.insert(name, self.revoke_run(&name.parse()?, &rows, started, wait).await?);
-        }
         info!(target: TARGET, count = rows.len(), reason, "work cancelled");
-        // After all revocations, so that a slow rollback delays none of them.
-        let may_have_sessions = holders.iter().filter_map(|(name, holder)| {
-            matches!(holder, Holder::Idle | Holder::Revoked(_)).then_some(*name)
-        });
-        let drained = self.drain_each(&Vec::from_iter(may_have_sessions), started, wait).await;
-        if let Some((lease, _)) = holders.iter().find(|it| matches!(it.1, Holder::Draining)) {
-            let message = "the work starts no other transaction, but one that is open may still \
-                           commit. Repeat the cancellation to wait for it";
-            return Err(Error::new(ErrorKind::Unknown, message).of_lease(lease));
-        }
-        drained?;
+
+        let mut undrained = BTreeSet::new();
+        let revoked = self.revoke_runs(&rows, &mut undrained, started, wait).await;
+        let holders = revoked.map_err(|error| with_leases_to_revoke(error, &undrained))?;
 
         let mut results = Vec::with_capacity(rows.len());
         for batch in rows.chunks(BATCH) {
@@ -218,6 +208,49 @@ impl<DB: Backend> Admin<DB> {
         }
     }
 
+    /// Revokes the runs of these dismissed rows, and ends the sessions of their fenced pools.
+    ///
+    /// A repeated cancellation does not select work whose token is raised. So each lease's sessions
+    /// are told to end right after its raise, and it is in `undrained` until they are gone.
+    async fn revoke_runs<'a>(
+        &self,
+        rows: &[&'a WorkRow],
+        undrained: &mut BTreeSet<&'a str>,
+        started: Instant,
+        wait: Duration,
+    ) -> Result<BTreeMap<&'a str, Holder>, Error> {
+        let mut by_lease = BTreeMap::<&str, Vec<&WorkRow>>::new();
+        rows.iter().for_each(|row| by_lease.entry(&row.lease_name).or_default().push(row));
+        let mut holders = BTreeMap::new();
+        for (name, rows) in by_lease {
+            let lease = name.parse()?;
+            let holder = self.revoke_run(&lease, &rows, started, wait).await?;
+            if !matches!(holder, Holder::Draining) {
+                undrained.insert(name);
+                let drained = self.drain(&lease, Rounds::One, started, wait).await?;
+                if !matches!(drained, Drained::Stuck(_)) {
+                    undrained.remove(name);
+                }
+            }
+            holders.insert(name, holder);
+        }
+
+        // The waits follow all revocations, so that a slow rollback delays none of them.
+        let mut first_stuck = None;
+        for name in undrained.clone() {
+            match self.drain(&name.parse()?, Rounds::UntilEmpty, started, wait).await? {
+                Drained::Stuck(error) => _ = first_stuck.get_or_insert(error),
+                Drained::Empty | Drained::Overtaken(_) => _ = undrained.remove(name),
+            }
+        }
+        if let Some((lease, _)) = holders.iter().find(|it| matches!(it.1, Holder::Draining)) {
+            let message = "the work starts no other transaction, but one that is open may still \
+                           commit. Repeat the cancellation to wait for it";
+            return Err(Error::new(ErrorKind::Unknown, message).of_lease(lease));
+        }
+        first_stuck.map_or(Ok(holders), Err)
+    }
+
     /// Makes sure that no run of these dismissed rows can commit. A run of other work is spared.
     async fn revoke_run(
         &self,
@@ -257,6 +290,15 @@ impl<DB: Backend> Admin<DB> {
         }
         Err(keeps_changing().of_lease(lease))
     }
+}
+
+/// Only leases with a running pool, and one whose query has failed, can be undrained.
+fn with_leases_to_revoke(error: Error, undrained: &BTreeSet<&str>) -> Error {
+    if undrained.is_empty() {
+        return error;
+    }
+    let leases = Vec::from_iter(undrained.iter().map(|name| format!("{name:?}"))).join(", ");
+    error.after(&format!("repeat the cancellation, and revoke {leases}, which a repeat may skip"))
 }
 
 fn is_duplicate(error: &Error) -> bool {

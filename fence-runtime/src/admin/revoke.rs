@@ -15,7 +15,7 @@ use crate::{
         transitions::interrupt_if_paused,
     },
     error::{Error, ErrorKind},
-    fenced_pool::drain::{Drain, Drained},
+    fenced_pool::drain::{Drain, Drained, Rounds},
     limits::{LEAST_RAISE_LIMIT, RAISE_LIMIT, jittered},
     model::lease::LeaseName,
     state::shared::is_contention,
@@ -72,6 +72,7 @@ impl<DB: Backend> Admin<DB> {
     pub(super) async fn drain(
         &self,
         lease: &LeaseName,
+        rounds: Rounds,
         started: Instant,
         wait: Duration,
     ) -> Result<Drained, Error> {
@@ -85,6 +86,7 @@ impl<DB: Backend> Admin<DB> {
             owner: String::new(),
             grace_period: Duration::ZERO,
             timeout: wait.saturating_sub(started.elapsed()).max(LEAST_DRAIN_TIMEOUT),
+            rounds,
             failed: "the token was raised, but the old owner's fenced pool may still write",
         };
         match drain.run().await {
@@ -97,23 +99,6 @@ impl<DB: Backend> Admin<DB> {
         }
     }
 
-    /// Drains each lease, even if a session of another one does not end. A failed query ends the
-    /// call, because in an outage each further lease would wait for its own timeout.
-    pub(super) async fn drain_each(
-        &self,
-        leases: &[&str],
-        started: Instant,
-        wait: Duration,
-    ) -> Result<(), Error> {
-        let mut first_stuck = None;
-        for lease in leases {
-            if let Drained::Stuck(error) = self.drain(&lease.parse()?, started, wait).await? {
-                first_stuck.get_or_insert(error);
-            }
-        }
-        first_stuck.map_or(Ok(()), Err)
-    }
-
     /// As [`drain`](Self::drain), unless an open transaction has kept the token from being raised.
     pub(super) async fn drain_after(
         &self,
@@ -123,7 +108,8 @@ impl<DB: Backend> Admin<DB> {
         wait: Duration,
     ) -> Result<Revocation, Error> {
         if let Revocation::Complete { .. } = revocation
-            && let Drained::Stuck(error) = self.drain(lease, started, wait).await?
+            && let Drained::Stuck(error) =
+                self.drain(lease, Rounds::UntilEmpty, started, wait).await?
         {
             return Err(error);
         }

@@ -35,8 +35,16 @@ pub(crate) struct Drain<'a, DB: Backend> {
     /// How long a session gets to close by itself.
     pub(crate) grace_period: Duration,
     pub(crate) timeout: Duration,
+    pub(crate) rounds: Rounds,
     /// The start of an error's message.
     pub(crate) failed: &'static str,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rounds {
+    /// Does not wait for the sessions that it has told to end, and reports them as stuck.
+    One,
+    UntilEmpty,
 }
 
 pub(crate) enum Drained {
@@ -81,6 +89,10 @@ impl<DB: Backend> Drain<'_, DB> {
             }
             if ends_sessions {
                 ended.extend(remaining.iter().filter(|it| !it.is_denied).map(|it| it.id));
+            }
+            if self.rounds == Rounds::One {
+                self.log(&ended);
+                return Ok(Drained::Stuck(self.not_ended(remaining)));
             }
             if remaining.iter().all(|session| !session.is_denied) {
                 denied_since = None;

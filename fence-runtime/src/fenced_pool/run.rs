@@ -5,7 +5,7 @@ use std::{pin::pin, time::Duration};
 use futures_util::future::{Either, select};
 use tokio::time::timeout;
 
-use super::drain::{Drain, Drained};
+use super::drain::{Drain, Drained, Rounds};
 use crate::{
     backend::{Backend, leases},
     error::Error,
@@ -40,6 +40,7 @@ pub(crate) async fn drain<DB: Backend>(shared: &Shared<DB>, run: &Run) -> Result
         owner: run.id.owner.to_string(),
         grace_period: GRACE_PERIOD,
         timeout: DRAIN_TIMEOUT,
+        rounds: Rounds::UntilEmpty,
         failed: "an earlier run's fenced pool may still write, so the job was not started",
     };
     let drained = match select(pin!(drain.run()), pin!(interruption(shared, run))).await {

@@ -20,6 +20,7 @@ mod logic {
         a_loss_ends_a_slow_drain,
         a_cancellation_drains_the_other_leases_before_it_fails,
         a_cancellation_stops_draining_in_an_outage,
+        a_failed_cancellation_names_each_lease_that_a_repeat_skips,
     }
 }
 
@@ -214,13 +215,15 @@ async fn a_cancellation_drains_the_other_leases_before_it_fails(db: PostgresDb) 
     let work = || Work::once("import").max_attempts(3);
     let a = PoolOwner::start_with(&superuser, "a", work(), true).await.unwrap();
     let b = PoolOwner::start_with(&operator, "b", work(), true).await.unwrap();
-    let (_stuck, mut stale) =
-        (a.pool().acquire().await.unwrap(), b.pool().acquire().await.unwrap());
+    let c = PoolOwner::start_with(&superuser, "c", work(), true).await.unwrap();
+    let _stuck = (a.pool().acquire().await.unwrap(), c.pool().acquire().await.unwrap());
+    let mut stale = b.pool().acquire().await.unwrap();
 
     let error =
         operator.admin().cancel(&Selector::all(), Duration::ZERO, "test").await.unwrap_err();
     assert_eq!(error.lease(), Some("a"));
     assert!(error.to_string().contains("the token was raised"), "{error}");
+    assert!(error.to_string().contains("revoke \"a\", \"c\""), "{error}");
     PostgresDb::run(&mut stale, WRITE).await.unwrap_err();
     drop_user(&db, &user).await;
 }
@@ -243,4 +246,26 @@ async fn a_cancellation_stops_draining_in_an_outage(db: PostgresDb) {
     assert!(error.to_string().contains("did not respond"), "{error}");
     let opened = proxy.connections() - before;
     assert!(opened < 3, "{opened}");
+}
+
+/// A repeated bulk cancellation does not select work whose token is already raised.
+async fn a_failed_cancellation_names_each_lease_that_a_repeat_skips(db: PostgresDb) {
+    let fence = setup(&db).await;
+    let mut runs = Vec::new();
+    for lease in ["a", "b", "c"] {
+        let work = Work::once("import").max_attempts(3);
+        let owner = PoolOwner::start_with(&fence, lease, work, false).await.unwrap();
+        runs.push((attached(&db, &owner).await, owner));
+    }
+    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+    proxy.set_at("fence_find_markers", Mode::Hold);
+    let cut_off = builder.build().await.unwrap().admin();
+    let error = cut_off.cancel(&Selector::all(), Duration::ZERO, "test").await.unwrap_err();
+
+    fence.admin().cancel(&Selector::all(), HOUR, "test").await.unwrap();
+    fence.revoke(&"a".parse().unwrap(), HOUR).await.unwrap();
+    for (session, _) in &mut runs {
+        session.run(WRITE).await.unwrap_err();
+    }
+    assert!(error.to_string().contains(r#"and revoke "a", which"#), "{error}");
 }
