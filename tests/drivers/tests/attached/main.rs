@@ -70,11 +70,9 @@ where
     assert_eq!(db.int("SELECT n FROM counters").await, 2);
 }
 
-/// A pool retries a rejected session until its timeout of 30 s. Those retries begin at once.
-const RETRIES: Duration = Duration::from_secs(2);
-
 mod sqlx08_innodb {
     use fence_runtime::sqlx as sqlx09;
+    use fence_tests::{app::eventually, proxy::Proxy};
 
     use super::*;
 
@@ -95,11 +93,22 @@ mod sqlx08_innodb {
         let task = tokio::spawn(async move {
             pause.stop().await;
             let has_written = conn.execute(WRITE).await.is_ok();
-            let acquired = tokio::time::timeout(RETRIES, pool.acquire()).await;
-            report.send([has_written, matches!(acquired, Ok(Ok(_)))]).unwrap();
+            report.send([has_written, opens_a_session(&pool).await]).unwrap();
         });
         task.await.unwrap();
         Ok(())
+    }
+
+    /// The pool retries a rejected session, so a second connection shows the rejection.
+    async fn opens_a_session(pool: &sqlx::MySqlPool) -> bool {
+        let options = (*pool.connect_options()).clone();
+        let server = format!("{}:{}", options.get_host(), options.get_port());
+        let proxy = Proxy::to(server).await.unwrap();
+        pool.set_connect_options(options.host("127.0.0.1").port(proxy.port()));
+        tokio::select! {
+            acquired = pool.acquire() => acquired.is_ok(),
+            () = eventually("the pool retries", async || proxy.connections() > 1) => false,
+        }
     }
 }
 
@@ -195,7 +204,13 @@ mod diesel_r2d2 {
         let Some(Script { pause, report }) = script(number) else { return Ok(()) };
         tokio::runtime::Handle::current().block_on(pause.stop());
         let has_written = conn.batch_execute(WRITE).is_ok();
-        report.send([has_written, pool.get_timeout(RETRIES).is_ok()]).unwrap();
+        // r2d2 retries a rejected session. Its timeout has the latest error, once there is one.
+        let mut attempts = (0..50).map(|_| pool.get_timeout(Duration::from_secs(1)));
+        let decided = attempts.find_map(|attempt| match attempt {
+            Ok(_) => Some(true),
+            Err(error) => error.to_string().contains("has lost its lease").then_some(false),
+        });
+        report.send([has_written, decided.unwrap()]).unwrap();
         Ok(())
     }
 }
