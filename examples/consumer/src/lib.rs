@@ -173,8 +173,8 @@ pub async fn mark_paid(
     tx.terminal(sqlx::query(paid).bind(receipt).bind(invoice).bind(region).bind(token)).await
 }
 
-/// Closes an invoice that the bank has refused. Alert on such rows. A corrected payment needs a new
-/// invoice, so that it gets a new idempotency key.
+/// Closes an invoice whose amount cannot be paid. Alert on such rows. A corrected payment needs a
+/// new invoice, so that it gets a new idempotency key.
 #[terminal_write]
 async fn mark_refused(
     tx: &mut FencedTx<'_, Sqlite, Payouts>,
@@ -240,6 +240,10 @@ async fn pay_invoice(
     ctx.transaction(async |tx| {
         let book = sqlx::query("INSERT INTO bookings (invoice, cents) VALUES (?, ?)");
         tx.terminal(book.bind(invoice).bind(payment.cents)).await?;
+        if payment.cents != cents {
+            let why = format!("{} cents were paid before the amount was changed", payment.cents);
+            mark_refused(tx, invoice, &why).await?;
+        }
         mark_paid(tx, invoice, &payment.receipt).await
     })
     .await?;

@@ -76,6 +76,8 @@ async fn the_paid_amount_is_booked_although_it_was_changed_after_a_restore() {
     service.fence.run(pay_out(&bank, "eu")).await.expect("found");
     assert_eq!(bank.charged(), [100]);
     assert_eq!(numbers(&service, "SELECT cents FROM bookings").await, [100]);
+    let flagged = "SELECT id FROM invoices WHERE refusal LIKE '100 cents were paid%'";
+    assert_eq!(numbers(&service, flagged).await, [invoice]);
 }
 
 async fn numbers(service: &AppState, sql: &'static str) -> Vec<i64> {
