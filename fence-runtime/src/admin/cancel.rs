@@ -20,6 +20,7 @@ use crate::{
         Backend,
         admin::{retire, work},
         leases,
+        markers::Markers,
     },
     error::{Error, ErrorKind},
     fenced_pool::drain::{Drained, Rounds},
@@ -38,6 +39,8 @@ use crate::{
 };
 
 const NOT_CONFIRMED: &str = "the cancellation was not confirmed; it is safe to repeat";
+/// How many leases an error lists.
+const NAMED_LEASES: usize = 100;
 
 /// What has become of one unit of work. See [`Admin::cancel`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -223,16 +226,14 @@ impl<DB: Backend> Admin<DB> {
         rows.iter().for_each(|row| by_lease.entry(&row.lease_name).or_default().push(row));
         let mut holders = BTreeMap::new();
         for (name, rows) in by_lease {
-            let lease = name.parse()?;
-            let holder = self.revoke_run(&lease, &rows, started, wait).await?;
-            if !matches!(holder, Holder::Draining) {
-                undrained.insert(name);
-                let drained = self.drain(&lease, Rounds::One, started, wait).await?;
-                if !matches!(drained, Drained::Stuck(_)) {
+            holders.insert(name, self.revoke_run(name, &rows, undrained, started, wait).await?);
+            if undrained.contains(name) {
+                // A failure must not stop the other revocations. The loop below tries again.
+                let drained = self.drain(&name.parse()?, Rounds::One, started, wait).await;
+                if matches!(drained, Ok(Drained::Empty | Drained::Overtaken(_))) {
                     undrained.remove(name);
                 }
             }
-            holders.insert(name, holder);
         }
 
         // The waits follow all revocations, so that a slow rollback delays none of them.
@@ -243,22 +244,27 @@ impl<DB: Backend> Admin<DB> {
                 Drained::Empty | Drained::Overtaken(_) => _ = undrained.remove(name),
             }
         }
+        if let Some(error) = first_stuck {
+            return Err(error);
+        }
         if let Some((lease, _)) = holders.iter().find(|it| matches!(it.1, Holder::Draining)) {
             let message = "the work starts no other transaction, but one that is open may still \
                            commit. Repeat the cancellation to wait for it";
             return Err(Error::new(ErrorKind::Unknown, message).of_lease(lease));
         }
-        first_stuck.map_or(Ok(holders), Err)
+        Ok(holders)
     }
 
     /// Makes sure that no run of these dismissed rows can commit. A run of other work is spared.
-    async fn revoke_run(
+    async fn revoke_run<'a>(
         &self,
-        lease: &LeaseName,
+        name: &'a str,
         rows: &[&WorkRow],
+        undrained: &mut BTreeSet<&'a str>,
         started: Instant,
         wait: Duration,
     ) -> Result<Holder, Error> {
+        let lease: &LeaseName = &name.parse()?;
         // `once` work can start without a row, so a run that has none may be one of these.
         let has_once = rows.iter().any(|row| row.kind == WorkKind::Once);
         let mut found = Holder::Idle;
@@ -281,23 +287,33 @@ impl<DB: Backend> Admin<DB> {
                 self.expire(lease, Some(&holder.owner), started, wait).await?;
                 found = if is_held { Holder::Revoked(key) } else { found };
             }
+            // A raise can commit although its response is lost.
+            if DB::Protocol::MARKER_SQL.is_some() {
+                undrained.insert(name);
+            }
             match self.raise(lease, holder.token, 0, started, wait).await? {
-                None => return Ok(Holder::Draining),
                 Some(row) if row.owner.is_empty() => return Ok(found),
                 // Another run has acquired the lease since the read.
-                Some(_) => {}
+                Some(_) => _ = undrained.remove(name),
+                None => {
+                    undrained.remove(name);
+                    return Ok(Holder::Draining);
+                }
             }
         }
         Err(keeps_changing().of_lease(lease))
     }
 }
 
-/// Only leases with a running pool, and one whose query has failed, can be undrained.
 fn with_leases_to_revoke(error: Error, undrained: &BTreeSet<&str>) -> Error {
     if undrained.is_empty() {
         return error;
     }
-    let leases = Vec::from_iter(undrained.iter().map(|name| format!("{name:?}"))).join(", ");
+    let named = undrained.iter().take(NAMED_LEASES).map(|name| format!("{name:?}"));
+    let mut leases = Vec::from_iter(named).join(", ");
+    if undrained.len() > NAMED_LEASES {
+        leases += &format!(" and {} later leases", undrained.len() - NAMED_LEASES);
+    }
     error.after(&format!("repeat the cancellation, and revoke {leases}, which a repeat may skip"))
 }
 

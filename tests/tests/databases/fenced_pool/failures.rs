@@ -1,8 +1,8 @@
 //! A drain that cannot finish. The job's body never starts then.
 
-use fence_runtime::admin::Selector;
+use fence_runtime::{Admin, admin::Selector};
 use fence_tests::users::{drop_user, login, new_user};
-use sqlx::ConnectOptions;
+use sqlx::{ConnectOptions, Postgres};
 
 use super::*;
 
@@ -19,7 +19,8 @@ mod logic {
         a_started_job_still_runs_in_a_shutdown,
         a_loss_ends_a_slow_drain,
         a_cancellation_drains_the_other_leases_before_it_fails,
-        a_cancellation_stops_draining_in_an_outage,
+        a_cancellation_outlasts_a_failed_drain,
+        a_cancellation_names_the_lease_of_an_unconfirmed_raise,
         a_failed_cancellation_names_each_lease_that_a_repeat_skips,
     }
 }
@@ -228,44 +229,67 @@ async fn a_cancellation_drains_the_other_leases_before_it_fails(db: PostgresDb) 
     drop_user(&db, &user).await;
 }
 
-/// Each drain that times out gives its connection up, so the next one would open another.
-async fn a_cancellation_stops_draining_in_an_outage(db: PostgresDb) {
-    let fence = setup(&db).await;
-    for lease in ["a", "b", "c", "d", "e", "f"] {
-        let failing =
-            job(lease, |_| Box::pin(async { Err::<(), _>(anyhow::anyhow!("no network")) }));
-        fence.run(failing.work(Work::once("import").max_attempts(3))).await.unwrap_err();
+/// Runs of `once` work on three leases, each with a session.
+async fn three_imports(
+    db: &PostgresDb,
+    fence: &Fence<Postgres>,
+) -> Vec<(Session, PoolOwner<Postgres>)> {
+    let mut runs = Vec::new();
+    for lease in ["a", "b", "c"] {
+        let work = Work::once("import").max_attempts(3);
+        let owner = PoolOwner::start_with(fence, lease, work, false).await.unwrap();
+        runs.push((attached(db, &owner).await, owner));
     }
-    fence.released().await;
-    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
-    let operator = builder.build().await.unwrap();
-    proxy.set_at("fence_find_markers", Mode::Hold);
-    let before = proxy.connections();
-    let error =
-        operator.admin().cancel(&Selector::all(), Duration::ZERO, "test").await.unwrap_err();
-    assert!(error.to_string().contains("did not respond"), "{error}");
-    let opened = proxy.connections() - before;
-    assert!(opened < 3, "{opened}");
+    runs
 }
 
 /// A repeated bulk cancellation does not select work whose token is already raised.
 async fn a_failed_cancellation_names_each_lease_that_a_repeat_skips(db: PostgresDb) {
-    let fence = setup(&db).await;
-    let mut runs = Vec::new();
-    for lease in ["a", "b", "c"] {
-        let work = Work::once("import").max_attempts(3);
-        let owner = PoolOwner::start_with(&fence, lease, work, false).await.unwrap();
-        runs.push((attached(&db, &owner).await, owner));
-    }
-    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
-    proxy.set_at("fence_find_markers", Mode::Hold);
-    let cut_off = builder.build().await.unwrap().admin();
-    let error = cut_off.cancel(&Selector::all(), Duration::ZERO, "test").await.unwrap_err();
+    fail_and_repeat(&db, "fence_find_markers", Mode::Hold).await;
+}
+
+async fn a_cancellation_names_the_lease_of_an_unconfirmed_raise(db: PostgresDb) {
+    fail_and_repeat(&db, "fence_raise_token", Mode::SwallowAnswers).await;
+}
+
+/// An outage begins at the first lease's `statement`.
+async fn fail_and_repeat(db: &PostgresDb, statement: &str, outage: Mode) {
+    let fence = setup(db).await;
+    let mut runs = three_imports(db, &fence).await;
+    let (proxy, options) = Proxy::before(db, "operator").await;
+    let timeout = Duration::from_secs(5);
+    let pool = PoolOptions::new().acquire_timeout(timeout).connect_lazy_with(options);
+    let operator =
+        Admin::<Postgres>::builder(pool).response_timeout(timeout).build().await.unwrap();
+    proxy.set_at(statement, outage);
+    let error = operator.cancel(&Selector::all(), Duration::ZERO, "test").await.unwrap_err();
+    // The call has ended at its first failed revocation, and has not waited for each lease.
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_leases WHERE owner_token = ''").await, 1);
+    assert!(error.to_string().contains(r#"and revoke "a", which"#), "{error}");
 
     fence.admin().cancel(&Selector::all(), HOUR, "test").await.unwrap();
     fence.revoke(&"a".parse().unwrap(), HOUR).await.unwrap();
     for (session, _) in &mut runs {
         session.run(WRITE).await.unwrap_err();
     }
-    assert!(error.to_string().contains(r#"and revoke "a", which"#), "{error}");
+}
+
+async fn a_cancellation_outlasts_a_failed_drain(db: PostgresDb) {
+    let fence = setup(&db).await;
+    let mut runs = three_imports(&db, &fence).await;
+    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+    let operator = builder.build().await.unwrap().admin();
+    proxy.set_at("fence_find_markers", Mode::Hold);
+    let recover = async {
+        eventually("the first drain waits", async || proxy.mode() == Mode::Hold).await;
+        let before = proxy.connections();
+        eventually("it has timed out", async || proxy.connections() > before).await;
+        proxy.set(Mode::Pass);
+    };
+    let all = Selector::all();
+    let (cancelled, ()) = tokio::join!(operator.cancel(&all, Duration::ZERO, "test"), recover);
+    assert_eq!(cancelled.unwrap().len(), 3);
+    for (session, _) in &mut runs {
+        session.run(WRITE).await.unwrap_err();
+    }
 }
