@@ -153,11 +153,14 @@ impl Transactions for Pg {
         // The savepoint keeps the job's writes if the job has deallocated the statements.
         let values = values!(mark: mark, xid: link.session.xid, role: link.session.role);
         let list = List::text("SAVEPOINT fence_proof").then(citus::bulk::mark(link.tables));
+        // In a subtransaction at SERIALIZABLE, deleted rows keep their predicate locks. Three of
+        // those become a lock on the page, which has the steps of other leases.
+        let outermost = if link.session.is_pooled() { "fence_begun" } else { "fence_proof" };
         let writes = lease.writes(id, mark);
         let list = match writes.items.is_empty() {
             true => list.and(&[PROVE], &values),
             false => (list.and(&[PROVE_BEFORE_WRITES], &values))
-                .and_text("RELEASE fence_proof")
+                .and_text(format!("RELEASE {outermost}"))
                 .then(writes)
                 .and(&[AFTER_WRITES], &values),
         };

@@ -8,6 +8,8 @@ mod gap_locks;
 mod limits;
 #[cfg(feature = "servers")]
 mod lost_completions;
+#[cfg(feature = "servers")]
+mod predicate_locks;
 
 use fence_runtime::{Fence, Isolation, Work, testing::make_due};
 use fence_tests::{conformance, jobs::job, parked::HOUR};
