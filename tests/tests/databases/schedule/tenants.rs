@@ -103,7 +103,9 @@ async fn it_acquires_only_what_it_can_start<D: TestDb>(db: D) {
         let body = async move { Ok(permits.acquire().await.map(|permit| permit.forget())?) };
         job(format!("tenant:{n}"), |_| Box::pin(body)).work(yearly())
     };
-    let jobs = scheduler(&fence).concurrency(3).each(async || anyhow::Ok(0..300), waits);
+    // With `POLL`, a waiting job's status is stored after 0.6 s. That outdates its plan, which is
+    // kept for 1 s, and the acquire of an outdated plan takes the lease for a moment.
+    let jobs = fence.scheduler().concurrency(3).each(async || anyhow::Ok(0..300), waits);
     let acquired = "SELECT count(*) FROM fenced_job_leases WHERE holder = 'a'";
     tokio::join!(jobs.run(), async {
         // Busy slots delay no registration. Each hundred has its own timeout, for a busy server.
