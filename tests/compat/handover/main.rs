@@ -19,7 +19,7 @@ mod world;
 
 use std::{env, time::Instant};
 
-use world::{RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, TREE, World};
+use world::{RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, TREE, World};
 
 fn main() {
     let [programs, url, database] =
@@ -44,6 +44,7 @@ fn main() {
         ("0.6.0", RELEASE_0_6),
         ("0.7.0", RELEASE_0_7),
         ("0.8.0", RELEASE_0_8),
+        ("0.9.0", RELEASE_0_9),
     ];
     for (release, format) in releases {
         run(format!("rolling deploy, {release} first"), &|world| {

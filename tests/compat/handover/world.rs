@@ -24,8 +24,10 @@ pub const RELEASE_0_6: u8 = 10;
 pub const RELEASE_0_7: u8 = 11;
 /// The `service` of release 0.8.0, which also has format 9.
 pub const RELEASE_0_8: u8 = 12;
+/// The `service` of release 0.9.0, which also has format 9.
+pub const RELEASE_0_9: u8 = 13;
 /// The `service` that is built against the working tree.
-pub const TREE: u8 = 13;
+pub const TREE: u8 = 14;
 
 pub const MINUTE: i64 = 60;
 pub const HOUR: i64 = 60 * MINUTE;
