@@ -93,7 +93,7 @@ impl<DB: Backend> Admin<DB> {
     /// With their details.
     pub(super) async fn snapshots(&self, targets: Vec<Target>) -> Result<Vec<Snapshot>, Error> {
         let failed = "the job's state could not be read";
-        let read = self.ask(failed, targets, |link, targets| {
+        let read = self.run_query(failed, targets, |link, targets| {
             Box::pin(async move {
                 let has_schedule = targets.iter().any(|it| it.key.is_none());
                 let with_delays = has_schedule && delays::exist(link).await?;
@@ -123,7 +123,7 @@ impl<DB: Backend> Admin<DB> {
         }
         let failed = "the job's due work could not be stored";
         let saved =
-            self.ask(failed, (unsaved, self.actor.clone(), self.retention()), |link, it| {
+            self.run_query(failed, (unsaved, self.actor.clone(), self.retention()), |link, it| {
                 Box::pin(schedules::save(link, &it.0, &it.1, it.2))
             });
         saved
@@ -174,7 +174,7 @@ impl<DB: Backend> Admin<DB> {
 
     pub(super) async fn check_recording(&self, clock: &Clock) -> Result<(), Error> {
         if clock.has_history {
-            let checked = self.ask("nothing was changed", (), |link, ()| {
+            let checked = self.run_query("nothing was changed", (), |link, ()| {
                 let history = optional::HISTORY.only("SELECT, INSERT");
                 Box::pin(history.check::<DB::Protocol>(link.conn, link.tables))
             });

@@ -1,11 +1,12 @@
 //! The history for the dashboard. No index serves a filter for a job or an outcome, and a page must
-//! not time out on millions of entries. So it examines a limited number, and says where it stopped.
+//! not time out on millions of entries. So it examines a limited number, and reports where it
+//! stopped.
 
 use std::time::SystemTime;
 
 use super::{
     Admin, HistoryPage, HistoryQuery, Selector,
-    history::{Found, cursor},
+    history::{HistorySearch, cursor},
     values::at,
 };
 use crate::{
@@ -86,7 +87,7 @@ impl<DB: Backend> Admin<DB> {
         filter: &Filter,
         now: i64,
         limit: usize,
-    ) -> Result<Found, Error> {
+    ) -> Result<HistorySearch, Error> {
         let mut rows = Vec::new();
         let mut stopped_at = None;
         for lease in leases {
@@ -97,6 +98,6 @@ impl<DB: Backend> Admin<DB> {
         }
         rows.retain(|row| stopped_at.is_none_or(|time| row.position.started_at >= time));
         rows.order_by(|a, b| b.position.cmp(&a.position));
-        Ok(Found { rows, stopped_at })
+        Ok(HistorySearch { rows, stopped_at })
     }
 }

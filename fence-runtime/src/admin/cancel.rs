@@ -269,7 +269,7 @@ impl<DB: Backend> Admin<DB> {
         let has_once = rows.iter().any(|row| row.kind == WorkKind::Once);
         let mut found = Holder::Idle;
         for _ in 0..TRIES {
-            let read = self.ask(NOT_CONFIRMED, lease.clone(), |link, lease| {
+            let read = self.run_query(NOT_CONFIRMED, lease.clone(), |link, lease| {
                 Box::pin(leases::holder(link, lease))
             });
             let Some((holder, key)) = read.await.map_err(|error| error.of_lease(lease))? else {

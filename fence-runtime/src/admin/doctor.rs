@@ -12,7 +12,7 @@ use crate::{
         handover,
         optional::{DELAYS, FOR_ATTEMPTS, GENERATIONS, HISTORY, LIVE_NAMES, STEPS, WORK},
     },
-    connection::{budget::Size, connector::close, pool::LEASE_CONNECTIONS, timeout::answered},
+    connection::{budget::Size, connector::close, pool::LEASE_CONNECTIONS, timeout::with_timeout},
     error::Error,
     fence::{builder::FenceBuilder, startup::Startup},
     text::excerpt,
@@ -79,9 +79,9 @@ async fn diagnose<DB: Backend>(builder: FenceBuilder<DB>) -> Result<Diagnosis, E
     }
     found.lease_table = tables.as_ref().map(Tables::leases);
     let risks = async {
-        let Startup { mut conn, limit, .. } = Startup::connect(&builder).await?;
+        let Startup { mut conn, timeout, .. } = Startup::connect(&builder).await?;
         let jobs = builder.job_connections;
-        answered(limit, risks::<DB>(&mut conn, tables.as_ref(), jobs, &mut found)).await??;
+        with_timeout(timeout, risks::<DB>(&mut conn, tables.as_ref(), jobs, &mut found)).await??;
         close(conn).await;
         Ok::<_, Error>(())
     };

@@ -44,7 +44,7 @@ impl<DB: Backend> Fence<DB> {
     }
 
     async fn select(&self, lease: Option<LeaseName>) -> Result<Vec<LeaseRow>, Error> {
-        let rows = self.shared.ask("the leases could not be read", lease, |link, lease| {
+        let rows = self.shared.run_query("the leases could not be read", lease, |link, lease| {
             Box::pin(leases::select(link, lease.as_ref()))
         });
         rows.await

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The longest delay between two batches on SQLite. Its busy handler polls at this interval.
-const LONGEST_GAP: Duration = Duration::from_millis(100);
+const LONGEST_BATCH_DELAY: Duration = Duration::from_millis(100);
 
 impl<DB: Backend> Admin<DB> {
     /// As [`create_with_floor`](Self::create_with_floor) for each lease that is not already
@@ -73,14 +73,14 @@ impl<DB: Backend> Admin<DB> {
     ) -> Result<HashSet<String>, Error> {
         let started = Instant::now();
         let failed = "the raise of a batch of tokens was not confirmed";
-        let about = (batch, floor, has_history);
-        let settled = self.ask(failed, about, |link, (batch, floor, has_history)| {
+        let args = (batch, floor, has_history);
+        let settled = self.run_query(failed, args, |link, (batch, floor, has_history)| {
             Box::pin(floors::raise_released(link, batch, *floor, *has_history))
         });
         let settled = settled.await?;
         if DB::Protocol::ONE_WRITER {
             // Other processes poll for SQLite's write lock, so their renewals need a gap.
-            sleep(started.elapsed().min(LONGEST_GAP)).await;
+            sleep(started.elapsed().min(LONGEST_BATCH_DELAY)).await;
         }
         Ok(settled)
     }

@@ -20,9 +20,9 @@ impl<DB: Backend> Fence<DB> {
     /// [`ErrorKind::Database`].
     pub async fn generation(&self, lease: &LeaseName) -> Result<Option<i64>, Error> {
         let failed = "the generation could not be read";
-        let found = self
-            .shared
-            .ask(failed, lease.clone(), |link, lease| Box::pin(generations::read(link, lease)));
+        let found = self.shared.run_query(failed, lease.clone(), |link, lease| {
+            Box::pin(generations::read(link, lease))
+        });
         let found = found.await.map_err(|error| explain(&self.shared, error).of_lease(lease))?;
         Ok(found.map(|found| found.generation))
     }

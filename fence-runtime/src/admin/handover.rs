@@ -23,7 +23,7 @@ impl<DB: Backend> Admin<DB> {
     }
 
     pub(super) async fn import_progress(&self) -> Result<Progress, Error> {
-        self.ask("the import could not be checked", (), |link, ()| {
+        self.run_query("the import could not be checked", (), |link, ()| {
             Box::pin(handover::progress(link))
         })
         .await?

@@ -200,7 +200,7 @@ impl<DB: Backend> Admin<DB> {
         now: i64,
         limit: usize,
         mut depth: usize,
-    ) -> Result<Found, Error> {
+    ) -> Result<HistorySearch, Error> {
         let (mut rows, mut size) = (Vec::new(), FIRST_SLICE);
         loop {
             let start = match filter.is_indexed() {
@@ -213,14 +213,14 @@ impl<DB: Backend> Admin<DB> {
             let stopped_at = start.filter(|_| rows.len() < limit);
             depth = depth.saturating_sub(size);
             if stopped_at.is_none() || depth == 0 {
-                return Ok(Found { rows, stopped_at });
+                return Ok(HistorySearch { rows, stopped_at });
             }
             (filter.until, size) = (start, (size * 4).min(LARGEST_SLICE));
         }
     }
 }
 
-pub(super) struct Found {
+pub(super) struct HistorySearch {
     pub(super) rows: Vec<HistoryRow>,
     /// The search has reached its depth, and has not examined the entries before this time.
     pub(super) stopped_at: Option<i64>,

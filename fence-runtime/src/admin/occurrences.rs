@@ -8,7 +8,7 @@ use crate::{
         period::Times,
         schedule::{Occurrence, Schedule},
     },
-    plan::lookup::{Found, Ledger},
+    plan::lookup::{Ledger, OccurrenceState},
     text::quoted,
 };
 
@@ -35,7 +35,7 @@ pub(super) fn resolve(
     recorded: &[(String, Times)],
     text: &str,
     now: i64,
-) -> Result<(String, Found), String> {
+) -> Result<(String, OccurrenceState), String> {
     let scheduled = ledger.schedules().flat_map(|(it, first)| candidates(&it, first, text, now));
     let known = recorded.iter().map(|it| &it.0).chain(ledger.keys());
     let keys = scheduled.chain(known.cloned());
@@ -47,11 +47,13 @@ pub(super) fn resolve(
         let times = times.or_else(|| ledger.assumed(key, false).filter(|_| may_assume));
         (key.clone(), ledger.find(key, times))
     });
-    let mut matches: Vec<_> = found.filter(|it| it.1 != Found::NeverDue).collect();
+    let mut matches: Vec<_> = found.filter(|it| it.1 != OccurrenceState::NeverDue).collect();
     if matches.iter().any(|it| it.0 == text) {
         matches.retain(|it| it.0 == text);
     }
-    let has_period = |it: &(String, Found)| matches!(it.1, Found::Assigned(_) | Found::Waiting(_));
+    let has_period = |it: &(String, OccurrenceState)| {
+        matches!(it.1, OccurrenceState::Assigned(_) | OccurrenceState::Waiting(_))
+    };
     match matches.iter().any(has_period) {
         true => matches.retain(has_period),
         false => matches.truncate(1),
@@ -71,7 +73,8 @@ pub(super) fn resolve(
             false => format!("{quoted} is not an occurrence of `{schedule_text}`"),
         };
         let nearby = ledger.schedules().flat_map(|(it, _)| nearby(&it, text, now));
-        let is_due = |key: &String| ledger.find(key, ledger.assumed(key, true)) != Found::NeverDue;
+        let is_due =
+            |key: &String| ledger.find(key, ledger.assumed(key, true)) != OccurrenceState::NeverDue;
         let mut keys: Vec<String> = nearby.map(|it| it.key).filter(is_due).collect();
         keys.truncate(SUGGESTIONS);
         match list(keys.iter().map(String::as_str)) {

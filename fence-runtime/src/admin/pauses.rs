@@ -112,9 +112,9 @@ impl<DB: Backend> Admin<DB> {
     }
 
     async fn set_pause(&self, lease: &LeaseName, reason: Option<String>) -> Result<bool, Error> {
-        let about = (lease.clone(), reason);
-        let set = self.ask("the pause was not confirmed", about, |link, about| {
-            Box::pin(leases::pause(link, &about.0, about.1.as_deref()))
+        let args = (lease.clone(), reason);
+        let set = self.run_query("the pause was not confirmed", args, |link, args| {
+            Box::pin(leases::pause(link, &args.0, args.1.as_deref()))
         });
         set.await.map_err(|error| error.of_lease(lease))
     }

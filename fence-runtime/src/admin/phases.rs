@@ -23,7 +23,7 @@ impl<DB: Backend> Admin<DB> {
         for (row, by_sql) in self.read(phases::of_all_rows(&self.tables, &clock)).await? {
             let target = Target::new(&row.lease_name.parse()?, "", Some(&row.work_key));
             let snapshot = self.snapshot(target).await?;
-            let held_back = self.ask("a row could not be read", row.clone(), |link, row| {
+            let held_back = self.run_query("a row could not be read", row.clone(), |link, row| {
                 Box::pin(phases::is_held_back(link, row))
             });
             let in_sql = (by_sql, held_back.await?);

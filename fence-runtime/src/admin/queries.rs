@@ -14,7 +14,7 @@ use crate::{
     limits::LONGEST_NOTE,
     model::lease::LeaseName,
     state::{
-        lease_query::{Kind, Question, Reply, ask, ask_as},
+        lease_query::{Kind, QueryFn, QueryFuture, run_query, run_query_as},
         shared,
     },
     text::{excerpt, quoted},
@@ -33,13 +33,13 @@ pub(super) enum Reader {
 }
 
 impl<DB: Backend> Admin<DB> {
-    pub(super) fn ask<About: Send + Sync + 'static, T: Send + 'static>(
+    pub(super) fn run_query<Args: Send + Sync + 'static, T: Send + 'static>(
         &self,
         failed: &'static str,
-        about: About,
-        question: Question<DB, About, T>,
-    ) -> Reply<'_, T> {
-        ask(&self.connections, &self.tables, failed, about, question)
+        args: Args,
+        query_fn: QueryFn<DB, Args, T>,
+    ) -> QueryFuture<'_, T> {
+        run_query(&self.connections, &self.tables, failed, args, query_fn)
     }
 
     pub(super) async fn read<T>(&self, select: Select<DB::Protocol, T>) -> Result<Vec<T>, Error> {
@@ -60,15 +60,15 @@ impl<DB: Backend> Admin<DB> {
             Reader::Report => Some(self.permit().await?),
             Reader::BulkAction => None,
         };
-        let about = (select, self.connections.connector.response_timeout, permit);
-        let rows = ask_as(
+        let args = (select, self.connections.connector.response_timeout, permit);
+        let rows = run_query_as(
             Kind::Report,
             &self.connections,
             &self.tables,
             NOT_READ,
-            about,
-            |link, about| {
-                let (select, timeout, _permit) = about;
+            args,
+            |link, args| {
+                let (select, timeout, _permit) = args;
                 Box::pin(DB::Protocol::report(link, select, *timeout))
             },
         );
@@ -83,8 +83,9 @@ impl<DB: Backend> Admin<DB> {
         if leases.is_empty() {
             return Ok(Vec::new());
         }
-        let about = (leases, self.permit().await?);
-        self.ask(NOT_READ, about, |link, (leases, _)| Box::pin(blockers::find(link, leases))).await
+        let args = (leases, self.permit().await?);
+        self.run_query(NOT_READ, args, |link, (leases, _)| Box::pin(blockers::find(link, leases)))
+            .await
     }
 
     /// It travels with the query, which continues when its caller is cancelled.
@@ -107,7 +108,7 @@ impl<DB: Backend> Admin<DB> {
         failed: &'static str,
         write: Write<DB::Protocol, T>,
     ) -> Result<Vec<T>, Error> {
-        let rows = self.ask(failed, write.sql, |link, sql| Box::pin(link.write(sql.clone())));
+        let rows = self.run_query(failed, write.sql, |link, sql| Box::pin(link.write(sql.clone())));
         let privileges = "SELECT, INSERT, UPDATE, DELETE";
         let rows =
             rows.await.map_err(|error| explain::<DB>(error, failed, privileges))?.into_rows();
@@ -118,7 +119,7 @@ impl<DB: Backend> Admin<DB> {
     /// because a migration can add tables at any time.
     pub(super) async fn clock(&self) -> Result<Clock, Error> {
         let found =
-            self.ask(NOT_READ, self.permit().await?, |link, _| Box::pin(admin::probe(link)));
+            self.run_query(NOT_READ, self.permit().await?, |link, _| Box::pin(admin::probe(link)));
         let (now, presence, handover) =
             found.await.map_err(|error| explain::<DB>(error, NOT_READ, "USAGE"))?;
         let has_history = match presence {
@@ -134,7 +135,7 @@ impl<DB: Backend> Admin<DB> {
         if has_schedules {
             let permit = self.permit().await?;
             has_delays =
-                self.ask(NOT_READ, permit, |link, _| Box::pin(delays::exist(link))).await?;
+                self.run_query(NOT_READ, permit, |link, _| Box::pin(delays::exist(link))).await?;
         }
         Ok(Clock {
             now,
@@ -155,8 +156,9 @@ impl<DB: Backend> Admin<DB> {
         let mut clock = self.clock_without_steps().await?;
         if clock.has_schedules {
             let permit = self.permit().await?;
-            clock.can_read_steps =
-                self.ask(NOT_READ, permit, |link, _| Box::pin(steps::are_readable(link))).await?;
+            clock.can_read_steps = self
+                .run_query(NOT_READ, permit, |link, _| Box::pin(steps::are_readable(link)))
+                .await?;
         }
         Ok(clock)
     }
@@ -171,9 +173,10 @@ impl<DB: Backend> Admin<DB> {
             ));
         }
         if clock.has_schedules {
-            let about = (clock.clone(), self.permit().await?);
-            let found = self
-                .ask(NOT_READ, about, |link, (clock, _)| Box::pin(conflicts::exist(link, clock)));
+            let args = (clock.clone(), self.permit().await?);
+            let found = self.run_query(NOT_READ, args, |link, (clock, _)| {
+                Box::pin(conflicts::exist(link, clock))
+            });
             clock.has_conflicts = found.await?;
         }
         Ok(clock)

@@ -48,7 +48,7 @@ impl Job {
     }
 }
 
-/// What an operator asks for.
+/// What an operator requests.
 #[derive(Clone, Copy)]
 pub(super) struct Wish<'a> {
     pub(super) lease: &'a LeaseName,

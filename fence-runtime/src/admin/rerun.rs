@@ -17,7 +17,7 @@ use crate::{
     model::{delay, lease::LeaseName},
     plan::{
         conflict::conflict_key,
-        lookup::{Found, Ledger},
+        lookup::{Ledger, OccurrenceState},
         phase::Phase,
         rows::{WorkKind, WorkRow},
         snapshot::Target,
@@ -209,19 +209,20 @@ impl<DB: Backend> Admin<DB> {
                 .map_err(|why| rejected(lease, why))?;
         // A release without these tables may have run it.
         let is_done = self.is_done(lease, &key).await?;
-        if is_done && found == Found::BeforeRegistration {
+        if is_done && found == OccurrenceState::BeforeRegistration {
             found = ledger.find(&key, ledger.assumed(&key, true));
         }
-        if let Found::Waiting(times) | Found::Assigned(times) = found {
+        if let OccurrenceState::Waiting(times) | OccurrenceState::Assigned(times) = found {
             let stored = rows.iter().find_map(|row| row.with_key(&key));
-            let is_open = stored.as_ref().map_or(found == Found::Waiting(times), WorkRow::is_open);
+            let is_open =
+                stored.as_ref().map_or(found == OccurrenceState::Waiting(times), WorkRow::is_open);
             let row = stored.unwrap_or_else(|| ledger.row(&key, times));
             if let Some(time) = job.snapshot.waits_until(&row) {
                 return Err(rejected(lease, format!("{key} {}", delay::refusal(time, is_open))));
             }
         }
         let why = match found {
-            Found::Waiting(_) if !is_done => {
+            OccurrenceState::Waiting(_) if !is_done => {
                 let retry = command::action("retry", &[lease.as_str()], Some(("key", &key)));
                 let why = format!(
                     "{key} is still waiting for its first run: check that the lease is not paused \
@@ -229,14 +230,14 @@ impl<DB: Backend> Admin<DB> {
                 );
                 return Err(rejected(lease, why));
             }
-            Found::Waiting(times) | Found::Assigned(times) => {
+            OccurrenceState::Waiting(times) | OccurrenceState::Assigned(times) => {
                 let new = ledger.row(&key, times);
                 return Ok((job, new, rows.into_iter().find(|row| row.with_key(&key).is_some())));
             }
-            Found::Replaced => {
+            OccurrenceState::Replaced => {
                 "has no period, because the schedule changed: rerun the one before or after it"
             }
-            Found::BeforeRegistration | Found::NeverDue => {
+            OccurrenceState::BeforeRegistration | OccurrenceState::NeverDue => {
                 "is from before the job was scheduled: check the date"
             }
         };

@@ -16,12 +16,12 @@ use crate::{
     },
     error::{Error, ErrorKind},
     fenced_pool::drain::{Drain, Drained, Rounds},
-    limits::{LEAST_RAISE_LIMIT, RAISE_LIMIT, jittered},
+    limits::{LEAST_RAISE_TIMEOUT, RAISE_TIMEOUT, jittered},
     model::lease::LeaseName,
     state::shared::is_contention,
 };
 
-const RAISE_PAUSE: Duration = Duration::from_millis(20);
+const RAISE_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Even with a `wait` of zero, the server gets this long to end the sessions of a fenced pool.
 const LEAST_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -143,8 +143,9 @@ impl<DB: Backend> Admin<DB> {
         const FAILED: &str = "the lease could not be created";
         let started = Instant::now();
         loop {
-            let created =
-                self.ask(FAILED, lease.clone(), |link, name| Box::pin(leases::create(link, name)));
+            let created = self.run_query(FAILED, lease.clone(), |link, name| {
+                Box::pin(leases::create(link, name))
+            });
             let Err(gap_lock) = created.await.map_err(|error| error.of_lease(lease))? else {
                 return Ok(());
             };
@@ -165,9 +166,9 @@ impl<DB: Backend> Admin<DB> {
         wait: Duration,
     ) -> Result<Option<i64>, Error> {
         loop {
-            let about = (lease.clone(), only_owner.map(str::to_owned));
-            let expired = self.ask("the revocation was not confirmed", about, |link, about| {
-                Box::pin(leases::expire(link, &about.0, about.1.as_deref()))
+            let args = (lease.clone(), only_owner.map(str::to_owned));
+            let expired = self.run_query("the revocation was not confirmed", args, |link, args| {
+                Box::pin(leases::expire(link, &args.0, args.1.as_deref()))
             });
             match expired.await {
                 // Only where an open fenced transaction keeps all others from writing.
@@ -191,7 +192,10 @@ impl<DB: Backend> Admin<DB> {
             return Ok(());
         }
         let failed = "the lease has expired, but its run's attempt could not be closed";
-        match self.ask(failed, lease, |link, it| Box::pin(interrupt_if_paused(link, it))).await {
+        match self
+            .run_query(failed, lease, |link, it| Box::pin(interrupt_if_paused(link, it)))
+            .await
+        {
             Err(error) if error.as_sqlx().is_some_and(is_unusable::<DB::Protocol>) => Ok(()),
             spared => spared,
         }
@@ -209,12 +213,12 @@ impl<DB: Backend> Admin<DB> {
     ) -> Result<Option<LeaseRow>, Error> {
         loop {
             let left = wait.saturating_sub(started.elapsed());
-            let limit = left.clamp(LEAST_RAISE_LIMIT, RAISE_LIMIT);
-            let raised = self.ask(
+            let timeout = left.clamp(LEAST_RAISE_TIMEOUT, RAISE_TIMEOUT);
+            let raised = self.run_query(
                 "the lease has expired, but its token could not be raised",
-                (lease.clone(), token, floor, limit),
-                |link, (name, token, floor, limit)| {
-                    Box::pin(leases::raise(link, name, *token, *floor, *limit))
+                (lease.clone(), token, floor, timeout),
+                |link, (name, token, floor, timeout)| {
+                    Box::pin(leases::raise(link, name, *token, *floor, *timeout))
                 },
             );
             if let Some(row) = raised.await.map_err(|error| error.of_lease(lease))? {
@@ -236,7 +240,7 @@ impl<DB: Backend> Admin<DB> {
 
 async fn wait_for_transaction(lease: &LeaseName) {
     trace!(target: TARGET, %lease, "waiting for an open transaction");
-    sleep(jittered(RAISE_PAUSE)).await;
+    sleep(jittered(RAISE_RETRY_DELAY)).await;
 }
 
 pub(super) fn check_floor(lease: &LeaseName, floor: i64) -> Result<(), Error> {

@@ -96,7 +96,7 @@ impl<DB: Backend> Admin<DB> {
 
     async fn drop_new_tables(&self) -> Result<(), Error> {
         let failed = "the rollback was not confirmed; it is safe to repeat";
-        let done = self.ask(failed, (), |link, ()| Box::pin(rollback::roll_back(link)));
+        let done = self.run_query(failed, (), |link, ()| Box::pin(rollback::roll_back(link)));
         done.await.map_err(|error| explain::<DB>(error, failed, "ALTER, DROP"))?;
         info!(target: import::TARGET, "rolled back to format 6");
         Ok(())
@@ -104,11 +104,11 @@ impl<DB: Backend> Admin<DB> {
 
     async fn losses(&self) -> Result<Vec<Loss>, Error> {
         let failed = "the tables could not be checked";
-        if !self.ask(failed, (), |link, ()| Box::pin(handover::is_migrated(link))).await? {
+        if !self.run_query(failed, (), |link, ()| Box::pin(handover::is_migrated(link))).await? {
             return Err(refusal("migration 8 is not applied"));
         }
         // An interrupted rollback may have dropped the new tables already.
-        if !self.ask(failed, (), |link, ()| Box::pin(rollback::has_import(link))).await? {
+        if !self.run_query(failed, (), |link, ()| Box::pin(rollback::has_import(link))).await? {
             return Ok(Vec::new());
         }
         // Nothing uses the new tables before the import has finished.
@@ -122,7 +122,7 @@ impl<DB: Backend> Admin<DB> {
             ));
         }
         let changed = |statement| {
-            self.ask(failed, (statement, since), |link, (statement, since)| {
+            self.run_query(failed, (statement, since), |link, (statement, since)| {
                 Box::pin(rollback::changed(link, *statement, *since))
             })
         };

@@ -13,7 +13,7 @@ use crate::{
     model::lease::LeaseName,
     plan::{
         amend::Amendment,
-        lookup::{Found, Ledger},
+        lookup::{Ledger, OccurrenceState},
         phase::Phase,
         request::{NO_EXTRA_RUN, request_key},
         rows::{WorkKind, WorkRow},
@@ -89,7 +89,7 @@ fn latest_occurrence(Job { row: job, snapshot }: &Job) -> Option<WorkRow> {
         return None;
     }
     let ledger = Ledger::new(snapshot, job, &[]);
-    let Found::Assigned(times) = ledger.find(key, None) else { return None };
+    let OccurrenceState::Assigned(times) = ledger.find(key, None) else { return None };
     Some(ledger.row(key, times))
 }
 

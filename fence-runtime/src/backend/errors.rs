@@ -2,8 +2,7 @@
 
 /// Tells the errors of a database apart.
 pub trait Errors {
-    /// Others want the same row, lock or file at this moment: the question can be asked again, on a
-    /// fresh connection.
+    /// Another session has locked the row or file. The query can be retried on a new connection.
     fn is_contention(error: &sqlx::Error) -> bool;
     /// A statement did not get its lock within the time that fence gave it.
     fn is_lock_timeout(error: &sqlx::Error) -> bool {
@@ -11,8 +10,8 @@ pub trait Errors {
     }
     /// A table does not exist.
     fn is_missing_table(error: &sqlx::Error) -> bool;
-    /// The server has ended the connection, or is shutting down, and says so in an error of its
-    /// own.
+    /// The server has ended the connection, or is shutting down, and reports that in an error of
+    /// its own.
     fn is_disconnect(_error: &sqlx::Error) -> bool {
         false
     }

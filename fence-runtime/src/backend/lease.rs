@@ -17,7 +17,7 @@ use crate::{
         pauses::Pauses,
         run_end::outcome::SUCCEEDED,
         unused_steps::UnusedSteps,
-        work::PieceOfWork,
+        work::UnitOfWork,
     },
     plan::attempt::Attempt,
 };
@@ -29,7 +29,7 @@ pub struct Identity {
     pub(crate) owner: OwnerToken,
     pub(crate) token: FenceToken,
     /// The run's unit of work, if it has one.
-    pub(crate) work: Option<PieceOfWork>,
+    pub(crate) work: Option<UnitOfWork>,
     pub(crate) attempt: Option<Arc<Attempt>>,
     pub(crate) late: Arc<Late>,
 }
@@ -49,11 +49,11 @@ pub(crate) struct Late {
 }
 
 impl Late {
-    /// Notes that the receipt of the transaction `mark` is no longer needed. Returns how many such
+    /// Notes that the receipt of the transaction `tx_id` is no longer needed. Returns how many such
     /// receipts wait for their deletion.
-    pub(crate) fn spend_receipt(&self, mark: &str) -> usize {
+    pub(crate) fn spend_receipt(&self, tx_id: &str) -> usize {
         let mut spent = self.spent_receipts.lock().unwrap_or_else(PoisonError::into_inner);
-        spent.push(mark.to_owned());
+        spent.push(tx_id.to_owned());
         spent.len()
     }
 
@@ -163,7 +163,7 @@ impl LeaseRow {
 
 /// The response to an acquire.
 #[derive(Debug, Default)]
-pub(crate) struct Asked {
+pub(crate) struct AcquireResponse {
     /// The row after the acquire. Its owner token shows whether the acquire succeeded.
     pub(crate) row: LeaseRow,
     /// The work key that the acquire checked, if the job has one.

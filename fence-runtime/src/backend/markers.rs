@@ -103,7 +103,7 @@ pub(crate) struct Round {
 }
 
 /// The result of a [`Round`].
-pub(crate) enum Found {
+pub(crate) enum RoundResult {
     /// The lease has another owner, whose sessions must be left alone. This is its row.
     OtherOwner(Option<LeaseRow>),
     /// The sessions that held a marker when the round began.
@@ -126,14 +126,14 @@ pub(crate) struct Session {
 pub(crate) async fn drain_round<P: Markers>(
     link: &mut Link<'_, P>,
     round: &Round,
-) -> sqlx::Result<Found> {
-    let Some(sql) = P::MARKER_SQL else { return Ok(Found::Sessions(Vec::new())) };
+) -> sqlx::Result<RoundResult> {
+    let Some(sql) = P::MARKER_SQL else { return Ok(RoundResult::Sessions(Vec::new())) };
     let marker = P::marker_values(link.tables, &round.lease);
     let values = values!(..marker, lease: round.lease, owner: round.owner);
     let response = link.read_primary(List::of(&[sql.find, READ_LEASE], &values)).await?;
     let row = lease_in(&response)?;
     if row.as_ref().is_none_or(|row| row.owner != round.owner) {
-        return Ok(Found::OtherOwner(row));
+        return Ok(RoundResult::OtherOwner(row));
     }
 
     let mut sessions = Vec::new();
@@ -150,7 +150,7 @@ pub(crate) async fn drain_round<P: Markers>(
         }
         sessions.push(session);
     }
-    Ok(Found::Sessions(sessions))
+    Ok(RoundResult::Sessions(sessions))
 }
 
 fn session_ids(list: Option<String>) -> sqlx::Result<Vec<i64>> {

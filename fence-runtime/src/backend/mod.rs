@@ -58,7 +58,7 @@ pub(crate) use engine::Engine;
 pub(crate) use errors::Errors;
 pub use format::FORMAT;
 pub(crate) use format::Format;
-pub(crate) use lease::{Asked, Claim, Identity, LeaseRow, Renewal, Renewals, Wanted};
+pub(crate) use lease::{AcquireResponse, Claim, Identity, LeaseRow, Renewal, Renewals, Wanted};
 pub(crate) use leases::Leases;
 use markers::Markers;
 pub(crate) use migrations::{Migrations, UnusableRoutine};
@@ -67,7 +67,7 @@ pub(crate) use named::{List, Statement};
 #[cfg(feature = "postgres")]
 pub(crate) use postgres::{guard, on_driver};
 pub(crate) use probe::Probe;
-pub(crate) use receipts::{FORGET_AT_ONCE, Receipts};
+pub(crate) use receipts::{PRUNE_BATCH_SIZE, Receipts};
 pub(crate) use response::{Response, Row};
 pub(crate) use session::{Pooler, Purpose, SessionSettings, Sessions, WrongServer, check_depth};
 pub(crate) use setup::{Problems, Setup};
@@ -82,7 +82,7 @@ pub(crate) use store::{
 pub(crate) use tables::Tables;
 pub(crate) use transaction::{
     End, LeaseAfter, MAYBE_DEADLOCK, NESTED, NO_TRANSACTION, Opening, Transactions, idle_time,
-    is_executing, new_mark,
+    is_executing, new_tx_id,
 };
 pub use transaction::{Isolation, Outcome};
 pub(crate) use values::Values;

@@ -93,7 +93,7 @@ pub trait Probe: Driver {
     fn keeps_session(
         _options: Options<Self::Db>,
         _other: &mut Conn<Self>,
-        _limit: Duration,
+        _timeout: Duration,
     ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
         async { Ok(true) }
     }

@@ -1,4 +1,4 @@
-//! How every database says that a table is not as it must be.
+//! The errors for a table that differs from what fence needs, on any database.
 
 use crate::error::{Error, ErrorKind};
 
@@ -10,7 +10,7 @@ pub(super) const MIGRATE: &str = "run the migrations (call `.migrate()` on the b
 /// A column as it must be.
 pub(super) struct Column {
     pub(super) name: &'static str,
-    /// The types that will do; the first is named in the statement that mends the column.
+    /// The types that will do; the first is named in the statement that fixes the column.
     pub(super) types: &'static [&'static str],
 }
 
@@ -38,14 +38,14 @@ pub(super) fn wrong(what: impl Into<String>) -> Error {
     Error::new(ErrorKind::Schema, what)
 }
 
-pub(super) fn missing_table(table: &str, mend: &str) -> Error {
-    wrong(format!("there is no table {table}: {mend}"))
+pub(super) fn missing_table(table: &str, fix: &str) -> Error {
+    wrong(format!("there is no table {table}: {fix}"))
 }
 
-pub(super) fn missing_column(table: &str, column: &str, mend: &str) -> Error {
-    wrong(format!("table {table} has no column {column}: run `{mend}`"))
+pub(super) fn missing_column(table: &str, column: &str, fix: &str) -> Error {
+    wrong(format!("table {table} has no column {column}: run `{fix}`"))
 }
 
-pub(super) fn wrong_column(table: &str, column: &str, is: &str, wants: &str, mend: &str) -> Error {
-    wrong(format!("column {column} of table {table} is {is} and must be {wants}: run `{mend}`"))
+pub(super) fn wrong_column(table: &str, column: &str, is: &str, wants: &str, fix: &str) -> Error {
+    wrong(format!("column {column} of table {table} is {is} and must be {wants}: run `{fix}`"))
 }

@@ -65,9 +65,9 @@ pub enum LeaseAfter {
 
 impl LeaseAfter {
     /// What fence writes before COMMIT.
-    pub(super) fn writes(&self, id: &Identity, mark: &str) -> List {
+    pub(super) fn writes(&self, id: &Identity, tx_id: &str) -> List {
         match self {
-            Self::Held(_, record) => record.iter().map(|it| it.write(id, mark)).collect(),
+            Self::Held(_, record) => record.iter().map(|it| it.write(id, tx_id)).collect(),
             Self::Released => done::complete(id),
             Self::Completed { logs_success: false } => done::write_record(id),
             Self::Completed { logs_success: true } => {
@@ -107,13 +107,13 @@ pub enum Outcome {
 #[derive(Debug)]
 pub struct End {
     pub(crate) outcome: Outcome,
-    /// Why it did not end as it was asked to; empty if it did.
+    /// Why it did not end as requested; empty if it did.
     pub(crate) why: &'static str,
-    /// What the database said.
+    /// The database's error.
     pub(crate) error: Option<sqlx::Error>,
-    /// No answer came, or none that belongs to the question. A receipt may still tell the outcome
-    /// of a commit; a rollback happens when the connection is closed.
-    pub(crate) is_unanswered: bool,
+    /// No response arrived, or it belonged to another query. A receipt may still show the outcome
+    /// of a commit. A rollback happens when the connection is closed.
+    pub(crate) lacks_response: bool,
     /// The job's SQL had ended the transaction, and may have committed it without fence's record.
     pub(crate) is_early: bool,
     /// The connection is outside of every transaction, and its session is as it was made.
@@ -128,7 +128,7 @@ impl End {
             outcome,
             why,
             error,
-            is_unanswered: false,
+            lacks_response: false,
             is_early: false,
             reusable: false,
             renewed: None,
@@ -151,14 +151,14 @@ impl End {
         Self { is_early: true, ..Self::unknown(why, error) }
     }
 
-    /// A COMMIT whose answer was lost.
-    pub(crate) fn lost_answer(why: &'static str, error: impl Into<Option<sqlx::Error>>) -> Self {
-        Self { is_unanswered: true, ..Self::unknown(why, error) }
+    /// A COMMIT whose response was lost.
+    pub(crate) fn lost_response(why: &'static str, error: impl Into<Option<sqlx::Error>>) -> Self {
+        Self { lacks_response: true, ..Self::unknown(why, error) }
     }
 
     /// A ROLLBACK that was not confirmed: the database rolls back when the connection is closed.
     pub(crate) fn unconfirmed() -> Self {
-        Self { is_unanswered: true, ..Self::rolled_back() }
+        Self { lacks_response: true, ..Self::rolled_back() }
     }
 
     pub(crate) fn reusable(self, reusable: bool) -> Self {
@@ -173,8 +173,8 @@ impl End {
         error: impl Into<Option<sqlx::Error>>,
     ) -> Self {
         match self {
-            // After a lost answer it is not certain whose error that was.
-            Self { is_unanswered: true, .. } => Self::lost_answer(AROUND_COMMIT, error),
+            // After a lost response, the error may belong to another statement.
+            Self { lacks_response: true, .. } => Self::lost_response(AROUND_COMMIT, error),
             Self { outcome: Outcome::Unknown, .. } => Self { error: error.into(), ..self },
             Self { .. } => Self { why, error: error.into(), ..self },
         }
@@ -193,7 +193,7 @@ pub(crate) const NESTED: &str = "a nested transaction or savepoint was still ope
 
 /// The random ID of one transaction. The response to its COMMIT echoes it, and it is the key of its
 /// receipt.
-pub(crate) fn new_mark() -> String {
+pub(crate) fn new_tx_id() -> String {
     format!("fence_{}", uuid::Uuid::new_v4().simple())
 }
 
@@ -201,14 +201,14 @@ pub(crate) fn new_mark() -> String {
 pub trait Transactions: Sql {
     /// After a rollback the database can always tell a transaction that something had committed
     /// from one that a deadlock had rolled back.
-    const TELLS_EARLY_COMMITS: bool;
+    const DETECTS_EARLY_COMMITS: bool;
 
     /// Opens a fenced transaction, and returns its server session. `None`: this run does not hold
     /// the lease.
     fn begin(
         link: &mut Link<'_, Self>,
         id: &Identity,
-        mark: &str,
+        tx_id: &str,
         opening: &Opening,
     ) -> impl Query<Option<Values>>;
     /// Proves that the transaction is the one that `begin` has opened, and commits it. `lease`: a
@@ -216,18 +216,18 @@ pub trait Transactions: Sql {
     fn commit(
         link: &mut Link<'_, Self>,
         id: &Identity,
-        mark: &str,
+        tx_id: &str,
         lease: &LeaseAfter,
     ) -> impl Future<Output = End> + Send;
     /// Rolls back in whatever state the connection is. [`Outcome::Unknown`]: something had ended
     /// the transaction before, and may have committed it.
-    fn roll_back(link: &mut Link<'_, Self>, mark: &str) -> impl Future<Output = End> + Send;
+    fn roll_back(link: &mut Link<'_, Self>, tx_id: &str) -> impl Future<Output = End> + Send;
 
     /// Opens a transaction that the server keeps read-only. Fails on a standby, and on a server
     /// that has not seen this run acquire its lease.
     fn begin_read(link: &mut Link<'_, Self>, id: &Identity) -> impl Query<Values>;
     /// Ends a read. [`Outcome::Unknown`]: it was no longer the transaction that was opened.
-    fn end_read(link: &mut Link<'_, Self>, mark: &str) -> impl Future<Output = End> + Send;
+    fn end_read(link: &mut Link<'_, Self>, tx_id: &str) -> impl Future<Output = End> + Send;
     /// Whether a job's write after the end of its transaction would be committed.
     fn can_write_outside(_session: &Self::Session) -> bool {
         false

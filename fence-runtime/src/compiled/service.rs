@@ -13,7 +13,7 @@ use crate::{
     prune,
     scheduler::{self, Scheduler, event_loop::EventLoop},
     state::{
-        lease_query::{AnyOutput, Request},
+        lease_query::{AnyOutput, LeaseQuery},
         shared::Shared,
     },
     telemetry::reporting::DueRuns,
@@ -37,10 +37,10 @@ compile_once! {
     ) -> Result<(), Error>
         = crate::migrate::run::<DB>;
 
-    fn lease_query(request: Request<'a, DB>) -> Result<AnyOutput, Error>
-        = Request::send;
+    fn lease_query(request: LeaseQuery<'a, DB>) -> Result<AnyOutput, Error>
+        = LeaseQuery::send;
 
-    fn shutdown(fence: &'a Fence<DB>, grace: Duration) -> Vec<Unfinished>
+    fn shutdown(fence: &'a Fence<DB>, grace_period: Duration) -> Vec<Unfinished>
         = Fence::shutdown_inner;
 
     fn follow_service_pool(fence: Weak<Shared<DB>>, closed: sqlx::pool::CloseEvent) -> ()

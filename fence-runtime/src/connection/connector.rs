@@ -17,25 +17,25 @@ use futures_util::{
 use sqlx::{ConnectOptions, Connection, Executor, Pool};
 use tokio::{
     sync::Mutex,
-    time::{Instant, sleep, timeout, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 use tracing::warn;
 
 use super::{
     hooks::Hooked,
     own_task,
-    timeout::{answered, no_answer, unpanicked},
+    timeout::{timeout_error, unpanicked, with_timeout},
 };
 use crate::{
     backend::{
         Backend, Driver, Options, Pooler, Purpose, SessionOf, Sessions, hidden_sqlx, options_of,
     },
     error::Error,
-    limits::{CONNECT_RETRY_DELAY, DISCONNECT_LIMIT, LONGEST_GRACE, jittered},
+    limits::{CONNECT_RETRY_DELAY, DISCONNECT_TIMEOUT, LONGEST_GRACE_PERIOD, jittered},
 };
 
 /// When a slow attempt to connect is joined by a second one that shows the cause.
-const DIAGNOSE_AFTER: Duration = Duration::from_millis(500);
+const DIAGNOSIS_DELAY: Duration = Duration::from_millis(500);
 
 /// Returns the connect options to use now.
 pub(crate) type OptionsSource<DB> = Arc<dyn Fn() -> Options<DB> + Send + Sync>;
@@ -84,7 +84,7 @@ impl<DB: Backend> Connector<DB> {
 
     pub(crate) fn acquire_timeout(&self) -> Duration {
         // Adding `Duration::MAX` to an instant would panic.
-        self.pool.options().get_acquire_timeout().min(LONGEST_GRACE)
+        self.pool.options().get_acquire_timeout().min(LONGEST_GRACE_PERIOD)
     }
 
     pub(crate) fn options(&self, purpose: Purpose) -> Options<DB> {
@@ -130,29 +130,31 @@ impl<DB: Backend> Connector<DB> {
     pub(crate) async fn connect(
         &self,
         purpose: Purpose,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Hooked<DB>, ConnectError> {
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + timeout;
         let options = unpanicked(async { self.options(purpose) }).await?;
         let hooked = Hooked::connect(self.pool.options(), options.clone());
         let hooked = pin!(timeout_at(deadline, unpanicked(hooked.boxed())));
         let is_reachable = AtomicBool::new(false);
-        let rejected = pin!(self.diagnose(&options, limit, &is_reachable));
+        let rejected = pin!(self.diagnose(&options, timeout, &is_reachable));
         let connected = match select(hooked, rejected).await {
             Either::Left((connected, _)) => connected,
             // A full server may have rejected it only because the first one got the last slot.
-            Either::Right((error, hooked)) => match timeout(CONNECT_RETRY_DELAY, hooked).await {
-                Ok(Ok(connected)) => Ok(connected),
-                _ => return Err(error.into()),
-            },
+            Either::Right((error, hooked)) => {
+                match tokio::time::timeout(CONNECT_RETRY_DELAY, hooked).await {
+                    Ok(Ok(connected)) => Ok(connected),
+                    _ => return Err(error.into()),
+                }
+            }
         };
         let mut conn = match connected {
             Ok(Ok(connected)) => connected?,
             Ok(Err(_panicked)) => return Err(ConnectError::Hook),
             Err(_) if is_reachable.load(Relaxed) => return Err(ConnectError::Hook),
-            Err(_) => return Err(no_answer(limit).into()),
+            Err(_) => return Err(timeout_error(timeout).into()),
         };
-        answered(self.response_timeout, self.prepare(&mut conn, purpose)).await??;
+        with_timeout(self.response_timeout, self.prepare(&mut conn, purpose)).await??;
         Ok(conn)
     }
 
@@ -175,12 +177,12 @@ impl<DB: Backend> Connector<DB> {
     async fn diagnose(
         &self,
         options: &Options<DB>,
-        limit: Duration,
+        timeout: Duration,
         is_reachable: &AtomicBool,
     ) -> sqlx::Error {
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + timeout;
         loop {
-            sleep(DIAGNOSE_AFTER.min(limit / 2)).await;
+            sleep(DIAGNOSIS_DELAY.min(timeout / 2)).await;
             let turn = self.diagnosing.clone().lock_owned();
             let options = options.clone();
             let attempt = async move {
@@ -205,9 +207,9 @@ impl<DB: Backend> Connector<DB> {
     pub(crate) async fn connect_plain(
         &self,
         purpose: Purpose,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<DB::Connection, ConnectError> {
-        let connected = answered(limit, async {
+        let connected = with_timeout(timeout, async {
             let mut conn = self.options(purpose).connect().await?;
             self.prepare(&mut conn, purpose).await.map(|()| conn)
         });
@@ -218,10 +220,10 @@ impl<DB: Backend> Connector<DB> {
     /// without a hook that works only for the pool's user or in the service's tasks.
     pub(crate) async fn connect_for_renewal(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<DB::Connection, ConnectError> {
         if self.renewal_runs_hook.get() != Some(&false) {
-            match self.connect(Purpose::Renewal, limit).await {
+            match self.connect(Purpose::Renewal, timeout).await {
                 Ok(conn) => {
                     self.renewal_runs_hook.get_or_init(|| true);
                     return Ok(conn.detach());
@@ -232,7 +234,7 @@ impl<DB: Backend> Connector<DB> {
                 Err(error) => return Err(error),
             }
         }
-        self.connect_plain(Purpose::Renewal, limit).await
+        self.connect_plain(Purpose::Renewal, timeout).await
     }
 
     /// Retries while the server is starting or full, for the pool's `acquire_timeout`.
@@ -243,11 +245,11 @@ impl<DB: Backend> Connector<DB> {
     where
         F: Future<Output = Result<T, ConnectError>>,
     {
-        let (started, limit) = (Instant::now(), self.acquire_timeout());
+        let (started, timeout) = (Instant::now(), self.acquire_timeout());
         loop {
-            match attempt(limit).await {
+            match attempt(timeout).await {
                 Err(ConnectError::Server(error))
-                    if Self::is_transient(&error) && started.elapsed() < limit =>
+                    if Self::is_transient(&error) && started.elapsed() < timeout =>
                 {
                     sleep(jittered(CONNECT_RETRY_DELAY)).await;
                 }
@@ -271,7 +273,7 @@ impl<DB: Backend> Connector<DB> {
 /// Closes a connection so that the server does not count it as aborted.
 pub(crate) async fn close(conn: impl Connection) {
     // The connection is gone afterwards, whatever the result.
-    let _ = answered(DISCONNECT_LIMIT, conn.close()).await;
+    let _ = with_timeout(DISCONNECT_TIMEOUT, conn.close()).await;
 }
 
 impl From<sqlx::Error> for ConnectError {

@@ -15,10 +15,10 @@ use sqlx::{
 };
 use tokio::task::JoinHandle;
 
-use super::timeout::answered;
+use super::timeout::with_timeout;
 use crate::{
     backend::{Backend, Options, hidden_sqlx},
-    limits::LONGEST_GRACE,
+    limits::LONGEST_GRACE_PERIOD,
 };
 
 const HELD: &str = "a released connection is acquired before it is used";
@@ -42,7 +42,7 @@ impl<DB: Backend> Hooked<DB> {
                 .max_connections(1)
                 .idle_timeout(None)
                 .max_lifetime(None)
-                .acquire_timeout(LONGEST_GRACE)
+                .acquire_timeout(LONGEST_GRACE_PERIOD)
                 .test_before_acquire(false)
                 .connect_lazy_with(options.clone())
         };
@@ -53,9 +53,9 @@ impl<DB: Backend> Hooked<DB> {
     }
 
     /// Runs `after_release` in the background.
-    pub(crate) fn release(&mut self, limit: Duration) {
+    pub(crate) fn release(&mut self, timeout: Duration) {
         if let Some(conn) = self.conn.take() {
-            let returned = answered(limit, hidden_sqlx::return_to_pool(conn));
+            let returned = with_timeout(timeout, hidden_sqlx::return_to_pool(conn));
             self.releasing = Some(tokio::spawn(returned.map(drop).boxed()));
         }
     }

@@ -15,10 +15,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{hooks::Hooked, io_thread::IoThread, timeout::answered};
+use super::{hooks::Hooked, io_thread::IoThread, timeout::with_timeout};
 use crate::{
     backend::{Backend, SessionOf, Sessions},
-    limits::DISCONNECT_LIMIT,
+    limits::DISCONNECT_TIMEOUT,
     model::lease::OwnerToken,
 };
 
@@ -56,7 +56,7 @@ impl<DB: Backend> Live<DB> {
 pub(super) struct Idle<DB: Backend> {
     pub(super) live: Live<DB>,
     pub(super) since: Instant,
-    limit: Duration,
+    timeout: Duration,
     /// The runtime that polls the connection's socket.
     runtime: Id,
 }
@@ -100,13 +100,13 @@ impl<DB: Backend> IdleList<DB> {
     pub(super) fn push(self: &Arc<Self>, live: Live<DB>, pool: &PoolOptions<DB>) {
         // After its lifetime, a connection may lead to a server that the database has left.
         let life_left = pool.get_max_lifetime().map(|it| it.saturating_sub(live.made.elapsed()));
-        let limits =
+        let timeouts =
             [pool.get_idle_timeout(), life_left, DB::Protocol::idle_timeout(&live.session)];
-        let limit = limits.into_iter().flatten().fold(IDLE_TIMEOUT, Duration::min);
+        let timeout = timeouts.into_iter().flatten().fold(IDLE_TIMEOUT, Duration::min);
         let handle = live.runtime();
         let runtime = handle.id();
         let mut state = self.state();
-        state.idle.push(Idle { live, since: Instant::now(), limit, runtime });
+        state.idle.push(Idle { live, since: Instant::now(), timeout, runtime });
         // One for each runtime, because another runtime may no longer be driven.
         if state.reapers.insert(runtime) {
             drop(state);
@@ -139,14 +139,14 @@ impl<DB: Backend> IdleList<DB> {
     }
 
     /// Starts `after_release` on the connections of a run that has ended.
-    pub(super) fn release(&self, run: OwnerToken, limit: Duration) {
+    pub(super) fn release(&self, run: OwnerToken, timeout: Duration) {
         let here = Handle::current().id();
         for idle in &mut self.state().idle {
             if idle.live.run == Some(run) && idle.is_usable_on(here) {
                 let runtime = idle.live.runtime();
                 let _inside = runtime.enter();
                 idle.live.run = None;
-                idle.live.conn.release(limit);
+                idle.live.conn.release(timeout);
             }
         }
     }
@@ -172,7 +172,7 @@ impl<DB: Backend> IdleList<DB> {
 pub(super) async fn close_all<DB: Backend>(connections: Vec<Live<DB>>) {
     let closing = join_all(connections.into_iter().map(Live::close));
     // They are gone afterwards, whatever the result.
-    let _ = answered(DISCONNECT_LIMIT, closing).await;
+    let _ = with_timeout(DISCONNECT_TIMEOUT, closing).await;
 }
 
 /// Closes expired connections until none is idle.
@@ -199,7 +199,7 @@ impl<DB: Backend> Reaper<DB> {
         let further = list.count_open().saturating_sub(list.usual).min(state.idle.len() - 1);
         let is_unused = |idle: &mut Idle<DB>| idle.since.elapsed() >= FURTHER_TIMEOUT;
         let mut expired = Vec::from_iter(state.idle.extract_if(..further, is_unused));
-        expired.extend(state.idle.extract_if(.., |idle| idle.since.elapsed() >= idle.limit));
+        expired.extend(state.idle.extract_if(.., |idle| idle.since.elapsed() >= idle.timeout));
         Some(expired.into_iter().map(|idle| idle.live).collect())
     }
 }

@@ -1,4 +1,4 @@
-//! Answers of the database: awaited to the end, but not for ever, and never a panic.
+//! Awaits the database's responses with a timeout, and turns a driver's panic into an error.
 
 use std::{
     future::Future,
@@ -9,38 +9,41 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use tokio::{runtime::Handle, time::timeout};
+use tokio::runtime::Handle;
 
 use crate::backend::{Backend, Errors};
 
-/// The answer, if it comes in time. After an error the connection must be closed.
-pub(crate) fn answered<'a, T: 'a>(
-    limit: Duration,
-    question: impl Future<Output = T> + Send + 'a,
+/// Returns the query's result, or an error after `timeout`. After an error the connection must be
+/// closed.
+pub(crate) fn with_timeout<'a, T: 'a>(
+    timeout: Duration,
+    query: impl Future<Output = T> + Send + 'a,
 ) -> impl Future<Output = Result<T, sqlx::Error>> + Send + 'a {
-    // Boxed, so that the timeout is compiled once for each type of answer and not for each caller.
-    with_timeout(limit, question.boxed())
+    // Boxed, so that the timeout is compiled once for each result type and not for each caller.
+    boxed_with_timeout(timeout, query.boxed())
 }
 
-async fn with_timeout<T>(limit: Duration, question: BoxFuture<'_, T>) -> Result<T, sqlx::Error> {
-    unpanicked(timeout(limit, question)).await?.map_err(|_| no_answer(limit))
+async fn boxed_with_timeout<T>(
+    timeout: Duration,
+    query: BoxFuture<'_, T>,
+) -> Result<T, sqlx::Error> {
+    unpanicked(tokio::time::timeout(timeout, query)).await?.map_err(|_| timeout_error(timeout))
 }
 
-/// A panic of the driver as an error: sqlx panics in MySQL's when an answer is shorter than it must
-/// be, or belongs to another statement, whose future was dropped while it was prepared.
-pub(crate) async fn unpanicked<T>(question: impl Future<Output = T>) -> Result<T, sqlx::Error> {
+/// Turns a panic of the driver into an error. sqlx's MySQL driver panics if a response is too
+/// short, or belongs to a statement whose future was dropped while it was being prepared.
+pub(crate) async fn unpanicked<T>(query: impl Future<Output = T>) -> Result<T, sqlx::Error> {
     let panicked = |_| sqlx::Error::Protocol("the driver panicked on the database response".into());
-    AssertUnwindSafe(question).catch_unwind().await.map_err(panicked)
+    AssertUnwindSafe(query).catch_unwind().await.map_err(panicked)
 }
 
-/// The error for an answer that did not come in time.
-pub(crate) fn no_answer(limit: Duration) -> sqlx::Error {
-    let message = format!("no response within {limit:?}");
+/// The error for a query that has timed out.
+pub(crate) fn timeout_error(timeout: Duration) -> sqlx::Error {
+    let message = format!("no response within {timeout:?}");
     sqlx::Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, message))
 }
 
-/// The connection has failed, or the server has ended it. This does not include an answer that did
-/// not come in time.
+/// The connection has failed, or the server has ended it. This does not include a timeout.
 pub(crate) fn is_disconnect<DB: Backend>(error: &sqlx::Error) -> bool {
     match error {
         sqlx::Error::Io(io) => io.kind() != std::io::ErrorKind::TimedOut,

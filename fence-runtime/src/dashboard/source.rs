@@ -18,9 +18,9 @@ use crate::{
 };
 
 /// How long a revocation waits for open fenced transactions.
-const REVOKE_WAIT: Duration = Duration::from_secs(5);
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
+type SourceFuture<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
 /// A confirmed action.
 pub(crate) struct Command {
@@ -37,65 +37,71 @@ pub(crate) struct Command {
 }
 
 pub(crate) trait Source: Send + Sync {
-    fn status<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, StatusPage>;
-    fn counts<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, Counts>;
-    fn counted_status<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, (Counts, StatusPage)>;
-    fn lease<'a>(&'a self, lease: &'a LeaseName) -> Reply<'a, Option<LeaseReport>>;
-    fn history<'a>(&'a self, query: &'a HistoryQuery) -> Reply<'a, BoundedHistory>;
-    fn jobs<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage>;
-    fn job_counts<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage>;
-    fn may_know_job<'a>(&'a self, job: &'a str) -> Reply<'a, bool>;
-    fn periods<'a>(&'a self, job: &'a str) -> Reply<'a, RecentPeriods>;
+    fn status<'a>(&'a self, query: &'a StatusQuery) -> SourceFuture<'a, StatusPage>;
+    fn counts<'a>(&'a self, query: &'a StatusQuery) -> SourceFuture<'a, Counts>;
+    fn counted_status<'a>(
+        &'a self,
+        query: &'a StatusQuery,
+    ) -> SourceFuture<'a, (Counts, StatusPage)>;
+    fn lease<'a>(&'a self, lease: &'a LeaseName) -> SourceFuture<'a, Option<LeaseReport>>;
+    fn history<'a>(&'a self, query: &'a HistoryQuery) -> SourceFuture<'a, BoundedHistory>;
+    fn jobs<'a>(&'a self, selector: &'a Selector) -> SourceFuture<'a, JobsPage>;
+    fn job_counts<'a>(&'a self, selector: &'a Selector) -> SourceFuture<'a, JobsPage>;
+    fn may_know_job<'a>(&'a self, job: &'a str) -> SourceFuture<'a, bool>;
+    fn periods<'a>(&'a self, job: &'a str) -> SourceFuture<'a, RecentPeriods>;
     fn unfinished<'a>(
         &'a self,
         selector: &'a Selector,
         known_total: Option<u64>,
-    ) -> Reply<'a, UnfinishedSummary>;
-    fn failing<'a>(&'a self, selector: &'a Selector) -> Reply<'a, u64>;
-    fn open_work<'a>(&'a self, selector: &'a Selector) -> Reply<'a, Vec<OpenWork>>;
+    ) -> SourceFuture<'a, UnfinishedSummary>;
+    fn failing<'a>(&'a self, selector: &'a Selector) -> SourceFuture<'a, u64>;
+    fn open_work<'a>(&'a self, selector: &'a Selector) -> SourceFuture<'a, Vec<OpenWork>>;
     fn occurrence<'a>(
         &'a self,
         lease: &'a LeaseName,
         job: Option<&'a str>,
         key: &'a str,
-    ) -> Reply<'a, PastOccurrence>;
-    fn perform(&self, command: Command) -> Reply<'static, Notice>;
+    ) -> SourceFuture<'a, PastOccurrence>;
+    fn perform(&self, command: Command) -> SourceFuture<'static, Notice>;
 }
 
 impl<DB: Backend> Source for Admin<DB> {
-    fn status<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, StatusPage> {
+    fn status<'a>(&'a self, query: &'a StatusQuery) -> SourceFuture<'a, StatusPage> {
         Box::pin(self.status(query))
     }
 
-    fn counts<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, Counts> {
+    fn counts<'a>(&'a self, query: &'a StatusQuery) -> SourceFuture<'a, Counts> {
         Box::pin(self.counts(query))
     }
 
-    fn counted_status<'a>(&'a self, query: &'a StatusQuery) -> Reply<'a, (Counts, StatusPage)> {
+    fn counted_status<'a>(
+        &'a self,
+        query: &'a StatusQuery,
+    ) -> SourceFuture<'a, (Counts, StatusPage)> {
         Box::pin(self.counted_status(query))
     }
 
-    fn lease<'a>(&'a self, lease: &'a LeaseName) -> Reply<'a, Option<LeaseReport>> {
+    fn lease<'a>(&'a self, lease: &'a LeaseName) -> SourceFuture<'a, Option<LeaseReport>> {
         Box::pin(self.lease(lease))
     }
 
-    fn history<'a>(&'a self, query: &'a HistoryQuery) -> Reply<'a, BoundedHistory> {
+    fn history<'a>(&'a self, query: &'a HistoryQuery) -> SourceFuture<'a, BoundedHistory> {
         Box::pin(self.bounded_history(query))
     }
 
-    fn jobs<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage> {
+    fn jobs<'a>(&'a self, selector: &'a Selector) -> SourceFuture<'a, JobsPage> {
         Box::pin(self.jobs(selector))
     }
 
-    fn job_counts<'a>(&'a self, selector: &'a Selector) -> Reply<'a, JobsPage> {
+    fn job_counts<'a>(&'a self, selector: &'a Selector) -> SourceFuture<'a, JobsPage> {
         Box::pin(self.job_counts(selector))
     }
 
-    fn may_know_job<'a>(&'a self, job: &'a str) -> Reply<'a, bool> {
+    fn may_know_job<'a>(&'a self, job: &'a str) -> SourceFuture<'a, bool> {
         Box::pin(self.may_know_job(job, DEPTH))
     }
 
-    fn periods<'a>(&'a self, job: &'a str) -> Reply<'a, RecentPeriods> {
+    fn periods<'a>(&'a self, job: &'a str) -> SourceFuture<'a, RecentPeriods> {
         Box::pin(self.recent_periods(job))
     }
 
@@ -103,15 +109,15 @@ impl<DB: Backend> Source for Admin<DB> {
         &'a self,
         selector: &'a Selector,
         known_total: Option<u64>,
-    ) -> Reply<'a, UnfinishedSummary> {
+    ) -> SourceFuture<'a, UnfinishedSummary> {
         Box::pin(self.summarize(selector, known_total))
     }
 
-    fn failing<'a>(&'a self, selector: &'a Selector) -> Reply<'a, u64> {
+    fn failing<'a>(&'a self, selector: &'a Selector) -> SourceFuture<'a, u64> {
         Box::pin(self.count_failing(selector))
     }
 
-    fn open_work<'a>(&'a self, selector: &'a Selector) -> Reply<'a, Vec<OpenWork>> {
+    fn open_work<'a>(&'a self, selector: &'a Selector) -> SourceFuture<'a, Vec<OpenWork>> {
         Box::pin(self.open_work(selector))
     }
 
@@ -120,11 +126,11 @@ impl<DB: Backend> Source for Admin<DB> {
         lease: &'a LeaseName,
         job: Option<&'a str>,
         key: &'a str,
-    ) -> Reply<'a, PastOccurrence> {
+    ) -> SourceFuture<'a, PastOccurrence> {
         Box::pin(self.occurrence(lease, job, key))
     }
 
-    fn perform(&self, command: Command) -> Reply<'static, Notice> {
+    fn perform(&self, command: Command) -> SourceFuture<'static, Notice> {
         let admin = command.actor.as_ref().map_or_else(|| self.clone(), |it| self.with_actor(it));
         Box::pin(async move { perform(&admin, &command).await })
     }
@@ -147,7 +153,7 @@ async fn perform<DB: Backend>(admin: &Admin<DB>, command: &Command) -> Result<No
             let count = admin.dismiss_selected(selector, reason, |_| ()).await?;
             Ok(if count < *shown { Notice::PartlyDismissed } else { Notice::Dismissed })
         }
-        (Action::Cancel, ..) => Ok(match admin.cancel(selector, REVOKE_WAIT, reason).await {
+        (Action::Cancel, ..) => Ok(match admin.cancel(selector, REVOKE_TIMEOUT, reason).await {
             Err(error) if error.is_unknown() => Notice::CancelDraining,
             Err(error) => return Err(error),
             Ok(all) if all.iter().any(|it| it.outcome == CancelOutcome::Completed) => {
@@ -183,10 +189,12 @@ async fn perform<DB: Backend>(admin: &Admin<DB>, command: &Command) -> Result<No
             let before = admin.lease(lease).await?;
             Ok(requested(&admin.rerun(lease, job, key, reason).await?, before))
         }
-        (Action::Revoke, Some(lease), _) => match admin.revoke(lease, REVOKE_WAIT, reason).await? {
-            Revocation::Complete { .. } => Ok(Notice::Revoked),
-            Revocation::Draining { .. } => Ok(Notice::Draining),
-        },
+        (Action::Revoke, Some(lease), _) => {
+            match admin.revoke(lease, REVOKE_TIMEOUT, reason).await? {
+                Revocation::Complete { .. } => Ok(Notice::Revoked),
+                Revocation::Draining { .. } => Ok(Notice::Draining),
+            }
+        }
         _ => Err(Error::new(ErrorKind::Config, "this action needs a lease or a job")),
     }
 }

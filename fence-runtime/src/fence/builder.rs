@@ -11,15 +11,15 @@ use crate::{
     compiled,
     connection::{budget::Size, connector::OptionsSource},
     error::{Error, ErrorKind},
-    limits::{ANSWER_LIMIT, DEFAULT_TTL, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT},
+    limits::{DEFAULT_RESPONSE_TIMEOUT, DEFAULT_TTL, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT},
     model::{lease::check_ttl, protect::Protect},
     telemetry::Telemetry,
     text::quoted,
 };
 
 /// The allowed range of a retention.
-const LEAST_KEPT: Duration = Duration::from_secs(60);
-const MOST_KEPT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+const MIN_RETENTION: Duration = Duration::from_secs(60);
+const MAX_RETENTION: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 #[doc = page!("api/FenceBuilder")]
 #[must_use = "call `build().await`"]
@@ -71,7 +71,7 @@ impl<DB: Backend> FenceBuilder<DB> {
             job_connections: Size::growing(DB::Protocol::ONE_WRITER),
             session_pooler: false,
             transaction_pooler: false,
-            response_timeout: ANSWER_LIMIT,
+            response_timeout: DEFAULT_RESPONSE_TIMEOUT,
             protect: Vec::new(),
             unprotect: Vec::new(),
         }
@@ -275,13 +275,13 @@ impl<DB: Backend> FenceBuilder<DB> {
         if self.job_connections.shared == 0 {
             return wrong("`fenced_connections` must be at least 1");
         }
-        if self.done_kept.is_some_and(|time| time < LEAST_KEPT || time > MOST_KEPT) {
+        if self.done_kept.is_some_and(|time| time < MIN_RETENTION || time > MAX_RETENTION) {
             return wrong(
                 "`forget_done_after` must be a minute to a hundred years; without it, work is done \
                  for ever",
             );
         }
-        if self.history.is_some_and(|time| time < LEAST_KEPT || time > MOST_KEPT) {
+        if self.history.is_some_and(|time| time < MIN_RETENTION || time > MAX_RETENTION) {
             return wrong("the retention of `history` must be a minute to a hundred years");
         }
         if !(MIN_RESPONSE_TIMEOUT..=MAX_RESPONSE_TIMEOUT).contains(&self.response_timeout) {

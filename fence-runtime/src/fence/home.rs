@@ -42,7 +42,7 @@ pub(super) async fn find<DB: Backend>(
     {
         return Ok(Home { tables: tables::<DB>(place, prefix)?, owner: None, is_new: false });
     }
-    let plain = connector.retry(|limit| connector.connect_plain(Purpose::Setup, limit)).await;
+    let plain = connector.retry(|timeout| connector.connect_plain(Purpose::Setup, timeout)).await;
     let mut plain = plain.map_err(|error| failed::<DB>(error.into()))?;
     let plain_path =
         DB::Protocol::places(&mut plain, is_pooled, None, prefix).await.map_err(failed::<DB>)?;

@@ -12,21 +12,21 @@ use crate::{
     connection::{
         connector::Connector,
         pool::{Connections, User},
-        timeout::answered,
+        timeout::with_timeout,
     },
     error::{Error, ErrorKind},
-    limits::POOLER_PROBE_LIMIT,
+    limits::POOLER_PROBE_TIMEOUT,
 };
 
 /// How long a pooler in session mode has to deliver a notification.
-const PROOF_LIMIT: Duration = Duration::from_secs(4);
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Rejects a pooler in transaction mode. Uses no job connection, whose settings would reach the
 /// pooler's other clients.
 pub(super) async fn reject<DB: Backend>(
     connections: &Arc<Connections<DB>>,
     conn: &mut DB::Connection,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<(), Error> {
     let wrong = |cause: &str| {
         let fix = "Give fence the server's address with `.direct(options)`, or add \
@@ -34,7 +34,7 @@ pub(super) async fn reject<DB: Backend>(
         Err(Error::new(ErrorKind::Config, format!("{cause}. {fix}")))
     };
     let transaction_mode = "the connections go through a pooler in transaction mode";
-    let name = answered(limit, statement_name::<DB>(conn)).await;
+    let name = with_timeout(timeout, statement_name::<DB>(conn)).await;
     if name.flatten().map_err(not_checked::<DB>)? == StatementName::OfPgBouncer {
         return wrong(transaction_mode);
     }
@@ -42,15 +42,19 @@ pub(super) async fn reject<DB: Backend>(
     // client gets them. Otherwise it uses start-up options, which a pooler does not pass on.
     if connections.connector.pooler == Some(Pooler::Session) {
         let options = connections.connector.options(Purpose::Setup);
-        let proof = DB::Protocol::keeps_session(options, conn, PROOF_LIMIT);
-        if !answered(limit + PROOF_LIMIT, proof).await.flatten().map_err(not_checked::<DB>)? {
+        let proof = DB::Protocol::keeps_session(options, conn, NOTIFICATION_TIMEOUT);
+        if !with_timeout(timeout + NOTIFICATION_TIMEOUT, proof)
+            .await
+            .flatten()
+            .map_err(not_checked::<DB>)?
+        {
             return wrong(
                 "the pooler did not deliver a notification to an idle connection, so it seems to \
                  run in transaction mode",
             );
         }
     }
-    match shares_sessions(connections, conn, true, limit).await? {
+    match shares_sessions(connections, conn, true, timeout).await? {
         true => wrong(transaction_mode),
         false => Ok(()),
     }
@@ -68,10 +72,10 @@ pub(super) async fn check<DB: Backend>(
     connections: &Arc<Connections<DB>>,
     conn: &mut DB::Connection,
     has_schema: bool,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<(), Error> {
     let wrong = |message: &str| Err(Error::new(ErrorKind::Config, message));
-    let found = match answered(limit, inspect(&connections.connector, conn)).await.flatten() {
+    let found = match with_timeout(timeout, inspect(&connections.connector, conn)).await.flatten() {
         Err(error) if error.to_string().contains("statement pooling") => {
             return wrong("the pooler runs in statement mode: set `pool_mode = transaction`");
         }
@@ -100,7 +104,7 @@ pub(super) async fn check<DB: Backend>(
              hook sets them, use `ALTER ROLE … SET` or `SET LOCAL` instead"
         );
     }
-    if found.sees_names && shares_sessions(connections, conn, false, limit).await? {
+    if found.sees_names && shares_sessions(connections, conn, false, timeout).await? {
         return wrong(
             "the pooler does not track prepared statements. Use PgBouncer 1.21 or later with \
              `max_prepared_statements` above 0. Otherwise add `statement-cache-capacity=0` to the \
@@ -136,25 +140,25 @@ async fn session_hook<DB: Backend>(
     conn: &mut DB::Connection,
 ) -> sqlx::Result<Option<(&'static str, String)>> {
     let id = fastrand::u64(..);
-    let Ok(mut hooked) = connector.connect(Purpose::Hooks(id), POOLER_PROBE_LIMIT).boxed().await
+    let Ok(mut hooked) = connector.connect(Purpose::Hooks(id), POOLER_PROBE_TIMEOUT).boxed().await
     else {
         return Ok(None);
     };
     let found = DB::Protocol::session_command(conn, Some(&mut hooked), id).await?;
     let mut found = found.map(|it| ("after_connect", it));
     if found.is_none() {
-        hooked.release(POOLER_PROBE_LIMIT);
+        hooked.release(POOLER_PROBE_TIMEOUT);
         hooked.released().await;
         found =
             DB::Protocol::session_command(conn, None, id).await?.map(|it| ("after_release", it));
     }
     if found.is_none() {
         let acquired = async { hooked.acquire(connector.options(Purpose::Hooks(id))).await };
-        let _ = answered(POOLER_PROBE_LIMIT, acquired).await;
+        let _ = with_timeout(POOLER_PROBE_TIMEOUT, acquired).await;
         found =
             DB::Protocol::session_command(conn, None, id).await?.map(|it| ("before_acquire", it));
     }
-    let _ = answered(POOLER_PROBE_LIMIT, hooked.close()).await;
+    let _ = with_timeout(POOLER_PROBE_TIMEOUT, hooked.close()).await;
     Ok(found)
 }
 
@@ -162,10 +166,11 @@ async fn shares_sessions<DB: Backend>(
     connections: &Arc<Connections<DB>>,
     other: &mut DB::Connection,
     may_pin: bool,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<bool, Error> {
     let mut conn = connections.take(User::LeaseQuery).await.map_err(not_checked::<DB>)?;
-    let is_shared = answered(limit, DB::Protocol::shares_sessions(&mut conn, other, may_pin)).await;
+    let is_shared =
+        with_timeout(timeout, DB::Protocol::shares_sessions(&mut conn, other, may_pin)).await;
     let is_shared = is_shared.flatten().map_err(not_checked::<DB>)?;
     conn.close().await;
     Ok(is_shared)

@@ -19,12 +19,12 @@ use crate::{
 
 /// How long a job that is repeated rests at least after a run that did not succeed, so that it
 /// floods neither the database nor the log.
-const LEAST_PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
+const LEAST_DELAY_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 impl<DB: Backend> Fence<DB> {
     pub(super) fn repeat_inner<J, F>(
         &self,
-        pause: Duration,
+        interval: Duration,
         mut job: F,
     ) -> impl Future<Output = ()> + Send + use<DB, J, F>
     where
@@ -50,16 +50,16 @@ impl<DB: Backend> Fence<DB> {
                 // After a panic the closure is called again: what it shares with its jobs must
                 // stand that.
                 let ended = AssertUnwindSafe(ended).catch_unwind().await;
-                let pause = match ended {
-                    Ok(Ok(Ok(()))) => pause,
+                let interval = match ended {
+                    Ok(Ok(Ok(()))) => interval,
                     // Otherwise the work's row has the delay, and the job's other work goes on.
                     Ok(Ok(Err(RunError::Postponed { delay, .. })))
                         if !has_keys || !shared.has_work_tables() =>
                     {
                         // Jitter takes off up to a tenth.
-                        pause.max(delay.div_f64(0.9))
+                        interval.max(delay.div_f64(0.9))
                     }
-                    _ => pause.max(LEAST_PAUSE_AFTER_FAILURE),
+                    _ => interval.max(LEAST_DELAY_AFTER_FAILURE),
                 };
                 log::not_started(&shared.telemetry, &name, lease.as_ref(), &ended, was_paused);
                 was_paused = matches!(ended, Ok(Ok(Err(RunError::Paused(_)))));
@@ -82,7 +82,7 @@ impl<DB: Backend> Fence<DB> {
                     _ => {}
                 }
                 drop(ended);
-                let _ = timeout(jittered(pause), shared.closing()).await;
+                let _ = timeout(jittered(interval), shared.closing()).await;
             }
         }
     }

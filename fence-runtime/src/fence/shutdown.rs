@@ -11,30 +11,30 @@ use crate::{
     backend::Backend,
     fence::Fence,
     keeper::held_lease::HeldLease,
-    limits::DISCONNECT_LIMIT,
+    limits::DISCONNECT_TIMEOUT,
     model::lease::{FenceToken, LeaseName},
     state::shared::Shared,
 };
 
-/// How long a shutdown waits after its grace time for the end of the jobs that it drops, and after
-/// the end of the last job for the release of its lease.
-const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
+/// How long a shutdown waits after its grace period for the end of the jobs that it drops, and
+/// after the end of the last job for the release of its lease.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::shutdown";
 
 impl<DB: Backend> Fence<DB> {
-    pub(crate) async fn shutdown_inner(&self, grace: Duration) -> Vec<Unfinished> {
+    pub(crate) async fn shutdown_inner(&self, grace_period: Duration) -> Vec<Unfinished> {
         let shared = &self.shared;
-        info!(target: TARGET, ?grace, "shutting down");
-        shared.stopping.begin(grace);
+        info!(target: TARGET, grace = ?grace_period, "shutting down");
+        shared.stopping.begin(grace_period);
         let given_up = async {
             shared.stopping.over().await;
-            sleep(SHUTDOWN_LIMIT).await;
+            sleep(SHUTDOWN_TIMEOUT).await;
         };
         let released = async {
             shared.runs_ended().await;
-            timeout(SHUTDOWN_LIMIT, shared.keeper.idle()).await.is_ok()
+            timeout(SHUTDOWN_TIMEOUT, shared.keeper.idle()).await.is_ok()
         };
         let running = match select(pin!(released), pin!(given_up)).await {
             Either::Left((true, _)) => Vec::new(),
@@ -58,7 +58,7 @@ impl<DB: Backend> Fence<DB> {
         let have_runs_ended = *shared.runs.borrow() == 0;
         let tasks = join(shared.pruning.stop(), shared.connections.shut_down());
         let hooks = shared.hooks();
-        let hooks = timeout(DISCONNECT_LIMIT, join_all(hooks.iter().map(|hook| hook.idle())));
+        let hooks = timeout(DISCONNECT_TIMEOUT, join_all(hooks.iter().map(|hook| hook.idle())));
         let _ = join3(tasks, shared.keeper.disconnect(have_runs_ended), hooks).await;
         unfinished
     }

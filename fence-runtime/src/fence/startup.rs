@@ -27,11 +27,11 @@ use crate::{
         budget::{Access, Size},
         connector::{ConnectError, Connector, close},
         pool::{Connections, User},
-        timeout::answered,
+        timeout::with_timeout,
     },
     error::{Error, ErrorKind},
     keeper::Keeper,
-    limits::{CONTENTION_LIMIT, MIGRATION_LIMIT, RENEWAL_LIMIT, idle_limit, jittered},
+    limits::{CONTENTION_TIMEOUT, MIGRATION_TIMEOUT, RENEWAL_TIMEOUT, idle_limit, jittered},
     migrate::import,
     model::lease::OwnerToken,
     state::{
@@ -43,8 +43,8 @@ use crate::{
 };
 
 /// The minimum timeout of a start-up query, even if the pool's `acquire_timeout` is shorter.
-const LEAST_BUILD_LIMIT: Duration = Duration::from_secs(5);
-const BUILD_PAUSE: Duration = Duration::from_millis(50);
+const LEAST_BUILD_TIMEOUT: Duration = Duration::from_secs(5);
+const BUILD_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 pub(crate) async fn start<DB: Backend>(
     builder: FenceBuilder<DB>,
@@ -54,21 +54,22 @@ pub(crate) async fn start<DB: Backend>(
     for warning in &startup.warnings {
         warn!("{warning}");
     }
-    let (Startup { mut conn, connections, limit, .. }, pool) = (startup, builder.pool);
+    let (Startup { mut conn, connections, timeout, .. }, pool) = (startup, builder.pool);
     // With these tables, the acquire of plain `once` work also checks whether it may start.
     let link = &mut Link { conn: &mut conn, session: &mut Default::default(), tables: &tables };
-    let checked = answered(limit, handover::check::<DB::Protocol>(link)).await;
+    let checked = with_timeout(timeout, handover::check::<DB::Protocol>(link)).await;
     let import = checked.flatten().map_err(not_checked::<DB>)?.ok();
     let mut can_store_delays = false;
     if import.is_some() {
-        let checked = answered(limit, DELAYS.check::<DB::Protocol>(&mut conn, &tables)).await;
+        let checked = with_timeout(timeout, DELAYS.check::<DB::Protocol>(&mut conn, &tables)).await;
         can_store_delays = checked.flatten().map_err(not_checked::<DB>)?.is_ok();
     }
-    let routines = answered(limit, DB::Protocol::check_routines(&mut conn, &tables)).await;
+    let routines = with_timeout(timeout, DB::Protocol::check_routines(&mut conn, &tables)).await;
     routines.flatten().map_err(not_checked::<DB>)?;
     let is_imported = import.map(|import| import.finished_at.is_some());
     if builder.isolation.is_none() {
-        let level = answered(limit, probe::default_isolation::<DB::Protocol>(&mut conn)).await;
+        let level =
+            with_timeout(timeout, probe::default_isolation::<DB::Protocol>(&mut conn)).await;
         warn_if_stricter(level.flatten().map_err(not_checked::<DB>)?);
     }
     close(conn).await;
@@ -140,7 +141,7 @@ fn warn_if_stricter(probe::DefaultIsolation { level, locks_gaps }: probe::Defaul
 pub(crate) struct Startup<DB: Backend> {
     pub(crate) conn: DB::Connection,
     /// The timeout of each step.
-    pub(crate) limit: Duration,
+    pub(crate) timeout: Duration,
     /// Set once they are located, even if a later step fails.
     pub(crate) tables: Option<Tables>,
     /// Risks that do not prevent the start.
@@ -156,18 +157,18 @@ impl<DB: Backend> Startup<DB> {
         let mut connector =
             Connector::new(builder.pool.clone(), direct, renewal, builder.response_timeout);
         connector.pooler = Some(builder.pooler());
-        let limit = connector.acquire_timeout().max(LEAST_BUILD_LIMIT);
-        let connected = connector.retry(|limit| connector.connect(Purpose::Setup, limit)).await;
+        let timeout = connector.acquire_timeout().max(LEAST_BUILD_TIMEOUT);
+        let connected = connector.retry(|timeout| connector.connect(Purpose::Setup, timeout)).await;
         let mut conn =
             connected.map_err(|e| not_connected(&connector, Purpose::Setup, e))?.detach();
 
         // First, because another engine can fail any later query with a misleading error.
-        let engine = answered(limit, Engine::read::<DB::Protocol>(&mut conn)).await;
+        let engine = with_timeout(timeout, Engine::read::<DB::Protocol>(&mut conn)).await;
         let engine = engine.flatten().map_err(not_checked::<DB>)?;
         engine.check()?;
         let warnings = Vec::from_iter(engine.warning());
 
-        let settings = answered(limit, DB::Protocol::session_settings(&mut conn));
+        let settings = with_timeout(timeout, DB::Protocol::session_settings(&mut conn));
         let settings = SessionSettings {
             idle_limit: idle_limit(builder.default_ttl),
             pooler: builder.pooler(),
@@ -175,7 +176,7 @@ impl<DB: Backend> Startup<DB> {
         };
         let connections = Connections::new(connector, settings, builder.job_connections);
 
-        Ok(Self { conn, limit, tables: None, warnings, connections, rules })
+        Ok(Self { conn, timeout, tables: None, warnings, connections, rules })
     }
 
     /// Locates the tables, migrates if requested, and runs every check.
@@ -186,74 +187,75 @@ impl<DB: Backend> Startup<DB> {
     ) -> Result<Tables, Error> {
         let FenceBuilder { schema, table_prefix, migrate, .. } = builder;
         let Self { conn, connections, rules, .. } = self;
-        let (connector, limit, is_pooled) =
-            (&connections.connector, self.limit, builder.is_pooled());
+        let (connector, timeout, is_pooled) =
+            (&connections.connector, self.timeout, builder.is_pooled());
         // Before migrating: a transaction pooler would keep the migration lock.
         if DB::Protocol::HAS_POOLERS {
             let checked = match is_pooled {
-                true => pooler::check(connections, conn, schema.is_some(), limit).boxed().await,
-                false => pooler::reject(connections, conn, limit).await,
+                true => pooler::check(connections, conn, schema.is_some(), timeout).boxed().await,
+                false => pooler::reject(connections, conn, timeout).await,
             };
             match checked {
                 Ok(()) => {
-                    let checked = check_job_connection(connections, conn, is_pooled, limit);
+                    let checked = check_job_connection(connections, conn, is_pooled, timeout);
                     problems.check(checked.await)?;
                 }
                 Err(error) => problems.add(error)?,
             }
         }
 
-        let topology = in_time::<DB, _>(limit, DB::Protocol::topology(conn)).await?;
+        let topology = in_time::<DB, _>(timeout, DB::Protocol::topology(conn)).await?;
         self.warnings.extend(topology.warning());
         let home = home::find(connector, conn, schema.as_deref(), table_prefix, migrate.is_some());
-        let Home { mut tables, mut owner, is_new } = in_time::<DB, _>(limit, home).await?;
+        let Home { mut tables, mut owner, is_new } = in_time::<DB, _>(timeout, home).await?;
         tables.topology = topology;
         self.tables = Some(tables.clone());
         problems.check(DB::Protocol::check_options(&connector.options(Purpose::Setup)))?;
         if let Some(migrate) = migrate {
             let conn_of_owner = owner.as_mut().unwrap_or(conn);
             let migrated = migrate(conn_of_owner, &tables, schema.is_some(), is_pooled);
-            in_time::<DB, _>(MIGRATION_LIMIT, migrated).await?;
+            in_time::<DB, _>(MIGRATION_TIMEOUT, migrated).await?;
             if is_new {
-                let marked = answered(limit, DB::Protocol::mark_leases(conn, &tables));
+                let marked = with_timeout(timeout, DB::Protocol::mark_leases(conn, &tables));
                 marked.await.map_err(not_checked::<DB>)?;
             }
             let migrated =
                 DB::Protocol::migrate_distribution(owner.as_mut().unwrap_or(conn), &tables);
-            in_time::<DB, _>(MIGRATION_LIMIT, migrated).await?;
+            in_time::<DB, _>(MIGRATION_TIMEOUT, migrated).await?;
         }
         if let Some(owner) = owner {
             close(owner).await;
         }
-        in_time::<DB, _>(limit, DB::Protocol::verify(conn, &tables, problems)).await?;
+        in_time::<DB, _>(timeout, DB::Protocol::verify(conn, &tables, problems)).await?;
         let verified = DB::Protocol::verify_distribution(conn, &tables);
-        problems.check(in_time::<DB, _>(limit, verified).await)?;
+        problems.check(in_time::<DB, _>(timeout, verified).await)?;
         if builder.receipts {
             let verified = DB::Protocol::verify_receipts(conn, &tables);
-            problems.check(in_time::<DB, _>(limit, verified).await)?;
+            problems.check(in_time::<DB, _>(timeout, verified).await)?;
         }
         if builder.history.is_some() {
             for table in [optional::HISTORY].into_iter().chain(optional::FOR_ATTEMPTS) {
-                let checked = answered(limit, table.check::<DB::Protocol>(conn, &tables)).await;
+                let checked =
+                    with_timeout(timeout, table.check::<DB::Protocol>(conn, &tables)).await;
                 problems.check(checked.flatten().map_err(not_checked::<DB>)?)?;
             }
         }
         // After `verify`, which names the server settings that would break these checks.
         if !DB::Protocol::HAS_POOLERS && problems.is_empty() {
-            check_job_connection(connections, conn, is_pooled, limit).await?;
+            check_job_connection(connections, conn, is_pooled, timeout).await?;
         }
         if builder.keeper_options.is_some() {
-            problems.check(check_renewal(connector, conn, &tables, limit).boxed().await)?;
+            problems.check(check_renewal(connector, conn, &tables, timeout).boxed().await)?;
         }
         // Last, so that a service that cannot start leaves its tables writable.
         #[cfg(feature = "migrate")]
         if migrate.is_some() {
             let installed =
-                super::protect::install(connector, conn, &tables, rules, is_pooled, limit);
-            in_time::<DB, _>(MIGRATION_LIMIT, installed).await?;
+                super::protect::install(connector, conn, &tables, rules, is_pooled, timeout);
+            in_time::<DB, _>(MIGRATION_TIMEOUT, installed).await?;
         }
         let plan =
-            in_time::<DB, _>(limit, Plan::read_via::<DB>(conn, &tables, rules, is_pooled)).await;
+            in_time::<DB, _>(timeout, Plan::read_via::<DB>(conn, &tables, rules, is_pooled)).await;
         problems.check(plan.and_then(|plan| plan.verify(migrate.is_some())))?;
         Ok(tables)
     }
@@ -262,23 +264,24 @@ impl<DB: Backend> Startup<DB> {
 pub(crate) async fn protection_sql<DB: Backend>(
     builder: FenceBuilder<DB>,
 ) -> Result<Vec<String>, Error> {
-    let Startup { mut conn, limit, connections, rules, .. } = Startup::connect(&builder).await?;
+    let Startup { mut conn, timeout, connections, rules, .. } = Startup::connect(&builder).await?;
     let (connector, is_pooled) = (&connections.connector, builder.is_pooled());
     let FenceBuilder { schema, table_prefix, .. } = builder;
     let home = home::find(connector, &mut conn, schema.as_deref(), &table_prefix, false);
-    let tables = in_time::<DB, _>(limit, home).await?.tables;
+    let tables = in_time::<DB, _>(timeout, home).await?.tables;
     let plan =
-        in_time::<DB, _>(limit, Plan::read_via::<DB>(&mut conn, &tables, &rules, is_pooled)).await;
+        in_time::<DB, _>(timeout, Plan::read_via::<DB>(&mut conn, &tables, &rules, is_pooled))
+            .await;
     close(conn).await;
     Ok(plan?.changes.into_iter().map(|change| change.sql).collect())
 }
 
 /// Not an `async fn`, which would keep the large `step` in its own future before it is boxed.
 fn in_time<'a, DB: Backend, T: 'a>(
-    limit: Duration,
+    timeout: Duration,
     step: impl Future<Output = Result<T, Error>> + Send + 'a,
 ) -> impl Future<Output = Result<T, Error>> {
-    answered(limit, step).map(|result| result.map_err(not_checked::<DB>)?)
+    with_timeout(timeout, step).map(|result| result.map_err(not_checked::<DB>)?)
 }
 
 pub(super) fn not_checked<DB: Backend>(error: sqlx::Error) -> Error {
@@ -325,9 +328,9 @@ async fn check_job_connection<DB: Backend>(
     connections: &Arc<Connections<DB>>,
     other: &mut DB::Connection,
     is_pooled: bool,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<(), Error> {
-    answered(limit, check_depth::<DB::Protocol>(other))
+    with_timeout(timeout, check_depth::<DB::Protocol>(other))
         .await
         .flatten()
         .map_err(not_checked::<DB>)?;
@@ -347,7 +350,7 @@ async fn check_job_connection<DB: Backend>(
         .await
         .map_err(failed)?;
     if !is_pooled
-        && !answered(limit, DB::Protocol::has_settings(&mut conn))
+        && !with_timeout(timeout, DB::Protocol::has_settings(&mut conn))
             .await
             .flatten()
             .map_err(failed)?
@@ -364,15 +367,16 @@ async fn check_renewal<DB: Backend>(
     connector: &Connector<DB>,
     conn: &mut DB::Connection,
     tables: &Tables,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<(), Error> {
     DB::Protocol::check_options(&connector.options(Purpose::Renewal))?;
     let started = Instant::now();
     loop {
-        let renewal =
-            connector.retry(|limit| connector.connect_for_renewal(limit.min(RENEWAL_LIMIT))).await;
+        let renewal = connector
+            .retry(|timeout| connector.connect_for_renewal(timeout.min(RENEWAL_TIMEOUT)))
+            .await;
         let mut renewal = renewal.map_err(|e| not_connected(connector, Purpose::Renewal, e))?;
-        let checked = in_time::<DB, _>(limit, async {
+        let checked = in_time::<DB, _>(timeout, async {
             // A probe that fails is no reason not to start.
             if DB::Protocol::is_elsewhere(conn, &mut renewal).await.unwrap_or(false) {
                 return Err(Error::new(
@@ -387,8 +391,8 @@ async fn check_renewal<DB: Backend>(
         close(renewal).await;
         match checked {
             // The renewal connection does not wait for a locked file, but `build` can.
-            Err(error) if is_contention::<DB>(&error) && started.elapsed() < CONTENTION_LIMIT => {
-                sleep(jittered(BUILD_PAUSE)).await;
+            Err(error) if is_contention::<DB>(&error) && started.elapsed() < CONTENTION_TIMEOUT => {
+                sleep(jittered(BUILD_RETRY_DELAY)).await;
             }
             checked => return checked,
         }
@@ -401,10 +405,10 @@ pub(crate) async fn locate<DB: Backend>(
 ) -> Result<(Arc<Connections<DB>>, Tables), Error> {
     let FenceBuilder { pool, direct, schema, table_prefix, .. } = builder;
     let connector = Connector::new(pool, direct, None, builder.response_timeout);
-    let limit = connector.acquire_timeout().max(LEAST_BUILD_LIMIT);
-    let connected = connector.retry(|limit| connector.connect(Purpose::Leases, limit)).await;
+    let timeout = connector.acquire_timeout().max(LEAST_BUILD_TIMEOUT);
+    let connected = connector.retry(|timeout| connector.connect(Purpose::Leases, timeout)).await;
     let mut conn = connected.map_err(|e| not_connected(&connector, Purpose::Setup, e))?.detach();
-    let tables = in_time::<DB, _>(limit, async {
+    let tables = in_time::<DB, _>(timeout, async {
         let home = home::find(&connector, &mut conn, schema.as_deref(), &table_prefix, false);
         let tables = home.await?.tables;
         crate::backend::admin::verify::<DB::Protocol>(&mut conn, &tables).await.map(|()| tables)

@@ -9,12 +9,12 @@ use tracing::warn;
 use crate::{
     backend::{
         Backend, LeaseRow, Tables,
-        markers::{Found, Markers, Round, Session, drain_round},
+        markers::{Markers, Round, RoundResult, Session, drain_round},
     },
     connection::pool::Connections,
     error::{Error, ErrorKind},
     model::lease::LeaseName,
-    state::lease_query::ask,
+    state::lease_query::run_query,
 };
 
 const TARGET: &str = "fence_runtime::fenced_pool";
@@ -80,8 +80,8 @@ impl<DB: Backend> Drain<'_, DB> {
         loop {
             let ends_sessions = started.elapsed() >= self.grace_period;
             *remaining = match self.round(ends_sessions).await? {
-                Found::OtherOwner(row) => return Ok(Drained::Overtaken(row.map(Box::new))),
-                Found::Sessions(sessions) => sessions,
+                RoundResult::OtherOwner(row) => return Ok(Drained::Overtaken(row.map(Box::new))),
+                RoundResult::Sessions(sessions) => sessions,
             };
             if remaining.is_empty() {
                 self.log(&ended);
@@ -104,9 +104,9 @@ impl<DB: Backend> Drain<'_, DB> {
         }
     }
 
-    async fn round(&self, ends_sessions: bool) -> Result<Found, Error> {
+    async fn round(&self, ends_sessions: bool) -> Result<RoundResult, Error> {
         let round = Round { lease: self.lease.clone(), owner: self.owner.clone(), ends_sessions };
-        let found = ask(self.connections, self.tables, self.failed, round, |link, round| {
+        let found = run_query(self.connections, self.tables, self.failed, round, |link, round| {
             Box::pin(drain_round(link, round))
         });
         found.await

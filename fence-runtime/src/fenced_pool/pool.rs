@@ -27,9 +27,9 @@ use crate::{
         Backend, hidden_sqlx,
         markers::{self, MarkerSql, Markers},
     },
-    connection::{connector::close, timeout::answered},
+    connection::{connector::close, timeout::with_timeout},
     error::{Error, ErrorKind},
-    limits::DISCONNECT_LIMIT,
+    limits::DISCONNECT_TIMEOUT,
     state::{
         active_run::Run,
         shared::{Shared, database_error},
@@ -135,7 +135,7 @@ pub(crate) fn attach_sql<DB: Backend>(shared: &Shared<DB>, run: &Run) -> Result<
 pub(crate) async fn close_and_wait<DB: Backend>(pool: &RunPool<DB>) {
     pool.close();
     // The task has the same timeout, but its runtime may not be running.
-    let _ = timeout(DISCONNECT_LIMIT, pool.task.closed()).await;
+    let _ = timeout(DISCONNECT_TIMEOUT, pool.task.closed()).await;
 }
 
 /// A run that has not drained must not attach a session, because nothing would be fenced.
@@ -196,13 +196,13 @@ impl<DB: Backend> RunPool<DB> {
         let response_timeout = shared.connections.connector.response_timeout;
         let checked = async {
             let first = self.pool.acquire().await?;
-            answered(response_timeout, hidden_sqlx::return_to_pool(first)).await?;
+            with_timeout(response_timeout, hidden_sqlx::return_to_pool(first)).await?;
             let mut conn = self.pool.acquire().await?;
             let found =
                 markers::has_marker::<DB::Protocol>(&mut conn, sql, &shared.tables, &run.id.name);
-            let has_marker = answered(response_timeout, found).await??;
+            let has_marker = with_timeout(response_timeout, found).await??;
             // Otherwise the job's first query would open a second session.
-            answered(response_timeout, hidden_sqlx::return_to_pool(conn)).await?;
+            with_timeout(response_timeout, hidden_sqlx::return_to_pool(conn)).await?;
             Ok(has_marker)
         };
         match checked.await {
@@ -267,5 +267,5 @@ async fn maintain<DB: Backend>(
         pool.close().await;
     };
     // A connection that a task still holds closes when it is dropped, or by the next drain.
-    let _ = timeout(DISCONNECT_LIMIT, closed).await;
+    let _ = timeout(DISCONNECT_TIMEOUT, closed).await;
 }

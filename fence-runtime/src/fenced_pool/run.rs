@@ -83,7 +83,10 @@ pub(crate) async fn confirm_lease<DB: Backend>(shared: &Shared<DB>, run: &Run) {
 pub(super) async fn read_loss<DB: Backend>(shared: &Shared<DB>, run: &Run) -> Option<Loss> {
     let failed = "the lease row could not be read";
     let name = run.id.name.clone();
-    match shared.ask(failed, name, |link, name| Box::pin(leases::select(link, Some(name)))).await {
+    match shared
+        .run_query(failed, name, |link, name| Box::pin(leases::select(link, Some(name))))
+        .await
+    {
         Ok(rows) => shared.seen.read_loss(&run.id, rows.first()),
         Err(error) => Some(Loss::Unconfirmed(Some(error.to_string().into()))),
     }

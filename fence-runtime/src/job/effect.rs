@@ -8,7 +8,7 @@ use super::{context::FenceCtx, records::Recorder};
 use crate::{
     backend::{Backend, Isolation},
     error::{Error, FromFenceError},
-    run_state::{Event, Halt, Request},
+    run_state::{AdmissionRequest, Event, Halt},
     state::{active_run::Run, ticket::Ticket},
     tx::{admission::refused, fenced::TxOptions},
 };
@@ -48,7 +48,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ) -> Result<T, E> {
         let key = self.work_idempotency_key(&recorder.name)?;
         self.check().await?;
-        let admitted = ticket.admit(Request::Effect(recorder.name.clone()));
+        let admitted = ticket.admit(AdmissionRequest::Effect(recorder.name.clone()));
         admitted.map_err(|refusal| refused(&self.run().id, refusal))?;
         call.enter_body();
         #[cfg(feature = "testing")]

@@ -19,7 +19,7 @@ pub(crate) async fn check<DB: Backend>(shared: &Shared<DB>, run: &Run) -> Result
         let earlier = shared.seen.earlier_loss(run);
         let name = run.id.name.clone();
         let rows = shared
-            .ask("the lease could not be checked", name, |link, name| {
+            .run_query("the lease could not be checked", name, |link, name| {
                 Box::pin(leases::select(link, Some(name)))
             })
             .await
@@ -65,7 +65,7 @@ pub(crate) async fn store_progress<DB: Backend>(
     let note =
         (id.clone(), first_line(hide_passwords(&first_line(text, 2 * LONGEST_NOTE)), LONGEST_NOTE));
     let noted = shared
-        .ask("the progress note could not be stored", note, |link, (id, text)| {
+        .run_query("the progress note could not be stored", note, |link, (id, text)| {
             Box::pin(leases::set_progress(link, id, text))
         })
         .await

@@ -28,7 +28,7 @@ use crate::{
         phase::Phase as WorkPhase,
         unit::{cancelled, closed_with_steps},
     },
-    run_state::{Event, Request, RunState, loss::Loss},
+    run_state::{AdmissionRequest, Event, RunState, loss::Loss},
     state::{active_run::Run, shared::Shared, ticket::Ticket},
     text::quoted,
     tx::admission::refused,
@@ -98,7 +98,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     ) -> Result<Call<'_>, Error> {
         let (run, key) = (self.run(), self.required_work_key()?);
         check_step(name).map_err(|error| run.id.named_in(error))?;
-        ticket.admit(Request::ReadRecord).map_err(|refusal| refused(&run.id, refusal))?;
+        ticket.admit(AdmissionRequest::ReadRecord).map_err(|refusal| refused(&run.id, refusal))?;
         let slots = match self.records.get() {
             Some(slots) => slots,
             None => compiled::load_steps(&self.shared, run, key, &self.records).await?,
@@ -129,8 +129,9 @@ pub(crate) async fn read<DB: Backend>(
     name: &Arc<str>,
 ) -> Result<Option<Record>, Error> {
     let failed = "the step could not be read";
-    let about = (run.id.clone(), name.clone());
-    let read = shared.ask(failed, about, |link, (id, name)| Box::pin(steps::read(link, id, name)));
+    let args = (run.id.clone(), name.clone());
+    let read =
+        shared.run_query(failed, args, |link, (id, name)| Box::pin(steps::read(link, id, name)));
     read.await.map_err(|error| run.id.named_in(error))
 }
 
@@ -143,8 +144,8 @@ pub(crate) async fn locate<DB: Backend>(
     if DB::Protocol::DIALECT != Dialect::Postgres || shared.isolation != Isolation::Serializable {
         return Ok(None);
     }
-    let about = (run.id.clone(), name.clone());
-    let found = shared.ask("the step could not be read", about, |link, (id, name)| {
+    let args = (run.id.clone(), name.clone());
+    let found = shared.run_query("the step could not be read", args, |link, (id, name)| {
         Box::pin(steps::locate(link, id, name))
     });
     found.await.map_err(|error| run.id.named_in(error))
@@ -177,9 +178,9 @@ async fn load<DB: Backend>(
     let id = &run.id;
     shared.require_work_tables().await.map_err(|error| id.named_in(error))?;
     let new = run.late_attempt();
-    let (failed, about) = ("the job's steps could not be read", (id.clone(), new.clone()));
-    let loaded =
-        shared.ask(failed, about, |link, (id, new)| Box::pin(steps::load(link, id, new.as_ref())));
+    let (failed, args) = ("the job's steps could not be read", (id.clone(), new.clone()));
+    let loaded = shared
+        .run_query(failed, args, |link, (id, new)| Box::pin(steps::load(link, id, new.as_ref())));
     let Some((row, records)) = loaded.await.map_err(|error| id.named_in(explain(shared, error)))?
     else {
         return Err(check(shared, run).await.err().unwrap_or_else(|| lose(run, Loss::Expired)));

@@ -16,7 +16,7 @@ use crate::{
     backend::{Backend, LeaseAfter, steps::Record},
     compiled,
     error::{Error, ErrorKind},
-    run_state::{Event, Refusal, Request, Stop},
+    run_state::{AdmissionRequest, Event, Refusal, Stop},
     state::ticket::Ticket,
     text::quoted,
 };
@@ -78,7 +78,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 ticket.withdraw();
                 return Ok(call.succeed(value));
             }
-            self.stop_if_told(&mut ticket, &name)?;
+            self.stop_if_requested(&mut ticket, &name)?;
             let value = transact(ticket, call.recorder.clone()).await?;
             Ok(call.succeed(value))
         }
@@ -120,7 +120,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             };
             while !position.is_finished {
                 let cursor = decode(&position.cursor).map_err(misuse)?;
-                self.stop_if_told(&mut ticket, &name)?;
+                self.stop_if_requested(&mut ticket, &name)?;
                 let replaces = compiled::locate_step(&self.shared, self.run(), &name).await?;
                 let batch = Batch { recorder: call.recorder.clone(), start: position, replaces };
                 position = transact(ticket, batch, cursor).await?;
@@ -152,11 +152,11 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         result.map_err(|why| self.misuse(&record.step, &why))
     }
 
-    fn stop_if_told(&self, ticket: &mut Ticket, name: &str) -> Result<(), Error> {
+    fn stop_if_requested(&self, ticket: &mut Ticket, name: &str) -> Result<(), Error> {
         if self.shared.shuts_down(self.run()) {
             self.run().state.apply(Event::ShuttingDown);
         }
-        let (kind, cause) = match ticket.admit(Request::Step) {
+        let (kind, cause) = match ticket.admit(AdmissionRequest::Step) {
             Ok(()) => return Ok(()),
             Err(Refusal::Stopped(Stop::Pause)) => (ErrorKind::Paused, "a pause"),
             Err(_) => (ErrorKind::ShuttingDown, "a shutdown"),

@@ -1,4 +1,4 @@
-//! Failures of the keeper's connection, and the pauses and the patience that follow from them.
+//! Counts the failures of the keeper's connection, and derives retry delays and timeouts from them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,11 +6,11 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::roster::Roster;
-use crate::limits::{RETRY_PAUSE, jittered};
+use crate::limits::{FIRST_RETRY_DELAY, jittered};
 
-const LONGEST_RETRY_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What has failed since the last success.
+/// The failures since the last successful query.
 #[derive(Default)]
 pub(super) struct Backoff(Option<Failures>);
 
@@ -18,9 +18,9 @@ struct Failures {
     count: u32,
     first: Instant,
     last: Instant,
-    pause: Duration,
+    delay: Duration,
     error: Arc<str>,
-    /// The log has said that leases are at stake.
+    /// The keeper has logged that leases may be lost.
     was_reported: bool,
 }
 
@@ -43,12 +43,12 @@ impl Backoff {
             count: 0,
             first: now,
             last: now,
-            pause: RETRY_PAUSE,
+            delay: FIRST_RETRY_DELAY,
             error: error.clone(),
             was_reported: false,
         });
-        let doubled = RETRY_PAUSE.saturating_mul(1 << failures.count.min(10));
-        failures.pause = jittered(doubled.min(LONGEST_RETRY_PAUSE));
+        let doubled = FIRST_RETRY_DELAY.saturating_mul(1 << failures.count.min(10));
+        failures.delay = jittered(doubled.min(LONGEST_RETRY_DELAY));
         failures.count += 1;
         (failures.last, failures.error) = (now, error.clone());
         if failures.count >= 2 && !failures.was_reported && at_stake > 0 && !is_harmless {
@@ -65,22 +65,22 @@ impl Backoff {
         self.0.as_ref().is_some_and(|failures| failures.was_reported)
     }
 
-    /// When to try again. `shortest`: the time that the most demanding lease has for a renewal.
-    pub(super) fn pauses_until(&self, shortest: Option<Duration>) -> Option<Instant> {
+    /// When to retry. `shortest` is the shortest renewal timeout of any lease.
+    pub(super) fn retry_at(&self, shortest: Option<Duration>) -> Option<Instant> {
         let failures = self.0.as_ref()?;
-        let pause = shortest.map_or(failures.pause, |limit| failures.pause.min(limit / 4));
-        Some(failures.last + pause)
+        let delay = shortest.map_or(failures.delay, |timeout| failures.delay.min(timeout / 4));
+        Some(failures.last + delay)
     }
 
-    /// How long an answer is waited for: longer after each failure, because a connection that is
-    /// only slow must not be given up again and again. The first failure does not count: the
-    /// connection had most likely died, and the second one may have too.
-    pub(super) fn lengthened(&self, limit: Duration) -> Duration {
+    /// The response timeout. It grows with each failure, so that a slow connection is not closed
+    /// again and again. The first failure does not count, because that connection had most likely
+    /// died while it was idle.
+    pub(super) fn lengthened(&self, timeout: Duration) -> Duration {
         let failures = self.0.as_ref().map_or(0, |failures| failures.count.saturating_sub(1));
-        limit * (1 << failures.min(10))
+        timeout * (1 << failures.min(10))
     }
 
-    /// Why nothing is answered at present.
+    /// The latest error, while the failures last.
     pub(super) fn last_error(&self) -> Option<&Arc<str>> {
         self.0.as_ref().map(|failures| &failures.error)
     }

@@ -1,5 +1,5 @@
-//! The keeper's loop: at most one task at a time on its connection, beside a clock that never waits
-//! for that task.
+//! The keeper's loop. It runs one task at a time on its connection, and checks the leases'
+//! deadlines without waiting for that task.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,7 +26,9 @@ use crate::{
     },
     connection::{connector::close, pool::Connections},
     keeper::held_lease::HeldLease,
-    limits::{LEAST_CONNECT_LIMIT, RELEASE_LIMIT, RENEWAL_LIMIT, RETRY_PAUSE, jittered},
+    limits::{
+        FIRST_RETRY_DELAY, LEAST_CONNECT_TIMEOUT, RELEASE_TIMEOUT, RENEWAL_TIMEOUT, jittered,
+    },
     model::{
         lease::{OwnerToken, Settings},
         run_end::{RunEnd, WorkEnd, outcome::SUPERSEDED},
@@ -35,8 +37,8 @@ use crate::{
     run_state::loss::Loss,
 };
 
-/// When the keeper wakes up without a reason.
-const FAR: Duration = Duration::from_secs(3600);
+/// How long the keeper sleeps if nothing is due.
+const IDLE_WAKE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Each release takes several statements, and renewals wait for them.
 const RELEASES_AT_ONCE: usize = 100;
@@ -50,11 +52,11 @@ struct EventLoop<DB: Backend> {
     running: Option<Running<DB>>,
     replacement: Replacement<DB>,
     roster: Roster,
-    /// Ordered by when to try.
+    /// Ordered by the time of the next attempt.
     releases: BTreeMap<(Instant, OwnerToken), Release>,
     /// Releases that have found no row, and wait for the replacement of the connection.
     unmatched_releases: Vec<Release>,
-    /// Whose turn it is when both renewals and releases are due.
+    /// Whether a renewal or a release comes next when both are due.
     releases_next: bool,
     backoff: Backoff,
     await_idle: Vec<oneshot::Sender<()>>,
@@ -114,7 +116,7 @@ async fn connect<DB: Backend>(connections: &Connections<DB>) -> Result<Conn<DB>,
 }
 
 impl<DB: Backend> EventLoop<DB> {
-    /// A connection that is still being made is not needed then.
+    /// A pending login does not count, because no lease needs its connection.
     fn is_idle(&self) -> bool {
         !self.is_connection_in_use()
             && self.releases.is_empty()
@@ -179,7 +181,7 @@ impl<DB: Backend> EventLoop<DB> {
                 running.for_each(|lease| lease.note_pauses(&pauses));
             }
             Command::AwaitIdle(done) => self.await_idle.push(done),
-            Command::Held(answer) => _ = answer.send(self.roster.leases()),
+            Command::Held(response) => _ = response.send(self.roster.leases()),
             Command::Spawn(task) => drop(tokio::spawn(task)),
             Command::Disconnect(is_final, done) => {
                 self.disconnect().await;
@@ -213,73 +215,73 @@ impl<DB: Backend> EventLoop<DB> {
             self.release_late(
                 Claim { attempt: None, ..claim.clone() },
                 lease.settings,
-                now + RETRY_PAUSE,
+                now + FIRST_RETRY_DELAY,
             );
         }
-        let (token, limit) = (Some(token), lease.settings.renewal_limit());
+        let (token, timeout) = (Some(token), lease.settings.renewal_timeout());
         let outcome = ending.as_ref().map(|it| it.end.clone());
         let given_up = ending.and_then(|it| it.given_up);
         let is_held = matches!(removed, Some(None)) && lease.loss().is_none();
         let expected_row = (is_held && Replacement::<DB>::IS_USEFUL).then(|| lease.id.clone());
-        let release = Release::new(claim, limit, now);
+        let release = Release::new(claim, timeout, now);
         let mut release = Release { token, outcome, given_up, expected_row, done, ..release };
         match removed {
             // The job's last transaction has released it.
-            _ if lease.is_released() => return release.answer(),
+            _ if lease.is_released() => return release.notify_waiter(),
             // On SQLite the newer generation may not have been recorded. The run does not wait,
             // because its successor may keep the file locked.
             Some(_) if DB::Protocol::ONE_WRITER && lease.loss() == Some(Loss::Outdated) => {
                 release.outcome = Some(RunEnd::interrupted(SUPERSEDED));
-                release.until += RELEASE_LIMIT.min(lease.settings.ttl);
-                release.answer();
+                release.until += RELEASE_TIMEOUT.min(lease.settings.ttl);
+                release.notify_waiter();
             }
-            // The lease would live on for a while.
+            // Without a release, the lease would stay held until it expires.
             Some(None | Some(Loss::Overrun(_) | Loss::Unapplied(_) | Loss::Silent)) => {
-                release.until += RELEASE_LIMIT.min(lease.settings.ttl);
+                release.until += RELEASE_TIMEOUT.min(lease.settings.ttl);
             }
             // Until a takeover, the release of an expired lease can still prevent a retry.
             Some(Some(Loss::Expired | Loss::Unconfirmed(_))) if release.forbids_retry() => {
-                release.until += RELEASE_LIMIT.min(lease.settings.ttl);
+                release.until += RELEASE_TIMEOUT.min(lease.settings.ttl);
             }
-            // The lease may still be held: one try, for which nobody waits.
-            Some(Some(Loss::Unconfirmed(_))) => release.answer(),
+            // The lease may still be held: try once, and let the run continue meanwhile.
+            Some(Some(Loss::Unconfirmed(_))) => release.notify_waiter(),
             // The lease belongs to nobody or to another run; or this is the second command for it,
             // and the first has done the work.
-            Some(Some(_)) | None => return release.answer(),
+            Some(Some(_)) | None => return release.notify_waiter(),
         }
         self.releases.insert((now, owner), release);
     }
 
     fn release_late(&mut self, claim: Claim, settings: Settings, first: Instant) {
-        let (owner, limit) = (claim.owner, settings.renewal_limit());
-        let until = first + RELEASE_LIMIT.min(settings.ttl);
-        self.releases.insert((first, owner), Release::new(claim, limit, until));
+        let (owner, timeout) = (claim.owner, settings.renewal_timeout());
+        let until = first + RELEASE_TIMEOUT.min(settings.ttl);
+        self.releases.insert((first, owner), Release::new(claim, timeout, until));
     }
 
-    /// Renewals and releases take turns: a contender may be waiting for a release, but not at the
-    /// cost of other leases.
+    /// Renewals and releases alternate: another replica may be waiting for a release, but many
+    /// releases must not make other leases expire.
     fn start_task(&mut self) {
         let now = Instant::now();
-        if self.running.is_some() || self.pauses_until().is_some_and(|until| now < until) {
+        if self.running.is_some() || self.retry_at().is_some_and(|until| now < until) {
             return;
         }
         let release = self.releases.first_key_value();
-        let next_limit = release.map(|(_, release)| release.limit);
+        let next_timeout = release.map(|(_, release)| release.timeout);
         let release_is_due = release.is_some_and(|((due, _), _)| *due <= now);
         let next_due = self.roster.next_due();
         let renewal_is_due = next_due.is_some_and(|due| due <= now);
         let started = match self.conn.take() {
-            // Before the first renewal is due, which may have little time.
-            None if next_due.is_some() || release.is_some() => Some((self.connect(), next_limit)),
+            // Connect before the first renewal is due, because its timeout may be short.
+            None if next_due.is_some() || release.is_some() => Some((self.connect(), next_timeout)),
             Some(conn) if release_is_due && (self.releases_next || !renewal_is_due) => {
                 Some(self.release(conn, now))
             }
             Some(conn) if renewal_is_due => self.renew(conn, now),
             conn => return self.conn = conn,
         };
-        self.running = started.map(|(task, limit)| {
-            let limit = limit.map_or(RENEWAL_LIMIT, |limit| limit.min(RENEWAL_LIMIT));
-            Running { since: now, limit, task }
+        self.running = started.map(|(task, timeout)| {
+            let timeout = timeout.map_or(RENEWAL_TIMEOUT, |timeout| timeout.min(RENEWAL_TIMEOUT));
+            Running { since: now, timeout, task }
         });
     }
 
@@ -296,38 +298,38 @@ impl<DB: Backend> EventLoop<DB> {
             self.conn = Some(conn);
             return None;
         }
-        let limit = batch.iter().map(|lease| lease.settings.renewal_limit()).min();
+        let timeout = batch.iter().map(|lease| lease.settings.renewal_timeout()).min();
         let leases: Vec<_> =
             batch.iter().map(|lease| (lease.id.clone(), lease.settings.ttl)).collect();
         let tables = self.tables.clone();
-        let question = async move {
+        let query = async move {
             let link = &mut Link { conn: &mut conn.0, session: &mut conn.1, tables: &tables };
             let renewals = DB::Protocol::renew(link, &leases).await?;
             Ok((conn, renewals))
         };
-        Some((Task::Renew(batch, Box::pin(question)), limit))
+        Some((Task::Renew(batch, Box::pin(query)), timeout))
     }
 
     fn release(&mut self, mut conn: Conn<DB>, now: Instant) -> Started<DB> {
         self.releases_next = false;
         let mut batch = self.take_releases(now, RELEASES_AT_ONCE);
         batch.order_by(|a, b| a.claim.name.cmp(&b.claim.name));
-        let limit = batch.iter().map(|release| release.limit).min();
+        let timeout = batch.iter().map(|release| release.timeout).min();
         let ended = batch.iter().map(|release| (release.claim.clone(), release.outcome.clone()));
         let ended: Vec<_> = ended.collect();
         let expected_rows = batch.iter().map(|release| release.expected_row.clone()).collect();
         let tables = self.tables.clone();
-        let question = async move {
+        let query = async move {
             let link = &mut Link { conn: &mut conn.0, session: &mut conn.1, tables: &tables };
             let released = leases::release::<DB::Protocol>(link, &ended).await;
             let mut released = released.inspect_err(|error| note_denial::<DB>(&ended, error))?;
             find_missing_rows(link, expected_rows, &mut released).await?;
             Ok((conn, released))
         };
-        (Task::Release(batch, Box::pin(question)), limit)
+        (Task::Release(batch, Box::pin(query)), timeout)
     }
 
-    /// Never two for the same run, whose outcome only one of them has.
+    /// Takes at most one release for each run, because only one of them has the run's outcome.
     fn take_releases(&mut self, now: Instant, most: usize) -> Vec<Release> {
         let mut batch: Vec<Release> = Vec::new();
         while batch.len() < most
@@ -340,24 +342,25 @@ impl<DB: Backend> EventLoop<DB> {
         batch
     }
 
-    /// When to give the running task up. A connection that does not answer must not cost a lease,
-    /// also not one that was acquired after the task had begun: a new connection is tried in time.
+    /// When the running task times out. That is early enough to try a new connection before any
+    /// lease expires, including a lease that was acquired after the task began.
     fn give_up(&self) -> Instant {
-        let Some(running) = &self.running else { return Instant::now() + FAR };
+        let Some(running) = &self.running else { return Instant::now() + IDLE_WAKE_INTERVAL };
         let least = match running.task {
-            Task::Connect(_) => LEAST_CONNECT_LIMIT,
-            _ => RETRY_PAUSE,
+            Task::Connect(_) => LEAST_CONNECT_TIMEOUT,
+            _ => FIRST_RETRY_DELAY,
         };
-        let limit = self.roster.shortest_limit().map_or(running.limit, |l| running.limit.min(l));
-        running.since + self.backoff.lengthened(limit.max(least)).min(RENEWAL_LIMIT)
+        let timeout =
+            self.roster.shortest_timeout().map_or(running.timeout, |l| running.timeout.min(l));
+        running.since + self.backoff.lengthened(timeout.max(least)).min(RENEWAL_TIMEOUT)
     }
 
-    fn pauses_until(&self) -> Option<Instant> {
-        self.backoff.pauses_until(self.roster.shortest_limit())
+    fn retry_at(&self) -> Option<Instant> {
+        self.backoff.retry_at(self.roster.shortest_timeout())
     }
 
     fn next_wake(&self) -> Instant {
-        let far = Instant::now() + FAR;
+        let far = Instant::now() + IDLE_WAKE_INTERVAL;
         let look = self.roster.next_look().unwrap_or(far);
         if self.running.is_some() {
             return look.min(far);
@@ -368,7 +371,7 @@ impl<DB: Backend> EventLoop<DB> {
             Some(_) if self.conn.is_none() => Instant::now(),
             due => due.unwrap_or(far),
         };
-        let due = self.pauses_until().map_or(due, |until| due.max(until));
+        let due = self.retry_at().map_or(due, |until| due.max(until));
         look.min(due).min(self.replacement_due().unwrap_or(far)).min(far)
     }
 
@@ -383,7 +386,7 @@ impl<DB: Backend> EventLoop<DB> {
                 self.roster.overdue(Instant::now()).for_each(count_failure);
                 self.failed(&error);
                 for release in self.take_releases(Instant::now(), usize::MAX) {
-                    self.release_again(release, &error);
+                    self.retry_release(release, &error);
                 }
             }
             (Task::Renew(batch, _), Done::Renew(Ok((conn, Renewals(renewals, pauses))))) => {
@@ -407,15 +410,15 @@ impl<DB: Backend> EventLoop<DB> {
                         Some(Released::Yes | Released::NotHeld) => self.released(release),
                         Some(Released::AndGivenUp) => self.released(release.reported()),
                         Some(Released::RowGone) => self.release_unmatched(release),
-                        _ => self.release_again(release, LOCKED),
+                        _ => self.retry_release(release, LOCKED),
                     }
                 }
             }
             (Task::Release(batch, _), Done::Release(Err(error))) => {
                 self.failed(&error);
-                batch.into_iter().for_each(|release| self.release_again(release, &error));
+                batch.into_iter().for_each(|release| self.retry_release(release, &error));
             }
-            // `done` is always that of the task.
+            // A task always ends with the `Done` of the same name.
             _ => {}
         }
     }
@@ -432,7 +435,7 @@ impl<DB: Backend> EventLoop<DB> {
             }
             Some(Renewal::Unchanged(row)) => Loss::read(&lease.id, row.as_ref()),
             Some(Renewal::Blocked) => None,
-            // The server has answered for fewer leases than it was asked about.
+            // The response covers fewer leases than the query.
             None => None,
         };
         let may_have_moved = loss == Some(Loss::RowGone) && Replacement::<DB>::IS_USEFUL;
@@ -442,20 +445,21 @@ impl<DB: Backend> EventLoop<DB> {
         match loss {
             Some(loss) if !lease.is_releasing() => self.roster.lose(lease.id.owner, loss),
             _ => {
-                let again = Instant::now() + jittered(RETRY_PAUSE.min(lease.settings.renew / 4));
+                let again =
+                    Instant::now() + jittered(FIRST_RETRY_DELAY.min(lease.settings.renew / 4));
                 self.roster.unconfirmed(lease, again, Some(LOCKED));
             }
         }
     }
 
-    /// After an acquire without an answer, which may still take effect, the release is repeated
-    /// with growing pauses, for the last time at `until`.
+    /// An acquire that got no response may still take effect. So its release is repeated with
+    /// growing delays, for the last time at `until`.
     fn released(&mut self, mut release: Release) {
         debug!(lease = %release.claim.name, token = release.token(), "lease released");
-        release.answer();
+        release.notify_waiter();
         let now = Instant::now();
         if release.token.is_none() && now < release.until {
-            let next = release.until.min(now + RETRY_PAUSE * (1 << release.times.min(10)));
+            let next = release.until.min(now + FIRST_RETRY_DELAY * (1 << release.times.min(10)));
             release.times += 1;
             self.releases.insert((next, release.claim.owner), release);
         }
@@ -468,12 +472,12 @@ impl<DB: Backend> EventLoop<DB> {
         self.replacement.start();
     }
 
-    fn release_again(&mut self, mut release: Release, error: &str) {
+    fn retry_release(&mut self, mut release: Release, error: &str) {
         let now = Instant::now();
         if now < release.until {
             // Either its row exists, or the retry has a new connection anyway.
             release.expected_row = None;
-            let next = now + jittered(RETRY_PAUSE);
+            let next = now + jittered(FIRST_RETRY_DELAY);
             self.releases.insert((next, release.claim.owner), release);
         } else {
             let (lease, token) = (&release.claim.name, release.token());
@@ -482,7 +486,7 @@ impl<DB: Backend> EventLoop<DB> {
             if matches!(work, Some(WorkEnd::GivenUp(_) | WorkEnd::Postponed(_))) {
                 warn!(%lease, token, "the job's decision may not be stored, so a retry may follow");
             }
-            release.answer();
+            release.notify_waiter();
         }
     }
 

@@ -26,7 +26,7 @@ pub(crate) struct Grant {
     pub(crate) sent: Instant,
     /// The time until the lease expires, by the database's clock.
     pub(crate) remaining: Duration,
-    /// An earlier try got no response, and may still arrive at the database.
+    /// An earlier attempt got no response, and may still arrive at the database.
     pub(crate) has_lost_acquire: bool,
 }
 
@@ -98,19 +98,19 @@ impl HeldLease {
     }
 
     /// When `max_runtime` ends. `None` without that option.
-    pub(crate) fn runtime_limit(&self) -> Option<Instant> {
+    pub(crate) fn runtime_deadline(&self) -> Option<Instant> {
         self.started.checked_add(self.settings.max_runtime?)
     }
 
     /// The same, but also `None` if the job is releasing the lease.
     pub(super) fn end_of_runtime(&self) -> Option<Instant> {
-        self.runtime_limit().filter(|_| !self.is_releasing())
+        self.runtime_deadline().filter(|_| !self.is_releasing())
     }
 
     /// Set once `max_runtime` has passed, whether or not the keeper has noticed yet.
     pub(crate) fn overrun(&self) -> Option<Loss> {
-        let limit = self.settings.max_runtime?;
-        (self.end_of_runtime()? <= Instant::now()).then_some(Loss::Overrun(limit))
+        let max_runtime = self.settings.max_runtime?;
+        (self.end_of_runtime()? <= Instant::now()).then_some(Loss::Overrun(max_runtime))
     }
 
     pub(crate) fn polled(&self) {
@@ -139,7 +139,7 @@ impl HeldLease {
         self.run.read(RunState::is_completing)
     }
 
-    /// Tells the job to stop if there is a reason for a pause.
+    /// Signals the job to stop if its lease is paused. `reason` is the operator's.
     pub(crate) fn note_pause(&self, reason: Option<&str>) {
         if let Some(reason) = reason {
             self.run.apply(Event::Paused(excerpt(reason, LONGEST_NOTE)));

@@ -18,7 +18,7 @@ use crate::{
     connection::pool::Connections,
     error::{Error, ErrorKind},
     keeper::held_lease::HeldLease,
-    limits::TASK_END_LIMIT,
+    limits::TASK_END_TIMEOUT,
     model::{lease::Settings, pauses::Pauses, run_end::RunEnd},
     run_state::loss::Loss,
     telemetry::Telemetry,
@@ -136,8 +136,8 @@ impl Keeper {
 
     /// The leases of the runs that have not ended, including lost ones.
     pub(crate) async fn held(&self) -> Vec<Arc<HeldLease>> {
-        let (answer, held) = oneshot::channel();
-        let _ = self.0.send(Command::Held(answer));
+        let (response, held) = oneshot::channel();
+        let _ = self.0.send(Command::Held(response));
         held.await.unwrap_or_default()
     }
 
@@ -149,7 +149,7 @@ impl Keeper {
         let (is_ending, since) = (disconnected.await.unwrap_or(false), std::time::Instant::now());
         // A join would block this task's thread.
         while is_ending
-            && since.elapsed() < TASK_END_LIMIT
+            && since.elapsed() < TASK_END_TIMEOUT
             && self.1.iter().any(|thread| !thread.is_finished())
         {
             sleep(Duration::from_millis(1)).await;

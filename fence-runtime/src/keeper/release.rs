@@ -26,15 +26,15 @@ pub(super) struct Release {
     pub(super) expected_row: Option<Identity>,
     /// How often the release was confirmed so far.
     pub(super) times: u32,
-    /// How long one try may take.
-    pub(super) limit: Duration,
+    /// The timeout of one attempt.
+    pub(super) timeout: Duration,
     pub(super) until: Instant,
     pub(super) done: Option<oneshot::Sender<()>>,
 }
 
 impl Release {
     /// For a lease whose acquire has had no response.
-    pub(super) fn new(claim: Claim, limit: Duration, until: Instant) -> Self {
+    pub(super) fn new(claim: Claim, timeout: Duration, until: Instant) -> Self {
         Self {
             claim,
             token: None,
@@ -42,7 +42,7 @@ impl Release {
             given_up: None,
             expected_row: None,
             times: 0,
-            limit,
+            timeout,
             until,
             done: None,
         }
@@ -61,7 +61,7 @@ impl Release {
         self
     }
 
-    pub(super) fn answer(&mut self) {
+    pub(super) fn notify_waiter(&mut self) {
         if let Some(done) = self.done.take() {
             let _ = done.send(());
         }

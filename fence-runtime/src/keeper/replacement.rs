@@ -17,11 +17,11 @@ use tokio::{
 };
 use tracing::Instrument;
 
-use super::task::{Conn, answer};
+use super::task::{Conn, await_response};
 use crate::{
     backend::{Backend, Driver, Leases, Link, Purpose, Tables},
     connection::{connector::close, pool::Connections},
-    limits::{DISCONNECT_LIMIT, LONGEST_GRACE, RENEWAL_LIMIT},
+    limits::{DISCONNECT_TIMEOUT, LONGEST_GRACE_PERIOD, RENEWAL_TIMEOUT},
 };
 
 /// The shortest time between two attempts that the connection's age causes, even if `max_lifetime`
@@ -85,7 +85,7 @@ impl<DB: Backend> Replacement<DB> {
         }
         let lifetime = self.connections.connector.pool.options().get_max_lifetime()?;
         // Adding `Duration::MAX` to an instant would panic.
-        let expiry = self.connected_at + lifetime.min(LONGEST_GRACE);
+        let expiry = self.connected_at + lifetime.min(LONGEST_GRACE_PERIOD);
         Some(expiry.max(self.next_login))
     }
 
@@ -97,7 +97,8 @@ impl<DB: Backend> Replacement<DB> {
         let now = Instant::now();
         let opening = open(self.connections.clone(), self.tables.clone());
         let opening = on_own_thread(self.runtime.clone(), opening.boxed());
-        self.login = Login::Pending(answer(opening, now, now + RENEWAL_LIMIT).boxed_local());
+        self.login =
+            Login::Pending(await_response(opening, now, now + RENEWAL_TIMEOUT).boxed_local());
     }
 
     /// Drives a pending login, and resolves when it has finished. Dropping this does not cancel it.
@@ -122,7 +123,7 @@ impl<DB: Backend> Replacement<DB> {
     /// Waits briefly for a pending login, because MySQL blocks a host after many broken handshakes.
     pub(super) async fn cancel(&mut self) {
         if matches!(self.login, Login::Pending(_)) {
-            let _ = timeout(DISCONNECT_LIMIT, self.drive()).await;
+            let _ = timeout(DISCONNECT_TIMEOUT, self.drive()).await;
         }
         if let Login::Finished(Ok((conn, _))) = mem::replace(&mut self.login, Login::None) {
             close(conn).await;
@@ -160,7 +161,7 @@ async fn open<DB: Backend>(
     connections: Arc<Connections<DB>>,
     tables: Tables,
 ) -> Result<Conn<DB>, sqlx::Error> {
-    let mut conn = connections.connector.connect_for_renewal(RENEWAL_LIMIT).await?;
+    let mut conn = connections.connector.connect_for_renewal(RENEWAL_TIMEOUT).await?;
     let mut session = connections.connector.session(Purpose::Renewal);
     // An empty renewal fails on a read-only standby, and for a login without the privileges.
     let link = &mut Link { conn: &mut conn, session: &mut session, tables: &tables };

@@ -1,5 +1,5 @@
-//! The leases that the keeper renews, in an order in which nothing takes longer for ten thousand of
-//! them than for one.
+//! The leases that the keeper renews. They are kept in sorted sets, so that ten thousand leases
+//! make no operation much slower.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -16,11 +16,10 @@ use crate::{
     run_state::loss::Loss,
 };
 
-/// How often the keeper looks at a lease whose deadline is suspended, by an open transaction on
-/// SQLite.
-const SUSPENDED_LOOK: Duration = Duration::from_millis(100);
+/// How often the keeper checks a lease whose deadline an open transaction on SQLite has suspended.
+const SUSPENDED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A run that was not polled for this long is reported, or for its time to live if that is longer.
-const LEAST_SILENCE: Duration = Duration::from_secs(1);
+const LEAST_UNPOLLED_TIMEOUT: Duration = Duration::from_secs(1);
 /// A deadline is near within this time, or a third of the TTL if that is longer. The last third of
 /// a short TTL could pass between two failed renewals.
 const NEAR_DEADLINE: Duration = Duration::from_secs(5);
@@ -29,13 +28,13 @@ const NEAR_DEADLINE: Duration = Duration::from_secs(5);
 pub(super) struct Roster {
     entries: HashMap<OwnerToken, Entry>,
     // The sets have the leases of `entries` that are not lost.
-    /// When to renew; without the leases whose renewal is on its way.
+    /// When each lease is renewed next, unless its renewal is in flight.
     due: BTreeSet<(Instant, OwnerToken)>,
-    /// When to look at the deadline. Renewals move the deadline without telling this set, but only
-    /// ever to a later time.
+    /// When each deadline is checked. A renewal does not update this set, which is safe because it
+    /// only makes the deadline later.
     looks: BTreeSet<(Instant, OwnerToken)>,
-    /// How long a renewal may take.
-    limits: BTreeSet<(Duration, OwnerToken)>,
+    /// The renewal timeout of each lease.
+    timeouts: BTreeSet<(Duration, OwnerToken)>,
 }
 
 struct Entry {
@@ -44,7 +43,7 @@ struct Entry {
     look: Instant,
     /// The reason that the database gave for not renewing the lease the last time.
     why: Option<&'static str>,
-    /// The log has said that the run was not polled since then.
+    /// The keeper has logged that the run has not been polled since this time.
     reported_silence: Option<Instant>,
     /// The lease is not renewed any more, but it is not released before its job has ended.
     loss: Option<Loss>,
@@ -75,7 +74,7 @@ impl Roster {
         let (due, look) = (now + delay, next_look(&lease, now));
         self.due.insert((due, owner));
         self.looks.insert((look, owner));
-        self.limits.insert((lease.settings.renewal_limit(), owner));
+        self.timeouts.insert((lease.settings.renewal_timeout(), owner));
         let entry = Entry {
             lease,
             due,
@@ -88,7 +87,7 @@ impl Roster {
         self.entries.insert(owner, entry);
     }
 
-    /// The job has ended. The inner option: how its lease had been lost.
+    /// Removes the lease of a job that has ended. The inner option is its loss, if it was lost.
     pub(super) fn remove(&mut self, owner: OwnerToken) -> Option<Option<Loss>> {
         self.stop_renewing(owner);
         self.entries.remove(&owner).map(|entry| entry.loss)
@@ -98,9 +97,9 @@ impl Roster {
         self.entries.values().map(|entry| entry.lease.clone()).collect()
     }
 
-    /// The time that the most demanding lease has for a renewal.
-    pub(super) fn shortest_limit(&self) -> Option<Duration> {
-        self.limits.first().map(|(limit, _)| *limit)
+    /// The shortest renewal timeout of any lease.
+    pub(super) fn shortest_timeout(&self) -> Option<Duration> {
+        self.timeouts.first().map(|(timeout, _)| *timeout)
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
@@ -120,7 +119,7 @@ impl Roster {
     pub(super) fn at_stake(&self) -> usize {
         let mut renewed = self.entries.values().filter(|entry| entry.loss.is_none());
         let is_any = renewed.any(|entry| entry.lease.deadline().is_some());
-        if is_any { self.limits.len() } else { 0 }
+        if is_any { self.timeouts.len() } else { 0 }
     }
 
     /// Whether a lease will be lost soon unless it is renewed.
@@ -204,8 +203,7 @@ impl Roster {
         }
     }
 
-    /// A lease that was released while its renewal was on its way is not there any more, and is not
-    /// lost.
+    /// Does nothing for a lease that was released while its renewal was in flight.
     pub(super) fn lose(&mut self, owner: OwnerToken, loss: Loss) {
         self.stop_renewing(owner);
         if let Some(entry) = self.entries.get_mut(&owner) {
@@ -214,7 +212,7 @@ impl Roster {
         }
     }
 
-    /// Loses every lease whose deadline has passed. `trouble`: why nothing is answered at present.
+    /// Loses every lease whose deadline has passed. `trouble` is the connection's latest error.
     pub(super) fn expire(&mut self, now: Instant, trouble: Option<&Arc<str>>) {
         while let Some(&(at, owner)) = self.looks.first()
             && at <= now
@@ -241,7 +239,7 @@ impl Roster {
         if let Some(entry) = self.entries.get(&owner) {
             self.due.remove(&(entry.due, owner));
             self.looks.remove(&(entry.look, owner));
-            self.limits.remove(&(entry.lease.settings.renewal_limit(), owner));
+            self.timeouts.remove(&(entry.lease.settings.renewal_timeout(), owner));
         }
     }
 }
@@ -254,16 +252,18 @@ pub(super) fn count_failure(lease: &HeldLease) {
 }
 
 fn next_look(lease: &HeldLease, now: Instant) -> Instant {
-    let deadline = lease.deadline().unwrap_or(now + SUSPENDED_LOOK);
+    let deadline = lease.deadline().unwrap_or(now + SUSPENDED_CHECK_INTERVAL);
     lease.end_of_runtime().map_or(deadline, |end| deadline.min(end))
 }
 
 impl Entry {
-    /// Says once that the run has not been polled for so long that its job cannot be well.
+    /// Logs once that a run has not been polled for so long that its job is probably blocked.
     fn report_silence(&mut self, now: Instant) {
         let (lease, since) = (&self.lease, self.lease.last_poll());
         let silence = now.saturating_duration_since(since);
-        if silence > lease.settings.ttl.max(LEAST_SILENCE) && self.reported_silence != Some(since) {
+        if silence > lease.settings.ttl.max(LEAST_UNPOLLED_TIMEOUT)
+            && self.reported_silence != Some(since)
+        {
             self.reported_silence = Some(since);
             warn!(
                 lease = %lease.id.name, token = %lease.id.token, job = &*lease.job, ?silence,
@@ -278,7 +278,7 @@ impl Entry {
 impl Drop for Roster {
     fn drop(&mut self) {
         for entry in self.entries.values() {
-            // What has panicked may have been the log.
+            // The log's subscriber may be what has panicked, so it can panic again here.
             let _ = catch_unwind(AssertUnwindSafe(|| {
                 let why = "the renewal thread panicked";
                 entry.lease.lose(Loss::Unconfirmed(Some(why.into())));

@@ -1,4 +1,4 @@
-//! The one task at a time that has the keeper's connection, and its result.
+//! The task that currently uses the keeper's connection, and its result.
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
@@ -11,53 +11,53 @@ use crate::{
 };
 
 pub(super) type Conn<DB> = (<DB as sqlx::Database>::Connection, SessionOf<DB>);
-/// The answer, and the connection that it came by.
-type Answer<DB, T, E> = Result<(Conn<DB>, T), E>;
-type Question<DB, T> = Pin<Box<dyn Future<Output = Answer<DB, T, sqlx::Error>>>>;
+/// A query's result, together with the connection that ran it.
+type Response<DB, T, E> = Result<(Conn<DB>, T), E>;
+type Query<DB, T> = Pin<Box<dyn Future<Output = Response<DB, T, sqlx::Error>>>>;
 
 pub(super) struct Running<DB: Backend> {
     pub(super) since: Instant,
-    pub(super) limit: Duration,
+    pub(super) timeout: Duration,
     pub(super) task: Task<DB>,
 }
 
-/// Each task has the connection with it, or is there to make one.
+/// A task owns the connection while it runs, or opens one.
 pub(super) enum Task<DB: Backend> {
-    Connect(Question<DB, ()>),
-    Renew(Vec<Arc<HeldLease>>, Question<DB, Renewals>),
-    Release(Vec<Release>, Question<DB, Vec<Released>>),
+    Connect(Query<DB, ()>),
+    Renew(Vec<Arc<HeldLease>>, Query<DB, Renewals>),
+    Release(Vec<Release>, Query<DB, Vec<Released>>),
 }
 
-/// A task, and how long it may take for the most demanding lease in it.
+/// A task, and the shortest timeout of its leases.
 pub(super) type Started<DB> = (Task<DB>, Option<Duration>);
 
-/// What has come of the task of the same name.
+/// The result of the [`Task`] with the same name.
 pub(super) enum Done<DB: Backend> {
-    Connect(Answer<DB, (), String>),
-    Renew(Answer<DB, Renewals, String>),
-    Release(Answer<DB, Vec<Released>, String>),
+    Connect(Response<DB, (), String>),
+    Renew(Response<DB, Renewals, String>),
+    Release(Response<DB, Vec<Released>, String>),
 }
 
 impl<DB: Backend> Running<DB> {
-    /// After an error, and when it is given up, the connection is gone: a statement without an
-    /// answer may still be running on it, and an error may have left a transaction open.
+    /// An error or a timeout closes the connection. A statement may still be running on it, or a
+    /// transaction may be open.
     pub(super) async fn until(&mut self, give_up: Instant) -> Done<DB> {
         let since = self.since;
         match &mut self.task {
-            Task::Connect(question) => Done::Connect(answer(question, since, give_up).await),
-            Task::Renew(_, question) => Done::Renew(answer(question, since, give_up).await),
-            Task::Release(_, question) => Done::Release(answer(question, since, give_up).await),
+            Task::Connect(query) => Done::Connect(await_response(query, since, give_up).await),
+            Task::Renew(_, query) => Done::Renew(await_response(query, since, give_up).await),
+            Task::Release(_, query) => Done::Release(await_response(query, since, give_up).await),
         }
     }
 }
 
-pub(super) async fn answer<T>(
-    question: impl Future<Output = Result<T, sqlx::Error>>,
+pub(super) async fn await_response<T>(
+    query: impl Future<Output = Result<T, sqlx::Error>>,
     since: Instant,
     give_up: Instant,
 ) -> Result<T, String> {
-    match timeout_at(give_up, unpanicked(question)).await {
-        Ok(Ok(answer)) => answer.map_err(|error| error.to_string()),
+    match timeout_at(give_up, unpanicked(query)).await {
+        Ok(Ok(response)) => response.map_err(|error| error.to_string()),
         Ok(Err(panicked)) => Err(panicked.to_string()),
         Err(_) => Err(format!("no response within {:.1?}", since.elapsed())),
     }

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The longest renewal interval of a run with a generation: renewal detects a newer one.
-const GENERATION_RENEWAL: Duration = Duration::from_secs(1);
+const GENERATION_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The name of a lease: 1–190 bytes of UTF-8, without control characters and without white space at
 /// either end.
@@ -343,7 +343,8 @@ impl Settings {
             return Err(Error::new(ErrorKind::Config, message));
         }
         let LeaseOptions { wait, max_runtime, on_lost, generation, fenced_pool, .. } = options;
-        let renew = if generation.is_some() { renew.min(GENERATION_RENEWAL) } else { renew };
+        let renew =
+            if generation.is_some() { renew.min(GENERATION_RENEWAL_INTERVAL) } else { renew };
         if max_runtime.is_some_and(|limit| limit.is_zero()) {
             return Err(Error::new(ErrorKind::Config, "`max_runtime` must be more than zero"));
         }
@@ -351,10 +352,10 @@ impl Settings {
         Ok(Self { ttl, renew, wait, max_runtime, on_lost, generation, fenced_pool })
     }
 
-    /// How long one try to renew may take, so that there is time for another one. This does not
-    /// depend on `renew`: a job that asks for more renewals than its time to live needs must not
-    /// get less time for each of them, in which a slow connection could never answer.
-    pub(crate) fn renewal_limit(&self) -> Duration {
+    /// The timeout of one renewal, which leaves time for a retry. It does not depend on `renew`: a
+    /// job that renews more often than its TTL needs must not get a timeout that a slow connection
+    /// could never meet.
+    pub(crate) fn renewal_timeout(&self) -> Duration {
         self.ttl / 3
     }
 }

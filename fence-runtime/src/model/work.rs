@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     error::{Error, ErrorKind},
-    limits::{LONGEST_PERIOD, PERIODS_KEPT},
+    limits::{LONGEST_PERIOD, PERIOD_RETENTION},
     model::{
         delay,
         lease::Untyped,
@@ -368,7 +368,7 @@ impl Work {
             Kind::Every { period, offset } => {
                 check_every(period, offset)?;
                 let key = Key::Period { seconds: period.as_secs(), offset: offset.as_secs() };
-                Ok(Some(WorkQuery { key, kept: Some(PERIODS_KEPT.max(period * 2)) }))
+                Ok(Some(WorkQuery { key, kept: Some(PERIOD_RETENTION.max(period * 2)) }))
             }
         }
     }
@@ -434,7 +434,7 @@ pub(crate) enum KeyRule {
 #[derive(Clone, Debug)]
 pub(crate) struct WorkQuery {
     pub(crate) key: Key,
-    /// As in [`PieceOfWork`].
+    /// As in [`UnitOfWork`].
     pub(crate) kept: Option<Duration>,
 }
 
@@ -464,7 +464,7 @@ pub(crate) fn end_of_key(seconds: u64) -> String {
 
 /// A unit of work, as its completion record names it.
 #[derive(Clone, Debug)]
-pub(crate) struct PieceOfWork {
+pub(crate) struct UnitOfWork {
     pub(crate) key: Arc<str>,
     /// The minimum retention of the completion record. `None`: for ever.
     pub(crate) kept: Option<Duration>,

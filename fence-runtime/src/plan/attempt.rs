@@ -117,7 +117,7 @@ pub(crate) struct RunInfo {
     /// It has a schedule, and is not required only by default.
     pub(crate) may_need_required: bool,
     /// The backoff once the run has recorded a step. `None` if there is no earlier failure or
-    /// postponement to forget then.
+    /// postponement to clear then.
     #[cfg_attr(not(feature = "steps"), allow(dead_code))]
     pub(crate) backoff_after_progress: Option<i64>,
 }

@@ -158,10 +158,10 @@ impl Changes {
         // A failed extra run does not make its job unhealthy.
         row.cause = Some(cause).filter(|_| row.required || row.kind != WorkKind::Extra);
         row.state = if row.request_id.is_some() { WorkState::Waiting } else { row.closed_state() };
-        let is_forgotten = row.state == WorkState::Dropped
+        let is_pruned = row.state == WorkState::Dropped
             && row.attempts == 0
             && cause != UnfinishedCause::Retired;
-        self.work.extend(match (row.version == NEW, is_forgotten) {
+        self.work.extend(match (row.version == NEW, is_pruned) {
             (true, true) => None,
             (true, false) => Some((Transition::Add, row)),
             (false, true) => Some((Transition::Remove, row)),

@@ -8,7 +8,7 @@ use crate::model::{period::Times, schedule::Schedule};
 
 /// What a schedule's rows know about a key.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Found {
+pub(crate) enum OccurrenceState {
     /// It can run with this period.
     Assigned(Times),
     /// It is due, and its first run is still to come. The period may be only a forecast.
@@ -69,21 +69,21 @@ impl<'a> Ledger<'a> {
 
     /// `recorded` is the key's period by the history or by [`assumed`](Self::assumed). It counts
     /// only for a time that the spans do not have.
-    pub(crate) fn find(&self, key: &str, recorded: Option<Times>) -> Found {
+    pub(crate) fn find(&self, key: &str, recorded: Option<Times>) -> OccurrenceState {
         let row = self.work.iter().find_map(|row| Some((row, row.period_of(key)?)));
         if let Some((row, times)) = row
             && (row.is_open() && row.attempts == 0 && row.cause.is_none() && row.ordinal.is_some())
         {
-            return Found::Waiting(times);
+            return OccurrenceState::Waiting(times);
         }
         let assigned = || self.spans.iter().rev().find_map(|span| span.period_of(key));
-        let recorded = recorded.filter(|it| it.is_empty() || self.has_forgotten(it.at));
+        let recorded = recorded.filter(|it| it.is_empty() || self.has_pruned(it.at));
         // Work that has started can be half done, even if its period is empty.
         let has_started = row.is_some_and(|(row, _)| row.attempts > 0);
         match row.map(|it| it.1).or_else(assigned).or(recorded) {
-            Some(times) if times.is_empty() && !has_started => Found::Replaced,
-            Some(times) => Found::Assigned(times),
-            None => self.unassigned(key).unwrap_or(Found::NeverDue),
+            Some(times) if times.is_empty() && !has_started => OccurrenceState::Replaced,
+            Some(times) => OccurrenceState::Assigned(times),
+            None => self.unassigned(key).unwrap_or(OccurrenceState::NeverDue),
         }
     }
 
@@ -93,21 +93,25 @@ impl<'a> Ledger<'a> {
     }
 
     /// Whether the spans lack this time: it is from before an upgrade, or many edits ago.
-    fn has_forgotten(&self, at: i64) -> bool {
+    fn has_pruned(&self, at: i64) -> bool {
         let is_inside = |span: &Span| span.starts_at < at && at <= span.ends_at;
         Some(at) <= self.known_from()
             || self.spans.iter().any(|span| span.schedule.is_none() && is_inside(span))
     }
 
-    fn unassigned(&self, key: &str) -> Option<Found> {
+    fn unassigned(&self, key: &str) -> Option<OccurrenceState> {
         let schedule = self.job.parsed()?;
         let at = schedule.find(key)?.at;
         match self.job.first_unassigned(&schedule)?.at {
             _ if at > self.now => None,
-            first if at == first => Some(Found::Waiting(self.job.next_period(&schedule, at))),
-            first if at > first => Some(Found::Waiting(schedule.times(at))),
-            _ if self.job.skipped_key.as_deref() == Some(key) => Some(Found::Replaced),
-            _ => (Some(at) <= self.job.registered_at).then_some(Found::BeforeRegistration),
+            first if at == first => {
+                Some(OccurrenceState::Waiting(self.job.next_period(&schedule, at)))
+            }
+            first if at > first => Some(OccurrenceState::Waiting(schedule.times(at))),
+            _ if self.job.skipped_key.as_deref() == Some(key) => Some(OccurrenceState::Replaced),
+            _ => {
+                (Some(at) <= self.job.registered_at).then_some(OccurrenceState::BeforeRegistration)
+            }
         }
     }
 

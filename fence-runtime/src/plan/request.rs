@@ -52,7 +52,7 @@ impl WorkRow {
 
 /// Identifies a request, and the job that is to carry it out.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Request {
+pub(crate) struct RunRequest {
     pub(crate) id: String,
     pub(crate) lease: LeaseName,
     /// One name of the job. The poll returns a request once for each name.
@@ -61,7 +61,7 @@ pub(crate) struct Request {
     pub(crate) kind: WorkKind,
 }
 
-impl Request {
+impl RunRequest {
     pub(crate) fn is_retry(&self) -> bool {
         self.id.as_str() > RETRY
     }
@@ -70,7 +70,7 @@ impl Request {
 /// A request as a scheduler's poll finds it.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
-    pub(crate) request: Request,
+    pub(crate) request: RunRequest,
     pub(crate) requested_at: i64,
     /// The version of its work row.
     pub(crate) version: i64,

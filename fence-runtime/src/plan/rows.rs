@@ -2,7 +2,7 @@
 //! column, and [`phase`](super::phase) decodes a work row.
 
 use crate::{
-    limits::PERIODS_KEPT,
+    limits::PERIOD_RETENTION,
     model::{
         period::Times,
         schedule::Schedule,
@@ -239,7 +239,7 @@ impl ScheduleRow {
         WorkRow {
             schedule_id: Some(self.schedule_id),
             has_scheduler: self.has_scheduler,
-            retention: PERIODS_KEPT.as_micros().try_into().ok(),
+            retention: PERIOD_RETENTION.as_micros().try_into().ok(),
             ..WorkRow::new(&self.lease_name, &self.job, kind, key, now)
         }
     }

@@ -10,11 +10,11 @@ use crate::{
         Backend, handover, optional,
         prune::{
             Page, Position, Table, dependents, expired_completions, expired_history, expired_steps,
-            forget_completed, newest_due_history, prune_work,
+            newest_due_history, prune_completed, prune_work,
         },
     },
     error::Error,
-    limits::FORGET_LIMIT,
+    limits::PRUNE_TIMEOUT,
     model::lease::LeaseName,
     plan::rules::micros,
     state::shared::Shared,
@@ -59,14 +59,14 @@ impl Sweep {
                 Table::Completions => self.obsolete_completions(shared).await?,
                 Table::History => self.obsolete_history(shared).await?,
                 Table::Work => {
-                    let pruned = shared.ask(FAILED, self.after.clone(), |link, after| {
+                    let pruned = shared.run_query(FAILED, self.after.clone(), |link, after| {
                         Box::pin(prune_work(link, after.as_ref()))
                     });
                     return pruned.await;
                 }
                 Table::Steps => {
                     shared
-                        .ask(FAILED, self.after.clone(), |link, after| {
+                        .run_query(FAILED, self.after.clone(), |link, after| {
                             Box::pin(expired_steps(link, after.as_ref()))
                         })
                         .await?
@@ -74,9 +74,10 @@ impl Sweep {
             };
             let count = rows.len();
             if count > 0 {
-                let about = (self.table, Arc::new(rows));
-                let deleted = shared
-                    .ask(FAILED, about, |link, (table, rows)| Box::pin(table.delete(link, rows)));
+                let args = (self.table, Arc::new(rows));
+                let deleted = shared.run_query(FAILED, args, |link, (table, rows)| {
+                    Box::pin(table.delete(link, rows))
+                });
                 deleted.await?;
             }
             Ok((count, last))
@@ -91,9 +92,10 @@ impl Sweep {
         shared: &Shared<DB>,
     ) -> Result<Page<Position>, Error> {
         let retention = shared.history.and_then(|it| it.as_micros().try_into().ok());
-        let page = shared.ask(FAILED, (self.after.clone(), retention), |link, (after, kept)| {
-            Box::pin(expired_history(link, after.as_ref(), *kept))
-        });
+        let page =
+            shared.run_query(FAILED, (self.after.clone(), retention), |link, (after, kept)| {
+                Box::pin(expired_history(link, after.as_ref(), *kept))
+            });
         page.await
     }
 
@@ -101,7 +103,7 @@ impl Sweep {
         &self,
         shared: &Shared<DB>,
     ) -> Result<Page<Position>, Error> {
-        let page = shared.ask(FAILED, self.clone(), |link, Self { lease, after, .. }| {
+        let page = shared.run_query(FAILED, self.clone(), |link, Self { lease, after, .. }| {
             let lease = lease.as_ref().map(LeaseName::as_str);
             Box::pin(expired_completions(link, lease, after.as_ref()))
         });
@@ -110,21 +112,23 @@ impl Sweep {
             return Ok((Vec::new(), last));
         }
         if !shared.pruning.is_unusable(Table::Work) {
-            let import = shared.ask(FAILED, (), |link, ()| Box::pin(handover::progress(link)));
+            let import =
+                shared.run_query(FAILED, (), |link, ()| Box::pin(handover::progress(link)));
             if import.await?.is_ok_and(|import| import.holds_completions()) {
                 return Ok((Vec::new(), None));
             }
         }
         let records = Arc::new(records);
         for table in [Table::Steps, Table::Work] {
-            let forgotten =
-                shared.ask(FAILED, (table, records.clone()), |link, (table, records)| {
-                    Box::pin(forget_completed(link, *table, records))
+            let pruned =
+                shared.run_query(FAILED, (table, records.clone()), |link, (table, records)| {
+                    Box::pin(prune_completed(link, *table, records))
                 });
-            if_usable(shared, table, forgotten).await?;
+            if_usable(shared, table, pruned).await?;
         }
-        let jobs = shared
-            .ask(FAILED, records.clone(), |link, records| Box::pin(dependents(link, records)));
+        let jobs = shared.run_query(FAILED, records.clone(), |link, records| {
+            Box::pin(dependents(link, records))
+        });
         let jobs = if_usable(shared, Table::Work, jobs).await?;
         let obsolete = records.iter().filter(|it| !completions::is_needed(it, jobs.as_deref()));
         let rows = obsolete.map(|it| Position::of_completion::<DB::Protocol>(&it.lease, &it.key));
@@ -161,7 +165,7 @@ async fn if_usable<DB: Backend, T>(
 /// after those, because [`expired_history`] stops at the first page that is newer.
 async fn recent_history<DB: Backend>(shared: &Shared<DB>, count: u64) -> Result<(), Error> {
     let Some(retention) = shared.history.map(micros) else { return Ok(()) };
-    let start = shared.ask(FAILED, (retention, count), |link, &(retention, count)| {
+    let start = shared.run_query(FAILED, (retention, count), |link, &(retention, count)| {
         Box::pin(newest_due_history(link, retention, count))
     });
     Sweep { after: start.await?, ..Sweep::new(Table::History) }.finish(shared).await
@@ -178,11 +182,11 @@ pub(crate) async fn everything<DB: Backend>(shared: &Shared<DB>) -> Result<(), E
 /// Prunes the completion records of one lease, at most once an hour. A short-lived process relies
 /// on this, and so does a `once` key that is meant to run again after its retention.
 pub(crate) async fn lease<DB: Backend>(shared: &Shared<DB>, name: &LeaseName) {
-    if !shared.seen.forgets_now(name) {
+    if !shared.seen.is_due_for_pruning(name) {
         return;
     }
     let sweep = Sweep { lease: Some(name.clone()), ..Sweep::new(Table::Completions) };
-    if let Ok(Err(error)) = timeout(FORGET_LIMIT, sweep.finish(shared)).await {
+    if let Ok(Err(error)) = timeout(PRUNE_TIMEOUT, sweep.finish(shared)).await {
         debug!(
             target: "fence_runtime::shared",
             lease = %name, %error, "pruning failed; a later run retries"

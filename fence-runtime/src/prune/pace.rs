@@ -9,7 +9,7 @@ const IDLE_ROWS_PER_SECOND: f64 = 25.0;
 const ROWS_PER_CHANGE: f64 = 5.0;
 const MAX_BUDGET: f64 = 1e6;
 /// The delay after a complete pass or an error.
-const REST: Duration = Duration::from_secs(300);
+const PASS_DELAY: Duration = Duration::from_secs(300);
 
 pub(super) struct Pace {
     /// Rows that may be read.
@@ -37,7 +37,7 @@ impl Pace {
     }
 
     pub(super) fn rest(&mut self) {
-        (self.budget, self.rest) = (0.0, REST);
+        (self.budget, self.rest) = (0.0, PASS_DELAY);
     }
 }
 

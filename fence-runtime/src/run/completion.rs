@@ -15,14 +15,14 @@ use crate::{
     tx::admission::why_refused,
 };
 
-/// How long a run tries to mark its work as done.
-const MARK_LIMIT: Duration = Duration::from_secs(30);
-const MARK_PAUSE: Duration = Duration::from_millis(100);
+/// How long a run retries the write of its completion record.
+const RECORD_DONE_TIMEOUT: Duration = Duration::from_secs(30);
+const RECORD_DONE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Success is a write too: where the job's last transaction has not marked its work as done, the
-/// run does so, and has succeeded only with the mark. Whoever has lost the lease hears of it here:
-/// another run does the work again.
-pub(super) async fn mark_done<DB: Backend>(
+/// Writes the completion record, unless the job's last transaction has done so. The run succeeds
+/// only with that record. A run that has lost its lease gets an error here, and another run repeats
+/// the work.
+pub(super) async fn record_done<DB: Backend>(
     shared: &Shared<DB>,
     run: &Arc<Run>,
 ) -> Result<(), (JobEnd, Error)> {
@@ -39,7 +39,10 @@ pub(super) async fn mark_done<DB: Backend>(
     loop {
         let failed = "the job returned Ok, but whether its work is marked as done is unknown, so \
                       another run may repeat it";
-        match shared.ask(failed, id.clone(), |link, id| Box::pin(done::record(link, id))).await {
+        match shared
+            .run_query(failed, id.clone(), |link, id| Box::pin(done::record(link, id)))
+            .await
+        {
             Ok(true) => {
                 ticket.end(TxEnd::Committed(Progress::Completed));
                 return Ok(());
@@ -47,8 +50,8 @@ pub(super) async fn mark_done<DB: Backend>(
             Ok(false) => return Err(lost(shared, ticket).await),
             // The lease is renewed meanwhile, as soon as the database can be reached again.
             Err(error) => {
-                let pause = timeout(jittered(MARK_PAUSE), shared.stopping.over());
-                if begun.elapsed() >= MARK_LIMIT || pause.await.is_ok() {
+                let delay = timeout(jittered(RECORD_DONE_RETRY_DELAY), shared.stopping.over());
+                if begun.elapsed() >= RECORD_DONE_TIMEOUT || delay.await.is_ok() {
                     ticket.end(TxEnd::Unknown(failed.into()));
                     let error = id.named_in(error.of_kind(ErrorKind::Unknown));
                     return Err((JobEnd::RecordUnknown, error));
@@ -62,7 +65,7 @@ pub(super) async fn mark_done<DB: Backend>(
 pub(crate) async fn read_step_names<DB: Backend>(shared: &Shared<DB>, run: &Run) {
     let id = &run.id;
     let failed = "the job's steps could not be read";
-    match shared.ask(failed, id.clone(), |link, id| Box::pin(steps::names(link, id))).await {
+    match shared.run_query(failed, id.clone(), |link, id| Box::pin(steps::names(link, id))).await {
         Ok(names) => id.late.unused_steps.names().extend(names),
         Err(error) => tracing::warn!(lease = %id.name, %error, "unused steps may go unreported"),
     }

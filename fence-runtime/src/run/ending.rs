@@ -114,7 +114,7 @@ fn consequence(run: &Run, last: Option<Outcome>) -> &'static str {
     }
 }
 
-/// What a panic says.
+/// A panic's message.
 pub(crate) fn message_of(panic: &Panic) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a message")

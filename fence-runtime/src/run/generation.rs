@@ -69,7 +69,7 @@ impl<'a, DB: Backend> Takeover<'a, DB> {
     async fn close_attempt(&self, token: i64) -> Result<(), Error> {
         let failed = "the older run's attempt could not be closed";
         let target = Target { key: self.job.once().map(|it| it.0.clone()), ..self.job.target() };
-        let closed = self.shared.ask(failed, (target, token), |link, (job, token)| {
+        let closed = self.shared.run_query(failed, (target, token), |link, (job, token)| {
             Box::pin(transitions::supersede(link, job, *token))
         });
         match closed.await {
@@ -94,7 +94,7 @@ impl<'a, DB: Backend> Takeover<'a, DB> {
     pub(super) fn delay(&mut self, mut old: Contended, sent: Instant) -> Result<Duration, Error> {
         // The next attempt expires the lease, if this one found it live.
         old.remaining = Duration::ZERO;
-        self.waiting.pause(&old, sent).ok_or_else(|| {
+        self.waiting.next_delay(&old, sent).ok_or_else(|| {
             let message = format!(
                 "generation {} is recorded but was not started: the lease of {:?} was still locked \
                  by a transaction after {:?}. Run the job again, or raise `wait`",
@@ -115,9 +115,9 @@ impl<'a, DB: Backend> Takeover<'a, DB> {
     /// Ends the takeover because the work is done. Otherwise every later run of this generation
     /// would expire the lease again.
     pub(super) async fn settle(&self) {
-        let about = (self.lease.clone(), self.generation);
+        let args = (self.lease.clone(), self.generation);
         let failed = "the generation could not be updated";
-        let settled = self.shared.ask(failed, about, |link, (lease, generation)| {
+        let settled = self.shared.run_query(failed, args, |link, (lease, generation)| {
             Box::pin(generations::settle(link, lease, *generation))
         });
         if let Err(error) = settled.await {
@@ -145,9 +145,9 @@ pub(crate) async fn record<DB: Backend>(
         let is_replaced = |held| replaces.map_or(held < generation, |old| held == old);
         cancel(shared, lease, |held| held.settings.generation.is_some_and(is_replaced)).await;
     }
-    let (failed, about) =
+    let (failed, args) =
         ("the generation was not confirmed", (lease.clone(), generation, replaces));
-    let recorded = shared.ask(failed, about, |link, (lease, generation, replaces)| {
+    let recorded = shared.run_query(failed, args, |link, (lease, generation, replaces)| {
         Box::pin(generations::record(link, lease, *generation, *replaces))
     });
     let recorded = recorded.await.map_err(|error| explain(shared, error).of_lease(lease))?;

@@ -10,8 +10,8 @@ use crate::state::active_run::{BodyEnd, Run};
 
 /// Resolves if the job lingers, and logs that once for all callers.
 pub(crate) async fn detect(run: &Run) {
-    let Some(limit) = run.lease.runtime_limit() else { return pending().await };
-    sleep_until(limit).await;
+    let Some(deadline) = run.lease.runtime_deadline() else { return pending().await };
+    sleep_until(deadline).await;
     run.state.completed().await;
     if run.body_end.set(BodyEnd::Late).is_ok() {
         log::lingering(run);

@@ -21,7 +21,7 @@ use crate::{
     error::{Error, ErrorKind},
     fenced_pool::{self, run::NotDrained},
     job::{FencedJob, Start, context::FenceCtx},
-    limits::{RUN_RELEASE_LIMIT, SETTLE_LIMIT},
+    limits::{RUN_RELEASE_TIMEOUT, SETTLE_TIMEOUT},
     model::{
         lease::{FenceToken, LeaseName, OnLost},
         run_end::WorkEnd,
@@ -167,7 +167,7 @@ pub(crate) async fn conclude<DB: Backend>(
     }
     match verdict.work {
         WorkEnd::Succeeded => {
-            if let Err((end, error)) = completion::mark_done(shared, run).await {
+            if let Err((end, error)) = completion::record_done(shared, run).await {
                 return (run.state.read(|state| state.verdict(end)), Some(error));
             }
         }
@@ -180,7 +180,7 @@ pub(crate) async fn conclude<DB: Backend>(
 /// Waits for the transactions of a job that has ended, and frees its connections.
 async fn settle<DB: Backend>(shared: &Shared<DB>, run: &Run) {
     // The outcome of a commit whose future was dropped half-way is part of the run's.
-    if timeout(SETTLE_LIMIT, run.state.settled()).await.is_err() {
+    if timeout(SETTLE_TIMEOUT, run.state.settled()).await.is_err() {
         shared.telemetry.unknown_commit(&run.info.job);
     }
     // The keeper has no access to the registry.
@@ -217,7 +217,7 @@ async fn store_late_attempt<DB: Backend>(shared: &Arc<Shared<DB>>, run: &Run) {
         id.late.attempt.get_or_init(|| attempt.clone());
         let claim = Claim { attempt: Some(attempt), ..id.claim() };
         let failed = "the work's row could not be stored";
-        shared.ask(failed, claim, |link, claim| Box::pin(start_late(link, claim))).await
+        shared.run_query(failed, claim, |link, claim| Box::pin(start_late(link, claim))).await
     };
     if let Err(error) = stored.boxed().await {
         tracing::warn!(
@@ -247,9 +247,9 @@ impl<DB: Backend> Drop for CountedRun<DB> {
 /// Releases the lease, and deletes the run's receipts, which are no longer needed.
 pub(crate) async fn release<DB: Backend>(shared: &Shared<DB>, holding: Holding) {
     let id = holding.run().id.clone();
-    let _ = timeout(RUN_RELEASE_LIMIT, holding.release()).await;
+    let _ = timeout(RUN_RELEASE_TIMEOUT, holding.release()).await;
     if shared.receipts || id.late.has_receipts.load(std::sync::atomic::Ordering::SeqCst) {
-        shared.forget(id.clone(), |link, id| Box::pin(receipts::prune(link, id))).await;
+        shared.prune(id.clone(), |link, id| Box::pin(receipts::prune(link, id))).await;
     }
 }
 

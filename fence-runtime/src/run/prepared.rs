@@ -21,7 +21,7 @@ use crate::{
         changes::Changes,
         continuous::plan_continuous,
         on_track::OnTrack,
-        request::Request,
+        request::RunRequest,
         rows::{WorkKind, WorkRow},
         rules::{InPass, Rules, micros},
         schedule::{due_occurrences, plan_schedule},
@@ -44,7 +44,7 @@ pub(crate) struct Prepared {
     pub(crate) reporting: Reporting,
     pub(crate) telemetry: Telemetry,
     /// The request that this run carries out.
-    pub(crate) request: Option<Arc<Request>>,
+    pub(crate) request: Option<Arc<RunRequest>>,
     /// The name under which a scheduler's poll has found the job paused.
     pub(crate) paused_name: Option<String>,
     /// Since when a scheduler has had the job with this schedule.

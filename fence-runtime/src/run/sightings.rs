@@ -25,7 +25,7 @@ pub(crate) async fn report<DB: Backend>(
         return;
     }
     let failed = "the names of jobs could not be reported";
-    let stored = shared.ask(failed, (reporter, sightings.clone()), |link, it| {
+    let stored = shared.run_query(failed, (reporter, sightings.clone()), |link, it| {
         Box::pin(live_names::report(link, it.0, &it.1))
     });
     let Err(error) = stored.await else { return };

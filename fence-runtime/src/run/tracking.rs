@@ -104,8 +104,8 @@ pub(crate) async fn plan_and_save<DB: Backend>(
     if !unsure.is_empty() {
         let read: Arc<[_]> =
             unsure.iter().map(|&at| (targets[at].clone(), planned[at].0.clone())).collect();
-        let read =
-            shared.ask(NOT_READ, read, |link, it| Box::pin(snapshots::read_details(link, it)));
+        let read = shared
+            .run_query(NOT_READ, read, |link, it| Box::pin(snapshots::read_details(link, it)));
         for (at, mut snapshot) in unsure.into_iter().zip(read.await?) {
             let plan = plan(at, &mut snapshot);
             planned[at] = (snapshot, plan);
@@ -124,11 +124,12 @@ pub(crate) async fn plan_and_save<DB: Backend>(
         let creates_lease = has_scheduler && snapshot.lease.is_none();
         Unsaved { lease, creates_lease, changes: plan.changes.clone() }
     });
-    let about = (Arc::<[_]>::from_iter(unsaved), shared.holder.clone(), shared.history);
-    let saved =
-        shared.ask("the job's state could not be stored", about, |link, (all, holder, history)| {
-            Box::pin(schedules::save(link, all, holder, *history))
-        });
+    let args = (Arc::<[_]>::from_iter(unsaved), shared.holder.clone(), shared.history);
+    let saved = shared.run_query(
+        "the job's state could not be stored",
+        args,
+        |link, (all, holder, history)| Box::pin(schedules::save(link, all, holder, *history)),
+    );
     for (at, is_saved) in changed.into_iter().zip(saved.await?) {
         match is_saved {
             true => {
@@ -150,7 +151,7 @@ async fn read_snapshots<DB: Backend>(
     let may_combine = shared.workers.is_none();
     loop {
         let options = snapshots::Options { with_delays, may_combine };
-        let read = shared.ask(NOT_READ, (targets.clone(), options), |link, it| {
+        let read = shared.run_query(NOT_READ, (targets.clone(), options), |link, it| {
             Box::pin(snapshots::read(link, &it.0, it.1))
         });
         match read.await {

@@ -1,7 +1,7 @@
-//! How long a run waits for a lease that another run has, and how often it asks meanwhile.
+//! How long a run waits for a lease that another run has, and how often it tries to acquire it.
 //!
-//! Each pause is drawn from a whole interval, from zero on, so that many waiting runs ask one after
-//! the other.
+//! Each delay is random, between zero and an interval, so that many waiting runs do not query at
+//! once.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use tokio::time::Instant;
 
 use crate::{limits::drawn_from, run::error::Contended};
 
-/// From how long an interval, at most and at least, a waiting run draws the pause before it asks
-/// for the lease again.
+/// The longest and the shortest interval from which a waiting run draws the delay before its next
+/// attempt.
 pub(super) const WAITING_INTERVAL: Duration = Duration::from_secs(1);
 const LEAST_WAITING_INTERVAL: Duration = Duration::from_millis(50);
-/// How many others have their turn before a waiting run that they pass asks twice as often.
+/// After this many other runs have had the lease, a waiting run polls twice as often.
 const TURNS_TO_HALF_AN_INTERVAL: f64 = 32.0;
 /// The first interval where the lease is free but its row is locked: most often for a moment.
 const LOCKED_INTERVAL: Duration = Duration::from_millis(5);
-/// How long such a lease is asked for, also by a run that does not wait.
-const LEAST_LOCKED_WAIT: Duration = Duration::from_secs(1);
+/// How long a run retries such a lease, even without the option `wait`.
+const LEAST_LOCKED_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Waiting {
     started: Instant,
@@ -42,30 +42,30 @@ impl Waiting {
         self.wait.saturating_sub(self.started.elapsed())
     }
 
-    /// The pause before the next question, after the answer to one that was asked at this time.
-    /// `None`: the run has waited long enough.
-    pub(crate) fn pause(&mut self, contended: &Contended, asked: Instant) -> Option<Duration> {
+    /// The delay before the next attempt. The previous attempt was made at `sent`. `None`: the run
+    /// has waited long enough.
+    pub(crate) fn next_delay(&mut self, contended: &Contended, sent: Instant) -> Option<Duration> {
         let (interval, left) = if contended.remaining.is_zero() {
-            // The row is locked by a renewal or by another run that asks, most often: for a moment.
-            // But a fenced transaction of the last holder may last.
-            let locked = self.locked_since.get_or_insert(asked).elapsed();
-            let left = self.left().max(LEAST_LOCKED_WAIT.saturating_sub(locked));
+            // The row is locked by a renewal or by another run's acquire, usually for a moment. But
+            // a fenced transaction of the last holder may last.
+            let locked = self.locked_since.get_or_insert(sent).elapsed();
+            let left = self.left().max(LEAST_LOCKED_TIMEOUT.saturating_sub(locked));
             (locked.clamp(LOCKED_INTERVAL, WAITING_INTERVAL), left)
         } else {
             self.locked_since = None;
-            let interval = self.interval(contended.fence_token, asked);
+            let interval = self.interval(contended.fence_token, sent);
             (contended.remaining.min(interval).max(LEAST_WAITING_INTERVAL), self.left())
         };
         (!left.is_zero()).then(|| drawn_from(interval).min(left))
     }
 
-    /// While the lease changes hands often, a run that has let many others pass asks more often
-    /// than they. Otherwise those that have just ended and ask again would always be first.
-    fn interval(&mut self, token: i64, asked: Instant) -> Duration {
+    /// If the lease changes hands often, a run that has waited through many owners polls more often
+    /// than newer runs. Otherwise a run that has just ended and starts again would always be first.
+    fn interval(&mut self, token: i64, sent: Instant) -> Duration {
         let first = *self.first_token.get_or_insert(token);
         let (_, met) = *match &mut self.last_token {
             Some(last) if last.0 == token => last,
-            last => last.insert((token, asked)),
+            last => last.insert((token, sent)),
         };
         if met.elapsed() >= WAITING_INTERVAL {
             return WAITING_INTERVAL;
@@ -96,7 +96,7 @@ mod tests {
         let mut waiting = Waiting::new(Duration::MAX);
         waiting.interval(100, just_now());
         let met = Instant::now() - WAITING_INTERVAL;
-        let intervals = [met, just_now()].map(|asked| waiting.interval(196, asked));
+        let intervals = [met, just_now()].map(|sent| waiting.interval(196, sent));
         assert_eq!(intervals, [WAITING_INTERVAL; 2]);
     }
 }

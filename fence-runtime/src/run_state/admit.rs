@@ -11,7 +11,7 @@ pub(crate) const POOL_LOST: &str = "the lease is lost, so writes of the fenced p
 
 /// What the job wants to do next for one transaction.
 #[derive(Clone, Debug)]
-pub(crate) enum Request {
+pub(crate) enum AdmissionRequest {
     /// To read the record of a step or an effect.
     ReadRecord,
     /// To run a step, a batch or an effect that has no record.
@@ -55,20 +55,24 @@ impl Refusal {
 
 impl RunState {
     /// A refusal also ends the transaction.
-    pub(crate) fn admit(&mut self, tx: &mut TxState, request: Request) -> Result<(), Refusal> {
+    pub(crate) fn admit(
+        &mut self,
+        tx: &mut TxState,
+        request: AdmissionRequest,
+    ) -> Result<(), Refusal> {
         self.note_if_impossible(tx.stage, Transition::Request(&request));
         if let Err(refusal) = self.check(tx, &request) {
             self.refuse(tx, &refusal);
             return Err(refusal);
         }
         match request {
-            Request::ReadRecord | Request::Step | Request::Begin => {}
-            Request::Effect(_) => tx.records_effect = true,
-            Request::Commit(Progress::Completed) => {
+            AdmissionRequest::ReadRecord | AdmissionRequest::Step | AdmissionRequest::Begin => {}
+            AdmissionRequest::Effect(_) => tx.records_effect = true,
+            AdmissionRequest::Commit(Progress::Completed) => {
                 self.transactions.leave(tx, Stage::Completing);
             }
-            Request::Commit(_) => _ = self.transactions.leave(tx, Stage::Committing),
-            Request::Guard(_) => self.transactions.enter(tx, Stage::Guarded),
+            AdmissionRequest::Commit(_) => _ = self.transactions.leave(tx, Stage::Committing),
+            AdmissionRequest::Guard(_) => self.transactions.enter(tx, Stage::Guarded),
         }
         Ok(())
     }
@@ -83,15 +87,15 @@ impl RunState {
         refusal
     }
 
-    pub(super) fn check(&self, tx: &TxState, request: &Request) -> Result<(), Refusal> {
+    pub(super) fn check(&self, tx: &TxState, request: &AdmissionRequest) -> Result<(), Refusal> {
         let halt = self.halts.first().filter(|_| !tx.records_effect);
         match request {
-            Request::ReadRecord => self.check_completion(),
-            Request::Step => self.stop.map_or(Ok(()), |stop| Err(Refusal::Stopped(stop))),
-            Request::Effect(name) => self.check_effect(name),
-            Request::Begin => self.check_begin(halt),
-            Request::Commit(progress) => self.check_commit(halt, *progress),
-            Request::Guard(progress) => {
+            AdmissionRequest::ReadRecord => self.check_completion(),
+            AdmissionRequest::Step => self.stop.map_or(Ok(()), |stop| Err(Refusal::Stopped(stop))),
+            AdmissionRequest::Effect(name) => self.check_effect(name),
+            AdmissionRequest::Begin => self.check_begin(halt),
+            AdmissionRequest::Commit(progress) => self.check_commit(halt, *progress),
+            AdmissionRequest::Guard(progress) => {
                 self.check_completion()?;
                 self.check_commit(halt, *progress)
             }

@@ -44,7 +44,7 @@ mod verdict;
 use std::{collections::BTreeSet, sync::Arc};
 
 pub(crate) use self::{
-    admit::{CUT_SHORT, POOL_LOST, Refusal, Request},
+    admit::{AdmissionRequest, CUT_SHORT, POOL_LOST, Refusal},
     halt::Halt,
     transaction::{Stage, TxEnd, TxEvent, TxState},
     verdict::{JobEnd, Report, Uncommitted, Verdict},

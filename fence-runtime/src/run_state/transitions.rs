@@ -11,7 +11,7 @@ use std::{
     process, thread,
 };
 
-use super::{Notice, Progress, Request, RunState, Stage, TxEnd, TxEvent};
+use super::{AdmissionRequest, Notice, Progress, RunState, Stage, TxEnd, TxEvent};
 
 /// The repository's `.cargo/config.toml` sets this to `on`. It is read at run time, so that a
 /// program that was built in a clone does not keep the setting.
@@ -22,7 +22,7 @@ const IS_CHECKED: bool = cfg!(any(test, debug_assertions));
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Transition<'a> {
     Issue,
-    Request(&'a Request),
+    Request(&'a AdmissionRequest),
     Reject,
     Event(&'a TxEvent),
 }
@@ -32,10 +32,14 @@ impl Transition<'_> {
         use Stage::*;
         match self {
             Self::Issue => &[Optional, Wanted, Completing, Inspecting, Settling],
-            Self::Request(Request::ReadRecord | Request::Step | Request::Effect(_)) => &[Wanted],
-            Self::Request(Request::Begin) | Self::Event(TxEvent::Opened) => &[Optional, Wanted],
-            Self::Request(Request::Commit(_)) => &[Unused, InClosure, Used],
-            Self::Request(Request::Guard(_)) => &[Wanted],
+            Self::Request(
+                AdmissionRequest::ReadRecord | AdmissionRequest::Step | AdmissionRequest::Effect(_),
+            ) => &[Wanted],
+            Self::Request(AdmissionRequest::Begin) | Self::Event(TxEvent::Opened) => {
+                &[Optional, Wanted]
+            }
+            Self::Request(AdmissionRequest::Commit(_)) => &[Unused, InClosure, Used],
+            Self::Request(AdmissionRequest::Guard(_)) => &[Wanted],
             // At BEGIN, in the lookup of a guard, or at fence's own completion record.
             Self::Reject => &[Optional, Wanted, Committing, Completing],
             Self::Event(TxEvent::Used) => &[Unused, InClosure, Used],

@@ -18,7 +18,7 @@ use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
     model::lease::LeaseName,
-    plan::{amend::Amendment, on_track::OnTrack, request::Request, rows::WorkKind},
+    plan::{amend::Amendment, on_track::OnTrack, request::RunRequest, rows::WorkKind},
     state::{lease_registry::SeenLeases, name_cache::Pinned},
 };
 
@@ -83,7 +83,7 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
 
     /// Gives a request for `once` work the name that its item has here. A unit of work is its lease
     /// and its key, and its row may have the name of another release.
-    pub(super) fn adopt(&self, request: &mut Request) {
+    pub(super) fn adopt(&self, request: &mut RunRequest) {
         if request.kind != WorkKind::Once || self.items.contains_key(&JobId::of_request(request)) {
             return;
         }
@@ -199,7 +199,7 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
     }
 
     /// Retires a job that has left its list once more, unless it is only invalid.
-    pub(super) fn retire_again(&mut self, id: JobId) {
+    pub(super) fn retry_retirement(&mut self, id: JobId) {
         let is_invalid = self.missing.iter().any(|missing| missing.contains(&id));
         if id.has_schedule_row() && !is_invalid && !self.items.contains_key(&id) {
             self.amendments.entry(id).or_insert(Amendment::Leave);
@@ -228,7 +228,7 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
         }
     }
 
-    /// Forgets the delay or rejection of a job that has run or has nothing to do.
+    /// Clears the delay or rejection of a job that has run or has nothing to do.
     pub(super) fn clear_reports(&mut self, id: &JobId) {
         if let Some(item) = self.items.get_mut(id) {
             item.is_delayed = false;

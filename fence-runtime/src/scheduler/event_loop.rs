@@ -159,7 +159,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 Command::Plan(batch) => self.plan(batch),
                 Command::Start { key, may_batch } => self.acquire(key, may_batch),
                 Command::Discard(key) => drop(self.planned.remove(&key)),
-                Command::Retire(job) => self.catalog.retire_again(job),
+                Command::Retire(job) => self.catalog.retry_retirement(job),
             }
         }
         self.send_batches();

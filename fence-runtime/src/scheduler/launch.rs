@@ -21,7 +21,7 @@ use crate::{
     },
     state::{
         active_run::{Holding, Run},
-        shared::is_lost_answer,
+        shared::is_lost_response,
         workers::WorkersBehind,
     },
 };
@@ -224,7 +224,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
 }
 
 fn is_outage<DB: Backend>(error: &Error) -> bool {
-    is_lost_answer::<DB>(error) || matches!(error.as_sqlx(), Some(sqlx::Error::PoolTimedOut))
+    is_lost_response::<DB>(error) || matches!(error.as_sqlx(), Some(sqlx::Error::PoolTimedOut))
 }
 
 async fn run(candidate: Candidate<'_>, holding: Holding, is_spawned: bool) -> Ran {

@@ -24,9 +24,9 @@ use crate::{
     run::sightings,
 };
 
-/// A name counts as live for this many reloads after a report, and for `SLACK` more.
+/// A name counts as live for this many reloads after a report, and for `LIVE_MARGIN` more.
 const RELOADS_LIVE: u32 = 3;
-const SLACK: Duration = Duration::from_secs(5);
+const LIVE_MARGIN: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct LiveNames {
@@ -81,7 +81,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
         }
         let now = self.clock.now().database;
         let interval = self.reload_interval + self.poll_interval;
-        let lifetime = micros(interval * RELOADS_LIVE + SLACK);
+        let lifetime = micros(interval * RELOADS_LIVE + LIVE_MARGIN);
         let share = (MOST_SIGHTINGS / names.pairs.len()).max(1);
         let mut all = Vec::new();
         for (Pair { job, other_job }, leases) in names.pairs.iter().take(MOST_SIGHTINGS) {

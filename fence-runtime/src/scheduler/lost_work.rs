@@ -44,7 +44,8 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let shared = self.shared.clone();
         self.queries.push(Box::pin(async move {
             let failed = "finished items could not be checked for lost commits";
-            let stored = shared.ask(failed, units, |link, it| Box::pin(finished::read(link, it)));
+            let stored =
+                shared.run_query(failed, units, |link, it| Box::pin(finished::read(link, it)));
             Response::CheckedForLoss(expected, stored.await)
         }));
     }

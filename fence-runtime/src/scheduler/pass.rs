@@ -19,7 +19,7 @@ use super::{
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
-    limits::FORGET_LIMIT,
+    limits::PRUNE_TIMEOUT,
     plan::{DueWork, rules::InPass},
     prune,
     telemetry::reporting::DueRuns,
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// In poll intervals: how long the queries may keep failing.
 const LONGEST_OUTAGE: u32 = 60;
 /// How long the end of the pass waits for calls of `on_given_up`.
-const HOOK_WAIT: Duration = Duration::from_secs(5);
+const HOOK_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Pass {
@@ -150,14 +150,14 @@ async fn run_and_count<DB: Backend>(mut event_loop: EventLoop<'_, DB>) -> Result
     let ran = event_loop.run_pass().await;
     event_loop.drain().await;
     if let Some(hook) = &event_loop.reporting.hook {
-        let _ = timeout(HOOK_WAIT, hook.idle()).await;
+        let _ = timeout(HOOK_TIMEOUT, hook.idle()).await;
     }
     ran.and(listed)?;
 
     let mut counts = DueRuns::default();
     event_loop.reporting.count(|so_far| counts = so_far.clone());
     // The process may end before background pruning begins.
-    let _ = timeout(FORGET_LIMIT, prune::background::sweep_once(&event_loop.shared)).await;
+    let _ = timeout(PRUNE_TIMEOUT, prune::background::sweep_once(&event_loop.shared)).await;
     Ok(counts)
 }
 
@@ -190,7 +190,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
         // After a rename, a poll finds the former name's requests only once the new name is bound.
         if self.pass.as_ref().is_some_and(|pass| pass.has_unknown_requests) {
             self.finish_queries().await;
-            self.core.read_requests_again();
+            self.core.reread_requests();
             self.run_until_finished().await?;
         }
         if let Some(pass) = &self.pass {

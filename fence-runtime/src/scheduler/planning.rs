@@ -17,7 +17,7 @@ use crate::{
     error::Error,
     plan::{Plan, Step, amend::Amendment, attempt::Attempt, on_track::OnTrack, snapshot::Snapshot},
     run::{acquire::batch::can_batch, prepared::Prepared, tracking::decide},
-    state::shared::{Shared, is_contention, is_lost_answer},
+    state::shared::{Shared, is_contention, is_lost_response},
 };
 
 type Decision = (Snapshot, Plan);
@@ -254,7 +254,7 @@ fn fill_gaps(remembered: Vec<Option<Decision>>, read: Vec<Decision>) -> Vec<Deci
 pub(super) fn is_rejection<DB: Backend>(error: &Error) -> bool {
     matches!(error.as_sqlx(), Some(sqlx::Error::Database(_)))
         && !is_contention::<DB>(error)
-        && !is_lost_answer::<DB>(error)
+        && !is_lost_response::<DB>(error)
 }
 
 /// If the server rejects a batch, plans its jobs one by one: the cause may be one job's name.

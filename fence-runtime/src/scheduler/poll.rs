@@ -20,7 +20,7 @@ use crate::{
     limits::LONGEST_NOTE,
     model::pauses::Pauses,
     plan::{
-        request::{self, Pending, Request},
+        request::{self, Pending, RunRequest},
         rules::micros,
         snapshot::{CLOCK_TOLERANCE, Snapshot, Target},
     },
@@ -160,8 +160,8 @@ impl<DB: Backend> EventLoop<'_, DB> {
     fn cancel_orphans(&mut self, polled: &[Pending], now: i64) {
         let before = now.saturating_sub(micros(self.reload_interval * 2));
         let retired = polled.iter().filter(|it| it.retired_at.is_some_and(|at| at < before));
-        let is_listed = |it: &&Request| self.catalog.items.contains_key(&JobId::of_request(it));
-        let (listed, unlisted): (Vec<&Request>, Vec<&Request>) =
+        let is_listed = |it: &&RunRequest| self.catalog.items.contains_key(&JobId::of_request(it));
+        let (listed, unlisted): (Vec<&RunRequest>, Vec<&RunRequest>) =
             retired.map(|it| &it.request).partition(is_listed);
         for request in unlisted {
             let has_other_name = listed.iter().any(|other| other.id == request.id);
@@ -190,20 +190,21 @@ async fn poll<DB: Backend>(
         shared.check_work_tables().boxed().await?;
     }
     let sent = Instant::now();
-    let polled = shared.ask(failed, cursor, |link, cursor| Box::pin(requests::poll(link, cursor)));
+    let polled =
+        shared.run_query(failed, cursor, |link, cursor| Box::pin(requests::poll(link, cursor)));
     let (now, pauses, requests) = polled.await?;
     shared.keeper.note_pauses(&pauses, sent);
     let mut polled = Polled { now, received: Instant::now(), pauses, requests, changed: None };
     if let Some(since) = changed_since {
-        let changed =
-            shared.ask(failed, since, |link, since| Box::pin(requests::changed(link, *since)));
+        let changed = shared
+            .run_query(failed, since, |link, since| Box::pin(requests::changed(link, *since)));
         polled.changed = Some(changed.await?);
     }
     Ok(polled)
 }
 
 /// Ends the request of a retired job, unless it is running.
-async fn cancel<'a, DB: Backend>(shared: Arc<Shared<DB>>, request: Request) -> Response<'a, DB> {
+async fn cancel<'a, DB: Backend>(shared: Arc<Shared<DB>>, request: RunRequest) -> Response<'a, DB> {
     let target = [Target::new(&request.lease, &request.job, Some(&request.work_key))].into();
     let plan = |_, it: &mut Snapshot| request::cancel(it, &request.id, "its job is retired");
     // After an error, the next poll finds the request again.

@@ -35,8 +35,8 @@ use crate::{
 const ROWS_AT_ONCE: usize = 200;
 /// In poll intervals of at most a second: how long a job waits for a slot before that is logged,
 /// and before its status shows it.
-const LOGGED_AFTER: u32 = 10;
-const STORED_AFTER: u32 = 30;
+const LOG_DELAY_IN_POLLS: u32 = 10;
+const STATUS_DELAY_IN_POLLS: u32 = 30;
 /// How often an outage or a shortage of slots is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How many holders of slots a message names.
@@ -188,7 +188,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
     /// Names the jobs that hold the slots which due jobs wait for.
     pub(super) fn report_shortage(&mut self) {
         let interval = self.poll_interval.min(Duration::from_secs(1));
-        let Some(id) = self.waiting(interval * LOGGED_AFTER).next().cloned() else { return };
+        let Some(id) = self.waiting(interval * LOG_DELAY_IN_POLLS).next().cloned() else { return };
         let holders = self.describe_slots();
         if self.lingering.are_at_limit() {
             if self.reports.lingering_limit.admits() {
@@ -208,7 +208,7 @@ impl<DB: Backend> EventLoop<'_, DB> {
         let why = format!("waiting for a slot on {}: {holders}", self.shared.holder);
         let is_unreported =
             |id: &&JobId| self.catalog.items.get(id).is_some_and(|it| !it.is_delayed);
-        let late = self.waiting(interval * STORED_AFTER).filter(is_unreported);
+        let late = self.waiting(interval * STATUS_DELAY_IN_POLLS).filter(is_unreported);
         for id in Vec::from_iter(late.take(ROWS_AT_ONCE).cloned()) {
             self.catalog.delay(id, &why);
         }

@@ -39,7 +39,7 @@ use crate::{
 /// The lease under which the status shows jobs without a valid lease name.
 pub(super) const NAMELESS: &str = "fence:invalid";
 /// A job that takes this long between two awaits is named.
-const BLOCKING: Duration = Duration::from_secs(1);
+const BLOCKING_THRESHOLD: Duration = Duration::from_secs(1);
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Loads a list of jobs.
@@ -172,7 +172,7 @@ where
                 .reported(reporting.clone());
             once_key(&prepared.policy, prepared.work.clone())
                 .map_err(|it| it.of_lease(&prepared.name))?;
-            // The scheduler tries again by itself, without using up a slot.
+            // The scheduler retries by itself, without using up a slot.
             prepared.settings.wait = Duration::ZERO;
             let body: Body<'a> = Box::new(move |holding, is_spawned| {
                 let held = holding.run().lease.clone();
@@ -196,7 +196,7 @@ where
 }
 
 fn warn_if_blocked(held: &HeldLease, took: Duration) {
-    if took >= BLOCKING {
+    if took >= BLOCKING_THRESHOLD {
         warn!(
             target: TARGET, lease = %held.id.name, job = &*held.job,
             "the job blocked the scheduler's task, and so all other jobs, for {took:.1?}. Start \

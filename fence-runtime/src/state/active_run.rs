@@ -73,7 +73,7 @@ impl Run {
     pub(crate) async fn note_polls(&self) -> Infallible {
         loop {
             self.lease.polled();
-            sleep(self.lease.settings.renewal_limit()).await;
+            sleep(self.lease.settings.renewal_timeout()).await;
         }
     }
 
@@ -115,7 +115,7 @@ impl Holding {
     /// Resolves when the lease is released, or when that is no longer possible.
     pub(crate) async fn release(mut self) {
         if self.run.lease.is_released() {
-            // The keeper only has to forget the lease.
+            // The keeper only has to stop tracking the lease.
             return;
         }
         let (done, released) = oneshot::channel();

@@ -322,7 +322,7 @@ impl Hooks {
             }
         }
         let reset = io::Error::new(io::ErrorKind::ConnectionReset, "injected by the test kit");
-        End::lost_answer("the connection failed during COMMIT", sqlx::Error::Io(reset))
+        End::lost_response("the connection failed during COMMIT", sqlx::Error::Io(reset))
     }
 
     /// Call it at the last moment at which the commit can be made to fail. False: it must fail.

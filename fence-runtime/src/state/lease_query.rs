@@ -1,112 +1,113 @@
 //! Runs one of fence's own queries on a connection for lease queries, with retries.
 //!
-//! There are about 60 such queries, each with its own argument and result. [`ask_as`] only erases
-//! those types, so that the retry loop is compiled once for each database.
+//! There are about 60 such queries, each with its own argument and result. [`run_query_as`] only
+//! erases those types, so that the retry loop is compiled once for each database.
 
 use std::{any::Any, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::time::{Instant, sleep};
 
-use super::shared::{database_error, is_lost_answer};
+use super::shared::{database_error, is_lost_response};
 use crate::{
     backend::{Backend, Errors, Link, Migrations, Sessions, Tables},
     compiled,
     connection::{
         budget::is_in_job,
         pool::{Connections, User},
-        timeout::no_answer,
+        timeout::timeout_error,
     },
     error::Error,
-    limits::{CONTENTION_LIMIT, jittered},
+    limits::{CONTENTION_TIMEOUT, jittered},
 };
 
-const CONTENTION_PAUSE: Duration = Duration::from_millis(10);
+const CONTENTION_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// A lease query and its arguments. It is a function and not a closure, so that it can be retried.
-pub(crate) type Question<DB, About, T> =
-    for<'c> fn(&'c mut Link<'c, <DB as Backend>::Protocol>, &'c About) -> Answer<'c, T>;
+pub(crate) type QueryFn<DB, Args, T> =
+    for<'c> fn(&'c mut Link<'c, <DB as Backend>::Protocol>, &'c Args) -> AttemptFuture<'c, T>;
 
 /// The result of one attempt.
-type Answer<'c, T> = BoxFuture<'c, sqlx::Result<T>>;
+type AttemptFuture<'c, T> = BoxFuture<'c, sqlx::Result<T>>;
 
 /// The result of a query after its retries.
-pub(crate) type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
+pub(crate) type QueryFuture<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
-/// [`Shared::ask`](super::shared::Shared::ask) without a fence.
-pub(crate) fn ask<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 'static>(
+/// Runs a quick query, for a caller that has no `Shared`. An error's message starts with `failed`.
+pub(crate) fn run_query<'a, DB: Backend, Args: Send + Sync + 'static, T: Send + 'static>(
     connections: &'a Arc<Connections<DB>>,
     tables: &'a Arc<Tables>,
     failed: &'static str,
-    about: About,
-    question: Question<DB, About, T>,
-) -> Reply<'a, T> {
-    ask_as(Kind::Quick, connections, tables, failed, about, question)
+    args: Args,
+    query_fn: QueryFn<DB, Args, T>,
+) -> QueryFuture<'a, T> {
+    run_query_as(Kind::Quick, connections, tables, failed, args, query_fn)
 }
 
-/// As [`ask`], for any kind of query.
-pub(crate) fn ask_as<'a, DB: Backend, About: Send + Sync + 'static, T: Send + 'static>(
+/// Like [`run_query`], for any [`Kind`] of query.
+pub(crate) fn run_query_as<'a, DB: Backend, Args: Send + Sync + 'static, T: Send + 'static>(
     kind: Kind,
     connections: &'a Arc<Connections<DB>>,
     tables: &'a Arc<Tables>,
     failed: &'static str,
-    about: About,
-    question: Question<DB, About, T>,
-) -> Reply<'a, T> {
-    let query = Arc::new(TypedQuery { about, question });
-    downcast(compiled::lease_query(Request { connections, tables, failed, query, kind }))
+    args: Args,
+    query_fn: QueryFn<DB, Args, T>,
+) -> QueryFuture<'a, T> {
+    let query = Arc::new(TypedQuery { args, query_fn });
+    downcast(compiled::lease_query(LeaseQuery { connections, tables, failed, query, kind }))
 }
 
 pub(crate) type AnyOutput = Box<dyn Any + Send>;
 
 trait AnyQuery<DB: Backend>: Send + Sync {
-    fn run<'c>(&'c self, link: &'c mut Link<'c, DB::Protocol>) -> Answer<'c, AnyOutput>;
+    fn run<'c>(&'c self, link: &'c mut Link<'c, DB::Protocol>) -> AttemptFuture<'c, AnyOutput>;
 }
 
-struct TypedQuery<DB: Backend, About, T> {
-    about: About,
-    question: Question<DB, About, T>,
+struct TypedQuery<DB: Backend, Args, T> {
+    args: Args,
+    query_fn: QueryFn<DB, Args, T>,
 }
 
-impl<DB: Backend, About: Send + Sync, T: Send + 'static> AnyQuery<DB> for TypedQuery<DB, About, T> {
-    fn run<'c>(&'c self, link: &'c mut Link<'c, DB::Protocol>) -> Answer<'c, AnyOutput> {
-        erase((self.question)(link, &self.about))
+impl<DB: Backend, Args: Send + Sync, T: Send + 'static> AnyQuery<DB> for TypedQuery<DB, Args, T> {
+    fn run<'c>(&'c self, link: &'c mut Link<'c, DB::Protocol>) -> AttemptFuture<'c, AnyOutput> {
+        erase((self.query_fn)(link, &self.args))
     }
 }
 
-fn erase<T: Send + 'static>(answer: Answer<'_, T>) -> Answer<'_, AnyOutput> {
-    Box::pin(async { Ok(Box::new(answer.await?) as AnyOutput) })
+fn erase<T: Send + 'static>(future: AttemptFuture<'_, T>) -> AttemptFuture<'_, AnyOutput> {
+    Box::pin(async { Ok(Box::new(future.await?) as AnyOutput) })
 }
 
-fn downcast<T: 'static>(reply: Reply<'_, AnyOutput>) -> Reply<'_, T> {
-    Box::pin(async { Ok(*reply.await?.downcast().expect("`erase` has boxed this type")) })
+fn downcast<T: 'static>(future: QueryFuture<'_, AnyOutput>) -> QueryFuture<'_, T> {
+    Box::pin(async { Ok(*future.await?.downcast().expect("`erase` has boxed this type")) })
 }
 
-/// Decides when a query without a response is sent again.
+/// When a query that got no response is retried.
 #[derive(PartialEq)]
 pub(crate) enum Kind {
     /// After a disconnect, or after a few seconds of silence on a reused connection.
     Quick,
     /// Never.
     Unrepeatable,
-    /// Only after a disconnect, because it may need the whole `response_timeout`. A report first
-    /// reads the clock with a quick query, which replaces a dead connection.
+    /// Only after a disconnect, because it may need the whole `response_timeout`. An operator's
+    /// report first reads the clock with a quick query, and that replaces a dead connection.
     Report,
 }
 
-pub(crate) struct Request<'a, DB: Backend> {
+pub(crate) struct LeaseQuery<'a, DB: Backend> {
     connections: &'a Arc<Connections<DB>>,
     tables: &'a Arc<Tables>,
     /// The start of the error message.
     failed: &'static str,
-    /// An attempt shares it, because that finishes in the background if the caller is dropped.
+    /// Shared with each attempt, which finishes in the background if the caller is dropped.
     query: Arc<dyn AnyQuery<DB>>,
     kind: Kind,
 }
 
-impl<DB: Backend> Request<'_, DB> {
-    /// A job's query gets its own task, because a few unpolled branches would otherwise keep all
-    /// connections for lease queries. A nested acquire does not: only its caller renews the lease.
+impl<DB: Backend> LeaseQuery<'_, DB> {
+    /// A query from a job runs in its own task. Otherwise a few branches that the job no longer
+    /// polls could hold all connections for lease queries. An acquire is the exception, because
+    /// only its caller would renew the lease.
     pub(crate) async fn send(self) -> Result<AnyOutput, Error> {
         if !is_in_job() || self.kind == Kind::Unrepeatable {
             return self.retry_disconnect().await;
@@ -114,18 +115,20 @@ impl<DB: Backend> Request<'_, DB> {
         let Self { failed, query, kind, .. } = self;
         let connections = self.connections.clone();
         let tables = self.tables.clone();
-        let reply = async move {
+        let future = async move {
             let request =
-                Request { connections: &connections, tables: &tables, failed, query, kind };
+                LeaseQuery { connections: &connections, tables: &tables, failed, query, kind };
             request.retry_disconnect().await
         };
-        self.connections.connector.in_own_task(reply.boxed()).await
+        self.connections.connector.in_own_task(future.boxed()).await
     }
 
     async fn retry_disconnect(self) -> Result<AnyOutput, Error> {
         let may_retry = self.kind != Kind::Unrepeatable;
         match self.retry_conflicts().await {
-            Err(error) if may_retry && is_lost_answer::<DB>(&error) => self.retry_conflicts().await,
+            Err(error) if may_retry && is_lost_response::<DB>(&error) => {
+                self.retry_conflicts().await
+            }
             result => result,
         }
     }
@@ -160,19 +163,22 @@ impl<DB: Backend> Request<'_, DB> {
                 // The server has the same timeout, so either side may report it first.
                 Err(_) if self.kind == Kind::Report && sent.elapsed() >= timeout => {
                     let failed = format!("{}, because a query timed out", self.failed);
-                    return Err(Error::database(failed, no_answer(timeout)));
+                    return Err(Error::database(failed, timeout_error(timeout)));
                 }
                 // After a failover, a new connection may reach the new primary.
                 Err(error) if !was_read_only && DB::Protocol::is_read_only(&error) => {
                     was_read_only = true
                 }
-                // Callers stop using a table that is denied, so the current role must confirm that.
+                // Callers stop using a table after a denial, so retry once with the service's
+                // current role.
                 Err(error) if !was_denied && self.may_concern_old_role(&error) => {
                     was_denied = true;
                     self.connections.discard_idle();
                 }
-                Err(error) if is_passing::<DB>(&error) && started.elapsed() < CONTENTION_LIMIT => {
-                    sleep(jittered(CONTENTION_PAUSE)).await;
+                Err(error)
+                    if is_passing::<DB>(&error) && started.elapsed() < CONTENTION_TIMEOUT =>
+                {
+                    sleep(jittered(CONTENTION_RETRY_DELAY)).await;
                 }
                 Err(error) => return Err(database_error::<DB>(self.failed, error)),
             }
@@ -180,7 +186,8 @@ impl<DB: Backend> Request<'_, DB> {
     }
 }
 
-/// Contention, or a row that another transaction has rolled back between two statements.
+/// Whether a retry may succeed: a row is locked, or another transaction has rolled it back between
+/// two statements.
 fn is_passing<DB: Backend>(error: &sqlx::Error) -> bool {
     matches!(error, sqlx::Error::RowNotFound) || DB::Protocol::is_contention(error)
 }

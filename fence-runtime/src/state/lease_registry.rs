@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// How often a process deletes what is not kept any longer of a lease's work.
-const FORGET_PAUSE: Duration = Duration::from_secs(3600);
+const PRUNE_INTERVAL: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 pub(crate) struct SeenLeases(Mutex<NameCache<Seen>>);
@@ -47,7 +47,7 @@ struct Seen {
     key_rules: Vec<(KeyRule, &'static str)>,
     jobs: JobNames,
     /// When this process last deleted what is not kept any longer.
-    forgotten: Option<Instant>,
+    pruned_at: Option<Instant>,
     has_warned_of_upsert: bool,
 }
 
@@ -115,8 +115,8 @@ impl SeenLeases {
         Err(Error::new(ErrorKind::Config, message).of_lease(name))
     }
 
-    /// Refuses a second job that gives the same keys to its pieces of work: each would take those
-    /// of the other for its own.
+    /// Refuses a second job whose units of work have the same keys, because each job would treat
+    /// the other's work as its own.
     pub(crate) fn check_work(
         &self,
         name: &LeaseName,
@@ -168,14 +168,14 @@ impl SeenLeases {
         self.leases().get(lease).map(|seen| seen.jobs.others(job)).unwrap_or_default()
     }
 
-    /// Is it time to delete what is not kept any longer of this lease's work? Asked once, it is not
-    /// for a while.
-    pub(crate) fn forgets_now(&self, lease: &LeaseName) -> bool {
+    /// Whether the lease's expired work rows should be pruned now. It returns true at most once in
+    /// each `PRUNE_INTERVAL`.
+    pub(crate) fn is_due_for_pruning(&self, lease: &LeaseName) -> bool {
         let (mut leases, now) = (self.leases(), Instant::now());
-        let forgotten = &mut leases.entry(lease).forgotten;
-        let is_due = forgotten.is_none_or(|last| now - last >= FORGET_PAUSE);
+        let pruned_at = &mut leases.entry(lease).pruned_at;
+        let is_due = pruned_at.is_none_or(|last| now - last >= PRUNE_INTERVAL);
         if is_due {
-            *forgotten = Some(now);
+            *pruned_at = Some(now);
         }
         is_due
     }

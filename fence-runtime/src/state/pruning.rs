@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::{backend::prune::Table, limits::TASK_END_LIMIT, model::lease::LeaseName};
+use crate::{backend::prune::Table, limits::TASK_END_TIMEOUT, model::lease::LeaseName};
 
 /// How often a missing or forbidden table is tried again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3600);
@@ -51,7 +51,7 @@ impl Pruning {
         if let Some(task) = task {
             task.abort();
             // Its runtime may no longer be driven.
-            let _ = timeout(TASK_END_LIMIT, task).await;
+            let _ = timeout(TASK_END_TIMEOUT, task).await;
         }
     }
 

@@ -17,16 +17,16 @@ use tokio::{
 use tracing::debug;
 
 use crate::{
-    backend::{Backend, Errors, FORGET_AT_ONCE, Isolation, Tables},
+    backend::{Backend, Errors, Isolation, PRUNE_BATCH_SIZE, Tables},
     connection::{
         connector::Unavailable, pool::Connections, read_only::ReadOnlyPool, timeout::is_disconnect,
     },
     error::Error,
     keeper::Keeper,
-    limits::FORGET_LIMIT,
+    limits::PRUNE_TIMEOUT,
     state::{
         active_run::Run,
-        lease_query::{Kind, Question, Reply, ask, ask_as},
+        lease_query::{Kind, QueryFn, QueryFuture, run_query, run_query_as},
         lease_registry::SeenLeases,
         pruning::Pruning,
         stop_signal::Stopping,
@@ -129,40 +129,40 @@ impl<DB: Backend> Shared<DB> {
 
     /// Runs a lease query, and retries it after a lock conflict or a disconnect. If the future is
     /// dropped, the query finishes in the background. `failed` is the start of the error message.
-    pub(crate) fn ask<About: Send + Sync + 'static, T: Send + 'static>(
+    pub(crate) fn run_query<Args: Send + Sync + 'static, T: Send + 'static>(
         &self,
         failed: &'static str,
-        about: About,
-        question: Question<DB, About, T>,
-    ) -> Reply<'_, T> {
-        ask(&self.connections, &self.tables, failed, about, question)
+        args: Args,
+        query_fn: QueryFn<DB, Args, T>,
+    ) -> QueryFuture<'_, T> {
+        run_query(&self.connections, &self.tables, failed, args, query_fn)
     }
 
-    /// Prunes rows with a query that deletes at most [`FORGET_AT_ONCE`] and returns their number. A
-    /// later run deletes what is left after a failure.
-    pub(crate) async fn forget<About>(&self, about: About, question: Question<DB, About, u64>)
+    /// Prunes rows with a query that deletes at most [`PRUNE_BATCH_SIZE`] and returns their number.
+    /// A later run deletes what is left after a failure.
+    pub(crate) async fn prune<Args>(&self, args: Args, query_fn: QueryFn<DB, Args, u64>)
     where
-        About: Clone + fmt::Debug + Send + Sync + 'static,
+        Args: Clone + fmt::Debug + Send + Sync + 'static,
     {
-        let forgotten = async {
+        let pruned = async {
             let failed = "old rows could not be deleted";
-            while self.ask(failed, about.clone(), question).await? == FORGET_AT_ONCE {}
+            while self.run_query(failed, args.clone(), query_fn).await? == PRUNE_BATCH_SIZE {}
             Ok::<_, Error>(())
         };
-        if let Ok(Err(error)) = timeout(FORGET_LIMIT, forgotten).await {
-            debug!(target: TARGET, ?about, %error, "pruning failed; a later run retries");
+        if let Ok(Err(error)) = timeout(PRUNE_TIMEOUT, pruned).await {
+            debug!(target: TARGET, about = ?args, %error, "pruning failed; a later run retries");
         }
     }
 
-    /// As [`ask`](Self::ask), but without a retry after a disconnect. The query may still reach the
-    /// server, and the caller must handle that.
-    pub(crate) fn ask_once<About: Send + Sync + 'static, T: Send + 'static>(
+    /// As [`run_query`](Self::run_query), but without a retry after a disconnect. The query may
+    /// still reach the server, and the caller must handle that.
+    pub(crate) fn run_query_once<Args: Send + Sync + 'static, T: Send + 'static>(
         &self,
         failed: &'static str,
-        about: About,
-        question: Question<DB, About, T>,
-    ) -> Reply<'_, T> {
-        ask_as(Kind::Unrepeatable, &self.connections, &self.tables, failed, about, question)
+        args: Args,
+        query_fn: QueryFn<DB, Args, T>,
+    ) -> QueryFuture<'_, T> {
+        run_query_as(Kind::Unrepeatable, &self.connections, &self.tables, failed, args, query_fn)
     }
 }
 
@@ -171,7 +171,7 @@ pub(crate) fn is_contention<DB: Backend>(error: &Error) -> bool {
 }
 
 /// The connection has failed, so the query may have run, or may still run.
-pub(crate) fn is_lost_answer<DB: Backend>(error: &Error) -> bool {
+pub(crate) fn is_lost_response<DB: Backend>(error: &Error) -> bool {
     error.as_sqlx().is_some_and(is_disconnect::<DB>)
 }
 

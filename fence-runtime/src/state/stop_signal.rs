@@ -11,7 +11,7 @@ use tokio::{
 };
 use tracing::warn;
 
-use crate::{keeper::held_lease::HeldLease, limits::LONGEST_GRACE};
+use crate::{keeper::held_lease::HeldLease, limits::LONGEST_GRACE_PERIOD};
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::stopping";
@@ -25,8 +25,8 @@ pub(crate) struct Stopping {
 
 impl Stopping {
     /// Where the shutdown has begun already, the earlier end counts.
-    pub(crate) fn begin(&self, grace: Duration) {
-        let end = Instant::now() + grace.min(LONGEST_GRACE);
+    pub(crate) fn begin(&self, grace_period: Duration) {
+        let end = Instant::now() + grace_period.min(LONGEST_GRACE_PERIOD);
         self.end.send_modify(|known| *known = Some(known.map_or(end, |known| known.min(end))));
     }
 

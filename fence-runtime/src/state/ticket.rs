@@ -5,7 +5,9 @@ use std::sync::Arc;
 use super::active_run::Run;
 #[cfg(feature = "testing")]
 use super::injector::Hooks;
-use crate::run_state::{Refusal, Request, RunState, Stage, TxEnd, TxEvent, TxState, loss::Loss};
+use crate::run_state::{
+    AdmissionRequest, Refusal, RunState, Stage, TxEnd, TxEvent, TxState, loss::Loss,
+};
 
 /// A transaction holds one ticket from the job's call until its outcome is known. Clean-up that
 /// outlives it in the background takes a ticket of its own, so that the run waits for it.
@@ -31,9 +33,9 @@ impl Ticket {
         &self.run
     }
 
-    pub(crate) fn admit(&mut self, request: Request) -> Result<(), Refusal> {
+    pub(crate) fn admit(&mut self, request: AdmissionRequest) -> Result<(), Refusal> {
         // The keeper may not have noticed the overrun yet.
-        if matches!(request, Request::Effect(_) | Request::Begin)
+        if matches!(request, AdmissionRequest::Effect(_) | AdmissionRequest::Begin)
             && let Some(overrun) = self.run.lease.overrun()
         {
             self.run.lease.lose(overrun);

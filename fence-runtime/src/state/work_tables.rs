@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use super::{
-    lease_query::ask,
+    lease_query::run_query,
     shared::{Shared, is_contention},
 };
 use crate::{
@@ -26,7 +26,7 @@ use crate::{
 
 /// How long a batch is retried while it cannot get its lock. Importers queue for one lock, so the
 /// timeout of a lease query would be too short.
-const LOCK_RETRY_LIMIT: Duration = Duration::from_secs(60);
+const LOCK_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<DB: Backend> Shared<DB> {
     pub(crate) fn has_work_tables(&self) -> bool {
@@ -52,7 +52,7 @@ impl<DB: Backend> Shared<DB> {
     /// The error names the migration or the privilege that is missing.
     pub(crate) async fn check_work_tables(&self) -> Result<(), Error> {
         let failed = "the tables of schedules could not be checked";
-        let check = || self.ask(failed, (), |link, ()| Box::pin(handover::check(link)));
+        let check = || self.run_query(failed, (), |link, ()| Box::pin(handover::check(link)));
         let mut checked = check().await?;
         // A failed check keeps its connection, so every later one would use the old role too.
         if checked.is_err() && self.connections.connector.may_have_changed_role() {
@@ -76,7 +76,7 @@ impl<DB: Backend> Shared<DB> {
 
     /// Returns the error of delayed jobs if their migration or a privilege is missing.
     pub(crate) async fn check_delays(&self) -> Result<Option<Error>, Error> {
-        let checked = self.ask("the table of delays could not be checked", (), |link, ()| {
+        let checked = self.run_query("the table of delays could not be checked", (), |link, ()| {
             Box::pin(DELAYS.check::<DB::Protocol>(link.conn, link.tables))
         });
         let unusable = checked.await?.err();
@@ -94,7 +94,7 @@ pub(crate) async fn finish_import<DB: Backend>(
 ) -> Result<(), Error> {
     let mut advanced_at = Instant::now();
     while progress.finished_at.is_none() {
-        let next = ask(connections, tables, import::FAILED, progress.clone(), |link, it| {
+        let next = run_query(connections, tables, import::FAILED, progress.clone(), |link, it| {
             Box::pin(import::batch(link, it))
         });
         progress = match next.boxed().await {
@@ -106,7 +106,9 @@ pub(crate) async fn finish_import<DB: Backend>(
                     debug!(target: TARGET, %error, "a failed batch is already stored");
                     later
                 }
-                None if is_contention::<DB>(&error) && advanced_at.elapsed() < LOCK_RETRY_LIMIT => {
+                None if is_contention::<DB>(&error)
+                    && advanced_at.elapsed() < LOCK_RETRY_TIMEOUT =>
+                {
                     debug!(target: TARGET, %error, "the import could not get a lock; retrying");
                     continue;
                 }
@@ -125,8 +127,9 @@ async fn progress_beyond<DB: Backend>(
     tables: &Arc<Tables>,
     known: &Progress,
 ) -> Option<Progress> {
-    let read =
-        ask(connections, tables, import::FAILED, (), |link, ()| Box::pin(handover::progress(link)));
+    let read = run_query(connections, tables, import::FAILED, (), |link, ()| {
+        Box::pin(handover::progress(link))
+    });
     let stored = read.await.ok()?.ok()?;
     (stored.rows > known.rows || stored.finished_at.is_some()).then_some(stored)
 }

@@ -312,7 +312,8 @@ where
     async fn read_tokens(&self) -> Result<BTreeMap<String, i64>, String> {
         let failed = "the leases could not be read";
         let shared = &self.test.fence.shared;
-        let rows = shared.ask(failed, (), |link, ()| Box::pin(leases::select(link, None))).await;
+        let rows =
+            shared.run_query(failed, (), |link, ()| Box::pin(leases::select(link, None))).await;
         let rows = rows.map_err(|error| error.to_string())?;
         Ok(rows.into_iter().map(|row| (row.name, row.token)).collect())
     }
@@ -369,7 +370,7 @@ where
             reopen_work(fence, &injector).await.map_err(|error| format!("{failed}: {error}"))?;
             let deleted = fence
                 .shared
-                .ask(failed, run.id.clone(), |link, id| Box::pin(delete_attempts(link, id)));
+                .run_query(failed, run.id.clone(), |link, id| Box::pin(delete_attempts(link, id)));
             deleted.await.map_err(|error| error.to_string())?;
         }
         Ok(())

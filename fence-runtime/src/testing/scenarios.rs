@@ -119,7 +119,7 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB>, F: FnMut() -> J> Runs<'a, DB, F> {
         Ok(Played { injector, is_checkable: true })
     }
 
-    /// A job may answer a provider's error in any way, even with a panic, and `check` is not
+    /// A job may handle a provider's error in any way, even with a panic, and `check` is not
     /// written for that. So the scenario counts only if the run succeeds, or if it goes on to write
     /// and its successor then calls the same effect again.
     async fn after_failed_effect(&mut self, mut trial: Trial<'_, J>) -> Result<Played, String> {

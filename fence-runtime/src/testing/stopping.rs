@@ -39,5 +39,8 @@ pub async fn pause<J: FencedJob>(
 #[doc = page!("api/testing.make_due")]
 pub async fn make_due<DB: Backend>(fence: &Fence<DB>, lease: &LeaseName) -> Result<u64, Error> {
     let failed = "the work could not be made due";
-    fence.shared.ask(failed, lease.clone(), |link, lease| Box::pin(end_delays(link, lease))).await
+    fence
+        .shared
+        .run_query(failed, lease.clone(), |link, lease| Box::pin(end_delays(link, lease)))
+        .await
 }

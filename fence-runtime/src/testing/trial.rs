@@ -14,7 +14,7 @@ use crate::{
     backend::Backend,
     fence::Fence,
     job::{FencedJob, Start, context::FenceCtx},
-    limits::{ANSWER_LIMIT, TEST_TTL},
+    limits::{DEFAULT_RESPONSE_TIMEOUT, TEST_TTL},
     model::{
         fault::{Fault, Point},
         lease::{LeaseOptions, Settings},
@@ -28,7 +28,7 @@ use crate::{
 /// A scenario of the test kit that takes longer counts as deadlocked.
 pub(super) const SCENARIO_TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum time that a resumed job under test runs before the kit reports the loss to it.
-const LEAST_UNNOTICED_TAKEOVER: Duration = Duration::from_secs(2);
+const LEAST_LOSS_REPORT_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) type RunResult<J> = Result<<J as FencedJob>::Output, RunError<<J as FencedJob>::Error>>;
 
@@ -71,7 +71,7 @@ impl<'a, J: FencedJob + 'a> Trial<'a, J> {
     /// Continues after a takeover.
     pub(super) async fn resume(&mut self, run: &Run) -> RunResult<J> {
         self.injector.resume();
-        if let Ok(result) = timeout(self.renew.max(LEAST_UNNOTICED_TAKEOVER), &mut self.run).await {
+        if let Ok(result) = timeout(self.renew.max(LEAST_LOSS_REPORT_DELAY), &mut self.run).await {
             return result;
         }
         // The job's own renewal would have noticed by now.
@@ -105,11 +105,11 @@ pub(super) fn not_injected<J: FencedJob>(injector: &Injector, result: &RunResult
 
 /// Frees the lease without waiting for its TTL.
 pub(super) async fn revoke<DB: Backend>(fence: &Fence<DB>, run: &Run) -> Result<(), String> {
-    match Box::pin(fence.revoke(&run.id.name, ANSWER_LIMIT)).await {
+    match Box::pin(fence.revoke(&run.id.name, DEFAULT_RESPONSE_TIMEOUT)).await {
         Ok(Revocation::Complete { .. }) => Ok(()),
         Ok(Revocation::Draining { .. }) => Err(format!(
-            "a fenced transaction blocked the takeover for {ANSWER_LIMIT:?}. Commit or drop every \
-             transaction"
+            "a fenced transaction blocked the takeover for {DEFAULT_RESPONSE_TIMEOUT:?}. \
+             Commit or drop every transaction"
         )),
         Err(error) => Err(format!("the takeover failed: {error}")),
     }

@@ -5,7 +5,7 @@ use crate::state::injector::Kind;
 use crate::{
     backend::{Backend, Driver, Errors, Identity, Opening, leases},
     error::{Error, ErrorKind},
-    run_state::{CUT_SHORT, Refusal, Request, TxEvent, loss::Loss},
+    run_state::{AdmissionRequest, CUT_SHORT, Refusal, TxEvent, loss::Loss},
     state::{
         shared::{Shared, database_error},
         ticket::Ticket,
@@ -39,7 +39,7 @@ pub(super) async fn admit<DB: Backend>(
         shared.await_earlier_commits(ticket.run(), NOT_OPENED).await?;
     }
     ticket.run().state.inspected().await;
-    ticket.admit(Request::Begin).map_err(|refusal| refused(&ticket.run().id, refusal))
+    ticket.admit(AdmissionRequest::Begin).map_err(|refusal| refused(&ticket.run().id, refusal))
 }
 
 /// Follows a successful try. A promoted replica may show a lease as held that is known to be lost.
@@ -118,8 +118,8 @@ pub(crate) fn refused(id: &Identity, refusal: Refusal) -> Error {
 
 /// Reads why the fencing check has failed. `None`: this run still holds the lease.
 pub(crate) async fn why_refused<DB: Backend>(shared: &Shared<DB>, id: &Identity) -> Option<Loss> {
-    let row =
-        shared.ask("", id.name.clone(), |link, name| Box::pin(leases::select(link, Some(name))));
+    let row = shared
+        .run_query("", id.name.clone(), |link, name| Box::pin(leases::select(link, Some(name))));
     match row.await {
         Ok(rows) => shared.seen.read_loss(id, rows.first()),
         // The lease may still be there to be released.

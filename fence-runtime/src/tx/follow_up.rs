@@ -13,7 +13,7 @@ use crate::{
     backend::{
         Backend, Driver, Identity, Isolation, LeaseAfter, List, Opening, Values, done, leases,
     },
-    limits::RUN_RELEASE_LIMIT,
+    limits::RUN_RELEASE_TIMEOUT,
     state::shared::Shared,
 };
 
@@ -34,9 +34,10 @@ pub(super) fn take<DB: Backend>(
 pub(super) async fn write<DB: Backend>(shared: &Shared<DB>, id: &Identity, updates: List) {
     let failed = "the run's status could not be updated";
     let write = || {
-        let written = shared.ask(failed, (id.clone(), updates.clone()), |link, (id, updates)| {
-            Box::pin(leases::write_as_owner(link, id, updates.clone()))
-        });
+        let written =
+            shared.run_query(failed, (id.clone(), updates.clone()), |link, (id, updates)| {
+                Box::pin(leases::write_as_owner(link, id, updates.clone()))
+            });
         written.map_ok(Some)
     };
     if until_known(id, write).boxed().await.is_err() {
@@ -57,12 +58,12 @@ pub(super) async fn write_if_completed<DB: Backend>(
     updates: &List,
 ) {
     let look_up = || {
-        let about = (id.clone(), session.clone());
-        shared.ask("the completion could not be read", about, |link, (id, session)| {
+        let args = (id.clone(), session.clone());
+        shared.run_query("the completion could not be read", args, |link, (id, session)| {
             Box::pin(done::is_proven(link, id, session))
         })
     };
-    if let Ok(Ok(true)) = timeout(RUN_RELEASE_LIMIT, until_known(id, look_up).boxed()).await {
+    if let Ok(Ok(true)) = timeout(RUN_RELEASE_TIMEOUT, until_known(id, look_up).boxed()).await {
         write(shared, id, updates.clone()).await;
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     error::{Error, ErrorKind},
     limits::LONGEST_NOTE,
     model::run_end::{Decision, NoRetry},
-    run_state::{Event, Progress, Refusal, Request, TxEnd, TxEvent, loss::Loss},
+    run_state::{AdmissionRequest, Event, Progress, Refusal, TxEnd, TxEvent, loss::Loss},
     state::{active_run::Run, shared::Shared, ticket::Ticket, workers::Scope},
     text::error_line,
     tx::{
@@ -80,7 +80,7 @@ pub(crate) struct LentGuard {
 struct Pending {
     shared: Arc<Shared<Postgres>>,
     ticket: Ticket,
-    mark: String,
+    tx_id: String,
     /// What a commit means for the work.
     progress: Progress,
 }
@@ -102,16 +102,18 @@ impl LentGuard {
             let read = why_refused(shared, &run.id).await.filter(Loss::is_confirmed);
             return Err(rejected(&mut ticket, read.unwrap_or(loss)));
         }
-        ticket.admit(Request::Guard(progress)).map_err(|refusal| refused(&run.id, refusal))?;
-        let mark = guard::new_mark();
+        ticket
+            .admit(AdmissionRequest::Guard(progress))
+            .map_err(|refusal| refused(&run.id, refusal))?;
+        let tx_id = guard::new_tx_id();
         let settings = shared.connections.job_settings();
         let completes = progress == Progress::Completed;
-        let sql = guard::sql(&shared.tables, &settings, &run.id, &mark, &opening, completes);
+        let sql = guard::sql(&shared.tables, &settings, &run.id, &tx_id, &opening, completes);
         #[cfg(feature = "testing")]
         let sql = sql + ticket.hooks.guard_suffix();
         // A guard may run in a savepoint, so its receipt does not identify the transaction.
         shared.expect_commit(&run, &Scope::All);
-        let pending = Pending { shared: shared.clone(), ticket, mark, progress };
+        let pending = Pending { shared: shared.clone(), ticket, tx_id, progress };
         let guard = Guard { sql, is_read: false.into() };
         Ok(Self { guard, pending: Some(pending), runtime: Handle::current() })
     }
@@ -196,19 +198,20 @@ impl Pending {
 
     /// Also returns why the lease is lost, if it is.
     async fn look_up(&self, run: &Run, closure: &Closure) -> (End, Option<Loss>) {
-        let about = LookUp {
+        let args = LookUp {
             id: run.id.clone(),
-            mark: self.mark.clone(),
+            tx_id: self.tx_id.clone(),
             is_confirmed: matches!(closure, Closure::Succeeded),
             is_dropped: matches!(closure, Closure::Dropped),
             cancelled_at: Arc::default(),
             earlier: run.id.late.take_spent_receipts(),
         };
         let failed = "the receipt could not be read";
-        let ask = || {
-            self.shared.ask(failed, about.clone(), |link, it| Box::pin(guard::look_up(link, it)))
+        let look_up_once = || {
+            self.shared
+                .run_query(failed, args.clone(), |link, it| Box::pin(guard::look_up(link, it)))
         };
-        match until_known(&run.id, ask).await {
+        match until_known(&run.id, look_up_once).await {
             Ok((end, lease)) => (end, self.shared.seen.read_loss(&run.id, lease.as_ref())),
             Err(Undecided::StillOpen) => {
                 let why = "it is still open on the server. Commit or roll back inside the closure";
@@ -222,7 +225,7 @@ impl Pending {
         let mut late_error = None;
         match closure {
             // After any other end, a thread may still retry the guard, which the receipt prevents.
-            Closure::Succeeded => _ = run.id.late.spend_receipt(&self.mark),
+            Closure::Succeeded => _ = run.id.late.spend_receipt(&self.tx_id),
             Closure::Failed(error) => {
                 let error = format!("after the commit that completed the work: {error}");
                 late_error = Some(error_line(error, LONGEST_NOTE - "failed: …".len()));

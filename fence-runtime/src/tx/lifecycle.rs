@@ -8,12 +8,12 @@ use tokio::{runtime::Handle, time::Instant};
 use crate::{
     backend::{
         Backend, Driver, End, LeaseAfter, MAYBE_DEADLOCK, NO_TRANSACTION, Opening, Outcome,
-        Transactions, distribution::Distribution, new_mark,
+        Transactions, distribution::Distribution, new_tx_id,
     },
     connection::{
         budget::{Access, Closure},
         pool::Connection,
-        timeout::{ToTheEnd, answered, is_disconnect},
+        timeout::{ToTheEnd, is_disconnect, with_timeout},
     },
     error::Error,
     run_state::{Stage, TxEvent},
@@ -126,32 +126,32 @@ impl<DB: Backend> FencedTransaction<DB> {
         let idle = self.idle_for_too_long();
         let updates = follow_up::take::<DB>(&mut lease, &run.id, &self.opening);
 
-        let (sent, limit) = (Instant::now(), self.tx.response_timeout());
-        let (mut link, mark) = self.tx.parts();
+        let (sent, timeout) = (Instant::now(), self.tx.response_timeout());
+        let (mut link, tx_id) = self.tx.parts();
         let scope = Scope::Commit(DB::Protocol::commit_id(link.session));
         if !self.opening.is_local {
             self.shared.expect_commit(&run, &scope);
         }
-        let commit = DB::Protocol::commit(&mut link, &run.id, &mark, &lease);
+        let commit = DB::Protocol::commit(&mut link, &run.id, &tx_id, &lease);
         #[cfg(feature = "testing")]
         let commit = self.ticket.hooks.commit(commit);
-        let mut end = answered(limit, commit).await.unwrap_or_else(|error| {
-            End::lost_answer("the database did not respond to COMMIT", error)
+        let mut end = with_timeout(timeout, commit).await.unwrap_or_else(|error| {
+            End::lost_response("the database did not respond to COMMIT", error)
         });
         let watch = self.tx.watch.clone();
         let suspension = self.tx.suspension.take();
         self.tx.give_back(end.reusable);
-        if end.is_unanswered {
+        if end.lacks_response {
             self.shared.connections.discard_idle();
         }
-        if end.is_unanswered && (self.shared.receipts || lease.record().is_some()) {
+        if end.lacks_response && (self.shared.receipts || lease.record().is_some()) {
             let step = lease.record().filter(|_| !self.shared.receipts);
             let step = step.map(|record| (record.step.clone(), watch.session.clone()));
-            let found = receipts::look_up(&self.shared, &run.id, &mark, step).await;
+            let found = receipts::look_up(&self.shared, &run.id, &tx_id, step).await;
             end = outcome::after_lookup(end, found);
         } else if end.why == MAYBE_DEADLOCK {
-            end = check_early_end(end, &self.shared, &run, &mark).await;
-        } else if end.is_unanswered
+            end = check_early_end(end, &self.shared, &run, &tx_id).await;
+        } else if end.lacks_response
             && let Some(updates) = &updates
         {
             follow_up::write_if_completed(&self.shared, &run.id, &watch.session, updates).await;
@@ -169,7 +169,7 @@ impl<DB: Backend> FencedTransaction<DB> {
         }
         self.ticket.finish().await;
         if result.is_ok() && self.shared.receipts {
-            receipts::spend(&self.shared, &run.id, &mark).await;
+            receipts::spend(&self.shared, &run.id, &tx_id).await;
         }
         if !self.opening.is_local {
             self.shared.await_own_commit(&run, &scope, ended_as).await;
@@ -183,7 +183,7 @@ impl<DB: Backend> FencedTransaction<DB> {
         let end = roll_back(self.tx, &self.shared, self.ticket.run()).await;
         // If MySQL shows no sign of an early COMMIT, a deadlock has most likely ended the
         // transaction, and that commits nothing.
-        if DB::Protocol::TELLS_EARLY_COMMITS || end.is_early || end.why == NO_TRANSACTION {
+        if DB::Protocol::DETECTS_EARLY_COMMITS || end.is_early || end.why == NO_TRANSACTION {
             outcome::of_rollback(&mut self.ticket, &end);
         }
         self.ticket.finish().await;
@@ -191,16 +191,21 @@ impl<DB: Backend> FencedTransaction<DB> {
 }
 
 async fn roll_back<DB: Backend>(tx: Transaction<DB>, shared: &Shared<DB>, run: &Run) -> End {
-    let mark = tx.mark.clone();
-    check_early_end(tx.roll_back().await, shared, run, &mark).await
+    let tx_id = tx.tx_id.clone();
+    check_early_end(tx.roll_back().await, shared, run, &tx_id).await
 }
 
 /// If the transaction had already ended, its receipt shows whether the job has committed it.
-async fn check_early_end<DB: Backend>(end: End, shared: &Shared<DB>, run: &Run, mark: &str) -> End {
-    if DB::Protocol::TELLS_EARLY_COMMITS || !shared.receipts || end.outcome != Outcome::Unknown {
+async fn check_early_end<DB: Backend>(
+    end: End,
+    shared: &Shared<DB>,
+    run: &Run,
+    tx_id: &str,
+) -> End {
+    if DB::Protocol::DETECTS_EARLY_COMMITS || !shared.receipts || end.outcome != Outcome::Unknown {
         return end;
     }
-    match receipts::look_up(shared, &run.id, mark, None).await.outcome {
+    match receipts::look_up(shared, &run.id, tx_id, None).await.outcome {
         Outcome::Unknown => end,
         Outcome::RolledBack if end.why == MAYBE_DEADLOCK => {
             let why = "an earlier statement had rolled the transaction back, as a deadlock does";
@@ -211,17 +216,18 @@ async fn check_early_end<DB: Backend>(end: End, shared: &Shared<DB>, run: &Run, 
 }
 
 /// A hint for a disconnect, because not every server reports that it has ended an idle transaction.
-/// `limit` is the idle timeout, if it was exceeded. On Citus, the hint names a worker that failed.
+/// `timeout` is the idle timeout, if it was exceeded. On Citus, the hint names a worker that
+/// failed.
 pub(crate) fn disconnect_hint<DB: Backend>(
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     error: Option<&sqlx::Error>,
 ) -> String {
     if let Some(worker) = error.and_then(DB::Protocol::failed_worker) {
         return format!(" (on Citus worker {worker})");
     }
-    match limit {
-        Some(limit) if error.is_some_and(is_disconnect::<DB>) => format!(
-            " (the transaction was idle for longer than its `idle_limit`, {limit:?} here: move \
+    match timeout {
+        Some(timeout) if error.is_some_and(is_disconnect::<DB>) => format!(
+            " (the transaction was idle for longer than its `idle_limit`, {timeout:?} here: move \
              slow work out of it)"
         ),
         _ => String::new(),
@@ -235,14 +241,14 @@ async fn begin_on<DB: Backend>(
     beginning: Ticket,
     opening: Opening,
 ) -> Result<Option<Begun<DB>>, sqlx::Error> {
-    let mark = new_mark();
+    let tx_id = new_tx_id();
     let run = beginning.run();
     let link = &mut conn.link(&shared.tables);
-    let Some(session) = DB::Protocol::begin(link, &run.id, &mark, &opening).await? else {
+    let Some(session) = DB::Protocol::begin(link, &run.id, &tx_id, &opening).await? else {
         return Ok(None);
     };
     let watch = Watch::new(&shared, session, opening.ttl);
-    let mut tx = Transaction::new(conn, run.clone(), mark, watch);
+    let mut tx = Transaction::new(conn, run.clone(), tx_id, watch);
     tx.suspension = DB::Protocol::ONE_WRITER.then(|| run.lease.suspend_deadline());
     tx.screen = Screen::for_writes(DB::Protocol::DIALECT);
     Ok(Some(Begun { tx, beginning }))

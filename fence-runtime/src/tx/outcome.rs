@@ -3,7 +3,7 @@
 use crate::{
     backend::{End, LeaseAfter, Outcome},
     error::{Error, ErrorKind},
-    run_state::{POOL_LOST, Progress, Request, TxEnd},
+    run_state::{AdmissionRequest, POOL_LOST, Progress, TxEnd},
     state::ticket::Ticket,
 };
 
@@ -21,7 +21,7 @@ pub(super) fn before_commit(
         before_rollback(ticket, poison);
         return Err(why);
     }
-    ticket.admit(Request::Commit(progress_of(lease))).map_err(|refusal| refusal.reason())
+    ticket.admit(AdmissionRequest::Commit(progress_of(lease))).map_err(|refusal| refusal.reason())
 }
 
 fn progress_of(lease: &LeaseAfter) -> Progress {
@@ -33,10 +33,10 @@ fn progress_of(lease: &LeaseAfter) -> Progress {
 }
 
 /// The end of a commit that got no response, after its lookup has `found` this.
-pub(super) fn after_lookup(unanswered: End, found: End) -> End {
+pub(super) fn after_lookup(unconfirmed: End, found: End) -> End {
     // A receipt shows that the transaction was rolled back, but not why.
-    let why = if found.outcome == Outcome::RolledBack { unanswered.why } else { found.why };
-    End { why, error: unanswered.error, ..found }
+    let why = if found.outcome == Outcome::RolledBack { unconfirmed.why } else { found.why };
+    End { why, error: unconfirmed.error, ..found }
 }
 
 /// `hint` follows the cause in an error.

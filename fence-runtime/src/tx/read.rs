@@ -7,12 +7,12 @@ use sqlx::Executor;
 #[cfg(feature = "testing")]
 use crate::{backend::Driver, state::injector::Kind};
 use crate::{
-    backend::{Backend, End, Outcome, Transactions, new_mark},
+    backend::{Backend, End, Outcome, Transactions, new_tx_id},
     compiled,
     connection::{
         budget::Access,
         pool::Connection,
-        timeout::{ToTheEnd, answered},
+        timeout::{ToTheEnd, with_timeout},
     },
     error::{Error, ErrorKind},
     run_state::{Stage, TxEnd, TxEvent},
@@ -84,12 +84,12 @@ impl<DB: Backend> ReadTx<'_, DB> {
         ToTheEnd::new(tx.runtime(), async move {
             ticket.end(TxEnd::RolledBack);
             let run = ticket.run().clone();
-            let limit = tx.response_timeout();
+            let timeout = tx.response_timeout();
             let failure = tx.watch.failure();
-            let (mut link, mark) = tx.parts();
+            let (mut link, tx_id) = tx.parts();
             let end = match failure {
                 Some(failure) => End::unknown(failure.reason(), None),
-                None => answered(limit, DB::Protocol::end_read(&mut link, &mark))
+                None => with_timeout(timeout, DB::Protocol::end_read(&mut link, &tx_id))
                     .await
                     .unwrap_or_else(|error| End::unknown("the database did not respond", error)),
             };
@@ -122,6 +122,6 @@ async fn begin_on<DB: Backend>(
     let run = beginning.run();
     let session = DB::Protocol::begin_read(&mut conn.link(&shared.tables), &run.id).await?;
     let watch = Watch::new(&shared, session, run.lease.settings.ttl);
-    let tx = Transaction::new(conn, run.clone(), new_mark(), watch);
+    let tx = Transaction::new(conn, run.clone(), new_tx_id(), watch);
     Ok(Begun { tx, beginning })
 }

@@ -8,11 +8,11 @@ use tracing::debug;
 use crate::{
     backend::{Backend, End, Identity, Values, receipts, steps},
     error::Error,
-    limits::{LOOK_UP_LIMIT, jittered},
+    limits::{LOOKUP_TIMEOUT, jittered},
     state::shared::Shared,
 };
 
-const LOOK_UP_PAUSE: Duration = Duration::from_millis(100);
+const LOOKUP_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How many receipts a run collects before it deletes them.
 const SPENT_BATCH: usize = 500;
 
@@ -25,22 +25,26 @@ pub(super) enum Undecided {
     Unreachable,
 }
 
-/// Looks up how the fenced transaction `mark` ended. Its connection must be closed by then. Without
-/// a receipt, the lookup needs the name of its `step` and its server session.
+/// Looks up how the fenced transaction `tx_id` ended. Its connection must be closed by then.
+/// Without a receipt, the lookup needs the name of its `step` and its server session.
 pub(crate) async fn look_up<DB: Backend>(
     shared: &Shared<DB>,
     id: &Identity,
-    mark: &str,
+    tx_id: &str,
     step: Option<(Arc<str>, Values)>,
 ) -> End {
-    let ask = || {
-        let about = (id.clone(), mark.to_owned(), step.clone());
-        shared.ask("the receipt could not be read", about, |link, (id, mark, step)| match step {
-            Some((step, session)) => Box::pin(steps::look_up(link, id, step, mark, session)),
-            None => Box::pin(receipts::look_up(link, id, mark)),
-        })
+    let look_up_once = || {
+        let args = (id.clone(), tx_id.to_owned(), step.clone());
+        shared.run_query(
+            "the receipt could not be read",
+            args,
+            |link, (id, tx_id, step)| match step {
+                Some((step, session)) => Box::pin(steps::look_up(link, id, step, tx_id, session)),
+                None => Box::pin(receipts::look_up(link, id, tx_id)),
+            },
+        )
     };
-    let why = match until_known(id, ask).await {
+    let why = match until_known(id, look_up_once).await {
         Ok(end) => return end,
         Err(Undecided::StillOpen) => {
             "the response to COMMIT was lost, and the transaction is still open on the server"
@@ -72,18 +76,21 @@ async fn verify_once<DB: Backend>(shared: Arc<Shared<DB>>) -> Result<(), Error> 
     use crate::backend::Receipts;
 
     let verify = || async {
-        let verified = shared.ask("the table of receipts could not be checked", (), |link, ()| {
-            Box::pin(async move { Ok(DB::Protocol::verify_receipts(link.conn, link.tables).await) })
-        });
+        let verified =
+            shared.run_query("the table of receipts could not be checked", (), |link, ()| {
+                Box::pin(
+                    async move { Ok(DB::Protocol::verify_receipts(link.conn, link.tables).await) },
+                )
+            });
         verified.await?
     };
     shared.has_receipts.get_or_try_init(verify).await.copied()
 }
 
 /// Follows a confirmed commit. Deleting its receipt keeps a run of weeks from filling the table.
-pub(super) async fn spend<DB: Backend>(shared: &Shared<DB>, id: &Identity, mark: &str) {
-    if id.late.spend_receipt(mark) >= SPENT_BATCH {
-        shared.forget(id.clone(), |link, id| Box::pin(receipts::prune_spent(link, id))).await;
+pub(super) async fn spend<DB: Backend>(shared: &Shared<DB>, id: &Identity, tx_id: &str) {
+    if id.late.spend_receipt(tx_id) >= SPENT_BATCH {
+        shared.prune(id.clone(), |link, id| Box::pin(receipts::prune_spent(link, id))).await;
     }
 }
 
@@ -106,8 +113,8 @@ pub(super) async fn until_known<T, F: Future<Output = Result<Option<T>, Error>>>
                     );
                 }
             }
-            sleep(jittered(LOOK_UP_PAUSE)).await;
+            sleep(jittered(LOOKUP_RETRY_DELAY)).await;
         }
     };
-    timeout(LOOK_UP_LIMIT, looking).await.map_err(|_| so_far)
+    timeout(LOOKUP_TIMEOUT, looking).await.map_err(|_| so_far)
 }

@@ -20,7 +20,7 @@ use futures_util::{
     stream::{self, BoxStream},
     task::AtomicWaker,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::{
     backend::{
@@ -32,8 +32,8 @@ use crate::{
         budget::{IdleTimeout, ServerSession},
         pool::Connections,
     },
-    limits::LEAST_CONNECT_LIMIT,
-    state::{lease_query::ask, shared::Shared},
+    limits::LEAST_CONNECT_TIMEOUT,
+    state::{lease_query::run_query, shared::Shared},
 };
 
 /// A response may be on its way, so the session must be idle in this many checks in a row.
@@ -102,9 +102,9 @@ impl<DB: Backend> Watch<DB> {
     }
 
     /// Lets the pool end a deadlock before the server ends this transaction. SQLite ends none.
-    pub(super) fn idle_timeout(self: &Arc<Self>, limit: Duration) -> Option<IdleTimeout> {
+    pub(super) fn idle_timeout(self: &Arc<Self>, timeout: Duration) -> Option<IdleTimeout> {
         let session = Arc::downgrade(self);
-        (!DB::Protocol::ONE_WRITER).then_some(IdleTimeout { limit, session })
+        (!DB::Protocol::ONE_WRITER).then_some(IdleTimeout { timeout, session })
     }
 
     /// After a failure, nothing more may be sent on the connection.
@@ -212,18 +212,20 @@ impl<DB: Backend> Watch<DB> {
 
     /// The result of [`is_executing`], unless the query fails.
     async fn check(self: Arc<Self>) -> Option<Option<bool>> {
-        let found = ask(&self.connections, &self.tables, "", self.session.clone(), |link, it| {
-            Box::pin(is_executing(link, it))
-        });
-        timeout(self.interval.max(LEAST_CONNECT_LIMIT), found).await.ok()?.ok()
+        let found =
+            run_query(&self.connections, &self.tables, "", self.session.clone(), |link, it| {
+                Box::pin(is_executing(link, it))
+            });
+        tokio::time::timeout(self.interval.max(LEAST_CONNECT_TIMEOUT), found).await.ok()?.ok()
     }
 }
 
 impl<DB: Backend> ServerSession for Watch<DB> {
     fn idle_time(&self) -> BoxFuture<'_, Option<Duration>> {
-        let found = ask(&self.connections, &self.tables, "", self.session.clone(), |link, it| {
-            Box::pin(idle_time(link, it))
-        });
+        let found =
+            run_query(&self.connections, &self.tables, "", self.session.clone(), |link, it| {
+                Box::pin(idle_time(link, it))
+            });
         Box::pin(async { found.await.ok()? })
     }
 }

@@ -12,7 +12,7 @@ use super::{screen::Screen, silence::Watch};
 use crate::{
     backend::{Backend, Driver, End, Link, Transactions, hidden_sqlx},
     compiled,
-    connection::{budget::Closure, pool::Connection, timeout::answered},
+    connection::{budget::Closure, pool::Connection, timeout::with_timeout},
     keeper::held_lease::Suspension,
     run_state::{Stage, loss::Loss},
     state::{active_run::Run, ticket::Ticket},
@@ -27,7 +27,7 @@ pub(crate) struct Transaction<DB: Backend> {
     pub(super) suspension: Option<Suspension>,
     /// `None` while SeaORM's handles have it, or the value is being consumed.
     conn: Option<Connection<DB>>,
-    pub(super) mark: String,
+    pub(super) tx_id: String,
     pub(super) watch: Arc<Watch<DB>>,
     pub(super) screen: Screen,
     /// Watches the connection while the job has direct access to it.
@@ -42,14 +42,14 @@ impl<DB: Backend> Transaction<DB> {
     pub(super) fn new(
         conn: Connection<DB>,
         run: Arc<Run>,
-        mark: String,
+        tx_id: String,
         watch: Arc<Watch<DB>>,
     ) -> Self {
         Self {
             run,
             suspension: None,
             conn: Some(conn),
-            mark,
+            tx_id,
             watch,
             screen: Screen::default(),
             lent: None,
@@ -133,7 +133,7 @@ impl<DB: Backend> Transaction<DB> {
     pub(crate) fn parts(&mut self) -> (Link<'_, DB::Protocol>, String) {
         self.lent = None;
         self.reclaim();
-        (self.conn.as_mut().expect(WHOLE).link(&self.watch.tables), self.mark.clone())
+        (self.conn.as_mut().expect(WHOLE).link(&self.watch.tables), self.tx_id.clone())
     }
 
     pub(super) fn closure(&mut self) -> Closure {
@@ -159,8 +159,8 @@ impl<DB: Backend> Transaction<DB> {
     }
 
     pub(super) async fn roll_back(mut self) -> End {
-        let limit = self.response_timeout();
-        let end = answered(limit, self.send_rollback()).await.ok().flatten();
+        let timeout = self.response_timeout();
+        let end = with_timeout(timeout, self.send_rollback()).await.ok().flatten();
         let end = end.unwrap_or_else(|| self.without_response());
         self.give_back(end.reusable);
         end
@@ -174,8 +174,8 @@ impl<DB: Backend> Transaction<DB> {
         if self.watch.failure().is_some() {
             return None;
         }
-        let (mut link, mark) = self.parts();
-        Some(DB::Protocol::roll_back(&mut link, &mark).await)
+        let (mut link, tx_id) = self.parts();
+        Some(DB::Protocol::roll_back(&mut link, &tx_id).await)
     }
 
     /// Behind a pooler, a transaction that the job has ended itself also looks silent.
@@ -222,7 +222,7 @@ pub(super) struct Begun<DB: Backend> {
 impl<DB: Backend> Begun<DB> {
     /// From now on, the transaction ends only when the job ends or drops it.
     pub(super) fn hand_over(mut self, idle_limit: Option<Duration>) -> Transaction<DB> {
-        let idle_timeout = idle_limit.and_then(|limit| self.tx.watch.idle_timeout(limit));
+        let idle_timeout = idle_limit.and_then(|timeout| self.tx.watch.idle_timeout(timeout));
         self.tx.conn().permit().hand_over(idle_timeout);
         self.tx
     }

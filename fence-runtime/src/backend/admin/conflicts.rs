@@ -25,7 +25,7 @@ pub(crate) struct Conflict {
 /// The times for which the two have been live overlap by more than the grace period.
 fn rows(tables: &Tables, clock: &Clock) -> String {
     let now = clock.now;
-    let grace = now - clock.overdue_before;
+    let grace_period = now - clock.overdue_before;
     let latest = now + CLOCK_TOLERANCE;
     format!(
         "{0} a JOIN {0} b ON b.lease_name = a.lease_name AND b.job = a.other_job \
@@ -35,8 +35,10 @@ fn rows(tables: &Tables, clock: &Clock) -> String {
             AND COALESCE(a.declared, 0) = 0 AND COALESCE(b.declared, 0) = 0 \
             AND a.expires_at > {now} AND a.seen_at <= {latest} \
             AND b.expires_at > {now} AND b.seen_at <= {latest} \
-            AND a.seen_at - a.live_since > {grace} AND a.seen_at - b.live_since > {grace} \
-            AND b.seen_at - a.live_since > {grace} AND b.seen_at - b.live_since > {grace}",
+            AND a.seen_at - a.live_since > {grace_period} \
+            AND a.seen_at - b.live_since > {grace_period} \
+            AND b.seen_at - a.live_since > {grace_period} \
+            AND b.seen_at - b.live_since > {grace_period}",
         tables.live_names(),
         tables.names()
     )

@@ -30,7 +30,7 @@ pub(crate) async fn raise_released<P: Leases>(
         P::micros("leased_until"),
         join(batch.iter().map(|action| P::key(action.lease.as_str())))
     ));
-    let Found { raised, released } = decode(&link.read(read.clone()).await?)?;
+    let FloorState { raised, released } = decode(&link.read(read.clone()).await?)?;
     if released.is_empty() {
         return Ok(raised);
     }
@@ -51,14 +51,14 @@ pub(crate) async fn raise_released<P: Leases>(
 }
 
 #[derive(Default)]
-struct Found {
+struct FloorState {
     raised: HashSet<String>,
     /// The other leases that are released, with their tokens.
     released: Vec<(String, i64)>,
 }
 
-fn decode<P: Leases>(response: &Response<P>) -> sqlx::Result<Found> {
-    let mut found = Found::default();
+fn decode<P: Leases>(response: &Response<P>) -> sqlx::Result<FloorState> {
+    let mut found = FloorState::default();
     for row in response.rows_with("is_raised") {
         let lease = row.text("lease_name")?;
         if row.int("is_raised")? == 1 {

@@ -162,7 +162,7 @@ pub(crate) fn total<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> 
 }
 
 /// A row if the selected leases have had work with the filter's key or time, in any state. Ranges
-/// are left to [`ranges`]. A completion record has no period, so the schedules answer for a time.
+/// are left to [`ranges`]. A completion record has no period, so the schedules supply its time.
 pub(crate) fn find_work<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<P, ()> {
     let (scope, work) = (filter.scope::<P>(tables, clock, "w"), filter.work::<P>());
     let open = format!("SELECT 1 FROM {} w WHERE {scope} AND w.units <= 1{work}", tables.work());

@@ -23,7 +23,7 @@ pub(super) const NOT_COMMITTED: [u16; 7] = [1213, 1205, 1290, 1062, 1142, 1146, 
 /// it has already sent with 3100, or in older versions with 3101.
 pub(super) const IN_DOUBT: [u16; 3] = [1180, 3100, 3101];
 /// The server shuts down, or has ended the connection: an operator (1927 on MariaDB, 3169 on
-/// MySQL), a time limit (4031), or the network; proxies use 2006 and 2013 for that too.
+/// MySQL), a timeout (4031), or the network; proxies use 2006 and 2013 for that too.
 const DISCONNECTED: [u16; 15] =
     [1053, 1152, 1154, 1155, 1156, 1157, 1158, 1159, 1160, 1161, 1927, 2006, 2013, 3169, 4031];
 

@@ -44,7 +44,7 @@ impl Migrations for My {
         conn: &mut MySqlConnection,
         tables: &Tables,
     ) -> Result<(), sqlx::Error> {
-        let seconds = crate::limits::MIGRATION_LOCK_LIMIT.as_secs();
+        let seconds = crate::limits::MIGRATION_LOCK_TIMEOUT.as_secs();
         let sql = format!(
             "{}; SET @fence_ddl_wait = @@SESSION.lock_wait_timeout, @fence_timeout = \
                 /*!80000 @@max_execution_time*//*M!100600 @@max_statement_time*/; \

@@ -50,7 +50,7 @@ impl Driver for My {
     const QUOTE: char = '`';
     const ONE_WRITER: bool = false;
 
-    type Session = session::Limits;
+    type Session = session::Timeouts;
 
     fn last_insert_id(result: &MySqlQueryResult) -> Option<u64> {
         Some(result.last_insert_id()).filter(|id| *id != 0)

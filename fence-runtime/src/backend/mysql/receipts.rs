@@ -5,7 +5,7 @@ use sqlx::MySqlConnection;
 use super::{My, setup::writable};
 use crate::{
     backend::{
-        List, Receipts, Statement, Tables, Values, new_mark,
+        List, Receipts, Statement, Tables, Values, new_tx_id,
         receipts::{DELETE_RECEIPT, WRITE_RECEIPT},
         statements, values,
     },
@@ -32,7 +32,7 @@ impl Receipts for My {
     /// The look-up also writes, so that its COMMIT goes through replication: a server that has lost
     /// its group may lack a receipt that the group has.
     fn await_end(values: &Values) -> List {
-        let probe = values!(..values, mark: new_mark());
+        let probe = values!(..values, mark: new_tx_id());
         List::of(&[LOCK_RECEIPT], values).and(&[WRITE_RECEIPT, DELETE_RECEIPT], &probe)
     }
 }

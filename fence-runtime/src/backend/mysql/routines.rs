@@ -1,8 +1,8 @@
 //! Stored procedures for the sequences of statements that every job sends.
 //!
-//! The server parses and answers each statement of a message apart, which costs more than running
-//! it. So a list is sent with a CALL in place of each such sequence, if this login can call them.
-//! Without the procedures, a scheduled job on MySQL needed 30 % more CPU time.
+//! The server parses each statement of a message and responds to it separately, which costs more
+//! than running it. So a list is sent with a CALL in place of each such sequence, if this login can
+//! call them. Without the procedures, a scheduled job on MySQL needed 30 % more CPU time.
 //!
 //! The statements remain the only source: a test generates `migrations/routines/` from them.
 

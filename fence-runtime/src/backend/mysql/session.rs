@@ -14,7 +14,7 @@ use super::{
     errors::number_of,
     sql::{IF_PRIMARY, explain},
 };
-use crate::limits::READ_IDLE_LIMIT;
+use crate::limits::READ_IDLE_TIMEOUT;
 
 /// The longest `wait_timeout` that every platform accepts: almost 25 days.
 const LONGEST_WAIT: u32 = 2_147_483;
@@ -56,28 +56,28 @@ impl Sessions for My {
     async fn start_session(
         conn: &mut MySqlConnection,
         settings: &SessionSettings,
-    ) -> Result<Limits, sqlx::Error> {
+    ) -> Result<Timeouts, sqlx::Error> {
         start_session(conn, settings.idle_limit).await
     }
 
     async fn resume_session(
         conn: &mut MySqlConnection,
-        limits: &mut Limits,
+        timeouts: &mut Timeouts,
         settings: &SessionSettings,
     ) -> Result<bool, sqlx::Error> {
         match is_started::<Self>(conn) {
-            true => limits.is_stale = true,
+            true => timeouts.is_stale = true,
             false => {
                 Self::prepare(conn, Purpose::Jobs(*settings)).await?;
-                *limits = Self::start_session(conn, settings).await?;
+                *timeouts = Self::start_session(conn, settings).await?;
             }
         }
         Ok(true)
     }
 
     /// A transaction's `wait_timeout` stays in force after it.
-    fn idle_timeout(limits: &Limits) -> Option<Duration> {
-        (limits.idle > 0).then(|| Duration::from_secs(limits.idle) / 2)
+    fn idle_timeout(timeouts: &Timeouts) -> Option<Duration> {
+        (timeouts.idle > 0).then(|| Duration::from_secs(timeouts.idle) / 2)
     }
 
     /// `max_connections`, `max_user_connections`, and the limit of an account.
@@ -104,15 +104,15 @@ pub(super) const RESTORE: &str = "\
     SESSION /*!80000 transaction_isolation*//*M!100600 tx_isolation*/ = 'READ-COMMITTED', \
     SESSION /*!80000 transaction_read_only*//*M!100600 tx_read_only*/ = 1, SESSION autocommit = 0";
 /// How long a statement may take: milliseconds on MySQL, seconds with a fraction on MariaDB.
-pub(super) const STATEMENT_LIMIT: &str =
+pub(super) const STATEMENT_TIMEOUT_SETTING: &str =
     "/*!80000 max_execution_time*//*M!100600 max_statement_time*/";
 
-/// The limits that a session has at present: there are none for one transaction only.
+/// A session's current timeouts. MySQL cannot set them for a single transaction.
 #[derive(Default)]
-pub struct Limits {
+pub struct Timeouts {
     /// How long the session may stand idle, in seconds.
     idle: u64,
-    /// The other limits are those of a job, and not those that the session began with.
+    /// A job has changed the other timeouts from the session's initial values.
     pub(super) of_job: bool,
     /// The pool's hooks have run since the settings were made.
     is_stale: bool,
@@ -126,22 +126,22 @@ pub struct Limits {
 async fn start_session(
     conn: &mut MySqlConnection,
     idle_limit: Duration,
-) -> Result<Limits, sqlx::Error> {
+) -> Result<Timeouts, sqlx::Error> {
     let idle = seconds(idle_limit);
     let sql = format!(
         "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
          SET SESSION TRANSACTION READ ONLY; \
          SET {MARK}, @fence_lock_limit = @@SESSION.innodb_lock_wait_timeout, \
-         @fence_statement_limit = @@SESSION.{STATEMENT_LIMIT}, \
+         @fence_statement_limit = @@SESSION.{STATEMENT_TIMEOUT_SETTING}, \
          SESSION wait_timeout = {idle}, autocommit = 0"
     );
     start_inside::<My>(conn, sql).await?;
     // The pool's `after_connect` hook may have run transactions.
     let counters = Counters::read(conn).await?;
-    Ok(Limits { idle, counters, ..Limits::default() })
+    Ok(Timeouts { idle, counters, ..Timeouts::default() })
 }
 
-impl Limits {
+impl Timeouts {
     /// Returns the idle timeout if the session must be restored, which the caller then does.
     pub(super) fn take_stale(&mut self, opening: &Opening) -> Option<i64> {
         std::mem::take(&mut self.is_stale).then(|| {
@@ -150,7 +150,7 @@ impl Limits {
         })
     }
 
-    /// A statement that gives the session the limits of this transaction; empty if it has them.
+    /// A statement that gives the session the timeouts of this transaction; empty if it has them.
     pub(super) fn set_for(&mut self, opening: &Opening) -> List {
         let lock = opening.lock_limit.map(|limit| seconds(limit).to_string());
         let statement = opening.statement_limit.map(|limit| {
@@ -160,9 +160,9 @@ impl Limits {
         self.set(seconds(opening.idle_limit), lock, statement)
     }
 
-    /// A statement that gives the session the limits of a read; empty if it has them.
+    /// A statement that gives the session the timeouts of a read; empty if it has them.
     pub(super) fn set_for_read(&mut self) -> List {
-        self.set(seconds(READ_IDLE_LIMIT), None, None)
+        self.set(seconds(READ_IDLE_TIMEOUT), None, None)
     }
 
     fn set(&mut self, idle: u64, lock: Option<String>, statement: Option<String>) -> List {
@@ -179,7 +179,7 @@ impl Limits {
             let lock = lock.unwrap_or_else(|| "@fence_lock_limit".into());
             let statement = statement.unwrap_or_else(|| "@fence_statement_limit".into());
             settings.push(format!("SESSION innodb_lock_wait_timeout = {lock}"));
-            settings.push(format!("SESSION {STATEMENT_LIMIT} = {statement}"));
+            settings.push(format!("SESSION {STATEMENT_TIMEOUT_SETTING} = {statement}"));
         }
         (self.idle, self.of_job) = (idle, of_job);
         match settings.is_empty() {
@@ -189,7 +189,7 @@ impl Limits {
     }
 }
 
-/// A limit as `wait_timeout` and `innodb_lock_wait_timeout` take it.
+/// A timeout as `wait_timeout` and `innodb_lock_wait_timeout` take it.
 fn seconds(limit: Duration) -> u64 {
     limit.as_millis().div_ceil(1000).clamp(1, 31_536_000) as u64
 }

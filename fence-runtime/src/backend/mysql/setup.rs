@@ -1,5 +1,5 @@
 //! Is everything in place on MySQL or MariaDB? Each error names what is wrong, and the statement
-//! that mends it.
+//! that fixes it.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -88,7 +88,7 @@ async fn server(conn: &mut MySqlConnection, problems: &mut Problems<'_>) -> Resu
             "{product} {version} is too old: use {major}.{minor}.{patch} or later"
         )));
     }
-    // Asked for, because a user with the right to ignore it would not notice it in a statement.
+    // Queried, because a user with the right to ignore it would not notice it in a statement.
     if number(first(&row)?, 1)? != 0 {
         problems.add(wrong("the server is read-only: connect to the primary"))?;
     }
@@ -165,9 +165,9 @@ async fn columns(
         } else {
             is
         };
-        let mend = format!("ALTER TABLE {name} MODIFY COLUMN {column} {}", full(column, wants));
+        let fix = format!("ALTER TABLE {name} MODIFY COLUMN {column} {}", full(column, wants));
         if !wanted.accepts(&is) {
-            problems.add(wrong_column(name, column, &is, wants, &mend))?;
+            problems.add(wrong_column(name, column, &is, wants, &fix))?;
             continue;
         }
         let charset = text(row, 3)?;
@@ -177,12 +177,12 @@ async fn columns(
                 column,
                 &format!("in character set {charset}"),
                 "utf8mb4",
-                &mend,
+                &fix,
             ))?;
             continue;
         }
         if full(column, wants).contains("NOT NULL") && text(row, 2)? == "YES" {
-            problems.add(wrong_column(name, column, "nullable", "NOT NULL", &mend))?;
+            problems.add(wrong_column(name, column, "nullable", "NOT NULL", &fix))?;
         }
     }
     Ok(())
@@ -250,9 +250,9 @@ async fn keys(
             && number_of(&error) == Some(NO_SUCH_KEY)
         {
             let show = if is_mariadb { "NOT IGNORED" } else { "VISIBLE" };
-            let mend = format!("ALTER TABLE {name} ALTER INDEX {key} {show}");
+            let fix = format!("ALTER TABLE {name} ALTER INDEX {key} {show}");
             problems.add(
-                wrong(format!("key {key} of table {name} is hidden from statements: run `{mend}`"))
+                wrong(format!("key {key} of table {name} is hidden from statements: run `{fix}`"))
                     .because(error),
             )?;
         }

@@ -13,10 +13,10 @@ use super::{
     gap_locks::{NO_WAIT, SHORT_WAIT},
     markers,
     routines::Routine,
-    session::{MARK, RESTORE, STATEMENT_LIMIT},
+    session::{MARK, RESTORE, STATEMENT_TIMEOUT_SETTING},
 };
 use crate::backend::{
-    Link, List, Response, Sql, Values, WrongServer, has_raised, hex, named::Item, new_mark,
+    Link, List, Response, Sql, Values, WrongServer, has_raised, hex, named::Item, new_tx_id,
     statements, values,
 };
 
@@ -111,14 +111,14 @@ impl Sql for My {
     ) -> sqlx::Result<Response<My>> {
         let ms = timeout.as_micros().div_ceil(1000);
         let timeout = format!("/*!80000 CAST({ms} AS UNSIGNED)*//*M!100600 {ms} / 1000*/");
-        let limit = format!(
-            "SET @fence_before_report = @@SESSION.{STATEMENT_LIMIT}; \
-             SET SESSION {STATEMENT_LIMIT} = \
+        let set_timeout = format!(
+            "SET @fence_before_report = @@SESSION.{STATEMENT_TIMEOUT_SETTING}; \
+             SET SESSION {STATEMENT_TIMEOUT_SETTING} = \
                 IF(@fence_before_report > 0 AND @fence_before_report < {timeout}, \
                     @fence_before_report, {timeout})"
         );
-        let restore = format!("SET SESSION {STATEMENT_LIMIT} = @fence_before_report");
-        link.read(List::text(limit).and_text(select).and_text(restore)).await
+        let restore = format!("SET SESSION {STATEMENT_TIMEOUT_SETTING} = @fence_before_report");
+        link.read(List::text(set_timeout).and_text(select).and_text(restore)).await
     }
 }
 
@@ -171,7 +171,8 @@ pub(super) async fn send(link: &mut Link<'_, My>, list: &List) -> (Response<My>,
 
 /// Returns the statement that proves that the server has received the value.
 async fn bind_secret(conn: &mut MySqlConnection, secret: &str) -> sqlx::Result<List> {
-    let (bind, id) = (sqlx::query("SET @fence_secret = ?, @fence_secret_id = ?"), new_mark());
+    // The secret gets a random ID, as a transaction does.
+    let (bind, id) = (sqlx::query("SET @fence_secret = ?, @fence_secret_id = ?"), new_tx_id());
     bind.bind(secret.as_bytes()).bind(id.as_bytes()).execute(conn).await?;
     Ok(List::of(&[CHECK_SECRET], &values!(id: id)))
 }

@@ -22,8 +22,8 @@ use crate::backend::{
 };
 
 statements! {
-    /// The triggers of protected tables read the first three. The server parses and answers each
-    /// statement, so this and `COMMIT_PROOF` include the test of `CHECK_PRIMARY`.
+    /// The triggers of protected tables read the first three. The server parses and responds to
+    /// each statement, so this and `COMMIT_PROOF` include the test of `CHECK_PRIMARY`.
     pub(super) IDENTIFY = "
         SET @fence_held_lease = $lease, @fence_held_token = $token, @fence_held_owner = $owner,
             @fence_transaction = $mark, completion_type = {if_primary}";
@@ -98,16 +98,16 @@ const COMMITTED_EARLY: &str = "the job's own SQL had ended the transaction, by S
 
 impl Transactions for My {
     /// The savepoint is gone after an early COMMIT and after a deadlock: they can look alike.
-    const TELLS_EARLY_COMMITS: bool = false;
+    const DETECTS_EARLY_COMMITS: bool = false;
 
     async fn begin(
         link: &mut Link<'_, My>,
         id: &Identity,
-        mark: &str,
+        tx_id: &str,
         opening: &Opening,
     ) -> sqlx::Result<Option<Values>> {
         let idle = link.session.take_stale(opening);
-        let values = values!(..id.values(), mark: mark, idle: idle);
+        let values = values!(..id.values(), mark: tx_id, idle: idle);
         let identify = if idle.is_some() { RESUME } else { IDENTIFY };
         let mut list = link.session.set_for(opening).and(&[identify], &values);
         let mut guard = GUARD;
@@ -120,17 +120,22 @@ impl Transactions for My {
         open(link, list.and_if(opening.receipt, &[WRITE_RECEIPT], &values)).await
     }
 
-    async fn commit(link: &mut Link<'_, My>, id: &Identity, mark: &str, lease: &LeaseAfter) -> End {
+    async fn commit(
+        link: &mut Link<'_, My>,
+        id: &Identity,
+        tx_id: &str,
+        lease: &LeaseAfter,
+    ) -> End {
         match hidden_sqlx::depth(link.conn) {
             0 => return End::unknown(NO_TRANSACTION, None),
             1 => {}
-            _ => return Self::roll_back(link, mark).await.in_place_of_commit(NESTED, None),
+            _ => return Self::roll_back(link, tx_id).await.in_place_of_commit(NESTED, None),
         }
-        let values = values!(mark: mark);
-        let list = List::of(&[COMMIT_PROOF], &values).then(lease.writes(id, mark));
+        let values = values!(mark: tx_id);
+        let list = List::of(&[COMMIT_PROOF], &values).then(lease.writes(id, tx_id));
         let (found, result) =
             send(link, &list.and_text("COMMIT").and(&[CHECK_SESSION], &values)).await;
-        let error = match result.and_then(|()| is_unchanged(&found, mark)) {
+        let error = match result.and_then(|()| is_unchanged(&found, tx_id)) {
             // A COMMIT can wait behind `SET GLOBAL read_only` and then succeed.
             Ok(_) if found.int("is_primary").ok() != Some(Some(1)) => {
                 return End::unknown(DEMOTED, None);
@@ -145,20 +150,20 @@ impl Transactions for My {
             } else {
                 End::early(MAYBE_DEADLOCK, error)
             };
-            let reusable = roll_back(link, mark, List::default()).await.reusable;
+            let reusable = roll_back(link, tx_id, List::default()).await.reusable;
             end.reusable(reusable)
         } else if WrongServer::is(&error) || is_in(&NOT_COMMITTED) {
-            let rolled_back = roll_back(link, mark, List::default()).await;
+            let rolled_back = roll_back(link, tx_id, List::default()).await;
             rolled_back.in_place_of_commit("the server rejected the commit", error)
         } else if is_in(&IN_DOUBT) {
             // Not looked up: this server's receipts do not show what other servers have.
             End::unknown("COMMIT failed on this server, but may have been replicated", error)
         } else {
-            End::lost_answer(AROUND_COMMIT, error)
+            End::lost_response(AROUND_COMMIT, error)
         }
     }
 
-    async fn roll_back(link: &mut Link<'_, My>, mark: &str) -> End {
+    async fn roll_back(link: &mut Link<'_, My>, tx_id: &str) -> End {
         let conn = &mut *link.conn;
         if !conn.is_in_transaction() {
             return End::unknown(NO_TRANSACTION, None);
@@ -171,7 +176,7 @@ impl Transactions for My {
                 return End::unconfirmed();
             }
         }
-        roll_back(link, mark, List::of(&[PROVE], &values!(mark: mark))).await
+        roll_back(link, tx_id, List::of(&[PROVE], &values!(mark: tx_id))).await
     }
 
     async fn begin_read(link: &mut Link<'_, My>, id: &Identity) -> sqlx::Result<Values> {
@@ -185,9 +190,9 @@ impl Transactions for My {
         WrongServer::check(false, session.is_none()).map(|()| session.unwrap_or_default())
     }
 
-    async fn end_read(link: &mut Link<'_, My>, mark: &str) -> End {
-        match roll_back(link, mark, List::of(&[PROVE_READ], &Values::default())).await {
-            End { is_unanswered: true, .. } => End::unknown("the connection failed", None),
+    async fn end_read(link: &mut Link<'_, My>, tx_id: &str) -> End {
+        match roll_back(link, tx_id, List::of(&[PROVE_READ], &Values::default())).await {
+            End { lacks_response: true, .. } => End::unknown("the connection failed", None),
             end => end,
         }
     }
@@ -210,12 +215,12 @@ async fn open(link: &mut Link<'_, My>, list: List) -> sqlx::Result<Option<Values
 }
 
 /// If the `proof` fails, the transaction had ended earlier.
-async fn roll_back(link: &mut Link<'_, My>, mark: &str, mut proof: List) -> End {
+async fn roll_back(link: &mut Link<'_, My>, tx_id: &str, mut proof: List) -> End {
     let mut end = End::rolled_back();
     for _ in 0..3 {
         let list = proof.clone().and_text("ROLLBACK; UNLOCK TABLES");
-        let (found, result) = send(link, &list.and(&[CHECK_SESSION], &values!(mark: mark))).await;
-        match result.and_then(|()| is_unchanged(&found, mark)) {
+        let (found, result) = send(link, &list.and(&[CHECK_SESSION], &values!(mark: tx_id))).await;
+        match result.and_then(|()| is_unchanged(&found, tx_id)) {
             Ok(reusable) => {
                 link.session.counters.rollbacks += 1;
                 return end.reusable(reusable);
@@ -241,8 +246,8 @@ fn has_ended(error: &sqlx::Error) -> bool {
 }
 
 /// Whether the session still has fence's settings.
-fn is_unchanged(found: &Response<My>, mark: &str) -> sqlx::Result<bool> {
-    match found.text("mark")?.as_deref() == Some(mark) {
+fn is_unchanged(found: &Response<My>, tx_id: &str) -> sqlx::Result<bool> {
+    match found.text("mark")?.as_deref() == Some(tx_id) {
         true => Ok(found.int("is_unchanged")? == Some(1)),
         false => Err(out_of_step()),
     }

@@ -13,7 +13,7 @@ use super::{
     leases::LIMIT_WAIT,
     pooled,
     receipts::GUARDS_KEPT,
-    transaction::{AFTER_WRITES, BEFORE_WRITES, GUARD, guard_values, limits},
+    transaction::{AFTER_WRITES, BEFORE_WRITES, GUARD, guard_values, timeouts},
 };
 use crate::{
     backend::{
@@ -23,11 +23,11 @@ use crate::{
         receipts::{self, GUARD_PREFIX},
         statements, values,
     },
-    limits::LOOK_UP_LOCK_LIMIT,
+    limits::LOOKUP_LOCK_TIMEOUT,
 };
 
 /// How long the transaction of a dropped closure has to end, before its session is terminated.
-const CANCEL_GRACE: Duration = Duration::from_secs(2);
+const CANCEL_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 statements! {
     REQUIRE_SNAPSHOT = "
@@ -81,13 +81,13 @@ pub(crate) const FAIL_COMMIT: &str = "; DECLARE fence_fails CURSOR WITH HOLD FOR
     SELECT ('fence: the test kit has made this commit fail' || left(random()::text, 0))::int";
 
 /// The random ID of a guard. `PRUNE_RECEIPTS` knows a guard's receipts by this prefix.
-pub(crate) fn new_mark() -> String {
+pub(crate) fn new_tx_id() -> String {
     format!("{GUARD_PREFIX}{}", uuid::Uuid::new_v4().simple())
 }
 
 /// The key of a transaction's advisory lock: the last 60 bits of its ID.
-pub(super) fn lock_of(mark: &str) -> i64 {
-    i64::from_str_radix(&mark[mark.len() - 15..], 16).unwrap_or_default()
+pub(super) fn lock_of(tx_id: &str) -> i64 {
+    i64::from_str_radix(&tx_id[tx_id.len() - 15..], 16).unwrap_or_default()
 }
 
 /// One message for the simple query protocol. If it `completes` the work, it also writes the
@@ -97,16 +97,16 @@ pub(crate) fn sql(
     tables: &Tables,
     settings: &SessionSettings,
     id: &Identity,
-    mark: &str,
+    tx_id: &str,
     opening: &Opening,
     completes: bool,
 ) -> String {
-    let values = values!(..guard_values(tables, id, mark, true), lock: lock_of(mark));
+    let values = values!(..guard_values(tables, id, tx_id, true), lock: lock_of(tx_id));
     // SAVEPOINT fails outside an explicit transaction, where the lock would end with this message.
     let mut list = isolation(opening)
         .and_text("SAVEPOINT fence_guard; RELEASE fence_guard")
         .then(pooled::check_client(settings))
-        .then(limits(settings, opening, true))
+        .then(timeouts(settings, opening, true))
         .and(&[GUARD, USE_GUARD], &values)
         .then(citus::force_two_phase(tables));
     if completes {
@@ -134,7 +134,7 @@ fn isolation(opening: &Opening) -> List {
 #[derive(Clone)]
 pub(crate) struct LookUp {
     pub(crate) id: Identity,
-    pub(crate) mark: String,
+    pub(crate) tx_id: String,
     /// The closure has returned `Ok`, so the driver has waited for synchronous standbys.
     pub(crate) is_confirmed: bool,
     /// The closure was cancelled. Diesel and others then leave its transaction open.
@@ -148,18 +148,19 @@ pub(crate) struct LookUp {
 /// Returns how the guard's transaction ended, and the lease's row. `None` while it is still open.
 pub(crate) async fn look_up(
     link: &mut Link<'_, Pg>,
-    LookUp { id, mark, is_confirmed, is_dropped, cancelled_at, earlier }: &LookUp,
+    LookUp { id, tx_id, is_confirmed, is_dropped, cancelled_at, earlier }: &LookUp,
 ) -> sqlx::Result<Option<(End, Option<LeaseRow>)>> {
-    let unused = format!("{mark}_unused");
-    let values = values!(..id.values(), mark: mark, unused: unused, timeout: LOOK_UP_LOCK_LIMIT);
+    let unused = format!("{tx_id}_unused");
+    let values = values!(..id.values(), mark: tx_id, unused: unused, timeout: LOOKUP_LOCK_TIMEOUT);
     let list = List::of(&[LIMIT_WAIT, CLOSE_GUARD, FIND_UNUSED, READ_LEASE], &values)
         .then(receipts::deletion(id, earlier));
     // A thread that outlives its closure can reconnect after a crash of the server, and retry.
     let found = match link.write(list.durable(!is_confirmed)).await {
         Err(error) if Pg::is_lock_timeout(&error) => {
             if *is_dropped {
-                let terminates = cancelled_at.get_or_init(Instant::now).elapsed() > CANCEL_GRACE;
-                end_session(link, mark, terminates).await;
+                let terminates =
+                    cancelled_at.get_or_init(Instant::now).elapsed() > CANCEL_GRACE_PERIOD;
+                end_session(link, tx_id, terminates).await;
             }
             return Ok(None);
         }
@@ -176,10 +177,10 @@ pub(crate) async fn look_up(
     Ok(Some((end, lease)))
 }
 
-/// Cancels the statement of the transaction `mark`, or `terminates` its session. Without the
+/// Cancels the statement of the transaction `tx_id`, or `terminates` its session. Without the
 /// privilege this fails, and the server's timeouts end the transaction.
-pub(super) async fn end_session(link: &mut Link<'_, Pg>, mark: &str, terminates: bool) {
-    let values = values!(lock: lock_of(mark), terminates: terminates);
+pub(super) async fn end_session(link: &mut Link<'_, Pg>, tx_id: &str, terminates: bool) {
+    let values = values!(lock: lock_of(tx_id), terminates: terminates);
     let _ = link.write(List::text("SET LOCAL ROLE NONE").and(&[END_GUARD], &values)).await;
 }
 

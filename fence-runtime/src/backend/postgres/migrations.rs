@@ -94,7 +94,7 @@ impl Migrations for Pg {
 /// CONCURRENTLY`, which waits for every older snapshot, including that of a waiting statement.
 #[cfg(feature = "migrate")]
 async fn begin_with_lock(conn: &mut PgConnection, try_lock: &str) -> Result<(), sqlx::Error> {
-    use crate::limits::{MIGRATION_PAUSE, jittered};
+    use crate::limits::{MIGRATION_RETRY_DELAY, jittered};
 
     loop {
         conn.execute(Pg::BEGIN_STEP).await?;
@@ -103,7 +103,7 @@ async fn begin_with_lock(conn: &mut PgConnection, try_lock: &str) -> Result<(), 
             return Ok(());
         }
         conn.execute("ROLLBACK /* fence waits for another migration */").await?;
-        tokio::time::sleep(jittered(MIGRATION_PAUSE * 2)).await;
+        tokio::time::sleep(jittered(MIGRATION_RETRY_DELAY * 2)).await;
     }
 }
 

@@ -48,11 +48,11 @@ impl Driver for Pg {
 }
 
 /// The setting for a transaction's idle timeout.
-const IDLE_LIMIT: &str = "idle_in_transaction_session_timeout";
+const IDLE_TIMEOUT_SETTING: &str = "idle_in_transaction_session_timeout";
 /// The setting that ends a client that has stopped reading. The idle timeout does not cover that.
-const STALL_LIMIT: &str = "tcp_user_timeout";
+const STALL_TIMEOUT_SETTING: &str = "tcp_user_timeout";
 
 /// A timeout as the value of a setting. It is at least 1, because 0 would disable it.
-fn milliseconds(limit: Duration) -> u128 {
-    limit.as_millis().clamp(1, i32::MAX as u128)
+fn milliseconds(timeout: Duration) -> u128 {
+    timeout.as_millis().clamp(1, i32::MAX as u128)
 }

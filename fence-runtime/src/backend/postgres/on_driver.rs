@@ -10,8 +10,8 @@ use super::{
     errors::{ABORTED, NO_SUCH_SAVEPOINT, OUTSIDE, code_of},
     guard::{end_session, lock_of},
     milliseconds,
-    session::CLIENT_CHECK_PAUSE,
-    transaction::{AFTER_WRITES, BEFORE_WRITES, ENDED_EARLY, GUARD, guard_values, limits},
+    session::CLIENT_CHECK_INTERVAL,
+    transaction::{AFTER_WRITES, BEFORE_WRITES, ENDED_EARLY, GUARD, guard_values, timeouts},
 };
 use crate::backend::{
     End, Identity, LeaseAfter, Link, List, Opening, SessionSettings, Tables, Values, has_raised,
@@ -41,16 +41,16 @@ statements! {
 /// Precedes ROLLBACK. Unlike a query, it also works after a statement has failed.
 pub(crate) const PROVE_ROLLBACK: &str = "ROLLBACK TO fence_begun";
 
-/// What `Transactions::find_session` needs to find the transaction `mark`.
-pub(crate) fn session(mark: &str) -> Values {
-    values!(lock: lock_of(mark))
+/// What `Transactions::find_session` needs to find the transaction `tx_id`.
+pub(crate) fn session(tx_id: &str) -> Values {
+    values!(lock: lock_of(tx_id))
 }
 
-fn start(settings: &SessionSettings, mark: &str, opening: &Opening, access: &str) -> List {
-    let check = settings.checks_clients.then(|| milliseconds(CLIENT_CHECK_PAUSE).to_string());
+fn start(settings: &SessionSettings, tx_id: &str, opening: &Opening, access: &str) -> List {
+    let check = settings.checks_clients.then(|| milliseconds(CLIENT_CHECK_INTERVAL).to_string());
     List::text(format!("SET TRANSACTION ISOLATION LEVEL {} {access}", opening.isolation.level()))
-        .and(&[BEGIN_ON_DRIVER], &values!(..session(mark), check: check))
-        .then(limits(settings, opening, true))
+        .and(&[BEGIN_ON_DRIVER], &values!(..session(tx_id), check: check))
+        .then(timeouts(settings, opening, true))
 }
 
 /// Follows the BEGIN of a fenced transaction.
@@ -58,11 +58,11 @@ pub(crate) fn begin(
     tables: &Tables,
     settings: &SessionSettings,
     id: &Identity,
-    mark: &str,
+    tx_id: &str,
     opening: &Opening,
 ) -> String {
-    start(settings, mark, opening, "READ WRITE")
-        .and(&[GUARD, WRITE_RECEIPT], &guard_values(tables, id, mark, true))
+    start(settings, tx_id, opening, "READ WRITE")
+        .and(&[GUARD, WRITE_RECEIPT], &guard_values(tables, id, tx_id, true))
         .then(citus::force_two_phase(tables))
         .and_text("SAVEPOINT fence_begun")
         .inline::<Pg>(tables)
@@ -74,10 +74,10 @@ pub(crate) fn begin_read(
     tables: &Tables,
     settings: &SessionSettings,
     id: &Identity,
-    mark: &str,
+    tx_id: &str,
     opening: &Opening,
 ) -> String {
-    start(settings, mark, opening, "READ ONLY")
+    start(settings, tx_id, opening, "READ ONLY")
         .and(&[RESTORE_PLANNER], &Values::default())
         .and_text("SAVEPOINT fence_begun")
         .and(&[REQUIRE_PRIMARY], &id.values())
@@ -92,9 +92,9 @@ pub(crate) struct Closing {
     pub(crate) sql: String,
 }
 
-pub(crate) fn closing(tables: &Tables, id: &Identity, mark: &str, lease: &LeaseAfter) -> Closing {
+pub(crate) fn closing(tables: &Tables, id: &Identity, tx_id: &str, lease: &LeaseAfter) -> Closing {
     let mut list = List::text("RELEASE fence_begun").then(citus::bulk::mark_on_driver(tables));
-    let writes = lease.writes(id, mark);
+    let writes = lease.writes(id, tx_id);
     if !writes.items.is_empty() {
         list = list
             .and(&[BEFORE_WRITES, USE_FIRST_ROLE], &Values::default())
@@ -128,10 +128,10 @@ pub(crate) fn end_after(error: sqlx::Error) -> End {
 pub(crate) async fn abort(
     link: &mut Link<'_, Pg>,
     id: &Identity,
-    mark: &str,
+    tx_id: &str,
 ) -> sqlx::Result<Option<End>> {
     // A connection whose task the user has spawned stays open until its statement has ended.
-    end_session(link, mark, true).await;
-    let list = List::of(&[FIND_RECEIPT], &values!(..id.values(), mark: mark));
+    end_session(link, tx_id, true).await;
+    let list = List::of(&[FIND_RECEIPT], &values!(..id.values(), mark: tx_id));
     Ok(link.read_primary(list).await?.row_with("mark").map(|_| End::early(ENDED_EARLY, None)))
 }

@@ -10,7 +10,7 @@ use super::{
     Pg,
     errors::is_refusal,
     milliseconds,
-    session::{CLIENT_CHECK_PAUSE, Session},
+    session::{CLIENT_CHECK_INTERVAL, Session},
     sql::send,
     transaction::{CHECK_SESSION, ENDED_EARLY},
 };
@@ -33,7 +33,7 @@ pub(super) fn begin(session: &Session) -> List {
 
 /// Makes the server end a statement of this transaction when its client has gone.
 pub(super) fn check_client(settings: &SessionSettings) -> List {
-    let interval = || milliseconds(CLIENT_CHECK_PAUSE).to_string();
+    let interval = || milliseconds(CLIENT_CHECK_INTERVAL).to_string();
     List::of(&[BEGIN_POOLED], &values!(check: settings.checks_clients.then(interval)))
 }
 
@@ -44,9 +44,9 @@ pub(super) fn begun(session: &Session) -> List {
 
 /// Rolls back. Unless the transaction `is_proven`, the job may have left it, and the outcome is
 /// then unknown.
-pub(super) async fn roll_back(link: &mut Link<'_, Pg>, mark: &str, is_proven: bool) -> End {
+pub(super) async fn roll_back(link: &mut Link<'_, Pg>, tx_id: &str, is_proven: bool) -> End {
     let undo = if is_proven { "ROLLBACK" } else { "ROLLBACK TO fence_begun; ROLLBACK" };
-    for echo in (0..TRIES).map(|number| format!("{mark}/{number}")) {
+    for echo in (0..TRIES).map(|number| format!("{tx_id}/{number}")) {
         let list = List::text(undo).and(&[CHECK_SESSION], &values!(mark: echo));
         match send(link, &list, "ROLLBACK").await {
             (found, Ok(())) if found.text("mark").is_ok_and(|it| it == Some(echo)) => {

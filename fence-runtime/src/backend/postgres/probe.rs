@@ -12,11 +12,11 @@ use super::{
         Probe, SessionSettings,
         probe::{HOME, Place, StatementName},
     },
-    Pg, STALL_LIMIT,
+    Pg, STALL_TIMEOUT_SETTING,
     errors::is_unprepared,
     text,
 };
-use crate::limits::POOLER_PROBE_LIMIT;
+use crate::limits::POOLER_PROBE_TIMEOUT;
 
 /// Matches SQL that changes a session, except for the settings that PgBouncer keeps for each
 /// client.
@@ -82,7 +82,8 @@ impl Probe for Pg {
     async fn session_settings(conn: &mut PgConnection) -> Result<SessionSettings, sqlx::Error> {
         // On a system without support, the server logs a message and shows 0.
         let stall = format!(
-            "BEGIN; SET LOCAL {STALL_LIMIT} = 300; SELECT current_setting('{STALL_LIMIT}'); COMMIT"
+            "BEGIN; SET LOCAL {STALL_TIMEOUT_SETTING} = 300; \
+             SELECT current_setting('{STALL_TIMEOUT_SETTING}'); COMMIT"
         );
         let rows = conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(stall))).await?;
         let kept = rows.first().map(|row| row.try_get::<String, _>(0)).transpose()?;
@@ -102,8 +103,8 @@ impl Probe for Pg {
         let (key, _) = uuid::Uuid::new_v4().as_u64_pair();
         let key = key.cast_signed();
         let lock = format!("SELECT pg_advisory_xact_lock({key})");
-        let ask = format!("SELECT pg_try_advisory_xact_lock({key})");
-        let found = ask_beside(conn, lock, other, ask).await?;
+        let query = format!("SELECT pg_try_advisory_xact_lock({key})");
+        let found = query_beside(conn, lock, other, query).await?;
         found.map_or(Ok(false), |row| row.try_get(0))
     }
 
@@ -137,14 +138,14 @@ impl Probe for Pg {
     async fn keeps_session(
         options: PgConnectOptions,
         other: &mut PgConnection,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<bool, sqlx::Error> {
         let channel = format!("fence_probe_{:016x}", fastrand::u64(..));
         let pool = PgPoolOptions::new().max_connections(1).connect_lazy_with(options);
         let mut listener = PgListener::connect_with(&pool).await?;
         listener.listen(&channel).await?;
         other.execute(AssertSqlSafe(format!("NOTIFY {channel}"))).await?;
-        let received = tokio::time::timeout(limit, listener.recv()).await;
+        let received = tokio::time::timeout(timeout, listener.recv()).await;
         drop(listener);
         pool.close().await;
         Ok(received.ok().transpose()?.is_some())
@@ -214,7 +215,7 @@ impl Probe for Pg {
 /// Returns the `application_name` that the connection had, unless it does not respond in time.
 async fn restore_name(conn: &mut PgConnection, name: &str) -> Option<String> {
     let sql = format!("SHOW application_name; SET application_name = {}", text(name));
-    let rows = tokio::time::timeout(POOLER_PROBE_LIMIT, conn.fetch_all(AssertSqlSafe(sql))).await;
+    let rows = tokio::time::timeout(POOLER_PROBE_TIMEOUT, conn.fetch_all(AssertSqlSafe(sql))).await;
     rows.ok()?.ok()?.first()?.try_get(0).ok()
 }
 
@@ -224,16 +225,16 @@ async fn backend(conn: &mut PgConnection) -> Result<i32, sqlx::Error> {
 
 /// Runs a query on one connection while the other is inside a transaction. Returns `None` after a
 /// timeout: both share a pooler's only connection, or the server is slow.
-async fn ask_beside(
+async fn query_beside(
     inside: &mut PgConnection,
     first: String,
     conn: &mut PgConnection,
-    ask: String,
+    query: String,
 ) -> Result<Option<PgRow>, sqlx::Error> {
     let begin = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {first}");
     inside.execute(AssertSqlSafe(begin)).await?;
-    let asked = sqlx::raw_sql(AssertSqlSafe(ask)).fetch_one(conn);
-    let found = tokio::time::timeout(POOLER_PROBE_LIMIT, asked).await;
+    let asked = sqlx::raw_sql(AssertSqlSafe(query)).fetch_one(conn);
+    let found = tokio::time::timeout(POOLER_PROBE_TIMEOUT, asked).await;
     inside.execute("ROLLBACK").await?;
     found.ok().transpose()
 }

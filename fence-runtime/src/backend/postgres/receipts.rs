@@ -6,7 +6,7 @@ use super::{Pg, leases::LIMIT_WAIT, setup::writable};
 use crate::{
     backend::{List, Receipts, Statement, Tables, Values, statements, values},
     error::Error,
-    limits::LOOK_UP_LOCK_LIMIT,
+    limits::LOOKUP_LOCK_TIMEOUT,
 };
 
 /// For how many takeovers the receipts of a guard outlive their run. fence cannot see why a guard
@@ -39,7 +39,7 @@ impl Receipts for Pg {
 
     fn await_end(values: &Values) -> List {
         List::text("SAVEPOINT fence_look_up")
-            .and(&[LIMIT_WAIT, AWAIT_RECEIPT], &values!(..values, timeout: LOOK_UP_LOCK_LIMIT))
+            .and(&[LIMIT_WAIT, AWAIT_RECEIPT], &values!(..values, timeout: LOOKUP_LOCK_TIMEOUT))
             .and_text("ROLLBACK TO fence_look_up")
     }
 }

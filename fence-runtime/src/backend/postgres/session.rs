@@ -9,13 +9,13 @@ use super::{
         List, Pooler, Purpose, SessionSettings, Sessions, has_raised,
         session::{is_started, start_inside},
     },
-    IDLE_LIMIT, Pg, STALL_LIMIT,
+    IDLE_TIMEOUT_SETTING, Pg, STALL_TIMEOUT_SETTING,
     errors::code_of,
     milliseconds,
 };
 
 /// How often PostgreSQL looks, in the middle of a statement, whether its client is still there.
-pub(super) const CLIENT_CHECK_PAUSE: Duration = Duration::from_millis(300);
+pub(super) const CLIENT_CHECK_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The state of a connection.
 #[derive(Default)]
@@ -149,16 +149,18 @@ impl Sessions for Pg {
 
 fn parameters(settings: &SessionSettings) -> Vec<(&'static str, String)> {
     let idle = milliseconds(settings.idle_limit).to_string();
-    let mut all =
-        vec![("default_transaction_read_only", "on".to_owned()), (IDLE_LIMIT, idle.clone())];
+    let mut all = vec![
+        ("default_transaction_read_only", "on".to_owned()),
+        (IDLE_TIMEOUT_SETTING, idle.clone()),
+    ];
     if settings.checks_clients {
         all.push((
             "client_connection_check_interval",
-            milliseconds(CLIENT_CHECK_PAUSE).to_string(),
+            milliseconds(CLIENT_CHECK_INTERVAL).to_string(),
         ));
     }
     if settings.ends_stalled_clients {
-        all.push((STALL_LIMIT, idle));
+        all.push((STALL_TIMEOUT_SETTING, idle));
     }
     all
 }

@@ -1,5 +1,5 @@
 //! Is everything in place on PostgreSQL? Each error names what is wrong, and the statement that
-//! mends it.
+//! fixes it.
 
 use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
@@ -20,7 +20,7 @@ use super::{
 use crate::error::Error;
 
 impl Setup for Pg {
-    /// In one transaction: sqlx asks each question in two messages, which a pooler may give to two
+    /// In one transaction: sqlx sends each query in two messages, which a pooler may give to two
     /// connections.
     async fn verify(
         conn: &mut PgConnection,
@@ -131,19 +131,19 @@ async fn keeps_rows(
         text(table)
     );
     let found = conn.fetch_one(sqlx::raw_sql(AssertSqlSafe(sql))).await.map_err(not_verified)?;
-    let says = |column| found.try_get::<bool, _>(column).map_err(not_verified);
-    if !says(0)? {
+    let is_true = |column| found.try_get::<bool, _>(column).map_err(not_verified);
+    if !is_true(0)? {
         return Err(wrong(format!(
             "{table} must be an ordinary table, neither a view nor partitioned: {MIGRATE}"
         )));
     }
-    if !says(1)? {
+    if !is_true(1)? {
         problems.add(wrong(format!(
             "table {table} is unlogged or temporary, so a crash would empty it: run `ALTER TABLE \
              {table} SET LOGGED`"
         )))?;
     }
-    if says(2)? {
+    if is_true(2)? {
         problems.add(wrong(hides_rows(table)))?;
     }
     Ok(())
@@ -219,19 +219,19 @@ async fn columns(
             continue;
         };
         let is: String = row.try_get(1).map_err(not_verified)?;
-        let mend = format!("ALTER TABLE {name} ALTER COLUMN {column} TYPE {wants}");
+        let fix = format!("ALTER TABLE {name} ALTER COLUMN {column} TYPE {wants}");
         if !wanted.accepts(&is) {
-            problems.add(wrong_column(name, column, &is, wants, &mend))?;
+            problems.add(wrong_column(name, column, &is, wants, &fix))?;
             continue;
         }
         if !row.try_get::<bool, _>(2).map_err(not_verified)? {
-            let mend = format!("{mend} COLLATE \"C\"");
+            let fix = format!("{fix} COLLATE \"C\"");
             problems.add(wrong_column(
                 name,
                 column,
                 "using a nondeterministic collation",
                 "compared as bytes",
-                &mend,
+                &fix,
             ))?;
         }
     }

@@ -6,7 +6,7 @@
 use sqlx::Connection;
 
 use super::{
-    IDLE_LIMIT, Pg, STALL_LIMIT, citus,
+    IDLE_TIMEOUT_SETTING, Pg, STALL_TIMEOUT_SETTING, citus,
     errors::{ABORTED, IDLE, NO_SUCH_CURSOR, OUTSIDE, code_of, is_in_doubt, is_refusal},
     milliseconds, pooled, protect,
     sql::send,
@@ -21,7 +21,7 @@ use crate::{
         transaction::{AROUND_COMMIT, NESTED},
         values,
     },
-    limits::READ_IDLE_LIMIT,
+    limits::READ_IDLE_TIMEOUT,
 };
 
 statements! {
@@ -110,21 +110,21 @@ pub(super) const ENDED_EARLY: &str = "the job's own COMMIT or ROLLBACK had ended
     and later writes may have been committed without fencing";
 
 impl Transactions for Pg {
-    const TELLS_EARLY_COMMITS: bool = true;
+    const DETECTS_EARLY_COMMITS: bool = true;
 
     async fn begin(
         link: &mut Link<'_, Pg>,
         id: &Identity,
-        mark: &str,
+        tx_id: &str,
         opening: &Opening,
     ) -> sqlx::Result<Option<Values>> {
-        let values = guard_values(link.tables, id, mark, link.session.is_pooled());
+        let values = guard_values(link.tables, id, tx_id, link.session.is_pooled());
         let mut before = link.session.restore_if_likely();
         let found = loop {
             let list = before
                 .and_text(format!("BEGIN ISOLATION LEVEL {} READ WRITE", opening.isolation.level()))
                 .then(pooled::begin(link.session))
-                .then(set_limits(link, opening))
+                .then(set_timeouts(link, opening))
                 .and(&[GUARD], &values)
                 .and_if(opening.receipt, &[WRITE_RECEIPT], &values)
                 .then(citus::force_two_phase(link.tables))
@@ -144,19 +144,24 @@ impl Transactions for Pg {
         session_in(&found).map(Some)
     }
 
-    async fn commit(link: &mut Link<'_, Pg>, id: &Identity, mark: &str, lease: &LeaseAfter) -> End {
+    async fn commit(
+        link: &mut Link<'_, Pg>,
+        id: &Identity,
+        tx_id: &str,
+        lease: &LeaseAfter,
+    ) -> End {
         match hidden_sqlx::depth(link.conn) {
             0 => return ended_by_sqlx(link.session),
             1 => {}
-            _ => return Self::roll_back(link, mark).await.in_place_of_commit(NESTED, None),
+            _ => return Self::roll_back(link, tx_id).await.in_place_of_commit(NESTED, None),
         }
         // The savepoint keeps the job's writes if the job has deallocated the statements.
-        let values = values!(mark: mark, xid: link.session.xid, role: link.session.role);
+        let values = values!(mark: tx_id, xid: link.session.xid, role: link.session.role);
         let list = List::text("SAVEPOINT fence_proof").then(citus::bulk::mark(link.tables));
         // In a subtransaction at SERIALIZABLE, deleted rows keep their predicate locks. Three of
         // those become a lock on the page, which has the steps of other leases.
         let outermost = if link.session.is_pooled() { "fence_begun" } else { "fence_proof" };
-        let writes = lease.writes(id, mark);
+        let writes = lease.writes(id, tx_id);
         let list = match writes.items.is_empty() {
             true => list.and(&[PROVE], &values),
             false => (list.and(&[PROVE_BEFORE_WRITES], &values))
@@ -167,28 +172,30 @@ impl Transactions for Pg {
         let undo = "ROLLBACK TO fence_proof; RELEASE fence_proof";
         let sent = send(link, &list.and_text("COMMIT"), undo).await;
         citus::bulk::warn_if_unmarked(link.tables, id, &sent.0);
-        let is_proven = sent.0.text("mark").is_ok_and(|it| it.as_deref() == Some(mark));
-        match confirm(sent, link, mark) {
+        let is_proven = sent.0.text("mark").is_ok_and(|it| it.as_deref() == Some(tx_id));
+        match confirm(sent, link, tx_id) {
             Ok(reusable) => End::committed().reusable(reusable),
             // The server ends an idle session before it reads what comes next, here the COMMIT.
             Err(error) if code_of(&error).as_deref() == Some(IDLE) => {
                 End::rolled_back().in_place_of_commit("PostgreSQL had ended it", error)
             }
-            Err(error) if !is_refusal(&error) => End::lost_answer(AROUND_COMMIT, error),
+            Err(error) if !is_refusal(&error) => End::lost_response(AROUND_COMMIT, error),
             Err(error)
                 if is_in_doubt(&error) && !citus::has_failed_to_prepare(link.tables, &error) =>
             {
                 End::unknown("the server could not determine the result of COMMIT", error)
             }
-            Err(error) => match (after_refusal(link, mark, is_proven).await, why_refused(&error)) {
-                // The connection may be another one, with other prepared statements.
-                (_, ENDED_EARLY) => End::early(ENDED_EARLY, error),
-                (rolled_back, why) => rolled_back.in_place_of_commit(why, error),
-            },
+            Err(error) => {
+                match (after_refusal(link, tx_id, is_proven).await, why_refused(&error)) {
+                    // The connection may be another one, with other prepared statements.
+                    (_, ENDED_EARLY) => End::early(ENDED_EARLY, error),
+                    (rolled_back, why) => rolled_back.in_place_of_commit(why, error),
+                }
+            }
         }
     }
 
-    async fn roll_back(link: &mut Link<'_, Pg>, mark: &str) -> End {
+    async fn roll_back(link: &mut Link<'_, Pg>, tx_id: &str) -> End {
         let Link { conn, tables, session } = link;
         if !conn.is_in_transaction() {
             return ended_by_sqlx(session);
@@ -202,15 +209,15 @@ impl Transactions for Pg {
             }
         }
         if session.is_pooled() {
-            return pooled::roll_back(link, mark, false).await;
+            return pooled::roll_back(link, tx_id, false).await;
         }
-        for echo in [format!("{mark}/1"), format!("{mark}/2")] {
+        for echo in [format!("{tx_id}/1"), format!("{tx_id}/2")] {
             let check = CHECK_SESSION.inline::<Pg>(tables, &values!(mark: echo));
             let Ok(rows) = fetch::<Pg>(conn, &format!("ROLLBACK; {check}")).await else { continue };
             let has = |column: &str, value: &str| {
                 rows.first().is_some_and(|row| row.text(column).is_ok_and(|it| it == value))
             };
-            return match (has("mark", &echo), has("committed", mark)) {
+            return match (has("mark", &echo), has("committed", tx_id)) {
                 // A COPY that was dropped half-way leaves sqlx one response behind.
                 (false, _) => End::unconfirmed(),
                 (_, true) => End::early(ENDED_EARLY, None).reusable(has("read_only", "on")),
@@ -221,16 +228,16 @@ impl Transactions for Pg {
     }
 
     async fn begin_read(link: &mut Link<'_, Pg>, id: &Identity) -> sqlx::Result<Values> {
-        let stall = link.session.settings.ends_stalled_clients.then_some(STALL_LIMIT);
-        let limits = ([IDLE_LIMIT].into_iter().chain(stall))
-            .map(|it| List::text(format!("SET LOCAL {it} = {}", milliseconds(READ_IDLE_LIMIT))));
+        let stall = link.session.settings.ends_stalled_clients.then_some(STALL_TIMEOUT_SETTING);
+        let timeouts = ([IDLE_TIMEOUT_SETTING].into_iter().chain(stall))
+            .map(|it| List::text(format!("SET LOCAL {it} = {}", milliseconds(READ_IDLE_TIMEOUT))));
         // The lease is read in a transaction of its own, so that a long read blocks no migration.
         // Without the last query, SET TRANSACTION READ WRITE would undo READ ONLY.
         let list = (link.session.restore())
             .and_text("BEGIN ISOLATION LEVEL READ COMMITTED")
             .and(&[USE_INDEXES, CHECK_SERVER], &id.values())
             .and_text("END; BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
-            .then(limits.collect())
+            .then(timeouts.collect())
             .then(pooled::begin(link.session))
             .and_text("DECLARE fence_read CURSOR FOR SELECT 1; SELECT 1");
         let (found, result) = send(link, &list, "ROLLBACK").await;
@@ -242,14 +249,14 @@ impl Transactions for Pg {
 
     /// By ROLLBACK: a COMMIT would send notifications and create large objects, which a read-only
     /// transaction may make.
-    async fn end_read(link: &mut Link<'_, Pg>, mark: &str) -> End {
-        let check = CHECK_SESSION.inline::<Pg>(link.tables, &values!(mark: mark));
+    async fn end_read(link: &mut Link<'_, Pg>, tx_id: &str) -> End {
+        let check = CHECK_SESSION.inline::<Pg>(link.tables, &values!(mark: tx_id));
         let list = List::text(format!("FETCH fence_read; {check}; ROLLBACK"));
-        match confirm(send(link, &list, "ROLLBACK").await, link, mark) {
+        match confirm(send(link, &list, "ROLLBACK").await, link, tx_id) {
             Ok(reusable) => End::rolled_back().reusable(reusable),
             Err(error) if !is_refusal(&error) => End::unknown("the connection failed", error),
             Err(error) => {
-                let reusable = after_refusal(link, mark, true).await.reusable;
+                let reusable = after_refusal(link, tx_id, true).await.reusable;
                 End::unknown(why_refused(&error), error).reusable(reusable)
             }
         }
@@ -284,10 +291,10 @@ impl Transactions for Pg {
 }
 
 /// Ends a transaction whose last message the server has rejected. That may have ended it already.
-async fn after_refusal(link: &mut Link<'_, Pg>, mark: &str, is_proven: bool) -> End {
+async fn after_refusal(link: &mut Link<'_, Pg>, tx_id: &str, is_proven: bool) -> End {
     match link.session.is_pooled() && is_proven {
-        true => pooled::roll_back(link, mark, true).await,
-        false => Pg::roll_back(link, mark).await,
+        true => pooled::roll_back(link, tx_id, true).await,
+        false => Pg::roll_back(link, tx_id).await,
     }
 }
 
@@ -306,19 +313,19 @@ fn why_refused(error: &sqlx::Error) -> &'static str {
 }
 
 /// The values of `GUARD`. If the session `is_shared`, the statement leaves no setting in it.
-pub(super) fn guard_values(tables: &Tables, id: &Identity, mark: &str, is_shared: bool) -> Values {
-    values!(..id.values(), mark: mark, setting: protect::setting(tables), is_pooled: is_shared)
+pub(super) fn guard_values(tables: &Tables, id: &Identity, tx_id: &str, is_shared: bool) -> Values {
+    values!(..id.values(), mark: tx_id, setting: protect::setting(tables), is_pooled: is_shared)
 }
 
-fn set_limits(link: &Link<'_, Pg>, opening: &Opening) -> List {
+fn set_timeouts(link: &Link<'_, Pg>, opening: &Opening) -> List {
     // A hook may have removed the session's idle timeout, and the fencing check needs one.
     let is_set = !(link.session.is_pooled() || link.session.is_unconfirmed())
         && opening.idle_limit == link.session.settings.idle_limit;
-    limits(&link.session.settings, opening, !is_set)
+    timeouts(&link.session.settings, opening, !is_set)
 }
 
 /// Precedes `GUARD`.
-pub(super) fn limits(settings: &SessionSettings, opening: &Opening, sets_idle: bool) -> List {
+pub(super) fn timeouts(settings: &SessionSettings, opening: &Opening, sets_idle: bool) -> List {
     let (lock, statement) = (opening.lock_limit, opening.statement_limit);
     let idle = sets_idle.then_some(opening.idle_limit);
     let stall = idle.filter(|_| settings.ends_stalled_clients);
@@ -335,9 +342,9 @@ pub(super) fn limits(settings: &SessionSettings, opening: &Opening, sets_idle: b
 fn confirm(
     (found, result): (Response<Pg>, sqlx::Result<()>),
     link: &Link<'_, Pg>,
-    mark: &str,
+    tx_id: &str,
 ) -> sqlx::Result<bool> {
-    if !found.is_complete() || found.text("mark")?.as_deref() != Some(mark) {
+    if !found.is_complete() || found.text("mark")?.as_deref() != Some(tx_id) {
         return result.and(Err(out_of_step()));
     }
     let is_intact = link.session.is_pooled() || found.text("read_only")?.as_deref() == Some("on");

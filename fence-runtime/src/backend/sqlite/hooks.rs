@@ -28,7 +28,7 @@ impl Hooks {
         let (commits, rollbacks) = (hooks.clone(), hooks.clone());
         let mut handle = conn.lock_handle().await?;
         handle.set_commit_hook(move || {
-            // Asked again where a reader was in the way of the first try.
+            // SQLite calls it again if a reader has blocked the first attempt.
             let pass = |state| matches!(state, OPEN | PASSED).then_some(PASSED);
             commits.0.fetch_update(SeqCst, SeqCst, pass).is_ok()
         });

@@ -8,7 +8,7 @@ use crate::backend::{
     leases::{Acquire, READ_LEASE, lease_in, pauses_in, read_pauses},
     statements, values,
 };
-use crate::limits::RENEWAL_LIMIT;
+use crate::limits::RENEWAL_TIMEOUT;
 
 statements! {
     READ_WORK = "
@@ -111,7 +111,7 @@ impl Leases for Lite {
             return Ok(ended);
         }
         // Reports the lock before the renewal thread's own timeout, which is a third of the TTL.
-        link.session.patience = held.iter().map(|it| (it.1 / 4).min(RENEWAL_LIMIT / 2)).min();
+        link.session.patience = held.iter().map(|it| (it.1 / 4).min(RENEWAL_TIMEOUT / 2)).min();
         let list = each(held, &[RENEW, READ_LEASE]).and_text(read_pauses::<Lite>(link.tables));
         let response = match link.write(list).await {
             Err(error) if is_busy(&error) => return find_ended(link, held).await?.ok_or(error),

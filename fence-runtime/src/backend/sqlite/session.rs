@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     error::{Error, ErrorKind},
-    limits::{BUSY_LIMIT, CONTENTION_LIMIT, KEEPER_BUSY_LIMIT},
+    limits::{BUSY_TIMEOUT, CONTENTION_TIMEOUT, KEEPER_BUSY_TIMEOUT},
 };
 
 /// The state of a connection.
@@ -63,15 +63,15 @@ impl Sessions for Lite {
         let current: u32 =
             conn.fetch_one(sqlx::raw_sql("PRAGMA busy_timeout")).await?.try_get(0)?;
         let busy = match purpose {
-            Purpose::Renewal => KEEPER_BUSY_LIMIT.as_millis(),
-            _ if u128::from(current) > BUSY_LIMIT.as_millis() => BUSY_LIMIT.as_millis(),
+            Purpose::Renewal => KEEPER_BUSY_TIMEOUT.as_millis(),
+            _ if u128::from(current) > BUSY_TIMEOUT.as_millis() => BUSY_TIMEOUT.as_millis(),
             _ => return Ok(()),
         };
         conn.execute(AssertSqlSafe(format!("PRAGMA busy_timeout = {busy}"))).await.map(drop)
     }
 
     fn own_session(purpose: Purpose, _: bool) -> Session {
-        let patience = matches!(purpose, Purpose::Renewal).then_some(CONTENTION_LIMIT);
+        let patience = matches!(purpose, Purpose::Renewal).then_some(CONTENTION_TIMEOUT);
         Session { patience, ..Session::default() }
     }
 

@@ -1,4 +1,4 @@
-//! Is everything in place on SQLite? Each error names what is wrong, and how to mend it.
+//! Is everything in place on SQLite? Each error names what is wrong, and how to fix it.
 
 use sqlx::{AssertSqlSafe, Executor, Row, SqliteConnection};
 
@@ -168,7 +168,8 @@ async fn table(
     }
 }
 
-/// Has a table these columns and this key? Only asked, because writing would need the file's lock.
+/// Has a table these columns and this key? It only reads the catalog, because a write would need
+/// the file's lock.
 pub(super) async fn fits(
     conn: &mut SqliteConnection,
     table: &str,

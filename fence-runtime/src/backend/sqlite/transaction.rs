@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sqlx::{Connection, Executor, SqlSafeStr, SqliteConnection};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::{
     Lite,
@@ -16,7 +16,7 @@ use crate::{
         End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, Transactions,
         Values, hidden_sqlx, receipts::WRITE_RECEIPT, statements, transaction::NESTED, values,
     },
-    limits::BUSY_COMMIT_LIMIT,
+    limits::BUSY_COMMIT_TIMEOUT,
 };
 
 statements! {
@@ -33,9 +33,9 @@ statements! {
         WHERE lease_name = $lease AND owner_token = $owner AND fence_token = $token";
 }
 
-const BUSY_COMMIT_PAUSE: Duration = Duration::from_millis(20);
+const BUSY_COMMIT_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// When [`send_after_job`] first repeats a request.
-const RESEND_AFTER: Duration = Duration::from_millis(250);
+const FIRST_RESEND_DELAY: Duration = Duration::from_millis(250);
 
 const CRASHED: &str = "sqlx's thread for this connection has crashed, as it does when a table gets \
                        a new column after a `SELECT *`";
@@ -44,20 +44,20 @@ const ENDED_EARLY: &str = "the job's own COMMIT or ROLLBACK, or a statement that
 const LEFT: &str = "the job changed the lease row, or removed fence's hooks and sent its own \
                     COMMIT";
 
-/// Why a commit is refused, and what SQLite said: the transaction is to be rolled back.
+/// Why a commit is refused, and SQLite's error: the transaction is to be rolled back.
 type Refusal = (&'static str, Option<sqlx::Error>);
 
 impl Transactions for Lite {
     /// The hooks let no COMMIT but fence's own pass.
-    const TELLS_EARLY_COMMITS: bool = true;
+    const DETECTS_EARLY_COMMITS: bool = true;
 
     async fn begin(
         link: &mut Link<'_, Lite>,
         id: &Identity,
-        mark: &str,
+        tx_id: &str,
         opening: &Opening,
     ) -> sqlx::Result<Option<Values>> {
-        let values = values!(..id.values(), ttl: opening.ttl, mark: mark);
+        let values = values!(..id.values(), ttl: opening.ttl, mark: tx_id);
         let list = List::of(&[GUARD], &values).and_if(opening.receipt, &[WRITE_RECEIPT], &values);
         link.session.turn = writers::await_turn(link).await?;
         if let Some(turn) = &mut link.session.turn {
@@ -71,17 +71,17 @@ impl Transactions for Lite {
     async fn commit(
         link: &mut Link<'_, Lite>,
         id: &Identity,
-        mark: &str,
+        tx_id: &str,
         lease: &LeaseAfter,
     ) -> End {
         let _turn = link.session.turn.take();
-        match commit(link, id, mark, lease).await {
+        match commit(link, id, tx_id, lease).await {
             Ok(end) => end,
-            Err((why, error)) => Self::roll_back(link, mark).await.in_place_of_commit(why, error),
+            Err((why, error)) => Self::roll_back(link, tx_id).await.in_place_of_commit(why, error),
         }
     }
 
-    async fn roll_back(link: &mut Link<'_, Lite>, _mark: &str) -> End {
+    async fn roll_back(link: &mut Link<'_, Lite>, _tx_id: &str) -> End {
         let _turn = link.session.turn.take();
         // Closing the connection rolls back.
         if has_crashed(link).await {
@@ -98,7 +98,7 @@ impl Transactions for Lite {
         Ok(Values::default())
     }
 
-    async fn end_read(link: &mut Link<'_, Lite>, _mark: &str) -> End {
+    async fn end_read(link: &mut Link<'_, Lite>, _tx_id: &str) -> End {
         let intact = match send_after_job(link, List::text("ROLLBACK TO fence_read")).await {
             Err(error @ sqlx::Error::WorkerCrashed) => return End::unknown(CRASHED, error),
             proof => proof.is_ok() && hidden_sqlx::depth(link.conn) == 1,
@@ -149,11 +149,11 @@ async fn roll_back(Link { conn, session, .. }: &mut Link<'_, Lite>) -> End {
 /// has made sqlx's thread panic, a request that was sent during the panic never gets a response.
 /// A later one fails at once.
 async fn send_after_job(link: &mut Link<'_, Lite>, list: List) -> sqlx::Result<Response<Lite>> {
-    let mut limit = RESEND_AFTER;
+    let mut timeout = FIRST_RESEND_DELAY;
     loop {
-        match timeout(limit, send(link, list.clone())).await {
+        match tokio::time::timeout(timeout, send(link, list.clone())).await {
             Ok(response) => return response,
-            Err(_) => limit *= 2,
+            Err(_) => timeout *= 2,
         }
     }
 }
@@ -171,7 +171,7 @@ async fn begin(link: &mut Link<'_, Lite>, statement: &'static str) -> sqlx::Resu
 async fn commit(
     link: &mut Link<'_, Lite>,
     id: &Identity,
-    mark: &str,
+    tx_id: &str,
     lease: &LeaseAfter,
 ) -> Result<End, Refusal> {
     if !link.session.hooks.is_closed() {
@@ -201,25 +201,25 @@ async fn commit(
     } else {
         "its completion could not be written"
     };
-    send(link, lease.writes(id, mark)).await.map_err(|error| (record, Some(error)))?;
+    send(link, lease.writes(id, tx_id)).await.map_err(|error| (record, Some(error)))?;
     let (conn, hooks) = (&mut *link.conn, &link.session.hooks);
     if !hooks.open() {
         return Err((ENDED_EARLY, None));
     }
     // A reader can be in the way of the COMMIT: the transaction stays open, and COMMIT is repeated.
     let begun = Instant::now();
-    while begun.elapsed() < BUSY_COMMIT_LIMIT {
+    while begun.elapsed() < BUSY_COMMIT_TIMEOUT {
         return match hidden_sqlx::commit(conn).await {
             Ok(()) if hooks.has_passed() => Ok(End { renewed, ..End::committed().reusable(true) }),
             // The COMMIT was that of another connection, or the hook had been taken off.
             Ok(()) => Ok(End::unknown(LEFT, None)),
             Err(error) if is_busy(&error) => {
-                sleep(BUSY_COMMIT_PAUSE).await;
+                sleep(BUSY_COMMIT_RETRY_DELAY).await;
                 continue;
             }
             Err(error) if is_outside(&error) => Ok(End::unknown(LEFT, error)),
             Err(error) if error.as_database_error().is_none() => {
-                Ok(End::lost_answer("SQLite's worker thread failed during COMMIT", error))
+                Ok(End::lost_response("SQLite's worker thread failed during COMMIT", error))
             }
             Err(error) if hooks.close_again() => Err(("SQLite rejected the commit", Some(error))),
             Err(error) => Ok(broken_off(conn, error).await),
@@ -237,7 +237,7 @@ async fn broken_off(conn: &mut SqliteConnection, error: sqlx::Error) -> End {
     let attached = "SELECT count(*) FROM pragma_database_list WHERE name NOT IN ('main', 'temp')";
     match sqlx::query_scalar::<_, i64>(attached).fetch_one(conn).await {
         Ok(0) => {
-            End::lost_answer("SQLite aborted the COMMIT, and has most likely rolled back", error)
+            End::lost_response("SQLite aborted the COMMIT, and has most likely rolled back", error)
         }
         _ => End::unknown(
             "SQLite aborted the COMMIT, and may have committed in one of the attached files but \

@@ -21,7 +21,7 @@ use tokio::{
 use super::{Lite, errors::is_busy};
 use crate::{
     backend::{Link, fetch},
-    limits::BUSY_LIMIT,
+    limits::BUSY_TIMEOUT,
 };
 
 /// How often a waiting writer checks whether the file is really locked.
@@ -33,9 +33,9 @@ const FREE_CHECKS: u8 = 3;
 /// A fifth of sqlx's default `busy_timeout`, so that a waiting writer gets several chances.
 const LONGEST_STREAK: Duration = Duration::from_secs(1);
 /// SQLite's busy handler retries every 100 ms, so each waiting writer tries once during this time.
-const GAP: Duration = Duration::from_millis(120);
+const YIELD_DELAY: Duration = Duration::from_millis(120);
 // A longer gap would let the queued writers pass the one that leaves it.
-const _: () = assert!(GAP.as_millis() < CHECK_INTERVAL.as_millis() * FREE_CHECKS as u128);
+const _: () = assert!(YIELD_DELAY.as_millis() < CHECK_INTERVAL.as_millis() * FREE_CHECKS as u128);
 
 #[derive(Debug, Default)]
 pub(crate) struct Writers {
@@ -46,7 +46,7 @@ pub(crate) struct Writers {
     served: AtomicUsize,
 }
 
-/// The turns since the file was last free for a whole [`GAP`].
+/// The turns since the file was last free for a whole [`YIELD_DELAY`].
 #[derive(Debug, Default)]
 struct Streak {
     locked_for: Duration,
@@ -63,7 +63,7 @@ pub(super) struct HeldTurn {
 
 impl HeldTurn {
     fn new(mut streak: OwnedMutexGuard<Streak>) -> Self {
-        if streak.last_end.is_some_and(|end| end.elapsed() >= GAP) {
+        if streak.last_end.is_some_and(|end| end.elapsed() >= YIELD_DELAY) {
             *streak = Streak::default();
         }
         Self { streak, since: Instant::now() }
@@ -72,7 +72,7 @@ impl HeldTurn {
     /// After a long streak, leaves the file to writers outside the queue, such as request handlers.
     pub(super) async fn yield_to_others(&mut self) {
         if self.streak.locked_for >= LONGEST_STREAK {
-            sleep(GAP).await;
+            sleep(YIELD_DELAY).await;
             *self.streak = Streak::default();
             self.since = Instant::now();
         }
@@ -107,8 +107,8 @@ impl Writers {
 }
 
 /// Waits for the earlier writers. Fails with SQLite's own error if a single one keeps the file
-/// locked for `busy_timeout`, or all together for [`BUSY_LIMIT`]. Passes a writer that does not use
-/// its turn, because its runtime may be blocked.
+/// locked for `busy_timeout`, or all together for [`BUSY_TIMEOUT`]. Passes a writer that does not
+/// use its turn, because its runtime may be blocked.
 pub(super) async fn await_turn(link: &mut Link<'_, Lite>) -> sqlx::Result<Turn> {
     let (writers, started) = (&link.tables.writers, Instant::now());
     let (mut served, mut since) = (writers.served.load(Relaxed), started);
@@ -131,7 +131,7 @@ pub(super) async fn await_turn(link: &mut Link<'_, Lite>) -> sqlx::Result<Turn> 
         }
         // Renewal has a short `busy_timeout`, but must not lose its place.
         let keeps_place = turn.is_none() && Some(started.elapsed()) < patience;
-        let is_over = started.elapsed() >= BUSY_LIMIT
+        let is_over = started.elapsed() >= BUSY_TIMEOUT
             || (since.elapsed() >= Duration::from_millis(busy) && !keeps_place);
         if is_over || turn.is_some() || !has_moved {
             let try_lock = "PRAGMA busy_timeout = 0; BEGIN IMMEDIATE; ROLLBACK";

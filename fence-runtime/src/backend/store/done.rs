@@ -56,7 +56,7 @@ pub(crate) fn complete(id: &Identity) -> List {
 /// Once this has committed, the work is done, whatever state its work row has. Its steps are
 /// deleted in the same commit, or a rerun would skip them.
 pub(crate) fn write_record(id: &Identity) -> List {
-    List::default().and_if(id.work.is_some(), &[RECORD_DONE], &success(id)).then(steps::forget(id))
+    List::default().and_if(id.work.is_some(), &[RECORD_DONE], &success(id)).then(steps::prune(id))
 }
 
 /// Releases the lease after a success, and deletes the work's row.
@@ -72,7 +72,7 @@ pub(crate) fn release_logged(id: &Identity) -> List {
 /// The same as a transaction of its own, for a job that returned without `ctx.complete`. Returns
 /// whether this run has completed the work. It is safe to repeat.
 pub(crate) async fn record<P: Leases>(link: &mut Link<'_, P>, id: &Identity) -> sqlx::Result<bool> {
-    let list = List::of(&[RECORD_IF_HELD], &success(id)).then(steps::forget(id)).then(release(id));
+    let list = List::of(&[RECORD_IF_HELD], &success(id)).then(steps::prune(id)).then(release(id));
     let Err(error) = link.write(list.durable(true)).await else { return Ok(true) };
     let kind = error.as_database_error().map(|error| error.kind());
     if !matches!(kind, Some(NotNullViolation | UniqueViolation)) {

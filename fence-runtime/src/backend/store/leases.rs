@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::{blockers, generations, history, transitions};
 use crate::{
     backend::{
-        Asked, Claim, Errors, Identity, LeaseRow, Link, List, Note, Query, Renewals, Response, Sql,
-        Statement, Tables, Values, Wanted, has_raised, statements, values,
+        AcquireResponse, Claim, Errors, Identity, LeaseRow, Link, List, Note, Query, Renewals,
+        Response, Sql, Statement, Tables, Values, Wanted, has_raised, statements, values,
     },
     model::{
         lease::{LeaseName, Settings},
@@ -160,7 +160,7 @@ pub(crate) async fn acquire<P: Leases>(
     holder: &str,
     job: &str,
     (work, checks_row): (Option<&WorkQuery>, bool),
-) -> sqlx::Result<Result<Option<Asked>, String>> {
+) -> sqlx::Result<Result<Option<AcquireResponse>, String>> {
     // With a period, the key is the period's start by the database's clock, followed by `$work`.
     let (key, period, offset) = match work.map(|work| &work.key) {
         None => (None, None, 0),
@@ -191,7 +191,7 @@ pub(crate) async fn acquire<P: Leases>(
         return Ok(Err(reason));
     }
     let Some(row) = lease_in(&response)? else { return Ok(Ok(None)) };
-    Ok(Ok(Some(Asked {
+    Ok(Ok(Some(AcquireResponse {
         row,
         work: response.text("work_key")?,
         done_token: response.int("done_token")?,

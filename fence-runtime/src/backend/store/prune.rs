@@ -277,7 +277,7 @@ pub(crate) async fn expired_steps<P: Sql>(
 }
 
 /// Deletes the steps, or the work rows, that these records make obsolete.
-pub(crate) async fn forget_completed<P: Sql>(
+pub(crate) async fn prune_completed<P: Sql>(
     link: &mut Link<'_, P>,
     table: Table,
     records: &[Expired],

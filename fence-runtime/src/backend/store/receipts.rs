@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// How many receipts one statement deletes.
-pub(crate) const FORGET_AT_ONCE: u64 = 10_000;
+pub(crate) const PRUNE_BATCH_SIZE: u64 = 10_000;
 /// The start of a guard's ID.
 pub(crate) const GUARD_PREFIX: &str = "guard_";
 
@@ -44,9 +44,9 @@ pub trait Receipts: Leases {
 pub(crate) async fn look_up<P: Receipts>(
     link: &mut Link<'_, P>,
     id: &Identity,
-    mark: &str,
+    tx_id: &str,
 ) -> sqlx::Result<Option<End>> {
-    let values = values!(..id.values(), mark: mark);
+    let values = values!(..id.values(), mark: tx_id);
     let list = P::await_end(&values).and(&[FIND_RECEIPT, READ_LEASE], &values);
     let found = match link.write(list).await {
         Err(error) if P::is_lock_timeout(&error) => return Ok(None),
@@ -67,9 +67,9 @@ pub(crate) async fn look_up<P: Receipts>(
 }
 
 /// Deletes the receipts of these transactions of a run.
-pub(crate) fn deletion(id: &Identity, marks: &[String]) -> List {
-    let delete = |mark: &String| List::of(&[DELETE_RECEIPT], &values!(..id.values(), mark: mark));
-    marks.iter().map(delete).collect()
+pub(crate) fn deletion(id: &Identity, tx_ids: &[String]) -> List {
+    let delete = |tx_id: &String| List::of(&[DELETE_RECEIPT], &values!(..id.values(), mark: tx_id));
+    tx_ids.iter().map(delete).collect()
 }
 
 /// Deletes the run's [spent](crate::backend::lease::Late::spend_receipt) receipts, and returns how
@@ -84,10 +84,10 @@ pub(crate) async fn prune_spent<P: Receipts>(
 
 /// Deletes receipts after a run has ended, and returns how many.
 pub(crate) async fn prune<P: Receipts>(link: &mut Link<'_, P>, id: &Identity) -> sqlx::Result<u64> {
-    let values = values!(..id.values(), limit: FORGET_AT_ONCE.cast_signed());
+    let values = values!(..id.values(), limit: PRUNE_BATCH_SIZE.cast_signed());
     // `PRUNE_RECEIPTS` cannot tell which receipts of guards are spent.
     let mut guards = id.late.take_spent_receipts();
-    guards.retain(|mark| mark.starts_with(GUARD_PREFIX));
+    guards.retain(|tx_id| tx_id.starts_with(GUARD_PREFIX));
     let list = deletion(id, &guards).and(&[P::PRUNE_RECEIPTS], &values);
     Ok(link.write(list).await?.changed(P::PRUNE_RECEIPTS))
 }

@@ -7,7 +7,7 @@ use crate::{
         pauses::{AFTER_RULES, Pauses, RULE},
     },
     plan::{
-        request::{Pending, RETRY, Request},
+        request::{Pending, RETRY, RunRequest},
         rows::WorkKind,
     },
 };
@@ -77,7 +77,7 @@ pub(crate) async fn poll<P: Sql>(
         if let Some(reason) = row.opt_text("job_pause")? {
             pauses.push((row.text("lease_name")?, reason));
         } else if let Some(Ok(lease)) = row.opt_text("lease_name")?.map(LeaseName::new) {
-            let request = Request {
+            let request = RunRequest {
                 id: row.text("id")?,
                 lease,
                 job: row.text("job")?.into(),

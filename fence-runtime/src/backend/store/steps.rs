@@ -98,14 +98,14 @@ pub struct Record {
 
 impl Record {
     /// What its fenced transaction writes before COMMIT.
-    pub(crate) fn write(&self, id: &Identity, mark: &str) -> List {
+    pub(crate) fn write(&self, id: &Identity, tx_id: &str) -> List {
         let (result, cursor) = match self.batches {
             Some(_) => (None, Some(SecretJson(&self.value))),
             None => (Some(SecretJson(&self.value)), None),
         };
         let values = values!(
             ..of_work(id), step: self.step, ordinal: self.ordinal, result: result, cursor: cursor,
-            batches: self.batches, finished: i64::from(self.is_finished), mark: mark,
+            batches: self.batches, finished: i64::from(self.is_finished), mark: tx_id,
             new_version: new_version(), address: self.replaces,
         );
         let pass = if self.replaces.is_some() { PASS_LOCATED_CURSOR } else { PASS_CURSOR };
@@ -192,26 +192,26 @@ pub(crate) async fn names<P: Sql>(
 }
 
 /// For the transaction that completes the run.
-pub(super) fn forget(id: &Identity) -> List {
+pub(super) fn prune(id: &Identity) -> List {
     match id.has_steps() {
         true => List::of(&[FORGET_STEPS], &of_work(id)),
         false => List::default(),
     }
 }
 
-/// How the transaction `mark` of a server `session` ended, or `None` if it may still be open.
+/// How the transaction `tx_id` of a server `session` ended, or `None` if it may still be open.
 pub(crate) async fn look_up<P: Protocol>(
     link: &mut Link<'_, P>,
     id: &Identity,
     step: &str,
-    mark: &str,
+    tx_id: &str,
     session: &Values,
 ) -> sqlx::Result<Option<End>> {
     // On SQLite, the write below waits for it.
     let has_ended = P::ONE_WRITER || is_executing(link, session).await?.is_none();
     let values = values!(..of_work(id), step: step);
     let found = link.write(List::of(&[READ_STEP, READ_LEASE], &values)).await?;
-    if found.text("mark")?.as_deref() == Some(mark) {
+    if found.text("mark")?.as_deref() == Some(tx_id) {
         return leases::await_replication(link, &id.name).await.map(|()| Some(End::committed()));
     }
     // Without the lease, a successor or an operator may have replaced or deleted the record.

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// How long a failed response waits, so that the next request finds new certificates.
-const RELOAD_WAIT: Duration = Duration::from_secs(1);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn serve(
     admin: &AnyAdmin,
@@ -65,7 +65,7 @@ async fn reload_after_outage(
 ) -> Response {
     if response.status() == StatusCode::SERVICE_UNAVAILABLE {
         // The reload continues in the background if the server is slow.
-        let _ = timeout(RELOAD_WAIT, tokio::spawn(certificates.reload())).await;
+        let _ = timeout(RELOAD_TIMEOUT, tokio::spawn(certificates.reload())).await;
     }
     response
 }

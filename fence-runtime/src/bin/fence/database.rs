@@ -95,10 +95,10 @@ impl Certificates {
 /// The old options stay unless the new ones work: a key or password file may be gone by now.
 async fn parse_again<DB: Backend>(pool: &Pool<DB>, url: &str) {
     let Ok(options) = url.parse::<<DB::Connection as Connection>::Options>() else { return };
-    let limit = pool.options().get_acquire_timeout();
-    if let Ok(Ok(conn)) = timeout(limit, options.connect()).await {
+    let acquire_timeout = pool.options().get_acquire_timeout();
+    if let Ok(Ok(conn)) = timeout(acquire_timeout, options.connect()).await {
         pool.set_connect_options(options);
-        let _ = timeout(limit, conn.close()).await;
+        let _ = timeout(acquire_timeout, conn.close()).await;
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
 /// The delay between polls grows to this.
 const LONGEST_DELAY: Duration = Duration::from_secs(1);
 /// Longer than a scheduler waits before it tries a request again.
-const WARN_AFTER: Duration = Duration::from_secs(15);
+const WARNING_DELAY: Duration = Duration::from_secs(15);
 
 /// Waits through outages of the database and of the replicas, for up to `timeout` each. Returns how
 /// many retries are still pending.
@@ -52,7 +52,9 @@ pub(crate) async fn wait(
                 let message = format!("the result of the retries is unknown: {error}");
                 return Err(Exit::Failed.because(message));
             }
-            Ok(text) | Err(text) if is_over || (!has_warned && advanced.elapsed() > WARN_AFTER) => {
+            Ok(text) | Err(text)
+                if is_over || (!has_warned && advanced.elapsed() > WARNING_DELAY) =>
+            {
                 progress.log(&format!("warning: {text}"));
                 has_warned = true;
             }

@@ -7,7 +7,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 /// Covers the delay between two checks, and that MySQL reports whole seconds.
 const LEAST_MARGIN: Duration = Duration::from_secs(2);
 /// Longer than a usual call of another service between two statements.
-const IDLE_AFTER: Duration = Duration::from_secs(5);
+const IDLE_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The server session of an open transaction.
 pub(crate) trait ServerSession: Send + Sync {
@@ -17,7 +17,7 @@ pub(crate) trait ServerSession: Send + Sync {
 
 #[derive(Clone)]
 pub(crate) struct IdleTimeout {
-    pub(crate) limit: Duration,
+    pub(crate) timeout: Duration,
     pub(crate) session: Weak<dyn ServerSession>,
 }
 
@@ -34,11 +34,11 @@ impl IdleTimeout {
     /// After this idle time, the transaction may be waiting for a nested one. Most of the timeout
     /// must remain for that one's work.
     pub(super) fn idle_after(&self) -> Duration {
-        IDLE_AFTER.min(self.limit / 6)
+        IDLE_THRESHOLD.min(self.timeout / 6)
     }
 
     /// After this idle time, the server is about to end the transaction.
     pub(super) fn expiring_after(&self) -> Duration {
-        self.limit - (self.limit / 10).max(LEAST_MARGIN).min(self.limit / 2)
+        self.timeout - (self.timeout / 10).max(LEAST_MARGIN).min(self.timeout / 2)
     }
 }

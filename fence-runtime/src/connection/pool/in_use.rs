@@ -15,7 +15,7 @@ use crate::{
     connection::{
         budget::Permit,
         idle::Live,
-        timeout::{ToTheEnd, answered},
+        timeout::{ToTheEnd, with_timeout},
     },
 };
 
@@ -66,10 +66,10 @@ impl<DB: Backend> Connection<DB> {
     {
         let (home, runtime) = (self.home.clone(), self.runtime.clone());
         let may_be_silent = self.is_unverified && !DB::Protocol::ONE_WRITER;
-        let limit = if may_be_silent { home.silence_timeout() } else { self.response_timeout() };
+        let timeout = if may_be_silent { home.silence_timeout() } else { self.response_timeout() };
         let request = request(self);
         ToTheEnd::new(runtime, async move {
-            answered(limit, request).await.flatten().map_err(|error| {
+            with_timeout(timeout, request).await.flatten().map_err(|error| {
                 if is_timeout(&error) || is_unusable::<DB>(&error) {
                     home.discard_idle();
                 }

@@ -10,7 +10,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::limits::RENEWAL_LIMIT;
+use crate::limits::RENEWAL_TIMEOUT;
 
 /// Covers one more attempt to connect, and the delay before it.
 const PLACE_LIFETIME: Duration = Duration::from_secs(3);
@@ -91,7 +91,7 @@ impl Place<'_> {
     fn renew(&self) {
         let lifetime = match self.position.priority {
             // The renewal thread always polls, so it keeps its place during a slow login too.
-            Priority::Renewal => PLACE_LIFETIME + RENEWAL_LIMIT,
+            Priority::Renewal => PLACE_LIFETIME + RENEWAL_TIMEOUT,
             Priority::LeaseQuery | Priority::Job => PLACE_LIFETIME,
         };
         self.queue.0.send_if_modified(|places| {

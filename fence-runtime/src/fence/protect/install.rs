@@ -12,11 +12,11 @@ use crate::{
     backend::{Backend, Driver, Errors, Migrations, Purpose, Tables, protect::Protection},
     connection::connector::{Connector, close},
     error::{Error, ErrorKind},
-    limits::{MIGRATION_PAUSE, jittered},
+    limits::{MIGRATION_RETRY_DELAY, jittered},
     state::shared::database_error,
 };
 
-/// Retries a locked table for `limit`. After an error the caller closes the connection, which
+/// Retries a locked table for `timeout`. After an error the caller closes the connection, which
 /// releases the migration lock. If the connection `is_pooled`, each change takes that lock.
 pub(in crate::fence) async fn install<DB: Backend>(
     connector: &Connector<DB>,
@@ -24,12 +24,12 @@ pub(in crate::fence) async fn install<DB: Backend>(
     tables: &Tables,
     rules: &Rules,
     is_pooled: bool,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<(), Error> {
     if Plan::read_via::<DB>(conn, tables, rules, is_pooled).await?.changes.is_empty() {
         return Ok(());
     }
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     let failed = |error| database_error::<DB>("could not update the protected tables", error);
     if !is_pooled {
         DB::Protocol::lock_migrations(conn, tables).await.map_err(failed)?;
@@ -49,7 +49,7 @@ pub(in crate::fence) async fn install<DB: Backend>(
         // As for fence's tables, the login role does what the role from `after_connect` may not.
         if DB::Protocol::QUALIFIES_NAMES && result.as_ref().is_err_and(DB::Protocol::is_denied) {
             if login.is_none() {
-                login = connector.connect_plain(Purpose::Setup, limit).await.ok();
+                login = connector.connect_plain(Purpose::Setup, timeout).await.ok();
             }
             if let Some(login) = &mut login {
                 result = retry::<DB>(login, &change, unlocked, deadline).await;
@@ -94,7 +94,10 @@ async fn retry<DB: Backend>(
         }
         debug!(target: TARGET, %error, "could not lock a protected table; retrying");
         // Gives the service's queries about as much time as the attempt may have blocked them for.
-        sleep(jittered(attempted.elapsed().clamp(MIGRATION_PAUSE, MIGRATION_PAUSE * 20))).await;
+        sleep(jittered(
+            attempted.elapsed().clamp(MIGRATION_RETRY_DELAY, MIGRATION_RETRY_DELAY * 20),
+        ))
+        .await;
     }
 }
 

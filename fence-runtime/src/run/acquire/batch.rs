@@ -13,7 +13,7 @@ use super::{
     won::Acquired,
 };
 use crate::{
-    backend::{Asked, Backend, Claim, LeaseRow, Leases, Link, Wanted, leases::take_all},
+    backend::{AcquireResponse, Backend, Claim, LeaseRow, Leases, Link, Wanted, leases::take_all},
     error::Error,
     model::{lease::OwnerToken, work::Key},
     plan::{attempt::Attempt, rules::micros, snapshot::LeaseState},
@@ -62,7 +62,8 @@ pub(crate) async fn acquire_batch<DB: Backend>(
         _counted: CountedRun::new(shared.clone()),
     });
     let failed = "the leases could not be acquired";
-    let response = shared.ask_once(failed, batch.clone(), |link, it| Box::pin(it.run(link))).await;
+    let response =
+        shared.run_query_once(failed, batch.clone(), |link, it| Box::pin(it.run(link))).await;
     if response.as_ref().is_err_and(|error| !may_have_acquired::<DB>(error)) {
         batch.may_hold_leases.store(false, SeqCst);
     }
@@ -133,7 +134,7 @@ impl Startable {
     }
 
     /// A batch reads no rows back. The row of a lease that it has taken follows from what it sent.
-    fn response(&self, claim: &Claim, is_started: bool) -> Asked {
+    fn response(&self, claim: &Claim, is_started: bool) -> AcquireResponse {
         let row = LeaseRow {
             owner: claim.owner.to_string(),
             token: self.token.saturating_add(1),
@@ -145,6 +146,6 @@ impl Startable {
             Key::Period { .. } => None,
         });
         let attempt = is_started.then_some(self.attempt.row().attempts);
-        Asked { row, work, attempt, ..Asked::default() }
+        AcquireResponse { row, work, attempt, ..AcquireResponse::default() }
     }
 }

@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use super::won::Won;
 use crate::{
-    backend::{Asked, Claim},
+    backend::{AcquireResponse, Claim},
     error::Error,
     limits::LONGEST_NOTE,
     model::run_end::outcome::LOST,
@@ -67,7 +67,7 @@ pub(super) enum Refusal {
     },
 }
 
-pub(super) fn classify(sent: &Sent<'_>, response: Asked) -> Result<Won, Refusal> {
+pub(super) fn classify(sent: &Sent<'_>, response: AcquireResponse) -> Result<Won, Refusal> {
     let row = &response.row;
     let is_ours = row.owner == sent.claim.owner.to_string();
     let has_expired = row.remaining_us <= 0;
@@ -127,7 +127,9 @@ mod tests {
     };
 
     /// Starts from a planned attempt that has won token 8 above the floor 7.
-    fn classified(change: impl FnOnce(&mut Sent<'_>, &mut Asked)) -> Result<Won, Refusal> {
+    fn classified(
+        change: impl FnOnce(&mut Sent<'_>, &mut AcquireResponse),
+    ) -> Result<Won, Refusal> {
         let attempt = Some(Attempt::unplanned(Basis::New, WorkRow::default(), None).into());
         let claim = Claim { name: "lease".parse().unwrap(), owner: OwnerToken::fresh(), attempt };
         let mut sent = Sent {
@@ -139,13 +141,13 @@ mod tests {
         };
         let owner = claim.owner.to_string();
         let row = LeaseRow { owner, token: 8, remaining_us: 30, ..LeaseRow::default() };
-        let mut response = Asked { row, attempt: Some(1), ..Asked::default() };
+        let mut response = AcquireResponse { row, attempt: Some(1), ..AcquireResponse::default() };
         change(&mut sent, &mut response);
         classify(&sent, response)
     }
 
     /// The same, if the row has another owner.
-    fn refused(change: impl FnOnce(&mut Sent<'_>, &mut Asked)) -> Refusal {
+    fn refused(change: impl FnOnce(&mut Sent<'_>, &mut AcquireResponse)) -> Refusal {
         let classified = classified(|sent, response| {
             response.row.owner = "another".into();
             change(sent, response);
@@ -178,7 +180,7 @@ mod tests {
     fn done_work_ends_a_run_unless_its_schedule_may_have_more() {
         let once = refused(|_, response| response.done_token = Some(3));
         assert!(matches!(once, Refusal::Done { holds_lease: false, .. }));
-        let scheduled = |sent: &mut Sent<'_>, response: &mut Asked| {
+        let scheduled = |sent: &mut Sent<'_>, response: &mut AcquireResponse| {
             sent.is_scheduled = true;
             response.done_token = Some(3);
         };
@@ -188,7 +190,9 @@ mod tests {
 
     #[test]
     fn a_pause_spares_only_a_live_lease_of_this_run() {
-        let pause = |_: &mut Sent<'_>, response: &mut Asked| response.row.paused = Some("a".into());
+        let pause = |_: &mut Sent<'_>, response: &mut AcquireResponse| {
+            response.row.paused = Some("a".into())
+        };
         assert!(classified(pause).is_ok());
         assert!(matches!(refused(pause), Refusal::Paused(_)));
         let expired = classified(|sent, response| {

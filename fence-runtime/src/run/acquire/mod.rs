@@ -25,7 +25,7 @@ use self::{classify::Refusal, intent::Intent};
 use crate::{
     backend::Backend,
     error::{Error, ErrorKind},
-    limits::{RUN_RELEASE_LIMIT, jittered},
+    limits::{RUN_RELEASE_TIMEOUT, jittered},
     model::lease::LeaseName,
     plan::snapshot::Completion,
     run::{
@@ -37,7 +37,7 @@ use crate::{
     run_state::loss::Loss,
     state::{
         active_run::{Holding, Run},
-        shared::{Shared, is_contention, is_lost_answer},
+        shared::{Shared, is_contention, is_lost_response},
         workers::WorkersBehind,
     },
 };
@@ -149,7 +149,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
         }
         if let Err(error) = self.await_start(run).await {
             // The job has not started, so this release gives its attempt back.
-            let _ = timeout(RUN_RELEASE_LIMIT, holding.release()).await;
+            let _ = timeout(RUN_RELEASE_TIMEOUT, holding.release()).await;
             return Err(error);
         }
         Ok(holding)
@@ -241,7 +241,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
         if let Some(takeover) = self.pending_takeover() {
             return takeover.delay(contended, sent).map_err(RunError::Fence);
         }
-        if let Some(delay) = self.waiting.pause(&contended, sent) {
+        if let Some(delay) = self.waiting.next_delay(&contended, sent) {
             trace!(target: TARGET, %lease, holder, "waiting for the lease");
             return Ok(delay);
         }
@@ -262,7 +262,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
     }
 
     fn after_error(&mut self, error: Error, floor: i64) -> Retry {
-        let is_lost = is_lost_answer::<DB>(&error);
+        let is_lost = is_lost_response::<DB>(&error);
         if is_lost {
             self.intent.floor_of_lost_try.get_or_insert(floor);
         }
@@ -313,7 +313,7 @@ fn is_unavailable<DB: Backend>(error: &Error) -> bool {
     is_contention::<DB>(error) || matches!(error.as_sqlx(), Some(sqlx::Error::PoolTimedOut))
 }
 
-/// The service has closed the pool: nothing was asked.
+/// The service has closed the pool: no query was sent.
 fn is_closed(error: &Error) -> bool {
     matches!(error.as_sqlx(), Some(sqlx::Error::PoolClosed))
 }

@@ -53,7 +53,7 @@ pub(super) async fn send<DB: Backend>(
         holder: shared.holder.clone(),
         keeper: shared.keeper.clone(),
     });
-    shared.ask_once(FAILED, query, |link, query| Box::pin(query.run::<DB>(link))).await
+    shared.run_query_once(FAILED, query, |link, query| Box::pin(query.run::<DB>(link))).await
 }
 
 impl Query {

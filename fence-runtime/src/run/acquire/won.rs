@@ -10,8 +10,8 @@ use crate::{
     backend::{Claim, Identity},
     error::Error,
     keeper::{Keeper, held_lease::Grant},
-    limits::RUN_RELEASE_LIMIT,
-    model::{lease::FenceToken, work::PieceOfWork},
+    limits::RUN_RELEASE_TIMEOUT,
+    model::{lease::FenceToken, work::UnitOfWork},
     run::{prepared::Prepared, tracking::log_changes},
     state::active_run::{Holding, Run},
 };
@@ -50,7 +50,7 @@ impl Won {
         let key: Option<Arc<str>> = self.work_key.as_deref().map(Arc::from);
         let info = job.info(attempt.as_deref(), self.attempt, key.clone());
         let kept = job.query(attempt.as_deref()).and_then(|work| work.kept);
-        let work = key.map(|key| PieceOfWork { key, kept });
+        let work = key.map(|key| UnitOfWork { key, kept });
         let id = Identity { name, owner, token, work, attempt, late: Arc::default() };
 
         let grant = Grant {
@@ -72,7 +72,7 @@ impl Acquired {
     /// that the next plan finds the lease free.
     pub(super) async fn confirm(self) -> Option<Holding> {
         if self.won.is_outdated {
-            let _ = timeout(RUN_RELEASE_LIMIT, self.holding.release()).await;
+            let _ = timeout(RUN_RELEASE_TIMEOUT, self.holding.release()).await;
             return None;
         }
         let run = self.holding.run();

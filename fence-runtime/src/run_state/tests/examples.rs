@@ -13,7 +13,7 @@ fn after(ends: impl IntoIterator<Item = TxEnd>) -> RunState {
         state.advance(&mut tx, TxEvent::Opened);
         state.advance(&mut tx, TxEvent::Used);
         if end != TxEnd::RolledBack {
-            state.admit(&mut tx, Request::Commit(Progress::None)).unwrap();
+            state.admit(&mut tx, AdmissionRequest::Commit(Progress::None)).unwrap();
         }
         state.advance(&mut tx, TxEvent::Ended(end));
         state.retire(tx);
@@ -68,11 +68,11 @@ fn a_doubted_lease_admits_transactions_until_max_runtime() {
         let mut state = after([]);
         let mut tx = state.issue(Stage::Wanted);
         state.apply(Event::Lost(doubt.clone()));
-        assert_eq!(state.admit(&mut tx, Request::Begin), Ok(()));
+        assert_eq!(state.admit(&mut tx, AdmissionRequest::Begin), Ok(()));
 
         let overrun = Loss::Overrun(Duration::ZERO);
         state.apply(Event::Lost(overrun.clone()));
-        assert_eq!(state.admit(&mut tx, Request::Begin), Err(Refusal::Lost(overrun)));
+        assert_eq!(state.admit(&mut tx, AdmissionRequest::Begin), Err(Refusal::Lost(overrun)));
         assert_eq!(state.notices, [Notice::Lost(doubt), Notice::StaleWrite]);
     }
 }

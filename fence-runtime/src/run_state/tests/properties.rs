@@ -106,12 +106,14 @@ fn starts_only_recordable_effects(world: &World) -> bool {
     (0..CALLS).all(|effect| {
         let mut state = world.state.clone();
         let mut tx = state.issue(Stage::Wanted);
-        if state.admit(&mut tx, Request::Effect(effect_name(effect))).is_err() {
+        if state.admit(&mut tx, AdmissionRequest::Effect(effect_name(effect))).is_err() {
             return true;
         }
         let admits = |request| state.check(&tx, &request).is_ok();
         let has_lease = !world.facts.knows_loss && !world.facts.knows_completion;
-        has_lease && admits(Request::Begin) && admits(Request::Commit(Progress::Stepped))
+        has_lease
+            && admits(AdmissionRequest::Begin)
+            && admits(AdmissionRequest::Commit(Progress::Stepped))
     })
 }
 
@@ -140,7 +142,7 @@ fn is_safe(world: &World, progress: Progress) -> bool {
 }
 
 /// The response that one more transaction of the job would get at this stage.
-fn admits(world: &World, stage: Stage, request: Request) -> bool {
+fn admits(world: &World, stage: Stage, request: AdmissionRequest) -> bool {
     let tx = TxState { stage, turn: None, records_effect: false };
     world.state.check(&tx, &request).is_ok()
 }
@@ -148,14 +150,14 @@ fn admits(world: &World, stage: Stage, request: Request) -> bool {
 /// Even after a loss, because the lock of an open transaction prevents a takeover.
 fn admits_safe_commits(world: &World) -> bool {
     COMMITS.into_iter().all(|progress| {
-        !is_safe(world, progress) || admits(world, Stage::Used, Request::Commit(progress))
+        !is_safe(world, progress) || admits(world, Stage::Used, AdmissionRequest::Commit(progress))
     })
 }
 
 fn refuses_unsafe_commits(world: &World) -> bool {
     COMMITS.into_iter().filter(|progress| !is_safe(world, *progress)).all(|progress| {
-        !admits(world, Stage::Used, Request::Commit(progress))
-            && !admits(world, Stage::Wanted, Request::Guard(progress))
+        !admits(world, Stage::Used, AdmissionRequest::Commit(progress))
+            && !admits(world, Stage::Wanted, AdmissionRequest::Guard(progress))
     })
 }
 
@@ -174,10 +176,10 @@ fn completes_nothing_after_loss_of_pool(world: &World) -> bool {
     world.state.apply(Event::PoolEnabled);
     let records = [Progress::Stepped, Progress::Completed];
     world.state.verdict(JobEnd::Ok).report != Report::Succeeded
-        && !admits(&world, Stage::Wanted, Request::Effect(effect_name(0)))
+        && !admits(&world, Stage::Wanted, AdmissionRequest::Effect(effect_name(0)))
         && records.into_iter().all(|progress| {
-            !admits(&world, Stage::Used, Request::Commit(progress))
-                && !admits(&world, Stage::Wanted, Request::Guard(progress))
+            !admits(&world, Stage::Used, AdmissionRequest::Commit(progress))
+                && !admits(&world, Stage::Wanted, AdmissionRequest::Guard(progress))
         })
 }
 

@@ -217,16 +217,16 @@ impl World {
             self.state.apply(Event::Paused(String::new()));
         }
         if let Start::Step | Start::PausedStep | Start::Effect(_) = start {
-            self.admit(call, Request::ReadRecord)?;
-            self.admit(call, Request::Step)?;
+            self.admit(call, AdmissionRequest::ReadRecord)?;
+            self.admit(call, AdmissionRequest::Step)?;
         }
         if let Start::Effect(effect) = start {
-            self.admit(call, Request::Effect(effect_name(effect)))?;
+            self.admit(call, AdmissionRequest::Effect(effect_name(effect)))?;
             return Some(At::Provider);
         }
-        self.admit(call, Request::Begin)?;
+        self.admit(call, AdmissionRequest::Begin)?;
         if let Start::Guard(progress) = start {
-            self.admit(call, Request::Guard(progress))?;
+            self.admit(call, AdmissionRequest::Guard(progress))?;
             return Some(At::Guard(progress));
         }
         Some(self.open(call))
@@ -240,10 +240,10 @@ impl World {
     fn act(&mut self, call: &mut Call, action: Action) -> Option<At> {
         match (action, call.at) {
             (Action::Succeed, _) => {
-                return self.admit(call, Request::Begin).map(|()| self.open(call));
+                return self.admit(call, AdmissionRequest::Begin).map(|()| self.open(call));
             }
             (Action::Commit(progress, written), _) => {
-                if self.admit(call, Request::Commit(progress)).is_some() {
+                if self.admit(call, AdmissionRequest::Commit(progress)).is_some() {
                     return Some(At::Response(self.leave(written)));
                 }
                 let written = if written == Written::Part { written } else { Written::Nothing };
@@ -325,7 +325,7 @@ impl World {
         }
     }
 
-    fn admit(&mut self, call: &mut Call, request: Request) -> Option<()> {
+    fn admit(&mut self, call: &mut Call, request: AdmissionRequest) -> Option<()> {
         match self.state.admit(&mut call.tx, request) {
             Ok(()) => return Some(()),
             Err(Refusal::Lost(_)) => self.facts.ends_with_rejection = true,

@@ -4,13 +4,13 @@ use std::{ops::Deref, sync::Arc};
 
 use crate::{
     model::lease::LeaseName,
-    plan::{request::Request, rows::WorkKind},
+    plan::{request::RunRequest, rows::WorkKind},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Key {
     Job(JobId),
-    Request(Arc<Request>),
+    Request(Arc<RunRequest>),
 }
 
 impl Key {
@@ -29,7 +29,7 @@ impl Key {
         }
     }
 
-    pub(crate) fn request(&self) -> Option<&Arc<Request>> {
+    pub(crate) fn request(&self) -> Option<&Arc<RunRequest>> {
         match self {
             Self::Job(_) => None,
             Self::Request(request) => Some(request),
@@ -57,7 +57,7 @@ impl JobId {
         Self::new(lease.clone(), name.into(), None)
     }
 
-    pub(crate) fn of_request(request: &Request) -> Self {
+    pub(crate) fn of_request(request: &RunRequest) -> Self {
         let once_key = (request.kind == WorkKind::Once).then(|| request.work_key.clone());
         Self::new(request.lease.clone(), request.job.clone(), once_key)
     }

@@ -70,7 +70,7 @@ impl Core {
             Outcome::Failed if misses > MOST_MISSES && self.mode == Mode::Service => {
                 self.block(key, Obstacle::Rejected);
             }
-            Outcome::Outdated | Outcome::Failed => self.plan_again(key),
+            Outcome::Outdated | Outcome::Failed => self.replan(key),
             Outcome::Blocked(obstacle) if obstacle.is_held() => self.wait_for_lease(key, obstacle),
             Outcome::Blocked(obstacle) => self.block(key, obstacle),
             Outcome::JobPaused { name, next_due } => self.wait_for_resume(key, &name, next_due),
@@ -114,7 +114,7 @@ impl Core {
 
     /// The key keeps its place in its lane. A request also keeps its turn, so that the retries of
     /// a lease run oldest first.
-    fn plan_again(&mut self, key: &Key) {
+    fn replan(&mut self, key: &Key) {
         let state = if key.request().is_some() && self.leads_queue(key) {
             State::Called
         } else if self.entries.get(key).is_some_and(|entry| entry.is_new) {

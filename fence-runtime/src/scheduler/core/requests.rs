@@ -13,7 +13,7 @@ use crate::{
     backend::requests::{Cursor, REQUESTS_READ},
     order::Order,
     plan::{
-        request::{Pending, Request},
+        request::{Pending, RunRequest},
         rows::WorkKind,
     },
 };
@@ -67,7 +67,7 @@ impl Requests {
         known.map(|it| &it.key).filter(|key| jobs.contains(&key.job())).cloned().collect()
     }
 
-    pub(super) fn forget(&mut self, key: &Key) {
+    pub(super) fn remove(&mut self, key: &Key) {
         let Some(request) = key.request() else { return };
         let known = &mut self.pages_of(request).known;
         // After a rename, the ID belongs to another key.
@@ -76,7 +76,7 @@ impl Requests {
         }
     }
 
-    fn pages_of(&mut self, request: &Request) -> &mut Pages {
+    fn pages_of(&mut self, request: &RunRequest) -> &mut Pages {
         if request.is_retry() { &mut self.retries } else { &mut self.triggers }
     }
 }
@@ -99,7 +99,7 @@ impl Pages {
 
 impl Core {
     /// Makes a pass read all pages once more before it finishes. No poll may be in flight.
-    pub(crate) fn read_requests_again(&mut self) {
+    pub(crate) fn reread_requests(&mut self) {
         for pages in [&mut self.requests.triggers, &mut self.requests.retries] {
             pages.after = None;
             pages.has_reached_end = false;
@@ -171,7 +171,7 @@ impl Core {
     }
 
     /// The list of the job that carries out this request. A continuous job carries out none.
-    fn list_for(&self, request: &Request) -> Option<usize> {
+    fn list_for(&self, request: &RunRequest) -> Option<usize> {
         let job = self.entries.get(&Key::Job(JobId::of_request(request)))?;
         let is_continuous = self.slots.is_exempt(&Lane::List(job.list));
         (job.mark != Some(Mark::Removed) && !is_continuous).then_some(job.list)

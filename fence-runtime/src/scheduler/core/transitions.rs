@@ -58,7 +58,7 @@ impl Core {
 
     /// Removes the key, or marks it if it is in flight.
     pub(super) fn remove(&mut self, key: &Key) {
-        self.requests.forget(key);
+        self.requests.remove(key);
         let Some(entry) = self.entries.get_mut(key) else { return };
         if entry.state.is_in_flight() {
             entry.mark = Some(Mark::Removed);

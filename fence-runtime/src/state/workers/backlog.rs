@@ -14,7 +14,7 @@ use crate::{
     },
     connection::pool::Connections,
     limits::LONGEST_NOTE,
-    state::lease_query::ask,
+    state::lease_query::run_query,
     text::excerpt,
 };
 
@@ -93,7 +93,7 @@ impl<DB: Backend> Workers<DB> {
     }
 
     async fn backlog_of_all(&self) -> Backlog {
-        let workers = ask(&self.connections, &self.tables, NOT_READ, (), |link, ()| {
+        let workers = run_query(&self.connections, &self.tables, NOT_READ, (), |link, ()| {
             Box::pin(DB::Protocol::workers_with_commits(link))
         });
         let workers = workers.await.map_err(|error| error.to_string())?;
@@ -120,10 +120,13 @@ impl<DB: Backend> Workers<DB> {
     }
 
     async fn backlog_of(&self, id: Identity, commit: CommitId) -> Backlog {
-        let records =
-            ask(&self.connections, &self.tables, NOT_READ, (id, commit), |link, (id, commit)| {
-                Box::pin(DB::Protocol::worker_commits(link, id, commit))
-            });
+        let records = run_query(
+            &self.connections,
+            &self.tables,
+            NOT_READ,
+            (id, commit),
+            |link, (id, commit)| Box::pin(DB::Protocol::worker_commits(link, id, commit)),
+        );
         let records = records.await.map_err(|error| error.to_string())?;
         let read_at = Instant::now();
         let mut backlog = HashMap::new();
@@ -156,16 +159,18 @@ impl<DB: Backend> Workers<DB> {
         let key = match remembered {
             Some(key) => key,
             None => {
-                let found = ask(&self.connections, &self.tables, "", worker.clone(), |link, it| {
-                    Box::pin(DB::Protocol::probe_key(link, it))
-                });
+                let found =
+                    run_query(&self.connections, &self.tables, "", worker.clone(), |link, it| {
+                        Box::pin(DB::Protocol::probe_key(link, it))
+                    });
                 found.await.ok()??
             }
         };
-        let about = (worker.clone(), key);
-        let prepared = ask(&self.connections, &self.tables, "", about, |link, (worker, key)| {
-            Box::pin(DB::Protocol::probe(link, worker, *key))
-        });
+        let args = (worker.clone(), key);
+        let prepared =
+            run_query(&self.connections, &self.tables, "", args, |link, (worker, key)| {
+                Box::pin(DB::Protocol::probe(link, worker, *key))
+            });
         let prepared = prepared.await.ok()??;
         self.known().get_mut(worker)?.probe_key = Some(key);
         Some(prepared)
@@ -173,9 +178,10 @@ impl<DB: Backend> Workers<DB> {
 
     async fn pending_commits(&self, worker: &Worker) -> Prepared {
         let failed = "the query failed";
-        let found = ask(&self.connections, &self.tables, failed, worker.clone(), |link, worker| {
-            Box::pin(DB::Protocol::pending_commits(link, worker))
-        });
+        let found =
+            run_query(&self.connections, &self.tables, failed, worker.clone(), |link, worker| {
+                Box::pin(DB::Protocol::pending_commits(link, worker))
+            });
         let cause = match found.await {
             Ok(PendingCommits::Listed(commits)) => return Ok(commits),
             Ok(PendingCommits::Unreachable(cause)) => excerpt(cause, LONGEST_NOTE),

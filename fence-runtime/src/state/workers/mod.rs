@@ -37,7 +37,7 @@ use crate::{
 
 const FIRST_DELAY: Duration = Duration::from_millis(10);
 const LONGEST_DELAY: Duration = Duration::from_secs(1);
-const LOGGED_AFTER: Duration = Duration::from_secs(1);
+const LOG_DELAY: Duration = Duration::from_secs(1);
 
 /// The cause of an error after a wait for workers.
 #[derive(Debug)]
@@ -151,7 +151,7 @@ impl<DB: Backend> Workers<DB> {
                 tokio::spawn(self.clone().backlog(id.clone(), scope.clone()).boxed()).await;
             let backlog = polled.map_err(|error| error.to_string())?;
             let Some(obstacle) = awaited.obstacle(backlog) else { return Ok(()) };
-            if started.elapsed() >= LOGGED_AFTER && !is_logged {
+            if started.elapsed() >= LOG_DELAY && !is_logged {
                 warn!(lease = %id.name, timeout = ?self.timeout, "waiting, because {obstacle}");
                 is_logged = true;
             }

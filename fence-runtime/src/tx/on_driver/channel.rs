@@ -6,11 +6,11 @@ use futures_util::future::{BoxFuture, Either, select};
 use sqlx::Postgres;
 
 use crate::{
-    backend::{End, new_mark, on_driver},
+    backend::{End, new_tx_id, on_driver},
     compiled,
     connection::{
         budget::{Access, Budget, IdleTimeout, Permit, Size},
-        timeout::answered,
+        timeout::with_timeout,
     },
     driver::{Driver, DriverFuture, Fenced},
     run_state::loss::Loss,
@@ -47,7 +47,7 @@ pub(crate) struct Channel {
     pub(super) shared: Arc<Shared<Postgres>>,
     pub(super) run: Arc<Run>,
     /// The transaction's ID.
-    pub(super) mark: String,
+    pub(super) tx_id: String,
     timeout: Duration,
     watch: Arc<Watch<Postgres>>,
 }
@@ -55,18 +55,18 @@ pub(crate) struct Channel {
 impl Channel {
     pub(super) fn new(shared: &Arc<Shared<Postgres>>, run: &Arc<Run>) -> Self {
         let timeout = shared.connections.connector.response_timeout;
-        let mark = new_mark();
-        let watch = Watch::new(shared, on_driver::session(&mark), run.lease.settings.ttl);
-        Self { shared: shared.clone(), run: run.clone(), mark, timeout, watch }
+        let tx_id = new_tx_id();
+        let watch = Watch::new(shared, on_driver::session(&tx_id), run.lease.settings.ttl);
+        Self { shared: shared.clone(), run: run.clone(), tx_id, timeout, watch }
     }
 
     #[inline(never)]
-    pub(super) fn idle_timeout(&self, limit: Duration) -> Option<IdleTimeout> {
-        self.watch.idle_timeout(limit)
+    pub(super) fn idle_timeout(&self, timeout: Duration) -> Option<IdleTimeout> {
+        self.watch.idle_timeout(timeout)
     }
 
     pub(super) async fn response<T>(&self, request: DriverFuture<'_, T>) -> sqlx::Result<T> {
-        answered(self.timeout, request).await?.map_err(|error| error.0)
+        with_timeout(self.timeout, request).await?.map_err(|error| error.0)
     }
 
     /// deadpool waits for ever by default, and the run would keep its lease meanwhile.
@@ -119,10 +119,10 @@ impl Channel {
 
     /// See [`on_driver::abort`].
     pub(super) async fn abort(&self) -> Option<End> {
-        let about = (self.run.id.clone(), self.mark.clone());
+        let args = (self.run.id.clone(), self.tx_id.clone());
         let found = self
             .shared
-            .ask("", about, |link, (id, mark)| Box::pin(on_driver::abort(link, id, mark)));
+            .run_query("", args, |link, (id, tx_id)| Box::pin(on_driver::abort(link, id, tx_id)));
         found.await.ok().flatten()
     }
 

@@ -68,9 +68,9 @@ impl Lifecycle {
         &self,
         lent: &'t mut Lent<D>,
     ) -> Result<D::Transaction<'t>, NotBegun> {
-        let Channel { shared, run, mark, .. } = &self.channel;
+        let Channel { shared, run, tx_id, .. } = &self.channel;
         let settings = shared.connections.job_settings();
-        let sql = on_driver::begin(&shared.tables, &settings, &run.id, mark, &self.opening);
+        let sql = on_driver::begin(&shared.tables, &settings, &run.id, tx_id, &self.opening);
         match self.channel.begin(lent, sql).await {
             Err(error) if on_driver::is_rejected(&error) => Err(NotBegun::Rejected),
             begun => begun.map_err(NotBegun::Failed),
@@ -151,9 +151,9 @@ impl Lifecycle {
         open: &mut D::Transaction<'_>,
         lease: &LeaseAfter,
     ) -> sqlx::Result<()> {
-        let Channel { shared, run, mark, .. } = &self.channel;
+        let Channel { shared, run, tx_id, .. } = &self.channel;
         shared.expect_commit(run, &self.scope());
-        let closing = on_driver::closing(&shared.tables, &run.id, mark, lease);
+        let closing = on_driver::closing(&shared.tables, &run.id, tx_id, lease);
         if let Some(secret) = &closing.secret {
             self.channel.response(D::send_bound(open, on_driver::BIND_SECRET, secret)).await?;
         }
@@ -161,14 +161,14 @@ impl Lifecycle {
     }
 
     fn scope(&self) -> Scope {
-        Scope::Commit(CommitId::Receipt(self.channel.mark.clone()))
+        Scope::Commit(CommitId::Receipt(self.channel.tx_id.clone()))
     }
 
     async fn report(mut self, mut end: End, lease: LeaseAfter) -> Result<(), Error> {
-        let Channel { shared, run, mark, .. } = &self.channel;
+        let Channel { shared, run, tx_id, .. } = &self.channel;
         let idle = Some(self.opening.idle_limit).filter(|limit| self.begun.elapsed() >= *limit);
-        if end.is_unanswered {
-            let found = receipts::look_up(shared, &run.id, mark, None).await;
+        if end.lacks_response {
+            let found = receipts::look_up(shared, &run.id, tx_id, None).await;
             end = outcome::after_lookup(end, found);
         } else {
             end = self.check_rollback(end).await;
@@ -184,7 +184,7 @@ impl Lifecycle {
         // This wait needs the receipt.
         shared.await_own_commit(run, &scope, ended_as).await;
         if result.is_ok() {
-            receipts::spend(shared, &run.id, mark).await;
+            receipts::spend(shared, &run.id, tx_id).await;
         }
         result
     }
@@ -219,11 +219,11 @@ impl Commit {
                 return commit;
             }
         };
-        commit.end = End::lost_answer("it was dropped during its commit", None);
+        commit.end = End::lost_response("it was dropped during its commit", None);
         let committing = async {
             match lifecycle.channel.response(D::commit(open)).await {
                 Ok(()) => End::committed().reusable(true),
-                Err(error) => End::lost_answer("its COMMIT failed", error),
+                Err(error) => End::lost_response("its COMMIT failed", error),
             }
         };
         #[cfg(feature = "testing")]

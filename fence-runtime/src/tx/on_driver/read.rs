@@ -13,7 +13,7 @@ use crate::{
     connection::budget::Access,
     driver::{Driver, Fenced},
     error::{Error, ErrorKind},
-    limits::READ_IDLE_LIMIT,
+    limits::READ_IDLE_TIMEOUT,
     state::{
         active_run::Run,
         shared::{Shared, database_error},
@@ -22,7 +22,7 @@ use crate::{
 };
 
 const SNAPSHOT: TxOptions =
-    TxOptions::new().isolation(Isolation::RepeatableRead).idle_limit(READ_IDLE_LIMIT);
+    TxOptions::new().isolation(Isolation::RepeatableRead).idle_limit(READ_IDLE_TIMEOUT);
 
 pub(crate) async fn read<D: Driver, T, E: From<Error>>(
     shared: &Arc<Shared<Postgres>>,
@@ -36,7 +36,7 @@ pub(crate) async fn read<D: Driver, T, E: From<Error>>(
     let channel = Channel::new(shared, run);
     let settings = shared.connections.job_settings();
     let opening = SNAPSHOT.opening(run.lease.settings.ttl, shared.isolation, false);
-    let sql = on_driver::begin_read(&shared.tables, &settings, &run.id, &channel.mark, &opening);
+    let sql = on_driver::begin_read(&shared.tables, &settings, &run.id, &channel.tx_id, &opening);
     let not_opened =
         |error: sqlx::Error| run.id.named_in(database_error::<Postgres>(NOT_OPENED, error));
 

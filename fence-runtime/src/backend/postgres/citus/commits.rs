@@ -66,8 +66,8 @@ pub(super) async fn of_transaction(
 ) -> sqlx::Result<Vec<WorkerCommit>> {
     let list = match commit {
         CommitId::Transaction(xid) => List::of(&[READ_OF_TRANSACTION], &values!(xid: xid)),
-        CommitId::Receipt(mark) => {
-            List::of(&[READ_OF_RECEIPT], &values!(..id.values(), mark: mark))
+        CommitId::Receipt(tx_id) => {
+            List::of(&[READ_OF_RECEIPT], &values!(..id.values(), mark: tx_id))
         }
     };
     let decode = |row: &Row<Pg>| {

@@ -6,7 +6,7 @@ mod world;
 
 use super::*;
 use crate::plan::{
-    request::{Pending, Request},
+    request::{Pending, RunRequest},
     rows::WorkKind,
 };
 
@@ -17,7 +17,7 @@ fn job(lease: &str, name: &str) -> JobId {
 }
 
 fn pending(id: &str, job: &JobId, version: i64) -> Pending {
-    let request = Request {
+    let request = RunRequest {
         id: id.into(),
         lease: job.lease.clone(),
         job: job.name.clone(),
