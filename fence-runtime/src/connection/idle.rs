@@ -12,10 +12,15 @@ use sqlx::pool::PoolOptions;
 use tokio::{
     runtime::{Handle, Id},
     sync::watch,
-    time::{Instant, timeout},
+    time::Instant,
 };
 
-use super::{hooks::Hooked, io_thread::IoThread, timeout::with_timeout};
+use super::{
+    hooks::Hooked,
+    io_thread::IoThread,
+    logins::{Login, Logins},
+    timeout::with_timeout,
+};
 use crate::{
     backend::{Backend, SessionOf, Sessions},
     limits::DISCONNECT_TIMEOUT,
@@ -26,6 +31,9 @@ use crate::{
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same for further connections, whose logins the service may need.
 const FURTHER_TIMEOUT: Duration = Duration::from_secs(2);
+/// An idle connection does not expire by its age before this. With a `max_lifetime` of only a few
+/// logins, a job that waits for a further connection would see each one expire before it is used.
+const SHORTEST_LIFETIME: Duration = Duration::from_secs(10);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An open connection, idle or in use.
@@ -84,11 +92,13 @@ struct State<DB: Backend> {
     idle: Vec<Idle<DB>>,
     /// The runtimes on which a task closes expired connections.
     reapers: HashSet<Id>,
+    further_logins: Logins,
 }
 
 impl<DB: Backend> IdleList<DB> {
     pub(super) fn new(usual: usize) -> Arc<Self> {
-        let state = Mutex::new(State { idle: Vec::new(), reapers: HashSet::new() });
+        let further_logins = Logins::default();
+        let state = Mutex::new(State { idle: Vec::new(), reapers: HashSet::new(), further_logins });
         Arc::new(Self { state, open: Arc::new(()), usual, wake: watch::Sender::new(()) })
     }
 
@@ -99,7 +109,8 @@ impl<DB: Backend> IdleList<DB> {
 
     pub(super) fn push(self: &Arc<Self>, live: Live<DB>, pool: &PoolOptions<DB>) {
         // After its lifetime, a connection may lead to a server that the database has left.
-        let life_left = pool.get_max_lifetime().map(|it| it.saturating_sub(live.made.elapsed()));
+        let lifetime = pool.get_max_lifetime().map(|it| it.max(SHORTEST_LIFETIME));
+        let life_left = lifetime.map(|it| it.saturating_sub(live.made.elapsed()));
         let timeouts =
             [pool.get_idle_timeout(), life_left, DB::Protocol::idle_timeout(&live.session)];
         let timeout = timeouts.into_iter().flatten().fold(IDLE_TIMEOUT, Duration::min);
@@ -112,6 +123,13 @@ impl<DB: Backend> IdleList<DB> {
             drop(state);
             handle.spawn(Reaper(Arc::downgrade(self), runtime).run(self.wake.subscribe()).boxed());
         }
+    }
+
+    /// Keeps the idle further connections open during the login of another one. They may be lent
+    /// to branches that are not polled. If they closed as fast as slow logins replace them, the
+    /// request that waits for one more would never be served.
+    pub(super) fn begin_further_login(&self, timeout: Duration) -> Login {
+        self.state().further_logins.begin(timeout)
     }
 
     /// The connection that `run` used last, else a released one, else any usable one. If there
@@ -181,7 +199,7 @@ struct Reaper<DB: Backend>(Weak<IdleList<DB>>, Id);
 impl<DB: Backend> Reaper<DB> {
     async fn run(mut self, mut wake: watch::Receiver<()>) {
         loop {
-            let _ = timeout(IDLE_CHECK_INTERVAL, wake.changed()).await;
+            let _ = tokio::time::timeout(IDLE_CHECK_INTERVAL, wake.changed()).await;
             let Some(expired) = self.expired() else { return };
             close_all(expired).await;
         }
@@ -197,6 +215,7 @@ impl<DB: Backend> Reaper<DB> {
         }
         // The last idle connection may be the one that reads leave to transactions.
         let further = list.count_open().saturating_sub(list.usual).min(state.idle.len() - 1);
+        let further = if state.further_logins.any_in_progress() { 0 } else { further };
         let is_unused = |idle: &mut Idle<DB>| idle.since.elapsed() >= FURTHER_TIMEOUT;
         let mut expired = Vec::from_iter(state.idle.extract_if(..further, is_unused));
         expired.extend(state.idle.extract_if(.., |idle| idle.since.elapsed() >= idle.timeout));

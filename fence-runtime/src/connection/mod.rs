@@ -5,6 +5,7 @@ pub(crate) mod connector;
 pub(crate) mod hooks;
 mod idle;
 mod io_thread;
+mod logins;
 mod own_task;
 pub(crate) mod pool;
 pub(crate) mod read_only;

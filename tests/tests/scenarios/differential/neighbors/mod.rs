@@ -10,6 +10,8 @@ mod lease_queries;
 mod limits;
 mod loops;
 mod replica;
+#[cfg(feature = "servers")]
+mod slow_logins;
 
 use std::{pin::pin, time::Duration};
 
