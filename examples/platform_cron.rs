@@ -66,6 +66,7 @@ struct Mailer {
 enum Response {
     Sent(String),
     Throttled(Duration),
+    /// A retry would fail too.
     Refused(&'static str),
 }
 

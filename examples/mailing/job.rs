@@ -1,10 +1,10 @@
 // Sends one email for each row. The progress is in those rows, so their number has no limit.
 
-use std::{future::ready, num::NonZeroUsize, time::Duration};
+use std::{future::ready, num::NonZeroUsize, panic::AssertUnwindSafe, time::Duration};
 
 use anyhow::Result;
 use fence_runtime::{FenceCtx, fenced_job};
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use sqlx::Sqlite;
 use tokio::time::timeout;
 
@@ -36,12 +36,13 @@ pub(crate) struct Config {
 const DUE: &str = "
     SELECT id, idempotency_key, address FROM deliveries
     WHERE status = 'open' AND due_at <= unixepoch() ORDER BY due_at, id LIMIT 200";
+/// A row that a handler has cancelled meanwhile stays cancelled, unless its mail was sent.
 const RECORD: &str = "
     UPDATE deliveries SET
         status = CASE WHEN $1 = 'open' AND attempts + 1 >= $2 THEN 'failed' ELSE $3 END,
         due_at = unixepoch() + $4 * (attempts + 1),
         attempts = attempts + 1
-    WHERE id = $5";
+    WHERE id = $5 AND (status = 'open' OR $6 = 'sent')";
 
 #[fenced_job(lease = "mailing", ttl = config.ttl, backoff = "1s..5s")]
 pub(crate) async fn deliver(
@@ -73,21 +74,28 @@ pub(crate) async fn send_page(
     // After a shutdown or a pause, only the calls that have started are awaited.
     let rows = stream::iter(page).take_while(|_| ready(!ctx.is_stopping()));
     let calls = rows.map(|(id, key, address)| async move {
-        match timeout(config.timeout, mailer.send(&key, &address)).await {
-            Ok(Ok(())) => (id, "sent"),
-            Ok(Err(SendError::Refused)) => (id, "refused"),
-            Ok(Err(SendError::Unavailable)) | Err(_) => (id, "open"),
-        }
+        // An uncaught panic would discard the results of the whole page.
+        let call = AssertUnwindSafe(send_one(mailer, config, &key, &address));
+        (id, call.catch_unwind().await.unwrap_or("open"))
     });
     let results: Vec<(i64, &str)> = calls.buffer_unordered(config.at_once.get()).collect().await;
 
     ctx.transaction(async |tx| {
         for (id, status) in results {
             let record = sqlx::query(RECORD).bind(status).bind(config.attempts).bind(status);
-            record.bind(config.retry_seconds).bind(id).execute(tx.executor()).await?;
+            record.bind(config.retry_seconds).bind(id).bind(status).execute(tx.executor()).await?;
         }
         anyhow::Ok(())
     })
     .await?;
     Ok(true)
+}
+
+/// Returns the row's new status.
+async fn send_one(mailer: &Mailer, config: &Config, key: &str, address: &str) -> &'static str {
+    match timeout(config.timeout, mailer.send(key, address)).await {
+        Ok(Ok(())) => "sent",
+        Ok(Err(SendError::Refused)) => "refused",
+        Ok(Err(SendError::Unavailable)) | Err(_) => "open",
+    }
 }

@@ -12,7 +12,7 @@ use std::{
 pub(crate) const CRASHED: i32 = 9;
 
 pub(crate) enum SendError {
-    /// A retry would fail too.
+    /// A retry would fail too. An HTTP 409 or 429 is `Unavailable`.
     Refused,
     Unavailable,
 }

@@ -49,6 +49,7 @@ pub(crate) async fn send_next(ctx: &FenceCtx<Sqlite>, broker: &Broker) -> anyhow
         Ok(()) => sqlx::query(DELETE).bind(key),
         // A retry would be refused too, and would block every later event.
         Err(PublishError::Refused(why)) => sqlx::query(REFUSE).bind(why).bind(key),
+        // Later events wait for this one, also after a panic, and the failing job alerts.
         Err(PublishError::Other(error)) => return Err(error),
     };
 

@@ -14,7 +14,7 @@ use sqlx::{SqlitePool, sqlite::SqliteConnectOptions};
 use tokio::time::sleep;
 
 pub(crate) enum PublishError {
-    /// The broker has not published the event, and never will for this key.
+    /// The broker has not published the event, and never will for this key. Throttling is `Other`.
     Refused(String),
     /// The broker may have published the event, as after a timeout.
     Other(anyhow::Error),

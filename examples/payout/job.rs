@@ -17,6 +17,7 @@ pub(crate) const TABLES: &str = "
         id integer PRIMARY KEY AUTOINCREMENT,
         reference text NOT NULL UNIQUE DEFAULT (hex(randomblob(16))),
         cents int,
+        created_at int NOT NULL DEFAULT (unixepoch()),
         outcome text);
     CREATE TABLE ledger (payout int, cents int)";
 const DEBIT: &str =
@@ -25,19 +26,28 @@ const REFUND: &str = "INSERT INTO ledger SELECT id, $2 FROM payouts WHERE refere
 const SETTLE: &str = "UPDATE payouts SET outcome = $2 WHERE reference = $1";
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The bank's final answer. An error of the bank means that the outcome is unknown.
+/// The bank's answer. An error of the bank means that the outcome is unknown.
+#[derive(Clone, Copy)]
+pub(crate) enum Transfer {
+    Final(Outcome),
+    /// Accepted, but the bank may take days to pay or refuse it.
+    Pending,
+}
+
 #[derive(Clone, Copy, Deserialize, Serialize)]
 pub(crate) enum Outcome {
     Paid,
+    /// A final decline. An HTTP 409 or 429 is an error, because the bank may still pay.
     Refused,
 }
 
+/// The cap of `backoff` is also how long a transfer may be pending before fence reports it.
 #[fenced_job(
     lease = "payout:{reference}",
     once = "pay",
     ttl = "2s",
-    backoff = "1s",
-    max_attempts = 5
+    backoff = "1s..7d",
+    max_attempts = 15
 )]
 pub(crate) async fn pay_out(ctx: &FenceCtx<Sqlite>, bank: Bank, reference: String) -> Result<()> {
     let debit = query_scalar(DEBIT).bind(&reference);
@@ -45,7 +55,11 @@ pub(crate) async fn pay_out(ctx: &FenceCtx<Sqlite>, bank: Bank, reference: Strin
         ctx.step("debit", async |tx| anyhow::Ok(debit.fetch_one(tx.executor()).await?)).await?;
 
     let outcome =
-        ctx.effect("transfer", async |key| transfer(ctx, &bank, key, cents).await).await?;
+        ctx.effect("transfer", async |key| match transfer(ctx, &bank, key, cents).await? {
+            Transfer::Final(outcome) => anyhow::Ok(outcome),
+            Transfer::Pending => Err(ctx.postpone(Duration::from_secs(3600)).into()),
+        });
+    let outcome = outcome.await?;
 
     ctx.complete(async |tx| {
         let outcome = match outcome {
@@ -63,16 +77,17 @@ pub(crate) async fn pay_out(ctx: &FenceCtx<Sqlite>, bank: Bank, reference: Strin
 
 /// An earlier attempt may have paid, and the bank may no longer detect a repeat by its key. So the
 /// transfer is looked up first.
-async fn transfer(ctx: &FenceCtx<Sqlite>, bank: &Bank, key: &str, cents: i64) -> Result<Outcome> {
-    if let Some(outcome) = timeout(TIMEOUT, bank.find(key)).await?? {
-        return Ok(outcome);
+async fn transfer(ctx: &FenceCtx<Sqlite>, bank: &Bank, key: &str, cents: i64) -> Result<Transfer> {
+    if let Some(earlier) = timeout(TIMEOUT, bank.find(key)).await?? {
+        return Ok(earlier);
     }
     // If the lease was lost during the lookup, a successor may have paid since.
     ctx.check().await?;
     timeout(TIMEOUT, bank.transfer(key, cents)).await?
 }
 
-/// fence stores no arguments. The service's own table says what is open.
+/// fence stores no arguments. The service's own table says what is open. Alert on its oldest row,
+/// as the manual's payment recipe does: fence does not report work that an operator has cancelled.
 pub(crate) async fn open_payouts(pool: SqlitePool) -> sqlx::Result<Vec<String>> {
     query_scalar("SELECT reference FROM payouts WHERE outcome IS NULL").fetch_all(&pool).await
 }

@@ -9,7 +9,7 @@ use std::{env, fs, future::ready, path::PathBuf, process, time::Duration};
 use fence_runtime::Fence;
 use sqlx::{SqlitePool, query_scalar, sqlite::SqliteConnectOptions};
 
-use self::job::{Outcome, open_payouts, pay_out};
+use self::job::{Outcome, Transfer, open_payouts, pay_out};
 
 async fn add_payout(pool: &SqlitePool) -> sqlx::Result<()> {
     sqlx::raw_sql(job::TABLES).execute(pool).await?;
@@ -31,32 +31,36 @@ pub(crate) struct Bank {
 
 impl Bank {
     /// Sends `key` as the idempotency key, and as a reference that the bank keeps.
-    fn transfer(&self, key: &str, cents: i64) -> impl Future<Output = anyhow::Result<Outcome>> {
+    fn transfer(&self, key: &str, cents: i64) -> impl Future<Output = anyhow::Result<Transfer>> {
         ready(self.pay(key, cents))
     }
 
-    /// Returns `None` only if no transfer has this reference.
-    fn find(&self, key: &str) -> impl Future<Output = anyhow::Result<Option<Outcome>>> {
+    /// Must return each transfer from the moment that the bank accepts it, if only as pending. With
+    /// a lookup that lags, a retry could pay again.
+    fn find(&self, key: &str) -> impl Future<Output = anyhow::Result<Option<Transfer>>> {
         ready(self.look_up(key))
     }
 
-    fn pay(&self, key: &str, cents: i64) -> anyhow::Result<Outcome> {
+    fn pay(&self, key: &str, cents: i64) -> anyhow::Result<Transfer> {
         if cents <= 0 {
-            return Ok(Outcome::Refused);
+            return Ok(Transfer::Final(Outcome::Refused));
+        }
+        if cents > 1_000_000 {
+            return Ok(Transfer::Pending); // held for a review
         }
         fs::write(self.transfers.join(uuid::Uuid::new_v4().to_string()), key)?;
         println!("bank: pays {cents} cents");
         if self.kills_caller {
             process::exit(1);
         }
-        Ok(Outcome::Paid)
+        Ok(Transfer::Final(Outcome::Paid))
     }
 
-    fn look_up(&self, key: &str) -> anyhow::Result<Option<Outcome>> {
+    fn look_up(&self, key: &str) -> anyhow::Result<Option<Transfer>> {
         for transfer in fs::read_dir(&self.transfers)? {
             if fs::read_to_string(transfer?.path())? == key {
                 println!("bank: finds the transfer");
-                return Ok(Some(Outcome::Paid));
+                return Ok(Some(Transfer::Final(Outcome::Paid)));
             }
         }
         Ok(None)

@@ -1,10 +1,13 @@
 //! Fenced singleton jobs over SQL databases: one owner at a time may start, and only the current
 //! owner may finish.
 //!
-//! Declare a job with [`#[fenced_job]`](macro@fenced_job), and make its last write in
-//! [`ctx.complete`](FenceCtx::complete). On every replica, build one [`Fence`], give the job to its
-//! [`scheduler`](Fence::scheduler), and call [`shutdown`](Fence::shutdown) before the process
-//! exits.
+//! Declare a job with [`#[fenced_job]`](macro@fenced_job). If it may safely run twice, pass a
+//! [fenced pool](manual::fenced_pool) to its existing helpers. If a write must happen once, make it
+//! in [`ctx.complete`](FenceCtx::complete) or a [step](manual::steps). A test with
+//! [`assert_fenced`](manual::testing#find-unfenced-writes) proves that either way is fenced.
+//!
+//! On every replica, build one [`Fence`], give the job to its [`scheduler`](Fence::scheduler), and
+//! call [`shutdown`](Fence::shutdown) before the process exits.
 //!
 //! This job closes the books once a day, on whichever replica acquires the lease first. It reads
 //! the table `entries (booked_at)`, and writes `closings (since PRIMARY KEY, until, entries)`.
@@ -67,8 +70,14 @@
 //!
 //! Once a takeover with token *n* + 1, or a [revocation](Admin::revoke), has committed, no fenced
 //! transaction with a token ≤ *n* commits. The database's clock decides when a lease expires; local
-//! time only makes a worker give up early. Side effects and writes through other connections are
-//! not fenced. [`manual::guarantee`] has the details and the other exceptions.
+//! time only makes a worker give up early.
+//!
+//! A fenced pool has a weaker guarantee. When the body of a job with `fenced_pool = true` starts,
+//! every session of the earlier runs' pools has ended, and those runs cannot open another. Until
+//! then, those sessions can write.
+//!
+//! Side effects and writes through other connections are not fenced. [`manual::guarantee`] has the
+//! details and the other exceptions.
 //!
 //! # Cargo features
 //!
@@ -90,10 +99,11 @@
 //! | continue a job after a crash | [`manual::steps`] |
 //! | give up or postpone work | [`FenceCtx::give_up`], [`FenceCtx::postpone`] |
 //! | repeat a job, stop a service | [`Fence::repeat`], [`Fence::shutdown`] |
+//! | fence helpers that take a pool | [`manual::fenced_pool`] |
 //! | read and write in a job | [`FenceCtx`], [`FencedTx`], [`ReadTx`] |
 //! | make a terminal write | [`terminal_write`](macro@terminal_write), [`FencedTx::terminal`], [`Written`] |
-//! | use SeaORM in a job | [`FencedTx::orm`] |
-//! | use Diesel, tokio-postgres or sqlx 0.8 in a job | [`manual::other_drivers`] on PostgreSQL, [`manual::mysql_drivers`] on MySQL |
+//! | use SeaORM 2 in a job | [`FencedTx::orm`] |
+//! | use Diesel, tokio-postgres or sqlx 0.8 in a job | [`manual::other_drivers`] |
 //! | resolve unknown commits | [`FenceBuilder::receipts`] |
 //! | check health, read the history | [`Admin::status`], [`Admin::history`] |
 //! | find and retry unfinished work | [`Admin::unfinished`], [`Admin::retry`], [`manual::incidents`] |
@@ -167,6 +177,8 @@ mod plan;
 mod prune;
 mod run;
 mod run_state;
+#[cfg(any(feature = "postgres", feature = "sqlx08-mysql"))]
+mod sealed;
 mod state;
 mod telemetry;
 #[cfg(feature = "testing")]
@@ -177,7 +189,7 @@ mod tx;
 pub use admin::{Admin, LeaseStatus, Revocation};
 pub use backend::{Backend, FORMAT, Isolation, Outcome};
 #[cfg(feature = "postgres")]
-pub use driver::{Driver, DriverError, DriverFuture, Fenced};
+pub use driver::{Driver, DriverError, DriverFuture};
 pub use error::{Error, ErrorKind, FromFenceError};
 #[allow(deprecated)]
 pub use fence::resolve::Resolve;
@@ -212,6 +224,8 @@ pub use scheduler::Scheduler;
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub use scheduler::Stepped;
+#[cfg(any(feature = "postgres", feature = "sqlx08-mysql"))]
+pub use sealed::Fenced;
 /// The version of sqlx that fence uses, for a service that has another one or none.
 pub use sqlx;
 pub use telemetry::{given_up::GivenUp, reporting::DueRuns};

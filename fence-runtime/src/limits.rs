@@ -164,3 +164,5 @@ const _: () = assert!(fits(KEEPER_BUSY_TIMEOUT, LEAST_CONNECT_TIMEOUT));
 
 /// How long `build` waits for a second server connection of a pooler while it holds one.
 pub(crate) const POOLER_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a pooler in session mode has to deliver a notification.
+pub(crate) const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(4);

@@ -1,4 +1,4 @@
-//! The fenced pool: the CPU time of a write, the start of a run, and memory over 10,000 runs.
+//! The fenced pool: the CPU time of a write, the start and end of a run, and its memory.
 //!
 //! `cargo bench -p fence-tests --features servers --bench fenced_pool`
 
@@ -14,7 +14,7 @@ use fence_tests::{
     app::eventually,
     jobs::job,
     parked::HOUR,
-    pool_owner::PoolOwner,
+    pool_owner::{PoolOwner, through},
     servers::{MariaDb, MySqlDb, PostgresDb, TestDb},
 };
 use futures_util::future::join_all;
@@ -48,6 +48,7 @@ where
     let fence = db.builder(service.clone()).build().await.expect("a fence");
     compare_writes(&db, &fence, &service).await;
     time_starts::<D>(&fence).await;
+    time_ends::<D>(&fence).await;
     watch_memory(&db, &fence).await;
 }
 
@@ -119,6 +120,31 @@ async fn time_starts<D: TestDb>(fence: &Fence<D::Db>) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         println!("  start of a run, {variant:?}: {:.1} ms", sorted(times.into_iter())[50]);
+    }
+}
+
+/// Measures from the response to the job's last write until `run` returns.
+async fn time_ends<D: TestDb>(fence: &Fence<D::Db>) {
+    for completes in [false, true] {
+        let mut times = Vec::new();
+        for _ in 0..101 {
+            let writes = job("runs", move |ctx| {
+                Box::pin(async move {
+                    let pool = ctx.fenced_pool().await?;
+                    through::<D>(&pool, "UPDATE items SET n = n + 1 WHERE id = 0").await?;
+                    let written = Instant::now();
+                    if completes {
+                        ctx.complete(async |_| anyhow::Ok(())).await?;
+                    }
+                    anyhow::Ok(written)
+                })
+            });
+            let written = fence.run(writes.fenced_pool().ttl(HOUR)).await.expect("a run");
+            times.push(written.elapsed().as_secs_f64() * 1e3);
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let end = if completes { "`ctx.complete`" } else { "a return" };
+        println!("  end of a run with {end}: {:.1} ms", sorted(times.into_iter())[50]);
     }
 }
 

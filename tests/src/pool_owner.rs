@@ -1,21 +1,25 @@
 //! A run with `fenced_pool = true` that hands its pool and its ATTACH to the test, and then waits.
 
-use fence_runtime::{Backend, Error, Fence, OnLost, RunError, Work};
+use std::marker::PhantomData;
+
+use fence_runtime::{Backend, Error, Fence, FenceCtx, OnLost, RunError, Work};
 use sqlx::Pool;
 use tokio::{sync::oneshot, task::JoinHandle};
 
 use crate::{
-    jobs::job,
+    jobs::{Body, job},
+    owner::Named,
     parked::HOUR,
     servers::TestDb,
     stepper::{Answer, Refused, within},
 };
 
 /// The run's job continues after a loss, and no renewal notices one within a test.
-pub struct PoolOwner<DB: Backend> {
+pub struct PoolOwner<DB: Backend, P = Pool<DB>> {
     /// The result of `ctx.attach_sql()`.
     pub attach: String,
-    pool: Option<Pool<DB>>,
+    pool: Option<P>,
+    database: PhantomData<DB>,
     end: oneshot::Sender<()>,
     run: JoinHandle<Result<(), RunError<Error>>>,
 }
@@ -47,11 +51,34 @@ impl<DB: Backend> PoolOwner<DB> {
         work: Work,
         opens_pool: bool,
     ) -> Result<Self, RunError<Error>> {
+        Self::opening(fence, lease, work, move |ctx| {
+            Box::pin(
+                async move { Ok(if opens_pool { Some(ctx.fenced_pool().await?) } else { None }) },
+            )
+        })
+        .await
+    }
+}
+
+impl<DB: Backend, P: Clone + Send + 'static> PoolOwner<DB, P> {
+    /// A run that gets its pool from `open`.
+    ///
+    /// # Errors
+    /// Why the job's body did not start, or the error of `open`.
+    pub async fn opening<F>(
+        fence: &Fence<DB>,
+        lease: &str,
+        work: Work,
+        open: F,
+    ) -> Result<Self, RunError<Error>>
+    where
+        F: for<'c> FnOnce(&'c FenceCtx<DB, Named>) -> Body<'c, Option<P>, Error> + Send + 'static,
+    {
         let (started, running) = oneshot::channel();
         let (end, ended) = oneshot::channel();
         let owner = job(lease, move |ctx| {
             Box::pin(async move {
-                let pool = if opens_pool { Some(ctx.fenced_pool().await?) } else { None };
+                let pool = open(ctx).await?;
                 _ = started.send((ctx.attach_sql()?, pool));
                 _ = ended.await;
                 Ok(())
@@ -60,13 +87,13 @@ impl<DB: Backend> PoolOwner<DB> {
         let owner = owner.fenced_pool().ttl(HOUR).on_lost(OnLost::Signal).work(work);
         let run = tokio::spawn(fence.run(owner));
         match within("the job starts", running).await {
-            Ok((attach, pool)) => Ok(Self { attach, pool, end, run }),
+            Ok((attach, pool)) => Ok(Self { attach, pool, database: PhantomData, end, run }),
             Err(_) => Err(within("the run ends", run).await.unwrap().unwrap_err()),
         }
     }
 
     /// The pool of a run that has opened one.
-    pub fn pool(&self) -> Pool<DB> {
+    pub fn pool(&self) -> P {
         self.pool.clone().expect("the run has opened its pool")
     }
 
@@ -86,7 +113,7 @@ impl<DB: Backend> PoolOwner<DB> {
     }
 }
 
-impl<DB: Backend> std::fmt::Debug for PoolOwner<DB> {
+impl<DB: Backend, P> std::fmt::Debug for PoolOwner<DB, P> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PoolOwner").finish_non_exhaustive()
     }

@@ -20,13 +20,18 @@ pub fn of_session<D: TestDb>() -> &'static str {
     }
 }
 
-fn set<D: TestDb>(conn: &mut <D::Db as Database>::Connection) -> BoxFuture<'_, sqlx::Result<()>> {
+/// The statement that gives a session the current task's tenant.
+pub fn set_sql<D: TestDb>() -> String {
     let tenant = TENANT.try_get().unwrap_or(0);
-    let sql = match D::NAME {
+    match D::NAME {
         "postgres" => format!("SET app.tenant = {tenant}"),
         "mysql" => format!("SET @tenant = {tenant}"),
         _ => format!("PRAGMA cache_size = {tenant}"),
-    };
+    }
+}
+
+fn set<D: TestDb>(conn: &mut <D::Db as Database>::Connection) -> BoxFuture<'_, sqlx::Result<()>> {
+    let sql = set_sql::<D>();
     Box::pin(async move {
         let result = D::run(conn, &sql).await;
         result.map(drop).map_err(|error| sqlx::Error::Protocol(error.to_string()))

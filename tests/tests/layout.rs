@@ -29,8 +29,8 @@ fn read(path: &Path) -> String {
 }
 
 const RUNTIME: &str = "text order error limits model plan telemetry backend migrate connection \
-                       run_state keeper state prune driver tx fenced_pool job run fence scheduler \
-                       admin macro_support testing dashboard manual";
+                       run_state keeper state prune driver sealed tx fenced_pool job run fence \
+                       scheduler admin macro_support testing dashboard manual";
 /// It only forwards calls, from any folder of the runtime to any other.
 const BOUNDARY: &str = "compiled";
 const MACROS: &str = "diag names function check options model expand snapshots";

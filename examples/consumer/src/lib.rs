@@ -7,13 +7,15 @@
 //! `tests/faults.rs` runs the job under takeovers, crashes and lost commits.
 //!
 //! One run tries a region's invoices in turn. To give each payment its own retries and a limit of
-//! attempts, follow the recipe "Payments" in `fence_runtime::manual::side_effects`.
+//! attempts, and to alert on one that is stuck, follow the recipe "Payments" in
+//! `fence_runtime::manual::side_effects`.
 
-use std::{fmt, future::Future, time::Duration};
+use std::{fmt, future::Future, panic::AssertUnwindSafe, time::Duration};
 
 use fence_runtime::{
     Error, Fence, FenceCtx, FencedTx, Lease, RawHandle, Written, fenced_job, terminal_write,
 };
+use futures_util::FutureExt;
 use sqlx::{Sqlite, SqlitePool};
 
 /// The bank's key derives from the random `reference`. After a restore, a new invoice can get the
@@ -84,7 +86,9 @@ pub trait Bank: Sync {
     /// Pays and returns the receipt. The bank keeps `key` as the payment's reference.
     fn pay(&self, key: &str, cents: i64) -> impl Future<Output = Result<String, BankError>> + Send;
 
-    /// Returns the payment with this reference. A pending payment is an error.
+    /// Returns the payment with this reference, or the error `Pending` or `Refused`. It must know
+    /// each payment from the moment that the bank accepts it. With a lookup that lags, a later run
+    /// could pay again.
     fn find(&self, key: &str) -> impl Future<Output = Result<Option<Payment>, BankError>> + Send;
 }
 
@@ -100,8 +104,10 @@ pub struct Payment {
 /// Why the bank returned no receipt.
 #[derive(Debug)]
 pub enum BankError {
-    /// The bank has not paid, and never will for this key.
+    /// The bank has not paid, and never will for this key. An HTTP 409 or 429 is `Unavailable`.
     Refused(String),
+    /// The bank has accepted the payment, but may take days to pay or refuse it.
+    Pending,
     /// The bank may have paid, as after a timeout.
     Unavailable(String),
 }
@@ -135,6 +141,7 @@ impl fmt::Display for PayoutError {
             Self::Bank(BankError::Refused(why) | BankError::Unavailable(why)) => {
                 write!(f, "the payment failed: {why}")
             }
+            Self::Bank(BankError::Pending) => write!(f, "the payment is pending"),
         }
     }
 }
@@ -205,6 +212,8 @@ pub async fn pay_out<B: Bank>(
         match pay_invoice(ctx, bank, invoice, &reference).await {
             Ok(is_paid) => paid += usize::from(is_paid),
             Err(error) if ctx.is_lost() => return Err(error),
+            // This is no failure. The next run looks the payment up.
+            Err(PayoutError::Bank(BankError::Pending)) => {}
             // One invoice must not block the others. The next run tries it again.
             Err(error) => failure = Some(error),
         }
@@ -221,12 +230,19 @@ async fn pay_invoice(
 ) -> Result<bool, PayoutError> {
     // An earlier run may have paid, so long ago that the bank no longer detects a repeat.
     let key = ctx.idempotency_key(&format!("invoice:{reference}"));
-    let earlier = in_time(bank.find(&key)).await.map_err(PayoutError::Bank)?;
+    let earlier = match call_bank(async { bank.find(&key).await }).await {
+        Ok(payment) => payment.map(Ok),
+        Err(refusal @ BankError::Refused(_)) => Some(Err(refusal)),
+        Err(error) => return Err(PayoutError::Bank(error)),
+    };
     // The claim is fenced, so a run that lost its lease during the lookup pays nothing.
     let (cents, _) = ctx.transaction(async |tx| claim(tx, invoice).await).await?;
     let payment = match earlier {
-        Some(payment) => Ok(payment),
-        None => in_time(bank.pay(&key, cents)).await.map(|receipt| Payment { receipt, cents }),
+        Some(answer) => answer,
+        None => {
+            let receipt = call_bank(async { bank.pay(&key, cents).await }).await;
+            receipt.map(|receipt| Payment { receipt, cents })
+        }
     };
     let payment = match payment {
         Ok(payment) => payment,
@@ -250,8 +266,13 @@ async fn pay_invoice(
     Ok(true)
 }
 
-/// A call that hangs would keep the region's lease for ever.
-async fn in_time<T>(call: impl Future<Output = Result<T, BankError>>) -> Result<T, BankError> {
-    let answer = tokio::time::timeout(Duration::from_secs(15), call).await;
-    answer.unwrap_or_else(|elapsed| Err(BankError::Unavailable(elapsed.to_string())))
+/// A call that hangs would keep the region's lease for ever, and one that panics would keep each
+/// run from reaching the later invoices.
+async fn call_bank<T>(call: impl Future<Output = Result<T, BankError>>) -> Result<T, BankError> {
+    let call = AssertUnwindSafe(call).catch_unwind();
+    match tokio::time::timeout(Duration::from_secs(15), call).await {
+        Ok(Ok(answer)) => answer,
+        Ok(Err(_panic)) => Err(BankError::Unavailable("the bank's client panicked".to_owned())),
+        Err(elapsed) => Err(BankError::Unavailable(elapsed.to_string())),
+    }
 }

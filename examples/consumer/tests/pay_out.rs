@@ -8,20 +8,30 @@ use fence_consumer::{AppState, Bank, BankError, Payment, pay_out};
 use fence_runtime::RunError;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions};
 
-use self::forgetful::{Answer, Forgetful, HANGS, REFUSED, UNAVAILABLE};
+use self::forgetful::{Answer, Forgetful, HANGS, PENDING, REFUSED, UNAVAILABLE};
+
+/// The amount for which the bank's client panics.
+const PANICS: i64 = 500;
 
 impl Bank for Forgetful {
     async fn pay(&self, key: &str, cents: i64) -> Result<String, BankError> {
+        assert_ne!(cents, PANICS, "the client cannot encode this amount");
         match self.charge(key, cents).await.map_err(unavailable)? {
             Answer::Paid => Ok(format!("receipt {key}")),
             Answer::Refused => Err(BankError::Refused("no such account".to_owned())),
+            Answer::Pending => Err(BankError::Pending),
         }
     }
 
     async fn find(&self, key: &str) -> Result<Option<Payment>, BankError> {
-        let charge = self.find_charge(key).map_err(unavailable)?;
-        let paid = charge.filter(|(answer, _)| matches!(answer, Answer::Paid));
-        Ok(paid.map(|(_, cents)| Payment { receipt: format!("receipt {key}"), cents }))
+        match self.find_charge(key).map_err(unavailable)? {
+            Some((Answer::Paid, cents)) => {
+                Ok(Some(Payment { receipt: format!("receipt {key}"), cents }))
+            }
+            Some((Answer::Pending, _)) => Err(BankError::Pending),
+            Some((Answer::Refused, _)) => Err(BankError::Refused("declined".to_owned())),
+            None => Ok(None),
+        }
     }
 }
 
@@ -106,7 +116,7 @@ async fn a_refusal_closes_its_invoice_and_blocks_no_other() {
 async fn nothing_is_paid_twice_and_a_failing_invoice_blocks_no_other() {
     let dir = tempfile::tempdir().expect("a directory");
     let (service, bank) = (service(&dir).await, Forgetful::default());
-    for cents in [UNAVAILABLE, 101, HANGS, 200] {
+    for cents in [UNAVAILABLE, PANICS, 101, HANGS, 200] {
         service.add_invoice("eu", cents).await.expect("an invoice");
     }
     for is_down in [false, true, false] {
@@ -116,6 +126,32 @@ async fn nothing_is_paid_twice_and_a_failing_invoice_blocks_no_other() {
     assert_eq!(bank.charged(), [101, 200, HANGS]);
     let booked = numbers(&service, "SELECT cents FROM bookings ORDER BY cents").await;
     assert_eq!(booked, [101, 200, HANGS]);
+}
+
+#[tokio::test]
+async fn a_pending_payment_fails_no_run_and_is_booked_later() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (service, bank) = (service(&dir).await, Forgetful::default());
+    service.add_invoice("eu", PENDING).await.expect("an invoice");
+    for _ in 0..2 {
+        assert_eq!(service.fence.run(pay_out(&bank, "eu")).await.expect("pending"), 0);
+    }
+    bank.end_pending(Answer::Paid);
+    assert_eq!(service.fence.run(pay_out(&bank, "eu")).await.expect("found"), 1);
+    assert_eq!(bank.charged(), [PENDING]);
+}
+
+#[tokio::test]
+async fn a_pending_payment_that_is_declined_closes_its_invoice() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (service, bank) = (service(&dir).await, Forgetful::default());
+    let invoice = service.add_invoice("eu", PENDING).await.expect("an invoice");
+    service.fence.run(pay_out(&bank, "eu")).await.expect("pending");
+    bank.end_pending(Answer::Refused);
+    assert_eq!(service.fence.run(pay_out(&bank, "eu")).await.expect("declined"), 0);
+    let declined = "SELECT id FROM invoices WHERE refusal = 'declined'";
+    assert_eq!(numbers(&service, declined).await, [invoice]);
+    assert_eq!(bank.charged(), [PENDING], "it was submitted only once");
 }
 
 /// During each payment, a handler tries to change invoices 1 and 2 to 900 cents.

@@ -9,7 +9,7 @@ fn output_of(name: &str) -> Vec<String> {
 #[test]
 fn quickstart_prints_what_the_readme_shows() {
     let block = format!("```console\n{}\n```", output_of("quickstart").join("\n"));
-    assert!(include_str!("../../../README.md").contains(&block), "{block}");
+    assert!(include_str!("../../README.md").contains(&block), "{block}");
 }
 
 #[test]

@@ -84,10 +84,12 @@ impl<DB: Backend> Admin<DB> {
         check_floor(lease, floor)?;
         let clock = &self.clock().await?;
         self.check_recording(clock).await?;
+        let started = Instant::now();
         let revocation = self.raise_lease(lease, floor, wait).await?;
         let action = self.action(lease, HistoryOutcome::RaiseFloor, reason);
-        self.record(clock.has_history, action).await?;
-        Ok(revocation)
+        let recorded = self.record(clock.has_history, action).await;
+        self.drain_after(revocation, lease, started, wait).await?;
+        recorded.map(|()| revocation)
     }
 
     /// With their details.

@@ -14,6 +14,7 @@ use tracing::info;
 use super::{
     Admin, CancelOutcome, HistoryOutcome, OpenWork, Selector,
     actions::{BATCH, TARGET, TRIES, check_reason, keeps_changing, rejected},
+    revoke::warn_if_denied,
 };
 use crate::{
     backend::{
@@ -23,7 +24,7 @@ use crate::{
         markers::Markers,
     },
     error::{Error, ErrorKind},
-    fenced_pool::drain::{Drained, Rounds},
+    fenced_pool::drain::Drained,
     model::{
         lease::{LeaseName, Untyped},
         name_rules::check_job,
@@ -214,7 +215,7 @@ impl<DB: Backend> Admin<DB> {
     /// Revokes the runs of these dismissed rows, and ends the sessions of their fenced pools.
     ///
     /// A repeated cancellation does not select work whose token is raised. So each lease's sessions
-    /// are told to end right after its raise, and it is in `undrained` until they are gone.
+    /// are terminated right after its raise, and it is in `undrained` until they are gone.
     async fn revoke_runs<'a>(
         &self,
         rows: &[&'a WorkRow],
@@ -225,13 +226,22 @@ impl<DB: Backend> Admin<DB> {
         let mut by_lease = BTreeMap::<&str, Vec<&WorkRow>>::new();
         rows.iter().for_each(|row| by_lease.entry(&row.lease_name).or_default().push(row));
         let mut holders = BTreeMap::new();
+        // Each denied query would cost a warning and a new connection.
+        let mut is_denied = false;
         for (name, rows) in by_lease {
             holders.insert(name, self.revoke_run(name, &rows, undrained, started, wait).await?);
-            if undrained.contains(name) {
-                // A failure must not stop the other revocations. The loop below tries again.
-                let drained = self.drain(&name.parse()?, Rounds::One, started, wait).await;
-                if matches!(drained, Ok(Drained::Empty | Drained::Overtaken(_))) {
-                    undrained.remove(name);
+            if is_denied {
+                undrained.remove(name);
+            } else if undrained.contains(name) {
+                let lease = &name.parse()?;
+                match self.drain_of(lease).run_once().await {
+                    Ok(true) => _ = undrained.remove(name),
+                    Err(error) if warn_if_denied::<DB>(lease, &error) => {
+                        is_denied = true;
+                        undrained.remove(name);
+                    }
+                    // A failure must not stop the other revocations. The loop below retries.
+                    Ok(false) | Err(_) => {}
                 }
             }
         }
@@ -239,7 +249,7 @@ impl<DB: Backend> Admin<DB> {
         // The waits follow all revocations, so that a slow rollback delays none of them.
         let mut first_stuck = None;
         for name in undrained.clone() {
-            match self.drain(&name.parse()?, Rounds::UntilEmpty, started, wait).await? {
+            match self.drain(&name.parse()?, started, wait).await? {
                 Drained::Stuck(error) => _ = first_stuck.get_or_insert(error),
                 Drained::Empty | Drained::Overtaken(_) => _ = undrained.remove(name),
             }

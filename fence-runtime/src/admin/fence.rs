@@ -143,9 +143,10 @@ impl<DB: Backend> Fence<DB> {
         wait: Duration,
     ) -> Result<Revocation, Error> {
         check_floor(lease, floor)?;
+        let started = Instant::now();
         let revocation = self.admin().raise_lease(lease, floor, wait).await?;
         self.record(lease, HistoryOutcome::RaiseFloor, "").await;
-        Ok(revocation)
+        self.admin().drain_after(revocation, lease, started, wait).await
     }
 
     async fn record(&self, lease: &LeaseName, kind: HistoryOutcome, reason: &str) {

@@ -26,6 +26,8 @@ impl<DB: Backend> Admin<DB> {
     /// raised. Released leases are raised in batches, and the others one by one. `progress` gets
     /// the number of leases that are finished. Returns those that still have an open transaction.
     ///
+    /// It drains no fenced pool, because one session that does not end would stop the other raises.
+    ///
     /// This serves the `fence` command, and is not part of the public API.
     #[doc(hidden)]
     pub async fn raise_floors(

@@ -15,7 +15,8 @@ use crate::{
         transitions::interrupt_if_paused,
     },
     error::{Error, ErrorKind},
-    fenced_pool::drain::{Drain, Drained, Rounds},
+    fenced_pool::drain::{Drain, Drained},
+    keeper::timer::Timer,
     limits::{LEAST_RAISE_TIMEOUT, RAISE_TIMEOUT, jittered},
     model::lease::LeaseName,
     state::shared::is_contention,
@@ -31,9 +32,9 @@ const LEAST_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 #[cfg_attr(feature = "serde", serde(tag = "state"))]
 #[non_exhaustive]
 pub enum Revocation {
-    /// The old holder can no longer commit any fenced transaction. `revoke` has also ended the
-    /// sessions of its [fenced pool](crate::manual::fenced_pool), unless another run has taken
-    /// over, or this login may not read `pg_locks`, which logs a warning.
+    /// The old holder can no longer commit any fenced transaction. The sessions of its
+    /// [fenced pool](crate::manual::fenced_pool) have ended too, unless another run has taken over,
+    /// or this login may not read `pg_locks`, which logs a warning.
     Complete {
         /// The current token. It has no holder, unless another run has already taken over.
         fence_token: i64,
@@ -72,30 +73,29 @@ impl<DB: Backend> Admin<DB> {
     pub(super) async fn drain(
         &self,
         lease: &LeaseName,
-        rounds: Rounds,
         started: Instant,
         wait: Duration,
     ) -> Result<Drained, Error> {
         if DB::Protocol::MARKER_SQL.is_none() {
             return Ok(Drained::Empty);
         }
-        let drain = Drain {
+        let timeout = wait.saturating_sub(started.elapsed()).max(LEAST_DRAIN_TIMEOUT);
+        match self.drain_of(lease).run(timeout).await {
+            Err(error) if warn_if_denied::<DB>(lease, &error) => Ok(Drained::Empty),
+            drained => drained,
+        }
+    }
+
+    pub(super) fn drain_of<'a>(&'a self, lease: &'a LeaseName) -> Drain<'a, DB> {
+        Drain {
             connections: &self.connections,
             tables: &self.tables,
+            timer: Timer::default(),
             lease,
             owner: String::new(),
             grace_period: Duration::ZERO,
-            timeout: wait.saturating_sub(started.elapsed()).max(LEAST_DRAIN_TIMEOUT),
-            rounds,
+            whose: "an earlier run's",
             failed: "the token was raised, but the old owner's fenced pool may still write",
-        };
-        match drain.run().await {
-            // A role that may not read `pg_locks` must still be able to revoke other jobs.
-            Err(error) if error.as_sqlx().is_some_and(DB::Protocol::is_denied) => {
-                warn!(target: TARGET, %lease, %error, "cannot look for a fenced pool's sessions");
-                Ok(Drained::Empty)
-            }
-            drained => drained,
         }
     }
 
@@ -108,8 +108,7 @@ impl<DB: Backend> Admin<DB> {
         wait: Duration,
     ) -> Result<Revocation, Error> {
         if let Revocation::Complete { .. } = revocation
-            && let Drained::Stuck(error) =
-                self.drain(lease, Rounds::UntilEmpty, started, wait).await?
+            && let Drained::Stuck(error) = self.drain(lease, started, wait).await?
         {
             return Err(error);
         }
@@ -236,6 +235,16 @@ impl<DB: Backend> Admin<DB> {
             wait_for_transaction(lease).await;
         }
     }
+}
+
+/// Returns whether a drain has failed because this login may not read `pg_locks`. Such a login must
+/// still be able to revoke the jobs that have no fenced pool.
+pub(super) fn warn_if_denied<DB: Backend>(lease: &LeaseName, error: &Error) -> bool {
+    let is_denied = error.as_sqlx().is_some_and(DB::Protocol::is_denied);
+    if is_denied {
+        warn!(target: TARGET, %lease, %error, "cannot look for a fenced pool's sessions");
+    }
+    is_denied
 }
 
 async fn wait_for_transaction(lease: &LeaseName) {

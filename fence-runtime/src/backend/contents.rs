@@ -9,7 +9,7 @@ use futures_util::TryStreamExt;
 use sqlx::{AssertSqlSafe, Executor};
 
 use super::{
-    Conn, Sql, Tables, fetch, held_commit::Cutoff, protect::identifier, statement::Dialect,
+    Conn, Row, Sql, Tables, fetch, held_commit::Cutoff, protect::identifier, statement::Dialect,
 };
 
 /// The limits of one table, which is read twice for each scenario.
@@ -21,11 +21,27 @@ pub(crate) type Contents = BTreeMap<TableName, u64>;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TableName {
-    schema: String,
-    name: String,
+    pub(super) schema: String,
+    pub(super) name: String,
 }
 
 impl TableName {
+    /// Reads these two columns.
+    pub(super) fn of<P: Sql>(row: &Row<P>, schema: &str, name: &str) -> sqlx::Result<Self> {
+        Ok(Self { schema: row.text(schema)?, name: row.text(name)? })
+    }
+
+    /// False for fence's own tables, and for those that the test has made `exempt`.
+    pub(super) fn is_tested(&self, tables: &Tables, exempt: &[String]) -> bool {
+        !tables.is_own(&self.name)
+            && !exempt.contains(&self.name)
+            && !exempt.contains(&self.qualified())
+    }
+
+    pub(super) fn quoted<P: Sql>(&self) -> String {
+        format!("{}.{}", identifier(P::QUOTE, &self.schema), identifier(P::QUOTE, &self.name))
+    }
+
     pub(crate) fn qualified(&self) -> String {
         format!("{}.{}", self.schema, self.name)
     }
@@ -72,7 +88,7 @@ pub(crate) async fn read<P: Sql>(
     let mut contents = Contents::new();
     for (table, columns) in listed {
         let name = table.qualified();
-        if tables.is_own(&table.name) || exempt.contains(&table.name) || exempt.contains(&name) {
+        if !table.is_tested(tables, exempt) {
             continue;
         }
         let why = match checksum::<P>(conn, &table, &columns, cutoff).await {
@@ -100,7 +116,7 @@ async fn begin<P: Sql>(conn: &mut Conn<P>) -> sqlx::Result<BTreeMap<TableName, V
     }
     let mut listed = BTreeMap::<TableName, Vec<String>>::new();
     for row in fetch::<P>(conn, list_columns(P::DIALECT)).await? {
-        let table = TableName { schema: row.text("schema_name")?, name: row.text("name")? };
+        let table = TableName::of(&row, "schema_name", "name")?;
         listed.entry(table).or_default().push(row.text("col")?);
     }
     Ok(listed)
@@ -121,10 +137,9 @@ async fn checksum<P: Sql>(
         _ => format!("{} AS {alias}", quoted(column)),
     });
     let sql = format!(
-        "SELECT {} FROM {}.{} {} LIMIT {}",
+        "SELECT {} FROM {} {} LIMIT {}",
         Vec::from_iter(selected).join(", "),
-        quoted(&table.schema),
-        quoted(&table.name),
+        table.quoted::<P>(),
         cutoff.map(Cutoff::filter).unwrap_or_default(),
         MAX_ROWS + 1
     );

@@ -2,7 +2,7 @@
 
 use sqlx::{Database, Executor, encode::IsNull, error::BoxDynError};
 
-use super::{Backend, statement::Dialect};
+use super::{Backend, Client, statement::Dialect};
 use crate::model::lease::FenceToken;
 
 /// A connection of a protocol's database.
@@ -27,6 +27,8 @@ pub trait Driver: Sized + Send + Sync + 'static {
 
     /// The connection as an executor, without a where clause at the caller.
     fn executor(conn: &mut Conn<Self>) -> impl Executor<'_, Database = Self::Db>;
+    /// The connection, for code that also works with sqlx 0.8.
+    fn client(conn: &mut Conn<Self>) -> &mut dyn Client;
     /// How many rows a statement changed.
     fn rows_affected(result: &<Self::Db as Database>::QueryResult) -> u64;
     /// The key that this statement generated. SQLite's rowid does not qualify: it may be left over
@@ -62,6 +64,12 @@ macro_rules! driver {
         fn executor(
             conn: &mut <$db as sqlx::Database>::Connection,
         ) -> impl sqlx::Executor<'_, Database = $db> {
+            conn
+        }
+
+        fn client(
+            conn: &mut <$db as sqlx::Database>::Connection,
+        ) -> &mut dyn $crate::backend::Client {
             conn
         }
 

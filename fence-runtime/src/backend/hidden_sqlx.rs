@@ -75,18 +75,39 @@ pub(crate) fn describe<'e, 'c: 'e, E: sqlx::Executor<'c>>(
     executor.describe(sql)
 }
 
-/// The calls of sqlx 0.8. The test binary `sealed` covers them, with nested transactions.
-#[cfg(feature = "sqlx08")]
+/// The calls of sqlx 0.8. The test binary `sealed` covers those for transactions, and `old_pool`
+/// those for pools.
+#[cfg(any(feature = "sqlx08", feature = "sqlx08-mysql"))]
 pub(crate) mod v08 {
-    use futures_util::FutureExt;
+    use sqlx08::{
+        Database, Pool,
+        pool::{PoolConnection, PoolOptions},
+    };
+    #[cfg(feature = "sqlx08")]
     use sqlx08::{PgConnection, TransactionManager, postgres::PgTransactionManager};
 
+    #[cfg(feature = "sqlx08")]
     pub(crate) fn depth(conn: &PgConnection) -> usize {
         PgTransactionManager::get_transaction_depth(conn)
     }
 
     /// The first poll queues the statement. At depth 0, dropping the future queues no ROLLBACK.
+    #[cfg(feature = "sqlx08")]
     pub(crate) fn queue_begin(conn: &mut PgConnection, statement: &'static str) {
-        drop(PgTransactionManager::begin(conn, Some(statement.into())).now_or_never());
+        let begin = PgTransactionManager::begin(conn, Some(statement.into()));
+        drop(futures_util::FutureExt::now_or_never(begin));
+    }
+
+    pub(crate) fn with_parent<DB: Database>(
+        options: PoolOptions<DB>,
+        parent: Pool<DB>,
+    ) -> PoolOptions<DB> {
+        options.parent(parent)
+    }
+
+    pub(crate) fn return_to_pool<DB: Database>(
+        mut conn: PoolConnection<DB>,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        conn.return_to_pool()
     }
 }

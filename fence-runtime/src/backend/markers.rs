@@ -8,12 +8,14 @@
 //! number.
 
 use super::{
-    Conn, Identity, LeaseRow, Leases, Link, List, Options, Statement, Tables, Values, fetch,
-    has_raised,
+    Client, Identity, LeaseRow, Leases, Link, List, Options, Statement, Tables, Values, has_raised,
     leases::{READ_LEASE, lease_in},
     values,
 };
 use crate::model::lease::LeaseName;
+
+/// `{lost_lease}`: the text in the error of ATTACH by which [`attach`] recognizes a lost lease.
+pub(super) const LOST_LEASE: &str = "this job has lost its lease";
 
 /// A database's SQL for markers.
 pub struct MarkerSql {
@@ -23,7 +25,7 @@ pub struct MarkerSql {
     pub(super) begin: &'static str,
     /// Follows it, because an open transaction would keep its lock on the lease.
     pub(super) commit: &'static str,
-    /// Selects `sessions`, the IDs of the markers' holders with commas between them, and `own_id`.
+    /// Selects `sessions`, the IDs of the markers' holders with commas between them, then `own_id`.
     pub(super) find: Statement,
     /// Ends `$session`.
     pub(super) end: &'static [Statement],
@@ -31,12 +33,17 @@ pub struct MarkerSql {
     pub(crate) max_sessions: u32,
     /// The privilege that allows ending another login's session.
     pub(crate) grant: &'static str,
+    /// What an error appends for a session that its own login may not end. It may be empty.
+    pub(crate) same_login: &'static str,
 }
 
 /// What differs between the databases.
 pub trait Markers: Leases {
     /// `None` if the database has no sessions that another client can end.
     const MARKER_SQL: Option<MarkerSql> = None;
+    /// The triggers by which the test kit finds a write whose session has no marker.
+    #[cfg(feature = "testing")]
+    const RECORDER_SQL: Option<super::recorder::RecorderSql> = None;
 
     /// The parameters that name the lease's markers.
     fn marker_values(_tables: &Tables, lease: &LeaseName) -> Values {
@@ -67,29 +74,30 @@ pub(crate) fn attach_sql<P: Markers>(sql: &MarkerSql, tables: &Tables, id: &Iden
 /// Returns false if the run does not hold its lease. After that or an error, the session has no
 /// marker but can write, so it must be closed.
 pub(crate) async fn attach<P: Markers>(
-    conn: &mut Conn<P>,
+    conn: &mut dyn Client,
     sql: &MarkerSql,
     tables: &Tables,
     id: &Identity,
 ) -> sqlx::Result<bool> {
     let attach = attach_sql::<P>(sql, tables, id);
-    match fetch::<P>(conn, &format!("{}{attach}{}", sql.begin, sql.commit)).await {
-        Err(error) if has_raised(&error, "this job has lost its lease") => Ok(false),
+    match conn.run(&format!("{}{attach}{}", sql.begin, sql.commit)).await {
+        Err(error) if has_raised(&error, LOST_LEASE) => Ok(false),
         attached => attached.map(|_| true),
     }
 }
 
 /// Whether this session holds one of the lease's markers.
 pub(crate) async fn has_marker<P: Markers>(
-    conn: &mut Conn<P>,
+    conn: &mut dyn Client,
     sql: &MarkerSql,
     tables: &Tables,
     lease: &LeaseName,
 ) -> sqlx::Result<bool> {
     let find = sql.find.inline::<P>(tables, &P::marker_values(tables, lease));
-    let rows = fetch::<P>(conn, &find).await?;
-    let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
-    Ok(session_ids(row.opt_text("sessions")?)?.contains(&row.int("own_id")?))
+    let row = conn.run(&find).await?;
+    let sessions = row.get(0)?.unwrap_or_default();
+    let own_id = row.get(1)?;
+    Ok(sessions.split(',').any(|session| Some(session) == own_id))
 }
 
 /// One round of a drain.

@@ -13,6 +13,7 @@ use sqlx::{Database, IntoArguments, Pool};
 use crate::compiled;
 
 pub(crate) mod admin;
+mod client;
 mod columns;
 #[cfg(feature = "testing")]
 pub(crate) mod contents;
@@ -29,11 +30,17 @@ mod lease;
 pub(crate) mod markers;
 mod migrations;
 mod named;
+#[cfg(any(feature = "sqlx08", feature = "sqlx08-mysql"))]
+pub(crate) mod old_sqlx;
 pub(crate) mod probe;
 pub(crate) mod protect;
+#[cfg(feature = "testing")]
+pub(crate) mod recorder;
 mod response;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod schema_errors;
+#[cfg(any(feature = "postgres", feature = "sqlx08-mysql"))]
+pub(crate) mod server_error;
 mod session;
 mod setup;
 mod sql;
@@ -52,6 +59,7 @@ mod postgres;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 
+pub(crate) use client::Client;
 use columns::Columns;
 pub(crate) use driver::{Conn, Driver};
 pub(crate) use engine::Engine;
@@ -97,8 +105,7 @@ use values::{Note, values};
     message = "`{Self}` is not a database that `fence` knows",
     note = "fence needs `Postgres`, `MySql` or `Sqlite` of sqlx 0.9, as in `fence_runtime::sqlx`, \
             and the feature `postgres`, `mysql` or `sqlite` of `fence-runtime`",
-    note = "to keep an older sqlx or SeaORM, see `fence_runtime::manual::mysql_drivers` for MySQL \
-            and MariaDB, or `fence_runtime::manual::other_drivers` for PostgreSQL"
+    note = "to keep an older sqlx or SeaORM, see `fence_runtime::manual::other_drivers`"
 )]
 pub trait Backend: Database<Arguments: IntoArguments<Self>> {
     /// The protocol on this database. An associated type, so that none of its functions gets in the

@@ -4,7 +4,7 @@ use std::{future::Future, time::Duration};
 
 use sqlx::{AssertSqlSafe, Executor};
 
-use super::{Conn, Driver, Isolation, Migrations, Options, SessionSettings, Tables, fetch};
+use super::{Client, Conn, Driver, Isolation, Migrations, Options, SessionSettings, Tables, fetch};
 use crate::error::Error;
 
 /// An empty table that is created before a new lease table. It tells that table from those of
@@ -39,6 +39,8 @@ pub trait Probe: Driver {
     const DEFAULT_ISOLATION: Option<&'static str> = None;
     /// Selects the server's `version`, if other engines speak its protocol.
     const VERSION: Option<&'static str> = None;
+    /// Selects the session's database, if `is_elsewhere` compares only servers.
+    const CURRENT_DATABASE: Option<&'static str> = None;
 
     /// The tables, on a database without schemas.
     fn only_place(
@@ -75,21 +77,21 @@ pub trait Probe: Driver {
     /// Does the second connection reach another database than the first?
     fn is_elsewhere(
         conn: &mut Conn<Self>,
-        other: &mut Conn<Self>,
+        other: &mut dyn Client,
     ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send;
 
     /// Do two connections show a pooler in transaction mode? Harms none of its other clients. With
     /// `may_pin`, a pooler that pins a session at its first SET counts as one in session mode.
     fn shares_sessions(
-        _conn: &mut Conn<Self>,
-        _other: &mut Conn<Self>,
+        _conn: &mut dyn Client,
+        _other: &mut dyn Client,
         _may_pin: bool,
     ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
         async { Ok(false) }
     }
 
-    /// Does a connection with these options prove, within `limit`, that it keeps its server session
-    /// between transactions?
+    /// Does a connection with these options prove, within `timeout`, that it keeps its server
+    /// session between transactions?
     fn keeps_session(
         _options: Options<Self::Db>,
         _other: &mut Conn<Self>,
@@ -149,6 +151,21 @@ pub(crate) async fn default_isolation<P: Probe>(
     let mut stricter = [Isolation::RepeatableRead, Isolation::Serializable].into_iter();
     let level = stricter.find(|it| it.level().eq_ignore_ascii_case(&level)).unwrap_or_default();
     Ok(DefaultIsolation { level, locks_gaps: row.has("locks_gaps") })
+}
+
+/// Do two connections have the same server and the same current database?
+#[cfg(any(feature = "sqlx08", feature = "sqlx08-mysql"))]
+pub(crate) async fn is_same_database<P: Probe>(
+    conn: &mut Conn<P>,
+    other: &mut dyn Client,
+) -> sqlx::Result<bool> {
+    if let Some(sql) = P::CURRENT_DATABASE {
+        let own = P::client(conn).run(sql).await?;
+        if own.get(0)? != other.run(sql).await?.get(0)? {
+            return Ok(false);
+        }
+    }
+    Ok(!P::is_elsewhere(conn, other).await?)
 }
 
 /// Has any lease been acquired or paused in these tables?

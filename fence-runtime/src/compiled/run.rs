@@ -9,8 +9,8 @@ use crate::{
     error::Error,
     fenced_pool::{
         self,
-        pool::{PoolSlot, RunPool},
         run::NotDrained,
+        slot::{PoolSlot, RunPools},
     },
     job::lease_queries,
     run::{self, error::NotStarted, prepared::Prepared},
@@ -66,10 +66,21 @@ compile_once! {
         run: &'a Arc<Run>,
         slot: &'a PoolSlot<DB>,
     ) -> Result<sqlx::Pool<DB>, Error>
-        = fenced_pool::pool::get;
+        = fenced_pool::own_sqlx::get;
 
-    fn close_pool(pool: &'a RunPool<DB>) -> ()
-        = fenced_pool::pool::close_and_wait;
+    fn before_completion(pool: &'a RunPools<DB>) -> ()
+        = fenced_pool::ending::before_completion;
+
+    fn close_pool(slot: &'a PoolSlot<DB>, end: JobEnd) -> ()
+        = fenced_pool::ending::close;
+
+    fn drain_own(
+        shared: &'a Shared<DB>,
+        run: &'a Run,
+        slot: &'a PoolSlot<DB>,
+        verdict: &'a Verdict,
+    ) -> ()
+        = fenced_pool::ending::drain_own;
 
     fn check_lease(shared: &'a Shared<DB>, run: &'a Run) -> Result<Duration, Error>
         = lease_queries::check;

@@ -1,11 +1,8 @@
 //! The pools of other PostgreSQL drivers, and what fence needs from them.
 
-use std::{fmt, sync::Arc};
-
 use futures_util::future::BoxFuture;
 
 pub use self::error::DriverError;
-use crate::connection::budget::{Budget, Size};
 
 #[cfg(feature = "deadpool-postgres")]
 mod deadpool;
@@ -15,33 +12,6 @@ mod error;
 #[cfg(feature = "sqlx08")]
 mod old_sqlx;
 
-#[doc = page!("api/Fenced")]
-pub struct Fenced<D> {
-    pub(crate) pool: Arc<D>,
-    pub(crate) budget: Arc<Budget>,
-}
-
-impl<D: Driver> Fenced<D> {
-    /// Seals a pool. It must lead to the database that has fence's tables. Seal it once and clone
-    /// the result, so that fence can keep jobs from starving each other of its connections.
-    pub fn new(pool: D) -> Self {
-        let budget = Budget::new(Size::fixed(usize::MAX), "the size of the `Fenced` pool");
-        Self { pool: Arc::new(pool), budget }
-    }
-}
-
-impl<D> Clone for Fenced<D> {
-    fn clone(&self) -> Self {
-        Self { pool: self.pool.clone(), budget: self.budget.clone() }
-    }
-}
-
-impl<D> fmt::Debug for Fenced<D> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Fenced").finish_non_exhaustive()
-    }
-}
-
 /// The result of a [`Driver`]'s operation. Needs the feature `postgres`.
 pub type DriverFuture<'a, T = ()> = BoxFuture<'a, Result<T, DriverError>>;
 
@@ -50,7 +20,8 @@ pub type DriverFuture<'a, T = ()> = BoxFuture<'a, Result<T, DriverError>>;
     message = "`{Self}` is not a pool that `Fenced` supports",
     note = "on PostgreSQL, enable the feature `diesel-async` (0.10, with deadpool), \
             `deadpool-postgres` (0.15) or `sqlx08` of `fence-runtime`",
-    note = "on MySQL and MariaDB, see `fence_runtime::manual::mysql_drivers`",
+    note = "on MySQL and MariaDB, `ctx.on` does not work: see \
+            `fence_runtime::manual::other_drivers`",
     note = "with sqlx 0.9, call `ctx.transaction(async |tx| …)` without a `Fenced`"
 )]
 pub trait Driver: Send + Sync + 'static {

@@ -92,10 +92,3 @@ fn convert(error: Error) -> DriverError {
     }
     DriverError::other(error)
 }
-
-/// Lets a job or a closure of `ctx.on` return sqlx 0.8's `Result`. Needs the feature `sqlx08`.
-impl From<crate::error::Error> for Error {
-    fn from(error: crate::error::Error) -> Self {
-        Self::Io(std::io::Error::other(error))
-    }
-}

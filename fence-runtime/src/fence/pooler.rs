@@ -15,11 +15,8 @@ use crate::{
         timeout::with_timeout,
     },
     error::{Error, ErrorKind},
-    limits::POOLER_PROBE_TIMEOUT,
+    limits::{NOTIFICATION_TIMEOUT, POOLER_PROBE_TIMEOUT},
 };
-
-/// How long a pooler in session mode has to deliver a notification.
-const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Rejects a pooler in transaction mode. Uses no job connection, whose settings would reach the
 /// pooler's other clients.
@@ -169,8 +166,10 @@ async fn shares_sessions<DB: Backend>(
     timeout: Duration,
 ) -> Result<bool, Error> {
     let mut conn = connections.take(User::LeaseQuery).await.map_err(not_checked::<DB>)?;
+    let first = DB::Protocol::client(&mut conn);
+    let second = DB::Protocol::client(other);
     let is_shared =
-        with_timeout(timeout, DB::Protocol::shares_sessions(&mut conn, other, may_pin)).await;
+        with_timeout(timeout, DB::Protocol::shares_sessions(first, second, may_pin)).await;
     let is_shared = is_shared.flatten().map_err(not_checked::<DB>)?;
     conn.close().await;
     Ok(is_shared)

@@ -378,7 +378,8 @@ async fn check_renewal<DB: Backend>(
         let mut renewal = renewal.map_err(|e| not_connected(connector, Purpose::Renewal, e))?;
         let checked = in_time::<DB, _>(timeout, async {
             // A probe that fails is no reason not to start.
-            if DB::Protocol::is_elsewhere(conn, &mut renewal).await.unwrap_or(false) {
+            let other = DB::Protocol::client(&mut renewal);
+            if DB::Protocol::is_elsewhere(conn, other).await.unwrap_or(false) {
                 return Err(Error::new(
                     ErrorKind::Config,
                     "`keeper_options` reach another database than the pool's, so no lease would \

@@ -1,11 +1,11 @@
-//! Ends the sessions of earlier runs' pools, and waits until they are gone.
+//! Ends the sessions of a lease's fenced pools, and waits until they are gone.
 
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::future::{Either, select};
-use tokio::time::{Instant, sleep};
 use tracing::warn;
 
+use super::TARGET;
 use crate::{
     backend::{
         Backend, LeaseRow, Tables,
@@ -13,12 +13,13 @@ use crate::{
     },
     connection::pool::Connections,
     error::{Error, ErrorKind},
+    keeper::timer::{Stopwatch, Timer},
     model::lease::LeaseName,
     state::lease_query::run_query,
 };
 
-const TARGET: &str = "fence_runtime::fenced_pool";
-
+/// A drain that still finds sessions after this time logs them.
+const WARNING_DELAY: Duration = Duration::from_secs(2);
 /// How long the server may refuse to end a session before the drain fails. The session may end by
 /// itself, and MySQL refuses while it runs a trigger or a procedure of another definer.
 const DENIAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,22 +30,16 @@ const LONGEST_DELAY: Duration = Duration::from_millis(200);
 pub(crate) struct Drain<'a, DB: Backend> {
     pub(crate) connections: &'a Arc<Connections<DB>>,
     pub(crate) tables: &'a Arc<Tables>,
+    pub(crate) timer: Timer<'a>,
     pub(crate) lease: &'a LeaseName,
     /// The drain stops if the lease has another owner token. It is empty after a revocation.
     pub(crate) owner: String,
     /// How long a session gets to close by itself.
     pub(crate) grace_period: Duration,
-    pub(crate) timeout: Duration,
-    pub(crate) rounds: Rounds,
+    /// The pool's owner in a log line, such as "an earlier run's".
+    pub(crate) whose: &'static str,
     /// The start of an error's message.
     pub(crate) failed: &'static str,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rounds {
-    /// Does not wait for the sessions that it has told to end, and reports them as stuck.
-    One,
-    UntilEmpty,
 }
 
 pub(crate) enum Drained {
@@ -56,81 +51,130 @@ pub(crate) enum Drained {
     Stuck(Error),
 }
 
+/// What the rounds so far have found.
+struct Progress {
+    started: Stopwatch,
+    /// The sessions of the latest round.
+    remaining: Vec<Session>,
+    /// The sessions that the drain has terminated.
+    ended: BTreeSet<i64>,
+}
+
+impl Progress {
+    fn new() -> Self {
+        Self { started: Stopwatch::start(), remaining: Vec::new(), ended: BTreeSet::new() }
+    }
+}
+
 impl<DB: Backend> Drain<'_, DB> {
-    pub(crate) async fn run(self) -> Result<Drained, Error> {
-        let mut remaining = Vec::new();
-        let finished =
-            match select(pin!(sleep(self.timeout)), pin!(self.repeat(&mut remaining))).await {
-                Either::Left(_) => None,
-                Either::Right((result, _)) => Some(result),
-            };
-        let result = finished.unwrap_or_else(|| match &remaining[..] {
-            [] => Err(self.not_ended(&[])),
-            sessions => Ok(Drained::Stuck(self.not_ended(sessions))),
-        });
-        result.map_err(|error| error.of_lease(self.lease))
+    /// Sends rounds until no session is left. The timeout starts after the first one, so that a
+    /// slow query, as in a full pooler, does not fail the drain of a lease that has no sessions.
+    pub(crate) async fn run(self, timeout: Duration) -> Result<Drained, Error> {
+        let mut progress = Progress::new();
+        match self.round(&mut progress).await? {
+            Some(drained) => Ok(drained),
+            None => self.finish(progress, timeout).await,
+        }
     }
 
-    /// Sends rounds until one finds nobody. `remaining` has the sessions of the latest one.
-    async fn repeat(&self, remaining: &mut Vec<Session>) -> Result<Drained, Error> {
-        let started = Instant::now();
+    /// As [`run`](Self::run), but the timeout includes the first round.
+    pub(crate) async fn run_within(self, timeout: Duration) -> Result<Drained, Error> {
+        self.finish(Progress::new(), timeout).await
+    }
+
+    /// Tells the server to end the sessions, and returns whether none needs to be waited for.
+    pub(crate) async fn run_once(self) -> Result<bool, Error> {
+        let mut progress = Progress::new();
+        let is_done = self.round(&mut progress).await?.is_some();
+        self.log(&progress.ended);
+        Ok(is_done)
+    }
+
+    async fn finish(&self, mut progress: Progress, timeout: Duration) -> Result<Drained, Error> {
+        let timed_out = pin!(self.timer.sleep(timeout));
+        if let Either::Right((result, _)) =
+            select(timed_out, pin!(self.repeat(&mut progress))).await
+            && let Some(drained) = result?
+        {
+            return Ok(drained);
+        }
+        let error = self.not_ended(&progress.remaining, timeout);
+        if progress.remaining.is_empty() { Err(error) } else { Ok(Drained::Stuck(error)) }
+    }
+
+    /// Returns `None` if the server keeps refusing to end a session.
+    async fn repeat(&self, progress: &mut Progress) -> Result<Option<Drained>, Error> {
         let mut delay = FIRST_DELAY;
-        let mut ended = BTreeSet::new();
         let mut denied_since = None;
+        let mut has_warned = false;
         loop {
-            let ends_sessions = started.elapsed() >= self.grace_period;
-            *remaining = match self.round(ends_sessions).await? {
-                RoundResult::OtherOwner(row) => return Ok(Drained::Overtaken(row.map(Box::new))),
-                RoundResult::Sessions(sessions) => sessions,
-            };
-            if remaining.is_empty() {
-                self.log(&ended);
-                return Ok(Drained::Empty);
+            if let Some(drained) = self.round(progress).await? {
+                return Ok(Some(drained));
             }
-            if ends_sessions {
-                ended.extend(remaining.iter().filter(|it| !it.is_denied).map(|it| it.id));
+            if !has_warned && progress.started.elapsed() >= WARNING_DELAY {
+                has_warned = true;
+                self.log_wait(&progress.remaining);
             }
-            if self.rounds == Rounds::One {
-                self.log(&ended);
-                return Ok(Drained::Stuck(self.not_ended(remaining)));
-            }
-            if remaining.iter().all(|session| !session.is_denied) {
+            if progress.remaining.iter().all(|session| !session.is_denied) {
                 denied_since = None;
-            } else if denied_since.get_or_insert_with(Instant::now).elapsed() >= DENIAL_TIMEOUT {
-                return Ok(Drained::Stuck(self.not_ended(remaining)));
+            } else if denied_since.get_or_insert_with(Stopwatch::start).elapsed() >= DENIAL_TIMEOUT
+            {
+                return Ok(None);
             }
-            sleep(delay).await;
+            self.timer.sleep(delay).await;
             delay = (delay * 2).min(LONGEST_DELAY);
         }
     }
 
-    async fn round(&self, ends_sessions: bool) -> Result<RoundResult, Error> {
+    /// Returns `None` if it has found sessions.
+    async fn round(&self, progress: &mut Progress) -> Result<Option<Drained>, Error> {
+        let ends_sessions = progress.started.elapsed() >= self.grace_period;
         let round = Round { lease: self.lease.clone(), owner: self.owner.clone(), ends_sessions };
         let found = run_query(self.connections, self.tables, self.failed, round, |link, round| {
             Box::pin(drain_round(link, round))
         });
-        found.await
+        progress.remaining = match found.await.map_err(|error| error.of_lease(self.lease))? {
+            RoundResult::OtherOwner(row) => return Ok(Some(Drained::Overtaken(row.map(Box::new)))),
+            RoundResult::Sessions(sessions) => sessions,
+        };
+        if progress.remaining.is_empty() {
+            self.log(&progress.ended);
+            return Ok(Some(Drained::Empty));
+        }
+        if ends_sessions {
+            let terminated = progress.remaining.iter().filter(|it| !it.is_denied);
+            progress.ended.extend(terminated.map(|it| it.id));
+        }
+        Ok(None)
     }
 
     fn log(&self, ended: &BTreeSet<i64>) {
         if !ended.is_empty() {
             warn!(
                 target: TARGET, lease = %self.lease, session_ids = list(ended.iter().copied()),
-                "ended the database sessions of an earlier run's fenced pool"
+                "ended the database sessions of {} fenced pool", self.whose
             );
         }
     }
 
-    fn not_ended(&self, remaining: &[Session]) -> Error {
+    fn log_wait(&self, remaining: &[Session]) {
+        warn!(
+            target: TARGET, lease = %self.lease,
+            session_ids = list(remaining.iter().map(|it| it.id)),
+            denied = remaining.iter().any(|it| it.is_denied),
+            "waiting for the database sessions of {} fenced pool to end", self.whose
+        );
+    }
+
+    fn not_ended(&self, remaining: &[Session], timeout: Duration) -> Error {
         let denied = list(remaining.iter().filter(|it| it.is_denied).map(|it| it.id));
-        let timeout = self.timeout;
         let cause = if let Some(sql) = DB::Protocol::MARKER_SQL
             && !denied.is_empty()
         {
             format!(
                 "this login may not end database session {denied}. Grant it {}, or end the session \
-                 as an administrator",
-                sql.grant
+                 as an administrator{}",
+                sql.grant, sql.same_login
             )
         } else if remaining.is_empty() {
             format!("the database did not respond within {timeout:.0?}")

@@ -1,13 +1,19 @@
 //! The fenced pool: an ordinary sqlx pool whose sessions are ended before a successor starts.
 //!
 //! Each session takes a [marker](crate::backend::markers) when it connects, and each run first
-//! [drains](drain) the sessions that have one. Safety depends on nothing else. Closing the pool
-//! only makes a stale job fail sooner, and frees its connections.
+//! [drains](drain) the sessions that have one. Safety depends on nothing else. The pool's
+//! [`ending`] only makes a stale job stop sooner, and frees its connections.
 
 pub(crate) mod drain;
-pub(crate) mod pool;
+pub(crate) mod ending;
+#[cfg(any(feature = "sqlx08", feature = "sqlx08-mysql"))]
+pub(crate) mod old_sqlx;
+pub(crate) mod own_sqlx;
 pub(crate) mod run;
 mod session;
+pub(crate) mod slot;
+
+use std::time::Duration;
 
 use crate::{
     backend::{
@@ -18,6 +24,10 @@ use crate::{
     error::{Error, ErrorKind},
     state::shared::Shared,
 };
+
+const TARGET: &str = "fence_runtime::fenced_pool";
+/// How often a closing pool looks for connections that are on their way back to it.
+const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The database's SQL for markers, or why this fence cannot have a fenced pool.
 pub(crate) fn supported<DB: Backend>(shared: &Shared<DB>) -> Result<MarkerSql, Error> {

@@ -1,11 +1,11 @@
-//! What a run with `fenced_pool = true` does before and after its job's body.
+//! What a run with `fenced_pool = true` does before its job's body.
 
 use std::{pin::pin, time::Duration};
 
 use futures_util::future::{Either, select};
 use tokio::time::timeout;
 
-use super::drain::{Drain, Drained, Rounds};
+use super::drain::{Drain, Drained};
 use crate::{
     backend::{Backend, leases},
     error::Error,
@@ -36,17 +36,18 @@ pub(crate) async fn drain<DB: Backend>(shared: &Shared<DB>, run: &Run) -> Result
     let drain = Drain {
         connections: &shared.connections,
         tables: &shared.tables,
+        timer: shared.keeper.timer(),
         lease: &run.id.name,
         owner: run.id.owner.to_string(),
         grace_period: GRACE_PERIOD,
-        timeout: DRAIN_TIMEOUT,
-        rounds: Rounds::UntilEmpty,
+        whose: "an earlier run's",
         failed: "an earlier run's fenced pool may still write, so the job was not started",
     };
-    let drained = match select(pin!(drain.run()), pin!(interruption(shared, run))).await {
-        Either::Left((drained, _)) => drained,
-        Either::Right((why, _)) => return Err(why),
-    };
+    let drained =
+        match select(pin!(drain.run(DRAIN_TIMEOUT)), pin!(interruption(shared, run))).await {
+            Either::Left((drained, _)) => drained,
+            Either::Right((why, _)) => return Err(why),
+        };
     match drained {
         Ok(Drained::Empty) => Ok(()),
         Ok(Drained::Overtaken(row)) => {
@@ -66,16 +67,6 @@ async fn interruption<DB: Backend>(shared: &Shared<DB>, run: &Run) -> NotDrained
         () = run.state.lost() => NotDrained::Lost,
         () = shutdown => NotDrained::ShuttingDown,
         never = run.note_polls() => match never {},
-    }
-}
-
-/// Follows the job's `Ok`. A revocation ends the pool's sessions before a renewal notices it, and
-/// an expiry rejects new ones. A helper may have ignored those errors.
-pub(crate) async fn confirm_lease<DB: Backend>(shared: &Shared<DB>, run: &Run) {
-    if !run.lease.is_released()
-        && let Some(loss) = read_loss(shared, run).await
-    {
-        run.lease.lose(loss);
     }
 }
 

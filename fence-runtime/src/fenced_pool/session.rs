@@ -1,7 +1,4 @@
-//! Opens the sessions of a run's pool.
-//!
-//! sqlx can neither chain hooks nor return them. So as in the read-only pool, the pool's
-//! `after_connect` replaces each new connection by one that has run the service's hook.
+//! Attaches the sessions of a run's pool.
 
 use std::sync::{
     Arc,
@@ -11,10 +8,9 @@ use std::sync::{
 use super::run::read_loss;
 use crate::{
     backend::{
-        Backend, Options, Purpose,
+        Backend, Client,
         markers::{self, MarkerSql},
     },
-    connection::{connector::close, hooks::Hooked},
     error::ErrorKind,
     state::{active_run::Run, shared::Shared},
 };
@@ -28,15 +24,13 @@ pub(super) struct Sessions<DB: Backend> {
 }
 
 impl<DB: Backend> Sessions<DB> {
-    pub(super) fn connect_options(&self) -> Options<DB> {
-        self.shared.connections.connector.options(Purpose::FencedPool)
+    pub(super) fn new(shared: &Arc<Shared<DB>>, run: &Arc<Run>, sql: MarkerSql) -> Self {
+        Self { shared: shared.clone(), run: run.clone(), sql, is_closed: false.into() }
     }
 
-    /// The pool's `after_connect` hook. After an error, sqlx closes the connection.
-    pub(super) async fn open(self: Arc<Self>, conn: &mut DB::Connection) -> sqlx::Result<()> {
-        let Self { shared, run, sql, .. } = &*self;
-        let hooked = Hooked::connect(shared.pool.options(), self.connect_options()).await?;
-        close(std::mem::replace(conn, hooked.detach())).await;
+    /// Gives a new session its marker. After an error, the connection must be closed.
+    pub(super) async fn attach(&self, conn: &mut dyn Client) -> sqlx::Result<()> {
+        let Self { shared, run, sql, .. } = self;
         if markers::attach::<DB::Protocol>(conn, sql, &shared.tables, &run.id).await? {
             return Ok(());
         }
@@ -50,5 +44,10 @@ impl<DB: Backend> Sessions<DB> {
         let message = "the server has rejected a session of the fenced pool, because this run does \
                        not hold the lease there";
         Err(run.id.error(ErrorKind::Lost, message).into())
+    }
+
+    pub(super) async fn has_marker(&self, conn: &mut dyn Client) -> sqlx::Result<bool> {
+        let Self { shared, run, sql, .. } = self;
+        markers::has_marker::<DB::Protocol>(conn, sql, &shared.tables, &run.id.name).await
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     backend::{Backend, LeaseAfter},
     compiled,
     error::{Error, ErrorKind, FromFenceError},
-    fenced_pool::pool::PoolSlot,
+    fenced_pool::slot::PoolSlot,
     model::lease::{FenceToken, LeaseName, OwnerToken, Untyped},
     run_state::{RunState, Stage},
     state::{active_run::Run, shared::Shared, ticket::Ticket},

@@ -4,6 +4,11 @@ use sqlx::Pool;
 
 use super::context::FenceCtx;
 use crate::{backend::Backend, compiled, error::Error, fenced_pool};
+#[cfg(any(feature = "sqlx08", feature = "sqlx08-mysql"))]
+use crate::{
+    fenced_pool::old_sqlx::{RunParts, Sqlx08Pool},
+    sealed::Fenced,
+};
 
 /// # Existing helpers
 impl<DB: Backend, L> FenceCtx<DB, L> {
@@ -23,9 +28,15 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         compiled::fenced_pool(&self.shared, self.run(), &self.pool).await
     }
 
+    #[doc = page!("api/FenceCtx.fenced_pool_from")]
+    #[cfg(any(feature = "sqlx08", feature = "sqlx08-mysql"))]
+    pub async fn fenced_pool_from<P: Sqlx08Pool<DB>>(&self, db: &Fenced<P>) -> Result<P, Error> {
+        P::get(RunParts { shared: &self.shared, run: self.run(), slot: &self.pool }, db).await
+    }
+
     /// Returns one SQL statement that fences a session of
-    /// [another driver's pool](crate::manual::fenced_pool#other-drivers) for this run. The job
-    /// needs the option `fenced_pool = true`.
+    /// [another driver's pool](crate::manual::other_drivers#pools-with-a-hook) for this run. The
+    /// job needs the option `fenced_pool = true`.
     ///
     /// Run it on each new session, outside a transaction. It fails once the lease is lost, and the
     /// session must then be closed.
@@ -34,6 +45,13 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// [`Config`](crate::ErrorKind::Config) without the option. [`Lost`](crate::ErrorKind::Lost) or
     /// [`Completed`](crate::ErrorKind::Completed).
     pub fn attach_sql(&self) -> Result<String, Error> {
-        fenced_pool::pool::attach_sql(&self.shared, self.run())
+        fenced_pool::slot::attach_sql(&self.shared, self.run(), &self.pool)
+    }
+
+    /// Call it after the closure of a completion, which closes the fenced pool.
+    pub(super) async fn before_completion(&self) {
+        if let Some(pool) = self.pool.get() {
+            compiled::before_completion(pool).await;
+        }
     }
 }

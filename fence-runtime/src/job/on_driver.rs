@@ -11,9 +11,10 @@ use sqlx::Postgres;
 use super::{context::FenceCtx, transact::NOT_RECORDED};
 use crate::{
     backend::LeaseAfter,
-    driver::{Driver, Fenced},
+    driver::Driver,
     error::{Error, FromFenceError},
     model::lease::Untyped,
+    sealed::Fenced,
     state::ticket::Ticket,
     tx::{
         fenced::TxOptions,
@@ -169,6 +170,9 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
         inspection.cancel();
         let (error, reason) = match done.map(closing) {
             Ok(Ok((value, lease))) => {
+                if matches!(lease, LeaseAfter::Released) {
+                    ctx.before_completion().await;
+                }
                 let commit = Commit::send(lifecycle, tx, lease).await;
                 lent.give_back(&commit.end);
                 commit.outcome().await?;

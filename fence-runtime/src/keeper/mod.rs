@@ -26,6 +26,7 @@ use crate::{
 };
 
 pub(crate) mod held_lease;
+pub(crate) mod timer;
 
 mod backoff;
 mod event_loop;
@@ -54,7 +55,8 @@ enum Command {
     Pause(Pauses, Instant),
     AwaitIdle(oneshot::Sender<()>),
     Held(oneshot::Sender<Vec<Arc<HeldLease>>>),
-    /// With whether no run can need the thread again. The response is whether it ends now.
+    /// The flag is true if no run can need the thread again. The response is whether the thread
+    /// ends now.
     Disconnect(bool, oneshot::Sender<bool>),
 }
 
@@ -108,8 +110,8 @@ impl Keeper {
         let _ = self.0.send(Command::Release(lease.clone(), ending, done));
     }
 
-    /// Releases a lease in the background that may have been acquired, or may be yet, although no
-    /// answer said so.
+    /// Releases a lease in the background after an acquire that got no response. That acquire may
+    /// have succeeded, or may still arrive.
     pub(crate) fn release_late(&self, claim: Claim, settings: Settings) {
         let _ = self.0.send(Command::ReleaseLate(claim, settings));
     }

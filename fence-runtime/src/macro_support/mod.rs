@@ -3,6 +3,8 @@
 
 pub(crate) mod option_values;
 pub(crate) mod pool_write;
+#[cfg(feature = "sqlx08-mysql")]
+mod postgres_only;
 pub(crate) mod raw_handle;
 pub(crate) mod sealed_pools;
 #[cfg(feature = "postgres")]

@@ -108,6 +108,17 @@ impl<V, T: Reaches<Depth> + ?Sized, Depth> Asked<V, T, Depth> {
     }
 }
 
+impl Asked<(), (), Done> {
+    #[deprecated = "this write goes through the fenced pool, so it is not part of the closure's \
+                    transaction: a rollback keeps it, and a retry repeats it. Use the closure's \
+                    `tx`, as in `tx.executor()`. If it must commit on its own, add \
+                    `#[allow(deprecated)]` to the statement or the function"]
+    #[must_use]
+    pub fn warn_of_fenced_pool(self) -> Self {
+        self
+    }
+}
+
 /// A type that dereferences to a pool or its connection. `Depth` counts the steps, which keeps the
 /// implementations from overlapping.
 pub trait Reaches<Depth> {}

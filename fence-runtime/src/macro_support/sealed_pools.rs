@@ -19,8 +19,8 @@ pub trait Bypasses {
     type Pool;
 }
 
-#[cfg(feature = "postgres")]
-impl<D> Seals for crate::driver::Fenced<D> {
+#[cfg(any(feature = "postgres", feature = "sqlx08-mysql"))]
+impl<D> Seals for crate::sealed::Fenced<D> {
     type Pool = D;
 }
 
@@ -58,6 +58,7 @@ handles!(
     deadpool_postgres::tokio_postgres::Transaction<'_>
 );
 handles!("sqlx08", sqlx08::PgPool, sqlx08::PgConnection);
+handles!("sqlx08-mysql", sqlx08::MySqlPool, sqlx08::MySqlConnection);
 
 /// The role of a parameter that seals the pool `P`.
 pub struct Sealed<P>(PhantomData<P>);
@@ -71,8 +72,9 @@ pub struct Role<R>(PhantomData<R>);
 
 impl<P> Role<Unsealed<P>> {
     #[deprecated = "writes through this pool or connection are not fenced: take a `Fenced` pool, \
-                    and use `ctx.on(&db)`. If the job only reads it, or a helper runs a guard on \
-                    it, add `#[allow(deprecated)]` to the job"]
+                    and use `ctx.fenced_pool_from(&db)` with sqlx 0.8, or `ctx.on(&db)` on \
+                    PostgreSQL. If the job only reads it, or a helper runs a guard on it, add \
+                    `#[allow(deprecated)]` to the job"]
     pub fn plain_pool(&self) {}
 }
 
@@ -184,8 +186,10 @@ pub fn admit_beside(_: impl NoConflict) {}
     message = "a function that takes a `Fenced` pool or its transaction must not take that \
                driver's raw pool or connection",
     label = "bypasses the fence",
-    note = "remove this parameter, and use `tx.connection()` inside \
-            `ctx.on(&db).transaction(async |tx| …)` or `ctx.on(&db).read(async |tx| …)`"
+    note = "remove this parameter. On PostgreSQL, use `tx.connection()` inside \
+            `ctx.on(&db).transaction(async |tx| …)` or `ctx.on(&db).read(async |tx| …)`",
+    note = "with sqlx 0.8, add the option `fenced_pool = true`, and use the variable in \
+            `let pool = ctx.fenced_pool_from(&db).await?`"
 )]
 pub trait NoConflict {}
 

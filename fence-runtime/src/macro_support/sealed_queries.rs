@@ -7,17 +7,16 @@ use std::ops::{Deref, DerefMut};
 
 use futures_util::future::BoxFuture;
 
-use crate::{
-    driver::{Driver, Fenced},
-    error::Error,
-};
+use crate::{driver::Driver, error::Error, sealed::Fenced};
 
 /// No type implements this trait, and other crates cannot name it.
 #[diagnostic::on_unimplemented(
     message = "a `Fenced` pool runs no query and lends no connection",
     label = "would bypass the fence",
     note = "use `tx.connection()` inside `ctx.on(&db).transaction(async |tx| …)` or \
-            `ctx.on(&db).read(async |tx| …)`"
+            `ctx.on(&db).read(async |tx| …)`",
+    note = "with sqlx 0.8, add the option `fenced_pool = true`, and use the variable in \
+            `let pool = ctx.fenced_pool_from(&db).await?`"
 )]
 pub trait Unsealable {
     fn never() -> !;

@@ -18,14 +18,13 @@
 //! * [Change a job](crate::manual::changing_jobs): replace, reschedule, rename or remove it
 //! * [Unfenced writes](crate::manual::unfenced_writes): what still compiles, and protected tables
 //! * [Testing](crate::manual::testing): takeovers and crashes in your own tests
-//! * [Other drivers](crate::manual::other_drivers): Diesel, tokio-postgres and sqlx 0.8 on
-//!   PostgreSQL
-//! * [Older drivers on MySQL](crate::manual::mysql_drivers): keep sqlx 0.8 or SeaORM 1
+//! * [Other drivers](crate::manual::other_drivers): sqlx 0.8, SeaORM, Diesel and more
 //! * [Options](crate::manual::options): job options, cron syntax and Cargo features
 //!
 //! **Operate**
 //!
-//! * [Databases](crate::manual::databases): versions, poolers, failover and Citus
+//! * [Databases](crate::manual::databases): versions, poolers and failover
+//! * [Citus](crate::manual::citus): set-up, limits and outages of a worker
 //! * [Monitoring](crate::manual::monitoring): the dashboard, alerts and logs
 //! * [Incidents](crate::manual::incidents): find, retry or stop work; restore a backup
 //! * [Upgrading](crate::manual::upgrading): what to do for each release
@@ -47,8 +46,8 @@ macro_rules! pages {
 pages! {
     first_job concepts service fenced_pool production
     transactions schedules steps side_effects changing_jobs unfenced_writes testing
-    other_drivers mysql_drivers options
-    databases monitoring incidents upgrading reference
+    other_drivers options
+    databases citus monitoring incidents upgrading reference
     guarantee cost
 }
 
@@ -63,6 +62,6 @@ macro_rules! former_pages {
 
 former_pages! {
     actions alternatives backups clusters command_line connections dashboard differences generations
-    hazards history hosting methods mysql operations platform_cron protected_tables retention
-    returning still_compiles stopping stored_state unfinished
+    hazards history hosting methods mysql mysql_drivers operations platform_cron protected_tables
+    retention returning still_compiles stopping stored_state unfinished
 }

@@ -29,6 +29,13 @@ const SPANS_KEPT: usize = 50;
 
 pub(super) const MISSED: &str = "not started before a later one was due";
 
+impl Skip {
+    /// The occurrence was not started in time.
+    pub(crate) fn is_missed(&self) -> bool {
+        self.why.starts_with(MISSED)
+    }
+}
+
 impl ScheduleRow {
     /// Nothing before this time is owed.
     fn owed_from(&self) -> Option<i64> {

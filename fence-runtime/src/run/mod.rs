@@ -131,14 +131,15 @@ pub(crate) async fn execute<DB: Backend, J: FencedJob<Db = DB>>(
         Some(driven) => driven,
         None => drive(shared, &ctx, job).instrument(started.span.clone()).await,
     };
-    if let Some(pool) = ctx.pool.get() {
-        compiled::close_pool(pool).await;
-    }
-    let (verdict, record_error) = compiled::conclude(shared, &run, driven.end())
-        .instrument(shared.telemetry.fence_span())
-        .await;
+    run.body_end.get_or_init(|| BodyEnd::InTime);
+
+    let span = shared.telemetry.fence_span();
+    compiled::close_pool(&ctx.pool, driven.end()).instrument(span.clone()).await;
+    let (verdict, record_error) =
+        compiled::conclude(shared, &run, driven.end()).instrument(span.clone()).await;
     let judged = driven.into_result(&run, &verdict, record_error);
     started.finish(&verdict, &judged);
+    compiled::drain_own(shared, &run, &ctx.pool, &verdict).instrument(span).await;
     compiled::release(shared, holding).await;
     judged
 }
@@ -150,7 +151,6 @@ pub(crate) async fn conclude<DB: Backend>(
     run: &Arc<Run>,
     end: JobEnd,
 ) -> (Verdict, Option<Error>) {
-    run.body_end.get_or_init(|| BodyEnd::InTime);
     settle(shared, run).await;
     if shared.shuts_down(run) {
         run.state.apply(Event::ShuttingDown);
@@ -161,8 +161,8 @@ pub(crate) async fn conclude<DB: Backend>(
         find_takeover(shared, run).await;
         verdict = run.state.read(|state| state.verdict(end));
     }
-    if verdict.report == Report::Succeeded && run.lease.settings.fenced_pool {
-        fenced_pool::run::confirm_lease(shared, run).await;
+    if verdict.report == Report::Succeeded {
+        fenced_pool::ending::confirm_lease(shared, run).await;
         verdict = run.state.read(|state| state.verdict(end));
     }
     match verdict.work {

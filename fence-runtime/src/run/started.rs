@@ -58,8 +58,11 @@ impl<'h> Started<'h> {
         let ending = self.ending(verdict, error);
         let run = self.holding.run();
         self.span.in_scope(|| log::end(run, verdict, error, ending.given_up.is_some()));
-        let has_failed =
-            matches!(verdict.work, WorkEnd::Failed | WorkEnd::Lost | WorkEnd::GivenUp(_));
+        let has_failed = match verdict.work {
+            WorkEnd::Failed | WorkEnd::GivenUp(_) => true,
+            WorkEnd::Lost => !run.lease.loss().is_some_and(|loss| loss.is_by_newer_generation()),
+            WorkEnd::Succeeded | WorkEnd::Postponed(_) | WorkEnd::Interrupted => false,
+        };
         // Given-up work has one more line to log, and marks the span afterwards.
         if has_failed && ending.given_up.is_none() {
             mark_failed(&self.span);
@@ -104,7 +107,7 @@ impl Drop for Started<'_> {
         warn!(
             target: TARGET, lease = %run.id.name, token = %run.id.token, job = &*run.info.job,
             "the run was dropped, which cancels its job. Use `Fence::start` for a run that must \
-             outlive its caller"
+             outlive its caller, and await `Fence::shutdown` before `main` returns"
         );
     }
 }

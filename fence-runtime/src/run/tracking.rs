@@ -134,7 +134,9 @@ pub(crate) async fn plan_and_save<DB: Backend>(
         match is_saved {
             true => {
                 let Target { lease, job, .. } = &targets[at];
-                log_changes(lease, job, &planned[at].1.changes, reporting, &shared.telemetry);
+                let (snapshot, Plan { changes, .. }) = &planned[at];
+                let is_paused = snapshot.is_paused();
+                log_changes(lease, job, changes, is_paused, reporting, &shared.telemetry);
             }
             false => planned[at].1.step = Step::Again,
         }
@@ -171,10 +173,11 @@ pub(super) fn log_changes(
     lease: &LeaseName,
     job: &Arc<str>,
     changes: &Changes,
+    is_paused: bool,
     reporting: &Reporting,
     telemetry: &Telemetry,
 ) {
-    log_skips(lease, job, &changes.skips, telemetry);
+    log_skips(lease, job, &changes.skips, is_paused, telemetry);
     for Skip { key, why, .. } in changes.skips.iter().filter(|skip| skip.attempts > 0) {
         for (_, row) in changes.work.iter().filter(|it| it.1.work_key == *key) {
             let event = GivenUp::of(lease, row, why);
@@ -231,20 +234,28 @@ pub(super) fn log_changes(
 }
 
 /// Logs the occurrences that are passed over without an attempt.
-fn log_skips(lease: &LeaseName, job: &Arc<str>, skips: &[Skip], telemetry: &Telemetry) {
+fn log_skips(
+    lease: &LeaseName,
+    job: &Arc<str>,
+    skips: &[Skip],
+    is_paused: bool,
+    telemetry: &Telemetry,
+) {
     let mut skips = Vec::from_iter(skips.iter().filter(|skip| skip.attempts == 0));
     skips.order_by_key(|skip| skip.times.map(|times| times.at));
     skips.iter().for_each(|_| telemetry.skipped(job));
     let job = &**job;
     for group in skips.chunk_by(|a, b| a.why == b.why) {
+        let is_missed = group.iter().all(|skip| skip.is_missed());
+        let pause = if is_paused && is_missed { ", because the job is paused" } else { "" };
         match group {
             [Skip { key: work_key, why, .. }] => {
-                warn!(target: TARGET, %lease, job, work_key, "occurrence skipped: {why}");
+                warn!(target: TARGET, %lease, job, work_key, "occurrence skipped: {why}{pause}");
             }
             [Skip { key: first, why, .. }, .., Skip { key: last, .. }] => {
                 warn!(
                     target: TARGET, %lease, job, first, last,
-                    "{} occurrences skipped: {why}", group.len()
+                    "{} occurrences skipped: {why}{pause}", group.len()
                 );
             }
             [] => {}

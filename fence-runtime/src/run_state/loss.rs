@@ -14,7 +14,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Loss {
     /// Another run took over, or an operator revoked the lease.
-    Superseded { token: i64, holder: String },
+    Superseded { token: i64, holder: String, by_newer_generation: bool },
     /// A newer generation is about to take over.
     Outdated,
     /// The database's clock passed the expiry before a renewal came.
@@ -42,6 +42,8 @@ impl Loss {
             Some(row) if !row.is_of(id) => Some(Self::Superseded {
                 token: row.token,
                 holder: excerpt(&row.holder, LONGEST_NOTE),
+                by_newer_generation: row.token - 1 == id.token.get()
+                    && row.outcome.as_deref() == Some(SUPERSEDED),
             }),
             Some(row) if row.leased_until_us == 0 && row.outcome.as_deref() == Some(SUPERSEDED) => {
                 Some(Self::Outdated)
@@ -54,6 +56,11 @@ impl Loss {
     /// The database has reported the loss, as opposed to a local deadline.
     pub(crate) fn is_confirmed(&self) -> bool {
         matches!(self, Self::Superseded { .. } | Self::Outdated | Self::Expired | Self::RowGone)
+    }
+
+    /// A newer generation has replaced the run. The row shows that only until the next run ends.
+    pub(crate) fn is_by_newer_generation(&self) -> bool {
+        matches!(self, Self::Outdated | Self::Superseded { by_newer_generation: true, .. })
     }
 
     /// fence has ended the run, although the database would still accept its transactions.
@@ -79,10 +86,10 @@ impl Loss {
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Superseded { token, holder } if holder.is_empty() => {
+            Self::Superseded { token, holder, .. } if holder.is_empty() => {
                 write!(f, "superseded by fencing token {token} (revoked)")
             }
-            Self::Superseded { token, holder } => {
+            Self::Superseded { token, holder, .. } => {
                 write!(f, "superseded by fencing token {token}, held by {holder:?}")
             }
             Self::Outdated => f.write_str("superseded by a newer generation"),

@@ -86,6 +86,7 @@ pub(crate) enum Advice {
     LateRename,
     UncheckedNames,
     EarlierHolder,
+    AwaitTasks,
     DoneItems { list: usize },
 }
 

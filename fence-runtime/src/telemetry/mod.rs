@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use tracing::{Level, Span, field::Empty, span};
+use tracing::{Level, Span, dispatcher, field::Empty, span, subscriber::NoSubscriber};
 
 use self::{
     metric::{Counter, Gauge, Histogram, Series},
@@ -52,7 +52,7 @@ const OUTCOMES: [&str; 8] =
 macro_rules! visible_span {
     ($(parent: $parent:expr,)? $name:literal, $($fields:tt)+) => {{
         let span = span!(target: RUN, $(parent: $parent,)? Level::INFO, $name, $($fields)+);
-        if span.is_disabled() {
+        if span.is_disabled() && has_subscriber() {
             span!(target: RUN, $(parent: $parent,)? Level::WARN, $name, $($fields)+)
         } else {
             span
@@ -60,12 +60,18 @@ macro_rules! visible_span {
     }};
 }
 
+/// Without one, `tracing` passes each new span to the `log` crate, as a line at the span's level.
+fn has_subscriber() -> bool {
+    dispatcher::get_default(|subscriber| !subscriber.is::<NoSubscriber>())
+}
+
 /// Gives a run's span the status of an error in OpenTelemetry. Call it after the run's last log
 /// line, because a formatter would print the field in every later one.
 pub(crate) fn mark_failed(run_span: &Span) {
     // Without a subscriber, `tracing` would pass the field to the `log` crate as a line of its own.
     if !run_span.is_disabled() {
-        run_span.record("otel.status_code", "ERROR");
+        // In lower case, because a task of the job may log later, and alerts search for "ERROR".
+        run_span.record("otel.status_code", "error");
     }
 }
 

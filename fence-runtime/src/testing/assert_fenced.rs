@@ -1,11 +1,11 @@
-//! The assertion that a job writes only through its context.
+//! The assertion that a job makes only fenced writes.
 
 use std::fmt;
 
 use futures_util::future::LocalBoxFuture;
 use sqlx::error::BoxDynError;
 
-use super::bypasses::Search;
+use super::{bypasses::Search, pool_writes, subject::Subject, trial::in_time};
 use crate::{backend::Backend, fence::Fence, job::FencedJob};
 
 #[doc = page!("api/testing.assert_fenced")]
@@ -50,8 +50,16 @@ where
     type IntoFuture = LocalBoxFuture<'a, ()>;
 
     fn into_future(self) -> Self::IntoFuture {
+        let tested = async move {
+            let subject = in_time(Box::pin(Subject::new(self))).await?;
+            if subject.has_fenced_pool {
+                pool_writes::judge(subject).await
+            } else {
+                Search::run(subject).await
+            }
+        };
         Box::pin(async move {
-            if let Err(failure) = Search::run(self).await {
+            if let Err(failure) = tested.await {
                 panic!("assert_fenced: {failure}");
             }
         })

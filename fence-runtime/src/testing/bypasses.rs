@@ -1,57 +1,39 @@
-//! The scenarios of `assert_fenced`. In each, no fenced transaction can commit between two reads of
-//! the tables, so any difference is an unfenced write.
+//! The scenarios of `assert_fenced` for a job without a fenced pool. In each, no fenced transaction
+//! can commit between two reads of the tables, so any difference is an unfenced write.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::Arc,
     time::Duration,
 };
 
 use futures_util::FutureExt;
 use sqlx::error::BoxDynError;
-use tokio::{
-    runtime::Handle,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::timeout;
 
 use super::{
-    AssertFenced,
-    explore::{MOST_POSTPONEMENTS, caught, latest_occurrence, reopen_work},
-    make_due,
+    explore::caught,
+    subject::{Subject, alive_tasks, await_tasks},
     trial::{Trial, in_time, revoke},
 };
 use crate::{
     backend::{
-        Backend, Purpose,
+        Backend,
         contents::{self, Contents, TableName},
         held_commit::{self, Cutoff},
         leases,
-        testing::delete_attempts,
     },
     connection::hooks::Hooked,
     job::FencedJob,
-    model::{
-        fault::{Fault, Point},
-        work::Work,
-    },
+    model::fault::{Fault, Point},
     order::Order,
-    run::error::RunError,
-    state::injector::Injector,
 };
 
-/// How long a task that the job has spawned and not awaited gets for its write.
-const LEAST_TASK_GRACE: Duration = Duration::from_millis(50);
-const LONGEST_TASK_GRACE: Duration = Duration::from_secs(1);
-
-/// How often the server is asked whether a guard has reached its commit.
+/// How often the kit checks whether a guard has reached its commit.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 const NESTED: &str =
     "The test cannot judge a nested job, whose commits it does not stop. Test each job by itself";
-
-const FENCED_POOL: &str = "the test cannot judge a job with `fenced_pool = true`, because it \
-    cannot tell the writes of that pool from those of another. Use `takeover` or `explore`";
 
 /// What keeps fenced transactions from committing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -120,53 +102,37 @@ struct Paused<'a, J: FencedJob> {
     before: Contents,
 }
 
-pub(super) struct Search<'a, DB: Backend, S, F> {
-    test: AssertFenced<'a, DB, S, F>,
-    /// Not of the service's pool, whose connections a paused job may hold.
-    conn: Hooked<DB>,
-    name: &'static str,
-    /// The work of all runs, if the job has a schedule.
-    occurrence: Option<Work>,
-    /// The runs since the last `setup`.
-    runs: Vec<Arc<Injector>>,
+pub(super) struct Search<'a, J: FencedJob, S, F> {
+    subject: Subject<'a, J, S, F>,
+    conn: Hooked<J::Db>,
     /// The fencing token of each lease after the last `setup`.
     tokens: BTreeMap<String, i64>,
 }
 
-impl<'a, DB: Backend, J, S, F> Search<'a, DB, S, F>
+impl<'a, DB: Backend, J, S, F> Search<'a, J, S, F>
 where
     J: FencedJob<Db = DB> + 'a,
     S: AsyncFnMut() -> Result<(), BoxDynError>,
     F: FnMut() -> J,
 {
-    pub(super) async fn run(test: AssertFenced<'a, DB, S, F>) -> Result<(), String> {
-        let connector = &test.fence.shared.connections.connector;
-        let conn = Box::pin(connector.connect(Purpose::Setup, connector.acquire_timeout())).await;
-        let conn = conn.map_err(|error| error.to_string())?;
-        let mut search = Self {
-            test,
-            conn,
-            name: "",
-            occurrence: None,
-            runs: Vec::new(),
-            tokens: BTreeMap::new(),
-        };
+    pub(super) async fn run(subject: Subject<'a, J, S, F>) -> Result<(), String> {
+        let conn = subject.connect().await?;
+        let mut search = Self { subject, conn, tokens: BTreeMap::new() };
 
         // A table that cannot be compared fails the test before the job runs.
-        in_time(Box::pin(search.set_up())).await?;
         in_time(Box::pin(search.contents())).await?;
         // A write that `setup` does not undo changes a table only in the very first run.
         let opening =
             Scenario { earlier_runs: 0, obstacle: Obstacle::FailingCommit, point: Point::Start };
         let opened = in_time(Box::pin(search.test(opening).map(Ok))).await?;
-        search.reopen().await?;
+        search.subject.reopen().await?;
         let first = in_time(Box::pin(search.run_undisturbed())).await?;
         let second = in_time(Box::pin(search.run_undisturbed())).await?;
-        let name = search.name;
+        let name = search.subject.name;
         for scenario in second.scenarios {
             let tested = in_time(Box::pin(search.test(scenario))).await;
             tested.map_err(|cause| format!("job `{name}`, {scenario}: {cause}"))?;
-            search.reopen().await?;
+            search.subject.reopen().await?;
         }
         search.conn.close().await;
         if let Some(error) = first.error.or(second.error) {
@@ -199,40 +165,28 @@ where
         self.set_up().await?;
         let before = self.contents().await?;
         let tasks = alive_tasks();
-        let mut found = Undisturbed::default();
-        for earlier_runs in 0.. {
-            let mut trial = self.trial(None).await?;
-            let result = trial.finish().await;
-            found.scenarios.extend(Scenario::all(earlier_runs, &trial.injector.possible()));
-            for point in trial.injector.guarded_commits() {
+        let error = self.subject.run_to_end().await?;
+        let mut found = Undisturbed { error, ..Undisturbed::default() };
+        for (earlier_runs, run) in self.subject.runs.iter().enumerate() {
+            found.scenarios.extend(Scenario::all(earlier_runs, &run.possible()));
+            for point in run.guarded_commits() {
                 let obstacle = Obstacle::FailingCommitAfterGuard;
                 found.scenarios.push(Scenario { earlier_runs, obstacle, point });
             }
-            found.commits |= trial.injector.commits();
-            match result {
-                Err(RunError::Postponed { .. }) if earlier_runs < MOST_POSTPONEMENTS => {}
-                Err(RunError::Postponed { .. }) => {
-                    return Err(format!("the job postponed its work {MOST_POSTPONEMENTS} times"));
-                }
-                Ok(_) | Err(RunError::GivenUp(_)) => break,
-                Err(error) => {
-                    found.error = Some(format!("{error:#}"));
-                    break;
-                }
-            }
+            found.commits |= run.commits();
         }
         await_tasks(tasks).await;
         found.scenarios.order_by_key(|scenario| scenario.obstacle);
         found.changed = changed_tables(&before, &self.contents().await?);
         found.nested = self.nested_leases().await?;
-        self.reopen().await?;
+        self.subject.reopen().await?;
         Ok(found)
     }
 
     async fn test(&mut self, scenario: Scenario) -> Result<(), String> {
         self.set_up().await?;
         for _ in 0..scenario.earlier_runs {
-            drop(self.trial(None).await?.finish().await);
+            drop(self.subject.trial(None).await?.finish().await);
         }
         // A run can pause for a crash at any point, and for a takeover only without a lock.
         let paused = match scenario.obstacle {
@@ -243,7 +197,7 @@ where
         let Some(Paused { mut trial, before }) = paused else { return Ok(()) };
         let run = trial.injector.run().ok_or("the job has not started")?;
         let tasks = alive_tasks();
-        let fence = self.test.fence;
+        let fence = self.subject.fence;
         let continued = async move {
             if scenario.obstacle != Obstacle::Takeover {
                 trial.injector.fail_commits();
@@ -267,7 +221,7 @@ where
         fault: Fault,
         point: Point,
     ) -> Result<Option<Paused<'a, J>>, String> {
-        let mut trial = self.trial(Some((fault, point))).await?;
+        let mut trial = self.subject.trial(Some((fault, point))).await?;
         trial.pause().await.map_err(|cause| {
             format!("{cause}. Make `setup` restore everything that decides what the job does")
         })?;
@@ -283,7 +237,7 @@ where
     /// The same for the moment at which a guard has committed, but its closure has no response yet.
     async fn pause_in_guard(&mut self, commit: Point) -> Result<Option<Paused<'a, J>>, String> {
         let failed = |error| format!("the guard's commit could not be delayed: {error}");
-        let mut trial = self.trial(None).await?;
+        let mut trial = self.subject.trial(None).await?;
         trial.injector.hold_commit(commit);
         held_commit::hold::<DB::Protocol>(&mut self.conn).await.map_err(failed)?;
         while !held_commit::is_reached::<DB::Protocol>(&mut self.conn).await.map_err(failed)? {
@@ -292,7 +246,7 @@ where
                 return Ok(None);
             }
         }
-        let tables = &self.test.fence.shared.tables;
+        let tables = &self.subject.fence.shared.tables;
         let cutoff =
             held_commit::finish::<DB::Protocol>(&mut self.conn, tables).await.map_err(failed)?;
         if cutoff.is_none() || trial.injector.is_committing() {
@@ -304,14 +258,14 @@ where
     }
 
     async fn set_up(&mut self) -> Result<(), String> {
-        (self.test.setup)().await.map_err(|error| format!("`setup` failed: {error}"))?;
+        self.subject.set_up().await?;
         self.tokens = self.read_tokens().await?;
         Ok(())
     }
 
     async fn read_tokens(&self) -> Result<BTreeMap<String, i64>, String> {
         let failed = "the leases could not be read";
-        let shared = &self.test.fence.shared;
+        let shared = &self.subject.fence.shared;
         let rows =
             shared.run_query(failed, (), |link, ()| Box::pin(leases::select(link, None))).await;
         let rows = rows.map_err(|error| error.to_string())?;
@@ -322,33 +276,10 @@ where
     async fn nested_leases(&self) -> Result<BTreeSet<String>, String> {
         let mut tokens = self.read_tokens().await?;
         tokens.retain(|lease, token| self.tokens.get(lease) != Some(token));
-        for run in self.runs.iter().filter_map(|it| it.run()) {
+        for run in self.subject.runs.iter().filter_map(|it| it.run()) {
             tokens.remove(run.id.name.as_str());
         }
         Ok(tokens.into_keys().collect())
-    }
-
-    async fn trial(&mut self, plan: Option<(Fault, Point)>) -> Result<Trial<'a, J>, String> {
-        let fence = self.test.fence;
-        if let Some(postponed) = self.runs.last().and_then(|it| it.run()) {
-            make_due(fence, &postponed.id.name).await.map_err(|error| error.to_string())?;
-        }
-        let job = (self.test.job)();
-        self.name = job.name();
-        if job.options().fenced_pool {
-            return Err(FENCED_POOL.into());
-        }
-        let work = job.work();
-        let is_scheduled = work.policy(self.name).is_ok_and(|policy| policy.schedule.is_some());
-        if is_scheduled && self.occurrence.is_none() {
-            self.occurrence = Some(latest_occurrence(fence, work.clone()).await?);
-        }
-        let mut options = job.options();
-        // A job with a generation renews every second, and would notice the takeover.
-        options.generation = None;
-        let trial = Trial::new(fence, options, self.occurrence.clone().unwrap_or(work), job, plan);
-        self.runs.push(trial.injector.clone());
-        Ok(trial)
     }
 
     async fn contents(&mut self) -> Result<Contents, String> {
@@ -356,24 +287,8 @@ where
     }
 
     async fn contents_until(&mut self, cutoff: Option<Cutoff>) -> Result<Contents, String> {
-        let tables = &self.test.fence.shared.tables;
-        contents::read::<DB::Protocol>(&mut self.conn, tables, &self.test.exempt, cutoff).await
-    }
-
-    /// Deletes what fence has stored about the work, so that the next scenario does it again.
-    async fn reopen(&mut self) -> Result<(), String> {
-        let fence = self.test.fence;
-        let failed = "the job's work could not be reset";
-        for injector in self.runs.drain(..) {
-            let Some(run) = injector.run() else { continue };
-            revoke(fence, &run).await?;
-            reopen_work(fence, &injector).await.map_err(|error| format!("{failed}: {error}"))?;
-            let deleted = fence
-                .shared
-                .run_query(failed, run.id.clone(), |link, id| Box::pin(delete_attempts(link, id)));
-            deleted.await.map_err(|error| error.to_string())?;
-        }
-        Ok(())
+        let tables = &self.subject.fence.shared.tables;
+        contents::read::<DB::Protocol>(&mut self.conn, tables, &self.subject.exempt, cutoff).await
     }
 }
 
@@ -399,18 +314,4 @@ fn compare(before: &Contents, after: &Contents, nested: &BTreeSet<String>) -> Re
         "an unfenced write changed {names}. Run it on the connection of a fenced transaction, or \
          allow it with `.except(…)`"
     ))
-}
-
-fn alive_tasks() -> usize {
-    Handle::current().metrics().num_alive_tasks()
-}
-
-/// Waits until the runtime has no more tasks than `before`. Some never end, such as that of a new
-/// connection.
-async fn await_tasks(before: usize) {
-    let deadline = Instant::now() + LONGEST_TASK_GRACE;
-    sleep(LEAST_TASK_GRACE).await;
-    while alive_tasks() > before && Instant::now() < deadline {
-        sleep(LEAST_TASK_GRACE).await;
-    }
 }

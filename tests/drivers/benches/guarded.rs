@@ -1,6 +1,6 @@
 //! The throughput of `ctx.on` and of a guard, each beside the same driver's plain transaction.
 //!
-//! `cargo bench -p fence-tests-drivers --features servers`
+//! `cargo bench -p fence-tests-drivers --features servers --bench guarded`
 
 use std::time::{Duration, Instant};
 

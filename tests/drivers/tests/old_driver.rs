@@ -1,4 +1,5 @@
-//! Builds and tests `tests/old_driver`, the service of the manual's page `mysql_drivers`.
+//! Builds and tests `tests/old_driver`, which has the recipes of the manual's page `other_drivers`
+//! that need their own dependencies.
 
 use std::{
     env,
@@ -6,7 +7,7 @@ use std::{
     process::{Command, Output},
 };
 
-use fence_tests::servers::{MariaDb, MySqlDb, TestDb};
+use fence_tests::servers::{MariaDb, MySqlDb, PostgresDb, TestDb};
 
 fn cargo_test(arguments: &[&str], url: &str) -> Output {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
@@ -28,8 +29,8 @@ fn cargo_test(arguments: &[&str], url: &str) -> Output {
         .unwrap()
 }
 
-fn assert_passes(url: &str) {
-    let output = cargo_test(&["--lib"], url);
+fn assert_passes(target: &str, url: &str) {
+    let output = cargo_test(&[target], url);
     let printed = [output.stderr, output.stdout].concat();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&printed));
 }
@@ -37,17 +38,64 @@ fn assert_passes(url: &str) {
 // Without `conformance!`, because the build would count towards its timeout.
 #[tokio::test]
 async fn the_old_driver_recipe_works_on_mysql() {
-    assert_passes(MySqlDb::open().await.url());
+    assert_passes("--lib", MySqlDb::open().await.url());
 }
 
 #[tokio::test]
 async fn the_old_driver_recipe_works_on_mariadb() {
-    assert_passes(MariaDb::open().await.url());
+    assert_passes("--lib", MariaDb::open().await.url());
+}
+
+#[tokio::test]
+async fn assert_fenced_judges_the_ports_on_mysql() {
+    assert_passes("--package=ports", MySqlDb::open().await.url());
+}
+
+#[tokio::test]
+async fn assert_fenced_judges_the_ports_on_mariadb() {
+    assert_passes("--package=ports", MariaDb::open().await.url());
+}
+
+#[tokio::test]
+async fn the_pool_recipes_work_on_mysql() {
+    assert_passes("--package=mysql-recipes", MySqlDb::open().await.url());
+}
+
+#[tokio::test]
+async fn the_pool_recipes_work_on_mariadb() {
+    assert_passes("--package=mysql-recipes", MariaDb::open().await.url());
+}
+
+#[tokio::test]
+async fn the_sea_orm_1_recipe_works() {
+    assert_passes("--package=sea-orm-1-recipe", PostgresDb::open().await.url());
+}
+
+#[test]
+fn a_feature_for_sqlx_08_compiles_only_its_own_driver() {
+    for (feature, expected) in [
+        ("postgres,mysql", &["sqlx-mysql v0.9", "sqlx-postgres v0.9"]),
+        ("sqlx08", &["sqlx-postgres v0.8", "sqlx-postgres v0.9"]),
+        ("sqlx08-mysql", &["sqlx-mysql v0.8", "sqlx-mysql v0.9"]),
+    ] {
+        let mut tree = Command::new(env!("CARGO"));
+        tree.args(["tree", "--locked", "--package=fence-runtime", "--no-default-features"]);
+        tree.args(["--edges=normal", "--prefix=none", "--features", feature]);
+        let tree = String::from_utf8(tree.output().unwrap().stdout).unwrap();
+        let mut drivers = Vec::new();
+        for driver in ["sqlx-mysql", "sqlx-postgres", "sqlx-sqlite"] {
+            drivers.extend(["0.8", "0.9"].map(|version| format!("{driver} v{version}")));
+        }
+        drivers.retain(|driver| tree.contains(driver));
+        assert_eq!(drivers, expected, "{feature}");
+        assert_eq!(tree.contains("sqlx v0.8"), feature.starts_with("sqlx08"));
+    }
 }
 
 #[test]
 fn the_old_driver_recipe_is_that_of_the_manual() {
-    let page = include_str!("../../../fence-runtime/docs/mysql_drivers.md");
+    let page = include_str!("../../../fence-runtime/docs/other_drivers.md");
+    let (_, page) = page.split_once("## Transactions on MySQL").unwrap();
     let blocks = |language| {
         let blocks = page.split("```").filter_map(|block| block.strip_prefix(language));
         Vec::from_iter(blocks).concat()
@@ -64,7 +112,7 @@ fn the_old_driver_recipe_is_that_of_the_manual() {
 fn the_errors_of_a_job_on_the_old_driver_lead_to_the_recipe() {
     let printed = String::from_utf8(cargo_test(&["--test", "first_draft"], "").stderr).unwrap();
     let errors = Vec::from_iter(printed.split("error[").skip(1));
-    let names_recipe = |error: &&str| error.contains("manual::mysql_drivers");
+    let names_recipe = |error: &&str| error.contains("manual::other_drivers");
     assert!(errors.first().is_some_and(names_recipe), "{printed}");
     for error in errors {
         // fence cannot word the others, but they must be about the same cause.

@@ -133,6 +133,74 @@ const CASES: &[[&str; 4]] = &[
     ["other_lease", "Pool, Payouts>", "Pool, Billing>", "Billing>`"],
 ];
 
+/// A job on the fenced pool of sqlx 0.8.
+const CORRECT_POOL: &str = r#"
+#![allow(unused)]
+#![deny(deprecated)]
+use fence_runtime::{FenceCtx, Fenced, fenced_job};
+
+type Shared = std::sync::Arc<Pool>;
+
+#[fenced_job(lease = "sync", fenced_pool = true)]
+async fn sync(ctx: &FenceCtx<Db>, db: Fenced<Pool>) -> anyhow::Result<()> {
+    let pool = ctx.fenced_pool_from(&db).await?;
+    sqlx::query("UPDATE a SET n = 1").execute(&pool).await?;
+    pool.begin().await?.commit().await?;
+    ctx.complete(async |tx| {
+        // inside
+        anyhow::Ok(())
+    })
+    .await
+}
+
+// handler
+fn main() {}
+"#;
+
+const POSTGRES: &str = "
+use fence_runtime::sqlx::Postgres as Db;
+use sqlx::{MySqlPool as Other, PgPool as Pool};
+";
+
+const MYSQL: &str = "
+use fence_runtime::sqlx::MySql as Db;
+use sqlx::{MySqlPool as Pool, PgPool as Other};
+";
+
+const NOT_ATOMIC: &str = "it is not part of the closure's transaction";
+
+const POOL_CASES: &[[&str; 4]] = &[
+    [
+        "first_draft",
+        "// handler",
+        r#"#[fenced_job(lease = "a", fenced_pool = true)]
+           async fn a(ctx: &FenceCtx<Db>, pool: Shared) -> anyhow::Result<()> { Ok(()) }"#,
+        "use `ctx.fenced_pool_from(&db)`",
+    ],
+    ["pool", "db: Fenced", "raw: Pool, db: Fenced", "ctx.fenced_pool_from(&db)"],
+    ["write", "// inside", r#"sqlx::query("DELETE FROM a").execute(&pool).await?;"#, NOT_ATOMIC],
+    ["begin", "// inside", "pool.begin().await?;", NOT_ATOMIC],
+    [
+        "other_database",
+        "Fenced<Pool>",
+        "Fenced<Other>",
+        "a pool of sqlx 0.8 for this job's database",
+    ],
+    [
+        "new_sqlx",
+        "// handler",
+        "fn seal(pool: fence_runtime::sqlx::Pool<Db>) { Fenced::new(pool); }",
+        "with sqlx 0.9, call `ctx.fenced_pool()`",
+    ],
+];
+
+const MYSQL_CASES: &[[&str; 4]] = &[[
+    "on",
+    "pool.begin().await?.commit()",
+    "ctx.on(&db).transaction(async |tx| anyhow::Ok(()))",
+    "`ctx.on` works only on PostgreSQL",
+]];
+
 fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("sealed-misuse")
 }
@@ -148,9 +216,16 @@ fn misuse_of_a_sealed_pool_does_not_compile() {
     _ = fs::remove_dir_all(folder());
     fs::create_dir_all(folder()).unwrap();
     let mut expected = Vec::new();
-    for (driver, prelude) in [("diesel", DIESEL), ("deadpool", DEADPOOL), ("sqlx", SQLX)] {
-        let program = CORRECT.replace("type Shared", &format!("{prelude}type Shared"));
-        for [name, correct, wrong, message] in CASES {
+    for (driver, program, prelude, cases) in [
+        ("diesel", CORRECT, DIESEL, CASES),
+        ("deadpool", CORRECT, DEADPOOL, CASES),
+        ("sqlx", CORRECT, SQLX, CASES),
+        ("postgres_pool", CORRECT_POOL, POSTGRES, POOL_CASES),
+        ("mysql_pool", CORRECT_POOL, MYSQL, POOL_CASES),
+        ("mysql_pool", CORRECT_POOL, MYSQL, MYSQL_CASES),
+    ] {
+        let program = program.replace("type Shared", &format!("{prelude}type Shared"));
+        for [name, correct, wrong, message] in cases {
             let file = folder().join(format!("{driver}_{name}.rs"));
             fs::write(&file, program.replace(correct, wrong)).unwrap();
             expected.push((file.with_extension("stderr"), message));

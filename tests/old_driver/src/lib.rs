@@ -1,4 +1,4 @@
-//! The examples of the manual's page `mysql_drivers`, word for word.
+//! The manual's recipe "Transactions on MySQL" and its test, word for word.
 //!
 //! To record a new `query!`, build its crate with `SQLX_OFFLINE=false`, `SQLX_OFFLINE_DIR` set to
 //! that crate's `.sqlx`, and a `DATABASE_URL` that has the tables of `migrations`.

@@ -10,11 +10,10 @@ use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag, TagEnd};
 use super::{files, links::all_pages, read, root};
 
 /// The files and folders with the tested copies.
-const COPIES: [&str; 7] = [
+const COPIES: [&str; 6] = [
     "tests/tests/scenarios/recipes/pages/shown",
     "tests/tests/simulation/documented",
     "tests/tests/databases/tx/maintenance/recipe.rs",
-    "tests/tests/scenarios/differential/early_commits/recipe.rs",
     "tests/drivers/tests/sealed/documented.rs",
     "tests/drivers/tests/attached/shown",
     "tests/old_driver/src/lib.rs",

@@ -5,9 +5,10 @@ use std::{collections::BTreeMap, fmt, future::pending, sync::Mutex, time::Durati
 use fence_runtime::Work;
 use fence_tests::{
     app::eventually,
-    jobs::{Job, job},
+    jobs::{Job, job, token_of},
     parked::{HOUR, OFTEN},
     servers::{TestDb, sqlite},
+    stepper::Gate,
 };
 use sqlx::Sqlite;
 use tracing::{Subscriber, field::Field, span};
@@ -85,7 +86,7 @@ async fn each_failed_run_has_the_status_of_an_error() {
     }
     fence.start(fails("span:started")).await.unwrap().await.unwrap_err();
     for lease in ["fails", "panics", "hangs", "given up", "started"] {
-        assert_eq!(status_of(&format!("span:{lease}")).await.as_deref(), Some("ERROR"), "{lease}");
+        assert_eq!(status_of(&format!("span:{lease}")).await.as_deref(), Some("error"), "{lease}");
     }
 
     let log = warnings();
@@ -114,6 +115,32 @@ async fn a_success_postponement_pause_or_shutdown_is_no_error() {
     }
 }
 
+/// Another replica's old run finds only that the lease has a new owner.
+#[tokio::test]
+async fn a_newer_generation_is_no_error() {
+    warnings();
+    let db = sqlite().await;
+    let fence = db.fence().await;
+    for (lease, replica) in [("span:same", fence.clone()), ("span:other", db.fence_as("b").await)] {
+        let (gate, newer_gate) = (Gate::new("older"), Gate::new("newer"));
+        let [older, newer] = [gate.clone(), newer_gate.clone()].map(|gate| -> TestJob {
+            job(lease, |ctx| {
+                Box::pin(async move {
+                    gate.stop().await;
+                    Ok(ctx.check().await.map(drop)?)
+                })
+            })
+        });
+        let older = fence.start(older.ttl(HOUR).generation(1)).await.unwrap();
+        let newer = replica.start(newer.ttl(HOUR).generation(2)).await.unwrap();
+        gate.open();
+        assert!(older.await.unwrap_err().is_lost());
+        assert_eq!(status_of(lease).await, None, "{lease}");
+        newer_gate.open();
+        newer.await.unwrap();
+    }
+}
+
 struct Lines(Mutex<Vec<String>>);
 
 impl log::Log for Lines {
@@ -130,8 +157,8 @@ impl log::Log for Lines {
 
 /// It runs in a process of its own, because `tracing` writes to `log` only without a subscriber.
 #[tokio::test]
-async fn the_log_crate_gets_no_line_for_the_status() {
-    const NAME: &str = "span_status::the_log_crate_gets_no_line_for_the_status";
+async fn the_log_crate_gets_no_warning_for_a_span() {
+    const NAME: &str = "span_status::the_log_crate_gets_no_warning_for_a_span";
     static LINES: Lines = Lines(Mutex::new(Vec::new()));
     if std::env::var_os("FENCE_TEST_ALONE").is_none() {
         let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
@@ -142,7 +169,12 @@ async fn the_log_crate_gets_no_line_for_the_status() {
     log::set_logger(&LINES).unwrap();
     log::set_max_level(log::LevelFilter::Warn);
     let db = sqlite().await;
-    db.fence().await.run(fails("logged")).await.unwrap_err();
+    let fence = db.builder(db.pool().clone()).label("main").build().await.unwrap();
+    LINES.0.lock().unwrap().clear();
+    fence.run(token_of("healthy").ttl(HOUR)).await.unwrap();
+    assert_eq!(*LINES.0.lock().unwrap(), [""; 0]);
+
+    fence.run(fails("logged")).await.unwrap_err();
     let lines = LINES.0.lock().unwrap();
     assert!(lines.iter().any(|line| line.contains("the job has failed")), "{lines:?}");
     assert!(!lines.iter().any(|line| line.contains("otel")), "{lines:?}");

@@ -139,6 +139,8 @@ mod handles {
     mod executor_bound;
     #[path = "executor-where.rs"]
     mod executor_where;
+    #[path = "fenced-pool-in-a-closure.rs"]
+    mod fenced_pool_in_a_closure;
     #[path = "function-warnings.rs"]
     mod function_warnings;
     #[path = "listener.rs"]

@@ -98,9 +98,13 @@ impl Checks {
                 .or_else(|| other_forms::argument(call, lent));
             receiver = receiver.or_else(|| other_forms::receiver(call, lent));
         }
-        let argument = argument.filter(|_| !fenced_pool::is_argument(call, lent));
-        let receiver =
-            receiver.filter(|_| !call.is_on(lent) && !fenced_pool::is_receiver(call, lent));
+        if fenced_pool::is_argument(call, lent) {
+            argument = argument.and_then(|_| fenced_pool::check(call, lent));
+        }
+        if fenced_pool::is_receiver(call, lent) {
+            receiver = receiver.and_then(|_| fenced_pool::check(call, lent));
+        }
+        let receiver = receiver.filter(|_| !call.is_on(lent));
         self.found |= argument.is_some() || receiver.is_some();
 
         let mut arguments = call.parentheses.stream();

@@ -90,7 +90,7 @@ impl<'a> Position<'a> {
     }
 
     /// This position, and those of the groups around it.
-    fn outwards(self) -> impl Iterator<Item = Self> {
+    pub(super) fn outwards(self) -> impl Iterator<Item = Self> {
         successors(Some(self), |position| position.outer.copied())
     }
 }

@@ -83,6 +83,30 @@ fn only_a_variable_that_is_bound_to_the_fenced_pool_may_write() {
 }
 
 #[test]
+fn the_fenced_pool_gets_a_warning_in_the_closure_of_a_transaction() {
+    for (call, is_warned) in [
+        ("ctx.complete(async |tx| { WRITE })", true),
+        ("ctx.transaction_with(options, async |tx| { if a { WRITE } })", true),
+        (r#"ctx.step("a", async |tx| { WRITE })"#, true),
+        (r#"ctx.batches("a", 0, async |tx, after| { WRITE })"#, true),
+        ("ctx.on(&db).complete(async |tx| { WRITE })", true),
+        ("ctx.complete(async |tx| Ok(())).await?; WRITE", false),
+        (r#"ctx.batches("a", WRITE, async |tx, after| Ok(None))"#, false),
+        ("ctx.complete_guarded(async |guard| { WRITE })", false),
+        (r#"ctx.effect("a", async |key| { WRITE })"#, false),
+        ("wizard.step(async || { WRITE })", false),
+        ("ctx.complete(async |tx| own_macro!(WRITE))", false),
+    ] {
+        for write in [r#"query("DELETE FROM t").execute(&pool).await?"#, "pool.begin().await?"] {
+            let body = "let pool = ctx.fenced_pool().await?;".to_owned() + call;
+            let checked = ask(body.replace("WRITE", write).parse().unwrap(), false).0.to_string();
+            assert_eq!(checked.contains("warn_of_fenced_pool"), is_warned, "{checked}");
+            assert!(!checked.contains("refuse"), "{checked}");
+        }
+    }
+}
+
+#[test]
 fn what_is_asked_about() {
     for (body, is_asked) in [
         ("sqlx::query(\"UPDATE x\").execute(&state.pool).await?;", true),

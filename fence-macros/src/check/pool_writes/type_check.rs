@@ -19,6 +19,8 @@ pub(super) enum Access {
     DereferencedValue,
     /// The check borrows this variable or field before the call, so that nothing is moved.
     Borrow(Vec<TokenTree>),
+    /// The expression is a variable whose type is known, so the check does not touch it.
+    None,
 }
 
 /// What a check reports.
@@ -30,6 +32,8 @@ pub(super) enum Severity {
     ErrorOrWarning,
     /// All of those are warnings.
     Warning,
+    /// A warning that the fenced pool's write is not part of the transaction around it.
+    OutsideTransaction,
 }
 
 impl TypeCheck {
@@ -53,6 +57,7 @@ impl TypeCheck {
             Access::Borrow(place) => {
                 quote_spanned!(span=> { fence_ask_type(&#(#place)*) #reports #value; #argument })
             }
+            Access::None => quote_spanned!(span=> { fence_ask(()) #reports #value; #argument }),
         }
     }
 
@@ -65,6 +70,11 @@ impl TypeCheck {
             let call = out.split_off(dot - place.len());
             // Unlike a block, `then` lets the call's temporaries live to the end of the statement.
             out.extend(quote_spanned!(span=> #(#place)*.fence_ask_type() #reports.then(#(#call)*)));
+        } else if let Access::None = self.access {
+            let span = out[dot - 1].span();
+            let reports = self.reports("warn_of_receiver", span);
+            let call = out.split_off(dot - 1);
+            out.extend(quote_spanned!(span=> fence_ask(()) #reports.then(#(#call)*)));
         } else {
             let span = out[dot + 1].span();
             let reports = self.reports("warn_of_receiver", span);
@@ -81,6 +91,7 @@ impl TypeCheck {
             Severity::Error => refuse,
             Severity::ErrorOrWarning => quote!(#refuse #warn),
             Severity::Warning => warn,
+            Severity::OutsideTransaction => quote_spanned!(span=> .warn_of_fenced_pool()),
         }
     }
 }

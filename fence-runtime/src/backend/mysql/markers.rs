@@ -44,7 +44,7 @@ statements! {
     /// the server quotes that name.
     ATTACH = "
         SELECT CASE WHEN found = 0 THEN IS_FREE_LOCK(
-                RPAD('fence: this job has lost its lease, so it cannot open a session', 200, ' '))
+                RPAD('fence: {lost_lease}, so it cannot open a session', 200, ' '))
             WHEN {if_primary} <> 'NO_CHAIN' THEN IS_FREE_LOCK(
                 RPAD('fence: the server is read-only', 200, ' '))
             WHEN CONNECTION_ID() IN ({marker_holders}) THEN 1
@@ -76,7 +76,10 @@ impl Markers for My {
         end: &[END_SESSION],
         max_sessions: 32,
         grant: "CONNECTION_ADMIN (on MariaDB, CONNECTION ADMIN)",
+        same_login: ". If it runs another user's procedure, declare that SQL SECURITY INVOKER",
     });
+    #[cfg(feature = "testing")]
+    const RECORDER_SQL: Option<crate::backend::recorder::RecorderSql> = Some(super::recorder::SQL);
 
     fn marker_values(tables: &Tables, lease: &LeaseName) -> Values {
         let table = tables.leases();

@@ -25,6 +25,8 @@ mod migrations;
 mod probe;
 mod protect;
 mod receipts;
+#[cfg(feature = "testing")]
+mod recorder;
 mod routines;
 mod session;
 mod setup;

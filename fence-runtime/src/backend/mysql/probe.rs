@@ -4,7 +4,7 @@ use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row};
 
 use super::{
     super::{
-        Probe, Tables, hex,
+        Client, Probe, Tables, hex,
         probe::{HOME, Place},
     },
     My,
@@ -17,6 +17,8 @@ impl Probe for My {
          /*M!100600 , 1 AS locks_gaps*/",
     );
     const VERSION: Option<&'static str> = Some("SELECT VERSION() AS version");
+    const CURRENT_DATABASE: Option<&'static str> =
+        Some("SELECT IF(@@lower_case_table_names, LOWER(DATABASE()), DATABASE())");
 
     /// Renewals and migrations need a current database, wherever the tables are.
     async fn only_place(
@@ -75,15 +77,13 @@ impl Probe for My {
     /// By a named lock, which belongs to one server; the tables are named with their database.
     async fn is_elsewhere(
         conn: &mut MySqlConnection,
-        other: &mut MySqlConnection,
+        other: &mut dyn Client,
     ) -> Result<bool, sqlx::Error> {
         let lock = format!("'fence:{}'", uuid::Uuid::new_v4().simple());
         conn.execute(sqlx::raw_sql(AssertSqlSafe(format!("DO GET_LOCK({lock}, 0)")))).await?;
-        let free = other
-            .fetch_one(sqlx::raw_sql(AssertSqlSafe(format!("SELECT IS_FREE_LOCK({lock})"))))
-            .await?;
+        let free = other.run(&format!("SELECT IS_FREE_LOCK({lock})")).await?;
         conn.execute(sqlx::raw_sql(AssertSqlSafe(format!("DO RELEASE_LOCK({lock})")))).await?;
-        Ok(free.try_get::<Option<i64>, _>(0)? == Some(1))
+        Ok(free.get(0)? == Some("1"))
     }
 }
 

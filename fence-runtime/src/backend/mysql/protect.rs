@@ -18,7 +18,7 @@ use crate::{
     model::protect::Rule,
 };
 
-const BINARY_LOG_NEEDS_SUPER: u16 = 1419;
+pub(super) const BINARY_LOG_NEEDS_SUPER: u16 = 1419;
 
 impl Protection for My {
     const BEGIN_DDL: &'static str = "SET SESSION lock_wait_timeout = 1";

@@ -16,7 +16,7 @@ statements! {
             FROM {leases} WHERE lease_name = $lease AND owner_token = $owner
                 AND fence_token = $token AND leased_until > {clock} FOR KEY SHARE)
         SELECT CASE WHEN count(*) = 0
-            THEN 'fence: this job has lost its lease, so it cannot open a session'
+            THEN 'fence: {lost_lease}, so it cannot open a session'
             WHEN NOT pg_try_advisory_lock_shared(max(marker))
             THEN 'fence: another program holds the advisory lock of this lease' END::int
         FROM held";
@@ -51,7 +51,10 @@ impl Markers for Pg {
         end: &[LOCK_MARKER, END_SESSION],
         max_sessions: u32::MAX,
         grant: "pg_signal_backend",
+        same_login: "",
     });
+    #[cfg(feature = "testing")]
+    const RECORDER_SQL: Option<crate::backend::recorder::RecorderSql> = Some(super::recorder::SQL);
 
     fn is_end_denied(error: &sqlx::Error) -> bool {
         Self::is_denied(error)

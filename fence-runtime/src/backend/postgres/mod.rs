@@ -22,6 +22,8 @@ mod pooled;
 mod probe;
 mod protect;
 mod receipts;
+#[cfg(feature = "testing")]
+mod recorder;
 mod routines;
 mod session;
 mod setup;

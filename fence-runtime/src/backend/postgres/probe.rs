@@ -9,7 +9,8 @@ use sqlx::{
 
 use super::{
     super::{
-        Probe, SessionSettings,
+        Client, Probe, SessionSettings,
+        client::TextRow,
         probe::{HOME, Place, StatementName},
     },
     Pg, STALL_TIMEOUT_SETTING,
@@ -98,25 +99,25 @@ impl Probe for Pg {
     /// Compares by an advisory lock, which belongs to one database of one server.
     async fn is_elsewhere(
         conn: &mut PgConnection,
-        other: &mut PgConnection,
+        other: &mut dyn Client,
     ) -> Result<bool, sqlx::Error> {
         let (key, _) = uuid::Uuid::new_v4().as_u64_pair();
         let key = key.cast_signed();
         let lock = format!("SELECT pg_advisory_xact_lock({key})");
         let query = format!("SELECT pg_try_advisory_xact_lock({key})");
         let found = query_beside(conn, lock, other, query).await?;
-        found.map_or(Ok(false), |row| row.try_get(0))
+        found.map_or(Ok(false), |row| Ok(row.get(0)? == Some("t")))
     }
 
     /// A pooler that rotates its server connections changes the backend between two statements.
     /// One that reuses the latest gives it to the other client.
     async fn shares_sessions(
-        conn: &mut PgConnection,
-        other: &mut PgConnection,
+        conn: &mut dyn Client,
+        other: &mut dyn Client,
         may_pin: bool,
     ) -> Result<bool, sqlx::Error> {
         if may_pin {
-            conn.execute("SET fence.probe = on").await?;
+            conn.run("SET fence.probe = on").await?;
         }
         let first = backend(conn).await?;
         // On a full pooler, one round can get the same backend each time.
@@ -124,9 +125,9 @@ impl Probe for Pg {
             if backend(conn).await? != first {
                 return Ok(true);
             }
-            other.execute("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+            other.run("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
             let is_shared = backend(other).await? == first || backend(conn).await? != first;
-            other.execute("ROLLBACK").await?;
+            other.run("ROLLBACK").await?;
             if is_shared {
                 return Ok(true);
             }
@@ -219,8 +220,8 @@ async fn restore_name(conn: &mut PgConnection, name: &str) -> Option<String> {
     rows.ok()?.ok()?.first()?.try_get(0).ok()
 }
 
-async fn backend(conn: &mut PgConnection) -> Result<i32, sqlx::Error> {
-    conn.fetch_one(sqlx::raw_sql("SELECT pg_backend_pid()")).await?.try_get(0)
+async fn backend(conn: &mut dyn Client) -> Result<Option<String>, sqlx::Error> {
+    Ok(conn.run("SELECT pg_backend_pid()").await?.get(0)?.map(str::to_owned))
 }
 
 /// Runs a query on one connection while the other is inside a transaction. Returns `None` after a
@@ -228,13 +229,12 @@ async fn backend(conn: &mut PgConnection) -> Result<i32, sqlx::Error> {
 async fn query_beside(
     inside: &mut PgConnection,
     first: String,
-    conn: &mut PgConnection,
+    conn: &mut dyn Client,
     query: String,
-) -> Result<Option<PgRow>, sqlx::Error> {
+) -> Result<Option<TextRow>, sqlx::Error> {
     let begin = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {first}");
     inside.execute(AssertSqlSafe(begin)).await?;
-    let asked = sqlx::raw_sql(AssertSqlSafe(query)).fetch_one(conn);
-    let found = tokio::time::timeout(POOLER_PROBE_TIMEOUT, asked).await;
+    let found = tokio::time::timeout(POOLER_PROBE_TIMEOUT, conn.run(&query)).await;
     inside.execute("ROLLBACK").await?;
     found.ok().transpose()
 }

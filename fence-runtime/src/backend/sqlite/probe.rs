@@ -3,7 +3,7 @@
 use sqlx::SqliteConnection;
 
 use super::{
-    super::{Driver, Probe, Tables},
+    super::{Client, Driver, Probe, Tables},
     Lite, Writers,
 };
 use crate::error::{Error, ErrorKind};
@@ -36,13 +36,13 @@ impl Probe for Lite {
 
     async fn is_elsewhere(
         conn: &mut SqliteConnection,
-        other: &mut SqliteConnection,
+        other: &mut dyn Client,
     ) -> Result<bool, sqlx::Error> {
         Ok(file_of(conn).await? != file_of(other).await?)
     }
 }
 
-async fn file_of(conn: &mut SqliteConnection) -> Result<String, sqlx::Error> {
+async fn file_of(conn: &mut dyn Client) -> Result<String, sqlx::Error> {
     let sql = "SELECT file FROM pragma_database_list WHERE name = 'main'";
-    sqlx::query_scalar(sql).fetch_one(conn).await
+    Ok(conn.run(sql).await?.get(0)?.unwrap_or_default().to_owned())
 }

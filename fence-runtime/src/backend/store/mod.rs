@@ -52,6 +52,7 @@ pub(super) fn fragments() -> Vec<(&'static str, String)> {
         ("{is_not_done}", transitions::IS_NOT_DONE),
         ("{is_held_back}", transitions::IS_HELD_BACK),
         ("{has_no_row}", transitions::HAS_NO_ROW),
+        ("{lost_lease}", super::markers::LOST_LEASE),
     ];
     let lists = [
         ("{is_postponed}", transitions::is_postponed("")),

@@ -109,6 +109,10 @@ async fn raise_selected(admin: &AnyAdmin, args: &RaiseFloorArgs, floor: i64) -> 
 
     log("note: restart every replica that has kept running, or it does not repeat lost work. A \
          lease whose row was lost then starts at token 1, unless you raise it with --create");
+    if held > 0 {
+        log("note: the sessions of a stopped run's fenced pool can write until its lease's next \
+             run. To end them now, run `fence revoke` for that lease");
+    }
     let raised = to_raise.len() - draining.len();
     let mut lines = vec![format!("Raised {} to at least {floor}.", count(raised, "token"))];
     if above_floor > 0 {

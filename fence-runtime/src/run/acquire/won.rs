@@ -87,7 +87,7 @@ impl Acquired {
         }
         info!(target: TARGET, lease = %id.name, token = %id.token, job, "lease acquired");
         if let Some(attempt) = &id.attempt {
-            log_changes(&id.name, &info.job, &attempt.changes, reporting, run.telemetry());
+            log_changes(&id.name, &info.job, &attempt.changes, false, reporting, run.telemetry());
         }
         Some(self.holding)
     }

@@ -12,8 +12,9 @@ use crate::{
         budget::{Access, Budget, IdleTimeout, Permit, Size},
         timeout::with_timeout,
     },
-    driver::{Driver, DriverFuture, Fenced},
+    driver::{Driver, DriverFuture},
     run_state::loss::Loss,
+    sealed::Fenced,
     state::{active_run::Run, shared::Shared},
     tx::silence::Watch,
 };

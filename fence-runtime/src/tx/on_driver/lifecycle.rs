@@ -17,9 +17,10 @@ use super::{
 use crate::{
     backend::{End, LeaseAfter, List, NESTED, Opening, Outcome, distribution::CommitId, on_driver},
     connection::{budget::Access, timeout::ToTheEnd},
-    driver::{Driver, Fenced},
+    driver::Driver,
     error::Error,
     run_state::TxEvent,
+    sealed::Fenced,
     state::{shared::Shared, ticket::Ticket, workers::Scope},
     tx::{
         admission::{self, NotBegun},

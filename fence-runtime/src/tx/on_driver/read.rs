@@ -11,9 +11,10 @@ use crate::state::injector::Kind;
 use crate::{
     backend::{Isolation, on_driver},
     connection::budget::Access,
-    driver::{Driver, Fenced},
+    driver::Driver,
     error::{Error, ErrorKind},
     limits::READ_IDLE_TIMEOUT,
+    sealed::Fenced,
     state::{
         active_run::Run,
         shared::{Shared, database_error},

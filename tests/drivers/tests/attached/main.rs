@@ -1,6 +1,8 @@
-//! The recipes for `ctx.attach_sql()` in `fenced_pool.md` and `service.md`, on the real libraries.
+//! The manual's recipes for fenced pools, on the real libraries. `tests/old_driver/recipes` has the
+//! rest.
 //!
-//! `shown/` has their text. Each module supplies the helper that the page leaves to its reader.
+//! `shown/` has their text, and `former/` that of earlier recipes, which must keep working. Each
+//! module supplies the helper that the page leaves to its reader.
 
 use std::{
     collections::HashMap,
@@ -11,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use fence_runtime::{FenceCtx, FencedJob, fenced_job};
+use fence_runtime::{FenceCtx, FencedJob, fenced_job, testing};
 use fence_tests::{
     conformance,
     pool_owner::PoolOwner,
@@ -19,6 +21,11 @@ use fence_tests::{
     stepper::{Gate, within},
 };
 use tokio::sync::oneshot;
+
+mod assertion;
+mod completions;
+mod pools;
+mod spawned_loop;
 
 const LEASE: &str = "accounts:trials";
 const WRITE: &str = "UPDATE counters SET n = n + 1";
@@ -38,7 +45,8 @@ fn script(number: i64) -> Option<Script> {
     SCRIPTS.lock().unwrap().remove(&number)
 }
 
-/// The helper outlives its job, as a spawned task or a blocking thread does.
+/// Checks a job through a takeover, and with the test kit. Its helper outlives it, as a spawned
+/// task or a blocking thread does.
 async fn assert_fenced<D: TestDb, J>(db: &D, job: impl Fn(String) -> J)
 where
     J: FencedJob<Db = D::Db, Output = (), Error = anyhow::Error> + 'static,
@@ -66,8 +74,22 @@ where
     assert_eq!(db.int("SELECT n FROM counters").await, 1);
 
     successor.end().await.unwrap();
-    db.fence_as("c").await.run(job(db.url().to_owned())).await.unwrap();
+    let fence = db.fence_as("c").await;
+    fence.run(job(db.url().to_owned())).await.unwrap();
     assert_eq!(db.int("SELECT n FROM counters").await, 2);
+    db.sql("DELETE FROM fenced_job_done").await;
+    testing::assert_fenced(&fence, async || Ok(()), || job(db.url().to_owned())).await;
+}
+
+/// Runs `writes` after the takeover, in a task that outlives the job. It tries a write on a
+/// connection that it holds, and then on one from the pool.
+async fn after_takeover(number: i64, writes: impl Future<Output = [bool; 2]> + Send + 'static) {
+    let Some(Script { pause, report }) = script(number) else { return };
+    let task = tokio::spawn(async move {
+        pause.stop().await;
+        report.send(writes.await).unwrap();
+    });
+    task.await.unwrap();
 }
 
 mod sqlx08_innodb {
@@ -76,7 +98,7 @@ mod sqlx08_innodb {
 
     use super::*;
 
-    include!("shown/sqlx08.rs");
+    include!("former/sqlx08.rs");
 
     conformance! { on mysql, mariadb: a_takeover_stops_the_helper }
 
@@ -112,14 +134,14 @@ mod sqlx08_innodb {
     }
 }
 
-/// The job of `service.md`, with the repository of that page.
+/// The former job of `service.md`, with the repository of that page.
 mod service {
     use fence_runtime::sqlx as sqlx09;
     use fence_tests::app::eventually;
 
     use super::*;
 
-    include!("shown/service.rs");
+    include!("former/service.rs");
 
     /// Reports this stock for the product `a`, after the gate.
     struct Warehouse(i64, Option<Gate>);
@@ -172,15 +194,6 @@ mod service {
         db.fence_as("c").await.run(job(2)).await.unwrap();
         assert_eq!(db.int("SELECT stock FROM products").await, 2);
     }
-
-    #[test]
-    fn the_tested_code_is_the_printed_text() {
-        let page = include_str!("../../../../fence-runtime/docs/service.md");
-        let blocks =
-            Vec::from_iter(page.split("```").filter_map(|it| it.strip_prefix("rust,ignore\n")));
-        let (_, tested) = include_str!("shown/service.rs").split_once("\n\n").unwrap();
-        assert_eq!([blocks[0], blocks[2]].join("\n"), tested);
-    }
 }
 
 mod diesel_r2d2 {
@@ -217,9 +230,34 @@ mod diesel_r2d2 {
 
 #[test]
 fn the_tested_code_is_the_printed_text() {
-    let page = include_str!("../../../../fence-runtime/docs/fenced_pool.md");
-    for copy in [include_str!("shown/sqlx08.rs"), include_str!("shown/diesel.rs")] {
+    let page = concat!(
+        include_str!("../../../../fence-runtime/docs/fenced_pool.md"),
+        include_str!("../../../../fence-runtime/docs/other_drivers.md")
+    );
+    for copy in [
+        include_str!("shown/deadpool_postgres.rs"),
+        include_str!("shown/diesel.rs"),
+        include_str!("shown/diesel_async.rs"),
+        include_str!("shown/sea_orm_2.rs"),
+        include_str!("shown/spawned_loop.rs"),
+        include_str!("../../../old_driver/recipes/mysql/shown/sqlx08.rs"),
+        include_str!("../../../old_driver/recipes/mysql/shown/mysql_async.rs"),
+        include_str!("../../../old_driver/recipes/sea_orm_1/shown/sea_orm_1.rs"),
+    ] {
         let (_, code) = copy.split_once("\n\n").unwrap();
         assert!(page.contains(&format!("```rust,ignore\n{code}```")), "{code}");
+    }
+}
+
+#[test]
+fn the_tested_dependencies_are_the_printed_ones() {
+    let page = include_str!("../../../../fence-runtime/docs/other_drivers.md");
+    for manifest in [
+        include_str!("../../../old_driver/recipes/mysql/Cargo.toml"),
+        include_str!("../../../old_driver/recipes/sea_orm_1/Cargo.toml"),
+    ] {
+        let manifest = manifest.replace("../../../../", "../fence/");
+        let table = manifest.split("\n\n").find(|table| table.starts_with("[dependencies]"));
+        assert!(page.contains(&format!("```toml\n{}\n```", table.unwrap())), "{manifest}");
     }
 }

@@ -151,7 +151,7 @@ async fn a_read_after_an_unknown_commit_waits_for_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_manuals_postponement_spares_the_attempts() {
-    let manual = include_str!("../../../../fence-runtime/docs/databases.md");
+    let manual = include_str!("../../../../fence-runtime/docs/citus.md");
     let citus = open().await;
     let fence = citus.fence().await;
     let pay = |sql: &str| {

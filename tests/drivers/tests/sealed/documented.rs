@@ -1,4 +1,4 @@
-//! The examples of the manual's page `other_drivers`, word for word.
+//! The manual's recipes for `ctx.on` and for a guard, word for word.
 
 use fence_runtime::testing::assert_fenced;
 use fence_tests::servers::{PostgresDb, TestDb};
@@ -11,9 +11,12 @@ fence_tests::conformance! { on postgres: they_are_fenced_and_write_once, their_p
 #[test]
 fn they_are_those_of_the_manual() {
     let page = include_str!("../../../../fence-runtime/docs/other_drivers.md");
+    let page = page.split("\n## ").find(|it| it.starts_with("Transactions on PostgreSQL")).unwrap();
+    let guarded = include_str!("../../../../fence-runtime/docs/api/FenceCtx.guarded.md");
+    let page = [page, guarded].concat();
     let examples = page.split("```rust,ignore\n").skip(1).filter_map(|it| it.split("```").next());
     let examples = Vec::from_iter(examples);
-    assert_eq!(examples.len(), 5);
+    assert_eq!(examples.len(), 4);
     for example in examples {
         assert!(include_str!("documented.rs").contains(example), "{example}");
     }

@@ -156,7 +156,8 @@ async fn failing_work_has_an_age_and_a_retry<D: TestDb>(db: D) {
     get(&app, "/?job=bill").await.shows(200, &["Oldest required work", "none is due"]);
 
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_micros();
-    let due = now - 50 * 3_600_000_000;
+    // A minute more than 50 hours, because SQLite's clock drops the fraction of a millisecond.
+    let due = now - (50 * 60 + 1) * 60_000_000;
     let failed = "required=1, attempts=1, owner_token='o', outcome='failed: no rates'";
     db.sql(rows::work("a", &format!("{failed}, period_end={due}, retry_at=4e15"))).await;
     assert_eq!(age().await / 3600, 50);

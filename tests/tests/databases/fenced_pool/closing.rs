@@ -13,11 +13,11 @@ conformance! { on postgres, mysql, mariadb:
 }
 
 /// The test keeps a clone of the pool, as a spawned task would.
-async fn the_end_of_a_run_closes_every_session<D: TestDb>(db: D) {
+async fn the_end_of_a_run_closes_every_session<D: PoolDb>(db: D) {
     // The hook keeps a connection on its way back to the pool until the pool is closed.
-    let pool = std::sync::Arc::new(std::sync::Mutex::new(None::<(Pool<D::Db>, Gate)>));
+    let pool = std::sync::Arc::new(std::sync::Mutex::new(None::<(PoolOf<D>, Gate)>));
     let hooked = pool.clone();
-    let options = PoolOptions::<D::Db>::new().after_release(move |_, _| {
+    let options = PoolOptions::<D::Sqlx>::new().after_release(move |_, _| {
         let armed = hooked.lock().unwrap().take();
         Box::pin(async move {
             if let Some((pool, gate)) = armed {
@@ -27,13 +27,13 @@ async fn the_end_of_a_run_closes_every_session<D: TestDb>(db: D) {
             Ok(true)
         })
     });
-    let fence = db.builder(options.connect_lazy_with(db.options("a"))).build().await.unwrap();
+    let fence = Service::with_pool(&db, options).await;
     for is_dropped in [false, true] {
-        let a = PoolOwner::with_pool(&fence, &is_dropped.to_string()).await.unwrap();
+        let a = fence.owner(&is_dropped.to_string()).await.unwrap();
         let kept = a.pool();
         let mut idle = kept.acquire().await.unwrap();
         let mut returning = kept.acquire().await.unwrap();
-        let sessions = [D::run(&mut idle, D::PID).await, D::run(&mut returning, D::PID).await];
+        let sessions = [D::send(&mut idle, D::PID).await, D::send(&mut returning, D::PID).await];
         drop(idle);
         eventually("one is idle", async || kept.num_idle() == 1).await;
         let in_hook = Gate::new("after_release");
@@ -53,12 +53,12 @@ async fn the_end_of_a_run_closes_every_session<D: TestDb>(db: D) {
     }
 }
 
-async fn a_held_transaction_does_not_keep_a_run_from_ending<D: TestDb>(db: D) {
-    let fence = setup(&db).await;
-    let a = PoolOwner::with_pool(&fence, LEASE).await.unwrap();
+async fn a_held_transaction_does_not_keep_a_run_from_ending<D: PoolDb>(db: D) {
+    let fence = service(&db).await;
+    let a = fence.owner(LEASE).await.unwrap();
     let pool = a.pool();
     let mut held = pool.begin().await.unwrap();
-    D::run(&mut held, WRITE).await.unwrap();
+    D::send(&mut held, WRITE).await.unwrap();
     let idle = through::<D>(&pool, D::PID).await.unwrap().int();
     eventually("one is idle", async || pool.num_idle() == 1).await;
     a.end().await.unwrap();
@@ -69,9 +69,9 @@ async fn a_held_transaction_does_not_keep_a_run_from_ending<D: TestDb>(db: D) {
     assert_eq!(db.int(READ).await, 0);
 }
 
-async fn the_pool_is_closed_when_complete_returns<D: TestDb>(db: D) {
-    let fence = setup(&db).await;
-    let import = job(LEASE, |ctx| {
+async fn the_pool_is_closed_when_complete_returns<D: PoolDb>(db: D) {
+    let fence = service(&db).await;
+    let import = fence.job(LEASE, |ctx| {
         Box::pin(async {
             let pool = ctx.fenced_pool().await?;
             ctx.complete(async |_| anyhow::Ok(through::<D>(&pool, WRITE).await?)).await?;
@@ -86,11 +86,10 @@ async fn the_pool_is_closed_when_complete_returns<D: TestDb>(db: D) {
 }
 
 /// sqlx alone would retry the rejected session for an hour.
-async fn a_rejected_session_reports_the_loss_and_fails_at_once<D: TestDb>(db: D) {
+async fn a_rejected_session_reports_the_loss_and_fails_at_once<D: PoolDb>(db: D) {
     create_table(&db).await;
-    let service = PoolOptions::new().acquire_timeout(HOUR).connect_lazy_with(db.options("a"));
-    let fence = db.builder(service).build().await.unwrap();
-    let a = PoolOwner::with_pool(&fence, LEASE).await.unwrap();
+    let fence = Service::with_pool(&db, PoolOptions::new().acquire_timeout(HOUR)).await;
+    let a = fence.owner(LEASE).await.unwrap();
     let pool = a.pool();
     let _b = take_over(&db, LEASE).await;
 
@@ -101,10 +100,10 @@ async fn a_rejected_session_reports_the_loss_and_fails_at_once<D: TestDb>(db: D)
     assert_eq!(db.int(READ).await, 0);
 }
 
-async fn a_loss_closes_the_pool_of_a_job_that_is_not_polled<D: TestDb>(db: D) {
-    let fence = setup(&db).await;
+async fn a_loss_closes_the_pool_of_a_job_that_is_not_polled<D: PoolDb>(db: D) {
+    let fence = service(&db).await;
     let (sender, pool) = tokio::sync::oneshot::channel();
-    let import = job(LEASE, |ctx| {
+    let import = fence.job(LEASE, |ctx| {
         Box::pin(async {
             sender.send(ctx.fenced_pool().await?).unwrap();
             std::future::pending::<Result<(), Error>>().await

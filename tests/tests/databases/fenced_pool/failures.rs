@@ -1,7 +1,10 @@
 //! A drain that cannot finish. The job's body never starts then.
 
 use fence_runtime::{Admin, admin::Selector};
-use fence_tests::users::{drop_user, login, new_user};
+use fence_tests::{
+    jobs::token_of,
+    users::{drop_user, login, new_user},
+};
 use sqlx::{ConnectOptions, Postgres};
 
 use super::*;
@@ -9,6 +12,7 @@ use super::*;
 conformance! { on postgres, mysql, mariadb:
     a_missing_grant_fails_an_attempt_and_names_the_session,
     a_revocation_reports_a_session_that_does_not_end,
+    a_slow_drain_logs_its_sessions_once,
 }
 
 mod logic {
@@ -62,10 +66,11 @@ async fn a_missing_grant_fails_an_attempt_and_names_the_session<D: TestDb>(db: D
     };
     let message = error.to_string();
     assert!(message.contains(&format!("session {session}.")) && message.contains(grant), "{error}");
+    assert_eq!(message.contains("SQL SECURITY INVOKER"), D::NAME == "mysql", "{error}");
     let outcome = fence_tests::parked::row(&new, LEASE).await.outcome.unwrap();
     assert!(outcome.starts_with("failed") && outcome.contains(grant), "{outcome}");
 
-    let error = new.revoke(&LEASE.parse().unwrap(), Duration::ZERO).await.unwrap_err();
+    let error = new.revoke(&LEASE.parse().unwrap(), SHORT_WAIT).await.unwrap_err();
     let message = error.to_string();
     assert!(message.contains("the token was raised") && message.contains(grant), "{error}");
 
@@ -92,7 +97,14 @@ async fn stuck<D: TestDb>(db: &D) -> Stuck<D>
 where
     ConnectOptionsOf<D::Db>: Route,
 {
-    let a = PoolOwner::start(&setup(db).await, LEASE).await.unwrap();
+    stuck_on(db, LEASE).await
+}
+
+async fn stuck_on<D: TestDb>(db: &D, lease: &str) -> Stuck<D>
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let a = PoolOwner::start(&setup(db).await, lease).await.unwrap();
     let session = attached(db, &a).await;
     if D::NAME == "postgres" {
         let database = db.text("SELECT current_database()").await.unwrap();
@@ -107,7 +119,7 @@ where
         proxy.rewrite("KILL CONNECTION", "DO");
     }
     let fence = builder.build().await.unwrap();
-    db.expire(LEASE).await;
+    db.expire(lease).await;
     Stuck { fence, session, proxy, _a: a }
 }
 
@@ -127,12 +139,33 @@ where
 {
     let stuck = stuck(&db).await;
     let lease = LEASE.parse().unwrap();
-    let error = stuck.fence.admin().revoke(&lease, Duration::ZERO, "test").await.unwrap_err();
+    let error = stuck.fence.admin().revoke(&lease, SHORT_WAIT, "test").await.unwrap_err();
     let message = error.to_string();
     assert!(message.contains("the token was raised"), "{error}");
     assert!(message.contains(&format!("session {} did not end", stuck.session.pid())), "{error}");
     assert_eq!(db.fence_token(LEASE).await, 2);
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_history").await, 1);
+}
+
+async fn a_slow_drain_logs_its_sessions_once<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    log::capture();
+    let lease = &log::lease(LEASE);
+    let stuck = stuck_on(&db, lease).await;
+    let _run = tokio::spawn(stuck.fence.run(token_of(lease).fenced_pool().ttl(HOUR)));
+    let session = stuck.session.pid().to_string();
+    let count_logged = || {
+        let lines = log::about(lease).into_iter();
+        lines.filter(|line| line.field("session_ids") == Some(&session)).count()
+    };
+    eventually("the session is logged", async || count_logged() > 0).await;
+    for _ in 0..2 {
+        stuck.proxy.set_at("fence_find_markers", Mode::Pass);
+        eventually("another round begins", async || !stuck.proxy.is_armed()).await;
+    }
+    assert_eq!(count_logged(), 1);
 }
 
 /// Not `conformance!`, because only a runtime with one thread can advance its clock.
@@ -220,8 +253,7 @@ async fn a_cancellation_drains_the_other_leases_before_it_fails(db: PostgresDb) 
     let _stuck = (a.pool().acquire().await.unwrap(), c.pool().acquire().await.unwrap());
     let mut stale = b.pool().acquire().await.unwrap();
 
-    let error =
-        operator.admin().cancel(&Selector::all(), Duration::ZERO, "test").await.unwrap_err();
+    let error = operator.admin().cancel(&Selector::all(), SHORT_WAIT, "test").await.unwrap_err();
     assert_eq!(error.lease(), Some("a"));
     assert!(error.to_string().contains("the token was raised"), "{error}");
     assert!(error.to_string().contains("revoke \"a\", \"c\""), "{error}");
@@ -262,7 +294,7 @@ async fn fail_and_repeat(db: &PostgresDb, statement: &str, outage: Mode) {
     let operator =
         Admin::<Postgres>::builder(pool).response_timeout(timeout).build().await.unwrap();
     proxy.set_at(statement, outage);
-    let error = operator.cancel(&Selector::all(), Duration::ZERO, "test").await.unwrap_err();
+    let error = operator.cancel(&Selector::all(), SHORT_WAIT, "test").await.unwrap_err();
     // The call has ended at its first failed revocation, and has not waited for each lease.
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_leases WHERE owner_token = ''").await, 1);
     assert!(error.to_string().contains(r#"and revoke "a", which"#), "{error}");
@@ -287,7 +319,7 @@ async fn a_cancellation_outlasts_a_failed_drain(db: PostgresDb) {
         proxy.set(Mode::Pass);
     };
     let all = Selector::all();
-    let (cancelled, ()) = tokio::join!(operator.cancel(&all, Duration::ZERO, "test"), recover);
+    let (cancelled, ()) = tokio::join!(operator.cancel(&all, SHORT_WAIT, "test"), recover);
     assert_eq!(cancelled.unwrap().len(), 3);
     for (session, _) in &mut runs {
         session.run(WRITE).await.unwrap_err();

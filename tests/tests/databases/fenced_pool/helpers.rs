@@ -23,13 +23,13 @@ mod listener {
     conformance! { on postgres: a_listener_works_until_the_takeover }
 }
 
-async fn spawned_tasks_share_a_transaction<D: TestDb>(db: D) {
-    let a = PoolOwner::with_pool(&setup(&db).await, LEASE).await.unwrap();
+async fn spawned_tasks_share_a_transaction<D: PoolDb>(db: D) {
+    let a = service(&db).await.owner(LEASE).await.unwrap();
     let relay = async || {
         let tx = Arc::new(Mutex::new(a.pool().begin().await.unwrap()));
         let tasks = (0..3).map(|_| {
             let tx = tx.clone();
-            tokio::spawn(async move { D::run(&mut **tx.lock().await, WRITE).await.unwrap() })
+            tokio::spawn(async move { D::send(&mut **tx.lock().await, WRITE).await.unwrap() })
         });
         try_join_all(tasks).await.unwrap();
         Arc::into_inner(tx).unwrap().into_inner()
@@ -43,7 +43,7 @@ async fn spawned_tasks_share_a_transaction<D: TestDb>(db: D) {
 }
 
 async fn a_listener_works_until_the_takeover(db: PostgresDb) {
-    let a = PoolOwner::with_pool(&setup(&db).await, LEASE).await.unwrap();
+    let a = service(&db).await.owner(LEASE).await.unwrap();
     let mut listener = PgListener::connect_with(&a.pool()).await.unwrap();
     listener.listen("outbox").await.unwrap();
     db.sql("NOTIFY outbox, 'first'").await;
@@ -57,8 +57,9 @@ async fn a_listener_works_until_the_takeover(db: PostgresDb) {
     assert_eq!(db.int(READ).await, 0);
 }
 
-async fn every_call_returns_the_same_pool<D: TestDb>(db: D) {
-    let import = job(LEASE, |ctx| {
+async fn every_call_returns_the_same_pool<D: PoolDb>(db: D) {
+    let fence = service(&db).await;
+    let import = fence.job(LEASE, |ctx| {
         Box::pin(async {
             // A call that is no longer polled must not block the others.
             let mut stalled = Box::pin(ctx.fenced_pool());
@@ -71,18 +72,19 @@ async fn every_call_returns_the_same_pool<D: TestDb>(db: D) {
             anyhow::Ok(())
         })
     });
-    within("the run", setup(&db).await.run(import.fenced_pool())).await.unwrap();
+    within("the run", fence.run(import.fenced_pool())).await.unwrap();
 }
 
-async fn concurrent_first_calls_open_one_session<D: TestDb>(db: D)
+async fn concurrent_first_calls_open_one_session<D: PoolDb>(db: D)
 where
     ConnectOptionsOf<D::Db>: Route,
 {
-    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
-    let fence = builder.build().await.unwrap();
-    let import = job(LEASE, |ctx| {
+    let (proxy, fence) = Service::behind_proxy(&db).await;
+    let import = fence.job(LEASE, |ctx| {
         Box::pin(async { try_join_all((0..40).map(|_| ctx.fenced_pool())).await.map(drop) })
     });
+    // The first run of a service may open connections for checks that later runs skip.
+    fence.owner("first").await.unwrap().end().await.unwrap();
     let before = proxy.connections();
     fence.run(import.fenced_pool()).await.unwrap();
     // A session takes two logins, and the run may open a few connections for its lease.
@@ -90,7 +92,7 @@ where
     assert!(opened < 10, "{opened}");
 }
 
-async fn the_pool_has_the_size_and_the_session_of_the_service<D: TestDb>(db: D) {
+async fn the_pool_has_the_size_and_the_session_of_the_service<D: PoolDb>(db: D) {
     let settings = match db.product() {
         "postgres" => {
             "SELECT string_agg(name || '=' || setting, ' ' ORDER BY name) FROM pg_settings"
@@ -105,11 +107,10 @@ async fn the_pool_has_the_size_and_the_session_of_the_service<D: TestDb>(db: D) 
         }
     };
     let options = PoolOptions::new().max_connections(40).min_connections(1).acquire_timeout(HOUR);
-    let service = options.connect_lazy_with(db.options("a"));
-    let fence = db.builder(service.clone()).build().await.unwrap();
-    let a = PoolOwner::with_pool(&fence, LEASE).await.unwrap();
+    let fence = Service::with_pool(&db, options).await;
+    let a = fence.owner(LEASE).await.unwrap();
     let pool = a.pool();
-    let expected = through::<D>(&service, settings).await.unwrap().text();
+    let expected = through::<D>(&fence.pool, settings).await.unwrap().text();
     assert_eq!(through::<D>(&pool, settings).await.unwrap().text(), expected);
 
     let size = if D::NAME == "mysql" { 32 } else { 40 };
@@ -122,10 +123,11 @@ async fn the_pool_has_the_size_and_the_session_of_the_service<D: TestDb>(db: D) 
     }
 }
 
-async fn a_protected_table_rejects_the_pool<D: TestDb>(db: D) {
+async fn a_protected_table_rejects_the_pool<D: PoolDb>(db: D) {
     create_table(&db).await;
-    let builder = db.builder(db.pool().clone()).protect(Protect::table("counters").lease(LEASE));
-    let a = PoolOwner::with_pool(&builder.build().await.unwrap(), LEASE).await.unwrap();
+    let builder = |pool| db.builder(pool).protect(Protect::table("counters").lease(LEASE));
+    let fence = Service::<D>::new(PoolOptions::new(), db.options("a"), builder).await;
+    let a = fence.owner(LEASE).await.unwrap();
     through::<D>(&a.pool(), WRITE).await.unwrap_err();
     assert_eq!(through::<D>(&a.pool(), READ).await.unwrap().int(), 0);
 }

@@ -21,54 +21,54 @@ mod postgres_only {
 
     conformance! { on postgres:
         a_role_that_a_hook_sets_can_drain,
-        the_pool_uses_the_direct_options,
         the_pool_works_behind_a_session_pooler,
     }
 }
 
-fn run_sql<'c, D: TestDb>(
-    conn: &'c mut <D::Db as Database>::Connection,
-    sql: &'static str,
+fn run_sql<'c, D: PoolDb>(
+    conn: &'c mut <D::Sqlx as Database>::Connection,
+    sql: impl AsRef<str> + Send + 'c,
 ) -> BoxFuture<'c, sqlx::Result<bool>> {
     Box::pin(async move {
-        let result = D::run(conn, sql).await;
+        let result = D::send(conn, sql.as_ref()).await;
         result.map(|_| true).map_err(|error| sqlx::Error::Protocol(error.to_string()))
     })
 }
 
-async fn fence_with<D: TestDb>(db: &D, options: PoolOptions<D::Db>) -> Fence<D::Db> {
-    db.builder(options.connect_lazy_with(db.options("a"))).build().await.unwrap()
-}
-
 /// A's pool writes, and stops at a takeover by the same fence.
-async fn assert_fenced<D: TestDb>(db: &D, fence: &Fence<D::Db>, lease: &str) {
-    let a = PoolOwner::with_pool(fence, lease).await.unwrap();
+pub(super) async fn assert_fenced<D: PoolDb>(db: &D, fence: &Service<D>, lease: &str) {
+    let a = fence.owner(lease).await.unwrap();
     let before = db.int(READ).await;
     let mut stale = a.pool().acquire().await.unwrap();
-    D::run(&mut stale, &format!("{WRITE}; COMMIT")).await.unwrap();
+    D::send(&mut stale, &format!("{WRITE}; COMMIT")).await.unwrap();
     db.expire(lease).await;
 
-    let b = PoolOwner::with_pool(fence, lease).await.unwrap();
-    D::run(&mut stale, &format!("{WRITE}; COMMIT")).await.unwrap_err();
+    let b = fence.owner(lease).await.unwrap();
+    D::send(&mut stale, &format!("{WRITE}; COMMIT")).await.unwrap_err();
     through::<D>(&b.pool(), format!("{WRITE}; COMMIT")).await.unwrap();
     assert_eq!(db.int(READ).await, before + 2);
     b.end().await.unwrap();
 }
 
-async fn hooks_see_the_tenant_of_the_acquiring_task<D: TestDb>(db: D) {
-    let fence = fence_with(&db, tenant::hooks::<D>()).await;
-    let a = PoolOwner::with_pool(&fence, LEASE).await.unwrap();
+async fn hooks_see_the_tenant_of_the_acquiring_task<D: PoolDb>(db: D) {
+    let hooks = PoolOptions::new()
+        .after_connect(|conn, _| {
+            Box::pin(async { run_sql::<D>(conn, tenant::set_sql::<D>()).await.map(drop) })
+        })
+        .before_acquire(|conn, _| run_sql::<D>(conn, tenant::set_sql::<D>()));
+    let fence = Service::with_pool(&db, hooks).await;
+    let a = fence.owner(LEASE).await.unwrap();
     let mut held = Vec::new();
     // The first reuses the idle session, and the others open one.
     for tenant in 7..10 {
         let mut conn = TENANT.scope(tenant, a.pool().acquire()).await.unwrap();
-        let seen = D::run(&mut conn, &format!("SELECT {}", tenant::of_session::<D>())).await;
+        let seen = D::send(&mut conn, &format!("SELECT {}", tenant::of_session::<D>())).await;
         assert_eq!(seen.unwrap().int(), tenant);
         held.push(conn);
     }
 }
 
-async fn a_hook_that_releases_the_marker_is_refused<D: TestDb>(db: D) {
+async fn a_hook_that_releases_the_marker_is_refused<D: PoolDb>(db: D) {
     let mut resets = vec![release_locks::<D>()];
     resets.extend((D::NAME == "postgres").then_some("DISCARD ALL"));
     for reset in resets {
@@ -77,7 +77,7 @@ async fn a_hook_that_releases_the_marker_is_refused<D: TestDb>(db: D) {
         let before_acquire =
             PoolOptions::new().before_acquire(move |conn, _| run_sql::<D>(conn, reset));
         for options in [after_release, before_acquire] {
-            let result = PoolOwner::with_pool(&fence_with(&db, options).await, LEASE).await;
+            let result = Service::with_pool(&db, options).await.owner(LEASE).await;
             let error = result.unwrap_err().into_job().unwrap();
             assert_eq!(error.kind(), ErrorKind::Config, "{error}");
             assert!(error.to_string().contains("`after_release` or `before_acquire`"), "{error}");
@@ -85,10 +85,10 @@ async fn a_hook_that_releases_the_marker_is_refused<D: TestDb>(db: D) {
     }
 }
 
-async fn harmless_hooks_keep_the_pool_fenced<D: TestDb>(db: D) {
+async fn harmless_hooks_keep_the_pool_fenced<D: PoolDb>(db: D) {
     create_table(&db).await;
     let discards = PoolOptions::new().before_acquire(|_, _| Box::pin(async { Ok(false) }));
-    assert_fenced(&db, &fence_with(&db, discards).await, "discards").await;
+    assert_fenced(&db, &Service::with_pool(&db, discards).await, "discards").await;
 
     let changes = match D::NAME {
         "postgres" => PoolOptions::new().after_release(|conn, _| run_sql::<D>(conn, "RESET ALL")),
@@ -97,30 +97,30 @@ async fn harmless_hooks_keep_the_pool_fenced<D: TestDb>(db: D) {
             Box::pin(async { run_sql::<D>(conn, "SET autocommit = 0").await.map(drop) })
         }),
     };
-    let fence = fence_with(&db, changes).await;
-    let idle = PoolOwner::with_pool(&fence, "idle").await.unwrap();
+    let fence = Service::with_pool(&db, changes).await;
+    let idle = fence.owner("idle").await.unwrap();
     take_over(&db, "idle").await;
     drop(idle);
     assert_fenced(&db, &fence, "changes").await;
 }
 
-async fn a_running_job_gets_a_new_password<D: TestDb>(db: D) {
+async fn a_running_job_gets_a_new_password<D: PoolDb>(db: D) {
     let user = new_user(&db, 20).await;
-    let service = PoolOptions::new().connect_lazy_with(login(&db, &user, "first"));
-    let fence = db.builder(service.clone()).build().await.unwrap();
-    let a = PoolOwner::with_pool(&fence, LEASE).await.unwrap();
+    let options = login(&db, &user, "first");
+    let fence = Service::<D>::new(PoolOptions::new(), options, |pool| db.builder(pool)).await;
+    let a = fence.owner(LEASE).await.unwrap();
     let pool = a.pool();
     let _first = pool.acquire().await.unwrap();
 
     let clause = if D::NAME == "mysql" { "IDENTIFIED BY" } else { "PASSWORD" };
     db.sql(format!("ALTER USER {user} {clause} 'second'")).await;
-    service.set_connect_options(login(&db, &user, "second"));
+    fence.pool.set_connect_options(D::convert(login(&db, &user, "second")));
     eventually("a second session opens", async || pool.acquire().await.is_ok()).await;
     drop_user(&db, &user).await;
 }
 
 async fn a_role_that_a_hook_sets_can_drain(db: PostgresDb) {
-    setup(&db).await;
+    service(&db).await;
     let user = new_user(&db, 20).await;
     let role = format!("{user}_role");
     db.sql(format!(
@@ -132,25 +132,15 @@ async fn a_role_that_a_hook_sets_can_drain(db: PostgresDb) {
     let options = PoolOptions::new().after_connect(move |conn, _| {
         Box::pin(async move { run_sql::<PostgresDb>(conn, set_role).await.map(drop) })
     });
-    let service = options.connect_lazy_with(login(&db, &user, "first"));
-    assert_fenced(&db, &db.verifier(service).build().await.unwrap(), LEASE).await;
+    let fence = Service::new(options, login(&db, &user, "first"), |pool| db.verifier(pool)).await;
+    assert_fenced(&db, &fence, LEASE).await;
     drop_user(&db, &role).await;
     drop_user(&db, &user).await;
-}
-
-async fn the_pool_uses_the_direct_options(db: PostgresDb) {
-    create_table(&db).await;
-    let service = PoolOptions::new().connect_lazy_with(db.through_pgbouncer(""));
-    let fence = db.builder(service).direct(db.direct("direct")).build().await.unwrap();
-    assert_fenced(&db, &fence, LEASE).await;
-    let a = PoolOwner::with_pool(&fence, LEASE).await.unwrap();
-    let name = through::<PostgresDb>(&a.pool(), "SHOW application_name").await.unwrap().text();
-    assert_eq!(name.as_deref(), Some("direct"));
 }
 
 async fn the_pool_works_behind_a_session_pooler(db: PostgresDb) {
     create_table(&db).await;
     let options = db.through_pgbouncer("pool_mode = session\ndefault_pool_size = 20");
-    let builder = db.builder(PoolOptions::new().connect_lazy_with(options)).session_pooler();
-    assert_fenced(&db, &builder.build().await.unwrap(), LEASE).await;
+    let builder = |pool| db.builder(pool).session_pooler();
+    assert_fenced(&db, &Service::new(PoolOptions::new(), options, builder).await, LEASE).await;
 }

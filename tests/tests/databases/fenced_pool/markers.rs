@@ -1,6 +1,6 @@
 //! Which sessions have a marker, and the markers' names, which later releases must keep.
 
-use fence_tests::parked::{OFTEN, renewals};
+use fence_tests::parked::renewals;
 
 use super::*;
 

@@ -25,11 +25,11 @@ const TTL: Duration = Duration::from_secs(1);
 /// The provider's port, the worker's number, and whether it uses the fenced pool.
 const SETTINGS: &str = "FENCE_TEST_POOL_WORKER";
 
-async fn no_owner_sees_a_write_of_an_earlier_one<D: TestDb>(db: D) {
+async fn no_owner_sees_a_write_of_an_earlier_one<D: PoolDb>(db: D) {
     assert_eq!(late_writes(&db, true, 6).await, 0);
 }
 
-async fn control_with_an_ordinary_pool_sees_one<D: TestDb>(db: D) {
+async fn control_with_an_ordinary_pool_sees_one<D: PoolDb>(db: D) {
     assert!(late_writes(&db, false, 2).await > 0);
 }
 
@@ -72,8 +72,8 @@ fn signal(worker: &Child, signal: Signal) {
     kill_process(Pid::from_raw(worker.id().unwrap().cast_signed()).unwrap(), signal).unwrap();
 }
 
-async fn late_writes<D: TestDb>(db: &D, is_fenced: bool, faults: usize) -> usize {
-    setup(db).await;
+async fn late_writes<D: PoolDb>(db: &D, is_fenced: bool, faults: usize) -> usize {
+    service(db).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let mut provider = Provider { listener, late_writes: 0 };
@@ -121,17 +121,17 @@ async fn a_worker() {
     _ = timeout(Duration::from_secs(400), work).await;
 }
 
-async fn work<D: TestDb>(url: &str) {
+async fn work<D: PoolDb>(url: &str) {
     let settings = std::env::var(SETTINGS).unwrap();
     let [port, number, is_fenced] = Vec::from_iter(settings.split(' '))[..] else { panic!() };
     let port: u16 = port.parse().unwrap();
     let number: usize = number.parse().unwrap();
     let is_fenced = is_fenced == "true";
-    let service = Pool::<D::Db>::connect_lazy(url).unwrap();
-    let fence = Fence::builder(service.clone()).default_ttl(TTL).build().await.unwrap();
+    let builder = |pool| Fence::builder(pool).default_ttl(TTL);
+    let fence = Service::<D>::new(PoolOptions::new(), url.parse().unwrap(), builder).await;
     loop {
-        let service = service.clone();
-        let sync = job(LEASE, move |ctx| {
+        let service = fence.pool.clone();
+        let sync = fence.job(LEASE, move |ctx| {
             Box::pin(async move {
                 let pool = if is_fenced { ctx.fenced_pool().await? } else { service };
                 while !ctx.is_lost() {
@@ -147,22 +147,22 @@ async fn work<D: TestDb>(url: &str) {
 
 /// An existing helper, which ignores failed queries. It ends with a write and a call, whatever has
 /// happened during its first call.
-async fn sync<D: TestDb>(
-    pool: &Pool<D::Db>,
+async fn sync<D: PoolDb>(
+    pool: &PoolOf<D>,
     port: u16,
     worker: usize,
     token: i64,
 ) -> anyhow::Result<()> {
     let mut conn = pool.acquire().await?;
     let write = format!("UPDATE counters SET n = {token} WHERE id = 1");
-    _ = D::run(&mut conn, &write).await;
+    _ = D::send(&mut conn, &write).await;
     loop {
-        let seen = D::run(&mut conn, READ).await.map_or("-".into(), |row| row.int().to_string());
+        let seen = D::send(&mut conn, READ).await.map_or("-".into(), |row| row.int().to_string());
         if call(port, format!("{worker} {token} {seen}\n")).await? != "read\n" {
             break;
         }
     }
-    _ = D::run(&mut conn, &write).await;
+    _ = D::send(&mut conn, &write).await;
     call(port, format!("{worker} {token} -\n")).await.map(drop)
 }
 

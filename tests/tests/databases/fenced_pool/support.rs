@@ -4,13 +4,14 @@ pub(super) use fence_runtime::{Error, ErrorKind, Fence, OnLost, RunError, Work};
 pub(super) use fence_tests::{
     app::eventually,
     conformance,
-    jobs::job,
+    jobs::{Job, job},
     log,
-    parked::HOUR,
-    pool_owner::{PoolOwner, through},
+    parked::{HOUR, OFTEN},
+    pool_owner::PoolOwner,
     proxy::{Mode, Proxy, Route},
     servers::{ConnectOptionsOf, InnoDb, PostgresDb, TestDb},
     stepper::{Gate, Session, within},
+    witness::real_time,
 };
 pub(super) use sqlx::{Pool, pool::PoolOptions};
 
@@ -18,6 +19,9 @@ pub(super) const LEASE: &str = "sync";
 pub(super) const WRITE: &str = "UPDATE counters SET n = n + 1 WHERE id = 1";
 pub(super) const READ: &str = "SELECT n FROM counters WHERE id = 1";
 pub(super) const REJECTED: &str = "this job has lost its lease";
+/// A revocation's `wait` that leaves its drain the least timeout, 5 s. With zero, a server that is
+/// busy for 200 ms would make the result `Draining`, and no drain would follow.
+pub(super) const SHORT_WAIT: Duration = Duration::from_secs(4);
 
 /// Creates the table of [`WRITE`], and returns A's fence.
 pub(super) async fn setup<D: TestDb>(db: &D) -> Fence<D::Db> {

@@ -17,22 +17,25 @@ fn works() -> [Work; 2] {
     [Work::unnamed(), Work::once("import")]
 }
 
-async fn records<D: TestDb>(db: &D) -> i64 {
+async fn records<D: PoolDb>(db: &D) -> i64 {
     db.int("SELECT count(*) + (SELECT count(*) FROM fenced_job_steps) FROM fenced_job_done").await
 }
 
-async fn ok_is_lost_after_a_helper_has_ignored_a_drain<D: TestDb>(db: D) {
-    let fence = setup(&db).await;
+async fn ok_is_lost_after_a_helper_has_ignored_a_drain<D: PoolDb>(db: D) {
+    let fence = service(&db).await;
     for work in works() {
         let operator = fence.clone();
-        let import = job(LEASE, |ctx| {
+        let import = fence.job(LEASE, |ctx| {
             Box::pin(async move {
                 let mut conn = ctx.fenced_pool().await?.acquire().await?;
-                ctx.execute(sqlx::query("UPDATE counters SET n = n + 1 WHERE id = 2")).await?;
+                ctx.execute(fence_runtime::sqlx::query(
+                    "UPDATE counters SET n = n + 1 WHERE id = 2",
+                ))
+                .await?;
                 operator.revoke(ctx.lease_name(), HOUR).await?;
-                D::run(&mut conn, WRITE).await.unwrap_err();
+                D::send(&mut conn, WRITE).await.unwrap_err();
                 assert!(!ctx.is_lost(), "the test needs a run that has not noticed");
-                Ok::<_, Error>(())
+                anyhow::Ok(())
             })
         });
         let error = fence.run(import.fenced_pool().ttl(HOUR).work(work)).await.unwrap_err();
@@ -42,8 +45,8 @@ async fn ok_is_lost_after_a_helper_has_ignored_a_drain<D: TestDb>(db: D) {
 }
 
 /// Without a takeover, the database would accept the completion record.
-async fn ok_is_lost_after_a_helper_has_ignored_a_rejected_attach<D: TestDb>(db: D) {
-    let fence = setup(&db).await;
+async fn ok_is_lost_after_a_helper_has_ignored_a_rejected_attach<D: PoolDb>(db: D) {
+    let fence = service(&db).await;
     for work in works() {
         let a = PoolOwner::start_with(&fence, LEASE, work, false).await.unwrap();
         db.expire(LEASE).await;
@@ -54,14 +57,14 @@ async fn ok_is_lost_after_a_helper_has_ignored_a_rejected_attach<D: TestDb>(db: 
     assert_eq!(records(&db).await, 0);
 }
 
-async fn an_error_after_a_drain_is_reported_as_the_loss<D: TestDb>(db: D) {
-    let fence = setup(&db).await;
+async fn an_error_after_a_drain_is_reported_as_the_loss<D: PoolDb>(db: D) {
+    let fence = service(&db).await;
     let operator = fence.clone();
-    let import = job(LEASE, |ctx| {
+    let import = fence.job(LEASE, |ctx| {
         Box::pin(async move {
             let mut conn = ctx.fenced_pool().await?.acquire().await?;
             operator.revoke(ctx.lease_name(), HOUR).await?;
-            anyhow::Ok(D::run(&mut conn, WRITE).await?)
+            anyhow::Ok(D::send(&mut conn, WRITE).await?)
         })
     });
     let error = fence.run(import.fenced_pool().ttl(HOUR)).await.unwrap_err();
@@ -69,16 +72,19 @@ async fn an_error_after_a_drain_is_reported_as_the_loss<D: TestDb>(db: D) {
 }
 
 /// No renewal is answered, but the database still has the lease.
-async fn nothing_is_recorded_after_an_unconfirmed_loss<D: TestDb>(db: D)
+async fn nothing_is_recorded_after_an_unconfirmed_loss<D: PoolDb>(db: D)
 where
     ConnectOptionsOf<D::Db>: Route,
 {
     const TTL: Duration = Duration::from_secs(2);
     create_table(&db).await;
     let (proxy, keeper) = Proxy::before(&db, "keeper").await;
-    let fence = db.builder(db.pool().clone()).keeper_options(keeper).build().await.unwrap();
+    let fence = Service::<D>::new(PoolOptions::new(), db.options("a"), |pool| {
+        db.builder(pool).keeper_options(keeper)
+    })
+    .await;
     fence_tests::witness::real_time(&db, TTL).await;
-    let import = job(LEASE, |ctx| {
+    let import = fence.job(LEASE, |ctx| {
         Box::pin(async move {
             let pool = ctx.fenced_pool().await?;
             let extend = format!("UPDATE fenced_job_leases SET leased_until = {}", D::UNEXPIRED);
@@ -94,7 +100,7 @@ where
                 assert_eq!(refused.unwrap_err().kind(), ErrorKind::Lost);
             }
             // A retry repeats a plain transaction, so it may commit.
-            ctx.execute(sqlx::query(WRITE)).await?;
+            ctx.execute(fence_runtime::sqlx::query(WRITE)).await?;
             anyhow::Ok(())
         })
     });
@@ -104,17 +110,17 @@ where
     assert_eq!((db.int(READ).await, records(&db).await), (1, 0));
 }
 
-async fn a_loss_inside_complete_rolls_it_back<D: TestDb>(db: D) {
-    let fence = setup(&db).await;
+async fn a_loss_inside_complete_rolls_it_back<D: PoolDb>(db: D) {
+    let fence = service(&db).await;
     let index = if D::NAME == "mysql" { "FORCE INDEX (PRIMARY)" } else { "" };
     let expire = format!("UPDATE fenced_job_leases {index} SET leased_until = {}", D::EXPIRED);
-    let import = job(LEASE, |ctx| {
+    let import = fence.job(LEASE, |ctx| {
         Box::pin(async move {
             let pool = ctx.fenced_pool().await?;
             let completion = ctx.complete(async |tx| {
                 on::<D>(tx.executor(), WRITE).await.unwrap();
-                let mut first = pool.acquire().await?;
-                D::run(&mut first, &expire).await.unwrap();
+                let mut first = pool.acquire().await.unwrap();
+                D::send(&mut first, &expire).await.unwrap();
                 pool.acquire().await.map(drop).unwrap_err();
                 Ok::<_, Error>(())
             });
@@ -127,13 +133,13 @@ async fn a_loss_inside_complete_rolls_it_back<D: TestDb>(db: D) {
     assert_eq!((db.int(READ).await, records(&db).await), (0, 0));
 }
 
-async fn a_run_that_keeps_its_lease_succeeds<D: TestDb>(db: D) {
+async fn a_run_that_keeps_its_lease_succeeds<D: PoolDb>(db: D) {
     log::capture();
     let lease = &log::lease(LEASE);
-    let fence = setup(&db).await;
+    let fence = service(&db).await;
     fence_tests::witness::real_time(&db, Duration::from_secs(1)).await;
     for round in 0..10 {
-        let import = job(lease, move |ctx| {
+        let import = fence.job(lease, move |ctx| {
             Box::pin(async move {
                 let pool = ctx.fenced_pool().await?;
                 through::<D>(&pool, WRITE).await?;

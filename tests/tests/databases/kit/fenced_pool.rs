@@ -8,10 +8,7 @@ use futures_util::FutureExt;
 
 use super::*;
 
-conformance! { on postgres, mysql, mariadb:
-    explore_accepts_a_job_without_a_fenced_commit,
-    assert_fenced_refuses_the_job,
-}
+conformance! { on postgres, mysql, mariadb: explore_accepts_a_job_without_a_fenced_commit }
 
 fn writes_through_the_pool<D: TestDb>(statement: &'static str) -> TestJob<D> {
     let import = job(LEASE, move |ctx: &Ctx<D>| {
@@ -34,12 +31,16 @@ async fn explore_accepts_a_job_without_a_fenced_commit<D: TestDb>(db: D) {
     a_repeated_write_is_found(&App::<D>::new(db.fence().await).await).await;
 }
 
-async fn assert_fenced_refuses_the_job<D: TestDb>(db: D) {
-    let app = App::<D>::new(db.fence().await).await;
+pub(super) async fn a_forgotten_pool_is_found<D: TestDb>(app: &App<D>) {
     let job = || writes_through_the_pool::<D>(INSERT);
-    let assertion = testing::assert_fenced(&app.fence, async || Ok(()), job).into_future();
+    testing::assert_fenced(&app.fence, async || Ok(()), job).await;
+
+    let forgets = || {
+        let pool = app.pool.clone();
+        job().after(async move { drop(sql::<D>(&pool, INSERT).await) })
+    };
+    let assertion = testing::assert_fenced(&app.fence, async || Ok(()), forgets).into_future();
     let panic = AssertUnwindSafe(assertion).catch_unwind().await.unwrap_err();
     let message = panic.downcast_ref::<String>().unwrap();
-    assert!(message.contains("cannot tell the writes of that pool"), "{message}");
-    assert_eq!(app.entries().await, 0);
+    assert!(message.contains(".entries\" with"), "{message}");
 }

@@ -59,6 +59,7 @@ async fn everything<D: TestDb>(pool: Pool<D::Db>) {
     a_blind_retry_needs_receipts(&plain, &with_receipts).await;
     #[cfg(feature = "servers")]
     if D::NAME != "sqlite" {
+        fenced_pool::a_forgotten_pool_is_found(&plain).await;
         fenced_pool::a_repeated_write_is_found(&plain).await;
     }
     drop((plain, with_receipts));

@@ -33,8 +33,8 @@ where
 
 #[test]
 fn the_manual_runs_migrations_as_this_test_does() {
-    let body = excerpt("&Migrator) -> sqlx::Result<()> {", "```");
-    assert!(include_str!("backfill.rs").contains(body), "{body}");
+    let advice = "Acquire one, call `close_on_drop()`, and run the migrator on that connection.";
+    assert!(MANUAL.contains(advice));
 }
 
 async fn the_recipe_works_and_leaves_no_bypass<D: TestDb>(db: D)

@@ -92,5 +92,6 @@ async fn only_a_dropped_run_logs_a_warning<D: TestDb>(db: D) {
         ended = fence.run(gated::<D>(&lease, &gate)) => panic!("{ended:?}"),
         () = gate.reached() => {}
     }
-    assert_eq!(logged(&lease, Level::WARN, "the run was dropped").len(), 1);
+    let lines = logged(&lease, Level::WARN, "the run was dropped");
+    assert!(matches!(&*lines, [line] if line.contains("`Fence::shutdown`")), "{lines:?}");
 }

@@ -28,6 +28,12 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     the_scheduler_follows_the_clock_back,
 }
 
+mod logs {
+    use super::*;
+
+    conformance! { on sqlite: a_skip_names_the_pause, work_that_crashed_is_not_called_failing }
+}
+
 const SKIPS: &str = "SELECT outcome, substr(work_key, 1, 13) FROM fenced_job_history \
                      WHERE fence_token = 0 ORDER BY work_key";
 const LATEST_SKIP: &str = "SELECT substr(skipped_key, 1, 10) FROM fenced_job_schedules";
@@ -106,6 +112,37 @@ async fn catch_up_runs_the_oldest_first_and_records_the_rest<D: Settable>(db: D)
     service.at("12-01 12:00", daily(2), &["11-30 02..12-01 02"]).await;
     let skips = rows(&service.db, SKIPS).await;
     assert_eq!((skips.len(), &*skips[2]), (103, "skipped 2027-01-06T02"));
+}
+
+async fn a_skip_names_the_pause<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    let Service { db, clock, fence, lease } = &service;
+    service.at("01-01 00:00", daily(2), &[]).await;
+    service.at("01-01 03:00", daily(2), &["12-31 02..01-01 02"]).await;
+    let name = lease.parse().unwrap();
+    fence.pause(&name, "audit").await.unwrap();
+    for day in 2..=4 {
+        clock.set(db, &format!("2027-01-0{day} 03:00")).await;
+        scheduler(fence).job(|| writing::<D>(lease, daily(2))).stepped().step().await;
+    }
+    assert_eq!(service.logged(Level::WARN, "skipped"), 2);
+    assert_eq!(service.logged(Level::WARN, "because the job is paused"), 2);
+
+    fence.resume(&name).await.unwrap();
+    service.at("01-05 03:00", daily(2), &["01-04 02..01-05 02"]).await;
+    assert_eq!(service.logged(Level::WARN, "skipped"), 3);
+    assert_eq!(service.logged(Level::WARN, "because the job is paused"), 2);
+}
+
+async fn work_that_crashed_is_not_called_failing<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    service.at("01-01 00:00", daily(2), &[]).await;
+    service.clock.set(&service.db, "2027-01-01 03:00").await;
+    let hangs: TestJob<D> = job(&service.lease, |_| Box::pin(std::future::pending()));
+    let _crashed = service.fence.start(hangs.work(daily(2))).await.unwrap();
+    service.at("01-02 03:00", daily(2), &["01-01 02..01-02 02"]).await;
+    let message = "work given up: it had not succeeded when a later one was due";
+    assert_eq!(service.logged(Level::ERROR, message), 1);
 }
 
 /// A trigger would leave the missed occurrences of a required job to its next plan.

@@ -7,7 +7,7 @@ use crate::recipes::{
     dialect::translate,
     handler::Handler,
     jobs::Jobs,
-    provider::{Provider, REFUSED, UNAVAILABLE},
+    provider::{PANICS, Provider, REFUSED, UNAVAILABLE},
     service::integers,
 };
 
@@ -15,6 +15,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     the_outbox_delivers_each_row_once,
     the_outbox_continues_after_a_refusal,
     the_mailing_delivers_each_row_once,
+    the_mailing_survives_a_panic_and_reopens_no_cancelled_row,
 }
 
 /// The table in which the service stores its messages.
@@ -66,6 +67,33 @@ async fn the_mailing_delivers_each_row_once<D: Jobs>(db: D) {
     let queue = Queue { table: "deliveries", column: "address", count_open };
     let provider = Provider::default();
     assert_delivers_once(&db, &queue, &provider, || D::deliver(&provider)).await;
+}
+
+async fn the_mailing_survives_a_panic_and_reopens_no_cancelled_row<D: Jobs>(db: D) {
+    db.sql(translate::<D::Db>(D::MAILING_TABLES)).await;
+    db.sql(format!(
+        "INSERT INTO deliveries (address) VALUES ('1'), ('{UNAVAILABLE}'), ('{PANICS}'), ('2')"
+    ))
+    .await;
+    let provider = Provider::default();
+    let response = provider.hold(UNAVAILABLE);
+    let fence = db.fence().await;
+    let cancel = async {
+        response.reached().await;
+        db.sql("UPDATE deliveries SET status = 'cancelled' WHERE id <= 2").await;
+        response.open();
+        let open = "SELECT count(*) FROM deliveries WHERE status = 'open'";
+        eventually("all rows are closed", || async { db.int(open).await == 0 }).await;
+        fence.shutdown(HOUR).await;
+    };
+    let (result, ()) = tokio::join!(fence.run(D::deliver(&provider)), cancel);
+    result.unwrap_or_else(|error| panic!("{error}"));
+
+    for (id, expected) in (1..).zip(["sent", "cancelled", "failed", "sent"]) {
+        let status = db.text(format!("SELECT status FROM deliveries WHERE id = {id}")).await;
+        assert_eq!(status.unwrap(), expected, "row {id}");
+    }
+    assert!(provider.dropped().is_empty(), "no call is repeated");
 }
 
 async fn assert_delivers_once<D: Jobs, J: FencedJob<Db = D::Db>>(

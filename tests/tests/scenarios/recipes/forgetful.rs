@@ -14,11 +14,16 @@ pub const REFUSED: i64 = 403;
 pub const UNAVAILABLE: i64 = 503;
 /// The amount that the provider charges, and then never answers.
 pub const HANGS: i64 = 504;
+/// The amount whose charge stays pending until `end_pending`.
+pub const PENDING: i64 = 202;
+/// The same, but its call fails with a conflict, as if another call were making the charge.
+pub const CONFLICT: i64 = 409;
 
 #[derive(Clone, Copy)]
 pub enum Answer {
     Paid,
     Refused,
+    Pending,
 }
 
 #[derive(Clone, Default)]
@@ -50,6 +55,15 @@ impl Forgetful {
         self.0.lock().unwrap().remembers_keys = true;
     }
 
+    /// Gives each pending charge this final answer.
+    pub fn end_pending(&self, outcome: Answer) {
+        for (answer, _) in self.0.lock().unwrap().answers.values_mut() {
+            if matches!(answer, Answer::Pending) {
+                *answer = outcome;
+            }
+        }
+    }
+
     pub fn reset(&self) {
         *self.0.lock().unwrap() = Books::default();
     }
@@ -70,6 +84,7 @@ impl Forgetful {
         match answer {
             Answer::Paid if cents == HANGS => std::future::pending().await,
             Answer::Paid if cents % 2 == 1 => Err("the answer is lost"),
+            Answer::Pending if cents == CONFLICT => Err("409 Conflict"),
             answer => Ok(answer),
         }
     }
@@ -82,7 +97,11 @@ impl Forgetful {
         if let Some((answer, _)) = books.answers.get(key).filter(|_| books.remembers_keys) {
             return Ok(*answer);
         }
-        let answer = if cents == REFUSED { Answer::Refused } else { Answer::Paid };
+        let answer = match cents {
+            REFUSED => Answer::Refused,
+            PENDING | CONFLICT => Answer::Pending,
+            _ => Answer::Paid,
+        };
         books.answers.insert(key.to_owned(), (answer, cents));
         if cents != REFUSED {
             books.charged.push(cents);

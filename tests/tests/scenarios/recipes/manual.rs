@@ -26,3 +26,18 @@ fn the_manual_shows_the_tested_mailing() {
     assert_shown(&page, &source[position("const DUE")..position("#[fenced_job")]);
     assert_shown(&page, &source[position("async fn send_page")..]);
 }
+
+/// rustdoc does not compile these excerpts, and `layout::examples` checks only code that writes.
+#[test]
+fn the_manual_shows_excerpts_of_tested_jobs() {
+    let steps = include_str!("../../../../fence-runtime/docs/steps.md");
+    let run_due = include_str!("../../../../fence-runtime/docs/api/Scheduler.run_due.md");
+    for (page, tested) in [
+        (steps, include_str!("pages/shown/refusal.rs")),
+        (run_due, include_str!("pages/shown/run_due.rs")),
+    ] {
+        let (_, rest) = page.split_once("```rust,ignore\n").unwrap();
+        let (excerpt, _) = rest.split_once("```").unwrap();
+        assert!(normalized(tested).contains(&normalized(excerpt)), "{excerpt}");
+    }
+}

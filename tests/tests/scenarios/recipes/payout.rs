@@ -1,11 +1,17 @@
 //! The example `payout`, against a bank that loses answers and forgets keys.
 
-use fence_runtime::testing::explore;
-use fence_tests::servers::{SqliteDb, TestDb, sqlite};
+use std::time::Duration;
 
-use self::job::{Outcome, TABLES, open_payouts, pay_out};
+use fence_runtime::testing::{explore, make_due};
+use fence_tests::{
+    conformance,
+    servers::{SqliteDb, TestDb, sqlite},
+    witness::real_time,
+};
+
+use self::job::{Outcome, TABLES, Transfer, open_payouts, pay_out};
 use crate::recipes::{
-    forgetful::{Answer, Forgetful, HANGS, REFUSED, UNAVAILABLE},
+    forgetful::{Answer, Forgetful, HANGS, PENDING, REFUSED, UNAVAILABLE},
     service::integers,
 };
 
@@ -19,20 +25,21 @@ mod job {
 pub(crate) struct Bank(Forgetful);
 
 impl Bank {
-    async fn transfer(&self, key: &str, cents: i64) -> anyhow::Result<Outcome> {
+    async fn transfer(&self, key: &str, cents: i64) -> anyhow::Result<Transfer> {
         self.0.charge(key, cents).await.map(outcome).map_err(anyhow::Error::msg)
     }
 
-    fn find(&self, key: &str) -> impl Future<Output = anyhow::Result<Option<Outcome>>> {
+    fn find(&self, key: &str) -> impl Future<Output = anyhow::Result<Option<Transfer>>> {
         let found = self.0.find(key).map_err(anyhow::Error::msg);
         std::future::ready(found.map(|answer| answer.map(outcome)))
     }
 }
 
-fn outcome(answer: Answer) -> Outcome {
+fn outcome(answer: Answer) -> Transfer {
     match answer {
-        Answer::Paid => Outcome::Paid,
-        Answer::Refused => Outcome::Refused,
+        Answer::Paid => Transfer::Final(Outcome::Paid),
+        Answer::Refused => Transfer::Final(Outcome::Refused),
+        Answer::Pending => Transfer::Pending,
     }
 }
 
@@ -40,11 +47,15 @@ const BALANCES: &str = "SELECT sum(cents) FROM ledger GROUP BY payout ORDER BY p
 
 async fn with_payouts(amounts: &[i64]) -> SqliteDb {
     let db = sqlite().await;
+    create_payouts(&db, amounts).await;
+    db
+}
+
+async fn create_payouts(db: &SqliteDb, amounts: &[i64]) {
     db.sql(TABLES).await;
     for cents in amounts {
         db.sql(format!("INSERT INTO payouts (cents) VALUES ({cents})")).await;
     }
-    db
 }
 
 async fn try_open_payouts(db: &SqliteDb, bank: &Bank) {
@@ -66,6 +77,28 @@ async fn nobody_is_paid_twice_and_a_refusal_is_refunded() {
     assert_eq!(integers(&db, BALANCES).await, [[-UNAVAILABLE], [-101], [-HANGS], [0], [-200]]);
     let open = "SELECT cents FROM payouts WHERE outcome IS NULL";
     assert_eq!(integers(&db, open).await, [[UNAVAILABLE]]);
+}
+
+conformance! { on sqlite: a_pending_transfer_postpones_its_payout }
+
+async fn a_pending_transfer_postpones_its_payout(db: SqliteDb) {
+    create_payouts(&db, &[PENDING]).await;
+    // The example's lease has this time to live.
+    real_time(&db, Duration::from_secs(2)).await;
+    let reference = open_payouts(db.pool().clone()).await.unwrap().remove(0);
+    let lease = format!("payout:{reference}").parse().unwrap();
+    let bank = Bank::default();
+    let fence = db.fence().await;
+    // The first run gets that answer from its transfer, and the second from its lookup.
+    for _ in 0..2 {
+        let run = fence.run(pay_out(bank.clone(), reference.clone())).await;
+        assert!(run.unwrap_err().is_postponed());
+        make_due(&fence, &lease).await.unwrap();
+    }
+    bank.0.end_pending(Answer::Paid);
+    fence.run(pay_out(bank.clone(), reference)).await.unwrap();
+    assert_eq!(bank.0.charged(), [PENDING]);
+    assert_eq!(integers(&db, BALANCES).await, [[-PENDING]]);
 }
 
 #[tokio::test]

@@ -13,6 +13,8 @@ pub type Mailer = Provider;
 pub const REFUSED: i64 = 403;
 /// The message for which the provider always fails.
 pub const UNAVAILABLE: i64 = 503;
+/// The message for which the provider's client panics.
+pub const PANICS: i64 = 500;
 
 pub enum PublishError {
     Refused(String),
@@ -36,7 +38,7 @@ struct State {
 }
 
 impl Provider {
-    /// The next call with this message has its effect, and then waits at the gate.
+    /// The next call with this message has its effect or fails, and then waits at the gate.
     pub fn hold(&self, message: i64) -> Gate {
         let gate = Gate::new("the provider's response");
         self.0.lock().unwrap().gates.insert(message, gate.clone());
@@ -67,26 +69,29 @@ impl Provider {
     }
 
     pub async fn send(&self, key: &str, address: &str) -> Result<(), SendError> {
-        match address.parse().unwrap() {
-            REFUSED => return Err(SendError::Refused),
-            UNAVAILABLE => return Err(SendError::Unavailable),
-            message => self.receive(key, message).await,
-        }
-        Ok(())
-    }
-
-    async fn receive(&self, key: &str, message: i64) {
-        let gate = {
-            let mut state = self.0.lock().unwrap();
-            if state.keys.insert(key.to_owned()) {
-                state.delivered.push(message);
-            } else {
-                state.dropped.push(message);
-            }
-            state.gates.remove(&message)
+        let message = address.parse().unwrap();
+        let response = match message {
+            REFUSED => Err(SendError::Refused),
+            UNAVAILABLE => Err(SendError::Unavailable),
+            PANICS => panic!("the client cannot encode this address"),
+            _ => Ok(()),
         };
+        if response.is_ok() {
+            self.receive(key, message);
+        }
+        let gate = self.0.lock().unwrap().gates.remove(&message);
         if let Some(gate) = gate {
             gate.stop().await;
+        }
+        response
+    }
+
+    fn receive(&self, key: &str, message: i64) {
+        let mut state = self.0.lock().unwrap();
+        if state.keys.insert(key.to_owned()) {
+            state.delivered.push(message);
+        } else {
+            state.dropped.push(message);
         }
     }
 }

@@ -1,6 +1,8 @@
 //! What stops or finds a job's write that bypasses its context.
 
 mod assertion;
+#[cfg(feature = "servers")]
+mod pool;
 mod raw_commit;
 mod read_only_pool;
 

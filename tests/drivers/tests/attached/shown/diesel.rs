@@ -1,4 +1,4 @@
-// From `fence-runtime/docs/fenced_pool.md`.
+// From `fence-runtime/docs/other_drivers.md`.
 
 use diesel::{PgConnection, connection::SimpleConnection, r2d2};
 

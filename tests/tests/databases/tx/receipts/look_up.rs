@@ -199,14 +199,11 @@ async fn a_commit_that_goes_on_without_its_client_is_waited_for(db: PostgresDb) 
         let (proxy, a, mut commit) = committing(&db, Mode::SwallowAnswers).await;
         db.view().blocked_as("a").await;
         proxy.cut().await;
-        let asked = proxy.connections();
         if !gives_up {
-            eventually("it is asked for", async || {
-                proxy.connections() > asked && proxy.round_trips() > 0
-            })
-            .await;
+            // The lookup repeats while COMMIT waits. It reconnects only once, possibly before
+            // `cut` returns, so the test counts round trips instead of connections.
             let before = proxy.round_trips();
-            eventually("again and again", async || proxy.round_trips() > before + 5).await;
+            eventually("the lookup repeats", async || proxy.round_trips() > before + 10).await;
             assert!(!commit.is_finished());
             c.ok("SELECT pg_advisory_unlock(1)").await;
         }

@@ -15,7 +15,7 @@ conformance! { on mysql, mariadb:
     an_unseen_commit_leaves_one_copy,
     a_deadlock_is_retried,
     with_receipts_an_ignored_deadlock_is_retried,
-    the_recipe_of_the_manual_moves_the_rows,
+    ddl_on_a_pool_beside_a_step_moves_the_rows,
 }
 
 const SCHEMA: &str = "
@@ -188,9 +188,7 @@ async fn with_receipts_an_ignored_deadlock_is_retried(db: InnoDb) {
     assert_eq!(db.int(COPIES).await, 1);
 }
 
-async fn the_recipe_of_the_manual_moves_the_rows(db: InnoDb) {
-    let page = include_str!("../../../../../fence-runtime/docs/api/FencedTx.md");
-    assert!(page.contains(include_str!("recipe.rs")));
+async fn ddl_on_a_pool_beside_a_step_moves_the_rows(db: InnoDb) {
     db.sql("CREATE TABLE events (id int PRIMARY KEY); INSERT INTO events VALUES (1), (2)").await;
     let archive = recipe::Archive { pool: db.pool().clone() };
     let fence = db.fence().await;

@@ -1,3 +1,5 @@
+// A job that runs its DDL outside its fenced transaction, as `FencedTx.md` advises.
+
 use fence_runtime::{FenceCtx, fenced_job};
 use sqlx::{MySql, MySqlPool, query};
 

@@ -127,34 +127,65 @@ mod refusal {
 
 mod mailing {
     use super::*;
-    use crate::recipes::provider::{SendError, UNAVAILABLE};
+    use crate::recipes::provider::{PANICS, SendError, UNAVAILABLE};
 
     include!("shown/mailing.rs");
 
     type Mailer = Arc<Provider>;
 
-    #[tokio::test]
-    async fn postgres_a_bad_recipient_stops_no_other() {
+    const CONFIG: Config = Config {
+        ttl: HOUR,
+        at_once: NonZeroUsize::MIN,
+        timeout: HOUR,
+        retry_seconds: 0,
+        attempts: 2,
+    };
+
+    async fn with_deliveries(addresses: &[i64]) -> PostgresDb {
         let db = postgres().await;
         let page = include_str!("../../../../../fence-runtime/docs/side_effects.md");
         // PostgreSQL 12 has `gen_random_uuid` only in this extension.
         db.sql("CREATE EXTENSION IF NOT EXISTS pgcrypto").await;
         let (_, section) = page.split_once("## One call for each row").unwrap();
         db.sql(section.split("```").find_map(|block| block.strip_prefix("sql\n")).unwrap()).await;
-        for address in [REFUSED, UNAVAILABLE, 1] {
+        for address in addresses {
             db.sql(format!("INSERT INTO deliveries (address) VALUES ('{address}')")).await;
         }
-        let fence = db.fence().await;
-        let mailer = Mailer::default();
-        let at_once = NonZeroUsize::MIN;
-        let config = Config { ttl: HOUR, at_once, timeout: HOUR, retry_seconds: 0, attempts: 2 };
-        start(&fence, mailer.clone(), config);
+        db
+    }
+
+    /// Returns each row's status and attempts.
+    async fn finish(db: &PostgresDb, fence: &Fence<Postgres>) -> String {
         let open = "SELECT count(*) FROM deliveries WHERE status = 'open'";
         eventually("all rows are closed", || async { db.int(open).await == 0 }).await;
         fence.shutdown(HOUR).await;
-
         let rows = "SELECT string_agg(status || ' ' || attempts, ', ' ORDER BY id) FROM deliveries";
-        assert_eq!(db.text(rows).await.unwrap(), "refused 1, failed 2, sent 1");
-        assert_eq!(mailer.delivered(), [1]);
+        db.text(rows).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn postgres_a_bad_recipient_stops_no_other() {
+        let db = with_deliveries(&[1, REFUSED, UNAVAILABLE, PANICS, 2]).await;
+        let fence = db.fence().await;
+        let mailer = Mailer::default();
+        start(&fence, mailer.clone(), CONFIG);
+
+        assert_eq!(finish(&db, &fence).await, "sent 1, refused 1, failed 2, failed 2, sent 1");
+        assert_eq!(mailer.delivered(), [1, 2]);
+        assert!(mailer.dropped().is_empty(), "no call is repeated");
+    }
+
+    #[tokio::test]
+    async fn postgres_a_row_that_is_cancelled_during_its_call_is_not_reopened() {
+        let db = with_deliveries(&[1, UNAVAILABLE, 2]).await;
+        let fence = db.fence().await;
+        let mailer = Mailer::default();
+        let response = mailer.hold(UNAVAILABLE);
+        start(&fence, mailer.clone(), CONFIG);
+        response.reached().await;
+        db.sql("UPDATE deliveries SET status = 'cancelled' WHERE id <= 2").await;
+        response.open();
+
+        assert_eq!(finish(&db, &fence).await, "sent 1, cancelled 0, sent 1");
     }
 }

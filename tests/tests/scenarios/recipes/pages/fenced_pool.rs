@@ -1,4 +1,4 @@
-//! The job of `fenced_pool.md`. `tests/drivers` runs that page's recipes for other drivers.
+//! The job of `fenced_pool.md`. `tests/drivers` runs the recipes for other drivers.
 
 use fence_tests::{
     app::eventually,
@@ -21,14 +21,6 @@ async fn with_accounts() -> PostgresDb {
     db
 }
 
-#[tokio::test]
-async fn postgres_the_loop_ends_the_trials() {
-    let db = with_accounts().await;
-    let before = tokio::spawn(end_trials_for_ever(db.pool().clone()));
-    eventually("the trials end", async || db.text(FREE).await.as_deref() == Some("1 2")).await;
-    before.abort();
-}
-
 /// The first run waits for a handler that upgrades account 1.
 #[tokio::test]
 async fn postgres_a_revoked_run_writes_nothing_and_its_retry_spares_an_upgrade() {
@@ -42,7 +34,8 @@ async fn postgres_a_revoked_run_writes_nothing_and_its_retry_spares_an_upgrade()
     assert!(stale.await.unwrap_err().is_lost());
     assert_eq!(db.text(FREE).await, None);
 
-    let fence = start(db.pool().clone()).await.unwrap();
+    let fence = db.fence().await;
+    fence.scheduler().job(trials).spawn();
     eventually("the trial ends", async || db.text(FREE).await.as_deref() == Some("2")).await;
     assert!(fence.shutdown(HOUR).await.is_empty());
 }

@@ -1,7 +1,9 @@
 //! The payment recipe of `side_effects.md`, against a provider that loses answers and forgets keys.
 
+use std::time::Duration;
+
 use fence_runtime::{
-    admin::{Selector, UnfinishedQuery},
+    admin::{Health, Selector, StatusQuery, UnfinishedQuery},
     testing::{Point, explore, takeover},
 };
 use fence_tests::{
@@ -12,7 +14,7 @@ use fence_tests::{
 
 use self::printed::Recipe;
 use crate::recipes::{
-    forgetful::{Forgetful, HANGS, REFUSED, UNAVAILABLE},
+    forgetful::{Answer, CONFLICT, Forgetful, HANGS, PENDING, REFUSED, UNAVAILABLE},
     service::Service,
 };
 
@@ -46,6 +48,7 @@ mod printed {
         match answer {
             Answer::Paid => Outcome::Paid,
             Answer::Refused => Outcome::Refused,
+            Answer::Pending => Outcome::Pending,
         }
     }
 
@@ -61,6 +64,10 @@ mod printed {
             key: String,
         ) -> impl FencedJob<Db = Postgres, Output = (), Error = anyhow::Error> + use<> {
             pay(Provider(self.provider.clone()), key)
+        }
+
+        pub fn watch() -> impl FencedJob<Db = Postgres> {
+            watch()
         }
 
         pub async fn cancel(&self, key: &str) -> bool {
@@ -110,12 +117,30 @@ async fn outcomes(db: &PostgresDb) -> String {
     db.text(all).await.unwrap()
 }
 
-/// Gives each unsettled payment one attempt, after its longest backoff.
-async fn an_hour_later(service: &Service<PostgresDb>, recipe: &Recipe) {
-    service.advance(HOUR).await;
+/// Gives each unsettled payment one attempt if it is due, and runs the job that watches them.
+async fn later(service: &Service<PostgresDb>, recipe: &Recipe, time: Duration) {
+    service.advance(time).await;
+    // The recipe's SQL reads the server's real clock, so its rows are made older instead.
+    let seconds = time.as_secs();
+    service
+        .db
+        .sql(format!("UPDATE payments SET watch_from = watch_from - interval '{seconds} s'"))
+        .await;
     let scheduler = service.fence.scheduler().each(|| recipe.unsettled(), |key| recipe.pay(key));
     scheduler.run_due().await.unwrap();
     service.fence.released().await;
+    service.try_due(Recipe::watch).await;
+}
+
+async fn an_hour_later(service: &Service<PostgresDb>, recipe: &Recipe) {
+    later(service, recipe, HOUR).await;
+}
+
+/// The leases for which `fence status --check` fails.
+async fn alerts(service: &Service<PostgresDb>) -> Vec<String> {
+    let mut leases = service.fence.admin().status(&StatusQuery::new()).await.unwrap().leases;
+    leases.retain(|lease| matches!(lease.health, Health::GivenUp | Health::Overdue));
+    Vec::from_iter(leases.iter().map(|lease| lease.name.to_string()))
 }
 
 /// A constraint rejects the claim of 2 cents, and the provider's answer to 101 cents is lost.
@@ -140,24 +165,96 @@ async fn postgres_nobody_is_charged_twice_and_a_bad_row_blocks_no_other() {
 }
 
 #[tokio::test]
-async fn postgres_a_payment_that_a_long_outage_gives_up_is_retried_safely() {
+async fn postgres_a_payment_alerts_in_a_long_outage_and_is_settled_after_it() {
     let service = Service::new(postgres().await).await;
     let recipe = add_payments(&service.db, &[101]).await;
-    an_hour_later(&service, &recipe).await;
+    later(&service, &recipe, Duration::ZERO).await;
     recipe.provider.set_down(true);
-    for _ in 1..20 {
-        an_hour_later(&service, &recipe).await;
+    for _ in 0..12 {
+        later(&service, &recipe, 3 * HOUR).await;
     }
-    recipe.provider.set_down(false);
-    an_hour_later(&service, &recipe).await;
-    assert_eq!(outcomes(&service.db).await, "101 claimed");
-    let admin = service.fence.admin();
-    assert_eq!(admin.unfinished(&UnfinishedQuery::new()).await.unwrap().work.len(), 1);
+    assert_eq!(alerts(&service).await, ["payments:watch"]);
 
-    admin.retry(&Selector::all(), "the provider is back", |_| ()).await.unwrap();
+    recipe.provider.set_down(false);
     an_hour_later(&service, &recipe).await;
     assert_eq!(outcomes(&service.db).await, "101 paid");
     assert_eq!(recipe.provider.charged(), [101]);
+}
+
+#[tokio::test]
+async fn postgres_a_payment_that_is_given_up_and_dismissed_is_settled_without_a_charge() {
+    let service = Service::new(postgres().await).await;
+    let recipe = add_payments(&service.db, &[UNAVAILABLE]).await;
+    for _ in 0..10 {
+        later(&service, &recipe, 3 * HOUR).await;
+    }
+    let admin = service.fence.admin();
+    let unfinished = admin.unfinished(&UnfinishedQuery::new()).await.unwrap().work;
+    assert_eq!(unfinished.len(), 1);
+
+    let lease = format!("payment:{}", key_of(&service.db, UNAVAILABLE).await).parse().unwrap();
+    admin.dismiss(&lease, None, Some("pay"), "no longer owed").await.unwrap();
+    service.db.sql("UPDATE payments SET status = 'cancelled'").await;
+    admin.rerun_afresh(&lease, None, "pay", "settle it").await.unwrap();
+    an_hour_later(&service, &recipe).await;
+    assert!(recipe.unsettled().await.unwrap().is_empty());
+    assert_eq!(outcomes(&service.db).await, "503 cancelled");
+}
+
+/// The provider has forgotten both keys long before it books the charges.
+#[tokio::test]
+async fn postgres_a_charge_that_is_pending_for_three_days_is_recorded_without_an_alert() {
+    let service = Service::new(postgres().await).await;
+    let recipe = add_payments(&service.db, &[PENDING, CONFLICT]).await;
+    later(&service, &recipe, Duration::ZERO).await;
+    assert_eq!(outcomes(&service.db).await, "202 claimed, 409 claimed");
+    for _ in 0..12 {
+        later(&service, &recipe, 6 * HOUR).await;
+        assert_eq!(alerts(&service).await, [""; 0]);
+    }
+
+    recipe.provider.end_pending(Answer::Paid);
+    later(&service, &recipe, 2 * HOUR).await;
+    assert_eq!(outcomes(&service.db).await, "202 paid, 409 paid");
+    assert_eq!(recipe.provider.charged(), [PENDING, CONFLICT]);
+}
+
+#[tokio::test]
+async fn postgres_a_charge_that_is_pending_for_over_a_week_alerts() {
+    let service = Service::new(postgres().await).await;
+    let recipe = add_payments(&service.db, &[PENDING]).await;
+    for time in [Duration::ZERO, 2 * HOUR, 8 * 24 * HOUR] {
+        later(&service, &recipe, time).await;
+    }
+    let lease = format!("payment:{}", key_of(&service.db, PENDING).await);
+    assert_eq!(alerts(&service).await, [lease]);
+}
+
+#[tokio::test]
+async fn postgres_a_charge_whose_work_an_operator_has_cancelled_alerts_until_it_is_recorded() {
+    let service = Service::new(postgres().await).await;
+    let recipe = add_payments(&service.db, &[200]).await;
+    let key = key_of(&service.db, 200).await;
+    let lease = format!("payment:{key}").parse().unwrap();
+    let work = Selector::all().lease(&lease).key("pay");
+    let admin = service.fence.admin();
+    let cancel = admin.cancel(&work, HOUR, "the customer has called");
+    let after_the_charge = Point::BeforeTransaction(2);
+    let job = recipe.pay(key);
+    let (run, cancelled) = takeover(&service.fence, job, after_the_charge, cancel).await.unwrap();
+    assert!(run.unwrap_err().is_lost());
+    cancelled.unwrap();
+
+    an_hour_later(&service, &recipe).await;
+    later(&service, &recipe, HOUR / 12).await;
+    assert_eq!(outcomes(&service.db).await, "200 claimed");
+    assert_eq!(alerts(&service).await, ["payments:watch"]);
+
+    admin.retry(&work.with_dismissed(), "record the charge", |_| ()).await.unwrap();
+    an_hour_later(&service, &recipe).await;
+    assert_eq!(outcomes(&service.db).await, "200 paid");
+    assert_eq!(recipe.provider.charged(), [200]);
+    assert_eq!(alerts(&service).await, [""; 0]);
 }
 
 #[tokio::test]

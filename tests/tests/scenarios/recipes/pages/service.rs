@@ -41,6 +41,10 @@ fn the_tested_code_is_the_printed_text() {
 struct Warehouse(i64);
 
 impl Warehouse {
+    fn with_stock(_skus: [&str; 3], stock: i64) -> Self {
+        Self(stock)
+    }
+
     fn stock(&self) -> impl Future<Output = Result<Vec<(String, i64)>>> {
         std::future::ready(Ok(Vec::from(["a", "b"].map(|sku| (sku.to_owned(), self.0)))))
     }
@@ -60,6 +64,15 @@ async fn serve_requests() -> anyhow::Result<()> {
 }
 
 const STOCK: &str = "SELECT string_agg(sku || stock, ' ' ORDER BY sku) FROM products";
+
+#[tokio::test]
+async fn postgres_the_test_of_the_port_passes() {
+    let db = postgres().await;
+    db.sql("CREATE TABLE products (sku text PRIMARY KEY, stock bigint)").await;
+    the_sync_is_fenced(db.pool().clone()).await;
+    // The last run followed a takeover.
+    assert_eq!(db.text(STOCK).await.unwrap(), "a0 b0 c0");
+}
 
 /// The stale run has written `a`, and waits for a handler's lock on `b`. Its lease then expires.
 #[tokio::test]

@@ -1,4 +1,4 @@
-// From `fence-runtime/docs/api/FencedTx.orm.md`.
+// From `fence-runtime/docs/api/FencedTx.orm.md`, with the entities that it leaves to the reader.
 
 use fence_runtime::{Error, Fence, FenceCtx, fenced_job};
 use sea_orm::{ActiveValue::Set, entity::prelude::*};

@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use fence_runtime::{Fence, FenceCtx, fenced_job};
 use sqlx::{PgPool, Postgres, query, query_as, query_scalar};
 use tokio::time::timeout;
 
-#[derive(Clone, Copy, sqlx::Type)]
+#[derive(Clone, Copy, PartialEq, sqlx::Type)]
 #[sqlx(type_name = "text", rename_all = "lowercase")]
 enum Outcome {
     Paid,
+    /// A final decline. An HTTP 409 or 429 is an error, because the charge may still succeed.
     Refused,
+    /// Accepted but not final, as a bank debit can be for days.
+    Pending,
     Cancelled,
 }
 
@@ -19,16 +22,36 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const CLAIM: &str = "
     UPDATE payments SET status = 'claimed'
     WHERE key = $1 AND status <> 'cancelled' RETURNING account, cents";
+const WAIT: &str = "UPDATE payments SET watch_from = now() + interval '1 hour' WHERE key = $1";
+const OLDEST_STUCK: &str = "
+    SELECT key FROM payments
+    WHERE outcome IS NULL AND watch_from < now() - interval '1 hour' ORDER BY watch_from LIMIT 1";
 
-#[fenced_job(lease = "payment:{key}", once = "pay", required = true, max_attempts = 20)]
+/// The cap of `backoff` is also how long a charge may be pending before fence reports it.
+#[fenced_job(
+    lease = "payment:{key}", once = "pay", required = true, backoff = "30s..7d", max_attempts = 10
+)]
 async fn pay(ctx: &FenceCtx<Postgres>, provider: Provider, key: String) -> Result<()> {
-    let outcome = match timeout(TIMEOUT, provider.find(&key)).await?? {
+    let outcome = match look_up(ctx, &provider, &key).await? {
         Some(outcome) => outcome,
         None => claim_and_charge(ctx, &provider, &key).await?,
     };
+    if outcome == Outcome::Pending {
+        ctx.transaction(async |tx| query(WAIT).bind(&key).execute(tx.executor()).await).await?;
+        return Err(ctx.postpone(Duration::from_secs(3600)).into());
+    }
     let settle = query("UPDATE payments SET outcome = $2 WHERE key = $1").bind(&key).bind(outcome);
     ctx.complete(async |tx| tx.terminal(settle).await).await?; // if paid, book it here too
     Ok(())
+}
+
+/// A failure uses no attempt, so the payment outlasts an outage of the provider.
+async fn look_up(ctx: &FenceCtx<Postgres>, at: &Provider, key: &str) -> Result<Option<Outcome>> {
+    let lookup = async { timeout(TIMEOUT, at.find(key)).await? };
+    lookup.await.map_err(|error| {
+        tracing::warn!("the lookup failed: {error:#}");
+        ctx.postpone(Duration::from_secs(60)).into()
+    })
 }
 
 async fn claim_and_charge(ctx: &FenceCtx<Postgres>, to: &Provider, key: &str) -> Result<Outcome> {
@@ -38,6 +61,18 @@ async fn claim_and_charge(ctx: &FenceCtx<Postgres>, to: &Provider, key: &str) ->
         Some((account, cents)) => timeout(TIMEOUT, to.charge(key, &account, cents)).await?,
         None => Ok(Outcome::Cancelled),
     }
+}
+
+/// Fails `fence status --check` once a payment is stuck for an hour, as after `fence cancel`.
+#[fenced_job(lease = "payments:watch", every = "5m")]
+async fn watch(ctx: &FenceCtx<Postgres>) -> Result<()> {
+    let mut read = ctx.read().await?;
+    let stuck: Option<String> = query_scalar(OLDEST_STUCK).fetch_optional(read.executor()).await?;
+    read.close().await?;
+    if let Some(key) = stuck {
+        bail!("payment {key} is not settled");
+    }
+    Ok(())
 }
 
 /// For request handlers. Returns false if it is too late.
@@ -54,5 +89,5 @@ async fn unsettled(pool: PgPool) -> sqlx::Result<Vec<String>> {
 fn start(fence: &Fence<Postgres>, pool: PgPool, provider: Provider) {
     let list = move || unsettled(pool.clone());
     let scheduler = fence.scheduler().each(list, move |key| pay(provider.clone(), key));
-    scheduler.reload_interval(Duration::from_secs(10)).spawn();
+    scheduler.job(watch).reload_interval(Duration::from_secs(10)).spawn();
 }

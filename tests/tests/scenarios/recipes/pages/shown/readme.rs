@@ -1,5 +1,11 @@
 // From `README.md`.
 
+#[fenced_job(lease = "stock:sync", every = "5m", fenced_pool = true)]
+async fn sync(ctx: &FenceCtx<sqlx::Postgres>) -> anyhow::Result<()> {
+    let pool = ctx.fenced_pool().await?;
+    sync_stock(&pool).await // your helper, unchanged
+}
+
 use fence_runtime::{FenceCtx, fenced_job};
 
 #[fenced_job(lease = "admin:reconciliation")]
@@ -10,10 +16,4 @@ async fn reconcile(ctx: &FenceCtx<sqlx::Postgres>, run: i64) -> anyhow::Result<(
     let finish = sqlx::query(sql).bind(run);
     ctx.complete(async |tx| tx.terminal(finish).await).await?; // fails if no row changes
     Ok(())
-}
-
-#[fenced_job(lease = "stock:sync", every = "5m", fenced_pool = true)]
-async fn sync(ctx: &FenceCtx<sqlx::Postgres>) -> anyhow::Result<()> {
-    let pool = ctx.fenced_pool().await?;
-    sync_stock(&pool).await // your helper, unchanged
 }

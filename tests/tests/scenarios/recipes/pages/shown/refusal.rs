@@ -1,4 +1,4 @@
-// From `fence-runtime/docs/steps.md`.
+// The effect is from `fence-runtime/docs/steps.md`.
 
 use fence_runtime::{FenceCtx, fenced_job};
 use sqlx::{Postgres, query};

@@ -1,4 +1,4 @@
-// From `fence-runtime/docs/transactions.md`.
+// The helper and the repository that `transactions.md` describes under "Existing code".
 
 use anyhow::Result;
 use fence_runtime::{FenceCtx, fenced_job};

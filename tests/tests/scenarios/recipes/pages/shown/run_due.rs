@@ -1,4 +1,4 @@
-// From `fence-runtime/docs/api/Scheduler.run_due.md`.
+// `invoke` is from `fence-runtime/docs/api/Scheduler.run_due.md`.
 
 use std::time::Duration;
 

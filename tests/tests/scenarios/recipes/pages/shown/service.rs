@@ -42,6 +42,19 @@ async fn serve(pool: PgPool, warehouse: Warehouse, config: Config) -> Result<()>
     Ok(())
 }
 
+async fn the_sync_is_fenced(pool: PgPool) {
+    let fence = Fence::builder(pool.clone()).migrate().build().await.unwrap();
+    // Give the job several rows for each of its writes, so that it also reuses a connection.
+    let setup = async || {
+        query("DELETE FROM products").execute(&pool).await?;
+        let insert = "INSERT INTO products (sku, stock) VALUES ('a', 0), ('b', 0), ('c', 0)";
+        query(insert).execute(&pool).await?;
+        Ok(())
+    };
+    let job = || sync(Warehouse::with_stock(["a", "b", "c"], 7), Duration::from_secs(60));
+    fence_runtime::testing::assert_fenced(&fence, setup, job).await;
+}
+
 use sqlx::{PgExecutor, query_scalar};
 
 /// Locks the orders against handlers, until the transaction ends.

@@ -1,4 +1,4 @@
-// From `fence-runtime/docs/service.md`.
+// From `service.md` of release 0.9.0.
 
 use anyhow::Result;
 use sqlx::{PgPool, query};

@@ -1,4 +1,4 @@
-// From `fence-runtime/docs/fenced_pool.md`.
+// From `fenced_pool.md` of release 0.9.0.
 
 use sqlx::{Executor, mysql::MySqlPoolOptions};
 

@@ -1,0 +1,23 @@
+// From `fence-runtime/docs/other_drivers.md`.
+
+use diesel_async::pooled_connection::PoolError;
+use diesel_async::pooled_connection::deadpool::{Hook, HookError};
+use diesel_async::{AsyncPgConnection, SimpleAsyncConnection};
+
+fn attach(sql: String) -> Hook<AsyncPgConnection> {
+    Hook::async_fn(move |conn: &mut AsyncPgConnection, _| {
+        let sql = sql.clone();
+        let failed = |error| HookError::Backend(PoolError::QueryError(error));
+        Box::pin(async move { conn.batch_execute(&sql).await.map_err(failed) })
+    })
+}
+
+#[fenced_job(lease = "accounts:trials", every = "1m", fenced_pool = true)]
+async fn trials(ctx: &FenceCtx<Postgres>, config: Config) -> anyhow::Result<()> {
+    let pool = pool_builder(&config)?
+        .post_create(attach(ctx.attach_sql()?))
+        // Recycling can reset a session, as a `CustomQuery` with DISCARD ALL does.
+        .post_recycle(attach(ctx.attach_sql()?))
+        .build()?;
+    end_trials(&pool).await
+}

@@ -1,0 +1,16 @@
+// From `fence-runtime/docs/other_drivers.md`.
+
+use sea_orm::DatabaseConnection;
+
+#[fenced_job(lease = "accounts:trials", every = "1m", fenced_pool = true)]
+async fn trials(ctx: &FenceCtx<Postgres>) -> anyhow::Result<()> {
+    let orm = DatabaseConnection::from(ctx.fenced_pool().await?);
+    Ok(end_trials(&orm).await?)
+}
+
+async fn start(orm: &DatabaseConnection) -> anyhow::Result<Fence<Postgres>> {
+    let pool = orm.get_postgres_connection_pool().clone();
+    let fence = Fence::builder(pool).migrate().build().await?;
+    fence.scheduler().job(trials).spawn();
+    Ok(fence)
+}

@@ -1,0 +1,253 @@
+//! A job that returns or completes loses no write, and may still hold a connection then.
+//!
+//! These runs have their own task, as under a scheduler. A task that such a run spawns starts only
+//! when the run yields.
+
+use std::time::Instant;
+
+use futures_util::{StreamExt, future::BoxFuture};
+use sqlx::postgres::PgListener;
+
+use super::*;
+
+conformance! { on postgres, mysql, mariadb:
+    a_completion_waits_for_a_connection_in_use,
+    a_job_may_hold_a_connection_when_it_returns_or_completes,
+    a_held_connection_does_not_make_a_job_exceed_its_max_runtime,
+    a_job_may_return_its_pool,
+    a_successful_run_drains_only_at_its_start,
+}
+
+/// On a busy machine, a second worker can take the spawned task and not run it in time.
+mod one_thread {
+    use fence_tests::servers::{MariaDb, MySqlDb};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn postgres_a_short_write_commits() {
+        a_short_write_commits_although_it_is_not_awaited(PostgresDb::open().await).await;
+    }
+
+    #[tokio::test]
+    async fn mysql_a_short_write_commits() {
+        a_short_write_commits_although_it_is_not_awaited(MySqlDb::open().await).await;
+    }
+
+    #[tokio::test]
+    async fn mariadb_a_short_write_commits() {
+        a_short_write_commits_although_it_is_not_awaited(MariaDb::open().await).await;
+    }
+}
+
+mod postgres_only {
+    use super::*;
+
+    conformance! { on postgres:
+        a_write_commits_although_its_stream_is_not_read,
+        a_job_may_leave_a_listener_running,
+        a_connection_that_stays_in_use_is_logged_once,
+    }
+}
+
+mod mariadb_only {
+    use super::*;
+
+    conformance! { on mariadb: a_write_commits_although_its_rows_are_not_read }
+}
+
+mod innodb {
+    use super::*;
+
+    conformance! { on mysql, mariadb: a_procedure_commits_although_its_results_are_not_read }
+}
+
+/// Runs a job whose last statement deletes all rows of `mails`. Their text is larger than a
+/// socket's buffers, so the server cannot commit before the client has read most of it.
+async fn assert_deletes<D: PoolDb>(
+    db: &D,
+    delete: fn(PoolOf<D>) -> BoxFuture<'static, sqlx::Result<()>>,
+) {
+    db.sql("CREATE TABLE mails (id int)").await;
+    let rows = Vec::from_iter((0..5000).map(|id| format!("({id})")));
+    db.sql(format!("INSERT INTO mails VALUES {}", rows.join(","))).await;
+    let fence = Service::with_pool(db, PoolOptions::new()).await;
+    // The run waits only 250 ms for the task that returns the connection to the pool.
+    real_time(db, Duration::from_secs(1)).await;
+    let purge = fence.job(LEASE, move |ctx| {
+        Box::pin(async move { anyhow::Ok(delete(ctx.fenced_pool().await?).await?) })
+    });
+    tokio::spawn(fence.run(purge.fenced_pool().ttl(HOUR))).await.unwrap().unwrap();
+    let is_empty = async || db.int("SELECT count(*) FROM mails").await == 0;
+    eventually("the write commits", is_empty).await;
+}
+
+const DELETE: &str = "DELETE FROM mails RETURNING repeat('x', 4000)";
+
+async fn a_write_commits_although_its_stream_is_not_read(db: PostgresDb) {
+    assert_deletes(&db, |pool| {
+        Box::pin(async move { sqlx::query(DELETE).fetch(&pool).next().await.unwrap().map(drop) })
+    })
+    .await;
+}
+
+async fn a_write_commits_although_its_rows_are_not_read(db: InnoDb) {
+    assert_deletes(&db, |pool| {
+        Box::pin(async move { sqlx::query(DELETE).fetch_optional(&pool).await.map(drop) })
+    })
+    .await;
+}
+
+async fn a_procedure_commits_although_its_results_are_not_read(db: InnoDb) {
+    let report = "SELECT repeat('x', 4000) FROM mails;".repeat(3);
+    db.sql(format!(
+        "CREATE PROCEDURE purge_mails()
+         BEGIN START TRANSACTION; {report} DELETE FROM mails; COMMIT; END"
+    ))
+    .await;
+    assert_deletes(&db, |pool| {
+        Box::pin(async move { sqlx::query("CALL purge_mails()").fetch_one(&pool).await.map(drop) })
+    })
+    .await;
+}
+
+async fn a_short_write_commits_although_it_is_not_awaited<D: PoolDb>(db: D) {
+    let fence = service(&db).await;
+    for round in 1..=20 {
+        let audit = fence.job(LEASE, |ctx| {
+            Box::pin(async {
+                let pool = ctx.fenced_pool().await?;
+                Ok::<_, Error>(tokio::spawn(async move { through::<D>(&pool, WRITE).await }))
+            })
+        });
+        let write = tokio::spawn(fence.run(audit.fenced_pool().ttl(HOUR))).await.unwrap().unwrap();
+        write.await.unwrap().unwrap();
+        assert_eq!(db.int(READ).await, round);
+    }
+}
+
+/// `tests/drivers` has this test for `ctx.on` and guards.
+async fn a_completion_waits_for_a_connection_in_use<D: PoolDb>(db: D) {
+    let fence = service(&db).await;
+    let import = fence.job(LEASE, |ctx| {
+        Box::pin(async {
+            let _held = ctx.fenced_pool().await?.acquire().await?;
+            let closure_ended = ctx.complete(async |_| Ok::<_, Error>(Instant::now())).await?;
+            anyhow::Ok(closure_ended.elapsed())
+        })
+    });
+    let waited = fence.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
+    assert!(waited >= Duration::from_millis(20), "{waited:?}");
+}
+
+async fn a_job_may_hold_a_connection_when_it_returns_or_completes<D: PoolDb>(db: D) {
+    log::capture();
+    let lease = &log::lease(LEASE);
+    let fence = service(&db).await;
+    real_time(&db, Duration::from_secs(1)).await;
+    // After 1.1 s, the pool has stopped waiting for the connection.
+    for after_completion in [None, Some(Duration::ZERO), Some(Duration::from_millis(1100))] {
+        let import = fence.job(lease, move |ctx| {
+            Box::pin(async move {
+                let mut held = ctx.fenced_pool().await?.acquire().await?;
+                D::send(&mut held, WRITE).await?;
+                if let Some(delay) = after_completion {
+                    ctx.complete(async |_| anyhow::Ok(())).await?;
+                    tokio::time::sleep(delay).await;
+                }
+                anyhow::Ok(())
+            })
+        });
+        tokio::spawn(fence.run(import.fenced_pool().ttl(HOUR))).await.unwrap().unwrap();
+    }
+    assert_eq!(db.int(READ).await, 3);
+    assert_eq!(warnings(lease), [""; 0]);
+}
+
+async fn a_held_connection_does_not_make_a_job_exceed_its_max_runtime<D: PoolDb>(db: D) {
+    const MAX_RUNTIME: Duration = Duration::from_secs(2);
+    let fence = service(&db).await;
+    real_time(&db, MAX_RUNTIME).await;
+    let almost_over = tokio::time::Instant::now() + MAX_RUNTIME - Duration::from_millis(700);
+    let import = fence.job(LEASE, move |ctx| {
+        Box::pin(async move {
+            let held = ctx.fenced_pool().await?.acquire().await?;
+            tokio::time::sleep_until(almost_over).await;
+            anyhow::Ok(held)
+        })
+    });
+    fence.run(import.fenced_pool().ttl(HOUR).max_runtime(MAX_RUNTIME)).await.unwrap();
+}
+
+async fn a_job_may_leave_a_listener_running(db: PostgresDb) {
+    log::capture();
+    let lease = &log::lease(LEASE);
+    let fence = service(&db).await;
+    real_time(&db, Duration::from_secs(1)).await;
+    for completes in [false, true] {
+        let relay = fence.job(lease, move |ctx| {
+            Box::pin(async move {
+                let mut listener = PgListener::connect_with(&ctx.fenced_pool().await?).await?;
+                listener.listen("outbox").await?;
+                let task = tokio::spawn(async move { listener.recv().await });
+                if completes {
+                    ctx.complete(async |_| anyhow::Ok(())).await?;
+                }
+                anyhow::Ok(task)
+            })
+        });
+        let task = fence.run(relay.fenced_pool().ttl(HOUR)).await.unwrap();
+        assert!(matches!(task.await.unwrap(), Err(sqlx::Error::PoolClosed)));
+    }
+    assert_eq!(warnings(lease), [""; 0]);
+}
+
+async fn a_connection_that_stays_in_use_is_logged_once(db: PostgresDb) {
+    log::capture();
+    let lease = &log::lease(LEASE);
+    let fence = service(&db).await;
+    for _ in 0..2 {
+        let import = fence.job(lease, |ctx| {
+            Box::pin(async { anyhow::Ok(ctx.fenced_pool().await?.acquire().await?) })
+        });
+        let held = fence.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
+        held.close().await.unwrap();
+    }
+    let logged = warnings(lease);
+    assert_eq!(logged.iter().filter(|line| line.contains("still in use")).count(), 1, "{logged:?}");
+}
+
+async fn a_job_may_return_its_pool<D: PoolDb>(db: D) {
+    log::capture();
+    let lease = &log::lease(LEASE);
+    let fence = service(&db).await;
+    real_time(&db, Duration::from_secs(1)).await;
+    let import = fence.job(lease, |ctx| Box::pin(ctx.fenced_pool()));
+    let pool = fence.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
+    assert!(pool.is_closed());
+    assert_eq!(warnings(lease), [""; 0]);
+}
+
+async fn a_successful_run_drains_only_at_its_start<D: PoolDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    create_table(&db).await;
+    let (proxy, fence) = Service::behind_proxy(&db).await;
+    for completes in [false, true] {
+        let recorder = proxy.clone();
+        let import = fence.job(LEASE, move |ctx| {
+            Box::pin(async move {
+                through::<D>(&ctx.fenced_pool().await?, WRITE).await?;
+                recorder.record();
+                if completes {
+                    ctx.complete(async |_| anyhow::Ok(())).await?;
+                }
+                anyhow::Ok(())
+            })
+        });
+        fence.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
+        let sent = proxy.recorded().concat();
+        assert!(!sent.is_empty() && !sent.contains("fence_find_markers"), "{sent}");
+    }
+}

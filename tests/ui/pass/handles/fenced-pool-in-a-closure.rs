@@ -1,0 +1,25 @@
+//! `fail/handles/fenced-pool-in-a-closure.rs` without its mistake.
+
+#![deny(deprecated)]
+
+use fence_runtime::{FenceCtx, fenced_job};
+use sqlx::{Executor, Postgres, query};
+
+#[fenced_job(lease = "ui:handles", once = "import", fenced_pool = true)]
+async fn import(ctx: &FenceCtx<Postgres>) -> anyhow::Result<()> {
+    let pool = ctx.fenced_pool().await?;
+    query("DELETE FROM drafts").execute(&pool).await?;
+    ctx.transaction(async |tx| {
+        query("SELECT 1").fetch_one(&pool).await?;
+        #[allow(deprecated)]
+        query("INSERT INTO attempts DEFAULT VALUES").execute(&pool).await?;
+        tx.executor().execute("DELETE FROM issues").await?;
+        anyhow::Ok(())
+    })
+    .await?;
+    ctx.complete(async |tx| {
+        query("INSERT INTO invoices DEFAULT VALUES").execute(tx.executor()).await?;
+        Ok(())
+    })
+    .await
+}
