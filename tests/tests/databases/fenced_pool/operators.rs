@@ -13,6 +13,7 @@ use super::*;
 
 conformance! { on postgres, mysql, mariadb:
     revoke_and_cancel_drain,
+    a_revocation_without_a_wait_drains,
     raise_floor_drains,
     the_command_drains,
     cancel_spares_the_run_of_other_work,
@@ -61,6 +62,18 @@ async fn revoke_and_cancel_drain<D: TestDb>(db: D) {
         assert!(stale.run(WRITE).await.is_err(), "{action}");
         assert!(a.end().await.unwrap_err().is_lost());
     }
+}
+
+async fn a_revocation_without_a_wait_drains<D: TestDb>(db: D) {
+    let fence = setup(&db).await;
+    let (_a, mut stale) = importing(&db, &fence, "first").await;
+    let lease = &LEASE.parse().unwrap();
+    // A busy server can make the result `Draining`, and the caller then repeats the call.
+    eventually("the revocation is complete", async || {
+        matches!(fence.revoke(lease, Duration::ZERO).await.unwrap(), Revocation::Complete { .. })
+    })
+    .await;
+    stale.run(WRITE).await.unwrap_err();
 }
 
 async fn raise_floor_drains<D: TestDb>(db: D) {
