@@ -109,7 +109,8 @@ async fn raise_selected(admin: &AnyAdmin, args: &RaiseFloorArgs, floor: i64) -> 
 
     log("note: restart every replica that has kept running, or it does not repeat lost work. A \
          lease whose row was lost then starts at token 1, unless you raise it with --create");
-    if held > 0 {
+    // Not only for held leases: a frozen run keeps its sessions after its lease has expired.
+    if !to_raise.is_empty() {
         log("note: the sessions of a stopped run's fenced pool can write until its lease's next \
              run. To end them now, run `fence revoke` for that lease");
     }

@@ -99,6 +99,8 @@ async fn fence_command<D: TestDb>(db: &D, arguments: &[&str]) -> String {
 
 async fn raising_all_floors_reports_that_it_does_not_drain(db: PostgresDb) {
     let (_a, mut stale) = importing(&db, &setup(&db).await, "first").await;
+    // The lease of a frozen run has no holder any more, but its sessions can still write.
+    db.expire(LEASE).await;
     let log = fence_command(&db, &["raise-floor", "--all", "10"]).await;
     assert!(log.contains("fenced pool") && log.contains("`fence revoke"), "{log}");
     stale.ok(WRITE).await;
