@@ -1,6 +1,9 @@
 //! Each folder of a crate uses only the folders before it, lines stay short, links resolve,
 //! copies of files are equal, and examples are tested.
 
+#[cfg(unix)]
+#[path = "layout/breaks.rs"]
+mod breaks;
 #[path = "layout/copies.rs"]
 mod copies;
 #[path = "layout/examples.rs"]

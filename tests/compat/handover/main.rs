@@ -8,6 +8,7 @@
 mod checks;
 mod compare;
 mod delay;
+mod fenced_pool;
 mod new_causes;
 #[path = "../protocol.rs"]
 mod protocol;
@@ -19,7 +20,9 @@ mod world;
 
 use std::{env, time::Instant};
 
-use world::{RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, TREE, World};
+use world::{
+    RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10, TREE, World,
+};
 
 fn main() {
     let [programs, url, database] =
@@ -45,6 +48,7 @@ fn main() {
         ("0.7.0", RELEASE_0_7),
         ("0.8.0", RELEASE_0_8),
         ("0.9.0", RELEASE_0_9),
+        ("0.10.0", RELEASE_0_10),
     ];
     for (release, format) in releases {
         run(format!("rolling deploy, {release} first"), &|world| {
@@ -53,6 +57,9 @@ fn main() {
         run(format!("rolling deploy, {release} second"), &|world| {
             rolling::deploy(world, TREE, format)
         });
+    }
+    if database != "sqlite" {
+        run("a fenced pool beside 0.10.0".to_owned(), &fenced_pool::take_over);
     }
     run("a delay after 0.5.0".to_owned(), &delay::add_and_revert);
     run("a delay beside 0.6.0".to_owned(), &delay::share);

@@ -26,8 +26,10 @@ pub const RELEASE_0_7: u8 = 11;
 pub const RELEASE_0_8: u8 = 12;
 /// The `service` of release 0.9.0, which also has format 9.
 pub const RELEASE_0_9: u8 = 13;
+/// The `service` of release 0.10.0, which also has format 9.
+pub const RELEASE_0_10: u8 = 14;
 /// The `service` that is built against the working tree.
-pub const TREE: u8 = 14;
+pub const TREE: u8 = 15;
 
 pub const MINUTE: i64 = 60;
 pub const HOUR: i64 = 60 * MINUTE;
@@ -91,6 +93,7 @@ pub fn job(lease: &str, kind: Kind) -> Job {
         catch_up,
         max_attempts: 2,
         has_step,
+        has_pool: false,
         end: End::Succeeds,
     }
 }

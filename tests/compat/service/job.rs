@@ -51,7 +51,10 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
     }
 
     fn options(&self) -> LeaseOptions {
-        LeaseOptions::new().ttl(Duration::from_mins(30))
+        let options = LeaseOptions::new();
+        #[cfg(feature = "release-0-10")]
+        let options = options.fenced_pool(self.0.has_pool);
+        options.ttl(Duration::from_mins(30))
     }
 
     fn work(&self) -> Work {
@@ -76,6 +79,8 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
             let debit = effect(ctx, &job, "debit");
             ctx.step("debit", async |tx| tx.terminal(sqlx::query(debit)).await.map(drop)).await?;
         }
+        #[cfg(feature = "release-0-10")]
+        write_through_pool(ctx, &job, "early").await?;
         match job.end {
             End::Succeeds => {}
             End::Fails => bail!("the bank's reply: ü"),
@@ -84,6 +89,8 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
                 RELEASED.notified().await;
             }
         }
+        #[cfg(feature = "release-0-10")]
+        write_through_pool(ctx, &job, "late").await?;
         if job.kind == Kind::Continuous {
             ctx.progress(&format!("format {FORMAT}")).await?;
             ctx.stopping().await;
@@ -93,6 +100,26 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
         ctx.complete(async |tx| tx.terminal(sqlx::query(done)).await).await?;
         Ok(())
     }
+}
+
+/// `Any` selects the driver, because generic code cannot run a query on a pool.
+#[cfg(feature = "release-0-10")]
+async fn write_through_pool<DB: Backend>(
+    ctx: &FenceCtx<DB, Named>,
+    job: &Job,
+    step: &str,
+) -> Result<()> {
+    if !job.has_pool {
+        return Ok(());
+    }
+    let pool: Box<dyn std::any::Any + Send + Sync> = Box::new(ctx.fenced_pool().await?);
+    let write = sqlx::raw_sql(effect(ctx, job, step));
+    if let Some(pool) = pool.downcast_ref::<sqlx::PgPool>() {
+        write.execute(pool).await?;
+    } else if let Some(pool) = pool.downcast_ref::<sqlx::MySqlPool>() {
+        write.execute(pool).await?;
+    }
+    Ok(())
 }
 
 fn effect<DB: Backend>(ctx: &FenceCtx<DB, Named>, job: &Job, step: &str) -> AssertSqlSafe<String> {

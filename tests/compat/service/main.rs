@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// Shows which build has written a row. Release 0.5.0 is 9, 0.6.0 is 10, 0.7.0 is 11, 0.8.0 is 12,
-/// 0.9.0 is 13 and the working tree 14, whatever their formats.
+/// 0.9.0 is 13, 0.10.0 is 14 and the working tree 15, whatever their formats.
 const FORMAT: u8 = 5
     + cfg!(feature = "format-6") as u8
     + cfg!(feature = "format-7") as u8
@@ -41,6 +41,7 @@ const FORMAT: u8 = 5
     + cfg!(feature = "release-0-7") as u8
     + cfg!(feature = "release-0-8") as u8
     + cfg!(feature = "release-0-9") as u8
+    + cfg!(feature = "release-0-10") as u8
     + cfg!(feature = "tree") as u8;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REASON: &str = "it's a test";
