@@ -6,7 +6,7 @@ use crate::{
     backend::{Backend, LeaseRow, leases},
     error::{Error, ErrorKind},
     limits::LONGEST_NOTE,
-    run_state::{Refusal, RunState, loss::Loss},
+    run_state::{Event, Refusal, RunState, loss::Loss},
     state::{active_run::Run, shared::Shared},
     text::{first_line, hide_passwords},
     tx::admission::refused,
@@ -84,5 +84,6 @@ pub(crate) async fn store_progress<DB: Backend>(
 pub(super) fn lose(run: &Run, loss: Loss) -> Error {
     let error = loss.error(&run.id, "");
     run.lease.lose(loss);
+    run.state.apply(Event::ToldToStop);
     error
 }

@@ -128,9 +128,9 @@ named! {
         /// does not count as a failed attempt, and committed steps stay.
         ///
         /// Either the job's future was dropped, by the run's caller or at the end of a shutdown's
-        /// grace period, or a shutdown or a pause kept its next step from starting. A job that
-        /// watches `ctx.stopping()` and returns its own error has the outcome `failed` instead, and
-        /// uses no attempt either.
+        /// grace period, or a shutdown or a pause kept its next step from starting, or it returned
+        /// `Ok` without `ctx.complete` after it saw one. A job that watches `ctx.stopping()` and
+        /// returns its own error has the outcome `failed` instead, and uses no attempt either.
         Dropped = "dropped",
         /// The lease expired during the run, usually because its process ended.
         Lost = "lost",

@@ -56,6 +56,8 @@ pub enum RunError<E> {
     /// The job returned `Ok` without committing its last fenced transaction. That transaction wrote
     /// nothing, unless the job sent its own COMMIT. A run whose
     /// [`complete`](crate::FenceCtx::complete) has committed logs a warning instead.
+    ///
+    /// It is also the result of a job that has [stopped early](crate::FenceCtx::stopping).
     Uncommitted(Error),
     /// The job returned this error.
     Job(E),

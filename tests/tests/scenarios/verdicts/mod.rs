@@ -12,6 +12,7 @@ mod new_role;
 mod recovery;
 mod restart;
 mod statement_log;
+mod stopped_work;
 mod uncommitted;
 
 use std::time::Duration;
