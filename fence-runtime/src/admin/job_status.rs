@@ -171,7 +171,7 @@ impl Jobs {
             .or_else(|| self.lease_cause.clone().filter(|_| is_held_up))
             .or_else(|| cause(job, health, (latest, &own), next_run, clock, is_held));
         let is_running = attempt.as_ref().is_some_and(|it| it.running);
-        let has_extra_runs = has_periods && job.allows_extra_runs;
+        let has_extra_runs = has_periods && !job.required;
         let accepts_trigger = obstacle.is_none() && !is_running && (has_extra_runs || is_due);
         let is_retried =
             latest.and_then(|it| it.retry_at).is_some_and(|at| at >= clock.overdue_before);

@@ -100,7 +100,7 @@ impl ScheduleRow {
     /// others at any time, not only at a reload.
     fn hash_of_options(&self) -> u32 {
         let mut hasher = DefaultHasher::new();
-        (&self.job, &self.schedule, self.required, self.allows_extra_runs).hash(&mut hasher);
+        (&self.job, &self.schedule, self.required).hash(&mut hasher);
         (self.catch_up, self.max_attempts, self.starts_at, self.has_max_runtime).hash(&mut hasher);
         self.start_delay.hash(&mut hasher);
         hasher.finish() as u32

@@ -17,8 +17,7 @@ use crate::model::{
 
 /// Starts the ID of a retry. It sorts after the UUIDs of other requests.
 pub(crate) const RETRY: &str = "retry-";
-pub(crate) const NO_EXTRA_RUN: &str =
-    "nothing is due, and a job with `required = true` has no extra runs";
+pub(crate) const NO_EXTRA_RUN: &str = "nothing is due, and a required job has no extra runs";
 
 /// The work key of an extra run, and the completion key of a rerun of work that is done.
 pub(crate) fn request_key(id: &str) -> String {

@@ -81,6 +81,7 @@ pub(crate) struct ScheduleRow {
 
     pub(crate) schedule: Option<String>,
     pub(crate) required: bool,
+    /// The opposite of `required`. Only release 0.10.0 and earlier ones read it.
     pub(crate) allows_extra_runs: bool,
     pub(crate) catch_up: i64,
     pub(crate) max_attempts: Option<i64>,

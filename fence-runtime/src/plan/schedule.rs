@@ -19,7 +19,6 @@ use crate::{
     model::{
         schedule::Schedule,
         status_names::UnfinishedCause::{self, GivenUp, Missed, Retired, TooLate},
-        work::Required,
     },
     order::Order,
 };
@@ -144,9 +143,8 @@ impl Calendar<'_> {
     /// other's plan outdated, and neither would start.
     pub(super) fn is_registration(&self, rules: Rules<'_>, schedule: &str) -> bool {
         let Some(stored) = &self.snapshot.schedule else { return true };
-        let options = |it: &ScheduleRow| {
-            (it.job.clone(), it.required, it.allows_extra_runs, it.starts_at, it.has_scheduler)
-        };
+        let options =
+            |it: &ScheduleRow| (it.job.clone(), it.required, it.starts_at, it.has_scheduler);
         let has_other_settings = stored.schedule.as_deref() != Some(schedule)
             || stored.start_delay != self.row.start_delay
             || options(stored) != options(&self.row);
@@ -169,7 +167,7 @@ impl ScheduleRow {
         let policy = rules.policy;
         (self.job, self.delay) = (policy.job.to_string(), None);
         self.required = policy.required.is_on();
-        self.allows_extra_runs = policy.required != Required::Explicitly;
+        self.allows_extra_runs = !self.required;
         self.catch_up = policy.catch_up.into();
         self.max_attempts = policy.retry.max_attempts().map(i64::from);
         self.starts_at = Some(policy.starts).filter(|at| *at != 0);

@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{
     error::{Error, ErrorKind},
-    model::work::Required,
     text::{command::action, quoted},
 };
 
@@ -69,7 +68,7 @@ pub(crate) fn plan_request(snapshot: &Snapshot, rules: Rules<'_>, id: &str) -> P
         let work = vec![(Transition::Remove, row.clone())];
         return Plan { step: Step::Again, changes: Changes { work, ..Changes::new() } };
     }
-    if row.kind == WorkKind::Extra && rules.policy.required == Required::Explicitly {
+    if row.kind == WorkKind::Extra && rules.policy.required.is_on() {
         return cancel(snapshot, id, NO_EXTRA_RUN);
     }
     if row.kind == WorkKind::Occurrence && !row.has_valid_period() {

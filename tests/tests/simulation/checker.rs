@@ -199,7 +199,7 @@ impl Facts {
             None => ensure!(key.starts_with("request/"), "{key} ran without a period"),
         }
         ensure!(
-            period.is_some() || setup.required != Some(true) || !self.optional.is_empty(),
+            period.is_some() || !setup.is_required() || !self.optional.is_empty(),
             "a required job had an extra run"
         );
         let is_dismissed = self.dismissed.iter().any(|it| (&it.tenant, &it.key) == (tenant, key));

@@ -21,6 +21,7 @@ mod dismissal;
 mod documented;
 mod due_counts;
 mod endings;
+mod extra_runs;
 mod failing;
 mod faults;
 mod history;

@@ -194,6 +194,8 @@ async fn requests_leave_no_failure_behind<D: Settable>(db: D) {
     let report = service.admin.lease(&lease()).await.unwrap().unwrap();
     assert_eq!(report.health, Health::Ok, "{report:#?}");
 
+    let work = work.required(false);
+    service.work(&work).await;
     service.fail(Some("down"));
     service.admin.trigger(&lease(), None, "an extra run").await.unwrap();
     service.work(&work).await;

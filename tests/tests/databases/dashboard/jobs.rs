@@ -93,9 +93,9 @@ async fn a_button_appears_only_where_it_can_work<D: TestDb>(db: D) {
     let done = "next_due_at = 4e15, assigned_until = 2, last_key = 'k', succeeded_at = 2";
     db.sql(format!("UPDATE fenced_job_schedules SET {done}")).await;
     get(&app, "/?search=").await.shows(200, &["OK"]).lacks("action=");
-    for (extra_runs, scheduler, is_offered) in [(1, 1, true), (0, 1, false), (1, 0, false)] {
-        let options = format!("allows_extra_runs = {extra_runs}, has_scheduler = {scheduler}");
-        db.sql(format!("UPDATE fenced_job_schedules SET required = 1, {options}")).await;
+    for (required, scheduler, is_offered) in [(0, 1, true), (1, 1, false), (0, 0, false)] {
+        let options = format!("required = {required}, has_scheduler = {scheduler}");
+        db.sql(format!("UPDATE fenced_job_schedules SET {options}")).await;
         assert_eq!(get(&app, "/?lease=a").await.html.contains("Run now"), is_offered, "{options}");
     }
 }
