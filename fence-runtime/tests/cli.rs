@@ -67,6 +67,6 @@ fn completions_need_no_database() {
 #[test]
 fn the_version_names_the_format() {
     let output = fence("", "--version").output().unwrap();
-    let expected = format!("fence {} (format 9)\n", env!("CARGO_PKG_VERSION"));
+    let expected = format!("fence {} (format 10)\n", env!("CARGO_PKG_VERSION"));
     assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);
 }

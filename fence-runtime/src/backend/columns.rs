@@ -95,14 +95,14 @@ readers! {
     RequestKind => opt_text(|it| it.parse().unwrap_or(Self::Trigger)),
 }
 
-fn joined<P: Driver>(row: &Row<P>, name: &str) -> sqlx::Result<i64> {
-    if row.has(name) { Ok(row.opt_int(name)?.unwrap_or(0)) } else { Ok(0) }
+fn joined<P: Driver, T: Column + Default>(row: &Row<P>, name: &str) -> sqlx::Result<T> {
+    if row.has(name) { Ok(T::read(row, name)?.unwrap_or_default()) } else { Ok(T::default()) }
 }
 
 /// The columns after the semicolon are free text. A field after `+` is from another table, and has
-/// its default unless the query has joined that table.
+/// its default unless the query has read that table.
 macro_rules! columns {
-    ($type:ty as $alias:literal: $($name:ident)+ $(; $($note:ident)+)? $(+ $joined:ident)?) => {
+    ($type:ty as $alias:literal: $($name:ident)+ $(; $($note:ident)+)? $(+ $($joined:ident)+)?) => {
         impl Columns for $type {
             const ALIAS: &'static str = $alias;
             const NAMES: &'static [&'static str] =
@@ -120,7 +120,7 @@ macro_rules! columns {
                     $($name: Column::read(row, concat!($alias, "_", stringify!($name)))?
                         .unwrap_or_default(),)+
                     $($($note: row.opt_text(concat!($alias, "_", stringify!($note)))?,)+)?
-                    $($joined: joined(row, stringify!($joined))?,)?
+                    $($($joined: joined(row, stringify!($joined))?,)+)?
                 }))
             }
         }
@@ -132,7 +132,7 @@ columns! { ScheduleRow as "s":
     max_attempts starts_at has_max_runtime has_scheduler assigned_until last_key ordinal next_due_at
     span_start span_first_due_at early_from skipped_key registered_at due_after retired_at
     retired_name resumed_at edited_at newer_schedule succeeded_at on_track_at overdue_at version
-    updated_at; error delay + start_delay
+    updated_at; error delay + start_delay reads_period
 }
 columns! { NameRow as "n": lease_name job schedule_id is_shared bound_at }
 columns! {

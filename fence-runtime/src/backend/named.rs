@@ -89,6 +89,7 @@ fn translate<P: Sql>(word: &str, tables: &Tables) -> String {
         (Some(("bytes", column)), _) => P::bytewise(column),
         (Some(("rule_of", column)), _) => P::concat(&format!("'{RULE}'"), column),
         (_, Some((_, sql))) => (*sql).to_owned(),
+        _ if word == "reads_period" => store::period_readers::reads_period(tables),
         _ if word == "lease_key" => P::LEASE_KEY.to_owned(),
         _ if word.starts_with("fence_") => tables.name(word),
         _ => tables.name(&format!("fenced_job_{word}")),

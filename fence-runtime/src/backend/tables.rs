@@ -14,6 +14,8 @@ pub struct Tables {
     /// Distinguishes these tables from those of another fence in the database.
     pub(super) digest: String,
     pub(crate) topology: super::distribution::Topology,
+    /// `build` has found that this login can use the table of migration 11.
+    pub(crate) has_period_readers: bool,
     pub(super) templates: super::named::Templates,
     /// This login can call the optional routines.
     pub(super) has_routines: Arc<AtomicBool>,

@@ -1,12 +1,13 @@
 //! The calls that most jobs need.
 
+use std::sync::atomic::Ordering::SeqCst;
+
 use super::context::FenceCtx;
 use crate::{
     backend::Backend,
     compiled,
     error::{Error, ErrorKind, FromFenceError},
     model::period::Period,
-    state::shared::Advice,
     tx::{
         fenced::{FencedTx, TxOptions},
         read::ReadTx,
@@ -49,7 +50,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// The occurrence that this run is for, with the one before and the one after it. Select rows
     /// by these times instead of the clock, so that a late run or a rerun covers the right period.
     ///
-    /// It logs one warning if the job leaves [`required`](crate::Work::required) off by default.
+    /// A job that calls this is [`required`](crate::Work::required) by default.
     ///
     /// # Errors
     /// [`ErrorKind::Config`] if the job has neither `cron` nor `every`, or was triggered while no
@@ -64,13 +65,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 false => "the job has no period: give it the option `cron` or `every`",
             };
         let info = &self.run().info;
-        if info.may_need_required && self.shared.warns_of(Advice::SetRequired, &info.job) {
-            tracing::warn!(
-                target: "fence_runtime::schedule", job = &*info.job,
-                "the job uses `ctx.period()`, but a missed or given-up period is forgotten at its \
-                 next success. Set `required = true` if each period counts, or `required = false`"
-            );
-        }
+        self.run().has_read_period.store(true, SeqCst);
         info.period.clone().ok_or_else(|| self.run().id.error(ErrorKind::Config, message))
     }
 }

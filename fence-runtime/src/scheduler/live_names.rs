@@ -20,6 +20,7 @@ use crate::{
     plan::{
         conflict::Sighting,
         rules::{Rules, micros},
+        snapshot::Snapshot,
     },
     run::sightings,
 };
@@ -52,14 +53,15 @@ impl LiveNames {
     }
 
     /// Notes the other names that a plan has found for a job.
-    pub(super) fn note(&mut self, id: &JobId, rules: Rules<'_>, other_names: &[Arc<str>]) {
+    pub(super) fn note(&mut self, id: &JobId, rules: Rules<'_>, snapshot: &Snapshot) {
         for other_job in rules.policy.renamed_from.iter().cloned() {
             let pair = Pair { job: id.name.clone(), other_job };
             self.pairs.remove(&pair);
             self.declared.insert(pair);
         }
-        for other_job in other_names.iter().cloned() {
-            self.add(id, other_job, rules.policy.required.is_on());
+        let is_required = rules.policy.required.is_on_if(snapshot.reads_period());
+        for other_job in snapshot.other_names.iter().cloned() {
+            self.add(id, other_job, is_required);
         }
     }
 }

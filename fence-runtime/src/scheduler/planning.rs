@@ -140,7 +140,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             pass.note_due(key, job.due_work(&snapshot, &plan.step));
         }
         if job.policy.schedule.is_some() {
-            self.live_names.note(&key.job(), job.rules(), &snapshot.other_names);
+            self.live_names.note(&key.job(), job.rules(), &snapshot);
         }
         if let Key::Job(id) = key {
             // A pass does not reload its lists.

@@ -132,7 +132,7 @@ impl World {
 
     fn empty_database(&mut self) {
         let tables = "leases receipts done generations state requests history steps migrations \
-                      live_names delays schedules names spans work import";
+                      live_names delays period_readers schedules names spans work import";
         match kind(&self.url) {
             "sqlite" => self.sql(
                 "PRAGMA journal_mode = WAL; DROP VIEW IF EXISTS fenced_job_leases_readable;

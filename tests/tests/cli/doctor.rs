@@ -163,9 +163,9 @@ async fn it_prints_the_version_and_both_formats() {
     let facts = |code| {
         let text = fence(db.url(), "doctor", code).stdout;
         let json = fence(db.url(), "doctor --json", code).json();
-        assert_eq!((&json["version"], &json["format"]), (&version.into(), &9.into()));
+        assert_eq!((&json["version"], &json["format"]), (&version.into(), &10.into()));
         let text = Vec::from_iter(text.split_whitespace()).join(" ");
-        assert!(text.starts_with(&format!("Version {version} (format 9) ")), "{text}");
+        assert!(text.starts_with(&format!("Version {version} (format 10) ")), "{text}");
         let (_, rest) = text.split_once("Table format ").unwrap();
         format!("{}, {}", rest.split_once(" Round trip").unwrap().0, json["table_format"])
     };
@@ -173,7 +173,7 @@ async fn it_prints_the_version_and_both_formats() {
     db.sql(format_2("sqlite")).await;
     assert_eq!(facts(0), "2, 2");
     fence(db.url(), "migrate", 0);
-    assert_eq!(facts(0), "9 or later, 9");
+    assert_eq!(facts(0), "10 or later, 10");
 }
 
 #[tokio::test]

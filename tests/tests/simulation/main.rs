@@ -32,6 +32,7 @@ mod operator;
 mod outages;
 mod owed;
 mod pause;
+mod period_readers;
 mod phases;
 mod renames;
 mod replica;

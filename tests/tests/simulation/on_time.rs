@@ -21,6 +21,7 @@ use crate::{
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_run_on_time_reads_nothing,
+    a_job_that_has_become_required_is_remembered_so,
     what_others_have_changed_counts,
     the_clock_of_the_database_decides,
     the_pause_of_a_new_name_counts,
@@ -61,9 +62,26 @@ async fn after<D: Settable>(
     service.billed()
 }
 
-async fn a_run_on_time_reads_nothing<D: Settable>(db: D) {
+/// As the macro makes it, so that the first run has nothing to store about reading its period.
+fn optional() -> fence_runtime::Work {
+    daily().reads_period().required(false)
+}
+
+async fn a_job_that_has_become_required_is_remembered_so<D: Settable>(db: D) {
     let service = Service::new(db).await;
     let mut replica = replica(&service, || service.job(LEASE, daily()));
+    for time in [Duration::ZERO, HOUR * 2, DAY] {
+        after(time, &service, &mut replica).await;
+    }
+    service.db.sql("DELETE FROM fenced_job_names").await;
+    assert_eq!(after(DAY, &service, &mut replica).await, ["03-21 02:00..03-22 02:00"]);
+    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_names").await, 0);
+    assert_eq!(service.db.int("SELECT required FROM fenced_job_schedules").await, 1);
+}
+
+async fn a_run_on_time_reads_nothing<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    let mut replica = replica(&service, || service.job(LEASE, optional()));
     assert_eq!(after(Duration::ZERO, &service, &mut replica).await, NONE);
     assert_eq!(after(HOUR * 2, &service, &mut replica).await, ["03-19 02:00..03-20 02:00"]);
     // A plan that reads would bind the name again.
@@ -172,7 +190,7 @@ async fn the_clock_of_the_database_decides<D: Settable>(db: D) {
                 anyhow::Ok(())
             })
         })
-        .work(daily())
+        .work(optional())
     };
     let scheduler = service.scheduler().concurrency(1).each(async || anyhow::Ok(0..2), tenant);
     let mut replica = scheduler.reload_interval(DAY * 1000).stepped();

@@ -57,13 +57,13 @@ async fn a_failing_period_outlasts_the_option_required<D: Settable>(db: D) {
     let mut service = billed_once(db).await;
     service.fail(Some("down"));
     service.deploy(DAY, &at("bill", 2)).await;
-    service.deploy(HOUR, &daily().name("bill")).await;
+    service.deploy(HOUR, &daily().name("bill").required(false)).await;
     service.fail(None);
-    service.deploy(DAY, &daily().name("bill")).await;
+    service.deploy(DAY, &daily().name("bill").required(false)).await;
     assert_eq!(service.listed().await, ["03-20 02:00..03-21 02:00 given_up x1 2 failed: down"]);
 
     // What becomes due under the new options is not owed.
-    service.deploy(DAY * 3, &daily().name("bill")).await;
+    service.deploy(DAY * 3, &daily().name("bill").required(false)).await;
     assert_eq!(service.listed().await.len(), 1);
 }
 

@@ -6,7 +6,7 @@ use fence_runtime::{
     ErrorKind, Work,
     admin::{Health, HistoryOutcome, HistoryQuery, Selector, StatusQuery, UnfinishedQuery},
 };
-use fence_tests::{conformance, log, parked::HOUR};
+use fence_tests::{conformance, parked::HOUR};
 
 use crate::{
     clock::Settable,
@@ -32,7 +32,6 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     the_epoch_is_a_start_like_any_other,
     a_paused_job_stores_that_it_is_required,
     an_edit_skips_the_days_of_a_failing_period,
-    a_period_without_required_is_warned_of_once,
 }
 
 const DAY: Duration = Duration::from_hours(24);
@@ -273,23 +272,6 @@ async fn a_required_job_has_no_extra_run<D: Settable>(db: D) {
     assert!(report.jobs[0].requests.is_empty() && report.lease.unwrap().outcome.is_none());
     let error = service.admin.trigger(&lease(), None, "why").await.unwrap_err();
     assert!(error.to_string().contains("nothing is due"), "{error}");
-}
-
-async fn a_period_without_required_is_warned_of_once<D: Settable>(db: D) {
-    log::capture();
-    let service = Service::new(db).await;
-    let every = || Work::every(DAY, Duration::ZERO);
-    for (name, work, warnings) in
-        [("a", every(), 1), ("b", every().required(false), 0), ("c", every().catch_up(1), 0)]
-    {
-        let before = log::here().len();
-        for tenant in 0..2 {
-            let job = service.job(&format!("{name}{tenant}"), work.clone().name(name));
-            service.fence.run(job).await.unwrap();
-        }
-        let lines = log::here().into_iter().skip(before);
-        assert_eq!(lines.filter(|it| it.message.contains("`required = true`")).count(), warnings);
-    }
 }
 
 async fn a_paused_job_stores_that_it_is_required<D: Settable>(db: D) {

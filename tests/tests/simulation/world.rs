@@ -28,8 +28,8 @@ pub const START: i64 = 1_805_502_600;
 
 /// Empties all of fence's tables, except the record of the import.
 pub fn wipe() -> String {
-    let tables =
-        "leases done schedules names live_names delays spans work steps history generations";
+    let tables = "leases done schedules names live_names delays period_readers spans work steps \
+                  history generations";
     String::from_iter(tables.split(' ').map(|it| format!("DELETE FROM fenced_job_{it};")))
 }
 

@@ -20,6 +20,7 @@ impl Migrations for Lite {
         (8, "work", include_str!("../../../migrations/sqlite/0008_work.sql")),
         (9, "live_names", include_str!("../../../migrations/sqlite/0009_live_names.sql")),
         (10, "delays", include_str!("../../../migrations/sqlite/0010_delays.sql")),
+        (11, "period_readers", include_str!("../../../migrations/sqlite/0011_period_readers.sql")),
     ];
     const FROM_FORMAT_1: &'static str =
         include_str!("../../../migrations/from_format_1/sqlite.sql");

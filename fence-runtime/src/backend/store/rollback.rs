@@ -2,7 +2,7 @@
 
 use super::{
     handover::is_migrated,
-    optional::{DELAYS, IMPORT, LIVE_NAMES, NAMES, SCHEDULES, SPANS, WORK},
+    optional::{DELAYS, IMPORT, LIVE_NAMES, NAMES, PERIOD_READERS, SCHEDULES, SPANS, WORK},
 };
 use crate::{
     backend::{Link, List, Protocol, Sql, Statement, statements, values},
@@ -129,7 +129,7 @@ pub(crate) async fn changed<P: Sql>(
     }))
 }
 
-/// Undoes migrations 8 to 10. MySQL commits each statement apart, so they are in an order in which
+/// Undoes migrations 8 to 11. MySQL commits each statement apart, so they are in an order in which
 /// either this or the migration can be repeated after an interruption.
 pub(crate) async fn roll_back<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Result<()> {
     let tables = link.tables;
@@ -137,10 +137,10 @@ pub(crate) async fn roll_back<P: Protocol>(link: &mut Link<'_, P>) -> sqlx::Resu
     let mut statements = Vec::new();
     if P::has_column(link.conn, tables, "fenced_job_migrations", "version").await? {
         changed.push(tables.migrations());
-        statements.extend([10, 9, 8].map(|version| P::delete_record(tables, version)));
+        statements.extend([11, 10, 9, 8].map(|version| P::delete_record(tables, version)));
     }
     // A schedule that outlived its work rows would lose their periods in the next import.
-    for table in [IMPORT, SCHEDULES, NAMES, SPANS, WORK, LIVE_NAMES, DELAYS] {
+    for table in [IMPORT, SCHEDULES, NAMES, SPANS, WORK, LIVE_NAMES, DELAYS, PERIOD_READERS] {
         if table.exists::<P>(link.conn, tables).await? != Some(false) {
             changed.push(tables.name(table.name));
             statements.push(format!("DROP TABLE IF EXISTS {}", tables.name(table.name)));

@@ -28,7 +28,7 @@ async fn one_replica_carries_out_a_request<D: TestDb>(db: D) {
                     if ctx.period().is_ok() { write::<D>(ctx).await } else { Ok(()) }
                 })
             })
-            .work(yearly())
+            .work(yearly().required(false))
         });
         tokio::spawn(jobs.run());
     }

@@ -73,7 +73,7 @@ async fn requests_leave_a_slot<D: TestDb>(db: D) {
                 write::<D>(ctx).await
             })
         })
-        .work(yearly())
+        .work(yearly().required(false))
     };
     fence.pause(&"tenant:5".parse().unwrap(), "until the requests run").await.unwrap();
     scheduler(&fence).concurrency(3).each(async || anyhow::Ok(0..6), bill).spawn();

@@ -20,7 +20,7 @@ async fn roll_back_beside_a_dump<D: TestDb>(db: &D, admin: Admin<D::Db>) {
         admin.rollback().await.unwrap_err();
         dump.ok("COMMIT").await;
         assert_eq!(db.int("SELECT count(*) FROM fenced_job_import").await, 1);
-        assert_eq!(db.int("SELECT max(version) FROM fenced_job_migrations").await, 10);
+        assert_eq!(db.int("SELECT max(version) FROM fenced_job_migrations").await, 11);
     }
     admin.rollback().await.unwrap();
     assert_eq!(db.int("SELECT count(revision) FROM fenced_job_state").await, 0);

@@ -1,0 +1,48 @@
+//! What a run does for a job that reads its period.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use futures_util::FutureExt;
+use tracing::warn;
+
+use super::tracking::TARGET;
+use crate::{
+    backend::{Backend, period_readers},
+    state::{
+        active_run::Run,
+        shared::{Advice, Shared},
+    },
+};
+
+/// Stores that the job reads its period, if this run is the first to show that.
+///
+/// It follows the job's body. Above READ COMMITTED, a write during the body would make the job's
+/// own completion fail.
+pub(super) async fn note_reader<DB: Backend>(shared: &Shared<DB>, run: &Run) {
+    if run.info.reads_period || !run.has_read_period.load(SeqCst) {
+        return;
+    }
+    let Some(schedule_id) = run.id.attempt.as_ref().and_then(|it| it.row().schedule_id) else {
+        return;
+    };
+    let (lease, job) = (&run.id.name, &run.info.job);
+    if !shared.tables.has_period_readers {
+        if shared.warns_of(Advice::StorePeriodReader, job) {
+            warn!(
+                target: TARGET, %lease, job = &**job,
+                "a helper of the job calls `ctx.period()`, which fence cannot store in \
+                 `fenced_job_period_readers`. Follow the hint of `fence doctor` and restart, or \
+                 call `ctx.period()` in the job's own body"
+            );
+        }
+        return;
+    }
+    let failed = "could not store that the job reads its period; its next run tries again";
+    let reader = (lease.clone(), schedule_id, run.makes_job_required());
+    let stored = shared.run_query(failed, reader, |link, (lease, schedule_id, is_required)| {
+        Box::pin(period_readers::note(link, lease, *schedule_id, *is_required))
+    });
+    if let Err(error) = stored.boxed().await {
+        warn!(target: TARGET, %lease, job = &**job, "{error}");
+    }
+}
