@@ -50,7 +50,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// The occurrence that this run is for, with the one before and the one after it. Select rows
     /// by these times instead of the clock, so that a late run or a rerun covers the right period.
     ///
-    /// A job that calls this is [`required`](crate::Work::required) by default.
+    /// A job that calls this is [`required`](crate::Work::required) by default, and
+    /// [waits](crate::Work::delay) for its period's last transactions.
     ///
     /// # Errors
     /// [`ErrorKind::Config`] if the job has neither `cron` nor `every`, or was triggered while no

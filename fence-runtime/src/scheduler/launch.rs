@@ -102,7 +102,12 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             let decision = self.plan_from_memory(candidate)?;
             self.for_batch(&candidate.job, decision)?
         };
-        Some(Startable { job: candidate.job.clone(), attempt, token })
+        Some(Startable {
+            job: candidate.job.clone(),
+            attempt,
+            token,
+            now: self.clock.now().database,
+        })
     }
 
     /// This acquire plans the job again, and reports why it has not got the lease.

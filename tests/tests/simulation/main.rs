@@ -27,6 +27,7 @@ mod faults;
 mod history;
 mod items;
 mod jobs;
+mod late_commits;
 mod on_time;
 mod operator;
 mod outages;

@@ -106,6 +106,7 @@ pub(super) fn classify(sent: &Sent<'_>, response: AcquireResponse) -> Result<Won
     Ok(Won {
         token: row.token,
         remaining: row.remaining(),
+        acquired_at: row.acquired_at_us,
         follows_lost_run: row.outcome.as_deref() == Some(LOST),
         is_outdated: response.is_held_back || is_attempt_missing,
         work_key: response.work,
