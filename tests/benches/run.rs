@@ -6,7 +6,7 @@
 
 mod runner;
 
-use fence_runtime::{Error, Fence};
+use fence_runtime::Error;
 use fence_tests::{
     jobs::job,
     servers::{MariaDb, MySqlDb, PostgresDb, SqliteDb, TestDb},
@@ -40,7 +40,7 @@ where
 {
     db.sql(TABLES).await;
     let pool = tuned(db.options("bench"));
-    let fence = Fence::builder(pool.clone()).fenced_connections(8).migrate().build();
+    let fence = fence_tests::builder(pool.clone()).fenced_connections(8).migrate().build();
     let fence = fence.await.expect("a fence");
     let inside = fence.clone();
     let run = |what: Run| {

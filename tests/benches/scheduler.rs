@@ -50,7 +50,12 @@ fn main() {
 async fn fence<DB: Statements>(pool: &Pool<DB>) -> Fence<DB> {
     // On SQLite, each further connection must reload its page cache after another one's write.
     let connections = if DB::NAME == "SQLite" { 1 } else { AT_ONCE };
-    Fence::builder(pool.clone()).fenced_connections(connections).migrate().build().await.unwrap()
+    fence_tests::builder(pool.clone())
+        .fenced_connections(connections)
+        .migrate()
+        .build()
+        .await
+        .unwrap()
 }
 
 async fn paused() {

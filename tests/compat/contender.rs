@@ -176,7 +176,9 @@ where
     let (pooled, fenced) = if DB::NAME == "SQLite" { (1, 1) } else { (16, AT_ONCE) };
     let pool = PoolOptions::<DB>::new().max_connections(pooled).test_before_acquire(false);
     let pool = pool.acquire_timeout(Duration::from_secs(60)).connect_lazy(url)?;
-    let fence = || Fence::builder(pool.clone()).fenced_connections(fenced).migrate().build();
+    let builder =
+        || Fence::builder(pool.clone()).isolation(fence_runtime::Isolation::ReadCommitted);
+    let fence = || builder().fenced_connections(fenced).migrate().build();
     let jobs = rounds.jobs;
     let rows = move || async move { Ok::<_, Error>(0..jobs) };
     match workload {
@@ -184,7 +186,7 @@ where
             tokio::spawn(fence().await?.scheduler().each(rows, quick).run());
         }
         "slow replica" => {
-            let builder = Fence::builder(pool.clone()).history(Duration::from_secs(3600));
+            let builder = builder().history(Duration::from_secs(3600));
             tokio::spawn(builder.migrate().build().await?.scheduler().each(rows, slow).run());
         }
         "burst" => {

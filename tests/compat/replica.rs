@@ -35,7 +35,10 @@ where
         pool.close().await;
         return Ok(format!("{} rows", rows.len()));
     }
-    let fence = Fence::builder(pool).receipts().migrate().build().await?;
+    let builder = Fence::builder(pool);
+    #[cfg(feature = "tree")]
+    let builder = builder.isolation(fence_runtime::Isolation::ReadCommitted);
+    let fence = builder.receipts().migrate().build().await?;
     let lease = LeaseName::new("billing")?;
     match command {
         "pause" => fence.pause(&lease, value).await?,

@@ -38,6 +38,14 @@ pub mod tenant;
 pub mod users;
 pub mod witness;
 
+use fence_runtime::{Backend, Fence, FenceBuilder, Isolation};
+use sqlx::Pool;
+
+/// A builder at READ COMMITTED. MySQL and MariaDB need a level, because theirs is stricter.
+pub fn builder<DB: Backend>(pool: Pool<DB>) -> FenceBuilder<DB> {
+    Fence::builder(pool).isolation(Isolation::ReadCommitted)
+}
+
 /// How many rounds a test with random input or faults runs: 20, or `FENCE_TEST_ROUNDS`.
 ///
 /// # Panics

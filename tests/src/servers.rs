@@ -115,7 +115,6 @@ pub trait TestDb: Sized + Send + Sync + 'static {
 
     /// A fence over this pool that does not migrate.
     fn verifier(&self, pool: Pool<Self::Db>) -> FenceBuilder<Self::Db> {
-        // Naming the level keeps MySQL's warning out of the tests of logs.
         let builder = Fence::builder(pool).isolation(isolation());
         if self.is_pooled() { builder.transaction_pooler() } else { builder }
     }

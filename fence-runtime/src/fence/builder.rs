@@ -169,8 +169,8 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// transactions, steps and batches whose [`TxOptions`](crate::TxOptions) set none. Pass the
     /// level that your SQL was written for, such as `RepeatableRead` on a stock MySQL.
     ///
-    /// Default: READ COMMITTED, and [`build`](Self::build) warns if the pool's default is stricter.
-    /// SQLite is always serializable.
+    /// Default: READ COMMITTED. If the pool's default is stricter, [`build`](Self::build) fails
+    /// without this call. SQLite is always serializable.
     pub fn isolation(mut self, isolation: Isolation) -> Self {
         self.isolation = Some(isolation);
         self

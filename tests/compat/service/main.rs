@@ -213,6 +213,8 @@ where
         }
         Command::Start { migrate } => {
             let builder = Fence::builder(pool.clone()).holder(format!("format {FORMAT}"));
+            #[cfg(feature = "tree")]
+            let builder = builder.isolation(fence_runtime::Isolation::ReadCommitted);
             let builder = builder.response_timeout(TIMEOUT).fenced_connections(2);
             let builder = builder.history(Duration::from_hours(24 * 365 * 100));
             let fence = if migrate { builder.migrate() } else { builder }.build().await?;

@@ -62,7 +62,8 @@ where
     }
 
     async fn fence(&self) -> Fence<DB> {
-        Fence::builder(self.0.clone()).migrate().build().await.unwrap()
+        let builder = Fence::builder(self.0.clone());
+        builder.isolation(fence_runtime::Isolation::ReadCommitted).migrate().build().await.unwrap()
     }
 
     /// Checks that the printed `start` runs the job, and logs no warning.

@@ -1,6 +1,6 @@
 //! `.protect` on MySQL and MariaDB, for a user that has only its own database.
 
-use fence_runtime::{Fence, Protect};
+use fence_runtime::Protect;
 use fence_tests::{
     conformance, log,
     servers::{InnoDb, TestDb},
@@ -41,7 +41,7 @@ async fn only_doctor_mentions_the_drop_that_migrating_needs(db: InnoDb) {
     fence(db.url(), "protect closings --lease closing", 0);
     let pool = MySqlPool::connect_lazy(&user.url).unwrap();
     let service =
-        || Fence::builder(pool.clone()).protect(Protect::table("closings").lease("closing"));
+        || fence_tests::builder(pool.clone()).protect(Protect::table("closings").lease("closing"));
     let has_warned = || log::here().iter().any(|it| it.message.contains("TRUNCATE"));
 
     service().migrate().build().await.unwrap();

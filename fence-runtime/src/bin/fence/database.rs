@@ -192,7 +192,10 @@ impl<'a> Database<'a> {
     where
         DB: Backend<Connection: Migrate>,
     {
-        let mut builder = Fence::builder(pool.clone()).table_prefix(self.prefix());
+        // The command runs no job, so any level will do.
+        let builder =
+            Fence::builder(pool.clone()).isolation(fence_runtime::Isolation::ReadCommitted);
+        let mut builder = builder.table_prefix(self.prefix());
         if let Some(schema) = &self.options.schema {
             builder = builder.schema(schema);
         }

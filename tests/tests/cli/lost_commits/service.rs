@@ -151,7 +151,7 @@ impl<D: TestDb> Service<D> {
     }
 
     async fn add_replica(&mut self) {
-        let builder = Fence::builder(self.pool.clone()).default_ttl(HOUR).history(DAY);
+        let builder = fence_tests::builder(self.pool.clone()).default_ttl(HOUR).history(DAY);
         let fence = builder.migrate().build().await.unwrap();
         let pool = self.pool.clone();
         let [listed, paid, closed] = [(); 3].map(|()| self.world.clone());

@@ -97,7 +97,7 @@ where
     let case = async |at: &'static str| {
         let (proxy, through) = Proxy::before(&db, "a").await;
         let pool = PoolOptions::<D::Db>::new().connect_lazy_with(through);
-        let fence = Fence::builder(pool.clone()).build().await.unwrap();
+        let fence = fence_tests::builder(pool.clone()).build().await.unwrap();
         let direct = db.options("a");
         let silence = std::sync::Arc::new(move || {
             proxy.set(Mode::Hold);

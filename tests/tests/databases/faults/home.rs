@@ -50,7 +50,7 @@ async fn old_tables<D: TestDb>(db: &D, schema: &str) -> Fence<D::Db> {
     for step in &migrate::steps::<D::Db>(Some(schema), "").unwrap()[..3] {
         db.sql(&step.sql).await;
     }
-    Fence::builder(db.pool().clone()).schema(schema).build().await.unwrap()
+    fence_tests::builder(db.pool().clone()).schema(schema).build().await.unwrap()
 }
 
 async fn each_hooked_pool_has_its_own_leases(db: PostgresDb) {
@@ -86,7 +86,7 @@ async fn table_grants_are_enough_to_tell_tenants_apart(db: InnoDb) {
     }
     let pool = connecting_with::<InnoDb>(format!("USE {}", tenant.name()))
         .connect_lazy_with(super::login(&db, &user, "first"));
-    assert_eq!(bill(&Fence::builder(pool).build().await.unwrap()).await, Some(1));
+    assert_eq!(bill(&fence_tests::builder(pool).build().await.unwrap()).await, Some(1));
     drop_user(&db, &user).await;
 }
 

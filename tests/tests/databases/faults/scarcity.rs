@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, Fence};
+use fence_runtime::Error;
 use fence_tests::{
     app::eventually,
     conformance,
@@ -39,7 +39,7 @@ async fn a_server_that_fills_up_later_is_named<D: TestDb>(db: D) {
             Box::pin(async { Err(sqlx::Error::RowNotFound) })
         },
     );
-    let build = Fence::builder(pool.connect_lazy_with(login(&db, &user, "first"))).build();
+    let build = fence_tests::builder(pool.connect_lazy_with(login(&db, &user, "first"))).build();
     let (built, _) = tokio::join!(build, async {
         drop(calls.wait_for(|calls| *calls >= 8).await.unwrap());
         db.sql(format!("ALTER ROLE {user} CONNECTION LIMIT 0")).await
@@ -53,7 +53,7 @@ async fn jobs_share_the_connections_that_renewal_leaves<D: TestDb>(db: D) {
     let user = new_user(&db, 10).await;
     let pool = PoolOptions::<D::Db>::new().connect_lazy_with(login(&db, &user, "first"));
     let _busy = try_join_all((0..5).map(|_| pool.acquire())).await.unwrap();
-    let fence = Fence::builder(pool).migrate().build().await.unwrap();
+    let fence = fence_tests::builder(pool).migrate().build().await.unwrap();
     let observer = db.fence().await;
     let runs = (0..8).map(|n| {
         let observer = observer.clone();
@@ -82,7 +82,7 @@ async fn a_job_waits_if_a_further_connection_is_refused<D: TestDb>(db: D) {
     let user = new_user(&db, 7).await;
     let pool = PoolOptions::<D::Db>::new().acquire_timeout(HOUR);
     let pool = pool.connect_lazy_with(login(&db, &user, "first"));
-    let fence = Fence::builder(pool).default_ttl(HOUR).migrate().build().await.unwrap();
+    let fence = fence_tests::builder(pool).default_ttl(HOUR).migrate().build().await.unwrap();
     let partitions = job("job", |ctx| {
         Box::pin(async move {
             let first = try_join_all((0..4).map(|_| ctx.read())).await?;
@@ -110,7 +110,7 @@ async fn renewal_takes_a_connection_back<D: TestDb>(db: D) {
     let options = login(&db, &user, "first");
     let pool = PoolOptions::<D::Db>::new().connect_lazy_with(options.clone());
     // Idle connections must not make room by expiring.
-    let fence = Fence::builder(pool).default_ttl(HOUR).migrate().build().await.unwrap();
+    let fence = fence_tests::builder(pool).default_ttl(HOUR).migrate().build().await.unwrap();
     let sessions = match D::NAME {
         "postgres" => format!("(SELECT pid id FROM pg_stat_activity WHERE usename = '{user}') s"),
         _ => format!("{} WHERE USER = '{user}'", fence_tests::stepper::processes(db.is_mariadb())),

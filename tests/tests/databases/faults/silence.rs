@@ -65,7 +65,7 @@ where
     let silent = async |way: &'static str, mode: Option<Mode>| {
         let (proxy, through) = Proxy::before(&db, "a").await;
         let pool = PoolOptions::<D::Db>::new().connect_lazy_with(through);
-        let builder = Fence::builder(pool.clone()).keeper_options(db.options("keeper"));
+        let builder = fence_tests::builder(pool.clone()).keeper_options(db.options("keeper"));
         let (fence, lease) = (builder.build().await.unwrap(), format!("{way}, {mode:?}"));
         match mode {
             Some(mode) => proxy.set_at("4711 AS n", mode),
@@ -90,7 +90,7 @@ where
             db.sql("CREATE PROCEDURE slow() DO SLEEP(8)").await;
             let user = new_user(&db, 20).await;
             let pool = PoolOptions::<D::Db>::new().connect_lazy_with(login(&db, &user, "first"));
-            let fence = Fence::builder(pool).build().await.unwrap();
+            let fence = fence_tests::builder(pool).build().await.unwrap();
             run::<D>(&fence, "hidden", "executor", "CALL slow()").await.unwrap();
             drop_user(&db, &user).await;
         }

@@ -69,7 +69,7 @@ async fn an_unsuitable_pooler_is_rejected(db: PostgresDb) {
         assert!(error.to_string().contains(fix), "{error}");
     }
     assert_eq!(db.int("SELECT count(*) FROM pg_class WHERE relname ~ '^fenced_'").await, 0);
-    let mysql = Fence::builder(MySqlPool::connect_lazy("mysql://127.0.0.1:1/none").unwrap());
+    let mysql = fence_tests::builder(MySqlPool::connect_lazy("mysql://127.0.0.1:1/none").unwrap());
     assert_eq!(mysql.transaction_pooler().build().await.unwrap_err().kind(), ErrorKind::Config);
 }
 

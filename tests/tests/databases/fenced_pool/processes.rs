@@ -127,7 +127,7 @@ async fn work<D: PoolDb>(url: &str) {
     let port: u16 = port.parse().unwrap();
     let number: usize = number.parse().unwrap();
     let is_fenced = is_fenced == "true";
-    let builder = |pool| Fence::builder(pool).default_ttl(TTL);
+    let builder = |pool| fence_tests::builder(pool).default_ttl(TTL);
     let fence = Service::<D>::new(PoolOptions::new(), url.parse().unwrap(), builder).await;
     loop {
         let service = fence.pool.clone();

@@ -48,7 +48,7 @@ async fn child_sqlite(pool: sqlx::SqlitePool) {
 
 async fn everything<D: TestDb>(pool: Pool<D::Db>) {
     let builder = || {
-        let builder = Fence::builder(pool.clone()).table_prefix("kit_").migrate();
+        let builder = fence_tests::builder(pool.clone()).table_prefix("kit_").migrate();
         if D::NAME == "postgres" { builder.schema("jobs") } else { builder }
     };
     let plain = App::<D>::new(builder().build().await.unwrap()).await;

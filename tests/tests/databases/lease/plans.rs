@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, ErrorKind, Fence, FenceCtx, TxOptions};
+use fence_runtime::{Error, ErrorKind, FenceCtx, TxOptions};
 use fence_tests::{
     app::{RUNS, eventually, on},
     conformance,
@@ -89,7 +89,7 @@ async fn a_renewal_passes_an_open_guard(db: InnoDb) {
 /// Forty jobs of one service, each with an open transaction: one statement renews all their leases.
 async fn a_batch_of_renewals_passes_all_their_guards(db: InnoDb) {
     crowd(&db).await;
-    let builder = Fence::builder(db.pool_as("a", 1)).keeper_options(db.options("keeper"));
+    let builder = fence_tests::builder(db.pool_as("a", 1)).keeper_options(db.options("keeper"));
     let fence = builder.fenced_connections(40).build().await.unwrap();
     let often = FOR_GOOD.renew(Duration::from_millis(100));
     let mut owners = Vec::new();
@@ -187,7 +187,7 @@ async fn an_index_that_is_dropped_while_a_job_runs(db: InnoDb) {
     assert!(refused.message.contains("uq_fence"), "{refused}");
     let refused = a.run(Sql("UPDATE runs SET status = 'unfenced'".into())).await.unwrap_err();
     assert_eq!(refused.code, "NoTransaction");
-    let fence = Fence::builder(db.pool_as("b", 2)).build().await;
+    let fence = fence_tests::builder(db.pool_as("b", 2)).build().await;
     assert_eq!(fence.map(drop).unwrap_err().kind(), ErrorKind::Schema);
     // Once the key is back, the same job goes on.
     db.sql(

@@ -101,7 +101,7 @@ async fn build_reports_writes_that_no_trigger_stops(db: InnoDb) {
 
     let grants = [&GRANTS[..], &["SELECT, UPDATE, TRIGGER ON invoices"]].concat();
     let (user, pool) = create_user(&db, &grants).await;
-    let service = || Fence::builder(pool.clone()).protect(invoices());
+    let service = || fence_tests::builder(pool.clone()).protect(invoices());
     assert!(!warns(service(), "TRUNCATE").await);
     sqlx::raw_sql("TRUNCATE invoices").execute(&pool).await.unwrap_err();
     for object in ["invoices", "*"] {
@@ -150,7 +150,7 @@ async fn a_restore_without_the_definer_is_reported(db: InnoDb) {
     restore("fence_missing@'%'").await;
     let grants = [&GRANTS[..], &["SELECT, TRIGGER ON invoices"]].concat();
     let (user, pool) = create_user(&db, &grants).await;
-    let service = || Fence::builder(pool.clone()).protect(invoices());
+    let service = || fence_tests::builder(pool.clone()).protect(invoices());
     let grant = "SELECT (User, Host) ON mysql.user";
     assert!(warns(service(), grant).await);
     db.sql(format!("GRANT {grant} TO {user}")).await;
@@ -176,7 +176,7 @@ async fn a_hidden_column_is_not_reported_as_missing(db: InnoDb) {
     protect(&db, invoices().columns(["note"])).await;
     let grants = [&GRANTS[..], &["SELECT (tenant, status), TRIGGER ON invoices"]].concat();
     let (user, pool) = create_user(&db, &grants).await;
-    Fence::builder(pool).protect(status()).build().await.unwrap();
+    fence_tests::builder(pool).protect(status()).build().await.unwrap();
     drop_user(&db, &user).await;
 }
 

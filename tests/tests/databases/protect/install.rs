@@ -183,7 +183,7 @@ async fn a_service_role_verifies_and_writes<D: TestDb>(db: D) {
     db.fence().await;
     let grants = [&GRANTS[..], &["SELECT, UPDATE ON invoices"]].concat();
     let (user, pool) = create_user(&db, &grants).await;
-    let service = || Fence::builder(pool.clone()).protect(invoices()).migrate();
+    let service = || fence_tests::builder(pool.clone()).protect(invoices()).migrate();
     if D::NAME == "postgres" {
         assert_build_fails(service(), "lacks a privilege").await;
     }

@@ -199,6 +199,6 @@ async fn an_operator_can_repair_data<D: TestDb>(db: D) {
     };
     db.sql(format!("BEGIN; {start}; UPDATE invoices SET note = 'x'; {end} COMMIT")).await;
     assert_rejected(db.try_sql(PAY).await);
-    let builder = Fence::builder(pool_with(&db, left_on)).protect(invoices());
+    let builder = fence_tests::builder(pool_with(&db, left_on)).protect(invoices());
     assert_build_fails(builder, "would accept any write").await;
 }

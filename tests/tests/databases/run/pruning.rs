@@ -71,7 +71,7 @@ async fn every_page_of_every_table_is_pruned<D: TestDb>(db: D) {
     }
     insert(&db, DONE, [expired(&db, "a", "2020-01-01T00:00:00Z/P1D")]).await;
     db.sql("UPDATE fenced_job_done SET kept_until = done_at").await;
-    fence_runtime::Fence::builder(db.pool().clone()).build().await.unwrap().prune().await.unwrap();
+    fence_tests::builder(db.pool().clone()).build().await.unwrap().prune().await.unwrap();
     assert_eq!(count(&db, "done").await, 1, "only the period is kept");
 }
 

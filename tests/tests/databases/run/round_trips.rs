@@ -74,8 +74,12 @@ where
             .await
             .unwrap();
         let keeper = direct.through(at_keeper.port());
-        let fence =
-            Fence::builder(pool.clone()).keeper_options(keeper).migrate().build().await.unwrap();
+        let fence = fence_tests::builder(pool.clone())
+            .keeper_options(keeper)
+            .migrate()
+            .build()
+            .await
+            .unwrap();
         Arc::new(Self { fence, pool, at_pool, at_keeper, db })
     }
 

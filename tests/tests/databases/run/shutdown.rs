@@ -243,7 +243,8 @@ async fn a_service() {
 }
 
 async fn serve<DB: Backend>(url: &str) {
-    let fence = Fence::builder(Pool::<DB>::connect(url).await.unwrap()).build().await.unwrap();
+    let fence =
+        fence_tests::builder(Pool::<DB>::connect(url).await.unwrap()).build().await.unwrap();
     let working = fence.clone();
     tokio::spawn(async move {
         for round in 0.. {

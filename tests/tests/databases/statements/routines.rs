@@ -51,7 +51,7 @@ async fn write(fence: &Fence<MySql>, run: i64) {
 }
 
 fn as_user(db: &InnoDb, user: &str) -> FenceBuilder<MySql> {
-    Fence::builder(MySqlPool::connect_lazy_with(login(db, user, "first")))
+    fence_tests::builder(MySqlPool::connect_lazy_with(login(db, user, "first")))
 }
 
 async fn transactions_call_their_routines(db: InnoDb) {

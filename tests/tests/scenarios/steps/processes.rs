@@ -216,7 +216,7 @@ async fn work<D: TestDb>(url: &str) {
     let bank = Bank { port: port.parse().unwrap(), worker: number.parse().unwrap() };
     let (pool, has_steps) = (Pool::<D::Db>::connect_lazy(url).unwrap(), has_steps == "true");
     let fence = loop {
-        let mut builder = Fence::builder(pool.clone()).default_ttl(TTL);
+        let mut builder = fence_tests::builder(pool.clone()).default_ttl(TTL);
         if std::env::var_os(POOLED).is_some() {
             builder = builder.transaction_pooler();
         }

@@ -64,7 +64,7 @@ async fn serve<DB: Backend>(url: &str) {
     let options: ConnectOptionsOf<DB> = url.parse().unwrap();
     // No statement counts as slow, even if the machine stalls.
     let options = options.log_slow_statements("warn".parse().unwrap(), HOUR).log_statements(level);
-    let fence = Fence::builder(Pool::<DB>::connect_lazy_with(options)).build().await.unwrap();
+    let fence = fence_tests::builder(Pool::<DB>::connect_lazy_with(options)).build().await.unwrap();
     tracing::info!("{BUILT}");
     let payout = || {
         let fence = fence.clone();

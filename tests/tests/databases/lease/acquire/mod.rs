@@ -123,7 +123,7 @@ async fn fence_with<D: TestDb>(db: &D, who: &str, default: Option<&str>) -> Fenc
         })
     });
     let keeper = db.options(&format!("{who} keeper"));
-    let fence = Fence::builder(pool.connect_lazy_with(db.options(who)))
+    let fence = fence_tests::builder(pool.connect_lazy_with(db.options(who)))
         .keeper_options(keeper)
         .holder(who)
         .migrate();

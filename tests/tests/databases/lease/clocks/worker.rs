@@ -167,7 +167,8 @@ where
     DB::Arguments: IntoArguments<DB>,
     FenceToken: Type<DB> + for<'q> Encode<'q, DB>,
 {
-    let fence = Fence::builder(Pool::<DB>::connect(url).await.unwrap()).build().await.unwrap();
+    let fence =
+        fence_tests::builder(Pool::<DB>::connect(url).await.unwrap()).build().await.unwrap();
     let run = fence.run(
         job(LEASE, |ctx| {
             Box::pin(async move {

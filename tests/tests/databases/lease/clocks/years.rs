@@ -102,7 +102,7 @@ async fn whatever_the_session_says_the_time_is(db: InnoDb) {
             let set = AssertSqlSafe(set.clone());
             Box::pin(async move { conn.execute(sqlx::raw_sql(set)).await.map(drop) })
         });
-        let builder = Fence::builder(pool.connect_lazy_with(db.options("a")))
+        let builder = fence_tests::builder(pool.connect_lazy_with(db.options("a")))
             .keeper_options(db.options("keeper"));
         builder.migrate().build().await.unwrap()
     };

@@ -33,7 +33,7 @@ async fn fence_in<D: TestDb>(db: &D, zone: &str) -> Fence<D::Db> {
         let set = set.clone();
         Box::pin(async move { run::<D>(conn, set).await })
     });
-    let builder = Fence::builder(pool.connect_lazy_with(db.options("a")))
+    let builder = fence_tests::builder(pool.connect_lazy_with(db.options("a")))
         .keeper_options(db.options("keeper"));
     builder.migrate().build().await.unwrap_or_else(|error| panic!("{zone}: {error}"))
 }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use fence_runtime::{Error, Fence, TxOptions};
+use fence_runtime::{Error, TxOptions};
 use fence_tests::{
     app::{RUNS, on, status},
     conformance,
@@ -104,7 +104,7 @@ async fn hold_through_a_blockade<D: TestDb>(db: &D) {
 
 async fn an_exhausted_pool_does_not_stop_renewals<D: TestDb>(db: D) {
     drop(db.fence().await);
-    let one = Fence::builder(db.pool_as("one", 1))
+    let one = fence_tests::builder(db.pool_as("one", 1))
         .keeper_options(db.options("one keeper"))
         .build()
         .await

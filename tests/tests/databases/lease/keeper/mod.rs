@@ -42,8 +42,12 @@ where
 {
     log::capture();
     let (proxy, through) = Proxy::before(db, "keeper").await;
-    let fence =
-        Fence::builder(db.pool().clone()).keeper_options(through).migrate().build().await.unwrap();
+    let fence = fence_tests::builder(db.pool().clone())
+        .keeper_options(through)
+        .migrate()
+        .build()
+        .await
+        .unwrap();
     (proxy, fence)
 }
 

@@ -41,7 +41,7 @@ const KNOWN: &str = "known";
 
 async fn prepare<D: TestDb>(server: &ConnectOptionsOf<D::Db>) {
     let pool = Pool::<D::Db>::connect_lazy_with(server.clone());
-    let fence = Fence::builder(pool).migrate().build().await.unwrap();
+    let fence = fence_tests::builder(pool).migrate().build().await.unwrap();
     fence.run(token_of(KNOWN)).await.unwrap();
     fence.shutdown(Duration::ZERO).await;
 }
@@ -78,7 +78,7 @@ where
         let to_old = Arc::new(Proxy::to(self.old.server()).await.unwrap());
         let name = Proxy::to(self.old.through(to_old.port()).server()).await.unwrap();
         let pool = pool.connect_lazy_with(self.old.through(name.port()));
-        let fence = Fence::builder(pool).default_ttl(HOUR).build().await.unwrap();
+        let fence = fence_tests::builder(pool).default_ttl(HOUR).build().await.unwrap();
         let commits = job("earlier", |ctx| Box::pin(async { ctx.begin().await?.commit().await }));
         fence.run(commits).await.unwrap();
 
@@ -86,7 +86,7 @@ where
         let closed = eventually("the others close", async || to_old.open_connections() <= 1);
         // Idle connections would close after a minute anyway.
         tokio::time::timeout(Duration::from_secs(40), closed).await.expect("idle ones have closed");
-        let on_new = Fence::builder(Pool::connect_lazy_with(self.new.clone())).build().await;
+        let on_new = fence_tests::builder(Pool::connect_lazy_with(self.new.clone())).build().await;
         Moved { fence, to_old, on_new: on_new.unwrap(), _name: name }
     }
 

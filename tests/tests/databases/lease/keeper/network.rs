@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, Fence, OnLost, Work};
+use fence_runtime::{Error, OnLost, Work};
 use fence_tests::{
     app::{RUNS, eventually, status},
     conformance,
@@ -55,7 +55,7 @@ where
 {
     let (proxy, before) = Proxy::before(&db, "before").await;
     let pool = PoolOptions::<D::Db>::new().max_connections(3).connect_lazy_with(before);
-    let fence = Fence::builder(pool.clone()).migrate().build().await.unwrap();
+    let fence = fence_tests::builder(pool.clone()).migrate().build().await.unwrap();
     db.sql(RUNS).await;
     let writes = async || {
         let write = sqlx::query("UPDATE runs SET fence_token = fence_token + 1");

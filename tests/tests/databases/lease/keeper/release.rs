@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use fence_runtime::{Error, Fence};
+use fence_runtime::Error;
 use fence_tests::{
     app::eventually,
     conformance,
@@ -60,8 +60,12 @@ where
     let (old, direct) = Proxy::before(&db, "keeper").await;
     let fork = Fork::before(old.port(), db.options("keeper")).await;
     let keeper = direct.through(fork.port);
-    let fence =
-        Fence::builder(db.pool().clone()).keeper_options(keeper).migrate().build().await.unwrap();
+    let fence = fence_tests::builder(db.pool().clone())
+        .keeper_options(keeper)
+        .migrate()
+        .build()
+        .await
+        .unwrap();
     let parked = Parked::renewed_every(&fence, "late", 4 * TTL, TTL / 2).await;
     old.set_at("SKIP LOCKED", Mode::Hold);
     eventually("a renewal is in flight", async || old.mode() == Mode::Hold).await;

@@ -142,7 +142,7 @@ async fn hostile_names_are_kept_apart<D: TestDb>(db: D) {
 async fn a_hostile_holder_is_only_text<D: TestDb>(db: D) {
     // A sample of the names will do.
     for (n, holder) in names().into_iter().step_by(4).enumerate() {
-        let fence = fence_runtime::Fence::builder(db.pool().clone())
+        let fence = fence_tests::builder(db.pool().clone())
             .holder(holder.clone())
             .migrate()
             .build()

@@ -169,7 +169,8 @@ async fn a_runtime_that_is_dropped<D: TestDb>(db: D) {
             runtime.block_on(async {
                 let pool =
                     PoolOptions::<D::Db>::new().max_connections(1).connect_lazy_with(options);
-                let fence = Fence::builder(pool).keeper_options(keeper).build().await.unwrap();
+                let fence =
+                    fence_tests::builder(pool).keeper_options(keeper).build().await.unwrap();
                 let run = fence.run(
                     job(LEASE, move |ctx| Box::pin(everything::<D>(ctx, first)))
                         .ttl(HOUR)

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use fence_runtime::{Backend, Error, ErrorKind, Fence, RunError, Work};
+use fence_runtime::{Backend, Error, ErrorKind, RunError, Work};
 use fence_tests::{
     app::eventually,
     conformance,
@@ -93,7 +93,7 @@ where
 {
     let offset = Duration::from_secs(std::env::var(OFFSET).unwrap().parse().unwrap());
     let pool = PoolOptions::<DB>::new().max_connections(1).connect(url).await.unwrap();
-    let fence = Fence::builder(pool).fenced_connections(1).build().await.unwrap();
+    let fence = fence_tests::builder(pool).fenced_connections(1).build().await.unwrap();
     let mut left: Vec<i64> = (0..PERIODS).collect();
     fastrand::shuffle(&mut left);
     while let Some(period) = left.pop() {

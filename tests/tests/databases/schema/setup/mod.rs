@@ -34,7 +34,7 @@ const POOL: &str = "setup pool";
 const KEEPER: &str = "setup keeper";
 
 fn builder<D: TestDb>(db: &D) -> FenceBuilder<D::Db> {
-    Fence::builder(db.pool_as(POOL, 2)).keeper_options(db.options(KEEPER))
+    fence_tests::builder(db.pool_as(POOL, 2)).keeper_options(db.options(KEEPER))
 }
 
 async fn doctor_reports<D: TestDb>(db: &D, error: &Error) {

@@ -1,6 +1,6 @@
 //! A role that may create tables in its own schema, but may not create a schema.
 
-use fence_runtime::{Fence, migrate};
+use fence_runtime::migrate;
 use fence_tests::servers::TestDb;
 use sqlx::Pool;
 
@@ -21,7 +21,7 @@ async fn an_existing_schema_needs_no_privilege_outside_it<D: TestDb>(db: D) {
         db.sql(format!("CREATE DATABASE `{schema}`; GRANT ALL ON `{schema}`.* TO {user}")).await;
     }
     let pool = Pool::<D::Db>::connect_lazy_with(login(&db, &user, "first"));
-    let builder = || Fence::builder(pool.clone()).schema(&schema);
+    let builder = || fence_tests::builder(pool.clone()).schema(&schema);
 
     for step in migrate::steps::<D::Db>(Some(&schema), "printed_").unwrap() {
         D::run(&mut pool.acquire().await.unwrap(), &step.sql).await.unwrap();

@@ -147,7 +147,7 @@ async fn a_keeper_is_refused_there<D: TestDb, O: TestDb<Db = D::Db>>(db: &D, oth
 async fn a_pool_that_is_closed<D: TestDb>(db: D) {
     let pool = db.pool_as("setup pool", 1);
     pool.close().await;
-    let error = Fence::builder(pool).migrate().build().await.unwrap_err();
+    let error = fence_tests::builder(pool).migrate().build().await.unwrap_err();
     assert!(
         error.kind() == ErrorKind::Config && error.to_string().contains("the pool is closed"),
         "{error}"
@@ -286,7 +286,7 @@ where
         .acquire_timeout(Duration::from_secs(3))
         .connect_lazy_with(through);
     let started = Instant::now();
-    let error = Fence::builder(pool).build().await.unwrap_err();
+    let error = fence_tests::builder(pool).build().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Database, "{error}");
     // The pool's limit is shorter, but applies only to connecting.
     assert!(error.to_string().contains("no response within 5s"), "{error}");

@@ -54,7 +54,12 @@ impl Role {
         db.sql(drop).await;
         db.sql(format!("CREATE ROLE {name} LOGIN PASSWORD 'secret'")).await;
         std::mem::drop(
-            Fence::builder(db.pool_as("owner", 1)).schema("jobs").migrate().build().await.unwrap(),
+            fence_tests::builder(db.pool_as("owner", 1))
+                .schema("jobs")
+                .migrate()
+                .build()
+                .await
+                .unwrap(),
         );
         db.sql("REVOKE ALL ON ALL ROUTINES IN SCHEMA jobs FROM PUBLIC").await;
         Self { name }

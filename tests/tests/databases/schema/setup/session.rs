@@ -77,7 +77,7 @@ async fn whatever_the_session_has_set(db: PostgresDb) {
     ] {
         let options = db.options("odd").options(settings.iter().copied());
         let pool = PgPoolOptions::new().max_connections(2).connect_lazy_with(options);
-        let fence = Fence::builder(pool)
+        let fence = fence_tests::builder(pool)
             .build()
             .await
             .unwrap_or_else(|error| panic!("{settings:?}: {error}"));

@@ -71,7 +71,7 @@ async fn only_a_delayed_job_needs_a_new_grant<D: TestDb>(db: D) {
     let (user, pool) = create_user(&db, &grants.each_ref().map(String::as_str)).await;
     apply_steps(&db).await;
 
-    let fence = Fence::builder(pool).build().await.unwrap();
+    let fence = fence_tests::builder(pool).build().await.unwrap();
     fence.run(token_of("undelayed").work(yearly(Duration::ZERO))).await.unwrap();
     let report = fence.admin().lease(&"undelayed".parse().unwrap()).await.unwrap();
     assert_eq!(report.unwrap().health, Health::Ok);

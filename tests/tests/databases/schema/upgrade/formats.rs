@@ -1,6 +1,6 @@
 //! Formats 1 to 4 open with all their rows.
 
-use fence_runtime::{Backend, Fence, RunError, migrate};
+use fence_runtime::{Backend, RunError, migrate};
 use fence_tests::{conformance, jobs::token_of, servers::TestDb};
 use futures_util::future::try_join_all;
 
@@ -130,7 +130,7 @@ async fn resolve_turns_on_receipts<D: TestDb>(db: D) {
     load(&db, 2).await;
     db.sql("DROP TABLE fenced_job_receipts").await;
     for resolve in [Resolve::Receipts, Resolve::TransactionStatus] {
-        let builder = Fence::builder(db.pool().clone()).resolve(resolve);
+        let builder = fence_tests::builder(db.pool().clone()).resolve(resolve);
         assert_rejected(builder, "fenced_job_receipts").await;
     }
 }

@@ -3,7 +3,7 @@
 use std::{process::Stdio, time::Duration};
 
 use fence_runtime::{
-    Admin, Backend, Error, ErrorKind, Fence, LeaseName,
+    Admin, Backend, Error, ErrorKind, LeaseName,
     admin::{Health, Selector, StatusQuery, UnfinishedQuery},
 };
 use fence_tests::{conformance, cut::cut, jobs::token_of, servers::TestDb, stepper::within};
@@ -307,7 +307,7 @@ async fn a_role_that_may_not_import_waits<D: TestDb>(db: D) {
     grants.push("SELECT ON fenced_job_import");
     grants.push("INSERT ON effects");
     let (user, pool) = create_user(&db, &grants).await;
-    let fence = Fence::builder(pool).build().await.unwrap();
+    let fence = fence_tests::builder(pool).build().await.unwrap();
     assert_scheduler_logs::<D>(&fence, "import").await;
     let error = fence.run(bill("failed")).await.unwrap_err().to_string();
     assert!(error.contains("import"), "{error}");
@@ -382,7 +382,7 @@ async fn the_new_tables_get_the_grants_of_the_old<D: TestDb>(db: D) {
     let (plain, _) = create_user(&db, &GRANTS).await;
     apply_steps(&db).await;
 
-    Fence::builder(pool).build().await.unwrap().run(bill("rerun")).await.unwrap();
+    fence_tests::builder(pool).build().await.unwrap().run(bill("rerun")).await.unwrap();
     assert_eq!(unfinished(&admin(&reading).await).await, UNFINISHED);
     for (user, grants) in [(service, 24), (reader, 6), (plain, 0)] {
         let granted = format!(

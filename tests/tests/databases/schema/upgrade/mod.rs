@@ -103,7 +103,7 @@ async fn admin<DB: Backend>(pool: &Pool<DB>) -> Admin<DB> {
 
 /// Without `.migrate()`.
 fn builder<D: TestDb>(db: &D) -> FenceBuilder<D::Db> {
-    Fence::builder(db.pool().clone()).receipts()
+    fence_tests::builder(db.pool().clone()).receipts()
 }
 
 /// A pool whose `after_connect` hook runs this SQL.

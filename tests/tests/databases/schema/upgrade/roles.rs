@@ -1,6 +1,6 @@
 //! Upgrades under limited privileges and restrictive session settings.
 
-use fence_runtime::{Error, Fence, Work};
+use fence_runtime::{Error, Work};
 use fence_tests::{
     conformance,
     jobs::{job, token_of},
@@ -57,7 +57,7 @@ pub(crate) async fn drop_user<D: TestDb>(db: &D, name: &str) {
 async fn format_2_privileges_are_enough<D: TestDb>(db: D) {
     load(&db, 2).await;
     let (user, pool) = create_user(&db, &GRANTS).await;
-    let service = || Fence::builder(pool.clone()).receipts();
+    let service = || fence_tests::builder(pool.clone()).receipts();
     let migrate_warns = async || {
         let log = Log::default();
         log.of(service().migrate().build()).await.unwrap();
@@ -84,7 +84,7 @@ async fn format_2_privileges_are_enough<D: TestDb>(db: D) {
 async fn format_1_needs_a_role_that_may_convert_it<D: TestDb>(db: D) {
     load(&db, 1).await;
     let (user, pool) = create_user(&db, &GRANTS[..2]).await;
-    assert_rejected(Fence::builder(pool).migrate(), "migrate::from_format_1").await;
+    assert_rejected(fence_tests::builder(pool).migrate(), "migrate::from_format_1").await;
     drop_user(&db, &user).await;
 }
 
@@ -92,7 +92,7 @@ async fn format_1_needs_a_role_that_may_convert_it<D: TestDb>(db: D) {
 async fn the_view_outlives_the_user_who_migrated<D: TestDb>(db: D) {
     let grant = "ALTER, CREATE, CREATE VIEW, DROP, SELECT, INSERT, UPDATE, DELETE ON *";
     let (user, pool) = create_user(&db, &[grant]).await;
-    Fence::builder(pool).migrate().build().await.unwrap();
+    fence_tests::builder(pool).migrate().build().await.unwrap();
     drop_user(&db, &user).await;
     db.sql("LOCK TABLES fenced_job_leases_readable READ; UNLOCK TABLES").await;
     db.sql("SHOW FIELDS FROM fenced_job_leases_readable").await;
@@ -102,7 +102,7 @@ async fn the_view_outlives_the_user_who_migrated<D: TestDb>(db: D) {
 async fn safe_updates_do_not_stop_an_upgrade_or_a_run<D: TestDb>(db: D) {
     load(&db, 1).await;
     let pool = pool_with(&db, "SET sql_safe_updates = 1");
-    let fence = Fence::builder(pool).receipts().migrate().build().await.unwrap();
+    let fence = fence_tests::builder(pool).receipts().migrate().build().await.unwrap();
     assert_migrated(&db).await;
     assert_continues(&db, &fence, 1).await;
     let run = job::<D::Db, _, Error>("complete", |ctx| {

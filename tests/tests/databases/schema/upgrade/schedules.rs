@@ -40,7 +40,7 @@ async fn format_2_privileges_run_only_plain_every<D: TestDb>(db: D) {
     for table in TABLES.iter().chain(&["import"]) {
         db.sql(format!("GRANT SELECT ON fenced_job_{table} TO {user}")).await;
     }
-    let reader = Fence::builder(pool).build().await.unwrap();
+    let reader = fence_tests::builder(pool).build().await.unwrap();
     reader.run(token_of("reader").work(YEARLY)).await.unwrap();
     for table in TABLES {
         db.sql(format!("{GRANT} fenced_job_{table} TO {user}")).await;
@@ -50,14 +50,14 @@ async fn format_2_privileges_run_only_plain_every<D: TestDb>(db: D) {
 }
 
 async fn assert_limited<D: TestDb>(pool: &Pool<D::Db>, fix: &str) -> Fence<D::Db> {
-    let fence = Fence::builder(pool.clone()).build().await.unwrap();
+    let fence = fence_tests::builder(pool.clone()).build().await.unwrap();
     assert_eq!(fence.run(token_of("plain").work(YEARLY)).await.unwrap(), 1);
     assert!(fence.run(token_of("plain").work(YEARLY)).await.unwrap_err().is_done());
     for work in [Work::cron("@daily", "UTC"), YEARLY.catch_up(1), Work::once("a").max_attempts(2)] {
         let error = fence.run(token_of("new").work(work)).await.unwrap_err();
         assert!(matches!(error, RunError::Fence(_)) && error.to_string().contains(fix), "{error}");
     }
-    let with_history = Fence::builder(pool.clone()).history(Duration::from_hours(24));
+    let with_history = fence_tests::builder(pool.clone()).history(Duration::from_hours(24));
     assert_rejected(with_history, &fix.replace("migration 8", "migration 6")).await;
     assert_scheduler_logs::<D>(&fence, fix).await;
     fence

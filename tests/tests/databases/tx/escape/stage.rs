@@ -30,7 +30,7 @@ impl<D: TestDb> Stage<D> {
     /// As [`new`](Self::new), over this pool.
     pub(crate) async fn over(db: D, pool: Pool<D::Db>) -> Self {
         db.sql(RUNS).await;
-        let builder = Fence::builder(pool).keeper_options(db.options("keeper"));
+        let builder = fence_tests::builder(pool).keeper_options(db.options("keeper"));
         let fence = builder.fenced_connections(1).migrate().build().await.unwrap();
         Self { db, fence }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, Fence, Isolation, TxOptions};
+use fence_runtime::{Error, Isolation, TxOptions};
 use fence_tests::{
     app::{RUNS, complete, insert, on},
     conformance,
@@ -101,7 +101,7 @@ fn settings(db: &impl TestDb) -> &'static str {
 async fn no_setting_reaches_the_next_user_of_the_connection<D: TestDb>(db: D) {
     db.sql(RUNS).await;
     let builder =
-        Fence::builder(db.pool_as("a", 1)).keeper_options(db.options("keeper")).receipts();
+        fence_tests::builder(db.pool_as("a", 1)).keeper_options(db.options("keeper")).receipts();
     let fence = builder.fenced_connections(1).migrate().build().await.unwrap();
     let settings = settings(&db);
     let read = async || {

@@ -306,7 +306,7 @@ async fn a_transaction_that_is_dropped_in_the_middle_of_a_statement(db: Postgres
 async fn a_statement_goes_on_without_the_transaction_that_was_dropped(db: InnoDb) {
     db.sql(RUNS).await;
     let pool = db.pool_as("a", 1);
-    let fence = Fence::builder(pool.clone())
+    let fence = fence_tests::builder(pool.clone())
         .keeper_options(db.options("keeper"))
         .migrate()
         .build()

@@ -44,7 +44,7 @@ async fn fence_of<D: TestDb>(db: &D, connections: usize) -> (Fence<D::Db>, Pool<
         // moment.
         .acquire_timeout(Duration::from_secs(4))
         .connect_lazy_with(db.options("a"));
-    let builder = Fence::builder(pool.clone())
+    let builder = fence_tests::builder(pool.clone())
         .keeper_options(db.options("keeper"))
         .fenced_connections(connections);
     (builder.migrate().build().await.unwrap(), pool)
@@ -164,7 +164,7 @@ async fn connections_live_no_longer_than_the_pools<D: TestDb>(db: D) {
     for (most, same) in [(Duration::from_secs(3600), true), (Duration::from_nanos(1), false)] {
         let pool =
             PoolOptions::<D::Db>::new().max_lifetime(most).connect_lazy_with(db.options("a"));
-        let fence = Fence::builder(pool).fenced_connections(1).build().await.unwrap();
+        let fence = fence_tests::builder(pool).fenced_connections(1).build().await.unwrap();
         assert_eq!(backend::<D>(&fence).await == backend::<D>(&fence).await, same, "{most:?}");
     }
 }
@@ -174,7 +174,8 @@ async fn idle_connections_are_closed_whichever_runtime_used_them<D: TestDb>(db: 
     let pool = PoolOptions::<D::Db>::new()
         .idle_timeout(Duration::from_secs(1))
         .connect_lazy_with(db.options("a"));
-    let fence = Fence::builder(pool).keeper_options(db.options("keeper")).build().await.unwrap();
+    let fence =
+        fence_tests::builder(pool).keeper_options(db.options("keeper")).build().await.unwrap();
     let elsewhere = fence.clone();
     let other = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

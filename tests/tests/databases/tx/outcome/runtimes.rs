@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, Fence};
+use fence_runtime::Error;
 use fence_tests::{
     alone::{assert_idle, pool_of_one},
     app::{RUNS, count, insert, on},
@@ -72,7 +72,7 @@ async fn a_runtime_that_is_dropped_under_a_run<D: TestDb>(db: D) {
         let fence = runtime.block_on(async {
             let pool =
                 sqlx::pool::PoolOptions::<D::Db>::new().max_connections(1).connect_lazy_with(pool);
-            let fence = Fence::builder(pool).keeper_options(keeper).build().await.unwrap();
+            let fence = fence_tests::builder(pool).keeper_options(keeper).build().await.unwrap();
             let run = fence.run(
                 job(LEASE, move |ctx| {
                     Box::pin(async move {
@@ -116,7 +116,7 @@ async fn a_run_that_is_dropped_on_a_runtime_that_nobody_drives<D: TestDb>(db: D)
         let fence = runtime.block_on(async {
             let pool =
                 sqlx::pool::PoolOptions::<D::Db>::new().max_connections(1).connect_lazy_with(pool);
-            let fence = Fence::builder(pool).keeper_options(keeper).build().await.unwrap();
+            let fence = fence_tests::builder(pool).keeper_options(keeper).build().await.unwrap();
             let run = fence.run(
                 job(LEASE, move |ctx| {
                     Box::pin(async move {

@@ -1,6 +1,6 @@
 //! Hostile text on servers where a backslash escapes characters in a string.
 
-use fence_runtime::{Error, Fence, LeaseName, Revocation};
+use fence_runtime::{Error, LeaseName, Revocation};
 use fence_tests::{
     app::{RUNS, complete, on},
     jobs::job,
@@ -50,7 +50,7 @@ async fn where_a_backslash_escapes_nothing_can_be_injected<D: TestDb>(db: D) {
     db.sql("CREATE TABLE canary (n int)").await;
     for (n, text) in INJECTIONS.iter().enumerate() {
         let fence =
-            Fence::builder(db.pool_as("a", 2)).holder(*text).migrate().build().await.unwrap();
+            fence_tests::builder(db.pool_as("a", 2)).holder(*text).migrate().build().await.unwrap();
         let mut conn = fence.unfenced("its settings").acquire().await.unwrap();
         assert_eq!(
             D::run(&mut conn, r"SELECT CASE '\'' WHEN '''' THEN 1 END").await.unwrap().int(),

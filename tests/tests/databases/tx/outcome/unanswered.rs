@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Error, ErrorKind, Fence, RunError, Work, admin::Selector};
+use fence_runtime::{Error, ErrorKind, RunError, Work, admin::Selector};
 use fence_tests::{
     app::{RUNS, eventually, insert},
     jobs::{job, token_of},
@@ -101,7 +101,8 @@ where
         let ((proxy, through), (keeper, keepers)) =
             (Proxy::before(&db, "a").await, Proxy::before(&db, "keeper").await);
         let pool = PoolOptions::<D::Db>::new().max_connections(2).connect_lazy_with(through);
-        let fence = Fence::builder(pool).keeper_options(keepers).migrate().build().await.unwrap();
+        let fence =
+            fence_tests::builder(pool).keeper_options(keepers).migrate().build().await.unwrap();
         fence.run(token_of(LEASE)).await.unwrap();
         proxy.sever_at(D::ACQUIRE, Mode::Cut);
         let run =
@@ -214,7 +215,7 @@ where
     let ((proxy, through), (keeper, keepers)) =
         (Proxy::before(&db, "a").await, Proxy::before(&db, "keeper").await);
     let pool = PoolOptions::<D::Db>::new().max_connections(2).connect_lazy_with(through);
-    let fence = Fence::builder(pool).keeper_options(keepers).migrate().build().await.unwrap();
+    let fence = fence_tests::builder(pool).keeper_options(keepers).migrate().build().await.unwrap();
     // The keeper has its connection from here on.
     fence.run(token_of(LEASE)).await.unwrap();
     let connections = keeper.connections();
@@ -290,8 +291,12 @@ async fn an_answer_over_which_the_driver_panics(db: InnoDb) {
 /// The keeper loses its connection, but nobody loses a lease.
 async fn a_renewal_over_which_the_driver_panics(db: InnoDb) {
     let (proxy, through) = Proxy::before(&db, "keeper").await;
-    let fence =
-        Fence::builder(db.pool().clone()).keeper_options(through).migrate().build().await.unwrap();
+    let fence = fence_tests::builder(db.pool().clone())
+        .keeper_options(through)
+        .migrate()
+        .build()
+        .await
+        .unwrap();
     let proxy = std::sync::Arc::new(proxy);
     let inside = proxy.clone();
     let long = job(LEASE, move |ctx| {

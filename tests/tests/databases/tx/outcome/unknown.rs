@@ -116,7 +116,7 @@ where
     let proxy = Proxy::to(direct.server()).await.unwrap();
     let pool =
         PoolOptions::new().max_connections(2).connect_lazy_with(direct.through(proxy.port()));
-    let fence = Fence::builder(pool)
+    let fence = fence_tests::builder(pool)
         .keeper_options(db.options("a keeper"))
         .migrate()
         .build()
@@ -378,8 +378,12 @@ where
     let direct = db.options("a keeper");
     let proxy = Proxy::to(direct.server()).await.unwrap();
     let through = direct.through(proxy.port());
-    let fence =
-        Fence::builder(db.pool().clone()).keeper_options(through).migrate().build().await.unwrap();
+    let fence = fence_tests::builder(db.pool().clone())
+        .keeper_options(through)
+        .migrate()
+        .build()
+        .await
+        .unwrap();
     proxy.set(Mode::Delay(Duration::from_millis(40)));
     let run = fence.run(
         job(LEASE, |ctx| {

@@ -95,8 +95,7 @@ async fn taken_over<D: TestDb>(db: &D, times: usize) {
     for _ in 0..times {
         assert!(db.expire(LEASE).await);
         // A fence with receipts, because its runs delete old ones.
-        let fence =
-            fence_runtime::Fence::builder(db.pool().clone()).keeper_options(db.options("b keeper"));
+        let fence = fence_tests::builder(db.pool().clone()).keeper_options(db.options("b keeper"));
         let fence = fence.receipts().build().await.unwrap();
         fence.run(token_of(LEASE)).await.unwrap();
     }

@@ -30,7 +30,7 @@ where
         .max_connections(1)
         .acquire_timeout(Duration::from_secs(5))
         .connect_lazy_with(through);
-    let builder = Fence::builder(pool).keeper_options(db.options("a keeper")).receipts();
+    let builder = fence_tests::builder(pool).keeper_options(db.options("a keeper")).receipts();
     let fence = builder.migrate().build().await.unwrap();
     (proxy, fence)
 }

@@ -22,7 +22,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
 }
 
 async fn fence<D: TestDb>(db: &D) -> Fence<D::Db> {
-    let builder = Fence::builder(db.pool().clone()).keeper_options(db.options("keeper"));
+    let builder = fence_tests::builder(db.pool().clone()).keeper_options(db.options("keeper"));
     builder.receipts().migrate().build().await.unwrap()
 }
 

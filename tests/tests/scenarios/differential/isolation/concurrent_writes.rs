@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Protect, TxOptions};
+use fence_runtime::{Admin, ErrorKind, Protect, TxOptions};
 use fence_tests::{log, parked::renewals, stepper::Answer};
 use sqlx::{Connection, Database, Pool, pool::PoolOptions};
 
@@ -10,7 +10,8 @@ use super::*;
 
 conformance! { on postgres, mysql, mariadb:
     each_level_gives_the_result_of_plain_sqlx,
-    build_warns_only_if_it_lowers_the_level_unasked,
+    build_asks_for_a_level_instead_of_lowering_it,
+    a_sum_at_the_pools_level_sees_no_half_of_a_transfer,
     a_completion_outlasts_renewals,
     a_step_makes_earlier_failures_stop_counting,
 }
@@ -119,18 +120,38 @@ async fn each_level_gives_the_result_of_plain_sqlx<D: TestDb>(db: D) {
     }
 }
 
-async fn build_warns_only_if_it_lowers_the_level_unasked<D: TestDb>(db: D) {
-    log::capture();
-    for level in LEVELS {
-        let builder = || Fence::builder(pool_at(&db, level)).migrate();
-        builder().isolation(Isolation::ReadCommitted).build().await.unwrap();
-        builder().build().await.unwrap();
-        let advice = format!("Add `.isolation(Isolation::{level:?})`");
-        let warnings = log::here().iter().filter(|it| it.message.contains(&advice)).count();
-        assert_eq!(warnings, usize::from(level != Isolation::ReadCommitted), "{level:?}");
+async fn build_asks_for_a_level_instead_of_lowering_it<D: TestDb>(db: D) {
+    let builder = |level| Fence::builder(pool_at(&db, level)).migrate();
+    for level in [Isolation::RepeatableRead, Isolation::Serializable] {
+        let error = builder(level).build().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Config);
+        let message = error.to_string();
+        for choice in [level, Isolation::ReadCommitted] {
+            assert!(message.contains(&format!("`.isolation(Isolation::{choice:?})`")), "{message}");
+        }
+        assert_eq!(message.contains("On MariaDB"), db.is_mariadb(), "{message}");
     }
-    let names_the_price = log::here().iter().any(|it| it.message.contains("On MariaDB"));
-    assert_eq!(names_the_price, db.is_mariadb());
+    builder(Isolation::ReadCommitted).build().await.unwrap();
+    builder(Isolation::Serializable).isolation(Isolation::ReadCommitted).build().await.unwrap();
+    Admin::builder(pool_at(&db, Isolation::Serializable)).build().await.unwrap();
+}
+
+async fn a_sum_at_the_pools_level_sees_no_half_of_a_transfer<D: TestDb>(db: D) {
+    let db = std::sync::Arc::new(db);
+    db.sql("CREATE TABLE accounts (id int PRIMARY KEY, cents int)").await;
+    db.sql("INSERT INTO accounts VALUES (1, 500), (2, 500)").await;
+    let level = Isolation::RepeatableRead;
+    let fence = db.builder(pool_at(&*db, level)).isolation(level).build().await.unwrap();
+    let handler = db.clone();
+    let sum = job("sum", move |ctx: &Ctx<D>| {
+        Box::pin(ctx.transaction(async move |tx| {
+            let first = D::run(tx.connection(), "SELECT cents FROM accounts WHERE id = 1").await;
+            handler.sql("UPDATE accounts SET cents = CASE id WHEN 1 THEN 450 ELSE 550 END").await;
+            let second = D::run(tx.connection(), "SELECT cents FROM accounts WHERE id = 2").await;
+            anyhow::Ok(first.unwrap().int() + second.unwrap().int())
+        }))
+    });
+    assert_eq!(fence.run(sum).await.unwrap(), 1000);
 }
 
 async fn a_completion_outlasts_renewals<D: TestDb>(db: D) {

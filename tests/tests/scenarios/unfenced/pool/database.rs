@@ -220,10 +220,10 @@ async fn hanging_test() {
     let url = database_of_this_process();
     if url.starts_with("postgres") {
         let pool = sqlx::PgPool::connect_lazy(&url).unwrap();
-        hang::<PostgresDb>(Fence::builder(pool).build().await.unwrap()).await;
+        hang::<PostgresDb>(fence_tests::builder(pool).build().await.unwrap()).await;
     } else {
         let pool = sqlx::MySqlPool::connect_lazy(&url).unwrap();
-        hang::<InnoDb>(Fence::builder(pool).build().await.unwrap()).await;
+        hang::<InnoDb>(fence_tests::builder(pool).build().await.unwrap()).await;
     }
 }
 

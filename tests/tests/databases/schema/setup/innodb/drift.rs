@@ -1,7 +1,6 @@
 //! MySQL and MariaDB: lease tables whose definition has changed. The error names the column and the
 //! statement that repairs it.
 
-use fence_runtime::Fence;
 use fence_tests::{
     conformance,
     servers::{InnoDb, TestDb},
@@ -54,7 +53,7 @@ async fn unchecked(db: &InnoDb) {
 /// Runs the fix that each error names until `build` succeeds. Then the fence must work.
 async fn mended(db: &InnoDb, what: &str) {
     for _ in 0..4 {
-        match Fence::builder(db.pool().clone()).build().await {
+        match fence_tests::builder(db.pool().clone()).build().await {
             Ok(fence) => return works(&fence, what).await,
             Err(error) => {
                 let fixes = fixes_of(&error);

@@ -47,7 +47,7 @@ impl User {
         let options =
             |who| db.options(who).username(self.0.split('\'').nth(1).unwrap()).password("Secret-1");
         let pool = MySqlPoolOptions::new().max_connections(2).connect_lazy_with(options(POOL));
-        Fence::builder(pool).keeper_options(options(KEEPER)).build().await
+        fence_tests::builder(pool).keeper_options(options(KEEPER)).build().await
     }
 }
 
@@ -87,7 +87,7 @@ async fn a_session_without_a_database(db: InnoDb) {
     let pool =
         || MySqlPoolOptions::new().max_connections(2).connect_lazy_with(host.parse().unwrap());
     migrated(&db).await;
-    let error = Fence::builder(pool()).build().await.unwrap_err();
+    let error = fence_tests::builder(pool()).build().await.unwrap_err();
     assert!(
         error.kind() == ErrorKind::Config && error.to_string().contains("no current database"),
         "{error}"
@@ -95,8 +95,8 @@ async fn a_session_without_a_database(db: InnoDb) {
     // `.schema()` alone is not enough either: without a current database MySQL would refuse every
     // renewal.
     for builder in [
-        Fence::builder(pool()).schema(db.name()),
-        Fence::builder(pool()).schema(db.name()).migrate(),
+        fence_tests::builder(pool()).schema(db.name()),
+        fence_tests::builder(pool()).schema(db.name()).migrate(),
     ] {
         let error = builder.build().await.unwrap_err();
         assert!(error.to_string().contains("no current database"), "{error}");
@@ -117,7 +117,7 @@ async fn a_schema_by_name(db: InnoDb) {
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_leases").await, 1);
     // The same tables, through connections whose current database this is.
     let current = db.options("a").database(&other);
-    let fence = Fence::builder(MySqlPoolOptions::new().connect_lazy_with(current))
+    let fence = fence_tests::builder(MySqlPoolOptions::new().connect_lazy_with(current))
         .table_prefix("x_")
         .build()
         .await;
@@ -137,7 +137,8 @@ async fn the_documented_privileges_to_migrate_are_enough(db: InnoDb) {
     let options = |who| db.options(who).username(&name).password("Secret-1");
     for _ in 0..2 {
         let pool = MySqlPoolOptions::new().max_connections(2).connect_lazy_with(options(POOL));
-        let fence = Fence::builder(pool).keeper_options(options(KEEPER)).migrate().build().await;
+        let fence =
+            fence_tests::builder(pool).keeper_options(options(KEEPER)).migrate().build().await;
         works(&fence.unwrap_or_else(|error| panic!("{error}")), "a user who migrates").await;
     }
     db.sql(format!("DROP USER '{name}'@'%'")).await;

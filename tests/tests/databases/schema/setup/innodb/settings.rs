@@ -133,13 +133,13 @@ async fn whatever_the_session_has_set(db: InnoDb) {
         ]
     };
     for sql in levels.iter().chain(&settings).chain(only_here) {
-        let fence = Fence::builder(pool_with(&db, sql, "utf8mb4")).build().await;
+        let fence = fence_tests::builder(pool_with(&db, sql, "utf8mb4")).build().await;
         let fence = fence.unwrap_or_else(|error| panic!("{sql}: {error}"));
         works(&fence, sql).await;
         writes(&db, &fence, sql).await;
     }
     for charset in ["latin1", "utf8mb3", "cp1251"] {
-        let fence = Fence::builder(pool_with(&db, "SELECT 1", charset))
+        let fence = fence_tests::builder(pool_with(&db, "SELECT 1", charset))
             .holder("Jörg 👩")
             .build()
             .await
