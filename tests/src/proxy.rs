@@ -93,6 +93,7 @@ struct Shared {
     /// True once severed requests may reach the server.
     delivered: watch::Sender<bool>,
     round_trips: AtomicU64,
+    queries: AtomicU64,
     separators: AtomicU64,
     connections: AtomicU64,
     open: AtomicU64,
@@ -165,6 +166,7 @@ impl Proxy {
             severed: AtomicBool::new(false),
             delivered: watch::Sender::new(false),
             round_trips: AtomicU64::new(0),
+            queries: AtomicU64::new(0),
             separators: AtomicU64::new(0),
             connections: AtomicU64::new(0),
             open: AtomicU64::new(0),
@@ -278,6 +280,11 @@ impl Proxy {
         self.shared.round_trips.load(Ordering::Relaxed)
     }
 
+    /// The round trips that were no ping. A pool pings in the background, at no fixed moment.
+    pub fn queries(&self) -> u64 {
+        self.shared.queries.load(Ordering::Relaxed)
+    }
+
     /// Connections that are open now.
     pub fn open_connections(&self) -> u64 {
         self.shared.open.load(Ordering::SeqCst)
@@ -326,6 +333,8 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 /// The faults of a single connection.
 #[derive(Default)]
 struct ConnectionFaults {
+    /// The latest request was a ping.
+    is_pinging: AtomicBool,
     severed: Notify,
     muted: AtomicBool,
 }
@@ -345,6 +354,9 @@ impl Drop for Open {
         self.0.open.fetch_sub(1, Ordering::SeqCst);
     }
 }
+
+/// PostgreSQL's `Sync` and MySQL's `COM_PING`.
+const PINGS: [&[u8]; 2] = [b"S\0\0\0\x04", b"\x01\0\0\0\x0e"];
 
 async fn pump(
     mut from: OwnedReadHalf,
@@ -414,6 +426,7 @@ async fn pump(
             if direction == Direction::Request { shared.rewritten(piece) } else { None };
         let piece = rewritten.as_deref().unwrap_or(piece);
         if direction == Direction::Request {
+            own.is_pinging.store(PINGS.contains(&piece), Ordering::SeqCst);
             let separators = piece.windows(2).filter(|pair| pair == b"; ").count();
             shared.separators.fetch_add(separators as u64, Ordering::Relaxed);
             if let Some(recorded) = &mut *shared.recorded.lock().unwrap()
@@ -425,6 +438,8 @@ async fn pump(
         let before = std::mem::replace(&mut *last.lock().unwrap(), direction);
         if before == Direction::Request && direction == Direction::Answer {
             shared.round_trips.fetch_add(1, Ordering::Relaxed);
+            let is_query = !own.is_pinging.load(Ordering::SeqCst);
+            shared.queries.fetch_add(is_query.into(), Ordering::Relaxed);
         }
         if to.write_all(piece).await.is_err() {
             return;

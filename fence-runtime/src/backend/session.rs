@@ -86,13 +86,12 @@ pub trait Sessions: Driver {
     ) -> impl Future<Output = Result<Self::Session, sqlx::Error>> + Send;
 
     /// Restores that state before the next transaction. The pool's hooks may have changed the
-    /// session, or replaced the connection. False: they have undone `after_connect`, so only a new
-    /// connection has the right identity.
+    /// session, or replaced the connection.
     fn resume_session(
         conn: &mut Conn<Self>,
         session: &mut Self::Session,
         settings: &SessionSettings,
-    ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send;
+    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send;
 
     /// When to close an idle connection that the server would otherwise abort.
     fn idle_timeout(_session: &Self::Session) -> Option<Duration> {

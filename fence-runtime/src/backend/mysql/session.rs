@@ -64,7 +64,7 @@ impl Sessions for My {
         conn: &mut MySqlConnection,
         timeouts: &mut Timeouts,
         settings: &SessionSettings,
-    ) -> Result<bool, sqlx::Error> {
+    ) -> Result<(), sqlx::Error> {
         match is_started::<Self>(conn) {
             true => timeouts.is_stale = true,
             false => {
@@ -72,7 +72,7 @@ impl Sessions for My {
                 *timeouts = Self::start_session(conn, settings).await?;
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     /// A transaction's `wait_timeout` stays in force after it.

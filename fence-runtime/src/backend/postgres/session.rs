@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use sqlx::{Executor, PgConnection, Row, postgres::PgConnectOptions};
+use sqlx::{PgConnection, postgres::PgConnectOptions};
 
 use super::{
     super::{
@@ -33,8 +33,6 @@ pub struct Session {
     expected: Option<String>,
     /// A hook has changed the settings once, so they are restored after every hook.
     is_changed_by_hooks: bool,
-    /// The hooks have run once without RESET ALL or DISCARD ALL.
-    survives_hooks: bool,
 }
 
 impl Session {
@@ -108,7 +106,7 @@ impl Sessions for Pg {
         if session.is_pooled() {
             return start_inside::<Self>(conn, String::new()).await.map(|()| session);
         }
-        start_inside::<Self>(conn, format!("SET fence.session = on; {}", apply(settings))).await?;
+        start_inside::<Self>(conn, apply(settings)).await?;
         Ok(Session { prepared: Some(HashSet::new()), ..session })
     }
 
@@ -116,21 +114,13 @@ impl Sessions for Pg {
         conn: &mut PgConnection,
         session: &mut Session,
         settings: &SessionSettings,
-    ) -> Result<bool, sqlx::Error> {
-        if !is_started::<Self>(conn) {
+    ) -> Result<(), sqlx::Error> {
+        if is_started::<Self>(conn) {
+            session.is_stale = !session.is_pooled();
+        } else {
             *session = Self::start_session(conn, settings).await?;
-            return Ok(true);
         }
-        if session.is_pooled() {
-            return Ok(true);
-        }
-        // Checked once for each connection, so that later runs pay no round trip.
-        if !session.survives_hooks {
-            let marker = conn.fetch_one(sqlx::raw_sql("SHOW fence.session")).await?;
-            session.survives_hooks = marker.try_get::<&str, _>(0)? == "on";
-        }
-        session.is_stale = true;
-        Ok(session.survives_hooks)
+        Ok(())
     }
 
     fn is_starting(error: &sqlx::Error) -> bool {

@@ -86,9 +86,9 @@ impl Sessions for Lite {
         conn: &mut SqliteConnection,
         session: &mut Session,
         settings: &SessionSettings,
-    ) -> Result<bool, sqlx::Error> {
+    ) -> Result<(), sqlx::Error> {
         Self::prepare(conn, Purpose::Jobs(*settings)).await?;
         session.hooks = Hooks::install(conn).await?;
-        Ok(true)
+        Ok(())
     }
 }

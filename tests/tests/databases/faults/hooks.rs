@@ -22,9 +22,9 @@ use super::{connecting_with, write};
 
 conformance! { on postgres:
     a_search_path_does_not_reach_another_run,
-    before_acquire_runs_once_in_each_runs_task,
-    after_release_runs_when_the_run_ends,
-    a_full_reset_loses_neither_the_tenant_nor_prepared_queries,
+    before_acquire_runs_for_each_read_in_the_runs_task,
+    after_release_runs_while_the_job_continues,
+    a_full_reset_costs_no_login,
     a_failing_hook_is_named,
     renewal_skips_a_hook_that_needs_the_services_task,
     a_wrong_transaction_depth_is_rejected,
@@ -65,26 +65,36 @@ async fn a_search_path_does_not_reach_another_run(db: PostgresDb) {
         other.end().await.unwrap();
         assert_eq!(db.int("SELECT count(*) FROM a.t").await, 0);
         let now = write::<PostgresDb>(&fence, "SELECT pg_backend_pid()").await.unwrap();
-        assert_eq!(now == backend, reset != "DISCARD ALL");
+        assert_eq!(now, backend);
     }
 }
 
-async fn a_full_reset_loses_neither_the_tenant_nor_prepared_queries(db: PostgresDb) {
-    db.sql("CREATE SCHEMA a; CREATE TABLE a.t (n int); CREATE TABLE t (n int)").await;
+async fn a_full_reset_costs_no_login(db: PostgresDb) {
+    db.sql("CREATE TABLE t (backend int, path text)").await;
     for reset in ["RESET ALL", "DISCARD ALL"] {
-        let pool = releasing_with::<PostgresDb>(reset).after_connect(|conn, _| {
-            Box::pin(async { sqlx::query("SET search_path = a").execute(conn).await.map(drop) })
-        });
-        let fence = build(&db, pool).await.unwrap();
-        for n in 0..3 {
-            let insert = sqlx::query("INSERT INTO t VALUES ($1)").bind(n);
-            fence.run(job("job", |ctx| Box::pin(ctx.execute(insert)))).await.unwrap();
+        let fence = build(&db, releasing_with::<PostgresDb>(reset)).await.unwrap();
+        let insert =
+            "INSERT INTO public.t VALUES (pg_backend_pid(), current_setting('search_path'));
+                      SET search_path = leaked";
+        for _ in 0..2 {
+            let writes = job("job", |ctx| {
+                Box::pin(async move {
+                    for _ in 0..3 {
+                        let mut tx = ctx.begin().await?;
+                        on::<PostgresDb>(tx.executor(), insert).await.unwrap();
+                        tx.commit().await?;
+                    }
+                    Ok::<_, Error>(())
+                })
+            });
+            fence.run(writes).await.unwrap();
         }
-        assert_eq!(db.sql("DELETE FROM a.t").await.rows, 3, "{reset}");
+        assert_eq!(db.int("SELECT count(DISTINCT backend) FROM t").await, 1, "{reset}");
+        assert_eq!(db.sql("DELETE FROM t WHERE path <> 'leaked'").await.rows, 6, "{reset}");
     }
 }
 
-async fn before_acquire_runs_once_in_each_runs_task(db: PostgresDb) {
+async fn before_acquire_runs_for_each_read_in_the_runs_task(db: PostgresDb) {
     let calls = Arc::new(AtomicU32::new(0));
     let counted = calls.clone();
     let pool = PgPoolOptions::new().before_acquire(move |conn, _| {
@@ -109,18 +119,24 @@ async fn before_acquire_runs_once_in_each_runs_task(db: PostgresDb) {
         });
         TENANT.scope(tenant, fence.run(reads)).await.unwrap();
     }
-    assert_eq!(calls.load(SeqCst), 2);
+    assert_eq!(calls.load(SeqCst), 6);
 }
 
-async fn after_release_runs_when_the_run_ends(db: PostgresDb) {
+async fn after_release_runs_while_the_job_continues(db: PostgresDb) {
     let (released, mut releases) = tokio::sync::mpsc::unbounded_channel();
     let pool = PgPoolOptions::new().after_release(move |_, _| {
         let is_sent = released.send(()).is_ok();
         Box::pin(async move { Ok(is_sent) })
     });
     let fence = build(&db, pool).await.unwrap();
-    write::<PostgresDb>(&fence, "SELECT 1").await.unwrap();
-    eventually("the hook runs", || std::future::ready(releases.try_recv().is_ok())).await;
+    let waits = job("job", move |ctx| {
+        Box::pin(async move {
+            ctx.begin().await?.commit().await?;
+            eventually("the hook runs", || std::future::ready(releases.try_recv().is_ok())).await;
+            Ok::<_, Error>(())
+        })
+    });
+    fence.run(waits).await.unwrap();
 }
 
 async fn no_hook_makes_a_connection_writable<D: TestDb>(db: D) {

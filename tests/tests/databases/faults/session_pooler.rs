@@ -54,7 +54,7 @@ async fn two_transaction_poolers_on_one_port_are_rejected(db: PostgresDb) {
         assert!(error.to_string().contains("transaction mode"), "{settings:?}: {error}");
         for process in processes {
             let session = "SELECT concat(current_setting('default_transaction_read_only'),
-                current_setting('fence.probe', true), current_setting('fence.session', true))";
+                current_setting('fence.probe', true))";
             let session = on::<PostgresDb>(&mut process.connect().await.unwrap(), session).await;
             assert_eq!(session.unwrap().text().unwrap(), "off", "{settings:?}");
         }

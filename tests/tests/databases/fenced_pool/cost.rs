@@ -1,7 +1,6 @@
-//! A job without the option sends the statements of release 0.8.0, on the same connections.
+//! A job without the option sends only the statements in `cost/`, on the same connections.
 //!
-//! The files in `cost/` were recorded with this test at f73eff09. After a deliberate change of
-//! fence's SQL, rewrite them with `FENCE_TEST_RECORD=1`.
+//! After a deliberate change of fence's SQL, rewrite those files with `FENCE_TEST_RECORD=1`.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Every connection that a job gets has run the pool's hooks in that job's task.
+//! Every transaction and read of a job follows the pool's hooks, which run in that job's task.
 
 use fence_tests::{
     app::on,
@@ -11,6 +11,8 @@ use tokio::sync::Barrier;
 use super::*;
 
 conformance! { on postgres, mysql, mariadb, sqlite:
+    each_transaction_and_read_has_its_own_tenant,
+    a_temporary_table_lasts_for_a_run_without_hooks,
     further_connections_have_the_jobs_tenant,
     after_connect_sets_the_tenant_if_no_connection_is_reused,
     after_connect_sets_the_tenant_of_a_fence_for_one_tenant,
@@ -49,6 +51,53 @@ async fn assert_tenants<D: TestDb>(db: &D, pool: PoolOptions<D::Db>, tenants: [i
     assert_eq!(db.int(right).await, 8);
     fence.shutdown(Duration::ZERO).await;
     db.sql("DROP TABLE copies").await;
+}
+
+async fn each_transaction_and_read_has_its_own_tenant<D: TestDb>(db: D) {
+    db.sql("CREATE TABLE copies (tenant integer, of_read integer, of_write integer)").await;
+    let pool = tenant::hooks::<D>().connect_lazy_with(db.options("a"));
+    let fence = db.builder(pool).default_ttl(HOUR).build().await.unwrap();
+    let sweep: TestJob<D> = job("sweep", |ctx| {
+        Box::pin(async move {
+            for tenant in 101..=140 {
+                TENANT.scope(tenant, copy_tenant::<D>(ctx)).await?;
+            }
+            Ok(())
+        })
+    });
+    fence.run(sweep).await.unwrap();
+    let right = "SELECT count(*) FROM copies WHERE of_read = tenant AND of_write = tenant";
+    assert_eq!(db.int(right).await, 40);
+}
+
+async fn copy_tenant<D: TestDb>(ctx: &Ctx<D>) -> Result<()> {
+    let session = tenant::of_session::<D>();
+    let mut read = ctx.read().await?;
+    let seen = on::<D>(read.executor(), format!("SELECT {session}")).await.unwrap().int();
+    read.close().await?;
+    let insert = format!("INSERT INTO copies VALUES ({}, {seen}, {session})", TENANT.get());
+    ctx.execute(sqlx::query(sqlx::AssertSqlSafe(insert))).await?;
+    Ok(())
+}
+
+async fn a_temporary_table_lasts_for_a_run_without_hooks<D: TestDb>(db: D) {
+    db.sql(ENTRIES).await;
+    let stage: TestJob<D> = job("stage", |ctx| {
+        Box::pin(async move {
+            for sql in [
+                "CREATE TEMPORARY TABLE staged (n integer)",
+                "INSERT INTO staged VALUES (1)",
+                "INSERT INTO entries SELECT n FROM staged",
+            ] {
+                let mut tx = ctx.begin().await?;
+                on::<D>(tx.executor(), sql).await.unwrap();
+                tx.commit().await?;
+            }
+            Ok(())
+        })
+    });
+    db.fence().await.run(stage).await.unwrap();
+    assert_eq!(db.int(COUNT).await, 1);
 }
 
 async fn further_connections_have_the_jobs_tenant<D: TestDb>(db: D) {

@@ -40,19 +40,19 @@ where
                 // Opens the connection, prepares the statements, and reads the records.
                 ctx.transaction(async |tx| add::<D>(tx, "a").await).await?;
                 ctx.step("first", async |_| anyhow::Ok(1)).await?;
-                let mut marks = vec![proxy.round_trips()];
+                let mut marks = vec![proxy.queries()];
                 ctx.transaction(async |tx| add::<D>(tx, "a").await).await?;
-                marks.push(proxy.round_trips());
+                marks.push(proxy.queries());
                 for number in 0..10 {
                     ctx.step(format!("{number}"), async |tx| add::<D>(tx, "a").await.map(drop))
                         .await?;
                 }
-                marks.push(proxy.round_trips());
+                marks.push(proxy.queries());
                 let batches = ctx.batches("lines", 1, async |tx, at: i64| {
                     add::<D>(tx, "a").await.map(|_| (at < 10).then_some(at + 1))
                 });
                 batches.await?;
-                marks.push(proxy.round_trips());
+                marks.push(proxy.queries());
                 anyhow::bail!("{:?}", Vec::from_iter(marks.windows(2).map(|it| it[1] - it[0])))
             })
         });
@@ -71,8 +71,8 @@ fn severed<D: TestDb>(proxy: &Arc<Proxy>) -> Job<'static, D::Db, i64, anyhow::Er
 /// Two lookups have found no record.
 async fn await_lookups(proxy: &Proxy) {
     eventually("the commit is severed", async || proxy.is_severed()).await;
-    let before = proxy.round_trips();
-    eventually("it is looked up", async || proxy.round_trips() > before + 4).await;
+    let before = proxy.queries();
+    eventually("it is looked up", async || proxy.queries() > before + 4).await;
 }
 
 async fn a_commit_that_arrives_late_is_waited_for<D: TestDb>(db: D)
