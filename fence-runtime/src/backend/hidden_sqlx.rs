@@ -66,6 +66,11 @@ pub(crate) fn logs_statements(options: &impl ConnectOptions) -> bool {
     fields.rsplit_once(" statements_level: ").is_some_and(|(_, level)| !level.starts_with("Off"))
 }
 
+/// Whether sqlx was compiled with a TLS feature. Its test is `tests/old_driver/no_tls`.
+pub(crate) fn has_tls() -> bool {
+    sqlx_core::net::tls::available()
+}
+
 /// Every implementation of `Executor` must have this hidden method.
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) fn describe<'e, 'c: 'e, E: sqlx::Executor<'c>>(

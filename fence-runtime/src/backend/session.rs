@@ -50,6 +50,13 @@ pub struct SessionSettings {
     pub(crate) pooler: Pooler,
 }
 
+/// Connect options that neither require TLS nor turn it off.
+pub struct OptionalTls<'a> {
+    pub(crate) host: &'a str,
+    /// The URL's parameter that turns TLS off.
+    pub(crate) turn_off: &'static str,
+}
+
 /// Sets up connections.
 pub trait Sessions: Driver {
     /// Makes a session reject writes.
@@ -65,6 +72,11 @@ pub trait Sessions: Driver {
 
     /// Where these options lead, for an error message.
     fn address(options: &Options<Self::Db>) -> String;
+
+    /// `None` if the options decide about TLS, or need none.
+    fn optional_tls(_options: &Options<Self::Db>) -> Option<OptionalTls<'_>> {
+        None
+    }
 
     /// Overrides settings of the server or the pool's hook that fence's own SQL cannot work with.
     fn prepare(

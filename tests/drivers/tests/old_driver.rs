@@ -71,6 +71,13 @@ async fn the_sea_orm_1_recipe_works() {
     assert_passes("--package=sea-orm-1-recipe", PostgresDb::open().await.url());
 }
 
+#[tokio::test]
+async fn the_fences_own_pool_is_not_silently_unencrypted() {
+    assert_passes("--package=no-tls", PostgresDb::open().await.url());
+    assert_passes("--package=no-tls", MySqlDb::open().await.url());
+    assert_passes("--package=no-tls", MariaDb::open().await.url());
+}
+
 #[test]
 fn a_feature_for_sqlx_08_compiles_only_its_own_driver() {
     for (feature, expected) in [

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use sqlx::{MySqlConnection, mysql::MySqlConnectOptions};
+use sqlx::{
+    MySqlConnection,
+    mysql::{MySqlConnectOptions, MySqlSslMode},
+};
 
 use super::{
     super::{
         List, Opening, Purpose, SessionSettings, Sessions, WrongServer, fetch,
-        session::{is_started, start_inside},
+        session::{OptionalTls, is_started, start_inside},
     },
     My, READ_ONLY,
     early_commit::Counters,
@@ -33,6 +36,12 @@ impl Sessions for My {
             Some(socket) => format!("socket {socket:?}"),
             None => format!("{}:{}", options.get_host(), options.get_port()),
         }
+    }
+
+    fn optional_tls(options: &MySqlConnectOptions) -> Option<OptionalTls<'_>> {
+        let is_optional = matches!(options.get_ssl_mode(), MySqlSslMode::Preferred);
+        (is_optional && options.get_socket().is_none())
+            .then(|| OptionalTls { host: options.get_host(), turn_off: "sslmode=disabled" })
     }
 
     async fn prepare(conn: &mut MySqlConnection, purpose: Purpose) -> Result<(), sqlx::Error> {

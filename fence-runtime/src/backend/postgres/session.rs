@@ -2,12 +2,15 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use sqlx::{PgConnection, postgres::PgConnectOptions};
+use sqlx::{
+    PgConnection,
+    postgres::{PgConnectOptions, PgSslMode},
+};
 
 use super::{
     super::{
         List, Pooler, Purpose, SessionSettings, Sessions, has_raised,
-        session::{is_started, start_inside},
+        session::{OptionalTls, is_started, start_inside},
     },
     IDLE_TIMEOUT_SETTING, Pg, STALL_TIMEOUT_SETTING,
     errors::code_of,
@@ -92,6 +95,12 @@ impl Sessions for Pg {
             Some(socket) => format!("socket {socket:?}"),
             None => format!("{}:{}", options.get_host(), options.get_port()),
         }
+    }
+
+    fn optional_tls(options: &PgConnectOptions) -> Option<OptionalTls<'_>> {
+        let is_optional = matches!(options.get_ssl_mode(), PgSslMode::Allow | PgSslMode::Prefer);
+        (is_optional && options.get_socket().is_none())
+            .then(|| OptionalTls { host: options.get_host(), turn_off: "sslmode=disable" })
     }
 
     fn own_session(_: Purpose, is_direct: bool) -> Session {
