@@ -199,11 +199,17 @@ fn is_pattern(tokens: &[TokenTree], at: usize) -> bool {
         return true;
     }
     match (tokens.get(at + 1), tokens.get(at + 2)) {
-        (Some(TokenTree::Ident(word)), _) => word == "in" || word == "if",
+        (Some(TokenTree::Ident(word)), _) if word == "if" => is_guard(&tokens[at + 1..]),
+        (Some(TokenTree::Ident(word)), _) => word == "in",
         (next, after) if is_punct(next, '=') => !is_punct(after, '='),
         (next, after) if is_punct(next, ':') => !is_punct(after, ':'),
         (next, _) => is_punct(next, '@'),
     }
+}
+
+/// Whether the `if` that the tokens start with is the guard of a match arm, and not a statement.
+fn is_guard(tokens: &[TokenTree]) -> bool {
+    tokens.windows(2).any(|pair| is_punct(pair.first(), '=') && is_punct(pair.last(), '>'))
 }
 
 /// Whether a `|` behind these tokens opens the parameters of a closure. Behind an operand it is an

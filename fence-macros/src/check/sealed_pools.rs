@@ -4,7 +4,7 @@
 use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::{format_ident, quote, quote_spanned};
 
-use super::raw_handles::reachable_types;
+use super::{allow, raw_handles::reachable_types};
 use crate::function::{item::Item, params::Params};
 
 /// `None` if fewer than two parameters could conflict.
@@ -30,22 +30,21 @@ pub(super) fn checks(params: &Params) -> Option<TokenStream> {
     (roles.len() > 1).then(|| quote!(#(#roles)* let #all = #list; #(#comparisons)*))
 }
 
-/// Statements that warn of each parameter of a job that is a plain pool or connection. A job with
-/// a guard needs one, so it gets no warning.
-pub(crate) fn warnings(job: &Item, params: &Params) -> TokenStream {
-    let mut warnings = TokenStream::new();
-    if names_guard(job.body.statements.clone()) {
-        return warnings;
+/// Statements that reject each parameter of a job that is a plain pool or connection. A job with a
+/// guard needs one, so it is not checked.
+pub(crate) fn plain_pools(job: &Item, params: &Params) -> TokenStream {
+    let mut checks = TokenStream::new();
+    if allow::is_on_function(job) || names_guard(job.body.statements.clone()) {
+        return checks;
     }
     for param in &params.list {
         let types = reachable_types(param, params);
         if !types.is_empty() {
             let role = quote!(#(__fence::role::<#types>().fence_role())|*);
-            let method = format_ident!("plain_pool", span = param.span.0);
-            warnings.extend(quote!((#role).#method();));
+            checks.extend(quote_spanned!(param.span.0=> (#role).plain_pool();));
         }
     }
-    warnings
+    checks
 }
 
 fn names_guard(body: TokenStream) -> bool {

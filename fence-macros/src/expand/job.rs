@@ -49,7 +49,7 @@ pub(super) fn expand(job: &Job) -> TokenStream {
     });
     let lease_checks = raw_handles::lease_checks(context, &params.generics);
     let checks = raw_handles::checks(&params.list, params);
-    let warnings = sealed_pools::warnings(&job.item, params);
+    let plain_pools = sealed_pools::plain_pools(&job.item, params);
     let own_generics = turbofish(&sig.generics, 0);
     let arguments = (0..params.list.len()).map(Index::from);
 
@@ -79,7 +79,7 @@ pub(super) fn expand(job: &Job) -> TokenStream {
             async fn run(self, ctx: &Self::Context) -> Self::Returns {
                 #lease_checks
                 #checks
-                #warnings
+                #plain_pools
                 #function #own_generics (ctx, #(self.#arguments),*).await
             }
         }

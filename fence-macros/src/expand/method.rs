@@ -55,7 +55,7 @@ pub(super) fn expand(job: &Job, receiver: &Receiver) -> TokenStream {
     checks.extend(raw_handles::receiver_check(sig));
     checks.extend(raw_handles::lease_checks(context, &params.generics));
     checks.extend(raw_handles::checks(&params.list, params));
-    checks.extend(sealed_pools::warnings(&job.item, params));
+    checks.extend(sealed_pools::plain_pools(&job.item, params));
     let checks = check_function(sig, params, &checks);
     let (constructor, inner) = (constructor(job, &private), inner_function(job, &function));
     let outer_attrs = forwarded_attrs::outside(attrs);

@@ -5,7 +5,7 @@ use quote::ToTokens;
 use syn::{Signature, Type};
 
 use crate::{
-    check::{body, pool_writes, warnings},
+    check::{body, lossy_calls, pool_writes},
     diag::Errors,
     function::{
         item::Item,
@@ -42,7 +42,7 @@ impl Job {
         let Some((context, returns)) = check(&item.sig, errors) else {
             return Err(item.into_token_stream());
         };
-        warnings::add(&mut item, &options.krate, options.shared_key());
+        lossy_calls::refuse(&mut item, &options.krate, options.shared_key());
         body::refuse_in_job(&mut item);
         pool_writes::refuse(&mut item, &options.krate);
         let mut params = Params::without_context(&item.sig);

@@ -5,7 +5,7 @@ use quote::ToTokens;
 use syn::{Signature, Type};
 
 use crate::{
-    check::{body, pool_writes, warnings},
+    check::{body, lossy_calls, pool_writes},
     diag::Errors,
     function::{
         item::Item,
@@ -36,7 +36,7 @@ impl Terminal {
         let Some(returns) = check(&item.sig, errors) else {
             return Err(item.into_token_stream());
         };
-        warnings::add(&mut item, &options.krate, None);
+        lossy_calls::refuse(&mut item, &options.krate, None);
         body::refuse_in_terminal(&mut item);
         pool_writes::refuse(&mut item, &options.krate);
         let params = Params::all(&item.sig);

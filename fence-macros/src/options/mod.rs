@@ -7,7 +7,7 @@ use proc_macro2::{Span, TokenStream};
 use syn::{Expr, Path};
 
 use crate::{
-    check::warnings::SharedKey,
+    check::lossy_calls::SharedKey,
     diag::{self, Errors},
     function::params::Param,
     names::{self, Part, PlaceholderKind},

@@ -63,22 +63,10 @@ pub fn untyped(name: &'static str) -> Untyped {
     Untyped::new(name)
 }
 
-/// The macro names this to warn about a literal idempotency key in a scheduled job.
-#[deprecated = "this idempotency key is the same in every period, so only the first period has an \
-                effect: use `ctx.work_idempotency_key(…)?`"]
-pub const fn constant_key() {}
-
-/// The macro names this to warn about a literal idempotency key in a job with `once = "{month}"`.
-#[deprecated = "this idempotency key is the same for every value of `once`, so only the first has \
-                an effect: use `ctx.work_idempotency_key(…)?`. Finish open work before you deploy \
-                that, or its retry gets a new key. If the key is shared on purpose, add \
-                `#[allow(deprecated)]` to the job"]
-pub const fn shared_key() {}
-
-/// The macro names this to warn about a nested transaction that cannot be committed.
-#[deprecated = "this nested transaction is dropped without a commit, which undoes its writes: use \
-                `tx.with_transaction(async |inner| …)`"]
-pub const fn dropped_transaction() {}
+/// The macro names this where an attribute allows a shared idempotency key or a dropped nested
+/// transaction, so that `#[expect(deprecated)]` is fulfilled.
+#[deprecated = "this call can lose work: remove its lint attribute to see the cause and the fix"]
+pub const fn lossy_call() {}
 
 /// The value of `cron` or `tz`.
 pub fn text<T: AsRef<str> + ?Sized>(value: &T) -> String {

@@ -1,5 +1,5 @@
 //! Rejects a driver's pool or connection as a parameter, if another parameter seals that driver's
-//! pool. Otherwise a job gets a warning, unless it uses a guard, which needs the pool.
+//! pool. Otherwise only a job with a guard or with `#[allow(deprecated)]` may take it.
 //!
 //! As in [`raw_handle`](super::raw_handle), method lookup decides: the compiler dereferences a
 //! value until it finds a method whose bounds hold.
@@ -71,12 +71,23 @@ pub struct Unrelated;
 pub struct Role<R>(PhantomData<R>);
 
 impl<P> Role<Unsealed<P>> {
-    #[deprecated = "writes through this pool or connection are not fenced: take a `Fenced` pool, \
-                    and use `ctx.fenced_pool_from(&db)` with sqlx 0.8, or `ctx.on(&db)` on \
-                    PostgreSQL. If the job only reads it, or a helper runs a guard on it, add \
-                    `#[allow(deprecated)]` to the job"]
-    pub fn plain_pool(&self) {}
+    /// Does not compile, because no type implements [`FencesWrites`].
+    pub fn plain_pool(&self)
+    where
+        Self: FencesWrites,
+    {
+    }
 }
+
+#[diagnostic::on_unimplemented(
+    message = "writes through this pool or connection are not fenced",
+    label = "bypasses the fence",
+    note = "take a `Fenced` pool, and use `ctx.fenced_pool_from(&db)` with sqlx 0.8, or \
+            `ctx.on(&db)` on PostgreSQL",
+    note = "if the job only reads it, or a helper runs a guard on it, add `#[allow(deprecated)]` \
+            to the job"
+)]
+pub trait FencesWrites {}
 
 impl<P> Role<Sealed<P>> {
     pub fn plain_pool(&self) {}

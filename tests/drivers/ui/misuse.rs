@@ -7,7 +7,6 @@ use std::{env, fs, path::PathBuf, process::Command};
 
 const CORRECT: &str = r#"
 #![allow(unused)]
-#![deny(deprecated)]
 use fence_runtime::{DriverTx, FenceCtx, Fenced, Lease, Written, fenced_job, terminal_write};
 use fence_runtime::sqlx::Postgres;
 
@@ -28,7 +27,7 @@ async fn mark_paid(tx: &mut DriverTx<'_, Pool, Payouts>, id: i64) -> anyhow::Res
 }
 
 #[fenced_job(lease = Payouts)]
-#[allow(deprecated, reason = "a pool beside `db` also gets the warning")]
+#[allow(deprecated, reason = "a pool beside `db` is also an unsealed pool")]
 async fn pay(ctx: &FenceCtx<Postgres, Payouts>, mut db: Fenced<Pool>) -> anyhow::Result<()> {
     // before
     ctx.on(&db).complete(async |tx| mark_paid(tx, 7).await).await?;
@@ -136,7 +135,6 @@ const CASES: &[[&str; 4]] = &[
 /// A job on the fenced pool of sqlx 0.8.
 const CORRECT_POOL: &str = r#"
 #![allow(unused)]
-#![deny(deprecated)]
 use fence_runtime::{FenceCtx, Fenced, fenced_job};
 
 type Shared = std::sync::Arc<Pool>;

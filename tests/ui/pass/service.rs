@@ -34,7 +34,7 @@ macro_rules! functions {
     )*};
 }
 
-/// Makes each body a job twice, because methods have stricter checks than free functions.
+/// Makes each body a job twice: as a free function, and as a method.
 #[macro_export]
 macro_rules! functions_and_methods {
     (|$ctx:ident, $app:ident| $($(#[$lint:meta])? $name:ident { $($body:tt)* })*) => {

@@ -117,10 +117,16 @@ mod forgotten {
 mod handles {
     #[path = "acquire-bound.rs"]
     mod acquire_bound;
+    #[path = "acquired-connection.rs"]
+    mod acquired_connection;
     #[path = "all-wrapped.rs"]
     mod all_wrapped;
+    #[path = "allow-scope.rs"]
+    mod allow_scope;
     #[path = "beside-the-fenced-pool.rs"]
     mod beside_the_fenced_pool;
+    #[path = "beside-unfenced.rs"]
+    mod beside_unfenced;
     #[path = "connect-options.rs"]
     mod connect_options;
     #[path = "connection.rs"]
@@ -141,8 +147,8 @@ mod handles {
     mod executor_where;
     #[path = "fenced-pool-in-a-closure.rs"]
     mod fenced_pool_in_a_closure;
-    #[path = "function-warnings.rs"]
-    mod function_warnings;
+    #[path = "function-writes.rs"]
+    mod function_writes;
     #[path = "listener.rs"]
     mod listener;
     #[path = "lossy-calls.rs"]
@@ -201,10 +207,10 @@ mod handles {
     mod readme;
     #[path = "sea-orm.rs"]
     mod sea_orm_connections;
+    #[path = "spellings-allowable.rs"]
+    mod spellings_allowable;
     #[path = "spellings-errors.rs"]
     mod spellings_errors;
-    #[path = "spellings-warnings.rs"]
-    mod spellings_warnings;
     #[path = "terminal-connection.rs"]
     mod terminal_connection;
     #[path = "terminal-executor.rs"]

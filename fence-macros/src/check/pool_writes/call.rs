@@ -6,6 +6,7 @@ use super::{
     orm_calls,
     position::Position,
     queries::{Effect, Scope},
+    sources::Value,
 };
 use crate::check::body::{FINISHERS, is_punct};
 
@@ -74,12 +75,35 @@ impl<'a> MethodCall<'a> {
         variable(self.receiver).is_some_and(|variable| Some(variable) == name)
     }
 
+    /// The receiver, without the tokens that precede it.
+    pub(super) fn receiver_value(&self) -> Value<'a> {
+        Value { tokens: chain(self.receiver), position: self.position }
+    }
+
     /// The arguments, without a trailing comma.
     pub(super) fn arguments(&self) -> Vec<TokenTree> {
         let mut tokens = Vec::from_iter(self.parentheses.stream());
         tokens.pop_if(|last| is_punct(Some(last), ','));
         tokens
     }
+}
+
+/// The method chain that the tokens end in, such as `db::pool().acquire().await?`.
+pub(super) fn chain(tokens: &[TokenTree]) -> &[TokenTree] {
+    const KEYWORDS: [&str; 8] = ["break", "else", "if", "in", "match", "mut", "return", "while"];
+    let is_part = |at: &usize| match &tokens[*at] {
+        TokenTree::Ident(word) => !KEYWORDS.iter().any(|keyword| word == keyword),
+        TokenTree::Literal(_) => true,
+        // A block ends the statement before the chain, and an attribute precedes it.
+        TokenTree::Group(group) => {
+            group.delimiter() != Delimiter::Brace && !is_punct(tokens[..*at].last(), '#')
+        }
+        TokenTree::Punct(punct) if punct.as_char() == ':' => {
+            is_punct(tokens[..*at].last(), ':') || is_punct(tokens.get(at + 1), ':')
+        }
+        TokenTree::Punct(punct) => matches!(punct.as_char(), '.' | '?'),
+    };
+    &tokens[tokens.len() - (0..tokens.len()).rev().take_while(is_part).count()..]
 }
 
 /// The index of `state`, if the tokens end in `state.pool`.

@@ -1,6 +1,6 @@
-//! Recognizes the one pool through which a job's body may write: the variable in
+//! Recognizes the pool through which a job's body may write: the variable in
 //! `let pool = ctx.fenced_pool().await?;`, or in the same statement with `fenced_pool_from(&db)`.
-//! In a transaction's closure, its writes get a warning.
+//! In a transaction's closure, its writes are errors.
 
 use proc_macro2::{Ident, TokenTree};
 
@@ -26,13 +26,18 @@ const TRANSACTIONS: [&str; 7] = [
 /// The check of a call that writes through the fenced pool. Inside a transaction's closure, the
 /// write looks atomic with the transaction, but commits on its own.
 pub(super) fn check(call: &MethodCall<'_>, context: Option<&Ident>) -> Option<TypeCheck> {
+    let check = TypeCheck { access: Access::None, severity: Severity::OutsideTransaction };
+    is_in_transaction(call, context).then_some(check)
+}
+
+/// Whether the call is in the closure of a transaction or step, where a check can be inserted.
+pub(super) fn is_in_transaction(call: &MethodCall<'_>, context: Option<&Ident>) -> bool {
     let is_in_closure = call.position.outwards().any(|position| {
         // Other arguments, such as the first cursor of `batches`, precede the closure's `|tx|`.
         position.before().iter().any(|token| is_punct(Some(token), '|'))
             && position.outer.is_some_and(|outer| is_transaction(*outer, context))
     });
-    let check = TypeCheck { access: Access::None, severity: Severity::OutsideTransaction };
-    (is_in_closure && !call.position.is_in_unknown_macro()).then_some(check)
+    is_in_closure && !call.position.is_in_unknown_macro()
 }
 
 /// Whether these are the parentheses in `ctx.complete(…)` or `ctx.on(&db).complete(…)`.

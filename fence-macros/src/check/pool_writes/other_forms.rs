@@ -1,4 +1,4 @@
-//! The spellings of a write in which a pool is only a warning.
+//! The less usual spellings of a write, in which `#[allow(deprecated)]` allows a pool.
 //!
 //! Correct code has these shapes too, such as `http.execute(request)`, and a check must not stop it
 //! from compiling. So a spelling stays silent where a check could do one of these:
@@ -53,7 +53,7 @@ pub(super) fn connection(call: &MethodCall<'_>, context: Option<&Ident>) -> Opti
         _ if acquires(connection) => Access::DereferencedValue,
         _ => return None,
     };
-    runs_write(call).then(|| TypeCheck::warning(access))
+    runs_write(call).then(|| TypeCheck::allowable(access))
 }
 
 /// The check of `pool` in `own_query!("INSERT …").fetch_one(pool)` or `purge().execute(pool)`.
@@ -79,11 +79,11 @@ pub(super) fn argument(call: &MethodCall<'_>, context: Option<&Ident>) -> Option
         return None;
     }
     if is_punct(argument.first(), '&') || is_value(&argument) {
-        return Some(TypeCheck::warning(Access::Value));
+        return Some(TypeCheck::allowable(Access::Value));
     }
     let may_borrow = argument.last().is_some_and(is_named_like_a_pool)
         && !call.position.may_outlive_variables(context);
-    may_borrow.then(|| TypeCheck::warning(Access::Borrow(argument)))
+    may_borrow.then(|| TypeCheck::allowable(Access::Borrow(argument)))
 }
 
 /// The check of `app.data` in `query.fetch_one(app.data.as_ref())`. The result of `as_ref` cannot
@@ -98,7 +98,7 @@ fn source_of_as_ref(
         && !call.position.may_outlive_variables(context);
     // An executor is a reference to a pool.
     let reference = quote!(&#(#source)*).into_iter().collect();
-    may_borrow.then(|| TypeCheck::warning(Access::Borrow(reference)))
+    may_borrow.then(|| TypeCheck::allowable(Access::Borrow(reference)))
 }
 
 /// The check of the receiver in `state.pool().begin()` or `db.execute(statement)`. Its type is
@@ -126,12 +126,12 @@ pub(super) fn receiver(call: &MethodCall<'_>, context: Option<&Ident>) -> Option
         return None;
     }
     if is_value(call.receiver) {
-        return Some(TypeCheck::warning(Access::Value));
+        return Some(TypeCheck::allowable(Access::Value));
     }
     let place = &call.receiver[path_start(call.receiver)?..];
     let may_borrow =
         may_hold_a_pool(place, call.position) && !call.position.may_outlive_variables(context);
-    may_borrow.then(|| TypeCheck::warning(Access::Borrow(place.to_vec())))
+    may_borrow.then(|| TypeCheck::allowable(Access::Borrow(place.to_vec())))
 }
 
 /// A variable that a check has borrowed stays in the job's future after it is moved, so it would

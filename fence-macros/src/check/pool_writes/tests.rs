@@ -4,18 +4,20 @@ use proc_macro2::{Delimiter, Group, Span};
 
 use super::*;
 
-fn ask(body: TokenStream, is_method: bool) -> (TokenStream, bool) {
+fn ask(body: TokenStream, is_all_allowed: bool) -> (TokenStream, bool) {
     let lent = Some(Ident::new("ctx", Span::call_site()));
-    let mut checks = Checks { lent, is_method, found: false };
+    let mut checks = Checks { lent, is_all_allowed, found: false };
     (checks.insert(body, Scope::default(), None), checks.found)
 }
 
 #[test]
-fn indirect_writes_are_errors_in_methods_and_warnings_in_functions() {
+fn indirect_writes_are_errors_unless_they_are_allowed() {
     for body in [
         r#"pool.execute("UPDATE t SET a = 1").await"#,
         r#"state.pool().fetch_one(query("DELETE FROM t").bind(1),).await"#,
         "(&state.pool).execute(sql::CLOSE).await",
+        "let pool = &self.pool; async { pool.execute(sql).await }",
+        "assert!(self.pool().begin().await.is_ok())",
         r#"let q = sqlx::query!("DELETE FROM t"); if a { q.fetch_all(&state.pool) }"#,
         "let mut q: Query<_, _> = query(sql); q = q.bind(1); let q = q.execute(pool);",
         r#"let sql = format!("DELETE FROM {t}"); query(AssertSqlSafe(sql)).fetch_one(pool)"#,
@@ -23,10 +25,10 @@ fn indirect_writes_are_errors_in_methods_and_warnings_in_functions() {
         r#"let q = query_as!(Row, "DELETE FROM t"); pool.fetch_all(q).await"#,
         r#"query_as::<_, (i64,)>("DELETE FROM t").fetch_one(&pool)"#,
     ] {
-        for is_method in [false, true] {
-            let checked = ask(body.parse().unwrap(), is_method).0.to_string();
-            let found = (checked.contains("refuse"), checked.contains("warn"));
-            assert_eq!(found, (is_method, true), "{checked}");
+        for is_allowed in [false, true] {
+            let checked = ask(body.parse().unwrap(), is_allowed).0.to_string();
+            let found = (checked.contains("refuse"), checked.contains("allow"));
+            assert_eq!(found, (!is_allowed, is_allowed), "{checked}");
         }
     }
 }
@@ -50,41 +52,58 @@ fn reads_and_shadowed_writes_are_not_checked() {
         r#"query_as::<_, (i64,)>("SELECT ?").bind("DELETE FROM t").fetch_one(pool)"#,
     ] {
         let body = format!(r#"let q = query("DELETE FROM t"); {rest}"#);
-        assert!(!ask(body.parse().unwrap(), true).1, "{rest}");
+        assert!(!ask(body.parse().unwrap(), false).1, "{rest}");
     }
 }
 
 #[test]
-fn only_a_variable_that_is_bound_to_the_fenced_pool_may_write() {
+fn only_the_fenced_pool_and_the_value_of_unfenced_may_write() {
     let writes = [
         r#"query("DELETE FROM t").execute(&pool).await?;"#,
         r#"pool.execute("DELETE FROM t").await?;"#,
         "for id in ids { let mut tx = pool.begin().await?; }",
     ];
-    for (binding, is_fenced) in [
+    for (binding, may_write) in [
         ("let pool = ctx.fenced_pool().await?;", true),
         ("let pool: PgPool = ctx.fenced_pool().await?;", true),
         ("let mut pool = ctx.fenced_pool().await?; if a { pool = other; }", false),
         ("let pool = ctx.fenced_pool().await?; let pool = app.pool.clone();", false),
         ("let pool = app.pool.clone(); { let pool = ctx.fenced_pool().await?; }", false),
+        ("let pool = ctx.fenced_pool().await.context(a)?; let pool = pool.clone();", true),
+        ("let own = ctx.fenced_pool().await?; let pool = Arc::new(own);", true),
+        ("let own = ctx.fenced_pool().await?; let pool = tenant_pool(&own).await?;", false),
+        ("let pool = fence.unfenced(a);", true),
+        ("let pool = Fence::unfenced(&fence, a);", true),
+        ("let pool = &self.unfenced;", true),
+        ("let a = fence.unfenced(a); let pool = wrap(a.clone(), 1);", true),
+        ("let Some(pool) = fence.map(|it| it.unfenced(a)) else { return };", true),
+        ("let (pool, b) = (fence.unfenced(a), app.pool);", true),
+        ("let pool = fence.unfenced(a); for pool in pools {} if let Some(pool) = b {}", true),
+        ("let pool = fence.unfenced(a); let f = |pool| 1;", true),
+        ("let (b, pool) = (fence.unfenced(a), app.pool);", false),
+        ("let audit = fence.unfenced(a);", false),
+        ("let pool = fence.unfenced(a); let pool = app.pool.clone();", false),
+        ("{ let pool = fence.unfenced(a); }", false),
+        ("if let Some(pool) = self.unfenced {}", false),
+        ("let id = q.fetch_one(&fence.unfenced(a)).await?; let pool = shard(id);", false),
         ("let pool = app.fenced_pool().await?;", false),
         ("let pool = ctx.other_pool().await?;", false),
         ("let pool = app.choose(ctx.fenced_pool().await?);", false),
     ] {
         for write in writes {
             let body = format!("{binding} {write}");
-            assert_eq!(ask(body.parse().unwrap(), true).1, !is_fenced, "{body}");
+            assert_eq!(ask(body.parse().unwrap(), false).1, !may_write, "{body}");
         }
     }
     for rest in ["app.pool.begin().await?;", "for pool in pools { pool.begin().await?; }"] {
         let body = format!("let pool = ctx.fenced_pool().await?; {rest}");
-        assert!(ask(body.parse().unwrap(), true).1, "{body}");
+        assert!(ask(body.parse().unwrap(), false).1, "{body}");
     }
 }
 
 #[test]
-fn the_fenced_pool_gets_a_warning_in_the_closure_of_a_transaction() {
-    for (call, is_warned) in [
+fn the_fenced_pool_is_an_error_in_the_closure_of_a_transaction() {
+    for (call, is_refused) in [
         ("ctx.complete(async |tx| { WRITE })", true),
         ("ctx.transaction_with(options, async |tx| { if a { WRITE } })", true),
         (r#"ctx.step("a", async |tx| { WRITE })"#, true),
@@ -100,8 +119,8 @@ fn the_fenced_pool_gets_a_warning_in_the_closure_of_a_transaction() {
         for write in [r#"query("DELETE FROM t").execute(&pool).await?"#, "pool.begin().await?"] {
             let body = "let pool = ctx.fenced_pool().await?;".to_owned() + call;
             let checked = ask(body.replace("WRITE", write).parse().unwrap(), false).0.to_string();
-            assert_eq!(checked.contains("warn_of_fenced_pool"), is_warned, "{checked}");
-            assert!(!checked.contains("refuse"), "{checked}");
+            assert_eq!(checked.contains("refuse_fenced_pool"), is_refused, "{checked}");
+            assert!(!checked.contains("refuse_pool"), "{checked}");
         }
     }
 }

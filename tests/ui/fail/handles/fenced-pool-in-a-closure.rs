@@ -1,7 +1,5 @@
 //! A write through the fenced pool is not part of the transaction whose closure contains it.
 
-#![deny(deprecated)]
-
 use fence_runtime::{FenceCtx, fenced_job};
 use sqlx::{Executor, Postgres, query};
 

@@ -1,6 +1,4 @@
-//! These calls lose work without an error, and are warnings.
-
-#![deny(deprecated)]
+//! These calls would lose work without an error at run time.
 
 use fence_runtime::{Error, FenceCtx, fenced_job};
 use sqlx::{Acquire, Sqlite, SqliteTransaction};

@@ -373,10 +373,6 @@ fence_tests_ui::functions_and_methods! { |ctx, app|
     limit_helper {
         helper(&app.pool).await?;
     }
-}
-
-// The stricter checks of a method reject these.
-fence_tests_ui::functions! { |ctx, app|
     block_outlives_mutable_reference {
         let mut mailer = Mailer::default();
         let [sent] = [&mut mailer].map(|conn| async { conn.execute(()).await });

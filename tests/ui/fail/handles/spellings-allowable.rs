@@ -1,7 +1,6 @@
-//! The text and the position of the warnings. The twin of this file has more spellings.
+//! The errors that `#[allow(deprecated)]` turns off. The twin of this file has more spellings.
 
 #![allow(unused)]
-#![deny(deprecated)]
 
 use fence_tests_ui::service::*;
 

@@ -1,12 +1,11 @@
-//! `fail/handles/function-warnings.rs` without its mistake.
-
-#![expect(deprecated)]
+//! `fail/handles/function-writes.rs` without its mistake.
 
 use fence_runtime::{Error, FenceCtx, fenced_job};
 use sqlx::{Executor, Sqlite, SqlitePool, query, query_as};
 
 struct State(SqlitePool);
 
+#[expect(deprecated)]
 #[fenced_job(lease = "ui:handles")]
 async fn job(_: &FenceCtx<Sqlite>, state: &State) -> Result<(), Error> {
     let pool = &state.0;

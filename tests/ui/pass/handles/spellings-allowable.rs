@@ -1,4 +1,4 @@
-//! Each of these spellings compiles, and gets a warning.
+//! Each of these spellings is reported, so it compiles only with its attribute.
 
 #![deny(deprecated, unfulfilled_lint_expectations)]
 
@@ -108,10 +108,6 @@ fence_tests_ui::functions_and_methods! { |ctx, app|
         let statement = Entity::delete_many().into_query();
         ctx.transaction(async |_| Res::Ok(app.orm.execute(&statement).await?)).await?;
     }
-}
-
-// In a method, these are errors.
-fence_tests_ui::functions! { |ctx, app|
     #[expect(deprecated)]
     execute_builder {
         let pool = &app.pool;
@@ -142,7 +138,7 @@ fence_tests_ui::functions! { |ctx, app|
 }
 
 #[fenced_job(lease = "ui:spellings")]
-async fn allowed_as_the_warnings_advise(_: &FenceCtx<Postgres>, app: &App) -> Res {
+async fn allowed_as_the_errors_advise(_: &FenceCtx<Postgres>, app: &App) -> Res {
     #[allow(deprecated)]
     let mut tx = app.data.begin().await?;
     #[allow(deprecated)]

@@ -1,6 +1,4 @@
-//! In a free function, these writes through a pool are warnings.
-
-#![deny(deprecated)]
+//! A free function cannot write through the pool of its state, as a method cannot.
 
 use fence_runtime::{Error, FenceCtx, fenced_job};
 use sqlx::{Executor, Sqlite, SqlitePool, query, query_as};
