@@ -121,6 +121,7 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
     let button = |action| view.button(action, &report.name, Some(&job.job), None);
     let has_effect = |action: WorkAction| job.actions.contains(&action);
     let is_open = (job.running || job.next_retry.is_some()) && has_effect(WorkAction::Cancel);
+    let dismissible = job.work_key.as_deref().filter(|_| has_effect(WorkAction::Dismiss));
     let kind = if job.request_id.is_some() { "requested run" } else { "single unit of work" };
     html! {
         tr {
@@ -160,7 +161,9 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
                     (view.button(Action::Cancel, &report.name, None, Some(key)))
                 }
                 @if is_unfinished_period(job) {
-                    @if has_effect(WorkAction::Dismiss) { (button(Action::Dismiss)) }
+                    @if let Some(key) = dismissible {
+                        (view.button(Action::Dismiss, &report.name, Some(&job.job), Some(key)))
+                    }
                 } @else if job.health <= Health::Overdue && has_effect(WorkAction::Retire) {
                     (button(Action::Retire))
                 }

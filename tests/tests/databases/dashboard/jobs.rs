@@ -12,6 +12,7 @@ use super::client::{add_overdue_job, add_unfinished, get, post, send, with_lease
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_job_is_found_and_its_work_dismissed_as_it_was_shown,
+    the_button_of_a_period_dismisses_only_that_period,
     paused_leases_are_counted_whatever_their_health,
     the_actions_on_jobs_have_the_same_guards,
     a_button_appears_only_where_it_can_work,
@@ -48,6 +49,21 @@ async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown<D: TestDb>(db: D)
     let after = post(&app, dismiss, "as_of=1&shown=2").await;
     after.shows(200, &["was dismissed", "<b>1</b>", "later"]).lacks("is down");
     post(&app, &job.links("Retire")[0], "").await.shows(200, &["retired on 2"]).lacks(">Retry<");
+}
+
+async fn the_button_of_a_period_dismisses_only_that_period<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
+    add_overdue_job(&db, "a").await;
+    for day in 1..=7 {
+        add_unfinished(&db, "a", day, &format!("failed: day {day}")).await;
+    }
+    let buttons = get(&app, "/?lease=a").await.links("Dismiss");
+    let third = buttons.iter().find(|link| link.contains("1970-01-04")).unwrap_or(&buttons[0]);
+    post(&app, third, "as_of=100&shown=1").await.shows(200, &["was dismissed"]);
+
+    let left = get(&app, "/?lease=a").await;
+    assert_eq!(left.links("Dismiss").len(), 6);
+    assert!(left.links("Dismiss").iter().all(|link| !link.contains("1970-01-04")));
 }
 
 async fn paused_leases_are_counted_whatever_their_health<D: TestDb>(db: D) {
