@@ -8,7 +8,7 @@ use crate::{
     limits::LONGEST_NOTE,
     run_state::{Event, Refusal, RunState, loss::Loss},
     state::{active_run::Run, shared::Shared},
-    text::{first_line, hide_passwords},
+    text::{first_line, hide_credentials},
     tx::admission::refused,
 };
 
@@ -62,8 +62,10 @@ pub(crate) async fn store_progress<DB: Backend>(
     if shared.seen.earlier_loss(run).is_some() {
         check(shared, run).await?;
     }
-    let note =
-        (id.clone(), first_line(hide_passwords(&first_line(text, 2 * LONGEST_NOTE)), LONGEST_NOTE));
+    let note = (
+        id.clone(),
+        first_line(hide_credentials(&first_line(text, 2 * LONGEST_NOTE)), LONGEST_NOTE),
+    );
     let noted = shared
         .run_query("the progress note could not be stored", note, |link, (id, text)| {
             Box::pin(leases::set_progress(link, id, text))

@@ -64,6 +64,9 @@ async fn it_tells_how_the_last_run_ended<D: TestDb>(db: D) {
     for (says, noted) in [
         ("no such file\nand more", "failed: no such file and more"),
         ("no mysql://app:secret@db/app", "failed: no mysql://app:***@db/app"),
+        ("for url (https://a/b?api_key=k1)", "failed: for url (https://a/b?api_key=***)"),
+        ("https://a/T1/x9KqLmPzR7vTb2WcYd4NfGhJ", "failed: https://a/T1/x9Kq***"),
+        ("401 for Bearer eyJhbGciOi.eyJzdWIi", "failed: 401 for Bearer ***"),
         ("\n\tno\tsuch file: 'ü' \\ \"€\"", "failed: no such file: 'ü' \\ \"€\""),
         ("", "failed: "),
     ] {
