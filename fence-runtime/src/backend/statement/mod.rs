@@ -3,6 +3,7 @@
 use self::tokens::{Token, tokens};
 use crate::text::excerpt;
 
+mod expression;
 #[cfg(test)]
 mod properties;
 mod tokens;

@@ -1,11 +1,10 @@
 //! `INSERT … ON DUPLICATE KEY UPDATE` as a terminal write.
 
-use fence_runtime::{Error, TxOptions};
+use fence_runtime::{Error, ErrorKind, TxOptions};
 use fence_tests::{
     app::RUNS,
     conformance,
     jobs::job,
-    log,
     owner::{
         Act::{Begin, Execute, Rollback, Terminal},
         Owner,
@@ -17,7 +16,8 @@ use sqlx::MySql;
 conformance! { on mysql, mariadb:
     a_skipped_duplicate_is_not_written,
     counting_duplicates_keeps_values_and_generated_ids,
-    a_conditional_upsert_logs_one_warning,
+    an_upsert_whose_condition_keeps_the_row_is_not_written,
+    an_uncountable_write_is_not_sent,
 }
 
 const LEASE: &str = "admin:payouts";
@@ -91,6 +91,10 @@ async fn counting_duplicates_keeps_values_and_generated_ids<D: TestDb<Db = MySql
             tx.terminal(upsert(None, 0)).await?;
             let id = sqlx::query_scalar::<_, u64>("SELECT LAST_INSERT_ID()");
             assert_eq!(id.fetch_one(tx.executor()).await?, 2);
+            let get_or_create = "INSERT t (id) VALUES (1) ON DUPLICATE KEY UPDATE
+                                 id = LAST_INSERT_ID(id), c0 = IF(id = 0, 0, c0)";
+            let kept = tx.terminal(sqlx::query(get_or_create)).rows(0..).await?;
+            assert_eq!((kept.rows(), kept.last_insert_id()), (0, Some(1)));
             tx.commit().await?;
             Ok::<_, Error>(())
         })
@@ -98,27 +102,61 @@ async fn counting_duplicates_keeps_values_and_generated_ids<D: TestDb<Db = MySql
     run.await.unwrap();
 }
 
-async fn a_conditional_upsert_logs_one_warning<D: TestDb>(db: D) {
-    db.sql(RUNS).await;
-    log::capture();
-    let lease = log::lease("upsert");
-    let mut a = Owner::start(&db, "a", &lease).await.unwrap();
-    let conditional = "IF(fence_token > 9, 'done', status)";
-    for (value, warnings) in [("'new'", 0), (conditional, 1), (conditional, 1)] {
-        let upsert = "INSERT INTO runs VALUES (1, 'x', 0) ON DUPLICATE KEY UPDATE status";
-        a.ok(Execute(format!("{upsert} = {value}"))).await;
-        let lines = log::about(&lease);
-        assert_eq!(lines.iter().filter(|l| l.message.contains("DUPLICATE")).count(), warnings);
-    }
-    let upsert = "INTO runs VALUES (1, 'x', 0) ON DUPLICATE KEY UPDATE";
-    for unproven in [
-        format!("INSERT {upsert} status = COALESCE(status, 'x')"),
-        format!("INSERT {upsert} run_id = LAST_INSERT_ID(run_id)"),
-        format!("INSERT IGNORE {upsert} status = 'x'"),
-        "UPDATE IGNORE runs SET status = 'y'".to_owned(),
+async fn an_upsert_whose_condition_keeps_the_row_is_not_written<D: TestDb>(db: D) {
+    db.sql("CREATE TABLE prices (id int PRIMARY KEY, cents int, version int)").await;
+    db.sql("INSERT INTO prices VALUES (1, 100, 5)").await;
+    let mut a = Owner::start(&db, "a", LEASE).await.unwrap();
+    let newer = "VALUES(version) >= version";
+    let cents = format!("cents = IF({newer}, VALUES(cents), cents)");
+    for update in [
+        format!("{cents}, version = IF({newer}, VALUES(version), version)"),
+        format!("{cents}, version = GREATEST(version, VALUES(version))"),
+        format!("cents = CASE WHEN {newer} THEN VALUES(cents) ELSE prices.cents END"),
+        format!("cents = cents - IF({newer}, cents - VALUES(cents), 0)"),
+        format!("cents = IF(cents < 0, cents, (IF(NOT {newer}, cents, VALUES(cents))))"),
     ] {
-        let lease = log::lease("upsert");
-        Owner::start(&db, "a", &lease).await.unwrap().ok(Execute(unproven.clone())).await;
-        assert!(log::about(&lease).iter().any(|l| l.message.contains("DUPLICATE")), "{unproven}");
+        for (rows, written, stored) in [
+            ("(1, 90, 4)", Err("Unwritten"), 100),
+            ("(1, 90, 4), (1, 80, 3)", Err("Unwritten"), 100),
+            ("(1, 90, 6)", Ok(2), 90),
+            ("(1, 100, 5)", Ok(1), 100),
+            ("(1, 90, 4), (2, 7, 1)", Ok(1), 107),
+        ] {
+            let sql = format!("INSERT INTO prices VALUES {rows} ON DUPLICATE KEY UPDATE {update}");
+            let answer = a.run(Execute(sql.clone())).await;
+            let found = answer.as_ref().map(|done| done.rows).map_err(|error| &*error.code);
+            assert_eq!(found, written, "{sql}: {answer:?}");
+            assert_eq!(db.int("SELECT sum(cents) FROM prices").await, stored, "{sql}");
+            db.sql("DELETE FROM prices; INSERT INTO prices VALUES (1, 100, 5)").await;
+        }
     }
+    for update in [
+        "version = GREATEST(version, VALUES(version))",
+        "cents = COALESCE(cents, VALUES(cents)), id = LAST_INSERT_ID(id)",
+        &format!("{cents}, version = 5"),
+    ] {
+        let sql = format!("INSERT INTO prices VALUES (1, 90, 4) ON DUPLICATE KEY UPDATE {update}");
+        assert_eq!(a.ok(Execute(sql)).await.rows, 1, "{update}");
+    }
+}
+
+async fn an_uncountable_write_is_not_sent<D: TestDb<Db = MySql>>(db: D) {
+    db.sql("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)").await;
+    let run = db.fence().await.run(job::<MySql, _, _>(LEASE, |ctx| {
+        Box::pin(async {
+            for sql in [
+                "UPDATE IGNORE t SET n = n + 1",
+                "INSERT IGNORE t VALUES (1, 0) ON DUPLICATE KEY UPDATE n = n + 1",
+                "INSERT t VALUES (1, 0) ON DUPLICATE KEY UPDATE n = IFNULL(IF(id, n + 1, NULL), n)",
+            ] {
+                let error = ctx.execute(sqlx::query(sql)).await.unwrap_err();
+                assert_eq!(error.kind(), ErrorKind::NotAWrite, "{error}");
+                assert!(error.to_string().contains(".rows(0..)"), "{error}");
+                ctx.transaction(async |tx| tx.terminal(sqlx::query(sql)).rows(0..).await).await?;
+            }
+            Ok::<_, Error>(())
+        })
+    }));
+    run.await.unwrap();
+    assert_eq!(db.int("SELECT n FROM t").await, 3);
 }
