@@ -120,9 +120,10 @@ async fn a_deploy_never_repeats_a_recorded_step<D: TestDb>(db: D) {
 
 async fn the_results_of_one_unit_are_limited<D: TestDb>(db: D) {
     let fence = fence_with_entries(&db).await;
-    for (count, bytes, part) in
-        [(64, 1 << 20, "above 67108864 bytes"), (100_000, 1, "100000 steps")]
-    {
+    for (count, bytes, part) in [
+        (64, 1 << 20, "67108864 bytes of JSON, in which a character outside ASCII"),
+        (100_000, 1, "100000 steps"),
+    ] {
         let result = match D::NAME {
             "sqlite" => format!("printf('%.*c', {bytes}, '1')"),
             _ => format!("repeat('1', {bytes})"),
