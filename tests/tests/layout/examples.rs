@@ -23,9 +23,10 @@ const COPIES: [&str; 6] = [
 const BACKFILL: &str = "examples/backfill/job.rs";
 
 /// Each page with SQL that writes, the number of those blocks, and the test that reads the page.
-const SQL: [(&str, usize, &str); 6] = [
+const SQL: [(&str, usize, &str); 7] = [
     ("docs/guarantee.md", 5, "layout/manual.rs"),
     ("docs/schedules.md", 1, "simulation/documented.rs"),
+    ("docs/side_effects.md", 1, "scenarios/recipes/pages/calls.rs"),
     ("docs/unfenced_writes.md", 1, "databases/protect/backfill.rs"),
     ("migrations/moving.md", 2, "databases/schema/upgrade/copies.rs"),
     ("migrations/tables.md", 1, "scenarios/recipes/pages/operator.rs"),

@@ -141,13 +141,18 @@ mod mailing {
         attempts: 2,
     };
 
+    /// The recipe's SQL block with this index.
+    fn sql(index: usize) -> &'static str {
+        let page = include_str!("../../../../../fence-runtime/docs/side_effects.md");
+        let (_, section) = page.split_once("## One call for each row").unwrap();
+        section.split("```").filter_map(|block| block.strip_prefix("sql\n")).nth(index).unwrap()
+    }
+
     async fn with_deliveries(addresses: &[i64]) -> PostgresDb {
         let db = postgres().await;
-        let page = include_str!("../../../../../fence-runtime/docs/side_effects.md");
         // PostgreSQL 12 has `gen_random_uuid` only in this extension.
         db.sql("CREATE EXTENSION IF NOT EXISTS pgcrypto").await;
-        let (_, section) = page.split_once("## One call for each row").unwrap();
-        db.sql(section.split("```").find_map(|block| block.strip_prefix("sql\n")).unwrap()).await;
+        db.sql(sql(0)).await;
         for address in addresses {
             db.sql(format!("INSERT INTO deliveries (address) VALUES ('{address}')")).await;
         }
@@ -173,6 +178,31 @@ mod mailing {
         assert_eq!(finish(&db, &fence).await, "sent 1, refused 1, failed 2, failed 2, sent 1");
         assert_eq!(mailer.delivered(), [1, 2]);
         assert!(mailer.dropped().is_empty(), "no call is repeated");
+    }
+
+    /// The rows are due, and lie in the table, in another order than that of their IDs.
+    #[tokio::test]
+    async fn postgres_cancelling_all_rows_does_not_deadlock_with_the_job() {
+        let db = with_deliveries(&[1, 2, 3]).await;
+        for (id, age) in [(3, 2), (2, 1), (1, 3)] {
+            let due = format!("due_at = now() - interval '{age} minutes'");
+            db.sql(format!("UPDATE deliveries SET {due} WHERE id = {id}")).await;
+        }
+        let mut gate = db.session("gate").await;
+        gate.ok("BEGIN; SELECT FROM deliveries WHERE id = 2 FOR UPDATE").await;
+        let fence = db.fence().await;
+        start(&fence, Mailer::default(), CONFIG);
+        let waiting = "SELECT count(*) FROM pg_stat_activity
+                       WHERE datname = current_database() AND wait_event_type = 'Lock'";
+        eventually("the job waits at row 2", || async { db.int(waiting).await == 1 }).await;
+        gate.ok("SELECT FROM deliveries WHERE id = 3 FOR UPDATE NOWAIT").await;
+
+        let mut handler = db.session("handler").await;
+        let mut cancel = handler.start(sql(1));
+        cancel.blocked().await;
+        gate.ok("COMMIT").await;
+        assert_eq!(cancel.ok().await.rows, 0);
+        assert_eq!(finish(&db, &fence).await, "sent 1, sent 1, sent 1");
     }
 
     #[tokio::test]

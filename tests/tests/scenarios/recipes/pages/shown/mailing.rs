@@ -53,7 +53,10 @@ async fn send_page(ctx: &FenceCtx<Postgres>, mailer: &Mailer, config: &Config) -
         let call = AssertUnwindSafe(send_one(mailer, config, &key, &address));
         (id, call.catch_unwind().await.unwrap_or("open"))
     });
-    let results: Vec<(i64, &str)> = calls.buffer_unordered(config.at_once.get()).collect().await;
+    let calls = calls.buffer_unordered(config.at_once.get());
+    let mut results: Vec<(i64, &str)> = calls.collect().await;
+    // A handler that cancels several rows must lock them in this order too, or the two deadlock.
+    results.sort_unstable();
 
     ctx.transaction(async |tx| {
         for (id, status) in results {
