@@ -38,7 +38,8 @@ mod printed {
             self.0.charge(key, cents).await.map(outcome).map_err(anyhow::Error::msg)
         }
 
-        fn find(&self, key: &str) -> impl Future<Output = Result<Option<Outcome>>> {
+        fn find(&self, key: &str, account: &str) -> impl Future<Output = Result<Option<Outcome>>> {
+            assert_eq!(account, "a");
             let found = self.0.find(key).map_err(anyhow::Error::msg);
             std::future::ready(found.map(|answer| answer.map(outcome)))
         }

@@ -19,6 +19,7 @@ enum Outcome {
 }
 
 const TIMEOUT: Duration = Duration::from_secs(15);
+const ACCOUNT: &str = "SELECT account FROM payments WHERE key = $1";
 const CLAIM: &str = "
     UPDATE payments SET status = 'claimed'
     WHERE key = $1 AND status <> 'cancelled' RETURNING account, cents";
@@ -47,7 +48,14 @@ async fn pay(ctx: &FenceCtx<Postgres>, provider: Provider, key: String) -> Resul
 
 /// A failure uses no attempt, so the payment outlasts an outage of the provider.
 async fn look_up(ctx: &FenceCtx<Postgres>, at: &Provider, key: &str) -> Result<Option<Outcome>> {
-    let lookup = async { timeout(TIMEOUT, at.find(key)).await? };
+    let lookup = async {
+        let mut read = ctx.read().await?;
+        let account: Option<String> =
+            query_scalar(ACCOUNT).bind(key).fetch_optional(read.executor()).await?;
+        read.close().await?;
+        let Some(account) = account else { return Ok(None) };
+        timeout(TIMEOUT, at.find(key, &account)).await?
+    };
     lookup.await.map_err(|error| {
         tracing::warn!("the lookup failed: {error:#}");
         ctx.postpone(Duration::from_secs(60)).into()
