@@ -93,6 +93,44 @@ mod diesel_deadpool {
     }
 }
 
+mod diesel_unread_rows {
+    use diesel::{dsl::sql, sql_types::Text};
+    use diesel_async::{
+        RunQueryDsl,
+        pooled_connection::{
+            AsyncDieselConnectionManager,
+            deadpool::{Pool, PoolBuilder},
+        },
+    };
+
+    use super::*;
+
+    include!("shown/diesel_async.rs");
+
+    conformance! { on postgres: the_last_write_commits }
+
+    struct Config(String);
+
+    fn pool_builder(config: &Config) -> anyhow::Result<PoolBuilder<AsyncPgConnection>> {
+        anyhow::ensure!(!config.0.is_empty(), "the URL is missing");
+        Ok(Pool::builder(AsyncDieselConnectionManager::new(&config.0)))
+    }
+
+    /// The rows exceed a socket's buffers, so the server cannot commit before most are read.
+    async fn end_trials(pool: &Pool<AsyncPgConnection>) -> anyhow::Result<()> {
+        let _other = pool.get().await?;
+        let update = sql::<Text>("UPDATE accounts SET n = 1 RETURNING repeat('x', 4000)");
+        update.get_result::<String>(&mut pool.get().await?).await?;
+        Ok(())
+    }
+
+    async fn the_last_write_commits(db: PostgresDb) {
+        db.sql("CREATE TABLE accounts AS SELECT 0 AS n FROM generate_series(1, 20000)").await;
+        db.fence().await.run(trials(Config(db.url().to_owned()))).await.unwrap();
+        assert_eq!(db.int("SELECT sum(n) FROM accounts").await, 20_000);
+    }
+}
+
 mod sea_orm_2 {
     use fence_tests::app::eventually;
     use sea_orm::{ConnectionTrait, Database, DbBackend, DbErr, Statement, TransactionTrait};

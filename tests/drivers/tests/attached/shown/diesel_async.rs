@@ -19,5 +19,13 @@ async fn trials(ctx: &FenceCtx<Postgres>, config: Config) -> anyhow::Result<()> 
         // Recycling can reset a session, as a `CustomQuery` with DISCARD ALL does.
         .post_recycle(attach(ctx.attach_sql()?))
         .build()?;
-    end_trials(&pool).await
+    end_trials(&pool).await?;
+
+    // `get_result` returns at its first row, and dropping the pool would roll the statement back.
+    // The hook of each checkout waits for the connection's last statement.
+    let mut finished = Vec::new();
+    for _ in 0..pool.status().available {
+        finished.push(pool.get().await?);
+    }
+    Ok(())
 }
