@@ -29,6 +29,8 @@ pub struct MarkerSql {
     pub(super) find: Statement,
     /// Ends `$session`.
     pub(super) end: &'static [Statement],
+    /// Ends the session that sends it.
+    pub(crate) end_own: &'static str,
     /// How many sessions of one lease can have a marker.
     pub(crate) max_sessions: u32,
     /// The privilege that allows ending another login's session.

@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 use futures_util::future::{BoxFuture, FutureExt};
 use sqlx08::{self as sqlx, Pool, pool::PoolOptions};
 
-use self::pool::{Conn, Options, Source};
+use self::login::{Conn, Options, Source};
 use super::slot::{PoolSlot, SourceId, get_or_open};
 use crate::{
     backend::{
@@ -18,6 +18,9 @@ use crate::{
     state::{active_run::Run, shared::Shared},
 };
 
+#[allow(clippy::duplicate_mod, reason = "both versions of sqlx get the same pool")]
+#[path = "login.rs"]
+mod login;
 #[allow(clippy::duplicate_mod, reason = "both versions of sqlx get the same pool")]
 #[path = "pool.rs"]
 mod pool;

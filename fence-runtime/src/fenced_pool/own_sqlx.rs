@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use sqlx::{self, Pool, pool::PoolOptions};
 
-use self::pool::Source;
+use self::login::Source;
 use super::slot::{PoolSlot, SourceId, get_or_open};
 use crate::{
     backend::{Backend, Client, Driver, Options, Purpose, hidden_sqlx, markers::Markers},
@@ -13,6 +13,8 @@ use crate::{
     state::{active_run::Run, shared::Shared},
 };
 
+#[path = "login.rs"]
+mod login;
 #[path = "pool.rs"]
 mod pool;
 

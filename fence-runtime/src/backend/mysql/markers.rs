@@ -74,6 +74,7 @@ impl Markers for My {
         commit: "; COMMIT AND NO CHAIN NO RELEASE",
         find: FIND_MARKERS,
         end: &[END_SESSION],
+        end_own: "COMMIT AND NO CHAIN RELEASE",
         max_sessions: 32,
         grant: "CONNECTION_ADMIN (on MariaDB, CONNECTION ADMIN)",
         same_login: ". If it runs another user's procedure, declare that SQL SECURITY INVOKER",

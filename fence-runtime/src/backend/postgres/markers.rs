@@ -49,6 +49,7 @@ impl Markers for Pg {
         commit: "; COMMIT",
         find: FIND_MARKERS,
         end: &[LOCK_MARKER, END_SESSION],
+        end_own: "SET ROLE NONE; SELECT pg_terminate_backend(pg_backend_pid())",
         max_sessions: u32::MAX,
         grant: "pg_signal_backend",
         same_login: "",

@@ -6,7 +6,7 @@
 use sqlx08::Pool;
 use tokio::time::timeout;
 
-use super::pool::{self, Source};
+use super::login::{self, Source};
 use crate::{
     backend::{
         Backend, Driver, Probe, Purpose, markers,
@@ -82,7 +82,7 @@ async fn inspect<DB: Backend, D: OldDatabase>(
         }
     };
     let inspected = inspected.await;
-    pool::close(conn).await;
+    login::close(conn).await;
     inspected
 }
 
@@ -98,7 +98,7 @@ async fn check_route<DB: Backend, D: OldDatabase>(
         let mut other = connect(db).await?;
         let is_shared = DB::Protocol::shares_sessions(conn, &mut other, true);
         let is_shared = with_timeout(response_timeout, is_shared).await??;
-        pool::close(other).await;
+        login::close(other).await;
         if is_shared {
             return Err(Refusal::SharedSessions);
         }
@@ -126,7 +126,7 @@ async fn check_route<DB: Backend, D: OldDatabase>(
 async fn connect<D: OldDatabase>(db: &Fenced<Pool<D>>) -> sqlx::Result<D::Connection> {
     // Adding `Duration::MAX` to an instant would panic.
     let acquire_timeout = db.pool_options().get_acquire_timeout().min(LONGEST_GRACE_PERIOD);
-    let Ok(connected) = timeout(acquire_timeout, pool::connect(db)).await else {
+    let Ok(connected) = timeout(acquire_timeout, login::connect(db)).await else {
         let cause = format!(
             "it opened no connection within {acquire_timeout:?}. If the server is up, look for an \
              error of the pool's `after_connect` hook in the log, under the target `sqlx_core`"

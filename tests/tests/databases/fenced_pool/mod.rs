@@ -24,6 +24,8 @@ mod interruptions;
 #[cfg(feature = "servers")]
 mod last_writes;
 #[cfg(feature = "servers")]
+mod logins;
+#[cfg(feature = "servers")]
 mod markers;
 #[cfg(feature = "servers")]
 mod operators;

@@ -10,6 +10,8 @@ mod hooks;
 mod interruptions;
 #[path = "../../../../tests/databases/fenced_pool/last_writes.rs"]
 mod last_writes;
+#[path = "../../../../tests/databases/fenced_pool/logins.rs"]
+mod logins;
 #[path = "../../../../tests/databases/fenced_pool/outages.rs"]
 mod outages;
 #[path = "../../../../tests/databases/fenced_pool/paused_clock.rs"]
