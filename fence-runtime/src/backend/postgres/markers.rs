@@ -43,8 +43,9 @@ statements! {
 impl Markers for Pg {
     const MARKER_SQL: Option<MarkerSql> = Some(MarkerSql {
         attach: ATTACH,
+        // A pooler that has passed the probe only because of that SET must pin this client too.
         // The row lock is the only change, so the commit need not wait for the disk.
-        begin: "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
+        begin: "SET fence.probe = on; BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
                 SET LOCAL synchronous_commit = off; ",
         commit: "; COMMIT",
         find: FIND_MARKERS,

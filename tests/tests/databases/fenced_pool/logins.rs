@@ -9,7 +9,10 @@ conformance! { on postgres, mysql, mariadb: a_slow_hook_runs_once_and_frees_the_
 mod postgres_only {
     use super::*;
 
-    conformance! { on postgres: pools_take_turns_at_the_connection_limit }
+    conformance! { on postgres:
+        pools_take_turns_at_the_connection_limit,
+        a_session_first_sends_the_setting_of_the_probe,
+    }
 }
 
 async fn pools_take_turns_at_the_connection_limit(db: PostgresDb) {
@@ -77,4 +80,19 @@ where
     };
     tokio::join!(through::<D>(&pool, WRITE), slow_hook).0.unwrap();
     assert_eq!(proxy.connections() - logins, 2);
+}
+
+/// Some poolers keep a client on one session from its first SET, and so pass the probe of `build`.
+async fn a_session_first_sends_the_setting_of_the_probe(db: PostgresDb) {
+    create_table(&db).await;
+    let (proxy, fence) = Service::behind_proxy(&db).await;
+    let a = fence.owner(LEASE).await.unwrap();
+    let pool = a.pool();
+    let _held = pool.acquire().await.unwrap();
+    proxy.record();
+    through::<PostgresDb>(&pool, WRITE).await.unwrap();
+
+    let session = proxy.recorded().into_iter().find(|sent| sent.contains(WRITE)).unwrap();
+    let (before_attach, _) = session.split_once("BEGIN").unwrap();
+    assert!(before_attach.contains("SET fence.probe = on"), "{session}");
 }
