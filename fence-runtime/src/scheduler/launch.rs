@@ -94,7 +94,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     /// `None` if a batch cannot acquire the lease, or the plan is old and a new one needs a read.
     fn startable(&self, planned: &mut Planned<'a>) -> Option<Startable> {
         let candidate = &mut planned.candidate;
-        let (attempt, token) = if planned.planned_at.elapsed() <= PLAN_LIFETIME {
+        let (attempt, lease) = if planned.planned_at.elapsed() <= PLAN_LIFETIME {
             planned.batched.take()?
         } else if self.catalog.items.get(&candidate.key.job())?.is_delayed {
             return None;
@@ -105,7 +105,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         Some(Startable {
             job: candidate.job.clone(),
             attempt,
-            token,
+            token: lease.token,
+            last_outcome: lease.outcome,
             now: self.clock.now().database,
         })
     }

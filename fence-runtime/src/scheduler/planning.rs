@@ -15,7 +15,13 @@ use super::{
 use crate::{
     backend::Backend,
     error::Error,
-    plan::{Plan, Step, amend::Amendment, attempt::Attempt, on_track::OnTrack, snapshot::Snapshot},
+    plan::{
+        Plan, Step,
+        amend::Amendment,
+        attempt::Attempt,
+        on_track::OnTrack,
+        snapshot::{LeaseState, Snapshot},
+    },
     run::{acquire::batch::can_batch, prepared::Prepared, tracking::decide},
     state::shared::{Shared, is_contention, is_lost_response},
 };
@@ -35,8 +41,8 @@ pub(super) struct Candidate<'a> {
 /// A candidate that has work to start.
 pub(super) struct Planned<'a> {
     pub(super) candidate: Candidate<'a>,
-    /// The attempt and the lease's token, if a batch can acquire it.
-    pub(super) batched: Option<(Arc<Attempt>, i64)>,
+    /// The attempt and the lease's state, if a batch can acquire it.
+    pub(super) batched: Option<(Arc<Attempt>, LeaseState)>,
     pub(super) planned_at: Instant,
 }
 
@@ -174,10 +180,10 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         &self,
         job: &Prepared,
         (snapshot, plan): Decision,
-    ) -> Option<(Arc<Attempt>, i64)> {
+    ) -> Option<(Arc<Attempt>, LeaseState)> {
         let Step::Start(start) = plan.step else { return None };
         let lease = snapshot.lease.as_ref().filter(|lease| can_batch(&self.shared, job, lease))?;
-        Some((job.attempt(*start, plan.changes, &snapshot), lease.token))
+        Some((job.attempt(*start, plan.changes, &snapshot), lease.clone()))
     }
 
     /// `read_at` is the database's clock as the plan has read it.

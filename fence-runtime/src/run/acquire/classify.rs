@@ -7,7 +7,7 @@ use crate::{
     backend::{AcquireResponse, Claim},
     error::Error,
     limits::LONGEST_NOTE,
-    model::run_end::outcome::LOST,
+    model::run_end::outcome::{LOST, POSTPONED, SUCCEEDED},
     plan::snapshot::Completion,
     run::{
         error::{Contended, NotDue, Superseded},
@@ -108,6 +108,7 @@ pub(super) fn classify(sent: &Sent<'_>, response: AcquireResponse) -> Result<Won
         remaining: row.remaining(),
         acquired_at: row.acquired_at_us,
         follows_lost_run: row.outcome.as_deref() == Some(LOST),
+        may_follow_sessions: !matches!(row.outcome.as_deref(), None | Some(SUCCEEDED | POSTPONED)),
         is_outdated: response.is_held_back || is_attempt_missing,
         work_key: response.work,
         attempt: response.attempt,

@@ -70,6 +70,11 @@ async fn a_missing_grant_fails_an_attempt_and_names_the_session<D: TestDb>(db: D
     let outcome = fence_tests::parked::row(&new, LEASE).await.outcome.unwrap();
     assert!(outcome.starts_with("failed") && outcome.contains(grant), "{outcome}");
 
+    let Err(RunError::Fence(error)) = new.run(token_of(LEASE)).await else {
+        panic!("a job without a pool started after the failed drain")
+    };
+    assert!(error.to_string().contains(grant), "{error}");
+
     let error = new.revoke(&LEASE.parse().unwrap(), SHORT_WAIT).await.unwrap_err();
     let message = error.to_string();
     assert!(message.contains("the token was raised") && message.contains(grant), "{error}");

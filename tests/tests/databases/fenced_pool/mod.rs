@@ -28,6 +28,8 @@ mod logins;
 #[cfg(feature = "servers")]
 mod markers;
 #[cfg(feature = "servers")]
+mod mixed_jobs;
+#[cfg(feature = "servers")]
 mod operators;
 #[cfg(feature = "servers")]
 mod outages;
