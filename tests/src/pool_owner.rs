@@ -102,6 +102,8 @@ impl<DB: Backend, P: Clone + Send + 'static> PoolOwner<DB, P> {
     /// # Errors
     /// Those of [`Fence::run`].
     pub async fn end(self) -> Result<(), RunError<Error>> {
+        // The run would wait for this clone.
+        drop(self.pool);
         drop(self.end);
         within("the run ends", self.run).await.unwrap()
     }

@@ -2,7 +2,11 @@
 //!
 //! Like `pool.rs`, this file is compiled once for each version of sqlx.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{
+    future::pending,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
 use futures_util::FutureExt;
 
@@ -71,6 +75,10 @@ pub(super) async fn open_session<S: Source, DB: Backend>(
     sessions: Arc<Sessions<DB>>,
     conn: &mut Conn<S>,
 ) -> sqlx::Result<()> {
+    // A pool whose handle the run has given up does not notice the close while it connects.
+    if sessions.is_closed.load(SeqCst) {
+        return Err(sqlx::Error::PoolClosed);
+    }
     // On a full server, pools would deadlock if each kept its first login while it waits for the
     // second. The hook only borrows the connection, so the server has to close it.
     let free_first_login = async {

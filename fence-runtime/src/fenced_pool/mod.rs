@@ -12,6 +12,7 @@ pub(crate) mod own_sqlx;
 pub(crate) mod run;
 mod session;
 pub(crate) mod slot;
+pub(crate) mod tasks;
 
 use std::time::Duration;
 

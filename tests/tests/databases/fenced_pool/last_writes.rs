@@ -199,7 +199,8 @@ async fn a_job_may_leave_a_listener_running(db: PostgresDb) {
         let task = fence.run(relay.fenced_pool().ttl(HOUR)).await.unwrap();
         assert!(matches!(task.await.unwrap(), Err(sqlx::Error::PoolClosed)));
     }
-    assert_eq!(warnings(lease), [""; 0]);
+    // Only the run that did not complete has waited for it.
+    assert_eq!(warnings(lease).len(), 1, "{:?}", warnings(lease));
 }
 
 async fn a_connection_that_stays_in_use_is_logged_once(db: PostgresDb) {
@@ -208,7 +209,11 @@ async fn a_connection_that_stays_in_use_is_logged_once(db: PostgresDb) {
     let fence = service(&db).await;
     for _ in 0..2 {
         let import = fence.job(lease, |ctx| {
-            Box::pin(async { anyhow::Ok(ctx.fenced_pool().await?.acquire().await?) })
+            Box::pin(async {
+                let held = ctx.fenced_pool().await?.acquire().await?;
+                ctx.complete(async |_| anyhow::Ok(())).await?;
+                anyhow::Ok(held)
+            })
         });
         let held = fence.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
         held.close().await.unwrap();
@@ -224,8 +229,8 @@ async fn a_job_may_return_its_pool<D: PoolDb>(db: D) {
     real_time(&db, Duration::from_secs(1)).await;
     let import = fence.job(lease, |ctx| Box::pin(ctx.fenced_pool()));
     let pool = fence.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
-    assert!(pool.is_closed());
-    assert_eq!(warnings(lease), [""; 0]);
+    assert!(matches!(pool.acquire().await, Err(sqlx::Error::PoolClosed)));
+    assert_eq!(warnings(lease).len(), 1, "{:?}", warnings(lease));
 }
 
 async fn a_successful_run_drains_only_at_its_start<D: PoolDb>(db: D)

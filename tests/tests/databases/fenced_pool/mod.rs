@@ -41,6 +41,8 @@ mod processes;
 mod race;
 mod refusals;
 #[cfg(feature = "servers")]
+mod tasks;
+#[cfg(feature = "servers")]
 mod verdicts;
 
 #[cfg(feature = "servers")]

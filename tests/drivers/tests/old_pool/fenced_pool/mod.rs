@@ -24,6 +24,8 @@ mod service;
 #[allow(dead_code, reason = "other tests of sqlx 0.9 use the rest")]
 #[path = "../../../../tests/databases/fenced_pool/support.rs"]
 mod support;
+#[path = "../../../../tests/databases/fenced_pool/tasks.rs"]
+mod tasks;
 #[path = "../../../../tests/databases/fenced_pool/verdicts.rs"]
 mod verdicts;
 

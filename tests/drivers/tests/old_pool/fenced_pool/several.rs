@@ -52,6 +52,11 @@ async fn every_end_of_a_run_closes_every_pool<D: PoolDb>(db: D) {
     let a = owner(&service).await;
     let (own, sealed) = a.pool();
     a.end().await.unwrap();
+    // The run has waited for these clones, so a pool may notice its close only at an acquire.
+    own.acquire().await.unwrap_err();
+    for pool in &sealed {
+        pool.acquire().await.unwrap_err();
+    }
     assert!(own.is_closed() && sealed.iter().all(Pool::is_closed));
 
     let second = D::source(&service.pool);
