@@ -11,9 +11,8 @@ pub fn postpone_in_outage<L>(
         let of_server = of_fence.or(cause.downcast_ref()).and_then(sqlx::Error::as_database_error);
         of_server.and_then(|it| it.code()).is_some_and(|code| code.starts_with("08"))
     });
-    if !is_outage {
-        return error;
+    if is_outage {
+        drop(ctx.postpone(Duration::from_secs(10)));
     }
-    tracing::warn!("postponed: {error:#}");
-    ctx.postpone(Duration::from_secs(10)).into()
+    error
 }

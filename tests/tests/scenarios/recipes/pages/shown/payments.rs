@@ -56,10 +56,7 @@ async fn look_up(ctx: &FenceCtx<Postgres>, at: &Provider, key: &str) -> Result<O
         let Some(account) = account else { return Ok(None) };
         timeout(TIMEOUT, at.find(key, &account)).await?
     };
-    lookup.await.map_err(|error| {
-        tracing::warn!("the lookup failed: {error:#}");
-        ctx.postpone(Duration::from_secs(60)).into()
-    })
+    lookup.await.inspect_err(|_| drop(ctx.postpone(Duration::from_secs(60))))
 }
 
 async fn claim_and_charge(ctx: &FenceCtx<Postgres>, to: &Provider, key: &str) -> Result<Outcome> {
