@@ -37,5 +37,5 @@ jobs:
       - name: Run the script on Debian
         run: >-
           docker run --rm --init --privileged --cgroupns host --volume /var/tmp
-          --volume "$PWD:/fence" --workdir /fence rust:1.95-bookworm
+          --volume "$PWD:/fence" --workdir /fence rust:1.100-bookworm
           sh -c 'git config --global safe.directory "*" && .ci/${{ matrix.script }}'

@@ -24,4 +24,4 @@ jobs:
       - name: Run the script on Debian
         run: >-
           docker run --rm --init --privileged --cgroupns host --volume /var/tmp
-          --volume "$PWD:/fence" --workdir /fence rust:1.95-bookworm .ci/clusters
+          --volume "$PWD:/fence" --workdir /fence rust:1.100-bookworm .ci/clusters

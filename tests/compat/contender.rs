@@ -213,7 +213,7 @@ where
                 let fence = fence.clone();
                 let rounds = rounds.clone();
                 tokio::spawn(async move {
-                    for unit in 0.. {
+                    for unit in 0..=usize::MAX {
                         let run = fence.run(steps(client, unit, rounds.clone()));
                         run.await.expect("a step has failed");
                     }

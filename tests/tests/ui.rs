@@ -16,7 +16,7 @@ use std::{
 };
 
 /// Whether this is the compiler that wrote the `.stderr` files.
-const IS_RECORDED_COMPILER: bool = rustversion::cfg!(stable(1.95));
+const IS_RECORDED_COMPILER: bool = rustversion::cfg!(stable(1.100));
 
 /// The folders of `ui/fail` in which fence writes the error messages. In the others the types of
 /// the runtime cause the errors (escape, fence, finished, privacy, types), and the compiler words

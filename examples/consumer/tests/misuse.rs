@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeSet, env, fs, path::Path, process::Command};
 
-const IS_RECORDED_COMPILER: bool = rustversion::cfg!(stable(1.95));
+const IS_RECORDED_COMPILER: bool = rustversion::cfg!(stable(1.100));
 
 #[test]
 fn unfenced_writes_do_not_compile() {

@@ -76,5 +76,5 @@ fn check(sig: &Signature, errors: &mut Errors) -> Option<(Type, Type)> {
     }
     let good = mistakes.is_empty();
     errors.append(mistakes);
-    Some((context?, returns?)).filter(|_| good)
+    good.then_some((context?, returns?))
 }

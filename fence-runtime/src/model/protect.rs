@@ -151,7 +151,6 @@ pub(crate) enum Part {
 
 /// A validated [`Protect`].
 #[derive(Debug)]
-#[allow(unreachable_pub, reason = "Rust 1.94 misses that `Backend::Protocol` exposes this type")]
 pub struct Rule {
     pub(crate) scope: Scope,
     pub(crate) template: String,

@@ -156,7 +156,7 @@ impl Changes {
     pub(super) fn pass_over(&mut self, of: &Snapshot, mut row: WorkRow, cause: UnfinishedCause) {
         row.outcome = of.outcome(&row);
         // A failed extra run does not make its job unhealthy.
-        row.cause = Some(cause).filter(|_| row.required || row.kind != WorkKind::Extra);
+        row.cause = (row.required || row.kind != WorkKind::Extra).then_some(cause);
         row.state = if row.request_id.is_some() { WorkState::Waiting } else { row.closed_state() };
         let is_pruned = row.state == WorkState::Dropped
             && row.attempts == 0

@@ -1,7 +1,6 @@
 //! What can come of a run that does not return what its job returned.
 
 use std::{
-    convert::Infallible,
     fmt,
     time::{Duration, SystemTime},
 };
@@ -218,9 +217,9 @@ impl<E> RunError<E> {
 }
 
 /// Why a job did not start.
-pub(crate) type NotStarted = RunError<Infallible>;
+pub(crate) type NotStarted = RunError<!>;
 
-impl RunError<Infallible> {
+impl RunError<!> {
     pub(crate) fn of_job<E>(self) -> RunError<E> {
         match self {
             Self::Contended(it) => RunError::Contended(it),

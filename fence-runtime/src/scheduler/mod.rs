@@ -3,7 +3,6 @@
 //! [`core`](self::core) makes the decisions, and [`event_loop`] does the I/O. Read them first.
 
 use std::{
-    convert::Infallible,
     fmt,
     future::{Future, pending, ready},
     panic::resume_unwind,
@@ -91,7 +90,7 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     where
         J: FencedJob<Db = DB> + 'a,
     {
-        self.each(|| ready(Ok::<_, Infallible>([()])), move |()| job())
+        self.each(|| ready(Ok::<_, !>([()])), move |()| job())
     }
 
     #[doc = page!("api/Scheduler.continuous")]

@@ -1,7 +1,5 @@
 //! A fenced transaction outside of a job.
 
-use std::convert::Infallible;
-
 use crate::{
     backend::Backend,
     compiled,
@@ -53,7 +51,7 @@ pub async fn transaction<DB: Backend, L: Lease, T, E: FromFenceError>(
     result
 }
 
-fn not_acquired(error: RunError<Infallible>) -> Error {
+fn not_acquired(error: RunError<!>) -> Error {
     match error {
         RunError::Fence(error) | RunError::Paused(error) | RunError::ShuttingDown(error) => error,
         held => Error::new(

@@ -125,7 +125,7 @@ async fn build<D: TestDb>(pool: Pool<D::Db>, settings: &Settings) -> Result<Fenc
 /// Handles one tenant's requests. Some of them need a new login, as after a pool's `idle_timeout`.
 async fn book_entries<D: TestDb>(app: &App<D>, pool: Pool<D::Db>) {
     let insert = app.insert("entries", &format!(", {}", data::now::<D>()));
-    for request in 1_u64.. {
+    for request in 1..=u64::MAX {
         let handler = async {
             let mut conn = pool.acquire().await?;
             D::run(&mut conn, &insert).await?;

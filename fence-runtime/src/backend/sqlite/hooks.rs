@@ -22,7 +22,6 @@ const PASSED: u8 = 2;
 const ROLLED_BACK: u8 = 3;
 
 impl Hooks {
-    #[allow(deprecated, reason = "the new name of `fetch_update` needs Rust 1.95")]
     pub(super) async fn install(conn: &mut SqliteConnection) -> Result<Arc<Self>, sqlx::Error> {
         let hooks = Arc::new(Self::default());
         let (commits, rollbacks) = (hooks.clone(), hooks.clone());
@@ -30,7 +29,7 @@ impl Hooks {
         handle.set_commit_hook(move || {
             // SQLite calls it again if a reader has blocked the first attempt.
             let pass = |state| matches!(state, OPEN | PASSED).then_some(PASSED);
-            commits.0.fetch_update(SeqCst, SeqCst, pass).is_ok()
+            commits.0.try_update(SeqCst, SeqCst, pass).is_ok()
         });
         // SQLite itself rolls back too, where it fails in the middle of fence's own COMMIT.
         handle.set_rollback_hook(move || rollbacks.0.store(ROLLED_BACK, SeqCst));
@@ -57,9 +56,8 @@ impl Hooks {
     }
 
     /// Lets no COMMIT pass any more. False: the transaction was rolled back.
-    #[allow(deprecated, reason = "the new name of `fetch_update` needs Rust 1.95")]
     pub(super) fn close_again(&self) -> bool {
         let close = |state| (state != ROLLED_BACK).then_some(CLOSED);
-        self.0.fetch_update(SeqCst, SeqCst, close).is_ok()
+        self.0.try_update(SeqCst, SeqCst, close).is_ok()
     }
 }

@@ -3,7 +3,7 @@
 //! A request connects in its job's own task, because the pool's hooks may read a task-local value
 //! such as the tenant.
 
-use std::{convert::Infallible, pin::pin, time::Duration};
+use std::{pin::pin, time::Duration};
 
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -44,9 +44,9 @@ impl<'a> Growth<'a> {
     }
 
     /// Opens a connection whenever the request waits only because too few are open.
-    pub(super) async fn run(&mut self) -> Infallible {
+    pub(super) async fn run(&mut self) -> ! {
         let pool = self.pool.filter(|_| self.budget.ledger().size.further > 0);
-        let Some(pool) = pool else { return std::future::pending().await };
+        let Some(pool) = pool else { std::future::pending().await };
         let budget = self.budget;
         let mut first_turn = None;
         loop {

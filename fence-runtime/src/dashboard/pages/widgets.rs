@@ -164,7 +164,7 @@ impl View<'_> {
             // That of required work has a row of its own.
             Some(key) if is_scheduled(row) && !row.running => {
                 let is_listed = |it: &JobStatus| it.job == row.job && is_unfinished_period(it);
-                (Action::Rerun, Some(Some(key).filter(|_| !report.jobs.iter().any(is_listed))?))
+                (Action::Rerun, Some((!report.jobs.iter().any(is_listed)).then_some(key)?))
             }
             _ => return None,
         };
