@@ -19,7 +19,7 @@ assign_suites() {
 list_tests() {
   local output
   output=$(CARGO_TERM_COLOR=never "$@" --list 2>&1) || { echo "$output" >&2; return 1; }
-  # Cargo prints `Running FILE (…/deps/BINARY-HASH)` before a binary's lines of `TEST: test`.
+  # Cargo prints `Running FILE (…/BINARY-HASH)` before a binary's lines of `TEST: test`.
   awk '
     $1 == "Running" { binary = $NF; sub(/.*\//, "", binary); sub(/-[0-9a-f]+\)$/, "", binary) }
     /: test$/       { sub(/: test$/, ""); print binary, $0 }' <<<"$output" | sort -u

@@ -52,6 +52,16 @@ fn every_case_is_recorded() {
     assert!(missing.is_empty(), "no `.stderr` for {missing:#?}");
 }
 
+/// The compiler quotes the standard library only where the component `rust-src` is installed, so
+/// such a message would differ between machines.
+#[test]
+fn no_message_points_into_the_standard_library() {
+    for case in sources(&cases()) {
+        let recorded = fs::read_to_string(case.with_extension("stderr")).unwrap_or_default();
+        assert!(!recorded.contains("$RUST/"), "{}", case.display());
+    }
+}
+
 #[test]
 fn every_case_has_its_twin() {
     let twins = cases().with_file_name("pass");

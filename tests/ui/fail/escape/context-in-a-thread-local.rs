@@ -11,8 +11,12 @@ thread_local! {
 
 #[fenced_job(lease = "ui:context-in-a-thread-local")]
 async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
-    KEPT.set(Some(ctx));
+    keep(ctx);
     Ok(())
+}
+
+fn keep(ctx: &'static FenceCtx<Sqlite>) {
+    KEPT.set(Some(ctx));
 }
 
 fn main() {}

@@ -6,8 +6,12 @@ use sqlx::Sqlite;
 #[fenced_job(lease = "ui:context-in-a-thread")]
 async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
     let token = ctx.fence_token();
-    std::thread::spawn(move || println!("{token} {}", ctx.is_lost()));
+    spawn(move || println!("{token} {}", ctx.is_lost()));
     Ok(())
+}
+
+fn spawn(work: impl FnOnce() + Send + 'static) {
+    std::thread::spawn(work);
 }
 
 fn main() {}
