@@ -15,6 +15,7 @@ mod logic {
     conformance! { on postgres:
         three_expired_waits_in_a_row_end_the_waiting,
         a_shutdown_ends_the_wait_with_its_grace_period,
+        a_wait_that_outlasts_the_ttl_is_not_reported_as_a_blocked_thread,
     }
 }
 
@@ -106,4 +107,15 @@ async fn a_shutdown_ends_the_wait_with_its_grace_period(db: PostgresDb) {
     };
     tokio::join!(a.end(), shutdown).0.unwrap();
     assert!(started.elapsed() < Duration::from_secs(5));
+}
+
+async fn a_wait_that_outlasts_the_ttl_is_not_reported_as_a_blocked_thread(db: PostgresDb) {
+    log::capture();
+    let lease = &log::lease(LEASE);
+    let fence = service(&db).await;
+    real_time(&db, Duration::from_secs(3)).await;
+    let keeper = fence.job(lease, |ctx| Box::pin(ctx.fenced_pool()));
+    fence.run(keeper.fenced_pool().ttl(Duration::from_secs(3))).await.unwrap();
+    assert!(warnings(lease).iter().any(|line| line.contains("still has its fenced pool")));
+    assert_eq!(log::count_messages(lease, tracing::Level::WARN, "the run has not been polled"), 0);
 }
