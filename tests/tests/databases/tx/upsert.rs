@@ -138,6 +138,12 @@ async fn an_upsert_whose_condition_keeps_the_row_is_not_written<D: TestDb>(db: D
         let sql = format!("INSERT INTO prices VALUES (1, 90, 4) ON DUPLICATE KEY UPDATE {update}");
         assert_eq!(a.ok(Execute(sql)).await.rows, 1, "{update}");
     }
+    // Programs tell an insert from an update by the count, also if only a later column changes.
+    let update = "cents = IF(cents < 0, 0, cents), version = GREATEST(version, VALUES(version))";
+    for row in ["(id, version) VALUES (1, 6)", "SET id = 1, version = 7"] {
+        let sql = format!("INSERT INTO prices {row} ON DUPLICATE KEY UPDATE {update}");
+        assert_eq!(a.ok(Execute(sql)).await.rows, 2, "{row}");
+    }
 }
 
 async fn an_uncountable_write_is_not_sent<D: TestDb<Db = MySql>>(db: D) {
