@@ -33,9 +33,6 @@ pub enum Command {
     Act(String, Action),
     /// Retires a job on all leases.
     RetireName(String),
-    Rollback {
-        force: bool,
-    },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -56,7 +53,7 @@ pub struct Job {
     pub lease: String,
     pub name: String,
     pub kind: Kind,
-    /// Release 0.5.0 and earlier ones ignore it.
+    /// Formats 5 and 6 ignore it.
     pub delay_hours: u64,
     pub catch_up: u32,
     pub max_attempts: u32,

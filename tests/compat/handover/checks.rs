@@ -23,10 +23,7 @@ impl World {
         }
         for (lease, periods) in self.billed() {
             for (one, next) in periods.iter().zip(periods.iter().skip(1)) {
-                assert!(
-                    one.1 <= next.0 || self.overlapping.contains(&lease),
-                    "{lease}: {one:?} and {next:?} overlap"
-                );
+                assert!(one.1 <= next.0, "{lease}: {one:?} and {next:?} overlap");
             }
         }
     }

@@ -239,19 +239,4 @@ impl World {
         self.assert_reports(before, &mut new);
         new
     }
-
-    /// Forces a rollback that is refused. Only then may the periods of an edited job overlap.
-    /// Returns the refusal.
-    #[track_caller]
-    pub fn roll_back(&mut self, mut new: Service) -> Option<String> {
-        let refusal = new.try_call(&Command::Rollback { force: false }).err()?;
-        assert!(refusal.contains("--force"), "{refusal}");
-        let edited = self.sql(
-            "SELECT lease_name FROM fenced_job_schedules, fenced_job_import
-             WHERE edited_at > finished_at",
-        );
-        self.overlapping.extend(edited.concat());
-        new.call(Command::Rollback { force: true });
-        Some(refusal)
-    }
 }

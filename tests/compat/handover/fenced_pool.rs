@@ -1,13 +1,13 @@
-//! Release 0.10.0 and the working tree end each other's fenced pools.
+//! The last release and the working tree end each other's fenced pools.
 
 use crate::{
     protocol::{Command, End, Job, Kind},
-    world::{HOUR, RELEASE_0_10, TREE, World, job},
+    world::{HOUR, RELEASE, TREE, World, job},
 };
 
 /// A run stalls between two writes of its pool, and the other release takes its lease over.
 pub fn take_over(world: &mut World) {
-    for (stale, successor) in [(RELEASE_0_10, TREE), (TREE, RELEASE_0_10)] {
+    for (stale, successor) in [(RELEASE, TREE), (TREE, RELEASE)] {
         let lease = format!("pool-of-{stale}");
         let job = Job { has_pool: true, has_step: false, ..job(&lease, Kind::Once("sync".into())) };
         let mut stalled = world.start(stale);

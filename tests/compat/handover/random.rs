@@ -1,4 +1,4 @@
-//! Format 6 writes a random history. Now and then the new release imports it and rolls back.
+//! Format 6 writes a random history, and the working tree imports it and continues.
 
 use fastrand::Rng;
 
@@ -9,8 +9,7 @@ use crate::{
 };
 
 const TENANTS: usize = 8;
-const IMPORTS: usize = 5;
-const ROUNDS_PER_IMPORT: usize = 5;
+const MOST_ROUNDS: usize = 25;
 
 struct History<'a> {
     world: &'a mut World,
@@ -47,22 +46,14 @@ pub fn hand_over(world: &mut World, seed: u64) {
     }
     let mut history = History { old: world.start(6), world, rng, absent: Vec::new() };
     history.world.work(&mut history.old);
-    for import in 1..=IMPORTS {
-        (0..ROUNDS_PER_IMPORT).for_each(|_| history.play_round());
-        let mut new = history.world.upgrade();
-        // Until its lease expires, a crashed run prevents a rollback.
-        history.world.pass(HOUR);
-        if import == IMPORTS {
-            history.run_new_release(&mut new);
-        }
-        let refusal = history.world.roll_back(new);
-        assert!(refusal.is_none() || import == IMPORTS, "after an import alone: {refusal:?}");
+    for _ in 0..history.rng.usize(5..=MOST_ROUNDS) {
+        history.play_round();
     }
-    history.choose_ends(false);
-    let History { world, mut old, absent, .. } = history;
-    world.work(&mut old);
+    let History { world, absent, .. } = history;
     world.assert_nothing_repeats();
     let mut new = world.upgrade();
+    // The lease of a crashed run expires.
+    world.pass(HOUR);
     world.jobs.extend(absent);
     world.assert_recovers(&mut new);
 }
@@ -70,7 +61,7 @@ pub fn hand_over(world: &mut World, seed: u64) {
 impl History<'_> {
     fn play_round(&mut self) {
         self.wait();
-        self.choose_ends(true);
+        self.choose_ends();
         self.world.work(&mut self.old);
         for _ in 0..self.rng.usize(..6) {
             self.change();
@@ -80,32 +71,16 @@ impl History<'_> {
         }
     }
 
-    /// It renames a job, which the rollback undoes.
-    fn run_new_release(&mut self, new: &mut Service) {
-        let names = Vec::from_iter(self.world.jobs.iter().map(|job| job.name.clone()));
-        for round in 0..3 {
-            if round == 1 {
-                let job = self.world.jobs.iter_mut().rfind(|job| job.name.starts_with("bill"));
-                job.into_iter().for_each(|job| job.name = "format-7".into());
-                new.call(Command::Start { migrate: true });
-            }
-            self.choose_ends(false);
-            self.world.work(new);
-            self.wait();
-        }
-        self.world.jobs.iter_mut().zip(names).for_each(|(job, name)| job.name = name);
-    }
-
     fn wait(&mut self) {
         let waits = [MINUTE, 10 * MINUTE, 40 * MINUTE, 7 * HOUR, 7 * HOUR, DAY, 2 * DAY];
         self.world.pass(self.rng.choice(waits).unwrap());
     }
 
-    fn choose_ends(&mut self, may_crash: bool) {
+    fn choose_ends(&mut self) {
         for job in &mut self.world.jobs {
             job.end = match self.rng.u8(..30) {
-                0 if may_crash => End::Holds,
-                0..10 => End::Fails,
+                0 => End::Holds,
+                1..10 => End::Fails,
                 _ => End::Succeeds,
             };
         }

@@ -1,4 +1,4 @@
-//! A rolling deploy: an earlier release and the working tree schedule the same jobs, and then that
+//! A rolling deploy: the last release and the working tree schedule the same jobs, and then that
 //! release continues alone. Each lease is named after what happens to it.
 //!
 //! `first` creates the tables, and `second` joins it. Each release has both roles, in two runs.

@@ -175,36 +175,8 @@ pub fn hand_over(world: &mut World, format: u8) {
 
     assert_old_replicas_stop(world, &mut old, &mut serving, &mut holding);
     assert_new_replica_continues(world, &mut new, format);
-
-    // The new release leaves a step without its completion.
-    world.edit(&["steady"], |job| job.end = End::Fails);
-    world.pass(DAY);
-    world.work(&mut new);
-    world.edit(&["steady"], |job| job.end = End::Succeeds);
-    // Format 5 would not list the periods that `range` has missed since.
-    let refusal = world.roll_back(new);
-    assert_eq!(refusal.is_some(), format == 5, "{refusal:?}");
-
-    world.pass(HOUR);
-    world.await_served(&mut serving);
-    old.call(Command::Start { migrate: true });
-    world.work_off(&mut old);
-    let continued = format!(
-        "effects WHERE lease = 'steady' AND work_key = '{}' AND step = 'done'
-           AND format = {format}",
-        march(25)
-    );
-    assert_eq!(world.count(&continued), 1);
-    if format == 5 {
-        // Only a scheduler looks at the requests, which the new release has carried out.
-        old.call(Command::Serve);
-        eventually("the requests are closed", || world.count("fenced_job_requests") == 0);
-        old.call(Command::Stop);
-    }
-    world.assert_nothing_repeats();
     serving.call(Command::Stop);
 
-    let mut new = world.upgrade();
     world.edit(&["rejected"], |job| job.kind = daily());
     world.jobs.extend(["left", "served", "direct"].map(|lease| job(lease, daily())));
     world.assert_recovers(&mut new);

@@ -16,20 +16,10 @@ use crate::{
     service::Service,
 };
 
-/// The `service` of release 0.5.0, which has format 8. Earlier ones have their format's number.
-pub const RELEASE_0_5: u8 = 9;
-/// The `service` of release 0.6.0, which has format 9.
-pub const RELEASE_0_6: u8 = 10;
-/// The `service` of release 0.7.0, which also has format 9.
-pub const RELEASE_0_7: u8 = 11;
-/// The `service` of release 0.8.0, which also has format 9.
-pub const RELEASE_0_8: u8 = 12;
-/// The `service` of release 0.9.0, which also has format 9.
-pub const RELEASE_0_9: u8 = 13;
-/// The `service` of release 0.10.0, which also has format 9.
-pub const RELEASE_0_10: u8 = 14;
-/// The `service` that is built against the working tree.
-pub const TREE: u8 = 15;
+/// The format of the last release, 0.10.0. Each build of `service` has its format's number.
+pub const RELEASE: u8 = 9;
+/// The format of the working tree.
+pub const TREE: u8 = 10;
 
 pub const MINUTE: i64 = 60;
 pub const HOUR: i64 = 60 * MINUTE;
@@ -51,8 +41,6 @@ pub struct World {
     pub dismissed: Vec<(String, i64, i64)>,
     /// The leases whose periods may have gaps.
     pub retired: BTreeSet<String>,
-    /// The leases whose edit a forced rollback has lost.
-    pub overlapping: BTreeSet<String>,
 }
 
 fn kind(url: &str) -> &str {
@@ -112,19 +100,9 @@ impl World {
         let now = Rc::new(Cell::new(START));
         let database = Service::spawn(programs, url, 5, now.clone());
         let [programs, url, title] = [programs, url, title].map(str::to_owned);
-        let (jobs, repeats, dismissed, retired, overlapping) = Default::default();
-        let mut world = Self {
-            programs,
-            url,
-            title,
-            now,
-            database,
-            jobs,
-            repeats,
-            dismissed,
-            retired,
-            overlapping,
-        };
+        let (jobs, repeats, dismissed, retired) = Default::default();
+        let mut world =
+            Self { programs, url, title, now, database, jobs, repeats, dismissed, retired };
         world.empty_database();
         world.pass(0);
         world

@@ -1,5 +1,5 @@
 //! A replica that `handover` controls through standard input. `.ci/compat` compiles it against the
-//! releases of formats 5 to 9, and against the working tree. The features select their API.
+//! releases of formats 5, 6 and 9, and against the working tree. The features select their API.
 //!
 //! Usage: `service URL`
 
@@ -30,19 +30,13 @@ use crate::{
     protocol::{Action, Command, Job, Kind},
 };
 
-/// Shows which build has written a row. Release 0.5.0 is 9, 0.6.0 is 10, 0.7.0 is 11, 0.8.0 is 12,
-/// 0.9.0 is 13, 0.10.0 is 14 and the working tree 15, whatever their formats.
-const FORMAT: u8 = 5
-    + cfg!(feature = "format-6") as u8
-    + cfg!(feature = "format-7") as u8
-    + cfg!(feature = "format-8") as u8
-    + cfg!(feature = "release-0-5") as u8
-    + cfg!(feature = "release-0-6") as u8
-    + cfg!(feature = "release-0-7") as u8
-    + cfg!(feature = "release-0-8") as u8
-    + cfg!(feature = "release-0-9") as u8
-    + cfg!(feature = "release-0-10") as u8
-    + cfg!(feature = "tree") as u8;
+/// Shows which build has written a row.
+const FORMAT: u8 = cfg_select! {
+    feature = "tree" => 10,
+    feature = "format-9" => 9,
+    feature = "format-6" => 6,
+    _ => 5,
+};
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REASON: &str = "it's a test";
 
@@ -153,11 +147,7 @@ impl<DB: Backend> Replica<DB> {
             Command::RetireName(job) => {
                 json!(admin.retire_selected(&Selector::all().job(job), REASON, |_| ()).await?)
             }
-            #[cfg(feature = "format-7")]
-            Command::Rollback { force: false } => json!(admin.rollback().await?),
-            #[cfg(feature = "format-7")]
-            Command::Rollback { force: true } => json!(admin.force_rollback().await?),
-            #[cfg(feature = "format-8")]
+            #[cfg(feature = "format-9")]
             Command::Migrations => json!(fence_runtime::migrate::steps::<DB>(None, "")?.len()),
             _ => bail!("format {FORMAT} lacks {command:?}"),
         })
@@ -180,11 +170,11 @@ async fn act<DB: Backend>(admin: &Admin<DB>, lease: &LeaseName, action: Action) 
         }
         #[cfg(feature = "format-6")]
         Action::Dismiss { key } => json!(admin.dismiss(lease, None, Some(&key), REASON).await?),
-        #[cfg(feature = "format-7")]
+        #[cfg(feature = "format-9")]
         Action::Cancel { key } => {
             json!(admin.cancel(&Selector::all().lease(lease).key(key), TIMEOUT, REASON).await?)
         }
-        #[cfg(not(feature = "format-7"))]
+        #[cfg(not(feature = "format-9"))]
         _ => bail!("format {FORMAT} lacks {action:?}"),
     })
 }
