@@ -2,10 +2,7 @@
 
 use super::Admin;
 use crate::{
-    backend::{
-        Backend,
-        handover::{self, Progress},
-    },
+    backend::{Backend, handover},
     error::Error,
     state::work_tables::finish_import,
 };
@@ -18,14 +15,10 @@ impl<DB: Backend> Admin<DB> {
     /// It commits in batches, and calls `progress` with the number of old rows so far. It is safe
     /// to cancel, and to call from several processes at once.
     pub async fn import(&self, mut progress: impl FnMut(u64) + Send) -> Result<(), Error> {
-        let so_far = self.import_progress().await?;
-        finish_import(&self.connections, &self.tables, so_far, &mut progress).await
-    }
-
-    pub(super) async fn import_progress(&self) -> Result<Progress, Error> {
-        self.run_query("the import could not be checked", (), |link, ()| {
+        let so_far = self.run_query("the import could not be checked", (), |link, ()| {
             Box::pin(handover::progress(link))
-        })
-        .await?
+        });
+        let so_far = so_far.await??;
+        finish_import(&self.connections, &self.tables, so_far, &mut progress).await
     }
 }

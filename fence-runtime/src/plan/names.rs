@@ -95,7 +95,7 @@ pub(super) fn bind(
     }
     let id = joined.unwrap_or(&own).schedule_id;
     let is_shared = joined.is_some() || !unbound.is_empty();
-    // The job's other names are bound too, so that their pauses and a rollback find this row.
+    // The job's other names are bound too, so that their pauses and a revert find this row.
     let names = (of.name.is_none() || joined.is_some()).then_some(job).into_iter().chain(unbound);
     changes.names = names.map(|name| of.name_row(name, id, is_shared)).collect();
     if let Some(joined) = joined {

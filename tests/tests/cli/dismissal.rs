@@ -27,7 +27,6 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_retry_by_a_former_name_names_the_job_that_runs,
     retiring_a_former_name_changes_nothing,
     resume_names_the_former_name_that_is_paused,
-    a_rollback_after_a_dismissal_needs_force,
 }
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
@@ -216,18 +215,4 @@ async fn resume_names_the_former_name_that_is_paused<D: TestDb>(db: D) {
     }
     fence(db.url(), "resume --job charge -m why", 0).has(&["`fence resume --job bill`"]);
     fence(db.url(), "resume --job bill -m why", 0).lacks("warning");
-}
-
-async fn a_rollback_after_a_dismissal_needs_force<D: TestDb>(db: D) {
-    rename(&db).await;
-    fence(db.url(), "dismiss tenant -y -m why", 0);
-    let preview = fence(db.url(), "migrate --rollback --dry-run --json", 0).json();
-    assert_eq!(preview["needs_force"], true);
-    for unforced in ["migrate --rollback", "migrate --rollback -y"] {
-        fence(db.url(), unforced, 2).has(&["a dismissal", "tenant", "--force"]);
-    }
-    fence(db.url(), "migrate --rollback --force", 4);
-    assert_eq!(db.int("SELECT count(*) FROM fenced_job_schedules").await, 1);
-    fence(db.url(), "migrate --rollback --force -y", 0).has(&["a dismissal", "Rolled back"]);
-    db.try_sql("SELECT 1 FROM fenced_job_schedules").await.unwrap_err();
 }

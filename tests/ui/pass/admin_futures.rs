@@ -35,7 +35,6 @@ fn check_all<DB: Backend>() {
     check(|| admin().cancel(any(), any(), any()));
     check(|| admin().cancel_unknown_work(any(), any(), any(), any(), any()));
     check(|| admin().cancel_work(any(), any(), any()));
-    check(|| admin().check_rollback());
     check(|| admin().compare_phases());
     check(|| admin().dismiss_conflicts(any(), any()));
     check(|| admin().close());
@@ -43,7 +42,6 @@ fn check_all<DB: Backend>() {
     check(|| admin().create_with_floor(any(), any(), any(), any()));
     check(|| admin().dismiss(any(), any(), any(), any()));
     check(|| admin().dismiss_selected(any(), any(), drop));
-    check(|| admin().force_rollback());
     check(|| admin().history(any()));
     check(|| admin().import(drop));
     check(|| admin().jobs(any()));
@@ -68,8 +66,6 @@ fn check_all<DB: Backend>() {
     check(|| admin().retire_selected(any(), any(), drop));
     check(|| admin().retry(any(), any(), drop));
     check(|| admin().revoke(any(), any(), any()));
-    check(|| admin().rollback());
-    check(|| admin().rollback_losses());
     check(|| admin().select_unfinished(any(), any(), any()));
     check(|| admin().status(any()));
     check(|| admin().trigger(any(), any(), any()));

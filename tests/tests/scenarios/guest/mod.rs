@@ -7,8 +7,6 @@ mod advice;
 mod configuration;
 mod connections;
 #[cfg(feature = "servers")]
-mod dumps;
-#[cfg(feature = "servers")]
 mod fan_out;
 mod further_connections;
 mod hidden_sqlx;

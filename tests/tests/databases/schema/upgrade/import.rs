@@ -28,6 +28,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     it_resumes_after_a_crash_in_each_batch,
     it_resumes_after_the_command_is_killed_in_each_batch,
     several_importers_share_it,
+    completion_records_are_pruned_only_after_it,
     a_failed_batch_is_an_error_unless_another_importer_has_stored_it,
     the_status_waits_for_it,
     a_scheduler_or_a_run_imports_first,
@@ -392,4 +393,19 @@ async fn the_new_tables_get_the_grants_of_the_old<D: TestDb>(db: D) {
         assert_eq!(db.int(granted).await, grants);
         drop_user(&db, &user).await;
     }
+}
+
+/// The fixture's records have expired.
+async fn completion_records_are_pruned_only_after_it<D: TestDb>(db: D) {
+    const RECORDS: &str = "SELECT count(*) FROM fenced_job_done WHERE work_key < '2022'";
+    load(&db, 6).await;
+    let before = db.int(RECORDS).await;
+    apply_steps(&db).await;
+    builder(&db).build().await.unwrap().prune().await.unwrap();
+    assert_eq!(db.int(RECORDS).await, before);
+
+    let fence = upgrade(&db).await;
+    fence.run(bill("failed")).await.unwrap();
+    fence.prune().await.unwrap();
+    assert!(db.int(RECORDS).await < before);
 }

@@ -15,7 +15,7 @@ mod import;
 #[cfg(feature = "servers")]
 mod locks;
 pub(crate) mod roles;
-mod rollback;
+mod rolled_back;
 mod schedules;
 
 use std::{
