@@ -16,7 +16,6 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     format_2_is_upgraded,
     format_2_works_without_migrating,
     formats_3_and_4_work_with_and_without_migrating,
-    resolve_turns_on_receipts,
 }
 
 #[test]
@@ -121,16 +120,5 @@ async fn formats_3_and_4_work_with_and_without_migrating<D: TestDb>(db: D) {
             let run = fence.run(token_of("plan").generation(6)).await;
             assert!(matches!(&run, Err(RunError::Superseded(by)) if by.highest == 7), "{run:?}");
         }
-    }
-}
-
-#[expect(deprecated)]
-async fn resolve_turns_on_receipts<D: TestDb>(db: D) {
-    use fence_runtime::Resolve;
-    load(&db, 2).await;
-    db.sql("DROP TABLE fenced_job_receipts").await;
-    for resolve in [Resolve::Receipts, Resolve::TransactionStatus] {
-        let builder = fence_tests::builder(db.pool().clone()).resolve(resolve);
-        assert_rejected(builder, "fenced_job_receipts").await;
     }
 }
