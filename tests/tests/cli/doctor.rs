@@ -92,8 +92,7 @@ async fn broken_postgres_tables_and_a_limited_role() {
          ALTER TABLE fenced_job_leases SET UNLOGGED, ENABLE ROW LEVEL SECURITY,
              DROP COLUMN progress, ALTER ended_at TYPE timestamp,
              DROP CONSTRAINT fenced_job_leases_pkey;
-         DROP ROUTINE fence_release_v1;
-         REVOKE ALL ON ROUTINE fence_begin_v1 FROM PUBLIC;
+         REVOKE ALL ON ROUTINE fence_acquire_v1 FROM PUBLIC;
          GRANT INSERT, UPDATE ON fenced_job_history, fenced_job_generations TO {role}"
     ))
     .await;
@@ -105,12 +104,11 @@ async fn broken_postgres_tables_and_a_limited_role() {
         "no column progress",
         "column ended_at",
         "primary key",
-        "no routine",
         "may not call",
         "fenced_job_leases: run `GRANT",
         "fenced_job_done: run `GRANT",
         "fenced_job_receipts: run `GRANT",
-        "10 errors",
+        "9 errors",
         "To use history, run `GRANT",
         "LIMIT of the role",
         "LIMIT of the database",

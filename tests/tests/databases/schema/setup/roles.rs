@@ -22,13 +22,11 @@ fence_tests::conformance! { on postgres:
 }
 
 /// All privileges that a role needs, besides that to connect to the database.
-const GRANTS: [&str; 6] = [
+const GRANTS: [&str; 4] = [
     "GRANT USAGE ON SCHEMA jobs TO {role}",
     "GRANT SELECT, INSERT, UPDATE ON jobs.fenced_job_leases TO {role}",
     "GRANT SELECT, INSERT, DELETE ON jobs.fenced_job_done TO {role}",
-    "GRANT EXECUTE ON ROUTINE jobs.fence_begin_v1 TO {role}",
     "GRANT EXECUTE ON ROUTINE jobs.fence_acquire_v1 TO {role}",
-    "GRANT EXECUTE ON ROUTINE jobs.fence_release_v1 TO {role}",
 ];
 
 /// The role of one test. Roles belong to the server and not to a database, so each test has to drop
@@ -109,9 +107,7 @@ async fn each_missing_privilege_is_named(db: PostgresDb) {
         ("REVOKE UPDATE ON jobs.fenced_job_leases FROM {role}", "fenced_job_leases"),
         ("REVOKE ALL ON jobs.fenced_job_leases FROM {role}", "fenced_job_leases"),
         ("REVOKE DELETE ON jobs.fenced_job_done FROM {role}", "fenced_job_done"),
-        ("REVOKE ALL ON ROUTINE jobs.fence_begin_v1 FROM {role}", "fence_begin_v1"),
         ("REVOKE ALL ON ROUTINE jobs.fence_acquire_v1 FROM {role}", "fence_acquire_v1"),
-        ("REVOKE ALL ON ROUTINE jobs.fence_release_v1 FROM {role}", "fence_release_v1"),
         ("REVOKE USAGE ON SCHEMA jobs FROM {role}", "jobs"),
     ] {
         role.grant(&db, revoke).await;

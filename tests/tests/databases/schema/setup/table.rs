@@ -201,10 +201,10 @@ async fn a_partitioned_table(db: PostgresDb) {
 
 async fn a_missing_function(db: PostgresDb) {
     migrated(&db).await;
-    db.sql("DROP ROUTINE fence_begin_v1").await;
+    db.sql("DROP ROUTINE fence_acquire_v1").await;
     refused(
         &db,
-        &["no routine", "fence_begin_v1(text,text,bigint,text)", "`fence_runtime::migrate::steps`"],
+        &["no routine", "fence_acquire_v1(text,text,interval", "`fence_runtime::migrate::steps`"],
     )
     .await;
     for step in migrate::steps::<Postgres>(Some("public"), "").unwrap() {
