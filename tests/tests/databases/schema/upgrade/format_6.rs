@@ -53,7 +53,7 @@ pub(super) async fn unfinished<DB: Backend>(admin: &Admin<DB>) -> Vec<String> {
     }))
 }
 
-/// The rows that an old binary continues from after a rollback.
+/// The rows of the old tables, which the import must leave as they are.
 pub(super) async fn old_rows<D: TestDb>(db: &D) -> Vec<String> {
     let mut rows = lines(db, "SELECT * FROM fenced_job_state ORDER BY 1, 2, 3").await;
     rows.extend(lines(db, "SELECT * FROM fenced_job_requests ORDER BY 1").await);
