@@ -16,9 +16,9 @@ use crate::{
     service::Service,
 };
 
-/// The format of the last release, 0.10.0. Each build of `service` has its format's number.
+/// The `service` of the last release. Those of formats 5 and 6 have their format's number.
 pub const RELEASE: u8 = 9;
-/// The format of the working tree.
+/// The `service` of the working tree.
 pub const TREE: u8 = 10;
 
 pub const MINUTE: i64 = 60;

@@ -52,7 +52,7 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
 
     fn options(&self) -> LeaseOptions {
         let options = LeaseOptions::new();
-        #[cfg(feature = "format-9")]
+        #[cfg(feature = "release")]
         let options = options.fenced_pool(self.0.has_pool);
         options.ttl(Duration::from_mins(30))
     }
@@ -67,7 +67,7 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
             Kind::Once(key) => Work::once(key),
             Kind::Continuous => return Work::unnamed().name(name).backoff(BACKOFF, BACKOFF),
         };
-        #[cfg(feature = "format-9")]
+        #[cfg(feature = "release")]
         let work = work.delay(Duration::from_hours(self.0.delay_hours));
         work.name(name).max_attempts(*max_attempts).backoff(BACKOFF, BACKOFF)
     }
@@ -79,7 +79,7 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
             let debit = effect(ctx, &job, "debit");
             ctx.step("debit", async |tx| tx.terminal(sqlx::query(debit)).await.map(drop)).await?;
         }
-        #[cfg(feature = "format-9")]
+        #[cfg(feature = "release")]
         write_through_pool(ctx, &job, "early").await?;
         match job.end {
             End::Succeeds => {}
@@ -89,7 +89,7 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
                 RELEASED.notified().await;
             }
         }
-        #[cfg(feature = "format-9")]
+        #[cfg(feature = "release")]
         write_through_pool(ctx, &job, "late").await?;
         if job.kind == Kind::Continuous {
             ctx.progress(&format!("format {FORMAT}")).await?;
@@ -103,7 +103,7 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
 }
 
 /// `Any` selects the driver, because generic code cannot run a query on a pool.
-#[cfg(feature = "format-9")]
+#[cfg(feature = "release")]
 async fn write_through_pool<DB: Backend>(
     ctx: &FenceCtx<DB, Named>,
     job: &Job,

@@ -1,5 +1,5 @@
 //! A replica that `handover` controls through standard input. `.ci/compat` compiles it against the
-//! releases of formats 5, 6 and 9, and against the working tree. The features select their API.
+//! releases of formats 5 and 6, the last release and the working tree. Features select their API.
 //!
 //! Usage: `service URL`
 
@@ -30,10 +30,11 @@ use crate::{
     protocol::{Action, Command, Job, Kind},
 };
 
-/// Shows which build has written a row.
+/// Shows which build has written a row. The last release is 9 and the working tree 10, whatever
+/// their formats.
 const FORMAT: u8 = cfg_select! {
     feature = "tree" => 10,
-    feature = "format-9" => 9,
+    feature = "release" => 9,
     feature = "format-6" => 6,
     _ => 5,
 };
@@ -147,7 +148,7 @@ impl<DB: Backend> Replica<DB> {
             Command::RetireName(job) => {
                 json!(admin.retire_selected(&Selector::all().job(job), REASON, |_| ()).await?)
             }
-            #[cfg(feature = "format-9")]
+            #[cfg(feature = "release")]
             Command::Migrations => json!(fence_runtime::migrate::steps::<DB>(None, "")?.len()),
             _ => bail!("format {FORMAT} lacks {command:?}"),
         })
@@ -170,11 +171,11 @@ async fn act<DB: Backend>(admin: &Admin<DB>, lease: &LeaseName, action: Action) 
         }
         #[cfg(feature = "format-6")]
         Action::Dismiss { key } => json!(admin.dismiss(lease, None, Some(&key), REASON).await?),
-        #[cfg(feature = "format-9")]
+        #[cfg(feature = "release")]
         Action::Cancel { key } => {
             json!(admin.cancel(&Selector::all().lease(lease).key(key), TIMEOUT, REASON).await?)
         }
-        #[cfg(not(feature = "format-9"))]
+        #[cfg(not(feature = "release"))]
         _ => bail!("format {FORMAT} lacks {action:?}"),
     })
 }
