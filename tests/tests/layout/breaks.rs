@@ -12,6 +12,7 @@ Failed in:
 
 Failed in:
   struct fence_runtime::admin::Rollback, previously in file src/admin/rollback.rs:9
+  struct fence_runtime::__private::Asked, previously in file src/macro_support/private.rs:7
 ";
 
 fn is_accepted(report: &str, changelog: &str) -> bool {
