@@ -97,7 +97,12 @@ impl World {
             keys.extend((keys.len() < 3).then(|| text(&row["work_key"])));
         }
         for (lease, keys) in &retried {
-            keys.iter().for_each(|key| self.act(new, lease, Action::Retry { key: key.clone() }));
+            for key in keys.iter().cloned() {
+                // A required job has no extra runs, so one that has failed can only be dismissed.
+                let is_extra = key.starts_with("request/");
+                let action = if is_extra { Action::Dismiss { key } } else { Action::Retry { key } };
+                self.act(new, lease, action);
+            }
         }
         self.work_off(new);
         self.assert_nothing_repeats();

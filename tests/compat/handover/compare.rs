@@ -169,6 +169,10 @@ impl Lease {
             ("schedule", "accepts_trigger") if new["schedule"] == "continuous" => {
                 new["running"] == false
             }
+            // Format 6 offers a required job an extra run.
+            ("schedule", "accepts_trigger") if is_billing_schedule(new) && new[field] == false => {
+                true
+            }
             // The schedule runs a triggered occurrence that it has not yet reached.
             ("schedule", "requests") => rows(old[field].clone()).iter().all(|request| {
                 let is_extra = text(&request["work_key"]).starts_with("request/");

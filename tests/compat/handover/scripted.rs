@@ -232,12 +232,10 @@ fn assert_new_replica_continues(world: &mut World, new: &mut Service, format: u8
     ];
     expected.retain(|line| format == 6 || !line.contains("retried"));
     assert_eq!(done, expected);
-    assert_eq!(
-        world.count(
-            "effects WHERE lease = 'triggered' AND work_key LIKE 'request/%' AND step = 'done'"
-        ),
-        1
-    );
+    // The job has `catch_up`, so it is required, and its pending extra run is closed.
+    assert_eq!(world.count("effects WHERE lease = 'triggered' AND work_key LIKE 'request/%'"), 0);
+    let pending = "fenced_job_work WHERE lease_name = 'triggered' AND request_id IS NOT NULL";
+    assert_eq!(world.count(pending), 0);
 
     if format == 6 {
         let listed = rows(new.call(Command::Unfinished));
