@@ -48,6 +48,7 @@ async fn only_the_sound_port_passes() {
     let pool = sqlx::MySqlPool::connect_lazy(&url).unwrap();
     pool.execute("CREATE TABLE entries (n int)").await.unwrap();
     let builder = Fence::builder(sqlx09::MySqlPool::connect_lazy(&url).unwrap());
+    let builder = builder.isolation(fence_runtime::Isolation::ReadCommitted);
     let fence = builder.migrate().build().await.unwrap();
 
     assert_eq!(failure_of(&fence, || on_mysql_async(&url, true)).await, None);
